@@ -155,7 +155,7 @@ async fn lost_workers(report: &mut Report) {
     let mut cluster = Cluster::start(Setup::default());
     for seed in 0..LOSSES as u64 {
         let client = cluster.client();
-        let wanted = picture(PROMPT, seed, 50);
+        let wanted = support::slow(picture(PROMPT, seed, 0));
         client.submit(&wanted).await.expect("accepted");
         let seen = until(&client, wanted.job, |event| denoising(event, 2)).await;
         let worker = seen.job.node.expect("somebody draws");

@@ -1,7 +1,7 @@
 //! Pictures that begin from another one, on real processes with the bundled model: near it by strength, untouched
 //! where a mask says so, and the same bytes whoever draws them.
 
-use crate::support::{Cluster, Setup, denoising, picture, risen, until};
+use crate::support::{Cluster, Setup, denoising, picture, risen, slow, until};
 use atelier_client::{Artifact, Client, Error, Guidance, Job, JobId, Source, Submission};
 use atelier_diffusion::Image;
 
@@ -90,7 +90,7 @@ async fn its_bytes_are_the_same_after_the_death_of_whoever_drew_it() {
     risen(&client, 4).await;
     let (_, _, bytes) = draw(&client, &picture(CAT, 7, STEPS)).await;
     let source = client.put_artifact(bytes).await.unwrap();
-    let wanted = dog(&source, 0.8, None, 50);
+    let wanted = slow(dog(&source, 0.8, None, 0));
     let (_, _, undisturbed) = draw(&client, &wanted).await;
 
     // The peer that took the picture may be the one that dies: another one has it as well.

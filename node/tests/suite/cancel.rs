@@ -4,12 +4,12 @@
 use std::time::{Duration, Instant};
 
 use crate::queue::set;
-use crate::support::{Cluster, Dice, Setup, denoising, number, picture, resident_bytes, until};
+use crate::support::{
+    Cluster, Dice, Setup, denoising, number, picture, resident_bytes, slow, until,
+};
 use atelier_client::{Client, JobId, Phase, SettingValue};
 
 const PROMPT: &str = "a cat on a blue background";
-/// Steps of a job that is to be cancelled: it would take seconds.
-const LONG: u32 = 50;
 /// Rounds before memory is measured: caches fill, and jobs up to their bound.
 const WARM_UP: u64 = 25;
 /// How much longer the next job may take after a cancel than with nothing before it: the rest of a
@@ -114,13 +114,13 @@ fn median_and_most(mut times: Vec<Duration>) -> [Duration; 2] {
 }
 
 async fn cancel_at(client: &Client, moment: Moment) {
-    let unwanted = picture(PROMPT, 4, LONG);
+    let unwanted = slow(picture(PROMPT, 4, 0));
     client.submit(&unwanted).await.unwrap();
     match moment {
         Moment::Accepted => {}
         Moment::Queued => {
             until(client, unwanted.job, |event| event.job.phase == Phase::Leased).await;
-            let behind = picture(PROMPT, 5, LONG);
+            let behind = slow(picture(PROMPT, 5, 0));
             client.submit(&behind).await.unwrap();
             cancel(client, behind.job).await;
         }

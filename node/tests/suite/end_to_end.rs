@@ -2,12 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{Cluster, LEASE_MS, PATIENCE, Setup, denoising, ends, picture, until};
+use crate::support::{Cluster, LEASE_MS, PATIENCE, Setup, denoising, ends, picture, slow, until};
 use atelier_client::{Artifact, JobId, Phase};
 
 const PROMPT: &str = "a cat on a blue background";
-/// Enough steps that a job can be met in the middle.
-const LONG: u32 = 50;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_peer_draws_the_same_bytes() {
@@ -88,9 +86,9 @@ async fn a_killed_leader_loses_no_job() {
 async fn a_killed_worker_does_not_change_the_picture() {
     let mut cluster = Cluster::start(Setup::default());
     let client = cluster.client();
-    let undisturbed = client.generate(&picture(PROMPT, 7, LONG), |_| ()).await.unwrap();
+    let undisturbed = client.generate(&slow(picture(PROMPT, 7, 0)), |_| ()).await.unwrap();
 
-    let wanted = picture(PROMPT, 7, LONG);
+    let wanted = slow(picture(PROMPT, 7, 0));
     client.submit(&wanted).await.unwrap();
     let seen = until(&client, wanted.job, |event| denoising(event, 5)).await;
     let worker = seen.job.node.expect("somebody draws it");
@@ -108,7 +106,7 @@ async fn a_killed_worker_does_not_change_the_picture() {
 async fn a_worker_that_slept_beyond_its_lease_is_refused() {
     let cluster = Cluster::start(Setup::default());
     let client = cluster.client();
-    let wanted = picture(PROMPT, 9, LONG);
+    let wanted = slow(picture(PROMPT, 9, 0));
     client.submit(&wanted).await.unwrap();
     let seen = until(&client, wanted.job, |event| denoising(event, 2)).await;
     let sleeper = seen.job.node.expect("somebody draws it");
@@ -148,7 +146,7 @@ async fn all_restart_at_once_and_nothing_is_lost() {
 async fn a_killed_engine_costs_an_attempt_not_the_peer() {
     let cluster = Cluster::start(Setup { peers: 1, ..Setup::default() });
     let client = cluster.client();
-    let wanted = picture(PROMPT, 4, LONG);
+    let wanted = slow(picture(PROMPT, 4, 0));
     client.submit(&wanted).await.unwrap();
     until(&client, wanted.job, |event| denoising(event, 2)).await;
     let (peer, engines) = (cluster.pid(1), cluster.engines(1));
@@ -166,7 +164,7 @@ async fn a_killed_engine_costs_an_attempt_not_the_peer() {
 async fn a_cancelled_job_frees_its_worker() {
     let cluster = Cluster::start(Setup { peers: 1, ..Setup::default() });
     let client = cluster.client();
-    let unwanted = picture(PROMPT, 4, LONG);
+    let unwanted = slow(picture(PROMPT, 4, 0));
     client.submit(&unwanted).await.unwrap();
     until(&client, unwanted.job, |event| denoising(event, 1)).await;
     assert_eq!(client.cancel(unwanted.job).await.unwrap().phase, Phase::Cancelled);
@@ -246,7 +244,7 @@ async fn submit_many(cluster: &Cluster, count: u64) -> Vec<JobId> {
     for seed in 0..count {
         // Through every peer in turn.
         let id = cluster.ids()[(seed % cluster.setup.peers) as usize];
-        let accepted = cluster.client_of(id).submit(&picture(PROMPT, seed, LONG)).await;
+        let accepted = cluster.client_of(id).submit(&slow(picture(PROMPT, seed, 0))).await;
         jobs.push(accepted.expect("the queue has room").job);
     }
     jobs

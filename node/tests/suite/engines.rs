@@ -1,6 +1,6 @@
 //! Several engines of one peer, each a process of its own.
 
-use crate::support::{Cluster, PATIENCE, Setup, denoising, ends, picture, until};
+use crate::support::{Cluster, PATIENCE, Setup, denoising, ends, picture, slow, until};
 use atelier_client::{Client, FindingLevel, Phase};
 use rustix::process::Signal;
 use std::fs;
@@ -29,7 +29,7 @@ async fn one_peer_draws_two_jobs_at_a_time_and_goes_on_with_one_engine() {
     slots(&client, 2).await;
     assert_eq!(cluster.engines(1).len(), 2);
 
-    let wanted = [7, 8].map(|seed| picture(PROMPT, seed, 50));
+    let wanted = [7, 8].map(|seed| slow(picture(PROMPT, seed, 0)));
     for wanted in &wanted {
         client.submit(wanted).await.unwrap();
     }

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 /// Calls that wait for pictures, half of them by an event stream. With those that read slowly they are a thousand.
 const CALLS: usize = 1_000 - READERS;
 /// Pictures of each: while it is drawn, nothing else of it ends.
-const PICTURES: u32 = 4;
+const PICTURES: u32 = 10;
 /// Pixels of a side of a picture that no socket's buffers hold.
 const SIDE: u32 = 2_048;
 /// Clients that read none of it: more than a peer has answers for at a time.

@@ -1,6 +1,6 @@
 //! LoRAs of the model's directory, on real processes: for their own job alone, and the same bytes whoever draws.
 
-use crate::support::{Cluster, Setup, denoising, picture, risen, until};
+use crate::support::{Cluster, Setup, denoising, picture, risen, slow, until};
 use atelier_client::{Client, Error, JobId, Lora, Submission};
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -86,7 +86,7 @@ async fn a_lora_changes_the_pictures_of_its_own_job_whoever_draws_them() {
     assert!(unfit.to_string().contains("other: the LoRA changes none"), "{unfit}");
 
     // Whoever goes on from another peer's checkpoint draws with the same LoRA.
-    let long = cat(&[("ink", 0.8)], 50);
+    let long = slow(cat(&[("ink", 0.8)], 0));
     let undisturbed = draw(&client, long.clone()).await;
     let again = Submission { job: JobId::generate(), ..long };
     let accepted = client.submit(&again).await.unwrap();

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use crate::support::{Cluster, PATIENCE, Setup, denoising, patient, picture, until};
+use crate::support::{Cluster, PATIENCE, Setup, denoising, patient, picture, slow, until};
 use atelier_client::{
     Author, BatchOutcome, Client, Error, GenerateError, Job, JobId, Options, Phase, RefusalKind,
     SettingChange, SettingValue, Submission,
@@ -10,8 +10,6 @@ use atelier_client::{
 use rustix::process::{Pid, Signal, kill_process};
 
 const PROMPT: &str = "a cat on a blue background";
-/// Enough steps that a job can be met in the middle.
-const LONG: u32 = 50;
 
 fn without_engines() -> Setup {
     Setup { engine: false, ..Setup::default() }
@@ -125,7 +123,7 @@ async fn a_job_that_fails_waits_then_becomes_a_dead_letter_and_is_retried() {
     let client = cluster.client();
     let backoff = [("jobs.attempts_max", number(2)), ("jobs.backoff_ms_base", number(1_500))];
     set(&client, &backoff).await;
-    let wanted = Submission { max_runtime_s: Some(600), ..picture(PROMPT, 4, LONG) };
+    let wanted = Submission { max_runtime_s: Some(600), ..slow(picture(PROMPT, 4, 0)) };
     client.submit(&wanted).await.unwrap();
     for attempt in 1..=2_u32 {
         let draws =
@@ -216,7 +214,7 @@ async fn a_deadline_ends_a_waiting_job_and_a_bound_ends_a_long_attempt() {
     assert!(failed.finished_ms.unwrap() >= failed.deadline_ms.unwrap());
 
     set(&client, &[RESUMED]).await;
-    let mut endless = Submission { max_runtime_s: Some(1), ..picture(PROMPT, 2, LONG) };
+    let mut endless = Submission { max_runtime_s: Some(1), ..slow(picture(PROMPT, 2, 0)) };
     endless.parameters.images = 16;
     client.submit(&endless).await.unwrap();
     let failed = end(&client, endless.job).await;
@@ -232,7 +230,7 @@ async fn a_watch_survives_the_leader_and_misses_no_phase() {
     let client = cluster.client();
     set(&client, &[PAUSED]).await;
     let leader = cluster.leader().await;
-    let wanted = picture(PROMPT, 6, LONG);
+    let wanted = slow(picture(PROMPT, 6, 0));
     client.submit(&wanted).await.unwrap();
     // It begins at the leader and learns of the others there.
     let watcher = Client::connect([cluster.address(leader)], patient()).unwrap();

@@ -10,7 +10,7 @@ use rustix::process::Signal;
 
 const STEPS: u32 = 30;
 /// Larger than the model's own, so that a step takes long enough to be met in the middle.
-const SIDE: u32 = 256;
+const SIDE: u32 = 384;
 const CHECKPOINT_STEPS: u32 = 1;
 /// Different pictures in turn, so that none can be taken for another.
 const SEEDS: u64 = 3;

@@ -10,7 +10,7 @@ const PROMPT: &str = "a cat on a blue background";
 /// Larger than the model's own pictures, so that it is met in the middle.
 fn long() -> Submission {
     let asked = TextToImage::new(PROMPT);
-    Submission::new(TextToImage { seed: 7, steps: 30, width: 256, height: 256, ..asked })
+    Submission::new(TextToImage { seed: 7, steps: 30, width: 384, height: 384, ..asked })
 }
 
 #[tokio::test(flavor = "multi_thread")]

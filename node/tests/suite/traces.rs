@@ -111,7 +111,7 @@ fn attempt(spans: &[Span], count: i64) -> Option<Span> {
 async fn submit(port: u16, prompt: &str, steps: u32) -> (String, String) {
     // Large, so that it is still drawn when its first spans have come.
     let body = format!(
-        "{{\"prompt\": \"{prompt}\", \"seed\": 7, \"steps\": {steps}, \"width\": 256, \"height\": 256}}"
+        "{{\"prompt\": \"{prompt}\", \"seed\": 7, \"steps\": {steps}, \"width\": 384, \"height\": 384}}"
     );
     let call = format!(
         "POST /api/v1/jobs HTTP/1.0\r\nHost: test\r\nContent-Length: {}\r\ntraceparent: 00-{TRACE}-{CALLER}-01\r\n\r\n{body}",

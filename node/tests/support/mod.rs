@@ -492,6 +492,12 @@ pub fn picture(prompt: &str, seed: u64, steps: u32) -> Submission {
     Submission::new(TextToImage { seed, steps, ..TextToImage::new(prompt) })
 }
 
+/// The same picture, larger and of more steps, so that its job can be met in the middle.
+pub fn slow(mut wanted: Submission) -> Submission {
+    wanted.parameters = TextToImage { steps: 50, width: 256, height: 256, ..wanted.parameters };
+    wanted
+}
+
 /// Follows a job until an event is as wanted.
 pub async fn until(client: &Client, job: JobId, wanted: impl Fn(&Event) -> bool) -> Event {
     let mut watch = client.watch(job);

@@ -41,8 +41,8 @@ test("a picture is drawn, opens large, and can be had again", smoke, async ({ pa
 test("steps and previews are seen, and a reload loses nothing", smoke, async ({ page }) => {
   const prompt = unheard("steps");
   await open(page);
-  let row = await order(page, { prompt, steps: 50, count: 4 });
-  await expect(state(row)).toHaveText(/On node \d+, step \d+ of 50, picture \d+ of 4/);
+  let row = await order(page, { prompt, steps: 50, count: 12 });
+  await expect(state(row)).toHaveText(/On node \d+, step \d+ of 50, picture \d+ of 12/);
   await expect(row.getByRole("img", { name: `Preview of “${prompt}”` })).toBeVisible();
   // At once: a job that has ended by then stands in the gallery alone.
   await page.reload();
@@ -50,7 +50,7 @@ test("steps and previews are seen, and a reload loses nothing", smoke, async ({ 
   await expect(state(row)).toHaveText(/step|Done/);
   await expectAccessible(page);
   await expect(state(row)).toHaveText(/^Done/, { timeout: 60_000 });
-  await expect(row.locator(".tile")).toHaveCount(4);
+  await expect(row.locator(".tile")).toHaveCount(12);
 });
 
 test("the keyboard alone draws, and another tab shows the job", smoke, async ({ page, context }) => {

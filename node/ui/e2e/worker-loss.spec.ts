@@ -23,7 +23,7 @@ test("a worker is killed while it draws, and its job ends on another node", smok
   // As many jobs as there are nodes: one of them is drawn by a node that does not serve this page.
   const rows: Locator[] = [];
   for (let job = 0; job < pids.size; job += 1) {
-    rows.push(await order(page, { prompt: unheard(`worker loss ${job}`), steps: 50, count: 8 }));
+    rows.push(await order(page, { prompt: unheard(`worker loss ${job}`), steps: 50, count: 16 }));
   }
   const drawnElsewhere = async () => {
     for (const row of rows) {
@@ -51,5 +51,5 @@ test("a worker is killed while it draws, and its job ends on another node", smok
   await page.bringToFront();
   await expect(state(lost.row)).toHaveText(/^Done/, { timeout: 60_000 });
   await expect(lost.row.getByText(new RegExp(`^Nodes: ${lost.node} → \\d`))).toBeVisible();
-  await expect(lost.row.locator(".tile")).toHaveCount(8);
+  await expect(lost.row.locator(".tile")).toHaveCount(16);
 });
