@@ -13,13 +13,11 @@ use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use atelier_diffusion::kernels::{Kernels, Mask, Then};
+use atelier_diffusion::kernels::{ConvKind, Kernels, Mask, Then};
 use atelier_diffusion::noise::{Purpose, normal};
 use atelier_diffusion::synthetic::{self, Recipe, Scale};
 use atelier_diffusion::tap::Tap;
 use atelier_diffusion::{Pipeline, Precision, Request};
-use burn::tensor::module::conv2d;
-use burn::tensor::ops::ConvOptions;
 use burn::tensor::{DType, Tensor, TensorData};
 use burn_flex::{Flex, FlexDevice};
 use report::{Report, median, milliseconds};
@@ -152,8 +150,10 @@ fn our_operation(operation: &str) -> Work<'static> {
         "conv" => {
             let x = random([1, sizes[0], sizes[1], sizes[1]]);
             let weight = random([sizes[0], sizes[0], 3, 3]);
-            let options = || ConvOptions::new([1, 1], [1, 1], [1, 1], 1);
-            Box::new(move || made(conv2d(x.clone(), weight.clone(), None, options())))
+            let bias = random([sizes[0]]);
+            Box::new(move || {
+                made(Flex::convolve(x.clone(), weight.clone(), bias.clone(), ConvKind::Same))
+            })
         }
         "norm" => {
             let x = random([1, sizes[0], sizes[1], sizes[1]]);
@@ -164,8 +164,8 @@ fn our_operation(operation: &str) -> Work<'static> {
         }
         _ => {
             let (x, weight) =
-                (random([sizes[0], sizes[1]]), random([sizes[2], sizes[1]]).transpose());
-            Box::new(move || made(x.clone().matmul(weight.clone())))
+                (random([sizes[0], sizes[1]]), Flex::matrix(random([sizes[2], sizes[1]])));
+            Box::new(move || made(Flex::project(x.clone(), &weight)))
         }
     }
 }

@@ -9,13 +9,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use atelier_diffusion::Pipeline;
-use atelier_diffusion::kernels::{Kernels, Mask};
+use atelier_diffusion::kernels::{ConvKind, Kernels, Mask};
 use atelier_diffusion::noise::{Purpose, normal};
 use atelier_diffusion::synthetic::{self, Recipe, Scale};
 use atelier_diffusion::tap::Tap;
 use atelier_diffusion::weights::Precision;
-use burn::tensor::module::conv2d;
-use burn::tensor::ops::ConvOptions;
 use burn::tensor::{DType, Tensor, TensorData};
 use burn_flex::{Flex, FlexDevice};
 use criterion::Criterion;
@@ -82,11 +80,10 @@ fn convolution(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("conv");
     for [channels, edge] in [[64, 16], [16, 128], [128, 32], [32, 256]] {
         let x = random([1, channels, edge, edge]);
-        let weight = random([channels, channels, 3, 3]);
+        let (weight, bias) = (random([channels, channels, 3, 3]), random([channels]));
         group.bench_function(format!("{channels}x{edge}x{edge}"), |bench| {
             bench.iter(|| {
-                let options = ConvOptions::new([1, 1], [1, 1], [1, 1], 1);
-                black_box(conv2d(x.clone(), weight.clone(), None, options));
+                black_box(Flex::convolve(x.clone(), weight.clone(), bias.clone(), ConvKind::Same));
             });
         });
     }

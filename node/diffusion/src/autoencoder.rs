@@ -13,19 +13,17 @@
 //! Source: diffusers `models/autoencoders/{autoencoder_kl,vae}.py`.
 
 use burn::tensor::backend::Backend;
-use burn::tensor::module::interpolate;
-use burn::tensor::ops::{InterpolateMode, InterpolateOptions};
 use burn::tensor::{DType, Tensor};
 
 use crate::config::AutoencoderConfig;
-use crate::kernels::{Kernels, Mask};
-use crate::layers::{Conv2d, ConvKind, GroupNorm, Linear};
+use crate::kernels::{ConvKind, Kernels, Mask};
+use crate::layers::{Conv2d, GroupNorm, Linear};
 use crate::tap::Tap;
 use crate::weights::{Weights, WeightsError};
 
 /// The decoder and the encoder.
 #[derive(Debug)]
-pub struct AutoencoderKL<B: Backend> {
+pub struct AutoencoderKL<B: Kernels> {
     encoder: Encoder<B>,
     decoder: Decoder<B>,
     dtype: DType,
@@ -70,7 +68,7 @@ impl<B: Kernels> AutoencoderKL<B> {
     /// - z: `[batch, latent_channels, height / 8, width / 8]`, f32
     /// - output: `[batch, 3, height, width]`, f32, about -1..1
     pub fn decode(&self, z: Tensor<B, 4>, tap: &mut Tap) -> Tensor<B, 4> {
-        self.decoder.forward(z.cast(self.dtype), tap).cast(DType::F32)
+        B::pass(|| self.decoder.forward(z.cast(self.dtype), tap)).cast(DType::F32)
     }
 
     /// Encodes pictures.
@@ -78,7 +76,7 @@ impl<B: Kernels> AutoencoderKL<B> {
     /// # Shapes
     /// - x: `[batch, 3, height, width]`, f32, -1..1
     pub fn encode(&self, x: Tensor<B, 4>, tap: &mut Tap) -> Posterior<B> {
-        let moments = self.encoder.forward(x.cast(self.dtype), tap).cast(DType::F32);
+        let moments = B::pass(|| self.encoder.forward(x.cast(self.dtype), tap)).cast(DType::F32);
         let halves: [_; 2] = moments.chunk(2, 1).try_into().expect("two chunks were asked for");
         let [mean, logvar] = halves;
         Posterior { mean, logvar: logvar.clamp(-30.0, 20.0) }
@@ -91,7 +89,7 @@ impl<B: Kernels> AutoencoderKL<B> {
 }
 
 #[derive(Debug)]
-struct Decoder<B: Backend> {
+struct Decoder<B: Kernels> {
     conv_in: Conv2d<B>,
     mid_block: MidBlock<B>,
     up_blocks: Vec<Block<B>>,
@@ -116,8 +114,8 @@ impl<B: Kernels> Decoder<B> {
             let mut block = Block::load(weights, &name, widths, resnets, groups)?;
             if !last {
                 let name = format!("{name}.upsamplers.0.conv");
-                let conv = Conv2d::load(weights, &name, [c_out; 2], ConvKind::Same)?;
-                block.resample = Resample::Up(conv);
+                let conv = Conv2d::load(weights, &name, [c_out; 2], ConvKind::Up)?;
+                block.resample = Some(conv);
             }
             up_blocks.push(block);
         }
@@ -148,7 +146,7 @@ impl<B: Kernels> Decoder<B> {
 }
 
 #[derive(Debug)]
-struct Encoder<B: Backend> {
+struct Encoder<B: Kernels> {
     conv_in: Conv2d<B>,
     down_blocks: Vec<Block<B>>,
     mid_block: MidBlock<B>,
@@ -172,7 +170,7 @@ impl<B: Kernels> Encoder<B> {
             if !last {
                 let name = format!("{name}.downsamplers.0.conv");
                 let conv = Conv2d::load(weights, &name, [c_out; 2], ConvKind::Down)?;
-                block.resample = Resample::Down(conv);
+                block.resample = Some(conv);
             }
             down_blocks.push(block);
         }
@@ -200,19 +198,12 @@ impl<B: Kernels> Encoder<B> {
     }
 }
 
-/// What a block does to the size at its end.
-#[derive(Debug)]
-enum Resample<B: Backend> {
-    Keep,
-    Up(Conv2d<B>),
-    Down(Conv2d<B>),
-}
-
 /// `UpDecoderBlock2D` or `DownEncoderBlock2D`.
 #[derive(Debug)]
 struct Block<B: Backend> {
     resnets: Vec<ResnetBlock2D<B>>,
-    resample: Resample<B>,
+    /// Doubles or halves the size at its end.
+    resample: Option<Conv2d<B>>,
 }
 
 impl<B: Kernels> Block<B> {
@@ -229,7 +220,7 @@ impl<B: Kernels> Block<B> {
                 ResnetBlock2D::load(weights, &format!("{name}.resnets.{i}"), widths, groups)
             })
             .collect::<Result<Vec<_>, _>>()?;
-        Ok(Self { resnets, resample: Resample::Keep })
+        Ok(Self { resnets, resample: None })
     }
 
     fn forward(&self, mut x: Tensor<B, 4>) -> Tensor<B, 4> {
@@ -237,19 +228,14 @@ impl<B: Kernels> Block<B> {
             x = resnet.forward(x);
         }
         match &self.resample {
-            Resample::Keep => x,
-            Resample::Up(conv) => {
-                let [_, _, height, width] = x.dims();
-                let options = InterpolateOptions::new(InterpolateMode::Nearest);
-                conv.forward(interpolate(x, [2 * height, 2 * width], options))
-            }
-            Resample::Down(conv) => conv.forward(x),
+            Some(conv) => conv.forward(x),
+            None => x,
         }
     }
 }
 
 #[derive(Debug)]
-struct MidBlock<B: Backend> {
+struct MidBlock<B: Kernels> {
     resnets: [ResnetBlock2D<B>; 2],
     attention: Attention<B>,
 }
@@ -319,7 +305,7 @@ impl<B: Kernels> ResnetBlock2D<B> {
 
 /// Attention over all pixels, with one head as wide as the channels.
 #[derive(Debug)]
-struct Attention<B: Backend> {
+struct Attention<B: Kernels> {
     group_norm: GroupNorm<B>,
     to_q: Linear<B>,
     to_k: Linear<B>,

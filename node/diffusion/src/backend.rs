@@ -10,14 +10,12 @@
 use std::path::Path;
 use std::str::FromStr;
 
-use burn::tensor::module::conv2d;
-use burn::tensor::ops::ConvOptions;
 use burn::tensor::{DType, Tensor, TensorData};
 use burn_flex::{Flex, FlexDevice};
 
 use crate::config::PipelineConfig;
 use crate::image::Image;
-use crate::kernels::{Kernels, Mask, Then};
+use crate::kernels::{ConvKind, Kernels, Mask, Then};
 use crate::layout::Layout;
 use crate::loading::{LoadError, LoadOptions};
 use crate::lora::{Lora, LoraError};
@@ -322,12 +320,13 @@ fn fingerprint<B: Kernels>(device: &B::Device, dtype: DType) -> String {
     };
     // The inner width is larger than any block that a matrix product splits its sums into.
     let product = tensor(1, [48, 5000]).matmul(tensor(2, [5000, 96]));
+    let product = product + B::project(tensor(1, [48, 5000]), &B::matrix(tensor(2, [96, 5000])));
     let x = product.clone().mul_scalar(0.01).reshape([1, 48, 3, 32]);
     let attended = B::attend(x.clone(), x.clone(), x.clone(), &Mask::None);
     let pixels = x.reshape([1, 32, 12, 12]);
     let weight = tensor(3, [16, 288]).reshape([16, 32, 3, 3]);
-    let convolved = conv2d(pixels, weight, None, ConvOptions::new([1, 1], [1, 1], [1, 1], 1));
     let ones = Tensor::<B, 1>::ones([16], (device, dtype));
+    let convolved = B::convolve(pixels, weight, ones.clone(), ConvKind::Up);
     let normal = B::group_norm(convolved, [ones.clone(), ones], 4, 1e-6, Then::Silu);
     let gated = B::swiglu(attended.clone(), attended.tanh());
     let mut digest = blake3::Hasher::new();

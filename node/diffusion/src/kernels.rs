@@ -1,6 +1,6 @@
 //! The computations that are worth a path of their own on a backend.
 //!
-//! Owns the trait [`Kernels`]: every burn backend can have it for nothing, since each method falls
+//! Owns the trait [`Kernels`]: a burn backend only says how it keeps a matrix, since all else falls
 //! back to [`plain`] burn operations, which are also its meaning. A backend overrides a method where
 //! its own operations are slow; [`flex`] does so for the CPU. A kernel must not know the model, only
 //! shapes.
@@ -40,8 +40,63 @@ pub enum Mask<B: Backend> {
     Keys(Tensor<B, 2, Bool>),
 }
 
+/// How a convolution treats the border and the size.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ConvKind {
+    /// 3×3, one zero on every side: keeps the size.
+    Same,
+    /// 3×3, stride 2, one zero at the right and at the bottom only: halves the size.
+    Down,
+    /// As `Same`, after each pixel was made four: doubles the size.
+    Up,
+    /// 1×1.
+    Point,
+}
+
+impl ConvKind {
+    /// Taps along a side of its filter.
+    #[must_use]
+    pub fn edge(self) -> usize {
+        if self == Self::Point { 1 } else { 3 }
+    }
+}
+
 /// A burn backend with the computations of this crate.
 pub trait Kernels: Backend {
+    /// The weight of a linear layer, in the order that this backend multiplies fastest by.
+    type Matrix: Clone + std::fmt::Debug + Send + Sync;
+
+    /// Lays out a weight, once.
+    ///
+    /// # Shapes
+    /// - weight: `[out, in]`, as in the file
+    fn matrix(weight: Tensor<Self, 2>) -> Self::Matrix;
+
+    /// x → `x Wᵀ`
+    ///
+    /// # Shapes
+    /// - x: `[rows, in]`; output: `[rows, out]`
+    fn project(x: Tensor<Self, 2>, weight: &Self::Matrix) -> Tensor<Self, 2>;
+
+    /// Runs the kernels of a forward pass, on the thread from which they start soonest.
+    fn pass<T: Send>(kernels: impl FnOnce() -> T + Send) -> T {
+        kernels()
+    }
+
+    /// Convolves pictures, and adds a bias.
+    ///
+    /// # Shapes
+    /// - x: `[batch, in, height, width]`; weight: `[out, in, edge, edge]`; bias: `[out]`
+    /// - output: `[batch, out, height, width]`, or the size that `kind` makes
+    fn convolve(
+        x: Tensor<Self, 4>,
+        weight: Tensor<Self, 4>,
+        bias: Tensor<Self, 1>,
+        kind: ConvKind,
+    ) -> Tensor<Self, 4> {
+        plain::convolve(x, weight, bias, kind)
+    }
+
     /// Root-mean-square norm over the last axis, times a weight.
     ///
     /// x → f32 → `x / sqrt(mean(x²) + eps)` → back → `· weight`
@@ -124,4 +179,15 @@ pub enum Then {
 }
 
 #[cfg(feature = "cuda")]
-impl Kernels for burn_cuda::Cuda<f32, i32> {}
+impl Kernels for burn_cuda::Cuda<f32, i32> {
+    /// `[in, out]`, as a view: the checkpoint is not shuffled in memory.
+    type Matrix = Tensor<Self, 2>;
+
+    fn matrix(weight: Tensor<Self, 2>) -> Self::Matrix {
+        weight.transpose()
+    }
+
+    fn project(x: Tensor<Self, 2>, weight: &Self::Matrix) -> Tensor<Self, 2> {
+        x.matmul(weight.clone())
+    }
+}

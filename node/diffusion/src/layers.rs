@@ -6,20 +6,19 @@
 //! it.
 
 use burn::tensor::backend::Backend;
-use burn::tensor::module::conv2d;
-use burn::tensor::ops::{ConvOptions, PadMode};
 use burn::tensor::{DType, Tensor};
 
-use crate::kernels::{Kernels, Then};
+use crate::kernels::{ConvKind, Kernels, Then};
 use crate::weights::{Weights, WeightsError};
 
 /// `x W^T + b`, as `torch.nn.Linear`.
 #[derive(Debug, Clone)]
-pub struct Linear<B: Backend> {
+pub struct Linear<B: Kernels> {
     /// What the reference calls it.
     pub(crate) name: String,
-    /// `[in, out]`: burn multiplies from the right, the file has `[out, in]`.
-    pub(crate) weight: Tensor<B, 2>,
+    /// `[in, out]`
+    pub(crate) widths: [usize; 2],
+    weight: B::Matrix,
     bias: Option<Tensor<B, 1>>,
     pub(crate) low_rank: Option<LowRank<B>>,
 }
@@ -33,11 +32,8 @@ pub(crate) struct LowRank<B: Backend> {
     pub(crate) up: Tensor<B, 2>,
 }
 
-impl<B: Backend> Linear<B> {
+impl<B: Kernels> Linear<B> {
     /// Loads `{name}.weight`, and `{name}.bias` when `bias`.
-    ///
-    /// The transposition is a view: matrix products on every backend read either order at the same
-    /// speed, and the checkpoint is not shuffled in memory.
     ///
     /// # Errors
     /// As [`Weights::take`].
@@ -47,9 +43,9 @@ impl<B: Backend> Linear<B> {
         [d_in, d_out]: [usize; 2],
         bias: bool,
     ) -> Result<Self, WeightsError> {
-        let weight = weights.take(&format!("{name}.weight"), [d_out, d_in])?.transpose();
+        let weight = B::matrix(weights.take(&format!("{name}.weight"), [d_out, d_in])?);
         let bias = bias.then(|| weights.take(&format!("{name}.bias"), [d_out])).transpose()?;
-        Ok(Self { name: name.to_owned(), weight, bias, low_rank: None })
+        Ok(Self { name: name.to_owned(), widths: [d_in, d_out], weight, bias, low_rank: None })
     }
 
     /// Applies the layer to the last axis.
@@ -59,7 +55,7 @@ impl<B: Backend> Linear<B> {
     /// - output: `[.., out]`
     pub fn forward<const D: usize>(&self, x: Tensor<B, D>) -> Tensor<B, D> {
         let mut dims = x.dims();
-        let [d_in, d_out] = self.weight.dims();
+        let [d_in, d_out] = self.widths;
         let rows = dims[..D - 1].iter().product();
         // One flat product: a batched one would treat the weight as repeated.
         let x = x.reshape([rows, d_in]);
@@ -67,7 +63,7 @@ impl<B: Backend> Linear<B> {
             .low_rank
             .as_ref()
             .map(|LowRank { down, up }| x.clone().matmul(down.clone()).matmul(up.clone()));
-        let mut y = x.matmul(self.weight.clone());
+        let mut y = B::project(x, &self.weight);
         if let Some(bias) = &self.bias {
             y = y + bias.clone().unsqueeze();
         }
@@ -159,17 +155,6 @@ impl<B: Kernels> GroupNorm<B> {
     }
 }
 
-/// How a convolution treats the border.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ConvKind {
-    /// 3×3, one zero on every side: keeps the size.
-    Same,
-    /// 3×3, stride 2, one zero at the right and at the bottom only: halves the size.
-    Down,
-    /// 1×1.
-    Point,
-}
-
 /// A two-dimensional convolution with bias.
 #[derive(Debug, Clone)]
 pub struct Conv2d<B: Backend> {
@@ -178,7 +163,7 @@ pub struct Conv2d<B: Backend> {
     kind: ConvKind,
 }
 
-impl<B: Backend> Conv2d<B> {
+impl<B: Kernels> Conv2d<B> {
     /// Loads `{name}.weight` and `{name}.bias`.
     ///
     /// # Errors
@@ -189,7 +174,7 @@ impl<B: Backend> Conv2d<B> {
         [c_in, c_out]: [usize; 2],
         kind: ConvKind,
     ) -> Result<Self, WeightsError> {
-        let edge = if kind == ConvKind::Point { 1 } else { 3 };
+        let edge = kind.edge();
         let weight = weights.take(&format!("{name}.weight"), [c_out, c_in, edge, edge])?;
         let bias = weights.take(&format!("{name}.bias"), [c_out])?;
         Ok(Self { weight, bias, kind })
@@ -199,23 +184,10 @@ impl<B: Backend> Conv2d<B> {
     ///
     /// # Shapes
     /// - x: `[batch, in, height, width]`
-    /// - output: `[batch, out, height, width]`, or half the height and width for [`ConvKind::Down`]
+    /// - output: `[batch, out, height, width]`, or the size that its [`ConvKind`] makes
     pub fn forward(&self, x: Tensor<B, 4>) -> Tensor<B, 4> {
-        let (x, stride, padding) = match self.kind {
-            ConvKind::Same => (x, 1, 1),
-            ConvKind::Down => (pad_down(x), 2, 0),
-            ConvKind::Point => (x, 1, 0),
-        };
-        let options = ConvOptions::new([stride; 2], [padding; 2], [1; 2], 1);
-        conv2d(x, self.weight.clone(), Some(self.bias.clone()), options)
+        B::convolve(x, self.weight.clone(), self.bias.clone(), self.kind)
     }
-}
-
-/// Puts zeros below and to the right. By way of F32, which changes no value: the CPU backend pads
-/// with zeros of its own type, and does not write those into BF16.
-fn pad_down<B: Backend>(x: Tensor<B, 4>) -> Tensor<B, 4> {
-    let dtype = x.dtype();
-    x.cast(DType::F32).pad([(0, 1), (0, 1)], PadMode::Constant(0.0)).cast(dtype)
 }
 
 /// Layer norm without weights over the last axis, in f32, cast back.

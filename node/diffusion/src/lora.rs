@@ -121,11 +121,14 @@ impl Delta {
     }
 
     /// `[in, rank]` and `[rank, out]`, the strength in the second.
-    fn tensors<B: Backend>(&self, strength: f32, weight: &Tensor<B, 2>) -> [Tensor<B, 2>; 2] {
-        let (device, dtype) = (weight.device(), weight.dtype());
+    fn tensors<B: Backend>(
+        &self,
+        strength: f32,
+        (device, dtype): (&B::Device, DType),
+    ) -> [Tensor<B, 2>; 2] {
         let tensor = |values: Vec<f32>, shape: &[usize]| {
             let data = TensorData::new(values, [shape[0], shape[1]]);
-            Tensor::<B, 2>::from_data(data, (&device, DType::F32)).cast(dtype).transpose()
+            Tensor::<B, 2>::from_data(data, (device, DType::F32)).cast(dtype).transpose()
         };
         let up = self.up.iter().map(|value| strength * value).collect();
         [tensor(self.down.clone(), &self.down_shape), tensor(up, &self.up_shape)]
@@ -220,14 +223,14 @@ impl<B: Kernels> Pipeline<B> {
         self.lora_bytes = 0;
         let mut layers = self.transformer.linears();
         layers.iter_mut().for_each(|layer| layer.low_rank = None);
-        let widths = layers.iter().map(|layer| (path_of(layer), layer.weight.dims())).collect();
+        let widths = layers.iter().map(|layer| (path_of(layer), layer.widths)).collect();
         let unused = loras.iter().map(|lora| lora.check(&widths)).collect::<Result<Vec<_>, _>>()?;
         let needed = loras.iter().map(Lora::count).sum::<u64>() * self.precision.bytes();
         if let Some(available) = self.work_bytes_max.filter(|available| needed >= *available) {
             return Err(LoraError::Memory { needed, available });
         }
         for layer in layers {
-            layer.low_rank = together(loras, layer);
+            layer.low_rank = together(loras, layer, (&self.device, self.precision.dtype()));
         }
         self.lora_bytes = needed;
         Ok(unused.concat())
@@ -235,16 +238,19 @@ impl<B: Kernels> Pipeline<B> {
 }
 
 /// The path of a layer as [`split_key`] gives it.
-fn path_of<B: Backend>(layer: &Linear<B>) -> String {
+fn path_of<B: Kernels>(layer: &Linear<B>) -> String {
     layer.name.replace('.', "_")
 }
 
 /// What several LoRAs add to one layer: their ranks side by side, so that it costs two products however many they are.
-fn together<B: Backend>(loras: &[Lora], layer: &Linear<B>) -> Option<LowRank<B>> {
+fn together<B: Kernels>(
+    loras: &[Lora],
+    layer: &Linear<B>,
+    place: (&B::Device, DType),
+) -> Option<LowRank<B>> {
     let path = path_of(layer);
-    let pairs = loras
-        .iter()
-        .filter_map(|lora| Some(lora.deltas.get(&path)?.tensors(lora.strength, &layer.weight)));
+    let pairs =
+        loras.iter().filter_map(|lora| Some(lora.deltas.get(&path)?.tensors(lora.strength, place)));
     let (down, up): (Vec<_>, Vec<_>) = pairs.map(|[down, up]| (down, up)).unzip();
     (!down.is_empty()).then(|| LowRank { down: Tensor::cat(down, 1), up: Tensor::cat(up, 0) })
 }

@@ -63,7 +63,7 @@ pub struct Start<B: Backend> {
 pub(crate) type Captions<B> = VecDeque<(Vec<u32>, Arc<RefinedCaption<B>>)>;
 
 /// A model that is ready to draw.
-pub struct Pipeline<B: Backend> {
+pub struct Pipeline<B: Kernels> {
     /// What the model's files say.
     pub config: PipelineConfig,
     /// Prompt to ids.

@@ -121,7 +121,7 @@ impl Known {
 }
 
 /// A picture, or a batch of them, on its way.
-pub struct Run<'a, B: Backend> {
+pub struct Run<'a, B: Kernels> {
     pipeline: &'a Pipeline<B>,
     captions: Vec<Arc<RefinedCaption<B>>>,
     sequence: Sequence<B>,
@@ -216,7 +216,7 @@ impl<B: Kernels> Run<'_, B> {
         let captions: Vec<_> = captions.iter().map(AsRef::as_ref).collect();
         let t = vec![t; captions.len()];
         let transformer = &self.pipeline.transformer;
-        transformer.forward(latents, &t, &captions, sequence, &mut Tap::closed())
+        B::pass(|| transformer.forward(latents, &t, &captions, sequence, &mut Tap::closed()))
     }
 
     /// Steps done so far, skipped ones included.

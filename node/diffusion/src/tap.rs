@@ -7,7 +7,7 @@ use burn::tensor::backend::Backend;
 use burn::tensor::{DType, Tensor};
 
 /// What a tap shows: a name, the shape and the values as f32.
-type Look<'a> = dyn FnMut(&str, Vec<usize>, Vec<f32>) + 'a;
+type Look<'a> = dyn FnMut(&str, Vec<usize>, Vec<f32>) + Send + 'a;
 
 /// A window that may be open.
 pub struct Tap<'a> {

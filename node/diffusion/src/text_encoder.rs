@@ -9,7 +9,6 @@
 //!
 //! Source: transformers `models/qwen3/modeling_qwen3.py`.
 
-use burn::tensor::backend::Backend;
 use burn::tensor::{DType, Int, Tensor, TensorData};
 use burn_flex::{Flex, FlexDevice};
 
@@ -21,7 +20,7 @@ use crate::weights::{Weights, WeightsError};
 
 /// The text encoder, without the layer and the norm that nobody reads.
 #[derive(Debug)]
-pub struct Qwen3Model<B: Backend> {
+pub struct Qwen3Model<B: Kernels> {
     embed_tokens: Tensor<B, 2>,
     layers: Vec<Qwen3DecoderLayer<B>>,
     head_dim: usize,
@@ -108,7 +107,7 @@ impl<B: Kernels> Qwen3Model<B> {
 ///
 /// On the host it leaves 8 GB of a card to the rest; a prompt then takes longer, once.
 #[derive(Debug)]
-pub enum PlacedTextEncoder<B: Backend> {
+pub enum PlacedTextEncoder<B: Kernels> {
     /// Beside the transformer.
     Device(Qwen3Model<B>),
     /// On the CPU; features are copied to the device.
@@ -119,9 +118,9 @@ impl<B: Kernels> PlacedTextEncoder<B> {
     /// As [`Qwen3Model::forward`], wherever it is.
     pub fn forward(&self, ids: &[u32], tap: &mut Tap) -> Tensor<B, 2> {
         match self {
-            Self::Device(model) => model.forward(ids, tap),
+            Self::Device(model) => B::pass(|| model.forward(ids, tap)),
             Self::Host(model, device) => {
-                let features = model.forward(ids, tap);
+                let features = Flex::pass(|| model.forward(ids, tap));
                 let (dims, dtype) = (features.dims(), features.dtype());
                 let data = TensorData::new(values(features), dims);
                 Tensor::<B, 2>::from_data(data, (device, DType::F32)).cast(dtype)
@@ -146,7 +145,7 @@ impl<B: Kernels> PlacedTextEncoder<B> {
 
 /// One decoder layer.
 #[derive(Debug)]
-struct Qwen3DecoderLayer<B: Backend> {
+struct Qwen3DecoderLayer<B: Kernels> {
     input_layernorm: RmsNorm<B>,
     self_attn: Qwen3Attention<B>,
     post_attention_layernorm: RmsNorm<B>,
@@ -202,7 +201,7 @@ impl<B: Kernels> Qwen3DecoderLayer<B> {
 
 /// Causal attention in which several query heads share a key and value head.
 #[derive(Debug)]
-struct Qwen3Attention<B: Backend> {
+struct Qwen3Attention<B: Kernels> {
     q_proj: Linear<B>,
     k_proj: Linear<B>,
     v_proj: Linear<B>,
@@ -250,7 +249,7 @@ impl<B: Kernels> Qwen3Attention<B> {
 
 /// The gated feed-forward layer.
 #[derive(Debug)]
-struct Qwen3MLP<B: Backend> {
+struct Qwen3MLP<B: Kernels> {
     gate_proj: Linear<B>,
     up_proj: Linear<B>,
     down_proj: Linear<B>,

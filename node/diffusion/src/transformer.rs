@@ -84,7 +84,7 @@ fn pad(tokens: usize) -> usize {
 
 /// The denoiser.
 #[derive(Debug)]
-pub struct ZImageTransformer2DModel<B: Backend> {
+pub struct ZImageTransformer2DModel<B: Kernels> {
     config: TransformerConfig,
     /// The layer norm of main block 0 and the others are reachable for the parity check of single
     /// norms.
@@ -170,7 +170,7 @@ impl<B: Kernels> ZImageTransformer2DModel<B> {
         // Pad tokens go on counting, and they are attended to like any other token.
         let rope = self.rope_embedder.rope(&[caption_positions(pad(tokens))], &x.device());
         for (i, block) in self.context_refiner.iter().enumerate() {
-            x = block.forward(x, None, &rope, &Mask::None, &mut Tap::closed());
+            x = B::pass(|| block.forward(x, None, &rope, &Mask::None, &mut Tap::closed()));
             tap.see(|| format!("context_refiner.{i}"), &x);
         }
         RefinedCaption { tokens: x }
@@ -452,7 +452,7 @@ fn see_padded<B: Backend>(tap: &mut Tap, name: &str, rows: &Tensor<B, 2>) {
 
 /// Turns a time into the vector that scales and gates the blocks.
 #[derive(Debug)]
-struct TimestepEmbedder<B: Backend> {
+struct TimestepEmbedder<B: Kernels> {
     mlp_0: Linear<B>,
     mlp_2: Linear<B>,
 }
@@ -548,7 +548,7 @@ impl RopeEmbedder {
 
 /// One block; `adaLN_modulation` is absent in the context refiner.
 #[derive(Debug)]
-struct ZImageTransformerBlock<B: Backend> {
+struct ZImageTransformerBlock<B: Kernels> {
     attention: Attention<B>,
     feed_forward: FeedForward<B>,
     attention_norm1: RmsNorm<B>,
@@ -661,7 +661,7 @@ fn gated<B: Backend>(x: Tensor<B, 3>, branch: Option<&Branch<B>>) -> Tensor<B, 3
 
 /// Multi-head attention with normalised queries and keys.
 #[derive(Debug)]
-struct Attention<B: Backend> {
+struct Attention<B: Kernels> {
     to_q: Linear<B>,
     to_k: Linear<B>,
     to_v: Linear<B>,
@@ -704,7 +704,7 @@ impl<B: Kernels> Attention<B> {
 
 /// The gated feed-forward layer.
 #[derive(Debug)]
-struct FeedForward<B: Backend> {
+struct FeedForward<B: Kernels> {
     w1: Linear<B>,
     w2: Linear<B>,
     w3: Linear<B>,
@@ -734,7 +734,7 @@ impl<B: Kernels> FeedForward<B> {
 
 /// From the stream to patches.
 #[derive(Debug)]
-struct FinalLayer<B: Backend> {
+struct FinalLayer<B: Kernels> {
     linear: Linear<B>,
     adaln_modulation_1: Linear<B>,
 }

@@ -1,18 +1,29 @@
 //! The CPU's own paths, for `burn-flex` in f32; other types take the plain path.
 //!
 //! burn-flex composes norms, rotations and activations of several operations, each a pass over
-//! memory and most of them on one thread. Here each is one pass.
+//! memory and most of them on one thread. Here each is one pass, in the widest vectors that the
+//! processor has; closures get those only where they are inlined, hence the attributes. Linear layers,
+//! attention and convolutions share one matrix product.
 //!
 //! The result must not depend on the number of threads or on other load, or a job that is run again
 //! on the same kind of machine would give other bytes. So work is cut at fixed places, and every sum
 //! is taken inside one piece, in a fixed order. For the same reason the exponential is our own: the
 //! system's differs between versions.
 
+mod attention;
+mod convolution;
+mod panels;
+mod product;
+
 use burn::tensor::{Bytes, DType, Shape, Tensor, TensorPrimitive};
 use burn_flex::{Flex, FlexTensor, Layout};
+use pulp::Arch;
 use rayon::prelude::*;
 
-use super::{Kernels, Mask, Pairs, Rope, Then, plain};
+use self::attention::Hidden;
+use self::convolution::Convolution;
+use self::panels::Panels;
+use super::{ConvKind, Kernels, Mask, Pairs, Rope, Then, plain};
 
 /// Values that one task works on; fixed, so that nothing depends on the number of threads.
 const TASK_VALUES: usize = 1 << 14;
@@ -20,7 +31,59 @@ const TASK_VALUES: usize = 1 << 14;
 /// Sums kept beside each other, which the compiler makes vectors of.
 const LANES: usize = 16;
 
+/// The weight of a linear layer on the CPU.
+#[derive(Debug, Clone)]
+pub enum Matrix {
+    /// Of f32.
+    Panels(Panels),
+    /// Of another type, or only imagined. `[in, out]`
+    Plain(Tensor<Flex, 2>),
+}
+
 impl Kernels for Flex {
+    type Matrix = Matrix;
+
+    fn matrix(weight: Tensor<Self, 2>) -> Matrix {
+        let [d_out, d_in] = weight.dims();
+        if weight.dtype() != DType::F32 || d_in == 0 {
+            return Matrix::Plain(weight.transpose());
+        }
+        Matrix::Panels(Panels::new(Values::of(weight).slice(), [d_in, d_out], [1, d_in]))
+    }
+
+    fn project(x: Tensor<Self, 2>, weight: &Matrix) -> Tensor<Self, 2> {
+        match weight {
+            Matrix::Plain(weight) => x.matmul(weight.clone()),
+            Matrix::Panels(weight) => {
+                let shape = [x.dims()[0], weight.columns];
+                tensor(weight.linear(Values::of(x).slice()), shape.into())
+            }
+        }
+    }
+
+    // On a thread of the pool: from outside each kernel would wake one, sleep, and be woken.
+    fn pass<T: Send>(kernels: impl FnOnce() -> T + Send) -> T {
+        rayon::scope(|_| kernels())
+    }
+
+    fn convolve(
+        x: Tensor<Self, 4>,
+        weight: Tensor<Self, 4>,
+        bias: Tensor<Self, 1>,
+        kind: ConvKind,
+    ) -> Tensor<Self, 4> {
+        if x.dtype() != DType::F32 || kind == ConvKind::Down {
+            return plain::convolve(x, weight, bias, kind);
+        }
+        let (dims, weight, bias) = (x.dims(), Values::of(weight), Values::of(bias));
+        let convolution = match kind {
+            ConvKind::Up => Convolution::doubling(weight.slice(), bias.slice()),
+            _ => Convolution::same(weight.slice(), kind.edge(), bias.slice()),
+        };
+        let (output, shape) = convolution.apply(Values::of(x).slice(), dims);
+        tensor(output, shape.into())
+    }
+
     fn rms_norm<const D: usize>(
         x: Tensor<Self, D>,
         weight: Tensor<Self, 1>,
@@ -31,13 +94,18 @@ impl Kernels for Flex {
         }
         let weight = Values::of(weight);
         let (weight, dim) = (weight.slice(), weight.slice().len());
-        map_rows(x, dim, |row, out| {
-            let square = sum(row, |v| v * v) / dim as f64;
-            let factor = (1.0 / (square + eps).sqrt()) as f32;
-            for ((y, x), w) in out.iter_mut().zip(row).zip(weight) {
-                *y = x * factor * w;
-            }
-        })
+        map_rows(
+            x,
+            dim,
+            #[inline(always)]
+            |_, row, out| {
+                let square = sum(row, |v| v * v) / dim as f64;
+                let factor = (1.0 / (square + eps).sqrt()) as f32;
+                for ((y, x), w) in out.iter_mut().zip(row).zip(weight) {
+                    *y = x * factor * w;
+                }
+            },
+        )
     }
 
     fn rotate(x: Tensor<Self, 4>, rope: &Rope<Self>, pairs: Pairs) -> Tensor<Self, 4> {
@@ -52,20 +120,18 @@ impl Kernels for Flex {
         // The angles of one item serve a whole batch.
         let rows = cos.len() / half;
         debug_assert!(rows == tokens || rows == dims[0] * tokens);
-        map_indexed(x, heads * head_dim, |token, row, out| {
-            let at = token % rows * half;
-            let (cos, sin) = (&cos[at..at + half], &sin[at..at + half]);
-            for (row, out) in row.chunks_exact(head_dim).zip(out.chunks_exact_mut(head_dim)) {
-                for j in 0..half {
-                    let (i, k) = match pairs {
-                        Pairs::Adjacent => (2 * j, 2 * j + 1),
-                        Pairs::Halves => (j, j + half),
-                    };
-                    out[i] = row[i] * cos[j] - row[k] * sin[j];
-                    out[k] = row[i] * sin[j] + row[k] * cos[j];
+        map_rows(
+            x,
+            heads * head_dim,
+            #[inline(always)]
+            |token, row, out| {
+                let at = token % rows * half;
+                let (cos, sin) = (&cos[at..at + half], &sin[at..at + half]);
+                for (row, out) in row.chunks_exact(head_dim).zip(out.chunks_exact_mut(head_dim)) {
+                    turn(row, cos, sin, pairs, out);
                 }
-            }
-        })
+            },
+        )
     }
 
     fn attend(
@@ -78,28 +144,39 @@ impl Kernels for Flex {
             return plain::attend(q, k, v, mask);
         }
         let [batch, tokens, heads, head_dim] = q.dims();
-        let k = plain::repeat_heads(k, heads).permute([0, 2, 3, 1]);
-        let v = plain::repeat_heads(v, heads).swap_dims(1, 2);
-        let keys = k.dims()[3];
-        let scale = (1.0 / (head_dim as f64).sqrt()) as f32;
-        // By the shapes alone, so that no answer depends on threads or memory.
-        let rows = (SCORES_MAX / (batch * heads * keys)).clamp(1, tokens);
-        let mut parts = Vec::new();
-        for start in (0..tokens).step_by(rows) {
-            let length = rows.min(tokens - start);
-            let part = q.clone().narrow(1, start, length).swap_dims(1, 2);
-            let sight = Sight { mask: Hidden::of(mask), start, length, heads };
-            let shares = softmax(part.matmul(k.clone()), scale, &sight);
-            parts.push(shares.matmul(v.clone()));
+        let [_, keys, kv_heads, _] = k.dims();
+        let inputs = [q, k, v].map(Values::of);
+        let marks: Vec<bool> = match mask {
+            Mask::Keys(marks) => marks.to_data().iter().collect(),
+            Mask::None | Mask::Causal => Vec::new(),
+        };
+        let mut output = vec![0.0; batch * tokens * heads * head_dim];
+        for (item, output) in output.chunks_mut(tokens * heads * head_dim).enumerate() {
+            let hidden = match mask {
+                Mask::None => Hidden::None,
+                Mask::Causal => Hidden::Later,
+                Mask::Keys(_) => Hidden::Marked(&marks[item * keys..][..keys]),
+            };
+            let inputs = inputs.each_ref().map(|input| input.item(item));
+            attention::attend(inputs, [heads, kv_heads, head_dim], hidden, output);
         }
-        Tensor::cat(parts, 2).swap_dims(1, 2).reshape([batch, tokens, heads * head_dim])
+        tensor(output, [batch, tokens, heads * head_dim].into())
     }
 
     fn silu<const D: usize>(x: Tensor<Self, D>) -> Tensor<Self, D> {
         if x.dtype() != DType::F32 {
             return plain::silu(x);
         }
-        map_rows(x, 1, |x, y| y.iter_mut().zip(x).for_each(|(y, x)| *y = silu(*x)))
+        map_rows(
+            x,
+            TASK_VALUES,
+            #[inline(always)]
+            |_, x, y| {
+                for (y, x) in y.iter_mut().zip(x) {
+                    *y = silu(*x);
+                }
+            },
+        )
     }
 
     fn swiglu<const D: usize>(gate: Tensor<Self, D>, up: Tensor<Self, D>) -> Tensor<Self, D> {
@@ -108,11 +185,16 @@ impl Kernels for Flex {
         }
         let up = Values::of(up);
         let up = up.slice();
-        map_indexed(gate, 1, |start, gate, out| {
-            for ((y, gate), up) in out.iter_mut().zip(gate).zip(&up[start..]) {
-                *y = silu(*gate) * up;
-            }
-        })
+        map_rows(
+            gate,
+            TASK_VALUES,
+            #[inline(always)]
+            |piece, gate, out| {
+                for ((y, gate), up) in out.iter_mut().zip(gate).zip(&up[piece * TASK_VALUES..]) {
+                    *y = silu(*gate) * up;
+                }
+            },
+        )
     }
 
     fn group_norm(
@@ -128,109 +210,53 @@ impl Kernels for Flex {
         let [_, channels, height, width] = x.dims();
         let (pixels, members) = (height * width, channels / groups);
         let (weight, bias) = (Values::of(weight), Values::of(bias));
-        let (weight, bias) = (weight.slice(), bias.slice());
-        let input = Values::of(x);
-        let mut output = vec![0.0; input.slice().len()];
-        let pieces = input.slice().par_chunks(members * pixels);
-        pieces.zip(output.par_chunks_mut(members * pixels)).enumerate().for_each(|(i, (x, y))| {
-            let count = (members * pixels) as f64;
-            let mean = sum(x, |v| v) / count;
-            let centre = mean as f32;
-            let variance = sum(x, |v| (v - centre) * (v - centre)) / count;
-            let factor = (1.0 / (variance + eps).sqrt()) as f32;
-            let first = i % groups * members;
-            let channel_pieces = x.chunks_exact(pixels).zip(y.chunks_exact_mut(pixels));
-            for (channel, (x, y)) in (first..).zip(channel_pieces) {
-                let (scale, shift) = (factor * weight[channel], bias[channel]);
-                let normal = |x: &f32| (x - centre) * scale + shift;
-                match then {
-                    Then::Nothing => y.iter_mut().zip(x).for_each(|(y, x)| *y = normal(x)),
-                    Then::Silu => y.iter_mut().zip(x).for_each(|(y, x)| *y = silu(normal(x))),
-                }
-            }
-        });
-        tensor(output, input.shape)
+        map_rows(
+            x,
+            members * pixels,
+            #[inline(always)]
+            |group, x, out| {
+                let affine =
+                    [&weight, &bias].map(|all| &all.slice()[group % groups * members..][..members]);
+                normalise(x, affine, eps, then, out);
+            },
+        )
     }
 }
 
-/// Scores that are held at once: 16 MB, whatever the size of the picture.
-const SCORES_MAX: usize = 1 << 22;
-
-/// Keys that are not seen, on the host.
-enum Hidden {
-    None,
-    Later,
-    /// `[batch * keys]`
-    Marked(Vec<bool>),
-}
-
-impl Hidden {
-    fn of(mask: &Mask<Flex>) -> Self {
-        match mask {
-            Mask::None => Self::None,
-            Mask::Causal => Self::Later,
-            Mask::Keys(marks) => Self::Marked(marks.clone().into_data().iter::<bool>().collect()),
+/// Turns the pairs of one head.
+#[inline(always)]
+fn turn(x: &[f32], cos: &[f32], sin: &[f32], pairs: Pairs, out: &mut [f32]) {
+    let turned = |[a, b]: [f32; 2], j: usize| [a * cos[j] - b * sin[j], a * sin[j] + b * cos[j]];
+    let half = cos.len();
+    match pairs {
+        Pairs::Adjacent => {
+            let (x, out) = (&x.as_chunks().0[..half], &mut out.as_chunks_mut().0[..half]);
+            for j in 0..half {
+                out[j] = turned(x[j], j);
+            }
         }
-    }
-}
-
-/// What the rows of a matrix of scores, `[batch, heads, length, keys]`, see.
-struct Sight {
-    mask: Hidden,
-    /// The query of the first row.
-    start: usize,
-    length: usize,
-    heads: usize,
-}
-
-impl Sight {
-    /// Sets what a row does not see to nothing at all.
-    fn hide(&self, row: usize, scores: &mut [f32]) {
-        match &self.mask {
-            Hidden::None => {}
-            Hidden::Later => {
-                let query = self.start + row % self.length;
-                scores[query + 1..].fill(f32::NEG_INFINITY);
-            }
-            Hidden::Marked(marks) => {
-                let item = row / self.length / self.heads;
-                let marks = &marks[item * scores.len()..][..scores.len()];
-                for (score, _) in scores.iter_mut().zip(marks).filter(|(_, hidden)| **hidden) {
-                    *score = f32::NEG_INFINITY;
-                }
+        Pairs::Halves => {
+            for j in 0..half {
+                [out[j], out[j + half]] = turned([x[j], x[j + half]], j);
             }
         }
     }
 }
 
-/// Shares of each row: `softmax(scale · scores)` over what it sees.
-fn softmax(scores: Tensor<Flex, 4>, scale: f32, sight: &Sight) -> Tensor<Flex, 4> {
-    let keys = scores.dims()[3];
-    map_indexed(scores, keys, |row, scores, shares| {
-        shares.copy_from_slice(scores);
-        sight.hide(row, shares);
-        let most = largest(shares);
-        for share in shares.iter_mut() {
-            // What is hidden is infinitely far below, and the exponential stops short of nothing.
-            let below = (*share - most) * scale;
-            *share = if below < -87.0 { 0.0 } else { exp(below) };
-        }
-        let factor = (1.0 / sum(shares, |share| share)) as f32;
-        shares.iter_mut().for_each(|share| *share *= factor);
-    })
-}
-
-/// The largest value, in lanes.
-fn largest(values: &[f32]) -> f32 {
-    let larger = |a: f32, b: f32| if b > a { b } else { a };
-    let mut lanes = [f32::NEG_INFINITY; LANES];
-    let (whole, rest) = values.as_chunks::<LANES>();
-    for chunk in whole {
-        for (lane, value) in lanes.iter_mut().zip(chunk) {
-            *lane = larger(*lane, *value);
+/// Normalises one group, which has as many channels as there are weights.
+#[inline(always)]
+fn normalise(x: &[f32], [weight, bias]: [&[f32]; 2], eps: f64, then: Then, out: &mut [f32]) {
+    let (count, pixels) = (x.len() as f64, x.len() / weight.len());
+    let mean = (sum(x, |v| v) / count) as f32;
+    let variance = sum(x, |v| (v - mean) * (v - mean)) / count;
+    let factor = (1.0 / (variance + eps).sqrt()) as f32;
+    for (channel, (x, out)) in x.chunks(pixels).zip(out.chunks_mut(pixels)).enumerate() {
+        let (scale, shift) = (factor * weight[channel], bias[channel]);
+        for (y, x) in out.iter_mut().zip(x) {
+            let normal = (x - mean) * scale + shift;
+            *y = if then == Then::Silu { silu(normal) } else { normal };
         }
     }
-    lanes.iter().chain(rest).copied().fold(f32::NEG_INFINITY, larger)
 }
 
 /// The values of a tensor, in order, shared where they already lie so.
@@ -248,6 +274,12 @@ impl Values {
     fn slice(&self) -> &[f32] {
         self.held.storage()
     }
+
+    /// Those of one item of the batch.
+    fn item(&self, item: usize) -> &[f32] {
+        let length = self.slice().len() / self.shape[0];
+        &self.slice()[item * length..][..length]
+    }
 }
 
 fn tensor<const D: usize>(values: Vec<f32>, shape: Shape) -> Tensor<Flex, D> {
@@ -255,17 +287,8 @@ fn tensor<const D: usize>(values: Vec<f32>, shape: Shape) -> Tensor<Flex, D> {
     Tensor::from_primitive(TensorPrimitive::Float(FlexTensor::new(bytes, layout, DType::F32)))
 }
 
-/// Maps each row of `width` values; with a width of 1, whole pieces.
+/// Maps each row of `width` values, which is told with its number.
 fn map_rows<const D: usize>(
-    x: Tensor<Flex, D>,
-    width: usize,
-    map: impl Fn(&[f32], &mut [f32]) + Sync,
-) -> Tensor<Flex, D> {
-    map_indexed(x, width, |_, row, out| map(row, out))
-}
-
-/// Maps each row of `width` values by its index; with a width of 1, whole pieces by their start.
-fn map_indexed<const D: usize>(
     x: Tensor<Flex, D>,
     width: usize,
     map: impl Fn(usize, &[f32], &mut [f32]) + Sync,
@@ -275,18 +298,42 @@ fn map_indexed<const D: usize>(
     let rows = (TASK_VALUES / width).max(1);
     let pieces = input.slice().par_chunks(rows * width).zip(output.par_chunks_mut(rows * width));
     pieces.enumerate().for_each(|(i, (x, y))| {
-        if width == 1 {
-            map(i * rows, x, y);
-            return;
-        }
-        for (j, (x, y)) in x.chunks_exact(width).zip(y.chunks_exact_mut(width)).enumerate() {
-            map(i * rows + j, x, y);
-        }
+        vectorised(
+            #[inline(always)]
+            || {
+                for (j, (x, y)) in x.chunks(width).zip(y.chunks_mut(width)).enumerate() {
+                    map(i * rows + j, x, y);
+                }
+            },
+        );
     });
     tensor(output, input.shape)
 }
 
+/// Runs a closure as compiled for the widest vectors of the processor.
+///
+/// The bound matters: a closure that could be called twice is reached through a shim, which is not inlined.
+fn vectorised(work: impl FnOnce()) {
+    Arch::new().dispatch(work);
+}
+
+/// Cuts rows of `width` values into numbered strips of `columns`, for tasks that each write a part of every row.
+fn strips(
+    values: &mut [f32],
+    width: usize,
+    columns: usize,
+) -> impl ParallelIterator<Item = (usize, Vec<&mut [f32]>)> {
+    let rows = values.len() / width;
+    let mut strips: Vec<_> =
+        (0..width.div_ceil(columns)).map(|_| Vec::with_capacity(rows)).collect();
+    for row in values.chunks_mut(width) {
+        strips.iter_mut().zip(row.chunks_mut(columns)).for_each(|(strip, part)| strip.push(part));
+    }
+    strips.into_par_iter().enumerate().with_max_len(1)
+}
+
 /// Sums `term` of all values: lanes of f32 over short stretches, those in f64.
+#[inline(always)]
 fn sum(values: &[f32], term: impl Fn(f32) -> f32) -> f64 {
     let mut total = 0.0;
     for stretch in values.chunks(64 * LANES) {
@@ -306,6 +353,7 @@ fn sum(values: &[f32], term: impl Fn(f32) -> f32) -> f64 {
     total
 }
 
+#[inline(always)]
 fn silu(x: f32) -> f32 {
     x / (1.0 + exp(-x))
 }
@@ -314,6 +362,7 @@ fn silu(x: f32) -> f32 {
 ///
 /// x = n ln 2 + r, and `e^r` is a polynomial: the one of Cephes' `expf`. No branch, so that loops
 /// over it become vector code, and no fused multiplication, so that every machine gives these bits.
+#[inline(always)]
 fn exp(x: f32) -> f32 {
     // Adding and taking away 1.5 · 2^23 rounds to a whole number.
     const ROUND: f32 = 12_582_912.0;
@@ -391,6 +440,29 @@ mod tests {
     }
 
     #[test]
+    fn a_linear_layer_means_what_the_plain_one_does() {
+        for [rows, d_in, d_out] in [[1, 1, 1], [7, 33, 64], [203, 300, 150]] {
+            let (x, weight) = (random(1, [rows, d_in]), random(2, [d_out, d_in]).mul_scalar(0.03));
+            let plain = x.clone().matmul(weight.clone().transpose());
+            assert_near(Flex::project(x, &Flex::matrix(weight)), plain);
+        }
+    }
+
+    #[test]
+    fn convolutions_mean_what_the_plain_ones_do() {
+        // Less than a block, exactly one, and several with a rest each way.
+        for dims in [[1, 1, 1, 1], [2, 3, 2, 5], [1, 4, 8, 64], [2, 21, 19, 131]] {
+            for kind in [ConvKind::Same, ConvKind::Up, ConvKind::Point] {
+                let weight = random(2, [7, dims[1], kind.edge(), kind.edge()]).mul_scalar(0.03);
+                let [ours, plain] = [Flex::convolve, plain::convolve::<Flex>].map(|convolve| {
+                    convolve(random(1, dims), weight.clone(), random(3, [7]), kind)
+                });
+                assert_near(ours, plain);
+            }
+        }
+    }
+
+    #[test]
     fn attention_means_what_the_plain_one_does() {
         let key_marks = |batch: usize, keys: usize| {
             let marks: Vec<bool> = (0..batch * keys).map(|i| i % keys > 20 + i / keys).collect();
@@ -409,9 +481,8 @@ mod tests {
 
     #[test]
     fn attention_in_parts_is_the_whole() {
-        // More scores than are held at once, and a last part that is shorter.
+        // More queries than a task has, and a last part that is shorter.
         let [q, k, v] = [12, 13, 14].map(|seed| random(seed, [1, 2100, 1, 8]));
-        const { assert!(2100 * 2100 > SCORES_MAX) };
         for mask in [Mask::None, Mask::Causal] {
             let plain = plain::attend(q.clone(), k.clone(), v.clone(), &mask);
             assert_near(Flex::attend(q.clone(), k.clone(), v.clone(), &mask), plain);

@@ -1,11 +1,38 @@
 //! Each kernel in plain burn operations: what it means, and what a backend without its own does.
 
 use burn::tensor::backend::Backend;
-use burn::tensor::module::attention;
-use burn::tensor::ops::AttentionModuleOptions;
+use burn::tensor::module::{attention, conv2d, interpolate};
+use burn::tensor::ops::{
+    AttentionModuleOptions, ConvOptions, InterpolateMode, InterpolateOptions, PadMode,
+};
 use burn::tensor::{DType, Tensor, activation};
 
-use super::{Mask, Pairs, Rope, Then};
+use super::{ConvKind, Mask, Pairs, Rope, Then};
+
+/// As [`super::Kernels::convolve`].
+pub fn convolve<B: Backend>(
+    x: Tensor<B, 4>,
+    weight: Tensor<B, 4>,
+    bias: Tensor<B, 1>,
+    kind: ConvKind,
+) -> Tensor<B, 4> {
+    let [_, _, height, width] = x.dims();
+    let nearest = InterpolateOptions::new(InterpolateMode::Nearest);
+    let (x, stride, padding) = match kind {
+        ConvKind::Same => (x, 1, 1),
+        ConvKind::Down => (pad_down(x), 2, 0),
+        ConvKind::Up => (interpolate(x, [2 * height, 2 * width], nearest), 1, 1),
+        ConvKind::Point => (x, 1, 0),
+    };
+    conv2d(x, weight, Some(bias), ConvOptions::new([stride; 2], [padding; 2], [1; 2], 1))
+}
+
+/// Puts zeros below and to the right. By way of F32, which changes no value: the CPU backend pads
+/// with zeros of its own type, and does not write those into BF16.
+fn pad_down<B: Backend>(x: Tensor<B, 4>) -> Tensor<B, 4> {
+    let dtype = x.dtype();
+    x.cast(DType::F32).pad([(0, 1), (0, 1)], PadMode::Constant(0.0)).cast(dtype)
+}
 
 /// As [`super::Kernels::rms_norm`].
 pub fn rms_norm<B: Backend, const D: usize>(
@@ -74,7 +101,7 @@ pub fn attend<B: Backend>(
 const QUERY_ROWS_MAX: usize = 8192;
 
 /// Repeats each key or value head for the query heads that share it.
-pub(super) fn repeat_heads<B: Backend>(x: Tensor<B, 4>, heads: usize) -> Tensor<B, 4> {
+fn repeat_heads<B: Backend>(x: Tensor<B, 4>, heads: usize) -> Tensor<B, 4> {
     let [batch, tokens, kv_heads, head_dim] = x.dims();
     if kv_heads == heads {
         return x;

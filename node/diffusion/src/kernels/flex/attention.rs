@@ -1,0 +1,101 @@
+//! Attention for a few queries of one head at a time, so that there is never a whole matrix of scores.
+
+use rayon::prelude::*;
+
+use super::panels::Panels;
+use super::product::Rows;
+use super::{LANES, exp, strips, sum, vectorised};
+
+/// Queries of one task. Their scores take 13 MB with the autoencoder's 65,536 keys at 2048×2048.
+const QUERIES: usize = 48;
+
+/// Keys that are not seen.
+#[derive(Clone, Copy)]
+pub(super) enum Hidden<'a> {
+    None,
+    Later,
+    /// `[keys]`
+    Marked(&'a [bool]),
+}
+
+/// Attends within one item of a batch.
+///
+/// # Shapes
+/// - q, output: `[tokens, heads, head_dim]`; k, v: `[keys, kv_heads, head_dim]`
+pub(super) fn attend(
+    [q, k, v]: [&[f32]; 3],
+    [heads, kv_heads, head_dim]: [usize; 3],
+    hidden: Hidden,
+    output: &mut [f32],
+) {
+    let (width, kv_width) = (heads * head_dim, kv_heads * head_dim);
+    let (keys, scale) = (k.len() / kv_width, (1.0 / (head_dim as f64).sqrt()) as f32);
+    let lay_out = |head: usize| {
+        let k = Panels::new(&k[head * head_dim..], [head_dim, keys], [1, kv_width]);
+        (k, Panels::new(&v[head * head_dim..], [keys, head_dim], [kv_width, 1]))
+    };
+    let laid_out: Vec<_> = (0..kv_heads).into_par_iter().map(lay_out).collect();
+    output.par_chunks_mut(QUERIES * width).enumerate().for_each(|(task, output)| {
+        strips(output, width, head_dim).for_each(|(head, rows)| {
+            let (k, v) = &laid_out[head / (heads / kv_heads)];
+            let (first, count) = (task * QUERIES, rows.len());
+            let values = &q[first * width + head * head_dim..];
+            let mut scores = k.product(Rows { values, count, stride: width });
+            for (query, scores) in (first..).zip(scores.chunks_exact_mut(k.stride())) {
+                let scores = &mut scores[..keys];
+                hidden.hide(query, scores);
+                vectorised(
+                    #[inline(always)]
+                    || softmax(scores, scale),
+                );
+            }
+            let out = v.product(Rows { values: &scores, count, stride: k.stride() });
+            for (row, out) in rows.into_iter().zip(out.chunks_exact(v.stride())) {
+                row.copy_from_slice(&out[..head_dim]);
+            }
+        });
+    });
+}
+
+impl Hidden<'_> {
+    /// Sets what a query does not see to nothing at all.
+    fn hide(self, query: usize, scores: &mut [f32]) {
+        match self {
+            Hidden::None => {}
+            Hidden::Later => scores[query + 1..].fill(f32::NEG_INFINITY),
+            Hidden::Marked(marks) => {
+                for (score, _) in scores.iter_mut().zip(marks).filter(|(_, hidden)| **hidden) {
+                    *score = f32::NEG_INFINITY;
+                }
+            }
+        }
+    }
+}
+
+/// scores → `softmax(scale · scores)`
+#[inline(always)]
+fn softmax(scores: &mut [f32], scale: f32) {
+    let most = largest(scores);
+    for score in scores.iter_mut() {
+        // A share below e^-50 changes no sum, and its products may be subnormal, which takes a hundred times as long.
+        let below = (*score - most) * scale;
+        let share = exp(below.clamp(-50.0, 0.0));
+        *score = if below < -50.0 { 0.0 } else { share };
+    }
+    let factor = (1.0 / sum(scores, |share| share)) as f32;
+    scores.iter_mut().for_each(|share| *share *= factor);
+}
+
+/// The largest value, in lanes.
+#[inline(always)]
+fn largest(values: &[f32]) -> f32 {
+    let larger = |a: f32, b: f32| if b > a { b } else { a };
+    let mut lanes = [f32::NEG_INFINITY; LANES];
+    let (whole, rest) = values.as_chunks::<LANES>();
+    for chunk in whole {
+        for (lane, value) in lanes.iter_mut().zip(chunk) {
+            *lane = larger(*lane, *value);
+        }
+    }
+    lanes.iter().chain(rest).copied().fold(f32::NEG_INFINITY, larger)
+}

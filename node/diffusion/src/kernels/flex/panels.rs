@@ -1,0 +1,80 @@
+//! A right factor that is laid out once for many products: the weight of a linear layer, the keys or values of a head.
+
+use aligned_vec::AVec;
+use rayon::prelude::*;
+
+use super::product::{Product, Rows, zeros};
+use super::{LANES, strips};
+
+/// Columns of a panel: those of the widest tile.
+const PANEL: usize = 4 * LANES;
+
+/// Rows of one task.
+const TASK_ROWS: usize = 96;
+
+/// A matrix in the order in which a product reads it.
+#[derive(Debug, Clone)]
+pub struct Panels {
+    /// `[panels, rows, PANEL]`; the last panel is filled up with zeros.
+    values: AVec<f32>,
+    /// Where each row of a panel begins.
+    starts: Vec<usize>,
+    pub(super) columns: usize,
+}
+
+impl Panels {
+    /// Lays out the matrix that has `source[row * strides[0] + column * strides[1]]`.
+    pub(super) fn new(source: &[f32], [rows, columns]: [usize; 2], strides: [usize; 2]) -> Self {
+        let mut values = zeros(rows * columns.next_multiple_of(PANEL));
+        values.par_chunks_mut(rows * PANEL).enumerate().for_each(|(panel, values)| {
+            let first = panel * PANEL;
+            for (row, values) in values.chunks_exact_mut(PANEL).enumerate() {
+                let source = &source[row * strides[0] + first * strides[1]..];
+                for (column, value) in values[..PANEL.min(columns - first)].iter_mut().enumerate() {
+                    *value = source[column * strides[1]];
+                }
+            }
+        });
+        Self { values, starts: (0..rows).map(|row| row * PANEL).collect(), columns }
+    }
+
+    /// `x · self`, on all threads.
+    ///
+    /// # Shapes
+    /// - x: `[count, rows]`; output: `[count, columns]`
+    pub(super) fn linear(&self, x: &[f32]) -> Vec<f32> {
+        let stride = self.starts.len();
+        let mut output = vec![0.0; x.len() / stride * self.columns];
+        let tasks = output.par_chunks_mut(TASK_ROWS * self.columns);
+        tasks.zip(x.par_chunks(TASK_ROWS * stride)).for_each(|(output, values)| {
+            let left = Rows { values, count: values.len() / stride, stride };
+            strips(output, self.columns, PANEL).for_each(|(panel, rows)| {
+                let mut out = zeros(left.count * PANEL);
+                self.add_panel(panel, left, &mut out, PANEL);
+                for (row, out) in rows.into_iter().zip(out.chunks_exact(PANEL)) {
+                    row.copy_from_slice(&out[..row.len()]);
+                }
+            });
+        });
+        output
+    }
+
+    /// `left · self`, on this thread; rows begin [`Panels::stride`] apart.
+    pub(super) fn product(&self, left: Rows) -> AVec<f32> {
+        let mut out = zeros(left.count * self.stride());
+        for panel in 0..self.columns.div_ceil(PANEL) {
+            self.add_panel(panel, left, &mut out[panel * PANEL..], self.stride());
+        }
+        out
+    }
+
+    pub(super) fn stride(&self) -> usize {
+        self.columns.next_multiple_of(LANES)
+    }
+
+    fn add_panel(&self, panel: usize, left: Rows, out: &mut [f32], out_stride: usize) {
+        let right = &self.values[panel * self.starts.len() * PANEL..];
+        let columns = PANEL.min(self.stride() - panel * PANEL);
+        Product { left, right, starts: &self.starts, columns, out, out_stride }.add();
+    }
+}
