@@ -73,49 +73,71 @@ pub(super) async fn run(context: &Context, args: SubmitArgs) -> Result<Exit, Fai
 async fn send(
     context: &Context,
     client: &Client,
-    mut batch: &[Numbered],
+    batch: &[Numbered],
     tally: &mut Tally,
 ) -> Result<(), Failure> {
     let patience = context.connection.timeout.unwrap_or(PATIENCE_CHANGE);
-    let mut moved = Instant::now();
-    loop {
-        let wanted: Vec<Submission> = batch.iter().map(|(_, wanted)| wanted.clone()).collect();
-        let outcomes = client.submit_batch(&wanted).await;
-        let outcomes = outcomes.map_err(|error| tally.so_far(Failure::from(error)))?;
-        let before = tally.jobs;
-        let Some((left, message)) = tell(context, batch, outcomes, tally)? else { return Ok(()) };
-        batch = left;
-        if tally.jobs > before {
-            moved = Instant::now();
+    let (mut untold, mut moved) = (Untold::new(), Instant::now());
+    let mut waiting: Vec<&Numbered> = batch.iter().collect();
+    let failure = loop {
+        let wanted: Vec<Submission> = waiting.iter().map(|(_, wanted)| wanted.clone()).collect();
+        let outcomes = match client.submit_batch(&wanted).await {
+            Ok(outcomes) => outcomes,
+            Err(error) => break Failure::from(error),
+        };
+        let mut full = None;
+        for (line, outcome) in std::mem::take(&mut waiting).into_iter().zip(outcomes) {
+            match &outcome {
+                BatchOutcome::Refused(refusal) if refusal.kind == RefusalKind::Full => {
+                    full.get_or_insert_with(|| (line.0, refusal.message.clone()));
+                    waiting.push(line);
+                }
+                _ => moved = Instant::now(),
+            }
+            untold.insert(line.0, (&line.1, outcome));
         }
+        // Ids are printed in the order of their lines.
+        let Some((first, message)) = full else { return tell(context, untold, tally) };
+        let behind = untold.split_off(&first);
+        tell(context, std::mem::replace(&mut untold, behind), tally)?;
+        let ahead = accepted(&untold);
         if moved.elapsed() >= patience {
-            let exit = if tally.accepted > 0 { Exit::Partial } else { Exit::Unavailable };
-            return Err(tally.so_far(Failure::new(exit, message)));
+            let is_partial = tally.accepted > 0 || !ahead.is_empty();
+            break Failure::new(
+                if is_partial { Exit::Partial } else { Exit::Unavailable },
+                message,
+            );
         }
-        context.say_on_interrupt(tally.words());
+        context.say_on_interrupt(match ahead.is_empty() {
+            true => tally.words(),
+            false => {
+                format!("{}; but leave out lines {ahead:?}, which were accepted", tally.words())
+            }
+        });
         sleep(ROOM_PAUSE).await;
-    }
+    };
+    // Other tenants' lines may have found room. Whoever went on before those would have them drawn twice.
+    let last = accepted(&untold).pop();
+    untold.retain(|line, _| Some(*line) <= last);
+    tell(context, untold, tally)?;
+    Err(tally.so_far(failure))
 }
 
-/// Tells what became of a batch, up to the first line for which there was no room: that one and those behind it are
-/// returned, with the peer's words. Some of them may be accepted already; submitted again they are the same jobs.
-fn tell<'a>(
-    context: &Context,
-    batch: &'a [Numbered],
-    outcomes: Vec<BatchOutcome>,
-    tally: &mut Tally,
-) -> Result<Option<(&'a [Numbered], String)>, Failure> {
-    for (at, ((number, wanted), outcome)) in batch.iter().zip(outcomes).enumerate() {
+/// What became of some lines, by their numbers.
+type Untold<'a> = BTreeMap<u64, (&'a Submission, BatchOutcome)>;
+
+fn accepted(lines: &Untold) -> Vec<u64> {
+    let accepted =
+        lines.iter().filter(|(_, (_, outcome))| matches!(outcome, BatchOutcome::Accepted(_)));
+    accepted.map(|(line, _)| *line).collect()
+}
+
+fn tell(context: &Context, lines: Untold, tally: &mut Tally) -> Result<(), Failure> {
+    for (number, (wanted, outcome)) in lines {
+        tally.answered(number);
         match outcome {
-            BatchOutcome::Refused(refusal) if refusal.kind == RefusalKind::Full => {
-                return Ok(Some((&batch[at..], refusal.message)));
-            }
-            BatchOutcome::Refused(refusal) => {
-                tally.answered(*number);
-                tally.refused(context, refusal)?;
-            }
+            BatchOutcome::Refused(refusal) => tally.refused(context, refusal)?,
             BatchOutcome::Accepted(accepted) => {
-                tally.answered(*number);
                 tally.accepted += 1;
                 tally.earlier += u64::from(accepted.duplicate);
                 let job = accepted.job.to_string();
@@ -130,7 +152,7 @@ fn tell<'a>(
             }
         }
     }
-    Ok(None)
+    Ok(())
 }
 
 /// A line's number, from 1, and the job that it asks for.

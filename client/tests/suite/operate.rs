@@ -287,6 +287,20 @@ fn lines_wait_for_room_in_the_queue_and_say_where_to_go_on_when_none_comes() {
 }
 
 #[test]
+fn a_line_that_is_accepted_behind_one_without_room_is_told_and_not_asked_for_again() {
+    let (world, peers) = cluster(1);
+    lock(&world).room = Some(1);
+    let line = |tenant| format!("{{\"prompt\": \"a cat\", \"tenant\": \"{tenant}\"}}\n");
+    let lines = ["ada", "ada", "bob", "ada"].map(line).concat();
+    let output = fed(&peers[0], &["job", "submit", "--file", "-", "--timeout", "2s"], &lines);
+    // Lines are sent as they are read, so the third may not have been.
+    let (accepted, text) = (lock(&world).jobs.len(), stderr(&output));
+    assert_eq!((code(&output), stdout(&output).lines().count()), (7, accepted), "{text}");
+    assert!(text.contains(&format!("tail -n +{}", 2 * accepted)), "{text}");
+    assert_eq!(text.contains("line 2: "), accepted == 2, "{text}");
+}
+
+#[test]
 fn a_line_that_cannot_be_read_says_which_and_where_to_go_on() {
     let (_world, peers) = cluster(1);
     let lines = "{\"prompt\": \"a cat\"}\n{\"prompt\": \"a cat\", \"sede\": 7}\n";

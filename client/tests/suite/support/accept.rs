@@ -4,11 +4,13 @@ use super::{Service, lock, picture};
 use atelier_proto::client::v1 as wire;
 
 impl Service {
-    /// Whether there is no room for a job that is not there yet.
+    /// Whether there is no room for a job that is not there yet; each tenant has its own.
     pub(super) fn is_full_for(&self, request: &wire::SubmitRequest) -> bool {
         let world = lock(&self.world);
         let is_known = world.jobs.contains_key(&request.job_id);
-        !is_known && world.room.is_some_and(|room| world.jobs.len() >= room)
+        let tenant = if request.tenant.is_empty() { "default" } else { &request.tenant };
+        let taken = || world.jobs.values().filter(|job| job.tenant == tenant).count();
+        !is_known && world.room.is_some_and(|room| taken() >= room)
     }
 
     pub(super) fn accept(&self, request: wire::SubmitRequest) -> wire::SubmitReply {
