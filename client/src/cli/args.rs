@@ -94,6 +94,10 @@ impl Args {
             (false, true) => args.connection.endpoints.clear(),
             (false, false) => {}
         }
+        if args.connection.watch && !args.command.can_be_watched() {
+            let what = "--watch is for status, job list, job show, member list and queue stats; leave it out";
+            return Err(command.error(ErrorKind::ArgumentConflict, what));
+        }
         Ok(args)
     }
 
@@ -172,6 +176,9 @@ pub(super) struct Connection {
     /// ids of jobs and members, keys of settings
     #[arg(long, global = true, help_heading = HEADING, value_enum, default_value = "text")]
     pub(super) format: Format,
+    /// Ask again every 2s: status, job list, job show, member list, queue stats
+    #[arg(short, long, global = true, help_heading = HEADING)]
+    pub(super) watch: bool,
 }
 
 /// `-o json`, for every command that has no file to write.
@@ -225,6 +232,19 @@ impl Command {
     /// Whether it speaks with a cluster at all.
     pub(super) const fn asks_a_cluster(&self) -> bool {
         !matches!(self, Self::Context(_) | Self::Completions(_) | Self::Man(_) | Self::Demo(_))
+    }
+
+    fn can_be_watched(&self) -> bool {
+        match self {
+            Self::Status(_) => true,
+            Self::Cluster(args) => matches!(args.command, ClusterCommand::Status { .. }),
+            Self::Job(args) => {
+                matches!(args.command, JobCommand::List(_) | JobCommand::Show { .. })
+            }
+            Self::Member(args) => matches!(args.command, MemberCommand::List { .. }),
+            Self::Queue(args) => matches!(args.command, QueueCommand::Stats { .. }),
+            _ => false,
+        }
     }
 }
 

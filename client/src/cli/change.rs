@@ -14,6 +14,8 @@ use super::output::{dash, note};
 const DEFAULT_WORD: &str = "default";
 /// Settings of this prefix exist for every tenant, whether or not anybody has set them.
 const WEIGHT_PREFIX: &str = "queue.weight.";
+/// The greatest weight. The cluster tells the range only of those that are set, and a dry run does not ask it.
+const WEIGHT_MAX: u64 = 100;
 
 /// Changes settings as flags say, and shows what changed.
 ///
@@ -146,10 +148,11 @@ fn read(settings: &Settings, assignment: &Assignment) -> Result<SettingChange, F
             let number = value.parse().ok().filter(fits);
             SettingValue::Number(number.ok_or_else(|| wrong(expected().trim_end().to_owned()))?)
         }
-        // The cluster knows the range of a weight that nobody has set yet.
         None => {
-            let number = value.parse().map_err(|_| wrong("a whole number".to_owned()))?;
-            SettingValue::Number(number)
+            let weight = value.parse().ok().filter(|weight| (1..=WEIGHT_MAX).contains(weight));
+            SettingValue::Number(
+                weight.ok_or_else(|| wrong(format!("a whole number from 1 to {WEIGHT_MAX}")))?,
+            )
         }
     };
     Ok(SettingChange { key: key.clone(), value: Some(value) })

@@ -94,7 +94,8 @@ pub(super) fn find(members: &[Member], node: NodeId) -> Result<&Member, Failure>
 fn check_vacant(members: &[Member], address: &str) -> Result<(), Failure> {
     let place = Place::of(address);
     let there = || members.iter().filter(|member| Place::of(&member.address) == place);
-    let is_awaited = |member: &Member| member.role == Role::Learner && member.slots == 0;
+    let is_awaited =
+        |member: &Member| member.role == Role::Learner && !member.alive && member.slots == 0;
     let Some(Member { node, .. }) = there().next().filter(|_| !there().any(is_awaited)) else {
         return Ok(());
     };

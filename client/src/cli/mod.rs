@@ -52,6 +52,8 @@ const PATIENCE_ASK: Duration = Duration::from_secs(5);
 const PATIENCE_CHANGE: Duration = Duration::from_secs(30);
 /// How long a picture may take.
 const PATIENCE_DRAW: Duration = Duration::from_secs(600);
+/// Between two answers of a command that is watched.
+const WATCH_PAUSE: Duration = Duration::from_secs(2);
 
 /// What a command works with.
 struct Context {
@@ -193,25 +195,44 @@ async fn dispatch(context: &Context, command: Command) -> Result<Exit, Failure> 
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     let work = async {
-        match command {
-            Command::Generate(args) => generate::run(context, *args).await,
-            Command::Job(args) => job::run(context, args.command).await,
-            Command::Queue(args) => queue::run(context, args.command).await,
-            Command::Config(args) => config::run(context, args.command).await,
-            Command::Status(_) => status::run(context, false).await,
-            Command::Cluster(args) => cluster::run(context, args.command).await,
-            Command::Doctor(args) => doctor::run(context, args).await,
-            Command::Context(args) => contexts::run(context, args.command),
-            Command::Completions(args) => contexts::completions(context, args),
-            Command::Man(args) => contexts::manual(context, &args),
-            Command::Member(args) => member::run(context, args.command).await,
-            Command::Bench(args) => bench::run(context, args).await,
-            Command::Demo(_) | Command::Top(_) => Ok(Exit::Ok),
-        }
+        if context.connection.watch { watch(context).await } else { once(context, command).await }
     };
     tokio::select! {
         result = work => result,
         _ = interrupt.recv() => Err(context.interrupted()),
         _ = terminate.recv() => Err(context.interrupted()),
+    }
+}
+
+/// Asks again and again, also while nobody answers: that is when people watch.
+async fn watch(context: &Context) -> Result<Exit, Failure> {
+    loop {
+        // A command is used up by running it.
+        match once(context, Args::read().command).await {
+            Err(failure) if matches!(failure.exit, Exit::Unavailable | Exit::Timeout) => {
+                failure.report(context.output.format);
+            }
+            Ok(_) if context.output.is_read() => {}
+            last => return last,
+        }
+        tokio::time::sleep(WATCH_PAUSE).await;
+    }
+}
+
+async fn once(context: &Context, command: Command) -> Result<Exit, Failure> {
+    match command {
+        Command::Generate(args) => generate::run(context, *args).await,
+        Command::Job(args) => job::run(context, args.command).await,
+        Command::Queue(args) => queue::run(context, args.command).await,
+        Command::Config(args) => config::run(context, args.command).await,
+        Command::Status(_) => status::run(context, false).await,
+        Command::Cluster(args) => cluster::run(context, args.command).await,
+        Command::Doctor(args) => doctor::run(context, args).await,
+        Command::Context(args) => contexts::run(context, args.command),
+        Command::Completions(args) => contexts::completions(context, args),
+        Command::Man(args) => contexts::manual(context, &args),
+        Command::Member(args) => member::run(context, args.command).await,
+        Command::Bench(args) => bench::run(context, args).await,
+        Command::Demo(_) | Command::Top(_) => Ok(Exit::Ok),
     }
 }

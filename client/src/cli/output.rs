@@ -1,6 +1,7 @@
 //! Prints results: aligned for a terminal, tab-separated for a pipe; JSON, YAML or names where asked for.
 
 use std::io::{ErrorKind, IsTerminal, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use clap::ValueEnum;
@@ -10,6 +11,9 @@ use time::{OffsetDateTime, PrimitiveDateTime};
 use super::failure::Failure;
 use super::json::{self, Document};
 use super::yaml;
+
+/// Whoever read standard output has closed it.
+static UNREAD: AtomicBool = AtomicBool::new(false);
 
 /// How results are printed. Without a word on each variant, so that help stays on one line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -71,8 +75,16 @@ impl Output {
         let mut out = std::io::stdout().lock();
         match out.write_all(bytes).and_then(|()| out.flush()) {
             Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(error.into()),
-            _ => Ok(()),
+            written => {
+                UNREAD.store(written.is_err(), Ordering::Relaxed);
+                Ok(())
+            }
         }
+    }
+
+    /// Whether what was printed last still had a reader.
+    pub(super) fn is_read(self) -> bool {
+        !UNREAD.load(Ordering::Relaxed)
     }
 
     /// A moment: how long ago for a person, RFC 3339 for a pipe.

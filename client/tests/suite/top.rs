@@ -1,5 +1,7 @@
 //! One frame of the whole cluster, as pipes and programs get it.
 
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use atelier_proto::client::v1 as wire;
@@ -69,4 +71,17 @@ fn nobody_there_is_an_error() {
     let output = run(&peers[0], &ONCE);
     assert_eq!((code(&output), stdout(&output).as_str()), (5, ""));
     assert!(stderr(&output).contains("no peer answers"), "{}", stderr(&output));
+}
+
+#[test]
+fn a_list_is_watched_for_as_long_as_somebody_reads_and_a_change_never() {
+    let (_world, peers) = cluster(1);
+    submit(&peers[0], JOB);
+    let mut command = Command::new(env!("CARGO_BIN_EXE_atelier"));
+    command.args(["job", "list", "-w", "-o", "name", "--endpoints", &peers[0].address]);
+    let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
+    let lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    assert_eq!(lines.take(2).map(Result::unwrap).collect::<Vec<_>>(), [JOB, JOB]);
+    child.wait().unwrap();
+    assert_eq!(code(&run(&peers[0], &["job", "submit", "a cat", "-w"])), 2);
 }

@@ -2,6 +2,7 @@
 
 use std::fs::OpenOptions;
 use std::io::{Read, Write};
+use std::net::IpAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
@@ -120,9 +121,8 @@ fn configuration(name: &str, token: &str, node: usize, peers: &[String]) -> Stri
     let own = &peers[node - 1];
     let members = (1..).zip(peers);
     let members = members.map(|(id, address)| format!("  {{ id = {id}, address = {address:?} }},"));
-    let port = own.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok()).unwrap_or(7861);
-    let loopback = own.contains("//127.") || own.contains("//[::1]") || own.contains("//localhost");
-    let host = if loopback { "127.0.0.1" } else { "0.0.0.0" };
+    let Place { host, port } = Place::of(own).expect("addresses were checked when they were read");
+    let host = listener(&host);
     let http = http_port(port);
     let two = if peers.len() == 2 { "accept_two_voters = true\n" } else { "" };
     format!(
@@ -140,10 +140,31 @@ fn configuration(name: &str, token: &str, node: usize, peers: &[String]) -> Stri
     )
 }
 
+/// Where a peer listens that is dialled at a host: on loopback there alone, else everywhere in its family.
+fn listener(host: &str) -> &str {
+    match host.parse() {
+        Ok(IpAddr::V4(address)) if address.is_loopback() => host,
+        Ok(IpAddr::V6(address)) if address.is_loopback() => "[::1]",
+        Ok(IpAddr::V6(_)) => "[::]",
+        _ if host == "localhost" => "127.0.0.1",
+        _ => "0.0.0.0",
+    }
+}
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_peer_listens_where_it_is_dialled() {
+        for (host, listens) in
+            [("127.0.0.2", "127.0.0.2"), ("[::1]", "[::1]"), ("[fd00::7]", "[::]")]
+        {
+            let text = configuration("c", "t", 1, &[format!("http://{host}:7861")]);
+            assert!(text.contains(&format!("grpc = \"{listens}:7861\"")), "{text}");
+        }
+    }
 
     #[test]
     fn tokens_differ_and_are_long() {

@@ -1,11 +1,12 @@
 //! `atelier cluster recover`: hands over to the daemon, which knows what lies in a data directory.
 
 use std::path::PathBuf;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
-use crate::cli::Context;
 use crate::cli::args::RecoverArgs;
 use crate::cli::failure::{Exit, Failure};
+use crate::cli::output::Format;
+use crate::cli::{Context, yaml};
 
 pub(super) fn run(context: &Context, args: &RecoverArgs) -> Result<Exit, Failure> {
     let daemon = match &args.atelierd {
@@ -21,12 +22,17 @@ pub(super) fn run(context: &Context, args: &RecoverArgs) -> Result<Exit, Failure
     if context.output.is_json() {
         command.arg("--json");
     }
-    let ended = command.status().map_err(|error| {
+    let ended = command.stderr(Stdio::inherit()).output().map_err(|error| {
         Failure::new(Exit::Failed, format!("cannot start {}: {error}", daemon.display()))
             .hint("name the daemon with --atelierd PATH")
     })?;
-    // The daemon has told what there is to tell.
-    Ok(match ended.code() {
+    match serde_json::from_slice(&ended.stdout) {
+        Ok(told) if context.output.format == Format::Yaml => {
+            context.output.bytes(yaml::document(&told).as_bytes())?
+        }
+        _ => context.output.bytes(&ended.stdout)?,
+    }
+    Ok(match ended.status.code() {
         Some(0) => Exit::Ok,
         Some(2) => Exit::Usage,
         Some(4) => Exit::Conflict,
