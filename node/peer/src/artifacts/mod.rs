@@ -457,7 +457,7 @@ impl Artifacts {
     /// when the members change: the next one to leave may have the last.
     pub async fn run_collector(self: Arc<Self>, shutdown: CancellationToken) {
         let (mut status, mut members) = (self.parts.status.clone(), self.parts.status.clone());
-        let mut known = members.borrow().addresses.clone();
+        let mut known = members.borrow().clone();
         loop {
             let is_time = tokio::select! {
                 biased;
@@ -469,11 +469,11 @@ impl Artifacts {
                         () = until(&mut status, |status| status.leader.is_some()) => continue,
                     }
                 }
-                () = until(&mut members, |status| status.addresses != known) => false,
+                () = until(&mut members, |status| has_other_members(status, &known)) => false,
                 () = self.parts.clock.sleep(self.settings.collect_every) => true,
             };
             // Whoever comes or goes from here on is seen in the next turn.
-            known = members.borrow().addresses.clone();
+            known = members.borrow().clone();
             match if is_time { self.collect().await } else { Ok(0) } {
                 Ok(0) => {}
                 Ok(dropped) => tracing::info!(dropped, "artifacts were collected"),
@@ -486,6 +486,11 @@ impl Artifacts {
             }
         }
     }
+}
+
+/// Votes count as well: there are no more copies than voters.
+fn has_other_members(now: &RaftStatus, before: &RaftStatus) -> bool {
+    now.addresses != before.addresses || now.voters != before.voters
 }
 
 /// Waits for a status; for ever once nobody tells it any more.

@@ -424,6 +424,33 @@ async fn copies_are_replaced_as_soon_as_the_members_change() {
     end(disks).await;
 }
 
+#[tokio::test]
+async fn copies_are_made_as_soon_as_a_lone_voter_has_others() {
+    let (cluster, disks) = disks(3, &[]).await;
+    let peer = &disks[0].peer;
+    let three = peer.log.status().borrow().clone();
+    let (told, status) = tokio::sync::watch::channel(three.clone());
+    told.send_modify(|status| status.voters = [NodeId(1)].into());
+    let (shelf, clock) = (Arc::new(MemoryShelf::new(peer.clock.clone())), peer.clock.clone());
+    let parts =
+        ArtifactParts { shelf, lines: peer.lines.clone(), status, view: peer.log.view(), clock };
+    let artifacts = Arc::new(Artifacts::new(parts, ArtifactSettings::new(CLUSTER)));
+    let digest = artifacts.put(picture(1, 5000)).await.unwrap();
+    name(&cluster, digest);
+    let copied = async {
+        told.send_replace(three);
+        while !disks.iter().any(|disk| disk.has(digest)) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = artifacts.run_collector(CancellationToken::new()) => unreachable!("nobody stops it"),
+        copied = tokio::time::timeout(Duration::from_secs(20), copied) => copied.expect("a copy"),
+    }
+    end(disks).await;
+}
+
 fn name(cluster: &PerfectCluster, digest: Digest) {
     name_held(cluster, digest, vec![NodeId(1)]);
 }
