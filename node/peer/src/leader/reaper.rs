@@ -34,9 +34,11 @@ pub struct Reaper {
 
 /// How many lease times a node is shunned.
 const SHUN_LEASES: u32 = 4;
-/// Leases of one job, far more than failed attempts may have taken. With the next one it is taken for what ends its workers,
-/// and fails for good; whoever retries it has read why.
-const LEASES_MAX: u32 = 32;
+/// Leases of one job, far more than failed attempts may have taken. When the holder of a further one falls silent, the job is
+/// taken for what ends its workers, and fails for good; whoever retries it has read why.
+const LEASES_MANY: u32 = 32;
+/// The same whatever the holder does, for workers that are back before they are missed. No drains come to so many.
+const LEASES_MAX: u32 = 1_000;
 
 impl Reaper {
     /// Returns a Revoke for each lease that was not confirmed for longer than its holder may be silent, and a Fail for each
@@ -52,9 +54,10 @@ impl Reaper {
             let last = listed.map_or(before, |at| at.max(before));
             confirmed.insert(key, last);
             let leases = view.state.job(job).map_or(0, |job| job.leases);
-            if leases > LEASES_MAX {
+            let is_silent = now.saturating_sub(last) > liveness.patience(lease.node);
+            if leases > LEASES_MAX || (is_silent && leases > LEASES_MANY) {
                 ends.push(fail(job, lease.token, leases, at.wall_ms));
-            } else if now.saturating_sub(last) > liveness.patience(lease.node) {
+            } else if is_silent {
                 if liveness.is_alive(now, lease.node) {
                     let until = now + SHUN_LEASES * liveness.lease();
                     self.shunned.insert(lease.node, (lease.incarnation, until));

@@ -345,3 +345,21 @@ fn a_job_whose_workers_all_fall_silent_does_not_go_round_for_ever() {
     assert_eq!((&job.phase, job.leases), (&Phase::Failed, 33));
     assert!(job.attempts[0].error.contains("leased 33 times"), "{:?}", job.attempts);
 }
+
+#[test]
+fn a_job_whose_workers_are_restarted_in_good_order_outlasts_them_by_far() {
+    let mut world = World::new();
+    world.apply(&[Command::Submit(submit(1))]);
+    for incarnation in 1..=1_010 {
+        world.apply(&[register(1, incarnation, 1)]);
+        world.beat(NodeId(1), incarnation, true);
+        for _ in 0..2 {
+            let view = View { state: world.state.clone(), applied: world.state.applied() };
+            let commands =
+                world.deciders.decide(world.at(), &view, &world.liveness, &BTreeSet::new());
+            world.apply(&commands);
+        }
+    }
+    let job = world.state.job(JobId(1)).expect("known");
+    assert_eq!((&job.phase, job.leases), (&Phase::Failed, 1_001));
+}
