@@ -65,7 +65,8 @@ fn try_to(arguments: &Recover) -> Result<ExitCode> {
     let mut wanted = Recovery {
         // Nor was it told the cluster's name.
         cluster: (config.cluster != Config::default().cluster).then(|| config.cluster.clone()),
-        address: config.advertised(),
+        // Its address may have been a flag.
+        address: config.names_its_address().then(|| config.advertised()),
         why: arguments.reason.clone(),
         now_ms: SystemClock::new().wall_ms(),
         chance,
@@ -146,6 +147,9 @@ fn how_to_start(config: &Config, seen: &Recovered, was_told_its_id: bool) -> Str
     let name = base_of(&seen.lineage_before);
     if base_of(&config.cluster) != name {
         command += &format!(" --cluster {name}");
+    }
+    if config.advertised() != seen.address {
+        command += &format!(", with the flags by which it listens at {}", seen.address);
     }
     command
 }

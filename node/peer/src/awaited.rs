@@ -44,6 +44,11 @@ impl AwaitedJobs {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Whether any call waits for a job.
+    pub(crate) fn has_calls(&self) -> bool {
+        !self.lock().waiting.is_empty()
+    }
+
     /// Notes that somebody asked for a job alone, and waits for nothing.
     pub(crate) fn keep(&self, job_id: &str) {
         let kept = &mut self.lock().kept;

@@ -199,6 +199,8 @@ pub enum Backend {
 pub struct Shutdown {
     /// Milliseconds between "not ready" and the end of service.
     pub pause_ms: u64,
+    /// Milliseconds for which calls that wait for pictures are still held then.
+    pub hold_ms: u64,
 }
 
 /// Copies that outlive this peer's machine.
@@ -263,7 +265,7 @@ impl Default for Config {
                 silence_steps: 30,
                 start_retries: 5,
             },
-            shutdown: Shutdown { pause_ms: 0 },
+            shutdown: Shutdown { pause_ms: 0, hold_ms: 20_000 },
             backup: BackupSettings { directory: PathBuf::new(), every_s: 86_400, keep: 7 },
         }
     }
@@ -298,6 +300,14 @@ impl Config {
         }
         let own = self.peers.iter().find(|peer| peer.id == self.node);
         own.map_or_else(|| format!("http://{}", self.listen.grpc), |peer| peer.address.clone())
+    }
+
+    /// Whether [`Config::advertised`] follows from anything but defaults.
+    #[must_use]
+    pub fn names_its_address(&self) -> bool {
+        !self.listen.advertise.is_empty()
+            || self.peers.iter().any(|peer| peer.id == self.node)
+            || self.listen.grpc != Config::default().listen.grpc
     }
 
     /// The initial members: `peers`, or this peer alone.

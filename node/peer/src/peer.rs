@@ -10,12 +10,12 @@
 //! ```
 //!
 //! Owns every task: it starts them in order of need and ends them in the opposite order. It must
-//! not
-//! decide anything; whoever wants to know why a job moved will not find it here.
+//! not decide anything; whoever wants to know why a job moved will not find it here.
 
 mod auditor;
 mod certificates;
 mod grpc_health;
+mod leave;
 mod living;
 mod membership;
 mod notify;
@@ -38,7 +38,7 @@ use crate::awaited::AwaitedJobs;
 use crate::backup::{BackupParts, Backups, RestoreError};
 use crate::checkpoints::{CheckpointParts, CheckpointSettings, Checkpoints};
 use crate::cluster_time::{ClusterClock, ClusterTime};
-use crate::config::Config;
+use crate::config::{Config, Shutdown};
 use crate::gateway::Gateway;
 use crate::gateway::door::TokenDoor;
 use crate::gateway::examine::Examined;
@@ -59,7 +59,7 @@ use crate::ports::upkeep::Upkeep;
 use crate::ports::{Clock, Log};
 use crate::progress::{ProgressBoard, ProgressFollower};
 use crate::proposer::{Proposer, ProposerParts, ProposerSettings};
-use crate::raft::{RaftNode, RaftOptions, TransferError};
+use crate::raft::{RaftNode, RaftOptions};
 use crate::storage::OpenError;
 use crate::supervisor::{Supervisor, SupervisorParts, SupervisorSettings};
 use crate::tasks;
@@ -79,8 +79,6 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
-/// How long a leader that leaves waits for its heir; a transfer takes some milliseconds.
-const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 /// For one task to end after it was told to; then it is dropped where it stands.
 const TASK_END_MAX: Duration = Duration::from_secs(8);
 
@@ -133,9 +131,11 @@ pub struct Peer {
     health: Health,
     draining: watch::Sender<bool>,
     leaving: watch::Sender<bool>,
+    closing: watch::Sender<bool>,
+    awaited: Arc<AwaitedJobs>,
     given_up: watch::Receiver<Option<String>>,
     liveness: Arc<LivenessTable>,
-    pause: Duration,
+    shutdown: Shutdown,
     servers: Servers,
     supervisor: Task,
     /// Leader loops, collector and observer.
@@ -187,7 +187,7 @@ impl Peer {
         };
         let metrics = Arc::new(Metrics::new(&config.data, outside.instruments.cards.clone()));
         let raft = start_raft(config, &outside, options, metrics.clone()).await?;
-        let [draining, leaving] = [false; 2].map(watch::Sender::new);
+        let [draining, leaving, closing] = [false; 3].map(watch::Sender::new);
         let health = Health {
             raft: raft.status(),
             engine: outside.engine.as_ref().map(|engine| engine.ready()),
@@ -199,7 +199,7 @@ impl Peer {
         let mut loops = shared.start_loops(&outside);
         let (given_up, given_up_seen) = watch::channel(None);
         loops.push(shared.start_standing(config, &outside, &raft, given_up));
-        let (upkeep, leaves) = (Arc::new(raft.clone()), leaving.subscribe());
+        let (upkeep, leaves) = (Arc::new(raft.clone()), [&leaving, &closing]);
         let gateway = Arc::new(shared.gateway(config, &outside, proposer, leaves, upkeep));
         let started = Arc::<AtomicBool>::default();
         let services = Services {
@@ -220,20 +220,19 @@ impl Peer {
         loops.push(observer::start(health.clone(), engine, metrics, reporter, started));
         loops.push(auditor::start(shared.log.view()));
         if forms_the_cluster(config) {
-            let members = config.initial_members().into_iter();
-            let members = members.map(|member| (NodeId(member.id), member.address));
-            loops.push(formation(raft.clone(), members.collect()));
+            loops.push(formation(raft.clone(), config));
         }
-        let (clock, given_up, liveness) = (outside.clock, given_up_seen, shared.liveness);
         Ok(Peer {
             raft,
-            clock,
+            clock: outside.clock,
             health,
             draining,
             leaving,
-            given_up,
-            liveness,
-            pause: Duration::from_millis(config.shutdown.pause_ms),
+            closing,
+            awaited: shared.awaited,
+            given_up: given_up_seen,
+            liveness: shared.liveness,
+            shutdown: config.shutdown.clone(),
             servers,
             supervisor,
             loops,
@@ -292,51 +291,6 @@ impl Peer {
         match told {
             Some(why) => why,
             None => std::future::pending().await,
-        }
-    }
-
-    /// Leaves in good order: not ready any more, then no calls and no leader, then no leases, then gone.
-    pub async fn stop(self) {
-        self.draining.send_replace(true);
-        tracing::info!("peer is leaving");
-        // It serves as ever meanwhile: a balancer needs a while to look away.
-        self.clock.sleep(self.pause).await;
-        self.leaving.send_replace(true);
-        self.hand_over().await;
-        // The supervisor gives its leases back through the proposer, which goes through Raft; so
-        // whoever is needed ends later.
-        self.supervisor.end().await;
-        for task in self.loops {
-            task.end().await;
-        }
-        self.proposer.end().await;
-        // While calls under way end, the log still follows; what came to a stopped Raft would only
-        // be an error in two logs.
-        self.servers.end().await;
-        self.raft.shutdown().await;
-        tracing::info!("peer has left");
-    }
-
-    /// Hands the lead to the voter that has come furthest; without one the others elect by
-    /// themselves.
-    async fn hand_over(&self) {
-        let status = self.raft.status().borrow().clone();
-        if !status.is_leader || !status.quorum_acked {
-            return;
-        }
-        let mut avoided = self.raft.view().borrow().unfit_to_lead();
-        let (now, liveness) = (self.clock.now(), self.liveness.get());
-        avoided.extend(status.voters.iter().filter(|node| !liveness.is_alive(now, **node)));
-        // Where all leave at once the heir leaves too, and nobody takes over.
-        let begun = self.clock.now();
-        match tokio::time::timeout(HAND_OVER_MAX, self.raft.hand_over(&avoided)).await {
-            Ok(Ok(leader)) => {
-                let elapsed_ms = self.clock.now().saturating_sub(begun).as_millis();
-                tracing::info!(leader = leader.0, elapsed_ms, "handed the lead over");
-            }
-            Ok(Err(TransferError::NoHeir | TransferError::Silent(_))) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "lead not handed over"),
-            Err(_) => tracing::warn!("the heir does not take the lead"),
         }
     }
 }
@@ -557,7 +511,7 @@ impl Shared {
         config: &Config,
         outside: &Outside,
         proposer: Proposer,
-        leaving: watch::Receiver<bool>,
+        [leaving, closing]: [&watch::Sender<bool>; 2],
         upkeep: Arc<dyn Upkeep>,
     ) -> Gateway {
         let leader = self.way_to_leader(config, outside);
@@ -590,7 +544,8 @@ impl Shared {
                 model: Arc::default(),
             },
             backups: self.backups.clone(),
-            leaving,
+            leaving: leaving.subscribe(),
+            closing: closing.subscribe(),
             attempts_max: config.jobs.attempts_max,
             unfinished_bytes_max: UNFINISHED_BYTES_MAX,
             hosts: config.listen.hosts.clone(),
@@ -648,7 +603,10 @@ fn lease(config: &Config) -> Duration {
 }
 
 /// Forms the cluster beside everything else: other members, which it asks, may start much later.
-fn formation(raft: RaftNode, members: BTreeMap<NodeId, String>) -> Task {
+fn formation(raft: RaftNode, config: &Config) -> Task {
+    let members = config.initial_members().into_iter();
+    let members: BTreeMap<_, _> =
+        members.map(|member| (NodeId(member.id), member.address)).collect();
     Task::spawn("formation", |stop| async move {
         tokio::select! {
             () = stop.cancelled() => {}
@@ -669,7 +627,7 @@ fn door(config: &Config, gateway: &Arc<Gateway>) -> Option<Arc<dyn Door>> {
 /// Starts Raft on a store that is measured.
 ///
 /// # Errors
-/// When the store cannot be opened, and where a cluster of two voters would be formed that nobody has asked for.
+/// When the store cannot be opened, and as [`origin::check_founders`] where a cluster would be formed.
 async fn start_raft(
     config: &Config,
     outside: &Outside,
@@ -680,10 +638,12 @@ async fn start_raft(
     let store = Arc::new(MeteredStore { inner, metrics, clock });
     let dial = outside.dial.clone();
     let raft = RaftNode::start(options, store, dial, outside.entropy.as_ref()).await?;
-    let would_be_two = config.initial_members().len() == 2 && !config.accept_two_voters;
-    if would_be_two && forms_the_cluster(config) && !raft.is_initialized().await {
+    if let Err(refused) = origin::check_founders(config)
+        && forms_the_cluster(config)
+        && !raft.is_initialized().await
+    {
         raft.shutdown().await;
-        return Err(OriginError::TwoVoters.into());
+        return Err(refused.into());
     }
     Ok(raft)
 }

@@ -462,6 +462,9 @@ async fn a_survivor_that_was_recovered_by_mistake_costs_the_majority_nothing() {
     }
     let client = cluster.client_of(1);
     let job = client.submit(&picture(PROMPT, 1, 1)).await.expect("they go on").job;
+    // As that of a peer which has joined, its configuration names nobody else.
+    let config = fs::read_to_string(cluster.config(2)).unwrap();
+    fs::write(cluster.config(2), config.replace("\npeers = ", "\n# peers = ")).unwrap();
     let (code, log) = cluster.start_until_it_ends(2);
     assert!(code == Some(1) && log.contains("which is not lost"), "{log}");
     assert_eq!(client.job(job).await.expect("it is there").phase, Phase::Queued);

@@ -414,6 +414,14 @@ pub(super) const FIELDS: &[Field] = &[
         "Milliseconds between turning not-ready and closing. Use 5000 behind a load balancer,\n\
          so that it looks away first."
     ),
+    number!(
+        "shutdown.hold_ms",
+        0..=600_000,
+        " ms",
+        shutdown.hold_ms,
+        "Milliseconds for which a peer that leaves still holds HTTP calls whose pictures others draw.\n\
+         Then they are told to ask another peer. Whoever stops it must wait that much longer."
+    ),
     text!(
         "backup.directory",
         "a directory, or nothing",

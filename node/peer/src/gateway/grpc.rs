@@ -2,9 +2,9 @@
 
 use super::convert;
 use super::error::{refused, unavailable};
-use super::http::caller_of;
+use super::http::kept;
 use super::reading::{self, ANSWERS_KIB_MAX, UNKNOWN_BYTES};
-use super::shares::Share;
+use super::shares::{Share, caller};
 use super::wait::Waits;
 use super::watch::Watch;
 use super::{CATCH_UP_MAX, Gateway, deadline_of};
@@ -17,6 +17,8 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::watch::Receiver;
+use tonic::metadata::MetadataMap;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 /// Bytes of one chunk of an artifact: small enough that other streams of the connection get a turn.
@@ -45,24 +47,7 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        self.measured("Watch", async {
-            let wire::WatchRequest { job_id, after_index, previews } = request.get_ref();
-            let job = convert::job_id(job_id)?;
-            self.reach(LogIndex(*after_index)).await?;
-            let found = self.find(job).await?;
-            let watch = Watch {
-                job,
-                sight: self.lookout.watch(job, &found),
-                previews: *previews,
-                view: self.log.view(),
-                raft: self.log.status(),
-                leaving: self.leaving.clone(),
-                progress: self.progress.clone(),
-                clock: Arc::clone(&self.clock),
-            };
-            Ok(watch.events().boxed())
-        })
-        .await
+        self.follow(request.get_ref(), &self.leaving).await
     }
 
     type AwaitStream = BoxStream<'static, Result<wire::AwaitReply, Status>>;
@@ -92,8 +77,7 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::ListJobsRequest>,
     ) -> Result<Response<wire::ListJobsReply>, Status> {
-        self.measured("ListJobs", async {
-            self.freshen(request.metadata()).await?;
+        self.listed("ListJobs", request.metadata().clone(), async {
             let state = self.view().state;
             beside(move || convert::list_jobs(&state, request.get_ref()))
                 .await?
@@ -116,16 +100,9 @@ impl Atelier for Gateway {
         request: Request<wire::GetArtifactRequest>,
     ) -> Result<Response<Self::GetArtifactStream>, Status> {
         self.measured("GetArtifact", async {
-            let caller = caller_of(request.metadata().as_ref(), request.remote_addr());
             let digest = &request.get_ref().digest;
             let length = self.artifact_bytes(digest).await;
-            let room = self.reading.room_for(self.clock.as_ref(), &caller, length).await;
-            let mut room = room.ok_or_else(|| {
-                let text = format!(
-                    "clients at this peer are still reading {ANSWERS_KIB_MAX} KiB of answers, its bound"
-                );
-                unavailable(text, None)
-            })?;
+            let mut room = self.room_for(length).await?;
             let bytes = self.artifact(digest).await?;
             reading::fit(&mut room, bytes.len() as u64);
             Ok(self.chunks(bytes, room).boxed())
@@ -242,11 +219,8 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::SettingsHistoryRequest>,
     ) -> Result<Response<wire::SettingsHistoryReply>, Status> {
-        self.measured("SettingsHistory", async {
-            self.freshen(request.metadata()).await?;
-            Ok(self.do_settings_history())
-        })
-        .await
+        let history = async { Ok(self.do_settings_history()) };
+        self.listed("SettingsHistory", request.metadata().clone(), history).await
     }
 
     async fn demote_member(
@@ -326,11 +300,8 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::TrailRequest>,
     ) -> Result<Response<wire::TrailReply>, Status> {
-        self.measured("Trail", async {
-            self.freshen(request.metadata()).await?;
-            Ok(self.do_trail(request.get_ref().limit))
-        })
-        .await
+        let trail = async { Ok(self.do_trail(request.get_ref().limit)) };
+        self.listed("Trail", request.metadata().clone(), trail).await
     }
 
     async fn examine(
@@ -355,6 +326,33 @@ impl Gateway {
             tracing::debug!(api, outcome, reason = status.message(), "call not served");
         }
         result.map(Response::new)
+    }
+
+    /// Answers with a list that may be long, so that it counts until it was read.
+    async fn listed<T: prost::Message>(
+        &self,
+        api: &'static str,
+        metadata: MetadataMap,
+        list: impl Future<Output = Result<T, Status>>,
+    ) -> Result<Response<T>, Status> {
+        let made = async {
+            self.freshen(&metadata).await?;
+            let _turn = self.reading.lists.of(&caller()).wait().await;
+            let list = list.await?;
+            Ok((self.room_for(list.encoded_len() as u64).await?, list))
+        };
+        let (room, list) = self.measured(api, made).await?.into_inner();
+        Ok(kept(list, room, self.reading.clone(), self.clock.clone()))
+    }
+
+    async fn room_for(&self, bytes: u64) -> Result<Share, Status> {
+        let room = self.reading.room_for(self.clock.as_ref(), &caller(), bytes).await;
+        room.ok_or_else(|| {
+            let text = format!(
+                "clients at this peer are still reading {ANSWERS_KIB_MAX} KiB of answers, its bound"
+            );
+            unavailable(text, None)
+        })
     }
 
     /// Accepts one job.
@@ -390,6 +388,35 @@ impl Gateway {
         self.measured("CancelJob", self.do_cancel(request, reason)).await
     }
 
+    /// Tells the events of a job; its watcher is sent to another peer once `until` is true.
+    ///
+    /// # Errors
+    /// As `Watch`.
+    pub(super) async fn follow(
+        &self,
+        request: &wire::WatchRequest,
+        until: &Receiver<bool>,
+    ) -> Result<Response<<Self as Atelier>::WatchStream>, Status> {
+        self.measured("Watch", async {
+            let wire::WatchRequest { job_id, after_index, previews } = request;
+            let job = convert::job_id(job_id)?;
+            self.reach(LogIndex(*after_index)).await?;
+            let found = self.find(job).await?;
+            let watch = Watch {
+                job,
+                sight: self.lookout.watch(job, &found),
+                previews: *previews,
+                view: self.log.view(),
+                raft: self.log.status(),
+                leaving: until.clone(),
+                progress: self.progress.clone(),
+                clock: Arc::clone(&self.clock),
+            };
+            Ok(watch.events().boxed())
+        })
+        .await
+    }
+
     /// Waits for the jobs that a stream names.
     pub(super) fn waits(
         &self,
@@ -397,6 +424,7 @@ impl Gateway {
     ) -> Waits {
         Waits {
             requests,
+            caller: self.lookout.waits.of(&caller()),
             lookout: self.lookout.clone(),
             view: self.log.view(),
             raft: self.log.status(),

@@ -4,6 +4,7 @@
 //! would wake them all. It owns who is watched and how that job was when it looked last; what a
 //! change means is for the watch to see, in a view that is at least as new.
 
+use super::shares::Shares;
 use crate::view::View;
 use atelier_state::{Job, JobId, State};
 use std::collections::BTreeMap;
@@ -14,12 +15,22 @@ use tokio_util::sync::CancellationToken;
 
 /// Jobs that are looked at in one go; others get their turn between.
 const LOOK_JOBS: usize = 512;
+/// Jobs that all streams together wait for, three quarters of them one caller's; at the bound a stream that names more ends
+/// with RESOURCE_EXHAUSTED. One caller can wait for a full queue.
+pub(super) const WAITS_MAX: usize = 200_000;
 
 /// The jobs that are watched at this peer.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Lookout {
-    // As many as there are watches, which the front door bounds.
+    // As many as there are waits, and watches, which the front door bounds.
     watched: Mutex<BTreeMap<JobId, Watched>>,
+    pub(super) waits: Shares,
+}
+
+impl Default for Lookout {
+    fn default() -> Lookout {
+        Lookout { watched: Mutex::default(), waits: Shares::new(WAITS_MAX, WAITS_MAX / 4 * 3) }
+    }
 }
 
 #[derive(Debug)]

@@ -101,10 +101,12 @@ pub(crate) struct Gateway {
     pub(crate) tracer: Tracer,
     /// True once the peer leaves: watchers are sent to another one.
     pub(crate) leaving: channel::Receiver<bool>,
+    /// True once it holds no call any longer, not even of clients that know no other peer.
+    pub(crate) closing: channel::Receiver<bool>,
     /// For pictures that clients send.
     pub(crate) turns: pictures::Turns,
     /// For answers that clients are reading.
-    pub(crate) reading: Reading,
+    pub(crate) reading: Arc<Reading>,
     /// From the configuration; it holds until the cluster has settings.
     pub(crate) attempts_max: u32,
     /// Names by which people open the page, from the configuration.

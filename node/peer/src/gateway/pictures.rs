@@ -4,6 +4,7 @@
 //! word of metadata, so an engine meets nothing else. The log names digests; the bytes go round it, as those of results.
 
 use super::error::unavailable;
+use super::shares::{Share, Shares, caller};
 use super::submit::level_needed;
 use super::{Gateway, convert};
 use crate::artifacts::{ARTIFACT_BYTES_MAX, FetchError, KeepError};
@@ -21,9 +22,7 @@ use image::{
     DynamicImage, GenericImageView, ImageDecoder, ImageEncoder, ImageReader, Limits, Rgb, RgbImage,
 };
 use std::io::Cursor;
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
 /// Bytes of a picture as it is sent; a longer one is refused.
@@ -34,7 +33,7 @@ const PICTURE_SIDE_MAX: u32 = 4096;
 const PICTURE_SIDE_MIN: u32 = 16;
 /// Bytes that a decoder may take: the largest picture with 16 bits a channel, and as much again.
 const DECODER_BYTES_MAX: u64 = 256 * 1024 * 1024;
-/// Pictures that are taken at the same time; others wait for their turn, so that memory has a bound whatever is sent.
+/// Pictures that are taken at the same time; others wait, caller by caller, so that memory has a bound whatever is sent.
 const AT_ONCE_MAX: usize = 4;
 /// For a turn, or for hands; then the call is refused with Retry-After.
 const TURN_MAX: Duration = Duration::from_secs(30);
@@ -48,21 +47,21 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// What pictures are taken under.
 pub(crate) struct Turns {
-    turns: Arc<Semaphore>,
+    turns: Shares,
     /// For pictures that are decoded and encoded; others wait for theirs, however short the bodies are that they came in.
-    hands: Arc<Semaphore>,
+    hands: Shares,
     /// The same for those that are kept here: who sends many holds up nobody who reads one.
-    writers: Arc<Semaphore>,
+    writers: Shares,
 }
 
 /// A turn: leave to hold the bytes of one picture.
 pub(crate) struct Turn {
-    _permit: OwnedSemaphorePermit,
+    _permit: Share,
 }
 
 impl Default for Turns {
     fn default() -> Turns {
-        let [turns, hands, writers] = [(); 3].map(|()| Arc::new(Semaphore::new(AT_ONCE_MAX)));
+        let [turns, hands, writers] = [(); 3].map(|()| Shares::new(AT_ONCE_MAX, AT_ONCE_MAX));
         Turns { turns, hands, writers }
     }
 }
@@ -106,7 +105,7 @@ impl Gateway {
 
     async fn by<T: Send + 'static>(
         &self,
-        hands: &Arc<Semaphore>,
+        hands: &Shares,
         work: impl FnOnce() -> Result<T, Unreadable> + Send + 'static,
     ) -> Result<T, Status> {
         let hand = self.in_time(hands).await?;
@@ -121,11 +120,9 @@ impl Gateway {
         done.map_err(|unreadable| Status::invalid_argument(unreadable.to_string()))
     }
 
-    async fn in_time(&self, among: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Status> {
+    async fn in_time(&self, among: &Shares) -> Result<Share, Status> {
         tokio::select! {
-            permit = among.clone().acquire_owned() => {
-                Ok(permit.expect("the semaphore is never closed"))
-            }
+            share = among.of(&caller()).wait() => Ok(share),
             () = self.clock.sleep(TURN_MAX) => {
                 let text = format!("{AT_ONCE_MAX} pictures are being taken; ask again in a moment");
                 Err(unavailable(text, None))

@@ -36,9 +36,14 @@ const BEHIND: u64 = 64;
 /// Taken for an artifact whose size nobody here knows yet, until it is here: the largest there is.
 pub(super) const UNKNOWN_BYTES: u64 = ARTIFACT_BYTES_MAX as u64;
 
+/// Lists that are made, or wait for room, at a time; half as many of one caller. Further calls wait.
+const LISTS_MAX: usize = 8;
+
 /// What clients may still read at a time, and who reads.
 pub(crate) struct Reading {
     room: Shares,
+    /// For answers whose size is known only once they are in memory.
+    pub(super) lists: Shares,
     readers: Pace,
     waiters: Mutex<Waiters>,
 }
@@ -67,7 +72,8 @@ struct Waiter<'a> {
 impl Default for Reading {
     fn default() -> Reading {
         let room = Shares::new(ANSWERS_KIB_MAX, ANSWERS_KIB_OF_ONE);
-        Reading { room, readers: Pace::new(BYTES_A_SECOND), waiters: Mutex::default() }
+        let lists = Shares::new(LISTS_MAX, LISTS_MAX / 2);
+        Reading { room, lists, readers: Pace::new(BYTES_A_SECOND), waiters: Mutex::default() }
     }
 }
 

@@ -4,7 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+tokio::task_local! {
+    /// Whose call is being served. Each door says so, and whatever the call takes further in is his.
+    pub(super) static CALLER: String;
+}
+
+/// The name of whoever calls; empty for what this peer does by itself.
+pub(super) fn caller() -> String {
+    CALLER.try_with(String::clone).unwrap_or_default()
+}
+
 /// What there is of something, counted in pieces.
+#[derive(Debug)]
 pub(crate) struct Shares {
     all: Arc<Semaphore>,
     of_one: usize,
@@ -58,6 +69,12 @@ impl Caller {
         let own = self.own.clone().try_acquire_many_owned(pieces).ok()?;
         let all = self.all.clone().try_acquire_many_owned(pieces).ok()?;
         Some(Share { own, all })
+    }
+
+    /// Waits for one piece. No more of his calls stand in the common line than he may have pieces, so callers take turns.
+    pub(super) async fn wait(self) -> Share {
+        let own = self.own.acquire_owned().await.expect("it is never closed");
+        Share { own, all: self.all.acquire_owned().await.expect("it is never closed") }
     }
 
     /// Whether there are so many pieces for him, when others have taken some before.

@@ -5,7 +5,8 @@
 
 use super::convert;
 use super::error::unavailable;
-use super::lookout::{Lookout, Sight};
+use super::lookout::{Lookout, Sight, WAITS_MAX};
+use super::shares::Caller;
 use crate::ports::{Clock, RaftStatus};
 use crate::view::View;
 use atelier_proto::client::v1 as wire;
@@ -13,9 +14,10 @@ use atelier_state::{JobId, LogIndex};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, FuturesUnordered};
 use futures_util::{FutureExt, Stream, StreamExt};
+use prost::Message;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tonic::Status;
 
 /// Jobs that one stream waits for at a time. Filled by its client; at the bound the stream ends
@@ -23,12 +25,15 @@ use tonic::Status;
 const JOBS_MAX: usize = 10_000;
 /// Ends that one answer tells; more go into the next.
 const ENDS_MAX: usize = 256;
+/// The same in bytes: an answer that nobody reads stays in memory.
+const ENDS_BYTES_MAX: usize = 48 * 1024;
 /// Something is told at least this often, so that clients and proxies know that the stream lives.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 /// The waits of one stream.
 pub(super) struct Waits {
     pub(super) requests: BoxStream<'static, Result<wire::AwaitRequest, Status>>,
+    pub(super) caller: Caller,
     pub(super) lookout: Arc<Lookout>,
     pub(super) view: watch::Receiver<View>,
     pub(super) raft: watch::Receiver<RaftStatus>,
@@ -45,6 +50,8 @@ enum End {
 struct Waiting {
     waits: Waits,
     open: FuturesUnordered<BoxFuture<'static, End>>,
+    /// Waits that are ahead of the view stand in line, so that an entry wakes one of them and not thousands.
+    early: Arc<Mutex<()>>,
     /// The client names no more jobs.
     closed: bool,
     ended: bool,
@@ -63,7 +70,8 @@ impl Waits {
     /// All answers, up to the end of the last job that was named.
     pub(super) fn answers(self) -> impl Stream<Item = Result<wire::AwaitReply, Status>> + Send {
         let open = FuturesUnordered::new();
-        let waiting = Waiting { waits: self, open, closed: false, ended: false };
+        let waiting =
+            Waiting { waits: self, open, early: Arc::default(), closed: false, ended: false };
         stream::unfold(waiting, |mut waiting| async move {
             if waiting.ended {
                 return None;
@@ -122,8 +130,14 @@ impl Waiting {
         let after = LogIndex(request.after_index);
         for id in &request.job_ids {
             let job = convert::job_id(id)?;
+            let share = self.waits.caller.take(1).ok_or_else(|| {
+                Status::resource_exhausted(format!(
+                    "this peer waits for as many jobs as it may, {WAITS_MAX} in all; wait at another, or later"
+                ))
+            })?;
             let sight = self.waits.lookout.watch(job, &self.waits.view.borrow());
-            self.open.push(end_of(job, after, sight, self.waits.view.clone()).boxed());
+            let end = end_of(job, after, sight, self.waits.view.clone(), self.early.clone());
+            self.open.push(end.inspect(|_| drop(share)).boxed());
         }
         Ok(())
     }
@@ -131,14 +145,18 @@ impl Waiting {
     /// This end, and whatever has ended besides.
     fn all_ends(&mut self, first: End) -> wire::AwaitReply {
         let mut reply = wire::AwaitReply::default();
-        let mut next = Some(first);
+        let (mut next, mut bytes) = (Some(first), 0);
         while let Some(end) = next {
             match end {
-                End::Ended(job) => reply.jobs.push(*job),
+                End::Ended(job) => {
+                    bytes += job.encoded_len();
+                    reply.jobs.push(*job);
+                }
                 End::Unknown(job) => reply.unknown.push(job.to_string()),
             }
             let told = reply.jobs.len() + reply.unknown.len();
-            next = if told < ENDS_MAX { self.open.next().now_or_never().flatten() } else { None };
+            let has_room = told < ENDS_MAX && bytes < ENDS_BYTES_MAX;
+            next = if has_room { self.open.next().now_or_never().flatten() } else { None };
         }
         reply
     }
@@ -155,10 +173,14 @@ async fn end_of(
     after: LogIndex,
     mut sight: Sight,
     mut view: watch::Receiver<View>,
+    early: Arc<Mutex<()>>,
 ) -> End {
-    if view.wait_for(|view| view.applied >= after).await.is_err() {
-        // The log is gone, and the peer with it; the stream ends by its own means.
-        std::future::pending::<()>().await;
+    if view.borrow().applied < after {
+        let _foremost = early.lock().await;
+        if view.wait_for(|view| view.applied >= after).await.is_err() {
+            // The log is gone, and the peer with it; the stream ends by its own means.
+            std::future::pending::<()>().await;
+        }
     }
     loop {
         match view.borrow().state.job(job) {

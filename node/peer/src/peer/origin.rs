@@ -103,6 +103,16 @@ pub enum OriginError {
          set accept_two_voters = true"
     )]
     TwoVoters,
+    /// A cluster was to be formed with an id that it might give to a newcomer later.
+    #[error(
+        "peers: expected the ids 1 to {count}, got {id}; number them so, since greater ids are given to those who join"
+    )]
+    HighId {
+        /// The id.
+        id: u64,
+        /// How many peers there are.
+        count: u64,
+    },
     /// The cluster did not let it in.
     #[error("{through} did not let this peer in: {reason}")]
     NotLetIn {
@@ -145,9 +155,11 @@ pub(super) async fn settle(config: &Config, outside: &Outside) -> Result<Config,
                 check_twin(&config.cluster, &greeted)?;
                 // Only before it has served: later on the others are the ones that came back.
                 let store = outside.store.clone();
-                let untried = tasks::blocking(move || identity::is_untried(store.as_ref())).await?;
-                if untried.map_err(OpenError::from)? {
-                    check_lost(&lines, &config, greeted, &others).await?;
+                let untried = tasks::blocking(move || identity::untried(store.as_ref())).await?;
+                if let Some(lost) = untried.map_err(crate::raft::StartError::from)? {
+                    // The configuration names those of the first day, and that of a peer which has joined nobody.
+                    check_lost(&lines, &config, if lost.is_empty() { &others } else { &lost })
+                        .await?;
                     let store = outside.store.clone();
                     let tried = tasks::blocking(move || identity::try_out(store.as_ref())).await?;
                     tried.map_err(OpenError::from)?;
@@ -169,6 +181,19 @@ pub(super) async fn settle(config: &Config, outside: &Outside) -> Result<Config,
     Ok(config)
 }
 
+/// Judges the members that a new cluster would have.
+///
+/// # Errors
+/// [`OriginError::TwoVoters`] and [`OriginError::HighId`].
+pub(super) fn check_founders(config: &Config) -> Result<(), OriginError> {
+    let count = config.peers.len() as u64;
+    match config.peers.iter().find(|peer| peer.id > count) {
+        Some(peer) => Err(OriginError::HighId { id: peer.id, count }),
+        None if count == 2 && !config.accept_two_voters => Err(OriginError::TwoVoters),
+        None => Ok(()),
+    }
+}
+
 /// Where the others of a configuration are dialled.
 pub(super) fn others_of(config: &Config) -> Vec<String> {
     let others = config.peers.iter().filter(|peer| peer.id != config.node);
@@ -177,13 +202,10 @@ pub(super) fn others_of(config: &Config) -> Vec<String> {
 
 /// Refuses to begin a lineage beside the living majority that it was to replace: that would end, and what it accepted since
 /// be lost. Where all start together, as after a power cut, the others answer by and by.
-async fn check_lost(
-    lines: &Lines,
-    config: &Config,
-    mut greeted: Vec<wire::GreetReply>,
-    others: &[String],
-) -> Result<(), OriginError> {
+async fn check_lost(lines: &Lines, config: &Config, others: &[String]) -> Result<(), OriginError> {
     for look in 1.. {
+        let greeted = goes_on(lines, &config.cluster, config.node, others).await?;
+        check_twin(&config.cluster, &greeted)?;
         let voters = others.len() + 1;
         if let Some(wire::GreetReply { cluster, node, .. }) =
             living(&config.cluster, voters, &greeted)
@@ -195,8 +217,6 @@ async fn check_lost(
             break;
         }
         tokio::time::sleep(LOST_PAUSE).await;
-        greeted = goes_on(lines, &config.cluster, config.node, others).await?;
-        check_twin(&config.cluster, &greeted)?;
     }
     Ok(())
 }

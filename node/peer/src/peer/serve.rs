@@ -9,7 +9,9 @@ use super::grpc_health::health;
 use super::{StartError, Task};
 use crate::config::Config;
 use crate::gateway::Gateway;
-use crate::gateway::http::{self, Bounds, Front, Inference, Probes, arriving, kept_while_read};
+use crate::gateway::http::{
+    self, Bounds, Front, Inference, Intake, Probes, Senders, arriving, kept_while_read,
+};
 use crate::gateway::traced::traced;
 use crate::peer_service::PeerService;
 use crate::proposer::COMMANDS_TOGETHER_MAX;
@@ -173,19 +175,21 @@ fn routes(
 ) -> Result<(Routes, HealthReporter), StartError> {
     let (reporter, health) = health();
     let tracer = gateway.tracer.clone();
+    let of_peers = Intake::new(Senders::Peers, gateway.clock.clone());
     let clients = AtelierServer::from_arc(gateway).max_decoding_message_size(REQUEST_BYTES_MAX);
     let inference =
         Routes::new(Inference::server(front.clone())).into_axum_router().reset_fallback();
-    let inference = inference.layer(from_fn(kept_while_read));
     // What is added later is not traced: peers speak with one another a thousand times a second.
     let clients = Routes::new(clients).into_axum_router().merge(inference);
-    let clients = clients.layer(from_fn_with_state(front, arriving));
+    let clients = clients.layer(from_fn(kept_while_read));
     let clients = clients.layer(from_fn_with_state(tracer, traced));
-    let routes =
-        Routes::from(clients).add_service(raft).add_service(peer.server()).add_service(health);
     let reflection = REFLECTION.clone().map_err(StartError::Reflection)?;
-    let routes = routes.into_axum_router().merge(reflection);
-    Ok((Routes::from(routes).prepare(), reporter))
+    let clients = clients.merge(reflection).layer(from_fn_with_state(front.bodies, arriving));
+    // Probes count as peers: load alone is no reason to take one for ill.
+    let peers = Routes::new(raft).add_service(peer.server()).add_service(health);
+    let peers =
+        peers.into_axum_router().reset_fallback().layer(from_fn_with_state(of_peers, arriving));
+    Ok((Routes::from(clients.merge(peers)).prepare(), reporter))
 }
 
 /// What tells generic clients which calls there are. It is read out of all descriptors, which takes milliseconds, so it

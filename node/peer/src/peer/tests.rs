@@ -1,6 +1,7 @@
 //! Whole peers in one process, over real sockets and sled, with an engine that needs no device.
 
 mod deploy;
+mod doors;
 
 use super::*;
 use crate::config::Member;
@@ -117,11 +118,15 @@ async fn bytes(one: &Running, digest: &str) -> Vec<u8> {
 }
 
 async fn http(one: &Running, path: &str) -> String {
+    ask(one.peer.http_address().expect("it listens"), &format!("GET {path}"), "").await
+}
+
+async fn ask(door: SocketAddr, call: &str, body: &str) -> String {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    let mut stream = tokio::net::TcpStream::connect(one.peer.http_address().expect("it listens"))
-        .await
-        .expect("it listens");
-    let request = format!("GET {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n");
+    let mut stream = tokio::net::TcpStream::connect(door).await.expect("it listens");
+    let head = "Host: localhost\r\nConnection: close\r\nContent-Type: application/json";
+    let head = format!("{head}\r\nContent-Length: {}", body.len());
+    let request = format!("{call} HTTP/1.1\r\n{head}\r\n\r\n{body}");
     stream.write_all(request.as_bytes()).await.expect("it takes the request");
     let mut text = String::new();
     stream.read_to_string(&mut text).await.expect("it answers");
@@ -354,6 +359,9 @@ async fn a_cluster_of_two_is_formed_where_it_is_meant() {
     let refused = started(&config).await.err().expect("nobody said that it is meant").to_string();
     assert!(refused.contains("set accept_two_voters = true"), "{refused}");
     config.accept_two_voters = true;
+    let high = Config { peers: vec![member(1), member(30)], ..config.clone() };
+    let refused = origin::check_founders(&high).expect_err("a newcomer might be 30").to_string();
+    assert!(refused.contains("expected the ids 1 to 2, got 30"), "{refused}");
     started(&config).await.expect("it waits for the other one").stop().await;
 }
 
@@ -386,7 +394,7 @@ async fn clients_that_come_all_at_once_are_all_connected() {
 async fn calls_are_served_while_balancers_look_away() {
     let data = tempfile::tempdir().expect("a temporary directory");
     let Running { mut peer, mut client, .. } = cluster(&data, 1).await.remove(0);
-    peer.pause = Duration::from_secs(3);
+    peer.shutdown.pause_ms = 3_000;
     let mut health = peer.health.clone();
     let leaves = tokio::spawn(peer.stop());
     while health.reasons().is_empty() {

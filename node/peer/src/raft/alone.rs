@@ -22,6 +22,8 @@ pub(super) struct Alone<'a> {
     pub(super) identity: &'a Identity,
     /// Where its gRPC is dialled.
     pub(super) address: &'a str,
+    /// Where the voters that it gives up were; none of a backup, which may be restored for a drill beside them.
+    pub(super) lost: &'a [String],
     /// As it is after the last entry.
     pub(super) state: &'a State,
     /// The last entry.
@@ -55,7 +57,7 @@ impl Alone<'_> {
         }
         let vote: Vote = Vote::new_committed(term, node);
         put_hard(&mut batch, Hard::Vote, &codec::encode_vote(&vote));
-        identity::mark_untried(&mut batch, self.identity);
+        identity::mark_untried(&mut batch, self.identity, self.lost);
         Ok(batch)
     }
 

@@ -33,8 +33,8 @@ const RECOVERY: &str = "cluster recover";
 pub struct Recovery {
     /// The cluster's name in the configuration, without a lineage; none where that says none.
     pub cluster: Option<String>,
-    /// Where this node's gRPC is dialled.
-    pub address: String,
+    /// Where this node's gRPC is dialled; none for where it was.
+    pub address: Option<String>,
     /// Why, for whoever reads the trail later.
     pub why: String,
     /// The wall clock in milliseconds, for the trail.
@@ -50,6 +50,8 @@ pub struct Recovery {
 pub struct Recovered {
     /// The survivor.
     pub node: NodeId,
+    /// Where it is dialled from now on.
+    pub address: String,
     /// The name with the lineage that is given up.
     pub lineage_before: String,
     /// The name with the new lineage.
@@ -145,7 +147,7 @@ pub fn recover(store: &Arc<dyn Store>, wanted: &Recovery) -> Result<Recovered, R
     let found = read(store, wanted)?;
     let node = found.identity.node;
     if found.unfinished {
-        let report = report(&found, found.identity.cluster.clone(), &BTreeSet::new());
+        let report = report(&found, wanted, found.identity.cluster.clone(), &BTreeSet::new());
         if !wanted.dry_run {
             adopt(store.as_ref(), &found.identity)?;
         }
@@ -159,15 +161,16 @@ pub fn recover(store: &Arc<dyn Store>, wanted: &Recovery) -> Result<Recovered, R
         return Err(RecoverError::Alone(node));
     }
     let lineage = next_lineage(&found.identity.cluster, wanted.chance);
-    let report = report(&found, lineage.clone(), &voters);
+    let report = report(&found, wanted, lineage.clone(), &voters);
     if wanted.dry_run {
         return Ok(report);
     }
     let identity = Identity { node, cluster: lineage };
     let author = Author { who: RECOVERY.to_owned(), why: wanted.why.clone(), at_ms: wanted.now_ms };
-    let (address, state) = (wanted.address.as_str(), &found.state);
+    let (address, state) = (report.address.as_str(), &found.state);
     let (last, term) = (found.last, found.term);
-    let alone = Alone { identity: &identity, address, state, last, term, author };
+    let lost: Vec<String> = report.lost.values().cloned().collect();
+    let alone = Alone { identity: &identity, address, lost: &lost, state, last, term, author };
     store.write(Tree::Log, alone.batch()?)?;
     adopt(store.as_ref(), &identity)?;
     Ok(report)
@@ -224,7 +227,7 @@ fn adopt(store: &dyn Store, identity: &Identity) -> Result<(), StoreError> {
     store.write(Tree::State, batch)
 }
 
-fn report(found: &Found, lineage: String, voters: &BTreeSet<u64>) -> Recovered {
+fn report(found: &Found, wanted: &Recovery, lineage: String, voters: &BTreeSet<u64>) -> Recovered {
     let node = found.identity.node;
     let leases = found.state.leased_count();
     let elsewhere = found.state.jobs().filter(|(_, job)| {
@@ -235,8 +238,10 @@ fn report(found: &Found, lineage: String, voters: &BTreeSet<u64>) -> Recovered {
     let members: BTreeMap<NodeId, String> =
         others.map(|(id, member)| (NodeId(*id), address_of(member).to_owned())).collect();
     let lost = members.iter().filter(|(id, _)| voters.contains(&id.0));
+    let was = found.membership.get_node(&node.0).map_or("", |member| address_of(member));
     Recovered {
         node,
+        address: wanted.address.as_deref().unwrap_or(was).to_owned(),
         lineage_before: found.identity.cluster.clone(),
         lineage,
         lost: lost.map(|(id, address)| (*id, address.clone())).collect(),

@@ -67,7 +67,7 @@ pub(crate) fn put_log(
     author: Author,
 ) -> Result<(), RecoverError> {
     let last = last_of(state);
-    let alone = Alone { identity, address, state, last: last.index(), term: 0, author };
+    let alone = Alone { identity, address, lost: &[], state, last: last.index(), term: 0, author };
     let mut batch = alone.batch()?;
     put_hard(&mut batch, Hard::Purged, &codec::encode_log_id(&last));
     store.write(Tree::Log, batch)?;

@@ -108,17 +108,25 @@ pub fn stored_in(store: &dyn Store, tree: Tree) -> Result<Option<Identity>, Iden
 }
 
 /// Gives a directory to another lineage of its cluster, as only recovery and restoration do.
-pub fn mark_untried(batch: &mut Batch, identity: &Identity) {
+pub fn mark_untried(batch: &mut Batch, identity: &Identity, lost: &[String]) {
     mark(batch, identity);
-    batch.set(UNTRIED_KEY, frame::seal(UNTRIED_KEY, b""));
+    batch.set(UNTRIED_KEY, frame::seal(UNTRIED_KEY, lost.join("\n").as_bytes()));
 }
 
-/// Says whether a directory was recovered or restored and has not served since. Blocks.
+/// The addresses of the voters that a directory gave up, where it was recovered or restored and has not served since. Blocks.
 ///
 /// # Errors
-/// When it cannot be read.
-pub fn is_untried(store: &dyn Store) -> Result<bool, StoreError> {
-    Ok(store.read(Tree::Log, UNTRIED_KEY)?.is_some())
+/// [`IdentityError::Load`]: the mark is damaged, or cannot be read.
+pub fn untried(store: &dyn Store) -> Result<Option<Vec<String>>, IdentityError> {
+    let Some(value) = store.read(Tree::Log, UNTRIED_KEY).map_err(LoadError::Store)? else {
+        return Ok(None);
+    };
+    let lost = frame::open(UNTRIED_KEY, &value).map_err(|error| LoadError::Corrupt {
+        place: store.place(Tree::Log),
+        at: "the mark of its recovery".to_owned(),
+        reason: error.to_string(),
+    })?;
+    Ok(Some(String::from_utf8_lossy(&lost).lines().map(str::to_owned).collect()))
 }
 
 /// Notes that it serves from now on. Blocks.

@@ -310,7 +310,7 @@ async fn a_survivor_is_recovered_alone_and_the_others_are_refused() {
     }
     let wanted = |dry_run| Recovery {
         cluster: Some("test".to_owned()),
-        address: cluster.address(2),
+        address: None,
         why: "a test".to_owned(),
         now_ms: 1,
         chance: [0, 0, 0, 9],
@@ -321,6 +321,7 @@ async fn a_survivor_is_recovered_alone_and_the_others_are_refused() {
     let lost = [1, 3].map(|id| (NodeId(id), cluster.address(id)));
     assert_eq!((seen.node, &seen.lost), (NodeId(2), &lost.into()));
     assert_eq!((seen.queued, seen.lineage.as_str()), (2, "test@1-00000009"));
+    assert_eq!(seen.address, cluster.address(2));
     let done = recover(&store, &wanted(false)).expect("recovered");
     assert_eq!(done, seen, "a dry run says what is done");
     let again = recover(&store, &wanted(false));

@@ -1,16 +1,19 @@
 //! Messages by gRPC, which take room as they arrive, as bodies by HTTP do: a handler is asked when all of one is there.
 
-use super::Front;
-use super::call::{BODIES_MIB_MAX, SMALL_BYTES, caller_of};
+use super::call::{BODIES_MIB_MAX, BYTES_A_SECOND, SMALL_BYTES, caller_of};
 use super::error::Problem;
-use crate::gateway::pace::Paced;
-use crate::gateway::shares::{Caller, Share};
+use super::held::Held;
+use crate::gateway::pace::{Pace, Paced};
+use crate::gateway::shares::{CALLER, Caller, Share, Shares};
+use crate::ports::Clock;
 use axum::body::{Body, HttpBody};
 use axum::extract::{Request, State};
+use axum::http::HeaderMap;
 use axum::middleware::Next;
 use axum::response::Response;
 use bytes::Bytes;
 use http_body::Frame;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
@@ -18,14 +21,38 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::Status;
 use tonic::transport::server::{TcpConnectInfo, TlsConnectInfo};
 
-/// The call whose messages are handled one by one; of any other all are in memory until it was handled.
-const STREAM: &str = "/Await";
+/// The calls whose messages are handled one by one; of any other all are in memory until it was handled.
+const STREAMS: [&str; 3] = ["/Await", "/Append", "/InstallSnapshot"];
+/// Calls of clients that are open at a time, until their answer was read. Filled by those who watch many jobs, or read
+/// nothing; further ones are refused with RESOURCE_EXHAUSTED and a time to retry.
+const CALLS_MAX: usize = 8_192;
+/// Those of one caller, so that others are let in.
+const CALLS_OF_ONE: usize = 6_144;
 /// Bytes before each message: whether it is compressed, and its length.
 const HEAD_BYTES: usize = 5;
 
+/// Room for what is on its way to this peer. Clones are the same.
+#[derive(Clone)]
+pub(crate) struct Intake {
+    senders: Senders,
+    calls: Arc<Shares>,
+    /// Pieces of [`SMALL_BYTES`] that may still be taken.
+    pub(super) pieces: Arc<Shares>,
+    /// Those who hold some.
+    pub(super) pace: Pace,
+    clock: Arc<dyn Clock>,
+}
+
+/// Who shares some room. Peers have their own, so that no load of clients keeps the log from its followers.
+#[derive(Clone, Copy)]
+pub(crate) enum Senders {
+    Clients,
+    Peers,
+}
+
 /// The messages of one call.
 struct Arriving {
-    front: Front,
+    intake: Intake,
     caller: String,
     body: Body,
     /// Of all that has come; in a stream of the message that is arriving.
@@ -55,19 +82,27 @@ struct Place {
     left: usize,
 }
 
-/// Bounds what clients send by gRPC.
-pub(crate) async fn arriving(State(front): State<Front>, request: Request, next: Next) -> Response {
-    let is_stream = request.uri().path().ends_with(STREAM);
+/// Bounds what is sent by gRPC.
+pub(crate) async fn arriving(
+    State(intake): State<Intake>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let is_stream = STREAMS.iter().any(|call| request.uri().path().ends_with(call));
     let tcp = request.extensions().get::<TcpConnectInfo>();
     let tls = request.extensions().get::<TlsConnectInfo<TcpConnectInfo>>();
     let address = tcp.or(tls.map(TlsConnectInfo::get_ref)).and_then(TcpConnectInfo::remote_addr);
-    let caller = caller_of(request.headers(), address);
+    let caller = intake.caller(request.headers(), address);
+    let open = match intake.enter(&caller) {
+        Ok(open) => open,
+        Err(busy) => return busy.grpc().into_http(),
+    };
     let room = Room::default();
-    let held = room.clone();
+    let (held, name) = (room.clone(), caller.clone());
     let arriving = |body| {
         let place = Place::default();
         Body::new(Arriving {
-            front,
+            intake,
             caller,
             body,
             length: 0,
@@ -78,10 +113,13 @@ pub(crate) async fn arriving(State(front): State<Front>, request: Request, next:
             sender: None,
         })
     };
-    let response = next.run(request.map(arriving)).await;
+    let response = CALLER.scope(name, next.run(request.map(arriving))).await;
     // A message is in memory until its call was handled, though its body has ended before.
     drop(held);
-    response
+    match open {
+        Some(open) => response.map(|body| Held::body(body, open)),
+        None => response,
+    }
 }
 
 impl Place {
@@ -136,16 +174,16 @@ impl Arriving {
         if more == 0 {
             return Ok(());
         }
-        let (front, caller) = (&self.front, self.front.bodies.of(&self.caller));
+        let (intake, caller) = (&self.intake, self.intake.pieces.of(&self.caller));
         let Some(share) = caller.take(more) else {
-            front.bulky.make_room(front.gateway.clock.now(), &caller, more);
-            return Err(Problem::many_bodies(BODIES_MIB_MAX).grpc());
+            intake.pace.make_room(intake.clock.now(), &caller, more);
+            return Err(intake.full());
         };
         match &mut *room {
             Some(room) => room.add(share),
             None => *room = Some(share),
         }
-        self.sender.get_or_insert_with(|| front.long_sender(caller));
+        self.sender.get_or_insert_with(|| intake.long_sender(caller));
         Ok(())
     }
 
@@ -163,11 +201,44 @@ impl Arriving {
     }
 }
 
-impl Front {
+impl Intake {
+    /// Makes [`BODIES_MIB_MAX`] of room, of which one caller takes three quarters at most.
+    pub(crate) fn new(senders: Senders, clock: Arc<dyn Clock>) -> Intake {
+        let all = BODIES_MIB_MAX * (1 << 20) / SMALL_BYTES;
+        let pieces = Arc::new(Shares::new(all, all / 4 * 3));
+        let calls = Arc::new(Shares::new(CALLS_MAX, CALLS_OF_ONE));
+        Intake { senders, calls, pieces, pace: Pace::new(BYTES_A_SECOND), clock }
+    }
+
+    fn caller(&self, headers: &HeaderMap, address: Option<SocketAddr>) -> String {
+        match self.senders {
+            Senders::Clients => caller_of(headers, address),
+            // No proxy stands between peers, and by headers one machine could pose as many.
+            Senders::Peers => address.map_or_else(String::new, |address| address.ip().to_string()),
+        }
+    }
+
+    /// Takes a place for a client's call. Peers need none: a heartbeat that is refused would be an election.
+    fn enter(&self, caller: &str) -> Result<Option<Share>, Problem> {
+        let Senders::Clients = self.senders else { return Ok(None) };
+        let caller = self.calls.of(caller);
+        let bound = || if caller.has_his_part(1) { CALLS_OF_ONE } else { CALLS_MAX };
+        caller.take(1).map(Some).ok_or_else(|| Problem::busy(bound()))
+    }
+
+    fn full(&self) -> Status {
+        match self.senders {
+            Senders::Clients => Problem::many_bodies(BODIES_MIB_MAX).grpc(),
+            Senders::Peers => Status::unavailable(format!(
+                "peers are sending this one as much as it takes, {BODIES_MIB_MAX} MiB in all; send it again"
+            )),
+        }
+    }
+
     fn long_sender(&self, caller: Caller) -> Sender {
         let leave = CancellationToken::new();
         let left = Box::pin(leave.clone().cancelled_owned());
-        let paced = self.bulky.begins(&self.gateway.clock, caller, 0, move || leave.cancel());
+        let paced = self.pace.begins(&self.clock, caller, 0, move || leave.cancel());
         Sender { paced, leave: left }
     }
 }

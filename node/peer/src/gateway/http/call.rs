@@ -131,7 +131,13 @@ impl Call {
         request: Request,
     ) -> Result<(Call, Fields, Bytes), Problem> {
         let (call, body) = Call::read(front, request, PICTURE_BODY_BYTES_MAX).await?;
-        let fields = Fields::read(&body)?;
+        let fields = if body.len() <= BODY_BYTES_MAX {
+            Fields::read(&body)?
+        } else {
+            // Milliseconds for each MiB, in which the runtime would answer no probe.
+            let long = body.clone();
+            front.gateway.beside(move || Ok(Fields::read(&long))).await??
+        };
         Ok((call, fields, body))
     }
 
@@ -259,7 +265,7 @@ async fn gather(
                 None => {
                     // Grown by doubling it would take twice as much.
                     bytes.reserve((announced as usize).saturating_sub(bytes.len()));
-                    sending[1] = open.map(|open| front.sender(&front.bulky, &more, open));
+                    sending[1] = open.map(|open| front.sender(&front.bodies.pace, &more, open));
                     room = Some(more);
                 }
             }
@@ -282,7 +288,7 @@ pub(super) fn forwarded_for(headers: &HeaderMap) -> Option<String> {
 }
 
 /// Who calls: by the key that he shows, else by his address.
-pub(crate) fn caller_of(headers: &HeaderMap, address: Option<SocketAddr>) -> String {
+pub(super) fn caller_of(headers: &HeaderMap, address: Option<SocketAddr>) -> String {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     // Some clients send an empty one; that is nobody's key.
     let key = text("authorization").map(str::trim).filter(|key| !key.is_empty());

@@ -21,6 +21,9 @@ use tonic::{Code, Status};
 /// Seconds to wait where every call that may be open is.
 const RETRY_BUSY_S: u32 = 1;
 
+/// Bytes of a fault's message; of a longer one the middle is left out, where what came is quoted.
+const FAULT_BYTES_MAX: usize = 1_024;
+
 /// What was wrong with one field of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Fault {
@@ -48,6 +51,18 @@ pub(super) struct Problem {
     job: Option<Box<(String, u32)>>,
 }
 
+impl Fault {
+    fn shorten(&mut self) {
+        for text in [&mut self.field, &mut self.message] {
+            if text.len() > FAULT_BYTES_MAX {
+                let head = text.floor_char_boundary(FAULT_BYTES_MAX / 2);
+                let tail = text.ceil_char_boundary(text.len() - FAULT_BYTES_MAX / 2);
+                *text = format!("{}…{}", &text[..head], &text[tail..]);
+            }
+        }
+    }
+}
+
 impl Problem {
     pub(super) fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> Self {
         let message = message.into();
@@ -56,7 +71,8 @@ impl Problem {
     }
 
     /// A request that cannot be served as it is, with every fault.
-    pub(super) fn invalid(faults: Vec<Fault>) -> Self {
+    pub(super) fn invalid(mut faults: Vec<Fault>) -> Self {
+        faults.iter_mut().for_each(Fault::shorten);
         let words: Vec<&str> = faults.iter().map(|fault| fault.message.as_str()).collect();
         let problem = Self::new(StatusCode::BAD_REQUEST, "invalid_argument", words.join("; "));
         Self { faults, ..problem }

@@ -1,7 +1,9 @@
 //! Answers that keep something for as long as their client reads them.
 
 use crate::gateway::pace::Paced;
-use crate::gateway::reading::too_slow;
+use crate::gateway::reading::{Reading, too_slow};
+use crate::gateway::shares::Share;
+use crate::ports::Clock;
 use axum::body::{Body, HttpBody};
 use axum::extract::Request;
 use axum::http::HeaderMap;
@@ -46,6 +48,25 @@ impl Holding {
     pub(super) fn new(hold: impl Fn(Body) -> Body + Send + Sync + 'static) -> Holding {
         Holding(Arc::new(hold))
     }
+}
+
+/// Has an answer by gRPC keep its room until it was read, or its client has had to give way.
+pub(in crate::gateway) fn kept<T>(
+    answer: T,
+    room: Share,
+    reading: Arc<Reading>,
+    clock: Arc<dyn Clock>,
+) -> tonic::Response<T> {
+    let room = Arc::new(room);
+    let hold = move |body| {
+        revocable(|message| {
+            let reader = reading.begins(&clock, &room, true, move || message.take());
+            Held::read(body, reader.into_iter().collect(), room.clone())
+        })
+    };
+    let mut response = tonic::Response::new(answer);
+    response.extensions_mut().insert(Holding::new(hold));
+    response
 }
 
 /// Keeps it. A message goes to its connection as a whole, so its handler cannot.

@@ -40,8 +40,8 @@ mod site;
 mod source;
 mod sse;
 
-pub(crate) use arriving::arriving;
-pub(crate) use call::caller_of;
+pub(crate) use arriving::{Intake, Senders, arriving};
+use call::caller_of;
 pub(crate) use connections::{Bounds, Quiet, Seat, serve};
 pub(crate) use infotext::size_of;
 pub(crate) use kserve::grpc::Inference;
@@ -51,7 +51,7 @@ use super::Gateway;
 use super::metrics::Answer;
 use super::pace::{Pace, Paced};
 use super::reading::{self, ANSWERS_KIB_MAX, LOOK_AGAIN};
-use super::shares::{Share, Shares};
+use super::shares::{CALLER, Share, Shares};
 use super::traced::traced;
 use axum::body::{Body, HttpBody};
 use axum::extract::rejection::RawPathParamsRejection;
@@ -62,6 +62,7 @@ use axum::response::{IntoResponse, Response};
 use axum::{RequestExt, Router};
 use connections::Leave;
 use error::{Fault, Problem};
+pub(super) use held::kept;
 pub(crate) use held::kept_while_read;
 use held::{Held, revocable};
 use serde_json::Value;
@@ -93,11 +94,10 @@ pub(crate) struct Front {
     gateway: Arc<Gateway>,
     probes: Probes,
     open: Arc<Shares>,
-    /// Pieces of [`call::SMALL_BYTES`] that bodies may still take.
-    bodies: Arc<Shares>,
-    /// Clients by whose pace a call stays open, and those among them whose bodies are long.
+    /// For bodies and messages that are not small.
+    pub(crate) bodies: Intake,
+    /// Clients by whose pace a call stays open.
     slow: Pace,
-    bulky: Pace,
 }
 
 /// One open call; it counts until the last copy is dropped.
@@ -115,10 +115,8 @@ struct Open {
 impl Front {
     pub(crate) fn new(gateway: Arc<Gateway>, probes: Probes) -> Front {
         let open = Arc::new(Shares::new(CALLS_MAX, CALLS_OF_ONE));
-        let pieces = call::BODIES_MIB_MAX * (1 << 20) / call::SMALL_BYTES;
-        let bodies = Arc::new(Shares::new(pieces, pieces / 4 * 3));
-        let [slow, bulky] = [(); 2].map(|()| Pace::new(call::BYTES_A_SECOND));
-        Front { gateway, probes, open, bodies, slow, bulky }
+        let bodies = Intake::new(Senders::Clients, gateway.clock.clone());
+        Front { gateway, probes, open, bodies, slow: Pace::new(call::BYTES_A_SECOND) }
     }
 
     /// Lets a call in where there is room, or where a client gives way whose body is late.
@@ -203,12 +201,12 @@ impl Front {
     /// # Errors
     /// When clients are sending as much as they may.
     async fn body_room(&self, caller: &str, pieces: usize) -> Result<Share, Problem> {
-        let caller = self.bodies.of(caller);
+        let caller = self.bodies.pieces.of(caller);
         loop {
             if let Some(room) = caller.take(pieces) {
                 return Ok(room);
             }
-            if !self.bulky.make_room(self.gateway.clock.now(), &caller, pieces) {
+            if !self.bodies.pace.make_room(self.gateway.clock.now(), &caller, pieces) {
                 return Err(Problem::many_bodies(call::BODIES_MIB_MAX));
             }
             self.gateway.clock.sleep(LOOK_AGAIN).await;
@@ -292,7 +290,7 @@ async fn bounded(State(front): State<Front>, mut request: Request, next: Next) -
         (Err(problem), _) | (_, Some(problem)) => problem.at(&path),
         (Ok(open), None) => {
             request.extensions_mut().insert(open.clone());
-            let response = next.run(request).await;
+            let response = CALLER.scope(open.caller.to_string(), next.run(request)).await;
             front.hold(response, open).unwrap_or_else(|problem| problem.at(&path))
         }
     };
@@ -370,7 +368,7 @@ impl Front {
 
     /// Pieces that bodies may still take.
     pub(crate) fn bodies_of_tests(&self) -> Arc<Shares> {
-        self.bodies.clone()
+        self.bodies.pieces.clone()
     }
 
     /// Counts the calls that are open.

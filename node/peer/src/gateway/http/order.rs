@@ -13,7 +13,6 @@ use crate::gateway::convert::or_default;
 use crate::parameters::TextToImage;
 use crate::tasks;
 use atelier_proto::client::v1 as wire;
-use atelier_proto::client::v1::atelier_server::Atelier;
 use atelier_proto::peer::v1::Drawer;
 use atelier_state::limits::NAME_BYTES_MAX;
 use atelier_state::{Job, LogIndex, NodeId, State};
@@ -293,7 +292,7 @@ impl Front {
     /// Waits for the end of a job, over elections and changes of the worker.
     ///
     /// # Errors
-    /// When this peer leaves, and after [`HELD_MAX`].
+    /// When this peer has held it for as long as it may while it leaves, and after [`HELD_MAX`].
     ///
     /// # Cancel safety
     /// A call that is dropped takes its job along, as its holder says.
@@ -329,7 +328,7 @@ impl Front {
             };
             match last_of(&self.gateway, request).await {
                 Ok(job) => return Ok(job),
-                Err(status) if status.code() == Code::Unavailable && !self.is_leaving() => {
+                Err(status) if status.code() == Code::Unavailable && !self.is_closing() => {
                     self.gateway.clock.sleep(AGAIN).await;
                 }
                 Err(status) => return Err(status.into()),
@@ -363,6 +362,10 @@ impl Front {
                 }
             }
         }
+    }
+
+    pub(super) fn is_closing(&self) -> bool {
+        *self.gateway.closing.borrow()
     }
 
     pub(super) fn is_leaving(&self) -> bool {
@@ -441,7 +444,7 @@ fn may_come(code: Code) -> bool {
 
 /// Follows a job to its end.
 async fn last_of(gateway: &Gateway, request: wire::WatchRequest) -> Result<wire::Job, Status> {
-    let mut events = gateway.watch(Request::new(request)).await?.into_inner();
+    let mut events = gateway.follow(&request, &gateway.closing).await?.into_inner();
     let mut last = None;
     while let Some(event) = events.next().await {
         last = event?.job;

@@ -1,6 +1,7 @@
 //! The HTTP dialects over the same log; a worker that draws at once where a test lets it.
 
 mod api;
+mod callers;
 mod contract;
 mod heirs;
 mod kserve;

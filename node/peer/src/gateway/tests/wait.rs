@@ -79,3 +79,15 @@ async fn too_many_jobs_and_a_peer_that_leaves_end_the_stream() {
     assert_eq!(answer(&mut answers).await.expect_err("it leaves").code(), Code::Unavailable);
     assert!(answers.next().await.is_none());
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_streams_of_one_caller_wait_for_only_so_many_jobs_together() {
+    let world = world();
+    let (job, waits) = (world.submit().await.job_id, &world.gateway.lookout.waits);
+    let _elsewhere = waits.of("").take(149_999).expect("free");
+    let (names, mut answers) = wait(&world);
+    name(&names, &[job.clone(), job], 0).await;
+    assert_eq!(answer(&mut answers).await.expect_err("a bound").code(), Code::ResourceExhausted);
+    drop(answers);
+    assert_eq!(waits.left(), 50_001);
+}

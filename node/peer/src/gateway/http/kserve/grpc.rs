@@ -7,11 +7,12 @@ use super::{
     Drawn, EXTENSIONS, Form, INPUTS, OUTPUTS, SERVER, Wanted, check, drawn, order, seeds_of,
     version_of,
 };
+use crate::gateway::http::Front;
 use crate::gateway::http::call::{Call, SMALL_BYTES};
 use crate::gateway::http::error::Problem;
 use crate::gateway::http::headers;
 use crate::gateway::http::held::Holding;
-use crate::gateway::http::{Front, caller_of};
+use crate::gateway::shares::caller;
 use atelier_proto::client::v1::Job;
 use atelier_proto::inference::v2 as wire;
 use atelier_proto::inference::v2::grpc_inference_service_server::{
@@ -51,8 +52,7 @@ impl Inference {
         request: Request<wire::ModelInferRequest>,
     ) -> Result<Response<wire::ModelInferResponse>, Problem> {
         let front = &self.front;
-        let caller = caller_of(request.metadata().as_ref(), request.remote_addr());
-        let open = front.enter(caller, CancellationToken::new()).await?;
+        let open = front.enter(caller(), CancellationToken::new()).await?;
         let (metadata, _, request) = request.into_parts();
         let call = Call::of(metadata.into_headers(), open);
         check(front, &request.model_name, named(&request.model_version))?;

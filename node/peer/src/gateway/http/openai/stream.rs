@@ -13,7 +13,6 @@ use crate::gateway::http::order::{AGAIN, Holder, is_called_off, succeeded};
 use crate::gateway::http::{headers, sse};
 use crate::gateway::pace::Paced;
 use atelier_proto::client::v1 as wire;
-use atelier_proto::client::v1::atelier_server::Atelier;
 use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -21,7 +20,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use serde_json::{Value, json};
-use tonic::{Code, Request, Status};
+use tonic::{Code, Status};
 
 /// The second word of an event of this stream; the first one says what the call was.
 const COMPLETED: &str = "completed";
@@ -90,15 +89,16 @@ async fn watched(
         after_index: accepted.log_index,
         previews: partials > 0,
     };
+    let open = || front.gateway.follow(&request, &front.gateway.closing);
     for _ in 1..OPENINGS_MAX {
-        match front.gateway.watch(Request::new(request.clone())).await {
-            Err(status) if status.code() == Code::Unavailable && !front.is_leaving() => {
+        match open().await {
+            Err(status) if status.code() == Code::Unavailable && !front.is_closing() => {
                 front.gateway.clock.sleep(AGAIN).await;
             }
             watch => return Ok(watch?.into_inner()),
         }
     }
-    Ok(front.gateway.watch(Request::new(request)).await?.into_inner())
+    Ok(open().await?.into_inner())
 }
 
 impl Streaming {

@@ -139,7 +139,7 @@ async fn a_long_message_has_room_until_it_was_handled_or_is_refused() {
         Ok(_) => (all - seen.left()).to_string(),
         Err(error) => error.to_string(),
     };
-    let layer = from_fn_with_state(door.front.clone(), arriving);
+    let layer = from_fn_with_state(door.front.bodies.clone(), arriving);
     let router = Router::new().route("/", any(answer)).layer(layer);
     let told = async || {
         let call = Call::post("/").body(Body::from(vec![255; 150 * 1024])).expect("a call");

@@ -1,0 +1,80 @@
+//! How a peer leaves, so that neither its cluster nor its clients lose anything.
+
+use super::Peer;
+use crate::awaited::AwaitedJobs;
+use crate::ports::{Clock, Log};
+use crate::raft::{RaftNode, TransferError};
+use std::time::Duration;
+
+/// How long a leader that leaves waits for its heir; a transfer takes some milliseconds.
+const HAND_OVER_MAX: Duration = Duration::from_secs(1);
+/// Between two looks at the calls that are still held.
+const LOOK_AGAIN: Duration = Duration::from_millis(50);
+
+impl Peer {
+    /// Leaves in good order: not ready any more, then no new calls and no leader, then no leases, then no calls at all.
+    pub async fn stop(self) {
+        self.draining.send_replace(true);
+        tracing::info!("peer is leaving");
+        // It serves as ever meanwhile: a balancer needs a while to look away.
+        self.clock.sleep(Duration::from_millis(self.shutdown.pause_ms)).await;
+        self.leaving.send_replace(true);
+        self.hand_over().await;
+        // The supervisor gives its leases back through the proposer, which goes through Raft; so
+        // whoever is needed ends later.
+        self.supervisor.end().await;
+        tokio::select! {
+            biased;
+            () = answered(&self.awaited, &self.raft, self.clock.as_ref()) => {}
+            () = self.clock.sleep(Duration::from_millis(self.shutdown.hold_ms)) => {}
+        }
+        self.closing.send_replace(true);
+        for task in self.loops {
+            task.end().await;
+        }
+        self.proposer.end().await;
+        // While calls under way end, the log still follows; what came to a stopped Raft would only
+        // be an error in two logs.
+        self.servers.end().await;
+        self.raft.shutdown().await;
+        tracing::info!("peer has left");
+    }
+
+    /// Hands the lead to the voter that has come furthest; without one the others elect by
+    /// themselves.
+    async fn hand_over(&self) {
+        let status = self.raft.status().borrow().clone();
+        if !status.is_leader || !status.quorum_acked {
+            return;
+        }
+        let mut avoided = self.raft.view().borrow().unfit_to_lead();
+        let (now, liveness) = (self.clock.now(), self.liveness.get());
+        avoided.extend(status.voters.iter().filter(|node| !liveness.is_alive(now, **node)));
+        // Where all leave at once the heir leaves too, and nobody takes over.
+        let begun = self.clock.now();
+        match tokio::time::timeout(HAND_OVER_MAX, self.raft.hand_over(&avoided)).await {
+            Ok(Ok(leader)) => {
+                let elapsed_ms = self.clock.now().saturating_sub(begun).as_millis();
+                tracing::info!(leader = leader.0, elapsed_ms, "handed the lead over");
+            }
+            Ok(Err(TransferError::NoHeir | TransferError::Silent(_))) => {}
+            Ok(Err(error)) => tracing::warn!(%error, "lead not handed over"),
+            Err(_) => tracing::warn!("the heir does not take the lead"),
+        }
+    }
+}
+
+/// Waits until no call is held for a picture, or nobody is left to draw one.
+///
+/// Our own clients go on at another peer at once. Those of the dialects know one address, and repeat no stream.
+async fn answered(awaited: &AwaitedJobs, raft: &RaftNode, clock: &dyn Clock) {
+    while awaited.has_calls() && others_draw(raft) {
+        clock.sleep(LOOK_AGAIN).await;
+    }
+}
+
+fn others_draw(raft: &RaftNode) -> bool {
+    let own = raft.status().borrow().node;
+    let state = raft.view().borrow().state.clone();
+    state.nodes().any(|(id, node)| id != own && node.is_open() && node.slots > 0)
+}

@@ -1,0 +1,100 @@
+//! What the listeners of whole peers do when one leaves, and when too much is sent.
+
+use super::*;
+use axum::body::Body;
+use axum::http::Request;
+use bytes::Bytes;
+use futures_util::future::select_all;
+use futures_util::{StreamExt, stream};
+use std::convert::Infallible;
+use tower::ServiceExt;
+
+async fn until(what: &str, is_so: impl Fn() -> bool) {
+    let begun = std::time::Instant::now();
+    while !is_so() {
+        assert!(begun.elapsed() < SOON, "{what}: not within {SOON:?}");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+fn door_of(one: &Running) -> SocketAddr {
+    one.peer.http_address().expect("it listens")
+}
+
+/// Pauses the queue, and has a blocking call and a stream wait at a peer.
+async fn held_at(one: &Running, peers: usize) -> [JoinHandle<String>; 2] {
+    let state = || one.peer.raft().view().borrow().state.clone();
+    let drawing = || state().nodes().filter(|(_, node)| node.slots > 0).count();
+    until("all draw", || state().features() == FEATURES && drawing() == peers).await;
+    let paused = ask(door_of(one), "POST /api/v1/queue/pause", "{}").await;
+    assert!(paused.starts_with("HTTP/1.1 200"), "{paused}");
+    let calls = [
+        ("POST /api/v1/jobs", r#"{"prompt": "a cat", "wait": true}"#),
+        ("POST /v1/images/generations", r#"{"prompt": "a cat", "stream": true}"#),
+    ];
+    let held = calls.map(|(call, body)| tokio::spawn(ask(door_of(one), call, body)));
+    until("both are accepted", || state().queued_count() == 2).await;
+    held
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_peer_that_leaves_answers_the_calls_that_it_holds() {
+    let data = TempDir::new().expect("a directory");
+    let mut running = cluster(&data, 3).await;
+    let mut leaves = running.remove(leader(&running));
+    leaves.peer.shutdown.hold_ms = 600_000;
+    let [blocking, streaming] = held_at(&leaves, 3).await;
+    let (id, view) = (NodeId(leaves.config.node), running[0].peer.raft().view());
+    let resume = async {
+        let has_left = || view.borrow().state.node(id).is_some_and(|node| node.slots == 0);
+        until("it draws no more", has_left).await;
+        ask(door_of(&running[0]), "POST /api/v1/queue/resume", "{}").await;
+    };
+    tokio::join!(stop(leaves), resume);
+    let told = blocking.await.expect("an answer");
+    assert!(told.contains(r#""phase":"succeeded""#), "{told}");
+    let told = streaming.await.expect("an answer");
+    assert!(told.contains("event: image_generation.completed"), "{told}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn calls_are_held_no_longer_than_configured_and_not_where_nobody_else_draws() {
+    for (peers, hold_ms) in [(3, 100), (1, 600_000)] {
+        let data = TempDir::new().expect("a directory");
+        let mut running = cluster(&data, peers).await;
+        let mut leaves = running.remove(0);
+        leaves.peer.shutdown.hold_ms = hold_ms;
+        let held = held_at(&leaves, peers as usize).await;
+        stop(leaves).await;
+        for call in held {
+            let told = call.await.expect("an answer");
+            assert!(told.contains("this peer is leaving"), "{told}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn messages_for_raft_that_never_end_are_bounded_and_keep_no_other_machine_out() {
+    const BYTES: u32 = 8 << 20;
+    let data = TempDir::new().expect("a directory");
+    let running = cluster(&data, 3).await;
+    // Its head is part of it, so the last bytes never come.
+    let mut message = vec![0; BYTES as usize];
+    message[1..5].copy_from_slice(&BYTES.to_be_bytes());
+    let message = Bytes::from(message);
+    let flood = (0..49).map(|key| {
+        let body = stream::iter([Ok::<_, Infallible>(message.clone())]).chain(stream::pending());
+        let call = Request::post("/atelier.peer.v1.Raft/Heartbeat").header("authorization", key);
+        let call = call.body(Body::from_stream(body)).expect("a call");
+        Box::pin(running[0].peer.routes().oneshot(call))
+    });
+    let first = tokio::time::timeout(SOON, select_all(flood)).await;
+    let (refused, _, _held) = first.expect("no more than 384 MiB of one machine's are taken");
+    let status = tonic::Status::from_header_map(refused.expect("an answer").headers());
+    assert_eq!(status.expect("a status").code(), tonic::Code::Unavailable);
+    let (job, _) = watched(&running[0], &submit(&running[0], 7).await).await;
+    assert_eq!(
+        bytes(&running[0], &job.artifacts[0].digest).await.len() as u64,
+        job.artifacts[0].bytes
+    );
+}
