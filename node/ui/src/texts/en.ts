@@ -285,7 +285,7 @@ export const en = {
   plotRate: "Pictures per second",
   plotLatency: "From submission to end, seconds",
   plotMedian: "median",
-  plotHigh: "95 of 100",
+  plotHigh: "95th percentile",
   plotPictures: "pictures/s",
   plotsHint: "Counted by this page while it is open; values are of jobs that ended between two looks.",
   now: "now",
