@@ -27,13 +27,15 @@ CUDA := $(if $(shell ldconfig -p 2>/dev/null | grep -F libcuda.so.1),--features 
 
 # The page is built where Node is; a program without it has a plain one, which still draws.
 PAGE := $(if $(shell command -v npm 2>/dev/null),node/ui/dist/index.html)
-BUILD = cargo build --release --locked -p atelier-node -p atelier-client $(CUDA)
+# The example gives the dependencies the features that tests have, so that `make test` compiles none of them again.
+BUILD = cargo build --release --locked --workspace --bin atelier --bin atelierd --example generate $(CUDA)
 
 # The rig of processes looks for the daemon beside itself.
 SIMULATION = cargo run --profile $(if $(filter process,$(RIG)),release,simulation) --locked -p atelier-simulation --
 
-# As `make test` builds it, so that what is there already is not built again.
+# As `make test` builds them, so that what is there already is not built again.
 SUITE = cargo test --release --locked --workspace --test suite
+BENCH = cargo bench --locked --workspace --bench
 
 # What `make upgrade` upgrades from.
 PREVIOUS ?= HEAD~1
@@ -115,27 +117,27 @@ upgrade: tools ## Run the previous commit's daemon beside today's, under load: m
 
 bench: tools ## Measure; writes node/BENCH.md beside the machine's own limits.
 	@$(BUILD)
-	@ONLY="$(ONLY)" cargo bench --locked -p atelier-node --bench cluster
+	@ONLY="$(ONLY)" $(BENCH) cluster
 	@[ -n "$(ONLY)" ] || $(MAKE) --no-print-directory bench-failover
 
 bench-failover: tools ## Lose the leader 60 times in three ways: make bench-failover RUNS=20
 	@$(BUILD)
-	@cargo bench --locked -p atelier-node --bench failover
+	@$(BENCH) failover
 
 bench-engine: tools ## Each stage beside PyTorch, and the profile: make bench-engine PYTHON=python3
-	@PYTHON="$(PYTHON)" cargo bench --locked -p atelier-diffusion --bench engine
+	@PYTHON="$(PYTHON)" $(BENCH) engine
 
 bench-queue: tools ## The queue beside etcd, RabbitMQ and NATS; adds its section to node/BENCH.md.
-	@cargo bench --locked -p atelier-node --bench queue
+	@$(BENCH) queue
 
 bench-doors: tools ## HTTP beside nginx and the engine alone, and what three peers draw beside one.
-	@cargo bench --locked -p atelier-node --bench doors
+	@$(BENCH) doors
 
 bench-endurance: tools ## Hours of load, 100,000 waiting, 1,000,000 kept: make bench-endurance ONLY=half-load MINUTES=10
-	@ONLY="$(ONLY)" MINUTES="$(MINUTES)" RATE="$(RATE)" JOBS="$(JOBS)" cargo bench --locked -p atelier-node --bench endurance
+	@ONLY="$(ONLY)" MINUTES="$(MINUTES)" RATE="$(RATE)" JOBS="$(JOBS)" $(BENCH) endurance
 
 bench-storage: tools ## Disk, memory and restart of one peer's store after many jobs: make bench-storage JOBS=1000000
-	@JOBS="$(JOBS)" cargo bench --locked -p atelier-peer --bench storage
+	@JOBS="$(JOBS)" $(BENCH) storage
 
 bench-clean: tools ## Minutes of make demo and make test in a fresh clone.
 	@.ci/clean
