@@ -290,6 +290,8 @@ async fn a_voter_is_replaced_by_one_change_and_another_is_demoted() {
     let Err(ChangeMembersError::NotLeader { leader: Some((heir, _)) }) = asked else {
         panic!("expected another leader, got {asked:?}")
     };
+    // The old leader may know of its heir before that one decides anything.
+    status_when(cluster.node(heir.0), |s| s.is_leader && s.quorum_acked).await;
     cluster.node(heir.0).demote(NodeId(leader)).await.expect("demoted by its heir");
     status_when(cluster.node(heir.0), |s| s.voters.len() == 1).await;
     let unknown = cluster.node(heir.0).replace(NodeId(4), NodeId(99)).await;
