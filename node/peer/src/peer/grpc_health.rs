@@ -8,6 +8,9 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 use tonic_health::server::{HealthReporter, HealthService};
 
+/// Bytes of a probe, which is the name of a service; a longer one is refused with OUT_OF_RANGE before it is read.
+const PROBE_BYTES_MAX: usize = 1_024;
+
 /// Where tonic's own ends the watch of a service that nobody knows, this one says so and goes on.
 struct PatientHealth(HealthService);
 
@@ -15,7 +18,7 @@ struct PatientHealth(HealthService);
 pub(super) fn health() -> (HealthReporter, HealthServer<impl Health>) {
     let reporter = HealthReporter::new();
     let service = HealthService::from_health_reporter(reporter.clone());
-    (reporter, HealthServer::new(PatientHealth(service)))
+    (reporter, HealthServer::new(PatientHealth(service)).max_decoding_message_size(PROBE_BYTES_MAX))
 }
 
 #[async_trait]

@@ -174,8 +174,7 @@ fn routes(
     front: Front,
 ) -> Result<(Routes, HealthReporter), StartError> {
     let (reporter, health) = health();
-    let tracer = gateway.tracer.clone();
-    let of_peers = Intake::new(Senders::Peers, gateway.clock.clone());
+    let (tracer, clock) = (gateway.tracer.clone(), gateway.clock.clone());
     let clients = AtelierServer::from_arc(gateway).max_decoding_message_size(REQUEST_BYTES_MAX);
     let inference =
         Routes::new(Inference::server(front.clone())).into_axum_router().reset_fallback();
@@ -185,11 +184,13 @@ fn routes(
     let clients = clients.layer(from_fn_with_state(tracer, traced));
     let reflection = REFLECTION.clone().map_err(StartError::Reflection)?;
     let clients = clients.merge(reflection).layer(from_fn_with_state(front.bodies, arriving));
-    // Probes count as peers: load alone is no reason to take one for ill.
-    let peers = Routes::new(raft).add_service(peer.server()).add_service(health);
-    let peers =
-        peers.into_axum_router().reset_fallback().layer(from_fn_with_state(of_peers, arriving));
-    Ok((Routes::from(clients.merge(peers)).prepare(), reporter))
+    let apart = |routes: Routes, senders| {
+        let intake = Intake::new(senders, clock.clone());
+        routes.into_axum_router().reset_fallback().layer(from_fn_with_state(intake, arriving))
+    };
+    let peers = apart(Routes::new(raft).add_service(peer.server()), Senders::Peers);
+    let probes = apart(Routes::new(health), Senders::Probes);
+    Ok((Routes::from(clients.merge(peers).merge(probes)).prepare(), reporter))
 }
 
 /// What tells generic clients which calls there are. It is read out of all descriptors, which takes milliseconds, so it

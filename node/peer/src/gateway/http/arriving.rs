@@ -43,11 +43,12 @@ pub(crate) struct Intake {
     clock: Arc<dyn Clock>,
 }
 
-/// Who shares some room. Peers have their own, so that no load of clients keeps the log from its followers.
+/// Who shares some room. Each kind has its own: no load keeps the log from its followers, or has a peer taken for ill.
 #[derive(Clone, Copy)]
 pub(crate) enum Senders {
     Clients,
     Peers,
+    Probes,
 }
 
 /// The messages of one call.
@@ -213,14 +214,18 @@ impl Intake {
     fn caller(&self, headers: &HeaderMap, address: Option<SocketAddr>) -> String {
         match self.senders {
             Senders::Clients => caller_of(headers, address),
-            // No proxy stands between peers, and by headers one machine could pose as many.
-            Senders::Peers => address.map_or_else(String::new, |address| address.ip().to_string()),
+            // No proxy stands before these, and by headers one machine could pose as many.
+            Senders::Peers | Senders::Probes => {
+                address.map_or_else(String::new, |address| address.ip().to_string())
+            }
         }
     }
 
-    /// Takes a place for a client's call. Peers need none: a heartbeat that is refused would be an election.
+    /// Takes a place for a call. Peers need none: a heartbeat that is refused would be an election.
     fn enter(&self, caller: &str) -> Result<Option<Share>, Problem> {
-        let Senders::Clients = self.senders else { return Ok(None) };
+        if let Senders::Peers = self.senders {
+            return Ok(None);
+        }
         let caller = self.calls.of(caller);
         let bound = || if caller.has_his_part(1) { CALLS_OF_ONE } else { CALLS_MAX };
         caller.take(1).map(Some).ok_or_else(|| Problem::busy(bound()))
@@ -228,7 +233,7 @@ impl Intake {
 
     fn full(&self) -> Status {
         match self.senders {
-            Senders::Clients => Problem::many_bodies(BODIES_MIB_MAX).grpc(),
+            Senders::Clients | Senders::Probes => Problem::many_bodies(BODIES_MIB_MAX).grpc(),
             Senders::Peers => Status::unavailable(format!(
                 "peers are sending this one as much as it takes, {BODIES_MIB_MAX} MiB in all; send it again"
             )),

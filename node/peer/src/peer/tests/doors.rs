@@ -98,3 +98,23 @@ async fn messages_for_raft_that_never_end_are_bounded_and_keep_no_other_machine_
         job.artifacts[0].bytes
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn probes_are_small_and_one_machine_has_so_many_open() {
+    let data = TempDir::new().expect("a directory");
+    let one = cluster(&data, 1).await.remove(0);
+    let mut flooder = HealthClient::new(one.peer.routes());
+    let long = flooder.check(HealthCheckRequest { service: "a".repeat(2_000) }).await;
+    assert_eq!(long.expect_err("no service has such a name").code(), tonic::Code::OutOfRange);
+    let mut open = Vec::new();
+    for _ in 0..6_144 {
+        open.push(flooder.watch(HealthCheckRequest::default()).await.expect("there is room"));
+    }
+    let more = flooder.watch(HealthCheckRequest::default()).await;
+    assert_eq!(more.expect_err("it has its part").code(), tonic::Code::ResourceExhausted);
+
+    let address = format!("http://{}", one.peer.grpc_address().expect("it listens"));
+    let channel = tonic::transport::Endpoint::from_shared(address).expect("a URL").connect_lazy();
+    let other = HealthClient::new(channel).check(HealthCheckRequest::default()).await;
+    other.expect("another machine is answered");
+}

@@ -12,6 +12,7 @@ use crate::gateway::http::job::is_terminal;
 use crate::gateway::http::order::{AGAIN, Holder, is_called_off, succeeded};
 use crate::gateway::http::{headers, sse};
 use crate::gateway::pace::Paced;
+use crate::gateway::shares::{CALLER, caller};
 use atelier_proto::client::v1 as wire;
 use axum::response::Response;
 use base64::Engine as _;
@@ -71,7 +72,10 @@ pub(super) async fn answer(
         reader: None,
         submitting,
     };
-    let mut response = sse::answer(stream::unfold(streaming, Streaming::next), open);
+    // The connection reads a body after the handler has ended; the work on its pictures is still this caller's.
+    let caller = caller();
+    let next = move |streaming| CALLER.scope(caller.clone(), Streaming::next(streaming));
+    let mut response = sse::answer(stream::unfold(streaming, next), open);
     headers::tell_accepted(front, &accepted, &tenant, response.headers_mut());
     Ok(response)
 }
