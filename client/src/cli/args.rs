@@ -10,7 +10,9 @@ use std::time::Duration;
 use atelier_client::{JobId, Phase};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum, value_parser};
+use clap::{
+    ColorChoice, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum, value_parser,
+};
 
 mod cluster;
 mod member;
@@ -36,7 +38,7 @@ Exit codes: 0 ok, 1 failed, 2 usage, 3 not found, 4 conflict or precondition, 5 
 quorum, 6 timeout, 7 partial (some peers did not answer, some jobs were refused, a backup lacks
 pictures), 130 interrupted.
 Results go to standard output, everything else to standard error. Tables are tab-separated when
-standard output is no terminal. NO_COLOR is honoured.";
+standard output is no terminal.";
 
 /// Where help puts what every command takes.
 pub(super) const HEADING: &str = "Cluster and output";
@@ -62,7 +64,7 @@ impl Args {
             }
             // The usage beside an error lists what was given, and takes what the environment gives
             // for that as well, as if it were required. So the error is made anew without it.
-            let bare = Self::command().mut_args(|arg| match arg.get_env() {
+            let bare = Self::parser().mut_args(|arg| match arg.get_env() {
                 Some(_) => arg.env("").hide_env(true),
                 None => arg,
             });
@@ -70,12 +72,18 @@ impl Args {
         })
     }
 
+    /// Help and wrong uses are printed before the arguments are known, so `--no-color` is looked for first.
+    fn parser() -> clap::Command {
+        let is_plain = std::env::args_os().any(|word| word == "--no-color");
+        Self::command().color(if is_plain { ColorChoice::Never } else { ColorChoice::Auto })
+    }
+
     /// Reads these words and the environment. What a flag names wins over what the environment
     /// names: `--context` over ATELIER_ENDPOINTS, `--endpoints` over ATELIER_CONTEXT.
     fn of(
         words: impl IntoIterator<Item = impl Into<OsString> + Clone>,
     ) -> clap::error::Result<Self> {
-        let mut command = Self::command();
+        let mut command = Self::parser();
         let matches = command.try_get_matches_from_mut(words)?;
         let mut args =
             Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
@@ -179,6 +187,9 @@ pub(super) struct Connection {
     /// Ask again every 2s: status, job list, job show, member list, queue stats
     #[arg(short, long, global = true, help_heading = HEADING)]
     pub(super) watch: bool,
+    /// Print no colours, as with NO_COLOR
+    #[arg(long, global = true, help_heading = HEADING)]
+    pub(super) no_color: bool,
 }
 
 /// `-o json`, for every command that has no file to write.
@@ -283,6 +294,7 @@ pub(super) enum JobCommand {
     /// List jobs, newest first
     List(ListArgs),
     /// Show one job
+    #[command(visible_alias = "get")]
     Show {
         /// Its id
         id: JobId,
@@ -290,6 +302,7 @@ pub(super) enum JobCommand {
         stale: StaleArgs,
     },
     /// Follow a job until it is over; JSON comes line by line
+    #[command(visible_alias = "wait")]
     Watch {
         /// Its id
         id: JobId,

@@ -37,7 +37,7 @@ pub(super) async fn run(context: &Context, command: ClusterCommand) -> Result<Ex
         ClusterCommand::TransferLeader { to, dry_run } => transfer(context, to, dry_run).await,
         ClusterCommand::Snapshot { node, dry_run } => snapshot(context, node, dry_run).await,
         ClusterCommand::Backup => backup::run(context).await,
-        ClusterCommand::Recover(args) => recover::run(context, &args),
+        ClusterCommand::Recover(args) => recover::run(context, &args).await,
     }
 }
 

@@ -78,11 +78,11 @@ impl Failure {
     }
 
     /// Tells it on standard error.
-    pub(super) fn report(&self, format: Format) -> ExitCode {
+    pub(super) fn report(&self, format: Format, no_color: bool) -> ExitCode {
         let text = match format {
             Format::Json => json::line(&json::Document::error(self)),
             Format::Yaml => yaml::document(&json::value(&json::Document::error(self))),
-            Format::Text | Format::Name => self.text(color()),
+            Format::Text | Format::Name => self.text(!no_color && color()),
         };
         // Nobody is left to be told when even standard error is gone.
         let _ = writeln!(std::io::stderr(), "{}", text.trim_end());

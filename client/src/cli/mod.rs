@@ -153,20 +153,21 @@ impl Context {
 /// Runs the command of this process's arguments.
 pub(crate) fn run() -> ExitCode {
     let args = Args::read();
-    let format = args.format();
+    let (format, no_color) = (args.format(), args.connection.no_color);
     let mut connection = args.connection;
     // What only names contexts or prints completions needs no cluster.
     if args.command.asks_a_cluster()
         && let Err(failure) = contexts::resolve(&mut connection)
     {
-        return failure.report(format);
+        return failure.report(format, no_color);
     }
     let (on_interrupt, pause, line) = Default::default();
     let context = Context { connection, output: Output::new(format), on_interrupt, pause, line };
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            return Failure::new(Exit::Failed, format!("no async runtime: {error}")).report(format);
+            return Failure::new(Exit::Failed, format!("no async runtime: {error}"))
+                .report(format, no_color);
         }
     };
     let result = runtime.block_on(async {
@@ -179,7 +180,7 @@ pub(crate) fn run() -> ExitCode {
     runtime.shutdown_background();
     match result {
         Ok(exit) => exit.into(),
-        Err(failure) => failure.report(format),
+        Err(failure) => failure.report(format, no_color),
     }
 }
 
@@ -210,7 +211,7 @@ async fn watch(context: &Context) -> Result<Exit, Failure> {
         // A command is used up by running it.
         match once(context, Args::read().command).await {
             Err(failure) if matches!(failure.exit, Exit::Unavailable | Exit::Timeout) => {
-                failure.report(context.output.format);
+                failure.report(context.output.format, context.connection.no_color);
             }
             Ok(_) if context.output.is_read() => {}
             last => return last,

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use atelier_client::{
-    BATCH_JOBS_MAX, BatchOutcome, BatchRefusal, Client, Lora, ParseJobIdError, RefusalKind, Source,
-    Submission,
+    BATCH_JOBS_MAX, BatchOutcome, BatchRefusal, Client, Error, Lora, ParseJobIdError, RefusalKind,
+    Source, Submission,
 };
 use serde::Deserialize;
 use tokio::sync::mpsc;
@@ -83,7 +83,10 @@ async fn send(
         let wanted: Vec<Submission> = waiting.iter().map(|(_, wanted)| wanted.clone()).collect();
         let outcomes = match client.submit_batch(&wanted).await {
             Ok(outcomes) => outcomes,
-            Err(error) => break Failure::from(error),
+            Err(error) => {
+                doubt(&mut untold, &error);
+                break Failure::from(error);
+            }
         };
         let mut full = None;
         for (line, outcome) in std::mem::take(&mut waiting).into_iter().zip(outcomes) {
@@ -125,6 +128,17 @@ async fn send(
 
 /// What became of some lines, by their numbers.
 type Untold<'a> = BTreeMap<u64, (&'a Submission, BatchOutcome)>;
+
+/// Lines that had no room may have found some in a call that nobody answered.
+fn doubt(lines: &mut Untold, error: &Error) {
+    for (_, outcome) in lines.values_mut() {
+        if let (BatchOutcome::Refused(refusal), Error::UnknownChange { .. }) = (outcome, error)
+            && refusal.kind == RefusalKind::Full
+        {
+            (refusal.kind, refusal.message) = (RefusalKind::Unknown, error.to_string());
+        }
+    }
+}
 
 fn accepted(lines: &Untold) -> Vec<u64> {
     let accepted =
@@ -396,4 +410,28 @@ fn parse(line: &str, number: u64, flags: &JobOptions) -> Result<Wanted, Failure>
         )
     })?;
     Ok(Wanted { submission: submission(&line.prompt, &options), options })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_without_room_is_in_doubt_once_a_repeat_had_no_answer() {
+        use RefusalKind::{Full, Invalid, Unknown};
+        let wanted = Submission::new(atelier_client::TextToImage::new("a cat"));
+        let refused = Error::Invalid { message: String::new() };
+        let unknown = Error::UnknownChange { change: "submit the batch", tried: Vec::new() };
+        for (kind, error, told) in
+            [(Full, &unknown, Unknown), (Full, &refused, Full), (Invalid, &unknown, Invalid)]
+        {
+            let refusal = BatchRefusal { job: wanted.job, kind, message: String::new() };
+            let mut lines = Untold::from([(1, (&wanted, BatchOutcome::Refused(refusal)))]);
+            doubt(&mut lines, error);
+            assert!(
+                matches!(&lines[&1].1, BatchOutcome::Refused(it) if it.kind == told),
+                "{kind:?}"
+            );
+        }
+    }
 }

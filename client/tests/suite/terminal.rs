@@ -33,6 +33,10 @@ struct Terminal {
 
 impl Terminal {
     fn start(peer: &Peer, args: &[&str]) -> Self {
+        Self::of(atelier(args).env("ATELIER_ENDPOINTS", &peer.address))
+    }
+
+    fn of(command: &Command) -> Self {
         let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY;
         let ours = openpt(flags).unwrap();
         grantpt(&ours).unwrap();
@@ -41,9 +45,8 @@ impl Terminal {
         let size = Winsize { ws_row: 40, ws_col: 120, ws_xpixel: 0, ws_ypixel: 0 };
         tcsetwinsize(&theirs, size).unwrap();
         let modes = modes(&theirs);
-        let mut command = on_its_own_terminal(&atelier(args));
+        let mut command = on_its_own_terminal(command);
         let [stdin, stdout, stderr] = [(); 3].map(|()| theirs.try_clone().unwrap());
-        command.env("ATELIER_ENDPOINTS", &peer.address);
         let child = command.stdin(stdin).stdout(stdout).stderr(stderr).spawn().unwrap();
         let ours = File::from(ours);
         let pieces = read_on(ours.try_clone().unwrap());
@@ -233,4 +236,35 @@ fn the_live_view_goes_on_when_nobody_answers() {
     terminal.until("NO PEER ANSWERS");
     terminal.type_in("q");
     assert_eq!(terminal.ended(), Some(0));
+}
+
+#[test]
+fn colours_can_be_refused() {
+    let fails = "cluster recover --config a --atelierd /nowhere";
+    for (words, last) in [("--help", "Exit codes"), ("nonsense", "--help"), (fails, "PATH")] {
+        for flag in [None, Some("--no-color")] {
+            let args: Vec<&str> = flag.into_iter().chain(words.split(' ')).collect();
+            let mut terminal =
+                Terminal::of(atelier(&args).env_remove("NO_COLOR").env("CLICOLOR", "1"));
+            terminal.until(last);
+            assert_eq!(terminal.shown.contains('\x1b'), flag.is_none(), "{:?}", terminal.shown);
+        }
+    }
+}
+
+#[test]
+fn a_recovery_is_shown_first_and_done_when_the_word_is_typed() {
+    // `echo` shows what the daemon is told.
+    let recover = atelier(&["cluster", "recover", "--config", "a", "--atelierd", "echo"]);
+    for (typed, last, exit) in
+        [("lost\n", "--majority-is-lost", 0), ("yes\n", "nothing was changed", 1)]
+    {
+        let mut terminal = Terminal::of(&recover);
+        terminal.until("type lost ");
+        assert!(terminal.shown.contains("--dry-run"), "{}", terminal.shown);
+        terminal.type_in(typed);
+        terminal.until(last);
+        assert_eq!(terminal.ended(), Some(exit));
+        assert_eq!(terminal.shown.contains("--majority-is-lost"), exit == 0);
+    }
 }

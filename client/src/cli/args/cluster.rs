@@ -69,7 +69,7 @@ pub(crate) struct RecoverArgs {
     /// The survivor's configuration; its process must not run
     #[arg(long, value_name = "FILE")]
     pub(crate) config: PathBuf,
-    /// A majority of the voters is lost, for good
+    /// A majority of the voters is lost, for good; a terminal is asked where this is not said
     #[arg(long)]
     pub(crate) majority_is_lost: bool,
     /// Show what there is and what may be lost, and change nothing
