@@ -106,7 +106,7 @@ parity: tools ## Compare the model with golden tensors: make parity GOLDEN=DIR O
 	@cargo run --release --locked -p atelier-diffusion --bin parity -- "$(GOLDEN)" "$(OUT)"
 
 acceptance: tools ## Draw 100 fixed prompts with the bundled model and judge them.
-	@cargo test --release --locked -p atelier-diffusion --test acceptance -- --nocapture
+	@cargo test --release --locked -p atelier-diffusion --test suite acceptance:: -- --nocapture
 
 upgrade: tools ## Run the previous commit's daemon beside today's, under load: make upgrade PREVIOUS=HEAD~1
 	@git worktree remove --force target/previous 2>/dev/null; git worktree prune

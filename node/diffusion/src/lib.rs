@@ -17,7 +17,7 @@
 //!
 //! Everything but [`backend`] is generic over the burn backend. Names in [`transformer`],
 //! [`text_encoder`] and [`autoencoder`] are the reference's. Whether the numbers are right is
-//! proved by `tests/parity.rs` against tensors that the reference itself computed.
+//! proved by `tests/suite/parity.rs` against tensors that the reference itself computed.
 //!
 //! ```no_run
 //! use atelier_diffusion::{AnyPipeline, BackendChoice, Request};

@@ -1,10 +1,8 @@
 //! What other programs store the same weights as is loaded to the same picture.
 
-mod support;
-
+use crate::support::{Copy, Stored};
 use half::f16;
 use safetensors::Dtype;
-use support::{Copy, Stored};
 
 fn stored(name: impl Into<String>, dtype: Dtype, shape: &[usize], bytes: Vec<u8>) -> Stored {
     Stored { name: name.into(), dtype, shape: shape.to_vec(), bytes }

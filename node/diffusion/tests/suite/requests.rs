@@ -1,14 +1,12 @@
 //! What users of the model expect beside a prompt: guidance, a picture to begin from, a mask.
 
-mod support;
-
+use crate::support::{draw, golden, golden_model, request};
 use atelier_diffusion::flow_match::Schedule;
 use atelier_diffusion::noise::{Purpose, normal};
 use atelier_diffusion::pipeline::Start;
 use atelier_diffusion::run::Guidance;
 use atelier_diffusion::{GuidanceRequest, Image, Mask, Pipeline, Request, RequestError, Source};
 use burn_flex::Flex;
-use support::{draw, golden, golden_model, request};
 
 const STEPS: u32 = 5;
 

@@ -1,12 +1,10 @@
 //! What is wrong is named, before or instead of a picture.
 
-mod support;
-
+use crate::support::{Copy, golden_model, request};
 use atelier_diffusion::request::PROMPT_BYTES_MAX;
 use atelier_diffusion::{Pipeline, Request, RequestError, StepError};
 use burn_flex::Flex;
 use serde_json::json;
-use support::{Copy, golden_model, request};
 
 /// Checks that the refusal of a damaged copy names each of `parts`.
 fn refused(damage: impl FnOnce(&Copy), parts: &[&str]) {
@@ -44,7 +42,7 @@ fn every_missing_file_is_named() {
 #[test]
 fn a_folder_that_is_no_model_says_what_a_model_is() {
     let folder = tempfile::TempDir::new().expect("a temporary folder");
-    let error = support::load(folder.path()).err().expect("nothing to load").to_string();
+    let error = crate::support::load(folder.path()).err().expect("nothing to load").to_string();
     assert!(error.contains("model_index.json and the folders"), "{error}");
 }
 

@@ -1,13 +1,11 @@
 //! LoRAs that are put on a loaded model and taken off again. That each dialect is applied rightly is
 //! proved by `parity.rs`.
 
-mod support;
-
+use crate::support::{Stored, draw, golden, golden_model, request};
 use atelier_diffusion::lora::{Lora, LoraError};
 use atelier_diffusion::{LoadOptions, Pipeline, Precision, Request, RequestError, Watch};
 use burn_flex::{Flex, FlexDevice};
 use safetensors::Dtype;
-use support::{Stored, draw, golden, golden_model, request};
 
 /// One of the golden set, which changes the caption's refiner as well as the main layers.
 fn golden_lora(strength: f32) -> Lora {
@@ -24,7 +22,7 @@ fn made(path: &str, [inner, out]: [usize; 2], value: f32) -> Result<Lora, LoraEr
         shape: shape.to_vec(),
         bytes: value.to_le_bytes().repeat(shape[0] * shape[1]),
     };
-    support::write(&file, &[tensor("lora_A", [1, inner]), tensor("lora_B", [out, 1])]);
+    crate::support::write(&file, &[tensor("lora_A", [1, inner]), tensor("lora_B", [out, 1])]);
     Lora::read(&file, 1.0)
 }
 

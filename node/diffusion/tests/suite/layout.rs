@@ -1,7 +1,5 @@
 //! The real checkpoint's names, shapes and sizes, without a single weight.
 
-mod support;
-
 use std::collections::BTreeMap;
 
 use atelier_diffusion::autoencoder::AutoencoderKL;
@@ -17,7 +15,8 @@ type Layout = BTreeMap<String, Vec<usize>>;
 
 /// What the reference's own classes give for the full-size configuration.
 fn reference() -> Value {
-    let text = std::fs::read(support::golden().join("real_layout.json")).expect("the layout");
+    let text =
+        std::fs::read(crate::support::golden().join("real_layout.json")).expect("the layout");
     serde_json::from_slice(&text).expect("JSON")
 }
 

@@ -1,10 +1,9 @@
 //! Generated checkpoints have the published layout, at full size and at any other.
 
-mod support;
-
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use crate::support::{draw, golden, load};
 use atelier_diffusion::config::PipelineConfig;
 use atelier_diffusion::layout::Layout;
 use atelier_diffusion::synthetic::{self, Recipe, Scale, Setting, SyntheticError};
@@ -12,7 +11,6 @@ use atelier_diffusion::{Precision, Request};
 use safetensors::{Dtype, SafeTensors};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
-use support::{draw, golden, load};
 use tempfile::TempDir;
 
 /// A checkpoint that is written in no time.

@@ -1,10 +1,8 @@
 //! Every component against what the reference itself computed, within the stated tolerances.
 
-mod support;
-
 use std::process::Command;
 
-use support::golden;
+use crate::support::golden;
 
 #[test]
 fn every_tensor_of_the_golden_set_is_within_its_tolerance() {
@@ -23,7 +21,7 @@ fn every_tensor_of_the_golden_set_is_within_its_tolerance() {
 
 #[test]
 fn ordinary_prompts_have_the_reference_ids_on_the_users_path_too() {
-    let model = support::golden_model();
+    let model = crate::support::golden_model();
     let text = std::fs::read(golden().join("tokenizer_cases.json")).expect("the golden set");
     let cases: serde_json::Value = serde_json::from_slice(&text).expect("JSON");
     let special = ["<|im_start|>", "<|im_end|>", "<|endoftext|>", "<think>"];
@@ -45,7 +43,7 @@ fn ordinary_prompts_have_the_reference_ids_on_the_users_path_too() {
 
 #[test]
 fn a_long_prompt_is_cut_off_at_the_right() {
-    let model = support::golden_model();
+    let model = crate::support::golden_model();
     let tokens = model.tokenizer.encode(&"a cat and a dog ".repeat(400));
     assert_eq!(tokens.ids.len(), 512);
     assert!(tokens.cut > 0);

@@ -1,15 +1,13 @@
 //! The same request gives the same bytes: in one process, in several, under load, and after a
 //! checkpoint.
 
-mod support;
-
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::support::{golden, golden_model, request};
 use atelier_diffusion::noise::{Purpose, normal};
 use atelier_diffusion::{AnyPipeline, BackendChoice, Pipeline, Request, Run};
 use burn_flex::Flex;
-use support::{golden, golden_model, request};
 
 /// Large enough that products, convolutions and norms are split over threads.
 fn large() -> Request {
@@ -140,7 +138,7 @@ fn processes_with_any_number_of_threads_give_the_same_bytes_under_load() {
 fn child(threads: u32) -> Vec<String> {
     let test = std::env::current_exe().expect("this test has a file");
     let mut command = Command::new(test);
-    command.args(["--exact", "the_digest_of_a_picture", "--nocapture"]);
+    command.args(["--exact", "determinism::the_digest_of_a_picture", "--nocapture"]);
     command.env("RAYON_NUM_THREADS", threads.to_string());
     let told = command.output().expect("the test starts itself");
     let text = String::from_utf8_lossy(&told.stdout).into_owned();

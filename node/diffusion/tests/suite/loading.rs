@@ -1,11 +1,10 @@
 //! Loading reads each file once, tells what it does, and holds little beside the model.
 
-mod support;
-
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::support::{Copy, draw, golden, golden_model, request};
 use atelier_diffusion::layout::Layout;
 use atelier_diffusion::{
     LoadError, LoadOptions, LoadProgress, MemoryPlan, Pipeline, Placement, Precision, Request,
@@ -13,7 +12,6 @@ use atelier_diffusion::{
 };
 use burn_flex::{Flex, FlexDevice};
 use sha2::{Digest, Sha256};
-use support::{Copy, draw, golden, golden_model, request};
 
 fn load_with(directory: &Path, options: LoadOptions) -> Result<Pipeline<Flex>, LoadError> {
     let mut watch = Watch { progress: &mut |_| {}, bytes: None };

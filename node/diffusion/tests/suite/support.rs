@@ -1,7 +1,5 @@
 //! What several tests need: the golden model, a copy of it to damage, and the CPU.
 
-#![allow(dead_code, reason = "each test file uses its own part of this module")]
-
 use std::path::{Path, PathBuf};
 
 use atelier_diffusion::{LoadError, Pipeline, Request};

@@ -1,0 +1,14 @@
+//! The model from outside. One program, since each would compile the whole model for the CPU again.
+
+mod acceptance;
+mod determinism;
+mod errors;
+mod formats;
+mod layout;
+mod loading;
+mod loras;
+mod parity;
+mod preview;
+mod requests;
+mod support;
+mod synthetic;
