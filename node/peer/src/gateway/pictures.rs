@@ -33,8 +33,10 @@ const PICTURE_SIDE_MAX: u32 = 4096;
 const PICTURE_SIDE_MIN: u32 = 16;
 /// Bytes that a decoder may take: the largest picture with 16 bits a channel, and as much again.
 const DECODER_BYTES_MAX: u64 = 256 * 1024 * 1024;
-/// Pictures that are taken at the same time; others wait, caller by caller, so that memory has a bound whatever is sent.
+/// Pictures that are taken at the same time; others wait, so that memory has a bound whatever is sent.
 const AT_ONCE_MAX: usize = 4;
+/// Those of one caller: the largest take seconds, for which another caller should not wait.
+const AT_ONCE_OF_ONE: usize = 3;
 /// For a turn, or for hands; then the call is refused with Retry-After.
 const TURN_MAX: Duration = Duration::from_secs(30);
 /// What transparent pixels lie on.
@@ -61,7 +63,7 @@ pub(crate) struct Turn {
 
 impl Default for Turns {
     fn default() -> Turns {
-        let [turns, hands, writers] = [(); 3].map(|()| Shares::new(AT_ONCE_MAX, AT_ONCE_MAX));
+        let [turns, hands, writers] = [(); 3].map(|()| Shares::new(AT_ONCE_MAX, AT_ONCE_OF_ONE));
         Turns { turns, hands, writers }
     }
 }
@@ -124,7 +126,9 @@ impl Gateway {
         tokio::select! {
             share = among.of(&caller()).wait() => Ok(share),
             () = self.clock.sleep(TURN_MAX) => {
-                let text = format!("{AT_ONCE_MAX} pictures are being taken; ask again in a moment");
+                let text = format!(
+                    "{AT_ONCE_MAX} pictures are taken at a time, {AT_ONCE_OF_ONE} of one caller; ask again in a moment"
+                );
                 Err(unavailable(text, None))
             }
         }

@@ -327,7 +327,7 @@ async fn who_waits_long_for_a_turn_is_refused() {
             Err(refused) => break refused,
         }
     };
-    assert_eq!((turns.len(), refused.code()), (4, Code::Unavailable));
+    assert_eq!((turns.len(), refused.code()), (3, Code::Unavailable));
     assert!(refused.metadata().contains_key("retry-after"), "{refused}");
     assert_eq!(world.gateway.clock.now().as_secs(), 30);
 }

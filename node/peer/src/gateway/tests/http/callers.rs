@@ -49,18 +49,14 @@ async fn a_long_list_has_room_until_it_was_read() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_sends_many_pictures_holds_up_another_caller_for_one_of_them() {
+async fn who_sends_many_pictures_holds_up_no_other_caller() {
     let door = door().risen();
     let turn = || Box::pin(door.gateway.turn());
-    let mut taken = futures_util::future::join_all((0..4).map(|_| turn())).await;
+    let _taken = futures_util::future::join_all((0..3).map(|_| turn())).await;
     let mut waiting: Vec<_> = (0..20).map(|_| turn()).collect();
     assert!(waiting.iter_mut().all(|turn| turn.now_or_never().is_none()));
     let put = Call::post("/api/v1/artifacts").body(Body::from(vec![7; 2 << 20])).expect("a call");
-    let one_ends = async {
-        tokio::time::sleep(Duration::from_millis(1)).await;
-        taken.pop();
-    };
-    let (told, ()) = tokio::join!(door.send(put), one_ends);
+    let told = door.send(put).await;
     assert_eq!(told.status, StatusCode::BAD_REQUEST, "it was read, and is no picture");
 }
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::gateway::pictures;
+use crate::gateway::shares::CALLER;
 use crate::parameters::{Source, TextToImage};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -192,8 +193,10 @@ async fn openai_edits_a_picture_and_a_repeat_is_the_same_job() {
 async fn only_so_many_pictures_are_taken_at_once() {
     let door = door().risen();
     let mut turns = Vec::new();
-    for _ in 0..4 {
-        turns.push(door.gateway.turn().await.expect("there is room"));
+    for caller in ["ada", "ada", "bob", "bob"] {
+        turns.push(
+            CALLER.scope(caller.to_owned(), door.gateway.turn()).await.expect("there is room"),
+        );
     }
     let large = Bytes::from(vec![7; 2 << 20]);
     let told = door.send(put(&large)).await;
