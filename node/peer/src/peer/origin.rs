@@ -176,6 +176,11 @@ pub(super) async fn settle(config: &Config, outside: &Outside) -> Result<Config,
         // Also one of the first day whose directory was lost, and which would wait for the others for ever.
         None => {
             goes_on(&lines, &config.cluster, config.node, &others_of(&config)).await?;
+            // Before the directory bears the id: it would go on under that one, however the peers are numbered then.
+            let (id, count) = (config.node, config.peers.len() as u64);
+            if !config.join && id > count && config.peers.iter().any(|peer| peer.id == id) {
+                return Err(OriginError::HighId { id, count }.into());
+            }
         }
     }
     Ok(config)
