@@ -148,6 +148,13 @@ fn how_to_start(config: &Config, seen: &Recovered, was_told_its_id: bool) -> Str
     if base_of(&config.cluster) != name {
         command += &format!(" --cluster {name}");
     }
+    // Without a token nobody could join it.
+    if config.cluster_token.is_empty() {
+        command += " --token TOKEN";
+    }
+    if config.engine.enabled && config.engine.model == Config::default().engine.model {
+        command += " --model DIR";
+    }
     if config.advertised() != seen.address {
         command += &format!(", with the flags by which it listens at {}", seen.address);
     }

@@ -1,8 +1,8 @@
 //! `atelier cluster recover`: hands over to the daemon, which knows what lies in a data directory.
 
-use std::io::IsTerminal;
+use std::io::{IsTerminal, Write, stderr, stdin};
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::{Command, Output};
 
 use crate::cli::args::RecoverArgs;
 use crate::cli::change::confirm;
@@ -11,44 +11,51 @@ use crate::cli::output::Format;
 use crate::cli::{Context, yaml};
 
 pub(super) async fn run(context: &Context, args: &RecoverArgs) -> Result<Exit, Failure> {
-    if args.dry_run {
-        return hand_over(context, args, Some("--dry-run"));
-    }
-    if !args.majority_is_lost {
-        if !std::io::stdin().is_terminal() {
-            // The daemon shows what there is, and refuses.
-            return hand_over(context, args, None);
-        }
-        let seen = hand_over(context, args, Some("--dry-run"))?;
-        if seen != Exit::Ok {
-            return Ok(seen);
+    let mut is_meant = args.majority_is_lost;
+    if !is_meant && !args.dry_run && stdin().is_terminal() {
+        let seen = daemon(args, ["--dry-run"])?;
+        // It belongs to the question, and is no result.
+        stderr().write_all(&seen.stdout)?;
+        if !seen.status.success() {
+            return exit_of(&seen);
         }
         confirm("lost", "when the others are lost for good", "nothing was changed").await?;
+        is_meant = true;
     }
-    hand_over(context, args, Some("--majority-is-lost"))
-}
-
-fn hand_over(context: &Context, args: &RecoverArgs, flag: Option<&str>) -> Result<Exit, Failure> {
-    let daemon = match &args.atelierd {
-        Some(path) => path.clone(),
-        None => beside()?,
-    };
-    let mut command = Command::new(&daemon);
-    command.arg("recover").arg("--config").arg(&args.config).args(["--reason", &args.reason]);
-    command.args(flag);
-    if context.output.is_json() {
-        command.arg("--json");
-    }
-    let ended = command.stderr(Stdio::inherit()).output().map_err(|error| {
-        Failure::new(Exit::Failed, format!("cannot start {}: {error}", daemon.display()))
-            .hint("name the daemon with --atelierd PATH")
-    })?;
+    let flags = [
+        is_meant.then_some("--majority-is-lost"),
+        args.dry_run.then_some("--dry-run"),
+        context.output.is_json().then_some("--json"),
+    ];
+    let ended = daemon(args, flags.into_iter().flatten())?;
     match serde_json::from_slice(&ended.stdout) {
         Ok(told) if context.output.format == Format::Yaml => {
             context.output.bytes(yaml::document(&told).as_bytes())?
         }
         _ => context.output.bytes(&ended.stdout)?,
     }
+    exit_of(&ended)
+}
+
+fn daemon(
+    args: &RecoverArgs,
+    flags: impl IntoIterator<Item = &'static str>,
+) -> Result<Output, Failure> {
+    let daemon = match &args.atelierd {
+        Some(path) => path.clone(),
+        None => beside()?,
+    };
+    let mut command = Command::new(&daemon);
+    command.arg("recover").arg("--config").arg(&args.config).args(["--reason", &args.reason]);
+    command.args(flags).output().map_err(|error| {
+        Failure::new(Exit::Failed, format!("cannot start {}: {error}", daemon.display()))
+            .hint("name the daemon with --atelierd PATH")
+    })
+}
+
+/// Passes on how the daemon ended, and why.
+fn exit_of(ended: &Output) -> Result<Exit, Failure> {
+    stderr().write_all(&ended.stderr)?;
     Ok(match ended.status.code() {
         Some(0) => Exit::Ok,
         Some(2) => Exit::Usage,
