@@ -199,7 +199,7 @@ pub enum Backend {
 pub struct Shutdown {
     /// Milliseconds between "not ready" and the end of service.
     pub pause_ms: u64,
-    /// Milliseconds for which calls that wait for pictures are still held then.
+    /// Milliseconds for which calls that wait for pictures, or read them, are still held then.
     pub hold_ms: u64,
 }
 

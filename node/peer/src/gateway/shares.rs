@@ -56,7 +56,6 @@ impl Shares {
     }
 
     /// Pieces that nobody has taken.
-    #[cfg(test)]
     pub(super) fn left(&self) -> usize {
         self.all.available_permits()
     }

@@ -1,7 +1,6 @@
 //! How a peer leaves, so that neither its cluster nor its clients lose anything.
 
 use super::Peer;
-use crate::awaited::AwaitedJobs;
 use crate::ports::{Clock, Log};
 use crate::raft::{RaftNode, TransferError};
 use std::time::Duration;
@@ -23,12 +22,16 @@ impl Peer {
         // The supervisor gives its leases back through the proposer, which goes through Raft; so
         // whoever is needed ends later.
         self.supervisor.end().await;
-        tokio::select! {
-            biased;
-            () = answered(&self.awaited, &self.raft, self.clock.as_ref()) => {}
-            () = self.clock.sleep(Duration::from_millis(self.shutdown.hold_ms)) => {}
-        }
+        let (clock, front) = (self.clock.as_ref(), &self.servers.front);
+        let deadline = clock.now() + Duration::from_millis(self.shutdown.hold_ms);
+        // Our own clients go on at another peer at once. Those of the dialects know one address, and repeat no stream.
+        stay(clock, deadline, || self.awaited.has_calls() && others_draw(&self.raft)).await;
         self.closing.send_replace(true);
+        // Every call has its answer now, and a large one takes a while to be read.
+        stay(clock, deadline, || front.open_calls() > 0 || front.is_linked()).await;
+        if let calls @ 1.. = front.open_calls() {
+            tracing::warn!(calls, "calls are still open after shutdown.hold_ms, and are ended");
+        }
         for task in self.loops {
             task.end().await;
         }
@@ -64,11 +67,9 @@ impl Peer {
     }
 }
 
-/// Waits until no call is held for a picture, or nobody is left to draw one.
-///
-/// Our own clients go on at another peer at once. Those of the dialects know one address, and repeat no stream.
-async fn answered(awaited: &AwaitedJobs, raft: &RaftNode, clock: &dyn Clock) {
-    while awaited.has_calls() && others_draw(raft) {
+/// Waits for as long as somebody needs this peer, until a deadline at most.
+async fn stay(clock: &dyn Clock, deadline: Duration, is_needed: impl Fn() -> bool) {
+    while is_needed() && clock.now() < deadline {
         clock.sleep(LOOK_AGAIN).await;
     }
 }

@@ -78,6 +78,7 @@ pub(super) struct Services {
 /// The running servers.
 pub(super) struct Servers {
     pub(super) routes: Routes,
+    pub(super) front: Front,
     pub(super) sockets: Option<Sockets>,
 }
 
@@ -121,8 +122,8 @@ pub(super) fn start(
     let Services { raft, peer, gateway, probes, tls } = services;
     let front = Front::new(gateway.clone(), probes);
     let (routes, reporter) = routes(raft, peer, gateway, front.clone())?;
-    let open = listeners.map(|listeners| open(listeners, tls, routes.clone(), front));
-    Ok((Servers { routes, sockets: open.transpose()? }, reporter))
+    let open = listeners.map(|listeners| open(listeners, tls, routes.clone(), front.clone()));
+    Ok((Servers { routes, front, sockets: open.transpose()? }, reporter))
 }
 
 fn open(

@@ -68,6 +68,7 @@ use held::{Held, revocable};
 use serde_json::Value;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// Calls that are open at a time, streams included, until their answer was read. Filled by clients that wait for
@@ -87,6 +88,8 @@ const LOOKS: [&str; 5] = [
     "/v2/models/{model}/ready",
     "/v2/models/{model}/versions/{version}/ready",
 ];
+/// For a client to follow the address of a picture that it was given, before this peer may leave.
+const FOLLOWED_WITHIN: Duration = Duration::from_secs(3);
 
 /// What the handlers work with.
 #[derive(Clone)]
@@ -98,6 +101,8 @@ pub(crate) struct Front {
     pub(crate) bodies: Intake,
     /// Clients by whose pace a call stays open.
     slow: Pace,
+    /// Until when addresses that were given out may be followed, by the peer's clock.
+    linked_until: Arc<Mutex<Duration>>,
 }
 
 /// One open call; it counts until the last copy is dropped.
@@ -116,7 +121,23 @@ impl Front {
     pub(crate) fn new(gateway: Arc<Gateway>, probes: Probes) -> Front {
         let open = Arc::new(Shares::new(CALLS_MAX, CALLS_OF_ONE));
         let bodies = Intake::new(Senders::Clients, gateway.clock.clone());
-        Front { gateway, probes, open, bodies, slow: Pace::new(call::BYTES_A_SECOND) }
+        let slow = Pace::new(call::BYTES_A_SECOND);
+        Front { gateway, probes, open, bodies, slow, linked_until: Arc::default() }
+    }
+
+    /// Calls whose answers have not been read yet.
+    pub(crate) fn open_calls(&self) -> usize {
+        CALLS_MAX - self.open.left()
+    }
+
+    /// Whether a client may be about to fetch a picture from an address that it was just given.
+    pub(crate) fn is_linked(&self) -> bool {
+        self.gateway.clock.now() < *self.linked_until.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn note_link(&self) {
+        let until = self.gateway.clock.now() + FOLLOWED_WITHIN;
+        *self.linked_until.lock().unwrap_or_else(PoisonError::into_inner) = until;
     }
 
     /// Lets a call in where there is room, or where a client gives way whose body is late.

@@ -334,6 +334,7 @@ async fn finished(
 ) -> Result<Response, Problem> {
     let (mut data, mut size) = (Vec::new(), None);
     if form.urls {
+        front.note_link();
         let (images, query) =
             (format!("{}/api/v1/jobs/{}/images", form.base, job.job_id), form.format.query());
         data.extend(

@@ -58,6 +58,31 @@ async fn a_peer_that_leaves_answers_the_calls_that_it_holds() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_peer_stays_until_its_answers_were_read() {
+    let data = TempDir::new().expect("a directory");
+    let mut peer = cluster(&data, 1).await.remove(0).peer;
+    peer.shutdown.hold_ms = 600_000;
+    let call = Request::get("/api/v1/queue").body(Body::empty()).expect("a call");
+    let unread = crate::gateway::http::router(peer.servers.front.clone()).oneshot(call).await;
+    let mut leaves = tokio::spawn(peer.stop());
+    tokio::time::timeout(Duration::from_secs(3), &mut leaves).await.expect_err("it stays");
+    drop(unread);
+    tokio::time::timeout(SOON, leaves).await.expect("nobody needs it").expect("it has left");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_address_that_was_just_given_out_outlives_the_leaving() {
+    let data = TempDir::new().expect("a directory");
+    let one = cluster(&data, 1).await.remove(0);
+    let wanted = r#"{"prompt": "a cat", "response_format": "url"}"#;
+    let asked = std::time::Instant::now();
+    let told = ask(door_of(&one), "POST /v1/images/generations", wanted).await;
+    assert!(told.contains("/images/0"), "{told}");
+    stop(one).await;
+    assert!(asked.elapsed() >= Duration::from_secs(3), "it left after {:?}", asked.elapsed());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn calls_are_held_no_longer_than_configured_and_not_where_nobody_else_draws() {
     for (peers, hold_ms) in [(3, 100), (1, 600_000)] {
         let data = TempDir::new().expect("a directory");
