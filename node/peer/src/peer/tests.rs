@@ -356,14 +356,14 @@ async fn a_cluster_of_two_is_formed_where_it_is_meant() {
         let outside = Outside::open(config, None).await.expect("a new directory opens");
         Peer::start(config, outside, Some(listeners().await)).await
     };
-    let refused = started(&config).await.err().expect("nobody said that it is meant").to_string();
-    assert!(refused.contains("set accept_two_voters = true"), "{refused}");
-    config.accept_two_voters = true;
     let high = Config { peers: vec![member(1), member(30)], ..config.clone() };
     let refused = origin::check_founders(&high).expect_err("a newcomer might be 30").to_string();
     assert!(refused.contains("expected the ids 1 to 2, got 30"), "{refused}");
     let refused = started(&Config { node: 30, ..high }).await.err().expect("that one knows it too");
     assert!(refused.to_string().contains("got 30"), "{refused}");
+    let refused = started(&config).await.err().expect("nobody said that it is meant").to_string();
+    assert!(refused.contains("set accept_two_voters = true"), "{refused}");
+    config.accept_two_voters = true;
     let peer = started(&config).await.expect("it waits for the other one");
     assert_eq!(peer.raft().status().borrow().node, NodeId(1), "the directory kept no id");
     peer.stop().await;
