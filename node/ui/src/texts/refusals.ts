@@ -86,7 +86,7 @@ export const refusals: [english: string, chinese: string][] = [
   // At the door of a peer.
   ["{open} calls are open at this peer, its bound; try another, or later", "此节点已有 $1 个未结束的请求，达到上限；请换一个节点，或稍后重试"],
   ["clients are sending {mib} MiB to this peer, its bound; try another, or later", "此节点正在接收 $1 MiB，达到上限；请换一个节点，或稍后重试"],
-  ["{AT_ONCE_MAX} pictures are being taken; ask again in a moment", "正在处理 $1 张图片；请稍后重试"],
+  ["{AT_ONCE_MAX} pictures are taken at a time, {AT_ONCE_OF_ONE} of one caller; ask again in a moment", "同时最多接收 $1 张图片，每个调用方 $2 张；请稍后再试"],
   [
     "the page was opened by the name {host}, and any site could have that lead here; add it to listen.hosts in the " +
       "configuration of each peer, or open the page by a peer's IP address",
