@@ -367,7 +367,6 @@ impl Leader {
         if commands.is_empty() {
             return;
         }
-        log_decisions(&commands);
         let proposal = self.log.propose(commands.clone());
         let outcome = tokio::select! {
             biased;
@@ -377,7 +376,7 @@ impl Leader {
         match outcome {
             Some(Ok(proposed)) => {
                 // The view shows the entry by now, so the loop wakes and decides upon it.
-                log_refusals(&commands, &proposed.replies);
+                log_decisions(&commands, &proposed.replies);
                 for job in &revoked {
                     let patience =
                         job.last_node.map_or(liveness.lease(), |it| liveness.patience(it));
@@ -421,8 +420,13 @@ impl Leader {
     }
 }
 
-fn log_decisions(commands: &[Command]) {
-    for command in commands {
+/// Once they are agreed: without a majority the same is decided in every round, and nothing comes of it.
+fn log_decisions(commands: &[Command], replies: &[Reply]) {
+    for (command, reply) in commands.iter().zip(replies) {
+        if let Reply::Refused(refusal) = reply {
+            tracing::debug!(%refusal, ?command, "a suggestion was refused");
+            continue;
+        }
         match command {
             Command::Assign(assign) => {
                 let (job, worker) = (assign.job, assign.node);
@@ -457,14 +461,6 @@ fn revoked(commands: &[Command], view: &View) -> Vec<Job> {
         _ => None,
     };
     commands.iter().filter_map(job).collect()
-}
-
-fn log_refusals(commands: &[Command], replies: &[Reply]) {
-    for (command, reply) in commands.iter().zip(replies) {
-        if let Reply::Refused(refusal) = reply {
-            tracing::debug!(%refusal, ?command, "a suggestion was refused");
-        }
-    }
 }
 
 #[cfg(test)]
