@@ -241,7 +241,12 @@ impl From<GenerateError> for Failure {
                     .hint(format!("or stop it: atelier job cancel {job}"))
             }
             GenerateError::Fetch { job, source } => {
-                Self::from(source).hint(format!("fetch it again: atelier job fetch {job}"))
+                let failure = Self::from(source);
+                let hint = match failure.hints.iter().any(|hint| hint == NO_COPY) {
+                    true => format!("atelier job show {job} has its seed"),
+                    false => format!("fetch it again: atelier job fetch {job}"),
+                };
+                failure.hint(hint)
             }
             GenerateError::Failed(job) => Self::new(Exit::Failed, what)
                 .hint(format!("atelier job show {} has the whole story", job.job)),
