@@ -184,11 +184,12 @@ fn tell(seen: &Recovered, json: bool, start: Option<&str>) {
          its log ends at entry {last_index}; it knew {committed_index} to be agreed upon\n\
          LOST, if there was any: whatever the others acknowledged behind entry {last_index}\n\
          kept: {queued} jobs that wait, {leases} of them given back, and {terminal} that have ended\n\
-         pictures of {pictures_elsewhere} jobs were drawn elsewhere; those that were copied since lie here too"
+         pictures of {pictures_elsewhere} jobs were drawn elsewhere; those that were not copied here are LOST"
     );
     if let Some(start) = start {
         println!(
-            "recovered as cluster {lineage}; voters {lost} are given up and can never come back\n\
+            "recovered as cluster {lineage}; voters {lost} are given up: each ends for good once it reaches this peer\n\
+             keep them from starting where they cannot: a majority of them would accept jobs that nobody keeps\n\
              start it before you do anything to another survivor: {start}\n\
              then let new peers join: atelierd start --join URL --token TOKEN --promote --data EMPTY …"
         );

@@ -163,6 +163,8 @@ struct Shared {
     lookout: Arc<Lookout>,
     metrics: Arc<Metrics>,
     backups: Option<Arc<Backups>>,
+    /// As [`standing::Standing::admitted`].
+    admitted: CancellationToken,
     tracer: Tracer,
 }
 
@@ -368,6 +370,7 @@ impl Shared {
             checkpoints: Arc::new(checkpoints),
             awaited: Arc::default(),
             lookout: Arc::default(),
+            admitted: CancellationToken::new(),
             metrics,
             tracer: tracer(config, outside),
         }
@@ -382,7 +385,12 @@ impl Shared {
         };
         let settings = ProposerSettings::new(config.cluster.clone());
         let stop = CancellationToken::new();
-        let (proposer, handle) = Proposer::spawn(parts, settings, stop.clone());
+        let (proposer, handle) = Proposer::spawn_after(
+            self.admitted.clone().cancelled_owned(),
+            parts,
+            settings,
+            stop.clone(),
+        );
         (proposer, Task { name: "proposer", stop, handle })
     }
 
@@ -502,6 +510,8 @@ impl Shared {
             others: origin::others_of(config),
             witness: config.witness,
             promote: config.promote,
+            store: outside.store.clone(),
+            admitted: self.admitted.clone(),
             given_up,
         })
     }

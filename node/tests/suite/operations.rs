@@ -536,6 +536,49 @@ async fn a_survivor_is_recovered_and_the_lost_never_come_back() {
     two_newcomers_vote(&alone, &cluster.address(survivor)).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_majority_that_was_given_up_accepts_nothing_and_remembers_it() {
+    let mut cluster = Cluster::start(Setup { engine: false, ..Setup::default() });
+    cluster.agree().await;
+    cluster.terminate_all();
+    assert_eq!(recover(&cluster, 2, &["--majority-is-lost"]).0, Some(0));
+    cluster.start_these(&[2]);
+
+    // As where the survivor has joined later, only their logs name it.
+    for lost in [1, 3] {
+        let config = fs::read_to_string(cluster.config(lost)).unwrap();
+        fs::write(cluster.config(lost), config.replace("\npeers = ", "\n# peers = ")).unwrap();
+    }
+    let client = cluster.client_of(1);
+    let insists = tokio::spawn(async move {
+        let job = picture(PROMPT, 1, 1);
+        let soon = Duration::from_millis(200);
+        while !matches!(tokio::time::timeout(soon, client.submit(&job)).await, Ok(Ok(_))) {}
+    });
+    cluster.start_one(3);
+    let (code, log) = cluster.start_until_it_ends(1);
+    assert!(code == Some(1) && log.contains("node 2 says so"), "{log}");
+    assert_eq!(cluster.ended(3).code(), Some(1));
+    // A client may find the survivor through them, and then its job is there.
+    let accepted = insists.is_finished();
+    insists.abort();
+    assert!(!accepted || cluster.client_of(2).status().await.unwrap().queued > 0, "a job is lost");
+
+    cluster.terminate(2);
+    for lost in [1, 3] {
+        let (code, log) = cluster.start_until_it_ends(lost);
+        assert!(code == Some(1) && log.contains("as this peer was told before"), "{log}");
+    }
+    assert_eq!(
+        recover(&cluster, 1, &["--majority-is-lost"]).0,
+        Some(0),
+        "the survivor is lost too"
+    );
+    cluster.start_these(&[1]);
+    let (code, log) = cluster.start_until_it_ends(2);
+    assert!(code == Some(1) && log.contains("was recovered as `test@2-"), "{log}");
+}
+
 /// Of two voters both are needed, so the first newcomer waits for the second one, over a restart as well. One that
 /// wants no vote is not waited for.
 pub(crate) async fn two_newcomers_vote(alone: &Client, through: &str) {

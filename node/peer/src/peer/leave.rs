@@ -43,6 +43,21 @@ impl Peer {
         tracing::info!("peer has left");
     }
 
+    /// Ends at once, since the cluster goes on without this peer: whatever it accepted now, nobody would keep.
+    pub async fn abandon(self) {
+        for flag in [&self.draining, &self.leaving, &self.closing] {
+            flag.send_replace(true);
+        }
+        // Its leases are nobody's any more, so it has nothing to give back.
+        self.supervisor.handle.abort();
+        self.proposer.end().await;
+        self.servers.end().await;
+        for task in self.loops {
+            task.end().await;
+        }
+        self.raft.shutdown().await;
+    }
+
     /// Hands the lead to the voter that has come furthest; without one the others elect by
     /// themselves.
     async fn hand_over(&self) {

@@ -6,7 +6,7 @@
 use super::{Outside, StartError};
 use crate::config::Config;
 use crate::lines::Lines;
-use crate::ports::Purpose;
+use crate::ports::{Purpose, Store};
 use crate::raft::{base_of, generation_of};
 use crate::storage::{OpenError, identity};
 use crate::tasks;
@@ -14,6 +14,7 @@ use atelier_proto::peer::v1 as wire;
 use futures_util::future::join_all;
 use std::error::Error as _;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Code, Request, Status};
 
@@ -45,6 +46,17 @@ pub enum OriginError {
         other: String,
         /// Who says so.
         node: u64,
+    },
+    /// It was told so before.
+    #[error(
+        "cluster `{own}` was recovered as `{other}`, as this peer was told before; keep its directory for inspection, and start \
+         with an empty one: `atelierd start --join URL --token TOKEN`. Only where `{other}` is lost for good too: `atelierd recover`"
+    )]
+    GivenUpBefore {
+        /// The lineage of this peer.
+        own: String,
+        /// The one that went on.
+        other: String,
     },
     /// Two survivors were recovered, each by itself.
     #[error(
@@ -131,10 +143,14 @@ pub enum OriginError {
 pub(super) async fn settle(config: &Config, outside: &Outside) -> Result<Config, StartError> {
     let mut config = config.clone();
     let store = outside.store.clone();
-    let stored = tasks::blocking(move || identity::stored(store.as_ref())).await?;
+    let read = move || (identity::stored(store.as_ref()), identity::successor(store.as_ref()));
+    let (stored, successor) = tasks::blocking(read).await?;
     let lines = Lines::new(outside.dial.clone());
     match stored.map_err(crate::raft::StartError::from)? {
         Some(found) => {
+            if let Some(other) = successor.map_err(crate::raft::StartError::from)? {
+                return Err(OriginError::GivenUpBefore { own: found.cluster, other }.into());
+            }
             let joined = !config.join_through.is_empty();
             let is_own = joined || base_of(&found.cluster) == base_of(&config.cluster);
             if is_own {
@@ -151,8 +167,11 @@ pub(super) async fn settle(config: &Config, outside: &Outside) -> Result<Config,
             let others = others_of(&config);
             // One of another cluster is refused when Raft opens it.
             if is_own {
-                let greeted = goes_on(&lines, &config.cluster, config.node, &others).await?;
-                check_twin(&config.cluster, &greeted)?;
+                let greeted = goes_on(&lines, &config.cluster, config.node, &others).await;
+                if let Err(refusal) = &greeted {
+                    remember(outside.store.clone(), refusal).await;
+                }
+                check_twin(&config.cluster, &greeted?)?;
                 // Only before it has served: later on the others are the ones that came back.
                 let store = outside.store.clone();
                 let untried = tasks::blocking(move || identity::untried(store.as_ref())).await?;
@@ -184,6 +203,17 @@ pub(super) async fn settle(config: &Config, outside: &Outside) -> Result<Config,
         }
     }
     Ok(config)
+}
+
+/// Notes in the directory that its lineage was given up: who said so may be down at the next start, and an old majority would
+/// accept jobs until it is back.
+pub(super) async fn remember(store: Arc<dyn Store>, refusal: &OriginError) {
+    let OriginError::GivenUp { other, .. } = refusal else { return };
+    let other = other.clone();
+    let noted = tasks::blocking(move || identity::note_successor(store.as_ref(), &other)).await;
+    if !matches!(noted, Ok(Ok(()))) {
+        tracing::error!(?noted, "cannot note that this peer was given up; do not start it again");
+    }
 }
 
 /// Judges the members that a new cluster would have.

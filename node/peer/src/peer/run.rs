@@ -8,7 +8,7 @@ use crate::engine_link::{ChildEngine, ChildSettings, Fleet, OwnCards};
 use crate::ports::cards::Cards;
 use crate::ports::engine::Engine;
 use futures_util::future::join_all;
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -17,7 +17,12 @@ use tokio_util::sync::CancellationToken;
 
 /// The signals that end a peer. The first one asks it to leave, the second one ends it where it
 /// stands.
+///
+/// SIGHUP is one of them at a terminal, which was closed then. Elsewhere it comes from habits such as logrotate's, and the peer
+/// goes on.
 pub struct Signals {
+    hangup: Signal,
+    has_terminal: bool,
     terminate: Signal,
     interrupt: Signal,
 }
@@ -52,8 +57,12 @@ impl Signals {
     /// # Errors
     /// When the system refuses.
     pub fn install() -> std::io::Result<Signals> {
-        let (terminate, interrupt) = (SignalKind::terminate(), SignalKind::interrupt());
-        Ok(Signals { terminate: signal(terminate)?, interrupt: signal(interrupt)? })
+        Ok(Signals {
+            hangup: signal(SignalKind::hangup())?,
+            has_terminal: std::io::stderr().is_terminal(),
+            terminate: signal(SignalKind::terminate())?,
+            interrupt: signal(SignalKind::interrupt())?,
+        })
     }
 
     /// Waits for the next one and says which it was.
@@ -61,9 +70,19 @@ impl Signals {
     /// # Cancel safety
     /// Safe: a signal is not lost.
     pub async fn next(&mut self) -> &'static str {
-        tokio::select! {
-            _ = self.terminate.recv() => "SIGTERM",
-            _ = self.interrupt.recv() => "SIGINT",
+        loop {
+            tokio::select! {
+                _ = self.terminate.recv() => return "SIGTERM",
+                _ = self.interrupt.recv() => return "SIGINT",
+                _ = self.hangup.recv() => {}
+            }
+            // Once: both the shell and the system tell of a closed terminal.
+            if std::mem::take(&mut self.has_terminal) {
+                return "SIGHUP";
+            }
+            tracing::info!(
+                "SIGHUP reloads nothing; use `atelier config set`, or start the peer again"
+            );
         }
     }
 }
@@ -111,7 +130,7 @@ pub async fn run(
         name = signals.next() => name,
         why = peer.given_up() => {
             engine_end.cancel();
-            peer.stop().await;
+            peer.abandon().await;
             return Err(RunError::GivenUp(why));
         }
         never = announce(&peer, &config) => match never {},
@@ -225,6 +244,7 @@ mod tests {
             .args(["--exact", "peer::run::tests::child", "--nocapture"])
             .env(DIRECTORY, directory.path().join("data"))
             .env("NOTIFY_SOCKET", &socket)
+            .stderr(std::process::Stdio::null())
             .kill_on_drop(true)
             .spawn()
             .expect("it starts");
@@ -236,6 +256,8 @@ mod tests {
         };
         assert_eq!(told().await, READY);
         let pid = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed())).expect("it runs");
+        // It neither ends the peer, nor makes the next signal a second one.
+        kill_process(pid, Signal::HUP).expect("it is ours");
         kill_process(pid, Signal::TERM).expect("it is ours");
         assert_eq!(told().await, STOPPING);
         let ended = tokio::time::timeout(SOON, child.wait()).await.expect("it ends in time");

@@ -2,11 +2,11 @@
 //! removed or whose lineage was given up ends.
 
 use super::Task;
-use super::origin::{goes_on, greet};
+use super::origin::{goes_on, greet, remember};
 use crate::gateway::leader::Leader as WayToLeader;
 use crate::lines::Lines;
 use crate::ports::members::Change;
-use crate::ports::{Clock, Log, RaftStatus};
+use crate::ports::{Clock, Log, RaftStatus, Store};
 use crate::raft::RaftNode;
 use atelier_state::NodeId;
 use std::sync::Arc;
@@ -27,6 +27,7 @@ pub(super) struct Standing {
     pub(super) leader: WayToLeader,
     pub(super) lines: Arc<Lines>,
     pub(super) clock: Arc<dyn Clock>,
+    pub(super) store: Arc<dyn Store>,
     pub(super) cluster: String,
     /// Where the others of its configuration are dialled.
     pub(super) others: Vec<String>,
@@ -34,6 +35,8 @@ pub(super) struct Standing {
     pub(super) witness: bool,
     /// It asks for a vote, unless it had one: an operator who took it must not find it back after a restart.
     pub(super) promote: bool,
+    /// Cancelled once each member was asked, and none has said that this peer must end. Nothing is proposed before.
+    pub(super) admitted: CancellationToken,
     /// Told why this peer must end.
     pub(super) given_up: watch::Sender<Option<String>>,
 }
@@ -47,6 +50,9 @@ impl Standing {
         let mut looks = 0;
         let (mut asks, mut told) = (self.promote, false);
         let watch = async {
+            if self.may_go_on(&self.unasked().await).await {
+                self.admitted.cancel();
+            }
             loop {
                 self.clock.sleep(PAUSE).await;
                 self.give_the_lead_away().await;
@@ -132,10 +138,31 @@ impl Standing {
         if waited && status.addresses.is_empty() {
             others.clone_from(&self.others);
         }
-        let NodeId(node) = status.node;
-        if let Err(error) = goes_on(&self.lines, &self.cluster, node, &others).await {
-            tracing::error!(%error, "this peer must not go on");
-            self.given_up.send_replace(Some(error.to_string()));
+        self.may_go_on(&others).await;
+    }
+
+    /// The members that the log names and the configuration does not: those of the configuration were asked before Raft started.
+    async fn unasked(&self) -> Vec<String> {
+        let mut status = self.raft.status();
+        if self.raft.is_initialized().await {
+            // One that has only voted so far knows no members.
+            let told = status.wait_for(|status| !status.addresses.is_empty());
+            drop(tokio::time::timeout(PAUSE, told).await);
         }
+        let status = status.borrow();
+        let others = status.addresses.iter().filter(|(node, _)| **node != status.node);
+        others.map(|(_, address)| address.clone()).filter(|it| !self.others.contains(it)).collect()
+    }
+
+    /// Asks these, and ends the peer where one of them says that it must.
+    async fn may_go_on(&self, others: &[String]) -> bool {
+        let NodeId(node) = self.raft.status().borrow().node;
+        let Err(error) = goes_on(&self.lines, &self.cluster, node, others).await else {
+            return true;
+        };
+        tracing::error!(%error, "this peer must not go on");
+        remember(self.store.clone(), &error).await;
+        self.given_up.send_replace(Some(error.to_string()));
+        false
     }
 }

@@ -117,11 +117,25 @@ impl Proposer {
         settings: ProposerSettings,
         shutdown: CancellationToken,
     ) -> (Proposer, JoinHandle<()>) {
+        Proposer::spawn_after(std::future::ready(()), parts, settings, shutdown)
+    }
+
+    /// The same; until `begin`, commands are held as they are without a leader.
+    pub fn spawn_after(
+        begin: impl Future<Output = ()> + Send + 'static,
+        parts: ProposerParts,
+        settings: ProposerSettings,
+        shutdown: CancellationToken,
+    ) -> (Proposer, JoinHandle<()>) {
         let (asks, waiting) = mpsc::channel(COMMANDS_WAITING_MAX);
         let clock = parts.clock.clone();
         let deadline = settings.deadline;
         let carrier = Arc::new(Carrier::new(parts, settings));
-        let task = tasks::spawn(run(waiting, clock.clone(), carrier, shutdown));
+        let running = run(waiting, clock.clone(), carrier, shutdown.clone());
+        let task = tasks::spawn(async move {
+            shutdown.run_until_cancelled(begin).await;
+            running.await;
+        });
         let together = Arc::new(Semaphore::new(TOGETHER_MAX));
         (Proposer { asks, together, clock, deadline }, task)
     }

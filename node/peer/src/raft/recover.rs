@@ -160,7 +160,9 @@ pub fn recover(store: &Arc<dyn Store>, wanted: &Recovery) -> Result<Recovered, R
     if voters == BTreeSet::from([node.0]) {
         return Err(RecoverError::Alone(node));
     }
-    let lineage = next_lineage(&found.identity.cluster, wanted.chance);
+    // Later than any that it has heard of, so that whoever comes back of that one ends too.
+    let latest = identity::successor(store.as_ref())?;
+    let lineage = next_lineage(latest.as_ref().unwrap_or(&found.identity.cluster), wanted.chance);
     let report = report(&found, wanted, lineage.clone(), &voters);
     if wanted.dry_run {
         return Ok(report);

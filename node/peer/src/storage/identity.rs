@@ -23,6 +23,8 @@ const DISK_KEY: &[u8] = b"disk";
 const UNTRIED_KEY: &[u8] = b"untried";
 /// Holds why the directory serves nobody any more, in the log's tree.
 const UNFIT_KEY: &[u8] = b"unfit";
+/// Holds the lineage that goes on without the directory, in the log's tree.
+const SUCCESSOR_KEY: &[u8] = b"successor";
 
 /// The id of one data directory. An emptied one gets another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,6 +112,7 @@ pub fn stored_in(store: &dyn Store, tree: Tree) -> Result<Option<Identity>, Iden
 /// Gives a directory to another lineage of its cluster, as only recovery and restoration do.
 pub fn mark_untried(batch: &mut Batch, identity: &Identity, lost: &[String]) {
     mark(batch, identity);
+    batch.remove(SUCCESSOR_KEY);
     batch.set(UNTRIED_KEY, frame::seal(UNTRIED_KEY, lost.join("\n").as_bytes()));
 }
 
@@ -118,15 +121,36 @@ pub fn mark_untried(batch: &mut Batch, identity: &Identity, lost: &[String]) {
 /// # Errors
 /// [`IdentityError::Load`]: the mark is damaged, or cannot be read.
 pub fn untried(store: &dyn Store) -> Result<Option<Vec<String>>, IdentityError> {
-    let Some(value) = store.read(Tree::Log, UNTRIED_KEY).map_err(LoadError::Store)? else {
-        return Ok(None);
-    };
-    let lost = frame::open(UNTRIED_KEY, &value).map_err(|error| LoadError::Corrupt {
+    let lost = noted(store, UNTRIED_KEY, "the mark of its recovery")?;
+    Ok(lost.map(|lost| lost.lines().map(str::to_owned).collect()))
+}
+
+/// Notes the lineage that goes on without a directory. Blocks.
+///
+/// # Errors
+/// When it cannot be written.
+pub fn note_successor(store: &dyn Store, lineage: &str) -> Result<(), StoreError> {
+    let mut batch = Batch::new();
+    batch.set(SUCCESSOR_KEY, frame::seal(SUCCESSOR_KEY, lineage.as_bytes()));
+    store.write(Tree::Log, batch)
+}
+
+/// What [`note_successor`] noted, unless the directory was recovered since. Blocks.
+///
+/// # Errors
+/// As [`untried`].
+pub fn successor(store: &dyn Store) -> Result<Option<String>, IdentityError> {
+    Ok(noted(store, SUCCESSOR_KEY, "the name of its successor")?)
+}
+
+fn noted(store: &dyn Store, key: &[u8], what: &str) -> Result<Option<String>, LoadError> {
+    let Some(value) = store.read(Tree::Log, key)? else { return Ok(None) };
+    let text = frame::open(key, &value).map_err(|error| LoadError::Corrupt {
         place: store.place(Tree::Log),
-        at: "the mark of its recovery".to_owned(),
+        at: what.to_owned(),
         reason: error.to_string(),
     })?;
-    Ok(Some(String::from_utf8_lossy(&lost).lines().map(str::to_owned).collect()))
+    Ok(Some(String::from_utf8_lossy(&text).into_owned()))
 }
 
 /// Notes that it serves from now on. Blocks.
