@@ -14,6 +14,7 @@ mod attention;
 mod convolution;
 mod panels;
 mod product;
+mod winograd;
 
 use burn::tensor::{Bytes, DType, Shape, Tensor, TensorPrimitive};
 use burn_flex::{Flex, FlexTensor, Layout};
@@ -75,12 +76,15 @@ impl Kernels for Flex {
         if x.dtype() != DType::F32 || kind == ConvKind::Down {
             return plain::convolve(x, weight, bias, kind);
         }
-        let (dims, weight, bias) = (x.dims(), Values::of(weight), Values::of(bias));
-        let convolution = match kind {
-            ConvKind::Up => Convolution::doubling(weight.slice(), bias.slice()),
-            _ => Convolution::same(weight.slice(), kind.edge(), bias.slice()),
+        let (dims, held) = (x.dims(), [Values::of(x), Values::of(weight), Values::of(bias)]);
+        let [x, weight, bias] = held.each_ref().map(Values::slice);
+        let (output, shape) = match kind {
+            ConvKind::Same if dims[1].min(bias.len()) >= winograd::CHANNELS_MIN => {
+                winograd::convolve([x, weight, bias], dims)
+            }
+            ConvKind::Up => Convolution::doubling(weight, bias).apply(x, dims),
+            _ => Convolution::same(weight, kind.edge(), bias).apply(x, dims),
         };
-        let (output, shape) = convolution.apply(Values::of(x).slice(), dims);
         tensor(output, shape.into())
     }
 
@@ -451,11 +455,14 @@ mod tests {
     #[test]
     fn convolutions_mean_what_the_plain_ones_do() {
         // Less than a block, exactly one, and several with a rest each way.
-        for dims in [[1, 1, 1, 1], [2, 3, 2, 5], [1, 4, 8, 64], [2, 21, 19, 131]] {
-            for kind in [ConvKind::Same, ConvKind::Up, ConvKind::Point] {
-                let weight = random(2, [7, dims[1], kind.edge(), kind.edge()]).mul_scalar(0.03);
+        for dims in [[1, 1, 1, 1], [2, 3, 2, 5], [1, 4, 8, 64], [2, 33, 19, 131], [1, 32, 1, 1]] {
+            // The last has channels enough for Winograd's way, where the picture has too.
+            for (kind, out) in
+                [(ConvKind::Same, 7), (ConvKind::Up, 7), (ConvKind::Point, 7), (ConvKind::Same, 35)]
+            {
+                let weight = random(2, [out, dims[1], kind.edge(), kind.edge()]).mul_scalar(0.02);
                 let [ours, plain] = [Flex::convolve, plain::convolve::<Flex>].map(|convolve| {
-                    convolve(random(1, dims), weight.clone(), random(3, [7]), kind)
+                    convolve(random(1, dims), weight.clone(), random(3, [out]), kind)
                 });
                 assert_near(ours, plain);
             }
