@@ -40,7 +40,7 @@ BENCH = cargo bench --locked --workspace --bench
 # What `make upgrade` upgrades from.
 PREVIOUS ?= HEAD~1
 
-.PHONY: help tools demo page page-test test check simulate reproduce mutants coverage parity bench bench-failover bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-queue storage upgrade bench-storage bench-endurance bench-doors
+.PHONY: help tools demo page page-test test check simulate reproduce mutants coverage parity card bench bench-failover bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-queue storage upgrade bench-storage bench-endurance bench-doors
 
 help: ## List the targets.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -104,6 +104,9 @@ storage: tools ## Kill and damage one store again and again: make storage ROUNDS
 
 parity: tools ## Compare the model with golden tensors: make parity GOLDEN=DIR OUT=DIR
 	@cargo run --release --locked -p atelier-diffusion --bin parity -- "$(GOLDEN)" "$(OUT)"
+
+card: tools ## Kernels, parity and memory of the CUDA engine; on a simulated card where there is none.
+	@.ci/card
 
 acceptance: tools ## Draw 100 fixed prompts with the bundled model and judge them.
 	@cargo test --release --locked -p atelier-diffusion --test suite acceptance:: -- --nocapture

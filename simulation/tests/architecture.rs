@@ -49,7 +49,7 @@ fn the_workspace_has_the_allowed_edges_and_no_other() {
     let metadata = metadata();
     let packages = metadata.workspace_packages();
     let members: BTreeSet<String> = packages.iter().map(|p| p.name.to_string()).collect();
-    assert_eq!(members.len(), 8, "the eight crates of the tree: {members:?}");
+    assert_eq!(members.len(), 9, "the nine crates of the tree: {members:?}");
 
     let found: BTreeSet<(String, String)> =
         packages.iter().flat_map(|package| edges_of(package, &members)).collect();

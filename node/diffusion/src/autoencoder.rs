@@ -68,6 +68,8 @@ impl<B: Kernels> AutoencoderKL<B> {
     /// - z: `[batch, latent_channels, height / 8, width / 8]`, f32
     /// - output: `[batch, 3, height, width]`, f32, about -1..1
     pub fn decode(&self, z: Tensor<B, 4>, tap: &mut Tap) -> Tensor<B, 4> {
+        // What the steps have left is of other sizes.
+        B::memory_cleanup(&z.device());
         B::pass(|| self.decoder.forward(z.cast(self.dtype), tap)).cast(DType::F32)
     }
 
@@ -76,6 +78,7 @@ impl<B: Kernels> AutoencoderKL<B> {
     /// # Shapes
     /// - x: `[batch, 3, height, width]`, f32, -1..1
     pub fn encode(&self, x: Tensor<B, 4>, tap: &mut Tap) -> Posterior<B> {
+        B::memory_cleanup(&x.device());
         let moments = B::pass(|| self.encoder.forward(x.cast(self.dtype), tap)).cast(DType::F32);
         let halves: [_; 2] = moments.chunk(2, 1).try_into().expect("two chunks were asked for");
         let [mean, logvar] = halves;
@@ -299,7 +302,7 @@ impl<B: Kernels> ResnetBlock2D<B> {
             Some(conv) => conv.forward(x),
             None => x,
         };
-        x + h
+        B::add_pictures(h, x)
     }
 }
 
@@ -342,6 +345,6 @@ impl<B: Kernels> Attention<B> {
         };
         let y = B::attend(head(&self.to_q), head(&self.to_k), head(&self.to_v), &Mask::None);
         let y = self.to_out_0.forward(y).swap_dims(1, 2).reshape([batch, channels, height, width]);
-        x + y
+        B::add_pictures(x, y)
     }
 }

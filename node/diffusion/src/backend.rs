@@ -3,9 +3,10 @@
 //! Owns the only place that names concrete burn backends, and the *determinism class*: inside one
 //! class the same request gives the same bytes. It must not know how anything is computed.
 //!
-//! Nothing here panics where there is no CUDA driver: its presence is looked up in `/proc` before
-//! the first CUDA call, and that call is made inside `catch_unwind`, since cudarc panics when it
-//! cannot load a library.
+//! Nothing here panics where there is no CUDA driver.
+
+#[cfg(feature = "cuda")]
+mod card;
 
 use std::path::Path;
 use std::str::FromStr;
@@ -13,6 +14,8 @@ use std::str::FromStr;
 use burn::tensor::{DType, Tensor, TensorData};
 use burn_flex::{Flex, FlexDevice};
 
+#[cfg(feature = "cuda")]
+pub use self::card::Card;
 use crate::config::PipelineConfig;
 use crate::image::Image;
 use crate::kernels::{ConvKind, Kernels, Mask, Then};
@@ -235,12 +238,12 @@ impl AnyPipeline {
     ) -> Result<Self, LoadError> {
         let options = LoadOptions { precision, text_encoder: settings.text_encoder, memory_bytes };
         let model = Pipeline::<B>::load_with(directory, device, options, watch)?;
-        let build = concat!(env!("CARGO_PKG_VERSION"), "+burn-0.21.0+kernels-2");
+        let build = concat!(env!("CARGO_PKG_VERSION"), "+burn-0.21.0+kernels-3");
         let probe = fingerprint::<B>(device, precision.dtype());
-        // Pictures decoded in tiles, and captions computed elsewhere, have other bytes.
+        // Memory decides which pictures are decoded in tiles; those, and captions computed elsewhere, have other bytes.
         let mut backend = backend.to_owned();
-        if model.plan.is_tiled {
-            backend.push_str("-tiled");
+        if let Some(bytes) = memory_bytes {
+            backend += &format!("-{}MiB", bytes >> 20);
         }
         if model.plan.placement == Placement::Host && precision != Precision::F32 {
             backend.push_str("-text-on-host");
@@ -398,29 +401,10 @@ mod cuda {
 
 #[cfg(feature = "cuda")]
 mod cuda {
-    use std::panic::{AssertUnwindSafe, catch_unwind};
+    use super::{AnyPipeline, Card, LoadError, LoadSettings, Path, Precision, Watch};
 
-    use burn::tensor::Tensor;
-    use burn_cuda::{Cuda, CudaDevice};
-
-    use super::{AnyPipeline, LoadError, LoadSettings, Path, Precision, Watch, values};
-
-    type Gpu = Cuda<f32, i32>;
-
-    /// Whether the first card can compute.
     pub(super) fn probe() -> Result<(), String> {
-        if !Path::new("/proc/driver/nvidia/version").exists() {
-            return Err("there is no NVIDIA driver (/proc/driver/nvidia/version)".into());
-        }
-        let compute = || {
-            let two = Tensor::<Gpu, 1>::ones([2], &CudaDevice::default()).sum();
-            values(two)
-        };
-        match catch_unwind(AssertUnwindSafe(compute)) {
-            Ok(sum) if sum == [2.0] => Ok(()),
-            Ok(sum) => Err(format!("CUDA computes 1 + 1 = {sum:?}")),
-            Err(_) => Err("CUDA cannot be used; see the message above".into()),
-        }
+        Card::first().map(drop)
     }
 
     pub(super) fn load(
@@ -428,73 +412,15 @@ mod cuda {
         directory: &Path,
         watch: &mut Watch,
     ) -> Result<AnyPipeline, LoadError> {
-        probe().map_err(LoadError::Device)?;
-        let name = card_name();
-        // The driver compiles the kernels, so another one may give other bits.
-        let kind = format!("{name}-driver-{}", driver_version()).replace([' ', '/'], "-");
-        let memory_bytes = settings.memory_bytes.or_else(card_memory);
-        if memory_bytes.is_none() {
-            tracing::warn!("nvidia-smi does not tell the card's memory: nothing is planned by it");
-        }
-        AnyPipeline::load_on::<Gpu>(
+        let card = Card::first().map_err(LoadError::Device)?;
+        AnyPipeline::load_on::<burn_cuda::Cuda>(
             settings,
             directory,
-            &CudaDevice::default(),
+            &card.device,
             Precision::Bf16,
-            ["cuda-bf16", &kind, &name],
-            memory_bytes,
+            ["cuda-bf16", &card.kind, &card.name],
+            settings.memory_bytes.or(Some(card.memory_bytes)),
             watch,
         )
-    }
-
-    /// The driver's version, as it tells it: `NVRM version: NVIDIA UNIX x86_64 Kernel Module  570.86.15  Thu …`.
-    fn driver_version() -> String {
-        let text = std::fs::read_to_string("/proc/driver/nvidia/version").unwrap_or_default();
-        let is_version = |word: &&str| {
-            word.contains('.') && word.chars().all(|c| c.is_ascii_digit() || c == '.')
-        };
-        text.split_whitespace().find(is_version).unwrap_or("unknown").to_owned()
-    }
-
-    /// The first card that this process may use: its number or its uuid, as the driver knows them.
-    fn own_card() -> String {
-        let visible = std::env::var("CUDA_VISIBLE_DEVICES").unwrap_or_default();
-        let first = visible.split(',').next().unwrap_or_default().trim();
-        if first.is_empty() { "0".to_owned() } else { first.to_owned() }
-    }
-
-    /// Bytes of that card's memory, as the driver's own program tells it, which shows every card to everybody.
-    fn card_memory() -> Option<u64> {
-        let mut asked = std::process::Command::new("nvidia-smi");
-        asked.args([
-            "--query-gpu=memory.total",
-            "--format=csv,noheader,nounits",
-            "-i",
-            &own_card(),
-        ]);
-        let told = asked.output().ok()?;
-        let mebibytes: u64 =
-            String::from_utf8(told.stdout).ok()?.lines().next()?.trim().parse().ok()?;
-        Some(mebibytes << 20)
-    }
-
-    /// That card's name, as the driver tells it.
-    fn card_name() -> String {
-        let Ok(cards) = std::fs::read_dir("/proc/driver/nvidia/gpus") else {
-            return "NVIDIA".into();
-        };
-        let mut folders: Vec<_> = cards.flatten().map(|card| card.path()).collect();
-        folders.sort();
-        let text =
-            |folder: &std::path::PathBuf| std::fs::read_to_string(folder.join("information")).ok();
-        let infos: Vec<String> = folders.iter().filter_map(text).collect();
-        let own = own_card();
-        let info = match own.parse::<usize>() {
-            Ok(number) => infos.get(number),
-            Err(_) => infos.iter().find(|info| info.contains(&own)),
-        };
-        let info = info.cloned().unwrap_or_default();
-        let line = info.lines().find(|line| line.starts_with("Model:"));
-        line.and_then(|line| line.split(':').nth(1)).map_or("NVIDIA", str::trim).to_owned()
     }
 }

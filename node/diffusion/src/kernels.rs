@@ -2,14 +2,16 @@
 //!
 //! Owns the trait [`Kernels`]: a burn backend only says how it keeps a matrix, since all else falls
 //! back to [`plain`] burn operations, which are also its meaning. A backend overrides a method where
-//! its own operations are slow; [`flex`] does so for the CPU. A kernel must not know the model, only
-//! shapes.
+//! its own operations are slow; [`flex`] does so for the CPU and `cuda` for a card. A kernel must not
+//! know the model, only shapes.
 
+#[cfg(feature = "cuda")]
+mod cuda;
 pub mod flex;
 pub mod plain;
 
 use burn::tensor::backend::Backend;
-use burn::tensor::{Bool, Tensor};
+use burn::tensor::{Bool, Tensor, TensorData};
 
 /// Cosines and sines of the rotary angles of each token.
 #[derive(Debug, Clone)]
@@ -66,6 +68,11 @@ pub trait Kernels: Backend {
     /// The weight of a linear layer, in the order that this backend multiplies fastest by.
     type Matrix: Clone + std::fmt::Debug + Send + Sync;
 
+    /// Puts a weight on the device, in the type that it has, and keeps no other copy of it.
+    fn upload(data: TensorData, device: &Self::Device) -> Tensor<Self, 1> {
+        plain::upload(data, device)
+    }
+
     /// Lays out a weight, once.
     ///
     /// # Shapes
@@ -97,6 +104,14 @@ pub trait Kernels: Backend {
         plain::convolve(x, weight, bias, kind)
     }
 
+    /// `x + y`, in the order in which this backend keeps pictures.
+    ///
+    /// # Shapes
+    /// - x, y, output: `[batch, channels, height, width]`
+    fn add_pictures(x: Tensor<Self, 4>, y: Tensor<Self, 4>) -> Tensor<Self, 4> {
+        x + y
+    }
+
     /// Root-mean-square norm over the last axis, times a weight.
     ///
     /// x → f32 → `x / sqrt(mean(x²) + eps)` → back → `· weight`
@@ -109,6 +124,35 @@ pub trait Kernels: Backend {
         eps: f64,
     ) -> Tensor<Self, D> {
         plain::rms_norm(x, weight, eps)
+    }
+
+    /// x → `residual + rms_norm(x) · factor`, with those of the two that are given.
+    ///
+    /// # Shapes
+    /// - x, residual, output: `[batch, tokens, dim]`; weight: `[dim]`; factor: `[batch, 1, dim]`
+    fn rms_norm_modulated(
+        x: Tensor<Self, 3>,
+        weight: Tensor<Self, 1>,
+        eps: f64,
+        factor: Option<Tensor<Self, 3>>,
+        residual: Option<Tensor<Self, 3>>,
+    ) -> Tensor<Self, 3> {
+        let y = factor.into_iter().fold(Self::rms_norm(x, weight, eps), Tensor::mul);
+        residual.into_iter().fold(y, Tensor::add)
+    }
+
+    /// x → `rotate(rms_norm(x))`
+    ///
+    /// # Shapes
+    /// - x, output: `[batch, tokens, heads, head_dim]`; weight: `[head_dim]`
+    fn rms_norm_rotated(
+        x: Tensor<Self, 4>,
+        weight: Tensor<Self, 1>,
+        eps: f64,
+        rope: &Rope<Self>,
+        pairs: Pairs,
+    ) -> Tensor<Self, 4> {
+        Self::rotate(Self::rms_norm(x, weight, eps), rope, pairs)
     }
 
     /// Turns pairs of channels by the angle of their token, in f32.
@@ -176,18 +220,4 @@ pub enum Then {
     Nothing,
     /// SiLU.
     Silu,
-}
-
-#[cfg(feature = "cuda")]
-impl Kernels for burn_cuda::Cuda<f32, i32> {
-    /// `[in, out]`, as a view: the checkpoint is not shuffled in memory.
-    type Matrix = Tensor<Self, 2>;
-
-    fn matrix(weight: Tensor<Self, 2>) -> Self::Matrix {
-        weight.transpose()
-    }
-
-    fn project(x: Tensor<Self, 2>, weight: &Self::Matrix) -> Tensor<Self, 2> {
-        x.matmul(weight.clone())
-    }
 }

@@ -8,7 +8,7 @@
 use burn::tensor::backend::Backend;
 use burn::tensor::{DType, Tensor};
 
-use crate::kernels::{ConvKind, Kernels, Then};
+use crate::kernels::{ConvKind, Kernels, Pairs, Rope, Then};
 use crate::weights::{Weights, WeightsError};
 
 /// `x W^T + b`, as `torch.nn.Linear`.
@@ -25,11 +25,11 @@ pub struct Linear<B: Kernels> {
 
 /// What a LoRA adds to a layer, beside its weight: `x → x · down · up`.
 #[derive(Debug, Clone)]
-pub(crate) struct LowRank<B: Backend> {
-    /// `[in, rank]`
-    pub(crate) down: Tensor<B, 2>,
-    /// `[rank, out]`
-    pub(crate) up: Tensor<B, 2>,
+pub(crate) struct LowRank<B: Kernels> {
+    /// From `in` to `rank`.
+    pub(crate) down: B::Matrix,
+    /// From `rank` to `out`.
+    pub(crate) up: B::Matrix,
 }
 
 impl<B: Kernels> Linear<B> {
@@ -62,7 +62,7 @@ impl<B: Kernels> Linear<B> {
         let added = self
             .low_rank
             .as_ref()
-            .map(|LowRank { down, up }| x.clone().matmul(down.clone()).matmul(up.clone()));
+            .map(|LowRank { down, up }| B::project(B::project(x.clone(), down), up));
         let mut y = B::project(x, &self.weight);
         if let Some(bias) = &self.bias {
             y = y + bias.clone().unsqueeze();
@@ -103,6 +103,21 @@ impl<B: Kernels> RmsNorm<B> {
     /// - x, output: `[.., dim]`
     pub fn forward<const D: usize>(&self, x: Tensor<B, D>) -> Tensor<B, D> {
         B::rms_norm(x, self.weight.clone(), self.eps)
+    }
+
+    /// As [`Kernels::rms_norm_modulated`].
+    pub fn forward_modulated(
+        &self,
+        x: Tensor<B, 3>,
+        factor: Option<Tensor<B, 3>>,
+        residual: Option<Tensor<B, 3>>,
+    ) -> Tensor<B, 3> {
+        B::rms_norm_modulated(x, self.weight.clone(), self.eps, factor, residual)
+    }
+
+    /// As [`Kernels::rms_norm_rotated`].
+    pub fn forward_rotated(&self, x: Tensor<B, 4>, rope: &Rope<B>, pairs: Pairs) -> Tensor<B, 4> {
+        B::rms_norm_rotated(x, self.weight.clone(), self.eps, rope, pairs)
     }
 }
 

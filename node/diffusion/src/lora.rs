@@ -120,7 +120,7 @@ impl Delta {
         [self.down_shape[1], self.up_shape[0]]
     }
 
-    /// `[in, rank]` and `[rank, out]`, the strength in the second.
+    /// `[rank, in]` and `[out, rank]`, the strength in the second.
     fn tensors<B: Backend>(
         &self,
         strength: f32,
@@ -128,7 +128,7 @@ impl Delta {
     ) -> [Tensor<B, 2>; 2] {
         let tensor = |values: Vec<f32>, shape: &[usize]| {
             let data = TensorData::new(values, [shape[0], shape[1]]);
-            Tensor::<B, 2>::from_data(data, (device, DType::F32)).cast(dtype).transpose()
+            Tensor::<B, 2>::from_data(data, (device, DType::F32)).cast(dtype)
         };
         let up = self.up.iter().map(|value| strength * value).collect();
         [tensor(self.down.clone(), &self.down_shape), tensor(up, &self.up_shape)]
@@ -223,6 +223,7 @@ impl<B: Kernels> Pipeline<B> {
         self.lora_bytes = 0;
         let mut layers = self.transformer.linears();
         layers.iter_mut().for_each(|layer| layer.low_rank = None);
+        B::memory_cleanup(&self.device);
         let widths = layers.iter().map(|layer| (path_of(layer), layer.widths)).collect();
         let unused = loras.iter().map(|lora| lora.check(&widths)).collect::<Result<Vec<_>, _>>()?;
         let needed = loras.iter().map(Lora::count).sum::<u64>() * self.precision.bytes();
@@ -252,7 +253,10 @@ fn together<B: Kernels>(
     let pairs =
         loras.iter().filter_map(|lora| Some(lora.deltas.get(&path)?.tensors(lora.strength, place)));
     let (down, up): (Vec<_>, Vec<_>) = pairs.map(|[down, up]| (down, up)).unzip();
-    (!down.is_empty()).then(|| LowRank { down: Tensor::cat(down, 1), up: Tensor::cat(up, 0) })
+    (!down.is_empty()).then(|| LowRank {
+        down: B::matrix(Tensor::cat(down, 0)),
+        up: B::matrix(Tensor::cat(up, 1)),
+    })
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -23,7 +23,7 @@ use crate::flow_match::Schedule;
 use crate::image::Image;
 use crate::kernels::Kernels;
 use crate::noise::{self, Purpose};
-use crate::plan::{MemoryPlan, TILE_LATENTS, work_bytes};
+use crate::plan::{MemoryPlan, TILE_LATENTS, Work, work_bytes};
 use crate::preview::{CARD_EDGE, Projection, test_card};
 use crate::request::{self, Request, RequestError, Source};
 use crate::run::{Guidance, Known, Run, StepError, check_finite};
@@ -124,14 +124,22 @@ impl<B: Kernels> Pipeline<B> {
     /// passes here, but for prompts that are too long for a model with few positions.
     pub fn validate(&self, request: &Request) -> Result<(), RequestError> {
         request::validate(&self.config, request)?;
-        let Some(available) = self.work_bytes_max else { return Ok(()) };
-        let available = available.saturating_sub(self.lora_bytes);
-        let size = [request.height, request.width];
-        let needed = work_bytes(&self.config, self.precision, size, self.plan.is_tiled);
+        let (size, available) = ([request.height, request.width], self.work_bytes_left());
+        let work = Work {
+            is_guided: request.guidance.is_some(),
+            encodes: request.source.is_some(),
+            ..Work::within(&self.config, self.precision, size, available)
+        };
+        let needed = work_bytes(&self.config, self.precision, work);
         if needed > available {
             return Err(RequestError::Memory { needed, available });
         }
         Ok(())
+    }
+
+    /// What the device has for a picture, beside the model and its LoRAs.
+    fn work_bytes_left(&self) -> u64 {
+        self.work_bytes_max.map_or(u64::MAX, |bytes| bytes.saturating_sub(self.lora_bytes))
     }
 
     /// Encodes the prompts, or takes them from the cache, and draws the noise.
@@ -294,7 +302,9 @@ impl<B: Kernels> Pipeline<B> {
     /// A value of the picture is no finite number.
     pub fn decode(&self, latents: Vec<f32>, shape: [usize; 4]) -> Result<Vec<f32>, StepError> {
         let [_, _, height, width] = shape;
-        let mut planes = if self.plan.is_tiled && height.max(width) > TILE_LATENTS {
+        let size = [height, width].map(|edge| (edge * self.config.autoencoder.scale()) as u32);
+        let work = Work::within(&self.config, self.precision, size, self.work_bytes_left());
+        let mut planes = if work.is_tiled && height.max(width) > TILE_LATENTS {
             self.decode_tiles(latents, shape)
         } else {
             self.decode_at_once(latents, shape)

@@ -16,7 +16,7 @@ use crate::transformer::SEQ_MULTI_OF;
 use crate::weights::{Precision, Wanted};
 
 /// What a CUDA context with its kernels takes, and what fragments.
-const RUNTIME_BYTES: u64 = 600_000_000;
+pub(crate) const RUNTIME_BYTES: u64 = 600_000_000;
 
 /// Edge of a tile in latent pixels, where the decoder works in tiles: 512 picture pixels.
 pub const TILE_LATENTS: usize = 64;
@@ -98,7 +98,7 @@ impl MemoryPlan {
             transformer: bytes(&layout.transformer),
             vae: bytes(&layout.vae),
             staging: all.map(|w| tensor_bytes(w, precision)).max().unwrap_or(0),
-            work: work_bytes(config, precision, size, false),
+            work: work_bytes(config, precision, Work::plain(size, false)),
             size,
             is_tiled: false,
         }
@@ -107,7 +107,11 @@ impl MemoryPlan {
     /// The same with the decoder in tiles.
     #[must_use]
     pub fn tiled(self, config: &PipelineConfig, precision: Precision) -> Self {
-        Self { work: work_bytes(config, precision, self.size, true), is_tiled: true, ..self }
+        Self {
+            work: work_bytes(config, precision, Work::plain(self.size, true)),
+            is_tiled: true,
+            ..self
+        }
     }
 
     /// Plans for a device with so much memory: at once where that fits, else in tiles.
@@ -187,14 +191,42 @@ impl fmt::Display for MemoryPlan {
     }
 }
 
+/// What decides how much memory a picture takes.
+#[derive(Debug, Clone, Copy)]
+pub struct Work {
+    /// Height and width in pixels.
+    pub size: [u32; 2],
+    /// Whether it is decoded in tiles.
+    pub is_tiled: bool,
+    /// Whether a step computes a second prompt beside the first.
+    pub is_guided: bool,
+    /// Whether it begins from a picture, which is encoded at once.
+    pub encodes: bool,
+}
+
+impl Work {
+    /// That of a picture from one prompt alone.
+    #[must_use]
+    pub fn plain(size: [u32; 2], is_tiled: bool) -> Self {
+        Self { size, is_tiled, is_guided: false, encodes: false }
+    }
+
+    /// That of such a picture, in tiles only where it does not fit into so many bytes at once.
+    #[must_use]
+    pub fn within(
+        config: &PipelineConfig,
+        precision: Precision,
+        size: [u32; 2],
+        available: u64,
+    ) -> Self {
+        Self::plain(size, work_bytes(config, precision, Self::plain(size, false)) > available)
+    }
+}
+
 /// Bytes that one picture needs beside the weights, at most, and as far as shapes tell.
 #[must_use]
-pub fn work_bytes(
-    config: &PipelineConfig,
-    precision: Precision,
-    [height, width]: [u32; 2],
-    is_tiled: bool,
-) -> u64 {
+pub fn work_bytes(config: &PipelineConfig, precision: Precision, work: Work) -> u64 {
+    let Work { size: [height, width], is_tiled, is_guided, encodes } = work;
     let unit = precision.bytes();
     let multiple = config.size_multiple().max(1);
     let patches = (height as usize / multiple) * (width as usize / multiple);
@@ -202,17 +234,19 @@ pub fn work_bytes(
     let (dim, inner) =
         (config.transformer.dim as u64, config.transformer.feed_forward_dim() as u64);
     // The stream, its norm, queries, keys, values, their turned forms, the answer; gate, up and
-    // their product; and a norm's own copies in F32.
-    let step = tokens * ((8 * dim + 3 * inner) * unit + 2 * dim * 4);
+    // their product; and room for what LoRAs add.
+    let step = tokens * (8 * dim + 4 * inner) * unit;
 
     let vae = &config.autoencoder;
     let tile = (TILE_LATENTS * vae.scale()) as u64;
     let edge = |pixels: u32| if is_tiled { u64::from(pixels).min(tile) } else { u64::from(pixels) };
     let channels = *vae.block_out_channels.get(1).unwrap_or(&vae.block_out_channels[0]) as u64;
-    // The finest block takes the channels of the one before: input, norm, result; and three F32
-    // forms of the norm.
-    let decode = edge(height) * edge(width) * channels * (3 * unit + 3 * 4);
-    step.max(decode)
+    // The finest block takes the channels of the one before; a card also keeps the room of the coarser ones. The
+    // example `footprint` finds 5 such pictures at the peak of decoding, and 11 of the finest width at that of encoding.
+    let decode = edge(height) * edge(width) * channels * 6 * unit;
+    let finest = u64::from(height) * u64::from(width) * vae.block_out_channels[0] as u64;
+    let encode = if encodes { finest * 12 * unit } else { 0 };
+    (step * if is_guided { 2 } else { 1 }).max(decode).max(encode)
 }
 
 fn tensor_bytes(wanted: &Wanted, precision: Precision) -> u64 {

@@ -192,16 +192,7 @@ pub fn write(
     if fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_some()) {
         return Err(SyntheticError::NotEmpty(directory.to_path_buf()));
     }
-    let configs = configs(&recipe.settings)?;
-    for (file, text) in &configs {
-        put(&directory.join(file), text.as_bytes())?;
-    }
-    let config = PipelineConfig::read(directory);
-    if config.is_err() {
-        // Nothing is left that could be taken for a model.
-        let _ = fs::remove_file(directory.join("model_index.json"));
-    }
-    let config = config?;
+    let config = write_configs(directory, &recipe.settings)?;
     write_tokenizer(&directory.join("tokenizer"), config.text_encoder.vocab_size)?;
     let layout = Layout::of(&config);
     let components = components(&layout, recipe.transformer);
@@ -224,6 +215,25 @@ pub fn write(
         }
     }
     Ok(written)
+}
+
+/// Writes the published configurations alone, with these changes, and reads them.
+///
+/// # Errors
+/// A setting fits no configuration, or the disk is full.
+pub fn write_configs(
+    directory: &Path,
+    settings: &[Setting],
+) -> Result<PipelineConfig, SyntheticError> {
+    for (file, text) in configs(settings)? {
+        put(&directory.join(file), text.as_bytes())?;
+    }
+    let config = PipelineConfig::read(directory);
+    if config.is_err() {
+        // Nothing is left that could be taken for a model.
+        let _ = fs::remove_file(directory.join("model_index.json"));
+    }
+    Ok(config?)
 }
 
 type Component = (&'static str, &'static str, Precision, Vec<ShardPlan>);

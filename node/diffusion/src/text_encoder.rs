@@ -61,11 +61,15 @@ impl<B: Kernels> Qwen3Model<B> {
     /// - output: `[tokens, hidden_size]`
     pub fn forward(&self, ids: &[u32], tap: &mut Tap) -> Tensor<B, 2> {
         let device = self.embed_tokens.device();
+        // What the picture before has left is of other sizes.
+        B::memory_cleanup(&device);
         let wide: Vec<i32> = ids.iter().map(|&id| id.cast_signed()).collect();
-        let indices = TensorData::new(wide, [ids.len()]);
-        let indices = Tensor::<B, 1, Int>::from_data(indices, (&device, DType::I32));
+        let indices = TensorData::new(wide, [ids.len(), 1]);
+        let indices = Tensor::<B, 2, Int>::from_data(indices, (&device, DType::I32));
         let rope = self.rope(ids.len(), &device);
-        let mut x = self.embed_tokens.clone().select(0, indices);
+        // Not `select`: burn-cuda's reads as many indices as a row is wide, beyond their end.
+        let indices = indices.expand([ids.len(), self.embed_tokens.dims()[1]]);
+        let mut x = self.embed_tokens.clone().gather(0, indices);
         tap.see(|| "hidden_states.0".into(), &x);
         for (i, layer) in self.layers.iter().enumerate() {
             x = layer.forward(x, &rope);
@@ -237,11 +241,11 @@ impl<B: Kernels> Qwen3Attention<B> {
     fn forward(&self, x: Tensor<B, 2>, rope: &Rope<B>) -> Tensor<B, 2> {
         let tokens = x.dims()[0];
         let split = |t: Tensor<B, 2>, heads| t.reshape([1, tokens, heads, self.head_dim]);
-        let q = self.q_norm.forward(split(self.q_proj.forward(x.clone()), self.heads));
-        let k = self.k_norm.forward(split(self.k_proj.forward(x.clone()), self.kv_heads));
+        let q = split(self.q_proj.forward(x.clone()), self.heads);
+        let k = split(self.k_proj.forward(x.clone()), self.kv_heads);
         let v = split(self.v_proj.forward(x), self.kv_heads);
-        let q = B::rotate(q, rope, Pairs::Halves);
-        let k = B::rotate(k, rope, Pairs::Halves);
+        let q = self.q_norm.forward_rotated(q, rope, Pairs::Halves);
+        let k = self.k_norm.forward_rotated(k, rope, Pairs::Halves);
         let y = B::attend(q, k, v, &Mask::Causal);
         self.o_proj.forward(y.reshape([tokens, self.heads * self.head_dim]))
     }

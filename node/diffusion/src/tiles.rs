@@ -1,8 +1,8 @@
 //! A large picture decoded in tiles that lie over each other.
 //!
 //! Owns where tiles lie and how their edges are blended. Norms and attention of the decoder see one
-//! tile at a time, so a tiled picture differs a little from one decoded at once; whether to tile is
-//! the memory plan's decision and fixed for as long as a model is loaded.
+//! tile at a time, so a tiled picture differs a little from one decoded at once; whether to tile follows
+//! from the request and the size of the device alone.
 //!
 //! Source: diffusers `models/autoencoders/autoencoder_kl.py`, `_tiled_decode`: neighbours share a
 //! quarter of a tile, and are blended linearly over it.

@@ -162,6 +162,7 @@ impl<B: Kernels> ZImageTransformer2DModel<B> {
     /// # Shapes
     /// - cap_feats: `[tokens, cap_feat_dim]`, valid tokens only
     pub fn embed_caption(&self, cap_feats: Tensor<B, 2>, tap: &mut Tap) -> RefinedCaption<B> {
+        B::memory_cleanup(&cap_feats.device());
         let tokens = cap_feats.dims()[0];
         let (norm, linear) = &self.cap_embedder;
         let x = linear.forward(norm.forward(cap_feats.cast(self.dtype)));
@@ -235,8 +236,11 @@ impl<B: Kernels> ZImageTransformer2DModel<B> {
         let device = latents.device();
         let c = self.t_embedder.forward(t, self.config.t_scale as f32, self.dtype, &device);
         tap.see(|| "t_embedder".into(), &c);
+        // The refiner and the layers have no use for each other's room, which is of other sizes.
+        B::memory_cleanup(&device);
         let x = self.refine_noise(latents, &c, sequence, tap);
         let x = Tensor::cat(vec![x, fill_up(captions, &sequence.captions)], 1);
+        B::memory_cleanup(&device);
         let x = self.run_layers(x, &c, sequence, tap);
         let x = self.all_final_layer.forward(x, c);
         tap.see(|| "final_layer".into(), &x);
@@ -608,54 +612,27 @@ impl<B: Kernels> ZImageTransformerBlock<B> {
         mask: &Mask<B>,
         tap: &mut Tap,
     ) -> Tensor<B, 3> {
-        let modulation = self.modulation(c);
-        let (msa, mlp) = modulation.as_ref().map_or((None, None), |m| (Some(&m.msa), Some(&m.mlp)));
-        let y = scaled(self.attention_norm1.forward(x.clone()), msa);
+        let [scale_msa, gate_msa, scale_mlp, gate_mlp] =
+            self.modulation(c).map(|all| all.map(Some)).unwrap_or_default();
+        let y = self.attention_norm1.forward_modulated(x.clone(), scale_msa, None);
         let y = self.attention.forward(y, rope, mask);
         tap.see(|| "layers.0.attention".into(), &y);
-        let x = x + gated(self.attention_norm2.forward(y), msa);
-        let y = scaled(self.ffn_norm1.forward(x.clone()), mlp);
+        let x = self.attention_norm2.forward_modulated(y, gate_msa, Some(x));
+        let y = self.ffn_norm1.forward_modulated(x.clone(), scale_mlp, None);
         let y = self.feed_forward.forward(y);
         tap.see(|| "layers.0.feed_forward".into(), &y);
-        x + gated(self.ffn_norm2.forward(y), mlp)
+        self.ffn_norm2.forward_modulated(y, gate_mlp, Some(x))
     }
 
-    /// The block's scales and gates at one time; the linear layer takes `c` as it is, without SiLU.
-    fn modulation(&self, c: Option<&Tensor<B, 2>>) -> Option<Modulation<B>> {
+    /// `1 + scale` and `tanh(gate)` of attention and of the feed-forward layer at one time, each `[batch, 1, dim]`.
+    ///
+    /// The linear layer takes `c` as it is, without SiLU.
+    fn modulation(&self, c: Option<&Tensor<B, 2>>) -> Option<[Tensor<B, 3>; 4]> {
         let (linear, c) = (self.adaln_modulation.as_ref()?, c?);
         let m: Tensor<B, 3> = linear.forward(c.clone()).unsqueeze_dim(1);
         let chunks: [_; 4] = m.chunk(4, 2).try_into().expect("four chunks were asked for");
         let [scale_msa, gate_msa, scale_mlp, gate_mlp] = chunks;
-        let branch = |scale: Tensor<B, 3>, gate: Tensor<B, 3>| Branch {
-            scale: scale.add_scalar(1.0),
-            gate: gate.tanh(),
-        };
-        Some(Modulation { msa: branch(scale_msa, gate_msa), mlp: branch(scale_mlp, gate_mlp) })
-    }
-}
-
-/// `1 + scale` and `tanh(gate)`, each `[batch, 1, dim]`.
-struct Branch<B: Backend> {
-    scale: Tensor<B, 3>,
-    gate: Tensor<B, 3>,
-}
-
-struct Modulation<B: Backend> {
-    msa: Branch<B>,
-    mlp: Branch<B>,
-}
-
-fn scaled<B: Backend>(x: Tensor<B, 3>, branch: Option<&Branch<B>>) -> Tensor<B, 3> {
-    match branch {
-        Some(branch) => x * branch.scale.clone(),
-        None => x,
-    }
-}
-
-fn gated<B: Backend>(x: Tensor<B, 3>, branch: Option<&Branch<B>>) -> Tensor<B, 3> {
-    match branch {
-        Some(branch) => x * branch.gate.clone(),
-        None => x,
+        Some([scale_msa + 1.0, gate_msa.tanh(), scale_mlp + 1.0, gate_mlp.tanh()])
     }
 }
 
@@ -693,11 +670,11 @@ impl<B: Kernels> Attention<B> {
     fn forward(&self, x: Tensor<B, 3>, rope: &Rope<B>, mask: &Mask<B>) -> Tensor<B, 3> {
         let [batch, tokens, dim] = x.dims();
         let split = |t: Tensor<B, 3>| t.reshape([batch, tokens, self.heads, dim / self.heads]);
-        let q = self.norm_q.forward(split(self.to_q.forward(x.clone())));
-        let k = self.norm_k.forward(split(self.to_k.forward(x.clone())));
+        let q = split(self.to_q.forward(x.clone()));
+        let k = split(self.to_k.forward(x.clone()));
         let v = split(self.to_v.forward(x));
-        let q = B::rotate(q, rope, Pairs::Adjacent);
-        let k = B::rotate(k, rope, Pairs::Adjacent);
+        let q = self.norm_q.forward_rotated(q, rope, Pairs::Adjacent);
+        let k = self.norm_k.forward_rotated(k, rope, Pairs::Adjacent);
         self.to_out_0.forward(B::attend(q, k, v, mask))
     }
 }

@@ -288,6 +288,19 @@ impl<B: Backend> Weights<B> {
         }
     }
 
+    /// Weights that lie in no file: each is made by `make` from the number of its values.
+    #[must_use]
+    pub fn made(
+        wanted: &[Wanted],
+        device: &B::Device,
+        precision: Precision,
+        make: impl Fn(usize) -> Tensor<B, 1>,
+    ) -> Self {
+        let used = wanted.iter().filter(|wanted| wanted.is_used);
+        let loaded = used.map(|one| (one.name.clone(), make(one.shape.iter().product()))).collect();
+        Self { precision, loaded, ..Self::imagined("made", device) }
+    }
+
     /// The device that the tensors go to.
     #[must_use]
     pub fn device(&self) -> &B::Device {
@@ -360,7 +373,7 @@ impl<B: Backend> Weights<B> {
         name: &str,
         shape: [usize; D],
     ) -> Result<Tensor<B, D>, WeightsError> {
-        if self.files.is_none() {
+        if self.files.is_none() && self.loaded.is_empty() {
             let wanted = Wanted { name: name.to_owned(), shape: shape.to_vec(), is_used: true };
             self.layout.push(wanted);
             return Ok(Tensor::empty([0; D], (&self.device, self.precision.dtype())));

@@ -2,12 +2,16 @@
 
 use burn::tensor::backend::Backend;
 use burn::tensor::module::{attention, conv2d, interpolate};
-use burn::tensor::ops::{
-    AttentionModuleOptions, ConvOptions, InterpolateMode, InterpolateOptions, PadMode,
-};
-use burn::tensor::{DType, Tensor, activation};
+use burn::tensor::ops::{AttentionModuleOptions, ConvOptions, InterpolateMode, InterpolateOptions};
+use burn::tensor::{DType, Tensor, TensorData, activation};
 
 use super::{ConvKind, Mask, Pairs, Rope, Then};
+
+/// As [`super::Kernels::upload`].
+pub fn upload<B: Backend>(data: TensorData, device: &B::Device) -> Tensor<B, 1> {
+    let dtype = data.dtype;
+    Tensor::from_data(data, (device, dtype))
+}
 
 /// As [`super::Kernels::convolve`].
 pub fn convolve<B: Backend>(
@@ -16,6 +20,15 @@ pub fn convolve<B: Backend>(
     bias: Tensor<B, 1>,
     kind: ConvKind,
 ) -> Tensor<B, 4> {
+    let (x, options) = resampled(x, kind);
+    conv2d(x, weight, Some(bias), options)
+}
+
+/// What an ordinary convolution has to be given to be one of a kind.
+pub(super) fn resampled<B: Backend>(
+    x: Tensor<B, 4>,
+    kind: ConvKind,
+) -> (Tensor<B, 4>, ConvOptions<2>) {
     let [_, _, height, width] = x.dims();
     let nearest = InterpolateOptions::new(InterpolateMode::Nearest);
     let (x, stride, padding) = match kind {
@@ -24,14 +37,14 @@ pub fn convolve<B: Backend>(
         ConvKind::Up => (interpolate(x, [2 * height, 2 * width], nearest), 1, 1),
         ConvKind::Point => (x, 1, 0),
     };
-    conv2d(x, weight, Some(bias), ConvOptions::new([stride; 2], [padding; 2], [1; 2], 1))
+    (x, ConvOptions::new([stride; 2], [padding; 2], [1; 2], 1))
 }
 
-/// Puts zeros below and to the right. By way of F32, which changes no value: the CPU backend pads
-/// with zeros of its own type, and does not write those into BF16.
+/// Puts zeros below and to the right. Not by `pad`, whose zeros are of the backend's own type.
 fn pad_down<B: Backend>(x: Tensor<B, 4>) -> Tensor<B, 4> {
-    let dtype = x.dtype();
-    x.cast(DType::F32).pad([(0, 1), (0, 1)], PadMode::Constant(0.0)).cast(dtype)
+    let [batch, channels, height, width] = x.dims();
+    let zeros = Tensor::zeros([batch, channels, height + 1, width + 1], (&x.device(), x.dtype()));
+    zeros.slice_assign(x.dims().map(|length| 0..length), x)
 }
 
 /// As [`super::Kernels::rms_norm`].
@@ -77,7 +90,6 @@ pub fn attend<B: Backend>(
     let v = repeat_heads(v, heads).swap_dims(1, 2);
     let keys = k.dims()[2];
     let is_causal = matches!(mask, Mask::Causal);
-    // The scale is left to its default: naming it sends burn-cuda to a kernel that keeps all scores.
     let options = AttentionModuleOptions { scale: None, softcap: None, is_causal };
     let hidden = match mask {
         Mask::Keys(hidden) => Some(hidden.clone().reshape([batch, 1, 1, keys])),
@@ -101,7 +113,7 @@ pub fn attend<B: Backend>(
 const QUERY_ROWS_MAX: usize = 8192;
 
 /// Repeats each key or value head for the query heads that share it.
-fn repeat_heads<B: Backend>(x: Tensor<B, 4>, heads: usize) -> Tensor<B, 4> {
+pub(super) fn repeat_heads<B: Backend>(x: Tensor<B, 4>, heads: usize) -> Tensor<B, 4> {
     let [batch, tokens, kv_heads, head_dim] = x.dims();
     if kv_heads == heads {
         return x;

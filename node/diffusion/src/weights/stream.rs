@@ -8,7 +8,6 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use burn::tensor::backend::Backend;
 use burn::tensor::{Tensor, TensorData};
 use half::bf16;
 use rayon::prelude::*;
@@ -16,6 +15,7 @@ use sha2::{Digest, Sha256};
 
 use super::files::{Files, Shard};
 use super::{LoadProgress, Precision, Weights, WeightsError};
+use crate::kernels::Kernels;
 
 /// Values that are widened at a time; a multiple of every block of a quantised type.
 const PIECE_VALUES: usize = 1 << 22;
@@ -52,7 +52,7 @@ struct Segment {
     scale: f32,
 }
 
-impl<B: Backend> Weights<B> {
+impl<B: Kernels> Weights<B> {
     /// Reads all files once and sends what was expected to the device.
     ///
     /// # Errors
@@ -142,7 +142,7 @@ impl<B: Backend> Weights<B> {
             Precision::F32 => TensorData::new(wide, [count]),
             Precision::Bf16 => TensorData::new(narrow, [count]),
         };
-        Ok(Tensor::from_data(data, (&self.device, self.precision.dtype())))
+        Ok(B::upload(data, &self.device))
     }
 }
 

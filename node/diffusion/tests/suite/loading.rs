@@ -7,8 +7,8 @@ use std::process::Command;
 use crate::support::{Copy, draw, golden, golden_model, request};
 use atelier_diffusion::layout::Layout;
 use atelier_diffusion::{
-    LoadError, LoadOptions, LoadProgress, MemoryPlan, Pipeline, Placement, Precision, Request,
-    RequestError, Watch,
+    Image, LoadError, LoadOptions, LoadProgress, MemoryPlan, Pipeline, Placement, Precision,
+    Request, RequestError, Source, Watch,
 };
 use burn_flex::{Flex, FlexDevice};
 use sha2::{Digest, Sha256};
@@ -130,12 +130,15 @@ fn a_model_that_does_not_fit_is_refused_with_what_would_help() {
 
 #[test]
 fn a_picture_that_does_not_fit_is_refused_before_it_is_begun() {
-    let (whole, _) = plan();
-    let memory_bytes = Some(whole.device_bytes());
+    let (whole, config) = plan();
+    let memory_bytes = Some(whole.tiled(&config, Precision::F32).device_bytes());
     let options = LoadOptions { memory_bytes, ..LoadOptions::new(Precision::F32) };
-    let model = load_with(&golden().join("pipeline"), options).expect("exactly enough");
-    assert!(model.validate(&Request::new("a fox", 1024, 1024)).is_ok());
-    let refusal = model.validate(&Request::new("a fox", 1040, 1024)).expect_err("larger");
+    let model = load_with(&golden().join("pipeline"), options).expect("exactly enough for tiles");
+    let plain = Request::new("a fox", 1024, 1024);
+    assert_eq!(model.validate(&plain), Ok(()));
+    let image = Image { width: 1024, height: 1024, rgb: vec![0; 3 << 20] };
+    let source = Some(Source { image, strength: 0.5, mask: None });
+    let refusal = model.validate(&Request { source, ..plain }).expect_err("encoded at once");
     assert!(matches!(refusal, RequestError::Memory { .. }), "{refusal}");
     assert!(refusal.to_string().contains("draw a smaller one"), "{refusal}");
 }
@@ -143,20 +146,14 @@ fn a_picture_that_does_not_fit_is_refused_before_it_is_begun() {
 #[test]
 fn a_picture_in_tiles_resembles_the_one_decoded_at_once() {
     let toy = Path::new(env!("CARGO_MANIFEST_DIR")).join("toy/model");
-    let (whole, tiled) = (load_with(&toy, LoadOptions::new(Precision::F32)), {
-        let config = atelier_diffusion::config::PipelineConfig::read(&toy).expect("the toy");
-        let layout = Layout::of(&config);
-        // A plan for a large picture, so that memory for the small one asks for tiles.
-        let size = [config.autoencoder.sample_size; 2];
-        let plan = MemoryPlan::new(&config, &layout, Precision::F32, Placement::Device, size);
-        (plan, config)
-    });
-    let whole = whole.expect("the bundled model");
-    let (plan, config) = tiled;
-    // The toy's own size fits one tile, so its plan never asks for more.
-    assert_eq!(plan.clone().tiled(&config, Precision::F32).work, plan.work);
-    let mut tiled = load_with(&toy, LoadOptions::new(Precision::F32)).expect("the bundled model");
-    tiled.plan.is_tiled = true;
+    let options = || LoadOptions::new(Precision::F32);
+    let whole = load_with(&toy, options()).expect("the bundled model");
+    let (config, layout) = (&whole.config, Layout::of(&whole.config));
+    let one_tile = MemoryPlan::new(config, &layout, Precision::F32, Placement::Device, [512; 2]);
+    let memory_bytes = Some(one_tile.device_bytes());
+    let tiled = load_with(&toy, LoadOptions { memory_bytes, ..options() }).expect("enough");
+    assert!(!tiled.plan.is_tiled, "its own size is decoded at once");
+    assert_eq!(tiled.validate(&Request::new("a cat", 768, 640)), Ok(()));
     let size = [1, 16, 80, 96];
     let latents: Vec<f32> =
         (0..16 * 80 * 96).map(|i| ((i * 7919 % 1000) as f32 - 500.0) / 400.0).collect();

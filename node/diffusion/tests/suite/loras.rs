@@ -67,7 +67,8 @@ fn a_lora_that_does_not_fit_is_refused_and_leaves_the_model_as_it_was() {
 
 #[test]
 fn what_loras_take_of_the_device_is_missing_for_pictures() {
-    let memory_bytes = Some(golden_model().plan.device_bytes());
+    let Pipeline { plan, config, .. } = golden_model();
+    let memory_bytes = Some(plan.tiled(&config, Precision::F32).device_bytes());
     let options = LoadOptions { memory_bytes, ..LoadOptions::new(Precision::F32) };
     let mut watch = Watch { progress: &mut |_| {}, bytes: None };
     let directory = golden().join("pipeline");

@@ -82,18 +82,7 @@ fn the_published_configurations_are_written_byte_for_byte() {
 /// The full-size configuration, in a folder without weights.
 fn full() -> PipelineConfig {
     let folder = TempDir::new().expect("a temporary folder");
-    for (file, _) in CONFIGS {
-        let source = match file {
-            "model_index.json" => "model_index.json".to_owned(),
-            "scheduler/scheduler_config.json" => "scheduler_config.json".to_owned(),
-            other => format!("{}.json", other.split('/').next().expect("a folder")),
-        };
-        let target = folder.path().join(file);
-        std::fs::create_dir_all(target.parent().expect("a folder")).expect("a folder");
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/synthetic").join(source);
-        std::fs::copy(source, target).expect("a configuration");
-    }
-    PipelineConfig::read(folder.path()).expect("the published configurations")
+    synthetic::write_configs(folder.path(), &[]).expect("the published configurations")
 }
 
 #[test]

@@ -29,10 +29,10 @@ fn main() -> ExitCode {
     let report = match words[..] {
         [golden, out] => check::<Flex>(Path::new(golden), Path::new(out), &FlexDevice),
         #[cfg(feature = "cuda")]
-        [golden, out, "cuda"] => {
-            type Gpu = burn_cuda::Cuda<f32, i32>;
-            check::<Gpu>(Path::new(golden), Path::new(out), &burn_cuda::CudaDevice::default())
-        }
+        [golden, out, "cuda"] => match atelier_diffusion::backend::Card::first() {
+            Ok(card) => check::<burn_cuda::Cuda>(Path::new(golden), Path::new(out), &card.device),
+            Err(reason) => Err(anyhow::anyhow!(reason)),
+        },
         _ => {
             eprintln!(
                 "usage: parity GOLDEN OUT, and a third word `cuda` in a build with that feature"

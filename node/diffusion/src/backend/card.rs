@@ -1,0 +1,121 @@
+//! The first NVIDIA card that this process may use, asked through its driver.
+
+use std::panic::catch_unwind;
+use std::sync::{Arc, LazyLock};
+
+use burn::tensor::{DType, Tensor};
+use burn_cuda::{Cuda, CudaDevice};
+use cubecl::config::memory::PersistentMemory;
+use cubecl::config::{CubeClRuntimeConfig, RuntimeConfig};
+use cudarc::driver::{CudaContext, DriverError};
+use cudarc::{driver, nvrtc};
+
+use crate::kernels::Kernels;
+use crate::plan::RUNTIME_BYTES;
+use crate::tap::values;
+
+/// The first compute capability with tensor cores for BF16.
+const CAPABILITY_MIN: (i32, i32) = (8, 0);
+/// What other programs have is counted in such steps, so that the determinism class seldom changes with it.
+const OTHERS_BYTES_STEP: u64 = 512 << 20;
+
+/// A card that has computed something right.
+#[derive(Debug)]
+pub struct Card {
+    /// Where its tensors are made.
+    pub device: CudaDevice,
+    /// As its driver calls it.
+    pub name: String,
+    /// Its name and the versions of what compiles its kernels: another one may give other bits.
+    pub kind: String,
+    /// Its memory, but for what other programs had when it was opened.
+    pub memory_bytes: u64,
+    context: Arc<CudaContext>,
+}
+
+impl Card {
+    /// Opens it, once; before any tensor is made on it.
+    ///
+    /// # Errors
+    /// What is missing or does not work, and what to do.
+    pub fn first() -> Result<&'static Self, String> {
+        static FIRST: LazyLock<Result<Card, String>> = LazyLock::new(|| {
+            let opened = catch_unwind(Card::open);
+            opened.unwrap_or_else(|_| Err("CUDA cannot be used; see the message above".into()))
+        });
+        FIRST.as_ref().map_err(String::clone)
+    }
+
+    /// Bytes of its memory that nobody has now; none where the driver does not say.
+    #[must_use]
+    pub fn free_bytes(&self) -> Option<u64> {
+        self.context.mem_get_info().ok().map(|(free, _)| free as u64)
+    }
+
+    fn open() -> Result<Self, String> {
+        // SAFETY: loading the driver's library runs nothing but its own initialisers.
+        if !unsafe { driver::sys::is_culib_present() } {
+            return Err("there is no NVIDIA driver (libcuda.so.1)".into());
+        }
+        let refused = |error: DriverError| format!("the NVIDIA driver answers {:?}", error.0);
+        let context = CudaContext::new(0).map_err(refused)?;
+        let name = context.name().map_err(refused)?;
+        let (major, minor) = context.compute_capability().map_err(refused)?;
+        if (major, minor) < CAPABILITY_MIN {
+            return Err(format!(
+                "{name} has compute capability {major}.{minor}, BF16 needs 8.0; use an RTX 30, an A100 or a newer card"
+            ));
+        }
+        let kind = format!("{name}-driver-{}-nvrtc-{}", driver_version(), compiler_version()?);
+        configure();
+        let device = CudaDevice::default();
+        let ones = Tensor::<Cuda, 2>::ones([16, 16], (&device, DType::BF16));
+        let sum = values(Cuda::project(ones.clone(), &Cuda::matrix(ones)))[0];
+        if sum != 16.0 {
+            return Err(format!("{name} sums 16 ones to {sum}; check the card and its driver"));
+        }
+        let (free, total) = context.mem_get_info().map_err(refused)?;
+        let of_others = ((total - free) as u64).saturating_sub(RUNTIME_BYTES);
+        let memory_bytes =
+            (total as u64).saturating_sub(of_others.next_multiple_of(OTHERS_BYTES_STEP));
+        Ok(Self { device, name, kind: kind.replace([' ', '/'], "-"), memory_bytes, context })
+    }
+}
+
+/// Makes CubeCL take what the memory plan has counted.
+///
+/// By itself it takes pages of up to a quarter of the card, for each thread anew. This way a tensor takes its own size, and
+/// leaves that room to the next one of the size, until `memory_cleanup` gives it back.
+fn configure() {
+    let mut config = CubeClRuntimeConfig::default().override_from_env();
+    config.streaming.max_streams = 1;
+    config.memory.persistent_memory = PersistentMemory::Enforced;
+    CubeClRuntimeConfig::set(config);
+}
+
+/// That of NVRTC, which compiles the kernels when they are first run.
+fn compiler_version() -> Result<String, String> {
+    let (mut major, mut minor) = (0, 0);
+    // SAFETY: loading the library runs nothing but its own initialisers, and the call writes two numbers.
+    let answers = unsafe {
+        nvrtc::sys::is_culib_present()
+            && nvrtc::sys::nvrtcVersion(&raw mut major, &raw mut minor).result().is_ok()
+    };
+    if !answers {
+        return Err(
+            "there is no libnvrtc.so; install the CUDA toolkit, or set LD_LIBRARY_PATH".into()
+        );
+    }
+    if !cubecl::cuda::install::cuda_path().is_some_and(|path| path.join("include/mma.h").exists()) {
+        return Err("there is no include/mma.h; install the CUDA toolkit, or set CUDA_PATH".into());
+    }
+    Ok(format!("{major}.{minor}"))
+}
+
+/// As the driver tells it: `NVRM version: NVIDIA UNIX x86_64 Kernel Module  570.86.15  Thu …`.
+fn driver_version() -> String {
+    let text = std::fs::read_to_string("/proc/driver/nvidia/version").unwrap_or_default();
+    let is_version =
+        |word: &&str| word.contains('.') && word.chars().all(|c| c.is_ascii_digit() || c == '.');
+    text.split_whitespace().find(is_version).unwrap_or("unknown").to_owned()
+}

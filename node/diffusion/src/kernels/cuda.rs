@@ -1,0 +1,205 @@
+//! An NVIDIA card's own paths, for `burn-cuda`.
+//!
+//! Which kernel runs follows from shapes and types alone, so that the same request gives the same bytes. That rules out
+//! burn's autotuning, and what burn does without it is of no use here: attention keeps all its scores, in BF16, and a
+//! convolution sums in BF16. So products and convolutions name burn's kernels for tensor cores, and the rest is ours,
+//! in CubeCL: one pass each, rounded where the reference rounds.
+//!
+//! Pictures lie with their channels last, as convolutions want them, behind a view that has them second. F32 is for the
+//! parity check: it stays off the tensor cores, which would cut it to TF32.
+
+mod attention;
+mod group_norm;
+mod rows;
+
+use burn::tensor::{DType, Shape, Tensor, TensorData, TensorPrimitive};
+use burn_cubecl::kernel::conv::{ConvStrategy, conv_forward};
+use burn_cubecl::kernel::into_contiguous;
+use burn_cubecl::ops::numeric::empty_device_contiguous_dtype;
+use burn_cubecl::tensor::CubeTensor;
+use burn_cuda::{Cuda, CudaDevice};
+use cubecl::cuda::CudaRuntime;
+use cubecl::prelude::{ArrayArg, CubeCount, CubeDim};
+use cubek::matmul::definition::{MatmulElems, MatmulGlobalElems};
+use cubek::matmul::launch::{Strategy, launch_ref};
+use cubek::std::InputBinding;
+
+use super::{ConvKind, Kernels, Mask, Pairs, Rope, Then, plain};
+
+/// Threads of a warp.
+const LANES: usize = 32;
+/// Warps of a block.
+const WARPS: usize = 4;
+const THREADS: usize = WARPS * LANES;
+/// The block of each of our kernels: `UNIT_POS_X` is the lane and `UNIT_POS_Y` the warp.
+const BLOCK: CubeDim = CubeDim::new_2d(LANES as u32, WARPS as u32);
+
+/// Bytes of a weight that are sent at a time: CubeCL copies them on the host first.
+const PIECE_BYTES: usize = 16 << 20;
+
+const CHANNELS_LAST: [isize; 4] = [0, 2, 3, 1];
+const CHANNELS_SECOND: [isize; 4] = [0, 3, 1, 2];
+
+type Raw = CubeTensor<CudaRuntime>;
+
+impl Kernels for Cuda {
+    /// `[in, out]`, as a view: the checkpoint is not shuffled in memory.
+    type Matrix = Tensor<Self, 2>;
+
+    fn upload(data: TensorData, device: &Self::Device) -> Tensor<Self, 1> {
+        let (dtype, size) = (data.dtype, data.dtype.size());
+        if data.bytes.len() <= PIECE_BYTES {
+            return sent(data, device);
+        }
+        let mut whole = Tensor::empty([data.num_elements()], (device, dtype));
+        for (first, bytes) in (0..).step_by(PIECE_BYTES / size).zip(data.bytes.chunks(PIECE_BYTES))
+        {
+            let count = bytes.len() / size;
+            let piece = TensorData::from_bytes_vec(bytes.to_vec(), [count], dtype);
+            whole = whole.slice_assign(first..first + count, sent(piece, device));
+        }
+        whole
+    }
+
+    fn matrix(weight: Tensor<Self, 2>) -> Self::Matrix {
+        weight.transpose()
+    }
+
+    fn project(x: Tensor<Self, 2>, weight: &Self::Matrix) -> Tensor<Self, 2> {
+        product(x, weight.clone(), weight.dtype())
+    }
+
+    fn convolve(
+        x: Tensor<Self, 4>,
+        weight: Tensor<Self, 4>,
+        bias: Tensor<Self, 1>,
+        kind: ConvKind,
+    ) -> Tensor<Self, 4> {
+        let strategy = match x.dtype() {
+            DType::F32 => ConvStrategy::Direct,
+            _ => ConvStrategy::ImplicitGemm,
+        };
+        let (x, options) = plain::resampled(x, kind);
+        let output = conv_forward(raw(x), raw(weight), Some(raw(bias)), options, strategy);
+        tensor(output.expect("a card that was accepted has tensor cores for BF16"))
+    }
+
+    fn add_pictures(x: Tensor<Self, 4>, y: Tensor<Self, 4>) -> Tensor<Self, 4> {
+        (x.permute(CHANNELS_LAST) + y.permute(CHANNELS_LAST)).permute(CHANNELS_SECOND)
+    }
+
+    fn rms_norm<const D: usize>(
+        x: Tensor<Self, D>,
+        weight: Tensor<Self, 1>,
+        eps: f64,
+    ) -> Tensor<Self, D> {
+        rows::rms_norm(x, weight, eps, None, None)
+    }
+
+    fn rms_norm_modulated(
+        x: Tensor<Self, 3>,
+        weight: Tensor<Self, 1>,
+        eps: f64,
+        factor: Option<Tensor<Self, 3>>,
+        residual: Option<Tensor<Self, 3>>,
+    ) -> Tensor<Self, 3> {
+        rows::rms_norm(x, weight, eps, factor, residual)
+    }
+
+    fn rms_norm_rotated(
+        x: Tensor<Self, 4>,
+        weight: Tensor<Self, 1>,
+        eps: f64,
+        rope: &Rope<Self>,
+        pairs: Pairs,
+    ) -> Tensor<Self, 4> {
+        rows::rms_norm_rotated(x, weight, eps, rope, pairs)
+    }
+
+    fn attend(
+        q: Tensor<Self, 4>,
+        k: Tensor<Self, 4>,
+        v: Tensor<Self, 4>,
+        mask: &Mask<Self>,
+    ) -> Tensor<Self, 3> {
+        attention::attend([q, k, v], mask).flatten(2, 3)
+    }
+
+    fn silu<const D: usize>(x: Tensor<Self, D>) -> Tensor<Self, D> {
+        rows::swiglu(x, None)
+    }
+
+    fn swiglu<const D: usize>(gate: Tensor<Self, D>, up: Tensor<Self, D>) -> Tensor<Self, D> {
+        rows::swiglu(gate, Some(up))
+    }
+
+    fn group_norm(
+        x: Tensor<Self, 4>,
+        affine: [Tensor<Self, 1>; 2],
+        groups: usize,
+        eps: f64,
+        then: Then,
+    ) -> Tensor<Self, 4> {
+        let x = x.permute(CHANNELS_LAST);
+        group_norm::group_norm(x, affine, groups, eps, then).permute(CHANNELS_SECOND)
+    }
+}
+
+fn sent(data: TensorData, device: &CudaDevice) -> Tensor<Cuda, 1> {
+    let values = raw(plain::upload(data, device));
+    // CubeCL keeps what it has sent until the second flush, and by itself flushes only after kernels.
+    for _ in 0..2 {
+        values.client.flush().expect("the card takes what the plan has room for");
+    }
+    tensor(values)
+}
+
+/// `left · right` over the last two axes, summed in F32.
+fn product<const D: usize>(
+    left: Tensor<Cuda, D>,
+    right: Tensor<Cuda, D>,
+    dtype: DType,
+) -> Tensor<Cuda, D> {
+    let (mut dims, factors) = (left.dims(), left.dtype().into());
+    dims[D - 1] = right.dims()[D - 1];
+    let output = empty(&left, dims, dtype);
+    let strategy = match left.dtype() {
+        DType::F32 => Strategy::Naive,
+        _ => Strategy::SimpleCyclicCmma(Default::default()),
+    };
+    let types = MatmulGlobalElems { lhs: factors, rhs: factors, out: dtype.into() };
+    let [left, right] = [left, right].map(|x| InputBinding::new(raw(x).binding(), factors));
+    let (out, types) = (output.clone().binding(), &mut MatmulElems::from_globals(&types));
+    launch_ref(&strategy, &output.client, left, right, out, types)
+        .expect("a card that was accepted has tensor cores for BF16");
+    tensor(output)
+}
+
+fn raw<const D: usize>(x: Tensor<Cuda, D>) -> Raw {
+    x.into_primitive().tensor()
+}
+
+fn tensor<const D: usize>(x: Raw) -> Tensor<Cuda, D> {
+    Tensor::from_primitive(TensorPrimitive::Float(x))
+}
+
+/// Its values in order and without gaps, as a kernel's argument; copied only where they do not lie so.
+fn array<const D: usize>(x: Tensor<Cuda, D>) -> ArrayArg<CudaRuntime> {
+    into_contiguous(raw(x)).into_array_arg()
+}
+
+/// Room without gaps, on the card of another tensor.
+fn empty<const D: usize>(beside: &Tensor<Cuda, D>, shape: impl Into<Shape>, dtype: DType) -> Raw {
+    let Raw { client, device, .. } = raw(beside.clone());
+    empty_device_contiguous_dtype(client, device, shape.into(), dtype)
+}
+
+/// Blocks for so many threads.
+fn blocks(threads: usize) -> CubeCount {
+    CubeCount::new_1d(threads.div_ceil(THREADS) as u32)
+}
+
+/// Values that a thread takes at once of rows so long: 16 bytes where they divide it.
+fn vector_width(length: usize, dtype: DType) -> usize {
+    (16 / dtype.size()).min(1 << length.trailing_zeros())
+}

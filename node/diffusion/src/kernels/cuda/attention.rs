@@ -1,0 +1,336 @@
+//! Attention whose scores stay in registers, in F32: BF16 factors on the tensor cores, and a softmax that goes along.
+//!
+//! A block has [`ROWS`] queries of one head, sixteen for each warp, and lets keys and values pass through shared memory.
+//! Refused: burn's own flash attention, which narrows every type to F16, where this model overflows.
+//!
+//! A *tile* is 16×16 values in the registers of a warp. Lane `l` has four pairs of neighbours of it: pair `p` lies in the
+//! row `l / 4 + 8 (p % 2)`, from the column `2 (l % 4) + 8 (p / 2)` on. Sums and left factors lie alike, so scores become
+//! a factor where they are.
+//!
+//! Source: Dao, *FlashAttention-2* (2023), algorithm 1; PTX ISA, "Matrix fragments for mma.m16n8k16".
+
+use burn::tensor::{DType, Tensor, activation};
+use burn_cuda::Cuda;
+use cubecl::cmma::{MatrixIdent, MmaDefinition};
+use cubecl::prelude::*;
+use half::bf16;
+
+use super::{BLOCK, Mask, THREADS, WARPS, array, empty, plain, product, tensor};
+
+/// Queries of a block, and keys that it takes at a time.
+const ROWS: usize = 16 * WARPS;
+/// Tiles of scores that a warp has at a time.
+const KEY_TILES: usize = ROWS / 16;
+/// The widest head whose queries and sums fit into a warp's registers.
+const HEAD_DIM_MAX: usize = 128;
+/// Scores that lie in memory at a time where heads are wider: 64 MiB.
+const SCORES_MAX: usize = 1 << 24;
+/// The score of a key that is not seen. Finite, so that its distance to itself is a number.
+const UNSEEN: f32 = -1e30;
+
+/// Sixteen bytes: what a thread copies at once, and a row of what `ldmatrix` loads.
+type Eight = Vector<bf16, Const<8>>;
+type Factors = Vector<bf16, Const<2>>;
+type Sums = Vector<f32, Const<2>>;
+
+/// As [`super::Kernels::attend`]; the output has the shape of `q`.
+pub(super) fn attend([q, k, v]: [Tensor<Cuda, 4>; 3], mask: &Mask<Cuda>) -> Tensor<Cuda, 4> {
+    let (dims @ [batch, tokens, heads, head_dim], [_, keys, kv_heads, _]) = (q.dims(), k.dims());
+    let bias = match mask {
+        Mask::Keys(hidden) => Some(hidden.clone().float().mul_scalar(UNSEEN)),
+        Mask::None | Mask::Causal => None,
+    };
+    let (is_causal, scale) = (matches!(mask, Mask::Causal), (head_dim as f32).sqrt().recip());
+    if q.dtype() != DType::BF16 || head_dim > HEAD_DIM_MAX || !head_dim.is_multiple_of(16) {
+        return in_parts([q, k, v], bias, scale, is_causal);
+    }
+    let output = empty(&q, dims, DType::BF16);
+    flash_kernel::launch(
+        &output.client,
+        CubeCount::new_3d(tokens.div_ceil(ROWS) as u32, heads as u32, batch as u32),
+        BLOCK,
+        array(q),
+        array(k),
+        array(v),
+        bias.map(array).into(),
+        output.clone().into_array_arg(),
+        tokens,
+        keys,
+        kv_heads,
+        scale,
+        head_dim / 16,
+        is_causal,
+    );
+    tensor(output)
+}
+
+/// Some queries at a time, with their scores in memory: for the autoencoder's one wide head, and for F32.
+fn in_parts(
+    [q, k, v]: [Tensor<Cuda, 4>; 3],
+    bias: Option<Tensor<Cuda, 2>>,
+    scale: f32,
+    is_causal: bool,
+) -> Tensor<Cuda, 4> {
+    let ([batch, tokens, heads, _], keys, dtype) = (q.dims(), k.dims()[1], q.dtype());
+    let [q, k, v] = [q, k, v].map(|x| plain::repeat_heads(x, heads).swap_dims(1, 2));
+    let rows = (SCORES_MAX / (batch * heads * keys)).max(1);
+    let part = |first: usize| {
+        let q = q.clone().narrow(2, first, rows.min(tokens - first));
+        let mut scores = product(q, k.clone().transpose(), DType::F32).mul_scalar(scale);
+        if let Some(bias) = &bias {
+            scores = scores + bias.clone().reshape([batch, 1, 1, keys]);
+        }
+        if is_causal {
+            scores = scores.full_like(UNSEEN).triu(first as i64 + 1) + scores;
+        }
+        product(activation::softmax(scores, 3).cast(dtype), v.clone(), dtype)
+    };
+    Tensor::cat((0..tokens).step_by(rows).map(part).collect(), 2).swap_dims(1, 2)
+}
+
+/// A head has `tiles` tiles side by side; `bias` is `[batch, keys]`.
+#[cube(launch)]
+fn flash_kernel(
+    q: &Array<Eight>,
+    k: &Array<Eight>,
+    v: &Array<Eight>,
+    bias: &ComptimeOption<Array<f32>>,
+    output: &mut Array<Factors>,
+    tokens: usize,
+    keys: usize,
+    kv_heads: usize,
+    scale: f32,
+    #[comptime] tiles: usize,
+    #[comptime] is_causal: bool,
+) {
+    let (item, head, heads) = (CUBE_POS_Z as usize, CUBE_POS_Y as usize, CUBE_COUNT_Y as usize);
+    let (lane, first) = (UNIT_POS_X as usize, CUBE_POS_X as usize * ROWS);
+    let query = first + UNIT_POS_Y as usize * 16 + lane / 4;
+    let mut staged_k = SharedMemory::<Eight>::new(ROWS * (2 * tiles + 1));
+    let mut staged_v = SharedMemory::<Eight>::new(ROWS * (2 * tiles + 1));
+    stage(q, &mut staged_k, (item * tokens + first) * heads + head, heads, tokens - first, tiles);
+    sync_cube();
+    let mut queries = Sequence::<Array<Factors>>::new();
+    #[unroll]
+    for tile in 0..tiles {
+        queries.push(load(&staged_k, UNIT_POS_Y as usize, tile, tiles, false));
+    }
+    let mut sums = filled(0.0f32, 4 * tiles);
+    let mut most = filled(UNSEEN, 2usize);
+    let mut total = filled(0.0f32, 2usize);
+    for start in range_stepped(0usize, keys, ROWS) {
+        let at = (item * keys + start) * kv_heads + head / (heads / kv_heads);
+        sync_cube();
+        stage(k, &mut staged_k, at, kv_heads, keys - start, tiles);
+        stage(v, &mut staged_v, at, kv_heads, keys - start, tiles);
+        sync_cube();
+        let mut scores = score(&queries, &staged_k, scale, tiles);
+        hide(&mut scores, bias, query, start, keys, is_causal);
+        #[unroll]
+        for row in 0..2usize {
+            soften(&mut scores, &mut sums, &mut most, &mut total, row, tiles);
+        }
+        weigh(&scores, &staged_v, &mut sums, tiles);
+    }
+    #[unroll]
+    for row in 0..2usize {
+        let mut whole = total[row][0] + total[row][1];
+        whole += plane_shuffle_xor(whole, 1u32);
+        whole += plane_shuffle_xor(whole, 2u32);
+        let at = ((item * tokens + query + 8 * row) * heads + head) * 8 * tiles + lane % 4;
+        if query + 8 * row < tokens {
+            #[unroll]
+            for i in 0..2 * tiles {
+                output[at + 4 * i] = Factors::cast_from(sums[2 * i + row] / Sums::new(whole));
+            }
+        }
+    }
+}
+
+/// Copies [`ROWS`] heads, from head `first` on and `heads` apart; zeros where only `count` are left.
+///
+/// Rows are one vector longer than a head, so that eight of them lie in different banks.
+#[cube]
+fn stage(
+    from: &Array<Eight>,
+    to: &mut SharedMemory<Eight>,
+    first: usize,
+    heads: usize,
+    count: usize,
+    #[comptime] tiles: usize,
+) {
+    #[unroll]
+    for turn in 0..ROWS * 2 * tiles / THREADS {
+        let at = turn * THREADS + UNIT_POS as usize;
+        let (row, column) = (at / (2 * tiles), at % (2 * tiles));
+        let mut values = Eight::zeroed();
+        if row < count {
+            values = from[(first + row * heads) * 2 * tiles + column];
+        }
+        to[at + row] = values;
+    }
+}
+
+/// The tile at `[down, right]` of what was staged; where asked, each of its four quarters is transposed in its place.
+#[cube]
+fn load(
+    staged: &SharedMemory<Eight>,
+    down: usize,
+    right: usize,
+    #[comptime] tiles: usize,
+    #[comptime] transposes: bool,
+) -> Array<Factors> {
+    let lane = UNIT_POS_X as usize;
+    let at = (16 * down + lane % 16) * (2 * tiles + 1) + 2 * right + lane / 16;
+    let row = staged.slice(at, at + 1);
+    cores().load_matrix::<Eight, Const<2>>(&row, MatrixIdent::A, 4usize, transposes)
+}
+
+/// `scale · q kᵀ`
+#[cube]
+fn score(
+    queries: &Sequence<Array<Factors>>,
+    k: &SharedMemory<Eight>,
+    scale: f32,
+    #[comptime] tiles: usize,
+) -> Array<Sums> {
+    let mut scores = filled(0.0f32, 4 * KEY_TILES);
+    #[unroll]
+    for tile in 0..tiles {
+        #[unroll]
+        for key in 0..KEY_TILES {
+            let k = load(k, key, tile, tiles, false);
+            multiply(&queries[tile], k[0], k[2], &mut scores, 4 * key);
+            multiply(&queries[tile], k[1], k[3], &mut scores, 4 * key + 2);
+        }
+    }
+    #[unroll]
+    for pair in 0..4 * KEY_TILES {
+        scores[pair] *= Sums::new(scale);
+    }
+    scores
+}
+
+/// Masks the scores of `query` and `query + 8` for the keys from `start` on.
+#[cube]
+fn hide(
+    scores: &mut Array<Sums>,
+    bias: &ComptimeOption<Array<f32>>,
+    query: usize,
+    start: usize,
+    keys: usize,
+    #[comptime] is_causal: bool,
+) {
+    #[unroll]
+    for pair in 0..4 * KEY_TILES {
+        let end = if is_causal { query + pair % 2 * 8 + 1 } else { keys };
+        let mut both = scores[pair];
+        #[unroll]
+        for i in 0..2usize {
+            let key = start + pair / 2 * 8 + UNIT_POS_X as usize % 4 * 2 + i;
+            #[comptime]
+            if let ComptimeOption::Some(bias) = bias {
+                both[i] += bias[CUBE_POS_Z as usize * keys + key.min(keys - 1)];
+            }
+            both[i] = select(key < end, both[i], UNSEEN);
+        }
+        scores[pair] = both;
+    }
+}
+
+/// Makes shares of the scores of one of a lane's two rows, and scales what was summed before to the new maximum.
+#[cube]
+fn soften(
+    scores: &mut Array<Sums>,
+    sums: &mut Array<Sums>,
+    most: &mut Array<Sums>,
+    total: &mut Array<Sums>,
+    #[comptime] row: usize,
+    #[comptime] tiles: usize,
+) {
+    let mut largest = most[row][0];
+    #[unroll]
+    for i in 0..2 * KEY_TILES {
+        largest = largest.max(scores[2 * i + row][0]).max(scores[2 * i + row][1]);
+    }
+    // Four neighbouring lanes share a row.
+    largest = largest.max(plane_shuffle_xor(largest, 1u32));
+    largest = largest.max(plane_shuffle_xor(largest, 2u32));
+    let shrinks = exp(most[row] - Sums::new(largest));
+    most[row] = Sums::new(largest);
+    total[row] *= shrinks;
+    #[unroll]
+    for i in 0..2 * tiles {
+        sums[2 * i + row] *= shrinks;
+    }
+    #[unroll]
+    for i in 0..2 * KEY_TILES {
+        scores[2 * i + row] = exp(scores[2 * i + row] - most[row]);
+        total[row] += scores[2 * i + row];
+    }
+}
+
+/// `sums += shares · v`
+#[cube]
+fn weigh(
+    shares: &Array<Sums>,
+    v: &SharedMemory<Eight>,
+    sums: &mut Array<Sums>,
+    #[comptime] tiles: usize,
+) {
+    #[unroll]
+    for key in 0..KEY_TILES {
+        let mut left = Array::<Factors>::new(4usize);
+        #[unroll]
+        for pair in 0..4usize {
+            left[pair] = Factors::cast_from(shares[4 * key + pair]);
+        }
+        #[unroll]
+        for tile in 0..tiles {
+            let v = load(v, key, tile, tiles, true);
+            multiply(&left, v[0], v[1], sums, 4 * tile);
+            multiply(&left, v[2], v[3], sums, 4 * tile + 2);
+        }
+    }
+}
+
+/// Adds a tile times eight columns, given as their upper and lower eight rows, to the pairs `at` and `at + 1`.
+#[cube]
+fn multiply(
+    left: &Array<Factors>,
+    upper: Factors,
+    lower: Factors,
+    sums: &mut Array<Sums>,
+    at: usize,
+) {
+    let mut right = Array::<Factors>::new(2usize);
+    right[0] = upper;
+    right[1] = lower;
+    let mut before = Array::<Sums>::new(2usize);
+    before[0] = sums[at];
+    before[1] = sums[at + 1];
+    let after = cores().execute(left, &right, &before);
+    sums[at] = after[0];
+    sums[at + 1] = after[1];
+}
+
+#[cube]
+fn cores() -> MmaDefinition<bf16, bf16, f32> {
+    MmaDefinition::<bf16, bf16, f32>::new(16usize, 8usize, 16usize)
+}
+
+#[cube]
+fn filled(value: f32, #[comptime] count: usize) -> Array<Sums> {
+    let mut pairs = Array::<Sums>::new(count);
+    #[unroll]
+    for pair in 0..count {
+        pairs[pair] = Sums::new(value);
+    }
+    pairs
+}
+
+/// The card's approximate one: shares are rounded to BF16 anyway.
+#[cube(fast_math = FastMath::all())]
+fn exp(x: Sums) -> Sums {
+    x.exp()
+}

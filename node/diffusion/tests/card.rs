@@ -1,0 +1,185 @@
+//! The card's kernels beside the CPU's plain ones in F32: on a card, or on the simulated one. `make card` runs them.
+
+use atelier_diffusion::backend::Card;
+use atelier_diffusion::kernels::{ConvKind, Kernels, Mask, Pairs, Rope, Then, plain};
+use atelier_diffusion::noise::{Purpose, normal};
+use atelier_diffusion::tap::values;
+use atelier_diffusion::{AnyPipeline, BackendChoice, Request};
+use burn::tensor::{DType, Tensor, TensorData};
+use burn_cuda::{Cuda, CudaDevice};
+use burn_flex::{Flex, FlexDevice};
+use cubek::matmul::definition::{MatmulElems, MatmulGlobalElems};
+use cubek::matmul::launch::{Strategy, launch_ref};
+use cubek::std::InputBinding;
+
+/// What one rounding to BF16 may cost, of the value.
+const ROUNDING: f32 = 1.0 / 256.0;
+
+fn device() -> &'static CudaDevice {
+    &Card::first().expect("a card; `make card` simulates one").device
+}
+
+/// Normal values that BF16 has exactly.
+fn random<const D: usize>(seed: u64, shape: [usize; D]) -> Tensor<Flex, D> {
+    let drawn = normal(seed, 0, Purpose::Latents, shape.iter().product());
+    exact(Tensor::from_data(TensorData::new(drawn, shape), &FlexDevice))
+}
+
+fn exact<const D: usize>(x: Tensor<Flex, D>) -> Tensor<Flex, D> {
+    x.cast(DType::BF16).cast(DType::F32)
+}
+
+fn sent<const D: usize>(x: &Tensor<Flex, D>) -> Tensor<Cuda, D> {
+    Tensor::from_data(x.to_data(), (device(), DType::BF16))
+}
+
+/// Each value is within so many roundings of itself and of a typical one.
+#[track_caller]
+fn assert_near<const D: usize>(ours: Tensor<Cuda, D>, plain: Tensor<Flex, D>, roundings: f32) {
+    let dims = plain.dims();
+    assert_eq!((ours.dims(), ours.dtype()), (dims, DType::BF16));
+    let typical = plain.clone().square().mean().sqrt().into_scalar();
+    for (at, (a, b)) in ours.into_data().iter::<f32>().zip(values(plain)).enumerate() {
+        let allowed = roundings * ROUNDING * (b.abs() + typical);
+        assert!((a - b).abs() <= allowed, "value {at} of {dims:?} is {a}, not {b}");
+    }
+}
+
+/// Our attention and the simulated card might share a wrong idea of where `mma` and `ldmatrix` have their values. This
+/// product of burn's uses both, and was made on real cards.
+#[test]
+fn the_card_lays_out_fragments_as_burn_expects() {
+    let (left, right) = (random(1, [48, 64]), random(2, [64, 32]));
+    let bound = |x: Tensor<Cuda, 2>| x.into_primitive().tensor().binding();
+    for laid_out in [sent(&right), sent(&right.clone().transpose()).transpose()] {
+        let (out, kind) = (sent(&random(3, [48, 32])), DType::BF16.into());
+        let client = out.clone().into_primitive().tensor().client;
+        let [a, b] = [sent(&left), laid_out].map(|x| InputBinding::new(bound(x), kind));
+        let mut types =
+            MatmulElems::from_globals(&MatmulGlobalElems { lhs: kind, rhs: kind, out: kind });
+        let strategy = Strategy::SimpleCyclicMma(Default::default());
+        launch_ref(&strategy, &client, a, b, bound(out.clone()), &mut types).expect("tensor cores");
+        assert_near(out, left.clone().matmul(right.clone()), 1.0);
+    }
+}
+
+#[test]
+fn a_weight_of_several_pieces_arrives_whole() {
+    let count = (4 << 20) + 1000;
+    let data = TensorData::new((0..count).map(|i| i as f32).collect(), [count]);
+    assert!(Cuda::<f32>::upload(data.clone(), device()).into_data() == data);
+}
+
+#[test]
+fn a_linear_layer_is_rounded_once() {
+    for [rows, d_in, d_out] in [[1, 256, 96], [37, 3840, 64], [5, 3, 7]] {
+        let (x, weight) = (random(1, [rows, d_in]), random(2, [d_out, d_in]));
+        let ours = Cuda::project(sent(&x), &Cuda::matrix(sent(&weight)));
+        assert_near(ours, x.matmul(weight.transpose()), 1.0);
+    }
+}
+
+#[test]
+fn a_convolution_is_rounded_once() {
+    use ConvKind::{Down, Point, Same, Up};
+    let cases = [
+        (Same, 512, 16),
+        (Same, 3, 16),
+        (Same, 16, 3),
+        (Up, 16, 16),
+        (Down, 16, 16),
+        (Point, 32, 16),
+    ];
+    for (kind, c_in, c_out) in cases {
+        let (x, bias) = (random(1, [2, c_in, 6, 10]), random(3, [c_out]));
+        let weight = random(2, [c_out, c_in, kind.edge(), kind.edge()]);
+        let ours = Cuda::convolve(sent(&x), sent(&weight), sent(&bias), kind);
+        assert_near(ours, plain::convolve(x, weight, bias, kind), 1.0);
+    }
+}
+
+#[test]
+fn a_norm_takes_its_own_items_factor_and_its_residual() {
+    for dim in [3840, 10] {
+        let (x, residual) = (random(1, [2, 3, dim]), random(2, [2, 3, dim]));
+        let (weight, factor) = (random(3, [dim]), random(4, [2, 1, dim]));
+        let normal = plain::rms_norm(x.clone(), weight.clone(), 0.1);
+        assert_near(Cuda::rms_norm(sent(&x), sent(&weight), 0.1), normal.clone(), 2.0);
+        let [by, to] = [&factor, &residual].map(sent).map(Some);
+        let ours = Cuda::rms_norm_modulated(sent(&x), sent(&weight), 0.1, by, to);
+        assert_near(ours, residual + normal * factor, 4.0);
+    }
+}
+
+#[test]
+fn heads_are_normalised_and_turned() {
+    for (pairs, batch, head_dim) in [(Pairs::Adjacent, 2, 128), (Pairs::Halves, 1, 10)] {
+        let (x, weight) = (random(1, [2, 5, 3, head_dim]), random(2, [head_dim]));
+        let angles = random(3, [batch, 5, head_dim / 2]);
+        let rope = Rope { cos: angles.clone().cos(), sin: angles.sin() };
+        let [cos, sin] = [&rope.cos, &rope.sin].map(|x| Tensor::from_data(x.to_data(), device()));
+        let ours = Cuda::rms_norm_rotated(sent(&x), sent(&weight), 0.1, &Rope { cos, sin }, pairs);
+        assert_near(ours, plain::rotate(plain::rms_norm(x, weight, 0.1), &rope, pairs), 3.0);
+    }
+}
+
+#[test]
+fn the_activation_is_gated() {
+    let (gate, up) = (random(1, [7, 200]) * 4.0, random(2, [7, 200]));
+    assert_near(Cuda::silu(sent(&gate)), plain::silu(gate.clone()), 1.0);
+    assert_near(Cuda::swiglu(sent(&gate), sent(&up)), plain::silu(gate) * up, 2.0);
+}
+
+#[test]
+fn a_group_norm_far_from_zero_keeps_its_variance() {
+    for (channels, groups, then) in [(128, 32, Then::Silu), (6, 3, Then::Nothing)] {
+        let x = exact(random(1, [2, channels, 9, 13]) + random(2, [2, channels, 1, 1]) + 100.0);
+        let affine = [random(3, [channels]), random(4, [channels])];
+        let ours = Cuda::group_norm(sent(&x), affine.each_ref().map(sent), groups, 0.1, then);
+        assert_near(ours, plain::group_norm(x, affine, groups, 0.1, then), 2.0);
+    }
+}
+
+#[test]
+fn attention_has_wide_scores_and_values_beyond_f16() {
+    // Several blocks with a rest, less than one, and a head that is too wide for the registers.
+    for [tokens, heads, kv_heads, head_dim] in [[150, 4, 2, 128], [9, 2, 2, 16], [40, 1, 1, 512]] {
+        let [q, k, v] = [(1, heads, 4.0), (2, kv_heads, 1.0), (3, kv_heads, 131_072.0)]
+            .map(|(seed, heads, size)| random(seed, [2, tokens, heads, head_dim]) * size);
+        // Of the first item the first half, which may be a whole block; of the second the last keys.
+        let marks = (0..2 * tokens).map(|key| key < tokens / 2 || key >= 2 * tokens - 3);
+        let marks = TensorData::new(marks.collect(), [2, tokens]);
+        let on_card = Mask::Keys(Tensor::from_data(marks.clone(), device()));
+        let keys = (on_card, Mask::Keys(Tensor::from_data(marks, &FlexDevice)));
+        for (on_card, mask) in [(Mask::None, Mask::None), (Mask::Causal, Mask::Causal), keys] {
+            let ours = Cuda::attend(sent(&q), sent(&k), sent(&v), &on_card);
+            assert_near(ours, plain::attend(q.clone(), k.clone(), v.clone(), &mask), 2.0);
+        }
+    }
+}
+
+#[test]
+fn a_key_that_is_no_number_stays_one_through_attention() {
+    let x = random(1, [1, 9, 1, 16]);
+    let k = x.clone().slice_fill([0..1, 4..5, 0..1, 0..1], f32::NAN);
+    let ours = Cuda::attend(sent(&x), sent(&k), sent(&x), &Mask::None);
+    assert!(values(ours).iter().all(|value| value.is_nan()));
+}
+
+#[test]
+fn the_card_draws_the_picture_of_the_cpu_and_the_same_bytes_again() {
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/toy/model").as_ref();
+    let [card, cpu] = [BackendChoice::Cuda, BackendChoice::Cpu]
+        .map(|backend| AnyPipeline::load(backend, directory, &mut |_| {}).expect("the toy"));
+    let request = Request { steps: 2, ..Request::new("a cat on a blue background", 64, 64) };
+    let [first, again, expected] = [&card, &card, &cpu].map(|model| {
+        let mut run = model.begin(&request).expect("a sound request");
+        while run.step().expect("numbers").is_some() {}
+        run.decode().expect("a picture").rgb
+    });
+    assert!(first == again, "other bytes the second time");
+    let apart: f64 = first.iter().zip(&expected).map(|(a, b)| f64::from(a.abs_diff(*b))).sum();
+    let apart = apart / first.len() as f64;
+    println!("the card's picture is {apart:.2} of 255 from the CPU's");
+    assert!(apart < 2.0);
+}

@@ -1,0 +1,271 @@
+//! The calls of `libcuda.so` that the engine makes. Everything happens at once, so streams and events mean nothing.
+//!
+//! Pointers are believed to be what the driver's own documentation asks for. A panic cannot leave these functions, and so
+//! ends the process.
+
+use std::collections::BTreeMap;
+use std::ffi::{CStr, c_char};
+use std::mem::MaybeUninit;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::slice::{from_raw_parts, from_raw_parts_mut};
+use std::sync::{LazyLock, Mutex, MutexGuard};
+
+use crate::kernel::Kernel;
+use crate::memory::{GLOBAL, Memory, OFFSET_BITS, UNWRITTEN};
+
+const SUCCESS: u32 = 0;
+const OUT_OF_MEMORY: u32 = 2;
+
+const THREADS_MAX: usize = 1024;
+const GRID_MAX: [usize; 3] = [i32::MAX as usize, 65_535, 65_535];
+/// Of the cards that have least.
+const SHARED_BYTES_MAX: usize = 99 * 1024;
+/// Memory that is really had. Filled by a model of full size; from then on the card computes nothing, and reads are NaN.
+const HELD_BYTES_MAX: usize = 256 << 20;
+
+/// Where a call writes its answer.
+type Out<'a, T> = &'a mut MaybeUninit<T>;
+
+#[derive(Default)]
+struct Card {
+    memory: Memory,
+    /// Bytes of each allocation, by its address.
+    taken: BTreeMap<u64, usize>,
+    /// The host's pinned memory, by its address.
+    pinned: BTreeMap<usize, Vec<u128>>,
+    kernels: Vec<Kernel>,
+    /// Since more than [`HELD_BYTES_MAX`] were taken.
+    only_counts: bool,
+}
+
+/// `CUDA_MEMCPY2D`
+#[repr(C)]
+struct Rectangle {
+    from: Side,
+    to: Side,
+    bytes: usize,
+    rows: usize,
+}
+
+#[repr(C)]
+struct Side {
+    corner: [usize; 2],
+    /// 1 is the host.
+    kind: u32,
+    host: *mut u8,
+    device: u64,
+    array: usize,
+    pitch: usize,
+}
+
+fn card() -> MutexGuard<'static, Card> {
+    static CARD: LazyLock<Mutex<Card>> = LazyLock::new(Mutex::default);
+    CARD.lock().expect("a panic ends the process")
+}
+
+fn setting(name: &str, default: usize) -> usize {
+    std::env::var(name).map_or(default, |text| text.parse().expect("a whole number"))
+}
+
+fn total_bytes() -> usize {
+    setting("CARD_GIB", 24) << 30
+}
+
+fn free_bytes() -> usize {
+    total_bytes() - card().taken.values().sum::<usize>()
+}
+
+fn answer<T>(out: Out<T>, value: T) -> u32 {
+    out.write(value);
+    SUCCESS
+}
+
+/// Calls that do nothing but write a value, if any, to their first argument.
+macro_rules! answers {
+    ($($name:ident $(-> $kind:ty = $value:expr)?;)*) => {$(
+        #[unsafe(no_mangle)]
+        extern "C" fn $name($(out: Out<$kind>)?) -> u32 {
+            $(out.write($value);)?
+            SUCCESS
+        }
+    )*};
+}
+
+answers! {
+    cuInit;
+    cuCtxSetCurrent;
+    cuDevicePrimaryCtxRelease_v2;
+    cuEventDestroy_v2;
+    cuEventRecord;
+    cuEventSynchronize;
+    cuFuncSetAttribute;
+    cuStreamWaitEvent;
+    cuCtxGetCurrent -> usize = 1;
+    cuDeviceGet -> i32 = 0;
+    cuDeviceGetCount -> i32 = 1;
+    cuDeviceGetName -> [u8; 15] = *b"Simulated card\0";
+    cuDevicePrimaryCtxRetain -> usize = 1;
+    cuDeviceTotalMem_v2 -> usize = total_bytes();
+    cuEventCreate -> usize = 1;
+    cuStreamCreate -> usize = 1;
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn cuGetErrorString(_only_one: u32, text: Out<*const c_char>) -> u32 {
+    answer(text, c"out of memory".as_ptr())
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn cuDeviceGetAttribute(value: Out<i32>, attribute: u32) -> u32 {
+    let capability = setting("CARD_CAPABILITY", 90);
+    let told = match attribute {
+        1..=3 => THREADS_MAX,
+        // Threads of a block along z.
+        4 => 64,
+        5..=7 => GRID_MAX[attribute as usize - 5],
+        10 => crate::warp::LANES,
+        // Multiprocessors.
+        16 => 132,
+        75 => capability / 10,
+        76 => capability % 10,
+        97 => SHARED_BYTES_MAX,
+        // Whether it has memory pools.
+        115 => 1,
+        _ => panic!("the simulated card does not know the attribute {attribute}"),
+    };
+    answer(value, told as i32)
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn cuMemGetInfo_v2(free: Out<usize>, total: Out<usize>) -> u32 {
+    total.write(total_bytes());
+    answer(free, free_bytes())
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn cuMemAlloc_v2(out: Out<u64>, bytes: usize) -> u32 {
+    if bytes > free_bytes() {
+        return OUT_OF_MEMORY;
+    }
+    let mut card = card();
+    let address = ((GLOBAL + card.memory.global.len()) as u64) << OFFSET_BITS;
+    card.taken.insert(address, bytes);
+    card.only_counts |= card.taken.values().sum::<usize>() > HELD_BYTES_MAX;
+    let held = if card.only_counts { 0 } else { bytes };
+    card.memory.global.push(vec![UNWRITTEN; held]);
+    answer(out, address)
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn cuMemAllocAsync(out: Out<u64>, bytes: usize) -> u32 {
+    cuMemAlloc_v2(out, bytes)
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn cuMemFreeAsync(address: u64) -> u32 {
+    let mut card = card();
+    card.taken.remove(&address).expect("what is freed was allocated");
+    card.memory.global[(address >> OFFSET_BITS) as usize - GLOBAL] = Vec::new();
+    SUCCESS
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn cuMemAllocHost_v2(out: Out<*mut u128>, bytes: usize) -> u32 {
+    let mut pinned = vec![0; bytes / 16 + 1];
+    let address = pinned.as_mut_ptr();
+    card().pinned.insert(address.addr(), pinned);
+    answer(out, address)
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn cuMemFreeHost(address: usize) -> u32 {
+    card().pinned.remove(&address).expect("what is freed was allocated");
+    SUCCESS
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn cuMemcpyHtoDAsync_v2(to: u64, from: *const u8, bytes: usize) -> u32 {
+    if bytes > 0 && !card().only_counts {
+        // SAFETY: the caller has so many bytes there.
+        card().memory.at(to, bytes, 0).copy_from_slice(unsafe { from_raw_parts(from, bytes) });
+    }
+    SUCCESS
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn cuMemcpyDtoHAsync_v2(to: *mut u8, from: u64, bytes: usize) -> u32 {
+    if bytes > 0 {
+        // SAFETY: the caller has room for so many bytes there.
+        let (to, mut card) = (unsafe { from_raw_parts_mut(to, bytes) }, card());
+        match card.only_counts {
+            true => to.fill(UNWRITTEN),
+            false => to.copy_from_slice(card.memory.at(from, bytes, 0)),
+        }
+    }
+    SUCCESS
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn cuMemcpy2DAsync_v2(Rectangle { from, to, bytes, rows }: &Rectangle) -> u32 {
+    assert!(from.corner == [0; 2] && to.corner == [0; 2] && from.kind != to.kind);
+    for row in 0..*rows {
+        let host = |side: &Side| side.host.wrapping_add(row * side.pitch);
+        let device = |side: &Side| side.device + (row * side.pitch) as u64;
+        // SAFETY: the caller has such rows on the host.
+        unsafe {
+            match from.kind {
+                1 => cuMemcpyHtoDAsync_v2(device(to), host(from), *bytes),
+                _ => cuMemcpyDtoHAsync_v2(host(to), device(from), *bytes),
+            };
+        }
+    }
+    SUCCESS
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn cuModuleLoadData(module: Out<usize>, ptx: *const c_char) -> u32 {
+    // SAFETY: PTX is a text that ends with a zero.
+    let ptx = unsafe { CStr::from_ptr(ptx) }.to_string_lossy();
+    let kernels = &mut card().kernels;
+    kernels.push(Kernel::new(&ptx));
+    answer(module, kernels.len())
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn cuModuleGetFunction(function: Out<usize>, module: usize) -> u32 {
+    answer(function, module)
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn cuLaunchKernel(
+    function: usize,
+    grid_x: u32,
+    grid_y: u32,
+    grid_z: u32,
+    block_x: u32,
+    block_y: u32,
+    block_z: u32,
+    shared_bytes: u32,
+    _stream: usize,
+    arguments: *const *const u8,
+) -> u32 {
+    let grid = [grid_x, grid_y, grid_z].map(|count| count as usize);
+    let block = [block_x, block_y, block_z].map(|count| count as usize);
+    let fits = grid.iter().zip(GRID_MAX).all(|(count, most)| (1..=most).contains(count))
+        && (1..=THREADS_MAX).contains(&block.iter().product())
+        && shared_bytes as usize <= SHARED_BYTES_MAX;
+    assert!(fits, "no card runs {grid:?} blocks of {block:?} threads with {shared_bytes} bytes");
+    let Card { memory, kernels, only_counts, .. } = &mut *card();
+    let kernel = &kernels[function - 1];
+    memory.shared.resize(shared_bytes as usize, UNWRITTEN);
+    for (i, [offset, bytes]) in kernel.parameters.iter().enumerate() {
+        memory.parameters.resize(*offset, UNWRITTEN);
+        // SAFETY: the caller points to a value for each parameter of the kernel.
+        memory.parameters.extend(unsafe { from_raw_parts(*arguments.add(i), *bytes) });
+    }
+    if !*only_counts {
+        let ran = catch_unwind(AssertUnwindSafe(|| kernel.launch(grid, block, memory)));
+        assert!(ran.is_ok(), "that was {} in {grid:?} blocks of {block:?} threads", kernel.name);
+    }
+    SUCCESS
+}
