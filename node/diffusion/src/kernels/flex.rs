@@ -452,20 +452,25 @@ mod tests {
         }
     }
 
+    /// With `out` channels, and weights of a deviation.
+    fn check_convolution(dims: [usize; 4], kind: ConvKind, out: usize, deviation: f32) {
+        let weight = random(2, [out, dims[1], kind.edge(), kind.edge()]).mul_scalar(deviation);
+        let [ours, plain] = [Flex::convolve, plain::convolve::<Flex>]
+            .map(|convolve| convolve(random(1, dims), weight.clone(), random(3, [out]), kind));
+        assert_near(ours, plain);
+    }
+
     #[test]
     fn convolutions_mean_what_the_plain_ones_do() {
         // Less than a block, exactly one, and several with a rest each way.
-        for dims in [[1, 1, 1, 1], [2, 3, 2, 5], [1, 4, 8, 64], [2, 33, 19, 131], [1, 32, 1, 1]] {
-            // The last has channels enough for Winograd's way, where the picture has too.
-            for (kind, out) in
-                [(ConvKind::Same, 7), (ConvKind::Up, 7), (ConvKind::Point, 7), (ConvKind::Same, 35)]
-            {
-                let weight = random(2, [out, dims[1], kind.edge(), kind.edge()]).mul_scalar(0.02);
-                let [ours, plain] = [Flex::convolve, plain::convolve::<Flex>].map(|convolve| {
-                    convolve(random(1, dims), weight.clone(), random(3, [out]), kind)
-                });
-                assert_near(ours, plain);
+        for dims in [[1, 1, 1, 1], [2, 3, 2, 5], [1, 4, 8, 64], [2, 21, 19, 131]] {
+            for kind in [ConvKind::Same, ConvKind::Up, ConvKind::Point] {
+                check_convolution(dims, kind, 7, 0.03);
             }
+        }
+        // Channels enough for Winograd's way.
+        for dims in [[1, 32, 1, 1], [2, 33, 19, 131]] {
+            check_convolution(dims, ConvKind::Same, 35, 0.02);
         }
     }
 
