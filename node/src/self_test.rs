@@ -4,7 +4,7 @@
 //! else memory, card or driver alter what is drawn, and an engine that draws other pictures than its class is worse
 //! than none. The class itself tells machines apart by a few products alone; this passes through every weight once.
 //!
-//! Owns the picture and the records of its digest. It costs one step at 32×32 pixels: some 25 ms with the
+//! Owns the picture and the records of its digest. It costs one step at 32×32 pixels, twice: each some 25 ms with the
 //! bundled model, less than a second with the full one on a card, where it compiles kernels that the first job needs.
 
 use std::fs::{self, File};
@@ -23,18 +23,14 @@ const RECORDS_MAX: usize = 32;
 /// Draws the picture and compares it with the record of its first start, which is made where there is none.
 ///
 /// # Errors
-/// It cannot be drawn, or this very program has drawn another one here.
+/// It cannot be drawn, it is not twice the same, or this very program has drawn another one here.
 pub(crate) fn check(pipeline: &mut AnyPipeline, model: &str, records: &Path) -> Result<()> {
     let begun = Instant::now();
-    let digest = draw(pipeline).context("cannot draw the self-test picture")?;
+    let digest = twice(|| draw(pipeline).context("cannot draw the self-test picture"))?;
     let elapsed_ms = begun.elapsed().as_millis() as u64;
     tracing::info!(digest, elapsed_ms, "self-test picture drawn");
     let drawn = Drawn { digest, program: program(), by: format!("{model} {}", pipeline.class()) };
     if drawn.is_known(records)? {
-        return Ok(());
-    }
-    if draw(pipeline)? != drawn.digest {
-        tracing::warn!("this device draws no picture twice the same, so it is not held to one");
         return Ok(());
     }
     if let Err(error) = drawn.record(records) {
@@ -42,6 +38,18 @@ pub(crate) fn check(pipeline: &mut AnyPipeline, model: &str, records: &Path) -> 
         tracing::warn!(%records, %error, "the self-test picture is not recorded");
     }
     Ok(())
+}
+
+/// Draws twice: a device that differs from itself is of no class, and no job could go on from its checkpoints.
+fn twice(mut draw: impl FnMut() -> Result<String>) -> Result<String> {
+    let (first, second) = (draw()?, draw()?);
+    if first != second {
+        bail!(
+            "this device draws no picture twice the same: the self-test picture was {first}, then {second}; check the \
+             machine's memory and the card's (`nvidia-smi -q -d ECC`), or leave it out of engine.devices"
+        );
+    }
+    Ok(second)
 }
 
 fn draw(pipeline: &mut AnyPipeline) -> Result<String> {
@@ -153,6 +161,17 @@ mod tests {
         start("aa", "2", "toy flex").expect_err("and is held to what it drew");
         fs::write(file, "bb\n2").expect("cut off by a crash");
         assert_eq!(start("aa", "2", "toy flex"), Ok(false), "that tells nothing");
+    }
+
+    #[test]
+    fn a_device_that_differs_from_itself_is_refused() {
+        let check = |digests: [&str; 2]| {
+            let mut digests = digests.into_iter().map(str::to_owned);
+            twice(|| digests.next().context("a third picture")).map_err(|error| error.to_string())
+        };
+        assert_eq!(check(["aa", "aa"]), Ok("aa".to_owned()));
+        let error = check(["aa", "bb"]).expect_err("two pictures");
+        assert!(error.contains("was aa, then bb; check"), "{error}");
     }
 
     #[test]
