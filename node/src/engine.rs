@@ -63,7 +63,7 @@ pub(crate) fn run(model: &Path, settings: &LoadSettings, records: Option<&Path>)
         files: Arc::new(files),
     };
     if let Some(records) = records {
-        self_test::check(&mut pipeline, &info.model, records)?;
+        server.self_tested(self_test::check(&mut pipeline, &info.model, records)?);
     }
     tracing::info!(model = info.model, class = info.class, "engine ready");
     let mut model = Adapted::new(pipeline, info.files.clone());

@@ -10,7 +10,7 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use atelier_diffusion::{AnyPipeline, Request};
@@ -21,44 +21,47 @@ const SIDE: u32 = 32;
 const RECORDS_MAX: usize = 32;
 
 /// Draws the picture and compares it with the record of its first start, which is made where there is none.
+/// Returns how long step and decoding took the second time, when no kernel is compiled any more.
 ///
 /// # Errors
 /// It cannot be drawn, it is not twice the same, or this very program has drawn another one here.
-pub(crate) fn check(pipeline: &mut AnyPipeline, model: &str, records: &Path) -> Result<()> {
+pub(crate) fn check(pipeline: &mut AnyPipeline, model: &str, records: &Path) -> Result<Duration> {
     let begun = Instant::now();
-    let digest = twice(|| draw(pipeline).context("cannot draw the self-test picture"))?;
+    let (digest, took) = twice(|| draw(pipeline).context("cannot draw the self-test picture"))?;
     let elapsed_ms = begun.elapsed().as_millis() as u64;
     tracing::info!(digest, elapsed_ms, "self-test picture drawn");
     let drawn = Drawn { digest, program: program(), by: format!("{model} {}", pipeline.class()) };
     if drawn.is_known(records)? {
-        return Ok(());
+        return Ok(took);
     }
     if let Err(error) = drawn.record(records) {
         let records = records.display();
         tracing::warn!(%records, %error, "the self-test picture is not recorded");
     }
-    Ok(())
+    Ok(took)
 }
 
 /// Draws twice: a device that differs from itself is of no class, and no job could go on from its checkpoints.
-fn twice(mut draw: impl FnMut() -> Result<String>) -> Result<String> {
-    let (first, second) = (draw()?, draw()?);
+fn twice(mut draw: impl FnMut() -> Result<(String, Duration)>) -> Result<(String, Duration)> {
+    let ((first, _), (second, took)) = (draw()?, draw()?);
     if first != second {
         bail!(
             "this device draws no picture twice the same: the self-test picture was {first}, then {second}; check the \
              machine's memory and the card's (`nvidia-smi -q -d ECC`), or leave it out of engine.devices"
         );
     }
-    Ok(second)
+    Ok((second, took))
 }
 
-fn draw(pipeline: &mut AnyPipeline) -> Result<String> {
+fn draw(pipeline: &mut AnyPipeline) -> Result<(String, Duration)> {
     // Forgets the prompt, so that the text encoder runs each time.
     pipeline.adapt(&[])?;
     let request = Request { steps: 1, ..Request::new("a cat", SIDE, SIDE) };
     let mut run = pipeline.begin(&request)?;
+    // Without the text encoder: on the host it tells nothing of a card.
+    let begun = Instant::now();
     while run.step()?.is_some() {}
-    Ok(blake3::hash(&run.decode()?.rgb).to_hex().to_string())
+    Ok((blake3::hash(&run.decode()?.rgb).to_hex().to_string(), begun.elapsed()))
 }
 
 /// Tells builds apart: another one may draw other pictures, and that is no fault of the machine.
@@ -166,10 +169,11 @@ mod tests {
     #[test]
     fn a_device_that_differs_from_itself_is_refused() {
         let check = |digests: [&str; 2]| {
-            let mut digests = digests.into_iter().map(str::to_owned);
+            let mut digests =
+                digests.into_iter().map(str::to_owned).zip([60, 1].map(Duration::from_secs));
             twice(|| digests.next().context("a third picture")).map_err(|error| error.to_string())
         };
-        assert_eq!(check(["aa", "aa"]), Ok("aa".to_owned()));
+        assert_eq!(check(["aa", "aa"]), Ok(("aa".to_owned(), Duration::from_secs(1))));
         let error = check(["aa", "bb"]).expect_err("two pictures");
         assert!(error.contains("was aa, then bb; check"), "{error}");
     }

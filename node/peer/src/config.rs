@@ -175,7 +175,7 @@ pub struct EngineSettings {
     pub devices: Devices,
     /// Jobs that this peer holds at a time for each engine.
     pub slots: u32,
-    /// Milliseconds without a word from an engine after which it is killed.
+    /// Milliseconds without a word from an engine after which it is killed; a slow one has longer.
     pub silence_ms: u64,
     /// The same between two steps, in steps of the slowest kind.
     pub silence_steps: u32,

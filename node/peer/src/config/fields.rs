@@ -389,7 +389,7 @@ pub(super) const FIELDS: &[Field] = &[
         " ms",
         engine.silence_ms,
         "Milliseconds without a step after which an engine at work is killed and restarted.\n\
-         Longer than the slowest step of the largest picture."
+         A slow engine has longer by itself: 576 times its self-test's step at 1024x1024."
     ),
     number!(
         "engine.silence_steps",

@@ -36,7 +36,7 @@ pub type ChildCommand = Box<dyn FnMut() -> Result<Command, String> + Send>;
 #[derive(Clone, Debug)]
 pub struct ChildSettings {
     /// While drawing: without any frame for this long, the child is killed. Default 120 s, since
-    /// one step of a large picture on a CPU takes its time.
+    /// a card compiles kernels for its first picture. An engine with a slow self-test has longer.
     pub silence: Duration,
     /// Between two steps of denoising, the same after so many times the slowest step of the
     /// drawing. Default 30.
@@ -287,8 +287,8 @@ impl Keeper {
     }
 
     async fn serve(&mut self, process: &mut Process) -> End {
-        let info = match self.wait_until_ready(process).await {
-            Ok(info) => info,
+        let (info, self_test) = match self.wait_until_ready(process).await {
+            Ok(ready) => ready,
             Err(crash) => return End::StartFailed(crash),
         };
         tracing::info!(class = info.class, model = info.model, "engine is ready");
@@ -309,7 +309,7 @@ impl Keeper {
             };
             // Without handles nobody can ask again; the owner's shutdown ends the child.
             let Some(work) = work else { return std::future::pending().await };
-            match carry(process, &info, work, &self.settings).await {
+            match carry(process, &info, self_test, work, &self.settings).await {
                 Ok(()) => worked = true,
                 Err((crash, answer)) => break (crash, Some(answer)),
             }
@@ -318,13 +318,20 @@ impl Keeper {
         End::Died { crash, healthy, owed }
     }
 
-    async fn wait_until_ready(&mut self, process: &mut Process) -> Result<EngineInfo, Crash> {
+    /// Returns what the child is, and how long its self-test took.
+    async fn wait_until_ready(
+        &mut self,
+        process: &mut Process,
+    ) -> Result<(EngineInfo, Duration), Crash> {
         loop {
             match process.next_within(self.settings.start_silence).await? {
                 Reply::Loading(wire::Loading { bytes, bytes_total: total }) => {
                     self.state.send_replace(EngineState::Loading { bytes, total });
                 }
-                Reply::Ready(ready) => return Ok(info_from_wire(ready)),
+                Reply::Ready(ready) => {
+                    let self_test = Duration::from_micros(ready.self_test_us);
+                    return Ok((info_from_wire(ready), self_test));
+                }
                 other => return Err(Crash::unexpected(&other)),
             }
         }
@@ -345,6 +352,7 @@ async fn answers(process: &mut Process, silence: Duration) -> Result<(), Crash> 
 async fn carry(
     process: &mut Process,
     info: &EngineInfo,
+    self_test: Duration,
     work: Work,
     settings: &ChildSettings,
 ) -> Result<(), (Crash, Answer)> {
@@ -364,7 +372,7 @@ async fn carry(
             images: parameters.images,
             pictures: Vec::new(),
             events,
-            patience: Patience::new(settings),
+            patience: Patience::new(settings, self_test, parameters.width * parameters.height),
         };
         let request = draw_request(work, parameters, source, checkpoint_steps, resume);
         match drawing.run(process, request, &stop).await {

@@ -2,12 +2,19 @@
 //! nothing.
 //!
 //! Between two steps of denoising nothing new is done, so the slowest one so far tells what to
-//! expect. Before the first two, and in stages that come once an image, only the settings tell.
+//! expect. Before the first two, and in stages that come once an image, the settings tell, or the
+//! engine's self-test where that lets expect more: a CPU takes ten minutes for a step of the full model.
 
 use super::child::ChildSettings;
 use atelier_proto::engine::v1::Step;
 use std::time::Duration;
 use tokio::time::Instant;
+
+/// Pixels that cost as much as the longest prompt: 512 tokens, and a token is 16×16 pixels.
+const PROMPT_PIXELS: u32 = 512 * 256;
+/// Pixels for which the time of one self-test is allowed. They are 8 tokens, and the self-test has 64 with its padding.
+/// Of that factor of 8, guidance takes 2, and attention at 2048×2048 less than 2.
+const SELF_TEST_PIXELS: u32 = 8 * 256;
 
 /// The silence that one piece of work is allowed.
 #[derive(Clone, Debug)]
@@ -21,8 +28,12 @@ pub(super) struct Patience {
 }
 
 impl Patience {
-    pub(super) fn new(settings: &ChildSettings) -> Patience {
+    /// For pictures of so many pixels, by an engine whose self-test took so long.
+    pub(super) fn new(settings: &ChildSettings, self_test: Duration, pixels: u32) -> Patience {
         let ChildSettings { silence, silence_floor, silence_steps, .. } = *settings;
+        let self_tests = pixels.saturating_add(PROMPT_PIXELS) / SELF_TEST_PIXELS;
+        // No engine that became ready took longer, whatever it says.
+        let silence = silence.max(self_test.min(settings.start_silence).saturating_mul(self_tests));
         Patience { silence, floor: silence_floor, steps: silence_steps, slowest: None, last: None }
     }
 
@@ -64,7 +75,7 @@ mod tests {
             silence_steps: 30,
             ..ChildSettings::default()
         };
-        Patience::new(&settings)
+        Patience::new(&settings, Duration::ZERO, 1024 * 1024)
     }
 
     fn step(stage: &str, step: u32) -> Step {
@@ -106,5 +117,17 @@ mod tests {
     fn the_step_at_which_work_is_resumed_costs_nothing_and_tells_nothing() {
         let told = [("encode", 1, 100), ("denoise", 3, 0), ("denoise", 4, 40_000)];
         assert_eq!(silences(&told), [120, 120, 120]);
+    }
+
+    #[test]
+    fn a_slow_engine_has_longer_by_the_size_of_the_picture() {
+        let check = |self_test_ms: u64, side: u32| {
+            let self_test = Duration::from_millis(self_test_ms);
+            Patience::new(&ChildSettings::default(), self_test, side * side).silence().as_secs()
+        };
+        assert_eq!([check(30, 1024), check(30, 2048)], [120, 120], "a card");
+        // At 0.1 TFLOP/s, where a step at 1024×1024 takes 560 s.
+        assert_eq!([64, 1024, 2048].map(|side| check(8_000, side)), [528, 4_608, 16_896]);
+        assert_eq!(check(u64::MAX, 64), check(600_000, 64), "it is bounded");
     }
 }

@@ -15,6 +15,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{Read, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::time::Duration;
 
 /// Pieces of work that wait. The peer sends one at a time; a peer that sends more is made to wait.
 const WORKS_WAITING_MAX: usize = 1;
@@ -111,12 +112,13 @@ pub enum ServeError {
 #[derive(Debug)]
 pub struct EngineServer<W: Write> {
     answers: W,
+    self_test: Duration,
 }
 
 impl<W: Write> EngineServer<W> {
     /// Takes the process's standard output. Nothing else may write there.
     pub fn new(answers: W) -> EngineServer<W> {
-        EngineServer { answers }
+        EngineServer { answers, self_test: Duration::ZERO }
     }
 
     /// Tells how far the model is read.
@@ -126,6 +128,11 @@ impl<W: Write> EngineServer<W> {
     pub fn loading(&mut self, bytes: u64, bytes_total: u64) -> Result<(), FrameError> {
         let loading = wire::Loading { bytes, bytes_total };
         answer(&mut self.answers, Reply::Loading(loading))
+    }
+
+    /// Notes how long one step and the decoding of 32×32 pixels took; the peer waits longer for a slow engine.
+    pub fn self_tested(&mut self, took: Duration) {
+        self.self_test = took;
     }
 
     /// Announces itself, then draws what is asked for until the peer closes the pipe.
@@ -145,7 +152,7 @@ impl<W: Write> EngineServer<W> {
         R: Read + Send + 'static,
         D: FnMut(&DrawOrder, &mut Teller<'_>) -> Result<(), DrawFailure>,
     {
-        answer(&mut self.answers, Reply::Ready(ready_to_wire(ready)))?;
+        answer(&mut self.answers, Reply::Ready(ready_to_wire(ready, self.self_test)))?;
         let halt = Arc::new(Halt::default());
         let (orders, waiting) = mpsc::sync_channel(WORKS_WAITING_MAX);
         // Not joined: it ends with the pipe, which the peer holds, or with the process.
@@ -302,7 +309,7 @@ fn failed(work: u64, error: &str, permanent: bool) -> Reply {
     Reply::Failed(wire::Failed { work, error: error.to_owned(), permanent })
 }
 
-fn ready_to_wire(info: &EngineInfo) -> wire::Ready {
+fn ready_to_wire(info: &EngineInfo, self_test: Duration) -> wire::Ready {
     wire::Ready {
         class: info.class.clone(),
         model: info.model.clone(),
@@ -312,6 +319,7 @@ fn ready_to_wire(info: &EngineInfo) -> wire::Ready {
         guided: info.guided,
         directory: info.files.directory.to_string_lossy().into_owned(),
         files: info.files.files.iter().map(file_to_wire).collect(),
+        self_test_us: u64::try_from(self_test.as_micros()).unwrap_or(u64::MAX),
     }
 }
 

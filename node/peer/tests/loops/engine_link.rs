@@ -43,6 +43,9 @@ fn child_process() {
     if mode == "mute" {
         std::thread::sleep(Duration::from_secs(60));
     }
+    if mode == "slow" {
+        server.self_tested(ms(20));
+    }
     let ready = EngineInfo { class: format!("pid {}", std::process::id()), ..info() };
     let ended = server.serve(std::io::stdin(), &ready, |order, told| draw(order, told, &mut raw));
     ended.expect("the peer closes the pipe between requests");
@@ -343,6 +346,14 @@ async fn a_hang_is_killed_after_the_silence() {
     assert!(asked.elapsed() >= ms(700) && asked.elapsed() < ms(3000), "{:?}", asked.elapsed());
     assert!(!lives(first), "it hangs no more");
     assert_eq!(link.draw("again", 1).await.unwrap().len(), 1);
+    link.end().await;
+}
+
+#[tokio::test]
+async fn a_child_with_a_slow_self_test_has_longer_and_is_killed_all_the_same() {
+    let link = link("slow");
+    let reason = crashed(link.draw("hang", 5).await);
+    assert!(reason.contains("silent for 1.32s"), "66 self-tests at 64×64: {reason}");
     link.end().await;
 }
 
