@@ -38,8 +38,8 @@ const DISTILLED_SHIFT: f64 = 3.0;
 /// Loads a model, then draws what the peer asks for until it closes the pipe.
 ///
 /// # Errors
-/// When the model cannot be loaded, the self-test picture is another one than in `records`, or the pipe fails; the text
-/// says what to do.
+/// When the model cannot be loaded, the self-test picture is another one than in `records`, the pipe fails, or drawings
+/// keep giving no picture; the text says what to do.
 pub(crate) fn run(model: &Path, settings: &LoadSettings, records: Option<&Path>) -> Result<()> {
     if let Err(error) = rustix::process::nice(NICENESS) {
         tracing::warn!(%error, "the engine keeps its priority");
@@ -155,7 +155,6 @@ impl Drawing<'_, '_> {
         self.request.seed = order.seed.wrapping_add(u64::from(image));
         let refused =
             |error: atelier_diffusion::RequestError| DrawFailure::Refused(error.to_string());
-        let failed = |error: StepError| DrawFailure::Failed(error.to_string());
 
         let begun = Instant::now();
         let mut run = self.pipeline.begin(&self.request).map_err(refused)?;
@@ -236,6 +235,13 @@ impl Drawing<'_, '_> {
     }
 }
 
+fn failed(error: StepError) -> DrawFailure {
+    match error {
+        StepError::Checkpoint { .. } => DrawFailure::Failed(error.to_string()),
+        _ => DrawFailure::Numeric(error.to_string()),
+    }
+}
+
 /// Whether a checkpoint follows a step: after every so many, or, at 0, after each that costs much.
 fn is_due(every: u32, step: usize, took: Duration) -> bool {
     match every {
@@ -275,5 +281,11 @@ mod tests {
         assert!(due(0, 250).is_empty());
         assert_eq!(due(3, 1), [3, 6], "what was asked for counts, whatever a step costs");
         assert_eq!(due(3, 60_000), [3, 6]);
+    }
+
+    #[test]
+    fn a_value_that_is_no_number_counts_against_the_engine() {
+        let error = StepError::NotFinite { what: "the latents".to_owned() };
+        assert!(matches!(failed(error), DrawFailure::Numeric(_)));
     }
 }

@@ -19,6 +19,9 @@ use std::time::Duration;
 
 /// Pieces of work that wait. The peer sends one at a time; a peer that sends more is made to wait.
 const WORKS_WAITING_MAX: usize = 1;
+/// Orders that end in [`DrawFailure::Numeric`] with none drawn between them; the last one ends the engine. One alone may
+/// be the order's fault, and loading takes long.
+const NUMERIC_FAILURES_MAX: u32 = 3;
 
 /// What is to be drawn; sizes and steps are never 0.
 #[derive(Clone, Debug, PartialEq)]
@@ -92,6 +95,9 @@ pub enum DrawFailure {
     /// This attempt failed.
     #[error("{0}")]
     Failed(String),
+    /// This attempt computed what is no picture; weights or device may be damaged.
+    #[error("{0}")]
+    Numeric(String),
     /// The teller said to stop.
     #[error("stopped")]
     Stopped,
@@ -106,6 +112,11 @@ pub enum ServeError {
     /// An answer could not be written; the peer is gone.
     #[error("answers: {0}")]
     Answers(#[from] FrameError),
+    /// Nothing but [`DrawFailure::Numeric`] comes of it. The next engine loads the weights anew, and tests itself.
+    #[error(
+        "{NUMERIC_FAILURES_MAX} drawings in a row gave no picture, so the engine starts anew: {0}"
+    )]
+    Numeric(String),
 }
 
 /// The engine's end of the pipe, from start to end.
@@ -160,6 +171,7 @@ impl<W: Write> EngineServer<W> {
             let halt = halt.clone();
             move || read_requests(requests, &halt, &orders)
         });
+        let mut numeric_failures = 0;
         for asked in waiting {
             let order = match asked.map_err(ServeError::Requests)? {
                 Asked::Draw(order) => order,
@@ -170,6 +182,17 @@ impl<W: Write> EngineServer<W> {
             };
             let result = self.draw_one(&order, &halt, &mut draw)?;
             halt.forget(order.work);
+            match &result {
+                Ok(()) => numeric_failures = 0,
+                Err(DrawFailure::Numeric(error)) => {
+                    numeric_failures += 1;
+                    if numeric_failures == NUMERIC_FAILURES_MAX {
+                        // Unanswered: else the peer would send the next job to an engine that ends.
+                        return Err(ServeError::Numeric(error.clone()));
+                    }
+                }
+                Err(_) => {}
+            }
             self.answer_result(order.work, result)?;
         }
         Ok(())
@@ -210,7 +233,9 @@ impl<W: Write> EngineServer<W> {
         let last = match result {
             Ok(()) => Reply::Done(wire::Done { work }),
             Err(DrawFailure::Refused(error)) => failed(work, &error, true),
-            Err(DrawFailure::Failed(error)) => failed(work, &error, false),
+            Err(DrawFailure::Failed(error) | DrawFailure::Numeric(error)) => {
+                failed(work, &error, false)
+            }
             Err(DrawFailure::Stopped) => Reply::Stopped(wire::Stopped { work }),
         };
         answer(&mut self.answers, last)

@@ -48,7 +48,10 @@ fn child_process() {
     }
     let ready = EngineInfo { class: format!("pid {}", std::process::id()), ..info() };
     let ended = server.serve(std::io::stdin(), &ready, |order, told| draw(order, told, &mut raw));
-    ended.expect("the peer closes the pipe between requests");
+    if let Err(error) = ended {
+        eprintln!("{error}");
+        std::process::exit(1);
+    }
 }
 
 /// The first step has none.
@@ -88,6 +91,7 @@ fn draw(
             }
             "refuse" => return Err(DrawFailure::Refused("prompt is empty".to_owned())),
             "fail" => return Err(DrawFailure::Failed("out of memory".to_owned())),
+            "nan" => return Err(DrawFailure::Numeric("no number".to_owned())),
             "huge" => {
                 let data = vec![0; 65 * 1024 * 1024].into();
                 told(Told::Picture(Picture { image: 0, media_type: "image/png".to_owned(), data }));
@@ -401,6 +405,25 @@ async fn refusals_and_failures_leave_the_child_alive() {
     let speech = link.engine.draw(speech, events, CancellationToken::new()).await;
     assert!(matches!(speech, Err(EngineError::Refused(_))), "{speech:?}");
     assert_eq!(link.pid().await, first);
+    link.end().await;
+}
+
+#[tokio::test]
+async fn a_child_that_keeps_computing_no_numbers_is_replaced() {
+    let link = link("draws");
+    let first = link.pid().await;
+    let failed = |text: &str| Err(EngineError::Failed(text.to_owned()));
+    // A picture clears the count; another kind of failure neither counts nor clears it.
+    for between in ["a cat", "fail"] {
+        assert_eq!(link.draw("nan", 1).await, failed("no number"));
+        assert_eq!(link.draw("nan", 1).await, failed("no number"));
+        assert_eq!(link.draw(between, 1).await.is_ok(), between == "a cat");
+    }
+    assert_eq!(link.pid().await, first);
+    let reason = crashed(link.draw("nan", 1).await);
+    assert!(reason.contains("3 drawings in a row") && reason.contains("no number"), "{reason}");
+    assert_eq!(link.draw("again", 1).await.unwrap().len(), 1);
+    assert_ne!(link.pid().await, first);
     link.end().await;
 }
 
