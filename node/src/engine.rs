@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use atelier_diffusion::{
-    AnyPipeline, AnyRun, GuidanceRequest, Image, LoadProgress, LoadSettings, Mask, Request, Source,
-    StepError, Watch,
+    AnyPipeline, AnyRun, GuidanceRequest, Image, LoadProgress, LoadSettings, Mask, Request,
+    RequestError, Source, StepError, Watch,
 };
 use atelier_peer::engine_link::{DrawFailure, DrawOrder, DrawSource, EngineServer, Teller, Told};
 use atelier_peer::ports::engine::{EngineInfo, EngineStep, Picture, Point, Preview, StageTimes};
@@ -153,11 +153,9 @@ impl Drawing<'_, '_> {
         let order = self.order;
         // Image i of a job is image 0 of a job with the seed plus i, so that any one can be drawn again alone.
         self.request.seed = order.seed.wrapping_add(u64::from(image));
-        let refused =
-            |error: atelier_diffusion::RequestError| DrawFailure::Refused(error.to_string());
 
         let begun = Instant::now();
-        let mut run = self.pipeline.begin(&self.request).map_err(refused)?;
+        let mut run = self.pipeline.begin(&self.request).map_err(not_begun)?;
         self.spent.encode_us += micros(begun);
         let mut goes_on = self.step("encode", image, (1, 1), None);
         if goes_on && self.resume(image, &mut *run) {
@@ -235,6 +233,14 @@ impl Drawing<'_, '_> {
     }
 }
 
+fn not_begun(error: RequestError) -> DrawFailure {
+    match error {
+        // The next attempt goes to another peer where one is free, and that may have a larger card.
+        RequestError::Memory { .. } => DrawFailure::Failed(error.to_string()),
+        _ => DrawFailure::Refused(error.to_string()),
+    }
+}
+
 fn failed(error: StepError) -> DrawFailure {
     match error {
         StepError::Checkpoint { .. } => DrawFailure::Failed(error.to_string()),
@@ -287,5 +293,12 @@ mod tests {
     fn a_value_that_is_no_number_counts_against_the_engine() {
         let error = StepError::NotFinite { what: "the latents".to_owned() };
         assert!(matches!(failed(error), DrawFailure::Numeric(_)));
+    }
+
+    #[test]
+    fn a_picture_that_is_too_large_for_this_card_is_left_to_another() {
+        let large = RequestError::Memory { needed: 2, available: 1 };
+        assert!(matches!(not_begun(large), DrawFailure::Failed(_)));
+        assert!(matches!(not_begun(RequestError::Steps { got: 0 }), DrawFailure::Refused(_)));
     }
 }

@@ -34,25 +34,23 @@ impl Adapted {
     /// The model with these LoRAs and no others.
     ///
     /// # Errors
-    /// [`DrawFailure::Failed`] for a file that is not here, or not as it was: another peer may have it.
+    /// [`DrawFailure::Failed`] for a file that is not here, or not as it was, and for want of memory: another peer
+    /// may have either.
     /// [`DrawFailure::Refused`] for one that does not fit the model.
     pub(crate) fn with(&mut self, asked: &[Lora]) -> Result<&AnyPipeline, DrawFailure> {
         if self.on == asked {
             return Ok(&self.pipeline);
         }
-        let refused = |error: LoraError| {
-            let names: Vec<_> = asked.iter().map(|lora| lora.name.as_str()).collect();
-            DrawFailure::Refused(format!("{}: {error}", names.join(", ")))
-        };
+        let unfit = |error: LoraError| failure(asked, &error);
         let mut changes = Vec::new();
         for Lora { name, weight } in asked {
             let read = self.read(name);
             let bytes = read.map_err(|error| DrawFailure::Failed(format!("{error:#}")))?;
-            changes.push(Change::parse(&bytes, *weight as f32).map_err(refused)?);
+            changes.push(Change::parse(&bytes, *weight as f32).map_err(unfit)?);
         }
         // Where it fails none is on.
         self.on.clear();
-        let unused = self.pipeline.adapt(&changes).map_err(refused)?;
+        let unused = self.pipeline.adapt(&changes).map_err(unfit)?;
         if let Some(first) = unused.first() {
             tracing::warn!(unused = unused.len(), first, "parts of the LoRAs fit no layer");
         }
@@ -78,5 +76,27 @@ impl Adapted {
             );
         }
         Ok(bytes)
+    }
+}
+
+fn failure(asked: &[Lora], error: &LoraError) -> DrawFailure {
+    let names: Vec<_> = asked.iter().map(|lora| lora.name.as_str()).collect();
+    let text = format!("{}: {error}", names.join(", "));
+    match error {
+        LoraError::Memory { .. } => DrawFailure::Failed(text),
+        _ => DrawFailure::Refused(text),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn loras_that_are_too_large_for_this_card_are_left_to_another() {
+        let large = LoraError::Memory { needed: 2, available: 1 };
+        assert!(matches!(failure(&[], &large), DrawFailure::Failed(_)));
+        let foreign = LoraError::Unused("blocks_0".to_owned());
+        assert!(matches!(failure(&[], &foreign), DrawFailure::Refused(_)));
     }
 }
