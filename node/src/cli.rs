@@ -74,6 +74,9 @@ pub(crate) struct Start {
     /// Where it draws, an engine for each: auto, cuda:0,cuda:2 or cpu,cpu (engine.devices).
     #[arg(long, value_name = "LIST")]
     device: Option<String>,
+    /// Where the text encoder lives: auto, device or host (engine.text_encoder).
+    #[arg(long, value_name = "PLACE")]
+    text_encoder: Option<String>,
     /// Vote and serve, without a model (engine.enabled = false).
     #[arg(long)]
     no_engine: bool,
@@ -169,6 +172,7 @@ impl Start {
             ("--model", "engine.model", &self.model),
             ("--backend", "engine.backend", &self.backend),
             ("--device", "engine.devices", &self.device),
+            ("--text-encoder", "engine.text_encoder", &self.text_encoder),
             ("--no-engine", "engine.enabled", &no_engine),
             ("--log", "log", &self.log),
         ];
@@ -284,6 +288,8 @@ mod tests {
             "cpu",
             "--device",
             "cpu,cpu",
+            "--text-encoder",
+            "host",
             "--log",
             "info",
         ];

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use atelier_peer::config::{Backend, Config, Devices, ENGINES_MAX, EngineSettings};
+use atelier_peer::config::{Backend, Config, Devices, ENGINES_MAX, EngineSettings, TextEncoder};
 use atelier_peer::peer::Place;
 use tokio::process::Command;
 
@@ -99,12 +99,16 @@ fn missing(number: usize, count: usize) -> String {
 fn place(seat: Seat, config: &Config, program: PathBuf) -> Place {
     let Seat { device, backend, card } = seat;
     let (model, log) = (config.engine.model.clone(), config.log.clone());
+    let text_encoder = config.engine.text_encoder;
     let records = config.data.join("self-test");
     let own = card.clone().and_then(Result::ok);
     let command = move || {
         let mut command = Command::new(&program);
         command.arg("engine").arg("--model").arg(&model);
         command.args(["--backend", backend.as_str(), "--log", &log]).arg("--records").arg(&records);
+        if text_encoder != TextEncoder::Auto {
+            command.args(["--text-encoder", text_encoder.as_str()]);
+        }
         if let Some(card) = card.clone().transpose()? {
             // In this order the numbers are those of the driver, of its library and of `nvidia-smi`.
             command.env("CUDA_DEVICE_ORDER", "PCI_BUS_ID").env(VISIBLE, card);
@@ -119,6 +123,10 @@ fn place(seat: Seat, config: &Config, program: PathBuf) -> Place {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::{self, Cli};
+    use atelier_diffusion::Placement;
+    use atelier_peer::config::Sources;
+    use clap::Parser;
 
     fn named(names: &[&str]) -> Vec<String> {
         names.iter().map(ToString::to_string).collect()
@@ -191,5 +199,24 @@ mod tests {
         let error = command.expect_err("a card that is not there");
         assert_eq!(error, "no card is cuda:1; there is cuda:0 alone");
         assert_eq!(missing(9, 4), "no card is cuda:9; there are cuda:0 to cuda:3");
+    }
+
+    #[test]
+    fn an_engine_is_told_where_the_text_encoder_lives() {
+        let check = |word: &str| {
+            let environment = [("ATELIER_ENGINE_TEXT_ENCODER".to_owned(), word.to_owned())].into();
+            let (mut config, _) = Config::read(&Sources { environment, ..Sources::default() });
+            config.engine.model = "model".into();
+            let command =
+                (places(&config).expect("places").remove(0).command)().expect("a command");
+            let arguments = std::iter::once("atelierd".as_ref()).chain(command.as_std().get_args());
+            match Cli::try_parse_from(arguments).expect("the flags are there").command {
+                cli::Command::Engine(engine) => engine.text_encoder,
+                other => panic!("expected an engine, got {other:?}"),
+            }
+        };
+        assert_eq!(check("auto"), None);
+        assert_eq!(check("device"), Some(Placement::Device));
+        assert_eq!(check("host"), Some(Placement::Host));
     }
 }

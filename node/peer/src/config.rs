@@ -173,6 +173,8 @@ pub struct EngineSettings {
     pub backend: Backend,
     /// What it draws on; each device has an engine.
     pub devices: Devices,
+    /// Where an engine on a card keeps the text encoder.
+    pub text_encoder: TextEncoder,
     /// Jobs that this peer holds at a time for each engine.
     pub slots: u32,
     /// Milliseconds without a word from an engine after which it is killed; a slow one has longer.
@@ -192,6 +194,17 @@ pub enum Backend {
     Cpu,
     /// CUDA devices, in BF16.
     Cuda,
+}
+
+/// Where the text encoder lives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TextEncoder {
+    /// On the device where it fits, else on the host.
+    Auto,
+    /// Beside the transformer.
+    Device,
+    /// In the host's memory, computed by the CPU.
+    Host,
 }
 
 /// How the peer leaves.
@@ -260,6 +273,7 @@ impl Default for Config {
                 model: PathBuf::new(),
                 backend: Backend::Auto,
                 devices: Devices::Auto,
+                text_encoder: TextEncoder::Auto,
                 slots: 1,
                 silence_ms: 120_000,
                 silence_steps: 30,

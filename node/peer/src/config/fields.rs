@@ -3,7 +3,7 @@
 //! One definition serves the file, the environment, the flags, the printed default file and the
 //! faults. Order is the order of the printed file: keys without a table first.
 
-use super::{Backend, Config, Devices, LogFormat, Member};
+use super::{Backend, Config, Devices, LogFormat, Member, TextEncoder};
 use atelier_state::limits;
 use std::net::SocketAddr;
 
@@ -373,6 +373,15 @@ pub(super) const FIELDS: &[Field] = &[
          else one engine on the CPU. Cards are numbered as nvidia-smi does, from 0 among those that\n\
          CUDA_VISIBLE_DEVICES leaves. Each engine on the CPU has the whole model in memory."
     ),
+    text!(
+        "engine.text_encoder",
+        "auto, device or host",
+        TextEncoder::parse,
+        TextEncoder::text,
+        engine.text_encoder,
+        "Where an engine on a card keeps the text encoder. auto is on the card where it fits. host\n\
+         leaves 8 GB more of the card to pictures, and the CPU reads the prompts."
+    ),
     number!(
         "engine.slots",
         1..=64,
@@ -474,6 +483,26 @@ impl Backend {
             Self::Auto => "auto",
             Self::Cpu => "cpu",
             Self::Cuda => "cuda",
+        }
+    }
+}
+
+impl TextEncoder {
+    fn parse(text: &str) -> Option<Self> {
+        [Self::Auto, Self::Device, Self::Host].into_iter().find(|place| place.as_str() == text)
+    }
+
+    fn text(&self) -> String {
+        self.as_str().to_owned()
+    }
+
+    /// The word that configuration and command line use.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Auto => "auto",
+            Self::Device => "device",
+            Self::Host => "host",
         }
     }
 }
