@@ -3,11 +3,14 @@
 //! Owns the search for cards. It loads no library of the driver, which can hang with its card and would take the peer
 //! along; a directory of Linux says how many there are. An engine sees its own card alone, as its first.
 
+use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use atelier_peer::config::{Backend, Config, Devices, ENGINES_MAX, EngineSettings, TextEncoder};
+use atelier_peer::config::{
+    Backend, CACHE_FOLDER, Config, Devices, ENGINES_MAX, EngineSettings, TextEncoder,
+};
 use atelier_peer::peer::Place;
 use tokio::process::Command;
 
@@ -35,7 +38,18 @@ pub(crate) fn places(config: &Config) -> Result<Vec<Place>> {
         Vec::new()
     };
     let seats = seats(&config.engine, &found).into_iter();
-    Ok(seats.map(|seat| place(seat, config, program.clone())).collect())
+    let caches = caches(&config.data, |name| std::env::var_os(name));
+    Ok(seats.map(|seat| place(seat, config, program.clone(), caches.clone())).collect())
+}
+
+/// Variables that say where an engine and the driver keep compiled kernels, but for those that are `set` already. Their
+/// default is the home directory, which a service cannot write to and a container forgets.
+fn caches(data: &Path, set: impl Fn(&str) -> Option<OsString>) -> Vec<(&'static str, PathBuf)> {
+    let cache = data.join(CACHE_FOLDER);
+    // XDG has a relative path ignored.
+    let cache = std::path::absolute(&cache).unwrap_or(cache);
+    let all = [("CUDA_CACHE_PATH", cache.join("driver")), ("XDG_CACHE_HOME", cache)];
+    all.into_iter().filter(|(name, _)| set(name).is_none_or(|value| value.is_empty())).collect()
 }
 
 /// Where one engine draws.
@@ -96,7 +110,12 @@ fn missing(number: usize, count: usize) -> String {
 }
 
 /// Makes the command of an engine: this very program.
-fn place(seat: Seat, config: &Config, program: PathBuf) -> Place {
+fn place(
+    seat: Seat,
+    config: &Config,
+    program: PathBuf,
+    caches: Vec<(&'static str, PathBuf)>,
+) -> Place {
     let Seat { device, backend, card } = seat;
     let (model, log) = (config.engine.model.clone(), config.log.clone());
     let text_encoder = config.engine.text_encoder;
@@ -109,6 +128,7 @@ fn place(seat: Seat, config: &Config, program: PathBuf) -> Place {
         if text_encoder != TextEncoder::Auto {
             command.args(["--text-encoder", text_encoder.as_str()]);
         }
+        command.envs(caches.clone());
         if let Some(card) = card.clone().transpose()? {
             // In this order the numbers are those of the driver, of its library and of `nvidia-smi`.
             command.env("CUDA_DEVICE_ORDER", "PCI_BUS_ID").env(VISIBLE, card);
@@ -183,7 +203,8 @@ mod tests {
         let start = |card| {
             let seat =
                 Seat { device: "cuda:1".to_owned(), backend: Backend::Cuda, card: Some(card) };
-            let mut place = place(seat, &config, "atelierd".into());
+            let mut place =
+                place(seat, &config, "atelierd".into(), caches(Path::new("/data"), |_| None));
             (place.card, (place.command)())
         };
         let (card, command) = start(Ok("GPU-7".to_owned()));
@@ -192,7 +213,12 @@ mod tests {
         let told = command.as_std().get_envs().map(|(name, value)| {
             format!("{}={}", name.display(), value.unwrap_or_default().display())
         });
-        let expected = ["CUDA_DEVICE_ORDER=PCI_BUS_ID", "CUDA_VISIBLE_DEVICES=GPU-7"];
+        let expected = [
+            "CUDA_CACHE_PATH=/data/cache/driver",
+            "CUDA_DEVICE_ORDER=PCI_BUS_ID",
+            "CUDA_VISIBLE_DEVICES=GPU-7",
+            "XDG_CACHE_HOME=/data/cache",
+        ];
         assert_eq!(told.collect::<Vec<_>>(), expected);
         let (card, command) = start(Err(missing(1, 1)));
         assert_eq!(card, None);
@@ -218,5 +244,13 @@ mod tests {
         assert_eq!(check("auto"), None);
         assert_eq!(check("device"), Some(Placement::Device));
         assert_eq!(check("host"), Some(Placement::Host));
+    }
+
+    #[test]
+    fn a_cache_that_is_named_already_stays_where_it_is() {
+        let set =
+            |name: &str| Some(OsString::from(if name == "CUDA_CACHE_PATH" { "/x" } else { "" }));
+        let here = std::env::current_dir().expect("a directory");
+        assert_eq!(caches(Path::new("data"), set), [("XDG_CACHE_HOME", here.join("data/cache"))]);
     }
 }

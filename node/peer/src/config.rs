@@ -19,6 +19,9 @@ use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+/// Where engines keep compiled kernels, within [`Config::data`]. It holds no state, and may be removed.
+pub const CACHE_FOLDER: &str = "cache";
+
 /// Everything that one peer is told from outside. Each field's unit, range and reason to change it
 /// stand in `config/fields.rs`, from where `atelierd start --print-config` prints them.
 #[derive(Clone, Debug, PartialEq, Eq)]

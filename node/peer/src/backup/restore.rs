@@ -3,7 +3,7 @@
 use super::file::{self, Head};
 use super::place::{newest, pictures_of};
 use crate::artifacts::{DirectoryShelf, digest_of};
-use crate::config::Config;
+use crate::config::{CACHE_FOLDER, Config};
 use crate::ports::shelf::{Shelf, ShelfError};
 use crate::raft::{RecoverError, base_of, next_lineage, put_log, put_state};
 use crate::storage::{Identity, LoadError, OpenError, SledStore};
@@ -162,7 +162,7 @@ impl Backup {
     }
 }
 
-/// Makes sure that nothing lies in a directory that is to be filled; it may be missing. Blocks.
+/// Makes sure that nothing but a cache lies in a directory that is to be filled; it may be missing. Blocks.
 ///
 /// # Errors
 /// [`RestoreError::NotEmpty`], and [`RestoreError::Interrupted`].
@@ -170,8 +170,11 @@ pub fn check_empty(data: &Path) -> Result<(), RestoreError> {
     check_whole(data)?;
     // One that cannot be listed is missing, or cannot be filled either, and then that says why.
     let Ok(mut entries) = fs::read_dir(data) else { return Ok(()) };
-    let is_nothing =
-        |entry: io::Result<DirEntry>| entry.is_ok_and(|entry| entry.file_name() == LOST_AND_FOUND);
+    let is_nothing = |entry: io::Result<DirEntry>| {
+        entry.is_ok_and(|entry| {
+            entry.file_name() == LOST_AND_FOUND || entry.file_name() == CACHE_FOLDER
+        })
+    };
     if entries.all(is_nothing) { Ok(()) } else { Err(RestoreError::NotEmpty(data.to_owned())) }
 }
 

@@ -207,6 +207,7 @@ async fn a_node_goes_on_alone_from_a_backup_and_draws_what_was_being_drawn() {
     let backup = Backup::open(&world.back_up().await.place, "test").expect("whole");
     let data = tempfile::tempdir().expect("a temporary directory");
     let config = Config { node: 5, data: data.path().into(), ..Config::default() };
+    fs::create_dir_all(data.path().join("cache/driver")).expect("an engine's, which may stay");
     let restored = restore(&backup, &config, 1, [0, 0, 0, 9]).await.expect("restored");
     assert_eq!(restored.cluster, "test@1-00000009");
     assert_eq!(restored.pictures, Pictures { whole: 1, ..Pictures::default() });
