@@ -98,6 +98,8 @@ spec:
               value: /var/lib/atelier
             - name: ATELIER_ENGINE_MODEL
               value: /models
+            # With a card: fail rather than draw on the CPU.
+            # - {name: ATELIER_ENGINE_BACKEND, value: cuda}
             # Before it closes, for all machines to hear that it leaves.
             - name: ATELIER_SHUTDOWN_PAUSE_MS
               value: "5000"
@@ -131,6 +133,7 @@ spec:
               cpu: "1"
               # Of the peer; without a card its engine has the whole model in memory besides.
               memory: 2Gi
+            # With ATELIER_ENGINE_BACKEND above, and an image with CUDA; see README.md.
             # limits: {nvidia.com/gpu: 1}
           volumeMounts:
             - name: data
