@@ -185,6 +185,17 @@ mod tests {
     }
 
     #[test]
+    fn what_a_download_hides_is_no_part_of_a_model() {
+        let folder = model();
+        let named = || Directory::look(folder.path()).unwrap().begin().finish("toy").unwrap();
+        let bare = named();
+        fs::create_dir(folder.path().join(".cache")).unwrap();
+        fs::write(folder.path().join(".cache/weights.metadata"), b"today").unwrap();
+        fs::write(folder.path().join("vae/.DS_Store"), b"icons").unwrap();
+        assert_eq!(named(), bare);
+    }
+
+    #[test]
     fn what_the_loader_shows_is_not_read_again() {
         let folder = model();
         let path = folder.path().join("vae/weights");

@@ -20,7 +20,7 @@ pub const FILES_MAX: usize = 4096;
 pub struct ModelFiles {
     /// Where it lies.
     pub directory: PathBuf,
-    /// Everything in it.
+    /// Everything in it that is not hidden.
     pub files: Vec<ModelFile>,
 }
 
@@ -68,6 +68,8 @@ impl FileStamp {
 
 /// Every file below a directory with its stamp, in the order of their paths. Blocks.
 ///
+/// What is hidden is passed over: a download leaves `.cache` or `.git`, which differ from machine to machine.
+///
 /// # Errors
 /// A folder or file that cannot be looked at, by name; and more files than [`FILES_MAX`].
 pub fn files_below(directory: &Path) -> io::Result<Vec<(PathBuf, FileStamp)>> {
@@ -75,7 +77,11 @@ pub fn files_below(directory: &Path) -> io::Result<Vec<(PathBuf, FileStamp)>> {
     let mut open = vec![directory.to_owned()];
     while let Some(folder) = open.pop() {
         for entry in fs::read_dir(&folder).map_err(|error| named(&folder, &error))? {
-            let path = entry?.path();
+            let entry = entry?;
+            if entry.file_name().as_encoded_bytes().starts_with(b".") {
+                continue;
+            }
+            let path = entry.path();
             let metadata = fs::metadata(&path).map_err(|error| named(&path, &error))?;
             if metadata.is_dir() {
                 open.push(path);
