@@ -27,6 +27,8 @@ const STEPS_DISTILLED: u32 = 8;
 const STEPS_GUIDED: u32 = 50;
 /// A loading message is sent no more often than after so many bytes; the peer only shows it.
 const LOADING_BYTES: u64 = 4 << 20;
+/// Between two lines of the log while loading.
+const LOADING_PAUSE: Duration = Duration::from_secs(5);
 /// How far the engine steps back: where it draws on the peer's own cores, a heartbeat must not wait for a picture.
 const NICENESS: i32 = 10;
 /// Work that costs more than this is worth a checkpoint where the order leaves that open.
@@ -81,6 +83,7 @@ fn load<W: Write>(
     let (mut before, mut told) = (0, 0);
     let mut component = LoadProgress::default();
     let begun = Instant::now();
+    let mut logged = begun;
     let mut progress = |now: LoadProgress| {
         if now.component != component.component {
             before += component.bytes;
@@ -90,6 +93,11 @@ fn load<W: Write>(
         // A peer that is gone shows at the next read of the pipe; loading need not look.
         if bytes >= told + LOADING_BYTES && server.loading(bytes, total).is_ok() {
             told = bytes;
+        }
+        if logged.elapsed() >= LOADING_PAUSE {
+            logged = Instant::now();
+            let mb_per_second = (bytes as f64 / 1e6 / begun.elapsed().as_secs_f64()) as u64;
+            tracing::info!(bytes, total, mb_per_second, "loading weights");
         }
     };
     let mut see = |path: &Path, bytes: &[u8]| account.see(path, bytes);
