@@ -490,6 +490,18 @@ async fn an_engine_that_never_starts_is_unfit_and_says_why() {
 }
 
 #[tokio::test]
+async fn a_child_that_hangs_while_it_loads_is_killed() {
+    let settings =
+        ChildSettings { start_silence: ms(700), start_failures_max: 1, ..ChildSettings::default() };
+    let command = Box::new(|| Ok(Command::from(child_command("mute"))));
+    let (engine, task) = ChildEngine::spawn(command, settings, CancellationToken::new());
+    tokio::time::timeout(Duration::from_secs(20), task).await.expect("it gives up").unwrap();
+    let state = engine.ready().borrow().clone();
+    let EngineState::Unfit(reason) = state else { panic!("not unfit, but {state:?}") };
+    assert!(reason.contains("silent for 700ms") && reason.contains("SIGKILL"), "{reason}");
+}
+
+#[tokio::test]
 async fn a_program_that_is_not_there_is_unfit() {
     let settings =
         ChildSettings { backoff_first: ms(1), start_failures_max: 2, ..ChildSettings::default() };
