@@ -19,7 +19,7 @@ use burn::tensor::backend::Backend;
 use burn::tensor::{DType, Tensor, TensorData};
 use burn_cuda::Cuda;
 
-/// What loading may take of the host.
+/// What loading may take of the host, beyond what the driver and the libraries have.
 const HOST_BYTES_MAX: u64 = 2 << 30;
 
 fn main() -> Result<()> {
@@ -34,7 +34,7 @@ fn main() -> Result<()> {
     let plan = MemoryPlan::fit(&config, &layout, Precision::Bf16, None, card.memory_bytes)?;
     println!("{} with {}\n{plan}", card.name, gigabytes(card.memory_bytes));
 
-    let empty = free()?;
+    let (empty, host_before) = (free()?, host_peak_bytes()?);
     let text_encoder = (plan.placement == Placement::Device)
         .then(|| Qwen3Model::load(&mut blank(card, &layout.text_encoder), &config.text_encoder))
         .transpose()?;
@@ -42,8 +42,12 @@ fn main() -> Result<()> {
         ZImageTransformer2DModel::load(&mut blank(card, &layout.transformer), &config.transformer)?;
     let vae = AutoencoderKL::load(&mut blank(card, &layout.vae), &config.autoencoder)?;
     <Cuda>::memory_cleanup(device);
-    let (loaded, host) = (free()?, host_peak_bytes()?);
-    println!("the weights take {}; the host had {}", gigabytes(empty - loaded), gigabytes(host));
+    let (loaded, host) = (free()?, host_peak_bytes()? - host_before);
+    println!(
+        "the weights take {}; the host had {} more",
+        gigabytes(empty - loaded),
+        gigabytes(host)
+    );
 
     let (mut holds, left) = (host < HOST_BYTES_MAX, plan.left_for_work(card.memory_bytes));
     for edge in [512, 1024, 2048] {

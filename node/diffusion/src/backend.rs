@@ -7,6 +7,8 @@
 
 #[cfg(feature = "cuda")]
 mod card;
+#[cfg(any(feature = "cuda", test))]
+mod kernel_cache;
 
 use std::path::Path;
 use std::str::FromStr;
@@ -198,7 +200,14 @@ impl AnyPipeline {
             BackendChoice::Auto => match cuda::probe() {
                 Ok(()) => cuda::load(settings, directory, watch),
                 Err(reason) => {
-                    tracing::debug!(reason, "drawing on the cpu");
+                    if Path::new("/proc/driver/nvidia").exists() {
+                        tracing::warn!(
+                            reason,
+                            "drawing on the cpu, though the machine has an NVIDIA driver"
+                        );
+                    } else {
+                        tracing::debug!(reason, "drawing on the cpu");
+                    }
                     Self::load_cpu(settings, directory, watch)
                 }
             },
@@ -238,7 +247,7 @@ impl AnyPipeline {
     ) -> Result<Self, LoadError> {
         let options = LoadOptions { precision, text_encoder: settings.text_encoder, memory_bytes };
         let model = Pipeline::<B>::load_with(directory, device, options, watch)?;
-        let build = concat!(env!("CARGO_PKG_VERSION"), "+burn-0.21.0+kernels-3");
+        let build = concat!(env!("CARGO_PKG_VERSION"), "+burn-0.21.0+kernels-4");
         let probe = fingerprint::<B>(device, precision.dtype());
         // Memory decides which pictures are decoded in tiles; those, and captions computed elsewhere, have other bytes.
         let mut backend = backend.to_owned();
@@ -331,7 +340,7 @@ fn fingerprint<B: Kernels>(device: &B::Device, dtype: DType) -> String {
     let ones = Tensor::<B, 1>::ones([16], (device, dtype));
     let convolved = B::convolve(pixels, weight, ones.clone(), ConvKind::Up);
     let normal = B::group_norm(convolved, [ones.clone(), ones], 4, 1e-6, Then::Silu);
-    let gated = B::swiglu(attended.clone(), attended.tanh());
+    let gated = B::swiglu(attended.tanh());
     let mut digest = blake3::Hasher::new();
     for part in [values(product), values(normal), values(gated)] {
         for value in part {

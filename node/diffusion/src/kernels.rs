@@ -6,12 +6,12 @@
 //! know the model, only shapes.
 
 #[cfg(feature = "cuda")]
-mod cuda;
+pub(crate) mod cuda;
 pub mod flex;
 pub mod plain;
 
 use burn::tensor::backend::Backend;
-use burn::tensor::{Bool, Tensor, TensorData};
+use burn::tensor::{Tensor, TensorData};
 
 /// Cosines and sines of the rotary angles of each token.
 #[derive(Debug, Clone)]
@@ -33,13 +33,23 @@ pub enum Pairs {
 
 /// Which keys a query may see.
 #[derive(Debug, Clone)]
-pub enum Mask<B: Backend> {
+pub enum Mask {
     /// All.
     None,
     /// Its own and earlier ones.
     Causal,
-    /// Those of its batch item that are not marked true. `[batch, tokens]`
-    Keys(Tensor<B, 2, Bool>),
+    /// So many at the begin of its batch item, one or more. `[batch]`
+    Lengths(Vec<usize>),
+}
+
+impl Mask {
+    /// How many of so many keys the last query of a batch item sees.
+    fn length(&self, item: usize, keys: usize) -> usize {
+        match self {
+            Self::None | Self::Causal => keys,
+            Self::Lengths(lengths) => lengths[item],
+        }
+    }
 }
 
 /// How a convolution treats the border and the size.
@@ -141,7 +151,9 @@ pub trait Kernels: Backend {
         residual.into_iter().fold(y, Tensor::add)
     }
 
-    /// x → `rotate(rms_norm(x))`
+    /// Normalises each head, then turns pairs of its channels by the angle of their token, in f32.
+    ///
+    /// x → `rms_norm` → (a, b) → `(a cos - b sin, a sin + b cos)`
     ///
     /// # Shapes
     /// - x, output: `[batch, tokens, heads, head_dim]`; weight: `[head_dim]`
@@ -152,17 +164,7 @@ pub trait Kernels: Backend {
         rope: &Rope<Self>,
         pairs: Pairs,
     ) -> Tensor<Self, 4> {
-        Self::rotate(Self::rms_norm(x, weight, eps), rope, pairs)
-    }
-
-    /// Turns pairs of channels by the angle of their token, in f32.
-    ///
-    /// (a, b) → `(a cos - b sin, a sin + b cos)`
-    ///
-    /// # Shapes
-    /// - x, output: `[batch, tokens, heads, head_dim]`
-    fn rotate(x: Tensor<Self, 4>, rope: &Rope<Self>, pairs: Pairs) -> Tensor<Self, 4> {
-        plain::rotate(x, rope, pairs)
+        plain::rotate(plain::rms_norm(x, weight, eps), rope, pairs)
     }
 
     /// Scaled dot-product attention.
@@ -177,7 +179,7 @@ pub trait Kernels: Backend {
         q: Tensor<Self, 4>,
         k: Tensor<Self, 4>,
         v: Tensor<Self, 4>,
-        mask: &Mask<Self>,
+        mask: &Mask,
     ) -> Tensor<Self, 3> {
         plain::attend(q, k, v, mask)
     }
@@ -193,9 +195,9 @@ pub trait Kernels: Backend {
     /// The gated activation of a feed-forward layer: `silu(gate) · up`.
     ///
     /// # Shapes
-    /// - gate, up, output: the same
-    fn swiglu<const D: usize>(gate: Tensor<Self, D>, up: Tensor<Self, D>) -> Tensor<Self, D> {
-        plain::silu(gate) * up
+    /// - x: `[.., 2 * dim]`, the gate and then up; output: `[.., dim]`
+    fn swiglu<const D: usize>(x: Tensor<Self, D>) -> Tensor<Self, D> {
+        plain::swiglu(x)
     }
 
     /// Group norm over the pixels of each group of channels, in f32, and SiLU behind it if asked.
@@ -220,4 +222,35 @@ pub enum Then {
     Nothing,
     /// SiLU.
     Silu,
+}
+
+/// Values from one row of `width` to the next, where a tensor lies as some columns of a matrix do.
+fn pitch(dims: &[usize], strides: &[usize], width: usize) -> Option<usize> {
+    let (mut count, mut next, mut pitch) = (1, 1, width);
+    for (&dim, &stride) in dims.iter().zip(strides).rev().filter(|(dim, _)| **dim != 1) {
+        if count == width && stride >= width {
+            (pitch, next) = (stride, stride);
+        }
+        if stride != next {
+            return None;
+        }
+        (count, next) = (count * dim, next * dim);
+    }
+    Some(pitch)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_whole_rows_that_lie_evenly_have_a_pitch() {
+        assert_eq!(pitch(&[2, 5, 3, 4], &[60, 12, 4, 1], 12), Some(12));
+        assert_eq!(pitch(&[2, 5, 3, 4], &[180, 36, 4, 1], 12), Some(36));
+        assert_eq!(pitch(&[1, 5, 1, 4], &[7, 36, 7, 1], 4), Some(36));
+        assert_eq!(pitch(&[2, 5, 3, 4], &[180, 36, 4, 1], 4), None, "heads lie unevenly");
+        assert_eq!(pitch(&[2, 5, 3, 4], &[216, 36, 4, 1], 12), None, "a gap between items");
+        assert_eq!(pitch(&[5, 4], &[1, 5], 4), None, "transposed");
+        assert_eq!(pitch(&[5, 4], &[0, 1], 4), None, "repeated");
+    }
 }

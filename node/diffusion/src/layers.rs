@@ -11,15 +11,22 @@ use burn::tensor::{DType, Tensor};
 use crate::kernels::{ConvKind, Kernels, Pairs, Rope, Then};
 use crate::weights::{Weights, WeightsError};
 
-/// `x W^T + b`, as `torch.nn.Linear`.
+/// `x W^T + b`, as `torch.nn.Linear`; or several of those that take the same input, as one product.
 #[derive(Debug, Clone)]
 pub struct Linear<B: Kernels> {
+    weight: B::Matrix,
+    bias: Option<Tensor<B, 1>>,
+    /// In the order of their outputs.
+    pub(crate) parts: Vec<LinearPart<B>>,
+}
+
+/// One layer as the reference has it.
+#[derive(Debug, Clone)]
+pub(crate) struct LinearPart<B: Kernels> {
     /// What the reference calls it.
     pub(crate) name: String,
     /// `[in, out]`
     pub(crate) widths: [usize; 2],
-    weight: B::Matrix,
-    bias: Option<Tensor<B, 1>>,
     pub(crate) low_rank: Option<LowRank<B>>,
 }
 
@@ -43,9 +50,28 @@ impl<B: Kernels> Linear<B> {
         [d_in, d_out]: [usize; 2],
         bias: bool,
     ) -> Result<Self, WeightsError> {
-        let weight = B::matrix(weights.take(&format!("{name}.weight"), [d_out, d_in])?);
-        let bias = bias.then(|| weights.take(&format!("{name}.bias"), [d_out])).transpose()?;
-        Ok(Self { name: name.to_owned(), widths: [d_in, d_out], weight, bias, low_rank: None })
+        Self::load_fused(weights, d_in, [(name.to_owned(), d_out)], bias)
+    }
+
+    /// Loads layers, by their names and output widths, as one whose output has theirs side by side.
+    ///
+    /// # Errors
+    /// As [`Weights::take`].
+    pub fn load_fused(
+        weights: &mut Weights<B>,
+        d_in: usize,
+        layers: impl IntoIterator<Item = (String, usize)>,
+        bias: bool,
+    ) -> Result<Self, WeightsError> {
+        let (mut matrices, mut biases, mut parts) = (Vec::new(), Vec::new(), Vec::new());
+        for (name, d_out) in layers {
+            matrices.push((format!("{name}.weight"), [d_out, d_in]));
+            biases.push((format!("{name}.bias"), [d_out]));
+            parts.push(LinearPart { name, widths: [d_in, d_out], low_rank: None });
+        }
+        let weight = B::matrix(weights.take_stacked(&matrices)?);
+        let bias = bias.then(|| weights.take_stacked(&biases)).transpose()?;
+        Ok(Self { weight, bias, parts })
     }
 
     /// Applies the layer to the last axis.
@@ -55,23 +81,47 @@ impl<B: Kernels> Linear<B> {
     /// - output: `[.., out]`
     pub fn forward<const D: usize>(&self, x: Tensor<B, D>) -> Tensor<B, D> {
         let mut dims = x.dims();
-        let [d_in, d_out] = self.widths;
         let rows = dims[..D - 1].iter().product();
         // One flat product: a batched one would treat the weight as repeated.
-        let x = x.reshape([rows, d_in]);
-        let added = self
-            .low_rank
-            .as_ref()
-            .map(|LowRank { down, up }| B::project(B::project(x.clone(), down), up));
-        let mut y = B::project(x, &self.weight);
+        let x = x.reshape([rows, dims[D - 1]]);
+        let mut y = B::project(x.clone(), &self.weight);
         if let Some(bias) = &self.bias {
             y = y + bias.clone().unsqueeze();
         }
-        if let Some(added) = added {
-            y = y + added;
+        let mut first = 0;
+        for LinearPart { widths: [_, d_out], low_rank, .. } in &self.parts {
+            if let Some(LowRank { down, up }) = low_rank {
+                let place = [0..rows, first..first + d_out];
+                let added = B::project(B::project(x.clone(), down), up);
+                let sum = added + y.clone().slice(place.clone());
+                y = if self.parts.len() == 1 { sum } else { y.slice_assign(place, sum) };
+            }
+            first += d_out;
         }
-        dims[D - 1] = d_out;
+        dims[D - 1] = first;
         y.reshape(dims)
+    }
+
+    /// Applies a layer of `N` parts, and gives the output of each in heads: views, as kernels take them.
+    ///
+    /// # Shapes
+    /// - x: `[batch, tokens, in]`
+    /// - output: `[batch, tokens, out / head_dim, head_dim]`, each with its own `out`
+    pub fn forward_heads<const N: usize>(
+        &self,
+        x: Tensor<B, 3>,
+        head_dim: usize,
+    ) -> [Tensor<B, 4>; N] {
+        let y = self.forward(x);
+        let [batch, tokens, d_out] = y.dims();
+        // Before it is cut: to reshape a view would copy it.
+        let y = y.reshape([batch, tokens, d_out / head_dim, head_dim]);
+        let mut end = 0;
+        std::array::from_fn(|part| {
+            let heads = self.parts[part].widths[1] / head_dim;
+            end += heads;
+            y.clone().narrow(2, end - heads, heads)
+        })
     }
 }
 

@@ -22,7 +22,7 @@ use half::{bf16, f16};
 use safetensors::{Dtype, SafeTensors};
 
 use crate::kernels::Kernels;
-use crate::layers::{Linear, LowRank};
+use crate::layers::{LinearPart, LowRank};
 use crate::pipeline::Pipeline;
 use crate::plan::gigabytes;
 
@@ -221,7 +221,8 @@ impl<B: Kernels> Pipeline<B> {
         // They were refined by the transformer as it was.
         self.captions.get_mut().unwrap_or_else(PoisonError::into_inner).clear();
         self.lora_bytes = 0;
-        let mut layers = self.transformer.linears();
+        let mut layers: Vec<_> =
+            self.transformer.linears().flat_map(|layer| &mut layer.parts).collect();
         layers.iter_mut().for_each(|layer| layer.low_rank = None);
         B::memory_cleanup(&self.device);
         let widths = layers.iter().map(|layer| (path_of(layer), layer.widths)).collect();
@@ -230,8 +231,12 @@ impl<B: Kernels> Pipeline<B> {
         if let Some(available) = self.work_bytes_max.filter(|available| needed >= *available) {
             return Err(LoraError::Memory { needed, available });
         }
-        for layer in layers {
+        for layer in &mut layers {
             layer.low_rank = together(loras, layer, (&self.device, self.precision.dtype()));
+        }
+        let changed = layers.iter().filter(|layer| layer.low_rank.is_some()).count();
+        if changed > 0 {
+            tracing::info!(loras = loras.len(), layers = changed, bytes = needed, "LoRAs applied");
         }
         self.lora_bytes = needed;
         Ok(unused.concat())
@@ -239,14 +244,14 @@ impl<B: Kernels> Pipeline<B> {
 }
 
 /// The path of a layer as [`split_key`] gives it.
-fn path_of<B: Kernels>(layer: &Linear<B>) -> String {
+fn path_of<B: Kernels>(layer: &LinearPart<B>) -> String {
     layer.name.replace('.', "_")
 }
 
 /// What several LoRAs add to one layer: their ranks side by side, so that it costs two products however many they are.
 fn together<B: Kernels>(
     loras: &[Lora],
-    layer: &Linear<B>,
+    layer: &LinearPart<B>,
     place: (&B::Device, DType),
 ) -> Option<LowRank<B>> {
     let path = path_of(layer);

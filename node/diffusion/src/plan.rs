@@ -15,8 +15,8 @@ use crate::tokenizer::PROMPT_TOKENS_MAX;
 use crate::transformer::SEQ_MULTI_OF;
 use crate::weights::{Precision, Wanted};
 
-/// What a CUDA context with its kernels takes, and what fragments.
-pub(crate) const RUNTIME_BYTES: u64 = 600_000_000;
+/// What a CUDA context takes with its kernels and those of NVIDIA's libraries, and what fragments.
+pub(crate) const RUNTIME_BYTES: u64 = 900_000_000;
 
 /// Edge of a tile in latent pixels, where the decoder works in tiles: 512 picture pixels.
 pub const TILE_LATENTS: usize = 64;
@@ -235,7 +235,7 @@ pub fn work_bytes(config: &PipelineConfig, precision: Precision, work: Work) -> 
         (config.transformer.dim as u64, config.transformer.feed_forward_dim() as u64);
     // The stream, its norm, queries, keys, values, their turned forms, the answer; gate, up and
     // their product; and room for what LoRAs add.
-    let step = tokens * (8 * dim + 4 * inner) * unit;
+    let step = tokens * (9 * dim + 5 * inner) * unit;
 
     let vae = &config.autoencoder;
     let tile = (TILE_LATENTS * vae.scale()) as u64;

@@ -206,14 +206,11 @@ impl<B: Kernels> Qwen3DecoderLayer<B> {
 /// Causal attention in which several query heads share a key and value head.
 #[derive(Debug)]
 struct Qwen3Attention<B: Kernels> {
-    q_proj: Linear<B>,
-    k_proj: Linear<B>,
-    v_proj: Linear<B>,
+    /// `q_proj`, `k_proj` and `v_proj`.
+    qkv_proj: Linear<B>,
     o_proj: Linear<B>,
     q_norm: RmsNorm<B>,
     k_norm: RmsNorm<B>,
-    heads: usize,
-    kv_heads: usize,
     head_dim: usize,
 }
 
@@ -225,37 +222,31 @@ impl<B: Kernels> Qwen3Attention<B> {
     ) -> Result<Self, WeightsError> {
         let (hidden, head_dim, eps) = (config.hidden_size, config.head_dim, config.rms_norm_eps);
         let (heads, kv_heads) = (config.num_attention_heads, config.num_key_value_heads);
-        let mut linear =
-            |part: &str, widths| Linear::load(weights, &format!("{name}.{part}"), widths, false);
-        let q_proj = linear("q_proj", [hidden, heads * head_dim])?;
-        let k_proj = linear("k_proj", [hidden, kv_heads * head_dim])?;
-        let v_proj = linear("v_proj", [hidden, kv_heads * head_dim])?;
-        let o_proj = linear("o_proj", [heads * head_dim, hidden])?;
+        let qkv = [("q_proj", heads), ("k_proj", kv_heads), ("v_proj", kv_heads)]
+            .map(|(part, heads)| (format!("{name}.{part}"), heads * head_dim));
+        let qkv_proj = Linear::load_fused(weights, hidden, qkv, false)?;
+        let o_proj =
+            Linear::load(weights, &format!("{name}.o_proj"), [heads * head_dim, hidden], false)?;
         let q_norm = RmsNorm::load(weights, &format!("{name}.q_norm"), head_dim, eps)?;
         let k_norm = RmsNorm::load(weights, &format!("{name}.k_norm"), head_dim, eps)?;
-        Ok(Self { q_proj, k_proj, v_proj, o_proj, q_norm, k_norm, heads, kv_heads, head_dim })
+        Ok(Self { qkv_proj, o_proj, q_norm, k_norm, head_dim })
     }
 
     /// # Shapes
     /// - x, output: `[tokens, hidden_size]`
     fn forward(&self, x: Tensor<B, 2>, rope: &Rope<B>) -> Tensor<B, 2> {
-        let tokens = x.dims()[0];
-        let split = |t: Tensor<B, 2>, heads| t.reshape([1, tokens, heads, self.head_dim]);
-        let q = split(self.q_proj.forward(x.clone()), self.heads);
-        let k = split(self.k_proj.forward(x.clone()), self.kv_heads);
-        let v = split(self.v_proj.forward(x), self.kv_heads);
+        let [q, k, v] = self.qkv_proj.forward_heads(x.unsqueeze(), self.head_dim);
         let q = self.q_norm.forward_rotated(q, rope, Pairs::Halves);
         let k = self.k_norm.forward_rotated(k, rope, Pairs::Halves);
-        let y = B::attend(q, k, v, &Mask::Causal);
-        self.o_proj.forward(y.reshape([tokens, self.heads * self.head_dim]))
+        self.o_proj.forward(B::attend(q, k, v, &Mask::Causal).squeeze_dim(0))
     }
 }
 
 /// The gated feed-forward layer.
 #[derive(Debug)]
 struct Qwen3MLP<B: Kernels> {
-    gate_proj: Linear<B>,
-    up_proj: Linear<B>,
+    /// `gate_proj` and `up_proj`.
+    gate_up_proj: Linear<B>,
     down_proj: Linear<B>,
 }
 
@@ -266,18 +257,15 @@ impl<B: Kernels> Qwen3MLP<B> {
         config: &TextEncoderConfig,
     ) -> Result<Self, WeightsError> {
         let (hidden, inner) = (config.hidden_size, config.intermediate_size);
-        let mut linear =
-            |part: &str, widths| Linear::load(weights, &format!("{name}.{part}"), widths, false);
+        let gate_up = ["gate_proj", "up_proj"].map(|part| (format!("{name}.{part}"), inner));
         Ok(Self {
-            gate_proj: linear("gate_proj", [hidden, inner])?,
-            up_proj: linear("up_proj", [hidden, inner])?,
-            down_proj: linear("down_proj", [inner, hidden])?,
+            gate_up_proj: Linear::load_fused(weights, hidden, gate_up, false)?,
+            down_proj: Linear::load(weights, &format!("{name}.down_proj"), [inner, hidden], false)?,
         })
     }
 
     /// x → `down_proj(silu(gate_proj x) · up_proj x)`
     fn forward(&self, x: Tensor<B, 2>) -> Tensor<B, 2> {
-        let gate = self.gate_proj.forward(x.clone());
-        self.down_proj.forward(B::swiglu(gate, self.up_proj.forward(x)))
+        self.down_proj.forward(B::swiglu(self.gate_up_proj.forward(x)))
     }
 }

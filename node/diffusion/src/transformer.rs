@@ -13,13 +13,16 @@
 //!
 //! The caption's branch sees neither time nor latents: [`ZImageTransformer2DModel::embed_caption`]
 //! runs once a prompt. Positions, rotary angles and the mask depend on sizes only:
-//! [`ZImageTransformer2DModel::sequence`] runs once a picture.
+//! [`ZImageTransformer2DModel::sequence`] runs once a picture. Layers that take the same input are one
+//! product: q, k and v; w1 and w3; the `adaLN_modulation` of all blocks.
 //!
 //! Source: diffusers `models/transformers/transformer_z_image.py`; Tongyi-MAI/Z-Image
 //! `src/zimage/transformer.py`.
 
+use std::collections::BTreeMap;
+
 use burn::tensor::backend::Backend;
-use burn::tensor::{Bool, DType, Tensor, TensorData};
+use burn::tensor::{DType, Tensor, TensorData};
 
 use crate::config::TransformerConfig;
 use crate::kernels::{Kernels, Mask, Pairs, Rope};
@@ -66,7 +69,7 @@ pub struct Sequence<B: Backend> {
     captions: Vec<usize>,
     image_rope: Rope<B>,
     unified_rope: Rope<B>,
-    mask: Mask<B>,
+    mask: Mask,
 }
 
 impl<B: Backend> Sequence<B> {
@@ -91,6 +94,8 @@ pub struct ZImageTransformer2DModel<B: Kernels> {
     layers: Vec<ZImageTransformerBlock<B>>,
     noise_refiner: Vec<ZImageTransformerBlock<B>>,
     context_refiner: Vec<ZImageTransformerBlock<B>>,
+    /// That of each block of the noise refiner, then of each layer.
+    adaln_modulation: Linear<B>,
     all_x_embedder: Linear<B>,
     all_final_layer: FinalLayer<B>,
     t_embedder: TimestepEmbedder<B>,
@@ -114,17 +119,19 @@ impl<B: Kernels> ZImageTransformer2DModel<B> {
         let patch_dim = patch * patch * config.in_channels;
         // The key of an embedder names its patch: "{patch_size}-{f_patch_size}".
         let key = format!("{patch}-1");
-        let mut blocks = |stack: &str, count: usize, modulated: bool| {
-            (0..count)
-                .map(|i| {
-                    let name = format!("{stack}.{i}");
-                    ZImageTransformerBlock::load(weights, &name, config, modulated)
-                })
-                .collect::<Result<Vec<_>, _>>()
+        let names = |stack: &'static str, count| (0..count).map(move |i| format!("{stack}.{i}"));
+        let mut blocks = |stack, count| {
+            let load = |name: String| ZImageTransformerBlock::load(weights, &name, config);
+            names(stack, count).map(load).collect::<Result<Vec<_>, _>>()
         };
-        let noise_refiner = blocks("noise_refiner", config.n_refiner_layers, true)?;
-        let context_refiner = blocks("context_refiner", config.n_refiner_layers, false)?;
-        let layers = blocks("layers", config.n_layers, true)?;
+        let noise_refiner = blocks("noise_refiner", config.n_refiner_layers)?;
+        let context_refiner = blocks("context_refiner", config.n_refiner_layers)?;
+        let layers = blocks("layers", config.n_layers)?;
+        let modulated = names("noise_refiner", config.n_refiner_layers)
+            .chain(names("layers", config.n_layers))
+            .map(|block| (format!("{block}.adaLN_modulation.0"), 4 * dim));
+        let adaln_modulation =
+            Linear::load_fused(weights, config.modulation_dim(), modulated, true)?;
         let caption_norm =
             RmsNorm::load(weights, "cap_embedder.0", config.cap_feat_dim, config.norm_eps)?;
         let caption_linear =
@@ -133,6 +140,7 @@ impl<B: Kernels> ZImageTransformer2DModel<B> {
             layers,
             noise_refiner,
             context_refiner,
+            adaln_modulation,
             all_x_embedder: Linear::load(
                 weights,
                 &format!("all_x_embedder.{key}"),
@@ -207,7 +215,7 @@ impl<B: Kernels> ZImageTransformer2DModel<B> {
         Sequence {
             image_rope: self.rope_embedder.rope(&image, device),
             unified_rope: self.rope_embedder.rope(&unified, device),
-            mask: batch_mask(image.first().map_or(0, Vec::len), &captions, longest, device),
+            mask: batch_mask(pad(patches[0] * patches[1]), &captions),
             patches,
             captions,
         }
@@ -238,20 +246,36 @@ impl<B: Kernels> ZImageTransformer2DModel<B> {
         tap.see(|| "t_embedder".into(), &c);
         // The refiner and the layers have no use for each other's room, which is of other sizes.
         B::memory_cleanup(&device);
-        let x = self.refine_noise(latents, &c, sequence, tap);
+        let modulations = self.modulations(c.clone());
+        let (of_refiner, of_layers) = modulations.split_at(self.noise_refiner.len());
+        let x = self.refine_noise(latents, of_refiner, sequence, tap);
         let x = Tensor::cat(vec![x, fill_up(captions, &sequence.captions)], 1);
         B::memory_cleanup(&device);
-        let x = self.run_layers(x, &c, sequence, tap);
+        let x = self.run_layers(x, of_layers, sequence, tap);
         let x = self.all_final_layer.forward(x, c);
         tap.see(|| "final_layer".into(), &x);
         let [rows, columns] = sequence.patches;
         self.unpatchify(x.narrow(1, 0, rows * columns), sequence.patches).cast(DType::F32)
     }
 
+    /// Those of the noise refiner, then of the layers, at one time. The linear layer takes `c` as it is, without SiLU.
+    fn modulations(&self, c: Tensor<B, 2>) -> Vec<Modulation<B>> {
+        let (batch, dim) = (c.dims()[0], self.config.dim);
+        // Of each block come scale and gate of attention, then those of the feed-forward layer.
+        let pairs = 2 * self.adaln_modulation.parts.len();
+        let all = self.adaln_modulation.forward(c).reshape([batch, pairs, 2, dim]);
+        let all = all.swap_dims(0, 2).reshape([2 * pairs * batch, 1, dim]);
+        let scales = all.clone().narrow(0, 0, pairs * batch) + 1.0;
+        let gates = all.narrow(0, pairs * batch, pairs * batch).tanh();
+        let of = |all: &Tensor<B, 3>, pair: usize| all.clone().narrow(0, pair * batch, batch);
+        let block = |i| [of(&scales, i), of(&gates, i), of(&scales, i + 1), of(&gates, i + 1)];
+        (0..pairs).step_by(2).map(block).collect()
+    }
+
     fn refine_noise(
         &self,
         latents: Tensor<B, 4>,
-        c: &Tensor<B, 2>,
+        modulations: &[Modulation<B>],
         sequence: &Sequence<B>,
         tap: &mut Tap,
     ) -> Tensor<B, 3> {
@@ -266,7 +290,7 @@ impl<B: Kernels> ZImageTransformer2DModel<B> {
         let mut x = append_pad_tokens(x, &self.x_pad_token);
         for (i, block) in self.noise_refiner.iter().enumerate() {
             let rope = &sequence.image_rope;
-            x = block.forward(x, Some(c), rope, &Mask::None, &mut Tap::closed());
+            x = block.forward(x, Some(&modulations[i]), rope, &Mask::None, &mut Tap::closed());
             tap.see(|| format!("noise_refiner.{i}"), &x);
         }
         x
@@ -275,14 +299,20 @@ impl<B: Kernels> ZImageTransformer2DModel<B> {
     fn run_layers(
         &self,
         mut x: Tensor<B, 3>,
-        c: &Tensor<B, 2>,
+        modulations: &[Modulation<B>],
         sequence: &Sequence<B>,
         tap: &mut Tap,
     ) -> Tensor<B, 3> {
         let mut closed = Tap::closed();
         for (i, block) in self.layers.iter().enumerate() {
             let inner = if i == 0 { &mut *tap } else { &mut closed };
-            x = block.forward(x, Some(c), &sequence.unified_rope, &sequence.mask, inner);
+            x = block.forward(
+                x,
+                Some(&modulations[i]),
+                &sequence.unified_rope,
+                &sequence.mask,
+                inner,
+            );
             tap.see(|| format!("layers.{i}"), &x);
         }
         x
@@ -315,10 +345,11 @@ impl<B: Kernels> ZImageTransformer2DModel<B> {
     }
 
     /// Every layer that a LoRA may change.
-    pub(crate) fn linears(&mut self) -> Vec<&mut Linear<B>> {
+    pub(crate) fn linears(&mut self) -> impl Iterator<Item = &mut Linear<B>> {
         let stacks = [&mut self.noise_refiner, &mut self.context_refiner, &mut self.layers];
         let blocks = stacks.into_iter().flatten().flat_map(ZImageTransformerBlock::linears);
         let rest = [
+            &mut self.adaln_modulation,
             &mut self.all_x_embedder,
             &mut self.all_final_layer.linear,
             &mut self.all_final_layer.adaln_modulation_1,
@@ -326,7 +357,7 @@ impl<B: Kernels> ZImageTransformer2DModel<B> {
             &mut self.t_embedder.mlp_2,
             &mut self.cap_embedder.1,
         ];
-        blocks.chain(rest).collect()
+        blocks.chain(rest)
     }
 
     /// `layers.0` alone, for the benchmark.
@@ -336,7 +367,8 @@ impl<B: Kernels> ZImageTransformer2DModel<B> {
     /// - c: `[batch, min(dim, 256)]`
     pub fn block(&self, x: Tensor<B, 3>, c: &Tensor<B, 2>, sequence: &Sequence<B>) -> Tensor<B, 3> {
         let Sequence { unified_rope, mask, .. } = sequence;
-        self.layers[0].forward(x, Some(c), unified_rope, mask, &mut Tap::closed())
+        let modulation = &self.modulations(c.clone())[self.noise_refiner.len()];
+        self.layers[0].forward(x, Some(modulation), unified_rope, mask, &mut Tap::closed())
     }
 
     /// `all_final_layer` alone, for the parity check.
@@ -366,7 +398,8 @@ impl<B: Kernels> ZImageTransformer2DModel<B> {
     /// - output: `[tokens][head_dim / 2]` of (cosine, sine)
     #[must_use]
     pub fn rotary(&self, positions: &[[usize; 3]]) -> Vec<(f32, f32)> {
-        positions.iter().flat_map(|position| self.rope_embedder.angles(position)).collect()
+        let [cos, sin] = self.rope_embedder.angles(positions);
+        cos.into_iter().zip(sin).collect()
     }
 
     /// How many positions each axis knows: frames (captions count here), rows, columns.
@@ -423,21 +456,11 @@ fn fill_up<B: Backend>(captions: &[&RefinedCaption<B>], lengths: &[usize]) -> Te
 }
 
 /// Hides what fills up a batch, and only that: the pad tokens up to a multiple of 32 stay visible.
-fn batch_mask<B: Backend>(
-    image: usize,
-    captions: &[usize],
-    longest: usize,
-    device: &B::Device,
-) -> Mask<B> {
-    if captions.iter().all(|&length| length == longest) {
+fn batch_mask(image: usize, captions: &[usize]) -> Mask {
+    if captions.iter().all(|length| *length == captions[0]) {
         return Mask::None;
     }
-    let hidden: Vec<bool> = captions
-        .iter()
-        .flat_map(|&length| (0..image + longest).map(move |i| i >= image + length))
-        .collect();
-    let data = TensorData::new(hidden, [captions.len(), image + longest]);
-    Mask::Keys(Tensor::<B, 2, Bool>::from_data(data, device))
+    Mask::Lengths(captions.iter().map(|length| image + length).collect())
 }
 
 /// Shows rows as the reference embeds them: filled up to a multiple of 32 with copies of the last
@@ -517,21 +540,33 @@ impl RopeEmbedder {
         Self { theta: config.rope_theta, axes_dims: config.axes_dims.clone() }
     }
 
-    /// Cosine and sine for each pair of channels of one token: frame pairs, row pairs, column
+    /// Cosines and sines for each pair of channels of each token: frame pairs, row pairs, column
     /// pairs.
+    fn angles(&self, positions: &[[usize; 3]]) -> [Vec<f32>; 2] {
+        // Tokens share their places, and a card would wait while each computed its own.
+        let mut known = BTreeMap::new();
+        let [mut cos, mut sin] = [Vec::new(), Vec::new()];
+        for position in positions {
+            for (&place, &dim) in position.iter().zip(&self.axes_dims) {
+                let axis = known.entry([place, dim]).or_insert_with(|| self.axis(place, dim));
+                cos.extend_from_slice(&axis.0);
+                sin.extend_from_slice(&axis.1);
+            }
+        }
+        [cos, sin]
+    }
+
+    /// Those of a place on an axis of `dim` channels.
     ///
     /// The angle is computed in f64 and rounded to f32 before its cosine is taken, as in the
     /// reference.
-    fn angles(&self, position: &[usize; 3]) -> Vec<(f32, f32)> {
-        let mut angles = Vec::new();
-        for (&place, &dim) in position.iter().zip(&self.axes_dims) {
-            for k in 0..dim / 2 {
-                let frequency = libm::pow(self.theta, -((2 * k) as f64) / dim as f64);
-                let angle = f64::from((place as f64 * frequency) as f32);
-                angles.push((libm::cos(angle) as f32, libm::sin(angle) as f32));
-            }
-        }
-        angles
+    fn axis(&self, place: usize, dim: usize) -> (Vec<f32>, Vec<f32>) {
+        let pair = |k: usize| {
+            let frequency = libm::pow(self.theta, -((2 * k) as f64) / dim as f64);
+            let angle = f64::from((place as f64 * frequency) as f32);
+            (libm::cos(angle) as f32, libm::sin(angle) as f32)
+        };
+        (0..dim / 2).map(pair).unzip()
     }
 
     /// # Shapes
@@ -540,8 +575,7 @@ impl RopeEmbedder {
         let batch = positions.len();
         let tokens = positions.first().map_or(0, Vec::len);
         let half = self.axes_dims.iter().sum::<usize>() / 2;
-        let all = positions.iter().flatten().flat_map(|position| self.angles(position));
-        let (cos, sin): (Vec<f32>, Vec<f32>) = all.unzip();
+        let [cos, sin] = self.angles(&positions.concat());
         let tensor = |values| {
             let data = TensorData::new(values, [batch, tokens, half]);
             Tensor::<B, 3>::from_data(data, (device, DType::F32))
@@ -550,7 +584,10 @@ impl RopeEmbedder {
     }
 }
 
-/// One block; `adaLN_modulation` is absent in the context refiner.
+/// `1 + scale` and `tanh(gate)` of attention, then of the feed-forward layer; each `[batch, 1, dim]`.
+type Modulation<B> = [Tensor<B, 3>; 4];
+
+/// One block, without its `adaLN_modulation`.
 #[derive(Debug)]
 struct ZImageTransformerBlock<B: Kernels> {
     attention: Attention<B>,
@@ -559,7 +596,6 @@ struct ZImageTransformerBlock<B: Kernels> {
     attention_norm2: RmsNorm<B>,
     ffn_norm1: RmsNorm<B>,
     ffn_norm2: RmsNorm<B>,
-    adaln_modulation: Option<Linear<B>>,
 }
 
 impl<B: Kernels> ZImageTransformerBlock<B> {
@@ -567,7 +603,6 @@ impl<B: Kernels> ZImageTransformerBlock<B> {
         weights: &mut Weights<B>,
         name: &str,
         config: &TransformerConfig,
-        modulated: bool,
     ) -> Result<Self, WeightsError> {
         let dim = config.dim;
         let attention = Attention::load(weights, &format!("{name}.attention"), config)?;
@@ -577,25 +612,13 @@ impl<B: Kernels> ZImageTransformerBlock<B> {
         let (attention_norm1, attention_norm2) =
             (norm("attention_norm1")?, norm("attention_norm2")?);
         let (ffn_norm1, ffn_norm2) = (norm("ffn_norm1")?, norm("ffn_norm2")?);
-        let adaln = format!("{name}.adaLN_modulation.0");
-        let widths = [config.modulation_dim(), 4 * dim];
-        let adaln_modulation =
-            modulated.then(|| Linear::load(weights, &adaln, widths, true)).transpose()?;
-        Ok(Self {
-            attention,
-            feed_forward,
-            attention_norm1,
-            attention_norm2,
-            ffn_norm1,
-            ffn_norm2,
-            adaln_modulation,
-        })
+        Ok(Self { attention, feed_forward, attention_norm1, attention_norm2, ffn_norm1, ffn_norm2 })
     }
 
-    fn linears(&mut self) -> impl Iterator<Item = &mut Linear<B>> {
-        let Attention { to_q, to_k, to_v, to_out_0, .. } = &mut self.attention;
-        let FeedForward { w1, w2, w3 } = &mut self.feed_forward;
-        [to_q, to_k, to_v, to_out_0, w1, w2, w3].into_iter().chain(&mut self.adaln_modulation)
+    fn linears(&mut self) -> [&mut Linear<B>; 4] {
+        let Attention { to_qkv, to_out_0, .. } = &mut self.attention;
+        let FeedForward { w13, w2 } = &mut self.feed_forward;
+        [to_qkv, to_out_0, w13, w2]
     }
 
     /// x → `x + gate · norm2(attention(norm1(x) · scale))` → `x + gate ·
@@ -603,17 +626,17 @@ impl<B: Kernels> ZImageTransformerBlock<B> {
     ///
     /// # Shapes
     /// - x, output: `[batch, tokens, dim]`
-    /// - c: `[batch, min(dim, 256)]`; `None` for a block without modulation
+    /// - modulation: `None` in the context refiner
     fn forward(
         &self,
         x: Tensor<B, 3>,
-        c: Option<&Tensor<B, 2>>,
+        modulation: Option<&Modulation<B>>,
         rope: &Rope<B>,
-        mask: &Mask<B>,
+        mask: &Mask,
         tap: &mut Tap,
     ) -> Tensor<B, 3> {
         let [scale_msa, gate_msa, scale_mlp, gate_mlp] =
-            self.modulation(c).map(|all| all.map(Some)).unwrap_or_default();
+            modulation.map(|all| all.clone().map(Some)).unwrap_or_default();
         let y = self.attention_norm1.forward_modulated(x.clone(), scale_msa, None);
         let y = self.attention.forward(y, rope, mask);
         tap.see(|| "layers.0.attention".into(), &y);
@@ -623,29 +646,17 @@ impl<B: Kernels> ZImageTransformerBlock<B> {
         tap.see(|| "layers.0.feed_forward".into(), &y);
         self.ffn_norm2.forward_modulated(y, gate_mlp, Some(x))
     }
-
-    /// `1 + scale` and `tanh(gate)` of attention and of the feed-forward layer at one time, each `[batch, 1, dim]`.
-    ///
-    /// The linear layer takes `c` as it is, without SiLU.
-    fn modulation(&self, c: Option<&Tensor<B, 2>>) -> Option<[Tensor<B, 3>; 4]> {
-        let (linear, c) = (self.adaln_modulation.as_ref()?, c?);
-        let m: Tensor<B, 3> = linear.forward(c.clone()).unsqueeze_dim(1);
-        let chunks: [_; 4] = m.chunk(4, 2).try_into().expect("four chunks were asked for");
-        let [scale_msa, gate_msa, scale_mlp, gate_mlp] = chunks;
-        Some([scale_msa + 1.0, gate_msa.tanh(), scale_mlp + 1.0, gate_mlp.tanh()])
-    }
 }
 
 /// Multi-head attention with normalised queries and keys.
 #[derive(Debug)]
 struct Attention<B: Kernels> {
-    to_q: Linear<B>,
-    to_k: Linear<B>,
-    to_v: Linear<B>,
+    /// `to_q`, `to_k` and `to_v`.
+    to_qkv: Linear<B>,
     to_out_0: Linear<B>,
     norm_q: RmsNorm<B>,
     norm_k: RmsNorm<B>,
-    heads: usize,
+    head_dim: usize,
 }
 
 impl<B: Kernels> Attention<B> {
@@ -655,24 +666,19 @@ impl<B: Kernels> Attention<B> {
         config: &TransformerConfig,
     ) -> Result<Self, WeightsError> {
         let (dim, head_dim) = (config.dim, config.head_dim());
-        let mut linear =
-            |part: &str| Linear::load(weights, &format!("{name}.{part}"), [dim, dim], false);
-        let (to_q, to_k, to_v) = (linear("to_q")?, linear("to_k")?, linear("to_v")?);
-        let to_out_0 = linear("to_out.0")?;
+        let qkv = ["to_q", "to_k", "to_v"].map(|part| (format!("{name}.{part}"), dim));
+        let to_qkv = Linear::load_fused(weights, dim, qkv, false)?;
+        let to_out_0 = Linear::load(weights, &format!("{name}.to_out.0"), [dim, dim], false)?;
         let mut norm =
             |part: &str| RmsNorm::load(weights, &format!("{name}.{part}"), head_dim, QK_NORM_EPS);
         let (norm_q, norm_k) = (norm("norm_q")?, norm("norm_k")?);
-        Ok(Self { to_q, to_k, to_v, to_out_0, norm_q, norm_k, heads: config.n_heads })
+        Ok(Self { to_qkv, to_out_0, norm_q, norm_k, head_dim })
     }
 
     /// # Shapes
     /// - x, output: `[batch, tokens, dim]`
-    fn forward(&self, x: Tensor<B, 3>, rope: &Rope<B>, mask: &Mask<B>) -> Tensor<B, 3> {
-        let [batch, tokens, dim] = x.dims();
-        let split = |t: Tensor<B, 3>| t.reshape([batch, tokens, self.heads, dim / self.heads]);
-        let q = split(self.to_q.forward(x.clone()));
-        let k = split(self.to_k.forward(x.clone()));
-        let v = split(self.to_v.forward(x));
+    fn forward(&self, x: Tensor<B, 3>, rope: &Rope<B>, mask: &Mask) -> Tensor<B, 3> {
+        let [q, k, v] = self.to_qkv.forward_heads(x, self.head_dim);
         let q = self.norm_q.forward_rotated(q, rope, Pairs::Adjacent);
         let k = self.norm_k.forward_rotated(k, rope, Pairs::Adjacent);
         self.to_out_0.forward(B::attend(q, k, v, mask))
@@ -682,9 +688,9 @@ impl<B: Kernels> Attention<B> {
 /// The gated feed-forward layer.
 #[derive(Debug)]
 struct FeedForward<B: Kernels> {
-    w1: Linear<B>,
+    /// `w1` and `w3`.
+    w13: Linear<B>,
     w2: Linear<B>,
-    w3: Linear<B>,
 }
 
 impl<B: Kernels> FeedForward<B> {
@@ -694,18 +700,16 @@ impl<B: Kernels> FeedForward<B> {
         config: &TransformerConfig,
     ) -> Result<Self, WeightsError> {
         let (dim, inner) = (config.dim, config.feed_forward_dim());
-        let mut linear =
-            |part: &str, widths| Linear::load(weights, &format!("{name}.{part}"), widths, false);
+        let w13 = ["w1", "w3"].map(|part| (format!("{name}.{part}"), inner));
         Ok(Self {
-            w1: linear("w1", [dim, inner])?,
-            w2: linear("w2", [inner, dim])?,
-            w3: linear("w3", [dim, inner])?,
+            w13: Linear::load_fused(weights, dim, w13, false)?,
+            w2: Linear::load(weights, &format!("{name}.w2"), [inner, dim], false)?,
         })
     }
 
     /// x → `w2(silu(w1 x) · w3 x)`
     fn forward(&self, x: Tensor<B, 3>) -> Tensor<B, 3> {
-        self.w2.forward(B::swiglu(self.w1.forward(x.clone()), self.w3.forward(x)))
+        self.w2.forward(B::swiglu(self.w13.forward(x)))
     }
 }
 

@@ -224,6 +224,19 @@ pub struct Wanted {
     pub shape: Vec<usize>,
     /// Whether it is computed with; the text encoder's last layer is only looked at.
     pub is_used: bool,
+    /// Its place, where it is kept in one tensor with others.
+    pub stack: Option<Stack>,
+}
+
+/// Where a tensor lies among those that [`Weights::take_stacked`] hands out as one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Stack {
+    /// The name of the first of them.
+    name: String,
+    /// Values before this one's.
+    first: usize,
+    /// Values of them all.
+    count: usize,
 }
 
 /// Where a tensor lies.
@@ -296,9 +309,25 @@ impl<B: Backend> Weights<B> {
         precision: Precision,
         make: impl Fn(usize) -> Tensor<B, 1>,
     ) -> Self {
-        let used = wanted.iter().filter(|wanted| wanted.is_used);
-        let loaded = used.map(|one| (one.name.clone(), make(one.shape.iter().product()))).collect();
-        Self { precision, loaded, ..Self::imagined("made", device) }
+        let mut weights = Self { precision, ..Self::imagined("made", device) };
+        for one in wanted.iter().filter(|wanted| wanted.is_used) {
+            weights.keep(one, make(one.shape.iter().product()));
+        }
+        weights
+    }
+
+    /// Keeps a tensor until it is handed out.
+    ///
+    /// A part of a stack goes to its place at once: to join them later would leave holes in a card's memory.
+    fn keep(&mut self, wanted: &Wanted, values: Tensor<B, 1>) {
+        let Some(Stack { name, first, count }) = &wanted.stack else {
+            self.loaded.insert(wanted.name.clone(), values);
+            return;
+        };
+        let room = || Tensor::empty([*count], (&self.device, values.dtype()));
+        let stack = self.loaded.remove(name).unwrap_or_else(room);
+        let place = *first..first + values.dims()[0];
+        self.loaded.insert(name.clone(), stack.slice_assign(place, values));
     }
 
     /// The device that the tensors go to.
@@ -327,7 +356,7 @@ impl<B: Backend> Weights<B> {
     pub fn expect(&mut self, wanted: &[Wanted]) -> Result<(), WeightsError> {
         let Some(files) = &self.files else { return Ok(()) };
         let component = self.component;
-        for Wanted { name, shape, is_used } in wanted {
+        for Wanted { name, shape, is_used, .. } in wanted {
             let Some(entry) = self.entries.get(name) else {
                 if !is_used {
                     continue;
@@ -373,25 +402,45 @@ impl<B: Backend> Weights<B> {
         name: &str,
         shape: [usize; D],
     ) -> Result<Tensor<B, D>, WeightsError> {
+        self.take_stacked(&[(name.to_owned(), shape)])
+    }
+
+    /// Hands out tensors as one, behind each other along the first axis, in which alone they differ.
+    ///
+    /// # Errors
+    /// As [`Self::take`].
+    ///
+    /// # Panics
+    /// When none is named.
+    pub fn take_stacked<const D: usize>(
+        &mut self,
+        parts: &[(String, [usize; D])],
+    ) -> Result<Tensor<B, D>, WeightsError> {
+        let (name, mut shape) = parts[0].clone();
+        shape[0] = parts.iter().map(|(_, shape)| shape[0]).sum();
         if self.files.is_none() && self.loaded.is_empty() {
-            let wanted = Wanted { name: name.to_owned(), shape: shape.to_vec(), is_used: true };
-            self.layout.push(wanted);
+            let mut next = Stack { name, first: 0, count: shape.iter().product() };
+            for (name, shape) in parts.iter().cloned() {
+                let stack = (parts.len() > 1).then(|| next.clone());
+                next.first += shape.iter().product::<usize>();
+                self.layout.push(Wanted { name, shape: shape.to_vec(), is_used: true, stack });
+            }
             return Ok(Tensor::empty([0; D], (&self.device, self.precision.dtype())));
         }
         let missing = || WeightsError::Missing {
             component: self.component,
-            name: name.to_owned(),
+            name: name.clone(),
             expected: shape.to_vec(),
         };
-        let tensor = self.loaded.remove(name).ok_or_else(missing)?;
+        let tensor = self.loaded.remove(&name).ok_or_else(missing)?;
         Ok(tensor.reshape(shape))
     }
 
     /// Accepts a tensor that the checkpoint has and the computation never needs.
     pub fn pass_over(&mut self, name: &str, shape: &[usize]) {
         if self.files.is_none() {
-            let wanted = Wanted { name: name.to_owned(), shape: shape.to_vec(), is_used: false };
-            self.layout.push(wanted);
+            let (name, shape) = (name.to_owned(), shape.to_vec());
+            self.layout.push(Wanted { name, shape, is_used: false, stack: None });
         }
     }
 }

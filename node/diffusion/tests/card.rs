@@ -1,10 +1,17 @@
-//! The card's kernels beside the CPU's plain ones in F32: on a card, or on the simulated one. `make card` runs them.
+//! The card's kernels beside the CPU's plain ones in F32: on a card, or on the simulated one. `make card` runs them
+//! with NVIDIA's libraries and without.
+
+use std::cell::Cell;
 
 use atelier_diffusion::backend::Card;
+use atelier_diffusion::config::PipelineConfig;
 use atelier_diffusion::kernels::{ConvKind, Kernels, Mask, Pairs, Rope, Then, plain};
+use atelier_diffusion::layout::Layout;
 use atelier_diffusion::noise::{Purpose, normal};
-use atelier_diffusion::tap::values;
-use atelier_diffusion::{AnyPipeline, BackendChoice, Request};
+use atelier_diffusion::tap::{Tap, values};
+use atelier_diffusion::transformer::ZImageTransformer2DModel;
+use atelier_diffusion::weights::Weights;
+use atelier_diffusion::{AnyPipeline, BackendChoice, Precision, Request, synthetic};
 use burn::tensor::{DType, Tensor, TensorData};
 use burn_cuda::{Cuda, CudaDevice};
 use burn_flex::{Flex, FlexDevice};
@@ -31,6 +38,14 @@ fn exact<const D: usize>(x: Tensor<Flex, D>) -> Tensor<Flex, D> {
 
 fn sent<const D: usize>(x: &Tensor<Flex, D>) -> Tensor<Cuda, D> {
     Tensor::from_data(x.to_data(), (device(), DType::BF16))
+}
+
+/// As the heads of a fused product lie: with others before and behind them in each row.
+fn among_others(x: &Tensor<Flex, 4>) -> Tensor<Cuda, 4> {
+    let [batch, tokens, heads, head_dim] = x.dims();
+    let others = Tensor::full([batch, tokens, 2, head_dim], f32::NAN, &FlexDevice);
+    let all = Tensor::cat(vec![others.clone(), x.clone(), others], 2);
+    sent(&all.clone().flatten::<1>(0, 3)).reshape(all.dims()).narrow(2, 2, heads)
 }
 
 /// Each value is within so many roundings of itself and of a typical one.
@@ -63,6 +78,18 @@ fn the_card_lays_out_fragments_as_burn_expects() {
     }
 }
 
+/// Else the other tests would pass by the kernels that stand in for them.
+#[test]
+fn the_libraries_are_used_unless_they_are_named() {
+    let (kind, without) = (
+        &Card::first().expect("a card").kind,
+        std::env::var("ATELIER_CUDA_WITHOUT").unwrap_or_default(),
+    );
+    for library in ["cublas", "cudnn"] {
+        assert_eq!(kind.contains(library), !without.contains(library), "{kind}");
+    }
+}
+
 #[test]
 fn a_weight_of_several_pieces_arrives_whole() {
     let count = (4 << 20) + 1000;
@@ -74,8 +101,10 @@ fn a_weight_of_several_pieces_arrives_whole() {
 fn a_linear_layer_is_rounded_once() {
     for [rows, d_in, d_out] in [[1, 256, 96], [37, 3840, 64], [5, 3, 7]] {
         let (x, weight) = (random(1, [rows, d_in]), random(2, [d_out, d_in]));
-        let ours = Cuda::project(sent(&x), &Cuda::matrix(sent(&weight)));
-        assert_near(ours, x.matmul(weight.transpose()), 1.0);
+        for laid_out in [sent(&x), sent(&x.clone().transpose()).transpose()] {
+            let ours = Cuda::project(laid_out, &Cuda::matrix(sent(&weight)));
+            assert_near(ours, x.clone().matmul(weight.clone().transpose()), 1.0);
+        }
     }
 }
 
@@ -106,19 +135,25 @@ fn a_norm_takes_its_own_items_factor_and_its_residual() {
         let normal = plain::rms_norm(x.clone(), weight.clone(), 0.1);
         assert_near(Cuda::rms_norm(sent(&x), sent(&weight), 0.1), normal.clone(), 2.0);
         let [by, to] = [&factor, &residual].map(sent).map(Some);
-        let ours = Cuda::rms_norm_modulated(sent(&x), sent(&weight), 0.1, by, to);
-        assert_near(ours, residual + normal * factor, 4.0);
+        let ours = |by, to| Cuda::rms_norm_modulated(sent(&x), sent(&weight), 0.1, by, to);
+        assert_near(ours(by.clone(), None), normal.clone() * factor.clone(), 3.0);
+        assert_near(ours(None, to.clone()), residual.clone() + normal.clone(), 3.0);
+        assert_near(ours(by, to), residual + normal * factor, 4.0);
     }
 }
 
 #[test]
 fn heads_are_normalised_and_turned() {
-    for (pairs, batch, head_dim) in [(Pairs::Adjacent, 2, 128), (Pairs::Halves, 1, 10)] {
+    use Pairs::{Adjacent, Halves};
+    for (pairs, batch, head_dim) in
+        [(Adjacent, 2, 128), (Adjacent, 1, 10), (Halves, 2, 128), (Halves, 1, 10)]
+    {
         let (x, weight) = (random(1, [2, 5, 3, head_dim]), random(2, [head_dim]));
         let angles = random(3, [batch, 5, head_dim / 2]);
         let rope = Rope { cos: angles.clone().cos(), sin: angles.sin() };
         let [cos, sin] = [&rope.cos, &rope.sin].map(|x| Tensor::from_data(x.to_data(), device()));
-        let ours = Cuda::rms_norm_rotated(sent(&x), sent(&weight), 0.1, &Rope { cos, sin }, pairs);
+        let ours =
+            Cuda::rms_norm_rotated(among_others(&x), sent(&weight), 0.1, &Rope { cos, sin }, pairs);
         assert_near(ours, plain::rotate(plain::rms_norm(x, weight, 0.1), &rope, pairs), 3.0);
     }
 }
@@ -127,7 +162,11 @@ fn heads_are_normalised_and_turned() {
 fn the_activation_is_gated() {
     let (gate, up) = (random(1, [7, 200]) * 4.0, random(2, [7, 200]));
     assert_near(Cuda::silu(sent(&gate)), plain::silu(gate.clone()), 1.0);
-    assert_near(Cuda::swiglu(sent(&gate), sent(&up)), plain::silu(gate) * up, 2.0);
+    assert_near(
+        Cuda::swiglu(sent(&Tensor::cat(vec![gate.clone(), up.clone()], 1))),
+        plain::silu(gate) * up,
+        2.0,
+    );
 }
 
 #[test]
@@ -142,17 +181,14 @@ fn a_group_norm_far_from_zero_keeps_its_variance() {
 
 #[test]
 fn attention_has_wide_scores_and_values_beyond_f16() {
-    // Several blocks with a rest, less than one, and a head that is too wide for the registers.
-    for [tokens, heads, kv_heads, head_dim] in [[150, 4, 2, 128], [9, 2, 2, 16], [40, 1, 1, 512]] {
+    // Several blocks with a rest, less than one, a head that is too wide for the registers, and enough for cuDNN.
+    for [tokens, heads, kv_heads, head_dim] in
+        [[150, 4, 2, 128], [9, 2, 2, 16], [40, 1, 1, 512], [520, 2, 2, 128]]
+    {
         let [q, k, v] = [(1, heads, 4.0), (2, kv_heads, 1.0), (3, kv_heads, 131_072.0)]
             .map(|(seed, heads, size)| random(seed, [2, tokens, heads, head_dim]) * size);
-        // Of the first item the first half, which may be a whole block; of the second the last keys.
-        let marks = (0..2 * tokens).map(|key| key < tokens / 2 || key >= 2 * tokens - 3);
-        let marks = TensorData::new(marks.collect(), [2, tokens]);
-        let on_card = Mask::Keys(Tensor::from_data(marks.clone(), device()));
-        let keys = (on_card, Mask::Keys(Tensor::from_data(marks, &FlexDevice)));
-        for (on_card, mask) in [(Mask::None, Mask::None), (Mask::Causal, Mask::Causal), keys] {
-            let ours = Cuda::attend(sent(&q), sent(&k), sent(&v), &on_card);
+        for mask in [Mask::None, Mask::Causal, Mask::Lengths(vec![tokens / 2, tokens - 3])] {
+            let ours = Cuda::attend(sent(&q), sent(&k), among_others(&v), &mask);
             assert_near(ours, plain::attend(q.clone(), k.clone(), v.clone(), &mask), 2.0);
         }
     }
@@ -164,6 +200,43 @@ fn a_key_that_is_no_number_stays_one_through_attention() {
     let k = x.clone().slice_fill([0..1, 4..5, 0..1, 0..1], f32::NAN);
     let ours = Cuda::attend(sent(&x), sent(&k), sent(&x), &Mask::None);
     assert!(values(ours).iter().all(|value| value.is_nan()));
+}
+
+/// The toy's rows are so short that burn copies the parts of a fused product; the real model's stay views.
+#[test]
+fn a_transformer_with_heads_of_the_real_width_is_that_of_the_cpu() {
+    fn velocity<B: Kernels>(
+        config: &PipelineConfig,
+        device: &B::Device,
+        precision: Precision,
+    ) -> Vec<f32> {
+        let made = |x: Tensor<Flex, 1>| Tensor::from_data(x.to_data(), (device, precision.dtype()));
+        let seed = Cell::new(0);
+        let mut weights =
+            Weights::<B>::made(&Layout::of(config).transformer, device, precision, |count| {
+                let values = random(seed.replace(seed.get() + 1), [count]);
+                made(if count <= 256 { values } else { values / 16.0 })
+            });
+        let model = ZImageTransformer2DModel::load(&mut weights, &config.transformer)
+            .expect("all were made");
+        let (tap, width) = (&mut Tap::closed(), config.transformer.cap_feat_dim);
+        let captions = [5, 40].map(|tokens| {
+            model.embed_caption(made(random(1, [tokens * width])).reshape([tokens, width]), tap)
+        });
+        let sequence = model.sequence([6, 10], &captions.each_ref(), device);
+        let latents = made(random(2, [2 * 16 * 6 * 10])).reshape([2, 16, 6, 10]);
+        values(model.forward(latents, &[0.1, 0.7], &captions.each_ref(), &sequence, tap))
+    }
+    let narrow = ["dim=256", "n_heads=2", "n_kv_heads=2", "n_layers=1", "n_refiner_layers=1"];
+    let settings = narrow.map(|set| format!("transformer.{set}").parse().expect("a setting"));
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let config = synthetic::write_configs(folder.path(), &settings).expect("a configuration");
+    let ours = velocity::<Cuda>(&config, device(), Precision::Bf16);
+    let expected = velocity::<Flex>(&config, &FlexDevice, Precision::F32);
+    let apart: f32 = ours.iter().zip(&expected).map(|(a, b)| (a - b).abs()).sum();
+    let share = apart / expected.iter().map(|value| value.abs()).sum::<f32>();
+    println!("the card's velocity is {share:.4} of the CPU's away from it");
+    assert!(share < 8.0 * ROUNDING);
 }
 
 #[test]

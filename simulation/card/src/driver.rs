@@ -1,10 +1,13 @@
-//! The calls of `libcuda.so` that the engine makes. Everything happens at once, so streams and events mean nothing.
+//! The calls of `libcuda.so` that the engine makes. Everything happens at once, so events mean nothing, and all must
+//! happen in one stream.
 //!
 //! Pointers are believed to be what the driver's own documentation asks for. A panic cannot leave these functions, and so
 //! ends the process.
 
 use std::collections::BTreeMap;
 use std::ffi::{CStr, c_char};
+use std::fs::File;
+use std::io::Write;
 use std::mem::MaybeUninit;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::slice::{from_raw_parts, from_raw_parts_mut};
@@ -24,7 +27,7 @@ const SHARED_BYTES_MAX: usize = 99 * 1024;
 const HELD_BYTES_MAX: usize = 256 << 20;
 
 /// Where a call writes its answer.
-type Out<'a, T> = &'a mut MaybeUninit<T>;
+pub(crate) type Out<'a, T> = &'a mut MaybeUninit<T>;
 
 #[derive(Default)]
 struct Card {
@@ -34,6 +37,10 @@ struct Card {
     /// The host's pinned memory, by its address.
     pinned: BTreeMap<usize, Vec<u128>>,
     kernels: Vec<Kernel>,
+    /// Streams that were made.
+    streams: usize,
+    /// That of the first launch.
+    stream: Option<usize>,
     /// Since more than [`HELD_BYTES_MAX`] were taken.
     only_counts: bool,
 }
@@ -75,9 +82,26 @@ fn free_bytes() -> usize {
     total_bytes() - card().taken.values().sum::<usize>()
 }
 
-fn answer<T>(out: Out<T>, value: T) -> u32 {
+pub(crate) fn answer<T>(out: Out<T>, value: T) -> u32 {
     out.write(value);
     SUCCESS
+}
+
+/// Runs what a library launches.
+pub(crate) fn in_stream(stream: usize, kernel: impl FnOnce(&mut Memory)) -> u32 {
+    let mut card = card();
+    card.follow(stream);
+    if !card.only_counts {
+        kernel(&mut card.memory);
+    }
+    SUCCESS
+}
+
+impl Card {
+    fn follow(&mut self, stream: usize) {
+        let first = *self.stream.get_or_insert(stream);
+        assert_eq!(stream, first, "on a card, kernels of two streams would run at the same time");
+    }
 }
 
 /// Calls that do nothing but write a value, if any, to their first argument.
@@ -99,15 +123,25 @@ answers! {
     cuEventRecord;
     cuEventSynchronize;
     cuFuncSetAttribute;
+    cuMemPoolSetAttribute;
+    cuMemPoolTrimTo;
     cuStreamWaitEvent;
     cuCtxGetCurrent -> usize = 1;
     cuDeviceGet -> i32 = 0;
     cuDeviceGetCount -> i32 = 1;
+    cuDeviceGetDefaultMemPool -> usize = 1;
+    cuDeviceGetUuid_v2 -> [u8; 16] = [0; 16];
     cuDeviceGetName -> [u8; 15] = *b"Simulated card\0";
     cuDevicePrimaryCtxRetain -> usize = 1;
     cuDeviceTotalMem_v2 -> usize = total_bytes();
     cuEventCreate -> usize = 1;
-    cuStreamCreate -> usize = 1;
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn cuStreamCreate(stream: Out<usize>) -> u32 {
+    let streams = &mut card().streams;
+    *streams += 1;
+    answer(stream, *streams << 12)
 }
 
 #[unsafe(no_mangle)]
@@ -227,7 +261,12 @@ unsafe extern "C" fn cuModuleLoadData(module: Out<usize>, ptx: *const c_char) ->
     // SAFETY: PTX is a text that ends with a zero.
     let ptx = unsafe { CStr::from_ptr(ptx) }.to_string_lossy();
     let kernels = &mut card().kernels;
-    kernels.push(Kernel::new(&ptx));
+    let kernel = Kernel::new(&ptx);
+    if let Some(path) = std::env::var_os("CARD_KERNELS") {
+        let list = File::options().append(true).create(true).open(path);
+        list.and_then(|mut list| writeln!(list, "{}", kernel.name)).expect("a file for the names");
+    }
+    kernels.push(kernel);
     answer(module, kernels.len())
 }
 
@@ -246,7 +285,7 @@ unsafe extern "C" fn cuLaunchKernel(
     block_y: u32,
     block_z: u32,
     shared_bytes: u32,
-    _stream: usize,
+    stream: usize,
     arguments: *const *const u8,
 ) -> u32 {
     let grid = [grid_x, grid_y, grid_z].map(|count| count as usize);
@@ -255,6 +294,7 @@ unsafe extern "C" fn cuLaunchKernel(
         && (1..=THREADS_MAX).contains(&block.iter().product())
         && shared_bytes as usize <= SHARED_BYTES_MAX;
     assert!(fits, "no card runs {grid:?} blocks of {block:?} threads with {shared_bytes} bytes");
+    card().follow(stream);
     let Card { memory, kernels, only_counts, .. } = &mut *card();
     let kernel = &kernels[function - 1];
     memory.shared.resize(shared_bytes as usize, UNWRITTEN);

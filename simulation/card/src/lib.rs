@@ -10,16 +10,22 @@
 //! compute and how much memory is asked for. It tells nothing of time, of the last bits of tensor cores and approximate
 //! functions, or of races other than those that show when warps run one after another.
 //!
+//! It takes the places of `libcublas.so` and `libcudnn.so` too, whose kernels are not PTX, and computes what their manuals
+//! say. That tells whether they are given the right sizes, strides, addresses and stream, and nothing of the libraries.
+//!
 //! It is strict: new memory holds NaN, and an access that is misaligned or outside an allocation, a launch beyond the
 //! limits of a card and an instruction that it does not know all end the process with a message.
 //!
 //! A model of full size is too much for it: then launches are judged and not run, and memory is only counted.
 //! `CARD_GIB` is its memory, 24 unless told, and `CARD_CAPABILITY` its generation, 90 unless told.
+//! `CARD_KERNELS` names a file that gets a line for each kernel that is loaded.
 //!
-//! Source: NVIDIA, *Parallel Thread Execution ISA* and *CUDA Driver API*.
+//! Source: NVIDIA, *Parallel Thread Execution ISA*, *CUDA Driver API*, *cuBLAS* and *cuDNN Backend API*.
 
 mod arithmetic;
 mod collective;
+mod cublas;
+mod cudnn;
 mod driver;
 mod kernel;
 mod memory;

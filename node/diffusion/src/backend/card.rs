@@ -1,16 +1,24 @@
 //! The first NVIDIA card that this process may use, asked through its driver.
 
-use std::panic::catch_unwind;
-use std::sync::{Arc, LazyLock};
+use std::panic::{self, catch_unwind};
+use std::sync::{Arc, LazyLock, OnceLock};
+use std::{process, thread};
 
 use burn::tensor::{DType, Tensor};
 use burn_cuda::{Cuda, CudaDevice};
+use cubecl::Runtime;
+use cubecl::config::cache::CacheConfig;
 use cubecl::config::memory::PersistentMemory;
 use cubecl::config::{CubeClRuntimeConfig, RuntimeConfig};
+use cubecl::cuda::CudaRuntime;
+use cudarc::driver::result::{device, mem_pool};
+use cudarc::driver::sys::CUmemPool_attribute::CU_MEMPOOL_ATTR_RELEASE_THRESHOLD;
 use cudarc::driver::{CudaContext, DriverError};
 use cudarc::{driver, nvrtc};
 
+use super::kernel_cache::KernelCache;
 use crate::kernels::Kernels;
+use crate::kernels::cuda::libraries;
 use crate::plan::RUNTIME_BYTES;
 use crate::tap::values;
 
@@ -19,6 +27,8 @@ const CAPABILITY_MIN: (i32, i32) = (8, 0);
 /// What other programs have is counted in such steps, so that the determinism class seldom changes with it.
 const OTHERS_BYTES_STEP: u64 = 512 << 20;
 
+static CACHE: OnceLock<KernelCache> = OnceLock::new();
+
 /// A card that has computed something right.
 #[derive(Debug)]
 pub struct Card {
@@ -26,7 +36,7 @@ pub struct Card {
     pub device: CudaDevice,
     /// As its driver calls it.
     pub name: String,
-    /// Its name and the versions of what compiles its kernels: another one may give other bits.
+    /// Its name and the versions of what compiles its kernels and of the libraries that are used: another one may give other bits.
     pub kind: String,
     /// Its memory, but for what other programs had when it was opened.
     pub memory_bytes: u64,
@@ -34,21 +44,30 @@ pub struct Card {
 }
 
 impl Card {
-    /// Opens it, once; before any tensor is made on it.
+    /// Opens it, once; before any tensor is made on it. From then on a kernel that cannot be started ends the process.
     ///
     /// # Errors
     /// What is missing or does not work, and what to do.
     pub fn first() -> Result<&'static Self, String> {
         static FIRST: LazyLock<Result<Card, String>> = LazyLock::new(|| {
-            let opened = catch_unwind(Card::open);
-            opened.unwrap_or_else(|_| Err("CUDA cannot be used; see the message above".into()))
+            catch_unwind(Card::open).unwrap_or_else(|_| {
+                CACHE.get().inspect(|cache| cache.distrust());
+                Err("CUDA cannot be used; see the message above".into())
+            })
         });
         FIRST.as_ref().map_err(String::clone)
     }
 
-    /// Bytes of its memory that nobody has now; none where the driver does not say.
+    /// Bytes of its memory that nobody has now, once what is kept for later tensors was given back; none where the driver does not say.
     #[must_use]
     pub fn free_bytes(&self) -> Option<u64> {
+        self.context.bind_to_thread().ok()?;
+        // SAFETY: the device is that of the context, and only what no tensor has is given back.
+        // A card without a pool has nothing to give.
+        let _ = unsafe {
+            device::get_default_mem_pool(self.context.cu_device())
+                .and_then(|pool| mem_pool::trim_to(pool, 0))
+        };
         self.context.mem_get_info().ok().map(|(free, _)| free as u64)
     }
 
@@ -67,13 +86,18 @@ impl Card {
             ));
         }
         let kind = format!("{name}-driver-{}-nvrtc-{}", driver_version(), compiler_version()?);
-        configure();
+        let uuid =
+            context.uuid().map_err(refused)?.bytes.map(|byte| format!("{byte:02x}")).concat();
+        configure(KernelCache::of_user(&uuid, &kind).map(|cache| CACHE.get_or_init(|| cache)));
+        keep_freed_memory(&context);
         let device = CudaDevice::default();
         let ones = Tensor::<Cuda, 2>::ones([16, 16], (&device, DType::BF16));
         let sum = values(Cuda::project(ones.clone(), &Cuda::matrix(ones)))[0];
         if sum != 16.0 {
             return Err(format!("{name} sums 16 ones to {sum}; check the card and its driver"));
         }
+        let kind = kind + &libraries::open(&device)?;
+        end_where_cubecl_panics(&device)?;
         let (free, total) = context.mem_get_info().map_err(refused)?;
         let of_others = ((total - free) as u64).saturating_sub(RUNTIME_BYTES);
         let memory_bytes =
@@ -82,15 +106,51 @@ impl Card {
     }
 }
 
-/// Makes CubeCL take what the memory plan has counted.
+/// Makes CubeCL keep its kernels, and take what the memory plan has counted.
 ///
 /// By itself it takes pages of up to a quarter of the card, for each thread anew. This way a tensor takes its own size, and
 /// leaves that room to the next one of the size, until `memory_cleanup` gives it back.
-fn configure() {
+fn configure(cache: Option<&KernelCache>) {
     let mut config = CubeClRuntimeConfig::default().override_from_env();
     config.streaming.max_streams = 1;
     config.memory.persistent_memory = PersistentMemory::Enforced;
+    config.compilation.cache = cache.map(|cache| CacheConfig::File(cache.kernels()));
     CubeClRuntimeConfig::set(config);
+}
+
+/// By itself the driver gives what was freed back to the system at each wait, and would map gigabytes anew for each picture.
+fn keep_freed_memory(context: &CudaContext) {
+    let mut bytes = u64::MAX;
+    // SAFETY: the device is that of the context, and this attribute is a `u64`.
+    let kept = unsafe {
+        device::get_default_mem_pool(context.cu_device()).and_then(|pool| {
+            mem_pool::set_attribute(
+                pool,
+                CU_MEMPOOL_ATTR_RELEASE_THRESHOLD,
+                (&raw mut bytes).cast(),
+            )
+        })
+    };
+    if let Err(error) = kept {
+        tracing::warn!(?error, "the card has no pool of memory, which costs time");
+    }
+}
+
+/// CubeCL catches a panic on its own thread and goes on without that kernel: what the memory held would pass for its result.
+fn end_where_cubecl_panics(device: &CudaDevice) -> Result<(), String> {
+    let runner = CudaRuntime::client(device)
+        .exclusive(|| thread::current().id())
+        .map_err(|error| error.to_string())?;
+    let report = panic::take_hook();
+    panic::set_hook(Box::new(move |panic| {
+        report(panic);
+        // A damaged kernel shows as a panic too, on any thread.
+        CACHE.get().inspect(|cache| cache.distrust());
+        if thread::current().id() == runner {
+            process::abort();
+        }
+    }));
+    Ok(())
 }
 
 /// That of NVRTC, which compiles the kernels when they are first run.

@@ -2,16 +2,26 @@
 //!
 //! Which kernel runs follows from shapes and types alone, so that the same request gives the same bytes. That rules out
 //! burn's autotuning, and what burn does without it is of no use here: attention keeps all its scores, in BF16, and a
-//! convolution sums in BF16. So products and convolutions name burn's kernels for tensor cores, and the rest is ours,
-//! in CubeCL: one pass each, rounded where the reference rounds.
+//! convolution sums in BF16.
+//!
+//! | | where NVIDIA's [`libraries`] are | else |
+//! |---|---|---|
+//! | products | [`cublas`] | burn's kernel for tensor cores |
+//! | convolutions | [`cudnn`] | the same |
+//! | attention | [`cudnn`] | ours, in CubeCL |
+//! | what lies between | ours: one pass each, rounded where the reference rounds | |
 //!
 //! Pictures lie with their channels last, as convolutions want them, behind a view that has them second. F32 is for the
 //! parity check: it stays off the tensor cores, which would cut it to TF32.
 
 mod attention;
+mod cublas;
+mod cudnn;
 mod group_norm;
+pub(crate) mod libraries;
 mod rows;
 
+use burn::tensor::ops::ConvOptions;
 use burn::tensor::{DType, Shape, Tensor, TensorData, TensorPrimitive};
 use burn_cubecl::kernel::conv::{ConvStrategy, conv_forward};
 use burn_cubecl::kernel::into_contiguous;
@@ -24,7 +34,7 @@ use cubek::matmul::definition::{MatmulElems, MatmulGlobalElems};
 use cubek::matmul::launch::{Strategy, launch_ref};
 use cubek::std::InputBinding;
 
-use super::{ConvKind, Kernels, Mask, Pairs, Rope, Then, plain};
+use super::{ConvKind, Kernels, Mask, Pairs, Rope, Then, pitch, plain};
 
 /// Threads of a warp.
 const LANES: usize = 32;
@@ -75,13 +85,10 @@ impl Kernels for Cuda {
         bias: Tensor<Self, 1>,
         kind: ConvKind,
     ) -> Tensor<Self, 4> {
-        let strategy = match x.dtype() {
-            DType::F32 => ConvStrategy::Direct,
-            _ => ConvStrategy::ImplicitGemm,
-        };
         let (x, options) = plain::resampled(x, kind);
-        let output = conv_forward(raw(x), raw(weight), Some(raw(bias)), options, strategy);
-        tensor(output.expect("a card that was accepted has tensor cores for BF16"))
+        libraries::cudnn()
+            .and_then(|cudnn| cudnn.convolve([&x, &weight], &bias, &options))
+            .unwrap_or_else(|| convolve_by_burn([x, weight], bias, options))
     }
 
     fn add_pictures(x: Tensor<Self, 4>, y: Tensor<Self, 4>) -> Tensor<Self, 4> {
@@ -120,17 +127,17 @@ impl Kernels for Cuda {
         q: Tensor<Self, 4>,
         k: Tensor<Self, 4>,
         v: Tensor<Self, 4>,
-        mask: &Mask<Self>,
+        mask: &Mask,
     ) -> Tensor<Self, 3> {
         attention::attend([q, k, v], mask).flatten(2, 3)
     }
 
     fn silu<const D: usize>(x: Tensor<Self, D>) -> Tensor<Self, D> {
-        rows::swiglu(x, None)
+        rows::silu(x, false)
     }
 
-    fn swiglu<const D: usize>(gate: Tensor<Self, D>, up: Tensor<Self, D>) -> Tensor<Self, D> {
-        rows::swiglu(gate, Some(up))
+    fn swiglu<const D: usize>(x: Tensor<Self, D>) -> Tensor<Self, D> {
+        rows::silu(x, true)
     }
 
     fn group_norm(
@@ -154,8 +161,31 @@ fn sent(data: TensorData, device: &CudaDevice) -> Tensor<Cuda, 1> {
     tensor(values)
 }
 
+fn convolve_by_burn(
+    [x, weight]: [Tensor<Cuda, 4>; 2],
+    bias: Tensor<Cuda, 1>,
+    options: ConvOptions<2>,
+) -> Tensor<Cuda, 4> {
+    let strategy = match x.dtype() {
+        DType::F32 => ConvStrategy::Direct,
+        _ => ConvStrategy::ImplicitGemm,
+    };
+    let output = conv_forward(raw(x), raw(weight), Some(raw(bias)), options, strategy);
+    tensor(output.expect("a card that was accepted has tensor cores for BF16"))
+}
+
 /// `left · right` over the last two axes, summed in F32.
 fn product<const D: usize>(
+    left: Tensor<Cuda, D>,
+    right: Tensor<Cuda, D>,
+    dtype: DType,
+) -> Tensor<Cuda, D> {
+    libraries::cublas()
+        .and_then(|cublas| cublas.product(&left, &right, dtype))
+        .unwrap_or_else(|| product_by_burn(left, right, dtype))
+}
+
+fn product_by_burn<const D: usize>(
     left: Tensor<Cuda, D>,
     right: Tensor<Cuda, D>,
     dtype: DType,
@@ -186,6 +216,35 @@ fn tensor<const D: usize>(x: Raw) -> Tensor<Cuda, D> {
 /// Its values in order and without gaps, as a kernel's argument; copied only where they do not lie so.
 fn array<const D: usize>(x: Tensor<Cuda, D>) -> ArrayArg<CudaRuntime> {
     into_contiguous(raw(x)).into_array_arg()
+}
+
+/// The heads of all tokens, left where they are when they are some columns of a wider matrix.
+struct Heads {
+    held: Raw,
+    /// Values from one token to the next: `heads * head_dim`, or more and whole vectors of sixteen bytes.
+    pitch: usize,
+}
+
+impl Heads {
+    /// # Shapes
+    /// - x: `[batch, tokens, heads, head_dim]`
+    fn of(x: Tensor<Cuda, 4>) -> Self {
+        let (dims, held) = (x.dims(), raw(x));
+        let width = dims[2] * dims[3];
+        let is_aligned = |pitch: &usize| (pitch * held.dtype.size()).is_multiple_of(16);
+        match pitch(&dims, held.meta.strides(), width).filter(is_aligned) {
+            Some(pitch) => Self { held, pitch },
+            None => Self { held: into_contiguous(held), pitch: width },
+        }
+    }
+
+    /// All from its first value to its last, the gaps too.
+    fn array(&self) -> ArrayArg<CudaRuntime> {
+        let Raw { handle, dtype, .. } = self.held.clone();
+        let length = handle.size_in_used() as usize / dtype.size();
+        // SAFETY: the length is what the handle has.
+        unsafe { ArrayArg::from_raw_parts(handle, length) }
+    }
 }
 
 /// Room without gaps, on the card of another tensor.

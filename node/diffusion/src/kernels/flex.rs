@@ -16,15 +16,17 @@ mod panels;
 mod product;
 mod winograd;
 
+use std::array::from_fn;
+
 use burn::tensor::{Bytes, DType, Shape, Tensor, TensorPrimitive};
 use burn_flex::{Flex, FlexTensor, Layout};
 use pulp::Arch;
 use rayon::prelude::*;
 
-use self::attention::Hidden;
 use self::convolution::Convolution;
 use self::panels::Panels;
-use super::{ConvKind, Kernels, Mask, Pairs, Rope, Then, plain};
+use self::product::Rows;
+use super::{ConvKind, Kernels, Mask, Pairs, Rope, Then, pitch, plain};
 
 /// Values that one task works on; fixed, so that nothing depends on the number of threads.
 const TASK_VALUES: usize = 1 << 14;
@@ -102,28 +104,27 @@ impl Kernels for Flex {
             x,
             dim,
             #[inline(always)]
-            |_, row, out| {
-                let square = sum(row, |v| v * v) / dim as f64;
-                let factor = (1.0 / (square + eps).sqrt()) as f32;
-                for ((y, x), w) in out.iter_mut().zip(row).zip(weight) {
-                    *y = x * factor * w;
-                }
-            },
+            |_, row, out| rms_norm(row, weight, eps, out),
         )
     }
 
-    fn rotate(x: Tensor<Self, 4>, rope: &Rope<Self>, pairs: Pairs) -> Tensor<Self, 4> {
+    fn rms_norm_rotated(
+        x: Tensor<Self, 4>,
+        weight: Tensor<Self, 1>,
+        eps: f64,
+        rope: &Rope<Self>,
+        pairs: Pairs,
+    ) -> Tensor<Self, 4> {
         if x.dtype() != DType::F32 {
-            return plain::rotate(x, rope, pairs);
+            return plain::rotate(plain::rms_norm(x, weight, eps), rope, pairs);
         }
-        let dims = x.dims();
-        let [_, tokens, heads, head_dim] = dims;
+        let [batch, tokens, heads, head_dim] = x.dims();
         let half = head_dim / 2;
-        let (cos, sin) = (Values::of(rope.cos.clone()), Values::of(rope.sin.clone()));
-        let (cos, sin) = (cos.slice(), sin.slice());
+        let held = [Values::of(weight), Values::of(rope.cos.clone()), Values::of(rope.sin.clone())];
+        let [weight, cos, sin] = held.each_ref().map(Values::slice);
         // The angles of one item serve a whole batch.
         let rows = cos.len() / half;
-        debug_assert!(rows == tokens || rows == dims[0] * tokens);
+        debug_assert!(rows == tokens || rows == batch * tokens);
         map_rows(
             x,
             heads * head_dim,
@@ -132,7 +133,8 @@ impl Kernels for Flex {
                 let at = token % rows * half;
                 let (cos, sin) = (&cos[at..at + half], &sin[at..at + half]);
                 for (row, out) in row.chunks_exact(head_dim).zip(out.chunks_exact_mut(head_dim)) {
-                    turn(row, cos, sin, pairs, out);
+                    rms_norm(row, weight, eps, out);
+                    turn(out, cos, sin, pairs);
                 }
             },
         )
@@ -142,27 +144,25 @@ impl Kernels for Flex {
         q: Tensor<Self, 4>,
         k: Tensor<Self, 4>,
         v: Tensor<Self, 4>,
-        mask: &Mask<Self>,
+        mask: &Mask,
     ) -> Tensor<Self, 3> {
         if q.dtype() != DType::F32 {
             return plain::attend(q, k, v, mask);
         }
         let [batch, tokens, heads, head_dim] = q.dims();
         let [_, keys, kv_heads, _] = k.dims();
-        let inputs = [q, k, v].map(Values::of);
-        let marks: Vec<bool> = match mask {
-            Mask::Keys(marks) => marks.to_data().iter().collect(),
-            Mask::None | Mask::Causal => Vec::new(),
-        };
+        let q = Columns::of(q, heads * head_dim);
+        let [k, v] = [k, v].map(|x| Columns::of(x, kv_heads * head_dim));
         let mut output = vec![0.0; batch * tokens * heads * head_dim];
         for (item, output) in output.chunks_mut(tokens * heads * head_dim).enumerate() {
-            let hidden = match mask {
-                Mask::None => Hidden::None,
-                Mask::Causal => Hidden::Later,
-                Mask::Keys(_) => Hidden::Marked(&marks[item * keys..][..keys]),
-            };
-            let inputs = inputs.each_ref().map(|input| input.item(item));
-            attention::attend(inputs, [heads, kv_heads, head_dim], hidden, output);
+            let [k, v] = [&k, &v].map(|x| x.rows(item * keys, mask.length(item, keys)));
+            let inputs = [q.rows(item * tokens, tokens), k, v];
+            attention::attend(
+                inputs,
+                [heads, kv_heads, head_dim],
+                matches!(mask, Mask::Causal),
+                output,
+            );
         }
         tensor(output, [batch, tokens, heads * head_dim].into())
     }
@@ -183,18 +183,18 @@ impl Kernels for Flex {
         )
     }
 
-    fn swiglu<const D: usize>(gate: Tensor<Self, D>, up: Tensor<Self, D>) -> Tensor<Self, D> {
-        if gate.dtype() != DType::F32 {
-            return plain::silu(gate) * up;
+    fn swiglu<const D: usize>(x: Tensor<Self, D>) -> Tensor<Self, D> {
+        if x.dtype() != DType::F32 {
+            return plain::swiglu(x);
         }
-        let up = Values::of(up);
-        let up = up.slice();
+        let dim = x.dims()[D - 1] / 2;
+        let up = Columns::of(x.clone().narrow(D - 1, dim, dim), dim);
         map_rows(
-            gate,
-            TASK_VALUES,
+            x.narrow(D - 1, 0, dim),
+            dim,
             #[inline(always)]
-            |piece, gate, out| {
-                for ((y, gate), up) in out.iter_mut().zip(gate).zip(&up[piece * TASK_VALUES..]) {
+            |row, gate, out| {
+                for ((y, gate), up) in out.iter_mut().zip(gate).zip(up.rows(row, 1).values) {
                     *y = silu(*gate) * up;
                 }
             },
@@ -227,21 +227,30 @@ impl Kernels for Flex {
     }
 }
 
+/// Normalises one row.
+#[inline(always)]
+fn rms_norm(x: &[f32], weight: &[f32], eps: f64, out: &mut [f32]) {
+    let square = sum(x, |v| v * v) / x.len() as f64;
+    let factor = (1.0 / (square + eps).sqrt()) as f32;
+    for ((y, x), w) in out.iter_mut().zip(x).zip(weight) {
+        *y = x * factor * w;
+    }
+}
+
 /// Turns the pairs of one head.
 #[inline(always)]
-fn turn(x: &[f32], cos: &[f32], sin: &[f32], pairs: Pairs, out: &mut [f32]) {
+fn turn(x: &mut [f32], cos: &[f32], sin: &[f32], pairs: Pairs) {
     let turned = |[a, b]: [f32; 2], j: usize| [a * cos[j] - b * sin[j], a * sin[j] + b * cos[j]];
     let half = cos.len();
     match pairs {
         Pairs::Adjacent => {
-            let (x, out) = (&x.as_chunks().0[..half], &mut out.as_chunks_mut().0[..half]);
-            for j in 0..half {
-                out[j] = turned(x[j], j);
+            for (j, pair) in x.as_chunks_mut().0[..half].iter_mut().enumerate() {
+                *pair = turned(*pair, j);
             }
         }
         Pairs::Halves => {
             for j in 0..half {
-                [out[j], out[j + half]] = turned([x[j], x[j + half]], j);
+                [x[j], x[j + half]] = turned([x[j], x[j + half]], j);
             }
         }
     }
@@ -264,25 +273,39 @@ fn normalise(x: &[f32], [weight, bias]: [&[f32]; 2], eps: f64, then: Then, out: 
 }
 
 /// The values of a tensor, in order, shared where they already lie so.
-struct Values {
-    held: FlexTensor,
-    shape: Shape,
-}
+struct Values(FlexTensor);
 
 impl Values {
     fn of<const D: usize>(tensor: Tensor<Flex, D>) -> Self {
-        let shape = tensor.shape();
-        Self { held: tensor.into_primitive().tensor().to_contiguous(), shape }
+        Self(tensor.into_primitive().tensor().to_contiguous())
     }
 
     fn slice(&self) -> &[f32] {
-        self.held.storage()
+        self.0.storage()
+    }
+}
+
+/// The rows of a tensor, shared also where it is some columns of a wider one.
+struct Columns {
+    held: FlexTensor,
+    pitch: usize,
+}
+
+impl Columns {
+    fn of<const D: usize>(tensor: Tensor<Flex, D>, width: usize) -> Self {
+        let (dims, held) = (tensor.dims(), tensor.into_primitive().tensor());
+        // What runs backwards counts as repeated, which has no pitch either.
+        let strides: [usize; D] = from_fn(|axis| held.layout().strides()[axis].max(0) as usize);
+        match pitch(&dims, &strides, width) {
+            Some(pitch) => Self { held, pitch },
+            None => Self { held: held.to_contiguous(), pitch: width },
+        }
     }
 
-    /// Those of one item of the batch.
-    fn item(&self, item: usize) -> &[f32] {
-        let length = self.slice().len() / self.shape[0];
-        &self.slice()[item * length..][..length]
+    #[inline(always)]
+    fn rows(&self, first: usize, count: usize) -> Rows<'_> {
+        let start = self.held.layout().start_offset() + first * self.pitch;
+        Rows { values: &self.held.storage()[start..], count, stride: self.pitch }
     }
 }
 
@@ -297,21 +320,20 @@ fn map_rows<const D: usize>(
     width: usize,
     map: impl Fn(usize, &[f32], &mut [f32]) + Sync,
 ) -> Tensor<Flex, D> {
-    let input = Values::of(x);
-    let mut output = vec![0.0; input.slice().len()];
+    let (shape, input) = (x.shape(), Columns::of(x, width));
+    let mut output = vec![0.0; shape.num_elements()];
     let rows = (TASK_VALUES / width).max(1);
-    let pieces = input.slice().par_chunks(rows * width).zip(output.par_chunks_mut(rows * width));
-    pieces.enumerate().for_each(|(i, (x, y))| {
+    output.par_chunks_mut(rows * width).enumerate().for_each(|(task, output)| {
         vectorised(
             #[inline(always)]
             || {
-                for (j, (x, y)) in x.chunks(width).zip(y.chunks_mut(width)).enumerate() {
-                    map(i * rows + j, x, y);
+                for (row, y) in (task * rows..).zip(output.chunks_mut(width)) {
+                    map(row, &input.rows(row, 1).values[..y.len()], y);
                 }
             },
         );
     });
-    tensor(output, input.shape)
+    tensor(output, shape)
 }
 
 /// Runs a closure as compiled for the widest vectors of the processor.
@@ -423,16 +445,20 @@ mod tests {
         let (w, b) = (random(2, [10]), random(3, [6]));
         assert_near(
             Flex::rms_norm(x.clone(), w.clone(), 1e-5),
-            plain::rms_norm(x.clone(), w, 1e-5),
+            plain::rms_norm(x.clone(), w.clone(), 1e-5),
         );
         assert_near(Flex::silu(x.clone()), plain::silu(x.clone()));
-        let up = random(4, [2, 37, 6, 10]);
-        assert_near(Flex::swiglu(x.clone(), up.clone()), plain::silu(x.clone()) * up);
+        assert_near(Flex::swiglu(x.clone()), plain::swiglu(x.clone()));
+        let heads = x.clone().narrow(2, 2, 3);
         for batch in [1, 2] {
             let rope = Rope { cos: random(5, [batch, 37, 5]), sin: random(6, [batch, 37, 5]) };
             for pairs in [Pairs::Adjacent, Pairs::Halves] {
-                let plain = plain::rotate(x.clone(), &rope, pairs);
-                assert_near(Flex::rotate(x.clone(), &rope, pairs), plain);
+                let plain =
+                    plain::rotate(plain::rms_norm(heads.clone(), w.clone(), 0.1), &rope, pairs);
+                assert_near(
+                    Flex::rms_norm_rotated(heads.clone(), w.clone(), 0.1, &rope, pairs),
+                    plain,
+                );
             }
         }
         let pixels = x.swap_dims(1, 2);
@@ -476,14 +502,12 @@ mod tests {
 
     #[test]
     fn attention_means_what_the_plain_one_does() {
-        let key_marks = |batch: usize, keys: usize| {
-            let marks: Vec<bool> = (0..batch * keys).map(|i| i % keys > 20 + i / keys).collect();
-            Mask::Keys(Tensor::from_data(TensorData::new(marks, [batch, keys]), &FlexDevice))
-        };
         for (batch, heads, kv_heads) in [(1, 4, 4), (2, 4, 2), (1, 1, 1)] {
-            let [q, k, v] = [(9, heads), (10, kv_heads), (11, kv_heads)]
-                .map(|(seed, heads)| random(seed, [batch, 37, heads, 16]).mul_scalar(3.0));
-            for mask in [Mask::None, Mask::Causal, key_marks(batch, 37)] {
+            // Each is some heads of a wider tensor.
+            let [q, k, v] = [(9, heads), (10, kv_heads), (11, kv_heads)].map(|(seed, heads)| {
+                random(seed, [batch, 37, heads + 2, 16]).mul_scalar(3.0).narrow(2, 1, heads)
+            });
+            for mask in [Mask::None, Mask::Causal, Mask::Lengths((21..21 + batch).collect())] {
                 let [ours, plain] = [Flex::attend, plain::attend::<Flex>]
                     .map(|attend| attend(q.clone(), k.clone(), v.clone(), &mask));
                 assert_near(ours, plain);

@@ -3,7 +3,7 @@
 use burn::tensor::backend::Backend;
 use burn::tensor::module::{attention, conv2d, interpolate};
 use burn::tensor::ops::{AttentionModuleOptions, ConvOptions, InterpolateMode, InterpolateOptions};
-use burn::tensor::{DType, Tensor, TensorData, activation};
+use burn::tensor::{Bool, DType, Tensor, TensorData, activation};
 
 use super::{ConvKind, Mask, Pairs, Rope, Then};
 
@@ -59,7 +59,7 @@ pub fn rms_norm<B: Backend, const D: usize>(
     (x / (square + eps).sqrt()).cast(dtype) * weight.unsqueeze()
 }
 
-/// As [`super::Kernels::rotate`].
+/// What [`super::Kernels::rms_norm_rotated`] does after the norm.
 pub fn rotate<B: Backend>(x: Tensor<B, 4>, rope: &Rope<B>, pairs: Pairs) -> Tensor<B, 4> {
     let (dtype, dims) = (x.dtype(), x.dims());
     let [batch, tokens, heads, head_dim] = dims;
@@ -83,7 +83,7 @@ pub fn attend<B: Backend>(
     q: Tensor<B, 4>,
     k: Tensor<B, 4>,
     v: Tensor<B, 4>,
-    mask: &Mask<B>,
+    mask: &Mask,
 ) -> Tensor<B, 3> {
     let [batch, tokens, heads, head_dim] = q.dims();
     let k = repeat_heads(k, heads).swap_dims(1, 2);
@@ -91,10 +91,7 @@ pub fn attend<B: Backend>(
     let keys = k.dims()[2];
     let is_causal = matches!(mask, Mask::Causal);
     let options = AttentionModuleOptions { scale: None, softcap: None, is_causal };
-    let hidden = match mask {
-        Mask::Keys(hidden) => Some(hidden.clone().reshape([batch, 1, 1, keys])),
-        Mask::None | Mask::Causal => None,
-    };
+    let hidden = hidden(mask, keys, &q.device());
     let rows = if is_causal { tokens } else { QUERY_ROWS_MAX };
     let mut parts = Vec::new();
     for start in (0..tokens).step_by(rows) {
@@ -104,6 +101,17 @@ pub fn attend<B: Backend>(
         parts.push(attention(part, k.clone(), v.clone(), hidden, None, options));
     }
     Tensor::cat(parts, 2).swap_dims(1, 2).reshape([batch, tokens, heads * head_dim])
+}
+
+/// The keys beyond each item's length, where a mask has lengths. `[batch, 1, 1, keys]`
+pub(super) fn hidden<B: Backend>(
+    mask: &Mask,
+    keys: usize,
+    device: &B::Device,
+) -> Option<Tensor<B, 4, Bool>> {
+    let Mask::Lengths(lengths) = mask else { return None };
+    let marks = lengths.iter().flat_map(|&length| (0..keys).map(move |key| key >= length));
+    Some(Tensor::from_data(TensorData::new(marks.collect(), [lengths.len(), 1, 1, keys]), device))
 }
 
 /// Queries that are answered at once.
@@ -127,6 +135,12 @@ pub(super) fn repeat_heads<B: Backend>(x: Tensor<B, 4>, heads: usize) -> Tensor<
 pub fn silu<B: Backend, const D: usize>(x: Tensor<B, D>) -> Tensor<B, D> {
     let dtype = x.dtype();
     activation::silu(x.cast(DType::F32)).cast(dtype)
+}
+
+/// As [`super::Kernels::swiglu`].
+pub fn swiglu<B: Backend, const D: usize>(x: Tensor<B, D>) -> Tensor<B, D> {
+    let dim = x.dims()[D - 1] / 2;
+    silu(x.clone().narrow(D - 1, 0, dim)) * x.narrow(D - 1, dim, dim)
 }
 
 /// As [`super::Kernels::group_norm`].

@@ -14,7 +14,7 @@ use rayon::prelude::*;
 use sha2::{Digest, Sha256};
 
 use super::files::{Files, Shard};
-use super::{LoadProgress, Precision, Weights, WeightsError};
+use super::{LoadProgress, Precision, Wanted, Weights, WeightsError};
 use crate::kernels::Kernels;
 
 /// Values that are widened at a time; a multiple of every block of a quantised type.
@@ -46,8 +46,7 @@ pub struct LoadedFile {
 
 /// A tensor, or a part of one that is stored fused.
 struct Segment {
-    name: String,
-    shape: Vec<usize>,
+    wanted: Wanted,
     first: usize,
     scale: f32,
 }
@@ -73,7 +72,7 @@ impl<B: Kernels> Weights<B> {
             for (at, stored) in files.stored.iter().enumerate().filter(|(_, s)| s.shard == number) {
                 for segment in std::mem::take(&mut segments[at]) {
                     let tensor = self.read(&mut pass, stored, &segment)?;
-                    self.loaded.insert(segment.name, tensor);
+                    self.keep(&segment.wanted, tensor);
                     pass.progress.tensors += 1;
                     pass.tell();
                 }
@@ -96,8 +95,7 @@ impl<B: Kernels> Weights<B> {
         for wanted in self.layout.iter().filter(|wanted| wanted.is_used) {
             let Some(entry) = self.entries.get(&wanted.name) else { continue };
             segments[entry.stored].push(Segment {
-                name: wanted.name.clone(),
-                shape: entry.shape.clone(),
+                wanted: wanted.clone(),
                 first: entry.first,
                 scale: entry.scale,
             });
@@ -114,7 +112,7 @@ impl<B: Kernels> Weights<B> {
         stored: &super::Stored,
         segment: &Segment,
     ) -> Result<Tensor<B, 1>, WeightsError> {
-        let count: usize = segment.shape.iter().product();
+        let count: usize = segment.wanted.shape.iter().product();
         let narrows = self.precision == Precision::Bf16;
         let mut wide = vec![0.0; if narrows { count.min(PIECE_VALUES) } else { count }];
         let mut narrow: Vec<bf16> = Vec::new();
@@ -129,7 +127,7 @@ impl<B: Kernels> Weights<B> {
             if let Some(at) = bad {
                 return Err(WeightsError::NotFinite {
                     component: self.component,
-                    name: segment.name.clone(),
+                    name: segment.wanted.name.clone(),
                     at: start + at,
                     got: out[at],
                 });

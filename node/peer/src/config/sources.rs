@@ -8,13 +8,14 @@ use toml::Value;
 /// What every environment variable of ours begins with.
 const PREFIX: &str = "ATELIER_";
 
-/// Variables of the prefix that are not settings of a peer: where the file is, and what the
-/// command line client reads in the same shell.
+/// Variables of the prefix that are not settings of a peer: where the file is, what its engines
+/// read, and what the command line client reads in the same shell.
 const FOREIGN: &[&str] = &[
     "ATELIER_CONFIG",
     "ATELIER_CA",
     "ATELIER_CERTIFICATE",
     "ATELIER_CONTEXT",
+    "ATELIER_CUDA_WITHOUT",
     "ATELIER_ENDPOINTS",
     "ATELIER_KEY",
     "ATELIER_REGION",

@@ -1,7 +1,7 @@
 //! Attention whose scores stay in registers, in F32: BF16 factors on the tensor cores, and a softmax that goes along.
 //!
 //! A block has [`ROWS`] queries of one head, sixteen for each warp, and lets keys and values pass through shared memory.
-//! Refused: burn's own flash attention, which narrows every type to F16, where this model overflows.
+//! It is for what cuDNN does not take. Refused: burn's own flash attention, which narrows every type to F16, where this model overflows.
 //!
 //! A *tile* is 16×16 values in the registers of a warp. Lane `l` has four pairs of neighbours of it: pair `p` lies in the
 //! row `l / 4 + 8 (p % 2)`, from the column `2 (l % 4) + 8 (p / 2)` on. Sums and left factors lie alike, so scores become
@@ -15,7 +15,7 @@ use cubecl::cmma::{MatrixIdent, MmaDefinition};
 use cubecl::prelude::*;
 use half::bf16;
 
-use super::{BLOCK, Mask, THREADS, WARPS, array, empty, plain, product, tensor};
+use super::{BLOCK, Heads, Mask, Raw, THREADS, WARPS, empty, libraries, plain, product, tensor};
 
 /// Queries of a block, and keys that it takes at a time.
 const ROWS: usize = 16 * WARPS;
@@ -25,6 +25,8 @@ const KEY_TILES: usize = ROWS / 16;
 const HEAD_DIM_MAX: usize = 128;
 /// Scores that lie in memory at a time where heads are wider: 64 MiB.
 const SCORES_MAX: usize = 1 << 24;
+/// Up to so many tokens, the longest prompt, cuDNN could never make up for the second that it compiles for a new length.
+const SHORT_TOKENS_MAX: usize = 512;
 /// The score of a key that is not seen. Finite, so that its distance to itself is a number.
 const UNSEEN: f32 = -1e30;
 
@@ -34,53 +36,104 @@ type Factors = Vector<bf16, Const<2>>;
 type Sums = Vector<f32, Const<2>>;
 
 /// As [`super::Kernels::attend`]; the output has the shape of `q`.
-pub(super) fn attend([q, k, v]: [Tensor<Cuda, 4>; 3], mask: &Mask<Cuda>) -> Tensor<Cuda, 4> {
-    let (dims @ [batch, tokens, heads, head_dim], [_, keys, kv_heads, _]) = (q.dims(), k.dims());
-    let bias = match mask {
-        Mask::Keys(hidden) => Some(hidden.clone().float().mul_scalar(UNSEEN)),
-        Mask::None | Mask::Causal => None,
-    };
-    let (is_causal, scale) = (matches!(mask, Mask::Causal), (head_dim as f32).sqrt().recip());
+pub(super) fn attend([q, k, v]: [Tensor<Cuda, 4>; 3], mask: &Mask) -> Tensor<Cuda, 4> {
+    let ([_, tokens, _, head_dim], is_causal) = (q.dims(), matches!(mask, Mask::Causal));
     if q.dtype() != DType::BF16 || head_dim > HEAD_DIM_MAX || !head_dim.is_multiple_of(16) {
-        return in_parts([q, k, v], bias, scale, is_causal);
+        return in_parts([q, k, v], mask);
     }
-    let output = empty(&q, dims, DType::BF16);
-    flash_kernel::launch(
-        &output.client,
-        CubeCount::new_3d(tokens.div_ceil(ROWS) as u32, heads as u32, batch as u32),
-        BLOCK,
-        array(q),
-        array(k),
-        array(v),
-        bias.map(array).into(),
-        output.clone().into_array_arg(),
-        tokens,
-        keys,
-        kv_heads,
-        scale,
-        head_dim / 16,
-        is_causal,
-    );
+    let cudnn = libraries::cudnn().filter(|_| tokens > SHORT_TOKENS_MAX && !is_causal);
+    by_items([q, k, v], mask, |item| {
+        if !cudnn.is_some_and(|cudnn| cudnn.attend(item)) {
+            flash(item, is_causal);
+        }
+    })
+}
+
+/// One item of a batch: each tensor begins at its first token.
+pub(super) struct Item {
+    /// Queries, keys and values.
+    pub(super) inputs: [Heads; 3],
+    /// `[tokens, heads, head_dim]`, without gaps.
+    pub(super) output: Raw,
+    pub(super) tokens: usize,
+    /// Those that are seen.
+    pub(super) keys: usize,
+    pub(super) heads: usize,
+    pub(super) kv_heads: usize,
+    pub(super) head_dim: usize,
+}
+
+impl Item {
+    pub(super) fn scale(&self) -> f32 {
+        (self.head_dim as f32).sqrt().recip()
+    }
+}
+
+/// Has each item answered by itself, so that no kernel needs a mask for its length. One fills a card.
+pub(super) fn by_items(
+    [q, k, v]: [Tensor<Cuda, 4>; 3],
+    mask: &Mask,
+    mut answer: impl FnMut(&Item),
+) -> Tensor<Cuda, 4> {
+    let (dims @ [batch, tokens, heads, head_dim], [_, keys, kv_heads, _]) = (q.dims(), k.dims());
+    let (output, inputs) = (empty(&q, dims, DType::BF16), [q, k, v].map(Heads::of));
+    for item in 0..batch {
+        let from = |x: &Raw, pitch: usize| {
+            let before = item * x.meta.shape()[1] * pitch * size_of::<bf16>();
+            Raw { handle: x.handle.clone().offset_start(before as u64), ..x.clone() }
+        };
+        answer(&Item {
+            inputs: inputs
+                .each_ref()
+                .map(|x| Heads { held: from(&x.held, x.pitch), pitch: x.pitch }),
+            output: from(&output, heads * head_dim),
+            keys: mask.length(item, keys),
+            tokens,
+            heads,
+            kv_heads,
+            head_dim,
+        });
+    }
     tensor(output)
 }
 
+pub(super) fn flash(item: &Item, is_causal: bool) {
+    let Item { inputs: [q, k, v], output, .. } = item;
+    flash_kernel::launch(
+        &output.client,
+        CubeCount::new_2d(item.tokens.div_ceil(ROWS) as u32, item.heads as u32),
+        BLOCK,
+        q.array(),
+        k.array(),
+        v.array(),
+        output.clone().into_array_arg(),
+        q.pitch / 8,
+        k.pitch / 8,
+        v.pitch / 8,
+        item.tokens,
+        item.keys,
+        item.heads / item.kv_heads,
+        item.scale(),
+        item.head_dim / 16,
+        is_causal,
+    );
+}
+
 /// Some queries at a time, with their scores in memory: for the autoencoder's one wide head, and for F32.
-fn in_parts(
-    [q, k, v]: [Tensor<Cuda, 4>; 3],
-    bias: Option<Tensor<Cuda, 2>>,
-    scale: f32,
-    is_causal: bool,
-) -> Tensor<Cuda, 4> {
-    let ([batch, tokens, heads, _], keys, dtype) = (q.dims(), k.dims()[1], q.dtype());
+fn in_parts([q, k, v]: [Tensor<Cuda, 4>; 3], mask: &Mask) -> Tensor<Cuda, 4> {
+    let ([batch, tokens, heads, head_dim], keys, dtype) = (q.dims(), k.dims()[1], q.dtype());
+    let scale = (head_dim as f32).sqrt().recip();
+    let bias = plain::hidden::<Cuda>(mask, keys, &q.device())
+        .map(|hidden| hidden.float().mul_scalar(UNSEEN));
     let [q, k, v] = [q, k, v].map(|x| plain::repeat_heads(x, heads).swap_dims(1, 2));
     let rows = (SCORES_MAX / (batch * heads * keys)).max(1);
     let part = |first: usize| {
         let q = q.clone().narrow(2, first, rows.min(tokens - first));
         let mut scores = product(q, k.clone().transpose(), DType::F32).mul_scalar(scale);
         if let Some(bias) = &bias {
-            scores = scores + bias.clone().reshape([batch, 1, 1, keys]);
+            scores = scores + bias.clone();
         }
-        if is_causal {
+        if matches!(mask, Mask::Causal) {
             scores = scores.full_like(UNSEEN).triu(first as i64 + 1) + scores;
         }
         product(activation::softmax(scores, 3).cast(dtype), v.clone(), dtype)
@@ -88,27 +141,29 @@ fn in_parts(
     Tensor::cat((0..tokens).step_by(rows).map(part).collect(), 2).swap_dims(1, 2)
 }
 
-/// A head has `tiles` tiles side by side; `bias` is `[batch, keys]`.
+/// A head has `tiles` tiles side by side, and `sharing` heads have the same keys; pitches count vectors.
 #[cube(launch)]
 fn flash_kernel(
     q: &Array<Eight>,
     k: &Array<Eight>,
     v: &Array<Eight>,
-    bias: &ComptimeOption<Array<f32>>,
     output: &mut Array<Factors>,
+    q_pitch: usize,
+    k_pitch: usize,
+    v_pitch: usize,
     tokens: usize,
     keys: usize,
-    kv_heads: usize,
+    sharing: usize,
     scale: f32,
     #[comptime] tiles: usize,
     #[comptime] is_causal: bool,
 ) {
-    let (item, head, heads) = (CUBE_POS_Z as usize, CUBE_POS_Y as usize, CUBE_COUNT_Y as usize);
+    let (head, heads) = (CUBE_POS_Y as usize, CUBE_COUNT_Y as usize);
     let (lane, first) = (UNIT_POS_X as usize, CUBE_POS_X as usize * ROWS);
     let query = first + UNIT_POS_Y as usize * 16 + lane / 4;
     let mut staged_k = SharedMemory::<Eight>::new(ROWS * (2 * tiles + 1));
     let mut staged_v = SharedMemory::<Eight>::new(ROWS * (2 * tiles + 1));
-    stage(q, &mut staged_k, (item * tokens + first) * heads + head, heads, tokens - first, tiles);
+    stage(q, &mut staged_k, first * q_pitch + head * 2 * tiles, q_pitch, tokens - first, tiles);
     sync_cube();
     let mut queries = Sequence::<Array<Factors>>::new();
     #[unroll]
@@ -119,13 +174,15 @@ fn flash_kernel(
     let mut most = filled(UNSEEN, 2usize);
     let mut total = filled(0.0f32, 2usize);
     for start in range_stepped(0usize, keys, ROWS) {
-        let at = (item * keys + start) * kv_heads + head / (heads / kv_heads);
+        let column = head / sharing * 2 * tiles;
         sync_cube();
-        stage(k, &mut staged_k, at, kv_heads, keys - start, tiles);
-        stage(v, &mut staged_v, at, kv_heads, keys - start, tiles);
+        stage(k, &mut staged_k, start * k_pitch + column, k_pitch, keys - start, tiles);
+        stage(v, &mut staged_v, start * v_pitch + column, v_pitch, keys - start, tiles);
         sync_cube();
         let mut scores = score(&queries, &staged_k, scale, tiles);
-        hide(&mut scores, bias, query, start, keys, is_causal);
+        if is_causal || start + ROWS > keys {
+            hide(&mut scores, query, start, keys, is_causal);
+        }
         #[unroll]
         for row in 0..2usize {
             soften(&mut scores, &mut sums, &mut most, &mut total, row, tiles);
@@ -137,7 +194,7 @@ fn flash_kernel(
         let mut whole = total[row][0] + total[row][1];
         whole += plane_shuffle_xor(whole, 1u32);
         whole += plane_shuffle_xor(whole, 2u32);
-        let at = ((item * tokens + query + 8 * row) * heads + head) * 8 * tiles + lane % 4;
+        let at = ((query + 8 * row) * heads + head) * 8 * tiles + lane % 4;
         if query + 8 * row < tokens {
             #[unroll]
             for i in 0..2 * tiles {
@@ -147,7 +204,7 @@ fn flash_kernel(
     }
 }
 
-/// Copies [`ROWS`] heads, from head `first` on and `heads` apart; zeros where only `count` are left.
+/// Copies [`ROWS`] heads, from vector `first` on and `pitch` apart; zeros where only `count` are left.
 ///
 /// Rows are one vector longer than a head, so that eight of them lie in different banks.
 #[cube]
@@ -155,7 +212,7 @@ fn stage(
     from: &Array<Eight>,
     to: &mut SharedMemory<Eight>,
     first: usize,
-    heads: usize,
+    pitch: usize,
     count: usize,
     #[comptime] tiles: usize,
 ) {
@@ -165,7 +222,7 @@ fn stage(
         let (row, column) = (at / (2 * tiles), at % (2 * tiles));
         let mut values = Eight::zeroed();
         if row < count {
-            values = from[(first + row * heads) * 2 * tiles + column];
+            values = from[first + row * pitch + column];
         }
         to[at + row] = values;
     }
@@ -215,7 +272,6 @@ fn score(
 #[cube]
 fn hide(
     scores: &mut Array<Sums>,
-    bias: &ComptimeOption<Array<f32>>,
     query: usize,
     start: usize,
     keys: usize,
@@ -228,10 +284,6 @@ fn hide(
         #[unroll]
         for i in 0..2usize {
             let key = start + pair / 2 * 8 + UNIT_POS_X as usize % 4 * 2 + i;
-            #[comptime]
-            if let ComptimeOption::Some(bias) = bias {
-                both[i] += bias[CUBE_POS_Z as usize * keys + key.min(keys - 1)];
-            }
             both[i] = select(key < end, both[i], UNSEEN);
         }
         scores[pair] = both;

@@ -8,7 +8,7 @@ use burn::tensor::{DType, Tensor};
 use burn_cuda::Cuda;
 use cubecl::prelude::*;
 
-use super::rows::{silu, thread, warp};
+use super::rows::{activated, thread, warp};
 use super::{BLOCK, LANES, Then, array, blocks, empty, into_contiguous, raw, tensor, vector_width};
 
 /// Threads that take the moments of one picture, at most: enough to fill a card.
@@ -161,6 +161,6 @@ fn normalise_kernel<E: Float, N: Size>(
         let normal = (Vector::<f32, N>::cast_from(x[at]) - moments[mean]) * moments[mean + vectors];
         let y = normal * Vector::cast_from(weight[channel]) + Vector::cast_from(bias[channel]);
         let y = Vector::<E, N>::cast_from(y);
-        output[at] = if activates { silu(y) } else { y };
+        output[at] = if activates { activated(y) } else { y };
     }
 }

@@ -4,7 +4,7 @@ use burn::tensor::Tensor;
 use burn_cuda::Cuda;
 use cubecl::prelude::*;
 
-use super::{BLOCK, LANES, Pairs, Rope, WARPS, array, blocks, empty, tensor, vector_width};
+use super::{BLOCK, Heads, LANES, Pairs, Rope, WARPS, array, blocks, empty, tensor, vector_width};
 
 /// As [`super::Kernels::rms_norm_modulated`].
 pub(super) fn rms_norm<const D: usize>(
@@ -16,6 +16,7 @@ pub(super) fn rms_norm<const D: usize>(
 ) -> Tensor<Cuda, D> {
     let (dims, dtype) = (x.dims(), x.dtype());
     let (rows, output) = (x.shape().num_elements() / dims[D - 1], empty(&x, dims, dtype));
+    let has_factor = factor.is_some();
     rms_norm_kernel::launch(
         &output.client,
         blocks(rows * LANES),
@@ -28,6 +29,7 @@ pub(super) fn rms_norm<const D: usize>(
         output.clone().into_array_arg(),
         rows / dims[0],
         eps as f32,
+        has_factor,
         dtype.into(),
     );
     tensor(output)
@@ -42,6 +44,8 @@ fn rms_norm_kernel<E: Float, N: Size>(
     output: &mut Array<Vector<E, N>>,
     tokens: usize,
     eps: f32,
+    // CubeCL's cache on disk does not see which of two options is given, and would take the one kernel for the other.
+    #[comptime] _has_factor: bool,
     #[define(E)] _dtype: StorageType,
 ) {
     let (row, length) = (warp(), weight.len());
@@ -74,91 +78,112 @@ pub(super) fn rms_norm_rotated(
 ) -> Tensor<Cuda, 4> {
     let (dims @ [batch, tokens, heads, head_dim], dtype) = (x.dims(), x.dtype());
     let output = empty(&x, dims, dtype);
-    let (step, apart) = if pairs == Pairs::Adjacent { (2, 1) } else { (1, head_dim / 2) };
+    let is_adjacent = pairs == Pairs::Adjacent;
+    // Four for each lane are a whole head of the real model.
+    let width = vector_width(if is_adjacent { head_dim } else { head_dim / 2 }, dtype).min(4);
+    let x = Heads::of(x);
     rms_norm_rotated_kernel::launch(
         &output.client,
         blocks(batch * tokens * heads * LANES),
         BLOCK,
-        array(x),
+        width,
+        x.array(),
         array(weight),
         array(rope.cos.clone()),
         array(rope.sin.clone()),
         output.clone().into_array_arg(),
         heads,
-        step,
-        apart,
+        x.pitch / width,
         eps as f32,
+        is_adjacent,
         dtype.into(),
     );
     tensor(output)
 }
 
-/// Pair `j` is the channels `j * step` and `j * step + apart`.
+/// Tokens of `x` are `pitch` vectors apart.
 #[cube(launch)]
-fn rms_norm_rotated_kernel<E: Float>(
-    x: &Array<Vector<E, Const<1>>>,
-    weight: &Array<Vector<E, Const<1>>>,
+fn rms_norm_rotated_kernel<E: Float, N: Size>(
+    x: &Array<Vector<E, N>>,
+    weight: &Array<Vector<E, N>>,
     cos: &Array<f32>,
     sin: &Array<f32>,
-    output: &mut Array<E>,
+    output: &mut Array<Vector<E, N>>,
     heads: usize,
-    step: usize,
-    apart: usize,
+    pitch: usize,
     eps: f32,
+    #[comptime] is_adjacent: bool,
     #[define(E)] _dtype: StorageType,
 ) {
     let (row, length) = (warp(), weight.len());
-    let first = row * length;
-    if first >= x.len() {
+    let width = x.vector_size().comptime();
+    if row * length >= output.len() {
         terminate!();
     }
+    let first = row / heads * pitch + row % heads * length;
     let scale = inverse_rms(x, first, length, eps);
     // The angles of one item may serve a whole batch.
-    let angles = row / heads * (length / 2) % cos.len();
-    for j in range_stepped(UNIT_POS_X as usize, length / 2, LANES) {
-        let (i, k) = (j * step, j * step + apart);
-        let a = f32::cast_from(normalised(x[first + i], scale, weight[i]));
-        let b = f32::cast_from(normalised(x[first + k], scale, weight[k]));
-        output[first + i] = E::cast_from(a * cos[angles + j] - b * sin[angles + j]);
-        output[first + k] = E::cast_from(a * sin[angles + j] + b * cos[angles + j]);
+    let angles = row / heads * (length * width / 2) % cos.len();
+    for i in range_stepped(UNIT_POS_X as usize, length, LANES) {
+        let own = Vector::<f32, N>::cast_from(normalised(x[first + i], scale, weight[i]));
+        let mut y = own;
+        if is_adjacent {
+            #[unroll]
+            for j in 0..width / 2 {
+                let (a, b, at) = (own[2 * j], own[2 * j + 1], angles + i * width / 2 + j);
+                y[2 * j] = a * cos[at] - b * sin[at];
+                y[2 * j + 1] = a * sin[at] + b * cos[at];
+            }
+        } else {
+            let k = (i + length / 2) % length;
+            let other = Vector::<f32, N>::cast_from(normalised(x[first + k], scale, weight[k]));
+            let sign = select(i < k, -1.0f32, 1.0f32);
+            #[unroll]
+            for j in 0..width {
+                let at = angles + i.min(k) * width + j;
+                y[j] = own[j] * cos[at] + sign * other[j] * sin[at];
+            }
+        }
+        output[row * length + i] = Vector::cast_from(y);
     }
 }
 
-/// `silu(gate)`, times `up` where there is one.
-pub(super) fn swiglu<const D: usize>(
-    gate: Tensor<Cuda, D>,
-    up: Option<Tensor<Cuda, D>>,
-) -> Tensor<Cuda, D> {
-    let (count, dtype) = (gate.shape().num_elements(), gate.dtype());
-    let (width, output) = (vector_width(count, dtype), empty(&gate, gate.dims(), dtype));
-    swiglu_kernel::launch(
+/// `silu(x)`; where gated, of the first half of each row, times the second.
+pub(super) fn silu<const D: usize>(x: Tensor<Cuda, D>, is_gated: bool) -> Tensor<Cuda, D> {
+    let (mut dims, dtype) = (x.dims(), x.dtype());
+    dims[D - 1] /= if is_gated { 2 } else { 1 };
+    let (width, output) = (vector_width(dims[D - 1], dtype), empty(&x, dims, dtype));
+    silu_kernel::launch(
         &output.client,
-        blocks(count / width),
+        blocks(dims.iter().product::<usize>() / width),
         BLOCK,
         width,
-        array(gate),
-        up.map(array).into(),
+        array(x),
         output.clone().into_array_arg(),
+        dims[D - 1] / width,
+        is_gated,
         dtype.into(),
     );
     tensor(output)
 }
 
+/// A row of the output has `length` vectors.
 #[cube(launch)]
-fn swiglu_kernel<E: Float, N: Size>(
-    gate: &Array<Vector<E, N>>,
-    up: &ComptimeOption<Array<Vector<E, N>>>,
+fn silu_kernel<E: Float, N: Size>(
+    x: &Array<Vector<E, N>>,
     output: &mut Array<Vector<E, N>>,
+    length: usize,
+    #[comptime] is_gated: bool,
     #[define(E)] _dtype: StorageType,
 ) {
     let at = thread();
-    if at < gate.len() {
-        let mut y = silu(gate[at]);
-        #[comptime]
-        if let ComptimeOption::Some(up) = up {
-            y *= up[at];
+    if at < output.len() {
+        if is_gated {
+            let gate = at + at / length * length;
+            output[at] = activated(x[gate]) * x[gate + length];
+        } else {
+            output[at] = activated(x[at]);
         }
-        output[at] = y;
     }
 }
 
@@ -174,8 +199,9 @@ pub(super) fn thread() -> usize {
     warp() * LANES + UNIT_POS_X as usize
 }
 
+/// SiLU.
 #[cube]
-pub(super) fn silu<E: Float, N: Size>(x: Vector<E, N>) -> Vector<E, N> {
+pub(super) fn activated<E: Float, N: Size>(x: Vector<E, N>) -> Vector<E, N> {
     let x = Vector::<f32, N>::cast_from(x);
     Vector::cast_from(x / (Vector::new(1.0f32) + (x * Vector::new(-1.0f32)).exp()))
 }

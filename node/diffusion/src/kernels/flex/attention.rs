@@ -9,41 +9,34 @@ use super::{LANES, exp, strips, sum, vectorised};
 /// Queries of one task. Their scores take 13 MB with the autoencoder's 65,536 keys at 2048×2048.
 const QUERIES: usize = 48;
 
-/// Keys that are not seen.
-#[derive(Clone, Copy)]
-pub(super) enum Hidden<'a> {
-    None,
-    Later,
-    /// `[keys]`
-    Marked(&'a [bool]),
-}
-
 /// Attends within one item of a batch.
 ///
 /// # Shapes
 /// - q, output: `[tokens, heads, head_dim]`; k, v: `[keys, kv_heads, head_dim]`
 pub(super) fn attend(
-    [q, k, v]: [&[f32]; 3],
+    [q, k, v]: [Rows; 3],
     [heads, kv_heads, head_dim]: [usize; 3],
-    hidden: Hidden,
+    is_causal: bool,
     output: &mut [f32],
 ) {
-    let (width, kv_width) = (heads * head_dim, kv_heads * head_dim);
-    let (keys, scale) = (k.len() / kv_width, (1.0 / (head_dim as f64).sqrt()) as f32);
+    let (width, keys) = (heads * head_dim, k.count);
+    let scale = (1.0 / (head_dim as f64).sqrt()) as f32;
     let lay_out = |head: usize| {
-        let k = Panels::new(&k[head * head_dim..], [head_dim, keys], [1, kv_width]);
-        (k, Panels::new(&v[head * head_dim..], [keys, head_dim], [kv_width, 1]))
+        let k = Panels::new(&k.values[head * head_dim..], [head_dim, keys], [1, k.stride]);
+        (k, Panels::new(&v.values[head * head_dim..], [keys, head_dim], [v.stride, 1]))
     };
     let laid_out: Vec<_> = (0..kv_heads).into_par_iter().map(lay_out).collect();
     output.par_chunks_mut(QUERIES * width).enumerate().for_each(|(task, output)| {
         strips(output, width, head_dim).for_each(|(head, rows)| {
             let (k, v) = &laid_out[head / (heads / kv_heads)];
             let (first, count) = (task * QUERIES, rows.len());
-            let values = &q[first * width + head * head_dim..];
-            let mut scores = k.product(Rows { values, count, stride: width });
+            let values = &q.values[first * q.stride + head * head_dim..];
+            let mut scores = k.product(Rows { values, count, stride: q.stride });
             for (query, scores) in (first..).zip(scores.chunks_exact_mut(k.stride())) {
                 let scores = &mut scores[..keys];
-                hidden.hide(query, scores);
+                if is_causal {
+                    scores[query + 1..].fill(f32::NEG_INFINITY);
+                }
                 vectorised(
                     #[inline(always)]
                     || softmax(scores, scale),
@@ -55,21 +48,6 @@ pub(super) fn attend(
             }
         });
     });
-}
-
-impl Hidden<'_> {
-    /// Sets what a query does not see to nothing at all.
-    fn hide(self, query: usize, scores: &mut [f32]) {
-        match self {
-            Hidden::None => {}
-            Hidden::Later => scores[query + 1..].fill(f32::NEG_INFINITY),
-            Hidden::Marked(marks) => {
-                for (score, _) in scores.iter_mut().zip(marks).filter(|(_, hidden)| **hidden) {
-                    *score = f32::NEG_INFINITY;
-                }
-            }
-        }
-    }
 }
 
 /// scores → `softmax(scale · scores)`

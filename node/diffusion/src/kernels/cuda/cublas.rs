@@ -1,0 +1,132 @@
+//! Matrix products by cuBLAS: BF16 factors, sums in F32.
+//!
+//! One version gives the same bits at each run on one kind of card, as long as it is used in one stream.
+//!
+//! Source: NVIDIA, *cuBLAS*, "cublasGemmEx" and "Results reproducibility".
+
+use std::ffi::{c_int, c_void};
+
+use burn::tensor::{DType, Tensor};
+use burn_cuda::Cuda;
+use cudarc::cublas::result::{self, CublasError};
+use cudarc::cublas::sys::cublasComputeType_t::CUBLAS_COMPUTE_32F;
+use cudarc::cublas::sys::cublasGemmAlgo_t::CUBLAS_GEMM_DFALT;
+use cudarc::cublas::sys::cublasMath_t::CUBLAS_MATH_DISALLOW_REDUCED_PRECISION_REDUCTION;
+use cudarc::cublas::sys::cublasOperation_t::{self, CUBLAS_OP_N, CUBLAS_OP_T};
+use cudarc::cublas::sys::cudaDataType_t::{CUDA_R_16BF, CUDA_R_32F};
+use cudarc::cublas::sys::{self, cublasHandle_t};
+
+use super::libraries::{address, in_turn};
+use super::{Raw, empty, raw, tensor};
+
+pub(super) struct Cublas {
+    handle: cublasHandle_t,
+    pub(super) version: usize,
+}
+
+// SAFETY: once it is made, the handle is used on CubeCL's thread alone.
+unsafe impl Send for Cublas {}
+// SAFETY: as above.
+unsafe impl Sync for Cublas {}
+
+impl Cublas {
+    /// For the life of the process.
+    pub(super) fn open(stream: *mut c_void) -> Result<Self, String> {
+        // SAFETY: loading the library runs nothing but its own initialisers.
+        if !unsafe { sys::is_culib_present() } {
+            return Err(
+                "there is no libcublas.so; install the CUDA toolkit, or set LD_LIBRARY_PATH".into(),
+            );
+        }
+        let refused = |error: CublasError| format!("it answers {:?}", error.0);
+        let (handle, mut version) = (result::create_handle().map_err(refused)?, 0);
+        // SAFETY: the handle was just made, and the stream is CubeCL's, which is never destroyed.
+        unsafe {
+            result::set_stream(handle, stream.cast()).map_err(refused)?;
+            // Else a sum that is split over several blocks is joined in BF16.
+            sys::cublasSetMathMode(handle, CUBLAS_MATH_DISALLOW_REDUCED_PRECISION_REDUCTION)
+                .result()
+                .map_err(refused)?;
+            sys::cublasGetVersion_v2(handle, &raw mut version).result().map_err(refused)?;
+        }
+        Ok(Self { handle, version: version as usize })
+    }
+
+    /// As [`super::product`]; none for a batch, for F32, and for a factor whose rows and columns both have gaps.
+    ///
+    /// # Panics
+    /// When the card fails.
+    pub(super) fn product<const D: usize>(
+        &self,
+        left: &Tensor<Cuda, D>,
+        right: &Tensor<Cuda, D>,
+        dtype: DType,
+    ) -> Option<Tensor<Cuda, D>> {
+        let (a, b) = (Factor::of(left)?, Factor::of(right)?);
+        assert_eq!(a.columns, b.rows, "factors that do not fit");
+        let mut dims = left.dims();
+        dims[D - 1] = right.dims()[D - 1];
+        let output = empty(left, dims, dtype);
+        let kind = if dtype == DType::F32 { CUDA_R_32F } else { CUDA_R_16BF };
+        // cuBLAS counts by columns, so to it each matrix is the transposed one: outputᵀ = rightᵀ · leftᵀ.
+        let answer = in_turn(&output, || {
+            let (cublas, [one, zero]) = (&self, [1.0_f32, 0.0]);
+            let [at_a, at_b, at_output] =
+                [&a.held, &b.held, &output].map(|x| address(x, &x.handle));
+            // SAFETY: sizes and strides are those of the tensors, which stay until it has run.
+            unsafe {
+                result::gemm_ex(
+                    cublas.handle,
+                    b.operation,
+                    a.operation,
+                    b.columns,
+                    a.rows,
+                    a.columns,
+                    (&raw const one).cast(),
+                    at_b,
+                    CUDA_R_16BF,
+                    b.pitch,
+                    at_a,
+                    CUDA_R_16BF,
+                    a.pitch,
+                    (&raw const zero).cast(),
+                    at_output,
+                    kind,
+                    b.columns,
+                    CUBLAS_COMPUTE_32F,
+                    CUBLAS_GEMM_DFALT,
+                )
+            }
+        });
+        answer.expect("cuBLAS multiplies any two matrices of BF16");
+        Some(tensor(output))
+    }
+}
+
+/// A matrix, and how cuBLAS gets at its transposed one.
+struct Factor {
+    held: Raw,
+    rows: c_int,
+    columns: c_int,
+    operation: cublasOperation_t,
+    /// The leading dimension.
+    pitch: c_int,
+}
+
+impl Factor {
+    fn of<const D: usize>(x: &Tensor<Cuda, D>) -> Option<Self> {
+        let (dims, held) = (x.dims(), raw(x.clone()));
+        if held.dtype != DType::BF16 || dims[..D - 2].iter().any(|dim| *dim != 1) {
+            return None;
+        }
+        let ([rows, columns], strides) = ([dims[D - 2], dims[D - 1]], held.meta.strides());
+        let (operation, pitch) = match [strides[D - 2], strides[D - 1]] {
+            [down, 1] if down >= columns => (CUBLAS_OP_N, down),
+            [1, right] if right >= rows => (CUBLAS_OP_T, right),
+            _ => return None,
+        };
+        let [rows, columns, pitch] =
+            [rows, columns, pitch].map(|count| c_int::try_from(count).ok());
+        Some(Self { held, rows: rows?, columns: columns?, operation, pitch: pitch? })
+    }
+}

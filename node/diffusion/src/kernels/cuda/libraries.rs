@@ -1,0 +1,146 @@
+//! NVIDIA's libraries, on the tensors and in the stream of CubeCL.
+//!
+//! CubeCL has no `wgmma`, without which a Hopper card stays far from its limit. Neither library is needed: one that is not
+//! there, is named in [`WITHOUT`], or at the start computes otherwise than the kernels that it would replace, is left out,
+//! with a warning. Which are used is a part of the determinism class.
+
+use std::ffi::c_void;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::OnceLock;
+
+use burn::tensor::ops::ConvOptions;
+use burn::tensor::{DType, Tensor, TensorData};
+use burn_cuda::{Cuda, CudaDevice};
+use cubecl::Runtime;
+use cubecl::cuda::CudaRuntime;
+use cubecl::device::Device;
+use cubecl::device_handle::DeviceHandle;
+use cubecl::server::Handle;
+
+use super::attention::{by_items, flash};
+use super::cublas::Cublas;
+use super::cudnn::Cudnn;
+use super::{Mask, Raw, convolve_by_burn, product_by_burn};
+use crate::noise::{Purpose, normal};
+use crate::tap::values;
+
+/// The variable that names libraries to do without: `cublas`, `cudnn`, or both with a comma.
+const WITHOUT: &str = "ATELIER_CUDA_WITHOUT";
+/// How far a library's value may be from ours, of that one and a typical one: four roundings to BF16.
+const TOLERANCE: f32 = 4.0 / 256.0;
+
+static CUBLAS: OnceLock<Cublas> = OnceLock::new();
+static CUDNN: OnceLock<Cudnn> = OnceLock::new();
+
+pub(super) fn cublas() -> Option<&'static Cublas> {
+    CUBLAS.get()
+}
+
+pub(super) fn cudnn() -> Option<&'static Cudnn> {
+    CUDNN.get()
+}
+
+/// Takes those into use that work, on a card that has run a kernel and whose context is this thread's.
+///
+/// Gives their names and versions, as `-cublas-130401-cudnn-92600`.
+///
+/// # Errors
+/// [`WITHOUT`] names something else.
+pub(crate) fn open(device: &CudaDevice) -> Result<String, String> {
+    let without = std::env::var(WITHOUT).unwrap_or_default();
+    if !without.split_terminator(',').all(|name| ["cublas", "cudnn"].contains(&name)) {
+        return Err(format!("{WITHOUT} is `{without}`, expected cublas, cudnn or cublas,cudnn"));
+    }
+    let take = |name: &str, open: fn(&CudaDevice) -> Result<usize, String>| {
+        let opened = match without.contains(name) {
+            true => Err(format!("{WITHOUT} names it")),
+            // A function that an old version lacks is a panic.
+            false => catch_unwind(AssertUnwindSafe(|| open(device)))
+                .unwrap_or_else(|_| Err("see the message above".into())),
+        };
+        opened
+            .inspect_err(|reason| {
+                tracing::warn!(library = name, reason, "drawing without a library, and slower")
+            })
+            .map_or(String::new(), |version| format!("-{name}-{version}"))
+    };
+    Ok(take("cublas", open_cublas) + &take("cudnn", open_cudnn))
+}
+
+fn open_cublas(device: &CudaDevice) -> Result<usize, String> {
+    let cublas = Cublas::open(stream(device)?)?;
+    let (x, weight) = (random(device, 1, [24, 64]), random(device, 2, [40, 64]).transpose());
+    agree(
+        "a product",
+        cublas.product(&x, &weight, DType::BF16),
+        product_by_burn(x, weight, DType::BF16),
+    )?;
+    Ok(CUBLAS.get_or_init(|| cublas).version)
+}
+
+fn open_cudnn(device: &CudaDevice) -> Result<usize, String> {
+    let cudnn = Cudnn::open(stream(device)?)?;
+    // As the transformer has them: heads of one product, and fewer keys than queries.
+    let (all, mask) = (random(device, 1, [1, 96, 6, 128]), Mask::Lengths(vec![64]));
+    let qkv = [0, 2, 4].map(|first| all.clone().narrow(2, first, 2));
+    let mut is_taken = false;
+    let theirs = by_items(qkv.clone(), &mask, |item| is_taken = cudnn.attend(item));
+    agree(
+        "attention",
+        is_taken.then_some(theirs),
+        by_items(qkv, &mask, |item| flash(item, false)),
+    )?;
+    let (x, weight) = (random(device, 2, [1, 32, 6, 10]), random(device, 3, [16, 32, 3, 3]));
+    let (bias, options) = (random(device, 4, [16]), ConvOptions::new([1; 2], [1; 2], [1; 2], 1));
+    let theirs = cudnn.convolve([&x, &weight], &bias, &options);
+    agree("a convolution", theirs, convolve_by_burn([x, weight], bias, options))?;
+    Ok(CUDNN.get_or_init(|| cudnn).version)
+}
+
+fn random<const D: usize>(device: &CudaDevice, seed: u64, shape: [usize; D]) -> Tensor<Cuda, D> {
+    let drawn = normal(seed, 0, Purpose::Latents, shape.iter().product());
+    Tensor::from_data(TensorData::new(drawn, shape), (device, DType::BF16))
+}
+
+fn agree<const D: usize>(
+    what: &str,
+    theirs: Option<Tensor<Cuda, D>>,
+    ours: Tensor<Cuda, D>,
+) -> Result<(), String> {
+    let theirs = values(theirs.ok_or_else(|| format!("it has no kernel for {what} on this card"))?);
+    let ours = values(ours);
+    let typical = ours.iter().map(|value| value.abs()).sum::<f32>() / ours.len() as f32;
+    let is_near =
+        |theirs: f32, ours: f32| (theirs - ours).abs() <= TOLERANCE * (ours.abs() + typical);
+    match theirs.into_iter().zip(ours).find(|&(theirs, ours)| !is_near(theirs, ours)) {
+        Some((theirs, ours)) => Err(format!("in {what} it computes {theirs}, expected {ours}")),
+        None => Ok(()),
+    }
+}
+
+/// The one `CUstream` in which CubeCL starts its kernels; a library's take their turn there, and nobody waits.
+///
+/// CubeCL 0.10, which is pinned, has no call for it, and tells it only in the description of its server.
+fn stream(device: &CudaDevice) -> Result<*mut c_void, String> {
+    let server = DeviceHandle::<<CudaRuntime as Runtime>::Server>::new(device.to_id());
+    let told = server.submit_blocking(|server| format!("{server:?}")).unwrap_or_default();
+    let address = |rest: &str| usize::from_str_radix(rest.split_once(',')?.0, 16).ok();
+    match told.split("Stream { sys: 0x").skip(1).map(address).collect::<Vec<_>>()[..] {
+        [Some(address)] => Ok(address as *mut c_void),
+        ref found => Err(format!("CubeCL tells of {} streams, expected one", found.len())),
+    }
+}
+
+/// Makes a call on CubeCL's thread, behind all that was started before.
+pub(super) fn in_turn<T: Send + 'static>(beside: &Raw, call: impl FnOnce() -> T + Send) -> T {
+    beside.client.exclusive(call).expect("CubeCL's thread lives as long as the process")
+}
+
+/// Where memory begins on the card. Asked [`in_turn`], it stays the handle's until what is started then has ended.
+pub(super) fn address(beside: &Raw, handle: &Handle) -> *mut c_void {
+    let found = beside
+        .client
+        .get_resource(handle.clone())
+        .expect("the card has what the plan has room for");
+    found.resource().ptr as *mut c_void
+}
