@@ -37,6 +37,10 @@ use crate::weights::{LoadedFile, Precision};
 /// Prompts whose captions are kept; the oldest is dropped. At full size one is at most 4 MB.
 const CAPTIONS_MAX: usize = 32;
 
+/// What decoding at once may take where the memory is not known, as on a CPU; above it, it goes in tiles. Fixed, so that
+/// machines with more and less memory draw the same bytes. The real model in F32 stays below it up to 1024×1024.
+const DECODE_BYTES_MAX: u64 = 8_000_000_000;
+
 /// What a run starts from, spelt out.
 ///
 /// [`Pipeline::begin`] makes it of a [`Request`]; image-to-image, guidance, batches and parity make
@@ -299,11 +303,12 @@ impl<B: Kernels> Pipeline<B> {
     /// - output: `[batch, 3, height, width]`
     ///
     /// # Errors
-    /// A value of the picture is no finite number.
+    /// A value of the picture is no finite number, or a picture is blank.
     pub fn decode(&self, latents: Vec<f32>, shape: [usize; 4]) -> Result<Vec<f32>, StepError> {
         let [_, _, height, width] = shape;
         let size = [height, width].map(|edge| (edge * self.config.autoencoder.scale()) as u32);
-        let work = Work::within(&self.config, self.precision, size, self.work_bytes_left());
+        let available = self.work_bytes_max.map_or(DECODE_BYTES_MAX, |_| self.work_bytes_left());
+        let work = Work::within(&self.config, self.precision, size, available);
         let mut planes = if work.is_tiled && height.max(width) > TILE_LATENTS {
             self.decode_tiles(latents, shape)
         } else {
@@ -311,6 +316,9 @@ impl<B: Kernels> Pipeline<B> {
         };
         // Before the clamp, which would make a NaN black.
         check_finite(&planes, || "the decoded pixels".into())?;
+        if planes.chunks(planes.len() / shape[0]).any(is_blank) {
+            return Err(StepError::Blank);
+        }
         for value in &mut planes {
             *value = (*value / 2.0 + 0.5).clamp(0.0, 1.0);
         }
@@ -349,4 +357,14 @@ impl<B: Kernels> Pipeline<B> {
     pub fn tensor<const D: usize>(&self, values: Vec<f32>, shape: [usize; D]) -> Tensor<B, D> {
         Tensor::from_data(TensorData::new(values, shape), (&self.device, DType::F32))
     }
+}
+
+/// Whether a picture would be all black, or each of its planes has one value alone.
+///
+/// # Shapes
+/// - planes: `[3, height, width]`, about -1..1
+fn is_blank(planes: &[f32]) -> bool {
+    let is_flat = |plane: &[f32]| plane.iter().all(|value| *value == plane[0]);
+    planes.iter().all(|value| *value <= -1.0 + 1.0 / 255.0)
+        || planes.chunks(planes.len() / 3).all(is_flat)
 }

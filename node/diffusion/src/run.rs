@@ -30,6 +30,9 @@ pub enum StepError {
         /// What holds it.
         what: String,
     },
+    /// The decoder gave black, or one colour to the last bit, as it does where nothing was computed.
+    #[error("the picture is black or has one colour alone; check the weights and the device")]
+    Blank,
     /// A checkpoint does not belong to this run.
     #[error(
         "the checkpoint has {got} values after step {step}, expected {expected} and a step up to {steps}; start anew"
@@ -280,7 +283,7 @@ impl<B: Kernels> Run<'_, B> {
     /// Decodes the first picture of the batch as it is now.
     ///
     /// # Errors
-    /// The picture is not finite.
+    /// The picture is not finite, or blank.
     pub fn decode(&mut self) -> Result<Image, StepError> {
         let begun = Instant::now();
         let [_, channels, height, width] = self.shape;
@@ -335,7 +338,8 @@ fn guide<B: Backend>(output: Tensor<B, 4>, guidance: Guidance) -> Tensor<B, 4> {
 
 /// Refuses values of which one is no finite number.
 pub(crate) fn check_finite(values: &[f32], what: impl FnOnce() -> String) -> Result<(), StepError> {
-    if values.iter().all(|v| v.is_finite()) {
+    // Without an early end, so that the compiler can take many at a time.
+    if values.iter().fold(true, |all, value| all & value.is_finite()) {
         return Ok(());
     }
     Err(StepError::NotFinite { what: what() })

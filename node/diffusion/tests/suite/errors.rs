@@ -285,6 +285,21 @@ fn values_that_overflow_are_an_error_and_no_picture() {
 }
 
 #[test]
+fn a_black_picture_and_one_of_one_colour_are_errors() {
+    let fill = |copy: &Copy, tensor: &str, value: f32| {
+        let value = half::bf16::from_f32(value).to_le_bytes();
+        copy.change("vae", tensor, |t| t.bytes = value.repeat(t.bytes.len() / 2));
+    };
+    for (tensor, value) in [("decoder.conv_out.bias", -100.0), ("decoder.conv_out.weight", 0.0)] {
+        let copy = Copy::new();
+        fill(&copy, tensor, value);
+        let model = copy.load().expect("the weights themselves are finite");
+        let mut run = model.begin(&request("a fox")).expect("a valid request");
+        assert_eq!(run.decode(), Err(StepError::Blank), "{tensor}");
+    }
+}
+
+#[test]
 fn pixels_that_overflow_are_an_error_and_no_picture() {
     let copy = Copy::new();
     let largest = half::bf16::MAX.to_le_bytes();
