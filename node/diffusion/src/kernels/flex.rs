@@ -1,4 +1,4 @@
-//! The CPU's own paths, for `burn-flex` in f32; other types take the plain path.
+//! The CPU's own paths, for `burn-flex` in f32; BF16 takes the plain path, but for its linear layers.
 //!
 //! burn-flex composes norms, rotations and activations of several operations, each a pass over
 //! memory and most of them on one thread. Here each is one pass, in the widest vectors that the
@@ -39,8 +39,8 @@ const LANES: usize = 16;
 pub enum Matrix {
     /// Of f32.
     Panels(Panels),
-    /// Of another type, or only imagined. `[in, out]`
-    Plain(Tensor<Flex, 2>),
+    /// Of BF16, as a text encoder beside a small card has it; or only imagined. `[out, in]`
+    Narrow(Tensor<Flex, 2>),
 }
 
 impl Kernels for Flex {
@@ -49,14 +49,24 @@ impl Kernels for Flex {
     fn matrix(weight: Tensor<Self, 2>) -> Matrix {
         let [d_out, d_in] = weight.dims();
         if weight.dtype() != DType::F32 || d_in == 0 {
-            return Matrix::Plain(weight.transpose());
+            return Matrix::Narrow(weight);
         }
         Matrix::Panels(Panels::new(Values::of(weight).slice(), [d_in, d_out], [1, d_in]))
     }
 
     fn project(x: Tensor<Self, 2>, weight: &Matrix) -> Tensor<Self, 2> {
         match weight {
-            Matrix::Plain(weight) => x.matmul(weight.clone()),
+            // burn's own product would transpose and widen the whole weight. Here it is the left factor, which is read
+            // as it lies: yᵀ = weight · xᵀ.
+            Matrix::Narrow(weight) => {
+                let ([rows, d_in], d_out) = (x.dims(), weight.dims()[0]);
+                let x =
+                    Panels::new(Values::of(x.cast(DType::F32)).slice(), [d_in, rows], [1, d_in]);
+                let y = x.linear_narrow(Values::of(weight.clone()).0.storage());
+                let y: Tensor<Self, 2> = tensor(y, [d_out, rows].into());
+                tensor(Values::of(y.transpose()).slice().to_vec(), [rows, d_out].into())
+                    .cast(DType::BF16)
+            }
             Matrix::Panels(weight) => {
                 let shape = [x.dims()[0], weight.columns];
                 tensor(weight.linear(Values::of(x).slice()), shape.into())
@@ -475,6 +485,20 @@ mod tests {
             let (x, weight) = (random(1, [rows, d_in]), random(2, [d_out, d_in]).mul_scalar(0.03));
             let plain = x.clone().matmul(weight.clone().transpose());
             assert_near(Flex::project(x, &Flex::matrix(weight)), plain);
+        }
+    }
+
+    #[test]
+    fn a_linear_layer_in_bf16_is_rounded_once() {
+        for [rows, d_in, d_out] in [[1, 1, 1], [7, 300, 24], [70, 33, 53]] {
+            let [x, weight] =
+                [random(1, [rows, d_in]), random(2, [d_out, d_in])].map(|x| x.cast(DType::BF16));
+            let ours = Flex::project(x.clone(), &Flex::matrix(weight.clone()));
+            let exact = x.cast(DType::F32).matmul(weight.cast(DType::F32).transpose());
+            assert_eq!((ours.dims(), ours.dtype()), (exact.dims(), DType::BF16));
+            for (a, b) in values(ours).into_iter().zip(values(exact)) {
+                assert!((a - b).abs() <= b.abs() / 256.0 + 1e-4, "{a} is not {b}");
+            }
         }
     }
 

@@ -1,16 +1,20 @@
 //! A right factor that is laid out once for many products: the weight of a linear layer, the keys or values of a head.
 
 use aligned_vec::AVec;
+use half::bf16;
 use rayon::prelude::*;
 
 use super::product::{Product, Rows, zeros};
-use super::{LANES, strips};
+use super::{LANES, strips, vectorised};
 
 /// Columns of a panel: those of the widest tile.
 const PANEL: usize = 4 * LANES;
 
 /// Rows of one task.
 const TASK_ROWS: usize = 96;
+
+/// Rows of BF16 that are widened at a time: of the text encoder's longest, they stay in a core's cache.
+const NARROW_ROWS: usize = 12;
 
 /// A matrix in the order in which a product reads it.
 #[derive(Debug, Clone)]
@@ -55,6 +59,31 @@ impl Panels {
                     row.copy_from_slice(&out[..row.len()]);
                 }
             });
+        });
+        output
+    }
+
+    /// The same of many rows in BF16.
+    pub(super) fn linear_narrow(&self, x: &[bf16]) -> Vec<f32> {
+        let stride = self.starts.len();
+        let mut output = vec![0.0; x.len() / stride * self.columns];
+        let tasks = output
+            .par_chunks_mut(NARROW_ROWS * self.columns)
+            .zip(x.par_chunks(NARROW_ROWS * stride));
+        tasks.for_each_init(Vec::new, |values, (output, narrow)| {
+            values.resize(narrow.len(), 0.0);
+            vectorised(
+                #[inline(always)]
+                || {
+                    for (wide, narrow) in values.iter_mut().zip(narrow) {
+                        *wide = f32::from_bits(u32::from(narrow.to_bits()) << 16);
+                    }
+                },
+            );
+            let out = self.product(Rows { values, count: narrow.len() / stride, stride });
+            for (row, out) in output.chunks_mut(self.columns).zip(out.chunks(self.stride())) {
+                row.copy_from_slice(&out[..self.columns]);
+            }
         });
         output
     }
