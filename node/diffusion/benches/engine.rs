@@ -8,6 +8,7 @@
 #[path = "../../benches/report/mod.rs"]
 mod report;
 
+use std::hint::black_box;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
@@ -17,7 +18,7 @@ use atelier_diffusion::kernels::{ConvKind, Kernels, Mask, Then};
 use atelier_diffusion::noise::{Purpose, normal};
 use atelier_diffusion::synthetic::{self, Recipe, Scale};
 use atelier_diffusion::tap::Tap;
-use atelier_diffusion::{Pipeline, Precision, Request};
+use atelier_diffusion::{Image, Pipeline, Precision, Request};
 use burn::tensor::{DType, Tensor, TensorData};
 use burn_flex::{Flex, FlexDevice};
 use report::{Report, median, milliseconds};
@@ -55,6 +56,8 @@ fn main() {
     synthetic::write(&medium, &recipe, &mut |_, _| {}).expect("a generated model");
     let mut compared = stages(&mut report, "toy, 128×128", &toy, 128, &[]);
     compared &= stages(&mut report, "medium, 256×256", &medium, 256, &OPERATIONS);
+    host(&mut report, &toy);
+    text_encoder_on_host(&mut report);
     if compared {
         report.write();
     }
@@ -101,6 +104,55 @@ fn stages(
     torch.is_some()
 }
 
+/// What the host does for one picture of 1024×1024 while a card would wait. The toy has the real model's latents and pixels.
+fn host(report: &mut Report, toy: &Path) {
+    let model = Pipeline::<Flex>::load(toy, &FlexDevice, &mut |_| {}).expect("a whole model");
+    let request = Request { steps: 1, ..Request::new(PROMPT, 1024, 1024) };
+    let mut run = model.begin(&request).expect("a valid request");
+    run.step().expect("a finite step");
+    let planes = model.decode(run.latents(), [1, 16, 128, 128]).expect("a finite picture");
+    let image = Image::from_planes(&planes, 1024, 1024);
+    let works: [(&str, &dyn Fn()); 4] = [
+        ("noise and rotary angles", &|| drop(black_box(model.begin(&request)))),
+        ("a preview, as PNG", &|| drop(black_box(run.preview().map(|preview| preview.to_png())))),
+        ("8-bit pixels", &|| drop(black_box(Image::from_planes(&planes, 1024, 1024)))),
+        ("PNG", &|| drop(black_box(image.to_png()))),
+    ];
+    for (name, work) in works {
+        let mut times = timed(work);
+        let share = least(&times).as_secs_f64() / 0.58;
+        let beside = format!(
+            "{:.1} % of an H200's floor for the picture, 0.58 s by arithmetic",
+            100.0 * share
+        );
+        report.row(
+            &format!("the host, 1024×1024: {name}"),
+            both((least(&times), median(&mut times))),
+            beside,
+        );
+    }
+}
+
+/// The largest product of the real text encoder, gate and up, as the host computes it beside a card of 16 GB.
+fn text_encoder_on_host(report: &mut Report) {
+    let [x, weight] = [random([32, 2560]), random([19_456, 2560])].map(|x| x.cast(DType::BF16));
+    let matrix = Flex::matrix(weight.clone());
+    let mut ours = timed(&|| made(Flex::project(x.clone(), &matrix)));
+    let plain = least(&timed(&|| made(x.clone().matmul(weight.clone().transpose()))));
+    let ratio = least(&ours).as_secs_f64() / plain.as_secs_f64();
+    let beside = format!("burn's own {}; ratio {ratio:.2}", milliseconds(plain));
+    report.row("linear 32 2560 19456 in BF16", both((least(&ours), median(&mut ours))), beside);
+}
+
+fn timed(work: &dyn Fn()) -> Vec<Duration> {
+    let time = |_| {
+        let begun = Instant::now();
+        work();
+        begun.elapsed()
+    };
+    (0..ROUNDS).map(time).collect()
+}
+
 type Work<'a> = Box<dyn FnMut() + Send + 'a>;
 
 fn our_stage<'a>(model: &'a Pipeline<Flex>, stage: &str, edge: u32, ids: &'a [u32]) -> Work<'a> {
@@ -135,7 +187,7 @@ fn random<const D: usize>(shape: [usize; D]) -> Tensor<Flex, D> {
 
 /// Takes a result that nobody reads; on the CPU it has been computed.
 fn made<const D: usize>(result: Tensor<Flex, D>) {
-    std::hint::black_box(result);
+    black_box(result);
 }
 
 fn our_operation(operation: &str) -> Work<'static> {

@@ -31,10 +31,11 @@ impl Image {
         let pixels = width as usize * height as usize;
         assert_eq!(planes.len(), 3 * pixels, "three planes of width times height");
         // Half to even, as numpy rounds.
-        let level = |v: f32| (v * 255.0).round_ties_even() as u8;
-        let rgb = (0..pixels)
-            .flat_map(|i| [0, 1, 2].map(|channel| level(planes[channel * pixels + i])))
-            .collect();
+        // The sum with 2²³ has the whole number in its low bits: `round_ties_even` would be a call for each value.
+        let level = |v: f32| (v * 255.0 + 8_388_608.0).to_bits() as u8;
+        let (red, green, blue) = (&planes[..pixels], &planes[pixels..], &planes[2 * pixels..]);
+        let colours = red.iter().zip(green).zip(blue).map(|((r, g), b)| [*r, *g, *b].map(level));
+        let rgb = colours.collect::<Vec<_>>().into_flattened();
         Self { width, height, rgb }
     }
 
@@ -57,7 +58,8 @@ impl Image {
         let mut encoder = png::Encoder::new(&mut bytes, self.width, self.height);
         encoder.set_color(png::ColorType::Rgb);
         encoder.set_depth(png::BitDepth::Eight);
-        encoder.set_compression(png::Compression::Balanced);
+        // A card waits meanwhile: `Balanced` would take a third of the time in which an H200 draws the picture.
+        encoder.set_compression(png::Compression::Fast);
         encoder.set_filter(png::Filter::Paeth);
         let write = encoder.write_header().and_then(|mut writer| {
             writer.write_image_data(&self.rgb)?;

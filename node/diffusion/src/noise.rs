@@ -16,6 +16,8 @@
 //!
 //! Source: Salmon et al., "Parallel random numbers: as easy as 1, 2, 3", SC 2011.
 
+use rayon::prelude::*;
+
 /// Standard normal values for one picture.
 ///
 /// The high words of the counter hold the image index and the purpose, so neither two images of a
@@ -26,13 +28,13 @@
 #[must_use]
 pub fn normal(seed: u64, image_index: u32, purpose: Purpose, count: usize) -> Vec<f32> {
     let key = [seed as u32, (seed >> 32) as u32];
-    let mut values = Vec::with_capacity(count + 3);
-    for block in 0..count.div_ceil(4) as u64 {
-        let counter = [block as u32, (block >> 32) as u32, image_index, purpose as u32];
+    let block = |block: usize| {
+        let counter = [block as u32, (block as u64 >> 32) as u32, image_index, purpose as u32];
         let [a, b, c, d] = philox(counter, key);
-        values.extend(box_muller(a, b));
-        values.extend(box_muller(c, d));
-    }
+        [box_muller(a, b), box_muller(c, d)]
+    };
+    let blocks = (0..count.div_ceil(4)).into_par_iter().with_min_len(1 << 10).map(block);
+    let mut values = blocks.collect::<Vec<_>>().into_flattened().into_flattened();
     values.truncate(count);
     values
 }
