@@ -9,6 +9,8 @@ PROMPT  ?= a cat on a blue background
 SEED    ?= 7
 GOLDEN  ?= node/diffusion/tests/golden
 OUT     ?= target/parity
+# A model of full size for the benchmark on a card; where there is none, one is generated (33 GB).
+FULL    ?= target/z-image
 # An hour is for whole peers, whose seeds take a second each.
 RIG     ?= $(if $(MINUTES),cluster,core)
 SEEDS   ?= 200
@@ -127,8 +129,15 @@ bench-failover: tools ## Lose the leader 60 times in three ways: make bench-fail
 	@$(BUILD)
 	@$(BENCH) failover
 
-bench-engine: tools ## Each stage beside PyTorch, and the profile: make bench-engine PYTHON=python3
-	@PYTHON="$(PYTHON)" $(BENCH) engine
+bench-engine: tools ## Each stage beside PyTorch, on the CPU and on a card if there is one: make bench-engine PYTHON=python3
+	@[ "$(ONLY)" = card ] || PYTHON="$(PYTHON)" $(BENCH) engine
+ifneq ($(CUDA),)
+	@cargo build --release --locked -p atelier-diffusion --features cuda --example draw --bin checkpoint
+	@[ -e "$(FULL)/model_index.json" ] || "$(BIN)/checkpoint" generate "$(FULL)"
+	@"$(PYTHON)" node/diffusion/benches/card.py "$(FULL)" --draw "$(BIN)/examples/draw"
+else
+	@echo "no NVIDIA driver is here: nothing was measured on a card"
+endif
 
 bench-queue: tools ## The queue beside etcd, RabbitMQ and NATS; adds its section to node/BENCH.md.
 	@$(BENCH) queue

@@ -3,8 +3,9 @@
 //! `cargo run --release -p atelier-diffusion --example draw -- --model DIR --prompt "a cat" --seed
 //! 7 -o cat.png`
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::Context;
 use atelier_diffusion::lora::Lora;
@@ -13,6 +14,7 @@ use atelier_diffusion::{
     Source, Watch,
 };
 use clap::Parser;
+use serde_json::json;
 
 /// Draws pictures from a model directory.
 #[derive(Parser)]
@@ -65,9 +67,12 @@ struct Arguments {
     /// Where the text encoder lives, device or host; left out, on the device where it fits.
     #[arg(long)]
     text_encoder: Option<Placement>,
-    /// Draws everything this many times and prints the median of each stage.
+    /// Draws everything this many times, each time from the prompt on, and prints the median of each stage.
     #[arg(long, default_value_t = 1)]
     repeat: usize,
+    /// Ends with a line of JSON that has every time, in seconds, and the digests of the pictures.
+    #[arg(long)]
+    json: bool,
     /// Where the PNG goes.
     #[arg(short, long)]
     output: PathBuf,
@@ -75,7 +80,11 @@ struct Arguments {
 
 fn main() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
-    let begun = Instant::now();
+    tracing_subscriber::fmt()
+        .with_max_level(tracing::Level::WARN)
+        .with_writer(std::io::stderr)
+        .init();
+    let started = Instant::now();
     let settings = LoadSettings {
         backend: arguments.backend,
         text_encoder: arguments.text_encoder,
@@ -84,33 +93,46 @@ fn main() -> anyhow::Result<()> {
     let mut watch = Watch { progress: &mut |_| {}, bytes: None };
     let mut model = AnyPipeline::load_with(&settings, &arguments.model, &mut watch)?;
     let lora = arguments.lora.as_deref().map(|path| Lora::read(path, arguments.lora_strength));
-    for path in model.adapt(lora.transpose()?.as_slice())? {
+    let lora = lora.transpose()?;
+    for path in model.adapt(lora.as_slice())? {
         println!("the LoRA's {path} fits no layer");
     }
+    let load = started.elapsed().as_secs_f64();
     println!("device  {}", model.device_name());
     println!("class   {}", model.class());
-    println!("load    {:>9.1?}", begun.elapsed());
+    println!("load    {load:>8.3} s");
     println!("{}", model.plan());
     let request = request(&arguments)?;
-    let mut stages: [Vec<Duration>; 4] = Default::default();
+    let (mut stages, mut digests, mut first) = (<[Vec<f64>; 5]>::default(), BTreeSet::new(), None);
     for _ in 0..arguments.repeat.max(1) {
+        // Forgets the prompt.
+        model.adapt(lora.as_slice())?;
         for image_index in 0..arguments.images {
             let begun = Instant::now();
             let mut run = model.begin(&Request { image_index, ..request.clone() })?;
             while run.step()?.is_some() {}
-            let png = run.decode()?.to_png();
-            let whole = begun.elapsed();
+            let (image, whole) = (run.decode()?, begun.elapsed());
+            let (png, times) = (image.to_png(), run.times());
+            let measured =
+                [times.encode, times.denoise, times.decode, whole, begun.elapsed() - whole];
+            stages.iter_mut().zip(measured).for_each(|(all, one)| all.push(one.as_secs_f64()));
+            first.get_or_insert(started.elapsed().as_secs_f64());
+            digests.insert(blake3::hash(&png).to_hex().to_string());
             std::fs::write(numbered(&arguments.output, image_index), png)?;
-            let times = run.times();
-            let measured = [times.encode, times.denoise, times.decode, whole];
-            stages.iter_mut().zip(measured).for_each(|(all, one)| all.push(one));
         }
     }
-    for (name, mut times) in ["encode", "denoise", "decode", "whole"].into_iter().zip(stages) {
-        times.sort();
+    let mut told =
+        json!({"class": model.class(), "load": load, "first": first, "digests": digests});
+    for (name, mut times) in ["encode", "denoise", "decode", "whole", "png"].into_iter().zip(stages)
+    {
+        told[name] = json!(times);
+        times.sort_by(f64::total_cmp);
         if let Some(median) = times.get(times.len() / 2) {
-            println!("{name:<7} {median:>9.1?}");
+            println!("{name:<7} {median:>8.3} s");
         }
+    }
+    if arguments.json {
+        println!("{told}");
     }
     Ok(())
 }

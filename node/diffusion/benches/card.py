@@ -1,0 +1,163 @@
+"""The engine on a card beside diffusers' ZImagePipeline, in one run: `make bench-engine` where there is a driver.
+
+Each contender is a process of its own, with the card to itself. Ours is the example `draw`; PyTorch is this file with
+`--torch`. Prints a table and, for a model of full size, puts it into GPU.md. Ends with 1 where pictures of one seed differ.
+"""
+
+import argparse
+import datetime
+import json
+import os
+import re
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+RECORD = Path(__file__).parent.parent / "GPU.md"
+PROMPT = "a cat on a blue background"
+STAGES = ("encode", "denoise", "decode", "whole")
+WARM_UP = 3
+# At 1024×1024 on an H200, in seconds.
+TARGETS = {"denoise": 0.75, "whole": 0.85}
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("model", type=Path)
+    parser.add_argument("--draw", help="the built example")
+    parser.add_argument("--edges", type=int, nargs="+", default=[1024, 512, 2048], help="starts and digests are of the first")
+    parser.add_argument("--pictures", type=int, default=100, help="of the first edge; of the others, and by others, a tenth")
+    parser.add_argument("--torch", choices=["eager", "compiled"], help="be that contender")
+    parser.add_argument("--torch-device", default="cuda", help="cpu, to try this file without a card")
+    arguments = parser.parse_args()
+    if arguments.torch:
+        return print(json.dumps(pytorch(arguments)))
+    if not arguments.draw:
+        parser.error("--draw is missing")
+    with tempfile.TemporaryDirectory() as scratch:
+        text, digests = compare(arguments, Path(scratch))
+    print(text)
+    if json.loads((arguments.model / "transformer/config.json").read_text())["dim"] == 3840:
+        before, heading, _ = RECORD.read_text().partition("## Record\n")
+        RECORD.write_text(f"{before}{heading}\n{text}\n")
+    sys.exit(len(digests) != 1)
+
+
+def compare(arguments, scratch):
+    """The text of the record, and the digests of all our pictures of the first edge."""
+    first, few = arguments.edges[0], max(arguments.pictures // 10, 1)
+    # The caches in `scratch` are empty for the first of them.
+    starts = [ours(arguments, scratch, first, 1) for _ in range(2)]
+    digests = {digest for start in starts for digest in start["digests"]}
+    rows, verdicts = [], []
+    for edge in arguments.edges:
+        own = ours(arguments, scratch, edge, WARM_UP + (arguments.pictures if edge == first else few))
+        contenders = {"Atelier": own}
+        if edge == first:
+            digests |= set(own.get("digests", ["none"]))
+            for library in ("cublas", "cudnn"):
+                contenders[f"Atelier without {library}"] = ours(arguments, scratch, edge, WARM_UP + few, library)
+        for mode in ("eager", "compiled"):
+            command = [sys.executable, __file__, arguments.model, "--torch", mode, "--torch-device", arguments.torch_device]
+            contenders[f"PyTorch {mode}"] = answer([*command, "--edges", edge, "--pictures", WARM_UP + few])
+        rows += [row(edge, name, figures, own) for name, figures in contenders.items()]
+        if edge == 1024 and own:
+            met = lambda stage: "met" if median(own, stage) <= TARGETS[stage] else "**not met**"
+            verdicts = [f"The target for an H200, {stage} in {most} s, is {met(stage)}." for stage, most in TARGETS.items()]
+    commit = subprocess.run(["git", "describe", "--always", "--dirty"], capture_output=True, text=True).stdout.strip()
+    lines = [
+        f"{datetime.date.today()}, commit {commit}, `make bench-engine`. Class `{starts[0]['class']}`.",
+        "",
+        f"Seconds: medians after {WARM_UP} pictures; 8 steps, BF16, each prompt encoded anew. Whole is from the prompt to 8-bit pixels on the host.",
+        "",
+        "| size | by | encode | denoise | decode | whole | Atelier's denoise over it | peak of the card, GB |",
+        "|---|---|---|---|---|---|---|---|",
+        *rows,
+        "",
+        *verdicts,
+        f"{WARM_UP + arguments.pictures + 2} pictures of one seed in three processes have {len(digests)} digest(s).",
+        *(
+            f"{name} start: loaded in {start['load']:.1f} s, first picture after {start['first']:.1f} s."
+            for name, start in zip(("First", "Second"), starts)
+        ),
+    ]
+    return "\n".join(lines), digests
+
+
+def ours(arguments, scratch, edge, pictures, without=""):
+    command = [arguments.draw, "--backend", "cuda", "--model", arguments.model, "--prompt", PROMPT, "--seed", 7, "--json"]
+    command += ["--width", edge, "--height", edge, "--repeat", pictures, "-o", scratch / "picture.png"]
+    caches = {"XDG_CACHE_HOME": str(scratch), "CUDA_CACHE_PATH": str(scratch / "driver")}
+    figures = answer(command, {**caches, "ATELIER_CUDA_WITHOUT": without})
+    if not figures and pictures == 1:
+        sys.exit("the engine does not draw; see the message above")
+    return figures
+
+
+def answer(command, variables={}):
+    """The last line that a contender prints, with the most that the card held meanwhile; empty where it fails."""
+    command = [str(word) for word in command]
+    print(*command, file=sys.stderr, flush=True)
+    card = os.environ.get("CUDA_VISIBLE_DEVICES", "0").split(",")[0]
+    watch = f"exec nvidia-smi --id={card} --query-gpu=memory.used --format=csv,noheader,nounits --loop-ms=200"
+    watcher = subprocess.Popen(watch, shell=True, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
+    ran = subprocess.run(command, env={**os.environ, **variables}, stdout=subprocess.PIPE, text=True)
+    watcher.terminate()
+    mebibytes = [int(line) for line in re.findall(r"^\d+$", watcher.communicate()[0], re.M)]
+    if ran.returncode != 0:
+        return {}
+    return {**json.loads(ran.stdout.splitlines()[-1]), "peak": f"{max(mebibytes) * 2**20 / 1e9:.1f}" if mebibytes else ""}
+
+
+def median(figures, stage):
+    return statistics.median(figures[stage][WARM_UP:])
+
+
+def row(edge, name, figures, own):
+    if not figures:
+        return f"| {edge}² | {name} | failed | | | | | |"
+    times = " | ".join(f"{median(figures, stage):.3f}" for stage in STAGES)
+    ratio = f"{median(own, 'denoise') / median(figures, 'denoise'):.2f}" if own else ""
+    return f"| {edge}² | {name}{figures.get('version', '')} | {times} | {ratio} | {figures['peak']} |"
+
+
+def pytorch(arguments):
+    import torch
+    from diffusers import ZImagePipeline
+
+    device, edge = torch.device(arguments.torch_device), arguments.edges[0]
+    pipe = ZImagePipeline.from_pretrained(arguments.model, dtype=torch.bfloat16).to(device)
+    pipe.set_progress_bar_config(disable=True)
+    if arguments.torch == "compiled":
+        pipe.transformer.compile()
+
+    def clock():
+        if device.type == "cuda":
+            torch.cuda.synchronize()
+        return time.perf_counter()
+
+    times = {stage: [] for stage in STAGES}
+    with torch.no_grad():
+        for _ in range(arguments.pictures):
+            begun = clock()
+            embeds, _ = pipe.encode_prompt(PROMPT, device=device, do_classifier_free_guidance=False)
+            encoded = clock()
+            latents = pipe(
+                prompt_embeds=embeds, height=edge, width=edge, num_inference_steps=8, guidance_scale=0.0,
+                generator=torch.Generator(device).manual_seed(7), output_type="latent",
+            ).images
+            denoised = clock()
+            config = pipe.vae.config
+            planes = pipe.vae.decode(latents.to(pipe.vae.dtype) / config.scaling_factor + config.shift_factor).sample
+            pipe.image_processor.postprocess(planes, output_type="pil")
+            decoded = clock()
+            for stage, spent in zip(STAGES, (encoded - begun, denoised - encoded, decoded - denoised, decoded - begun)):
+                times[stage].append(spent)
+    return {**times, "version": f" {torch.__version__}"}
+
+
+if __name__ == "__main__":
+    main()
