@@ -224,6 +224,13 @@ pub enum Then {
     Silu,
 }
 
+/// Where the first value is that is no finite number.
+pub(crate) fn first_not_finite(values: &[f32]) -> Option<usize> {
+    // First without an early end, so that the compiler can take many at a time.
+    let all = values.iter().fold(true, |all, value| all & value.is_finite());
+    if all { None } else { values.iter().position(|value| !value.is_finite()) }
+}
+
 /// Values from one row of `width` to the next, where a tensor lies as some columns of a matrix do.
 fn pitch(dims: &[usize], strides: &[usize], width: usize) -> Option<usize> {
     let (mut count, mut next, mut pitch) = (1, 1, width);

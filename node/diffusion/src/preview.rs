@@ -11,6 +11,7 @@
 //! A preview is for the eye alone: latents and pixels are read here, never changed.
 
 use crate::image::Image;
+use crate::kernels::first_not_finite;
 use crate::noise::{Purpose, normal};
 
 /// Pixels of a preview's longer edge at most; a longer one is divided by a whole number.
@@ -57,7 +58,7 @@ impl Projection {
     /// - latents: `[channels, height, width]`
     /// - planes: `[3, height · scale, width · scale]`, in 0..1
     pub(crate) fn learn(&mut self, latents: &[f32], planes: &[f32], [height, width]: [usize; 2]) {
-        if !latents.iter().chain(planes).all(|value| value.is_finite()) {
+        if first_not_finite(latents).or(first_not_finite(planes)).is_some() {
             return;
         }
         let pixels = height * width;

@@ -14,7 +14,7 @@ use burn::tensor::backend::Backend;
 
 use crate::flow_match::Schedule;
 use crate::image::Image;
-use crate::kernels::Kernels;
+use crate::kernels::{Kernels, first_not_finite};
 use crate::pipeline::{Pipeline, Start};
 use crate::tap::{Tap, values};
 use crate::transformer::{RefinedCaption, Sequence};
@@ -338,8 +338,7 @@ fn guide<B: Backend>(output: Tensor<B, 4>, guidance: Guidance) -> Tensor<B, 4> {
 
 /// Refuses values of which one is no finite number.
 pub(crate) fn check_finite(values: &[f32], what: impl FnOnce() -> String) -> Result<(), StepError> {
-    // Without an early end, so that the compiler can take many at a time.
-    if values.iter().fold(true, |all, value| all & value.is_finite()) {
+    if first_not_finite(values).is_none() {
         return Ok(());
     }
     Err(StepError::NotFinite { what: what() })

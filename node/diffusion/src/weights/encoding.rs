@@ -5,12 +5,8 @@
 
 use std::sync::LazyLock;
 
-use half::{bf16, f16};
-use rayon::prelude::*;
+use half::f16;
 use safetensors::Dtype;
-
-/// Values that one task widens; a multiple of every block.
-const TASK_VALUES: usize = 1 << 16;
 
 /// A storage type.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,20 +57,9 @@ impl Encoding {
 
     /// Widens the bytes of whole blocks; `out` has one place for each value.
     pub(crate) fn widen(&self, bytes: &[u8], scale: f32, out: &mut [f32]) {
-        let Some((values, size)) = self.block() else { return };
-        let pieces = bytes.par_chunks(TASK_VALUES / values * size);
-        out.par_chunks_mut(TASK_VALUES).zip(pieces).for_each(|(out, bytes)| {
-            self.widen_piece(bytes, out);
-            if scale != 1.0 {
-                out.iter_mut().for_each(|value| *value *= scale);
-            }
-        });
-    }
-
-    fn widen_piece(&self, bytes: &[u8], out: &mut [f32]) {
         match self {
             Self::F32 => each(bytes, out, f32::from_le_bytes),
-            Self::Bf16 => each(bytes, out, |b| bf16::from_le_bytes(b).to_f32()),
+            Self::Bf16 => each(bytes, out, |[low, high]| f32::from_le_bytes([0, 0, low, high])),
             Self::F16 => each(bytes, out, |b| f16::from_le_bytes(b).to_f32()),
             Self::F8E4M3 => each(bytes, out, |[b]| E4M3[usize::from(b)]),
             Self::F8E5M2 => each(bytes, out, |[b]| f16::from_bits(u16::from(b) << 8).to_f32()),
@@ -87,6 +72,9 @@ impl Encoding {
                 f32::from(numbers[i % 16] >> shift & 15) - 8.0
             }),
             Self::Other(_) => {}
+        }
+        if scale != 1.0 {
+            out.iter_mut().for_each(|value| *value *= scale);
         }
     }
 }
@@ -168,7 +156,7 @@ mod tests {
 
     #[test]
     fn a_scale_multiplies_every_value_of_every_task() {
-        let bytes = vec![0x38; TASK_VALUES + 7];
+        let bytes = [0x38; 7];
         let mut out = vec![0.0; bytes.len()];
         Encoding::F8E4M3.widen(&bytes, 0.25, &mut out);
         assert!(out.iter().all(|v| v.to_bits() == 0.25_f32.to_bits()));

@@ -10,15 +10,18 @@ use std::time::Instant;
 
 use burn::tensor::{Tensor, TensorData};
 use half::bf16;
+use half::vec::HalfBitsVecExt;
 use rayon::prelude::*;
 use sha2::{Digest, Sha256};
 
 use super::files::{Files, Shard};
 use super::{LoadProgress, Precision, Wanted, Weights, WeightsError};
-use crate::kernels::Kernels;
+use crate::kernels::{Kernels, first_not_finite};
 
 /// Values that are widened at a time; a multiple of every block of a quantised type.
 const PIECE_VALUES: usize = 1 << 22;
+/// Values of one task, which stay in a core's cache; such a multiple too.
+const TASK_VALUES: usize = 1 << 13;
 /// Bytes that are read at a time where no tensor is made of them.
 const PIECE_BYTES: usize = 16 << 20;
 
@@ -113,35 +116,33 @@ impl<B: Kernels> Weights<B> {
         segment: &Segment,
     ) -> Result<Tensor<B, 1>, WeightsError> {
         let count: usize = segment.wanted.shape.iter().product();
-        let narrows = self.precision == Precision::Bf16;
-        let mut wide = vec![0.0; if narrows { count.min(PIECE_VALUES) } else { count }];
-        let mut narrow: Vec<bf16> = Vec::new();
-        if narrows {
-            narrow.reserve_exact(count);
-        }
-        for start in (0..count).step_by(PIECE_VALUES) {
-            let length = PIECE_VALUES.min(count - start);
-            let place = if narrows { 0 } else { start };
-            let out = &mut wide[place..place + length];
-            let bad = pass.widen(stored, segment.first + start, segment.scale, out);
-            if let Some(at) = bad {
-                return Err(WeightsError::NotFinite {
-                    component: self.component,
-                    name: segment.wanted.name.clone(),
-                    at: start + at,
-                    got: out[at],
-                });
-            }
-            if narrows {
-                narrow.par_extend(out.par_iter().with_min_len(1 << 14).map(|v| bf16::from_f32(*v)));
-            }
-        }
+        let refused = |(at, got)| WeightsError::NotFinite {
+            component: self.component,
+            name: segment.wanted.name.clone(),
+            at,
+            got,
+        };
         let data = match self.precision {
-            Precision::F32 => TensorData::new(wide, [count]),
-            Precision::Bf16 => TensorData::new(narrow, [count]),
+            Precision::F32 => {
+                let mut values = vec![0.0; count];
+                pass.fill(stored, segment, &mut values, |value| value).map_err(refused)?;
+                TensorData::new(values, [count])
+            }
+            Precision::Bf16 => {
+                let mut bits = vec![0; count];
+                pass.fill(stored, segment, &mut bits, narrowed).map_err(refused)?;
+                TensorData::new(bits.reinterpret_into::<bf16>(), [count])
+            }
         };
         Ok(B::upload(data, &self.device))
     }
+}
+
+/// The bits of the nearest BF16 to a finite value, a tie going to the even one; without a branch, so that loops over it
+/// become vector code.
+fn narrowed(value: f32) -> u16 {
+    let bits = value.to_bits();
+    (bits.wrapping_add(0x7FFF + (bits >> 16 & 1)) >> 16) as u16
 }
 
 /// The way through one file.
@@ -156,29 +157,41 @@ struct Pass<'a, 'b> {
 }
 
 impl Pass<'_, '_> {
-    /// Widens values of a stored tensor; tells the first that is not finite.
-    fn widen(
+    /// Makes the values of a segment, while another thread takes the digest of their bytes.
+    ///
+    /// # Errors
+    /// The first that is not finite, and where it is.
+    fn fill<T: Send>(
         &mut self,
         stored: &super::Stored,
-        first: usize,
-        scale: f32,
-        out: &mut [f32],
-    ) -> Option<usize> {
+        segment: &Segment,
+        out: &mut [T],
+        kept: impl Fn(f32) -> T + Sync,
+    ) -> Result<(), (usize, f32)> {
         let (values, size) = stored.encoding.block().expect("expect() refused other types");
-        let start = stored.bytes.start + first / values * size;
-        let end = start + out.len() / values * size;
-        self.pass_to(start);
-        let bytes = &self.shard.bytes()[start..end];
-        let (sha256, watching) = (&mut self.sha256, self.watch.bytes.as_deref_mut());
-        let (_, bad) = rayon::join(
-            || see(sha256, watching, &self.shard.path, bytes),
-            || {
-                stored.encoding.widen(bytes, scale, out);
-                out.par_iter().with_min_len(1 << 14).position_first(|value| !value.is_finite())
-            },
-        );
-        self.read_up_to(start..end);
-        bad
+        for (first, out) in (0..).step_by(PIECE_VALUES).zip(out.chunks_mut(PIECE_VALUES)) {
+            let start = stored.bytes.start + (segment.first + first) / values * size;
+            let range = start..start + out.len() / values * size;
+            self.pass_to(start);
+            let bytes = &self.shard.bytes()[range.clone()];
+            let task = |(task, (out, bytes)): (usize, (&mut [T], &[u8]))| {
+                let wide = &mut [0.0; TASK_VALUES][..out.len()];
+                stored.encoding.widen(bytes, segment.scale, wide);
+                out.iter_mut().zip(&*wide).for_each(|(out, value)| *out = kept(*value));
+                let at = first_not_finite(wide)?;
+                Some((first + task * TASK_VALUES + at, wide[at]))
+            };
+            let tasks =
+                out.par_chunks_mut(TASK_VALUES).zip(bytes.par_chunks(TASK_VALUES / values * size));
+            let (sha256, watching) = (&mut self.sha256, self.watch.bytes.as_deref_mut());
+            let (_, bad) = rayon::join(
+                || see(sha256, watching, &self.shard.path, bytes),
+                || tasks.enumerate().find_map_first(task),
+            );
+            self.read_up_to(range);
+            bad.map_or(Ok(()), Err)?;
+        }
+        Ok(())
     }
 
     /// Reads on to a place without making anything of what lies before it.
@@ -208,5 +221,19 @@ fn see(sha256: &mut Sha256, watching: Option<Watching>, path: &Path, bytes: &[u8
     sha256.update(bytes);
     if let Some(watching) = watching {
         watching(path, bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_narrowed_to_the_nearest_and_ties_to_even() {
+        let rests = [0, 1, 0x7FFF, 0x8000, 0x8001, 0xFFFF];
+        let all = (0..=0xFFFF).flat_map(|high| rests.map(|rest| f32::from_bits(high << 16 | rest)));
+        for value in all.filter(|value| value.is_finite()) {
+            assert_eq!(narrowed(value), bf16::from_f32(value).to_bits(), "{value:e}");
+        }
     }
 }
