@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scale_multiplies_every_value_of_every_task() {
+    fn a_scale_multiplies_every_value() {
         let bytes = [0x38; 7];
         let mut out = vec![0.0; bytes.len()];
         Encoding::F8E4M3.widen(&bytes, 0.25, &mut out);

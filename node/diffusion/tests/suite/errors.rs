@@ -112,6 +112,10 @@ fn a_weight_that_is_no_number_is_named() {
         };
         refused(damage, &["model.layers.0.mlp.up_proj.weight", told, "element 7"]);
     }
+    let name = "model.embed_tokens.weight";
+    let far =
+        |copy: &Copy| copy.change("text_encoder", name, |t| t.bytes[40_000..40_002].fill(0xFF));
+    refused(far, &[name, "element 20000"]);
 }
 
 #[test]
