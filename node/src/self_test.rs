@@ -30,7 +30,8 @@ pub(crate) fn check(pipeline: &mut AnyPipeline, model: &str, records: &Path) -> 
     let (digest, took) = twice(|| draw(pipeline).context("cannot draw the self-test picture"))?;
     let elapsed_ms = begun.elapsed().as_millis() as u64;
     tracing::info!(digest, elapsed_ms, "self-test picture drawn");
-    let drawn = Drawn { digest, program: program(), by: format!("{model} {}", pipeline.class()) };
+    let drawn =
+        Drawn { digest, program: program(), by: format!("{model} {}", pipeline.lasting_class()) };
     if drawn.is_known(records)? {
         return Ok(took);
     }

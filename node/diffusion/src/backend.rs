@@ -7,8 +7,6 @@
 
 #[cfg(feature = "cuda")]
 mod card;
-#[cfg(any(feature = "cuda", test))]
-mod kernel_cache;
 
 use std::path::Path;
 use std::str::FromStr;
@@ -320,6 +318,15 @@ impl AnyPipeline {
     #[must_use]
     pub fn class(&self) -> &str {
         &self.class
+    }
+
+    /// The part of the class within which this machine must draw as it did before.
+    ///
+    /// A card's has no fingerprint: where that alone changes, the card is at fault. A CPU's may, with the machine's caches.
+    #[must_use]
+    pub fn lasting_class(&self) -> &str {
+        let named = self.class.rsplit_once('/').filter(|_| self.class.contains("/cuda-"));
+        named.map_or(&self.class, |(named, _fingerprint)| named)
     }
 }
 

@@ -5,6 +5,8 @@
 //! its own operations are slow; [`flex`] does so for the CPU and `cuda` for a card. A kernel must not
 //! know the model, only shapes.
 
+#[cfg(any(feature = "cuda", test))]
+pub(crate) mod cache;
 #[cfg(feature = "cuda")]
 pub(crate) mod cuda;
 pub mod flex;

@@ -134,6 +134,7 @@ answers! {
     cuDeviceGetName -> [u8; 15] = *b"Simulated card\0";
     cuDevicePrimaryCtxRetain -> usize = 1;
     cuDeviceTotalMem_v2 -> usize = total_bytes();
+    cuDriverGetVersion -> i32 = 13_020;
     cuEventCreate -> usize = 1;
 }
 

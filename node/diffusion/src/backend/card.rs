@@ -1,7 +1,7 @@
 //! The first NVIDIA card that this process may use, asked through its driver.
 
 use std::panic::{self, catch_unwind};
-use std::sync::{Arc, LazyLock, OnceLock};
+use std::sync::{Arc, LazyLock};
 use std::{process, thread};
 
 use burn::tensor::{DType, Tensor};
@@ -16,9 +16,9 @@ use cudarc::driver::sys::CUmemPool_attribute::CU_MEMPOOL_ATTR_RELEASE_THRESHOLD;
 use cudarc::driver::{CudaContext, DriverError};
 use cudarc::{driver, nvrtc};
 
-use super::kernel_cache::KernelCache;
 use crate::kernels::Kernels;
-use crate::kernels::cuda::libraries;
+use crate::kernels::cache::KernelCache;
+use crate::kernels::cuda::{CACHE, libraries};
 use crate::plan::RUNTIME_BYTES;
 use crate::tap::values;
 
@@ -26,8 +26,6 @@ use crate::tap::values;
 const CAPABILITY_MIN: (i32, i32) = (8, 0);
 /// What other programs have is counted in such steps, so that the determinism class seldom changes with it.
 const OTHERS_BYTES_STEP: u64 = 512 << 20;
-
-static CACHE: OnceLock<KernelCache> = OnceLock::new();
 
 /// A card that has computed something right.
 #[derive(Debug)]
@@ -50,10 +48,8 @@ impl Card {
     /// What is missing or does not work, and what to do.
     pub fn first() -> Result<&'static Self, String> {
         static FIRST: LazyLock<Result<Card, String>> = LazyLock::new(|| {
-            catch_unwind(Card::open).unwrap_or_else(|_| {
-                CACHE.get().inspect(|cache| cache.distrust());
-                Err("CUDA cannot be used; see the message above".into())
-            })
+            let opened = catch_unwind(Card::open);
+            opened.unwrap_or_else(|_| Err("CUDA cannot be used; see the message above".into()))
         });
         FIRST.as_ref().map_err(String::clone)
     }
@@ -144,8 +140,6 @@ fn end_where_cubecl_panics(device: &CudaDevice) -> Result<(), String> {
     let report = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
         report(panic);
-        // A damaged kernel shows as a panic too, on any thread.
-        CACHE.get().inspect(|cache| cache.distrust());
         if thread::current().id() == runner {
             process::abort();
         }
@@ -165,6 +159,17 @@ fn compiler_version() -> Result<String, String> {
         return Err(
             "there is no libnvrtc.so; install the CUDA toolkit, or set LD_LIBRARY_PATH".into()
         );
+    }
+    let mut of_driver = 0;
+    // SAFETY: the driver is there, and the call writes one number.
+    let is_told = unsafe { driver::sys::cuDriverGetVersion(&raw mut of_driver) }.result().is_ok();
+    let newest = (of_driver / 1000, of_driver % 1000 / 10);
+    // CubeCL gives the driver PTX, for which a newer minor version is too new as well.
+    if is_told && (major, minor) > newest {
+        return Err(format!(
+            "NVRTC is of CUDA {major}.{minor}, the driver takes {}.{} at most; install that toolkit, or a newer driver",
+            newest.0, newest.1
+        ));
     }
     if !cubecl::cuda::install::cuda_path().is_some_and(|path| path.join("include/mma.h").exists()) {
         return Err("there is no include/mma.h; install the CUDA toolkit, or set CUDA_PATH".into());

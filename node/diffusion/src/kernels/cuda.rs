@@ -21,6 +21,8 @@ mod group_norm;
 pub(crate) mod libraries;
 mod rows;
 
+use std::sync::OnceLock;
+
 use burn::tensor::ops::ConvOptions;
 use burn::tensor::{DType, Shape, Tensor, TensorData, TensorPrimitive};
 use burn_cubecl::kernel::conv::{ConvStrategy, conv_forward};
@@ -28,12 +30,14 @@ use burn_cubecl::kernel::into_contiguous;
 use burn_cubecl::ops::numeric::empty_device_contiguous_dtype;
 use burn_cubecl::tensor::CubeTensor;
 use burn_cuda::{Cuda, CudaDevice};
+use cubecl::Runtime;
 use cubecl::cuda::CudaRuntime;
 use cubecl::prelude::{ArrayArg, CubeCount, CubeDim};
 use cubek::matmul::definition::{MatmulElems, MatmulGlobalElems};
 use cubek::matmul::launch::{Strategy, launch_ref};
 use cubek::std::InputBinding;
 
+use super::cache::KernelCache;
 use super::{ConvKind, Kernels, Mask, Pairs, Rope, Then, pitch, plain};
 
 /// Threads of a warp.
@@ -49,6 +53,9 @@ const PIECE_BYTES: usize = 16 << 20;
 
 const CHANNELS_LAST: [isize; 4] = [0, 2, 3, 1];
 const CHANNELS_SECOND: [isize; 4] = [0, 3, 1, 2];
+
+/// Where CubeCL was told to keep its kernels, if anywhere.
+pub(crate) static CACHE: OnceLock<KernelCache> = OnceLock::new();
 
 type Raw = CubeTensor<CudaRuntime>;
 
@@ -77,6 +84,16 @@ impl Kernels for Cuda {
 
     fn project(x: Tensor<Self, 2>, weight: &Self::Matrix) -> Tensor<Self, 2> {
         product(x, weight.clone(), weight.dtype())
+    }
+
+    // A pass may have compiled kernels. CubeCL's own thread seals them, since it is the one that writes them.
+    fn pass<T: Send>(kernels: impl FnOnce() -> T + Send) -> T {
+        let output = kernels();
+        if let Some(cache) = CACHE.get() {
+            let sealed = CudaRuntime::client(&CudaDevice::default()).exclusive(|| cache.seal());
+            sealed.expect("CubeCL's thread lives as long as the process");
+        }
+        output
     }
 
     fn convolve(
