@@ -67,6 +67,7 @@ impl KernelCache {
         if !cache.is_as_sealed().unwrap_or(false) && cache.kernels().exists() {
             fs::remove_dir_all(cache.kernels())?;
         }
+        cache.sealed_bytes.store(cache.bytes(), Ordering::Relaxed);
         Ok(cache)
     }
 
@@ -147,5 +148,20 @@ mod tests {
         assert_eq!(found("kennel", "H200"), None);
         assert_eq!(found("kern", "H200"), None);
         assert_eq!(found("kernel", "H200 with another driver"), None);
+    }
+
+    #[test]
+    fn a_cache_beyond_its_bound_is_emptied() {
+        for (bytes, is_kept) in [(BYTES_MAX, true), (BYTES_MAX + 1, false)] {
+            let directory = tempfile::tempdir().expect("a temporary folder");
+            let cache = KernelCache::open(directory.path(), "H200").expect("a cache");
+            let path = cache.kernels().join("chunk");
+            fs::create_dir(cache.kernels()).expect("a folder");
+            File::create(&path).and_then(|file| file.set_len(bytes)).expect("a file");
+            cache.seal();
+            drop(cache);
+            KernelCache::open(directory.path(), "H200").expect("a cache that is free again");
+            assert_eq!(path.exists(), is_kept, "{bytes}");
+        }
     }
 }

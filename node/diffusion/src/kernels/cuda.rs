@@ -90,8 +90,7 @@ impl Kernels for Cuda {
     fn pass<T: Send>(kernels: impl FnOnce() -> T + Send) -> T {
         let output = kernels();
         if let Some(cache) = CACHE.get() {
-            let sealed = CudaRuntime::client(&CudaDevice::default()).exclusive(|| cache.seal());
-            sealed.expect("CubeCL's thread lives as long as the process");
+            libraries::in_turn(&CudaRuntime::client(&CudaDevice::default()), || cache.seal());
         }
         output
     }

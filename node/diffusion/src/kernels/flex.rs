@@ -63,9 +63,7 @@ impl Kernels for Flex {
                 let x =
                     Panels::new(Values::of(x.cast(DType::F32)).slice(), [d_in, rows], [1, d_in]);
                 let y = x.linear_narrow(Values::of(weight.clone()).0.storage());
-                let y: Tensor<Self, 2> = tensor(y, [d_out, rows].into());
-                tensor(Values::of(y.transpose()).slice().to_vec(), [rows, d_out].into())
-                    .cast(DType::BF16)
+                tensor::<2>(y, [d_out, rows].into()).transpose().cast(DType::BF16)
             }
             Matrix::Panels(weight) => {
                 let shape = [x.dims()[0], weight.columns];

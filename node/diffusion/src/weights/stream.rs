@@ -236,4 +236,31 @@ mod tests {
             assert_eq!(narrowed(value), bf16::from_f32(value).to_bits(), "{value:e}");
         }
     }
+
+    #[test]
+    fn every_value_of_every_piece_and_task_is_scaled_and_in_its_place() {
+        use safetensors::{Dtype, tensor::TensorView};
+
+        let count = PIECE_VALUES + TASK_VALUES + 7;
+        // The seven values from 1 to 1.75, again and again: no piece or task begins as the one before it.
+        let bytes: Vec<u8> = (0..count).map(|at| 0x38 + (at % 7) as u8).collect();
+        let scale = 0.25_f32.to_le_bytes();
+        let tensors = [
+            ("a.weight", TensorView::new(Dtype::F8_E4M3, vec![count], &bytes).expect("a tensor")),
+            ("a.weight_scale", TensorView::new(Dtype::F32, vec![], &scale).expect("a tensor")),
+        ];
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        safetensors::serialize_to_file(tensors, None, &folder.path().join("model.safetensors"))
+            .expect("a file");
+        let device = &burn_flex::FlexDevice;
+        let mut weights =
+            Weights::<burn_flex::Flex>::open(folder.path(), "vae", "model", device, Precision::F32)
+                .expect("headers");
+        let wanted =
+            Wanted { name: "a.weight".into(), shape: vec![count], is_used: true, stack: None };
+        weights.expect(&[wanted]).expect("it is there");
+        weights.stream(&mut Watch { progress: &mut |_| {}, bytes: None }).expect("finite values");
+        let values = crate::tap::values(weights.take("a.weight", [count]).expect("it was read"));
+        assert!(values.into_iter().eq((0..count).map(|at| 0.25 + (at % 7) as f32 / 32.0)));
+    }
 }

@@ -69,7 +69,7 @@ impl Cublas {
         let output = empty(left, dims, dtype);
         let kind = if dtype == DType::F32 { CUDA_R_32F } else { CUDA_R_16BF };
         // cuBLAS counts by columns, so to it each matrix is the transposed one: outputᵀ = rightᵀ · leftᵀ.
-        let answer = in_turn(&output, || {
+        let answer = in_turn(&output.client, || {
             let (cublas, [one, zero]) = (&self, [1.0_f32, 0.0]);
             let [at_a, at_b, at_output] =
                 [&a.held, &b.held, &output].map(|x| address(x, &x.handle));

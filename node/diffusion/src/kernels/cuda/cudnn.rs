@@ -111,7 +111,7 @@ impl Cudnn {
     /// When the card fails. To go on with other kernels would give other bytes.
     fn run(&self, graph: Graph, tensors: [&Raw; 4], scale: Option<f32>) -> bool {
         let beside = tensors[0];
-        let answer = in_turn(beside, || {
+        let answer = in_turn(&beside.client, || {
             let mut addresses = tensors.map(|x| address(x, &x.handle)).to_vec();
             addresses.extend(scale.as_ref().map(|scale| (&raw const *scale).cast_mut().cast()));
             let mut plans = self.plans.lock().unwrap_or_else(PoisonError::into_inner);

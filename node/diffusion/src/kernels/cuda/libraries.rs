@@ -12,6 +12,7 @@ use burn::tensor::ops::ConvOptions;
 use burn::tensor::{DType, Tensor, TensorData};
 use burn_cuda::{Cuda, CudaDevice};
 use cubecl::Runtime;
+use cubecl::client::ComputeClient;
 use cubecl::cuda::CudaRuntime;
 use cubecl::device::Device;
 use cubecl::device_handle::DeviceHandle;
@@ -132,8 +133,11 @@ fn stream(device: &CudaDevice) -> Result<*mut c_void, String> {
 }
 
 /// Makes a call on CubeCL's thread, behind all that was started before.
-pub(super) fn in_turn<T: Send + 'static>(beside: &Raw, call: impl FnOnce() -> T + Send) -> T {
-    beside.client.exclusive(call).expect("CubeCL's thread lives as long as the process")
+pub(super) fn in_turn<T: Send + 'static>(
+    client: &ComputeClient<CudaRuntime>,
+    call: impl FnOnce() -> T + Send,
+) -> T {
+    client.exclusive(call).expect("CubeCL's thread lives as long as the process")
 }
 
 /// Where memory begins on the card. Asked [`in_turn`], it stays the handle's until what is started then has ended.
