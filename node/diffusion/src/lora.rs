@@ -157,6 +157,21 @@ impl Lora {
     /// # Errors
     /// They are broken, or of a kind that is not supported (LoKr, LoHa, DoRA).
     pub fn parse(bytes: &[u8], strength: f32) -> Result<Self, LoraError> {
+        Self::parse_with_config(bytes, None, strength)
+    }
+
+    /// Parses a LoRA file together with the `adapter_config.json` of its PEFT folder, if any.
+    ///
+    /// # Errors
+    /// As [`Self::parse`].
+    pub fn parse_with_config(
+        bytes: &[u8],
+        adapter_config: Option<&[u8]>,
+        strength: f32,
+    ) -> Result<Self, LoraError> {
+        let config = adapter_config.map(serde_json::from_slice::<serde_json::Value>).transpose();
+        let config = config.map_err(std::io::Error::from)?;
+        let alpha = config.and_then(|config| config["lora_alpha"].as_f64());
         let file = SafeTensors::deserialize(bytes)?;
         let mut deltas: BTreeMap<String, Delta> = BTreeMap::new();
         for (key, view) in file.tensors() {
@@ -179,6 +194,7 @@ impl Lora {
         }
         for (path, delta) in &mut deltas {
             check_pair(path, delta)?;
+            delta.alpha = delta.alpha.or(alpha.map(|alpha| alpha as f32));
             delta.scale_by_alpha();
         }
         Ok(Self { deltas: split_fused(deltas), strength })
