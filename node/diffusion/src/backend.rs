@@ -27,6 +27,7 @@ use crate::pipeline::Pipeline;
 use crate::plan::{MemoryPlan, Placement};
 use crate::request::{Request, RequestError};
 use crate::run::{Run, StageTimes, StepError, StepReport};
+use crate::source::ModelSource;
 use crate::tap::values;
 use crate::weights::{LoadProgress, LoadedFile, Precision, Watch};
 
@@ -192,11 +193,23 @@ impl AnyPipeline {
         directory: &Path,
         watch: &mut Watch,
     ) -> Result<Self, LoadError> {
+        Self::load_source(settings, &ModelSource::of_directory(directory)?, watch)
+    }
+
+    /// Loads a model from located files.
+    ///
+    /// # Errors
+    /// As [`Self::load_with`].
+    pub fn load_source(
+        settings: &LoadSettings,
+        source: &ModelSource,
+        watch: &mut Watch,
+    ) -> Result<Self, LoadError> {
         match settings.backend {
-            BackendChoice::Cpu => Self::load_cpu(settings, directory, watch),
-            BackendChoice::Cuda => cuda::load(settings, directory, watch),
+            BackendChoice::Cpu => Self::load_cpu(settings, source, watch),
+            BackendChoice::Cuda => cuda::load(settings, source, watch),
             BackendChoice::Auto => match cuda::probe() {
-                Ok(()) => cuda::load(settings, directory, watch),
+                Ok(()) => cuda::load(settings, source, watch),
                 Err(reason) => {
                     if Path::new("/proc/driver/nvidia").exists() {
                         tracing::warn!(
@@ -206,7 +219,7 @@ impl AnyPipeline {
                     } else {
                         tracing::debug!(reason, "drawing on the cpu");
                     }
-                    Self::load_cpu(settings, directory, watch)
+                    Self::load_cpu(settings, source, watch)
                 }
             },
         }
@@ -214,18 +227,18 @@ impl AnyPipeline {
 
     fn load_cpu(
         settings: &LoadSettings,
-        directory: &Path,
+        source: &ModelSource,
         watch: &mut Watch,
     ) -> Result<Self, LoadError> {
         let device_name = cpu_name();
         let kind = format!("{}-{}", std::env::consts::ARCH, cpu_level());
         // What is free now says nothing of later: pictures are judged only by a memory that was named.
         if settings.memory_bytes.is_none() {
-            check_host_memory(directory)?;
+            check_host_memory(source)?;
         }
         Self::load_on::<Flex>(
             settings,
-            directory,
+            source,
             &FlexDevice,
             Precision::F32,
             ["flex-f32", &kind, &device_name],
@@ -236,7 +249,7 @@ impl AnyPipeline {
 
     fn load_on<B: Kernels>(
         settings: &LoadSettings,
-        directory: &Path,
+        source: &ModelSource,
         device: &B::Device,
         precision: Precision,
         [backend, kind, device_name]: [&str; 3],
@@ -244,7 +257,7 @@ impl AnyPipeline {
         watch: &mut Watch,
     ) -> Result<Self, LoadError> {
         let options = LoadOptions { precision, text_encoder: settings.text_encoder, memory_bytes };
-        let model = Pipeline::<B>::load_with(directory, device, options, watch)?;
+        let model = Pipeline::<B>::load_source(source, device, options, watch)?;
         let build = concat!(env!("CARGO_PKG_VERSION"), "+burn-0.21.0+kernels-4");
         let probe = fingerprint::<B>(device, precision.dtype());
         // Memory decides which pictures are decoded in tiles; those, and captions computed elsewhere, have other bytes.
@@ -358,11 +371,11 @@ fn fingerprint<B: Kernels>(device: &B::Device, dtype: DType) -> String {
 }
 
 /// Refuses a model that this machine has no memory for, before the system ends the process for it.
-fn check_host_memory(directory: &Path) -> Result<(), LoadError> {
+fn check_host_memory(source: &ModelSource) -> Result<(), LoadError> {
     let Some(available) = host_memory() else { return Ok(()) };
-    let config = PipelineConfig::read(directory)?;
-    let layout = Layout::of(&config);
-    MemoryPlan::fit(&config, &layout, Precision::F32, Some(Placement::Device), available)?;
+    let config = source.config();
+    let layout = Layout::of(config);
+    MemoryPlan::fit(config, &layout, Precision::F32, Some(Placement::Device), available)?;
     Ok(())
 }
 
@@ -399,7 +412,7 @@ fn cpu_level() -> &'static str {
 
 #[cfg(not(feature = "cuda"))]
 mod cuda {
-    use super::{AnyPipeline, LoadError, LoadSettings, Path, Watch};
+    use super::{AnyPipeline, LoadError, LoadSettings, ModelSource, Watch};
 
     pub(super) fn probe() -> Result<(), String> {
         Err("this build has no cuda; build with --features cuda".into())
@@ -407,7 +420,7 @@ mod cuda {
 
     pub(super) fn load(
         _settings: &LoadSettings,
-        _directory: &Path,
+        _source: &ModelSource,
         _watch: &mut Watch,
     ) -> Result<AnyPipeline, LoadError> {
         probe().map_err(LoadError::Device)?;
@@ -417,7 +430,7 @@ mod cuda {
 
 #[cfg(feature = "cuda")]
 mod cuda {
-    use super::{AnyPipeline, Card, LoadError, LoadSettings, Path, Precision, Watch};
+    use super::{AnyPipeline, Card, LoadError, LoadSettings, ModelSource, Precision, Watch};
 
     pub(super) fn probe() -> Result<(), String> {
         Card::first().map(drop)
@@ -425,13 +438,13 @@ mod cuda {
 
     pub(super) fn load(
         settings: &LoadSettings,
-        directory: &Path,
+        source: &ModelSource,
         watch: &mut Watch,
     ) -> Result<AnyPipeline, LoadError> {
         let card = Card::first().map_err(LoadError::Device)?;
         AnyPipeline::load_on::<burn_cuda::Cuda>(
             settings,
-            directory,
+            source,
             &card.device,
             Precision::Bf16,
             ["cuda-bf16", &card.kind, &card.name],

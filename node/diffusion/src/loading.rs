@@ -15,14 +15,18 @@ use crate::layout::Layout;
 use crate::pipeline::Pipeline;
 use crate::plan::{MemoryPlan, Placement, PlanError};
 use crate::preview::Projection;
+use crate::source::{ModelSource, SourceError};
 use crate::text_encoder::{PlacedTextEncoder, Qwen3Model};
-use crate::tokenizer::{Tokenizer, TokenizerError};
+use crate::tokenizer::TokenizerError;
 use crate::transformer::ZImageTransformer2DModel;
 use crate::weights::{LoadProgress, Precision, Wanted, Watch, Weights, WeightsError};
 
 /// Why a model directory could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
+    /// A component was not found, or several files could be it.
+    #[error(transparent)]
+    Source(#[from] SourceError),
     /// A configuration file is missing, broken or unsupported.
     #[error(transparent)]
     Config(#[from] ConfigError),
@@ -60,9 +64,6 @@ impl LoadOptions {
     }
 }
 
-/// What diffusers calls the weights of its components.
-const DIFFUSERS_STEM: &str = "diffusion_pytorch_model";
-
 impl<B: Kernels> Pipeline<B> {
     /// Loads a model directory in the diffusers layout, in f32.
     ///
@@ -87,9 +88,21 @@ impl<B: Kernels> Pipeline<B> {
         options: LoadOptions,
         watch: &mut Watch,
     ) -> Result<Self, LoadError> {
-        let config = PipelineConfig::read(directory)?;
-        let tokenizer = Tokenizer::load(directory)?;
-        tokenizer.check_rows(directory, config.text_encoder.vocab_size)?;
+        Self::load_source(&ModelSource::of_directory(directory)?, device, options, watch)
+    }
+
+    /// Loads a model from located files.
+    ///
+    /// # Errors
+    /// As [`Self::load_with`].
+    pub fn load_source(
+        source: &ModelSource,
+        device: &B::Device,
+        options: LoadOptions,
+        watch: &mut Watch,
+    ) -> Result<Self, LoadError> {
+        let config = source.config().clone();
+        let tokenizer = source.tokenizer()?;
         let LoadOptions { precision, text_encoder: placement, memory_bytes } = options;
         let layout = Layout::of(&config);
         let plan = plan(&config, &layout, precision, placement, memory_bytes)?;
@@ -99,17 +112,14 @@ impl<B: Kernels> Pipeline<B> {
         let host = plan.placement == Placement::Host;
         let text = &layout.text_encoder;
         let mut at_device = (!host)
-            .then(|| open_text_encoder::<B>(directory, device, precision, text))
+            .then(|| open::<B>(source, "text_encoder", device, precision, text))
             .transpose()?;
         let mut at_host = host
-            .then(|| open_text_encoder::<Flex>(directory, &FlexDevice, precision, text))
+            .then(|| open::<Flex>(source, "text_encoder", &FlexDevice, precision, text))
             .transpose()?;
-        let diffusers = |component: &'static str, wanted: &[Wanted]| {
-            let folder = directory.join(component);
-            open::<B>(&folder, component, DIFFUSERS_STEM, device, precision, wanted)
-        };
-        let mut transformer_weights = diffusers("transformer", &layout.transformer)?;
-        let mut vae_weights = diffusers("vae", &layout.vae)?;
+        let mut transformer_weights =
+            open::<B>(source, "transformer", device, precision, &layout.transformer)?;
+        let mut vae_weights = open::<B>(source, "vae", device, precision, &layout.vae)?;
 
         let mut files = Vec::new();
         let text_encoder = match (&mut at_device, &mut at_host) {
@@ -168,7 +178,6 @@ fn plan(
     }
 }
 
-/// Opens the files of a component and judges them; warns of tensors that nobody asks for.
 fn announce(plan: &MemoryPlan, memory_bytes: Option<u64>) {
     tracing::info!(
         device_bytes = plan.device_bytes(),
@@ -180,25 +189,16 @@ fn announce(plan: &MemoryPlan, memory_bytes: Option<u64>) {
     );
 }
 
-fn open_text_encoder<B: Kernels>(
-    directory: &Path,
-    device: &B::Device,
-    precision: Precision,
-    wanted: &[Wanted],
-) -> Result<Weights<B>, WeightsError> {
-    let folder = directory.join("text_encoder");
-    open::<B>(&folder, "text_encoder", "model", device, precision, wanted)
-}
-
+/// Opens the files of a component and checks their headers.
 fn open<B: Kernels>(
-    folder: &Path,
+    source: &ModelSource,
     component: &'static str,
-    stem: &str,
     device: &B::Device,
     precision: Precision,
     wanted: &[Wanted],
 ) -> Result<Weights<B>, WeightsError> {
-    let mut weights = Weights::<B>::open(folder, component, stem, device, precision)?;
+    let mut weights =
+        Weights::<B>::from_files(source.open(component)?, component, device, precision);
     weights.expect(wanted)?;
     let unknown = weights.unknown();
     if let Some(first) = unknown.first() {

@@ -19,10 +19,10 @@
 //! built by a plain walk over [`Weights::take`] and not by burn's records. The same walk over
 //! [`Weights::imagined`] lists every name and shape of a configuration without allocating one.
 
-mod encoding;
-mod files;
-mod gguf;
-mod names;
+pub(crate) mod encoding;
+pub(crate) mod files;
+pub(crate) mod gguf;
+pub(crate) mod names;
 mod stream;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -279,12 +279,21 @@ impl<B: Backend> Weights<B> {
         device: &B::Device,
         precision: Precision,
     ) -> Result<Self, WeightsError> {
-        let files = Files::open(folder, stem)?;
+        Ok(Self::from_files(Files::open(folder, stem)?, component, device, precision))
+    }
+
+    /// The weights in files that are already mapped.
+    pub(crate) fn from_files(
+        files: Files,
+        component: &'static str,
+        device: &B::Device,
+        precision: Precision,
+    ) -> Self {
         let mut weights = Self::imagined(component, device);
         weights.precision = precision;
         weights.entries = entries(component, &files);
         weights.files = Some(files);
-        Ok(weights)
+        weights
     }
 
     /// Weights that are only names and shapes: whatever is asked for is there and is empty.

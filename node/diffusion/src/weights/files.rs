@@ -19,6 +19,8 @@ use super::gguf;
 pub(crate) struct Shard {
     pub(crate) path: PathBuf,
     map: Mmap,
+    /// The `__metadata__` of a safetensors file.
+    metadata: HashMap<String, String>,
 }
 
 impl Shard {
@@ -31,7 +33,9 @@ impl Shard {
         let map = unsafe { Mmap::map(&file) }.map_err(read)?;
         // Only a hint: without it the system reads ahead less.
         let _ = map.advise(Advice::Sequential);
-        Ok(Self { path, map })
+        let header = SafeTensors::read_metadata(&map).ok();
+        let metadata = header.and_then(|(_, header)| header.metadata().clone()).unwrap_or_default();
+        Ok(Self { path, map, metadata })
     }
 
     pub(crate) fn bytes(&self) -> &[u8] {
@@ -85,6 +89,11 @@ impl Files {
             files.shards.push(shard);
         }
         Ok(files)
+    }
+
+    /// A text value of the metadata, from the first file that has it.
+    pub(crate) fn metadata(&self, key: &str) -> Option<&str> {
+        self.shards.iter().find_map(|shard| shard.metadata.get(key)).map(String::as_str)
     }
 
     /// The value of a tensor that holds a single number.
