@@ -94,9 +94,7 @@ fn main() -> anyhow::Result<()> {
     let mut model = AnyPipeline::load_with(&settings, &arguments.model, &mut watch)?;
     let lora = arguments.lora.as_deref().map(|path| Lora::read(path, arguments.lora_strength));
     let lora = lora.transpose()?;
-    for path in model.adapt(lora.as_slice())? {
-        println!("the LoRA's {path} fits no layer");
-    }
+    model.adapt(lora.as_slice())?;
     let load = started.elapsed().as_secs_f64();
     println!("device  {}", model.device_name());
     println!("class   {}", model.class());

@@ -9,6 +9,7 @@ use burn::tensor::backend::Backend;
 use burn::tensor::{DType, Tensor};
 
 use crate::kernels::{ConvKind, Kernels, Pairs, Rope, Then};
+use crate::lora::Kronecker;
 use crate::weights::{Weights, WeightsError};
 
 /// `x W^T + b`, as `torch.nn.Linear`; or several of those that take the same input, as one product.
@@ -28,6 +29,25 @@ pub(crate) struct LinearPart<B: Kernels> {
     /// `[in, out]`
     pub(crate) widths: [usize; 2],
     pub(crate) low_rank: Option<LowRank<B>>,
+    /// One for each LoKr that changes the layer.
+    pub(crate) kronecker: Vec<Kronecker<B>>,
+}
+
+impl<B: Kernels> LinearPart<B> {
+    fn new(name: String, widths: [usize; 2]) -> Self {
+        Self { name, widths, low_rank: None, kronecker: Vec::new() }
+    }
+
+    /// Computes the sum of what all LoRAs add to the output; `None` without any.
+    ///
+    /// # Shapes
+    /// - x: `[rows, in]`; output: `[rows, out]`
+    fn added(&self, x: &Tensor<B, 2>) -> Option<Tensor<B, 2>> {
+        let low_rank =
+            |LowRank { down, up }: &LowRank<B>| B::project(B::project(x.clone(), down), up);
+        let kronecker = self.kronecker.iter().map(|product| product.forward(x));
+        self.low_rank.iter().map(low_rank).chain(kronecker).reduce(Tensor::add)
+    }
 }
 
 /// What a LoRA adds to a layer, beside its weight: `x → x · down · up`.
@@ -67,7 +87,7 @@ impl<B: Kernels> Linear<B> {
         for (name, d_out) in layers {
             matrices.push((format!("{name}.weight"), [d_out, d_in]));
             biases.push((format!("{name}.bias"), [d_out]));
-            parts.push(LinearPart { name, widths: [d_in, d_out], low_rank: None });
+            parts.push(LinearPart::new(name, [d_in, d_out]));
         }
         let weight = B::matrix(weights.take_stacked(&matrices)?);
         let bias = bias.then(|| weights.take_stacked(&biases)).transpose()?;
@@ -89,10 +109,10 @@ impl<B: Kernels> Linear<B> {
             y = y + bias.clone().unsqueeze();
         }
         let mut first = 0;
-        for LinearPart { widths: [_, d_out], low_rank, .. } in &self.parts {
-            if let Some(LowRank { down, up }) = low_rank {
+        for part in &self.parts {
+            let d_out = part.widths[1];
+            if let Some(added) = part.added(&x) {
                 let place = [0..rows, first..first + d_out];
-                let added = B::project(B::project(x.clone(), down), up);
                 let sum = added + y.clone().slice(place.clone());
                 y = if self.parts.len() == 1 { sum } else { y.slice_assign(place, sum) };
             }

@@ -78,6 +78,23 @@ impl<B: Kernels> Qwen3Model<B> {
         x
     }
 
+    /// The element type of the activations.
+    pub(crate) fn dtype(&self) -> DType {
+        self.embed_tokens.dtype()
+    }
+
+    /// Every linear layer that is computed, for applying LoRAs.
+    pub(crate) fn linears(&mut self) -> impl Iterator<Item = &mut Linear<B>> {
+        self.layers.iter_mut().flat_map(|Qwen3DecoderLayer { self_attn, mlp, .. }| {
+            [
+                &mut self_attn.qkv_proj,
+                &mut self_attn.o_proj,
+                &mut mlp.gate_up_proj,
+                &mut mlp.down_proj,
+            ]
+        })
+    }
+
     /// `layers.0.input_layernorm` alone, for the parity check.
     pub fn text_norm(&self, x: Tensor<B, 3>) -> Tensor<B, 3> {
         self.layers[0].input_layernorm.forward(x)

@@ -1,5 +1,9 @@
-//! LoRAs that are put on a loaded model and taken off again. That each dialect is applied rightly is
-//! proved by `parity.rs`.
+//! Applying and removing LoRAs. `parity.rs` compares the results with the reference's, and
+//! [`trainers`] with weights that have the change merged in.
+
+mod files;
+mod refusals;
+mod trainers;
 
 use crate::support::{Stored, draw, golden, golden_model, request};
 use atelier_diffusion::lora::{Lora, LoraError};

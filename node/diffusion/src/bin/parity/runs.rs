@@ -161,8 +161,7 @@ pub(crate) fn lora<B: Kernels>(
             None => (name.as_str(), 1.0),
         };
         let path = set.directory.join(format!("lora/{style}.safetensors"));
-        let unused = pipeline.adapt(&[Lora::read(&path, strength as f32)?])?;
-        anyhow::ensure!(unused.is_empty(), "unused LoRA paths: {unused:?}");
+        pipeline.adapt(&[Lora::read(&path, strength as f32)?])?;
         let (out, _) = pass(&pipeline, &inputs, &case)?;
         file.put(&format!("{name}.output"), out);
     }
