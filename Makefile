@@ -62,7 +62,7 @@ page: $(PAGE) ## Build the web page, where npm is here.
 node/ui/dist/index.html: node/ui/package-lock.json node/ui/index.html node/ui/vite.config.ts $(shell find node/ui/src -type f 2>/dev/null)
 	@echo "building the page"
 	@(cd node/ui && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error && npm run --silent build) \
-		|| echo "the page could not be built, so the program gets the plain one; node/ui/README.md has what it needs" >&2
+		|| echo "the page could not be built, so the program gets the plain one; docs/development.md has what it needs" >&2
 
 page-test: tools ## Unit tests of the page, and a browser at three peers: make page-test, or ALL=1 for every test
 	@.ci/page unit
@@ -120,7 +120,7 @@ upgrade: tools ## Run the previous commit's daemon beside today's, under load: m
 	@git worktree remove --force target/previous
 	@PREVIOUS_DAEMON=$(CURDIR)/target/previous-build/release/atelierd $(SUITE) upgrade:: -- --nocapture
 
-bench: tools ## Measure; writes node/BENCH.md beside the machine's own limits.
+bench: tools ## Measure; writes docs/benchmarks.md beside the machine's own limits.
 	@$(BUILD)
 	@ONLY="$(ONLY)" $(BENCH) cluster
 	@[ -n "$(ONLY)" ] || $(MAKE) --no-print-directory bench-failover
@@ -139,7 +139,7 @@ else
 	@echo "no NVIDIA driver is here: nothing was measured on a card"
 endif
 
-bench-queue: tools ## The queue beside etcd, RabbitMQ and NATS; adds its section to node/BENCH.md.
+bench-queue: tools ## The queue beside etcd, RabbitMQ and NATS; adds its section to docs/benchmarks.md.
 	@$(BENCH) queue
 
 bench-doors: tools ## HTTP beside nginx and the engine alone, and what three peers draw beside one.

@@ -1,4 +1,4 @@
-//! Measures the whole path with real processes and writes `node/BENCH.md`, each figure beside the
+//! Measures the whole path with real processes and writes `docs/benchmarks.md`, each figure beside the
 //! machine's own limit in the same run. `make bench` calls it; `make bench ONLY=submit` runs one part.
 
 #[path = "report/mod.rs"]
@@ -22,7 +22,8 @@ const LOSSES: usize = 10;
 fn main() {
     let only = std::env::var("ONLY").unwrap_or_default();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let mut report = Report::new("Pictures, submits, memory");
+    let mut report = Report::new("End to end")
+        .about("`make bench`: the toy model at 128×128 with 8 steps, on the CPU.");
     let wanted = |part: &str| only.is_empty() || only == part;
     if wanted("picture") {
         runtime.block_on(pictures(&mut report));
@@ -46,7 +47,7 @@ async fn pictures(report: &mut Report) {
     let mut alone = engine_alone(&setup);
     let base = median(&mut alone);
     let limits = spread(&mut alone);
-    report.row("one picture, engine alone", seconds(base), format!("{limits} of {PICTURES}"));
+    report.row("one image, engine alone", seconds(base), format!("{limits} of {PICTURES}"));
 
     let mut rates = Vec::new();
     for peers in [1, 3] {
@@ -68,14 +69,14 @@ async fn pictures(report: &mut Report) {
                 milliseconds(added),
                 whole.as_secs_f64() / base.as_secs_f64()
             );
-            report.row("one picture through three peers", seconds(whole), beside);
+            report.row("one image through three nodes", seconds(whole), beside);
         }
         rates.push(rate(&client).await);
     }
     let ideal = 1.0 / base.as_secs_f64();
     let of = |rate: f64| format!("{:.2} of what one engine alone does, {ideal:.2}/s", rate / ideal);
-    report.row("pictures a second, one peer", format!("{:.2}", rates[0]), of(rates[0]));
-    report.row("pictures a second, three peers", format!("{:.2}", rates[1]), of(rates[1]));
+    report.row("images per second, one node", format!("{:.2}", rates[0]), of(rates[0]));
+    report.row("images per second, three nodes", format!("{:.2}", rates[1]), of(rates[1]));
 }
 
 /// Times of whole pictures in this process.
@@ -179,7 +180,7 @@ async fn memory(report: &mut Report) {
     let cluster = Cluster::start(Setup { engine: false, ..Setup::default() });
     let leader = cluster.leader().await;
     let value = megabytes(cluster.pid(leader));
-    report.row("resident memory of a peer without an engine", value, "three peers, idle".into());
+    report.row("resident memory of a node without an engine", value, "three nodes, idle".into());
     drop(cluster);
 
     let setup = Setup { peers: 1, ..Setup::default() };
@@ -189,7 +190,7 @@ async fn memory(report: &mut Report) {
     let engine = cluster.engines(1)[0];
     let value = format!("{} and its engine {}", megabytes(cluster.pid(1)), megabytes(engine));
     report.row(
-        "resident memory of a peer with an engine",
+        "resident memory of a node with an engine",
         value,
         format!("model {model:.0} MiB on disk"),
     );

@@ -62,7 +62,7 @@ async fn measure(network: Option<Arc<Network>>) {
     let runs = std::env::var("RUNS").ok().and_then(|runs| runs.parse().ok()).unwrap_or(RUNS);
     let setup = Setup { peers: PEERS, engine: false, network: network.clone(), ..Setup::default() };
     let mut cluster = Cluster::start(setup);
-    let mut report = Report::new("Loss of the leader");
+    let mut report = Report::new("Leader failover").about("`make bench-failover`: three nodes.");
     for loss in [Loss::Kill, Loss::Freeze, Loss::Partition] {
         if loss == Loss::Partition && network.is_none() {
             continue;
@@ -87,9 +87,9 @@ async fn measure(network: Option<Arc<Network>>) {
     }
     let value = format!("median {}, max {}", seconds(median(&mut took)), seconds(longest(&took)));
     report.row(
-        "planned transfer, until the new leader decides",
+        "leadership transfer, until the new leader serves",
         value,
-        format!("{runs} runs, default settings; the target is 0.100 s"),
+        format!("{runs} runs, default settings"),
     );
     report.write();
 }

@@ -1,4 +1,4 @@
-# Three peers on Kubernetes 1.27 or later; README.md beside this file has the steps before.
+# Three peers on Kubernetes 1.27 or later; docs/deployment.md has the steps before.
 apiVersion: v1
 kind: Service
 metadata:
@@ -133,7 +133,7 @@ spec:
               cpu: "1"
               # Of the peer; without a card its engine has the whole model in memory besides.
               memory: 2Gi
-            # With ATELIER_ENGINE_BACKEND above, and an image with CUDA; see README.md.
+            # With ATELIER_ENGINE_BACKEND above, and an image with CUDA; see docs/deployment.md.
             # limits: {nvidia.com/gpu: 1}
           volumeMounts:
             - name: data

@@ -5,7 +5,7 @@ use cargo_metadata::{DependencyKind, MetadataCommand, Package};
 use std::collections::BTreeSet;
 use std::process::Command;
 
-/// Every edge between the workspace's packages, and no other. Source: node/README.md, "Code map".
+/// Every edge between the workspace's packages, and no other. Source: docs/architecture.md, "Code map".
 const EDGES: [(&str, &str); 10] = [
     ("atelier-client", "atelier-proto"),
     ("atelier-node", "atelier-diffusion"),

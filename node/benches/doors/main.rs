@@ -30,13 +30,9 @@ use support::{Cluster, Setup};
 const LEVELS: [(usize, u64); 2] = [(1, 1_000), (16, 200)];
 /// Calls before those that count.
 const WARM_UP: Limit = Limit::Calls(20);
-/// What a call through the whole path may take, in the median of one client's.
-const MEDIAN_MAX: Duration = Duration::from_millis(10);
 /// How long pictures are drawn at an even pace, and clients for each peer that wait for one.
 const PACED: Limit = Limit::Time(Duration::from_secs(15));
 const WAITING: usize = 4;
-/// What three peers draw at least, beside one.
-const SPEEDUP_MIN: f64 = 2.8;
 /// Peers that keep a result, as by default.
 const COPIES: usize = 2;
 
@@ -52,10 +48,10 @@ fn main() {
         Some(direct::WORD) => return direct::serve(last.parse().expect("a port")),
         _ => {}
     }
-    let mut report = Report::new("The front doors").about(&format!(
-        "Written by `make bench-doors`. A call is `POST /sdapi/v1/txt2img` on a connection that stays, and its answer has \
-         the picture. The engine takes no time; then {} a picture, whatever the machine does besides. Results are kept by \
-         {COPIES} peers.",
+    let mut report = Report::new("HTTP overhead").about(&format!(
+        "`make bench-doors`: `POST /sdapi/v1/txt2img` on a keep-alive connection, with the image \
+         in the response. The engine is instant, except in the last two rows, where it sleeps {} \
+         per image. Results are stored on {COPIES} nodes.",
         milliseconds(peer::PACE)
     ));
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
@@ -89,17 +85,17 @@ async fn overhead(report: &mut Report) {
     let direct = direct::Direct::start().await;
     let (one, three) = (cluster(1), cluster(3));
     let leader = three.leader().await;
-    let follower = three.ids().into_iter().find(|id| *id != leader).expect("three peers");
+    let follower = three.ids().into_iter().find(|id| *id != leader).expect("three nodes");
     let mut places = vec![("the engine's own HTTP server".to_owned(), direct.server)];
     if let Some(nginx) = direct.nginx {
-        places.push(("nginx, then that server".to_owned(), nginx));
+        places.push(("that server behind nginx".to_owned(), nginx));
     } else {
         println!("nginx is not here (apt-get install -y nginx-light): its row is left out");
     }
     let beside = places.len() - 1;
-    places.push(("one peer".to_owned(), one.peers[&1].http));
-    places.push(("three peers, asked at the leader".to_owned(), three.peers[&leader].http));
-    places.push(("three peers, asked at a follower".to_owned(), three.peers[&follower].http));
+    places.push(("one node".to_owned(), one.peers[&1].http));
+    places.push(("three nodes, via the leader".to_owned(), three.peers[&leader].http));
+    places.push(("three nodes, via a follower".to_owned(), three.peers[&follower].http));
     for (clients, calls) in LEVELS {
         let mut base = None;
         for (at, (place, port)) in places.iter().enumerate() {
@@ -116,12 +112,7 @@ async fn overhead(report: &mut Report) {
             }
             let beside = match base.filter(|_| at > beside) {
                 Some(base) => {
-                    let target = if clients == 1 { target(median) } else { String::new() };
-                    format!(
-                        "{} more than {}{target}",
-                        fine(median.saturating_sub(base)),
-                        places[beside].0
-                    )
+                    format!("{} more than {}", fine(median.saturating_sub(base)), places[beside].0)
                 }
                 None => String::new(),
             };
@@ -129,11 +120,6 @@ async fn overhead(report: &mut Report) {
             report.row(&format!("{place}, {clients} {plural}"), value, beside);
         }
     }
-}
-
-fn target(median: Duration) -> String {
-    let met = if median < MEDIAN_MAX { "is met" } else { "is missed" };
-    format!("; the target of a median below {} {met}", milliseconds(MEDIAN_MAX))
 }
 
 fn fine(time: Duration) -> String {
@@ -156,17 +142,16 @@ async fn speedup(report: &mut Report) {
         let beside = match peers {
             1 => format!("{:.2} of what its engine alone does, {most:.0}/s", rate / most),
             _ => {
-                let met = if ratio >= SPEEDUP_MIN { "is met" } else { "is missed" };
                 format!(
-                    "{ratio:.2} × one peer, the target of {SPEEDUP_MIN} {met}; {:.2} of what their engines alone do, \
+                    "{ratio:.2} × one node; {:.2} of what their engines alone do, \
                      {most:.0}/s",
                     rate / most
                 )
             }
         };
-        let plural = if peers == 1 { "one peer" } else { "three peers" };
+        let plural = if peers == 1 { "one node" } else { "three nodes" };
         report.row(
-            &format!("pictures of {}, {plural}", milliseconds(peer::PACE)),
+            &format!("images of {}, {plural}", milliseconds(peer::PACE)),
             format!("{rate:.2}/s"),
             beside,
         );

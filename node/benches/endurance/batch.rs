@@ -13,16 +13,15 @@ use crate::{extent, write};
 /// Clients, and the calls of each: in all fewer jobs than may wait.
 const LEVELS: [(usize, u64); 3] = [(1, 40), (4, 20), (16, 5)];
 const ROUNDS: u64 = 3;
-const RATE_MIN: f64 = 50_000.0;
 
 const ABOUT: &str = "\
-    Written by `make bench-endurance ONLY=batch`: three peers without an engine on loopback, \
-    1,000 jobs of 256 bytes a call, one call under way per client; each round has a fresh \
-    cluster, and the one in the middle by rate is told.";
+    `make bench-endurance ONLY=batch`: three nodes without engines, 1,000 jobs of 256 bytes per \
+    request, one request in flight per client. Each round uses a new cluster; the median round \
+    is shown.";
 
 pub(crate) async fn measure() {
     let (rounds, short) = extent("ROUNDS", ROUNDS);
-    let mut report = Report::new("Batches").about(ABOUT);
+    let mut report = Report::new("Batch submits").about(ABOUT);
     for (clients, calls) in LEVELS {
         let mut figures = Vec::new();
         for _ in 0..rounds {
@@ -56,18 +55,14 @@ fn tell(report: &mut Report, clients: usize, rounds: &[(Figures, f64)]) {
     let jobs = |figures: &Figures| figures.rate() * BATCH_JOBS_MAX as f64;
     let (middle, syncs) = &rounds[rounds.len() / 2];
     let value = format!(
-        "{:.0} jobs/s, a call p50 {}, p99 {}",
+        "{:.0} jobs/s, request p50 {}, p99 {}",
         jobs(middle),
         milliseconds(middle.times.at(0.5)),
         milliseconds(middle.times.at(0.99))
     );
     let (least, most) = (jobs(&rounds[0].0), jobs(&rounds[rounds.len() - 1].0));
-    let beside = format!(
-        "{least:.0} to {most:.0} in {} rounds; {:.2} of the target, {RATE_MIN:.0}; \
-         {syncs:.0} fdatasync/s",
-        rounds.len(),
-        jobs(middle) / RATE_MIN
-    );
+    let beside =
+        format!("{least:.0} to {most:.0} in {} rounds; {syncs:.0} fdatasync/s", rounds.len());
     let plural = if clients == 1 { "" } else { "s" };
     report.row(&format!("batch submit, {clients} client{plural}"), value, beside);
 }

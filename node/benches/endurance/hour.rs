@@ -55,12 +55,12 @@ fn about(rate: u64) -> String {
     let settings = settings(rate);
     let told: Vec<_> = settings.iter().map(|(key, value)| format!("`{key}` is {value}")).collect();
     format!(
-        "Written by `make bench-endurance ONLY=hour RATE={rate}`: three peers with an instant \
-         engine on loopback, {rate} submits a second of 256 bytes from 1,201 tenants, a quarter of \
-         them one tenant's, each with an idempotency key. One in 20 fails up to a dead letter, \
-         one in 10 is cancelled, one in 10 watched, each has a result of its own; the queue is \
-         paused for 8 of each 20 seconds. {}, `raft.snapshot_entries` 1000, `raft.entries_kept` \
-         200. Sizes are of all three peers together, the mean of a third of the time.",
+        "`make bench-endurance ONLY=hour RATE={rate}`: three nodes with an instant engine, \
+         {rate} submits/s of 256 bytes from 1,201 tenants (a quarter from one), each with an \
+         idempotency key and a distinct result. 5 % of the jobs become dead letters, 10 % are \
+         cancelled and 10 % are watched. The queue is paused for 8 s of every 20. {}, \
+         `raft.snapshot_entries` is 1000, `raft.entries_kept` is 200. Sizes are totals of the \
+         three nodes, averaged over a third of the run.",
         told.join(", ")
     )
 }
@@ -95,7 +95,7 @@ pub(crate) async fn measure() {
     assert!(!pauses.is_finished(), "the queue is not paused any more");
     pauses.abort();
     keep(&samples, &windows);
-    let mut report = Report::new("An hour at all bounds").about(&about(rate));
+    let mut report = Report::new("One-hour soak").about(&about(rate));
     tell(&mut report, &cluster, &windows).await;
     compare(&mut report, &samples, &windows);
     write(&report, short);
@@ -204,10 +204,10 @@ async fn tell(report: &mut Report, cluster: &Cluster, windows: &[Window]) {
         report.row("submits that failed", count.to_string(), error.clone());
     }
     let stats = cluster.client().queue_stats().await.expect("some peer answers");
-    let value = format!("{} remembered, {} forgotten", stats.succeeded, stats.forgotten);
+    let value = format!("{} retained, {} deleted", stats.succeeded, stats.forgotten);
     let beside =
-        format!("{} dead letters, {} cancelled are remembered", stats.failed, stats.cancelled);
-    report.row("jobs that were drawn or ended otherwise", value, beside);
+        format!("{} dead letters, {} cancelled are retained", stats.failed, stats.cancelled);
+    report.row("finished jobs", value, beside);
     let (snapshots, purges) = upkeep(cluster);
     let beside = format!("{} of them for the samples", windows.len() * cluster.ids().len());
     report.row("snapshots", format!("{snapshots}, and {purges} purges of the log"), beside);

@@ -16,13 +16,11 @@ const JOBS: u64 = 1_000_000;
 const WAITING_MAX: u64 = 20_000;
 /// Between two looks at a peer that starts.
 const LOOK: Duration = Duration::from_millis(5);
-const START_MAX: Duration = Duration::from_secs(10);
-const RESIDENT_MAX: u64 = 3 << 29;
 
 const ABOUT: &str = "\
-    Written by `make bench-endurance ONLY=retained`: three peers with an instant engine on \
-    loopback; jobs of 256 bytes are submitted in batches, drawn, each with a result of its own, \
-    and all remembered. A start is counted from the new process to 200 of `/readyz`.";
+    `make bench-endurance ONLY=retained`: three nodes with an instant engine. Jobs of 256 bytes \
+    are submitted in batches, completed with distinct results and all retained. Start time runs \
+    from process start until `/readyz` returns 200.";
 
 pub(crate) async fn measure() {
     let (jobs, short) = extent("JOBS", JOBS);
@@ -34,19 +32,18 @@ pub(crate) async fn measure() {
     fill(&client, jobs, WAITING_MAX, own).await;
     drained(&client).await;
     let elapsed = begun.elapsed();
-    let mut report = Report::new("A million retained").about(ABOUT);
+    let mut report = Report::new("One million retained jobs").about(ABOUT);
     let rate = format!("{:.0}/s", jobs as f64 / elapsed.as_secs_f64());
-    let beside = format!("{jobs} jobs in {}, submitted and drawn", seconds(elapsed));
-    report.row("jobs until all are there", rate, beside);
+    let beside = format!("{jobs} jobs in {}, submitted and completed", seconds(elapsed));
+    report.row("fill rate", rate, beside);
     remembered(&cluster, jobs).await;
     statuses(&mut report, &cluster).await;
 
     let before = sizes(&mut report, &cluster, "").await;
     starts(&mut report, &mut cluster, jobs).await;
-    let after = sizes(&mut report, &cluster, "after its start: ").await;
+    let after = sizes(&mut report, &cluster, "after restart: ").await;
     let most = before.max(after);
-    let beside = target(most < RESIDENT_MAX, &mib(RESIDENT_MAX));
-    report.row("most resident memory of a peer", mib(most), beside);
+    report.row("peak resident memory of a node", mib(most), String::new());
     write(&report, short);
 }
 
@@ -66,7 +63,7 @@ async fn statuses(report: &mut Report, cluster: &Cluster) {
         one_peer(cluster, id).status().await.expect("the peer answers");
         times.push(begun.elapsed());
     }
-    report.row("one call of `status`", seconds(longest(&times)), "the slowest peer".to_owned());
+    report.row("one call of `status`", seconds(longest(&times)), "the slowest node".to_owned());
 }
 
 async fn leader(cluster: &Cluster) -> u64 {
@@ -90,13 +87,13 @@ async fn sizes(report: &mut Report, cluster: &Cluster, when: &str) -> u64 {
         let role = if id == leader { "leader" } else { "follower" };
         let value = format!("{} resident", mib(sample.resident));
         let beside = format!(
-            "directory {}, of it log {} and state {}; snapshot {}",
+            "directory {}, including log {} and state {}; snapshot {}",
             mib(sample.directory),
             mib(sample.log),
             mib(sample.state),
             mib(sample.snapshot)
         );
-        report.row(&format!("{when}peer {id}, {role}"), value, beside);
+        report.row(&format!("{when}node {id}, {role}"), value, beside);
         most = most.max(sample.resident);
     }
     most
@@ -108,7 +105,7 @@ async fn starts(report: &mut Report, cluster: &mut Cluster, jobs: u64) {
     let follower = cluster.ids().into_iter().find(|id| *id != leads).expect("there are three");
     cluster.terminate(follower);
     let times = started(cluster, &[follower]).await;
-    tell(report, "a follower that had left by SIGTERM", &times);
+    tell(report, "a follower after SIGTERM", &times);
     remembered(cluster, jobs).await;
 
     let leads = leader(cluster).await;
@@ -145,10 +142,5 @@ async fn serves(cluster: &Cluster, id: u64) -> bool {
 }
 
 fn tell(report: &mut Report, what: &str, times: &[Duration]) {
-    let beside = target(longest(times) < START_MAX, &seconds(START_MAX));
-    report.row(&format!("start to ready: {what}"), seconds(longest(times)), beside);
-}
-
-fn target(met: bool, bound: &str) -> String {
-    format!("the target of less than {bound} is {}", if met { "met" } else { "not met" })
+    report.row(&format!("start to ready: {what}"), seconds(longest(times)), String::new());
 }

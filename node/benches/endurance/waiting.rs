@@ -27,14 +27,12 @@ const WATCHERS: usize = 8;
 const WATCHES: u64 = 100;
 /// Jobs that are drawn before anything is measured: from then on retention forgets as many as end.
 const WARM_UP: u64 = 25_000;
-const RATIO_MAX: f64 = 1.3;
 
 const ABOUT: &str = "\
-    Written by `make bench-endurance ONLY=waiting`: three peers with an instant engine on \
-    loopback, jobs of 256 bytes; the queue is empty and filled in turns, and the median of the \
-    rounds is told. The jobs that wait are of priority 0, those that are submitted and drawn of \
-    priority 9, and those that are watched come last of all. Assign and complete is the time \
-    from resuming the queue until as many jobs as were submitted have ended.";
+    `make bench-endurance ONLY=waiting`: three nodes with an instant engine, jobs of 256 bytes. \
+    Rounds alternate between an empty and a full queue; medians are shown. Waiting jobs have \
+    priority 0, measured jobs priority 9, and watched jobs are last in the queue. Assign and \
+    complete is timed from resuming the queue until as many jobs have ended as were submitted.";
 
 /// What one round gave.
 struct Round {
@@ -63,7 +61,7 @@ pub(crate) async fn measure() {
         full.push(round(&clients).await);
         pause(&client, false).await;
     }
-    let mut report = Report::new("A hundred thousand waiting").about(ABOUT);
+    let mut report = Report::new("Deep queue").about(ABOUT);
     tell(&mut report, &empty, &full);
     write(&report, short);
 }
@@ -142,6 +140,5 @@ fn times(report: &mut Report, figure: &str, both: Both<'_>, of: impl Fn(&Round) 
 }
 
 fn ratio(slower: f64) -> String {
-    let verdict = if slower <= RATIO_MAX { "met" } else { "not met" };
-    format!("{slower:.2} × as slow, the target of {RATIO_MAX} × is {verdict}")
+    format!("{slower:.2} × as slow")
 }

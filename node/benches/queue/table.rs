@@ -1,4 +1,4 @@
-//! The table of a run, and its section of `node/BENCH.md`.
+//! The table of a run, and its section of `docs/benchmarks.md`.
 
 use std::fmt::Write as _;
 
@@ -6,7 +6,7 @@ use crate::Work;
 use crate::load::Figures;
 use crate::report::{keep, machine, milliseconds};
 
-const SECTION: &str = "The queue beside others";
+const SECTION: &str = "Queue throughput";
 
 /// Rounds by system, work and number of clients.
 pub(crate) struct Table {
@@ -37,7 +37,7 @@ impl Row {
             (Work::AcceptTogether, _) => "durable submit (4 shared clients)",
             (Work::Accept, "atelier") => "durable submit",
             (Work::Accept, "etcd") => "put",
-            (Work::Accept, "gRPC") => "call for nothing",
+            (Work::Accept, "gRPC") => "empty request",
             (Work::Accept, _) => "publish",
             (Work::Cycle, "atelier") => "submit, assign, complete",
             (Work::Cycle, _) => "publish, consume, acknowledge",
@@ -91,13 +91,13 @@ impl Table {
         others.map(ratio).collect::<Vec<_>>().join(", ")
     }
 
-    /// Prints the section, and puts it into `node/BENCH.md` after a whole run.
+    /// Prints the section, and puts it into `docs/benchmarks.md` after a whole run.
     pub(crate) fn write(&self, whole: bool) {
         let mut section = format!(
-            "## {SECTION}\n\nWritten by `make bench-queue`: three nodes of each system on loopback, \
-             records of 256 bytes, one call under way per client, at most 64 connections a system, \
-             which further callers share; callers that share a client of Atelier's library have their calls made one where \
-             they meet, which the rows of 4 shared clients and all cycles show; the middle one of {} rounds by rate.\n\nMachine: {}; {:.0} fdatasync/s of 256-byte \
+            "## {SECTION}\n\n`make bench-queue`: three nodes of each system, records of 256 bytes, one request \
+             in flight per client, at most 64 connections per system. Callers that share an \
+             Atelier client have their requests batched, as in the rows with 4 shared clients \
+             and the submit, assign, complete rows. The median of {} rounds is shown.\n\nMachine: {}; {:.0} fdatasync/s of 256-byte \
              appends in the same run. The clients run on the same cores.\n",
             self.rounds,
             machine(),
@@ -106,10 +106,10 @@ impl Table {
         for system in &self.absent {
             let _ = writeln!(section, "\n{system} was not installed and is left out.");
         }
-        section += "\nNATS acknowledges before anything is synced to a disk; it stands here for \
-                    reference, its figures are of another promise. gRPC is the leader of Atelier, asked for nothing by \
-                    one call of each client: no queue that takes a call for each record does more on this machine.\n\n\
-                    | system | work | a second | p50 | p99 | max | failed | Atelier's rate |\n\
+        section += "\nNATS acknowledges before it syncs to disk, so its guarantee is weaker. The \
+                    gRPC rows are empty requests to the Atelier leader: the upper bound on this \
+                    machine for one request per record.\n\n\
+                    | System | Operation | Per second | p50 | p99 | Max | Failed | Atelier's rate |\n\
                     |---|---|---|---|---|---|---|---|\n";
         for row in &self.rows {
             let figures = row.middle();

@@ -1,4 +1,4 @@
-//! The table of one benchmark, kept as a section of its own in `node/BENCH.md`, and what stands
+//! The table of one benchmark, kept as a section of its own in `docs/benchmarks.md`, and what stands
 //! beside its figures.
 
 #![allow(dead_code, missing_docs, unreachable_pub)]
@@ -35,7 +35,7 @@ impl Report {
     /// Replaces the section of the same name, or adds it at the end.
     pub fn write(&self) {
         let mut text = format!(
-            "## {}\n\n{}Machine: {}.\n\n| figure | value | beside, in the same run |\n|---|---|---|\n",
+            "## {}\n\n{}Machine: {}.\n\n| Measurement | Result | Context, from the same run |\n|---|---|---|\n",
             self.section,
             self.about,
             machine()
@@ -47,11 +47,11 @@ impl Report {
     }
 }
 
-/// Puts a section with its heading into `node/BENCH.md`, in the place of the one of the same name.
+/// Puts a section with its heading into `docs/benchmarks.md`, in the place of the one of the same name.
 pub fn keep(section: &str, text: &str) {
     // The crates below `node` keep their figures in the same file.
     let node = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().find(|at| at.ends_with("node"));
-    let path = node.expect("this crate lies in node").join("BENCH.md");
+    let path = node.expect("this crate lies in node").with_file_name("docs").join("benchmarks.md");
     let whole = fs::read_to_string(&path).unwrap_or_default();
     fs::write(&path, with_section(&whole, section, text)).expect("write the table");
     println!("wrote {}", path.display());

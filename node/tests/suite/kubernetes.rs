@@ -219,7 +219,7 @@ fn kubernetes_makes_three_peers_of_the_manifest() {
     runtime.block_on(async {
         let network = Network::new(3);
         let mut cluster = Cluster::start().await;
-        // As node/deploy/README.md says.
+        // As docs/deployment.md says.
         let studio = cluster.file("studio");
         let peers = [1, 2, 3].map(|id| format!("http://peer-{id}.peers:7861"));
         let mut init = vec!["cluster", "init", "studio", "--directory", &studio];

@@ -10,12 +10,12 @@
 //! | log matching | an index and a leader id name one entry, and one log before it | Raft 5.3; I11 | `log_matching` |
 //! | leader completeness | whoever leads has every committed entry | Raft 5.4; I13 | `completeness` |
 //! | durable quorum | a committed entry is on the disks of a quorum, and stays there | Raft 5.3; I14, I15 | `durable` |
-//! | acknowledged | whatever a client was told of is committed | I1, M03 | `acknowledged` |
+//! | acknowledged | whatever a client was told of is committed | I1 | `acknowledged` |
 //! | state machine safety | equal states at equal indexes; what a process has applied never goes back | Raft 5.4.3; I16, I17 | `states` |
 //! | quorum intersection | two memberships that follow one another have no disjoint quorums; a peer counts by one that holds | Raft 6; I18 | `quorums` |
 //!
 //! Sources: D. Ongaro and J. Ousterhout, "In search of an understandable consensus algorithm" (2014);
-//! I and M are those of simulation-notes.md, section 6.
+//! ids such as I1 are defined in docs/simulation.md.
 
 mod acknowledged;
 mod cluster;
