@@ -131,8 +131,9 @@ spec:
           resources:
             requests:
               cpu: "1"
-              # Of the peer; without a card its engine has the whole model in memory besides.
-              memory: 2Gi
+              # 2Gi for the node, and 8Gi for the text encoder, which stays in host memory on most GPUs. Add 8Gi for each
+              # further GPU. Without a GPU, request 2Gi plus what `atelierd plan` reports for the engine.
+              memory: 10Gi
             # With ATELIER_ENGINE_BACKEND above, and an image with CUDA; see docs/deployment.md.
             # limits: {nvidia.com/gpu: 1}
           volumeMounts:
