@@ -150,8 +150,8 @@ groups:
         expr: atelier_engine_state{state="unfit"} > 0
         labels: {severity: page}
         annotations:
-          summary: 'An engine of {{ $labels.instance }} gave up'
-          action: '`atelier doctor` has its last error; restart the peer once that is mended.'
+          summary: 'An engine of {{ $labels.instance }} does not start'
+          action: '`atelier doctor` has its last error. Fix the cause; the node retries the engine at least every 5 minutes.'
 
       - alert: AtelierModelsDiffer
         expr: count by (job) (count by (job, version) (atelier_model_info)) > 1

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use crate::support::{Cluster, Dice, PATIENCE, Setup, denoising, number, until};
-use atelier_client::{JobId, Submission, TextToImage};
+use atelier_client::{JobId, Phase, Submission, TextToImage};
 use rustix::process::Signal;
 
 const STEPS: u32 = 30;
@@ -176,4 +176,28 @@ async fn a_peer_that_leaves_hands_its_job_over() {
     assert!(drawn.images[0].bytes == undisturbed.images[0].bytes);
     let (lost, again) = last_two(&attempts(&cluster, job.job));
     assert_eq!(again.resumed, lost.reached, "no step is drawn again");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_waits_with_its_checkpoint_for_the_only_engine() {
+    let setup = Setup { log: LOG, jobs: "checkpoint_steps = 1", ..Setup::default() };
+    let mut cluster = Cluster::start(setup);
+    cluster.kill_all();
+    [2, 3].into_iter().for_each(|id| cluster.configure(id, "", "enabled = false"));
+    cluster.start_all();
+    let client = cluster.client();
+    let undisturbed = client.generate(&wanted(7), |_| ()).await.unwrap();
+    let job = wanted(7);
+    client.submit(&job).await.unwrap();
+    until(&client, job.job, |event| denoising(event, 5)).await;
+    cluster.kill(1);
+    until(&client, job.job, |event| event.job.phase == Phase::Queued).await;
+    // Longer than the lease and the collection of checkpoints; OUTAGE_S=180 is a full-size reload.
+    tokio::time::sleep(Duration::from_secs(number("OUTAGE_S", 3))).await;
+    cluster.start_all();
+    let drawn = client.generate(&job, |_| ()).await.expect("the restarted node resumes it");
+    assert_eq!(drawn.job.attempts, 0, "waiting is no failed attempt");
+    assert!(drawn.images[0].bytes == undisturbed.images[0].bytes);
+    let (lost, again) = last_two(&attempts(&cluster, job.job));
+    assert!(again.resumed > 0 && lost.reached <= again.resumed + 2, "{lost:?} {again:?}");
 }

@@ -28,6 +28,9 @@ use tracing::Instrument;
 
 /// Requests that wait while one is drawn. Filled by the supervisor; at the brim it waits.
 const WORKS_WAITING_MAX: usize = 1;
+/// Periods of `start_silence` that a starting child may spend computing without sending a frame.
+/// Bounded, because a thread that waits for a hung GPU also uses the CPU.
+const START_PERIODS_MAX: u32 = 6;
 
 /// Makes the command of each start, or says why there is none; standard streams are set by the link.
 pub type ChildCommand = Box<dyn FnMut() -> Result<Command, String> + Send>;
@@ -47,12 +50,16 @@ pub struct ChildSettings {
     pub idle_pause: Duration,
     /// And killed when it gives none for this long. Default 20 s: load alone must not do it.
     pub idle_silence: Duration,
-    /// The same before it is ready. Default 600 s: kernels are compiled without a word.
+    /// The same before it is ready. Default 600 s: kernels are compiled without a word. A child
+    /// that keeps using the CPU gets up to six times as long, for a slow self-test.
     pub start_silence: Duration,
     /// Before the first restart; doubles. Default 0.2 s.
     pub backoff_first: Duration,
-    /// Before any restart. Default 10 s.
+    /// Before any restart of an engine that is not unfit. Default 10 s.
     pub backoff_max: Duration,
+    /// Upper limit of the back-off between starts of an unfit engine. Default 300 s: each start
+    /// may load the whole model.
+    pub unfit_backoff_max: Duration,
     /// Starts that may fail in a row, before the engine is unfit. Default 5.
     pub start_failures_max: u32,
     /// A child that lived this long, or finished any work, is worth a quick restart. Default 30 s.
@@ -72,6 +79,7 @@ impl Default for ChildSettings {
             start_silence: Duration::from_secs(600),
             backoff_first: Duration::from_millis(200),
             backoff_max: Duration::from_secs(10),
+            unfit_backoff_max: Duration::from_secs(300),
             start_failures_max: 5,
             healthy_after: Duration::from_secs(30),
             end_grace: Duration::from_secs(2),
@@ -146,9 +154,15 @@ impl ChildEngine {
                 std::future::pending::<()>().await;
             }
         };
+        let mut state = self.state.clone();
+        let unfit = async {
+            // Also returns when the keeper has ended.
+            let _ = state.wait_for(|state| matches!(state, EngineState::Unfit(_))).await;
+        };
         tokio::select! {
             biased;
             result = carried => result,
+            () = unfit => Err(self.gone()),
             () = never_begun => Err(EngineError::Stopped),
         }
     }
@@ -223,26 +237,26 @@ enum End {
 impl Keeper {
     async fn run(mut self) {
         let mut backoff = self.settings.backoff_first;
-        let mut start_failures = 0;
+        let mut start_failures: u32 = 0;
         loop {
             match self.live().await {
                 End::Shutdown => return,
                 End::StartFailed(crash) => {
-                    start_failures += 1;
+                    start_failures = start_failures.saturating_add(1);
                     tracing::warn!(error = %crash, start_failures, "engine did not start");
                     if start_failures >= self.settings.start_failures_max {
-                        tracing::error!(error = %crash, start_failures, "engine is unfit");
-                        // Dropping the queue answers whoever waits, after the state tells why.
+                        let retry_ms = backoff.as_millis();
+                        tracing::error!(error = %crash, start_failures, retry_ms, "engine is unfit");
                         self.state.send_replace(EngineState::Unfit(crash.to_string()));
-                        return;
                     }
                 }
                 End::Died { crash, healthy, owed } => {
                     tracing::warn!(error = %crash, "engine died");
                     start_failures = 0;
-                    if healthy {
-                        backoff = self.settings.backoff_first;
-                    }
+                    backoff = match healthy {
+                        true => self.settings.backoff_first,
+                        false => backoff.min(self.settings.backoff_max),
+                    };
                     self.state.send_replace(LOADING);
                     // The child is gone by now, and whoever hears of the crash sees that. The asker
                     // may be gone as well.
@@ -251,12 +265,27 @@ impl Keeper {
                     }
                 }
             }
-            self.state.send_replace(LOADING);
+            self.report_loading(LOADING);
             tokio::select! {
                 () = self.shutdown.cancelled() => return,
                 () = tokio::time::sleep(backoff) => {}
             }
-            backoff = (backoff * 2).min(self.settings.backoff_max);
+            let limit = match self.is_unfit() {
+                true => self.settings.unfit_backoff_max,
+                false => self.settings.backoff_max,
+            };
+            backoff = (backoff * 2).min(limit);
+        }
+    }
+
+    fn is_unfit(&self) -> bool {
+        matches!(*self.state.borrow(), EngineState::Unfit(_))
+    }
+
+    /// An unfit engine stays unfit until it is ready, so that its alert does not flap on retries.
+    fn report_loading(&self, loading: EngineState) {
+        if !self.is_unfit() {
+            self.state.send_replace(loading);
         }
     }
 
@@ -275,7 +304,7 @@ impl Keeper {
         };
         let last_words = match &end {
             End::Shutdown => process.end(self.settings.end_grace).await,
-            End::StartFailed(_) | End::Died { .. } => process.kill().await,
+            End::StartFailed(_) | End::Died { .. } => process.reap().await,
         };
         match end {
             End::Shutdown => End::Shutdown,
@@ -324,9 +353,9 @@ impl Keeper {
         process: &mut Process,
     ) -> Result<(EngineInfo, Duration), Crash> {
         loop {
-            match process.next_within(self.settings.start_silence).await? {
+            match process.next_while_busy(self.settings.start_silence, START_PERIODS_MAX).await? {
                 Reply::Loading(wire::Loading { bytes, bytes_total: total }) => {
-                    self.state.send_replace(EngineState::Loading { bytes, total });
+                    self.report_loading(EngineState::Loading { bytes, total });
                 }
                 Reply::Ready(ready) => {
                     let self_test = Duration::from_micros(ready.self_test_us);

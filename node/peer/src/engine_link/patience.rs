@@ -4,6 +4,7 @@
 //! Between two steps of denoising nothing new is done, so the slowest one so far tells what to
 //! expect. Before the first two, and in stages that come once an image, the settings tell, or the
 //! engine's self-test where that lets expect more: a CPU takes ten minutes for a step of the full model.
+//! A step that is slower than both predicted raises the limit for the rest of the job.
 
 use super::child::ChildSettings;
 use atelier_proto::engine::v1::Step;
@@ -15,6 +16,9 @@ const PROMPT_PIXELS: u32 = 512 * 256;
 /// Pixels for which the time of one self-test is allowed. They are 8 tokens, and the self-test has 64 with its padding.
 /// Of that factor of 8, guidance takes 2, and attention at 2048×2048 less than 2.
 const SELF_TEST_PIXELS: u32 = 8 * 256;
+/// The limit is at least this many times the longest step of the job. Decoding costs less than one
+/// step in arithmetic, but runs in F32; the rest is a margin for a busy machine.
+const LONGEST_STEPS: u32 = 10;
 
 /// The silence that one piece of work is allowed.
 #[derive(Clone, Debug)]
@@ -25,6 +29,8 @@ pub(super) struct Patience {
     slowest: Option<Duration>,
     /// The last step of denoising; none where another stage follows.
     last: Option<(Instant, u32, u32)>,
+    /// When the previous stage or step was reported.
+    reported: Option<Instant>,
 }
 
 impl Patience {
@@ -34,7 +40,8 @@ impl Patience {
         let self_tests = pixels.saturating_add(PROMPT_PIXELS) / SELF_TEST_PIXELS;
         // No engine that became ready took longer, whatever it says.
         let silence = silence.max(self_test.min(settings.start_silence).saturating_mul(self_tests));
-        Patience { silence, floor: silence_floor, steps: silence_steps, slowest: None, last: None }
+        let (floor, steps) = (silence_floor, silence_steps);
+        Patience { silence, floor, steps, slowest: None, last: None, reported: None }
     }
 
     /// Returns the silence that is allowed from the last frame on.
@@ -50,6 +57,10 @@ impl Patience {
     /// Notes a step.
     pub(super) fn told(&mut self, step: &Step, now: Instant) {
         let denoises = step.stage == "denoise";
+        if let Some(before) = self.reported.replace(now).filter(|_| denoises) {
+            let took = now.saturating_duration_since(before);
+            self.silence = self.silence.max(took.saturating_mul(LONGEST_STEPS));
+        }
         if let Some((at, image, before)) = self.last
             && denoises
             && (step.image, step.step) == (image, before.saturating_add(1))
@@ -103,7 +114,7 @@ mod tests {
             ("denoise", 4, 2_000),
             ("denoise", 5, 60_000),
         ];
-        assert_eq!(silences(&told), [120, 120, 30, 30, 60, 120]);
+        assert_eq!(silences(&told), [120, 120, 30, 30, 60, 600]);
         assert_eq!(silences(&[("denoise", 1, 5), ("denoise", 2, 5)]), [120, 10], "the floor");
     }
 
@@ -115,8 +126,14 @@ mod tests {
 
     #[test]
     fn the_step_at_which_work_is_resumed_costs_nothing_and_tells_nothing() {
-        let told = [("encode", 1, 100), ("denoise", 3, 0), ("denoise", 4, 40_000)];
+        let told = [("encode", 1, 100), ("denoise", 3, 0), ("denoise", 4, 10_000)];
         assert_eq!(silences(&told), [120, 120, 120]);
+    }
+
+    #[test]
+    fn steps_of_a_minute_leave_minutes_for_the_next_step_and_for_decoding() {
+        let told = [("encode", 1, 30_000), ("denoise", 7, 60_000), ("denoise", 8, 90_000)];
+        assert_eq!(silences(&told), [120, 600, 900]);
     }
 
     #[test]

@@ -5,8 +5,10 @@
 
 use super::child::reply_of;
 use super::frame::{FrameError, receive_frame, send_frame};
+use super::vitals;
 use atelier_proto::engine::v1::{EngineReply, EngineRequest, engine_reply::Reply};
 use std::fmt;
+use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -23,6 +25,14 @@ const FRAMES_READ_AHEAD_MAX: usize = 2;
 const LINE_BYTES_MAX: u64 = 4096;
 /// After the child's end its last words are waited for this long: a grandchild may hold the pipe.
 const LAST_WORDS_WAIT: Duration = Duration::from_millis(500);
+
+/// A child that closed its pipe gets this long to print its error and exit before it is killed.
+const EXIT_WAIT: Duration = Duration::from_secs(2);
+/// A child is busy if it used the CPU for at least one part in this many of a period. Idle
+/// background threads stay below that.
+const BUSY_SHARE: u32 = 100;
+/// The signal that the kernel's out-of-memory killer sends.
+const SIGKILL: i32 = 9;
 
 /// A killed child is waited for this long: one that hangs in its driver cannot be helped.
 const KILL_WAIT: Duration = Duration::from_secs(5);
@@ -144,6 +154,27 @@ impl Process {
         }
     }
 
+    /// Like [`Process::next_within`], but waits up to `periods` times `silence` while the child
+    /// keeps using the CPU.
+    pub(super) async fn next_while_busy(
+        &mut self,
+        silence: Duration,
+        periods: u32,
+    ) -> Result<Reply, Crash> {
+        let mut waited = Duration::ZERO;
+        for _ in 0..periods {
+            let before = vitals::cpu_time(self.id());
+            if let Ok(reply) = tokio::time::timeout(silence, self.next()).await {
+                return reply;
+            }
+            waited += silence;
+            if vitals::cpu_time(self.id()).saturating_sub(before) < silence / BUSY_SHARE {
+                break;
+            }
+        }
+        Err(Crash::new(format!("the engine was silent for {waited:?}")))
+    }
+
     /// Closes its pipe, which ends a child that lives; kills it after the grace.
     pub(super) async fn end(&mut self, grace: Duration) -> Option<String> {
         self.requests = None;
@@ -153,8 +184,21 @@ impl Process {
         self.kill().await
     }
 
+    /// Ends a failed child and returns its last words. One that closed its pipe may exit first.
+    pub(super) async fn reap(&mut self) -> Option<String> {
+        let wait = if self.frames.is_closed() { EXIT_WAIT } else { Duration::ZERO };
+        let exited = tokio::time::timeout(wait, self.child.wait()).await;
+        let last_words = self.kill().await?;
+        Some(match exited {
+            Ok(Ok(status)) if status.signal() == Some(SIGKILL) => {
+                format!("{last_words}; it was killed from outside, possibly for lack of memory")
+            }
+            _ => last_words,
+        })
+    }
+
     /// Kills the child if it still lives, and returns how it ended and its last words.
-    pub(super) async fn kill(&mut self) -> Option<String> {
+    async fn kill(&mut self) -> Option<String> {
         // Fails for a child that has ended, and that is what is wanted.
         let _ = self.child.start_kill();
         let status = tokio::time::timeout(KILL_WAIT, self.child.wait()).await;

@@ -3,6 +3,10 @@
 use crate::ports::cards::Card;
 use crate::ports::engine::Vitals;
 use std::fs;
+use std::time::Duration;
+
+/// Unit of the times in `/proc/<pid>/stat`: `USER_HZ` is 100 on x86 and ARM.
+const TICK: Duration = Duration::from_millis(10);
 
 /// Looks at a process; one that has ended takes nothing.
 pub(super) fn of(pid: u32) -> Vitals {
@@ -10,6 +14,14 @@ pub(super) fn of(pid: u32) -> Vitals {
     let memory = bytes(&read(&format!("/proc/{pid}/status")), "VmRSS:");
     let memory_total = if memory > 0 { bytes(&read("/proc/meminfo"), "MemTotal:") } else { 0 };
     Vitals { memory, memory_total, celsius: None }
+}
+
+/// Returns the CPU time that all threads of a process have used; zero once it has ended.
+pub(super) fn cpu_time(pid: u32) -> Duration {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+    // The program's name, field 2, may contain spaces. Fields 14 and 15 are utime and stime.
+    let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace();
+    fields.skip(11).take(2).filter_map(|ticks| Some(TICK * ticks.parse::<u32>().ok()?)).sum()
 }
 
 /// Adds up processes of one machine, which share its memory.

@@ -35,7 +35,7 @@ pub trait Engine: Send + Sync + 'static {
     /// - [`EngineError::Refused`]: another attempt would fail in the same way.
     /// - [`EngineError::Crashed`], [`EngineError::Failed`]: another attempt may succeed.
     /// - [`EngineError::Stopped`]: `stop` was cancelled.
-    /// - [`EngineError::Unfit`]: the work was never begun, and never will be here.
+    /// - [`EngineError::Unfit`]: the work was never begun, and no engine here can start now.
     ///
     /// # Cancel safety
     /// A dropped future stops the work at the next step boundary, as `stop` does.
@@ -230,7 +230,7 @@ pub enum EngineState {
     },
     /// It can draw.
     Ready(EngineInfo),
-    /// It gave up; the text is the last error. Only a new process of the peer tries again.
+    /// It failed to start repeatedly; the text is the last error. It is retried with a back-off.
     Unfit(String),
 }
 

@@ -43,6 +43,12 @@ fn child_process() {
     if mode == "mute" {
         std::thread::sleep(Duration::from_secs(60));
     }
+    // Computes without a frame, as in a self-test, until it is killed.
+    if mode == "spins" {
+        loop {
+            std::hint::spin_loop();
+        }
+    }
     if mode == "slow" {
         server.self_tested(ms(20));
     }
@@ -489,35 +495,92 @@ async fn an_engine_that_never_starts_is_unfit_and_says_why() {
     link.end().await;
 }
 
-#[tokio::test]
-async fn a_child_that_hangs_while_it_loads_is_killed() {
+/// Starts an engine and returns why it becomes unfit.
+async fn unfit_reason(command: ChildCommand) -> String {
     let settings =
         ChildSettings { start_silence: ms(700), start_failures_max: 1, ..ChildSettings::default() };
-    let command = Box::new(|| Ok(Command::from(child_command("mute"))));
-    let (engine, task) = ChildEngine::spawn(command, settings, CancellationToken::new());
-    tokio::time::timeout(Duration::from_secs(20), task).await.expect("it gives up").unwrap();
-    let state = engine.ready().borrow().clone();
-    let EngineState::Unfit(reason) = state else { panic!("not unfit, but {state:?}") };
-    assert!(reason.contains("silent for 700ms") && reason.contains("SIGKILL"), "{reason}");
+    let shutdown = CancellationToken::new();
+    let (engine, task) = ChildEngine::spawn(command, settings, shutdown.clone());
+    let reason = eventually("unfit", || match engine.ready().borrow().clone() {
+        EngineState::Unfit(reason) => Some(reason),
+        _ => None,
+    })
+    .await;
+    Link { engine, task, shutdown }.end().await;
+    reason
+}
+
+fn command_of(mode: &'static str) -> ChildCommand {
+    Box::new(move || Ok(Command::from(child_command(mode))))
+}
+
+#[tokio::test]
+async fn a_child_that_hangs_while_it_loads_is_killed() {
+    let reason = unfit_reason(command_of("mute")).await;
+    // Starting the process may count as one busy period.
+    let is_early = reason.contains("silent for 700ms") || reason.contains("silent for 1.4s");
+    assert!(is_early && reason.contains("SIGKILL") && !reason.contains("memory"), "{reason}");
+}
+
+#[tokio::test]
+async fn a_child_that_computes_while_it_starts_gets_six_times_as_long() {
+    let reason = unfit_reason(command_of("spins")).await;
+    assert!(reason.contains("silent for 4.2s"), "{reason}");
+}
+
+#[tokio::test]
+async fn an_error_printed_after_the_pipe_closed_is_the_reason() {
+    let script = "exec >&-; sleep 0.2; echo 'error: no weights' >&2; exit 1";
+    let reason = unfit_reason(shell(script)).await;
+    assert!(reason.ends_with("error: no weights (exit status: 1)"), "{reason}");
+    let reason = unfit_reason(shell("kill -9 $$")).await;
+    assert!(reason.ends_with("possibly for lack of memory"), "{reason}");
+}
+
+fn shell(script: &'static str) -> ChildCommand {
+    Box::new(move || {
+        let mut command = Command::new("sh");
+        command.args(["-c", script]);
+        Ok(command)
+    })
 }
 
 #[tokio::test]
 async fn a_program_that_is_not_there_is_unfit() {
-    let settings =
-        ChildSettings { backoff_first: ms(1), start_failures_max: 2, ..ChildSettings::default() };
-    let shutdown = CancellationToken::new();
-    let reason = async |command: ChildCommand| {
-        let (engine, task) = ChildEngine::spawn(command, settings.clone(), shutdown.clone());
-        task.await.unwrap();
-        match engine.ready().borrow().clone() {
-            EngineState::Unfit(reason) => reason,
-            state => panic!("not unfit, but {state:?}"),
-        }
-    };
-    let told = reason(Box::new(|| Ok(Command::new("/nowhere/atelierd")))).await;
+    let told = unfit_reason(Box::new(|| Ok(Command::new("/nowhere/atelierd")))).await;
     assert!(told.starts_with("cannot start /nowhere/atelierd"), "{told}");
-    let told = reason(Box::new(|| Err("no card is cuda:9".to_owned()))).await;
+    let told = unfit_reason(Box::new(|| Err("no card is cuda:9".to_owned()))).await;
     assert_eq!(told, "no card is cuda:9");
+}
+
+#[tokio::test]
+async fn an_unfit_engine_is_retried_with_a_growing_back_off_and_recovers() {
+    let settings = ChildSettings {
+        backoff_first: ms(20),
+        backoff_max: ms(20),
+        start_failures_max: 1,
+        ..ChildSettings::default()
+    };
+    let (started, mut starts) = mpsc::unbounded_channel();
+    let mut modes = ["fails"; 5].into_iter();
+    let command = Box::new(move || {
+        started.send(Instant::now()).unwrap();
+        Ok(Command::from(child_command(modes.next().unwrap_or("draws"))))
+    });
+    let shutdown = CancellationToken::new();
+    let (engine, task) = ChildEngine::spawn(command, settings, shutdown.clone());
+    let link = Link { engine, task, shutdown };
+    assert!(matches!(link.draw("a cat", 1).await, Err(EngineError::Unfit(_))));
+
+    let mut state = link.engine.ready();
+    let next = state.wait_for(|state| !matches!(state, EngineState::Unfit(_))).await;
+    let next = next.expect("the keeper lives").clone();
+    assert!(matches!(next, EngineState::Ready(_)), "it is unfit until it is ready: {next:?}");
+    assert_eq!(link.draw("a cat", 1).await.unwrap().len(), 1);
+    let starts: Vec<_> = std::iter::from_fn(|| starts.try_recv().ok()).collect();
+    assert_eq!(starts.len(), 6);
+    assert!(starts[5] - starts[4] >= ms(320), "the pause has doubled four times");
+    link.end().await;
 }
 
 #[tokio::test]
