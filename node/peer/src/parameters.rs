@@ -29,6 +29,8 @@ pub const PROMPT_BYTES_MAX: usize = 8 * 1024;
 pub const NEGATIVE_BYTES_MAX: usize = 4 * 1024;
 /// Guidance at most; the base model is used with 3 to 5.
 pub const GUIDANCE_MAX: f32 = 30.0;
+/// Guidance of the base model where a request names none; the default of diffusers' `ZImagePipeline`.
+pub const GUIDANCE_DEFAULT: f32 = 5.0;
 /// Share of a picture that is drawn anew, at least: less leaves no step to run.
 pub const STRENGTH_MIN: f64 = 0.001;
 /// Where a job leaves it open; the reference's default.

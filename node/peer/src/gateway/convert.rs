@@ -245,8 +245,8 @@ fn check_parameters(asked: &TextToImage, faults: &mut Vec<String>) {
         let scale = guidance.scale;
         if !(scale > 0.0 && scale <= GUIDANCE_MAX) {
             faults.push(format!(
-                "guidance {scale}: expected more than 0 and at most {GUIDANCE_MAX}; leave it out \
-                 for none"
+                "guidance {scale}: expected more than 0 and at most {GUIDANCE_MAX}; for none, use \
+                 0 without a negative_prompt"
             ));
         }
     }

@@ -37,7 +37,9 @@ impl Gateway {
             drawer = self.asked_of_others(&model) => drawer,
             () = self.clock.sleep(TOLD_MAX) => None,
         };
-        let Some(drawer) = drawer else { return Drawer::default() };
+        let Some(drawer) = drawer else {
+            return Drawer { guided: self.model_is_guided(), ..Drawer::default() };
+        };
         let known = Some((start, drawer.clone()));
         *self.known.0.lock().unwrap_or_else(PoisonError::into_inner) = known;
         drawer

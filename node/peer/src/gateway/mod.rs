@@ -22,6 +22,7 @@ pub(crate) mod examine;
 mod exposition;
 mod fresh;
 mod grpc;
+mod guidance;
 pub(crate) mod health;
 mod heirs;
 pub(crate) mod http;

@@ -214,7 +214,7 @@ impl Gateway {
     /// # Errors
     /// FAILED_PRECONDITION in a cluster that is not upgraded yet, NOT_FOUND for a picture that nobody has.
     pub(super) async fn fit(&self, asked: &mut wire::TextToImage) -> Result<(), Status> {
-        if asked.guidance.is_none() && asked.source.is_none() {
+        if asked.guidance.as_ref().is_none_or(super::guidance::is_off) && asked.source.is_none() {
             return Ok(());
         }
         level_needed(&self.view().state, PICTURES_LEVEL, "guidance, or a picture to begin from,")?;

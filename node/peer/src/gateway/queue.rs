@@ -35,7 +35,7 @@ impl Gateway {
         for (place, (job, fits)) in jobs.into_iter().enumerate() {
             // Metadata is of the call, not of one of its jobs.
             let submit = fits.and_then(|()| {
-                convert::submit(job, &no_metadata, self.stamp(&state)).map_err(Status::from)
+                self.submit_command(job, &no_metadata, &state).map_err(Status::from)
             });
             let submit = submit.and_then(|submit| room.take(&state, &submit).map(|()| submit));
             match submit {

@@ -1,6 +1,6 @@
 //! Accepting one job, and what all ways of accepting jobs share.
 
-use super::convert::{self, Stamp};
+use super::convert::Stamp;
 use super::error::{bytes_full, unavailable};
 use super::{Gateway, deadline_of};
 use crate::model_files::loras::UnknownLora;
@@ -25,7 +25,7 @@ impl Gateway {
         self.fit_submission(&mut request).await?;
         let deadline = self.settle(deadline_of(&metadata)).await;
         let state = self.view().state;
-        let submit = convert::submit(request, &metadata, self.stamp(&state))?;
+        let submit = self.submit_command(request, &metadata, &state)?;
         Room::beside(&state, self.unfinished_bytes_max).take(&state, &submit)?;
         drop(state);
         let what = format!("job {}", submit.job);

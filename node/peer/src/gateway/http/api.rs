@@ -108,9 +108,9 @@ fn order(fields: &mut Fields, key: Option<String>) -> Order {
 }
 
 fn guidance(fields: &mut Fields) -> Option<wire::Guidance> {
-    let scale = fields.float("guidance").filter(|scale| *scale != 0.0);
+    let scale = fields.float("guidance");
     let negative_prompt = fields.text("negative_prompt").unwrap_or_default();
-    if scale.is_none() && !negative_prompt.is_empty() {
+    if scale.is_none_or(|scale| scale == 0.0) && !negative_prompt.is_empty() {
         let message = "negative_prompt: expected guidance beside it, got none; give guidance, such \
                        as 4, or leave both out";
         fields.fault("negative_prompt", message.to_owned(), "value_error");

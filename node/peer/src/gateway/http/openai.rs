@@ -242,7 +242,7 @@ fn asked(drawer: &Drawer, fields: &mut Fields, call: &Call) -> Result<Asked, Pro
     let format = Format::read(fields);
     one_of(fields, "background", &["auto", "opaque"]);
     let steps = fields.small("num_inference_steps").or_else(|| fields.small("steps"));
-    let scale = fields.float("guidance_scale").unwrap_or(0.0);
+    let scale = fields.float("guidance_scale");
     let negative_prompt = fields.text("negative_prompt").unwrap_or_default();
     let order = Order {
         prompt,

@@ -10,7 +10,7 @@ use super::error::Problem;
 use super::keyed::ANEW;
 use crate::gateway::Gateway;
 use crate::gateway::convert::or_default;
-use crate::parameters::TextToImage;
+use crate::parameters::{GUIDANCE_DEFAULT, TextToImage};
 use crate::tasks;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1::Drawer;
@@ -453,14 +453,22 @@ async fn last_of(gateway: &Gateway, request: wire::WatchRequest) -> Result<wire:
 }
 
 /// Guidance, where the model takes it: one that was distilled does better without.
+///
+/// Returns `None` to leave it to the model's default, and a scale of 0 to turn it off.
 pub(super) fn guidance(
     drawer: &Drawer,
-    scale: f64,
+    scale: Option<f64>,
     negative_prompt: &str,
 ) -> Option<wire::Guidance> {
-    let negative_prompt = negative_prompt.to_owned();
-    let guidance = wire::Guidance { scale: scale as f32, negative_prompt };
-    (drawer.guided && scale > 0.0).then_some(guidance)
+    let scale = match scale {
+        Some(scale) => scale as f32,
+        None if drawer.guided && !negative_prompt.is_empty() => GUIDANCE_DEFAULT,
+        None => return None,
+    };
+    Some(match drawer.guided && scale > 0.0 {
+        true => wire::Guidance { scale, negative_prompt: negative_prompt.to_owned() },
+        false => wire::Guidance::default(),
+    })
 }
 
 /// Whether a job was cancelled only since its client had left.

@@ -277,13 +277,14 @@ fn asked(front: &Front, drawer: &Drawer, fields: &mut Fields) -> Asked {
         fields.fault("batch_size", message, "value_error");
     }
     let negative_prompt = fields.text("negative_prompt").unwrap_or_default();
-    let scale = fields.float("cfg_scale").unwrap_or(0.0);
+    let scale = fields.float("cfg_scale");
     // The webui's number counts the prompt's own prediction.
-    let guidance = guidance(drawer, scale - 1.0, &negative_prompt);
-    if guidance.is_none() && !negative_prompt.is_empty() {
+    let guidance = guidance(drawer, scale.map(|scale| scale - 1.0), &negative_prompt);
+    let is_unguided = guidance.as_ref().is_none_or(|guidance| guidance.scale == 0.0);
+    if is_unguided && !negative_prompt.is_empty() {
         note("negative_prompt", "not used: this model is distilled without guidance".to_owned());
     }
-    if guidance.is_none() && scale > 1.0 {
+    if let Some(scale) = scale.filter(|scale| is_unguided && *scale > 1.0) {
         note("cfg_scale", format!("{scale} asked for, not used: the model has no guidance"));
     }
     let prompt = fields.text("prompt").unwrap_or_default();

@@ -3,6 +3,7 @@
 mod api;
 mod callers;
 mod contract;
+mod guidance;
 mod heirs;
 mod kserve;
 mod loras;
