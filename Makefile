@@ -51,10 +51,11 @@ tools: ## Name what a build needs and this machine lacks.
 	@command -v cc >/dev/null || { echo "a C linker is missing; run: apt-get install -y build-essential" >&2; exit 1; }
 	@command -v cargo >/dev/null || { echo "cargo is missing; install Rust 1.95 or newer from your distribution or rustup" >&2; exit 1; }
 
-demo: tools $(PAGE) ## Build, start three peers, draw a picture: make demo PROMPT="a dog on a red background" SEED=7
+demo: tools $(PAGE) ## Build, start three peers, draw a picture: make demo PROMPT="a dog" SEED=7 MODEL=DIR SIZE=256 STEPS=8 PRECISION=q8_0 PEERS=3
 	@echo "building (the first time takes minutes, later ones seconds) $(if $(CUDA),with CUDA,for the CPU)"
 	@$(BUILD)
-	@"$(BIN)/atelier" demo --model "$$MODEL" --prompt "$$PROMPT" --seed "$$SEED" --directory demo
+	@"$(BIN)/atelier" demo --model "$$MODEL" --prompt "$$PROMPT" --seed "$$SEED" --directory demo \
+		$${SIZE:+--size "$$SIZE"} $${STEPS:+--steps "$$STEPS"} $${PRECISION:+--precision "$$PRECISION"} $${PEERS:+--peers "$$PEERS"}
 
 page: $(PAGE) ## Build the web page, where npm is here.
 	@[ -n "$(PAGE)" ] || echo "npm is not here: programs are built with the plain page; apt-get install -y nodejs npm"

@@ -111,7 +111,8 @@ pub struct TextToImage {
     pub seed: u64,
     /// How many images; at least 1.
     pub images: u32,
-    /// Led away from a text; `None` as Turbo is drawn, which was distilled to need none.
+    /// In a submission, `None` is the model's default: 5 for the base model, none for Turbo. In a
+    /// job, `None` is no guidance.
     pub guidance: Option<Guidance>,
     /// A picture to begin from; `None` for noise alone.
     pub source: Option<Source>,
@@ -144,7 +145,7 @@ impl FromStr for Lora {
 /// Classifier-free guidance, for models that were not distilled. It doubles the cost of a step.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Guidance {
-    /// Above 0, at most 30; the number of ComfyUI and of stable-diffusion-webui less 1.
+    /// 0 for none, at most 30; the number of ComfyUI and of stable-diffusion-webui less 1.
     pub scale: f32,
     /// What the picture is led away from; may be empty.
     pub negative_prompt: String,

@@ -15,10 +15,12 @@ use clap::{
 };
 
 mod cluster;
+mod demo;
 mod member;
 mod tools;
 
 pub(super) use cluster::{ClusterArgs, ClusterCommand, RecoverArgs};
+pub(super) use demo::DemoArgs;
 pub(super) use member::{Consent, MemberArgs, MemberCommand, PATIENCE_WAIT, StaleArgs};
 pub(super) use tools::{
     CompletionsArgs, ContextArgs, ContextCommand, DoctorArgs, ManArgs, TopArgs,
@@ -167,8 +169,8 @@ pub(super) struct Connection {
     pub(super) region: Option<String>,
     #[command(flatten)]
     pub(super) tls: TlsFiles,
-    /// How long the command may take: 90, 90s, 10m, 2h [default: 10m to draw, 30s to change,
-    /// 5s to ask, no end to watch]; finding out why it failed may take 2s more
+    /// How long the command may take: 90, 90s, 10m, 2h [default: 10m without progress to
+    /// generate, 30s to change, 5s to ask, no end to watch]; finding out why it failed may take 2s more
     #[arg(
         long,
         global = true,
@@ -234,7 +236,7 @@ pub(super) enum Command {
     /// Print the manual page of this program: atelier man | man -l -
     Man(ManArgs),
     /// Start a cluster on this machine, and draw a picture on it
-    Demo(DemoArgs),
+    Demo(Box<DemoArgs>),
     /// Measure a cluster
     Bench(BenchArgs),
 }
@@ -374,32 +376,6 @@ impl From<PhaseArg> for Phase {
             PhaseArg::Cancelled => Self::Cancelled,
         }
     }
-}
-
-#[derive(Debug, clap::Args)]
-pub(super) struct DemoArgs {
-    /// Model directory, in the diffusers layout of Z-Image-Turbo
-    #[arg(long, env = "ATELIER_MODEL", value_name = "DIR", hide_env_values = true)]
-    pub(super) model: PathBuf,
-    /// What to draw
-    #[arg(long, default_value = "a cat on a blue background", value_parser = prompt)]
-    pub(super) prompt: String,
-    /// The same seed draws the same picture
-    #[arg(long, default_value_t = 7)]
-    pub(super) seed: u64,
-    /// Where pictures, configuration, logs and data go; a second run goes on with the same data
-    #[arg(long, default_value = "demo", value_name = "DIR")]
-    pub(super) directory: PathBuf,
-    /// How many peers
-    #[arg(long, default_value_t = 3, value_parser = value_parser!(u16).range(1..=7))]
-    pub(super) peers: u16,
-    /// Peer i takes this port + 10 (i - 1) for HTTP and the next for gRPC; the next free block
-    /// is taken where one is busy
-    #[arg(long, default_value_t = 7860, value_parser = value_parser!(u16).range(1024..=65000))]
-    pub(super) base_port: u16,
-    /// The daemon [default: atelierd beside this program]
-    #[arg(long, value_name = "PATH")]
-    pub(super) atelierd: Option<PathBuf>,
 }
 
 /// Reads a whole number of this range, and says which it is.

@@ -1,6 +1,5 @@
 //! `atelier generate`: submit, wait with a word on each step, fetch, write.
 
-use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -17,6 +16,7 @@ use super::json::{Body, Document, JobView};
 use super::output::{dash, note};
 use super::pause::{Waiting, told_while};
 use super::progress::Progress;
+use super::stall;
 use super::timeline::Timeline;
 
 /// `-o` of this is standard output.
@@ -47,19 +47,19 @@ pub(super) async fn run(context: &Context, args: GenerateArgs) -> Result<Exit, F
     let mut previews = args.preview.map(Previews::to).transpose()?;
     submission.parameters.source = source(&client, &args.wanted).await?;
     let mut timeline = Timeline::new(Instant::now());
-    let (progress, waiting) = (RefCell::new(Progress::new(&context.line)), Waiting::default());
-    progress.borrow().say(&format!("submitting job {}", submission.job));
+    let (progress, waiting) = (Progress::new(&context.line), Waiting::default());
+    progress.say(&format!("submitting job {}", submission.job));
     let accepted = client.submit(&submission).await?;
     context.say_on_interrupt(goes_on(&accepted.job.to_string()));
-    let finish = client.finish(accepted.job, |event| {
+    let finish = stall::finish(context, &client, accepted.job, |event| {
         timeline.observe(event, Instant::now());
         waiting.observe(event);
-        progress.borrow_mut().tell(event);
+        progress.tell(event);
         if let (Some(previews), Some(preview)) = (&mut previews, &event.preview) {
             previews.show(preview);
         }
     });
-    let say = |words: &str| progress.borrow().remark(words);
+    let say = |words: &str| progress.remark(words);
     let ended = told_while(context, &client, &waiting, say, finish).await.map_err(Failure::from);
     let job =
         ended.map_err(|failure| match accepted.duplicate && failure.exit == Exit::NotFound {
@@ -264,9 +264,9 @@ pub(super) fn submission(prompt: &str, wanted: &JobOptions) -> Submission {
         steps: wanted.steps,
         seed: 0,
         images: wanted.images,
-        guidance: (wanted.guidance != 0.0).then(|| Guidance {
-            scale: wanted.guidance,
-            negative_prompt: wanted.negative_prompt.clone(),
+        guidance: wanted.guidance.map(|scale| Guidance {
+            scale,
+            negative_prompt: if scale == 0.0 { "" } else { &wanted.negative_prompt }.to_owned(),
         }),
         source: None,
         loras: wanted.loras.clone(),
@@ -301,6 +301,12 @@ mod tests {
     fn asked(flags: &[&str]) -> Submission {
         let flags = Flags::try_parse_from([&["job"], flags].concat()).unwrap();
         submission("a cat", &flags.wanted)
+    }
+
+    #[test]
+    fn guidance_0_is_sent_and_absent_guidance_is_left_to_the_model() {
+        let scale = |flags| asked(flags).parameters.guidance.map(|guidance| guidance.scale);
+        assert_eq!((scale(&[]), scale(&["--guidance", "0"])), (None, Some(0.0)));
     }
 
     #[test]

@@ -1,6 +1,5 @@
 //! `atelier job`: list, show, watch, fetch, cancel; the rest is in `submit` and `letters`.
 
-use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
@@ -229,7 +228,7 @@ fn not_cancelled(id: JobId, error: Error) -> Failure {
 
 async fn watch(context: &Context, id: JobId) -> Result<Exit, Failure> {
     let client = context.client(PATIENCE_ASK)?;
-    let (progress, waiting) = (RefCell::new(Progress::new(&context.line)), Waiting::default());
+    let (progress, waiting) = (Progress::new(&context.line), Waiting::default());
     let follow = async {
         let mut watch = client.watch(id);
         let mut last = None;
@@ -239,13 +238,13 @@ async fn watch(context: &Context, id: JobId) -> Result<Exit, Failure> {
             if context.output.is_json() {
                 context.output.document_line(&Document::event(&event))?;
             } else {
-                progress.borrow_mut().tell(&event);
+                progress.tell(&event);
             }
             last = Some(event.job);
         }
         Ok::<_, Failure>(last)
     };
-    let say = |words: &str| progress.borrow().remark(words);
+    let say = |words: &str| progress.remark(words);
     let last = told_while(context, &client, &waiting, say, follow).await?;
     drop(progress);
     let Some(job) = last else { return Ok(Exit::Failed) };
@@ -277,12 +276,12 @@ async fn fetch(context: &Context, id: JobId, to: Option<PathBuf>) -> Result<Exit
     let job = if known.phase == Phase::Succeeded {
         known
     } else {
-        let (progress, waiting) = (RefCell::new(Progress::new(&context.line)), Waiting::default());
-        let finish = client.finish(id, |event| {
+        let (progress, waiting) = (Progress::new(&context.line), Waiting::default());
+        let finish = super::stall::finish(context, &client, id, |event| {
             waiting.observe(event);
-            progress.borrow_mut().tell(event);
+            progress.tell(event);
         });
-        let say = |words: &str| progress.borrow().remark(words);
+        let say = |words: &str| progress.remark(words);
         told_while(context, &client, &waiting, say, finish).await?
     };
     let images = client.fetch(&job).await?;

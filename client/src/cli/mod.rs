@@ -26,6 +26,7 @@ mod queue;
 mod quorum;
 mod reader;
 mod repeat;
+mod stall;
 mod status;
 mod submit;
 mod timeline;
@@ -50,7 +51,7 @@ use progress::LiveLine;
 const PATIENCE_ASK: Duration = Duration::from_secs(5);
 /// How long a change may take: it goes through the log, and an election fits in.
 const PATIENCE_CHANGE: Duration = Duration::from_secs(30);
-/// How long a picture may take.
+/// How long a job may make no progress.
 const PATIENCE_DRAW: Duration = Duration::from_secs(600);
 /// Between two answers of a command that is watched.
 const WATCH_PAUSE: Duration = Duration::from_secs(2);
@@ -100,7 +101,8 @@ impl Context {
         let timeout = self.connection.timeout;
         Options {
             deadline: timeout.unwrap_or(PATIENCE_CHANGE),
-            watch_deadline: Some(timeout.unwrap_or(PATIENCE_DRAW)),
+            // Without one, `stall::finish` ends a wait for a job that makes no progress.
+            watch_deadline: timeout,
             leader_confirmed: true,
             ..Options::default()
         }
@@ -187,7 +189,7 @@ pub(crate) fn run() -> ExitCode {
 async fn dispatch(context: &Context, command: Command) -> Result<Exit, Failure> {
     // The demo stops its children first, so it waits for signals itself.
     if let Command::Demo(args) = command {
-        return demo::run(context, args).await;
+        return demo::run(context, *args).await;
     }
     // The live view gives the terminal back first, so it waits for them as well.
     if let Command::Top(args) = command {

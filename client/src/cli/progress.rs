@@ -1,5 +1,6 @@
 //! Tells a waiting person where the job is: one live line on a terminal, plain lines elsewhere.
 
+use std::cell::RefCell;
 use std::io::IsTerminal;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -11,6 +12,9 @@ use super::output::{note, plain};
 
 /// How often the live line moves while nothing happens.
 const TICK: Duration = Duration::from_millis(120);
+
+const SPINNER: &str = "{spinner} {elapsed:>4} {wide_msg}";
+const BAR: &str = "{spinner} {elapsed:>4} {bar:20} {wide_msg}";
 
 /// The live line of this process while there is one, for whoever has something to say meanwhile.
 #[derive(Clone, Default)]
@@ -33,7 +37,7 @@ impl LiveLine {
 
 /// Where the words go.
 pub(super) struct Progress {
-    narrator: Narrator,
+    narrator: RefCell<Narrator>,
     line: LiveLine,
 }
 
@@ -41,15 +45,12 @@ impl Progress {
     pub(super) fn new(line: &LiveLine) -> Self {
         let bar = std::io::stderr().is_terminal().then(|| {
             let bar = ProgressBar::new_spinner();
-            // A fixed template of known keys; without it the bar would only look plainer.
-            if let Ok(style) = ProgressStyle::with_template("{spinner} {elapsed:>4} {wide_msg}") {
-                bar.set_style(style);
-            }
+            set_template(&bar, SPINNER);
             bar.enable_steady_tick(TICK);
             bar
         });
         *line.bar() = bar;
-        Self { narrator: Narrator::default(), line: line.clone() }
+        Self { narrator: RefCell::default(), line: line.clone() }
     }
 
     pub(super) fn say(&self, text: &str) {
@@ -59,13 +60,28 @@ impl Progress {
         }
     }
 
+    /// Whether messages replace each other on a terminal, instead of taking a line each.
+    pub(super) fn is_live(&self) -> bool {
+        self.line.bar().is_some()
+    }
+
+    /// Shows a bar of `(done, total)` before the message on a terminal; `None` hides it.
+    pub(super) fn fill(&self, part: Option<(u64, u64)>) {
+        let Some(bar) = &*self.line.bar() else { return };
+        if let Some((done, total)) = part {
+            bar.set_length(total);
+            bar.set_position(done);
+        }
+        set_template(bar, if part.is_some() { BAR } else { SPINNER });
+    }
+
     /// Says something that stays to be read.
     pub(super) fn remark(&self, text: &str) {
         self.line.remark(text);
     }
 
-    pub(super) fn tell(&mut self, event: &Event) {
-        for line in self.narrator.tell(event).iter().map(|line| plain(line)) {
+    pub(super) fn tell(&self, event: &Event) {
+        for line in self.narrator.borrow_mut().tell(event).iter().map(|line| plain(line)) {
             match &*self.line.bar() {
                 // A move is worth a line that stays; the rest lives in one line.
                 Some(bar) if line.starts_with("moved") => bar.println(line),
@@ -73,6 +89,13 @@ impl Progress {
                 None => note(&line),
             }
         }
+    }
+}
+
+fn set_template(bar: &ProgressBar, template: &str) {
+    // A fixed template of known keys; without it the bar would only look plainer.
+    if let Ok(style) = ProgressStyle::with_template(template) {
+        bar.set_style(style);
     }
 }
 

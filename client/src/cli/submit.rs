@@ -372,7 +372,7 @@ impl Line {
             image: self.image.clone().or_else(|| flags.image.clone()),
             mask: self.mask.clone().or_else(|| flags.mask.clone()),
             strength: self.strength.map(strength).transpose()?.or(flags.strength),
-            guidance: self.guidance.unwrap_or(flags.guidance),
+            guidance: self.guidance.or(flags.guidance),
             negative_prompt: text(&self.negative_prompt, &flags.negative_prompt),
             loras: loras.transpose()?.unwrap_or_else(|| flags.loras.clone()),
             priority: self.priority.or(flags.priority),
@@ -388,7 +388,8 @@ impl Line {
         if options.image.is_none() && (options.mask.is_some() || options.strength.is_some()) {
             return Err("mask and strength: expected an image beside them".to_owned());
         }
-        if options.guidance == 0.0 && !options.negative_prompt.is_empty() {
+        if options.guidance.is_none_or(|scale| scale == 0.0) && !options.negative_prompt.is_empty()
+        {
             return Err("negative_prompt: expected guidance beside it".to_owned());
         }
         Ok(options)

@@ -12,11 +12,16 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-use super::commands::{atelier, stderr};
+use super::commands::{atelier, stderr, stdout};
 use super::support::{Peer, World, lock, member, picture};
 
 /// Names the configuration file of a peer to stand in for.
 const CONFIG: &str = "TEST_DAEMON_CONFIG";
+
+/// What the stand-in reports of its engine, which then never becomes ready.
+const ENGINE: &str = "TEST_DAEMON_ENGINE";
+const ONE_FITS: &str = r#"echo '{"device": "cpu", "gpus": 0, "precision": "q8_0",
+    "engine_bytes": 13000000000, "available_bytes": 24000000000, "engines": 1}'"#;
 
 struct Place {
     directory: TempDir,
@@ -33,7 +38,7 @@ fn place(lines: &str) -> Place {
     let atelierd = directory.path().join("atelierd");
     let pids = directory.path().join("pids");
     let text = format!(
-        "#!/bin/sh\nconfig=$3\necho $$ >> '{}'\n[ \"$1 $2\" = 'start --config' ] || exit 9\n\
+        "#!/bin/sh\n[ $1 != plan ] || . \"$0.plan\"\nconfig=$3\necho $$ >> '{}'\n[ \"$1 $2\" = 'start --config' ] || exit 9\n\
          [ -z \"$ATELIER_MODEL$ATELIER_ENDPOINTS\" ] || exit 8\n{lines}\n",
         pids.display()
     );
@@ -58,6 +63,14 @@ impl Place {
         // Both are meant for the command and must not reach the daemon.
         command.env("ATELIER_MODEL", &self.model).env("ATELIER_ENDPOINTS", "http://127.0.0.1:1");
         command
+    }
+
+    /// Makes the model too large for a toy, and sets the lines of shell of `atelierd plan`.
+    fn with_plan(self, lines: &str) -> Self {
+        let weights = std::fs::File::create(self.model.join("weights")).unwrap();
+        weights.set_len(100 << 20).unwrap();
+        std::fs::write(self.atelierd.with_extension("plan"), format!("{lines}\nexit 0\n")).unwrap();
+        self
     }
 
     /// Process ids of the daemons that were started, a line each.
@@ -124,8 +137,12 @@ fn stands_in_for_the_daemon() {
     let node: u64 = value("node").parse().unwrap();
     let world = Arc::new(Mutex::new(World::default()));
     lock(&world).members = vec![member(node, &format!("http://{}", value("grpc")))];
+    lock(&world).engine = std::env::var(ENGINE).ok();
+    let is_ready = lock(&world).engine.is_none();
     let _peer = Peer::start(node, value("grpc").parse().unwrap(), world);
-    println!("Running on local URL: http://{}", value("http"));
+    if is_ready {
+        println!("Running on local URL: http://{}", value("http"));
+    }
     loop {
         std::thread::park();
     }
@@ -243,4 +260,79 @@ fn what_is_missing_is_named_before_anything_starts() {
     assert_eq!(absent.status.code(), Some(2));
     assert!(stderr(&absent).contains("hint: build it with"), "{}", stderr(&absent));
     place.assert_nobody_left(0);
+}
+
+#[test]
+fn only_as_many_engines_start_as_fit_and_they_get_the_model_flags() {
+    let environment = "env | grep ^ATELIER_ | sort > $config.env";
+    let plan = format!("echo \"$@\" > $0.flags; echo downloading >&2; {ONE_FITS}");
+    let place = place(&format!("{environment}\n{}", serving())).with_plan(&plan);
+    let flags =
+        ["--model", "owner/name@v1", "--text-encoder-file", "qwen.gguf", "--size", "128x64"];
+    let mut command = place.command(some_port(), &flags);
+    for variable in
+        ["ENGINE_PRECISION=auto", "ENGINE_ENABLED=true", "ENGINE_SLOTS=2", "CUDA_WITHOUT=cudnn"]
+    {
+        let (name, value) = variable.split_once('=').unwrap();
+        command.env(format!("ATELIER_{name}"), value);
+    }
+    let output = command.output().unwrap();
+    let (text, notes) = (stdout(&output), stderr(&output));
+    assert_eq!(output.status.code(), Some(0), "{notes}");
+    let fits =
+        "downloading\nan engine needs 13.0 GB in q8_0, 24.0 GB is available: peer 1 generates";
+    assert!(notes.starts_with(fits), "{notes}");
+    assert!(text.contains("dog.png --width 128 --height 64\n") && !text.contains("toy"), "{text}");
+
+    let read = |path: PathBuf| std::fs::read_to_string(path).unwrap();
+    assert_eq!(
+        read(place.atelierd.with_extension("flags")),
+        "plan --json --model owner/name@v1 --text-encoder-file qwen.gguf --precision auto\n"
+    );
+    let cluster = PathBuf::from(text.rsplit_once("data are in ").unwrap().1.trim());
+    let engine = |node: u64| {
+        read(cluster.join(format!("peer-{node}.toml")))
+            .split_once("[engine]\n")
+            .unwrap()
+            .1
+            .to_owned()
+    };
+    let first = "model = \"owner/name@v1\"\ntext_encoder_file = \"qwen.gguf\"\nprecision = \"q8_0\"\n\
+                 start_retries = 1\n";
+    assert_eq!([1, 2, 3].map(engine), [first, "enabled = false\n", "enabled = false\n"]);
+    let inherited = read(cluster.join("peer-1.toml.env"));
+    assert_eq!(inherited, "ATELIER_CUDA_WITHOUT=cudnn\nATELIER_ENGINE_SLOTS=2\n");
+    place.assert_nobody_left(3);
+}
+
+#[test]
+fn a_model_that_cannot_run_is_refused_with_the_reason_before_any_node_starts() {
+    for (plan, expected) in [
+        ("echo 'error: the VAE is missing' >&2; exit 1", "error: the VAE is missing\n"),
+        (&ONE_FITS.replace("1}", "0}"), "error: the model does not fit: an engine needs 13.0 GB"),
+    ] {
+        let place = place("exit 0").with_plan(plan);
+        let output = place.demo(some_port(), &[]);
+        assert_eq!(output.status.code(), Some(1));
+        assert!(stderr(&output).starts_with(expected), "{}", stderr(&output));
+        place.assert_nobody_left(0);
+    }
+}
+
+#[test]
+fn loading_is_shown_and_an_unfit_engine_ends_the_demo_with_its_reason() {
+    let place = place(&serving()).with_plan(ONE_FITS);
+    let output = place.command(some_port(), &[]).env(ENGINE, "unfit: no memory").output().unwrap();
+    assert_eq!(output.status.code(), Some(1));
+    let reason = "error: the engine of peer 1 is unfit: no memory\n";
+    assert!(stderr(&output).contains(reason), "{}", stderr(&output));
+    place.assert_nobody_left(3);
+
+    let log = place.directory.path().join("stderr");
+    let mut command = place.command(some_port(), &["--timeout", "60s"]);
+    command.env(ENGINE, "loading its model, 5000000000 of 20000000000 bytes");
+    let mut demo = command.stderr(std::fs::File::create(&log).unwrap()).spawn().unwrap();
+    until("progress", || std::fs::read_to_string(&log).unwrap().contains("5.0 of 20.0 GB"));
+    demo.kill().unwrap();
+    demo.wait().unwrap();
 }

@@ -48,6 +48,8 @@ pub(crate) fn unavailable() -> Act {
 /// What the peers of one cluster share.
 #[derive(Default)]
 pub(crate) struct World {
+    /// The finding about an engine that is loading or unfit.
+    pub(crate) engine: Option<String>,
     pub(crate) jobs: BTreeMap<String, wire::Job>,
     pub(crate) artifacts: BTreeMap<String, Vec<u8>>,
     pub(crate) members: Vec<wire::Member>,

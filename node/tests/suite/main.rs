@@ -9,6 +9,7 @@ mod begin_from;
 mod cancel;
 mod cards;
 mod clock;
+mod demo;
 mod disk_failures;
 mod doctor;
 mod end_to_end;

@@ -62,10 +62,9 @@ pub(in crate::cli) struct JobOptions {
         allow_negative_numbers = true
     )]
     pub(in crate::cli) strength: Option<f64>,
-    /// Lead the picture away from the negative prompt, 0 to 30; for models that were not distilled,
-    /// which Turbo was [default: 0]
-    #[arg(long, default_value_t = 0.0, hide_default_value = true, allow_negative_numbers = true)]
-    pub(in crate::cli) guidance: f32,
+    /// Guidance scale, 0 to 30; 0 is none [default: 5 for the base model, none for Turbo]
+    #[arg(long, allow_negative_numbers = true)]
+    pub(in crate::cli) guidance: Option<f32>,
     /// What the picture is led away from
     #[arg(
         long,

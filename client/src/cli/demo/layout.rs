@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail, ensure};
 
 use super::super::args::DemoArgs;
+use super::plan::{Engines, Settings};
 
 /// From one peer's ports to the next one's.
 const STRIDE: u16 = 10;
@@ -28,6 +29,7 @@ pub(super) struct Layout {
     pub(super) cluster: PathBuf,
     pub(super) atelierd: PathBuf,
     pub(super) nodes: Vec<Node>,
+    pub(super) is_toy: bool,
     asked_port: u16,
     base_port: u16,
     resumed: bool,
@@ -41,22 +43,28 @@ pub(super) struct Node {
     pub(super) grpc_port: u16,
     pub(super) config: PathBuf,
     pub(super) log: PathBuf,
+    /// `None` for a node without an engine.
+    pub(super) engine: Option<Settings>,
     data: PathBuf,
 }
 
 impl Layout {
     /// Chooses ports, makes directories and writes the configuration files.
-    pub(super) fn prepare(args: &DemoArgs, atelierd: PathBuf) -> anyhow::Result<Self> {
-        let model = args
-            .model
-            .canonicalize()
-            .with_context(|| format!("cannot open the model {}", args.model.display()))?;
+    pub(super) fn prepare(
+        args: &DemoArgs,
+        atelierd: PathBuf,
+        engines: Engines,
+    ) -> anyhow::Result<Self> {
+        let Engines { nodes: settings, is_toy, .. } = engines;
+        let mut settings = settings.into_iter();
         let base_port = free_block(args.base_port, args.peers)?;
         let cluster = args.directory.join(base_port.to_string());
         std::fs::create_dir_all(&cluster)
             .with_context(|| format!("cannot make the directory {}", cluster.display()))?;
         let cluster = cluster.canonicalize()?;
-        let nodes: Vec<_> = (0..args.peers).map(|at| node(&cluster, base_port, at)).collect();
+        let nodes: Vec<_> = (0..args.peers)
+            .map(|at| Node { engine: settings.next(), ..node(&cluster, base_port, at) })
+            .collect();
         let resumed = nodes.first().is_some_and(|node| node.data.exists());
         let more = node(&cluster, base_port, args.peers).config;
         ensure!(
@@ -67,12 +75,12 @@ impl Layout {
             args.peers
         );
         for node in &nodes {
-            std::fs::write(&node.config, config(node, &nodes, &model))
+            std::fs::write(&node.config, config(node, &nodes))
                 .with_context(|| format!("cannot write {}", node.config.display()))?;
         }
         let directory = args.directory.clone();
         let asked_port = args.base_port;
-        Ok(Self { directory, cluster, atelierd, nodes, asked_port, base_port, resumed })
+        Ok(Self { directory, cluster, atelierd, nodes, is_toy, asked_port, base_port, resumed })
     }
 
     /// What a person should know about the choice.
@@ -87,6 +95,16 @@ impl Layout {
                 "a port from {asked_port} on is busy; using {base_port} and the following"
             )),
         }
+    }
+
+    /// The nodes that have an engine.
+    pub(super) fn generating(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().filter(|node| node.engine.is_some())
+    }
+
+    /// The node that has the only engine, if there is just one.
+    pub(super) fn only_engine(&self) -> Option<u64> {
+        self.generating().next().map(|node| node.id).filter(|_| self.generating().count() == 1)
     }
 
     pub(super) fn endpoints(&self) -> Vec<String> {
@@ -115,6 +133,7 @@ fn node(cluster: &Path, base_port: u16, at: u16) -> Node {
         grpc_port: http_port + 1,
         config: cluster.join(format!("peer-{id}.toml")),
         log: cluster.join(format!("peer-{id}.log")),
+        engine: None,
         data: cluster.join(format!("peer-{id}")),
     }
 }
@@ -143,7 +162,7 @@ fn is_free(port: u16) -> bool {
 }
 
 /// The file for `atelierd start --config`; `atelierd start --print-config` explains each key.
-fn config(node: &Node, nodes: &[Node], model: &Path) -> String {
+fn config(node: &Node, nodes: &[Node]) -> String {
     let mut text = String::from("# Written by `atelier demo` at each start.\n");
     let mut line = |words: String| {
         // Writing to a string cannot fail.
@@ -151,7 +170,7 @@ fn config(node: &Node, nodes: &[Node], model: &Path) -> String {
     };
     line(format!("node = {}", node.id));
     line("cluster = \"demo\"".to_owned());
-    line(format!("data = {}", quoted(&node.data)));
+    line(format!("data = {}", quoted(&node.data.to_string_lossy())));
     line("peers = [".to_owned());
     for peer in nodes {
         line(format!("  {{ id = {}, address = \"{}\" }},", peer.id, peer.address()));
@@ -160,13 +179,17 @@ fn config(node: &Node, nodes: &[Node], model: &Path) -> String {
     line(format!("http = \"{}:{}\"", Ipv4Addr::LOCALHOST, node.http_port));
     line(format!("grpc = \"{}:{}\"", Ipv4Addr::LOCALHOST, node.grpc_port));
     line("\n[engine]".to_owned());
-    line(format!("model = {}", quoted(model)));
+    for (key, value) in node.engine.iter().flatten() {
+        line(format!("{key} = {}", quoted(value)));
+    }
+    // A start may take minutes, so the first failure is reported at once.
+    line(if node.engine.is_some() { "start_retries = 1" } else { "enabled = false" }.to_owned());
     text
 }
 
-/// A path as a TOML string; a JSON string of it is one.
-fn quoted(path: &Path) -> String {
-    serde_json::Value::from(path.to_string_lossy()).to_string()
+/// A text as a TOML string; a JSON string of it is one.
+fn quoted(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
 }
 
 /// Letters and digits of any script, words joined by a dash.
@@ -207,8 +230,9 @@ mod tests {
 
     #[test]
     fn the_configuration_names_all_peers() {
-        let nodes: Vec<_> = (0..2).map(|at| node(Path::new("/d/7860"), 7860, at)).collect();
-        let text = config(&nodes[1], &nodes, Path::new("/m\"odel"));
+        let mut nodes: Vec<_> = (0..2).map(|at| node(Path::new("/d/7860"), 7860, at)).collect();
+        nodes[1].engine = Some(vec![("model", "/m\"odel".to_owned())]);
+        let text = config(&nodes[1], &nodes);
         let expected = "\
 # Written by `atelier demo` at each start.
 node = 2
@@ -225,6 +249,7 @@ grpc = \"127.0.0.1:7871\"
 
 [engine]
 model = \"/m\\\"odel\"
+start_retries = 1
 ";
         assert_eq!(text, expected);
     }

@@ -1,32 +1,40 @@
 //! `atelier demo`: a cluster on this machine, a picture from it, and what to try next.
 //!
 //! ```text
-//!   layout (ports, configuration) ─► peers (atelierd × n) ─► ready ─► generate ─► report
-//!                                      │                                            │
-//!                                      └──── stopped at the end, whatever happens ◄─┘  Ctrl-C
+//!   plan ─► layout (ports, configuration) ─► peers (atelierd × n) ─► ready ─► generate ─► report
+//!                                              │                                            │
+//!                                              └──── stopped at the end, whatever happens ◄─┘  Ctrl-C
 //! ```
 
+mod engines;
 mod layout;
 mod peers;
+mod plan;
 mod report;
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
-use atelier_client::{Client, NodeId, Options, Submission, Survey, TextToImage};
+use anyhow::bail;
+use atelier_client::{
+    Client, Event, NodeId, Options, Phase, Stage, Submission, Survey, TextToImage,
+};
 use std::io::IsTerminal;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::args::DemoArgs;
 use super::failure::{Exit, Failure};
 use super::files;
 use super::output::note;
 use super::progress::{LiveLine, Progress};
+use super::stall;
 use super::timeline::Timeline;
 use super::{Context, PATIENCE_DRAW};
+use engines::EngineWatch;
 use layout::Layout;
 use peers::{Peers, STOP_TIMEOUT};
 use report::Report;
@@ -60,25 +68,37 @@ impl Signals {
 
 pub(super) async fn run(context: &Context, args: DemoArgs) -> Result<Exit, Failure> {
     let mut signals = Signals::new()?;
-    let started = Instant::now();
-    let layout = prepare(&args)?;
+    let deadline = context.connection.timeout.map(|timeout| Instant::now() + timeout);
+    let interrupted = || Failure::new(Exit::Interrupted, "interrupted");
+    let layout = tokio::select! {
+        layout = prepare(&args) => layout?,
+        () = until(deadline) => {
+            let late = Failure::new(Exit::Failed, "the model was not ready in time");
+            return Err(late.hint("allow more with --timeout; a download resumes"));
+        }
+        () = signals.recv() => return Err(interrupted()),
+    };
     if let Some(words) = layout.note() {
         note(&words);
     }
-    note(&format!("starting {} peers with the model {}", args.peers, args.model.display()));
+    if let Some(model) = args.model.as_ref().or(args.transformer.as_ref()) {
+        note(&format!("starting {} peers with the model {}", args.peers, model.display()));
+    }
     let mut peers = Peers::start(&layout)?;
-    let deadline = started + context.connection.timeout.unwrap_or(PATIENCE_DRAW);
     // Children are started only here, on the main thread: they are told when it dies.
     let drawn = tokio::select! {
-        drawn = draw(&layout, &mut peers, &args, started, deadline) => drawn.map_err(Failure::from),
-        () = signals.recv() => Err(Failure::new(Exit::Interrupted, "interrupted")),
+        drawn = draw(context, &layout, &mut peers, &args, deadline) => drawn,
+        () = signals.recv() => Err(interrupted()),
     };
     let result = match drawn {
         Ok(report) => {
             let stays = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
             context.output.line(&report.text(&layout, &peers, stays))?;
             if stays {
-                keep(&layout, &mut peers, &mut signals).await;
+                tokio::select! {
+                    never = restart_dead(&layout, &mut peers, &context.line) => match never {},
+                    () = signals.recv() => note(""),
+                }
             }
             Ok(Exit::Ok)
         }
@@ -104,7 +124,7 @@ async fn stop(layout: &Layout, peers: &mut Peers) {
 }
 
 /// Finds the daemon and the model, and lays out the cluster's directory.
-fn prepare(args: &DemoArgs) -> Result<Layout, Failure> {
+async fn prepare(args: &DemoArgs) -> Result<Layout, Failure> {
     let atelierd = match &args.atelierd {
         Some(path) => path.clone(),
         None => beside_this_program()?,
@@ -114,13 +134,19 @@ fn prepare(args: &DemoArgs) -> Result<Layout, Failure> {
             .hint("build it with: cargo build --release -p atelier-node")
             .hint("or name it with --atelierd PATH"));
     }
-    if !args.model.join("model_index.json").is_file() {
-        let what = format!("{} is not a model directory", args.model.display());
-        return Err(Failure::new(Exit::Usage, what)
-            .why(["expected a model_index.json in it, as in Z-Image-Turbo".to_owned()])
-            .hint("name one with --model DIR; the bundled toy is node/diffusion/toy/model"));
+    let engines = plan::engines(args, &atelierd).await?;
+    if let Some(words) = &engines.note {
+        note(words);
     }
-    Ok(Layout::prepare(args, atelierd)?)
+    Ok(Layout::prepare(args, atelierd, engines)?)
+}
+
+/// Returns at the deadline; never without one.
+async fn until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => sleep_until(deadline).await,
+        None => std::future::pending().await,
+    }
 }
 
 fn beside_this_program() -> Result<PathBuf, Failure> {
@@ -130,40 +156,78 @@ fn beside_this_program() -> Result<PathBuf, Failure> {
 
 /// Waits for the cluster, draws the picture and writes it.
 async fn draw(
+    context: &Context,
     layout: &Layout,
     peers: &mut Peers,
     args: &DemoArgs,
-    started: Instant,
-    deadline: Instant,
-) -> anyhow::Result<Report> {
-    let too_late = |what| format!("{what} in time; see the logs in {}", layout.cluster.display());
-    let left = || deadline.saturating_duration_since(Instant::now());
-    let mut progress = Progress::new(&LiveLine::default());
-    progress.say("waiting for the peers to be ready");
-    timeout_at(deadline, ready(peers))
-        .await
-        .with_context(|| too_late("the peers were not ready"))??;
-    let options = Options { watch_deadline: Some(left()), ..Options::default() };
-    let client = Client::connect(layout.endpoints(), options)?;
-    progress.say("waiting for a leader and an engine");
-    let leader = timeout_at(deadline, able(&client, peers))
-        .await
-        .with_context(|| too_late("the cluster was not able to draw"))??;
-    let start = started.elapsed();
+    deadline: Option<Instant>,
+) -> Result<Report, Failure> {
+    let started = Instant::now();
+    let client = Client::connect(layout.endpoints(), Options::default())?;
+    let (progress, engines) = (Progress::new(&context.line), EngineWatch::new(layout)?);
+    let (unfinished, is_running) = (Cell::new("the peers were not ready"), Cell::new(false));
+    let work = async {
+        progress.say("waiting for the peers to be ready");
+        ready(peers).await?;
+        unfinished.set("the cluster was not able to draw");
+        progress.fill(None);
+        progress.say("waiting for a leader and an engine");
+        let leader = able(&client, peers).await?;
+        unfinished.set("the image was not generated");
+        let start = started.elapsed();
 
-    let parameters = TextToImage { seed: args.seed, ..TextToImage::new(&args.prompt) };
-    let mut timeline = Timeline::new(Instant::now());
-    let drawn = client
-        .generate(&Submission::new(parameters), |event| {
+        let (submission, flags) = submission(args);
+        let mut timeline = Timeline::new(Instant::now());
+        let generated = client.generate(&submission, |event| {
             timeline.observe(event, Instant::now());
+            engines.changed.set(Instant::now());
+            is_running.set(event.job.phase == Phase::Leased);
+            progress.fill(steps_done(event));
             progress.tell(event);
-        })
-        .await?;
-    let timeline = timeline.finish(Instant::now());
-    ensure!(!drawn.images.is_empty(), "job {} names no picture", drawn.job.job);
-    let path = layout.picture(&args.prompt, args.seed);
-    let files = files::write(&path, &drawn.images)?;
-    Ok(Report { files, job: drawn.job, leader, start, timeline })
+        });
+        let drawn = tokio::select! {
+            drawn = generated => drawn.map_err(anyhow::Error::from)?,
+            never = restart_dead(layout, peers, &context.line) => match never {},
+        };
+        let timeline = timeline.finish(Instant::now());
+        if drawn.images.is_empty() {
+            let what = format!("job {} names no picture", drawn.job.job);
+            return Err(Failure::new(Exit::Failed, what));
+        }
+        let files = files::write(&layout.picture(&args.prompt, args.seed), &drawn.images)?;
+        Ok(Report { files, job: drawn.job, leader, start, timeline, flags })
+    };
+    let has_lease = async || {
+        let status = client.status().await;
+        is_running.get() && status.is_ok_and(|status| status.leader.is_some())
+    };
+    tokio::select! {
+        biased;
+        report = work => return report,
+        unfit = engines.unfit(&progress, || !is_running.get()) => return Err(unfit),
+        () = until(deadline) => {}
+        () = stall::stalled(&engines.changed, PATIENCE_DRAW, has_lease), if deadline.is_none() => {}
+    }
+    let (what, logs) = (unfinished.get(), layout.cluster.display());
+    Err(Failure::new(Exit::Failed, format!("{what} in time; see the logs in {logs}")))
+}
+
+/// The demo's job, and the flags that give `atelier generate` the same size and steps.
+fn submission(args: &DemoArgs) -> (Submission, String) {
+    let ((width, height), steps) = (args.size.unwrap_or_default(), args.steps.unwrap_or(0));
+    let named = [("width", width), ("height", height), ("steps", steps)].into_iter();
+    let flags =
+        named.filter(|(_, value)| *value > 0).map(|(name, value)| format!(" --{name} {value}"));
+    let asked =
+        TextToImage { seed: args.seed, width, height, steps, ..TextToImage::new(&args.prompt) };
+    (Submission::new(asked), flags.collect())
+}
+
+/// The finished and total steps of a job that is denoising.
+fn steps_done(event: &Event) -> Option<(u64, u64)> {
+    let at = event.progress.as_ref().filter(|at| at.token == event.job.token)?;
+    let is_denoising = event.job.phase == Phase::Leased && at.stage == Stage::Denoise;
+    is_denoising.then_some((at.step.into(), at.steps.into()))
 }
 
 /// Waits until every peer says that it is ready.
@@ -199,36 +263,34 @@ fn leader_of_all(survey: &Survey) -> Option<NodeId> {
     (agreed && able).then_some(leader)
 }
 
-/// Keeps the cluster up until somebody stops it; starts again what dies meanwhile.
-async fn keep(layout: &Layout, peers: &mut Peers, signals: &mut Signals) {
+/// Restarts each peer that dies, after a pause.
+async fn restart_dead(layout: &Layout, peers: &mut Peers, line: &LiveLine) -> Infallible {
     // When each that ended is started again.
     let mut due = BTreeMap::new();
-    let restart = async {
-        loop {
-            for node in peers.dead() {
-                let at = *due.entry(node).or_insert_with(|| {
-                    note(&format!(
-                        "peer {node} {}; the others go on, and it is started again in {} s",
-                        peers.how_it_ended(node),
-                        RESTART_PAUSE.as_secs()
-                    ));
-                    Instant::now() + RESTART_PAUSE
-                });
-                if Instant::now() < at {
-                    continue;
-                }
-                match peers.restart(layout, node) {
-                    Ok(pid) => note(&format!("peer {node} is started again, pid {pid}")),
-                    Err(error) => note(&format!("peer {node} cannot be started: {error:#}")),
-                }
+    loop {
+        for node in peers.dead() {
+            let at = *due.entry(node).or_insert_with(|| {
+                let meanwhile = match layout.only_engine() == Some(node) {
+                    true => "jobs wait for its engine",
+                    false => "the others go on",
+                };
+                line.remark(&format!(
+                    "peer {node} {}; {meanwhile}, and it is started again in {} s",
+                    peers.how_it_ended(node),
+                    RESTART_PAUSE.as_secs()
+                ));
+                Instant::now() + RESTART_PAUSE
+            });
+            if Instant::now() < at {
+                continue;
             }
-            due.retain(|_, at| Instant::now() < *at);
-            sleep(POLL).await;
+            line.remark(&match peers.restart(layout, node) {
+                Ok(pid) => format!("peer {node} is started again, pid {pid}"),
+                Err(error) => format!("peer {node} cannot be started: {error:#}"),
+            });
+            due.remove(&node);
         }
-    };
-    tokio::select! {
-        () = restart => {}
-        () = signals.recv() => note(""),
+        sleep(POLL).await;
     }
 }
 

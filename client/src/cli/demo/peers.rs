@@ -21,6 +21,7 @@ use tokio::process::{Child, Command};
 use tokio::time::{Instant, timeout_at};
 
 use super::layout::{Layout, Node};
+use super::plan::Settings;
 
 /// What a peer prints when it serves.
 const READY: &str = "Running on local URL";
@@ -141,16 +142,10 @@ impl Peer {
         let log = OpenOptions::new().create(true).append(true).open(&node.log);
         let log = log.with_context(|| format!("cannot write {}", node.log.display()))?;
         let log_start = log.metadata()?.len();
-        let mut command = command(atelierd);
+        let mut command = command(atelierd, node.engine.as_ref().unwrap_or(&Settings::new()));
         command.arg("start").arg("--config").arg(&node.config);
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        command.process_group(0).kill_on_drop(true);
-        // What is meant for this program would count as configuration of the peer.
-        for (name, _) in std::env::vars_os() {
-            if name.to_string_lossy().starts_with("ATELIER_") {
-                command.env_remove(name);
-            }
-        }
+        command.stdout(log.try_clone()?).stderr(log);
+        command.process_group(0);
         let spawned = command.spawn();
         let child = spawned.with_context(|| format!("cannot start {}", atelierd.display()))?;
         let pid = child.id().and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
@@ -219,18 +214,32 @@ impl Drop for Peer {
 }
 
 /// The daemon, told to stop when this process dies where the machine can do that.
-fn command(atelierd: &Path) -> Command {
+pub(super) fn command(atelierd: &Path, settings: &Settings) -> Command {
     // A bare name would be looked up in PATH by one and in the directory by the other.
     let atelierd = std::path::absolute(atelierd).unwrap_or_else(|_| atelierd.to_owned());
-    if !Path::new(SETPRIV).is_file() {
-        return Command::new(atelierd);
+    let mut command = Command::new(&atelierd);
+    if Path::new(SETPRIV).is_file() {
+        command = Command::new(SETPRIV);
+        command.args(["--pdeathsig", "TERM", "--"]).arg(atelierd);
     }
-    let mut command = Command::new(SETPRIV);
-    command.args(["--pdeathsig", "TERM", "--"]).arg(atelierd);
+    for (name, _) in std::env::vars_os() {
+        if !is_inherited(&name.to_string_lossy(), settings) {
+            command.env_remove(name);
+        }
+    }
+    command.stdin(Stdio::null()).kill_on_drop(true);
     command
 }
 
-fn how(status: ExitStatus) -> String {
+/// Whether the daemon gets a variable. Variables outrank its configuration file, so it gets only
+/// those engine settings that the demo does not set itself.
+fn is_inherited(variable: &str, settings: &Settings) -> bool {
+    let Some(name) = variable.strip_prefix("ATELIER_") else { return true };
+    let Some(key) = name.strip_prefix("ENGINE_") else { return name.starts_with("CUDA_") };
+    key != "ENABLED" && !settings.iter().any(|(own, _)| own.eq_ignore_ascii_case(key))
+}
+
+pub(super) fn how(status: ExitStatus) -> String {
     match (status.code(), status.signal()) {
         (Some(code), _) => format!("ended with code {code}"),
         (None, Some(signal)) => format!("was ended by signal {signal}"),

@@ -19,6 +19,8 @@ pub(super) struct Report {
     pub(super) leader: NodeId,
     pub(super) start: Duration,
     pub(super) timeline: Timeline,
+    /// The flags of `generate` for the same size and steps, each after a space.
+    pub(super) flags: String,
 }
 
 impl Report {
@@ -71,27 +73,47 @@ impl Report {
             );
         }
         line(text, &format!("  export ATELIER_ENDPOINTS={endpoints}"));
-        line(text, &format!("  {atelier} generate \"a dog on a red background\" -o dog.png"));
-        line(text, &format!("  {atelier} generate \"蓝色背景上的猫\" -o cat.png --seed 7"));
+        let flags = &self.flags;
+        line(
+            text,
+            &format!("  {atelier} generate \"a dog on a red background\" -o dog.png{flags}"),
+        );
+        line(text, &format!("  {atelier} generate \"蓝色背景上的猫\" -o cat.png --seed 7{flags}"));
         line(text, &format!("  {atelier} status"));
         line(text, &format!("  {atelier} job list"));
         if let Some(node) = layout.nodes.first() {
             line(text, &format!("or open http://127.0.0.1:{}/ in a browser", node.http_port));
         }
         if stays {
-            line(text, "\nKill a peer while it draws: the same picture comes all the same.");
-            for (node, pid) in peers.pids() {
-                let role = if node == self.leader { ", the leader" } else { "" };
-                line(text, &format!("  kill -9 {pid}    # peer {node}{role}"));
-            }
-            line(text, "A peer that died is started again after a while.");
+            self.kills(text, layout, peers);
         }
-        line(text, "\nThe bundled model is a toy that knows a few icons on plain backgrounds.");
-        line(text, "For the real one point to a directory of Z-Image-Turbo (diffusers layout):");
-        line(text, &format!("  {atelier} demo --model DIR --prompt \"a red fox in the snow\""));
+        if layout.is_toy {
+            line(text, "\nThe bundled model is a toy that knows a few icons on plain backgrounds.");
+            line(
+                text,
+                "For the real one point to a directory of Z-Image-Turbo (diffusers layout):",
+            );
+            line(text, &format!("  {atelier} demo --model DIR --prompt \"a red fox in the snow\""));
+        }
         line(text, &format!("\nConfiguration, logs and data are in {place}"));
         if stays {
             line(text, "Ctrl-C stops the cluster.");
+        }
+    }
+
+    fn kills(&self, text: &mut String, layout: &Layout, peers: &Peers) {
+        line(text, "\nKill a peer while it draws: the same picture comes all the same.");
+        let is_mixed = layout.generating().count() < layout.nodes.len();
+        for (node, pid) in peers.pids() {
+            let role = if node == self.leader { ", the leader" } else { "" };
+            let has_engine = layout.generating().any(|other| other.id == node);
+            let engine = if is_mixed && has_engine { ", generates" } else { "" };
+            line(text, &format!("  kill -9 {pid}    # peer {node}{role}{engine}"));
+        }
+        line(text, "A peer that died is started again after a while.");
+        if let Some(node) = layout.only_engine() {
+            let waits = "a job waits until it has loaded the model again";
+            line(text, &format!("Peer {node} has the only engine: if you kill it, {waits}."));
         }
     }
 }

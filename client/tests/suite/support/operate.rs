@@ -144,6 +144,15 @@ impl World {
             finding("fsync", wire::FindingLevel::Ok, "slowest of 8: 2.0 ms", ""),
             finding("disk", wire::FindingLevel::Warn, "1.0 GiB free", "make room"),
         ];
+        if let Some(found) = &self.engine {
+            use wire::FindingLevel::{Fail, Warn};
+            findings.push(finding(
+                "engine",
+                if found.starts_with("unfit") { Fail } else { Warn },
+                found,
+                "",
+            ));
+        }
         if self.emptied.contains(&node) {
             let found = "takes no part any more: its disk was emptied; `atelier member replace`";
             findings.push(finding("raft", wire::FindingLevel::Fail, found, "do as that says"));

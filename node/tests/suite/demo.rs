@@ -1,0 +1,39 @@
+//! `atelier demo` with real daemons.
+
+use std::path::Path;
+use std::process::{Command, Output, Stdio};
+
+use crate::support::{Setup, command_line, free_ports};
+
+fn demo(directory: &Path, model: &Path, flags: &[&str]) -> Output {
+    let port = free_ports(1)[0].min(65_000).to_string();
+    let mut command = Command::new(command_line());
+    command.args(["demo", "--base-port", &port, "--prompt", "a cat", "--timeout", "120s"]);
+    command.arg("--directory").arg(directory).arg("--model").arg(model).args(flags);
+    command.stdin(Stdio::null()).output().unwrap()
+}
+
+#[test]
+fn the_demo_plans_and_generates_the_requested_size() {
+    let directory = tempfile::tempdir().unwrap();
+    let flags = ["--size", "128x64", "--steps", "2", "--backend", "cpu"];
+    let output = demo(directory.path(), &Setup::default().model, &flags);
+    let notes = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && notes.contains("generate on the CPU"), "{notes}");
+    assert!(String::from_utf8_lossy(&output.stdout).contains("denoise, 2 steps"));
+    let png = std::fs::read(directory.path().join("a-cat-7.png")).unwrap();
+    assert_eq!(png[16..24], [0, 0, 0, 128, 0, 0, 0, 64], "width and height in the PNG header");
+}
+
+#[test]
+fn the_demo_fails_with_the_reason_of_an_engine_that_cannot_load() {
+    let directory = tempfile::tempdir().unwrap();
+    let model = directory.path().join("model");
+    let copied = Command::new("cp").arg("-r").arg(Setup::default().model).arg(&model).status();
+    assert!(copied.unwrap().success());
+    std::fs::write(model.join("vae/config.json"), "{").unwrap();
+    let output = demo(directory.path(), &model, &["--peers", "1"]);
+    let notes = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{notes}");
+    assert!(notes.contains("vae/config.json"), "{notes}");
+}
