@@ -10,9 +10,7 @@ use std::time::Duration;
 use atelier_client::{JobId, Phase};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{
-    ColorChoice, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum, value_parser,
-};
+use clap::{ColorChoice, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
 mod cluster;
 mod demo;
