@@ -7,6 +7,7 @@
 
 #[cfg(feature = "cuda")]
 mod card;
+mod host;
 
 use std::path::Path;
 use std::str::FromStr;
@@ -18,18 +19,20 @@ use burn_flex::{Flex, FlexDevice};
 pub use self::card::Card;
 use crate::config::PipelineConfig;
 use crate::image::Image;
+use crate::kernels::flex::packed::instructions;
 use crate::kernels::{ConvKind, Kernels, Mask, Then};
-use crate::layout::Layout;
-use crate::loading::{LoadError, LoadOptions};
+use crate::loading::LoadError;
 use crate::lora::{Lora, LoraError};
 use crate::noise::{Purpose, normal};
 use crate::pipeline::Pipeline;
 use crate::plan::{MemoryPlan, Placement};
 use crate::request::{Request, RequestError};
 use crate::run::{Run, StageTimes, StepError, StepReport};
+use crate::setup::Setup;
 use crate::source::ModelSource;
+use crate::storage::{Storage, WeightPrecision};
 use crate::tap::values;
-use crate::weights::{LoadProgress, LoadedFile, Precision, Watch};
+use crate::weights::{LoadProgress, LoadedFile, Watch};
 
 /// Which device to draw on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -37,7 +40,7 @@ pub enum BackendChoice {
     /// CUDA where this build has it and a driver is there, else the CPU.
     #[default]
     Auto,
-    /// The CPU, in F32.
+    /// The CPU.
     Cpu,
     /// An NVIDIA card, in BF16; an error where there is none.
     Cuda,
@@ -168,6 +171,80 @@ pub struct LoadSettings {
     pub memory_bytes: Option<u64>,
 }
 
+/// What loading a model would take, known from its headers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Estimate {
+    /// Whether it would be loaded onto a GPU.
+    pub is_gpu: bool,
+    /// The precision that would be used: `f32`, `bf16` or `q8_0`.
+    pub precision: String,
+    /// The peak on the device, with one image of the default size.
+    pub engine_bytes: u64,
+    /// The peak on the host; on a CPU that is `engine_bytes`.
+    pub host_bytes: u64,
+    /// The device's free memory, where it is known.
+    pub available_bytes: Option<u64>,
+    /// The host's free memory, where it is known.
+    pub host_available_bytes: Option<u64>,
+}
+
+/// The device that was chosen.
+enum Device {
+    Cpu,
+    #[cfg(feature = "cuda")]
+    Gpu(&'static Card),
+}
+
+impl Device {
+    fn choose(choice: BackendChoice) -> Result<Self, LoadError> {
+        match choice {
+            BackendChoice::Cpu => Ok(Self::Cpu),
+            BackendChoice::Cuda => Self::gpu().map_err(LoadError::Device),
+            BackendChoice::Auto => Ok(Self::gpu().unwrap_or_else(|reason| {
+                if Path::new("/proc/driver/nvidia").exists() {
+                    tracing::warn!(
+                        reason,
+                        "drawing on the cpu, though the machine has an NVIDIA driver"
+                    );
+                } else {
+                    tracing::debug!(reason, "drawing on the cpu");
+                }
+                Self::Cpu
+            })),
+        }
+    }
+
+    fn gpu() -> Result<Self, String> {
+        #[cfg(feature = "cuda")]
+        return Card::first().map(Self::Gpu);
+        #[cfg(not(feature = "cuda"))]
+        Err("this build has no cuda; build with --features cuda".into())
+    }
+
+    /// Returns the memory of a GPU; `None` on a CPU.
+    fn gpu_bytes(&self, settings: &LoadSettings) -> Option<u64> {
+        let own = match self {
+            Self::Cpu => None,
+            #[cfg(feature = "cuda")]
+            Self::Gpu(card) => Some(card.memory_bytes),
+        };
+        own.map(|own| settings.memory_bytes.unwrap_or(own))
+    }
+
+    fn setup(
+        &self,
+        settings: &LoadSettings,
+        asked: WeightPrecision,
+        source: &ModelSource,
+    ) -> Result<Setup, LoadError> {
+        let free = host::free_memory();
+        match self.gpu_bytes(settings) {
+            Some(bytes) => Setup::for_gpu(source, settings.text_encoder, asked, bytes, free),
+            None => Setup::for_cpu(source, settings, asked, free),
+        }
+    }
+}
+
 impl AnyPipeline {
     /// Loads a model directory onto the chosen device.
     ///
@@ -205,69 +282,82 @@ impl AnyPipeline {
         source: &ModelSource,
         watch: &mut Watch,
     ) -> Result<Self, LoadError> {
-        match settings.backend {
-            BackendChoice::Cpu => Self::load_cpu(settings, source, watch),
-            BackendChoice::Cuda => cuda::load(settings, source, watch),
-            BackendChoice::Auto => match cuda::probe() {
-                Ok(()) => cuda::load(settings, source, watch),
-                Err(reason) => {
-                    if Path::new("/proc/driver/nvidia").exists() {
-                        tracing::warn!(
-                            reason,
-                            "drawing on the cpu, though the machine has an NVIDIA driver"
-                        );
-                    } else {
-                        tracing::debug!(reason, "drawing on the cpu");
-                    }
-                    Self::load_cpu(settings, source, watch)
-                }
-            },
-        }
+        Self::load_source_as(settings, WeightPrecision::Auto, source, watch)
     }
 
-    fn load_cpu(
+    /// Loads a model from located files, in a precision.
+    ///
+    /// # Errors
+    /// As [`Self::load_with`].
+    pub fn load_source_as(
         settings: &LoadSettings,
+        precision: WeightPrecision,
         source: &ModelSource,
         watch: &mut Watch,
     ) -> Result<Self, LoadError> {
-        let device_name = cpu_name();
-        let kind = format!("{}-{}", std::env::consts::ARCH, cpu_level());
-        // What is free now says nothing of later: pictures are judged only by a memory that was named.
-        if settings.memory_bytes.is_none() {
-            check_host_memory(source)?;
+        let device = Device::choose(settings.backend)?;
+        let setup = device.setup(settings, precision, source)?;
+        // Memory decides which pictures are decoded in tiles; those, and captions computed elsewhere, have other bytes.
+        let mut backend = setup.chosen().to_string();
+        if let Some(bytes) = device.gpu_bytes(settings).or(settings.memory_bytes) {
+            backend += &format!("-{}MiB", bytes >> 20);
+        } else if setup.plan.is_tiled {
+            backend += "-tiled";
         }
-        Self::load_on::<Flex>(
-            settings,
-            source,
-            &FlexDevice,
-            Precision::F32,
-            ["flex-f32", &kind, &device_name],
-            settings.memory_bytes,
-            watch,
-        )
+        let is_packed = setup.storage != Storage::Dense;
+        match device {
+            Device::Cpu => {
+                let mut kind = format!("{}-{}", std::env::consts::ARCH, host::cpu_level());
+                if is_packed {
+                    kind += &format!("-{}", instructions());
+                }
+                let names = [&format!("flex-{backend}"), &*kind, &host::cpu_name()];
+                Self::load_on::<Flex>(source, &FlexDevice, setup, names, watch)
+            }
+            #[cfg(feature = "cuda")]
+            Device::Gpu(card) => {
+                if is_packed && setup.plan.placement == Placement::Host {
+                    backend += &format!("-text-on-host-{}", instructions());
+                }
+                let names = [&format!("cuda-{backend}"), &*card.kind, &card.name];
+                Self::load_on::<burn_cuda::Cuda>(source, &card.device, setup, names, watch)
+            }
+        }
+    }
+
+    /// Reports what [`Self::load_source_as`] would choose, without reading weights.
+    ///
+    /// # Errors
+    /// Those that loading finds in the headers and in the memory plan.
+    pub fn estimate(
+        settings: &LoadSettings,
+        precision: WeightPrecision,
+        source: &ModelSource,
+    ) -> Result<Estimate, LoadError> {
+        let device = Device::choose(settings.backend)?;
+        let setup = device.setup(settings, precision, source)?;
+        let (gpu_bytes, free) = (device.gpu_bytes(settings), host::free_memory());
+        let engine_bytes = setup.plan.device_bytes();
+        Ok(Estimate {
+            is_gpu: gpu_bytes.is_some(),
+            precision: setup.chosen().to_string(),
+            engine_bytes,
+            host_bytes: gpu_bytes.map_or(engine_bytes, |_| setup.plan.host_bytes()),
+            available_bytes: gpu_bytes.or(settings.memory_bytes).or(free),
+            host_available_bytes: free,
+        })
     }
 
     fn load_on<B: Kernels>(
-        settings: &LoadSettings,
         source: &ModelSource,
         device: &B::Device,
-        precision: Precision,
+        setup: Setup,
         [backend, kind, device_name]: [&str; 3],
-        memory_bytes: Option<u64>,
         watch: &mut Watch,
     ) -> Result<Self, LoadError> {
-        let options = LoadOptions { precision, text_encoder: settings.text_encoder, memory_bytes };
-        let model = Pipeline::<B>::load_source(source, device, options, watch)?;
+        let model = Pipeline::<B>::load_planned(source, device, setup, watch)?;
         let build = concat!(env!("CARGO_PKG_VERSION"), "+burn-0.21.0+kernels-4");
-        let probe = fingerprint::<B>(device, precision.dtype());
-        // Memory decides which pictures are decoded in tiles; those, and captions computed elsewhere, have other bytes.
-        let mut backend = backend.to_owned();
-        if let Some(bytes) = memory_bytes {
-            backend += &format!("-{}MiB", bytes >> 20);
-        }
-        if model.plan.placement == Placement::Host && precision != Precision::F32 {
-            backend.push_str("-text-on-host");
-        }
+        let probe = fingerprint::<B>(device, model.precision.dtype());
         Ok(Self {
             model: Box::new(model),
             device_name: device_name.to_owned(),
@@ -368,88 +458,4 @@ fn fingerprint<B: Kernels>(device: &B::Device, dtype: DType) -> String {
         }
     }
     digest.finalize().to_hex()[..12].to_owned()
-}
-
-/// Refuses a model that this machine has no memory for, before the system ends the process for it.
-fn check_host_memory(source: &ModelSource) -> Result<(), LoadError> {
-    let Some(available) = host_memory() else { return Ok(()) };
-    let config = source.config();
-    let layout = Layout::of(config);
-    MemoryPlan::fit(config, &layout, Precision::F32, Some(Placement::Device), available)?;
-    Ok(())
-}
-
-/// Bytes that the system could give to this process.
-fn host_memory() -> Option<u64> {
-    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
-    let kilobytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    Some(kilobytes * 1024)
-}
-
-/// The CPU's name, as the system tells it.
-fn cpu_name() -> String {
-    let info = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-    let line = info.lines().find(|line| line.starts_with("model name"));
-    let name = line.and_then(|line| line.split(':').nth(1)).map_or("CPU", str::trim);
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    format!("{name}, {threads} threads")
-}
-
-/// The level of vector instructions that the matrix product can use.
-fn cpu_level() -> &'static str {
-    #[cfg(target_arch = "x86_64")]
-    {
-        if is_x86_feature_detected!("avx512f") {
-            return "avx512";
-        }
-        if is_x86_feature_detected!("avx2") && is_x86_feature_detected!("fma") {
-            return "avx2";
-        }
-    }
-    "base"
-}
-
-#[cfg(not(feature = "cuda"))]
-mod cuda {
-    use super::{AnyPipeline, LoadError, LoadSettings, ModelSource, Watch};
-
-    pub(super) fn probe() -> Result<(), String> {
-        Err("this build has no cuda; build with --features cuda".into())
-    }
-
-    pub(super) fn load(
-        _settings: &LoadSettings,
-        _source: &ModelSource,
-        _watch: &mut Watch,
-    ) -> Result<AnyPipeline, LoadError> {
-        probe().map_err(LoadError::Device)?;
-        unreachable!("probe() always refuses in this build")
-    }
-}
-
-#[cfg(feature = "cuda")]
-mod cuda {
-    use super::{AnyPipeline, Card, LoadError, LoadSettings, ModelSource, Precision, Watch};
-
-    pub(super) fn probe() -> Result<(), String> {
-        Card::first().map(drop)
-    }
-
-    pub(super) fn load(
-        settings: &LoadSettings,
-        source: &ModelSource,
-        watch: &mut Watch,
-    ) -> Result<AnyPipeline, LoadError> {
-        let card = Card::first().map_err(LoadError::Device)?;
-        AnyPipeline::load_on::<burn_cuda::Cuda>(
-            settings,
-            source,
-            &card.device,
-            Precision::Bf16,
-            ["cuda-bf16", &card.kind, &card.name],
-            settings.memory_bytes.or(Some(card.memory_bytes)),
-            watch,
-        )
-    }
 }

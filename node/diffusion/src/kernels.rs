@@ -15,6 +15,8 @@ pub mod plain;
 use burn::tensor::backend::Backend;
 use burn::tensor::{Tensor, TensorData};
 
+use crate::weights::PackedMatrix;
+
 /// Cosines and sines of the rotary angles of each token.
 #[derive(Debug, Clone)]
 pub struct Rope<B: Backend> {
@@ -90,6 +92,12 @@ pub trait Kernels: Backend {
     /// # Shapes
     /// - weight: `[out, in]`, as in the file
     fn matrix(weight: Tensor<Self, 2>) -> Self::Matrix;
+
+    /// Puts a weight on the device without widening it, and keeps no other copy of it.
+    fn packed(weight: PackedMatrix, device: &Self::Device) -> Self::Matrix;
+
+    /// Joins results of [`Self::packed`] along `out`; they may differ in their encoding.
+    fn stack(parts: Vec<Self::Matrix>) -> Self::Matrix;
 
     /// x → `x Wᵀ`
     ///

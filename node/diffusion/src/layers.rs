@@ -89,7 +89,7 @@ impl<B: Kernels> Linear<B> {
             biases.push((format!("{name}.bias"), [d_out]));
             parts.push(LinearPart::new(name, [d_in, d_out]));
         }
-        let weight = B::matrix(weights.take_stacked(&matrices)?);
+        let weight = weights.take_matrix(&matrices)?;
         let bias = bias.then(|| weights.take_stacked(&biases)).transpose()?;
         Ok(Self { weight, bias, parts })
     }

@@ -9,7 +9,8 @@
 //!  seed ─▶ noise ─ latents ─▶ flow_match: an Euler step ◀─ velocity ─ transformer
 //!                             … 8 times … ─▶ autoencoder ─▶ image ─▶ PNG
 //!
-//!  loading   judges all of it, plans memory, then reads each file once
+//!  source    finds the files of a model              setup  chooses precision and memory plan
+//!  loading   checks all headers, then reads each file once
 //!  pipeline  holds the components and runs them step by step
 //!  backend   chooses CPU (burn-flex) or CUDA (burn-cuda) when the program runs
 //!  kernels   what a backend does in its own way      tap  a window for the parity check
@@ -49,7 +50,9 @@ pub mod plan;
 pub mod preview;
 pub mod request;
 pub mod run;
+mod setup;
 pub mod source;
+pub mod storage;
 pub mod synthetic;
 pub mod tap;
 pub mod text_encoder;
@@ -58,7 +61,7 @@ pub mod tokenizer;
 pub mod transformer;
 pub mod weights;
 
-pub use backend::{AnyPipeline, AnyRun, BackendChoice, LoadSettings};
+pub use backend::{AnyPipeline, AnyRun, BackendChoice, Estimate, LoadSettings};
 pub use image::Image;
 pub use loading::{LoadError, LoadOptions};
 pub use pipeline::Pipeline;
@@ -66,4 +69,5 @@ pub use plan::{MemoryPlan, Placement};
 pub use request::{GuidanceRequest, Mask, Request, RequestError, Source};
 pub use run::{Run, StageTimes, StepError, StepReport};
 pub use source::{ModelPaths, ModelSource, SourceError};
+pub use storage::WeightPrecision;
 pub use weights::{LoadProgress, LoadedFile, Precision, Watch};

@@ -9,13 +9,15 @@ use std::sync::Mutex;
 use burn_flex::{Flex, FlexDevice};
 
 use crate::autoencoder::AutoencoderKL;
-use crate::config::{ConfigError, PipelineConfig};
+use crate::config::ConfigError;
 use crate::kernels::Kernels;
 use crate::layout::Layout;
 use crate::pipeline::Pipeline;
-use crate::plan::{MemoryPlan, Placement, PlanError};
+use crate::plan::{Placement, PlanError};
 use crate::preview::Projection;
+use crate::setup::Setup;
 use crate::source::{ModelSource, SourceError};
+use crate::storage::Storage;
 use crate::text_encoder::{PlacedTextEncoder, Qwen3Model};
 use crate::tokenizer::TokenizerError;
 use crate::transformer::ZImageTransformer2DModel;
@@ -101,25 +103,34 @@ impl<B: Kernels> Pipeline<B> {
         options: LoadOptions,
         watch: &mut Watch,
     ) -> Result<Self, LoadError> {
+        Self::load_planned(source, device, Setup::dense(source.config(), options)?, watch)
+    }
+
+    pub(crate) fn load_planned(
+        source: &ModelSource,
+        device: &B::Device,
+        setup: Setup,
+        watch: &mut Watch,
+    ) -> Result<Self, LoadError> {
         let config = source.config().clone();
         let tokenizer = source.tokenizer()?;
-        let LoadOptions { precision, text_encoder: placement, memory_bytes } = options;
         let layout = Layout::of(&config);
-        let plan = plan(&config, &layout, precision, placement, memory_bytes)?;
-        announce(&plan, memory_bytes);
+        announce(&setup);
+        let Setup { precision, storage, plan, work_bytes_max, decode_bytes_max } = setup;
 
         // All headers are judged before the first tensor: what is missing shows at once.
+        let (format, text) = ((precision, storage), &layout.text_encoder);
         let host = plan.placement == Placement::Host;
-        let text = &layout.text_encoder;
-        let mut at_device = (!host)
-            .then(|| open::<B>(source, "text_encoder", device, precision, text))
-            .transpose()?;
+        // The CPU's kernels for packed weights take activations in F32.
+        let on_host = if storage == Storage::Dense { format } else { (Precision::F32, storage) };
+        let mut at_device =
+            (!host).then(|| open::<B>(source, "text_encoder", device, format, text)).transpose()?;
         let mut at_host = host
-            .then(|| open::<Flex>(source, "text_encoder", &FlexDevice, precision, text))
+            .then(|| open::<Flex>(source, "text_encoder", &FlexDevice, on_host, text))
             .transpose()?;
         let mut transformer_weights =
-            open::<B>(source, "transformer", device, precision, &layout.transformer)?;
-        let mut vae_weights = open::<B>(source, "vae", device, precision, &layout.vae)?;
+            open::<B>(source, "transformer", device, format, &layout.transformer)?;
+        let mut vae_weights = open::<B>(source, "vae", device, format, &layout.vae)?;
 
         let mut files = Vec::new();
         let text_encoder = match (&mut at_device, &mut at_host) {
@@ -141,7 +152,6 @@ impl<B: Kernels> Pipeline<B> {
         let autoencoder = AutoencoderKL::load(&mut vae_weights, &config.autoencoder)?;
 
         let preview = Mutex::new(Projection::new(config.autoencoder.latent_channels));
-        let work_bytes_max = memory_bytes.map(|available| plan.left_for_work(available));
         let pipeline = Self {
             config,
             tokenizer,
@@ -152,6 +162,7 @@ impl<B: Kernels> Pipeline<B> {
             files,
             precision,
             work_bytes_max,
+            decode_bytes_max,
             lora_bytes: 0,
             device: device.clone(),
             captions: Mutex::default(),
@@ -162,27 +173,13 @@ impl<B: Kernels> Pipeline<B> {
     }
 }
 
-fn plan(
-    config: &PipelineConfig,
-    layout: &Layout,
-    precision: Precision,
-    placement: Option<Placement>,
-    memory_bytes: Option<u64>,
-) -> Result<MemoryPlan, PlanError> {
-    match memory_bytes {
-        Some(available) => MemoryPlan::fit(config, layout, precision, placement, available),
-        None => {
-            let size = [config.autoencoder.sample_size; 2];
-            Ok(MemoryPlan::new(config, layout, precision, placement.unwrap_or_default(), size))
-        }
-    }
-}
-
-fn announce(plan: &MemoryPlan, memory_bytes: Option<u64>) {
+fn announce(setup: &Setup) {
+    let plan = &setup.plan;
     tracing::info!(
+        precision = %setup.chosen(),
         device_bytes = plan.device_bytes(),
         host_bytes = plan.host_bytes(),
-        memory_bytes,
+        work_bytes_max = setup.work_bytes_max,
         text_encoder = ?plan.placement,
         tiled = plan.is_tiled,
         "memory plan"
@@ -190,19 +187,23 @@ fn announce(plan: &MemoryPlan, memory_bytes: Option<u64>) {
 }
 
 /// Opens the files of a component and checks their headers.
-fn open<B: Kernels>(
+pub(crate) fn open<B: Kernels>(
     source: &ModelSource,
     component: &'static str,
     device: &B::Device,
-    precision: Precision,
+    (precision, storage): (Precision, Storage),
     wanted: &[Wanted],
 ) -> Result<Weights<B>, WeightsError> {
-    let mut weights =
-        Weights::<B>::from_files(source.open(component)?, component, device, precision);
+    let files = source.open(component)?;
+    let mut weights = Weights::from_files(files, component, device, precision).stored_as(storage);
     weights.expect(wanted)?;
     let unknown = weights.unknown();
     if let Some(first) = unknown.first() {
-        tracing::warn!(component, count = unknown.len(), first, "unknown tensors are left out");
+        return Err(WeightsError::Unknown {
+            component,
+            name: (*first).to_owned(),
+            count: unknown.len(),
+        });
     }
     Ok(weights)
 }

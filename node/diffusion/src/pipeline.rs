@@ -37,10 +37,6 @@ use crate::weights::{LoadedFile, Precision};
 /// Prompts whose captions are kept; the oldest is dropped. At full size one is at most 4 MB.
 const CAPTIONS_MAX: usize = 32;
 
-/// What decoding at once may take where the memory is not known, as on a CPU; above it, it goes in tiles. Fixed, so that
-/// machines with more and less memory draw the same bytes. The real model in F32 stays below it up to 1024×1024.
-const DECODE_BYTES_MAX: u64 = 8_000_000_000;
-
 /// What a run starts from, spelt out.
 ///
 /// [`Pipeline::begin`] makes it of a [`Request`]; image-to-image, guidance, batches and parity make
@@ -85,6 +81,8 @@ pub struct Pipeline<B: Kernels> {
     pub(crate) precision: Precision,
     /// What the device has left for one picture, where that is known.
     pub(crate) work_bytes_max: Option<u64>,
+    /// Above this an image is decoded in tiles; `None` is whatever the device has left.
+    pub(crate) decode_bytes_max: Option<u64>,
     /// What the LoRAs that are on take of that.
     pub(crate) lora_bytes: u64,
     pub(crate) device: B::Device,
@@ -132,13 +130,19 @@ impl<B: Kernels> Pipeline<B> {
         let work = Work {
             is_guided: request.guidance.is_some(),
             encodes: request.source.is_some(),
-            ..Work::within(&self.config, self.precision, size, available)
+            ..self.work(size)
         };
         let needed = work_bytes(&self.config, self.precision, work);
         if needed > available {
             return Err(RequestError::Memory { needed, available });
         }
         Ok(())
+    }
+
+    /// Decides whether an image of a size is decoded in tiles.
+    fn work(&self, size: [u32; 2]) -> Work {
+        let available = self.decode_bytes_max.unwrap_or_else(|| self.work_bytes_left());
+        Work::within(&self.config, self.precision, size, available)
     }
 
     /// What the device has for a picture, beside the model and its LoRAs.
@@ -307,9 +311,7 @@ impl<B: Kernels> Pipeline<B> {
     pub fn decode(&self, latents: Vec<f32>, shape: [usize; 4]) -> Result<Vec<f32>, StepError> {
         let [_, _, height, width] = shape;
         let size = [height, width].map(|edge| (edge * self.config.autoencoder.scale()) as u32);
-        let available = self.work_bytes_max.map_or(DECODE_BYTES_MAX, |_| self.work_bytes_left());
-        let work = Work::within(&self.config, self.precision, size, available);
-        let mut planes = if work.is_tiled && height.max(width) > TILE_LATENTS {
+        let mut planes = if self.work(size).is_tiled && height.max(width) > TILE_LATENTS {
             self.decode_tiles(latents, shape)
         } else {
             self.decode_at_once(latents, shape)

@@ -2,21 +2,26 @@
 //!
 //! Owns the arithmetic and the judgement whether it fits. Weights are exact: their names and shapes
 //! are known. What a step and a decode need beside them is an upper estimate by the shapes of what
-//! lives at the same time; `GPU.md` has the column in which a card's own figures stand beside it.
+//! lives at the same time; `make card` checks it against what a GPU allocates.
 //!
 //! A picture that does not fit at once is decoded in tiles, which the plan decides and tells.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
 use crate::config::PipelineConfig;
 use crate::layout::Layout;
+use crate::storage::Storage;
 use crate::tokenizer::PROMPT_TOKENS_MAX;
 use crate::transformer::SEQ_MULTI_OF;
-use crate::weights::{Precision, Wanted};
+use crate::weights::{Encoding, Precision, Wanted};
 
 /// What a CUDA context takes with its kernels and those of NVIDIA's libraries, and what fragments.
 pub(crate) const RUNTIME_BYTES: u64 = 900_000_000;
+
+/// The GPU's buffer for widened layers is a multiple of this.
+pub(crate) const WIDENING_BYTES_STEP: u64 = 256 << 20;
 
 /// Edge of a tile in latent pixels, where the decoder works in tiles: 512 picture pixels.
 pub const TILE_LATENTS: usize = 64;
@@ -59,6 +64,62 @@ pub struct PlanError {
     pub advice: &'static str,
 }
 
+/// The memory that a model's weights take, in bytes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WeightBytes {
+    /// The text encoder, without the tensors that are never used.
+    pub text_encoder: u64,
+    /// The transformer.
+    pub transformer: u64,
+    /// The VAE.
+    pub vae: u64,
+    /// The largest tensor.
+    pub staging: u64,
+    /// The buffer into which a GPU widens large packed layers, and those of the small ones.
+    pub widening: u64,
+}
+
+impl WeightBytes {
+    /// Counts the weights of a model; `stored` gives a tensor's format in its file.
+    #[must_use]
+    pub fn of(
+        layout: &Layout,
+        precision: Precision,
+        storage: Storage,
+        stored: &dyn Fn(&Wanted) -> Encoding,
+    ) -> Self {
+        let (mut staging, mut widening) = (0, 0_u64);
+        let mut bytes = |wanted: &[Wanted]| {
+            let (mut total, mut layers) = (0, BTreeMap::new());
+            let encodings = storage.encodings(wanted, precision, stored);
+            for (one, packed) in wanted.iter().zip(encodings).filter(|(one, _)| one.is_used) {
+                let count: usize = one.shape.iter().product();
+                if packed.is_some() && !one.is_table() {
+                    *layers.entry(one.layer()).or_default() += count as u64 * precision.bytes();
+                }
+                let bytes = packed.unwrap_or(precision.encoding()).bytes(count) as u64;
+                (total, staging) = (total + bytes, bytes.max(staging));
+            }
+            widening = layers.into_values().fold(widening, u64::max);
+            total
+        };
+        let [text_encoder, transformer, vae] =
+            [&layout.text_encoder, &layout.transformer, &layout.vae].map(|wanted| bytes(wanted));
+        let widening = widening.next_multiple_of(WIDENING_BYTES_STEP) + widening.min(16 << 20);
+        Self { text_encoder, transformer, vae, staging, widening }
+    }
+
+    fn dense(layout: &Layout, precision: Precision) -> Self {
+        Self::of(layout, precision, Storage::Dense, &|_| Encoding::F32)
+    }
+
+    /// Counts the widening buffers as part of the transformer, as a plan for a GPU must.
+    #[must_use]
+    pub fn on_gpu(self) -> Self {
+        Self { transformer: self.transformer + self.widening, widening: 0, ..self }
+    }
+}
+
 /// What lies where, in bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemoryPlan {
@@ -90,14 +151,23 @@ impl MemoryPlan {
         placement: Placement,
         size: [u32; 2],
     ) -> Self {
-        let bytes = |wanted: &[Wanted]| wanted.iter().map(|w| tensor_bytes(w, precision)).sum();
-        let all = layout.text_encoder.iter().chain(&layout.transformer).chain(&layout.vae);
+        Self::of_weights(config, &WeightBytes::dense(layout, precision), precision, placement, size)
+    }
+
+    fn of_weights(
+        config: &PipelineConfig,
+        weights: &WeightBytes,
+        precision: Precision,
+        placement: Placement,
+        size: [u32; 2],
+    ) -> Self {
+        let WeightBytes { text_encoder, transformer, vae, staging, .. } = *weights;
         Self {
-            text_encoder: bytes(&layout.text_encoder),
+            text_encoder,
             placement,
-            transformer: bytes(&layout.transformer),
-            vae: bytes(&layout.vae),
-            staging: all.map(|w| tensor_bytes(w, precision)).max().unwrap_or(0),
+            transformer,
+            vae,
+            staging,
             work: work_bytes(config, precision, Work::plain(size, false)),
             size,
             is_tiled: false,
@@ -116,8 +186,8 @@ impl MemoryPlan {
 
     /// Plans for a device with so much memory: at once where that fits, else in tiles.
     ///
-    /// Where no place is named, the text encoder lives on the device if it fits there, else on the
-    /// host.
+    /// Where no place is named, the text encoder stays on the device only if an image of the default
+    /// size can be encoded and decoded at once beside it.
     ///
     /// # Errors
     /// Neither fits. The text tells what would.
@@ -128,26 +198,43 @@ impl MemoryPlan {
         placement: Option<Placement>,
         available: u64,
     ) -> Result<Self, PlanError> {
-        let edge = config.autoencoder.sample_size;
-        let first = placement.unwrap_or_default();
-        let whole = Self::new(config, layout, precision, first, [edge; 2]);
+        let weights = WeightBytes::dense(layout, precision);
+        Self::fit_weights(config, &weights, precision, placement, available)
+    }
+
+    /// As [`Self::fit`], for weights that may be packed.
+    ///
+    /// # Errors
+    /// As [`Self::fit`].
+    pub fn fit_weights(
+        config: &PipelineConfig,
+        weights: &WeightBytes,
+        precision: Precision,
+        placement: Option<Placement>,
+        available: u64,
+    ) -> Result<Self, PlanError> {
+        let size = [config.autoencoder.sample_size; 2];
+        let mut whole =
+            Self::of_weights(config, weights, precision, placement.unwrap_or_default(), size);
+        let img2img = Work { encodes: true, ..Work::plain(size, false) };
+        if placement.is_none()
+            && whole.left_for_work(available) < work_bytes(config, precision, img2img)
+        {
+            whole.placement = Placement::Host;
+        }
         let plan = whole.clone().tiled(config, precision);
+        if let Some(fits) = [&whole, &plan].into_iter().find(|way| way.device_bytes() <= available)
+        {
+            return Ok(fits.clone());
+        }
         let on_host = |plan: &Self| Self { placement: Placement::Host, ..plan.clone() };
-        let mut ways = vec![whole.clone(), plan.clone()];
-        if placement.is_none() {
-            ways.extend([on_host(&whole), on_host(&plan)]);
-        }
-        if let Some(fits) = ways.into_iter().find(|way| way.device_bytes() <= available) {
-            return Ok(fits);
-        }
         let host_would_fit = on_host(&plan).device_bytes() <= available;
         let advice = if host_would_fit {
             "keep the text encoder on the host (--text-encoder host)"
         } else {
             "use a device with more memory"
         };
-        let least = if placement.is_none() { on_host(&plan) } else { plan };
-        Err(PlanError { needed: least.device_bytes(), available, advice })
+        Err(PlanError { needed: plan.device_bytes(), available, advice })
     }
 
     /// Bytes on the device at the peak.
@@ -247,11 +334,6 @@ pub fn work_bytes(config: &PipelineConfig, precision: Precision, work: Work) -> 
     let finest = u64::from(height) * u64::from(width) * vae.block_out_channels[0] as u64;
     let encode = if encodes { finest * 12 * unit } else { 0 };
     (step * if is_guided { 2 } else { 1 }).max(decode).max(encode)
-}
-
-fn tensor_bytes(wanted: &Wanted, precision: Precision) -> u64 {
-    let count: usize = wanted.shape.iter().product();
-    if wanted.is_used { count as u64 * precision.bytes() } else { 0 }
 }
 
 /// A number of bytes in GB, 10⁹.

@@ -207,7 +207,7 @@ pub enum RequestError {
     },
     /// The picture needs more memory than the device has beside the model.
     #[error(
-        "a picture of this size needs {}, the device has {} beside the model; draw a smaller one",
+        "an image of this size needs {}, the device has {} beside the model; request a smaller one, or start the node with --precision q8_0 or, on a GPU, --text-encoder host",
         gigabytes(*needed),
         gigabytes(*available)
     )]

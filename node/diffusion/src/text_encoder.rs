@@ -16,12 +16,14 @@ use crate::config::TextEncoderConfig;
 use crate::kernels::{Kernels, Mask, Pairs, Rope};
 use crate::layers::{Linear, RmsNorm};
 use crate::tap::{Tap, values};
-use crate::weights::{Weights, WeightsError};
+use crate::weights::{PackedMatrix, Weights, WeightsError};
 
 /// The text encoder, without the layer and the norm that nobody reads.
 #[derive(Debug)]
 pub struct Qwen3Model<B: Kernels> {
-    embed_tokens: Tensor<B, 2>,
+    embed_tokens: Embedding<B>,
+    device: B::Device,
+    dtype: DType,
     layers: Vec<Qwen3DecoderLayer<B>>,
     head_dim: usize,
     rope_theta: f64,
@@ -37,7 +39,10 @@ impl<B: Kernels> Qwen3Model<B> {
         config: &TextEncoderConfig,
     ) -> Result<Self, WeightsError> {
         let embedding = [config.vocab_size, config.hidden_size];
-        let embed_tokens = weights.take("model.embed_tokens.weight", embedding)?;
+        let embed_tokens = match weights.take_table() {
+            Some(table) => Embedding::Packed(table),
+            None => Embedding::Dense(weights.take("model.embed_tokens.weight", embedding)?),
+        };
         // hidden_states[-2] is what layer `count - 2` gave: one layer and the norm remain unused.
         let used = config.num_hidden_layers - 1;
         let layers = (0..used)
@@ -47,6 +52,8 @@ impl<B: Kernels> Qwen3Model<B> {
         weights.pass_over("model.norm.weight", &[config.hidden_size]);
         Ok(Self {
             embed_tokens,
+            device: weights.device().clone(),
+            dtype: weights.precision().dtype(),
             layers,
             head_dim: config.head_dim,
             rope_theta: config.rope_theta(),
@@ -60,16 +67,10 @@ impl<B: Kernels> Qwen3Model<B> {
     /// # Shapes
     /// - output: `[tokens, hidden_size]`
     pub fn forward(&self, ids: &[u32], tap: &mut Tap) -> Tensor<B, 2> {
-        let device = self.embed_tokens.device();
         // What the picture before has left is of other sizes.
-        B::memory_cleanup(&device);
-        let wide: Vec<i32> = ids.iter().map(|&id| id.cast_signed()).collect();
-        let indices = TensorData::new(wide, [ids.len(), 1]);
-        let indices = Tensor::<B, 2, Int>::from_data(indices, (&device, DType::I32));
-        let rope = self.rope(ids.len(), &device);
-        // Not `select`: burn-cuda's reads as many indices as a row is wide, beyond their end.
-        let indices = indices.expand([ids.len(), self.embed_tokens.dims()[1]]);
-        let mut x = self.embed_tokens.clone().gather(0, indices);
+        B::memory_cleanup(&self.device);
+        let rope = self.rope(ids.len(), &self.device);
+        let mut x = self.embed_tokens.rows(ids, &self.device).cast(self.dtype);
         tap.see(|| "hidden_states.0".into(), &x);
         for (i, layer) in self.layers.iter().enumerate() {
             x = layer.forward(x, &rope);
@@ -114,13 +115,43 @@ impl<B: Kernels> Qwen3Model<B> {
         });
         let (cos, sin): (Vec<f32>, Vec<f32>) =
             angles.map(|a| (libm::cos(a) as f32, libm::sin(a) as f32)).unzip();
-        let dtype = self.embed_tokens.dtype();
+        let dtype = self.dtype;
         // The reference rounds cosines and sines to the activations' type, then turns in that type.
         let tensor = |values| {
             let data = TensorData::new(values, [1, tokens, half]);
             Tensor::<B, 3>::from_data(data, (device, DType::F32)).cast(dtype).cast(DType::F32)
         };
         Rope { cos: tensor(cos), sin: tensor(sin) }
+    }
+}
+
+/// The table of token embeddings, `[vocab_size, hidden_size]`.
+#[derive(Debug)]
+enum Embedding<B: Kernels> {
+    Dense(Tensor<B, 2>),
+    /// On the host, whatever the device.
+    Packed(PackedMatrix),
+}
+
+impl<B: Kernels> Embedding<B> {
+    fn rows(&self, ids: &[u32], device: &B::Device) -> Tensor<B, 2> {
+        match self {
+            Self::Dense(table) => {
+                let wide: Vec<i32> = ids.iter().map(|&id| id.cast_signed()).collect();
+                let indices = TensorData::new(wide, [ids.len(), 1]);
+                let indices = Tensor::<B, 2, Int>::from_data(indices, (device, DType::I32));
+                // Not `select`: burn-cuda's reads as many indices as a row is wide, beyond their end.
+                table.clone().gather(0, indices.expand([ids.len(), table.dims()[1]]))
+            }
+            Self::Packed(table) => {
+                let width = table.shape()[1];
+                let mut values = vec![0.0; ids.len() * width];
+                for (out, id) in values.chunks_mut(width).zip(ids) {
+                    table.widen_row(*id as usize, out);
+                }
+                Tensor::from_data(TensorData::new(values, [ids.len(), width]), (device, DType::F32))
+            }
+        }
     }
 }
 

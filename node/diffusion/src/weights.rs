@@ -9,8 +9,8 @@
 //!                                                              narrow, to the device
 //! ```
 //!
-//! Each file is mapped and read once, from its begin to its end. A tensor is widened, cast and sent
-//! to the device on its own, and the pages behind it are given back: beside the model the host
+//! Each file is mapped and read once, from its begin to its end. A tensor is converted, or kept
+//! packed as [`crate::storage`] decides, and sent to the device on its own, and the pages behind it are given back: beside the model the host
 //! holds no more than one tensor in the device's type. Tensors keep the order of the file, `[out,
 //! in]`; [`crate::layers::Linear`] turns them by a view, so nothing is shuffled in memory.
 //!
@@ -19,10 +19,15 @@
 //! built by a plain walk over [`Weights::take`] and not by burn's records. The same walk over
 //! [`Weights::imagined`] lists every name and shape of a configuration without allocating one.
 
+mod blocks;
 pub(crate) mod encoding;
+mod entries;
 pub(crate) mod files;
 pub(crate) mod gguf;
 pub(crate) mod names;
+mod packed;
+pub(crate) mod quantize;
+mod scaling;
 mod stream;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -30,12 +35,15 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
-use burn::tensor::backend::Backend;
 use burn::tensor::{DType, Tensor};
 
-use files::{Files, Stored};
-use names::Dialect;
+use crate::kernels::Kernels;
+use crate::storage::Storage;
+use entries::{Entry, entries};
+use files::Files;
 
+pub use encoding::Encoding;
+pub use packed::{PackedMatrix, Scales};
 pub use stream::{LoadedFile, Watch, Watching};
 
 /// Why weights were refused.
@@ -119,7 +127,7 @@ pub enum WeightsError {
     },
     /// A tensor is of a type that is not supported.
     #[error(
-        "tensor {name} of {component} has type {got}, expected F32, BF16 or F16, or F8_E4M3, F8_E5M2, Q8_0 or Q4_0 to be widened; convert the checkpoint"
+        "tensor {name} of {component} has type {got}, expected F32, BF16, F16, FP8, INT8, or one of the GGUF types Q2_K to Q6_K, Q4_0, Q4_1, Q5_0, Q5_1 and Q8_0; use a file in one of those formats"
     )]
     Type {
         /// The component.
@@ -128,6 +136,30 @@ pub enum WeightsError {
         name: String,
         /// The type in the file.
         got: String,
+    },
+    /// A tensor is quantised in a way that is not supported.
+    #[error(
+        "the quantisation of tensor {name} of {component} is not supported: {reason}; use a BF16, FP8, INT8 or GGUF file"
+    )]
+    Quantization {
+        /// The component.
+        component: &'static str,
+        /// The tensor.
+        name: String,
+        /// What is not supported.
+        reason: String,
+    },
+    /// The files hold tensors that the model does not use; leaving them out could change the image.
+    #[error(
+        "{component} has the unknown tensor {name} ({count} in all); it belongs to another model, an extension or an unsupported quantisation: use a plain Z-Image checkpoint, or remove those tensors"
+    )]
+    Unknown {
+        /// The component.
+        component: &'static str,
+        /// The first of them.
+        name: String,
+        /// How many there are.
+        count: usize,
     },
     /// A tensor holds a value that is no finite number.
     #[error(
@@ -164,6 +196,13 @@ impl Precision {
         match self {
             Self::F32 => DType::F32,
             Self::Bf16 => DType::BF16,
+        }
+    }
+
+    pub(crate) fn encoding(self) -> Encoding {
+        match self {
+            Self::F32 => Encoding::F32,
+            Self::Bf16 => Encoding::Bf16,
         }
     }
 
@@ -228,6 +267,18 @@ pub struct Wanted {
     pub stack: Option<Stack>,
 }
 
+impl Wanted {
+    /// The name that all parts of a fused layer share.
+    pub(crate) fn layer(&self) -> &str {
+        self.stack.as_ref().map_or(&self.name, |stack| &stack.name)
+    }
+
+    /// Whether it is the embedding table, of which a prompt reads only a few rows.
+    pub(crate) fn is_table(&self) -> bool {
+        self.name.ends_with("embed_tokens.weight")
+    }
+}
+
 /// Where a tensor lies among those that [`Weights::take_stacked`] hands out as one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stack {
@@ -239,32 +290,24 @@ pub struct Stack {
     count: usize,
 }
 
-/// Where a tensor lies.
-#[derive(Debug)]
-struct Entry {
-    /// In [`Files::stored`].
-    stored: usize,
-    shape: Vec<usize>,
-    /// The first value of it there; not 0 in what other programs store fused.
-    first: usize,
-    /// What FP8 files divide their values by.
-    scale: f32,
-}
-
 /// The tensors of one component, handed out by name.
 #[derive(Debug)]
-pub struct Weights<B: Backend> {
+pub struct Weights<B: Kernels> {
     component: &'static str,
     device: B::Device,
     precision: Precision,
+    storage: Storage,
     /// `None`: the weights are imagined.
     files: Option<Files>,
     entries: BTreeMap<String, Entry>,
     loaded: HashMap<String, Tensor<B, 1>>,
+    packed: HashMap<String, B::Matrix>,
+    /// A packed embedding table, which stays on the host.
+    table: Option<PackedMatrix>,
     layout: Vec<Wanted>,
 }
 
-impl<B: Backend> Weights<B> {
+impl<B: Kernels> Weights<B> {
     /// Maps the files of one component and reads their headers.
     ///
     /// `stem` is what the files are called before `.safetensors`: `diffusion_pytorch_model` or
@@ -303,9 +346,12 @@ impl<B: Backend> Weights<B> {
             component,
             device: device.clone(),
             precision: Precision::F32,
+            storage: Storage::Dense,
             files: None,
             entries: BTreeMap::new(),
             loaded: HashMap::new(),
+            packed: HashMap::new(),
+            table: None,
             layout: Vec::new(),
         }
     }
@@ -337,6 +383,27 @@ impl<B: Backend> Weights<B> {
         let stack = self.loaded.remove(name).unwrap_or_else(room);
         let place = *first..first + values.dims()[0];
         self.loaded.insert(name.clone(), stack.slice_assign(place, values));
+    }
+
+    /// Keeps a packed matrix until it is handed out.
+    pub fn keep_packed(&mut self, wanted: &Wanted, matrix: PackedMatrix) {
+        if wanted.is_table() {
+            self.table = Some(matrix);
+        } else {
+            self.packed.insert(wanted.name.clone(), B::packed(matrix, &self.device));
+        }
+    }
+
+    /// Sets how [`Self::stream`] keeps the large matrices.
+    #[must_use]
+    pub fn stored_as(self, storage: Storage) -> Self {
+        Self { storage, ..self }
+    }
+
+    /// Returns the format in which a tensor could be kept at about the size that it has in its file.
+    pub(crate) fn keepable(&self, wanted: &Wanted) -> Encoding {
+        let found = self.files.as_ref().zip(self.entries.get(&wanted.name));
+        found.map_or(Encoding::F32, |(files, entry)| entry.keepable(&files.stored[entry.stored]))
     }
 
     /// The device that the tensors go to.
@@ -373,18 +440,23 @@ impl<B: Backend> Weights<B> {
                 let (name, expected) = (name.clone(), shape.clone());
                 return Err(WeightsError::Missing { component, name, expected });
             };
+            // The type comes first: an unsupported one often has another shape too.
+            let encoding = &files.stored[entry.stored].encoding;
+            let count: usize = entry.shape.iter().product();
+            let whole =
+                |(values, _)| entry.first.is_multiple_of(values) && count.is_multiple_of(values);
+            if let (true, Err(reason)) = (is_used, &entry.scaling) {
+                let (name, reason) = (name.clone(), reason.clone());
+                return Err(WeightsError::Quantization { component, name, reason });
+            }
+            if *is_used && !encoding.block().is_some_and(whole) {
+                let (name, got) = (name.clone(), encoding.to_string());
+                return Err(WeightsError::Type { component, name, got });
+            }
             if entry.shape != *shape {
                 let (name, expected) = (name.clone(), shape.clone());
                 let got = entry.shape.clone();
                 return Err(WeightsError::Shape { component, name, expected, got });
-            }
-            let encoding = &files.stored[entry.stored].encoding;
-            let count: usize = shape.iter().product();
-            let whole =
-                |(values, _)| entry.first.is_multiple_of(values) && count.is_multiple_of(values);
-            if *is_used && !encoding.block().is_some_and(whole) {
-                let (name, got) = (name.clone(), encoding.to_string());
-                return Err(WeightsError::Type { component, name, got });
             }
         }
         self.layout = wanted.to_vec();
@@ -445,6 +517,25 @@ impl<B: Backend> Weights<B> {
         Ok(tensor.reshape(shape))
     }
 
+    /// Hands out the weight of a linear layer, or of several that are fused along `out`.
+    ///
+    /// # Errors
+    /// As [`Self::take`].
+    pub fn take_matrix(
+        &mut self,
+        parts: &[(String, [usize; 2])],
+    ) -> Result<B::Matrix, WeightsError> {
+        match parts.iter().map(|(name, _)| self.packed.remove(name)).collect() {
+            Some(packed) => Ok(B::stack(packed)),
+            None => Ok(B::matrix(self.take_stacked(parts)?)),
+        }
+    }
+
+    /// Hands out the embedding table if it is packed; otherwise [`Self::take`] has it.
+    pub(crate) fn take_table(&mut self) -> Option<PackedMatrix> {
+        self.table.take()
+    }
+
     /// Accepts a tensor that the checkpoint has and the computation never needs.
     pub fn pass_over(&mut self, name: &str, shape: &[usize]) {
         if self.files.is_none() {
@@ -452,63 +543,4 @@ impl<B: Backend> Weights<B> {
             self.layout.push(Wanted { name, shape, is_used: false, stack: None });
         }
     }
-}
-
-/// Where each tensor lies, by the reference's name.
-fn entries(component: &'static str, files: &Files) -> BTreeMap<String, Entry> {
-    let dialect = Dialect::new(component, files.stored.iter().map(|stored| stored.name.as_str()));
-    let scales = scales(files);
-    let mut entries = BTreeMap::new();
-    for (at, stored) in files.stored.iter().enumerate() {
-        if is_about_another(&stored.name) {
-            continue;
-        }
-        let scale = scales.get(stored.name.as_str()).copied().unwrap_or(1.0);
-        let names = dialect.meaning(&stored.name);
-        let parts = names.len();
-        for (part, name) in names.into_iter().enumerate() {
-            let shape = part_shape(stored, parts, &name);
-            let first = part * shape.iter().product::<usize>();
-            // A tensor under its own name outranks one that another program calls so.
-            if stored.name == name || !entries.contains_key(&name) {
-                entries.insert(name, Entry { stored: at, shape, first, scale });
-            }
-        }
-    }
-    entries
-}
-
-/// The shape of one of several parts along the first axis, as the reference has it.
-fn part_shape(stored: &Stored, parts: usize, name: &str) -> Vec<usize> {
-    let mut shape = stored.shape.clone();
-    if parts > 1 && shape.first().is_some_and(|rows| rows % parts == 0) {
-        shape[0] /= parts;
-    }
-    // The original autoencoder attends by convolutions of one pixel.
-    if name.contains(".attentions.") && shape.len() == 4 && shape[2..] == [1, 1] {
-        shape.truncate(2);
-    }
-    if name.ends_with("_pad_token") && shape.len() == 1 {
-        shape.insert(0, 1);
-    }
-    shape
-}
-
-/// What is stored beside a tensor and tells of it.
-const SCALES: [&str; 2] = [".scale_weight", ".weight_scale"];
-const NOTES: [&str; 4] = [".scale_input", ".input_scale", ".comfy_quant", "scaled_fp8"];
-
-fn is_about_another(name: &str) -> bool {
-    SCALES.iter().chain(&NOTES).any(|suffix| name.ends_with(suffix))
-}
-
-/// What to multiply FP8 weights by, by the name of the weight.
-fn scales(files: &Files) -> HashMap<String, f32> {
-    let scale = |stored: &Stored| {
-        let stem = SCALES.iter().find_map(|suffix| stored.name.strip_suffix(suffix))?;
-        // A scale for each row is of another scheme; its weight then shows as not finite.
-        let value = files.scalar(stored).unwrap_or(f32::NAN);
-        Some((format!("{stem}.weight"), value))
-    };
-    files.stored.iter().filter_map(scale).collect()
 }

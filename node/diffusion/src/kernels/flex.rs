@@ -12,11 +12,13 @@
 
 mod attention;
 mod convolution;
+pub(crate) mod packed;
 mod panels;
 mod product;
 mod winograd;
 
 use std::array::from_fn;
+use std::sync::Arc;
 
 use burn::tensor::{Bytes, DType, Shape, Tensor, TensorPrimitive};
 use burn_flex::{Flex, FlexTensor, Layout};
@@ -27,6 +29,7 @@ use self::convolution::Convolution;
 use self::panels::Panels;
 use self::product::Rows;
 use super::{ConvKind, Kernels, Mask, Pairs, Rope, Then, pitch, plain};
+use crate::weights::PackedMatrix;
 
 /// Values that one task works on; fixed, so that nothing depends on the number of threads.
 const TASK_VALUES: usize = 1 << 14;
@@ -39,8 +42,10 @@ const LANES: usize = 16;
 pub enum Matrix {
     /// Of f32.
     Panels(Panels),
-    /// Of BF16, as a text encoder beside a small card has it; or only imagined. `[out, in]`
+    /// For activations in BF16, as the parity check has them; or only imagined. `[out, in]`
     Narrow(Tensor<Flex, 2>),
+    /// Packed parts, one after another along `out`, for activations in f32.
+    Packed(Arc<Vec<PackedMatrix>>),
 }
 
 impl Kernels for Flex {
@@ -54,8 +59,25 @@ impl Kernels for Flex {
         Matrix::Panels(Panels::new(Values::of(weight).slice(), [d_in, d_out], [1, d_in]))
     }
 
+    fn packed(weight: PackedMatrix, _device: &Self::Device) -> Matrix {
+        Matrix::Packed(Arc::new(vec![weight]))
+    }
+
+    fn stack(parts: Vec<Matrix>) -> Matrix {
+        let parts = parts.into_iter().flat_map(|part| match part {
+            Matrix::Packed(parts) => Arc::unwrap_or_clone(parts),
+            _ => panic!("only packed matrices are stacked"),
+        });
+        Matrix::Packed(Arc::new(parts.collect()))
+    }
+
     fn project(x: Tensor<Self, 2>, weight: &Matrix) -> Tensor<Self, 2> {
         match weight {
+            Matrix::Packed(parts) => {
+                let shape = [x.dims()[0], parts.iter().map(|part| part.shape()[0]).sum()];
+                let (dtype, x) = (x.dtype(), Values::of(x.cast(DType::F32)));
+                tensor(packed::linear(x.slice(), parts), shape.into()).cast(dtype)
+            }
             // burn's own product would transpose and widen the whole weight. Here it is the left factor, which is read
             // as it lies: yᵀ = weight · xᵀ.
             Matrix::Narrow(weight) => {

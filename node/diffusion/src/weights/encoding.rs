@@ -1,33 +1,68 @@
-//! How numbers lie in files, and what they are as f32.
+//! The number formats of checkpoints, and their values as f32.
 //!
-//! Owns every storage type that a checkpoint may have, quantised ones included: those are widened
-//! here, while they are read, and nothing behind this module knows of them.
+//! Owns the list of formats, their block sizes and their names. The block layouts of GGUF are in
+//! `blocks`, and the conversion from f32 is in `quantize`.
 
-use std::sync::LazyLock;
-
-use half::f16;
+use pulp::Arch;
 use safetensors::Dtype;
 
-/// A storage type.
+use super::blocks;
+
+/// How the values of a tensor are stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Encoding {
+pub enum Encoding {
     /// IEEE 754, 32 bits.
     F32,
-    /// Its upper half.
+    /// The upper half of [`Encoding::F32`].
     Bf16,
     /// IEEE 754, 16 bits.
     F16,
-    /// Eight bits, four of exponent, no infinity: what `torch.float8_e4m3fn` is.
+    /// `torch.float8_e4m3fn`: four bits of exponent, no infinity.
     F8E4M3,
-    /// Eight bits, five of exponent: the upper half of [`Encoding::F16`].
+    /// The upper half of [`Encoding::F16`].
     F8E5M2,
-    /// GGUF: 32 whole numbers of eight bits and the factor of all, an F16.
+    /// Signed bytes, which need a scale.
+    I8,
+    /// GGUF: 32 values of eight bits and one scale.
     Q8_0,
-    /// GGUF: 32 whole numbers of four bits and the factor of all, an F16.
+    /// GGUF: 32 values of four bits and one scale.
     Q4_0,
-    /// Whatever else; known by its name alone.
+    /// GGUF: 32 values of four bits, one scale and one offset.
+    Q4_1,
+    /// GGUF: 32 values of five bits and one scale.
+    Q5_0,
+    /// GGUF: 32 values of five bits, one scale and one offset.
+    Q5_1,
+    /// GGUF: 256 values of two bits, with a scale and an offset for each 16.
+    Q2K,
+    /// GGUF: 256 values of three bits, with a scale for each 16.
+    Q3K,
+    /// GGUF: 256 values of four bits, with a scale and an offset for each 32.
+    Q4K,
+    /// GGUF: 256 values of five bits, with a scale and an offset for each 32.
+    Q5K,
+    /// GGUF: 256 values of six bits, with a scale for each 16.
+    Q6K,
+    /// An unsupported format, by name.
     Other(String),
 }
+
+/// The supported types of GGUF, by their numbers. Source: ggml `include/ggml.h`, `ggml_type`.
+const GGUF_TYPES: [(u32, Encoding); 13] = [
+    (0, Encoding::F32),
+    (1, Encoding::F16),
+    (2, Encoding::Q4_0),
+    (3, Encoding::Q4_1),
+    (6, Encoding::Q5_0),
+    (7, Encoding::Q5_1),
+    (8, Encoding::Q8_0),
+    (10, Encoding::Q2K),
+    (11, Encoding::Q3K),
+    (12, Encoding::Q4K),
+    (13, Encoding::Q5K),
+    (14, Encoding::Q6K),
+    (30, Encoding::Bf16),
+];
 
 impl Encoding {
     /// The encoding of a safetensors type.
@@ -38,43 +73,111 @@ impl Encoding {
             Dtype::F16 => Self::F16,
             Dtype::F8_E4M3 => Self::F8E4M3,
             Dtype::F8_E5M2 => Self::F8E5M2,
+            Dtype::I8 => Self::I8,
             other => Self::Other(format!("{other:?}")),
         }
     }
 
-    /// Values and bytes of the smallest piece that can be read alone; `None` for what cannot be
-    /// read.
-    pub(crate) fn block(&self) -> Option<(usize, usize)> {
-        match self {
-            Self::F32 => Some((1, 4)),
-            Self::Bf16 | Self::F16 => Some((1, 2)),
-            Self::F8E4M3 | Self::F8E5M2 => Some((1, 1)),
-            Self::Q8_0 => Some((32, 34)),
-            Self::Q4_0 => Some((32, 18)),
-            Self::Other(_) => None,
+    /// Returns the encoding of a GGUF type number.
+    #[must_use]
+    pub fn from_gguf(number: u32) -> Self {
+        if let Some((_, known)) = GGUF_TYPES.into_iter().find(|(known, _)| *known == number) {
+            return known;
         }
+        let name = match number {
+            9 => "Q8_1",
+            15 => "Q8_K",
+            16 => "IQ2_XXS",
+            17 => "IQ2_XS",
+            18 => "IQ3_XXS",
+            19 => "IQ1_S",
+            20 => "IQ4_NL",
+            21 => "IQ3_S",
+            22 => "IQ2_S",
+            23 => "IQ4_XS",
+            29 => "IQ1_M",
+            39 => "MXFP4",
+            other => return Self::Other(format!("GGUF type {other}")),
+        };
+        Self::Other(name.to_owned())
     }
 
-    /// Widens the bytes of whole blocks; `out` has one place for each value.
-    pub(crate) fn widen(&self, bytes: &[u8], scale: f32, out: &mut [f32]) {
+    /// Returns its GGUF type number, if it has one.
+    #[must_use]
+    pub fn gguf_type(&self) -> Option<u32> {
+        GGUF_TYPES.into_iter().find(|(_, known)| known == self).map(|(number, _)| number)
+    }
+
+    /// Returns the values and the bytes of one block; `None` for an unsupported format.
+    #[must_use]
+    #[inline]
+    pub fn block(&self) -> Option<(usize, usize)> {
+        Some(match self {
+            Self::F32 => (1, 4),
+            Self::Bf16 | Self::F16 => (1, 2),
+            Self::F8E4M3 | Self::F8E5M2 | Self::I8 => (1, 1),
+            Self::Q8_0 => (32, 34),
+            Self::Q4_0 => (32, 18),
+            Self::Q4_1 => (32, 20),
+            Self::Q5_0 => (32, 22),
+            Self::Q5_1 => (32, 24),
+            Self::Q2K => (256, 84),
+            Self::Q3K => (256, 110),
+            Self::Q4K => (256, 144),
+            Self::Q5K => (256, 176),
+            Self::Q6K => (256, 210),
+            Self::Other(_) => return None,
+        })
+    }
+
+    /// Returns the bytes of a number of values that fill whole blocks; 0 for an unsupported format.
+    #[must_use]
+    #[inline]
+    pub fn bytes(&self, count: usize) -> usize {
+        self.block().map_or(0, |(values, bytes)| (count >> values.trailing_zeros()) * bytes)
+    }
+
+    /// Whether a value takes less than 16 bits.
+    #[must_use]
+    pub fn is_quantized(&self) -> bool {
+        self.block().is_some_and(|(values, bytes)| bytes < 2 * values)
+    }
+
+    /// Converts whole blocks to f32 and multiplies by `scale`; `out` has one place for each value.
+    pub fn widen(&self, bytes: &[u8], scale: f32, out: &mut [f32]) {
+        Arch::new().dispatch(
+            #[inline(always)]
+            || {
+                self.convert(bytes, out);
+                if scale != 1.0 {
+                    out.iter_mut().for_each(|value| *value *= scale);
+                }
+            },
+        );
+    }
+
+    #[inline(always)]
+    fn convert(&self, bytes: &[u8], out: &mut [f32]) {
         match self {
             Self::F32 => each(bytes, out, f32::from_le_bytes),
-            Self::Bf16 => each(bytes, out, |[low, high]| f32::from_le_bytes([0, 0, low, high])),
-            Self::F16 => each(bytes, out, |b| f16::from_le_bytes(b).to_f32()),
-            Self::F8E4M3 => each(bytes, out, |[b]| E4M3[usize::from(b)]),
-            Self::F8E5M2 => each(bytes, out, |[b]| f16::from_bits(u16::from(b) << 8).to_f32()),
-            Self::Q8_0 => {
-                blocks::<34>(bytes, out, |numbers, i| f32::from(numbers[i].cast_signed()))
+            Self::Bf16 => {
+                each(bytes, out, |b| f32::from_bits(u32::from(u16::from_le_bytes(b)) << 16))
             }
-            // The lower halves of all bytes come first, then the upper ones.
-            Self::Q4_0 => blocks::<18>(bytes, out, |numbers, i| {
-                let shift = if i < 16 { 0 } else { 4 };
-                f32::from(numbers[i % 16] >> shift & 15) - 8.0
-            }),
+            Self::F16 => each(bytes, out, |b| from_f16(u16::from_le_bytes(b))),
+            Self::F8E4M3 => each(bytes, out, |[b]| from_e4m3(b)),
+            Self::F8E5M2 => each(bytes, out, |[b]| from_f16(u16::from(b) << 8)),
+            Self::I8 => each(bytes, out, |[b]| f32::from(b.cast_signed())),
+            Self::Q8_0 => blocks::q8_0(bytes, out),
+            Self::Q4_0 => blocks::legacy::<18>(bytes, out),
+            Self::Q4_1 => blocks::legacy::<20>(bytes, out),
+            Self::Q5_0 => blocks::legacy::<22>(bytes, out),
+            Self::Q5_1 => blocks::legacy::<24>(bytes, out),
+            Self::Q2K => blocks::q2_k(bytes, out),
+            Self::Q3K => blocks::q3_k(bytes, out),
+            Self::Q4K => blocks::q4_k_or_q5_k::<144>(bytes, out),
+            Self::Q5K => blocks::q4_k_or_q5_k::<176>(bytes, out),
+            Self::Q6K => blocks::q6_k(bytes, out),
             Self::Other(_) => {}
-        }
-        if scale != 1.0 {
-            out.iter_mut().for_each(|value| *value *= scale);
         }
     }
 }
@@ -83,11 +186,12 @@ impl std::fmt::Display for Encoding {
     fn fmt(&self, f: &mut std::fmt::Formatter) -> std::fmt::Result {
         match self {
             Self::Other(name) => f.write_str(name),
-            known => write!(f, "{known:?}"),
+            known => f.write_str(&format!("{known:?}").replace('K', "_K")),
         }
     }
 }
 
+#[inline(always)]
 fn each<const N: usize>(bytes: &[u8], out: &mut [f32], widen: impl Fn([u8; N]) -> f32) {
     let (values, _) = bytes.as_chunks::<N>();
     for (out, value) in out.iter_mut().zip(values) {
@@ -95,30 +199,27 @@ fn each<const N: usize>(bytes: &[u8], out: &mut [f32], widen: impl Fn([u8; N]) -
     }
 }
 
-/// Blocks of 32 values behind the factor of all.
-fn blocks<const SIZE: usize>(bytes: &[u8], out: &mut [f32], number: impl Fn(&[u8], usize) -> f32) {
-    for (out, block) in out.chunks_mut(32).zip(bytes.as_chunks::<SIZE>().0) {
-        let factor = f16::from_le_bytes([block[0], block[1]]).to_f32();
-        for (i, out) in out.iter_mut().enumerate() {
-            *out = factor * number(&block[2..], i);
-        }
-    }
+/// Converts without a branch or a call, so that loops over it become vector code.
+#[inline(always)]
+pub(crate) fn from_f16(bits: u16) -> f32 {
+    let (sign, size) = (u32::from(bits & 0x8000) << 16, u32::from(bits & 0x7FFF));
+    let subnormal = (size.cast_signed() as f32 / 16_777_216.0).to_bits();
+    let normal = (size << 13) + if size >= 0x7C00 { 224 << 23 } else { 112 << 23 };
+    f32::from_bits(sign | if size < 0x400 { subnormal } else { normal })
 }
 
-static E4M3: LazyLock<[f32; 256]> = LazyLock::new(|| {
-    std::array::from_fn(|code| {
-        let (exponent, mantissa) = (code >> 3 & 15, code & 7);
-        let size = match (exponent, mantissa) {
-            (15, 7) => f32::NAN,
-            (0, _) => mantissa as f32 / 512.0,
-            _ => (1.0 + mantissa as f32 / 8.0) * 2.0_f32.powi(exponent as i32 - 7),
-        };
-        if code & 128 == 0 { size } else { -size }
-    })
-});
+#[inline(always)]
+fn from_e4m3(bits: u8) -> f32 {
+    let (sign, size) = (u32::from(bits & 0x80) << 24, u32::from(bits & 0x7F));
+    let subnormal = (size.cast_signed() as f32 / 512.0).to_bits();
+    let normal = if size == 0x7F { f32::NAN.to_bits() } else { (size << 20) + (120 << 23) };
+    f32::from_bits(sign | if size < 8 { subnormal } else { normal })
+}
 
 #[cfg(test)]
 mod tests {
+    use half::f16;
+
     use super::*;
 
     fn widened(encoding: Encoding, bytes: &[u8]) -> Vec<f32> {
@@ -152,6 +253,14 @@ mod tests {
         let low = (0..16_u8).map(|i| 2.0 * (f32::from(i) - 8.0));
         let high = (0..16_u8).map(|i| 2.0 * (f32::from(15 - i) - 8.0));
         assert_eq!(widened(Encoding::Q4_0, &block), low.chain(high).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn every_f16_is_converted_exactly() {
+        for bits in 0..=u16::MAX {
+            let (ours, exact) = (from_f16(bits), f16::from_bits(bits).to_f32());
+            assert!(ours.to_bits() == exact.to_bits() || ours.is_nan() && exact.is_nan(), "{bits}");
+        }
     }
 
     #[test]

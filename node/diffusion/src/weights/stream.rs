@@ -8,20 +8,23 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use burn::tensor::{Tensor, TensorData};
+use burn::tensor::TensorData;
 use half::bf16;
 use half::vec::HalfBitsVecExt;
+use pulp::bytemuck::cast_slice_mut;
 use rayon::prelude::*;
-use sha2::{Digest, Sha256};
+use ring::digest::{Context as Sha256, SHA256};
 
-use super::files::{Files, Shard};
-use super::{LoadProgress, Precision, Wanted, Weights, WeightsError};
+use super::files::{Files, Shard, Stored};
+use super::scaling::{ROTATION_MAX, Scaling};
+use super::{Encoding, LoadProgress, PackedMatrix, Precision, Wanted, Weights, WeightsError};
 use crate::kernels::{Kernels, first_not_finite};
 
 /// Values that are widened at a time; a multiple of every block of a quantised type.
 const PIECE_VALUES: usize = 1 << 22;
 /// Values of one task, which stay in a core's cache; such a multiple too.
 const TASK_VALUES: usize = 1 << 13;
+const _: () = assert!(TASK_VALUES.is_multiple_of(ROTATION_MAX));
 /// Bytes that are read at a time where no tensor is made of them.
 const PIECE_BYTES: usize = 16 << 20;
 
@@ -51,7 +54,9 @@ pub struct LoadedFile {
 struct Segment {
     wanted: Wanted,
     first: usize,
-    scale: f32,
+    scaling: Scaling,
+    /// Its format in memory; `None` is a dense tensor.
+    packed: Option<Encoding>,
 }
 
 impl<B: Kernels> Weights<B> {
@@ -60,8 +65,10 @@ impl<B: Kernels> Weights<B> {
     /// # Errors
     /// A value is no finite number.
     pub fn stream(&mut self, watch: &mut Watch) -> Result<Vec<LoadedFile>, WeightsError> {
+        let packed =
+            self.storage.encodings(&self.layout, self.precision, &|one| self.keepable(one));
         let Some(files) = self.files.take() else { return Ok(Vec::new()) };
-        let mut segments = self.segments(&files);
+        let mut segments = self.segments(&files, packed);
         let mut progress = LoadProgress {
             component: self.component,
             tensors_total: segments.iter().map(Vec::len).sum(),
@@ -71,11 +78,14 @@ impl<B: Kernels> Weights<B> {
         let mut loaded = Vec::new();
         let begun = Instant::now();
         for (number, shard) in files.shards.iter().enumerate() {
-            let mut pass = Pass { shard, at: 0, sha256: Sha256::new(), watch, progress, begun };
+            let sha256 = Sha256::new(&SHA256);
+            let mut pass = Pass { shard, at: 0, sha256, watch, progress, begun };
             for (at, stored) in files.stored.iter().enumerate().filter(|(_, s)| s.shard == number) {
                 for segment in std::mem::take(&mut segments[at]) {
-                    let tensor = self.read(&mut pass, stored, &segment)?;
-                    self.keep(&segment.wanted, tensor);
+                    self.read(&mut pass, stored, &segment).map_err(|(at, got)| {
+                        let (component, name) = (self.component, segment.wanted.name);
+                        WeightsError::NotFinite { component, name, at, got }
+                    })?;
                     pass.progress.tensors += 1;
                     pass.tell();
                 }
@@ -85,7 +95,7 @@ impl<B: Kernels> Weights<B> {
             loaded.push(LoadedFile {
                 path: shard.path.clone(),
                 bytes: shard.bytes().len() as u64,
-                sha256: pass.sha256.finalize().into(),
+                sha256: pass.sha256.finish().as_ref().try_into().expect("SHA-256 has 32 bytes"),
             });
         }
         self.files = Some(files);
@@ -93,14 +103,15 @@ impl<B: Kernels> Weights<B> {
     }
 
     /// What each stored tensor is used for, in the order in which it lies there.
-    fn segments(&self, files: &Files) -> Vec<Vec<Segment>> {
+    fn segments(&self, files: &Files, packed: Vec<Option<Encoding>>) -> Vec<Vec<Segment>> {
         let mut segments: Vec<Vec<Segment>> = files.stored.iter().map(|_| Vec::new()).collect();
-        for wanted in self.layout.iter().filter(|wanted| wanted.is_used) {
+        for (wanted, packed) in self.layout.iter().zip(packed).filter(|(one, _)| one.is_used) {
             let Some(entry) = self.entries.get(&wanted.name) else { continue };
             segments[entry.stored].push(Segment {
                 wanted: wanted.clone(),
                 first: entry.first,
-                scale: entry.scale,
+                scaling: entry.scaling.clone().expect("expect() refused other quantisations"),
+                packed,
             });
         }
         for parts in &mut segments {
@@ -109,40 +120,51 @@ impl<B: Kernels> Weights<B> {
         segments
     }
 
+    /// Reads a segment and keeps it.
+    ///
+    /// # Errors
+    /// As [`Pass::fill`].
     fn read(
-        &self,
+        &mut self,
         pass: &mut Pass,
-        stored: &super::Stored,
+        stored: &Stored,
         segment: &Segment,
-    ) -> Result<Tensor<B, 1>, WeightsError> {
-        let count: usize = segment.wanted.shape.iter().product();
-        let refused = |(at, got)| WeightsError::NotFinite {
-            component: self.component,
-            name: segment.wanted.name.clone(),
-            at,
-            got,
-        };
+    ) -> Result<(), (usize, f32)> {
+        let Segment { wanted, first, scaling, packed } = segment;
+        let count: usize = wanted.shape.iter().product();
+        if let Some(encoding) = packed {
+            let (shape, mut bytes) =
+                ([wanted.shape[0], wanted.shape[1]], vec![0; encoding.bytes(count)]);
+            pass.fill(stored, segment, encoding, &mut bytes)?;
+            let scales = scaling.scales.as_ref().filter(|_| segment.is_copied(stored, encoding));
+            let scales = scales.map(|scales| scales.of_part(first / shape[1], shape));
+            self.keep_packed(wanted, PackedMatrix::new(encoding.clone(), shape, bytes, scales));
+            return Ok(());
+        }
         let data = match self.precision {
             Precision::F32 => {
-                let mut values = vec![0.0; count];
-                pass.fill(stored, segment, &mut values, |value| value).map_err(refused)?;
+                let mut values = vec![0.0_f32; count];
+                pass.fill(stored, segment, &Encoding::F32, cast_slice_mut(&mut values))?;
                 TensorData::new(values, [count])
             }
             Precision::Bf16 => {
-                let mut bits = vec![0; count];
-                pass.fill(stored, segment, &mut bits, narrowed).map_err(refused)?;
+                let mut bits = vec![0_u16; count];
+                pass.fill(stored, segment, &Encoding::Bf16, cast_slice_mut(&mut bits))?;
                 TensorData::new(bits.reinterpret_into::<bf16>(), [count])
             }
         };
-        Ok(B::upload(data, &self.device))
+        self.keep(wanted, B::upload(data, &self.device));
+        Ok(())
     }
 }
 
-/// The bits of the nearest BF16 to a finite value, a tie going to the even one; without a branch, so that loops over it
-/// become vector code.
-fn narrowed(value: f32) -> u16 {
-    let bits = value.to_bits();
-    (bits.wrapping_add(0x7FFF + (bits >> 16 & 1)) >> 16) as u16
+impl Segment {
+    /// Whether its bytes in memory are those of the file. Only formats of one byte keep their scales.
+    fn is_copied(&self, stored: &Stored, target: &Encoding) -> bool {
+        let Scaling { scales, rotation, .. } = &self.scaling;
+        let keeps_scales = scales.is_none() || target.block() == Some((1, 1));
+        *target == stored.encoding && rotation.is_none() && keeps_scales
+    }
 }
 
 /// The way through one file.
@@ -161,28 +183,35 @@ impl Pass<'_, '_> {
     ///
     /// # Errors
     /// The first that is not finite, and where it is.
-    fn fill<T: Send>(
+    fn fill(
         &mut self,
-        stored: &super::Stored,
+        stored: &Stored,
         segment: &Segment,
-        out: &mut [T],
-        kept: impl Fn(f32) -> T + Sync,
+        target: &Encoding,
+        out: &mut [u8],
     ) -> Result<(), (usize, f32)> {
-        let (values, size) = stored.encoding.block().expect("expect() refused other types");
-        for (first, out) in (0..).step_by(PIECE_VALUES).zip(out.chunks_mut(PIECE_VALUES)) {
-            let start = stored.bytes.start + (segment.first + first) / values * size;
-            let range = start..start + out.len() / values * size;
+        let (source, is_copied) = (&stored.encoding, segment.is_copied(stored, target));
+        let total: usize = segment.wanted.shape.iter().product();
+        let pieces = (0..).step_by(PIECE_VALUES).zip(out.chunks_mut(target.bytes(PIECE_VALUES)));
+        for (first, out) in pieces {
+            let start = stored.bytes.start + source.bytes(segment.first + first);
+            let range = start..start + source.bytes(PIECE_VALUES.min(total - first));
             self.pass_to(start);
             let bytes = &self.shard.bytes()[range.clone()];
-            let task = |(task, (out, bytes)): (usize, (&mut [T], &[u8]))| {
-                let wide = &mut [0.0; TASK_VALUES][..out.len()];
-                stored.encoding.widen(bytes, segment.scale, wide);
-                out.iter_mut().zip(&*wide).for_each(|(out, value)| *out = kept(*value));
-                let at = first_not_finite(wide)?;
-                Some((first + task * TASK_VALUES + at, wide[at]))
+            let task = |(task, (out, bytes)): (usize, (&mut [u8], &[u8]))| {
+                let first = first + task * TASK_VALUES;
+                let wide = &mut [0.0; TASK_VALUES][..TASK_VALUES.min(total - first)];
+                source.widen(bytes, 1.0, wide);
+                segment.scaling.apply(segment.first + first, wide);
+                if is_copied {
+                    out.copy_from_slice(bytes);
+                } else {
+                    target.quantize(wide, out);
+                }
+                first_not_finite(wide).map(|at| (first + at, wide[at]))
             };
-            let tasks =
-                out.par_chunks_mut(TASK_VALUES).zip(bytes.par_chunks(TASK_VALUES / values * size));
+            let tasks = out.par_chunks_mut(target.bytes(TASK_VALUES));
+            let tasks = tasks.zip(bytes.par_chunks(source.bytes(TASK_VALUES)));
             let (sha256, watching) = (&mut self.sha256, self.watch.bytes.as_deref_mut());
             let (_, bad) = rayon::join(
                 || see(sha256, watching, &self.shard.path, bytes),
@@ -227,15 +256,6 @@ fn see(sha256: &mut Sha256, watching: Option<Watching>, path: &Path, bytes: &[u8
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn values_are_narrowed_to_the_nearest_and_ties_to_even() {
-        let rests = [0, 1, 0x7FFF, 0x8000, 0x8001, 0xFFFF];
-        let all = (0..=0xFFFF).flat_map(|high| rests.map(|rest| f32::from_bits(high << 16 | rest)));
-        for value in all.filter(|value| value.is_finite()) {
-            assert_eq!(narrowed(value), bf16::from_f32(value).to_bits(), "{value:e}");
-        }
-    }
 
     #[test]
     fn every_value_of_every_piece_and_task_is_scaled_and_in_its_place() {

@@ -140,7 +140,7 @@ fn a_picture_that_does_not_fit_is_refused_before_it_is_begun() {
     let source = Some(Source { image, strength: 0.5, mask: None });
     let refusal = model.validate(&Request { source, ..plain }).expect_err("encoded at once");
     assert!(matches!(refusal, RequestError::Memory { .. }), "{refusal}");
-    assert!(refusal.to_string().contains("draw a smaller one"), "{refusal}");
+    assert!(refusal.to_string().contains("--text-encoder host"), "{refusal}");
 }
 
 #[test]

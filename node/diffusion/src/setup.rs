@@ -1,0 +1,176 @@
+//! Chooses the precision and the memory plan of a model from its headers and the free memory.
+
+use std::collections::HashMap;
+
+use burn_flex::{Flex, FlexDevice};
+
+use crate::backend::LoadSettings;
+use crate::config::PipelineConfig;
+use crate::layout::Layout;
+use crate::loading::{LoadError, LoadOptions, open};
+use crate::plan::{MemoryPlan, Placement, PlanError, WeightBytes};
+use crate::source::ModelSource;
+use crate::storage::{Storage, WeightPrecision};
+use crate::weights::{Encoding, Precision};
+
+/// On a CPU, `auto` keeps a model in F32 if it takes at most this much that way.
+const SMALL_BYTES_MAX: u64 = 4_000_000_000;
+
+/// What decoding at once may take on a CPU; above it, the image is decoded in tiles. Fixed, so that
+/// machines with more and less memory give the same bytes. 1024×1024 stays below it.
+const DECODE_BYTES_MAX: u64 = 8_000_000_000;
+
+const SMALLER_FILES: &str =
+    "use GGUF files with fewer bits, such as Q4_K_M, or a device with more memory";
+const LOWER_PRECISION: &str = "use --precision auto or q8_0, or a device with more memory";
+
+/// Everything that is decided before weights are read.
+#[derive(Debug, Clone)]
+pub(crate) struct Setup {
+    /// The type that the device computes in.
+    pub(crate) precision: Precision,
+    pub(crate) storage: Storage,
+    pub(crate) plan: MemoryPlan,
+    /// What one image may take beside the weights; `None` refuses none.
+    pub(crate) work_bytes_max: Option<u64>,
+    /// Above this an image is decoded in tiles; `None` is whatever the device has left.
+    pub(crate) decode_bytes_max: Option<u64>,
+}
+
+impl Setup {
+    /// Plans for weights in the type that the device computes in.
+    pub(crate) fn dense(config: &PipelineConfig, options: LoadOptions) -> Result<Self, PlanError> {
+        let LoadOptions { precision, text_encoder, memory_bytes } = options;
+        let layout = Layout::of(config);
+        let Some(available) = memory_bytes else {
+            let (placement, size) =
+                (text_encoder.unwrap_or_default(), config.autoencoder.sample_size);
+            return Ok(Self {
+                precision,
+                storage: Storage::Dense,
+                plan: MemoryPlan::new(config, &layout, precision, placement, [size; 2]),
+                work_bytes_max: None,
+                decode_bytes_max: Some(DECODE_BYTES_MAX),
+            });
+        };
+        let plan = MemoryPlan::fit(config, &layout, precision, text_encoder, available)?;
+        Ok(Self::within(precision, Storage::Dense, plan, available))
+    }
+
+    fn within(precision: Precision, storage: Storage, plan: MemoryPlan, available: u64) -> Self {
+        let work_bytes_max = Some(plan.left_for_work(available));
+        Self { precision, storage, plan, work_bytes_max, decode_bytes_max: None }
+    }
+
+    /// Plans for a CPU, which always computes in F32; `free` is the host's free memory.
+    pub(crate) fn for_cpu(
+        source: &ModelSource,
+        settings: &LoadSettings,
+        asked: WeightPrecision,
+        free: Option<u64>,
+    ) -> Result<Self, LoadError> {
+        let survey = Survey::of(source)?;
+        let available = settings.memory_bytes.or(free).unwrap_or(u64::MAX / 2);
+        let fit = |storage| {
+            let (weights, place) = (survey.bytes(Precision::F32, storage), Some(Placement::Device));
+            let advice = if storage == Storage::Q8_0 { SMALLER_FILES } else { LOWER_PRECISION };
+            MemoryPlan::fit_weights(survey.config, &weights, Precision::F32, place, available)
+                .map_err(|error| PlanError { advice, ..error })
+        };
+        let dense = survey.bytes(Precision::F32, Storage::Dense);
+        let is_small = dense.text_encoder + dense.transformer + dense.vae <= SMALL_BYTES_MAX;
+        let storage = match asked {
+            WeightPrecision::F32 => Storage::Dense,
+            WeightPrecision::Auto if is_small && fit(Storage::Dense).is_ok() => Storage::Dense,
+            WeightPrecision::Bf16 => Storage::Narrow,
+            WeightPrecision::Auto if fit(Storage::Narrow).is_ok_and(|plan| !plan.is_tiled) => {
+                Storage::Narrow
+            }
+            WeightPrecision::Auto | WeightPrecision::Q8_0 => Storage::Q8_0,
+        };
+        let plan = fit(storage)?;
+        if storage == Storage::Dense {
+            let LoadSettings { text_encoder, memory_bytes, .. } = *settings;
+            let options = LoadOptions { precision: Precision::F32, text_encoder, memory_bytes };
+            return Ok(Self::dense(survey.config, options)?);
+        }
+        let decode_bytes_max = Some(if plan.is_tiled { plan.work } else { DECODE_BYTES_MAX });
+        Ok(Self { decode_bytes_max, ..Self::within(Precision::F32, storage, plan, available) })
+    }
+
+    /// Plans for a GPU with `available` bytes, in a host with `host_free` bytes free.
+    pub(crate) fn for_gpu(
+        source: &ModelSource,
+        placement: Option<Placement>,
+        asked: WeightPrecision,
+        available: u64,
+        host_free: Option<u64>,
+    ) -> Result<Self, LoadError> {
+        let survey = Survey::of(source)?;
+        let fit = |precision, storage| {
+            let weights = survey.bytes(precision, storage).on_gpu();
+            let fit = |place| {
+                MemoryPlan::fit_weights(survey.config, &weights, precision, place, available)
+            };
+            let advice = if storage == Storage::Q8_0 { SMALLER_FILES } else { LOWER_PRECISION };
+            let mut plan = fit(placement).map_err(|error| match fit(Some(Placement::Host)) {
+                Ok(_) => error,
+                Err(_) => PlanError { advice, ..error },
+            })?;
+            let needed = plan.host_bytes();
+            if let Some(free) =
+                host_free.filter(|free| plan.placement == Placement::Host && needed > *free)
+            {
+                let advice = "that device is the host, which holds the text encoder; use a quantised text encoder, or free some memory";
+                let on_device = fit(Some(Placement::Device)).ok().filter(|_| placement.is_none());
+                plan = on_device.ok_or(PlanError { needed, available: free, advice })?;
+            }
+            Ok::<_, PlanError>(Self::within(precision, storage, plan, available))
+        };
+        let quantised = || fit(Precision::Bf16, Storage::Q8_0);
+        Ok(match asked {
+            WeightPrecision::F32 => fit(Precision::F32, Storage::Dense),
+            WeightPrecision::Bf16 => fit(Precision::Bf16, Storage::Narrow),
+            WeightPrecision::Q8_0 => quantised(),
+            WeightPrecision::Auto => fit(Precision::Bf16, Storage::Narrow).or_else(|_| quantised()),
+        }?)
+    }
+
+    /// Returns the setting that gives this setup; never `auto`.
+    pub(crate) fn chosen(&self) -> WeightPrecision {
+        match (self.storage, self.precision) {
+            (Storage::Dense, Precision::F32) => WeightPrecision::F32,
+            (Storage::Q8_0, _) => WeightPrecision::Q8_0,
+            _ => WeightPrecision::Bf16,
+        }
+    }
+}
+
+/// The format of every tensor in a model's files.
+struct Survey<'a> {
+    config: &'a PipelineConfig,
+    layout: Layout,
+    stored: HashMap<String, Encoding>,
+}
+
+impl<'a> Survey<'a> {
+    fn of(source: &'a ModelSource) -> Result<Self, LoadError> {
+        let (config, mut stored) = (source.config(), HashMap::new());
+        let layout = Layout::of(config);
+        let components = [
+            ("text_encoder", &layout.text_encoder),
+            ("transformer", &layout.transformer),
+            ("vae", &layout.vae),
+        ];
+        for (component, wanted) in components {
+            let format = (Precision::F32, Storage::Dense);
+            let weights = open::<Flex>(source, component, &FlexDevice, format, wanted)?;
+            stored.extend(wanted.iter().map(|one| (one.name.clone(), weights.keepable(one))));
+        }
+        Ok(Self { config, layout, stored })
+    }
+
+    fn bytes(&self, precision: Precision, storage: Storage) -> WeightBytes {
+        WeightBytes::of(&self.layout, precision, storage, &|one| self.stored[&one.name].clone())
+    }
+}
