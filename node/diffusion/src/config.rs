@@ -6,6 +6,7 @@
 //! error: Turbo and the base model differ in one number of one file (`shift`).
 
 mod autoencoder;
+pub(crate) mod published;
 mod scheduler;
 mod text_encoder;
 mod transformer;
@@ -109,7 +110,16 @@ impl Check<'_> {
 /// them still fit 64 bits, so no shape computed from a configuration can overflow.
 pub const DIMENSION_MAX: usize = 1 << 24;
 
-fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, ConfigError> {
+/// The metadata key under which a single file may carry configurations: a JSON object with any of
+/// the keys `transformer`, `scheduler`, `text_encoder` and `vae`.
+pub(crate) const EMBEDDED_KEY: &str = "atelier.config";
+
+fn parse_json<T: DeserializeOwned>(json: serde_json::Value, path: &Path) -> Result<T, ConfigError> {
+    serde_json::from_value(json)
+        .map_err(|source| ConfigError::Parse { path: path.to_path_buf(), source })
+}
+
+pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, ConfigError> {
     let text = std::fs::read(path)
         .map_err(|source| ConfigError::Read { path: path.to_path_buf(), source })?;
     serde_json::from_slice(&text)
@@ -180,26 +190,30 @@ impl PipelineConfig {
             autoencoder: AutoencoderConfig::read(directory)?,
             scheduler: SchedulerConfig::read(directory)?,
         };
-        let path = directory.join("transformer/config.json");
-        let check = Check { path: &path };
-        let (features, hidden) = (config.transformer.cap_feat_dim, config.text_encoder.hidden_size);
+        config.check_fit(&directory.join("transformer/config.json"))?;
+        Ok(config)
+    }
+
+    /// Checks that the text encoder and the VAE fit the transformer that `path` describes.
+    pub(crate) fn check_fit(&self, path: &Path) -> Result<(), ConfigError> {
+        const MISMATCH: &str = "use the text encoder and the VAE that belong to this transformer";
+        let check = Check { path };
+        let (features, hidden) = (self.transformer.cap_feat_dim, self.text_encoder.hidden_size);
         check.that(
             features == hidden,
             "cap_feat_dim",
             features,
             format!("{hidden}, as hidden_size of the text encoder"),
-            BROKEN_FILE,
+            MISMATCH,
         )?;
-        let (channels, latent) =
-            (config.transformer.in_channels, config.autoencoder.latent_channels);
+        let (channels, latent) = (self.transformer.in_channels, self.autoencoder.latent_channels);
         check.that(
             channels == latent,
             "in_channels",
             channels,
             format!("{latent}, as latent_channels of the vae"),
-            BROKEN_FILE,
-        )?;
-        Ok(config)
+            MISMATCH,
+        )
     }
 
     /// What width and height must be multiples of, in pixels.

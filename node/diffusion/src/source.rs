@@ -1,15 +1,41 @@
 //! Where the files of a model are.
 //!
 //! Resolves the paths that a user gives to the files of each component and their configuration.
-//! Reads configurations and headers only, and never uses the network.
+//! Reads no weights, and never uses the network.
+//!
+//! ```text
+//! paths ─▶ layout ─▶ search ─ files ─▶ shapes ─▶ configs, schedule, tokenizer
+//!          kind of   by header         implied   what the files do not say
+//!          folder    contents          settings
+//! ```
+//!
+//! The transformer is selected first, because the text encoder and the VAE must fit it.
+
+mod component;
+mod configs;
+mod error;
+mod layout;
+mod schedule;
+mod search;
+mod shapes;
+mod tokenizer;
 
 use std::path::{Path, PathBuf};
 
-use crate::config::PipelineConfig;
+use self::component::{TEXT_ENCODER, TRANSFORMER, VAE};
+use self::configs::{Described, describe};
+pub use self::error::SourceError;
+use self::error::explain;
+use self::layout::Layout;
+pub(crate) use self::tokenizer::COMFYUI_TOKENIZER;
+use self::tokenizer::TokenizerSource;
+use crate::config::{
+    AutoencoderConfig, ModelIndex, PipelineConfig, TextEncoderConfig, TransformerConfig,
+};
 use crate::loading::LoadError;
 use crate::tokenizer::Tokenizer;
 use crate::weights::WeightsError;
-use crate::weights::files::Files;
+use crate::weights::files::{FileSet, Files};
 
 /// The paths that a user gives. Each component's path overrides what `model` contains.
 #[derive(Debug, Clone, Default)]
@@ -26,53 +52,64 @@ pub struct ModelPaths {
     pub tokenizer: Option<PathBuf>,
 }
 
-/// Why the files of a model could not be located.
-#[derive(Debug, thiserror::Error)]
-pub enum SourceError {
-    /// No path names a model.
-    #[error("no model is given; pass --model, or --transformer, --text-encoder-file and --vae")]
-    NoModel,
-    /// Everything but the tokenizer was found.
-    #[error(
-        "found no tokenizer in {root}; ComfyUI's model files do not include one: pass --tokenizer with the tokenizer.json of Tongyi-MAI/Z-Image-Turbo"
-    )]
-    NoTokenizer {
-        /// The folder that was searched.
-        root: PathBuf,
-    },
-}
-
 /// The located files of a model, with its configuration.
 #[derive(Debug)]
 pub struct ModelSource {
     root: PathBuf,
+    is_diffusers_directory: bool,
     config: PipelineConfig,
-    files: Vec<PathBuf>,
+    /// The files that the configuration comes from.
+    config_files: Vec<PathBuf>,
+    transformer: FileSet,
+    text_encoder: FileSet,
+    vae: FileSet,
+    tokenizer: TokenizerSource,
 }
 
 impl ModelSource {
-    /// Finds the files of every component. Reads configurations and headers only.
+    /// Finds the files of every component and determines its configuration. Reads no weights.
     ///
     /// # Errors
     /// A component is missing, ambiguous, damaged or unsupported.
+    /// [`SourceError::NoTokenizer`] means that everything else was found.
     pub fn locate(paths: &ModelPaths) -> Result<Self, LoadError> {
-        let root = paths.model.clone().ok_or(SourceError::NoModel)?;
-        let config = PipelineConfig::read(&root)?;
-        let described = [
-            "model_index.json",
-            "scheduler/scheduler_config.json",
-            "text_encoder/config.json",
-            "tokenizer/tokenizer.json",
-            "transformer/config.json",
-            "vae/config.json",
-        ];
-        let files = described.map(|name| root.join(name)).to_vec();
-        let mut source = Self { root, config, files };
-        for component in ["text_encoder", "transformer", "vae"] {
-            let shards = source.open(component)?.shards;
-            source.files.extend(shards.into_iter().map(|shard| shard.path));
+        Self::resolve(paths).map_err(explain)
+    }
+
+    fn resolve(paths: &ModelPaths) -> Result<Self, LoadError> {
+        let layout = Layout::of(paths)?;
+        let mut config_files = Vec::new();
+        if layout.is_diffusers {
+            ModelIndex::read(&layout.root)?;
+            config_files.push(layout.root.join("model_index.json"));
         }
-        Ok(source)
+        let (transformer, encoder, vae) = components(paths, &layout)?;
+        let (scheduler, schedule_file) = schedule::find(&transformer, &layout)?;
+        let config = PipelineConfig {
+            transformer: transformer.config,
+            text_encoder: encoder.config,
+            autoencoder: vae.config,
+            scheduler,
+        };
+        config.check_fit(&transformer.origin)?;
+        config_files.extend([schedule_file, transformer.origin, encoder.origin, vae.origin]);
+        let selections = [transformer.selection, encoder.selection, vae.selection];
+        let is_standard = selections.iter().all(|selection| selection.is_standard);
+        let [transformer, text_encoder, vae] = selections.map(|selection| selection.set);
+        let tokenizer = match &paths.tokenizer {
+            Some(path) => TokenizerSource::named(path)?,
+            None => TokenizerSource::find(&layout, &text_encoder, &encoder.files, &transformer)?,
+        };
+        Ok(Self {
+            root: layout.root,
+            is_diffusers_directory: is_standard && paths.tokenizer.is_none(),
+            config,
+            config_files,
+            transformer,
+            text_encoder,
+            vae,
+            tokenizer,
+        })
     }
 
     /// As [`Self::locate`], with `path` as the only path given.
@@ -95,29 +132,63 @@ impl ModelSource {
         &self.root
     }
 
-    /// Whether [`Self::root`] has a `model_index.json` and contains every file in use.
+    /// Whether [`Self::root`] is a diffusers directory and no component is overridden.
     #[must_use]
     pub fn is_diffusers_directory(&self) -> bool {
-        self.root.join("model_index.json").is_file()
-            && self.files.iter().all(|file| file.starts_with(&self.root))
+        self.is_diffusers_directory
     }
 
     /// Every file that the engine uses, once each, spelled as [`crate::Watch::bytes`] reports it.
+    ///
+    /// The order is configurations, tokenizer, text encoder, transformer, VAE.
     #[must_use]
     pub fn files(&self) -> Vec<PathBuf> {
-        self.files.clone()
+        let tokenizer = self.tokenizer.files();
+        let sets = [&self.text_encoder, &self.transformer, &self.vae].into_iter();
+        let weights = sets.flat_map(|set| std::iter::once(&set.path).chain(&set.shards));
+        let mut files = Vec::new();
+        for file in self.config_files.iter().chain(&tokenizer).chain(weights) {
+            if !files.contains(file) {
+                files.push(file.clone());
+            }
+        }
+        files
     }
 
     /// Loads the tokenizer and checks it against the text encoder's vocabulary size.
     pub(crate) fn tokenizer(&self) -> Result<Tokenizer, LoadError> {
-        let tokenizer = Tokenizer::load(&self.root)?;
-        tokenizer.check_rows(&self.root, self.config.text_encoder.vocab_size)?;
-        Ok(tokenizer)
+        self.tokenizer.load(self.config.text_encoder.vocab_size).map_err(explain)
     }
 
     /// Maps the files of `text_encoder`, `transformer` or `vae`, with only its tensors listed.
     pub(crate) fn open(&self, component: &'static str) -> Result<Files, WeightsError> {
-        let stem = if component == "text_encoder" { "model" } else { "diffusion_pytorch_model" };
-        Files::open(&self.root.join(component), stem)
+        let set = match component {
+            "text_encoder" => &self.text_encoder,
+            "transformer" => &self.transformer,
+            _ => &self.vae,
+        };
+        Ok(Files::of(set)?.only(component))
     }
+}
+
+type Components =
+    (Described<TransformerConfig>, Described<TextEncoderConfig>, Described<AutoencoderConfig>);
+
+fn components(paths: &ModelPaths, layout: &Layout) -> Result<Components, LoadError> {
+    let selection = layout.transformer(paths.transformer.as_deref())?;
+    let (read, from_json) = (TransformerConfig::read, TransformerConfig::from_json);
+    let transformer = describe(&TRANSFORMER, selection, layout, read, from_json)?;
+    let set = &transformer.selection.set;
+
+    let width = Some(("hidden_size", transformer.config.cap_feat_dim));
+    let selection = layout.companion(&TEXT_ENCODER, paths.text_encoder.as_deref(), set, width)?;
+    let (read, from_json) = (TextEncoderConfig::read, TextEncoderConfig::from_json);
+    let mut encoder = describe(&TEXT_ENCODER, selection, layout, read, from_json)?;
+    configs::apply_gguf(&mut encoder)?;
+
+    let channels = Some(("latent_channels", transformer.config.in_channels));
+    let selection = layout.companion(&VAE, paths.vae.as_deref(), set, channels)?;
+    let (read, from_json) = (AutoencoderConfig::read, AutoencoderConfig::from_json);
+    let vae = describe(&VAE, selection, layout, read, from_json)?;
+    Ok((transformer, encoder, vae))
 }

@@ -7,10 +7,18 @@
 //! a prompt cannot end their turn. [`Tokenizer::encode_as_reference`] parses such strings as the
 //! reference does and is for parity. For prompts without them both give the same ids.
 
+pub(crate) mod vocabulary;
+
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 use tokenizers::Tokenizer as Bpe;
+
+pub(crate) use self::vocabulary::Vocabulary;
+
+/// Rows of Qwen3's embedding, and the id that its tokenizer gives `<|im_start|>`.
+const QWEN3_ROWS: usize = 151_936;
+const QWEN3_IM_START: u32 = 151_644;
 
 /// Ids of a prompt at most; the rest is cut off at the right, the template's end included.
 ///
@@ -43,6 +51,16 @@ pub enum TokenizerError {
         path: PathBuf,
         /// The token.
         token: &'static str,
+    },
+    /// The text encoder is Qwen3, and the tokenizer is not Qwen's.
+    #[error(
+        "{path} gives <|im_start|> the id {id}, expected {QWEN3_IM_START}; it belongs to another model: pass --tokenizer with the tokenizer.json of Tongyi-MAI/Z-Image-Turbo"
+    )]
+    OtherModel {
+        /// The file.
+        path: PathBuf,
+        /// The id of `<|im_start|>`.
+        id: u32,
     },
     /// The tokenizer can give ids that the text encoder has no row for.
     #[error(
@@ -93,17 +111,25 @@ impl Tokenizer {
     /// # Errors
     /// The file is missing, broken, or lacks a token of the template.
     pub fn load(directory: &Path) -> Result<Self, TokenizerError> {
-        let path = directory.join("tokenizer/tokenizer.json");
-        let text = std::fs::read(&path)
-            .map_err(|source| TokenizerError::Read { path: path.clone(), source })?;
-        let parse = |reason: String| TokenizerError::Parse { path: path.clone(), reason };
-        let mut json: Value = serde_json::from_slice(&text).map_err(|e| parse(e.to_string()))?;
-        let full = Bpe::from_bytes(&text).map_err(|e| parse(e.to_string()))?;
+        Self::read(&directory.join("tokenizer/tokenizer.json"))
+    }
+
+    /// Reads a `tokenizer.json`.
+    pub(crate) fn read(path: &Path) -> Result<Self, TokenizerError> {
+        let text = std::fs::read(path)
+            .map_err(|source| TokenizerError::Read { path: path.into(), source })?;
+        Self::parse(&text, path)
+    }
+
+    fn parse(text: &[u8], path: &Path) -> Result<Self, TokenizerError> {
+        let parse = |reason: String| TokenizerError::Parse { path: path.into(), reason };
+        let mut json: Value = serde_json::from_slice(text).map_err(|e| parse(e.to_string()))?;
+        let full = Bpe::from_bytes(text).map_err(|e| parse(e.to_string()))?;
         json["added_tokens"] = Value::Array(Vec::new());
         let plain = Bpe::from_bytes(json.to_string()).map_err(|e| parse(e.to_string()))?;
         let id = |token: &'static str| {
             let found = full.token_to_id(token);
-            found.ok_or_else(|| TokenizerError::NoSpecial { path: path.clone(), token })
+            found.ok_or_else(|| TokenizerError::NoSpecial { path: path.into(), token })
         };
         let (im_start, im_end) = (id("<|im_start|>")?, id("<|im_end|>")?);
         let endoftext = id("<|endoftext|>")?;
@@ -115,11 +141,20 @@ impl Tokenizer {
     /// # Errors
     /// [`TokenizerError::Beyond`]
     pub fn check_rows(&self, directory: &Path, rows: usize) -> Result<(), TokenizerError> {
+        self.check_embedding(&directory.join("tokenizer/tokenizer.json"), rows)
+    }
+
+    /// Checks that the tokenizer at `path` belongs to an embedding with `rows` rows.
+    pub(crate) fn check_embedding(&self, path: &Path, rows: usize) -> Result<(), TokenizerError> {
         let id = self.full.get_vocab(true).into_values().max().unwrap_or(0);
-        if (id as usize) < rows {
-            return Ok(());
+        if id as usize >= rows {
+            return Err(TokenizerError::Beyond { path: path.into(), id, rows });
         }
-        Err(TokenizerError::Beyond { path: directory.join("tokenizer/tokenizer.json"), id, rows })
+        // Other models use the same chat template with a smaller vocabulary.
+        if rows == QWEN3_ROWS && self.im_start != QWEN3_IM_START {
+            return Err(TokenizerError::OtherModel { path: path.into(), id: self.im_start });
+        }
+        Ok(())
     }
 
     /// Encodes a prompt as the user's turn; all of it is text.

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{BROKEN_FILE, Check, ConfigError, OTHER_MODEL, read_json};
+use super::{BROKEN_FILE, Check, ConfigError, OTHER_MODEL, parse_json, read_json};
 
 /// `vae/config.json`.
 #[derive(Debug, Clone, Deserialize)]
@@ -59,6 +59,13 @@ impl AutoencoderConfig {
         let path = directory.join("vae/config.json");
         let config: Self = read_json(&path)?;
         config.check(&Check { path: &path })?;
+        Ok(config)
+    }
+
+    /// Parses and checks a configuration; errors name `path`.
+    pub(crate) fn from_json(json: Value, path: &Path) -> Result<Self, ConfigError> {
+        let config: Self = parse_json(json, path)?;
+        config.check(&Check { path })?;
         Ok(config)
     }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{BROKEN_FILE, Check, ConfigError, DIMENSION_MAX, OTHER_MODEL, read_json};
+use super::{BROKEN_FILE, Check, ConfigError, DIMENSION_MAX, OTHER_MODEL, parse_json, read_json};
 
 /// `text_encoder/config.json`.
 #[derive(Debug, Clone, Deserialize)]
@@ -51,6 +51,13 @@ impl TextEncoderConfig {
         let path = directory.join("text_encoder/config.json");
         let config: Self = read_json(&path)?;
         config.check(&Check { path: &path })?;
+        Ok(config)
+    }
+
+    /// Parses and checks a configuration; errors name `path`.
+    pub(crate) fn from_json(json: Value, path: &Path) -> Result<Self, ConfigError> {
+        let config: Self = parse_json(json, path)?;
+        config.check(&Check { path })?;
         Ok(config)
     }
 
@@ -122,6 +129,18 @@ impl TextEncoderConfig {
             format!("a divisor of num_attention_heads {heads}"),
             BROKEN_FILE,
         )
+    }
+
+    /// Replaces the rotary base and the norms' epsilon by the values in the header of `path`.
+    pub(crate) fn set_hyperparameters(
+        &mut self,
+        rope_theta: Option<f64>,
+        rms_norm_eps: Option<f64>,
+        path: &Path,
+    ) -> Result<(), ConfigError> {
+        self.rope_theta = rope_theta.or(self.rope_theta);
+        self.rms_norm_eps = rms_norm_eps.unwrap_or(self.rms_norm_eps);
+        self.check_numbers(&Check { path })
     }
 
     /// Newer transformers nest the value in `rope_parameters`.

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{BROKEN_FILE, Check, ConfigError, DIMENSION_MAX, OTHER_MODEL, read_json};
+use super::{BROKEN_FILE, Check, ConfigError, DIMENSION_MAX, OTHER_MODEL, parse_json, read_json};
 
 const NO_VISION: &str = "the Omni and Edit variants with a vision branch are not supported; use Z-Image or Z-Image-Turbo";
 
@@ -56,6 +56,13 @@ impl TransformerConfig {
         let path = directory.join("transformer/config.json");
         let config: Self = read_json(&path)?;
         config.check(&Check { path: &path })?;
+        Ok(config)
+    }
+
+    /// Parses and checks a configuration; errors name `path`.
+    pub(crate) fn from_json(json: Value, path: &Path) -> Result<Self, ConfigError> {
+        let config: Self = parse_json(json, path)?;
+        config.check(&Check { path })?;
         Ok(config)
     }
 

@@ -2,7 +2,9 @@
 //!
 //! Owns the two containers, safetensors and GGUF. It must not know what a tensor means.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+mod listing;
+
+use std::collections::HashMap;
 use std::fs::File;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -10,17 +12,18 @@ use std::path::{Path, PathBuf};
 use memmap2::{Advice, Mmap, UncheckedAdvice};
 use safetensors::{SafeTensorError, SafeTensors};
 
-use super::WeightsError;
+pub(crate) use self::listing::{FileSet, Listing, choose};
 use super::encoding::Encoding;
-use super::gguf;
+use super::gguf::{self, Value};
+use super::{WeightsError, names};
 
 /// One file.
 #[derive(Debug)]
 pub(crate) struct Shard {
     pub(crate) path: PathBuf,
     map: Mmap,
-    /// The `__metadata__` of a safetensors file.
-    metadata: HashMap<String, String>,
+    /// GGUF's metadata, or the `__metadata__` of a safetensors file.
+    metadata: HashMap<String, Value>,
 }
 
 impl Shard {
@@ -33,9 +36,7 @@ impl Shard {
         let map = unsafe { Mmap::map(&file) }.map_err(read)?;
         // Only a hint: without it the system reads ahead less.
         let _ = map.advise(Advice::Sequential);
-        let header = SafeTensors::read_metadata(&map).ok();
-        let metadata = header.and_then(|(_, header)| header.metadata().clone()).unwrap_or_default();
-        Ok(Self { path, map, metadata })
+        Ok(Self { path, map, metadata: HashMap::new() })
     }
 
     pub(crate) fn bytes(&self) -> &[u8] {
@@ -75,13 +76,20 @@ pub(crate) struct Files {
 }
 
 impl Files {
-    /// Maps the files and reads their headers.
+    /// Maps the files in a component's folder and reads their headers.
     pub(crate) fn open(folder: &Path, stem: &str) -> Result<Self, WeightsError> {
+        Self::of(&choose(folder, stem)?.0)
+    }
+
+    /// Maps the files and reads their headers.
+    pub(crate) fn of(set: &FileSet) -> Result<Self, WeightsError> {
         let mut files = Self { shards: Vec::new(), stored: Vec::new() };
-        for (path, listed) in shard_files(folder, stem)? {
-            let shard = Shard::map(path)?;
-            let mut stored = header(&shard, files.shards.len())?;
-            stored.retain(|s| listed.as_ref().is_none_or(|names| names.contains(&s.name)));
+        for path in &set.shards {
+            let mut shard = Shard::map(path.clone())?;
+            let (mut stored, metadata) = header(&shard, files.shards.len())?;
+            shard.metadata = metadata;
+            // The index decides between duplicates. A tensor that it omits, such as a scale, is kept.
+            stored.retain(|s| set.shard_of.get(&s.name).is_none_or(|listed| listed == path));
             // An empty tensor stands before the one that begins at its place.
             stored.sort_by_key(|s| (s.bytes.start, s.bytes.end));
             check_order(&shard, &stored)?;
@@ -91,9 +99,45 @@ impl Files {
         Ok(files)
     }
 
+    /// Drops the tensors of other components, and those known not to affect the result.
+    pub(crate) fn only(mut self, component: &str) -> Self {
+        let stored = std::mem::take(&mut self.stored);
+        let unprefixed = names::unprefixed_owner(component, stored.iter().map(|s| s.name.as_str()));
+        let is_kept = |s: &Stored| {
+            names::owner(&s.name).unwrap_or(unprefixed) == component
+                && !names::is_unused(&s.name)
+                && !self.is_neutral_rope(s)
+        };
+        self.stored = stored.into_iter().filter(is_kept).collect();
+        self
+    }
+
+    /// llama.cpp divides the rotary frequencies by `rope_freqs`, so only ones have no effect.
+    fn is_neutral_rope(&self, stored: &Stored) -> bool {
+        let bytes = &self.shards[stored.shard].bytes()[stored.bytes.clone()];
+        stored.name == "rope_freqs.weight"
+            && stored.encoding == Encoding::F32
+            && bytes.chunks(4).all(|value| value == 1.0_f32.to_le_bytes())
+    }
+
     /// A text value of the metadata, from the first file that has it.
     pub(crate) fn metadata(&self, key: &str) -> Option<&str> {
-        self.shards.iter().find_map(|shard| shard.metadata.get(key)).map(String::as_str)
+        self.shards.iter().find_map(|shard| shard.metadata.get(key)?.text())
+    }
+
+    /// A number in GGUF metadata.
+    pub(crate) fn number(&self, key: &str) -> Option<f64> {
+        self.shards.iter().find_map(|shard| shard.metadata.get(key)?.number())
+    }
+
+    /// An array of strings in GGUF metadata.
+    pub(crate) fn texts(&self, key: &str) -> Option<Vec<String>> {
+        self.shards.iter().find_map(|shard| shard.metadata.get(key)?.texts(shard.bytes()))
+    }
+
+    /// An array of numbers in GGUF metadata.
+    pub(crate) fn numbers(&self, key: &str) -> Option<Vec<f64>> {
+        self.shards.iter().find_map(|shard| shard.metadata.get(key)?.numbers(shard.bytes()))
     }
 
     /// The value of a tensor that holds a single number.
@@ -114,12 +158,17 @@ fn check_order(shard: &Shard, stored: &[Stored]) -> Result<(), WeightsError> {
     Err(WeightsError::Header { path: shard.path.clone(), format: "GGUF", reason })
 }
 
-fn header(shard: &Shard, number: usize) -> Result<Vec<Stored>, WeightsError> {
+/// The tensors and the metadata of a file.
+fn header(
+    shard: &Shard,
+    number: usize,
+) -> Result<(Vec<Stored>, HashMap<String, Value>), WeightsError> {
     let (path, map) = (&shard.path, shard.bytes());
     if gguf::is_gguf(map) {
         let refused = |reason| WeightsError::Header { path: path.clone(), format: "GGUF", reason };
-        let found = gguf::read(map).map_err(refused)?;
-        return found.into_iter().map(|info| from_gguf(info, number, shard)).collect();
+        let gguf::Header { metadata, tensors } = gguf::read(map).map_err(refused)?;
+        let stored = tensors.into_iter().map(|info| from_gguf(info, number, shard));
+        return Ok((stored.collect::<Result<_, _>>()?, metadata));
     }
     let (length, metadata) =
         SafeTensors::read_metadata(map).map_err(|error| refusal(path, map, &error))?;
@@ -131,7 +180,9 @@ fn header(shard: &Shard, number: usize) -> Result<Vec<Stored>, WeightsError> {
         shape: info.shape.clone(),
         bytes: body + info.data_offsets.0..body + info.data_offsets.1,
     });
-    Ok(stored.collect())
+    let texts = metadata.metadata().iter().flatten();
+    let texts = texts.map(|(key, text)| (key.clone(), Value::Text(text.clone())));
+    Ok((stored.collect(), texts.collect()))
 }
 
 fn from_gguf(info: gguf::Info, shard: usize, of: &Shard) -> Result<Stored, WeightsError> {
@@ -173,66 +224,3 @@ fn refusal(path: &Path, map: &[u8], error: &SafeTensorError) -> WeightsError {
 /// What a header may have at most, as the format's own reader has it; more is not a length but
 /// noise.
 const HEADER_BYTES_MAX: usize = 100_000_000;
-
-/// A file, and the tensor names that the index promises in it, if there is an index.
-type ShardFile = (PathBuf, Option<BTreeSet<String>>);
-
-/// The files of a component.
-fn shard_files(folder: &Path, stem: &str) -> Result<Vec<ShardFile>, WeightsError> {
-    let index = folder.join(format!("{stem}.safetensors.index.json"));
-    match std::fs::read(&index) {
-        Ok(text) => indexed_files(folder, index, &text),
-        Err(source) if source.kind() == std::io::ErrorKind::NotFound => {
-            Ok(vec![(single_file(folder, stem)?, None)])
-        }
-        Err(source) => Err(WeightsError::Read { path: index, source }),
-    }
-}
-
-fn indexed_files(
-    folder: &Path,
-    index: PathBuf,
-    text: &[u8],
-) -> Result<Vec<ShardFile>, WeightsError> {
-    #[derive(serde::Deserialize)]
-    struct Index {
-        weight_map: HashMap<String, String>,
-    }
-    let parsed: Index = serde_json::from_slice(text)
-        .map_err(|e| WeightsError::Index { path: index.clone(), reason: e.to_string() })?;
-    let mut shards: BTreeMap<PathBuf, BTreeSet<String>> = BTreeMap::new();
-    for (tensor, file) in parsed.weight_map {
-        // An index comes from outside: a shard lies beside it and nowhere else.
-        if file.contains(['/', '\\']) || file == ".." {
-            let reason =
-                format!("the shard of {tensor} is called {file:?}, expected a plain file name");
-            return Err(WeightsError::Index { path: index, reason });
-        }
-        shards.entry(folder.join(file)).or_default().insert(tensor);
-    }
-    Ok(shards.into_iter().map(|(path, names)| (path, Some(names))).collect())
-}
-
-/// `<stem>.safetensors`, or the only safetensors or GGUF file of the folder.
-fn single_file(folder: &Path, stem: &str) -> Result<PathBuf, WeightsError> {
-    let usual = folder.join(format!("{stem}.safetensors"));
-    if usual.exists() {
-        return Ok(usual);
-    }
-    let read = |source| WeightsError::Read { path: folder.to_path_buf(), source };
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(folder).map_err(read)? {
-        let path = entry.map_err(read)?.path();
-        if path.extension().is_some_and(|e| e == "safetensors" || e == "gguf") {
-            found.push(path);
-        }
-    }
-    match found.len() {
-        1 => Ok(found.remove(0)),
-        found => Err(WeightsError::NoIndex {
-            folder: folder.to_path_buf(),
-            index: format!("{stem}.safetensors.index.json"),
-            found,
-        }),
-    }
-}

@@ -1,18 +1,77 @@
 //! The header of a GGUF file.
 //!
-//! Owns the reading of names, shapes, types and places of its tensors. Every count and length comes
-//! from outside and is checked before anything is reserved for it.
+//! Owns the reading of its metadata and of names, shapes, types and places of its tensors. Every
+//! count and length comes from outside and is checked before anything is reserved for it.
 //!
 //! Source: ggml `docs/gguf.md`, versions 2 and 3.
+
+use std::collections::HashMap;
 
 use super::encoding::Encoding;
 
 /// Tensors and values of metadata at most, each; more is not a model but noise.
 const COUNT_MAX: u64 = 1 << 16;
-const ALIGNMENT_DEFAULT: u64 = 32;
+/// The longest array. Qwen3's vocabulary has 151,936 tokens.
+const ARRAY_LENGTH_MAX: u64 = 1 << 20;
+/// The largest header. Qwen3's has 6 MB, nearly all of it the tokenizer.
+const HEADER_BYTES_MAX: usize = 64 << 20;
+/// The longest key, tensor name or string in an array.
+const NAME_BYTES_MAX: usize = 1 << 16;
+/// The longest string value that is kept. Longer ones, such as a whole tokenizer.json, are skipped.
+const TEXT_BYTES_MAX: usize = 1 << 20;
+const AXES_MAX: usize = 8;
+pub(crate) const ALIGNMENT_DEFAULT: u64 = 32;
 /// What GGUF calls types of metadata.
-const TYPE_STRING: u32 = 8;
-const TYPE_ARRAY: u32 = 9;
+pub(crate) const TYPE_U32: u32 = 4;
+pub(crate) const TYPE_I32: u32 = 5;
+pub(crate) const TYPE_F32: u32 = 6;
+pub(crate) const TYPE_STRING: u32 = 8;
+pub(crate) const TYPE_ARRAY: u32 = 9;
+
+/// A parsed header.
+#[derive(Debug)]
+pub(crate) struct Header {
+    pub(crate) metadata: HashMap<String, Value>,
+    pub(crate) tensors: Vec<Info>,
+}
+
+/// One value of metadata.
+#[derive(Debug)]
+pub(crate) enum Value {
+    Text(String),
+    /// An integer, a float or a boolean.
+    Number(f64),
+    /// The elements stay in the file until [`Value::texts`] or [`Value::numbers`] reads them.
+    Array {
+        kind: u32,
+        count: u64,
+        start: usize,
+    },
+}
+
+impl Value {
+    pub(crate) fn text(&self) -> Option<&str> {
+        if let Self::Text(text) = self { Some(text) } else { None }
+    }
+
+    pub(crate) fn number(&self) -> Option<f64> {
+        if let Self::Number(number) = self { Some(*number) } else { None }
+    }
+
+    /// The elements of an array of strings in `file`.
+    pub(crate) fn texts(&self, file: &[u8]) -> Option<Vec<String>> {
+        let Self::Array { kind: TYPE_STRING, count, start } = *self else { return None };
+        let mut reader = Reader { file, at: start };
+        (0..count).map(|_| reader.name().ok()).collect()
+    }
+
+    /// The elements of an array of numbers in `file`.
+    pub(crate) fn numbers(&self, file: &[u8]) -> Option<Vec<f64>> {
+        let Self::Array { kind, count, start } = *self else { return None };
+        let mut reader = Reader { file, at: start };
+        (0..count).map(|_| reader.number(kind).ok()).collect()
+    }
+}
 
 /// One tensor of the file.
 #[derive(Debug)]
@@ -31,38 +90,53 @@ pub(crate) fn is_gguf(file: &[u8]) -> bool {
 }
 
 /// Reads the header; the text of the error says what is wrong.
-pub(crate) fn read(file: &[u8]) -> Result<Vec<Info>, String> {
+pub(crate) fn read(file: &[u8]) -> Result<Header, String> {
     let mut reader = Reader { file, at: 4 };
     let version = reader.u32()?;
     if !(2..=3).contains(&version) {
         return Err(format!("GGUF version {version}, expected 2 or 3"));
     }
-    let (tensors, values) = (reader.count("tensors")?, reader.count("values of metadata")?);
-    let mut alignment = ALIGNMENT_DEFAULT;
-    for _ in 0..values {
-        let key = reader.string()?;
-        let kind = reader.u32()?;
-        if key == "general.alignment" && kind == 4 {
-            alignment = u64::from(reader.u32()?);
-        } else {
-            reader.skip_value(kind)?;
-        }
+    let count = reader.count("tensors", COUNT_MAX)?;
+    let mut metadata = HashMap::new();
+    for _ in 0..reader.count("values of metadata", COUNT_MAX)? {
+        let key = reader.name()?;
+        metadata.extend(reader.value()?.map(|value| (key, value)));
     }
+    let alignment = metadata.get("general.alignment").and_then(Value::number);
+    let alignment = alignment.map_or(ALIGNMENT_DEFAULT, |number| u64::from(number as u32));
     if !alignment.is_power_of_two() {
         return Err(format!("general.alignment is {alignment}, expected a power of two"));
     }
-    let mut found = Vec::new();
-    for _ in 0..tensors {
-        found.push(reader.info()?);
-    }
+    let found: Vec<(Info, u64)> = (0..count).map(|_| reader.info()).collect::<Result<_, _>>()?;
     let body = (reader.at as u64).next_multiple_of(alignment);
-    found.into_iter().map(|(info, offset)| place(info, body.checked_add(offset))).collect()
+    let mut tensors = Vec::new();
+    for (mut info, offset) in found {
+        let start = body.checked_add(offset).and_then(|start| usize::try_from(start).ok());
+        info.start = start.ok_or_else(|| format!("{} lies beyond every file", info.name))?;
+        restore_shape(&mut info, &metadata, file)?;
+        tensors.push(info);
+    }
+    Ok(Header { metadata, tensors })
 }
 
-fn place(mut info: Info, start: Option<u64>) -> Result<Info, String> {
-    let start = start.and_then(|start| usize::try_from(start).ok());
-    info.start = start.ok_or_else(|| format!("{} lies beyond every file", info.name))?;
-    Ok(info)
+/// ComfyUI-GGUF's converter reshapes tensors whose rows do not divide into blocks, and records the
+/// original shape, outermost axis first.
+fn restore_shape(
+    info: &mut Info,
+    metadata: &HashMap<String, Value>,
+    file: &[u8],
+) -> Result<(), String> {
+    let key = format!("comfy.gguf.orig_shape.{}", info.name);
+    let Some(value) = metadata.get(&key) else { return Ok(()) };
+    let product = |shape: &[usize]| shape.iter().try_fold(1_usize, |all, n| all.checked_mul(*n));
+    let is_short = matches!(value, Value::Array { count, .. } if *count <= AXES_MAX as u64);
+    let axes = is_short.then(|| value.numbers(file)).flatten();
+    let shape = axes.map(|axes| axes.into_iter().map(|axis| axis as usize).collect::<Vec<_>>());
+    match shape.filter(|shape| product(shape) == product(&info.shape)) {
+        Some(shape) => info.shape = shape,
+        None => return Err(format!("{key} does not match the stored shape {:?}", info.shape)),
+    }
+    Ok(())
 }
 
 struct Reader<'a> {
@@ -74,58 +148,87 @@ impl<'a> Reader<'a> {
     fn take(&mut self, count: usize) -> Result<&'a [u8], String> {
         let end = self.at.checked_add(count).filter(|end| *end <= self.file.len());
         let end = end.ok_or_else(|| "the header is cut off".to_owned())?;
+        if end > HEADER_BYTES_MAX {
+            return Err(format!("the header has more than {HEADER_BYTES_MAX} bytes"));
+        }
         let taken = &self.file[self.at..end];
         self.at = end;
         Ok(taken)
     }
 
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], String> {
+        Ok(self.take(N)?.try_into().expect("N bytes were taken"))
+    }
+
     fn u32(&mut self) -> Result<u32, String> {
-        Ok(u32::from_le_bytes(self.take(4)?.try_into().expect("four were taken")))
+        self.array().map(u32::from_le_bytes)
     }
 
     fn u64(&mut self) -> Result<u64, String> {
-        Ok(u64::from_le_bytes(self.take(8)?.try_into().expect("eight were taken")))
+        self.array().map(u64::from_le_bytes)
     }
 
-    fn count(&mut self, what: &str) -> Result<u64, String> {
+    fn count(&mut self, what: &str, max: u64) -> Result<u64, String> {
         match self.u64()? {
-            count if count <= COUNT_MAX => Ok(count),
-            count => Err(format!("{count} {what}, expected at most {COUNT_MAX}")),
+            count if count <= max => Ok(count),
+            count => Err(format!("{count} {what}, expected at most {max}")),
         }
     }
 
-    fn string(&mut self) -> Result<String, String> {
+    fn string(&mut self) -> Result<&'a [u8], String> {
         let length = usize::try_from(self.u64()?).map_err(|_| "the header is cut off")?;
-        Ok(String::from_utf8_lossy(self.take(length)?).into_owned())
+        self.take(length)
     }
 
-    fn skip_value(&mut self, kind: u32) -> Result<(), String> {
-        match kind {
-            TYPE_STRING => self.string().map(drop),
+    fn name(&mut self) -> Result<String, String> {
+        match self.string()? {
+            bytes if bytes.len() <= NAME_BYTES_MAX => Ok(String::from_utf8_lossy(bytes).into()),
+            bytes => {
+                Err(format!("a name of {} bytes, expected at most {NAME_BYTES_MAX}", bytes.len()))
+            }
+        }
+    }
+
+    fn number(&mut self, kind: u32) -> Result<f64, String> {
+        Ok(match kind {
+            0 | 7 => u8::from_le_bytes(self.array()?).into(),
+            1 => i8::from_le_bytes(self.array()?).into(),
+            2 => u16::from_le_bytes(self.array()?).into(),
+            3 => i16::from_le_bytes(self.array()?).into(),
+            TYPE_U32 => self.u32()?.into(),
+            TYPE_I32 => i32::from_le_bytes(self.array()?).into(),
+            TYPE_F32 => f32::from_le_bytes(self.array()?).into(),
+            10 => self.u64()? as f64,
+            11 => i64::from_le_bytes(self.array()?) as f64,
+            12 => f64::from_le_bytes(self.array()?),
+            other => return Err(format!("metadata of type {other}")),
+        })
+    }
+
+    /// One value of metadata; `None` for a string that is too long to keep.
+    fn value(&mut self) -> Result<Option<Value>, String> {
+        match self.u32()? {
+            TYPE_STRING => {
+                let bytes = Some(self.string()?).filter(|bytes| bytes.len() <= TEXT_BYTES_MAX);
+                Ok(bytes.map(|bytes| Value::Text(String::from_utf8_lossy(bytes).into())))
+            }
             TYPE_ARRAY => {
-                let (kind, count) = (self.u32()?, self.u64()?);
-                match width(kind) {
-                    Some(width) => {
-                        let bytes = usize::try_from(count).ok().and_then(|c| c.checked_mul(width));
-                        self.take(bytes.ok_or("the header is cut off")?).map(drop)
-                    }
-                    // Each string takes eight bytes at least, so a wrong count ends at the file's end.
-                    None if kind == TYPE_STRING => {
-                        (0..count).try_for_each(|_| self.string().map(drop))
-                    }
-                    None => Err(format!("an array of type {kind}")),
-                }
+                let kind = self.u32()?;
+                let count = self.count("elements in an array", ARRAY_LENGTH_MAX)?;
+                let start = self.at;
+                (0..count).try_for_each(|_| match kind {
+                    TYPE_STRING => self.string().map(drop),
+                    _ => self.number(kind).map(drop),
+                })?;
+                Ok(Some(Value::Array { kind, count, start }))
             }
-            other => {
-                let width = width(other).ok_or_else(|| format!("metadata of type {other}"))?;
-                self.take(width).map(drop)
-            }
+            other => Ok(Some(Value::Number(self.number(other)?))),
         }
     }
 
     /// One tensor, and its distance from the first one.
     fn info(&mut self) -> Result<(Info, u64), String> {
-        let name = self.string()?;
+        let name = self.name()?;
         let rank = self.u32()?;
         if rank > 4 {
             return Err(format!("{name} has {rank} axes, expected at most 4"));
@@ -135,7 +238,7 @@ impl<'a> Reader<'a> {
             shape.push(usize::try_from(self.u64()?).map_err(|_| "an axis is too long")?);
         }
         shape.reverse();
-        let encoding = encoding(self.u32()?);
+        let encoding = Encoding::from_gguf(self.u32()?);
         let offset = self.u64()?;
         let row = shape.last().copied().unwrap_or(1);
         if let Some((values, _)) = encoding.block().filter(|(values, _)| row % values != 0) {
@@ -144,34 +247,5 @@ impl<'a> Reader<'a> {
             ));
         }
         Ok((Info { name, encoding, shape, start: 0 }, offset))
-    }
-}
-
-/// Bytes of a plain value of metadata.
-fn width(kind: u32) -> Option<usize> {
-    match kind {
-        0 | 1 | 7 => Some(1),
-        2 | 3 => Some(2),
-        4..=6 => Some(4),
-        10..=12 => Some(8),
-        _ => None,
-    }
-}
-
-fn encoding(kind: u32) -> Encoding {
-    match kind {
-        0 => Encoding::F32,
-        1 => Encoding::F16,
-        2 => Encoding::Q4_0,
-        8 => Encoding::Q8_0,
-        30 => Encoding::Bf16,
-        other => {
-            let known = [
-                "Q4_1", "", "", "Q5_0", "Q5_1", "", "Q8_1", "Q2_K", "Q3_K", "Q4_K", "Q5_K", "Q6_K",
-            ];
-            let name = (other as usize).checked_sub(3).and_then(|i| known.get(i));
-            let name = name.filter(|name| !name.is_empty());
-            Encoding::Other(name.map_or_else(|| format!("GGUF type {other}"), |n| (*n).to_owned()))
-        }
     }
 }

@@ -23,8 +23,50 @@ pub(crate) struct Dialect {
 }
 
 /// What stands before all names in files that hold more than one component.
-const OUTER: [&str; 4] =
-    ["model.diffusion_model.", "diffusion_model.", "first_stage_model.", "vae."];
+const OUTER: [(&str, &str); 8] = [
+    ("model.diffusion_model.", "transformer"),
+    ("diffusion_model.", "transformer"),
+    ("first_stage_model.", "vae"),
+    ("vae.", "vae"),
+    ("text_encoders.qwen3_4b.transformer.", "text_encoder"),
+    ("text_encoders.qwen3_4b.", "text_encoder"),
+    ("text_encoders.", "text_encoder"),
+    ("qwen3_4b.transformer.", "text_encoder"),
+];
+
+/// The component that a name's prefix assigns a tensor to.
+pub(crate) fn owner(name: &str) -> Option<&'static str> {
+    OUTER.iter().find(|(prefix, _)| name.starts_with(prefix)).map(|(_, component)| *component)
+}
+
+/// The component of a file's tensors without a prefix: `wanted`, unless they are clearly another.
+pub(crate) fn unprefixed_owner<'a, 'b>(
+    wanted: &'a str,
+    names: impl Iterator<Item = &'b str>,
+) -> &'a str {
+    let component = |name: &str| match name {
+        "cap_embedder.1.weight" => Some("transformer"),
+        "decoder.conv_in.weight" => Some("vae"),
+        "model.embed_tokens.weight" | "embed_tokens.weight" | "token_embd.weight" => {
+            Some("text_encoder")
+        }
+        _ => None,
+    };
+    let found: Vec<&'static str> = names.filter_map(component).collect();
+    if found.contains(&wanted) { wanted } else { found.first().copied().unwrap_or(wanted) }
+}
+
+/// Whether a tensor is known not to affect the image.
+///
+/// These are the language model's output head with its scales, ComfyUI's `logit_scale`, cached
+/// rotary frequencies, and the weight that ComfyUI saves for a norm that has none.
+pub(crate) fn is_unused(name: &str) -> bool {
+    let name = strip_outer(name);
+    matches!(name, "output.weight" | "logit_scale" | "qwen3_4b.logit_scale" | "norm_final.weight")
+        || name.starts_with("lm_head.")
+        || name.starts_with("model.lm_head.")
+        || name.ends_with("rotary_emb.inv_freq")
+}
 
 impl Dialect {
     pub(crate) fn new<'a>(component: &'static str, names: impl Iterator<Item = &'a str>) -> Self {
@@ -40,7 +82,7 @@ impl Dialect {
     /// The reference's names for a stored name.
     pub(crate) fn meaning(&self, name: &str) -> Meaning {
         match self.component {
-            "text_encoder" => vec![text_encoder(name)],
+            "text_encoder" => vec![text_encoder(strip_outer(name))],
             "vae" => vec![self.autoencoder(strip_outer(name))],
             _ => transformer(strip_outer(name)),
         }
@@ -86,13 +128,14 @@ impl Dialect {
 
     /// The original counts up blocks from the finest, the reference from the coarsest.
     fn block_number(&self, i: &str) -> String {
-        let number = i.parse().ok().and_then(|i: usize| (self.up_blocks).checked_sub(i + 1));
+        let number =
+            i.parse().ok().and_then(|i: usize| self.up_blocks.checked_sub(i)?.checked_sub(1));
         number.map_or_else(|| i.to_owned(), |number| number.to_string())
     }
 }
 
 fn strip_outer(name: &str) -> &str {
-    OUTER.iter().find_map(|prefix| name.strip_prefix(prefix)).unwrap_or(name)
+    OUTER.iter().find_map(|(prefix, _)| name.strip_prefix(prefix)).unwrap_or(name)
 }
 
 fn resnet(rest: &[&str]) -> String {

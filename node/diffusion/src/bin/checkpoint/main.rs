@@ -5,16 +5,16 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use atelier_diffusion::config::PipelineConfig;
 use atelier_diffusion::layout::Layout;
 use atelier_diffusion::plan::gigabytes;
-use atelier_diffusion::synthetic::{self, Recipe, Scale, Setting};
+use atelier_diffusion::synthetic::{self, Quantization, Recipe, Scale, Setting};
 use atelier_diffusion::{
     LoadOptions, LoadProgress, MemoryPlan, Pipeline, Placement, Precision, Watch,
 };
 use burn_flex::{Flex, FlexDevice};
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, Parser, Subcommand, ValueEnum};
 
 /// Works on model directories in the layout of Z-Image.
 #[derive(Parser)]
@@ -44,12 +44,29 @@ struct Generate {
     /// Change a configuration, for example --set transformer.n_layers=4; may be repeated.
     #[arg(long, value_name = "COMPONENT.KEY=VALUE")]
     set: Vec<Setting>,
-    /// How the transformer is stored: f32, as Turbo, or bf16, as the base model.
-    #[arg(long, default_value = "f32")]
-    transformer: Precision,
+    /// The layout and file format.
+    #[arg(long, value_enum, default_value_t = Format::Diffusers)]
+    format: Format,
+    /// With --format gguf: q8_0 or q4_k_m [default: q4_k_m].
+    #[arg(long)]
+    quantization: Option<Quantization>,
+    /// The transformer's precision before any quantization: f32 or bf16 [default: f32 for
+    /// diffusers, otherwise bf16].
+    #[arg(long)]
+    transformer: Option<Precision>,
     /// Chooses the values.
     #[arg(long, default_value_t = 0)]
     seed: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Format {
+    /// A diffusers directory with configuration files and shards.
+    Diffusers,
+    /// ComfyUI's folders with three safetensors files.
+    Comfyui,
+    /// ComfyUI's folders with the transformer and the text encoder as GGUF files.
+    Gguf,
 }
 
 #[derive(Args)]
@@ -96,11 +113,26 @@ fn generate(arguments: &Generate) -> Result<bool> {
     let begun = Instant::now();
     let mut settings = arguments.scale.settings();
     settings.extend(arguments.set.iter().cloned());
-    let recipe = Recipe { settings, transformer: arguments.transformer, seed: arguments.seed };
+    let Generate { directory, format, quantization, .. } = arguments;
+    ensure!(
+        quantization.is_none() || *format == Format::Gguf,
+        "--quantization needs --format gguf"
+    );
+    let usual = if *format == Format::Diffusers { Precision::F32 } else { Precision::Bf16 };
+    let transformer = arguments.transformer.unwrap_or(usual);
+    let recipe = Recipe { settings, transformer, seed: arguments.seed };
     let mut line = Line::default();
-    let written = synthetic::write(&arguments.directory, &recipe, &mut |bytes, total| {
+    let progress = &mut |bytes: u64, total: u64| {
         line.show(&format!("{} of {}", gigabytes(bytes), gigabytes(total)), bytes == total);
-    })?;
+    };
+    let written = match format {
+        Format::Diffusers => synthetic::write(directory, &recipe, progress),
+        Format::Comfyui => synthetic::write_comfyui(directory, &recipe, None, progress),
+        Format::Gguf => {
+            let quantization = quantization.unwrap_or(Quantization::Q4KM);
+            synthetic::write_comfyui(directory, &recipe, Some(quantization), progress)
+        }
+    }?;
     println!(
         "{} parameters, {} in {:.1?}: {}",
         written.parameters,
