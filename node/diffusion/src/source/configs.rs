@@ -117,9 +117,10 @@ pub(super) fn apply_gguf(encoder: &mut Described<TextEncoderConfig>) -> Result<(
         Err(LoadError::Source(SourceError::Metadata { path, key, got, expected, advice }))
     };
     // gguf-connector writes "pig" for every model. Files marked "llama" have permuted q and k rows.
-    for (key, accepted) in
-        [("general.architecture", &["qwen3", "pig"][..]), ("qwen3.rope.scaling.type", &["none"])]
-    {
+    for (key, accepted) in [
+        ("general.architecture", &["qwen3", "pig"][..]),
+        ("qwen3.rope.scaling.type", &["none"][..]),
+    ] {
         if let Some(got) = files.metadata(key).filter(|got| !accepted.contains(got)) {
             return refuse(key, got.into(), accepted[0].into());
         }

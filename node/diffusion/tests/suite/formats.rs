@@ -219,7 +219,8 @@ fn gguf(tensors: &[Quantised]) -> Vec<u8> {
     file.extend(4_u64.to_le_bytes());
     string(&mut file, "general.architecture");
     file.extend(8_u32.to_le_bytes());
-    string(&mut file, "lumina2");
+    let is_text = tensors.iter().any(|tensor| tensor.name == "token_embd.weight");
+    string(&mut file, if is_text { "qwen3" } else { "lumina2" });
     string(&mut file, "general.alignment");
     file.extend(4_u32.to_le_bytes());
     file.extend(64_u32.to_le_bytes());

@@ -10,5 +10,6 @@ mod loras;
 mod parity;
 mod preview;
 mod requests;
+mod sources;
 mod support;
 mod synthetic;

@@ -163,7 +163,7 @@ pub(crate) struct Stored {
     pub(crate) bytes: Vec<u8>,
 }
 
-fn read(path: &Path) -> Vec<Stored> {
+pub(crate) fn read(path: &Path) -> Vec<Stored> {
     let bytes = std::fs::read(path).expect("a shard");
     let file = SafeTensors::deserialize(&bytes).expect("safetensors");
     let stored = |(name, view): (String, TensorView)| Stored {

@@ -14,7 +14,7 @@ use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 
 /// A checkpoint that is written in no time.
-const SMALL: [&str; 17] = [
+pub(crate) const SMALL: [&str; 17] = [
     "transformer.dim=48",
     "transformer.n_heads=2",
     "transformer.n_kv_heads=2",
@@ -38,7 +38,7 @@ fn settings(texts: &[&str]) -> Vec<Setting> {
     texts.iter().map(|text| text.parse().expect("a setting")).collect()
 }
 
-fn recipe(texts: &[&str]) -> Recipe {
+pub(crate) fn recipe(texts: &[&str]) -> Recipe {
     Recipe { settings: settings(texts), transformer: Precision::F32, seed: 5 }
 }
 
@@ -71,8 +71,8 @@ fn the_published_configurations_are_written_byte_for_byte() {
             "scheduler/scheduler_config.json" => "scheduler_config",
             other => other.split('/').next().expect("a folder"),
         };
-        let path =
-            Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("src/synthetic/{source}.json"));
+        let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join(format!("src/config/published/{source}.json"));
         let digest = Sha256::digest(std::fs::read(path).expect("a configuration"));
         let digest: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(digest, told, "{file}");
