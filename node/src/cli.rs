@@ -2,8 +2,8 @@
 //! defaults, ranges and explanations are the configuration's.
 
 use anyhow::{Context, Result};
-use atelier_diffusion::{BackendChoice, Placement};
-use atelier_peer::config::{Setting, Sources};
+use atelier_diffusion::{BackendChoice, ModelPaths, Placement, WeightPrecision};
+use atelier_peer::config::{HubId, Setting, Sources};
 use clap::{Args, Parser, Subcommand};
 use std::path::{Path, PathBuf};
 
@@ -24,9 +24,13 @@ pub(crate) enum Command {
     Recover(Recover),
     /// Fill an empty data directory from a backup. The peer is then the only voter; let others join it.
     Restore(Restore),
+    /// Show what an engine would load and whether it fits. Downloads what is missing; loads no weights.
+    Plan(Box<Plan>),
+    /// Download a model into the Hugging Face cache, or update it, and print its path.
+    Download(Download),
     /// Own a device and draw for the peer that started this process, over standard input and
     /// output.
-    Engine(Engine),
+    Engine(Box<Engine>),
 }
 
 #[derive(Debug, Args)]
@@ -65,18 +69,11 @@ pub(crate) struct Start {
     /// What clients and peers dial, http://host:port (listen.advertise).
     #[arg(long, value_name = "URL")]
     advertise: Option<String>,
-    /// Directory of the model (engine.model).
-    #[arg(long, value_name = "DIR")]
-    model: Option<String>,
-    /// What draws: auto, cpu or cuda (engine.backend).
-    #[arg(long, value_name = "NAME")]
-    backend: Option<String>,
+    #[command(flatten)]
+    model: ModelFlags,
     /// Where it draws, an engine for each: auto, cuda:0,cuda:2 or cpu,cpu (engine.devices).
     #[arg(long, value_name = "LIST")]
     device: Option<String>,
-    /// Where the text encoder lives: auto, device or host (engine.text_encoder).
-    #[arg(long, value_name = "PLACE")]
-    text_encoder: Option<String>,
     /// Vote and serve, without a model (engine.enabled = false).
     #[arg(long)]
     no_engine: bool,
@@ -89,6 +86,55 @@ pub(crate) struct Start {
     /// Print the effective settings as a commented file, and end.
     #[arg(long)]
     pub(crate) print_config: bool,
+}
+
+/// The flags that `start` and `plan` share.
+#[derive(Debug, Args)]
+struct ModelFlags {
+    /// A diffusers or ComfyUI directory, a file, or a Hugging Face id such as
+    /// Tongyi-MAI/Z-Image-Turbo (engine.model).
+    #[arg(long, value_name = "PATH|ID")]
+    model: Option<String>,
+    /// The transformer's weights, instead of the model's (engine.transformer).
+    #[arg(long, value_name = "PATH|ID")]
+    transformer: Option<String>,
+    /// The text encoder's weights, instead of the model's (engine.text_encoder_file).
+    #[arg(long, value_name = "PATH|ID")]
+    text_encoder_file: Option<String>,
+    /// The VAE's weights, instead of the model's (engine.vae).
+    #[arg(long, value_name = "PATH|ID")]
+    vae: Option<String>,
+    /// A tokenizer.json, instead of the model's (engine.tokenizer).
+    #[arg(long, value_name = "PATH|ID")]
+    tokenizer: Option<String>,
+    /// How weights are stored in memory: auto, f32, bf16 or q8_0 (engine.precision).
+    #[arg(long, value_name = "TYPE")]
+    precision: Option<String>,
+    /// What draws: auto, cpu or cuda (engine.backend).
+    #[arg(long, value_name = "NAME")]
+    backend: Option<String>,
+    /// Where the text encoder lives: auto, device or host (engine.text_encoder).
+    #[arg(long, value_name = "PLACE")]
+    text_encoder: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Plan {
+    /// TOML file of settings; the environment (ATELIER_…) outranks it, flags outrank both.
+    #[arg(long, value_name = "FILE", env = "ATELIER_CONFIG")]
+    config: Option<PathBuf>,
+    #[command(flatten)]
+    model: ModelFlags,
+    /// Print JSON.
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Download {
+    /// OWNER/NAME, optionally followed by /FILE and @REVISION.
+    #[arg(value_parser = hub_id)]
+    pub(crate) id: HubId,
 }
 
 #[derive(Debug, Args)]
@@ -125,9 +171,24 @@ pub(crate) struct Restore {
 
 #[derive(Debug, Args)]
 pub(crate) struct Engine {
-    /// Directory of the model.
-    #[arg(long, value_name = "DIR")]
-    pub(crate) model: PathBuf,
+    /// The model: a directory, a file or a Hugging Face id.
+    #[arg(long, value_name = "PATH|ID")]
+    model: Option<PathBuf>,
+    /// The transformer's weights, instead of the model's.
+    #[arg(long, value_name = "PATH|ID")]
+    transformer: Option<PathBuf>,
+    /// The text encoder's weights, instead of the model's.
+    #[arg(long, value_name = "PATH|ID")]
+    text_encoder_file: Option<PathBuf>,
+    /// The VAE's weights, instead of the model's.
+    #[arg(long, value_name = "PATH|ID")]
+    vae: Option<PathBuf>,
+    /// A tokenizer.json, instead of the model's.
+    #[arg(long, value_name = "PATH|ID")]
+    tokenizer: Option<PathBuf>,
+    /// How weights are stored in memory: auto, f32, bf16 or q8_0.
+    #[arg(long, value_name = "TYPE", default_value = "auto")]
+    pub(crate) precision: WeightPrecision,
     /// What draws: auto, cpu or cuda.
     #[arg(long, value_name = "NAME", default_value = "auto")]
     pub(crate) backend: BackendChoice,
@@ -169,24 +230,64 @@ impl Start {
             ("--http", "listen.http", &self.http),
             ("--grpc", "listen.grpc", &self.grpc),
             ("--advertise", "listen.advertise", &self.advertise),
-            ("--model", "engine.model", &self.model),
-            ("--backend", "engine.backend", &self.backend),
             ("--device", "engine.devices", &self.device),
-            ("--text-encoder", "engine.text_encoder", &self.text_encoder),
             ("--no-engine", "engine.enabled", &no_engine),
             ("--log", "log", &self.log),
         ];
-        let setting = |(flag, key, value): (&str, &str, &Option<String>)| {
-            let (flag, key) = (flag.to_owned(), key.to_owned());
-            value.clone().map(|value| Setting { flag, key, value })
-        };
         let set = self.set.iter().map(|text| {
             let (key, value) = text.split_once('=').unwrap_or((text, ""));
             let flag = format!("--set {text}");
             Setting { flag, key: key.to_owned(), value: value.to_owned() }
         });
-        flags.into_iter().filter_map(setting).chain(set).collect()
+        flags.into_iter().filter_map(setting).chain(self.model.settings()).chain(set).collect()
     }
+}
+
+impl ModelFlags {
+    fn settings(&self) -> Vec<Setting> {
+        let flags = [
+            ("--model", "engine.model", &self.model),
+            ("--transformer", "engine.transformer", &self.transformer),
+            ("--text-encoder-file", "engine.text_encoder_file", &self.text_encoder_file),
+            ("--vae", "engine.vae", &self.vae),
+            ("--tokenizer", "engine.tokenizer", &self.tokenizer),
+            ("--precision", "engine.precision", &self.precision),
+            ("--backend", "engine.backend", &self.backend),
+            ("--text-encoder", "engine.text_encoder", &self.text_encoder),
+        ];
+        flags.into_iter().filter_map(setting).collect()
+    }
+}
+
+impl Plan {
+    /// Gathers file, environment and flags.
+    ///
+    /// # Errors
+    /// When the file cannot be read.
+    pub(crate) fn sources(&self) -> Result<Sources> {
+        sources(self.config.as_deref(), self.model.settings())
+    }
+}
+
+impl Engine {
+    /// The model and its overrides, as given: each may still be a hub id.
+    pub(crate) fn paths(&self) -> ModelPaths {
+        ModelPaths {
+            model: self.model.clone(),
+            transformer: self.transformer.clone(),
+            text_encoder: self.text_encoder_file.clone(),
+            vae: self.vae.clone(),
+            tokenizer: self.tokenizer.clone(),
+        }
+    }
+}
+
+fn setting((flag, key, value): (&str, &str, &Option<String>)) -> Option<Setting> {
+    value.clone().map(|value| Setting { flag: flag.to_owned(), key: key.to_owned(), value })
+}
+
+fn hub_id(text: &str) -> Result<HubId, &'static str> {
+    HubId::parse(text).ok_or("expected a Hugging Face id such as Tongyi-MAI/Z-Image-Turbo")
 }
 
 /// Reads the name of a file that is there. It may be a pipe, so it is not opened yet.
@@ -284,6 +385,11 @@ mod tests {
             "http://127.0.0.1:7861",
             "--model",
             "m",
+            "--transformer=t",
+            "--text-encoder-file=e",
+            "--vae=v",
+            "--tokenizer=k",
+            "--precision=bf16",
             "--backend",
             "cpu",
             "--device",

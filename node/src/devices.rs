@@ -14,8 +14,12 @@ use atelier_peer::config::{
 use atelier_peer::peer::Place;
 use tokio::process::Command;
 
+use crate::{frames, hub};
+
 /// Where NVIDIA's driver has a directory for each card.
-const DRIVER: &str = "/proc/driver/nvidia/gpus";
+const DRIVER: &str = "proc/driver/nvidia/gpus";
+/// The driver's program that creates device files.
+const MODPROBE: &str = "usr/bin/nvidia-modprobe";
 /// What CUDA, and whoever starts this peer, names the cards in that a process may use.
 const VISIBLE: &str = "CUDA_VISIBLE_DEVICES";
 
@@ -31,15 +35,42 @@ pub(crate) fn places(config: &Config) -> Result<Vec<Place>> {
         return Ok(Vec::new());
     }
     let program = std::env::current_exe().context("cannot find this program's own file")?;
-    let visible = std::env::var(VISIBLE).ok();
-    let found = if cfg!(feature = "cuda") {
-        cards(Path::new(DRIVER), visible.as_deref())
-    } else {
-        Vec::new()
-    };
-    let seats = seats(&config.engine, &found).into_iter();
+    let seats = seats(&config.engine, &visible_gpus()).into_iter();
     let caches = caches(&config.data, |name| std::env::var_os(name));
     Ok(seats.map(|seat| place(seat, config, program.clone(), caches.clone())).collect())
+}
+
+/// Returns the backend of a configuration's engines, and the number of GPUs that they can use.
+pub(crate) fn backend_and_gpus(settings: &EngineSettings) -> (Backend, usize) {
+    let seats = seats(settings, &visible_gpus());
+    let gpus = seats.iter().filter(|seat| matches!(seat.card, Some(Ok(_)))).count();
+    (seats.first().map_or(settings.backend, |seat| seat.backend), gpus)
+}
+
+fn visible_gpus() -> Vec<String> {
+    if !cfg!(feature = "cuda") {
+        return Vec::new();
+    }
+    cards(gpu_count(Path::new("/")), std::env::var(VISIBLE).ok().as_deref())
+}
+
+/// Counts the GPUs that CUDA can open, in the file system at `root`.
+///
+/// In a container the driver lists all of the host's GPUs, but only the assigned ones have a device
+/// file. CUDA numbers those from 0, whatever their minor numbers.
+fn gpu_count(root: &Path) -> usize {
+    let has_device = |gpu: fs::DirEntry| {
+        let information = fs::read_to_string(gpu.path().join("information")).unwrap_or_default();
+        let minor = information.lines().find_map(|line| line.strip_prefix("Device Minor:"));
+        minor.is_none_or(|minor| root.join(format!("dev/nvidia{}", minor.trim())).exists())
+    };
+    let gpus = fs::read_dir(root.join(DRIVER)).into_iter().flatten().flatten();
+    let found: Vec<bool> = gpus.map(has_device).collect();
+    match found.iter().filter(|has_device| **has_device).count() {
+        // A freshly booted host may have no device files until CUDA runs this program.
+        0 if root.join(MODPROBE).exists() => found.len(),
+        count => count,
+    }
 }
 
 /// Variables that say where an engine and the driver keep compiled kernels, but for those that are `set` already. Their
@@ -49,7 +80,10 @@ fn caches(data: &Path, set: impl Fn(&str) -> Option<OsString>) -> Vec<(&'static 
     // XDG has a relative path ignored.
     let cache = std::path::absolute(&cache).unwrap_or(cache);
     let all = [("CUDA_CACHE_PATH", cache.join("driver")), ("XDG_CACHE_HOME", cache)];
-    all.into_iter().filter(|(name, _)| set(name).is_none_or(|value| value.is_empty())).collect()
+    let get = |name: &str| set(name).filter(|value| !value.is_empty());
+    // The hub's cache follows XDG_CACHE_HOME by default, and must stay the one that other nodes share.
+    let hub = hub::home(&get).map(|home| ("HF_HOME", home));
+    all.into_iter().chain(hub).filter(|(name, _)| get(name).is_none()).collect()
 }
 
 /// Where one engine draws.
@@ -62,8 +96,7 @@ struct Seat {
 }
 
 /// The cards that this process may use, each as [`VISIBLE`] names it: by its number on this machine, or by its uuid.
-fn cards(driver: &Path, visible: Option<&str>) -> Vec<String> {
-    let count = fs::read_dir(driver).map_or(0, |cards| cards.flatten().count());
+fn cards(count: usize, visible: Option<&str>) -> Vec<String> {
     let Some(visible) = visible else { return (0..count).map(|card| card.to_string()).collect() };
     let is_card = |name: &&str| match name.parse::<usize>() {
         Ok(number) => number < count,
@@ -117,18 +150,19 @@ fn place(
     caches: Vec<(&'static str, PathBuf)>,
 ) -> Place {
     let Seat { device, backend, card } = seat;
-    let (model, log) = (config.engine.model.clone(), config.log.clone());
+    let (model, log) = (model_arguments(&config.engine), config.log.clone());
     let text_encoder = config.engine.text_encoder;
     let records = config.data.join("self-test");
     let own = card.clone().and_then(Result::ok);
     let command = move || {
         let mut command = Command::new(&program);
-        command.arg("engine").arg("--model").arg(&model);
+        command.arg("engine").args(&model);
         command.args(["--backend", backend.as_str(), "--log", &log]).arg("--records").arg(&records);
         if text_encoder != TextEncoder::Auto {
             command.args(["--text-encoder", text_encoder.as_str()]);
         }
         command.envs(caches.clone());
+        frames::defer_preload(command.as_std_mut());
         if let Some(card) = card.clone().transpose()? {
             // In this order the numbers are those of the driver, of its library and of `nvidia-smi`.
             command.env("CUDA_DEVICE_ORDER", "PCI_BUS_ID").env(VISIBLE, card);
@@ -138,6 +172,20 @@ fn place(
         Ok(command)
     };
     Place { device, card: own, command: Box::new(command) }
+}
+
+/// The engine's arguments that choose the model.
+fn model_arguments(settings: &EngineSettings) -> Vec<OsString> {
+    let paths = [
+        ("--model", &settings.model),
+        ("--transformer", &settings.transformer),
+        ("--text-encoder-file", &settings.text_encoder_file),
+        ("--vae", &settings.vae),
+        ("--tokenizer", &settings.tokenizer),
+    ];
+    let set = paths.into_iter().filter(|(_, path)| !path.as_os_str().is_empty());
+    let paths = set.flat_map(|(flag, path)| [OsString::from(flag), OsString::from(path)]);
+    paths.chain(["--precision", settings.precision.as_str()].map(OsString::from)).collect()
 }
 
 #[cfg(test)]
@@ -154,14 +202,14 @@ mod tests {
 
     #[test]
     fn cards_are_those_of_the_driver_that_this_process_may_use() {
-        let driver = tempfile::tempdir().expect("a temporary directory");
+        let root = tempfile::tempdir().expect("a temporary directory");
         let check = |visible: Option<&str>, expected: &[&str]| {
-            assert_eq!(cards(driver.path(), visible), named(expected), "{visible:?}");
+            assert_eq!(cards(gpu_count(root.path()), visible), named(expected), "{visible:?}");
         };
         check(None, &[]);
         check(Some("0,GPU-7"), &[]);
         for bus in ["0000:01:00.0", "0000:41:00.0", "0000:c1:00.0"] {
-            fs::create_dir(driver.path().join(bus)).expect("a directory");
+            fs::create_dir_all(root.path().join(DRIVER).join(bus)).expect("a directory");
         }
         check(None, &["0", "1", "2"]);
         check(Some("2, 0"), &["2", "0"]);
@@ -169,7 +217,34 @@ mod tests {
         check(Some("GPU-7,MIG-8"), &["GPU-7", "MIG-8"]);
         check(Some("-1"), &[]);
         check(Some(""), &[]);
-        assert_eq!(cards(&driver.path().join("none"), None), named(&[]));
+    }
+
+    #[test]
+    fn a_container_counts_only_the_gpus_that_have_a_device_file() {
+        let root = tempfile::tempdir().expect("a temporary directory");
+        let write = |path: &str, text: &str| {
+            let path = root.path().join(path);
+            fs::create_dir_all(path.parent().expect("a folder")).expect("a folder");
+            fs::write(path, text).expect("a file");
+        };
+        let found = || cards(gpu_count(root.path()), None);
+        for minor in 0..4 {
+            let text = format!("Model: \t\t NVIDIA L4\nDevice Minor: \t {minor}\n");
+            write(&format!("{DRIVER}/0000:0{minor}:00.0/information"), &text);
+        }
+        assert_eq!(found(), named(&[]), "a container without GPUs");
+        write(MODPROBE, "");
+        assert_eq!(found().len(), 4, "a host before CUDA's first use");
+        write("dev/nvidia1", "");
+        write("dev/nvidia3", "");
+        assert_eq!(found(), named(&["0", "1"]));
+    }
+
+    #[test]
+    fn an_engine_keeps_the_users_hub_cache() {
+        let set = |name: &str| (name == "HOME").then(|| OsString::from("/home/a"));
+        let hub = ("HF_HOME", PathBuf::from("/home/a/.cache/huggingface"));
+        assert_eq!(caches(Path::new("/data"), set).last(), Some(&hub));
     }
 
     #[test]

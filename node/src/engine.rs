@@ -4,31 +4,27 @@
 //! orders and pictures, not jobs or leases. When it dies only this process dies; the peer starts another.
 
 use std::io::{self, Write};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use atelier_diffusion::{
-    AnyPipeline, AnyRun, GuidanceRequest, Image, LoadProgress, LoadSettings, Mask, Request,
-    RequestError, Source, StepError, Watch,
+    AnyPipeline, AnyRun, GuidanceRequest, Image, LoadSettings, Mask, Request, RequestError, Source,
+    StepError,
 };
 use atelier_peer::engine_link::{DrawFailure, DrawOrder, DrawSource, EngineServer, Teller, Told};
 use atelier_peer::ports::engine::{EngineInfo, EngineStep, Picture, Point, Preview, StageTimes};
 use bytes::Bytes;
 
+use crate::cli::Engine;
 use crate::loras::Adapted;
-use crate::model::{Account, Directory};
 use crate::self_test;
+use crate::startup::Startup;
 
 /// Denoise steps where a job leaves them open: what Z-Image-Turbo was distilled to, and the most that Z-Image is recommended
 /// with.
 const STEPS_DISTILLED: u32 = 8;
 const STEPS_GUIDED: u32 = 50;
-/// A loading message is sent no more often than after so many bytes; the peer only shows it.
-const LOADING_BYTES: u64 = 4 << 20;
-/// Between two lines of the log while loading.
-const LOADING_PAUSE: Duration = Duration::from_secs(5);
 /// How far the engine steps back: where it draws on the peer's own cores, a heartbeat must not wait for a picture.
 const NICENESS: i32 = 10;
 /// Work that costs more than this is worth a checkpoint where the order leaves that open.
@@ -42,15 +38,14 @@ const DISTILLED_SHIFT: f64 = 3.0;
 /// # Errors
 /// When the model cannot be loaded, the self-test picture is another one than in `records`, the pipe fails, or drawings
 /// keep giving no picture; the text says what to do.
-pub(crate) fn run(model: &Path, settings: &LoadSettings, records: Option<&Path>) -> Result<()> {
+pub(crate) fn run(arguments: &Engine, settings: &LoadSettings, frames: impl Write) -> Result<()> {
     if let Err(error) = rustix::process::nice(NICENESS) {
         tracing::warn!(%error, "the engine keeps its priority");
     }
-    let mut server = EngineServer::new(io::stdout().lock());
-    let directory = Directory::look(model)?;
-    let total = directory.bytes();
-    let mut account = directory.begin();
-    let mut pipeline = load(model, total, settings, &mut account, &mut server)?;
+    let mut server = EngineServer::new(frames);
+    let mut startup = Startup::new(&mut server);
+    let (mut pipeline, account) =
+        startup.load(&arguments.paths(), settings, arguments.precision)?;
     let edge = pipeline.config().autoencoder.sample_size;
     let guided = pipeline.config().scheduler.shift > DISTILLED_SHIFT;
     // By what the files say, not by their directory: that is another one on each machine, and "model" on many.
@@ -64,54 +59,15 @@ pub(crate) fn run(model: &Path, settings: &LoadSettings, records: Option<&Path>)
         guided,
         files: Arc::new(files),
     };
-    if let Some(records) = records {
-        server.self_tested(self_test::check(&mut pipeline, &info.model, records)?);
+    if let Some(records) = &arguments.records {
+        let mut progress = |stage| startup.self_testing(stage);
+        let took = self_test::check(&mut pipeline, &info.model, records, &mut progress)?;
+        server.self_tested(took);
     }
     tracing::info!(model = info.model, class = info.class, "engine ready");
     let mut model = Adapted::new(pipeline, info.files.clone());
     server.serve(io::stdin(), &info, |order, tell| draw(&mut model, order, tell))?;
     Ok(())
-}
-
-fn load<W: Write>(
-    model: &Path,
-    total: u64,
-    settings: &LoadSettings,
-    account: &mut Account,
-    server: &mut EngineServer<W>,
-) -> Result<AnyPipeline> {
-    let (mut before, mut told) = (0, 0);
-    let mut component = LoadProgress::default();
-    let begun = Instant::now();
-    let mut logged = begun;
-    let mut progress = |now: LoadProgress| {
-        if now.component != component.component {
-            before += component.bytes;
-        }
-        component = now;
-        let bytes = (before + component.bytes).min(total);
-        // A peer that is gone shows at the next read of the pipe; loading need not look.
-        if bytes >= told + LOADING_BYTES && server.loading(bytes, total).is_ok() {
-            told = bytes;
-        }
-        if logged.elapsed() >= LOADING_PAUSE {
-            logged = Instant::now();
-            let mb_per_second = (bytes as f64 / 1e6 / begun.elapsed().as_secs_f64()) as u64;
-            tracing::info!(bytes, total, mb_per_second, "loading weights");
-        }
-    };
-    let mut see = |path: &Path, bytes: &[u8]| account.see(path, bytes);
-    let mut watch = Watch { progress: &mut progress, bytes: Some(&mut see) };
-    let pipeline = AnyPipeline::load_with(settings, model, &mut watch)
-        .with_context(|| format!("cannot load the model in {}", model.display()))?;
-    let (elapsed, bytes) = (begun.elapsed(), pipeline.files().iter().map(|f| f.bytes).sum::<u64>());
-    let mb_per_second = bytes as f64 / 1e6 / elapsed.as_secs_f64();
-    tracing::info!(bytes, elapsed_ms = elapsed.as_millis() as u64, mb_per_second, "weights loaded");
-    for file in pipeline.files() {
-        let sha256: String = file.sha256.iter().map(|byte| format!("{byte:02x}")).collect();
-        tracing::info!(file = %file.path.display(), bytes = file.bytes, sha256, "file of weights");
-    }
-    Ok(pipeline)
 }
 
 /// Draws every image of an order that is not finished, telling each step.

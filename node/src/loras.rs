@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail};
 use atelier_diffusion::AnyPipeline;
 use atelier_diffusion::lora::{Lora as Change, LoraError};
 use atelier_peer::engine_link::DrawFailure;
-use atelier_peer::model_files::ModelFiles;
+use atelier_peer::model_files::{FileStamp, ModelFile, ModelFiles, NOT_HASHED};
 use atelier_peer::parameters::Lora;
 
 /// Bytes of a LoRA's file; a longer one is refused. Reading one takes up to three times as much of the host's memory;
@@ -44,23 +44,28 @@ impl Adapted {
         let unfit = |error: LoraError| failure(asked, &error);
         let mut changes = Vec::new();
         for Lora { name, weight } in asked {
-            let read = self.read(name);
-            let bytes = read.map_err(|error| DrawFailure::Failed(format!("{error:#}")))?;
-            changes.push(Change::parse(&bytes, *weight as f32).map_err(unfit)?);
+            let read = self.read_lora(name);
+            let (bytes, config) =
+                read.map_err(|error| DrawFailure::Failed(format!("{error:#}")))?;
+            let change = Change::parse_with_config(&bytes, config.as_deref(), *weight as f32);
+            changes.push(change.map_err(unfit)?);
         }
         // Where it fails none is on.
         self.on.clear();
-        let unused = self.pipeline.adapt(&changes).map_err(unfit)?;
-        if let Some(first) = unused.first() {
-            tracing::warn!(unused = unused.len(), first, "parts of the LoRAs fit no layer");
-        }
+        self.pipeline.adapt(&changes).map_err(unfit)?;
         self.on = asked.to_vec();
         Ok(&self.pipeline)
     }
 
-    /// Reads a LoRA, which must be the one that the model's name covers: else peers would draw different pictures.
-    fn read(&self, name: &str) -> Result<Vec<u8>> {
+    /// Reads a LoRA's weights and its PEFT configuration.
+    fn read_lora(&self, name: &str) -> Result<(Vec<u8>, Option<Vec<u8>>)> {
         let file = self.files.lora(name)?;
+        let config = self.files.adapter_config(file).map(|config| self.read(config));
+        Ok((self.read(file)?, config.transpose()?))
+    }
+
+    /// Reads a file, which must be the one that the model's name covers: else peers would draw different pictures.
+    fn read(&self, file: &ModelFile) -> Result<Vec<u8>> {
         let path = self.files.directory.join(&file.path);
         let length = file.stamp.bytes;
         if length > FILE_BYTES_MAX {
@@ -69,7 +74,11 @@ impl Adapted {
         let mut bytes = Vec::new();
         let read = File::open(&path).and_then(|file| file.take(length + 1).read_to_end(&mut bytes));
         read.with_context(|| format!("cannot read {}", path.display()))?;
-        if *blake3::hash(&bytes).as_bytes() != file.digest {
+        let is_unchanged = match file.digest {
+            NOT_HASHED => FileStamp::of(&path.metadata()?).is_unmodified_since(file.stamp),
+            digest => *blake3::hash(&bytes).as_bytes() == digest,
+        };
+        if !is_unchanged {
             bail!(
                 "{} was changed since the model was loaded; put it back, or restart this peer",
                 path.display()

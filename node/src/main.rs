@@ -7,13 +7,19 @@
 mod cards;
 mod cli;
 mod devices;
+mod download;
 mod engine;
+mod frames;
+mod hub;
+mod locate;
 mod logging;
 mod loras;
 mod model;
+mod plan;
 mod recover;
 mod restore;
 mod self_test;
+mod startup;
 mod traces;
 
 use anyhow::{Context, Result};
@@ -42,6 +48,8 @@ fn main() -> ExitCode {
         Command::Start(arguments) => start(&arguments),
         Command::Recover(arguments) => recover::run(&arguments),
         Command::Restore(arguments) => restore::run(&arguments),
+        Command::Plan(arguments) => plan::run(&arguments),
+        Command::Download(arguments) => download::run(&arguments.id),
         Command::Engine(arguments) => serve_engine(&arguments),
     };
     ended.unwrap_or_else(|error| {
@@ -113,11 +121,12 @@ fn misconfigured(faults: &Faults) -> ExitCode {
 }
 
 fn serve_engine(arguments: &Engine) -> Result<ExitCode> {
+    let frames = frames::take_stdout().context("cannot redirect standard output")?;
     // The peer puts these lines into its own log, with its own times.
     let log = tracing_subscriber::fmt().with_env_filter(logging::filter(&arguments.log)?);
     log.with_writer(stderr).without_time().with_ansi(false).init();
     let (backend, text_encoder) = (arguments.backend, arguments.text_encoder);
     let settings = LoadSettings { backend, text_encoder, ..LoadSettings::default() };
-    engine::run(&arguments.model, &settings, arguments.records.as_deref())?;
+    engine::run(arguments, &settings, frames)?;
     Ok(ExitCode::SUCCESS)
 }

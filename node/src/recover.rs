@@ -152,7 +152,7 @@ fn how_to_start(config: &Config, seen: &Recovered, was_told_its_id: bool) -> Str
     if config.cluster_token.is_empty() {
         command += " --token TOKEN";
     }
-    if config.engine.enabled && config.engine.model == Config::default().engine.model {
+    if config.engine.enabled && !config.engine.names_a_model() {
         command += " --model DIR";
     }
     if config.advertised() != seen.address {

@@ -21,13 +21,20 @@ const SIDE: u32 = 32;
 const RECORDS_MAX: usize = 32;
 
 /// Draws the picture and compares it with the record of its first start, which is made where there is none.
-/// Returns how long step and decoding took the second time, when no kernel is compiled any more.
+/// Returns how long step and decoding took the second time, when no kernel is compiled any more. `progress` is
+/// called before each stage, since a stage of the full model can take a minute on a CPU.
 ///
 /// # Errors
 /// It cannot be drawn, it is not twice the same, or this very program has drawn another one here.
-pub(crate) fn check(pipeline: &mut AnyPipeline, model: &str, records: &Path) -> Result<Duration> {
+pub(crate) fn check(
+    pipeline: &mut AnyPipeline,
+    model: &str,
+    records: &Path,
+    progress: &mut dyn FnMut(&'static str),
+) -> Result<Duration> {
     let begun = Instant::now();
-    let (digest, took) = twice(|| draw(pipeline).context("cannot draw the self-test picture"))?;
+    let (digest, took) =
+        twice(|| draw(pipeline, progress).context("cannot draw the self-test picture"))?;
     let elapsed_ms = begun.elapsed().as_millis() as u64;
     tracing::info!(digest, elapsed_ms, "self-test picture drawn");
     let drawn =
@@ -54,14 +61,20 @@ fn twice(mut draw: impl FnMut() -> Result<(String, Duration)>) -> Result<(String
     Ok((second, took))
 }
 
-fn draw(pipeline: &mut AnyPipeline) -> Result<(String, Duration)> {
+fn draw(
+    pipeline: &mut AnyPipeline,
+    progress: &mut dyn FnMut(&'static str),
+) -> Result<(String, Duration)> {
     // Forgets the prompt, so that the text encoder runs each time.
     pipeline.adapt(&[])?;
     let request = Request { steps: 1, ..Request::new("a cat", SIDE, SIDE) };
+    progress("encode");
     let mut run = pipeline.begin(&request)?;
+    progress("denoise");
     // Without the text encoder: on the host it tells nothing of a card.
     let begun = Instant::now();
     while run.step()?.is_some() {}
+    progress("decode");
     Ok((blake3::hash(&run.decode()?.rgb).to_hex().to_string(), begun.elapsed()))
 }
 

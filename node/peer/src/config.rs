@@ -6,9 +6,11 @@
 
 mod devices;
 mod fields;
+mod hub_id;
 mod sources;
 
 pub use devices::{Devices, ENGINES_MAX};
+pub use hub_id::HubId;
 pub use sources::{Fault, Faults, Setting, Sources};
 
 pub(crate) use fields::address_of;
@@ -17,7 +19,7 @@ use fields::FIELDS;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Where engines keep compiled kernels, within [`Config::data`]. It holds no state, and may be removed.
 pub const CACHE_FOLDER: &str = "cache";
@@ -170,8 +172,18 @@ pub struct Jobs {
 pub struct EngineSettings {
     /// Whether this peer draws at all.
     pub enabled: bool,
-    /// Directory of the model, diffusers layout.
+    /// The model: a directory, a file or a [`HubId`]. May be empty if its components are named.
     pub model: PathBuf,
+    /// Overrides the model's transformer, unless empty.
+    pub transformer: PathBuf,
+    /// Overrides the model's text encoder, unless empty.
+    pub text_encoder_file: PathBuf,
+    /// Overrides the model's VAE, unless empty.
+    pub vae: PathBuf,
+    /// Overrides the model's tokenizer, unless empty.
+    pub tokenizer: PathBuf,
+    /// How weights are stored in memory.
+    pub precision: Precision,
     /// Which backend draws.
     pub backend: Backend,
     /// What it draws on; each device has an engine.
@@ -186,6 +198,39 @@ pub struct EngineSettings {
     pub silence_steps: u32,
     /// Starts in a row that may fail before the peer reports itself unfit.
     pub start_retries: u32,
+}
+
+impl EngineSettings {
+    /// Returns whether a model is named, as a whole or by its three components.
+    #[must_use]
+    pub fn names_a_model(&self) -> bool {
+        let is_set = |path: &PathBuf| !path.as_os_str().is_empty();
+        is_set(&self.model)
+            || [&self.transformer, &self.text_encoder_file, &self.vae].into_iter().all(is_set)
+    }
+
+    /// Returns the first configured model path that neither exists nor is a hub id.
+    #[must_use]
+    pub fn missing_path(&self) -> Option<&Path> {
+        [&self.model, &self.transformer, &self.text_encoder_file, &self.vae, &self.tokenizer]
+            .into_iter()
+            .map(PathBuf::as_path)
+            .filter(|path| !path.as_os_str().is_empty())
+            .find(|path| !path.exists() && HubId::of_path(path).is_none())
+    }
+}
+
+/// How weights are stored in memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Precision {
+    /// Chosen by the model's size, its files and the available memory.
+    Auto,
+    /// 32-bit floats.
+    F32,
+    /// 16-bit floats.
+    Bf16,
+    /// 8-bit integers in blocks of 32 with a scale.
+    Q8_0,
 }
 
 /// Which backend draws.
@@ -274,6 +319,11 @@ impl Default for Config {
             engine: EngineSettings {
                 enabled: true,
                 model: PathBuf::new(),
+                transformer: PathBuf::new(),
+                text_encoder_file: PathBuf::new(),
+                vae: PathBuf::new(),
+                tokenizer: PathBuf::new(),
+                precision: Precision::Auto,
                 backend: Backend::Auto,
                 devices: Devices::Auto,
                 text_encoder: TextEncoder::Auto,
@@ -404,9 +454,9 @@ impl Config {
             let expected = "false where witness is true: a witness never draws";
             fault("engine.enabled", expected, "true".to_owned());
         }
-        if self.engine.enabled && self.engine.model.as_os_str().is_empty() {
-            let expected =
-                "a model directory, or engine.enabled = false for a peer that only votes";
+        if self.engine.enabled && !self.engine.names_a_model() {
+            let expected = "a directory, file or hub id (or all of engine.transformer, engine.text_encoder_file \
+                            and engine.vae; or engine.enabled = false for a node that only votes)";
             fault("engine.model", expected, "nothing".to_owned());
         }
         let (backend, devices) = (self.engine.backend, &self.engine.devices);

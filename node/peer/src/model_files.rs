@@ -4,34 +4,51 @@
 //! LoRAs ([`loras`]). It must not know what is in the files.
 
 pub(crate) mod check;
+mod listing;
 pub mod loras;
+
+pub use listing::Listing;
 
 use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Files of a model's directory. Filled by whoever names the directory; with more it is refused: a
-/// model has some dozens, so that is another directory.
-pub const FILES_MAX: usize = 4096;
+/// Files in a model's directory, without `loras/`. A model has a few dozen; in a directory with
+/// more, only the files in use are tracked.
+pub const DIRECTORY_FILES_MAX: usize = 4096;
+/// Weights and configurations in `loras/`. Further ones are ignored, with a warning.
+pub const LORA_FILES_MAX: usize = 10_000;
+/// Files that an engine reports.
+pub const FILES_MAX: usize = DIRECTORY_FILES_MAX + LORA_FILES_MAX;
+/// The digest of a LoRA in a library that is too large to hash at start.
+pub const NOT_HASHED: [u8; 32] = [0; 32];
 
 /// The directory of a model as it was loaded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ModelFiles {
     /// Where it lies.
     pub directory: PathBuf,
-    /// Everything in it that is not hidden.
+    /// Either everything in it that is not hidden, or the files in use by their absolute paths;
+    /// and the LoRAs.
     pub files: Vec<ModelFile>,
+}
+
+impl ModelFiles {
+    /// Whether every file of the directory counts, and not only those in use.
+    fn covers_directory(&self) -> bool {
+        self.files.iter().all(|file| file.path.is_relative())
+    }
 }
 
 /// One file of a model as it was loaded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ModelFile {
-    /// Within the directory.
+    /// Within the directory, or absolute.
     pub path: PathBuf,
     /// How the file system described it.
     pub stamp: FileStamp,
-    /// BLAKE3 of its content.
+    /// BLAKE3 of its content, or [`NOT_HASHED`].
     pub digest: [u8; 32],
 }
 
@@ -50,6 +67,13 @@ pub struct FileStamp {
 }
 
 impl FileStamp {
+    /// Returns whether size and modification time are equal. Unlike `==`, this ignores a change of
+    /// permissions or links.
+    #[must_use]
+    pub fn is_unmodified_since(self, earlier: FileStamp) -> bool {
+        (self.bytes, self.modified_ns) == (earlier.bytes, earlier.modified_ns)
+    }
+
     /// Reads the stamp off what the file system tells.
     #[must_use]
     pub fn of(metadata: &Metadata) -> FileStamp {
@@ -66,40 +90,20 @@ impl FileStamp {
     }
 }
 
-/// Every file below a directory with its stamp, in the order of their paths. Blocks.
-///
-/// What is hidden is passed over: a download leaves `.cache` or `.git`, which differ from machine to machine.
+/// Lists [`Listing::of_model`] and [`Listing::of_loras`] together, sorted by path. Blocks.
 ///
 /// # Errors
-/// A folder or file that cannot be looked at, by name; and more files than [`FILES_MAX`].
+/// The directory cannot be read, or has more files than [`DIRECTORY_FILES_MAX`].
 pub fn files_below(directory: &Path) -> io::Result<Vec<(PathBuf, FileStamp)>> {
-    let mut found = Vec::new();
-    let mut open = vec![directory.to_owned()];
-    while let Some(folder) = open.pop() {
-        for entry in fs::read_dir(&folder).map_err(|error| named(&folder, &error))? {
-            let entry = entry?;
-            if entry.file_name().as_encoded_bytes().starts_with(b".") {
-                continue;
-            }
-            let path = entry.path();
-            let metadata = fs::metadata(&path).map_err(|error| named(&path, &error))?;
-            if metadata.is_dir() {
-                open.push(path);
-            } else {
-                let within = path.strip_prefix(directory).expect("it was found below");
-                found.push((within.to_owned(), FileStamp::of(&metadata)));
-            }
-            if found.len() + open.len() > FILES_MAX {
-                let text = format!(
-                    "{} holds more than {FILES_MAX} files; name the directory of one model",
-                    directory.display()
-                );
-                return Err(io::Error::other(text));
-            }
-        }
+    fs::read_dir(directory).map_err(|error| named(directory, &error))?;
+    let Listing { mut files, is_truncated, .. } = Listing::of_model(directory);
+    if is_truncated {
+        let text = format!("{} holds more than {DIRECTORY_FILES_MAX} files", directory.display());
+        return Err(io::Error::other(text));
     }
-    found.sort();
-    Ok(found)
+    files.extend(Listing::of_loras(directory).files);
+    files.sort();
+    Ok(files)
 }
 
 fn named(path: &Path, error: &io::Error) -> io::Error {

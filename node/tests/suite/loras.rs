@@ -45,6 +45,9 @@ fn model() -> (TempDir, PathBuf) {
     }
     fs::write(model.join("loras/ink.safetensors"), lora("layers", 0.1)).unwrap();
     fs::write(model.join("loras/other.safetensors"), lora("blocks", 0.1)).unwrap();
+    fs::create_dir(model.join("loras/styles")).unwrap();
+    fs::write(model.join("loras/styles/Wash.SFT"), lora("layers", 0.1)).unwrap();
+    symlink("nowhere", model.join("loras/dead.safetensors")).unwrap();
     (folder, model)
 }
 
@@ -70,6 +73,7 @@ async fn a_lora_changes_the_pictures_of_its_own_job_whoever_draws_them() {
     let plain = draw(&client, cat(&[], STEPS)).await;
     let inked = draw(&client, cat(&[("ink", 0.8)], STEPS)).await;
     assert_ne!(inked, plain);
+    assert!(draw(&client, cat(&[("wash", 0.8)], STEPS)).await == inked, "a copy in a subfolder");
     // Side by side, so that each peer draws of both.
     let again = futures_util::future::join_all((0..12).map(|number| {
         let loras: &[(&str, f64)] = if number % 2 == 0 { &[("ink", 0.8)] } else { &[] };

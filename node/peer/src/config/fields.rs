@@ -3,7 +3,7 @@
 //! One definition serves the file, the environment, the flags, the printed default file and the
 //! faults. Order is the order of the printed file: keys without a table first.
 
-use super::{Backend, Config, Devices, LogFormat, Member, TextEncoder};
+use super::{Backend, Config, Devices, LogFormat, Member, Precision, TextEncoder};
 use atelier_state::limits;
 use std::net::SocketAddr;
 
@@ -347,12 +347,54 @@ pub(super) const FIELDS: &[Field] = &[
     ),
     text!(
         "engine.model",
-        "a path of a directory",
+        "a directory, a file or a hub id",
         path,
         path_text,
         engine.model,
-        "Model directory in the diffusers layout. Required where engine.enabled is true; the\n\
-         same bytes on every peer."
+        "A diffusers or ComfyUI directory, a single file, or a Hugging Face id such as\n\
+         Tongyi-MAI/Z-Image-Turbo[@revision]; the same on every node. Required where engine.enabled\n\
+         is true, unless the next three keys are set."
+    ),
+    text!(
+        "engine.transformer",
+        "a file, a directory, a hub id, or nothing",
+        path,
+        path_text,
+        engine.transformer,
+        "The transformer's weights (safetensors or GGUF). Overrides those of engine.model."
+    ),
+    text!(
+        "engine.text_encoder_file",
+        "a file, a directory, a hub id, or nothing",
+        path,
+        path_text,
+        engine.text_encoder_file,
+        "The text encoder's weights (safetensors or GGUF). Overrides those of engine.model."
+    ),
+    text!(
+        "engine.vae",
+        "a file, a directory, a hub id, or nothing",
+        path,
+        path_text,
+        engine.vae,
+        "The VAE's weights. Overrides those of engine.model."
+    ),
+    text!(
+        "engine.tokenizer",
+        "a file, a directory, a hub id, or nothing",
+        path,
+        path_text,
+        engine.tokenizer,
+        "A tokenizer.json. Empty: the model's own, else the one of Tongyi-MAI/Z-Image-Turbo from the hub."
+    ),
+    text!(
+        "engine.precision",
+        "auto, f32, bf16 or q8_0",
+        Precision::parse,
+        |precision: &Precision| precision.as_str().to_owned(),
+        engine.precision,
+        "How weights are stored in memory. auto uses f32 for small models, else the files' own type\n\
+         (bf16 for f32 files) if it fits, else q8_0. Each precision gives slightly different images."
     ),
     text!(
         "engine.backend",
@@ -483,6 +525,23 @@ impl Backend {
             Self::Auto => "auto",
             Self::Cpu => "cpu",
             Self::Cuda => "cuda",
+        }
+    }
+}
+
+impl Precision {
+    fn parse(text: &str) -> Option<Self> {
+        [Self::Auto, Self::F32, Self::Bf16, Self::Q8_0].into_iter().find(|it| it.as_str() == text)
+    }
+
+    /// The word that configuration and command line use.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Auto => "auto",
+            Self::F32 => "f32",
+            Self::Bf16 => "bf16",
+            Self::Q8_0 => "q8_0",
         }
     }
 }

@@ -28,17 +28,33 @@ fn check(file: &str, environment: &[(&str, &str)], flags: &[(&str, &str)], expec
     assert_eq!(told, expect);
 }
 
+const NO_MODEL: &str = "engine.model: expected a directory, file or hub id (or all of engine.transformer, \
+                        engine.text_encoder_file and engine.vae; or engine.enabled = false for a node that \
+                        only votes), got nothing";
+
+#[test]
+fn three_component_files_replace_the_model() {
+    let files =
+        [("engine.transformer", "t"), ("engine.text_encoder_file", "e"), ("engine.vae", "v")];
+    check("node = 1", &[], &files[..2], &[NO_MODEL]);
+    let precision = [("ATELIER_ENGINE_PRECISION", "q8_0")];
+    let engine = Config::load(&sources("node = 1", &precision, &files)).expect("valid").engine;
+    assert_eq!(engine.precision, Precision::Q8_0);
+    assert_eq!(engine.missing_path(), Some(Path::new("t")));
+    let of_hub = EngineSettings { model: "owner/name".into(), ..Config::default().engine };
+    assert_eq!(of_hub.missing_path(), None);
+    let fault = "engine.precision: expected auto, f32, bf16 or q8_0, got `f16` (from \
+                 ATELIER_ENGINE_PRECISION)";
+    check("node = 1", &[("ATELIER_ENGINE_PRECISION", "f16")], &files, &[fault]);
+}
+
 #[test]
 fn an_empty_file_lacks_only_what_is_never_guessed() {
     check(
         "",
         &[],
         &[],
-        &[
-            "node: expected an id from 1 to 18446744073709551615, got nothing",
-            "engine.model: expected a model directory, or engine.enabled = false for a peer that only \
-         votes, got nothing",
-        ],
+        &["node: expected an id from 1 to 18446744073709551615, got nothing", NO_MODEL],
     );
 }
 
@@ -269,8 +285,7 @@ fn all_faults_of_all_sources_are_told_at_once() {
             "raft.entries_kept: expected a whole number from 0 to 10000000 entries, got `-1` (from \
          --set raft.entries_kept)",
             "node: expected an id from 1 to 18446744073709551615, got nothing",
-            "engine.model: expected a model directory, or engine.enabled = false for a peer that only \
-         votes, got nothing",
+            NO_MODEL,
         ],
     );
 }

@@ -3,7 +3,7 @@
 use super::convert::Stamp;
 use super::error::{bytes_full, unavailable};
 use super::{Gateway, deadline_of};
-use crate::model_files::loras::UnknownLora;
+use crate::model_files::loras;
 use crate::parameters::LORAS_LEVEL;
 use atelier_proto::client::v1 as wire;
 use atelier_state::{Command, Reply, State, Submit};
@@ -66,13 +66,9 @@ impl Gateway {
         }
         level_needed(&self.view().state, LORAS_LEVEL, "a LoRA")?;
         let drawer = self.drawer().await;
-        let is_unknown = |lora: &&wire::Lora| !drawer.loras.contains(&lora.name);
-        match asked.iter().find(is_unknown) {
+        match asked.iter().find_map(|lora| loras::resolve(&lora.name, &drawer.loras).err()) {
             // Whoever tells of a model tells the steps that it takes.
-            Some(lora) if drawer.steps > 0 => {
-                let unknown = UnknownLora::of(&lora.name, drawer.loras);
-                Err(Status::invalid_argument(unknown.to_string()))
-            }
+            Some(unknown) if drawer.steps > 0 => Err(Status::invalid_argument(unknown.to_string())),
             _ => Ok(()),
         }
     }

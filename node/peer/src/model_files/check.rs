@@ -8,7 +8,7 @@
 //! Owns the thread that reads, and what it found. It must not hold up whoever asks: the answer comes
 //! at once, and what it does not know yet, a later one does.
 
-use super::{FILES_MAX, FileStamp, ModelFile, ModelFiles, files_below};
+use super::{FILES_MAX, FileStamp, Listing, ModelFile, ModelFiles, NOT_HASHED, files_below};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -56,7 +56,7 @@ impl ModelCheck {
     /// # Errors
     /// The directory cannot be listed.
     pub(crate) fn look(&self, loaded: &ModelFiles) -> io::Result<Look> {
-        let there: BTreeMap<_, _> = files_below(&loaded.directory)?.into_iter().collect();
+        let there: BTreeMap<_, _> = list(loaded)?.into_iter().collect();
         let (mut differing, mut unknown) = (Vec::new(), Vec::new());
         for file in &loaded.files {
             let path = loaded.directory.join(&file.path);
@@ -64,6 +64,9 @@ impl ModelCheck {
                 None => Some(Difference::Missing),
                 Some(stamp) if *stamp == file.stamp => None,
                 Some(stamp) if stamp.bytes != file.stamp.bytes => Some(Difference::Changed),
+                Some(stamp) if file.digest == NOT_HASHED => {
+                    (!stamp.is_unmodified_since(file.stamp)).then_some(Difference::Changed)
+                }
                 Some(stamp) => match self.reader.known(&path, *stamp) {
                     Some(digest) => compare(file, digest),
                     None => {
@@ -75,7 +78,9 @@ impl ModelCheck {
             differing.extend(difference.map(|difference| (file.path.clone(), difference)));
         }
         let known: BTreeSet<_> = loaded.files.iter().map(|file| &file.path).collect();
-        let added = there.into_keys().filter(|path| !known.contains(path));
+        // The engine skips unreadable files, so they are not additions.
+        let is_readable = |path: &PathBuf| File::open(loaded.directory.join(path)).is_ok();
+        let added = there.into_keys().filter(|path| !known.contains(path) && is_readable(path));
         differing.extend(added.map(|path| (path, Difference::Added)));
         let reading = self.read(unknown);
         Ok(match reading {
@@ -113,6 +118,17 @@ impl Drop for ModelCheck {
         // Not joined: the thread holds nothing but this, and ends after the piece that it reads.
         self.reader.unwanted.store(true, Ordering::Relaxed);
     }
+}
+
+/// Lists what an engine would track now. A directory that is shared with other models is not listed.
+fn list(loaded: &ModelFiles) -> io::Result<Vec<(PathBuf, FileStamp)>> {
+    if loaded.covers_directory() {
+        return files_below(&loaded.directory);
+    }
+    let in_use = loaded.files.iter().filter(|file| file.path.is_absolute()).filter_map(|file| {
+        Some((file.path.clone(), FileStamp::of(&fs::metadata(&file.path).ok()?)))
+    });
+    Ok(in_use.chain(Listing::of_loras(&loaded.directory).files).collect())
 }
 
 fn compare(loaded: &ModelFile, found: Option<[u8; 32]>) -> Option<Difference> {
@@ -232,6 +248,32 @@ mod tests {
         assert_eq!(check.look(&loaded).expect("a list"), changed, "known by now");
         fs::write(&weights, b"longer weights").expect("a file");
         assert_eq!(check.look(&loaded).expect("a list"), changed, "its length says so");
+    }
+
+    #[tokio::test]
+    async fn in_a_shared_directory_only_files_in_use_and_loras_are_compared() {
+        let (folder, mut loaded) = model();
+        let weights = folder.path().join("vae/weights");
+        loaded.files = vec![ModelFile { path: weights.clone(), ..loaded.files[1].clone() }];
+        let check = ModelCheck::default();
+        assert_eq!(found(&check, &loaded).await, Look::Same, "`index` belongs to another model");
+
+        let lora = folder.path().join("loras/ink.sft");
+        fs::create_dir(folder.path().join("loras")).expect("a folder");
+        fs::write(&lora, b"ink").expect("a file");
+        assert_eq!(found(&check, &loaded).await, differs("loras/ink.sft", Difference::Added));
+        let stamp = FileStamp::of(&fs::metadata(&lora).expect("a file"));
+        let stamp = FileStamp { changed_ns: 0, ..stamp };
+        loaded.files.push(ModelFile { path: "loras/ink.sft".into(), stamp, digest: NOT_HASHED });
+        assert_eq!(found(&check, &loaded).await, Look::Same);
+        loaded.files[1].stamp.modified_ns -= 1;
+        assert_eq!(found(&check, &loaded).await, differs("loras/ink.sft", Difference::Changed));
+
+        loaded.files.pop();
+        fs::remove_file(&lora).expect("a file");
+        fs::write(&weights, b"longer weights").expect("a file");
+        let changed = Look::Differs(vec![(weights, Difference::Changed)]);
+        assert_eq!(found(&check, &loaded).await, changed);
     }
 
     #[tokio::test]

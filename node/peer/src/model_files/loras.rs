@@ -3,55 +3,117 @@
 //! Since they lie there, the model's name covers them, and every peer with a model of that name has them.
 
 use super::{ModelFile, ModelFiles};
+use std::collections::BTreeMap;
 use std::path::Path;
 
-/// Where they lie in a model's directory, each as `NAME.safetensors`.
-const FOLDER: &str = "loras";
+/// The folder of a model's directory that holds them, in any depth.
+pub(super) const FOLDER: &str = "loras";
 const EXTENSION: &str = "safetensors";
+const EXTENSIONS: [&str; 2] = [EXTENSION, "sft"];
+/// PEFT saves every LoRA under these names, so its folder names it.
+const PEFT_STEM: &str = "adapter_model";
+const PEFT_CONFIG: &str = "adapter_config.json";
 /// Names that a refusal tells; of more it tells how many.
 const TOLD_MAX: usize = 16;
 
-/// A name that no LoRA of the model has.
+/// A name that matches no LoRA of the model, or several.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no LoRA is called {name:?}; this model has {there}")]
-pub struct UnknownLora {
-    name: String,
-    there: String,
+#[error(transparent)]
+pub struct UnknownLora(Mismatch);
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+enum Mismatch {
+    #[error("no LoRA is called {name:?}; this model has {there}")]
+    Missing { name: String, there: String },
+    #[error("the LoRA name {name:?} is ambiguous; use one of {candidates}")]
+    Ambiguous { name: String, candidates: String },
 }
 
 impl ModelFiles {
-    /// The LoRAs by name, in order.
+    /// The LoRAs by name, in order. A name is the path below `loras/` without its extension; if two
+    /// files would share it, only `NAME.safetensors` gets it and the other keeps its whole path.
     pub fn loras(&self) -> impl Iterator<Item = (&str, &ModelFile)> {
-        self.files.iter().filter_map(|file| {
-            let ours = file.path.parent() == Some(Path::new(FOLDER))
-                && file.path.extension().is_some_and(|extension| extension == EXTENSION);
-            Some((file.path.file_stem()?.to_str()?, file)).filter(|_| ours)
+        let named = || self.files.iter().filter_map(|file| Some((names(&file.path)?, file)));
+        let mut counts = BTreeMap::<&str, usize>::new();
+        for ((name, _), _) in named() {
+            *counts.entry(name).or_default() += 1;
+        }
+        named().map(move |((name, path), file)| {
+            let is_plain = path.rsplit_once('.') == Some((name, EXTENSION));
+            (if is_plain || counts[name] == 1 { name } else { path }, file)
         })
     }
 
-    /// Finds a LoRA by its name.
+    /// Finds a LoRA by its name, or by the last components of its name, in any letter case.
     ///
     /// # Errors
-    /// Names those that there are.
+    /// No LoRA matches, or several do; the message lists the candidates.
     pub fn lora(&self, name: &str) -> Result<&ModelFile, UnknownLora> {
-        let found = self.loras().find(|(known, _)| *known == name);
-        let names = || self.loras().map(|(known, _)| known.to_owned()).collect();
-        found.map(|(_, file)| file).ok_or_else(|| UnknownLora::of(name, names()))
+        let (known, files): (Vec<_>, Vec<_>) = self.loras().unzip();
+        Ok(files[resolve(name, &known)?])
+    }
+
+    /// Returns the PEFT configuration that belongs to a LoRA, if it has one.
+    #[must_use]
+    pub fn adapter_config(&self, lora: &ModelFile) -> Option<&ModelFile> {
+        let is_peft = lora.path.file_stem()?.eq_ignore_ascii_case(PEFT_STEM);
+        let path = is_peft.then(|| lora.path.with_file_name(PEFT_CONFIG))?;
+        self.files.iter().find(|file| file.path == path)
     }
 }
 
-impl UnknownLora {
-    /// Makes the refusal of a name that is not among these.
-    pub(crate) fn of(name: &str, mut names: Vec<String>) -> UnknownLora {
-        if names.len() > TOLD_MAX {
-            let more = names.split_off(TOLD_MAX).len();
-            names.push(format!("{more} more"));
+/// Returns the index of the name in `known` that `name` means. A whole name outranks the end of
+/// one, and equal letter case outranks another.
+pub(crate) fn resolve(name: &str, known: &[impl AsRef<str>]) -> Result<usize, UnknownLora> {
+    let (lower, end) = (name.to_lowercase(), format!("/{name}"));
+    let lower_end = end.to_lowercase();
+    let rules: [&dyn Fn(&str) -> bool; 4] = [
+        &|known| known == name,
+        &|known| known.to_lowercase() == lower,
+        &|known| known.ends_with(&end),
+        &|known| known.to_lowercase().ends_with(&lower_end),
+    ];
+    let known: Vec<&str> = known.iter().map(AsRef::as_ref).collect();
+    for rule in rules {
+        let found: Vec<usize> = (0..known.len()).filter(|at| rule(known[*at])).collect();
+        match found[..] {
+            [] => {}
+            [only] => return Ok(only),
+            _ => {
+                let candidates = listed(&found.iter().map(|at| known[*at]).collect::<Vec<_>>());
+                return Err(UnknownLora(Mismatch::Ambiguous { name: name.to_owned(), candidates }));
+            }
         }
-        let there = match names.is_empty() {
-            true => format!("none; they lie in its directory as {FOLDER}/NAME.{EXTENSION}"),
-            false => names.join(", "),
-        };
-        UnknownLora { name: name.to_owned(), there }
+    }
+    let there = match known.is_empty() {
+        true => format!(
+            "none; put it in the model's directory as {FOLDER}/NAME.{EXTENSION} and restart"
+        ),
+        false => listed(&known),
+    };
+    Err(UnknownLora(Mismatch::Missing { name: name.to_owned(), there }))
+}
+
+/// Whether a file below `loras/` is used, unlike a preview or a note.
+pub(super) fn is_library_file(path: &Path) -> bool {
+    names(path).is_some() || path.ends_with(PEFT_CONFIG)
+}
+
+/// Returns a LoRA's name and its path below `loras/`; `None` for any other file.
+fn names(path: &Path) -> Option<(&str, &str)> {
+    let path = path.strip_prefix(FOLDER).ok()?.to_str()?;
+    let (stem, extension) = path.rsplit_once('.')?;
+    let peft = stem.rsplit_once('/').filter(|(_, file)| file.eq_ignore_ascii_case(PEFT_STEM));
+    let is_weights = EXTENSIONS.iter().any(|known| extension.eq_ignore_ascii_case(known));
+    is_weights.then_some((peft.map_or(stem, |(folder, _)| folder), path))
+}
+
+fn listed(names: &[&str]) -> String {
+    match names.split_at_checked(TOLD_MAX) {
+        Some((first, rest)) if !rest.is_empty() => {
+            format!("{}, {} more", first.join(", "), rest.len())
+        }
+        _ => names.join(", "),
     }
 }
 
@@ -69,22 +131,49 @@ mod tests {
 
     #[test]
     fn only_files_of_their_folder_are_loras() {
-        let loras =
-            ["loras/ink.safetensors", "loras/old/oil.safetensors", "loras/pixel.safetensors"];
+        let loras = ["loras/ink.safetensors", "loras/old/oil.SFT"];
         let others = ["loras/read.me", "vae/ink2.safetensors"];
         let model = model(&[&loras[..], &others].concat());
-        assert_eq!(model.loras().map(|(name, _)| name).collect::<Vec<_>>(), ["ink", "pixel"]);
-        assert_eq!(model.lora("pixel").map(|file| &*file.path), Ok(Path::new(loras[2])));
-        for name in ["oil", "old/oil", "../vae/ink2", "Ink", ""] {
+        assert_eq!(model.loras().map(|(name, _)| name).collect::<Vec<_>>(), ["ink", "old/oil"]);
+        for name in ["il", "old", "../vae/ink2", "ink2", ""] {
             let error = model.lora(name).expect_err(name).to_string();
-            assert_eq!(error, format!("no LoRA is called {name:?}; this model has ink, pixel"));
+            assert_eq!(error, format!("no LoRA is called {name:?}; this model has ink, old/oil"));
         }
+    }
+
+    #[test]
+    fn a_name_finds_its_closest_match_or_is_ambiguous() {
+        let model = model(&[
+            "loras/a/ink.safetensors",
+            "loras/a/oil.safetensors",
+            "loras/b/Pixel.v2.SafeTensors",
+            "loras/b/oil.sft",
+            "loras/ink.safetensors",
+            "loras/ink.sft",
+            "loras/peft/adapter_config.json",
+            "loras/peft/adapter_model.safetensors",
+            "loras/peft/other.safetensors",
+        ]);
+        let check = |name: &str, path: &str| {
+            assert_eq!(model.lora(name).expect(name).path, Path::new(FOLDER).join(path));
+        };
+        check("ink", "ink.safetensors");
+        check("INK", "ink.safetensors");
+        check("ink.sft", "ink.sft");
+        check("a/ink", "a/ink.safetensors");
+        check("B/oil", "b/oil.sft");
+        check("pixel.v2", "b/Pixel.v2.SafeTensors");
+        check("peft", "peft/adapter_model.safetensors");
+        let error = model.lora("oil").expect_err("two match").to_string();
+        assert_eq!(error, "the LoRA name \"oil\" is ambiguous; use one of a/oil, b/oil");
+        let config = |name: &str| model.adapter_config(model.lora(name).expect(name));
+        assert_eq!((config("peft"), config("other")), (Some(&model.files[6]), None));
     }
 
     #[test]
     fn a_refusal_tells_where_they_lie_and_stays_short() {
         let error = model(&["index"]).lora("ink").expect_err("there is none").to_string();
-        assert!(error.ends_with("has none; they lie in its directory as loras/NAME.safetensors"));
+        assert!(error.ends_with("directory as loras/NAME.safetensors and restart"));
         let many: Vec<_> = (0..100).map(|at| format!("loras/{at:02}.safetensors")).collect();
         let many = model(&many.iter().map(String::as_str).collect::<Vec<_>>());
         let error = many.lora("ink").expect_err("there is none").to_string();

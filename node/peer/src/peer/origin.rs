@@ -102,7 +102,7 @@ pub enum OriginError {
     },
     /// It would join without being able to draw. One that is a member starts without its model: its vote is needed.
     #[error(
-        "engine.model: expected the directory of a model, got {}, which is none; correct it, or join without an engine: \
+        "the model path {} does not exist and is not a hub id; correct it, or join without an engine: \
          engine.enabled = false", path.display()
     )]
     NoModel {
@@ -333,11 +333,10 @@ pub(super) async fn greet(
 
 /// Refuses to become a member whose engine cannot start.
 fn check_model(config: &Config) -> Result<(), OriginError> {
-    let path = &config.engine.model;
-    if config.engine.enabled && !path.is_dir() {
-        return Err(OriginError::NoModel { path: path.clone() });
+    match config.engine.missing_path().filter(|_| config.engine.enabled) {
+        Some(path) => Err(OriginError::NoModel { path: path.to_owned() }),
+        None => Ok(()),
     }
-    Ok(())
 }
 
 /// Refuses to join another cluster than the one that was named. One that does not say who it is is asked by [`join`].

@@ -82,6 +82,7 @@ export const refusals: [english: string, chinese: string][] = [
   ["guidance, or a picture to begin from,", "引导或起点图片"],
   ["a LoRA", "使用 LoRA "],
   ["no LoRA is called {name:?}; this model has {there}", "没有名为 $1 的 LoRA；此模型有：$2"],
+  ["the LoRA name {name:?} is ambiguous; use one of {candidates}", "LoRA 名称 $1 有歧义；请使用以下之一：$2"],
 
   // At the door of a peer.
   ["{open} calls are open at this peer, its bound; try another, or later", "此节点已有 $1 个未结束的请求，达到上限；请换一个节点，或稍后重试"],

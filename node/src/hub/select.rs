@@ -1,0 +1,240 @@
+//! Chooses the files of a repository that the engine needs, by their names.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use atelier_peer::config::HubId;
+
+/// Marks a repository in the diffusers layout.
+const MODEL_INDEX: &str = "model_index.json";
+const COMPONENTS: [&str; 5] = ["scheduler", "tokenizer", "text_encoder", "transformer", "vae"];
+const TOKENIZER: &str = "tokenizer.json";
+const WEIGHT_EXTENSIONS: [&str; 3] = ["safetensors", "sft", "gguf"];
+/// Alternatives that an error lists.
+const LISTED_MAX: usize = 12;
+
+/// What is needed from a repository.
+pub(crate) enum Part {
+    /// The model, without the weights of overridden components.
+    Model { except: Vec<&'static str> },
+    /// One component, named as its folder in the diffusers layout.
+    Component(&'static str),
+}
+
+/// The needed files of a repository.
+pub(super) struct Selection<'a> {
+    pub(super) files: Vec<&'a str>,
+    /// The file or folder to load; empty for the whole snapshot.
+    entry: &'a str,
+}
+
+/// Selects from the paths in a repository.
+///
+/// # Errors
+/// The repository lacks the part or has several alternatives.
+pub(super) fn select<'a>(
+    names: &[&'a str],
+    id: &HubId,
+    part: &Part,
+) -> Result<Selection<'a>, String> {
+    if let Some(file) = &id.file {
+        let found = names.iter().copied().find(|name| name == file);
+        let missing = || format!("{} has no file {file}{}", id.repository, alternatives(names));
+        return found.map(Selection::single).ok_or_else(missing);
+    }
+    match *part {
+        Part::Model { ref except } if names.contains(&MODEL_INDEX) => {
+            let mut files = vec![MODEL_INDEX];
+            for folder in COMPONENTS {
+                let is_needed = |name: &&str| !except.contains(&folder) || is_config(name);
+                files.extend(component(names, folder).into_iter().filter(is_needed));
+            }
+            Ok(Selection { files, entry: "" })
+        }
+        Part::Component(entry) if names.iter().any(|name| split(name).0 == entry) => {
+            Ok(Selection { files: component(names, entry), entry })
+        }
+        Part::Component("tokenizer") => {
+            let missing = || format!("{} has no {TOKENIZER}", id.repository);
+            names.contains(&TOKENIZER).then(|| Selection::single(TOKENIZER)).ok_or_else(missing)
+        }
+        Part::Model { .. } | Part::Component(_) => without_index(names, id),
+    }
+}
+
+impl<'a> Selection<'a> {
+    fn single(file: &'a str) -> Self {
+        Selection { files: vec![file], entry: file }
+    }
+
+    /// The path to load.
+    pub(super) fn path_in(&self, snapshot: PathBuf) -> PathBuf {
+        if self.entry.is_empty() { snapshot } else { snapshot.join(self.entry) }
+    }
+
+    /// Whether the names alone show that no file is missing.
+    pub(super) fn is_self_contained(&self, part: &Part) -> bool {
+        match part {
+            _ if self.files == [self.entry] => true,
+            Part::Component(folder) => self.has_component(folder),
+            Part::Model { except } => {
+                let mut needed = COMPONENTS.iter().filter(|folder| !except.contains(folder));
+                self.files.contains(&MODEL_INDEX) && needed.all(|folder| self.has_component(folder))
+            }
+        }
+    }
+
+    fn has_component(&self, wanted: &str) -> bool {
+        let files = self.files.iter().map(|name| split(name));
+        let files: Vec<&str> =
+            files.filter(|(folder, _)| *folder == wanted).map(|it| it.1).collect();
+        let weights: Vec<&str> = files.iter().copied().filter(|name| is_weights(name)).collect();
+        let has_weights = weights.first().is_some_and(|first| match shards(first) {
+            Some((_, count)) => weights.len() == count && files.iter().any(|name| is_index(name)),
+            None => true,
+        });
+        match wanted {
+            "tokenizer" => files.contains(&TOKENIZER),
+            "scheduler" => files.contains(&"scheduler_config.json"),
+            _ => files.contains(&"config.json") && has_weights,
+        }
+    }
+}
+
+/// The needed files in one folder. Variants such as `model.fp16.safetensors` are left out if the
+/// folder has default weights.
+fn component<'a>(names: &[&'a str], folder: &str) -> Vec<&'a str> {
+    let inside = || names.iter().copied().filter(|name| split(name).0 == folder);
+    let is_default =
+        |name: &str| split(name).1.replace(".index.json", "").matches('.').count() == 1;
+    let has_default = inside().any(|name| is_weights(name) && is_default(name));
+    let is_needed = |name: &&str| match is_weights(name) || is_index(name) {
+        true => is_default(name) || !has_default,
+        false => is_config(name) || split(name).1 == TOKENIZER,
+    };
+    inside().filter(is_needed).collect()
+}
+
+/// Selects from a repository in another layout: its top level if that has weights, else every
+/// folder with weights. Each must hold one set of weights.
+fn without_index<'a>(names: &[&'a str], id: &HubId) -> Result<Selection<'a>, String> {
+    let weights = names.iter().filter(|name| is_weights(name));
+    let mut folders: BTreeSet<&str> = weights.map(|name| split(name).0).collect();
+    if folders.contains("") {
+        folders = BTreeSet::from([""]);
+    }
+    let files: Vec<&str> = folders.iter().flat_map(|folder| component(names, folder)).collect();
+    let sets = files.iter().copied().filter(|name| is_weights(name));
+    let sets: BTreeSet<&str> = sets.map(|name| shards(name).map_or(name, |(set, _)| set)).collect();
+    let repository = &id.repository;
+    if sets.is_empty() {
+        return Err(format!("{repository} has no safetensors or GGUF files"));
+    }
+    if sets.len() > folders.len() {
+        let listed = alternatives(&files);
+        return Err(format!("name one file as {repository}/FILE, since there are several{listed}"));
+    }
+    Ok(Selection { files, entry: "" })
+}
+
+fn alternatives(names: &[&str]) -> String {
+    let weights: Vec<&str> = names.iter().copied().filter(|name| is_weights(name)).collect();
+    match weights.len() {
+        0 => String::new(),
+        1..=LISTED_MAX => format!("; it has {}", weights.join(", ")),
+        count => {
+            format!("; it has {} and {} more", weights[..LISTED_MAX].join(", "), count - LISTED_MAX)
+        }
+    }
+}
+
+/// Splits a path into its folder and its file name.
+fn split(name: &str) -> (&str, &str) {
+    name.rsplit_once('/').unwrap_or(("", name))
+}
+
+/// Reads `SET-00001-of-00003.safetensors` as the set's name and its number of shards.
+fn shards(name: &str) -> Option<(&str, usize)> {
+    let (first, count) = name.rsplit_once("-of-")?;
+    Some((first.rsplit_once('-')?.0, count.split('.').next()?.parse().ok()?))
+}
+
+fn is_weights(name: &str) -> bool {
+    let extension = name.rsplit_once('.').map_or("", |(_, extension)| extension);
+    WEIGHT_EXTENSIONS.iter().any(|known| extension.eq_ignore_ascii_case(known))
+}
+
+fn is_index(name: &str) -> bool {
+    name.contains(".safetensors.index.")
+}
+
+fn is_config(name: &str) -> bool {
+    ["config.json", "scheduler_config.json"].contains(&split(name).1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NEEDED: [&str; 11] = [
+        "model_index.json",
+        "scheduler/scheduler_config.json",
+        "tokenizer/tokenizer.json",
+        "text_encoder/config.json",
+        "text_encoder/model.safetensors",
+        "transformer/config.json",
+        "transformer/m-00001-of-00002.safetensors",
+        "transformer/m-00002-of-00002.safetensors",
+        "transformer/m.safetensors.index.json",
+        "vae/config.json",
+        "vae/m.bf16.safetensors",
+    ];
+    const WHOLE: Part = Part::Model { except: Vec::new() };
+
+    fn selected<'a>(names: &[&'a str], id: &str, part: &Part) -> Result<Selection<'a>, String> {
+        select(names, &HubId::parse(id).expect("an id"), part)
+    }
+
+    #[test]
+    fn a_diffusers_repository_gives_only_the_needed_files() {
+        let unused = [
+            "README.md",
+            "all-in-one.safetensors",
+            "tokenizer/vocab.json",
+            "text_encoder/model.fp16.safetensors",
+            "transformer/m.safetensors.index.fp16.json",
+            "vae/m.bin",
+        ];
+        let names = [&NEEDED[..], &unused].concat();
+        let files = |part: &Part| selected(&names, "a/b", part).expect("a model").files;
+        assert_eq!(files(&WHOLE), NEEDED);
+        let except = vec!["transformer"];
+        assert_eq!(files(&Part::Model { except }), [&NEEDED[..6], &NEEDED[9..]].concat());
+        assert_eq!(files(&Part::Component("vae")), NEEDED[9..]);
+    }
+
+    #[test]
+    fn a_snapshot_without_any_one_file_is_incomplete() {
+        let is_complete = |names: &[&str]| {
+            selected(names, "a/b", &WHOLE).is_ok_and(|found| found.is_self_contained(&WHOLE))
+        };
+        assert!(is_complete(&NEEDED));
+        for missing in NEEDED {
+            let names: Vec<_> = NEEDED.into_iter().filter(|name| *name != missing).collect();
+            assert!(!is_complete(&names), "{missing}");
+        }
+    }
+
+    #[test]
+    fn alternative_weights_need_a_file_name() {
+        let names = ["README.md", "z-Q4_K_M.gguf", "z-Q8_0.gguf"];
+        let files =
+            |names: &[&'static str], id| selected(names, id, &WHOLE).map(|found| found.files);
+        assert_eq!(files(&names[..2], "a/b"), Ok(vec!["z-Q4_K_M.gguf"]));
+        assert_eq!(files(&names, "a/b/z-Q8_0.gguf"), Ok(vec!["z-Q8_0.gguf"]));
+        for id in ["a/b", "a/b/z-Q9.gguf"] {
+            let error = files(&names, id).expect_err(id);
+            assert!(error.ends_with("it has z-Q4_K_M.gguf, z-Q8_0.gguf"), "{error}");
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! An engine's start: download, load and self-test, with progress reports to the node and the log.
+//!
+//! Reports come from the work itself and not from a timer, so the node still detects a hung engine.
+
+use std::io::Write;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use atelier_diffusion::{
+    AnyPipeline, LoadProgress, LoadSettings, ModelPaths, ModelSource, Watch, WeightPrecision,
+};
+use atelier_peer::engine_link::EngineServer;
+
+use crate::locate;
+use crate::model::{Account, Inventory};
+
+/// A frame is sent after this many bytes or after [`FRAME_PAUSE`], whichever comes first.
+const FRAME_BYTES: u64 = 4 << 20;
+const FRAME_PAUSE: Duration = Duration::from_secs(1);
+/// Between two lines of the log.
+const LOG_PAUSE: Duration = Duration::from_secs(5);
+
+/// Reports how far an engine's start has come.
+pub(crate) struct Startup<'a, W: Write> {
+    server: &'a mut EngineServer<W>,
+    /// Bytes done and total in the last frame.
+    sent: (u64, u64),
+    sent_at: Instant,
+    logged_at: Instant,
+}
+
+impl<'a, W: Write> Startup<'a, W> {
+    pub(crate) fn new(server: &'a mut EngineServer<W>) -> Self {
+        let now = Instant::now();
+        Startup { server, sent: (0, 0), sent_at: now, logged_at: now }
+    }
+
+    /// Locates or downloads a model and loads it.
+    ///
+    /// # Errors
+    /// The model is missing, damaged, unsupported or too large.
+    pub(crate) fn load(
+        &mut self,
+        paths: &ModelPaths,
+        settings: &LoadSettings,
+        precision: WeightPrecision,
+    ) -> Result<(AnyPipeline, Account)> {
+        let source = locate::locate(paths, &mut |bytes, total| {
+            if self.advance(bytes, total) {
+                tracing::info!(bytes, total, "downloading the model");
+            }
+        });
+        let source = source.context("cannot load the model")?;
+        let is_whole = locate::is_plain_directory(paths, &source);
+        let inventory = Inventory::list(source.root(), &source.files(), is_whole)?;
+        let total = inventory.bytes();
+        let mut account = Account::new(inventory);
+        let pipeline = self.read(&source, settings, precision, total, &mut account)?;
+        self.send(total, total);
+        Ok((pipeline, account))
+    }
+
+    /// Reports that a stage of the self-test begins.
+    pub(crate) fn self_testing(&mut self, stage: &str) {
+        self.send(self.sent.0, self.sent.1);
+        if self.is_log_due() {
+            tracing::info!(stage, "running the self-test");
+        }
+    }
+
+    fn read(
+        &mut self,
+        source: &ModelSource,
+        settings: &LoadSettings,
+        precision: WeightPrecision,
+        total: u64,
+        account: &mut Account,
+    ) -> Result<AnyPipeline> {
+        let (mut before, mut component) = (0, LoadProgress::default());
+        let begun = Instant::now();
+        let mut progress = |now: LoadProgress| {
+            if now.component != component.component {
+                before += component.bytes;
+            }
+            component = now;
+            let bytes = (before + component.bytes).min(total);
+            if self.advance(bytes, total) {
+                let mb_per_second = (bytes as f64 / 1e6 / begun.elapsed().as_secs_f64()) as u64;
+                tracing::info!(bytes, total, mb_per_second, "loading weights");
+            }
+        };
+        let mut see = |path: &Path, bytes: &[u8]| account.see(path, bytes);
+        let mut watch = Watch { progress: &mut progress, bytes: Some(&mut see) };
+        let pipeline = AnyPipeline::load_source_as(settings, precision, source, &mut watch)
+            .with_context(|| format!("cannot load the model in {}", source.root().display()))?;
+        log_files(&pipeline, begun.elapsed());
+        Ok(pipeline)
+    }
+
+    /// Sends a frame if one is due, and returns whether a line of the log is due.
+    fn advance(&mut self, bytes: u64, total: u64) -> bool {
+        if total != self.sent.1
+            || bytes.abs_diff(self.sent.0) >= FRAME_BYTES
+            || self.sent_at.elapsed() >= FRAME_PAUSE
+        {
+            self.send(bytes, total);
+        }
+        self.is_log_due()
+    }
+
+    fn send(&mut self, bytes: u64, total: u64) {
+        (self.sent, self.sent_at) = ((bytes, total), Instant::now());
+        if self.server.loading(bytes, total).is_err() {
+            // The node is gone. The loader cannot be cancelled, and would hold gigabytes or the
+            // download's lock for minutes.
+            std::process::exit(1);
+        }
+    }
+
+    fn is_log_due(&mut self) -> bool {
+        let is_due = self.logged_at.elapsed() >= LOG_PAUSE;
+        if is_due {
+            self.logged_at = Instant::now();
+        }
+        is_due
+    }
+}
+
+fn log_files(pipeline: &AnyPipeline, elapsed: Duration) {
+    let bytes = pipeline.files().iter().map(|file| file.bytes).sum::<u64>();
+    let mb_per_second = bytes as f64 / 1e6 / elapsed.as_secs_f64();
+    tracing::info!(bytes, elapsed_ms = elapsed.as_millis() as u64, mb_per_second, "weights loaded");
+    for file in pipeline.files() {
+        let sha256: String = file.sha256.iter().map(|byte| format!("{byte:02x}")).collect();
+        tracing::info!(file = %file.path.display(), bytes = file.bytes, sha256, "file of weights");
+    }
+}
