@@ -14,6 +14,18 @@ fn demo(directory: &Path, model: &Path, flags: &[&str]) -> Output {
 }
 
 #[test]
+fn the_demo_plans_and_generates_the_requested_size() {
+    let directory = tempfile::tempdir().unwrap();
+    let flags = ["--size", "128x64", "--steps", "2", "--backend", "cpu"];
+    let output = demo(directory.path(), &Setup::default().model, &flags);
+    let notes = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && notes.contains("generate on the CPU"), "{notes}");
+    assert!(String::from_utf8_lossy(&output.stdout).contains("denoise, 2 steps"));
+    let png = std::fs::read(directory.path().join("a-cat-7.png")).unwrap();
+    assert_eq!(png[16..24], [0, 0, 0, 128, 0, 0, 0, 64], "width and height in the PNG header");
+}
+
+#[test]
 fn the_demo_fails_with_the_reason_of_an_engine_that_cannot_load() {
     let directory = tempfile::tempdir().unwrap();
     let model = directory.path().join("model");

@@ -1,9 +1,10 @@
 //! Several engines of one peer, each a process of its own.
 
-use crate::support::{Cluster, PATIENCE, Setup, denoising, ends, picture, slow, until};
-use atelier_client::{Client, FindingLevel, Phase};
+use crate::support::{Cluster, PATIENCE, Setup, denoising, ends, picture, risen, slow, until};
+use atelier_client::{Client, FindingLevel, Guidance, Phase};
 use rustix::process::Signal;
 use std::fs;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 const PROMPT: &str = "a cat on a blue background";
@@ -89,4 +90,32 @@ async fn a_machine_that_draws_otherwise_than_before_is_not_drawn_on() {
     fs::remove_file(record).unwrap();
     cluster.ready(1).await;
     cluster.client().generate(&picture(PROMPT, 7, 2), |_| ()).await.expect("it draws again");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_base_model_gets_default_guidance_also_through_a_node_without_an_engine() {
+    let directory = tempfile::tempdir().unwrap();
+    let model = directory.path().join("base");
+    let copied = Command::new("cp").arg("-r").arg(Setup::default().model).arg(&model).status();
+    assert!(copied.unwrap().success());
+    let scheduler = model.join("scheduler/scheduler_config.json");
+    let base = fs::read_to_string(&scheduler).unwrap().replace("3.0", "6.0");
+    fs::write(scheduler, base).unwrap();
+    let mut cluster = Cluster::start(Setup { model, ..Setup::default() });
+    cluster.kill(2);
+    cluster.configure(2, "", "enabled = false");
+    cluster.start_all();
+    let client = cluster.client_of(2);
+    risen(&client, 4).await;
+    slots(&client, 1).await;
+    let generate = async |scale: Option<f32>| {
+        let mut wanted = picture(PROMPT, 7, 2);
+        wanted.parameters.guidance =
+            scale.map(|scale| Guidance { scale, negative_prompt: String::new() });
+        let mut generated = client.generate(&wanted, |_| ()).await.unwrap();
+        (generated.job.parameters.unwrap().guidance, generated.images.remove(0).bytes)
+    };
+    let (default, none) = (generate(None).await, generate(Some(0.0)).await);
+    assert!(default == generate(Some(5.0)).await, "got {:?}", default.0);
+    assert!(none.0.is_none() && none.1 != default.1, "got {:?}", none.0);
 }

@@ -171,6 +171,9 @@ fn config(node: &Node, nodes: &[Node]) -> String {
     line(format!("node = {}", node.id));
     line("cluster = \"demo\"".to_owned());
     line(format!("data = {}", quoted(&node.data.to_string_lossy())));
+    if nodes.len() == 2 {
+        line("accept_two_voters = true".to_owned());
+    }
     line("peers = [".to_owned());
     for peer in nodes {
         line(format!("  {{ id = {}, address = \"{}\" }},", peer.id, peer.address()));
@@ -238,6 +241,7 @@ mod tests {
 node = 2
 cluster = \"demo\"
 data = \"/d/7860/peer-2\"
+accept_two_voters = true
 peers = [
   { id = 1, address = \"http://127.0.0.1:7861\" },
   { id = 2, address = \"http://127.0.0.1:7871\" },
