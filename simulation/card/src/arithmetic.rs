@@ -16,7 +16,7 @@ pub(crate) fn effect(statement: &Statement) -> Option<Effect> {
         "cvta" => map(statement, move |[a]| space.generic(a)),
         "cvt" => converted(statement, kind, *statement.types().get(1)?),
         "setp" => compared(statement, kind),
-        _ if kind == Type::F64 => None,
+        _ if matches!(kind, Type::F64 | Type::F16) => None,
         _ if kind.is_float() => real(statement, kind),
         _ => whole(statement, kind),
     }

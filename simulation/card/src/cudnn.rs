@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::slice::from_raw_parts;
 
 use crate::cublas::{Handle, cublasCreate_v2, cublasSetStream_v2};
-use crate::driver::{Out, answer, in_stream};
+use crate::driver::{Out, answer, in_stream, setting};
 use crate::memory::{self, Array, Memory};
 use crate::ptx::Type;
 
@@ -39,6 +39,8 @@ const PACK_WORKSPACE: u32 = 1003;
 const ATTENTION_Q: u32 = 2800;
 const ATTENTION_SCALE: u32 = 2805;
 
+/// The first version that has the attention operation.
+const ATTENTION_VERSION_MIN: usize = 91_301;
 const BF16: u64 = 9;
 /// What the real one asks for attention on an H200.
 const WORKSPACE_BYTES: usize = 256;
@@ -48,7 +50,7 @@ struct Descriptor(BTreeMap<u32, Vec<u64>>);
 
 #[unsafe(no_mangle)]
 extern "C" fn cudnnGetVersion() -> usize {
-    91_301
+    setting("CARD_CUDNN", ATTENTION_VERSION_MIN)
 }
 
 #[unsafe(no_mangle)]
@@ -84,6 +86,7 @@ unsafe extern "C" fn cudnnBackendSetAttribute(
     count: usize,
     values: *const u8,
 ) -> u32 {
+    assert!(name != ATTENTION_Q || cudnnGetVersion() >= ATTENTION_VERSION_MIN, "no attention yet");
     let size = match kind {
         // A truth value.
         2 => 1,
@@ -124,8 +127,10 @@ extern "C" fn cudnnBackendExecute(stream: &Handle, plan: &Descriptor, pack: &Des
     let operation = |at| graph.linked(GRAPH_OPERATIONS, at);
     in_stream(*stream, |memory| {
         memory.at(pack.0[&PACK_WORKSPACE][0], WORKSPACE_BYTES, 0).fill(0);
-        match graph.0[&GRAPH_OPERATIONS].len() {
-            1 => attend(operation(0), pack, memory),
+        let broken = setting("CARD_CUDNN_BROKEN", String::new());
+        match (graph.0[&GRAPH_OPERATIONS].len(), broken.as_str()) {
+            (1, "attention") | (2, "convolutions") => {}
+            (1, _) => attend(operation(0), pack, memory),
             _ => convolve(operation(0), operation(1), pack, memory),
         }
     })

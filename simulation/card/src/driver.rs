@@ -6,11 +6,14 @@
 
 use std::collections::BTreeMap;
 use std::ffi::{CStr, c_char};
-use std::fs::File;
+use std::fs::{self, File};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::Write;
 use std::mem::MaybeUninit;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
 use std::slice::{from_raw_parts, from_raw_parts_mut};
+use std::str::FromStr;
 use std::sync::{LazyLock, Mutex, MutexGuard};
 
 use crate::kernel::Kernel;
@@ -70,16 +73,18 @@ fn card() -> MutexGuard<'static, Card> {
     CARD.lock().expect("a panic ends the process")
 }
 
-fn setting(name: &str, default: usize) -> usize {
-    std::env::var(name).map_or(default, |text| text.parse().expect("a whole number"))
+pub(crate) fn setting<T: FromStr>(name: &str, default: T) -> T {
+    let parse = |text: String| text.parse().unwrap_or_else(|_| panic!("{name} cannot be `{text}`"));
+    std::env::var(name).map_or(default, parse)
 }
 
 fn total_bytes() -> usize {
-    setting("CARD_GIB", 24) << 30
+    (setting("CARD_GIB", 24.0) * f64::from(1 << 30)) as usize
 }
 
 fn free_bytes() -> usize {
-    total_bytes() - card().taken.values().sum::<usize>()
+    let used = setting("CARD_USED_MB", 0) * 1_000_000 + card().taken.values().sum::<usize>();
+    total_bytes() - used
 }
 
 pub(crate) fn answer<T>(out: Out<T>, value: T) -> u32 {
@@ -152,7 +157,7 @@ extern "C" fn cuGetErrorString(_only_one: u32, text: Out<*const c_char>) -> u32 
 
 #[unsafe(no_mangle)]
 extern "C" fn cuDeviceGetAttribute(value: Out<i32>, attribute: u32) -> u32 {
-    let capability = setting("CARD_CAPABILITY", 90);
+    let capability: usize = setting("CARD_CAPABILITY", 90);
     let told = match attribute {
         1..=3 => THREADS_MAX,
         // Threads of a block along z.
@@ -266,6 +271,12 @@ unsafe extern "C" fn cuModuleLoadData(module: Out<usize>, ptx: *const c_char) ->
     if let Some(path) = std::env::var_os("CARD_KERNELS") {
         let list = File::options().append(true).create(true).open(path);
         list.and_then(|mut list| writeln!(list, "{}", kernel.name)).expect("a file for the names");
+    }
+    if let Some(directory) = std::env::var_os("CARD_PTX") {
+        let mut hasher = DefaultHasher::new();
+        ptx.hash(&mut hasher);
+        let name = format!("{:.100}-{:016x}.ptx", kernel.name, hasher.finish());
+        fs::write(Path::new(&directory).join(name), &*ptx).expect("a directory for the PTX");
     }
     kernels.push(kernel);
     answer(module, kernels.len())

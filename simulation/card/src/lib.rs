@@ -17,8 +17,16 @@
 //! limits of a card and an instruction that it does not know all end the process with a message.
 //!
 //! A model of full size is too much for it: then launches are judged and not run, and memory is only counted.
-//! `CARD_GIB` is its memory, 24 unless told, and `CARD_CAPABILITY` its generation, 90 unless told.
-//! `CARD_KERNELS` names a file that gets a line for each kernel that is loaded.
+//!
+//! | variable | meaning | default |
+//! |---|---|---|
+//! | `CARD_GIB` | memory in GiB; may have a fraction | 24 |
+//! | `CARD_USED_MB` | memory that the CUDA context and other programs use | 0 |
+//! | `CARD_CAPABILITY` | compute capability | 90 |
+//! | `CARD_CUDNN` | the version that cuDNN reports | 91301 |
+//! | `CARD_CUDNN_BROKEN` | `attention` or `convolutions`: that operation writes no output | |
+//! | `CARD_KERNELS` | a file that gets a line for each kernel that is loaded | |
+//! | `CARD_PTX` | a directory that gets the PTX of each kernel that is loaded | |
 //!
 //! Source: NVIDIA, *Parallel Thread Execution ISA*, *CUDA Driver API*, *cuBLAS* and *cuDNN Backend API*.
 

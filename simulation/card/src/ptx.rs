@@ -36,6 +36,8 @@ pub(crate) enum Type {
     F32,
     /// Of constants alone: nothing is computed in it, and it is as exact as F32.
     F64,
+    /// Only converted to F32.
+    F16,
     Bf16,
     Bf16x2,
 }
@@ -129,6 +131,7 @@ impl Type {
             "pred" => Some(Self::Unsigned(1)),
             "f32" => Some(Self::F32),
             "f64" => Some(Self::F64),
+            "f16" => Some(Self::F16),
             "bf16" => Some(Self::Bf16),
             "bf16x2" => Some(Self::Bf16x2),
             _ if word.starts_with('s') => word[1..].parse().ok().map(Self::Signed),
@@ -141,7 +144,7 @@ impl Type {
             Self::Unsigned(bits) | Self::Signed(bits) => bits,
             Self::F32 | Self::Bf16x2 => 32,
             Self::F64 => 64,
-            Self::Bf16 => 16,
+            Self::F16 | Self::Bf16 => 16,
         }
     }
 
@@ -165,6 +168,7 @@ impl Type {
         match self {
             Self::F32 => f32::from_bits(register as u32),
             Self::F64 => f64::from_bits(register) as f32,
+            Self::F16 => half::f16::from_bits(register as u16).to_f32(),
             _ => f32::from_bits((register << 16) as u32),
         }
     }
