@@ -1,5 +1,7 @@
 //! The first NVIDIA card that this process may use, asked through its driver.
 
+mod compiler;
+
 use std::panic::{self, catch_unwind};
 use std::sync::{Arc, LazyLock};
 use std::{process, thread};
@@ -13,8 +15,7 @@ use cubecl::config::{CubeClRuntimeConfig, RuntimeConfig};
 use cubecl::cuda::CudaRuntime;
 use cudarc::driver::result::{device, mem_pool};
 use cudarc::driver::sys::CUmemPool_attribute::CU_MEMPOOL_ATTR_RELEASE_THRESHOLD;
-use cudarc::driver::{CudaContext, DriverError};
-use cudarc::{driver, nvrtc};
+use cudarc::driver::{self, CudaContext, DriverError};
 
 use crate::kernels::Kernels;
 use crate::kernels::cache::KernelCache;
@@ -24,8 +25,12 @@ use crate::tap::values;
 
 /// The first compute capability with tensor cores for BF16.
 const CAPABILITY_MIN: (i32, i32) = (8, 0);
-/// What other programs have is counted in such steps, so that the determinism class seldom changes with it.
-const OTHERS_BYTES_STEP: u64 = 512 << 20;
+/// The part of [`RUNTIME_BYTES`] that must still be free once the GPU is open: the driver, cuBLAS
+/// and cuDNN load most of their kernels on first use.
+const LAZY_BYTES: u64 = 400_000_000;
+/// Other programs' memory is rounded up, so that the determinism class seldom changes with it: to a
+/// power of two between these limits, and to a multiple of the upper one above it.
+const OTHERS_BYTES_STEPS: [u64; 2] = [64 << 20, 512 << 20];
 
 /// A card that has computed something right.
 #[derive(Debug)]
@@ -81,7 +86,8 @@ impl Card {
                 "{name} has compute capability {major}.{minor}, BF16 needs 8.0; use an RTX 30, an A100 or a newer card"
             ));
         }
-        let kind = format!("{name}-driver-{}-nvrtc-{}", driver_version(), compiler_version()?);
+        let nvrtc = compiler::check(&name, (major, minor))?;
+        let kind = format!("{name}-driver-{}-nvrtc-{nvrtc}", driver_version());
         let uuid =
             context.uuid().map_err(refused)?.bytes.map(|byte| format!("{byte:02x}")).concat();
         configure(KernelCache::of_user(&uuid, &kind).map(|cache| CACHE.get_or_init(|| cache)));
@@ -95,11 +101,21 @@ impl Card {
         let kind = kind + &libraries::open(&device)?;
         end_where_cubecl_panics(&device)?;
         let (free, total) = context.mem_get_info().map_err(refused)?;
-        let of_others = ((total - free) as u64).saturating_sub(RUNTIME_BYTES);
-        let memory_bytes =
-            (total as u64).saturating_sub(of_others.next_multiple_of(OTHERS_BYTES_STEP));
+        let memory_bytes = usable_bytes(free as u64, total as u64);
         Ok(Self { device, name, kind: kind.replace([' ', '/'], "-"), memory_bytes, context })
     }
+}
+
+/// The memory that the plan may count on, including its reserve of [`RUNTIME_BYTES`].
+///
+/// The driver does not report which process uses what. Whatever is in use counts against the
+/// reserve only as long as [`LAZY_BYTES`] of it remain; the rest is attributed to other programs.
+fn usable_bytes(free: u64, total: u64) -> u64 {
+    let of_others = (total - free).saturating_sub(RUNTIME_BYTES - LAZY_BYTES);
+    let [least, most] = OTHERS_BYTES_STEPS;
+    total.saturating_sub(
+        of_others.next_multiple_of(of_others.next_power_of_two().clamp(least, most)),
+    )
 }
 
 /// Makes CubeCL keep its kernels, and take what the memory plan has counted.
@@ -145,36 +161,6 @@ fn end_where_cubecl_panics(device: &CudaDevice) -> Result<(), String> {
         }
     }));
     Ok(())
-}
-
-/// That of NVRTC, which compiles the kernels when they are first run.
-fn compiler_version() -> Result<String, String> {
-    let (mut major, mut minor) = (0, 0);
-    // SAFETY: loading the library runs nothing but its own initialisers, and the call writes two numbers.
-    let answers = unsafe {
-        nvrtc::sys::is_culib_present()
-            && nvrtc::sys::nvrtcVersion(&raw mut major, &raw mut minor).result().is_ok()
-    };
-    if !answers {
-        return Err(
-            "there is no libnvrtc.so; install the CUDA toolkit, or set LD_LIBRARY_PATH".into()
-        );
-    }
-    let mut of_driver = 0;
-    // SAFETY: the driver is there, and the call writes one number.
-    let is_told = unsafe { driver::sys::cuDriverGetVersion(&raw mut of_driver) }.result().is_ok();
-    let newest = (of_driver / 1000, of_driver % 1000 / 10);
-    // CubeCL gives the driver PTX, for which a newer minor version is too new as well.
-    if is_told && (major, minor) > newest {
-        return Err(format!(
-            "NVRTC is of CUDA {major}.{minor}, the driver takes {}.{} at most; install that toolkit, or a newer driver",
-            newest.0, newest.1
-        ));
-    }
-    if !cubecl::cuda::install::cuda_path().is_some_and(|path| path.join("include/mma.h").exists()) {
-        return Err("there is no include/mma.h; install the CUDA toolkit, or set CUDA_PATH".into());
-    }
-    Ok(format!("{major}.{minor}"))
 }
 
 /// As the driver tells it: `NVRM version: NVIDIA UNIX x86_64 Kernel Module  570.86.15  Thu …`.

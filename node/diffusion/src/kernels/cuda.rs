@@ -9,6 +9,7 @@
 //! | products | [`cublas`] | burn's kernel for tensor cores |
 //! | convolutions | [`cudnn`] | the same |
 //! | attention | [`cudnn`] | ours, in CubeCL |
+//! | packed weights | ours: widened to BF16 before each product, see [`matrix`] | the same |
 //! | what lies between | ours: one pass each, rounded where the reference rounds | |
 //!
 //! Pictures lie with their channels last, as convolutions want them, behind a view that has them second. F32 is for the
@@ -19,7 +20,9 @@ mod cublas;
 mod cudnn;
 mod group_norm;
 pub(crate) mod libraries;
+mod matrix;
 mod rows;
+mod widen;
 
 use std::sync::OnceLock;
 
@@ -37,8 +40,10 @@ use cubek::matmul::definition::{MatmulElems, MatmulGlobalElems};
 use cubek::matmul::launch::{Strategy, launch_ref};
 use cubek::std::InputBinding;
 
+use self::matrix::Matrix;
 use super::cache::KernelCache;
 use super::{ConvKind, Kernels, Mask, Pairs, Rope, Then, pitch, plain};
+use crate::weights::PackedMatrix;
 
 /// Threads of a warp.
 const LANES: usize = 32;
@@ -60,30 +65,32 @@ pub(crate) static CACHE: OnceLock<KernelCache> = OnceLock::new();
 type Raw = CubeTensor<CudaRuntime>;
 
 impl Kernels for Cuda {
-    /// `[in, out]`, as a view: the checkpoint is not shuffled in memory.
-    type Matrix = Tensor<Self, 2>;
+    type Matrix = Matrix;
 
     fn upload(data: TensorData, device: &Self::Device) -> Tensor<Self, 1> {
-        let (dtype, size) = (data.dtype, data.dtype.size());
-        if data.bytes.len() <= PIECE_BYTES {
-            return sent(data, device);
+        match data.bytes.len() <= PIECE_BYTES {
+            true => sent(data, device),
+            false => upload_bytes(&data.bytes, data.dtype, device),
         }
-        let mut whole = Tensor::empty([data.num_elements()], (device, dtype));
-        for (first, bytes) in (0..).step_by(PIECE_BYTES / size).zip(data.bytes.chunks(PIECE_BYTES))
-        {
-            let count = bytes.len() / size;
-            let piece = TensorData::from_bytes_vec(bytes.to_vec(), [count], dtype);
-            whole = whole.slice_assign(first..first + count, sent(piece, device));
-        }
-        whole
     }
 
     fn matrix(weight: Tensor<Self, 2>) -> Self::Matrix {
-        weight.transpose()
+        Matrix::Dense(weight)
+    }
+
+    fn packed(weight: PackedMatrix, device: &Self::Device) -> Self::Matrix {
+        Matrix::upload(&weight, device)
+    }
+
+    fn stack(parts: Vec<Self::Matrix>) -> Self::Matrix {
+        Matrix::stack(parts)
     }
 
     fn project(x: Tensor<Self, 2>, weight: &Self::Matrix) -> Tensor<Self, 2> {
-        product(x, weight.clone(), weight.dtype())
+        let weight = weight.widened(x.dtype());
+        let dtype = weight.dtype();
+        // Transposed as a view: the checkpoint is not shuffled in memory.
+        product(x, weight.transpose(), dtype)
     }
 
     // A pass may have compiled kernels. CubeCL's own thread seals them, since it is the one that writes them.
@@ -102,7 +109,7 @@ impl Kernels for Cuda {
         kind: ConvKind,
     ) -> Tensor<Self, 4> {
         let (x, options) = plain::resampled(x, kind);
-        libraries::cudnn()
+        libraries::cudnn_for_convolutions()
             .and_then(|cudnn| cudnn.convolve([&x, &weight], &bias, &options))
             .unwrap_or_else(|| convolve_by_burn([x, weight], bias, options))
     }
@@ -166,6 +173,27 @@ impl Kernels for Cuda {
         let x = x.permute(CHANNELS_LAST);
         group_norm::group_norm(x, affine, groups, eps, then).permute(CHANNELS_SECOND)
     }
+}
+
+/// Uploads bytes piece by piece as values of `dtype`; the last value is padded with zeros.
+fn upload_bytes(bytes: &[u8], dtype: DType, device: &CudaDevice) -> Tensor<Cuda, 1> {
+    let size = dtype.size();
+    let send = |bytes: &[u8]| {
+        let count = bytes.len().div_ceil(size);
+        let mut padded = Vec::with_capacity(count * size);
+        padded.extend_from_slice(bytes);
+        padded.resize(count * size, 0);
+        sent(TensorData::from_bytes_vec(padded, [count], dtype), device)
+    };
+    if bytes.len() <= PIECE_BYTES {
+        return send(bytes);
+    }
+    let mut whole = Tensor::empty([bytes.len().div_ceil(size)], (device, dtype));
+    for (first, bytes) in (0..).step_by(PIECE_BYTES / size).zip(bytes.chunks(PIECE_BYTES)) {
+        let piece = send(bytes);
+        whole = whole.slice_assign(first..first + piece.dims()[0], piece);
+    }
+    whole
 }
 
 fn sent(data: TensorData, device: &CudaDevice) -> Tensor<Cuda, 1> {

@@ -9,7 +9,7 @@ use safetensors::Dtype;
 use super::blocks;
 
 /// How the values of a tensor are stored.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Encoding {
     /// IEEE 754, 32 bits.
     F32,

@@ -41,7 +41,8 @@ pub(super) fn attend([q, k, v]: [Tensor<Cuda, 4>; 3], mask: &Mask) -> Tensor<Cud
     if q.dtype() != DType::BF16 || head_dim > HEAD_DIM_MAX || !head_dim.is_multiple_of(16) {
         return in_parts([q, k, v], mask);
     }
-    let cudnn = libraries::cudnn().filter(|_| tokens > SHORT_TOKENS_MAX && !is_causal);
+    let cudnn =
+        libraries::cudnn_for_attention().filter(|_| tokens > SHORT_TOKENS_MAX && !is_causal);
     by_items([q, k, v], mask, |item| {
         if !cudnn.is_some_and(|cudnn| cudnn.attend(item)) {
             flash(item, is_causal);

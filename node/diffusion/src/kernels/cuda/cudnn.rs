@@ -24,8 +24,10 @@ use super::attention::Item;
 use super::libraries::{address, in_turn};
 use super::{CHANNELS_LAST, CHANNELS_SECOND, Raw, empty, into_contiguous, raw, tensor};
 
+/// 9.0.0. Earlier versions number their status codes differently.
+const VERSION_MIN: usize = 90_000;
 /// The first that has attention as one operation: 9.13.1.
-const VERSION_MIN: usize = 91_301;
+pub(super) const ATTENTION_VERSION_MIN: usize = 91_301;
 /// Plans that are kept; the one that was not used for longest is dropped. A new size of picture takes a dozen.
 const PLANS_MAX: usize = 256;
 

@@ -2,7 +2,8 @@
 //!
 //! CubeCL has no `wgmma`, without which a Hopper card stays far from its limit. Neither library is needed: one that is not
 //! there, is named in [`WITHOUT`], or at the start computes otherwise than the kernels that it would replace, is left out,
-//! with a warning. Which are used is a part of the determinism class.
+//! with a warning. cuDNN's attention and its convolutions are checked and left out separately. Which are used is a part of the
+//! determinism class.
 
 use std::ffi::c_void;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -20,52 +21,69 @@ use cubecl::server::Handle;
 
 use super::attention::{by_items, flash};
 use super::cublas::Cublas;
-use super::cudnn::Cudnn;
+use super::cudnn::{ATTENTION_VERSION_MIN, Cudnn};
 use super::{Mask, Raw, convolve_by_burn, product_by_burn};
 use crate::noise::{Purpose, normal};
 use crate::tap::values;
 
-/// The variable that names libraries to do without: `cublas`, `cudnn`, or both with a comma.
+/// The variable that names libraries to do without: some of [`NAMES`], separated by commas.
 const WITHOUT: &str = "ATELIER_CUDA_WITHOUT";
+const NAMES: [&str; 4] = ["cublas", "cudnn", "cudnn-attention", "cudnn-convolutions"];
 /// How far a library's value may be from ours, of that one and a typical one: four roundings to BF16.
 const TOLERANCE: f32 = 4.0 / 256.0;
 
 static CUBLAS: OnceLock<Cublas> = OnceLock::new();
 static CUDNN: OnceLock<Cudnn> = OnceLock::new();
+static CUDNN_FOR_ATTENTION: OnceLock<&Cudnn> = OnceLock::new();
+static CUDNN_FOR_CONVOLUTIONS: OnceLock<&Cudnn> = OnceLock::new();
 
 pub(super) fn cublas() -> Option<&'static Cublas> {
     CUBLAS.get()
 }
 
-pub(super) fn cudnn() -> Option<&'static Cudnn> {
-    CUDNN.get()
+pub(super) fn cudnn_for_attention() -> Option<&'static Cudnn> {
+    CUDNN_FOR_ATTENTION.get().copied()
+}
+
+pub(super) fn cudnn_for_convolutions() -> Option<&'static Cudnn> {
+    CUDNN_FOR_CONVOLUTIONS.get().copied()
 }
 
 /// Takes those into use that work, on a card that has run a kernel and whose context is this thread's.
 ///
-/// Gives their names and versions, as `-cublas-130401-cudnn-92600`.
+/// Gives their names and versions, as `-cublas-130401-cudnn-92600`. If only one part of cuDNN is
+/// used, its name follows: `-cudnn-91002-convolutions`.
 ///
 /// # Errors
 /// [`WITHOUT`] names something else.
 pub(crate) fn open(device: &CudaDevice) -> Result<String, String> {
-    let without = std::env::var(WITHOUT).unwrap_or_default();
-    if !without.split_terminator(',').all(|name| ["cublas", "cudnn"].contains(&name)) {
-        return Err(format!("{WITHOUT} is `{without}`, expected cublas, cudnn or cublas,cudnn"));
+    let variable = std::env::var(WITHOUT).unwrap_or_default();
+    let without: Vec<&str> = variable.split_terminator(',').collect();
+    if !without.iter().all(|name| NAMES.contains(name)) {
+        return Err(format!(
+            "{WITHOUT} is `{variable}`, expected some of {}, separated by commas",
+            NAMES.join(", ")
+        ));
     }
-    let take = |name: &str, open: fn(&CudaDevice) -> Result<usize, String>| {
-        let opened = match without.contains(name) {
-            true => Err(format!("{WITHOUT} names it")),
-            // A function that an old version lacks is a panic.
-            false => catch_unwind(AssertUnwindSafe(|| open(device)))
-                .unwrap_or_else(|_| Err("see the message above".into())),
-        };
-        opened
-            .inspect_err(|reason| {
-                tracing::warn!(library = name, reason, "drawing without a library, and slower")
-            })
-            .map_or(String::new(), |version| format!("-{name}-{version}"))
+    let cublas = attempt("cublas", &without, || open_cublas(device));
+    let cudnn = open_cudnn(device, &without);
+    Ok(cublas.map_or(String::new(), |version| format!("-cublas-{version}"))
+        + &cudnn.unwrap_or_default())
+}
+
+/// Runs `open` unless `without` has the name, and logs why a library is not used.
+fn attempt<T>(name: &str, without: &[&str], open: impl FnOnce() -> Result<T, String>) -> Option<T> {
+    let opened = match without.contains(&name) {
+        true => Err(format!("{WITHOUT} names it")),
+        // A function that an old version lacks is a panic.
+        false => catch_unwind(AssertUnwindSafe(open))
+            .unwrap_or_else(|_| Err("see the message above".into())),
     };
-    Ok(take("cublas", open_cublas) + &take("cudnn", open_cudnn))
+    opened
+        .inspect_err(|reason| {
+            tracing::warn!(library = name, reason, "drawing without a library, and slower")
+        })
+        .ok()
 }
 
 fn open_cublas(device: &CudaDevice) -> Result<usize, String> {
@@ -79,23 +97,43 @@ fn open_cublas(device: &CudaDevice) -> Result<usize, String> {
     Ok(CUBLAS.get_or_init(|| cublas).version)
 }
 
-fn open_cudnn(device: &CudaDevice) -> Result<usize, String> {
-    let cudnn = Cudnn::open(stream(device)?)?;
+/// Returns cuDNN's part of the determinism class, if any of it is used.
+fn open_cudnn(device: &CudaDevice, without: &[&str]) -> Option<String> {
+    let cudnn = attempt("cudnn", without, || Cudnn::open(stream(device)?))?;
+    let cudnn = CUDNN.get_or_init(|| cudnn);
+    let attention = attempt("cudnn-attention", without, || check_attention(cudnn, device))
+        .map(|()| CUDNN_FOR_ATTENTION.get_or_init(|| cudnn));
+    let convolutions = attempt("cudnn-convolutions", without, || check_convolution(cudnn, device))
+        .map(|()| CUDNN_FOR_CONVOLUTIONS.get_or_init(|| cudnn));
+    let part = match (attention, convolutions) {
+        (Some(_), Some(_)) => "",
+        (Some(_), None) => "-attention",
+        (None, Some(_)) => "-convolutions",
+        (None, None) => return None,
+    };
+    Some(format!("-cudnn-{}{part}", cudnn.version))
+}
+
+fn check_attention(cudnn: &Cudnn, device: &CudaDevice) -> Result<(), String> {
+    if cudnn.version < ATTENTION_VERSION_MIN {
+        return Err(format!(
+            "its version is {}, attention needs {ATTENTION_VERSION_MIN} or more; install a newer one",
+            cudnn.version
+        ));
+    }
     // As the transformer has them: heads of one product, and fewer keys than queries.
     let (all, mask) = (random(device, 1, [1, 96, 6, 128]), Mask::Lengths(vec![64]));
     let qkv = [0, 2, 4].map(|first| all.clone().narrow(2, first, 2));
     let mut is_taken = false;
     let theirs = by_items(qkv.clone(), &mask, |item| is_taken = cudnn.attend(item));
-    agree(
-        "attention",
-        is_taken.then_some(theirs),
-        by_items(qkv, &mask, |item| flash(item, false)),
-    )?;
+    agree("attention", is_taken.then_some(theirs), by_items(qkv, &mask, |item| flash(item, false)))
+}
+
+fn check_convolution(cudnn: &Cudnn, device: &CudaDevice) -> Result<(), String> {
     let (x, weight) = (random(device, 2, [1, 32, 6, 10]), random(device, 3, [16, 32, 3, 3]));
     let (bias, options) = (random(device, 4, [16]), ConvOptions::new([1; 2], [1; 2], [1; 2], 1));
     let theirs = cudnn.convolve([&x, &weight], &bias, &options);
-    agree("a convolution", theirs, convolve_by_burn([x, weight], bias, options))?;
-    Ok(CUDNN.get_or_init(|| cudnn).version)
+    agree("a convolution", theirs, convolve_by_burn([x, weight], bias, options))
 }
 
 fn random<const D: usize>(device: &CudaDevice, seed: u64, shape: [usize; D]) -> Tensor<Cuda, D> {

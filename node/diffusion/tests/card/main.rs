@@ -1,6 +1,9 @@
 //! The card's kernels beside the CPU's plain ones in F32: on a card, or on the simulated one. `make card` runs them
 //! with NVIDIA's libraries and without.
 
+mod packed;
+mod startup;
+
 use std::cell::Cell;
 
 use atelier_diffusion::backend::Card;
@@ -11,7 +14,10 @@ use atelier_diffusion::noise::{Purpose, normal};
 use atelier_diffusion::tap::{Tap, values};
 use atelier_diffusion::transformer::ZImageTransformer2DModel;
 use atelier_diffusion::weights::Weights;
-use atelier_diffusion::{AnyPipeline, BackendChoice, Precision, Request, synthetic};
+use atelier_diffusion::{
+    AnyPipeline, BackendChoice, LoadSettings, ModelSource, Precision, Request, WeightPrecision,
+    synthetic,
+};
 use burn::tensor::{DType, Tensor, TensorData};
 use burn_cuda::{Cuda, CudaDevice};
 use burn_flex::{Flex, FlexDevice};
@@ -244,8 +250,25 @@ fn the_card_draws_the_picture_of_the_cpu_and_the_same_bytes_again() {
     let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/toy/model").as_ref();
     let [card, cpu] = [BackendChoice::Cuda, BackendChoice::Cpu]
         .map(|backend| AnyPipeline::load(backend, directory, &mut |_| {}).expect("the toy"));
+    assert_same_image(&card, &cpu);
+}
+
+#[test]
+fn the_gpu_generates_the_image_of_the_cpu_from_q8_0() {
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/toy/model").as_ref();
+    let source = ModelSource::of_directory(directory).expect("the toy");
+    let [gpu, cpu] = [BackendChoice::Cuda, BackendChoice::Cpu].map(|backend| {
+        let settings = LoadSettings { backend, ..LoadSettings::default() };
+        AnyPipeline::load_source_as(&settings, WeightPrecision::Q8_0, &source, &mut |_| {})
+            .expect("the toy")
+    });
+    assert!(gpu.class().contains("q8_0"), "{}", gpu.class());
+    assert_same_image(&gpu, &cpu);
+}
+
+fn assert_same_image(card: &AnyPipeline, cpu: &AnyPipeline) {
     let request = Request { steps: 2, ..Request::new("a cat on a blue background", 64, 64) };
-    let [first, again, expected] = [&card, &card, &cpu].map(|model| {
+    let [first, again, expected] = [card, card, cpu].map(|model| {
         let mut run = model.begin(&request).expect("a sound request");
         while run.step().expect("numbers").is_some() {}
         run.decode().expect("a picture").rgb

@@ -1,0 +1,101 @@
+//! Opening the GPU with various toolkits, libraries and neighbours. These tests configure the
+//! emulator, so `make card` leaves them out on a real GPU.
+//!
+//! A process opens its GPU once, so each case runs [`the_gpu_opens`] in a child process.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use atelier_diffusion::backend::Card;
+
+const MIB: u64 = 1 << 20;
+
+#[test]
+fn the_gpu_opens() {
+    tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_ansi(false).init();
+    let card = Card::first().unwrap_or_else(|reason| panic!("refused: {reason}"));
+    println!("kind={} memory={} .", card.kind, card.memory_bytes);
+}
+
+/// Returns everything that a process prints while it opens the GPU.
+fn open(variables: &[(&str, &str)]) -> String {
+    let output = Command::new(std::env::current_exe().expect("the test program"))
+        .args(["--exact", "startup::the_gpu_opens", "--nocapture"])
+        .env("ATELIER_CUDA_WITHOUT", "")
+        .envs(variables.iter().copied())
+        .output()
+        .expect("a child process");
+    String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+}
+
+#[track_caller]
+fn check(variables: &[(&str, &str)], expected: &[&str]) {
+    let output = open(variables);
+    assert!(expected.iter().all(|text| output.contains(text)), "expected {expected:?} in {output}");
+}
+
+/// A toolkit with links to all headers but one.
+fn toolkit_without(header: &str) -> tempfile::TempDir {
+    let toolkit = tempfile::tempdir().expect("a temporary directory");
+    let include = toolkit.path().join("include");
+    std::fs::create_dir(&include).expect("a directory");
+    for entry in headers().read_dir().expect("the headers").flatten() {
+        if entry.file_name() != header {
+            std::os::unix::fs::symlink(entry.path(), include.join(entry.file_name()))
+                .expect("a link");
+        }
+    }
+    toolkit
+}
+
+fn headers() -> PathBuf {
+    Path::new(&std::env::var_os("CUDA_PATH").expect("`make card` sets it")).join("include")
+}
+
+#[test]
+fn an_older_cudnn_is_used_for_convolutions() {
+    check(&[("CARD_CUDNN", "90100")], &["-cudnn-90100-convolutions ", "attention needs 91301"]);
+    check(&[("CARD_CUDNN", "8907")], &["-cublas-1 ", "expected 90000 or more"]);
+}
+
+#[test]
+fn only_the_broken_part_of_cudnn_is_dropped() {
+    check(&[("CARD_CUDNN_BROKEN", "attention")], &["-91301-convolutions ", "in attention it"]);
+    check(&[("CARD_CUDNN_BROKEN", "convolutions")], &["-91301-attention ", "in a convolution it"]);
+}
+
+#[test]
+fn a_part_of_cudnn_can_be_turned_off() {
+    check(&[("ATELIER_CUDA_WITHOUT", "cudnn-attention")], &["-cudnn-91301-convolutions "]);
+}
+
+/// pip's packages for CUDA 12 put `crt/` into another directory than `mma.h`.
+#[test]
+fn incomplete_headers_are_refused_by_name() {
+    let toolkit = toolkit_without("crt");
+    let path = toolkit.path().to_str().expect("UTF-8");
+    check(&[("CUDA_PATH", path)], &["refused: NVRTC", "\"crt/", "set CUDA_PATH"]);
+}
+
+#[test]
+fn headers_of_another_release_get_a_warning() {
+    let toolkit = toolkit_without("cuda_runtime_api.h");
+    let header = std::fs::read_to_string(headers().join("cuda_runtime_api.h")).expect("a header");
+    let older = header.replace("#define CUDART_VERSION ", "#define CUDART_VERSION 11080\n// ");
+    std::fs::write(toolkit.path().join("include/cuda_runtime_api.h"), older).expect("a file");
+    let path = toolkit.path().to_str().expect("UTF-8");
+    check(&[("CUDA_PATH", path)], &["different CUDA releases", "headers=11", "kind="]);
+}
+
+#[test]
+fn a_gpu_that_nvrtc_does_not_know_is_refused() {
+    check(&[("CARD_CAPABILITY", "990")], &["refused: NVRTC", "(sm_990)", "newer CUDA toolkit"]);
+}
+
+#[test]
+fn a_small_desktop_does_not_use_up_the_reserve() {
+    // A CUDA context alone, then with a desktop of 350 MB.
+    for (used_mb, expected) in [("450", 8192 * MIB), ("800", 7680 * MIB)] {
+        check(&[("CARD_GIB", "8"), ("CARD_USED_MB", used_mb)], &[&format!("memory={expected} ")]);
+    }
+}
