@@ -6,41 +6,89 @@
 use anyhow::{Context, Result, anyhow, ensure};
 use atelier_diffusion::autoencoder::AutoencoderKL;
 use atelier_diffusion::backend::Card;
+use atelier_diffusion::config::PipelineConfig;
 use atelier_diffusion::kernels::Kernels;
 use atelier_diffusion::layout::Layout;
-use atelier_diffusion::plan::{TILE_LATENTS, Work, gigabytes, work_bytes};
+use atelier_diffusion::plan::{TILE_LATENTS, WeightBytes, Work, gigabytes, work_bytes};
+use atelier_diffusion::storage::Storage;
 use atelier_diffusion::tap::Tap;
 use atelier_diffusion::text_encoder::Qwen3Model;
 use atelier_diffusion::tokenizer::PROMPT_TOKENS_MAX;
 use atelier_diffusion::transformer::ZImageTransformer2DModel;
-use atelier_diffusion::weights::{Wanted, Weights};
+use atelier_diffusion::weights::{Encoding, PackedMatrix, Wanted, Weights};
 use atelier_diffusion::{MemoryPlan, Placement, Precision, synthetic};
 use burn::tensor::backend::Backend;
 use burn::tensor::{DType, Tensor, TensorData};
 use burn_cuda::Cuda;
+use clap::{Parser, ValueEnum};
 
 /// What loading may take of the host, beyond what the driver and the libraries have.
 const HOST_BYTES_MAX: u64 = 2 << 30;
 
+#[derive(Parser)]
+struct Arguments {
+    /// The format of the model's files.
+    #[arg(long, default_value = "bf16")]
+    weights: Format,
+    /// Fail unless the plan accepts this at 1024x1024.
+    #[arg(long, value_parser = ["txt2img", "img2img"], default_value = "txt2img")]
+    accept: String,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Format {
+    Bf16,
+    #[value(name = "q8_0")]
+    Q8_0,
+    #[value(name = "q4_k_m")]
+    Q4KM,
+}
+
+impl Format {
+    fn encoding(self, wanted: &Wanted) -> Encoding {
+        // Quantisers give some or all of these six bits; all is the larger case.
+        let wider = ["to_v.", "w2.", "v_proj.", "down_proj.", "embed_tokens."];
+        match self {
+            Self::Bf16 => Encoding::Bf16,
+            Self::Q8_0 => Encoding::Q8_0,
+            Self::Q4KM if wider.iter().any(|part| wanted.name.contains(part)) => Encoding::Q6K,
+            Self::Q4KM => Encoding::Q4K,
+        }
+    }
+}
+
 fn main() -> Result<()> {
+    let Arguments { weights: format, accept } = Arguments::parse();
     let card = Card::first().map_err(|reason| anyhow!(reason))?;
-    let (device, tap) = (&card.device, &mut Tap::closed());
+    let device = &card.device;
     let free = || {
         <Cuda>::sync(device)?;
         card.free_bytes().context("the driver tells no memory")
     };
     let config = synthetic::write_configs(tempfile::tempdir()?.path(), &[])?;
     let layout = Layout::of(&config);
-    let plan = MemoryPlan::fit(&config, &layout, Precision::Bf16, None, card.memory_bytes)?;
+    let bytes =
+        WeightBytes::of(&layout, Precision::Bf16, Storage::Narrow, &|one| format.encoding(one));
+    let plan = MemoryPlan::fit_weights(
+        &config,
+        &bytes.clone().on_gpu(),
+        Precision::Bf16,
+        None,
+        card.memory_bytes,
+    )?;
     println!("{} with {}\n{plan}", card.name, gigabytes(card.memory_bytes));
 
     let (empty, host_before) = (free()?, host_peak_bytes()?);
     let text_encoder = (plan.placement == Placement::Device)
-        .then(|| Qwen3Model::load(&mut blank(card, &layout.text_encoder), &config.text_encoder))
+        .then(|| {
+            Qwen3Model::load(&mut blank(card, format, &layout.text_encoder), &config.text_encoder)
+        })
         .transpose()?;
-    let transformer =
-        ZImageTransformer2DModel::load(&mut blank(card, &layout.transformer), &config.transformer)?;
-    let vae = AutoencoderKL::load(&mut blank(card, &layout.vae), &config.autoencoder)?;
+    let transformer = ZImageTransformer2DModel::load(
+        &mut blank(card, format, &layout.transformer),
+        &config.transformer,
+    )?;
+    let vae = AutoencoderKL::load(&mut blank(card, format, &layout.vae), &config.autoencoder)?;
     <Cuda>::memory_cleanup(device);
     let (loaded, host) = (free()?, host_peak_bytes()? - host_before);
     println!(
@@ -49,28 +97,66 @@ fn main() -> Result<()> {
         gigabytes(host)
     );
 
-    let (mut holds, left) = (host < HOST_BYTES_MAX, plan.left_for_work(card.memory_bytes));
+    ensure!(host < HOST_BYTES_MAX, "loading takes too much host memory");
+    let left = plan.left_for_work(card.memory_bytes);
+    let on_gpu = if text_encoder.is_some() { plan.text_encoder } else { 0 };
+    // Includes the buffers for widened layers; each allocation is rounded up a little.
+    let planned = on_gpu + plan.transformer + plan.vae + (1 << 20);
+    ensure!(empty - loaded <= planned, "the weights take more than was planned");
+    let required = Work {
+        encodes: accept == "img2img",
+        ..Work::within(&config, Precision::Bf16, [1024; 2], left)
+    };
+    ensure!(
+        work_bytes(&config, Precision::Bf16, required) <= left,
+        "{accept} at 1024x1024 is refused"
+    );
+    let taken = || Ok(loaded.saturating_sub(free()?));
+    let model = Model { text_encoder, transformer, vae };
+    run_stages(card, &config, &model, [left, bytes.widening], &taken)?;
+    if model.text_encoder.is_none() {
+        drop(model);
+        compile_text_encoder(card, format, config)?;
+    }
+    Ok(())
+}
+
+struct Model {
+    text_encoder: Option<Qwen3Model<Cuda>>,
+    transformer: ZImageTransformer2DModel<Cuda>,
+    vae: AutoencoderKL<Cuda>,
+}
+
+/// Runs each stage that fits into `left`. It may take what is planned, and the `widening` buffers.
+fn run_stages(
+    card: &Card,
+    config: &PipelineConfig,
+    Model { text_encoder, transformer, vae }: &Model,
+    [left, widening]: [u64; 2],
+    taken: &dyn Fn() -> Result<u64>,
+) -> Result<()> {
+    let (device, tap, mut holds) = (&card.device, &mut Tap::closed(), true);
     for edge in [512, 1024, 2048] {
         let mut stage = |name: &str, work: Work, run: &mut dyn FnMut()| {
-            let planned = work_bytes(&config, Precision::Bf16, work);
+            let planned = work_bytes(config, Precision::Bf16, work);
             print!("{edge:>4}² {name:<12} planned {:>8}, ", gigabytes(planned));
             if planned > left {
                 println!("refused");
                 return anyhow::Ok(());
             }
             run();
-            let taken = loaded.saturating_sub(free()?);
+            let taken = taken()?;
             println!("takes {}", gigabytes(taken));
-            holds &= taken <= planned;
+            holds &= taken <= planned + widening;
             Ok(())
         };
-        let work = Work::within(&config, Precision::Bf16, [edge as u32; 2], left);
+        let work = Work::within(config, Precision::Bf16, [edge as u32; 2], left);
         let zeros = |batch, channels, edge| Tensor::zeros([batch, channels, edge, edge], device);
         let (channels, latents) =
             (config.autoencoder.latent_channels, edge / config.autoencoder.scale());
         let mut features =
             Tensor::zeros([PROMPT_TOKENS_MAX, config.text_encoder.hidden_size], device);
-        if let Some(encoder) = &text_encoder {
+        if let Some(encoder) = text_encoder {
             stage("prompt", work, &mut || {
                 features = encoder.forward(&[0; PROMPT_TOKENS_MAX], tap)
             })?;
@@ -93,13 +179,33 @@ fn main() -> Result<()> {
     Ok(())
 }
 
+/// Runs one layer of the text encoder, so that its kernels are compiled for this GPU too.
+fn compile_text_encoder(card: &Card, format: Format, mut config: PipelineConfig) -> Result<()> {
+    <Cuda>::memory_cleanup(&card.device);
+    config.text_encoder.num_hidden_layers = 2;
+    let mut weights = blank(card, format, &Layout::of(&config).text_encoder);
+    let encoder = Qwen3Model::load(&mut weights, &config.text_encoder)?;
+    encoder.forward(&[0; PROMPT_TOKENS_MAX], &mut Tap::closed());
+    Ok(<Cuda>::sync(&card.device)?)
+}
+
 /// Sends zeros as loading sends weights.
-fn blank(card: &Card, wanted: &[Wanted]) -> Weights<Cuda> {
-    Weights::made(wanted, &card.device, Precision::Bf16, |count| {
+fn blank(card: &Card, format: Format, wanted: &[Wanted]) -> Weights<Cuda> {
+    let encodings = Storage::Narrow.encodings(wanted, Precision::Bf16, &|one| format.encoding(one));
+    let all = || wanted.iter().zip(&encodings);
+    let dense: Vec<_> =
+        all().filter(|(_, packed)| packed.is_none()).map(|(one, _)| one.clone()).collect();
+    let mut weights = Weights::made(&dense, &card.device, Precision::Bf16, |count| {
         // Not by the allocator's own zeros, which take no memory until they are written.
         let bytes = [0, 0].repeat(count);
         Cuda::upload(TensorData::from_bytes_vec(bytes, [count], DType::BF16), &card.device)
-    })
+    });
+    for (one, encoding) in all().filter_map(|(one, packed)| Some((one, packed.clone()?))) {
+        let shape = [one.shape[0], one.shape[1]];
+        let bytes = [0, 0].repeat(encoding.bytes(shape[0] * shape[1]) / 2);
+        weights.keep_packed(one, PackedMatrix::new(encoding, shape, bytes, None));
+    }
+    weights
 }
 
 fn host_peak_bytes() -> Result<u64> {
