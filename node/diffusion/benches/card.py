@@ -1,7 +1,7 @@
 """The engine on a card beside diffusers' ZImagePipeline, in one run: `make bench-engine` where there is a driver.
 
 Each contender is a process of its own, with the card to itself. Ours is the example `draw`; PyTorch is this file with
-`--torch`. Prints a table and, for a model of full size, puts it into GPU.md. Ends with 1 where pictures of one seed differ.
+`--torch`. Prints a table and, for a model of full size, puts it into docs/gpu.md. Ends with 1 where pictures of one seed differ.
 """
 
 import argparse
@@ -16,7 +16,7 @@ import tempfile
 import time
 from pathlib import Path
 
-RECORD = Path(__file__).parent.parent / "GPU.md"
+RECORD = Path(__file__).parents[3] / "docs" / "gpu.md"
 PROMPT = "a cat on a blue background"
 STAGES = ("encode", "denoise", "decode", "whole")
 WARM_UP = 3
