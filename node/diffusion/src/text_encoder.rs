@@ -81,7 +81,7 @@ impl<B: Kernels> Qwen3Model<B> {
 
     /// The element type of the activations.
     pub(crate) fn dtype(&self) -> DType {
-        self.embed_tokens.dtype()
+        self.dtype
     }
 
     /// Every linear layer that is computed, for applying LoRAs.

@@ -139,15 +139,6 @@ impl Files {
     pub(crate) fn numbers(&self, key: &str) -> Option<Vec<f64>> {
         self.shards.iter().find_map(|shard| shard.metadata.get(key)?.numbers(shard.bytes()))
     }
-
-    /// The value of a tensor that holds a single number.
-    pub(crate) fn scalar(&self, stored: &Stored) -> Option<f32> {
-        let bytes = self.shards[stored.shard].bytes().get(stored.bytes.clone())?;
-        let mut value = [f32::NAN];
-        let single = stored.encoding.block()? == (1, bytes.len());
-        single.then(|| stored.encoding.widen(bytes, 1.0, &mut value))?;
-        Some(value[0])
-    }
 }
 
 /// Refuses tensors that lie over each other: a file is read once, from its begin to its end.
