@@ -130,7 +130,11 @@ bench-failover: tools ## Lose the leader 60 times in three ways: make bench-fail
 	@$(BUILD)
 	@$(BENCH) failover
 
-bench-engine: tools ## Each stage beside PyTorch, on the CPU and on a card if there is one: make bench-engine PYTHON=python3
+bench-engine: tools ## Each stage beside PyTorch, on the CPU and on a GPU if there is one: make bench-engine PYTHON=python3 ONLY=full LAYERS=4
+ifeq ($(ONLY),full)
+	@cargo build --release --locked --workspace --bin checkpoint --example stages
+	@"$(PYTHON)" node/diffusion/benches/full.py --programs "$(BIN)" --directory "$(BIN)" $(LAYERS:%=--layers %)
+else
 	@[ "$(ONLY)" = card ] || PYTHON="$(PYTHON)" $(BENCH) engine
 ifneq ($(CUDA),)
 	@cargo build --release --locked -p atelier-diffusion --features cuda --example draw --bin checkpoint
@@ -138,6 +142,7 @@ ifneq ($(CUDA),)
 	@"$(PYTHON)" node/diffusion/benches/card.py "$(FULL)" --draw "$(BIN)/examples/draw"
 else
 	@echo "no NVIDIA driver is here: nothing was measured on a card"
+endif
 endif
 
 bench-queue: tools ## The queue beside etcd, RabbitMQ and NATS; adds its section to docs/benchmarks.md.

@@ -43,10 +43,11 @@ const OPERATIONS: [&str; 8] = [
 ];
 
 fn main() {
-    let about = "Written by `make bench-engine`: F32, 15 turns with PyTorch, the least time and in brackets the median; by the \
-                 clock with 2 threads each, and what one thread alone has of the CPU, which others on the machine disturb less. \
-                 Ratios are of the least times, ours over PyTorch's: below 1 is faster. Encode is the prompt's features; ours has the caption's \
-                 refiner in it too, which PyTorch runs in every step. The weights of the medium model are random.";
+    let about = "`make bench-engine`: F32, 15 rounds alternating with PyTorch. Times are the minimum, with the median in \
+                 brackets: wall-clock time with 2 threads, then the CPU time of one thread. Ratios are Atelier's minimum over \
+                 PyTorch's; below 1 is faster. Atelier's encode includes the caption refiner, which PyTorch runs in every step. \
+                 The medium model has random weights. The H200 floor is calculated, not measured: all stages of one image at \
+                 788 TFLOP/s.";
     let mut report = Report::new("The engine beside PyTorch").about(about);
     let toy = Path::new(env!("CARGO_MANIFEST_DIR")).join("toy/model");
     let folder = tempfile::tempdir().expect("a temporary folder");

@@ -259,8 +259,13 @@ fn the_gpu_generates_the_image_of_the_cpu_from_q8_0() {
     let source = ModelSource::of_directory(directory).expect("the toy");
     let [gpu, cpu] = [BackendChoice::Cuda, BackendChoice::Cpu].map(|backend| {
         let settings = LoadSettings { backend, ..LoadSettings::default() };
-        AnyPipeline::load_source_as(&settings, WeightPrecision::Q8_0, &source, &mut |_| {})
-            .expect("the toy")
+        AnyPipeline::load_source_as(
+            &settings,
+            WeightPrecision::Q8_0,
+            &source,
+            &mut atelier_diffusion::Watch { progress: &mut |_| {}, bytes: None },
+        )
+        .expect("the toy")
     });
     assert!(gpu.class().contains("q8_0"), "{}", gpu.class());
     assert_same_image(&gpu, &cpu);

@@ -8,8 +8,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use atelier_diffusion::{Image, Pipeline, Request};
-use burn_flex::{Flex, FlexDevice};
+use atelier_diffusion::{AnyPipeline, Image, Request, WeightPrecision};
 use serde::Deserialize;
 
 const ICONS_RIGHT_MIN: f64 = 0.90;
@@ -188,8 +187,21 @@ struct Count {
 
 #[test]
 fn the_bundled_model_draws_what_it_is_asked_for() {
-    let model = Pipeline::<Flex>::load(&toy().join("model"), &FlexDevice, &mut |_| {});
-    let model = model.expect("the bundled model is whole");
+    check(WeightPrecision::F32);
+}
+
+#[test]
+fn the_bundled_model_is_accepted_in_bf16() {
+    check(WeightPrecision::Bf16);
+}
+
+#[test]
+fn the_bundled_model_is_accepted_in_q8_0() {
+    check(WeightPrecision::Q8_0);
+}
+
+fn check(precision: WeightPrecision) {
+    let model = crate::precision::load(&toy().join("model"), precision);
     let vocabulary: Vocabulary = read("vocabulary.json");
     let judge = Judge { glyphs: Glyphs::read(&vocabulary.sheet.file), vocabulary };
     let asked: Cases = read("acceptance.json");
@@ -224,7 +236,7 @@ fn the_bundled_model_draws_what_it_is_asked_for() {
     assert_eq!(counts.keys().copied().collect::<Vec<_>>(), ["en", "zh"]);
 }
 
-fn draw(model: &Pipeline<Flex>, size: &Size, case: &Case, steps: u32) -> Image {
+fn draw(model: &AnyPipeline, size: &Size, case: &Case, steps: u32) -> Image {
     let (width, height) = (size.width as u32, size.height as u32);
     let request = Request { steps, seed: case.seed, ..Request::new(&case.prompt, width, height) };
     let mut run = model.begin(&request).expect("a valid request");

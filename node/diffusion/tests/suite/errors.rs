@@ -123,7 +123,7 @@ fn a_type_that_is_not_supported_is_named() {
     let damage = |copy: &Copy| {
         copy.change("transformer", "cap_pad_token", |t| t.dtype = safetensors::Dtype::I16);
     };
-    refused(damage, &["cap_pad_token", "I16", "F32, BF16 or F16"]);
+    refused(damage, &["cap_pad_token", "I16", "F32, BF16, F16"]);
 }
 
 #[test]

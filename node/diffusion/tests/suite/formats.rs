@@ -4,12 +4,17 @@ use crate::support::{Copy, Stored};
 use half::f16;
 use safetensors::Dtype;
 
-fn stored(name: impl Into<String>, dtype: Dtype, shape: &[usize], bytes: Vec<u8>) -> Stored {
+pub(crate) fn stored(
+    name: impl Into<String>,
+    dtype: Dtype,
+    shape: &[usize],
+    bytes: Vec<u8>,
+) -> Stored {
     Stored { name: name.into(), dtype, shape: shape.to_vec(), bytes }
 }
 
 /// The golden transformer as ComfyUI stores it.
-fn comfyui(tensors: Vec<Stored>, prefix: &str) -> Vec<Stored> {
+pub(crate) fn comfyui(tensors: Vec<Stored>, prefix: &str) -> Vec<Stored> {
     let mut theirs: Vec<Stored> = Vec::new();
     let find = |name: String| tensors.iter().find(|t| t.name == name).expect("q, k and v").clone();
     for tensor in &tensors {
@@ -118,19 +123,19 @@ fn a_text_encoder_under_comfyuis_file_name_draws_the_same() {
     assert!(copy.picture() == golden);
 }
 
-fn floats(tensor: &Stored) -> Vec<f32> {
+pub(crate) fn floats(tensor: &Stored) -> Vec<f32> {
     assert_eq!(tensor.dtype, Dtype::BF16, "the golden model's own type");
     let (pairs, _) = tensor.bytes.as_chunks::<2>();
     pairs.iter().map(|pair| half::bf16::from_le_bytes(*pair).to_f32()).collect()
 }
 
-fn as_f32(name: &str, shape: &[usize], values: &[f32]) -> Stored {
+pub(crate) fn as_f32(name: &str, shape: &[usize], values: &[f32]) -> Stored {
     let bytes = values.iter().flat_map(|value| value.to_le_bytes()).collect();
     stored(name, Dtype::F32, shape, bytes)
 }
 
 /// The value of an E4M3 code, by the definition of the format.
-fn e4m3(code: u8) -> f32 {
+pub(crate) fn e4m3(code: u8) -> f32 {
     let (exponent, mantissa) = (i32::from(code >> 3 & 15), f32::from(code & 7));
     let size = if exponent == 0 {
         mantissa * 2.0_f32.powi(-9)
@@ -185,18 +190,6 @@ fn fp8_weights_are_widened_while_they_are_loaded() {
         assert!(picture == wide.picture(), "with the scale {scale:?}");
         assert!(picture != golden, "eight bits are not sixteen");
     }
-}
-
-#[test]
-fn a_scale_for_each_row_is_refused_and_not_left_out() {
-    let copy = Copy::new();
-    let (mut small, _) = in_fp8(&copy.tensors("transformer"), Some(0.5));
-    let scale = small.iter_mut().find(|t| t.name.ends_with(".scale_weight")).expect("a scale");
-    *scale = as_f32(&scale.name.clone(), &[2], &[0.5, 0.25]);
-    let stem = scale.name.trim_end_matches(".scale_weight").to_owned();
-    copy.replace("transformer", "rows.safetensors", &small);
-    let text = copy.refusal();
-    assert!(text.contains(&format!("{stem}.weight")) && text.contains("NaN"), "{text}");
 }
 
 /// A tensor of a GGUF file: the number of its type, and its bytes.
@@ -352,11 +345,11 @@ fn a_gguf_type_that_is_not_supported_is_named() {
     let copy = Copy::new();
     let (mut quantised, _) = in_gguf(&comfyui(copy.tensors("transformer"), ""), 8);
     let tensor = quantised.iter_mut().find(|t| t.kind == 8).expect("a quantised tensor");
-    (tensor.kind, tensor.bytes) = (12, Vec::new());
-    let path = copy.cleared("transformer", "z_image_turbo-Q4_K.gguf");
+    (tensor.kind, tensor.bytes) = (23, Vec::new());
+    let path = copy.cleared("transformer", "z_image_turbo-IQ4_XS.gguf");
     std::fs::write(path, gguf(&quantised)).expect("a file of the copy");
     let text = copy.refusal();
-    assert!(text.contains("has type Q4_K") && text.contains("Q8_0 or Q4_0"), "{text}");
+    assert!(text.contains("has type IQ4_XS") && text.contains("Q2_K to Q6_K"), "{text}");
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod layout;
 mod loading;
 mod loras;
 mod parity;
+mod precision;
 mod preview;
 mod requests;
 mod sources;
