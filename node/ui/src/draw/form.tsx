@@ -122,7 +122,7 @@ function GuidanceFields({ faults }: { faults: Faults }) {
         />
       </Field>
       <NumberField name="guidance" label={t.value.guidance} least={0} most={GUIDANCE_MAX} step={0.5}
-        placeholder={t.value.guidanceNone} fault={faults.guidance} />
+        placeholder={t.value.guidanceDefault} fault={faults.guidance} />
     </>
   );
 }

@@ -51,7 +51,7 @@ it("the nearest side that can be drawn", () => {
 
 it("same again has the seed of that very picture, and leaves defaults open", () => {
   const drawn = job({ count: 2, images: [image, { ...image, seed: "9" }], steps: 4 });
-  expect(fromJob(drawn, 1)).toEqual({ prompt: "a cat", width: "", height: "", steps: "4", seed: "9", ...unguided });
+  expect(fromJob(drawn, 1)).toEqual({ prompt: "a cat", width: "", height: "", steps: "4", seed: "9", negative: "", guidance: "0" });
 });
 
 it("LoRAs stand in the prompt, as in the PNG", () => {

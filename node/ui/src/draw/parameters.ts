@@ -98,7 +98,8 @@ export function fromJob(job: Job, index: number): Parameters {
     steps: text(job.steps),
     seed: job.images[index]?.seed ?? job.seed,
     negative: begun.negative_prompt ?? "",
-    guidance: text(begun.guidance ?? 0),
+    // An empty field would ask for the base model's default.
+    guidance: String(begun.guidance ?? 0),
     ...strengthFrom(text(begun.strength ?? 0)),
   };
 }

@@ -64,7 +64,7 @@ export const en = {
   faultNumber: (name: string, least: number, most: number) => `${name}: a number from ${least} to ${most}.`,
   negative: "Negative prompt",
   guidance: "Guidance",
-  guidanceNone: "none",
+  guidanceDefault: "default",
 
   // The picture to begin from.
   source: "Begin from a picture",

@@ -79,7 +79,7 @@ export const zh: Texts = {
   faultNumber: (name, least, most) => `${name}：须为 ${least} 到 ${most} 的数。`,
   negative: "反向提示词",
   guidance: "引导强度",
-  guidanceNone: "无",
+  guidanceDefault: "默认",
 
   source: "从图片开始",
   sourceChoose: "选择图片……",
