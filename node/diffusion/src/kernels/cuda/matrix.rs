@@ -19,6 +19,7 @@ const SHARED_BYTES: usize = WIDENING_BYTES_STEP as usize;
 
 /// The weight of a linear layer.
 #[derive(Debug, Clone)]
+#[allow(clippy::large_enum_variant, reason = "there is one for each layer, and it is never moved")]
 pub enum Matrix {
     /// `[out, in]`, in the type of the activations.
     Dense(Tensor<Cuda, 2>),
