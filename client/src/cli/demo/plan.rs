@@ -105,12 +105,14 @@ fn absolute(path: &Path) -> String {
     absolute.as_deref().unwrap_or(path).to_string_lossy().into_owned()
 }
 
-/// Whether it has the form `owner/name` or `owner/name@revision`.
+/// Whether it has the form `[hf://]owner/name[/file][@revision]`, where the file holds weights.
 fn is_hub_id(model: &Path) -> bool {
     let text = model.to_string_lossy();
     let id = text.split_once('@').map_or(&*text, |(id, _)| id);
-    let is_name = |name: &str| !name.is_empty() && !name.starts_with('.') && !name.contains('/');
-    id.split_once('/').is_some_and(|(owner, name)| is_name(owner) && is_name(name))
+    let names: Vec<&str> = id.split('/').collect();
+    let is_file = [".gguf", ".safetensors", ".sft"].iter().any(|ending| id.ends_with(ending));
+    let is_plain = names.iter().all(|name| !name.is_empty() && !name.starts_with('.'));
+    id.starts_with("hf://") || is_plain && (names.len() == 2 || names.len() > 2 && is_file)
 }
 
 fn is_toy(model: &Path) -> bool {
@@ -233,7 +235,7 @@ mod tests {
     #[test]
     fn a_hub_id_has_an_owner_and_a_name() {
         let check = |text: &str| is_hub_id(Path::new(text));
-        assert!(["a/b", "a/b@refs/pr/1"].into_iter().all(check));
+        assert!(["a/b", "a/b@refs/pr/1", "hf://a/b", "a/b/c/d.gguf"].into_iter().all(check));
         assert!(!["a", "/a", "./a", "a/", "a/b/c"].into_iter().any(check));
     }
 }
