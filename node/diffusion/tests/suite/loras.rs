@@ -73,7 +73,11 @@ fn a_lora_that_does_not_fit_is_refused_and_leaves_the_model_as_it_was() {
 fn what_loras_take_of_the_device_is_missing_for_pictures() {
     let Pipeline { plan, config, .. } = golden_model();
     let memory_bytes = Some(plan.tiled(&config, Precision::F32).device_bytes());
-    let options = LoadOptions { memory_bytes, ..LoadOptions::new(Precision::F32) };
+    let options = LoadOptions {
+        memory_bytes,
+        text_encoder: Some(atelier_diffusion::Placement::Device),
+        ..LoadOptions::new(Precision::F32)
+    };
     let mut watch = Watch { progress: &mut |_| {}, bytes: None };
     let directory = golden().join("pipeline");
     let model = Pipeline::<Flex>::load_with(&directory, &FlexDevice, options, &mut watch);
