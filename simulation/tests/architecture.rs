@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 /// Every edge between the workspace's packages, and no other. Source: docs/architecture.md, "Code map".
-const EDGES: [(&str, &str); 10] = [
+const EDGES: [(&str, &str); 11] = [
     ("atelier-client", "atelier-proto"),
     ("atelier-node", "atelier-diffusion"),
     ("atelier-node", "atelier-peer"),
@@ -19,6 +19,8 @@ const EDGES: [(&str, &str); 10] = [
     ("atelier-simulation", "atelier-state"),
     // For tests alone: the end-to-end tests drive the real daemon with the real client.
     ("atelier-node (tests)", "atelier-client"),
+    // The tests of downloads read an engine's frames.
+    ("atelier-node (tests)", "atelier-proto"),
 ];
 
 fn metadata() -> cargo_metadata::Metadata {
