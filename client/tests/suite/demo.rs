@@ -320,6 +320,14 @@ fn a_model_that_cannot_run_is_refused_with_the_reason_before_any_node_starts() {
 }
 
 #[test]
+fn a_directory_that_holds_no_model_is_a_usage_error() {
+    let place = place("exit 0").with_plan("echo 'error: found no transformer' >&2; exit 1");
+    std::fs::remove_file(place.model.join("model_index.json")).unwrap();
+    let output = place.demo(some_port(), &[]);
+    assert_eq!(output.status.code(), Some(2), "{}", stderr(&output));
+}
+
+#[test]
 fn loading_is_shown_and_an_unfit_engine_ends_the_demo_with_its_reason() {
     let place = place(&serving()).with_plan(ONE_FITS);
     let output = place.command(some_port(), &[]).env(ENGINE, "unfit: no memory").output().unwrap();

@@ -62,7 +62,12 @@ pub(super) async fn engines(args: &DemoArgs, atelierd: &Path) -> Result<Engines,
     if is_toy && settings.len() == 1 && !Path::new(NVIDIA_DRIVER).exists() {
         return Ok(Engines { nodes: vec![settings; peers], note: None, is_toy });
     }
-    let plan = ask(atelierd, &settings).await?;
+    // A path that is no diffusers directory and cannot be run is a wrong argument.
+    let is_other = |model: &Path| !model.join("model_index.json").is_file();
+    let plan = ask(atelierd, &settings).await.map_err(|failure| {
+        let is_wrong = args.model.as_deref().is_some_and(is_other);
+        Failure { exit: if is_wrong { Exit::Usage } else { failure.exit }, ..failure }
+    })?;
     let nodes = plan.place(settings, peers, &std::env::var(DEVICES).unwrap_or_default());
     if nodes.is_empty() {
         return Err(Failure::new(
