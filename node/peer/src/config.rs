@@ -9,20 +9,17 @@ mod fields;
 mod hub_id;
 mod sources;
 
+pub use crate::backup::{BackupSettings, CACHE_FOLDER};
+pub use crate::tls::TlsFiles;
 pub use devices::{Devices, ENGINES_MAX};
 pub use hub_id::HubId;
 pub use sources::{Fault, Faults, Setting, Sources};
-
-pub(crate) use fields::address_of;
 
 use fields::FIELDS;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-
-/// Where engines keep compiled kernels, within [`Config::data`]. It holds no state, and may be removed.
-pub const CACHE_FOLDER: &str = "cache";
 
 /// Everything that one peer is told from outside. Each field's unit, range and reason to change it
 /// stand in `config/fields.rs`, from where `atelierd start --print-config` prints them.
@@ -109,25 +106,6 @@ pub struct Listen {
     pub advertise: String,
     /// Names by which people open the page, besides those that are known anyway.
     pub hosts: Vec<String>,
-}
-
-/// PEM files of TLS; all are empty where everything is plain.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TlsFiles {
-    /// This peer's certificate, with those that vouch for it behind it.
-    pub certificate: PathBuf,
-    /// Its private key.
-    pub key: PathBuf,
-    /// The authority that peers and their clients prove themselves by.
-    pub ca: PathBuf,
-}
-
-impl TlsFiles {
-    /// Whether this peer speaks TLS.
-    #[must_use]
-    pub fn are_named(&self) -> bool {
-        !self.certificate.as_os_str().is_empty()
-    }
 }
 
 /// One initial member of the cluster.
@@ -262,17 +240,6 @@ pub struct Shutdown {
     pub pause_ms: u64,
     /// Milliseconds for which calls that wait for pictures, or read them, are still held then.
     pub hold_ms: u64,
-}
-
-/// Copies that outlive this peer's machine.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BackupSettings {
-    /// Where they go; empty for nowhere.
-    pub directory: PathBuf,
-    /// Seconds from one to the next.
-    pub every_s: u64,
-    /// How many are kept.
-    pub keep: usize,
 }
 
 impl Default for Config {

@@ -24,9 +24,11 @@ pub mod awaited;
 pub mod backup;
 pub mod checkpoints;
 pub mod cluster_time;
+mod codec;
 pub mod config;
 pub mod engine_link;
 mod gateway;
+mod grpc_server;
 pub mod leader;
 pub mod lines;
 pub mod liveness;
@@ -44,6 +46,8 @@ pub mod supervisor;
 pub mod tasks;
 #[cfg(test)]
 mod testing;
+#[cfg(test)]
+mod testing_engine;
 pub mod tls;
 pub mod traces;
 pub mod view;

@@ -3,13 +3,15 @@
 //! Owns the cache in front of the port `Dial`, which makes a new line at each call. It must not
 //! know what is said over them.
 
-use crate::checkpoints::MESSAGE_BYTES_MAX;
 use crate::ports::{Dial, DialError, Line, Purpose};
 use atelier_proto::client::v1::atelier_client::AtelierClient;
 use atelier_proto::peer::v1::peer_client::PeerClient;
 use atelier_state::limits::NODES_MAX;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
+
+/// The largest message between nodes, in bytes: a checkpoint with 8 MiB of latents.
+pub const MESSAGE_BYTES_MAX: usize = (8 * 1024 + 64) * 1024;
 
 /// Lines that are kept: two purposes a node. Filled by addresses that came and went; at the brim
 /// all are dropped and made anew as they are asked for.

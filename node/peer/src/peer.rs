@@ -17,21 +17,23 @@ mod certificates;
 mod grpc_health;
 mod leave;
 mod living;
-mod membership;
 mod notify;
 mod observer;
 mod origin;
 mod outside;
+mod restore;
 mod run;
 mod serve;
 mod standing;
 mod succession;
 
+pub use crate::grpc_server::grpc_server;
 pub use living::{Others, majority_beside, others_of_survivor};
 pub use origin::OriginError;
 pub use outside::{Instruments, Outside};
+pub use restore::restore;
 pub use run::{Place, RunError, Signals, run};
-pub use serve::{Listeners, grpc_server};
+pub use serve::Listeners;
 
 use crate::artifacts::{ArtifactParts, ArtifactSettings, Artifacts};
 use crate::awaited::AwaitedJobs;
@@ -553,7 +555,7 @@ impl Shared {
                 engine: outside.engine.clone(),
                 model: Arc::default(),
             },
-            backups: self.backups.clone(),
+            backups: self.backups.clone().map(|backups| backups as _),
             leaving: leaving.subscribe(),
             closing: closing.subscribe(),
             attempts_max: config.jobs.attempts_max,

@@ -7,7 +7,7 @@
 //!                                         /pictures/<digest>    each once, however many backups name it
 //! ```
 //!
-//! Owns that directory and the way back from it ([`restore`]). It must not know what a state holds, but for the names of
+//! Owns that directory and the way back from it ([`restore_to`]). It must not know what a state holds, but for the names of
 //! pictures. Peers share no picture: one could remove what another is about to name. One task makes all backups, one
 //! after another, and its disk is touched from threads that may block: a disk that hangs holds up nothing else.
 
@@ -18,15 +18,22 @@ mod restore;
 mod tests;
 
 pub use file::Head;
-pub use restore::{Backup, Pictures, RestoreError, Restored, check_empty, check_whole, restore};
+pub use restore::{
+    Backup, CACHE_FOLDER, Pictures, RestoreError, RestoreTarget, Restored, check_empty,
+    check_whole, restore_to,
+};
+
+pub use crate::peer::restore;
+pub use crate::ports::backups::age;
 
 use crate::artifacts::Artifacts;
-use crate::config::BackupSettings;
 use crate::parameters::pictures_of;
+use crate::ports::backups::{BackupService, Made, Standing};
 use crate::ports::{Clock, RaftStatus};
 use crate::tasks;
 use crate::view::View;
 use atelier_state::{Digest, State};
+use futures_util::future::BoxFuture;
 use place::Place;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -43,6 +50,17 @@ const ASKS_MAX: usize = 8;
 const RETRY: Duration = Duration::from_secs(600);
 /// Before the first one that nobody asked for: a process that has just started does not know what is agreed upon.
 const SETTLE: Duration = Duration::from_secs(60);
+
+/// Copies that outlive this peer's machine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackupSettings {
+    /// Where they go; empty for nowhere.
+    pub directory: PathBuf,
+    /// Seconds from one to the next.
+    pub every_s: u64,
+    /// How many are kept.
+    pub keep: usize,
+}
 
 /// What backups are made of.
 pub(crate) struct BackupParts {
@@ -69,32 +87,6 @@ pub(crate) struct Backups {
 /// Somebody who waits for a backup.
 type Ask = oneshot::Sender<Result<Made, String>>;
 
-/// A backup that was made.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Made {
-    pub(crate) place: PathBuf,
-    pub(crate) made_ms: u64,
-    /// The entry that the state is of.
-    pub(crate) log_index: u64,
-    /// Of the file, without pictures.
-    pub(crate) bytes: u64,
-    /// That belong to it.
-    pub(crate) pictures: usize,
-    /// Of these, pictures that no peer has any more, or none that answers.
-    pub(crate) missing: usize,
-}
-
-/// How backups stand.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Standing {
-    /// When the newest one was made, by the wall clock in milliseconds; 0 where none is known.
-    pub(crate) newest_ms: u64,
-    /// Pictures that it lacks, since no peer gave them; 0 also where an earlier process made it.
-    pub(crate) missing: usize,
-    /// Why there is no newer one; none where the last attempt succeeded.
-    pub(crate) failed: Option<String>,
-}
-
 impl Backups {
     /// Makes the backups of a peer whose configuration names a directory.
     pub(crate) fn new(parts: BackupParts, settings: BackupSettings, cluster: String) -> Backups {
@@ -105,38 +97,8 @@ impl Backups {
         Backups { parts, settings, cluster, asks, asked, standing: Mutex::default() }
     }
 
-    /// Where the peer's backups go.
-    pub(crate) fn directory(&self) -> &Path {
-        &self.settings.directory
-    }
-
-    /// Says how backups stand, and whether the next one is late by a whole turn.
-    pub(crate) fn standing(&self) -> (Standing, bool) {
-        let standing = self.standing.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let late = match standing.newest_ms {
-            // The first comes soon after the start.
-            0 => self.parts.clock.now() > RETRY,
-            _ => self.since(&standing) > 2 * Duration::from_secs(self.settings.every_s),
-        };
-        (standing, late)
-    }
-
     fn since(&self, standing: &Standing) -> Duration {
         Duration::from_millis(self.parts.clock.wall_ms().saturating_sub(standing.newest_ms))
-    }
-
-    /// Makes a backup now, behind those that were asked for before.
-    ///
-    /// # Errors
-    /// Says why there is none.
-    ///
-    /// # Cancel safety
-    /// Dropping the future does not take the request back.
-    pub(crate) async fn back_up(&self) -> Result<Made, String> {
-        let (ask, made) = oneshot::channel();
-        let waiting = self.asks.try_send(ask);
-        waiting.map_err(|_| format!("{ASKS_MAX} backups are waited for already"))?;
-        made.await.unwrap_or_else(|_| Err("the peer is leaving".to_owned()))
     }
 
     /// Makes backups when they are due or asked for, until `shutdown`. It is called once.
@@ -242,13 +204,28 @@ impl Backups {
     }
 }
 
-/// How long ago a backup was made, in words.
-#[must_use]
-pub fn age(made_ms: u64, now_ms: u64) -> String {
-    match now_ms.saturating_sub(made_ms) / 60_000 {
-        minutes @ ..120 => format!("{minutes} min ago"),
-        minutes @ ..2_880 => format!("{} h ago", minutes / 60),
-        minutes => format!("{} days ago", minutes / 1_440),
+impl BackupService for Backups {
+    fn directory(&self) -> &Path {
+        &self.settings.directory
+    }
+
+    fn standing(&self) -> (Standing, bool) {
+        let standing = self.standing.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let late = match standing.newest_ms {
+            // The first comes soon after the start.
+            0 => self.parts.clock.now() > RETRY,
+            _ => self.since(&standing) > 2 * Duration::from_secs(self.settings.every_s),
+        };
+        (standing, late)
+    }
+
+    fn back_up(&self) -> BoxFuture<'_, Result<Made, String>> {
+        Box::pin(async {
+            let (ask, made) = oneshot::channel();
+            let waiting = self.asks.try_send(ask);
+            waiting.map_err(|_| format!("{ASKS_MAX} backups are waited for already"))?;
+            made.await.unwrap_or_else(|_| Err("the peer is leaving".to_owned()))
+        })
     }
 }
 

@@ -3,7 +3,6 @@
 use super::file::{self, Head};
 use super::place::{newest, pictures_of};
 use crate::artifacts::{DirectoryShelf, digest_of};
-use crate::config::{CACHE_FOLDER, Config};
 use crate::ports::shelf::{Shelf, ShelfError};
 use crate::raft::{RecoverError, base_of, next_lineage, put_log, put_state};
 use crate::storage::{Identity, LoadError, OpenError, SledStore};
@@ -14,6 +13,9 @@ use std::fs::{self, DirEntry, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+/// Where engines keep compiled kernels, within the data directory. It holds no state, and may be removed.
+pub const CACHE_FOLDER: &str = "cache";
 
 /// What the system itself puts into the root of a disk.
 const LOST_AND_FOUND: &str = "lost+found";
@@ -29,6 +31,17 @@ pub struct Backup {
     pub head: Head,
     /// The state.
     pub state: State,
+}
+
+/// The node that a backup is restored to.
+#[derive(Clone, Debug)]
+pub struct RestoreTarget {
+    /// Its data directory, which must be empty.
+    pub data: PathBuf,
+    /// Its id; `None` takes the id of the node that made the backup.
+    pub node: Option<NodeId>,
+    /// The gRPC address that it advertises.
+    pub address: String,
 }
 
 /// What came of a restoration.
@@ -133,7 +146,7 @@ impl Backup {
         Ok(Backup { path, head, state })
     }
 
-    /// Reads every picture as [`restore`] does, and keeps none.
+    /// Reads every picture as [`restore_to`] does, and keeps none.
     pub async fn check_pictures(&self) -> Pictures {
         let Ok(found) = self.read_pictures(async |_, _| Ok::<_, Infallible>(())).await;
         found
@@ -204,33 +217,33 @@ fn mark(data: &Path, is_whole: bool) -> Result<(), RestoreError> {
     marked().map_err(|error| RestoreError::Directory { path: data.to_owned(), error })
 }
 
-/// Fills the empty data directory of a configuration from a backup. The peer that is started with that configuration is
-/// the only voter of a new lineage of the cluster: others join it.
+/// Fills an empty data directory from a backup. The node that starts from it is the only voter of a
+/// new lineage of the cluster: others join it.
 ///
 /// `now_ms` is the wall clock, for the trail; `chance` makes the lineage another one than any that is begun from the same
 /// backup.
 ///
 /// # Errors
 /// As the variants of [`RestoreError`] say. No peer starts from a directory that was filled in part.
-pub async fn restore(
+pub async fn restore_to(
     backup: &Backup,
-    config: &Config,
+    target: &RestoreTarget,
     now_ms: u64,
     chance: [u8; 4],
 ) -> Result<Restored, RestoreError> {
-    check_empty(&config.data)?;
-    mark(&config.data, false)?;
-    let node = if config.node == 0 { backup.head.node } else { NodeId(config.node) };
+    check_empty(&target.data)?;
+    mark(&target.data, false)?;
+    let node = target.node.unwrap_or(backup.head.node);
     let identity = Identity { node, cluster: next_lineage(&backup.head.cluster, chance) };
     let state = held_by(node, &backup.state)?;
-    let store = SledStore::open(&config.data)?;
+    let store = SledStore::open(&target.data)?;
     put_state(&store, &state, &identity)?;
-    let shelf = DirectoryShelf::open(config.data.join("artifacts"))?;
+    let shelf = DirectoryShelf::open(target.data.join("artifacts"))?;
     let pictures = backup.read_pictures(async |name, bytes| shelf.put(name, bytes).await).await?;
     let why = format!("from {}", backup.path.display());
     let author = Author { who: "restore".to_owned(), why, at_ms: now_ms };
-    put_log(&store, &state, &identity, &config.advertised(), author)?;
-    mark(&config.data, true)?;
+    put_log(&store, &state, &identity, &target.address, author)?;
+    mark(&target.data, true)?;
     Ok(Restored { cluster: identity.cluster, pictures })
 }
 

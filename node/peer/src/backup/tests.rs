@@ -2,9 +2,7 @@
 
 use super::*;
 use crate::artifacts::{ArtifactParts, ArtifactSettings};
-use crate::config::Config;
 use crate::lines::Lines;
-use crate::peer::Outside;
 use crate::ports::shelf::{MemoryShelf, Shelf};
 use crate::ports::{Log, Store};
 use crate::raft::{RaftNode, RaftOptions};
@@ -206,21 +204,17 @@ async fn a_node_goes_on_alone_from_a_backup_and_draws_what_was_being_drawn() {
     world.lease(2);
     let backup = Backup::open(&world.back_up().await.place, "test").expect("whole");
     let data = tempfile::tempdir().expect("a temporary directory");
-    let config = Config { node: 5, data: data.path().into(), ..Config::default() };
+    let address = "http://127.0.0.1:7861".to_owned();
+    let target = RestoreTarget { data: data.path().into(), node: Some(NodeId(5)), address };
     fs::create_dir_all(data.path().join("cache/driver")).expect("an engine's, which may stay");
-    let restored = restore(&backup, &config, 1, [0, 0, 0, 9]).await.expect("restored");
+    let restored = restore_to(&backup, &target, 1, [0, 0, 0, 9]).await.expect("restored");
     assert_eq!(restored.cluster, "test@1-00000009");
     assert_eq!(restored.pictures, Pictures { whole: 1, ..Pictures::default() });
-    check_whole(&config.data).expect("nothing of the restoration is left");
-    let again = restore(&backup, &config, 1, [0; 4]).await.expect_err("it is full").to_string();
+    check_whole(&target.data).expect("nothing of the restoration is left");
+    let again = restore_to(&backup, &target, 1, [0; 4]).await.expect_err("it is full").to_string();
     assert!(again.contains("is not empty"), "{again}");
-    let half = Config { data: data.path().join("half"), ..config.clone() };
-    fs::create_dir(&half.data).expect("a directory");
-    fs::write(half.data.join("restore-under-way"), "").expect("as a killed process leaves it");
-    let refused = Outside::open(&half, None).await.err().expect("half a state").to_string();
-    assert!(refused.contains("remove what is in it, and restore again"), "{refused}");
 
-    let options = RaftOptions::new(NodeId(5), restored.cluster, config.advertised());
+    let options = RaftOptions::new(NodeId(5), restored.cluster, target.address);
     let store: Arc<dyn Store> = Arc::new(SledStore::open(data.path()).expect("it opens"));
     let entropy = Counting::default();
     let node = RaftNode::start(options, store, Arc::new(TonicDial), &entropy).await;

@@ -14,7 +14,8 @@
 mod held;
 mod wire;
 
-pub use wire::{CheckpointError, MESSAGE_BYTES_MAX};
+pub use crate::lines::MESSAGE_BYTES_MAX;
+pub use wire::CheckpointError;
 
 use crate::lines::Lines;
 use crate::ports::engine::Point;

@@ -3,6 +3,7 @@
 
 use super::{Checkpoint, Checkpoints};
 use crate::artifacts::digest_of;
+use crate::lines::MESSAGE_BYTES_MAX;
 use crate::ports::engine::Point;
 use crate::ports::{DialError, Purpose};
 use atelier_proto::peer::v1 as pb;
@@ -16,8 +17,7 @@ use tonic::Status;
 
 /// Bytes of the latents of one checkpoint: twice what the largest picture has.
 const LATENT_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Bytes of one message between peers: the largest is a checkpoint.
-pub const MESSAGE_BYTES_MAX: usize = LATENT_BYTES_MAX + 64 * 1024;
+const _: () = assert!(LATENT_BYTES_MAX + 64 * 1024 <= MESSAGE_BYTES_MAX);
 
 /// Why a message is no checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

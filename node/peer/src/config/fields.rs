@@ -4,6 +4,7 @@
 //! faults. Order is the order of the printed file: keys without a table first.
 
 use super::{Backend, Config, Devices, LogFormat, Member, Precision, TextEncoder};
+use crate::ports::dial::address_of;
 use atelier_state::limits;
 use std::net::SocketAddr;
 
@@ -583,20 +584,6 @@ fn parse_peers(text: &str) -> Option<Vec<Member>> {
     };
     let peers: Vec<Member> = text.split(',').map(peer).collect::<Option<_>>()?;
     (peers.len() <= limits::NODES_MAX).then_some(peers)
-}
-
-/// Reads `http://host:port`.
-pub(crate) fn address_of(text: &str) -> Option<String> {
-    let (host, port) = text.strip_prefix("http://")?.rsplit_once(':')?;
-    let port_fits = port.parse::<u16>().is_ok_and(|port| port > 0);
-    let plain = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
-    let v6 = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-    let host_fits = match v6 {
-        Some(v6) => v6.parse::<std::net::Ipv6Addr>().is_ok(),
-        None => !host.is_empty() && host.chars().all(plain),
-    };
-    let fits = port_fits && host_fits && text.len() <= limits::TEXT_BYTES_MAX;
-    fits.then(|| text.to_owned())
 }
 
 fn address_or_nothing(text: &str) -> Option<String> {

@@ -180,7 +180,7 @@ pub(crate) fn digest(text: &str) -> Result<Digest, Invalid> {
 /// [`Invalid`] unless it is `http://host:port`.
 pub(crate) fn address(text: &str) -> Result<String, Invalid> {
     let fault = || Invalid(vec![format!("address `{text}`: expected http://host:port")]);
-    crate::config::address_of(text).ok_or_else(fault)
+    crate::ports::dial::address_of(text).ok_or_else(fault)
 }
 
 /// Reads the id of a member.

@@ -7,12 +7,12 @@
 //! well, or the page's tests fail.
 
 use super::Gateway;
-use crate::backup::{Backups, Standing, age};
 use crate::cluster_time::APART_MAX;
 use crate::model_files::check::{Difference, Look, ModelCheck};
+use crate::ports::backups::{BackupService, Standing, age};
 use crate::ports::engine::{Engine, EngineInfo, EngineState};
+use crate::ports::lineage::base_of;
 use crate::ports::{Clock, Purpose, RaftStatus};
-use crate::raft::base_of;
 use crate::tasks;
 use crate::tls::{Ending, Tls};
 use atelier_proto::client::v1 as wire;
@@ -115,7 +115,7 @@ impl Gateway {
             findings.extend(tls.endings().iter().map(|ending| certificate(ending, now_s)));
             findings.extend(tls.refused().as_deref().map(refused));
         }
-        let backups = self.backups.as_ref();
+        let backups = self.backups.as_deref();
         findings.extend(backups.map(|backups| backup(backups, self.clock.wall_ms())));
         let engine = self.examined.engine.as_ref();
         let engines = engine.map_or_else(Vec::new, |engine| engine.engines());
@@ -356,7 +356,7 @@ fn refused(why: &str) -> wire::Finding {
 }
 
 /// How old the newest backup is, what it lacks, and why there is no newer one.
-fn backup(backups: &Backups, now_ms: u64) -> wire::Finding {
+fn backup(backups: &dyn BackupService, now_ms: u64) -> wire::Finding {
     let (Standing { newest_ms, missing, failed }, is_late) = backups.standing();
     let directory = backups.directory().display();
     let found = match newest_ms {
@@ -483,7 +483,7 @@ fn told(files: &[(PathBuf, Difference)]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::PaperEngine;
+    use crate::testing_engine::PaperEngine;
 
     #[test]
     fn a_peer_that_stopped_is_not_told_to_restart_where_its_reason_says_otherwise() {

@@ -2,7 +2,7 @@
 
 use super::convert;
 use super::error::{refused, unavailable};
-use super::http::kept;
+use super::held::kept;
 use super::reading::{self, ANSWERS_KIB_MAX, UNKNOWN_BYTES};
 use super::shares::{Share, caller};
 use super::wait::Waits;

@@ -25,6 +25,7 @@ mod grpc;
 mod guidance;
 pub(crate) mod health;
 mod heirs;
+pub(crate) mod held;
 pub(crate) mod http;
 pub(crate) mod leader;
 pub(crate) mod lookout;
@@ -33,6 +34,7 @@ pub(crate) mod metered;
 pub(crate) mod metrics;
 mod pace;
 mod pictures;
+mod png_header;
 mod queue;
 mod reading;
 mod settings;
@@ -44,8 +46,8 @@ mod watch;
 
 use crate::artifacts::Artifacts;
 use crate::awaited::AwaitedJobs;
-use crate::backup::Backups;
 use crate::checkpoints::Checkpoints;
+use crate::ports::backups::BackupService;
 use crate::ports::upkeep::Upkeep;
 use crate::ports::{Clock, Entropy, Log};
 use crate::progress::ProgressFollower;
@@ -97,7 +99,7 @@ pub(crate) struct Gateway {
     pub(crate) upkeep: Arc<dyn Upkeep>,
     pub(crate) examined: Examined,
     /// None where the configuration names no directory for them.
-    pub(crate) backups: Option<Arc<Backups>>,
+    pub(crate) backups: Option<Arc<dyn BackupService>>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) tracer: Tracer,
     /// True once the peer leaves: watchers are sent to another one.

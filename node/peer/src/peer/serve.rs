@@ -9,10 +9,10 @@ use super::grpc_health::health;
 use super::{StartError, Task};
 use crate::config::Config;
 use crate::gateway::Gateway;
-use crate::gateway::http::{
-    self, Bounds, Front, Inference, Intake, Probes, Senders, arriving, kept_while_read,
-};
+use crate::gateway::held::kept_while_read;
+use crate::gateway::http::{self, Bounds, Front, Inference, Intake, Probes, Senders, arriving};
 use crate::gateway::traced::traced;
+use crate::grpc_server::grpc_server;
 use crate::peer_service::PeerService;
 use crate::proposer::COMMANDS_TOGETHER_MAX;
 use crate::raft::RaftService;
@@ -30,30 +30,18 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
-use tonic::transport::Server;
 use tonic::transport::server::{Router, TcpIncoming};
 use tonic_health::server::HealthReporter;
 
 /// Connections that are made and not yet accepted. Filled by clients that come all at once; at the brim the system drops
 /// one whose client believes itself connected and waits in vain. The system's own bound holds as well.
 const UNACCEPTED_MAX: u32 = 4_096;
-/// Bytes under way on one stream.
-const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
-/// Bytes under way on one connection. Larger than a stream's, so that one that stalls stops no
-/// other.
-const CONNECTION_WINDOW_BYTES: u32 = 32 * 1024 * 1024;
-/// Calls at a time on one connection. Filled by clients that watch many jobs; further ones wait.
-const STREAMS_MAX: u32 = 4_096;
 /// Bytes of a client's request; larger ones are refused. A batch of the most jobs with the longest
 /// prompts fits.
 const REQUEST_BYTES_MAX: usize = 20 * 1024 * 1024;
 const _: () = assert!(
     COMMANDS_TOGETHER_MAX * (PARAMETERS_BYTES_MAX + 4 * TEXT_BYTES_MAX) <= REQUEST_BYTES_MAX
 );
-/// A connection is asked for a sign of life this often.
-const KEEP_ALIVE: Duration = Duration::from_secs(10);
-/// A connection that gives none for this long is dropped.
-const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// For calls under way to end, once nobody new is let in.
 const GRACE: Duration = Duration::from_secs(1);
 
@@ -155,17 +143,6 @@ impl Servers {
         grpc.end().await;
         http.end().await;
     }
-}
-
-/// A gRPC server with the bounds of a peer's, for whoever lets it serve connections of his own.
-#[must_use]
-pub fn grpc_server() -> Server {
-    Server::builder()
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_concurrent_streams(STREAMS_MAX)
-        .http2_keepalive_interval(Some(KEEP_ALIVE))
-        .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
 }
 
 fn routes(

@@ -1,5 +1,6 @@
 //! Connections to other peers.
 
+use atelier_state::limits;
 use std::fmt;
 
 pub use atelier_proto::line::{Line, LineError};
@@ -57,4 +58,18 @@ impl fmt::Display for Purpose {
             Purpose::Artifact => "artifact",
         })
     }
+}
+
+/// Reads `http://host:port`.
+pub fn address_of(text: &str) -> Option<String> {
+    let (host, port) = text.strip_prefix("http://")?.rsplit_once(':')?;
+    let port_fits = port.parse::<u16>().is_ok_and(|port| port > 0);
+    let plain = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+    let v6 = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+    let host_fits = match v6 {
+        Some(v6) => v6.parse::<std::net::Ipv6Addr>().is_ok(),
+        None => !host.is_empty() && host.chars().all(plain),
+    };
+    let fits = port_fits && host_fits && text.len() <= limits::TEXT_BYTES_MAX;
+    fits.then(|| text.to_owned())
 }

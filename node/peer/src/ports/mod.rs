@@ -9,12 +9,14 @@
 //! It must not know who stands behind a trait. Each port has a contract test in [`contract`] that the real and the
 //! simulated one both pass; a promise that no test holds is written as such.
 
+pub mod backups;
 pub mod cards;
 pub mod clock;
 pub mod contract;
 pub mod dial;
 pub mod engine;
 pub mod entropy;
+pub mod lineage;
 pub mod log;
 pub mod members;
 pub mod shelf;

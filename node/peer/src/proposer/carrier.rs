@@ -6,9 +6,9 @@
 //! doubtful, and it stays so.
 
 use super::{Ask, ProposeFailure, ProposerParts, ProposerSettings};
+use crate::codec::{command_to_proto, reply_from_proto};
 use crate::peer_service::LEADER_METADATA;
 use crate::ports::{ProposeError, Proposed, Purpose, RaftStatus};
-use crate::raft::codec::{command_to_proto, reply_from_proto};
 use atelier_proto::peer::v1::{ProposeReply, ProposeRequest};
 use atelier_state::command::Command;
 use atelier_state::reply::LogIndex;

@@ -18,6 +18,7 @@ use super::disk::address_of;
 use super::log_storage::LogStorage;
 use super::snapshots::Shelf;
 use super::types::{LogId, Membership};
+use crate::ports::lineage::{LINEAGE_MARK, base_of, generation_of};
 use crate::ports::{Batch, Store, StoreError, Tree};
 use crate::storage::{Identity, IdentityError, LoadError, identity};
 use atelier_state::{Author, NodeId, Phase, State};
@@ -112,20 +113,6 @@ pub enum RecoverError {
     #[error(transparent)]
     Store(#[from] StoreError),
 }
-
-/// Splits the name of a cluster from its lineage.
-pub fn base_of(cluster: &str) -> &str {
-    cluster.split_once(LINEAGE_MARK).map_or(cluster, |(base, _)| base)
-}
-
-/// How often a cluster was recovered; 0 for never.
-pub fn generation_of(cluster: &str) -> u64 {
-    let lineage = cluster.split_once(LINEAGE_MARK).map_or("", |(_, lineage)| lineage);
-    lineage.split_once('-').and_then(|(number, _)| number.parse().ok()).unwrap_or(0)
-}
-
-/// Between the name and the lineage; no name has it.
-const LINEAGE_MARK: char = '@';
 
 /// What lies in a directory.
 struct Found {

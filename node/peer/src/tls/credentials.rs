@@ -1,6 +1,6 @@
 //! The certificates of one moment: read from their files, checked, and made into what a handshake needs.
 
-use crate::config::TlsFiles;
+use super::TlsFiles;
 use std::fmt::Display;
 use std::fs::File;
 use std::io::Read;

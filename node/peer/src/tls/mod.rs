@@ -10,14 +10,15 @@
 
 mod credentials;
 mod dial;
+mod files;
 mod plain;
 
 pub use credentials::TlsError;
 pub use dial::TlsDial;
+pub use files::TlsFiles;
 
 pub(crate) use credentials::Ending;
 
-use crate::config::TlsFiles;
 use credentials::{Credentials, Sources};
 use futures_util::{Stream, StreamExt};
 use std::io;

@@ -51,7 +51,7 @@ async fn served(tls: Arc<Tls>) -> String {
     let address = format!("http://{}", listener.local_addr().expect("it is bound"));
     let (_, health) = tonic_health::server::health_reporter();
     let incoming = tls.incoming(tokio_stream::wrappers::TcpListenerStream::new(listener));
-    let router = crate::peer::grpc_server().add_service(health);
+    let router = crate::grpc_server::grpc_server().add_service(health);
     tokio::spawn(router.serve_with_incoming(incoming));
     address
 }

@@ -16,6 +16,7 @@ use super::source::Given;
 use super::sse::JOBS_MAX;
 use super::{Front, Open, ok, reply};
 use crate::gateway::STALE_KEY;
+use crate::gateway::png_header;
 use crate::parameters::PICTURES_LEVEL;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::atelier_server::Atelier;
@@ -336,7 +337,7 @@ impl Front {
         let known = digest.parse().ok().and_then(|digest| {
             view.state.artifact_holders(&digest).map(|artifact| artifact.media_type.clone())
         });
-        let unnamed = match infotext::size_of(bytes) {
+        let unnamed = match png_header::size_of(bytes) {
             Some(_) => "image/png",
             None => "application/octet-stream",
         };

@@ -2,7 +2,7 @@
 
 use super::call::{BODIES_MIB_MAX, BYTES_A_SECOND, SMALL_BYTES, caller_of};
 use super::error::Problem;
-use super::held::Held;
+use crate::gateway::held::Held;
 use crate::gateway::pace::{Pace, Paced};
 use crate::gateway::shares::{CALLER, Caller, Share, Shares};
 use crate::ports::Clock;

@@ -8,7 +8,7 @@
 //! Owns sockets and their bounds. It must not know paths or dialects: whatever is asked goes to the router.
 
 use super::CALLS_MAX;
-use super::held::Held;
+use crate::gateway::held::Held;
 use crate::tasks;
 use crate::tls::{Port, Tls};
 use axum::Router;

@@ -7,15 +7,13 @@
 use super::Front;
 use super::job::{picture_of, strength_of};
 use super::loras::written_in;
+use crate::gateway::png_header::{HEAD_BYTES, SIGNATURE, size_of};
 use atelier_proto::client::v1 as wire;
 use bytes::Bytes;
 use std::io::Cursor;
 
 /// The key of the text in the PNG.
 const KEYWORD: &str = "parameters";
-/// What a PNG begins with, and the bytes of its first chunk, `IHDR`.
-const SIGNATURE: &[u8] = b"\x89PNG\r\n\x1a\n";
-const HEAD_BYTES: usize = 8 + 4 + 4 + 13 + 4;
 /// Bytes that reading a picture's texts may take; with more it is told to have none.
 const READ_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Bytes of a text that was compressed; a longer one counts as none. A thousandth of it may be all that is sent.
@@ -88,13 +86,6 @@ fn quoted(value: &str) -> String {
         true => serde_json::Value::from(value).to_string(),
         false => value.to_owned(),
     }
-}
-
-/// Width and height of a PNG.
-pub(crate) fn size_of(png: &[u8]) -> Option<(u32, u32)> {
-    let head = png.get(..HEAD_BYTES).filter(|head| head.starts_with(SIGNATURE))?;
-    let number = |at: usize| head.get(at..at + 4)?.try_into().ok().map(u32::from_be_bytes);
-    Some((number(16)?, number(20)?))
 }
 
 /// Puts a text behind a PNG's head; what is no PNG stays as it is.

@@ -20,6 +20,7 @@ use super::source::{Given, Picture};
 use super::{Front, headers, loras, ok, reply};
 use crate::gateway::convert::check_side;
 use crate::gateway::grpc::beside;
+use crate::gateway::png_header;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1::Drawer;
 use atelier_state::Job;
@@ -359,7 +360,7 @@ async fn finished(
 }
 
 fn size_of(png: &Bytes) -> Option<String> {
-    infotext::size_of(png).map(|(width, height)| format!("{width}x{height}"))
+    png_header::size_of(png).map(|(width, height)| format!("{width}x{height}"))
 }
 
 /// Says in the library's headers what came of the call.

@@ -24,6 +24,7 @@ use super::source::{self, Given};
 use super::{Front, headers, ok};
 use crate::gateway::convert::STEPS_ASKED_MAX;
 use crate::gateway::grpc::beside;
+use crate::gateway::png_header;
 use crate::parameters::{IMAGES_MAX, SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE, STRENGTH_MIN};
 use atelier_proto::peer::v1::Drawer;
 use axum::Router;
@@ -336,7 +337,7 @@ fn answer(front: &Front, drawn: &Drawn, asked: &Asked, echo: Value) -> Value {
 
 fn info(front: &Front, whole: &Drawn, asked: &Asked, texts: &[String]) -> Value {
     let (job, drawn) = (&whole.job, &whole.asked);
-    let size = whole.pictures.first().and_then(|(_, png)| infotext::size_of(png));
+    let size = whole.pictures.first().and_then(|(_, png)| png_header::size_of(png));
     let prompt = loras::written_in(drawn);
     let count = texts.len();
     let seed = |(at, _): &(u32, Bytes)| drawn.seed.saturating_add((*at).into());

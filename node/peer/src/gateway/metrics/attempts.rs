@@ -1,6 +1,6 @@
 //! What this peer's worker was given, and what came of it.
 
-use crate::gateway::http::size_of;
+use crate::gateway::png_header::size_of;
 use crate::ports::engine::Picture;
 use crate::supervisor::Assignment;
 use prometheus_client::encoding::EncodeLabelSet;

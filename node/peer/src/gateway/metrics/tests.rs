@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::ports::engine::Engine as _;
-use crate::testing::PaperEngine;
+use crate::testing_engine::PaperEngine;
 use atelier_state::{Cancel, Command, JobId};
 use std::collections::{BTreeMap, BTreeSet};
 

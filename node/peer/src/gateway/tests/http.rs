@@ -16,7 +16,7 @@ mod traces;
 use super::*;
 use crate::gateway::health::Health;
 use crate::gateway::http::{Front, Probes, router};
-use crate::testing::{PAPER_STEPS, PaperEngine};
+use crate::testing_engine::{PAPER_STEPS, PaperEngine};
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::{HeaderMap, Method, Request as Call, StatusCode};

@@ -1,6 +1,7 @@
 //! Batches, retries, purges and settings at the front door.
 
 use super::*;
+use crate::backup::{BackupParts, BackupSettings, Backups};
 use atelier_state::{Cancel, Fail, SetSettings, SettingChange, SettingValue};
 
 fn leveled() -> World {
@@ -358,15 +359,14 @@ impl World {
     }
 
     fn backups(&self, directory: &std::path::Path) -> Arc<Backups> {
-        let parts = crate::backup::BackupParts {
+        let parts = BackupParts {
             artifacts: self.gateway.artifacts.clone(),
             status: self.log.status(),
             view: self.log.view(),
             clock: self.gateway.clock.clone(),
             told: Arc::new(|_| ()),
         };
-        let settings =
-            crate::config::BackupSettings { directory: directory.into(), every_s: 3_600, keep: 2 };
+        let settings = BackupSettings { directory: directory.into(), every_s: 3_600, keep: 2 };
         Arc::new(Backups::new(parts, settings, "test".to_owned()))
     }
 }

@@ -1,7 +1,7 @@
 //! Log ids, votes, memberships and entries.
 
-use super::command::{command_from_proto, command_to_proto};
-use super::{DecodeError, parse};
+use crate::codec::{DecodeError, parse};
+use crate::codec::{command_from_proto, command_to_proto};
 use crate::raft::types::{Commands, Entry, LogId, Membership, StoredMembership, Vote};
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::entry::Payload;

@@ -1,16 +1,17 @@
 //! Snapshots: the state, and up to where in the log it goes.
 
+use super::SNAPSHOT_FORMAT;
 use super::chunks::Chunks;
-use super::command::{
+use super::entry::{log_id_from_proto, log_id_to_proto, membership_to_proto, stored_membership};
+use crate::codec::command::{
     artifact_to_proto, artifacts_from_proto, job, job_bytes, kept, submit_from_proto,
     submit_to_proto,
 };
-use super::entry::{log_id_from_proto, log_id_to_proto, membership_to_proto, stored_membership};
-use super::records::{
+use crate::codec::records::{
     author_from_proto, author_to_proto, change_from_proto, change_to_proto, value_from_proto,
     value_to_proto,
 };
-use super::{DecodeError, SNAPSHOT_FORMAT, array, check_format, parse};
+use crate::codec::{DecodeError, array, check_format, parse};
 use crate::raft::types::SnapshotMeta;
 use crate::storage::frame::{self, FrameError, Sum};
 use atelier_proto::client::v1::Phase as PhaseNumber;

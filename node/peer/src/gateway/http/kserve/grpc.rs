@@ -7,11 +7,11 @@ use super::{
     Drawn, EXTENSIONS, Form, INPUTS, OUTPUTS, SERVER, Wanted, check, drawn, order, seeds_of,
     version_of,
 };
+use crate::gateway::held::Holding;
 use crate::gateway::http::Front;
 use crate::gateway::http::call::{Call, SMALL_BYTES};
 use crate::gateway::http::error::Problem;
 use crate::gateway::http::headers;
-use crate::gateway::http::held::Holding;
 use crate::gateway::shares::caller;
 use atelier_proto::client::v1::Job;
 use atelier_proto::inference::v2 as wire;

@@ -1,7 +1,8 @@
 //! What one caller can take of a peer, and what is left for the next.
 
 use super::*;
-use crate::gateway::http::{arriving, kept_while_read};
+use crate::gateway::held::kept_while_read;
+use crate::gateway::http::arriving;
 use atelier_proto::client::v1::atelier_server::AtelierServer;
 use axum::middleware::{from_fn, from_fn_with_state};
 use axum::response::Response;

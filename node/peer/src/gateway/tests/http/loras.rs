@@ -3,7 +3,7 @@
 use super::*;
 use crate::model_files::{FileStamp, ModelFile, ModelFiles};
 use crate::parameters::{Lora, TextToImage};
-use crate::testing::PaperEngine;
+use crate::testing_engine::PaperEngine;
 
 const JOBS: &str = "/api/v1/jobs";
 const DRAW: &str = "/sdapi/v1/txt2img";

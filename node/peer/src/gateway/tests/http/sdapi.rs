@@ -214,7 +214,7 @@ async fn an_interrupted_call_has_the_pictures_so_far() {
         });
     });
     let finished = finished.await;
-    assert_eq!(crate::gateway::http::size_of(&picture(&finished)), Some((48, 32)));
+    assert_eq!(crate::gateway::png_header::size_of(&picture(&finished)), Some((48, 32)));
     assert_eq!(info(&finished)["all_seeds"], json!([5]));
     let seen = interrupted(&door, async |(job, token)| {
         let preview = Preview::new(crate::gateway::http::png_of_tests(16, 16));
@@ -229,7 +229,11 @@ async fn an_interrupted_call_has_the_pictures_so_far() {
         });
     });
     let seen = seen.await;
-    assert_eq!(crate::gateway::http::size_of(&picture(&seen)), Some((64, 128)), "as asked for");
+    assert_eq!(
+        crate::gateway::png_header::size_of(&picture(&seen)),
+        Some((64, 128)),
+        "as asked for"
+    );
     let none = interrupted(&door, async |_| {}).await;
     assert_eq!(none.json()["images"], json!([]));
 }

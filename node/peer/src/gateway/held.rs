@@ -51,7 +51,7 @@ impl Holding {
 }
 
 /// Has an answer by gRPC keep its room until it was read, or its client has had to give way.
-pub(in crate::gateway) fn kept<T>(
+pub(super) fn kept<T>(
     answer: T,
     room: Share,
     reading: Arc<Reading>,

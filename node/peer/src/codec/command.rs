@@ -244,7 +244,8 @@ fn key_from_proto(key: pb::TenantKey) -> TenantKey {
     TenantKey { tenant: key.tenant.into(), key: key.key.into() }
 }
 
-pub(super) fn submit_to_proto(submit: &Submit) -> pb::Submit {
+/// Encodes an accepted job.
+pub fn submit_to_proto(submit: &Submit) -> pb::Submit {
     pb::Submit {
         job: job_bytes(submit.job),
         tenant: submit.tenant.to_string(),
@@ -264,7 +265,8 @@ pub(super) fn submit_to_proto(submit: &Submit) -> pb::Submit {
     }
 }
 
-pub(super) fn submit_from_proto(submit: pb::Submit) -> Result<Submit, DecodeError> {
+/// Decodes an accepted job.
+pub fn submit_from_proto(submit: pb::Submit) -> Result<Submit, DecodeError> {
     let priority = u8::try_from(submit.priority).map_err(|_| {
         DecodeError::new("submit.priority", format!("{} is above {}", submit.priority, u8::MAX))
     })?;
@@ -287,7 +289,8 @@ pub(super) fn submit_from_proto(submit: pb::Submit) -> Result<Submit, DecodeErro
     })
 }
 
-pub(super) fn artifact_to_proto(artifact: &ArtifactRef) -> pb::ArtifactRef {
+/// Encodes a reference to an artifact.
+pub fn artifact_to_proto(artifact: &ArtifactRef) -> pb::ArtifactRef {
     pb::ArtifactRef {
         digest: Bytes::copy_from_slice(&artifact.digest.0),
         bytes: artifact.bytes,
@@ -296,7 +299,8 @@ pub(super) fn artifact_to_proto(artifact: &ArtifactRef) -> pb::ArtifactRef {
     }
 }
 
-pub(super) fn artifacts_from_proto(
+/// Decodes the artifacts of a job.
+pub fn artifacts_from_proto(
     what: &'static str,
     artifacts: Vec<pb::ArtifactRef>,
 ) -> Result<Vec<ArtifactRef>, DecodeError> {
@@ -313,16 +317,18 @@ pub(super) fn artifacts_from_proto(
 
 /// Gives a vector the size of what it holds. A decoded one has room for four at least, and collected in place it keeps
 /// that: some 300 bytes in each of a million jobs.
-pub(super) fn kept<T>(mut decoded: Vec<T>) -> Vec<T> {
+pub fn kept<T>(mut decoded: Vec<T>) -> Vec<T> {
     decoded.shrink_to_fit();
     decoded
 }
 
-pub(super) fn job_bytes(job: JobId) -> Bytes {
+/// Encodes a job id.
+pub fn job_bytes(job: JobId) -> Bytes {
     Bytes::copy_from_slice(&job.to_bytes())
 }
 
-pub(super) fn job(what: &'static str, bytes: &[u8]) -> Result<JobId, DecodeError> {
+/// Decodes a job id.
+pub fn job(what: &'static str, bytes: &[u8]) -> Result<JobId, DecodeError> {
     Ok(JobId::from_bytes(array(what, bytes)?))
 }
 

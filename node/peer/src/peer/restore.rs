@@ -1,0 +1,35 @@
+//! Restores a backup into the data directory that a configuration names.
+
+use crate::backup::{Backup, RestoreError, RestoreTarget, Restored, restore_to};
+use crate::config::Config;
+use atelier_state::NodeId;
+
+/// Calls [`restore_to`] for the node of a configuration. Node 0 stands for the backup's own node.
+///
+/// # Errors
+/// As [`restore_to`].
+pub async fn restore(
+    backup: &Backup,
+    config: &Config,
+    now_ms: u64,
+    chance: [u8; 4],
+) -> Result<Restored, RestoreError> {
+    let node = (config.node != 0).then_some(NodeId(config.node));
+    let target = RestoreTarget { data: config.data.clone(), node, address: config.advertised() };
+    restore_to(backup, &target, now_ms, chance).await
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::Config;
+    use crate::peer::Outside;
+
+    #[tokio::test]
+    async fn a_node_does_not_start_from_an_interrupted_restore() {
+        let data = tempfile::tempdir().expect("a temporary directory");
+        std::fs::write(data.path().join("restore-under-way"), "").expect("the marker is written");
+        let config = Config { node: 5, data: data.path().into(), ..Config::default() };
+        let refused = Outside::open(&config, None).await.err().expect("refused").to_string();
+        assert!(refused.contains("remove what is in it, and restore again"), "{refused}");
+    }
+}
