@@ -10,7 +10,7 @@
 //! process that has just started stamps nothing before it was told.
 //! A leader alone could forget the history of a cluster within seconds because its clock is wrong.
 
-use crate::ports::Clock;
+use atelier_ports::Clock;
 use atelier_state::mutants::{self, Mutant};
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
@@ -189,7 +189,7 @@ pub(crate) fn agreed(mut apart_ms: Vec<i64>, voters: usize) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::StillClock;
+    use atelier_ports::testing::StillClock;
 
     const DAY_MS: i64 = 86_400_000;
 

@@ -12,7 +12,7 @@
 //!   round the log, never through it: progress · liveness · artifacts · checkpoints · awaited
 //! ```
 //!
-//! Whatever a peer touches outside of its memory is behind a trait of [`ports`]; [`real`] and [`storage`]
+//! Whatever a peer touches outside of its memory is behind a trait of [`atelier_ports`]; [`real`] and [`storage`]
 //! stand behind them here, a simulated world elsewhere. [`peer`] composes it all. Facts go in through
 //! `proposer` and the leader's loops, and come out through the view; whoever reads holds no lock that
 //! `apply` waits for. It must not know how pictures are drawn.
@@ -26,7 +26,11 @@ pub mod checkpoints;
 pub mod cluster_time;
 mod codec;
 pub mod config;
+#[doc(hidden)]
+pub mod engine_gpu;
 pub mod engine_link;
+#[doc(hidden)]
+pub mod engine_port;
 mod gateway;
 mod grpc_server;
 pub mod leader;
@@ -36,21 +40,19 @@ pub mod model_files;
 pub mod parameters;
 pub mod peer;
 pub mod peer_service;
-pub mod ports;
 pub mod progress;
 pub mod proposer;
 pub mod raft;
 pub mod real;
+mod reexports;
 pub mod storage;
 pub mod supervisor;
-pub mod tasks;
-#[cfg(test)]
-mod testing;
 #[cfg(test)]
 mod testing_engine;
 pub mod tls;
 pub mod traces;
-pub mod view;
+
+pub use reexports::*;
 
 /// Whether bugs are planted in this build; the daemon refuses to be built with them.
 pub const MUTANTS: bool = atelier_state::mutants::ARE_IN;

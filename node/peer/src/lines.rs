@@ -3,7 +3,7 @@
 //! Owns the cache in front of the port `Dial`, which makes a new line at each call. It must not
 //! know what is said over them.
 
-use crate::ports::{Dial, DialError, Line, Purpose};
+use atelier_ports::{Dial, DialError, Line, Purpose};
 use atelier_proto::client::v1::atelier_client::AtelierClient;
 use atelier_proto::peer::v1::peer_client::PeerClient;
 use atelier_state::limits::NODES_MAX;

@@ -4,7 +4,7 @@
 //! refuses what an engine would refuse, and by the engine's link. Everything between them sees
 //! bytes.
 
-use crate::ports::engine::EngineInfo;
+use crate::engine_port::EngineInfo;
 use atelier_proto::client::v1 as wire;
 use atelier_state::Digest;
 use atelier_state::limits::{NAME_BYTES_MAX, PARAMETERS_BYTES_MAX};

@@ -5,11 +5,11 @@
 //! losing it costs nothing. A watcher that is slow sees the newest step and not the ones between; so
 //! nothing is kept of a preview but the newest one of each attempt, and one for each who follows it.
 
+use crate::engine_port::{EngineStep, Preview, StageTimes};
 use crate::lines::Lines;
-use crate::ports::engine::{EngineStep, Preview, StageTimes};
-use crate::ports::{Clock, Purpose, RaftStatus};
-use crate::tasks;
-use crate::view::View;
+use atelier_ports::tasks;
+use atelier_ports::view::View;
+use atelier_ports::{Clock, Purpose, RaftStatus};
 use atelier_proto::peer::v1::{ProgressReply, WatchProgressRequest};
 use atelier_state::job::JobId;
 use atelier_state::lease::FencingToken;

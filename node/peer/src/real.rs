@@ -2,7 +2,7 @@
 //!
 //! The store is `storage::SledStore`, the log `raft::RaftNode`. Wall time and randomness are reached from here alone.
 
-use crate::ports::{Clock, Dial, DialError, Entropy, Line, Purpose};
+use atelier_ports::{Clock, Dial, DialError, Entropy, Line, Purpose};
 use atelier_proto::line;
 use atelier_state::mutants::{self, Mutant};
 use futures_util::future::BoxFuture;

@@ -1,10 +1,10 @@
 //! A test double of an engine, which needs no device.
 
-use crate::model_files::ModelFiles;
-use crate::ports::engine::{
+use crate::engine_port::{
     DrawRequest, Engine, EngineError, EngineEvent, EngineInfo, EngineState, EngineStep, Picture,
     StageTimes,
 };
+use crate::model_files::ModelFiles;
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;

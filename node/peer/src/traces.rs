@@ -9,9 +9,9 @@
 //! The job carries its place in the trace through the log. Attempts are named by the job and their number, so that a
 //! worker can link to the attempt of one that died. Nothing is made where nobody collects traces.
 
-use crate::ports::engine::EngineStep;
-use crate::ports::traces::{Attribute, Context, Side, Span, Traces};
-use crate::ports::{Clock, Entropy};
+use crate::engine_port::EngineStep;
+use atelier_ports::traces::{Attribute, Context, Side, Span, Traces};
+use atelier_ports::{Clock, Entropy};
 use atelier_state::{Job, JobId, NodeId, Submit};
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 //! and with them the reading of one's own writes there.
 //!
 //! That is as much as is promised. A peer answers from its own view, which only goes forward while it
-//! runs (`node/peer/src/view.rs`); another peer's, or that of its next process, may be behind.
+//! runs (`node/ports/src/view.rs`); another peer's, or that of its next process, may be behind.
 
 use super::ensure;
 use super::linear::job::{follows, is_further};

@@ -1,7 +1,7 @@
 //! A watch tells of one job in order, tells its end, and tells nothing after that.
 //!
 //! Ordered: log indexes never fall, and each state follows from the one before, whichever peers told
-//! them. Gap-free: what a watch may leave out are states that have passed (`node/peer/src/view.rs`: a
+//! them. Gap-free: what a watch may leave out are states that have passed (`node/ports/src/view.rs`: a
 //! reader that is slow sees the newest one only), never the end. Resumable: the client library goes on
 //! at another peer when one dies; its events are one watch here, so the order holds over that too, and a
 //! watch that knows its job may not give up. That it comes to an end is demanded where the rigs come to rest.

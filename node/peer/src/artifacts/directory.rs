@@ -5,8 +5,8 @@
 //! again; a file whose bytes have another digest is renamed to `….corrupt`, kept for whoever looks
 //! into it, and never served. Blocking calls run on tokio's threads for them.
 
-use crate::ports::shelf::{Shelf, ShelfError};
-use crate::tasks;
+use atelier_ports::blob_store::{Shelf, ShelfError};
+use atelier_ports::tasks;
 use atelier_state::job::Digest;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;

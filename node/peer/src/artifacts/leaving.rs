@@ -2,8 +2,8 @@
 
 use super::Artifacts;
 use crate::parameters::pictures_of;
-use crate::ports::shelf::ShelfError;
-use crate::tasks;
+use atelier_ports::blob_store::ShelfError;
+use atelier_ports::tasks;
 use atelier_state::Job;
 use atelier_state::job::Digest;
 use atelier_state::roster::NodeId;

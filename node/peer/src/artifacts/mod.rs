@@ -1,6 +1,6 @@
 //! The bytes of results: kept here, copied to other peers, fetched from them, collected.
 //!
-//! Owns where copies go and come from; [`crate::ports::shelf`] owns the bytes on this machine. It
+//! Owns where copies go and come from; [`atelier_ports::blob_store`] owns the bytes on this machine. It
 //! must not know engines or attempts. The log names digests and who held them; the bytes go round
 //! it. A digest is the only name, so bytes from any peer are as good as any other's: they are
 //! hashed on arrival.
@@ -14,10 +14,10 @@ pub(crate) use wire::chunks_of;
 
 use crate::lines::Lines;
 use crate::parameters::pictures_of;
-use crate::ports::shelf::{Shelf, ShelfError};
-use crate::ports::{Clock, RaftStatus};
-use crate::tasks;
-use crate::view::View;
+use atelier_ports::blob_store::{Shelf, ShelfError};
+use atelier_ports::tasks;
+use atelier_ports::view::View;
+use atelier_ports::{Clock, RaftStatus};
 use atelier_state::job::Digest;
 use atelier_state::limits::HOLDERS_MAX;
 use atelier_state::mutants::{self, Mutant};

@@ -1,7 +1,7 @@
 //! Artifacts on the way between peers: chunks of a stream, hashed by whoever receives them.
 
 use super::{ARTIFACT_BYTES_MAX, Artifacts, Candidate, digest_of};
-use crate::ports::{DialError, Purpose};
+use atelier_ports::{DialError, Purpose};
 use atelier_proto::peer::v1::{FetchArtifactRequest, PutArtifactChunk};
 use atelier_state::job::Digest;
 use bytes::{Bytes, BytesMut};

@@ -24,14 +24,14 @@ pub use restore::{
 };
 
 pub use crate::peer::restore;
-pub use crate::ports::backups::age;
+pub use atelier_ports::backups::age;
 
 use crate::artifacts::Artifacts;
 use crate::parameters::pictures_of;
-use crate::ports::backups::{BackupService, Made, Standing};
-use crate::ports::{Clock, RaftStatus};
-use crate::tasks;
-use crate::view::View;
+use atelier_ports::backups::{BackupService, Made, Standing};
+use atelier_ports::tasks;
+use atelier_ports::view::View;
+use atelier_ports::{Clock, RaftStatus};
 use atelier_state::{Digest, State};
 use futures_util::future::BoxFuture;
 use place::Place;

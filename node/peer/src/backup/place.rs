@@ -5,7 +5,7 @@
 use super::blocking;
 use super::file::{Head, UNFINISHED};
 use crate::artifacts::DirectoryShelf;
-use crate::ports::shelf::Shelf;
+use atelier_ports::blob_store::Shelf;
 use atelier_state::{Digest, LogIndex, NodeId};
 use bytes::Bytes;
 use std::collections::BTreeSet;

@@ -3,9 +3,9 @@
 use super::file::{self, Head};
 use super::place::{newest, pictures_of};
 use crate::artifacts::{DirectoryShelf, digest_of};
-use crate::ports::shelf::{Shelf, ShelfError};
 use crate::raft::{RecoverError, base_of, next_lineage, put_log, put_state};
 use crate::storage::{Identity, LoadError, OpenError, SledStore};
+use atelier_ports::blob_store::{Shelf, ShelfError};
 use atelier_state::{Author, Digest, NodeId, SnapshotError, State};
 use bytes::Bytes;
 use std::convert::Infallible;

@@ -3,12 +3,12 @@
 use super::*;
 use crate::artifacts::{ArtifactParts, ArtifactSettings};
 use crate::lines::Lines;
-use crate::ports::shelf::{MemoryShelf, Shelf};
-use crate::ports::{Log, Store};
 use crate::raft::{RaftNode, RaftOptions};
 use crate::real::TonicDial;
 use crate::storage::SledStore;
-use crate::testing::{Counting, MemoryLog, StillClock};
+use atelier_ports::blob_store::{MemoryShelf, Shelf};
+use atelier_ports::testing::{Counting, MemoryLog, StillClock};
+use atelier_ports::{Log, Store};
 use atelier_state::command::Forget;
 use atelier_state::{
     ArtifactRef, Assign, Command, Complete, JobId, NodeId, Phase, RegisterNode, Reply, Submit,

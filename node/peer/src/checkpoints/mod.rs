@@ -17,10 +17,10 @@ mod wire;
 pub use crate::lines::MESSAGE_BYTES_MAX;
 pub use wire::CheckpointError;
 
+use crate::engine_port::Point;
 use crate::lines::Lines;
-use crate::ports::engine::Point;
-use crate::ports::{Clock, RaftStatus};
-use crate::view::View;
+use atelier_ports::view::View;
+use atelier_ports::{Clock, RaftStatus};
 use atelier_state::job::{ArtifactRef, Digest, JobId};
 use atelier_state::lease::FencingToken;
 use atelier_state::mutants::{self, Mutant};

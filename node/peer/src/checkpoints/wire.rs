@@ -3,9 +3,9 @@
 
 use super::{Checkpoint, Checkpoints};
 use crate::artifacts::digest_of;
+use crate::engine_port::Point;
 use crate::lines::MESSAGE_BYTES_MAX;
-use crate::ports::engine::Point;
-use crate::ports::{DialError, Purpose};
+use atelier_ports::{DialError, Purpose};
 use atelier_proto::peer::v1 as pb;
 use atelier_state::job::{ArtifactRef, Digest, JobId};
 use atelier_state::lease::FencingToken;

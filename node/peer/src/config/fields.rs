@@ -4,7 +4,7 @@
 //! faults. Order is the order of the printed file: keys without a table first.
 
 use super::{Backend, Config, Devices, LogFormat, Member, Precision, TextEncoder};
-use crate::ports::dial::address_of;
+use atelier_ports::dial::address_of;
 use atelier_state::limits;
 use std::net::SocketAddr;
 

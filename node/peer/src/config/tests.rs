@@ -363,7 +363,7 @@ fn every_default_is_within_its_own_range() {
 
 #[test]
 fn addresses_are_host_and_port() {
-    let address = |text| crate::ports::dial::address_of(text).is_some();
+    let address = |text| atelier_ports::dial::address_of(text).is_some();
     for fits in ["http://a:1", "http://10.0.0.1:7861", "http://[::1]:7861", "http://a-b.c_d:65535"]
     {
         assert!(address(fits), "{fits}");

@@ -6,12 +6,12 @@
 use super::patience::Patience;
 use super::process::{Crash, Process};
 use super::vitals;
-use crate::model_files::{FILES_MAX, FileStamp, ModelFile, ModelFiles};
-use crate::parameters::{Guidance, Lora, Source, TextToImage};
-use crate::ports::engine::{
+use crate::engine_port::{
     DrawRequest, Engine, EngineCheckpoint, EngineError, EngineEvent, EngineInfo, EngineState,
     EngineStep, Picture, Pictures, Point, Preview, Resume, StageTimes, Vitals,
 };
+use crate::model_files::{FILES_MAX, FileStamp, ModelFile, ModelFiles};
+use crate::parameters::{Guidance, Lora, Source, TextToImage};
 use atelier_proto::engine::v1::{
     self as wire, EngineReply, EngineRequest, engine_reply::Reply, engine_request::Request,
 };
@@ -615,7 +615,7 @@ pub(super) fn reply_of(frame: EngineReply) -> Result<Reply, Crash> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ports::engine::PREVIEW_BYTES_MAX;
+    use crate::engine_port::PREVIEW_BYTES_MAX;
 
     #[test]
     fn a_preview_that_is_too_long_is_dropped_and_its_step_is_not() {

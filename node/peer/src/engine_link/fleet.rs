@@ -5,8 +5,8 @@
 //! being started again, while another is free.
 
 use super::vitals;
-use crate::ports::cards::Cards;
-use crate::ports::engine::{
+use crate::engine_gpu::Cards;
+use crate::engine_port::{
     DrawRequest, Engine, EngineError, EngineEvent, EngineState, Picture, Vitals,
 };
 use futures_util::StreamExt;

@@ -4,9 +4,9 @@
 //! reads the requests, so that Stop and the end of the peer are seen while a picture is drawn.
 
 use super::frame::{FrameError, read_frame, write_frame};
+use crate::engine_port::{EngineInfo, EngineStep, Picture, Point, Preview, StageTimes};
 use crate::model_files::{FileStamp, ModelFile};
 use crate::parameters::{Guidance, Lora};
-use crate::ports::engine::{EngineInfo, EngineStep, Picture, Point, Preview, StageTimes};
 use atelier_proto::engine::v1::{
     self as wire, EngineReply, EngineRequest, engine_reply::Reply, engine_request::Request,
 };

@@ -1,7 +1,7 @@
 //! What engines take of their machine: of its memory, as Linux tells it, or of their graphics cards.
 
-use crate::ports::cards::Card;
-use crate::ports::engine::Vitals;
+use crate::engine_gpu::Card;
+use crate::engine_port::Vitals;
 use std::fs;
 use std::time::Duration;
 

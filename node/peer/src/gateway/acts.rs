@@ -5,7 +5,7 @@
 
 use super::Gateway;
 use crate::proposer::Proposer;
-use crate::tasks;
+use atelier_ports::tasks;
 use atelier_state::{Author, Command, NoteAct, Reply};
 use std::time::Duration;
 use tonic::{Code, Status};

@@ -3,8 +3,8 @@
 use super::convert;
 use super::error::{behind_for_clients, unavailable};
 use super::{CATCH_UP_MAX, Gateway};
-use crate::ports::RaftStatus;
-use crate::ports::members::Change;
+use atelier_ports::RaftStatus;
+use atelier_ports::members::Change;
 use atelier_proto::client::v1 as wire;
 use atelier_state::command::SetNode;
 use atelier_state::{Author, Command, LogIndex, NodeId};

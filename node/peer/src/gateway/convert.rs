@@ -11,13 +11,13 @@ pub(super) use queue::{
 };
 pub(super) use settings::{labels, setting_changes, settings, settings_history, trail};
 
+use crate::engine_port::Vitals;
 use crate::parameters::{
     GUIDANCE_MAX, IMAGES_MAX, LORAS_MAX, NEGATIVE_BYTES_MAX, PROMPT_BYTES_MAX, ParametersError,
     SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE, STRENGTH_MIN, TextToImage,
 };
-use crate::ports::RaftStatus;
-use crate::ports::engine::Vitals;
-use crate::ports::traces::{Context, STATE_BYTES_MAX};
+use atelier_ports::RaftStatus;
+use atelier_ports::traces::{Context, STATE_BYTES_MAX};
 use atelier_proto::client::v1 as wire;
 use atelier_state::limits::{NAME_BYTES_MAX, PRIORITY_MAX, TEXT_BYTES_MAX};
 use atelier_state::{ArtifactRef, Attempt, Digest, Job, JobId, NodeId, Phase, State, Submit};
@@ -180,7 +180,7 @@ pub(crate) fn digest(text: &str) -> Result<Digest, Invalid> {
 /// [`Invalid`] unless it is `http://host:port`.
 pub(crate) fn address(text: &str) -> Result<String, Invalid> {
     let fault = || Invalid(vec![format!("address `{text}`: expected http://host:port")]);
-    crate::ports::dial::address_of(text).ok_or_else(fault)
+    atelier_ports::dial::address_of(text).ok_or_else(fault)
 }
 
 /// Reads the id of a member.

@@ -5,8 +5,8 @@
 //! the job, so that the client can ask again under the same id.
 
 use super::convert::Invalid;
-use crate::ports::members::MembersError;
 use crate::proposer::ProposeFailure;
+use atelier_ports::members::MembersError;
 use atelier_state::Refusal;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};

@@ -8,13 +8,13 @@
 
 use super::Gateway;
 use crate::cluster_time::APART_MAX;
+use crate::engine_port::{Engine, EngineInfo, EngineState};
 use crate::model_files::check::{Difference, Look, ModelCheck};
-use crate::ports::backups::{BackupService, Standing, age};
-use crate::ports::engine::{Engine, EngineInfo, EngineState};
-use crate::ports::lineage::base_of;
-use crate::ports::{Clock, Purpose, RaftStatus};
-use crate::tasks;
 use crate::tls::{Ending, Tls};
+use atelier_ports::backups::{BackupService, Standing, age};
+use atelier_ports::lineage::base_of;
+use atelier_ports::tasks;
+use atelier_ports::{Clock, Purpose, RaftStatus};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1 as peer_wire;
 use atelier_state::NodeId;

@@ -9,7 +9,7 @@ use super::wait::Waits;
 use super::watch::Watch;
 use super::{CATCH_UP_MAX, Gateway, deadline_of};
 use crate::artifacts::FetchError;
-use crate::tasks;
+use atelier_ports::tasks;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::atelier_server::Atelier;
 use atelier_state::{Cancel, Command, JobId, LogIndex, Phase, Refusal, State};

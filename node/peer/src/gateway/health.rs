@@ -3,8 +3,8 @@
 //! Ready means: a client that is sent here is served. Alive is less and never depends on others, or
 //! a partition would make an orchestrator kill every peer at once.
 
-use crate::ports::RaftStatus;
-use crate::ports::engine::EngineState;
+use crate::engine_port::EngineState;
+use atelier_ports::RaftStatus;
 use tokio::sync::watch;
 
 /// Entries that the applied state may lag behind the agreed ones before the peer is not ready.

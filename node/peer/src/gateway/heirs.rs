@@ -1,7 +1,7 @@
 //! Whoever else waits for a job whose clients have left this peer: they may have gone to another one.
 
 use super::Gateway;
-use crate::ports::Purpose;
+use atelier_ports::Purpose;
 use atelier_proto::peer::v1::InheritRequest;
 use atelier_state::JobId;
 use bytes::Bytes;

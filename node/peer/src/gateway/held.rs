@@ -3,7 +3,7 @@
 use crate::gateway::pace::Paced;
 use crate::gateway::reading::{Reading, too_slow};
 use crate::gateway::shares::Share;
-use crate::ports::Clock;
+use atelier_ports::Clock;
 use axum::body::{Body, HttpBody};
 use axum::extract::Request;
 use axum::http::HeaderMap;

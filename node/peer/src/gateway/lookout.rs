@@ -5,7 +5,7 @@
 //! change means is for the watch to see, in a view that is at least as new.
 
 use super::shares::Shares;
-use crate::view::View;
+use atelier_ports::view::View;
 use atelier_state::{Job, JobId, State};
 use std::collections::BTreeMap;
 use std::ops::Bound;

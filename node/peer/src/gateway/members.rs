@@ -3,8 +3,8 @@
 use super::convert::{self, Opinion};
 use super::error::{behind_for_clients, unavailable};
 use super::{CATCH_UP_MAX, Gateway, OPINIONS_MAX};
-use crate::ports::members::Change;
-use crate::ports::{Purpose, RaftStatus};
+use atelier_ports::members::Change;
+use atelier_ports::{Purpose, RaftStatus};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1::EntrustRequest;
 use atelier_state::mutants::{self, Mutant};

@@ -1,12 +1,12 @@
 //! An engine, a store and a shelf that count: what those behind them do goes into the metrics.
 
 use super::metrics::Metrics;
-use crate::ports::engine::{
+use crate::engine_port::{
     DrawRequest, ENGINE_EVENTS_MAX, Engine, EngineError, EngineEvent, EngineState, EngineStep,
     Picture, Vitals,
 };
-use crate::ports::shelf::{Shelf, ShelfError};
-use crate::ports::{Batch, Clock, Store, StoreError, Tree};
+use atelier_ports::blob_store::{Shelf, ShelfError};
+use atelier_ports::{Batch, Clock, Store, StoreError, Tree};
 use atelier_state::Digest;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -214,7 +214,7 @@ fn label(step: &EngineStep) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ports::engine::StageTimes;
+    use crate::engine_port::StageTimes;
     use std::path::Path;
 
     #[test]

@@ -8,11 +8,11 @@ mod attempts;
 mod cards;
 mod outputs;
 
-use crate::ports::RaftStatus;
-use crate::ports::cards::{Card, Cards};
-use crate::ports::engine::{EngineState, Picture};
+use crate::engine_gpu::{Card, Cards};
+use crate::engine_port::{EngineState, Picture};
 use crate::supervisor::Assignment;
 use crate::tls::Ending;
+use atelier_ports::RaftStatus;
 use atelier_state::{Job, JobId, LogIndex, NodeId, State};
 use prometheus_client::encoding::{EncodeLabelSet, text};
 use prometheus_client::metrics::counter::Counter;

@@ -5,7 +5,7 @@
 //! gives way as soon as others wait: nobody keeps others out by being slow.
 
 use super::shares::Caller;
-use crate::ports::Clock;
+use atelier_ports::Clock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -116,7 +116,7 @@ impl Drop for Paced {
 mod tests {
     use super::*;
     use crate::gateway::shares::Shares;
-    use crate::testing::TokioClock;
+    use atelier_ports::testing::TokioClock;
     use std::sync::atomic::{AtomicU64, Ordering};
     use tokio::time::{Instant, advance};
 

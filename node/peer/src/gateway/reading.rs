@@ -6,7 +6,7 @@ use super::error::unavailable;
 use super::pace::{Pace, Paced};
 use super::shares::{Caller, Share, Shares};
 use crate::artifacts::ARTIFACT_BYTES_MAX;
-use crate::ports::Clock;
+use atelier_ports::Clock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -192,7 +192,7 @@ impl Drop for Waiter<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::TokioClock;
+    use atelier_ports::testing::TokioClock;
     use futures_util::FutureExt;
     use futures_util::future::join_all;
     use std::sync::mpsc;

@@ -3,7 +3,7 @@
 use super::convert;
 use super::error::{not_proposed, refused};
 use super::{CATCH_UP_MAX, Gateway, deadline_of};
-use crate::view::View;
+use atelier_ports::view::View;
 use atelier_proto::client::v1 as wire;
 use atelier_state::settings::SettingChange;
 use atelier_state::{Author, Command, LogIndex, NoteAct, Refusal, Reply, SetSettings, validate};

@@ -4,8 +4,8 @@
 //! others noted of the trace, its `tracestate`, goes with it.
 //! The answer names it too.
 
-use crate::ports::traces::Context;
 use crate::traces::{Begun, Tracer};
+use atelier_ports::traces::Context;
 use axum::extract::{Request, State};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method};

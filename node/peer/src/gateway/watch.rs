@@ -8,10 +8,10 @@
 use super::error::unavailable;
 use super::lookout::Sight;
 use super::{convert, not_found};
-use crate::ports::engine::{EngineStep, Preview};
-use crate::ports::{Clock, RaftStatus};
+use crate::engine_port::{EngineStep, Preview};
 use crate::progress::ProgressFollower;
-use crate::view::View;
+use atelier_ports::view::View;
+use atelier_ports::{Clock, RaftStatus};
 use atelier_proto::client::v1 as wire;
 use atelier_state::{FencingToken, Job, JobId, LogIndex, NodeId, Phase};
 use futures_util::stream::{self, BoxStream};

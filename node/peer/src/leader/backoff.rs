@@ -5,7 +5,7 @@
 //! back-off was to take: a wrong clock delays a retry and never holds it back for ever.
 
 use super::Moment;
-use crate::view::View;
+use atelier_ports::view::View;
 use atelier_state::command::{Command, Release};
 use atelier_state::job::{Job, JobId};
 use atelier_state::limits::RELEASE_JOBS_MAX;

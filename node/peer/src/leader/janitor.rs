@@ -8,7 +8,7 @@
 //! repeats itself late still gets the first answer.
 
 use super::Moment;
-use crate::view::View;
+use atelier_ports::view::View;
 use atelier_state::LogIndex;
 use atelier_state::command::{Command, Forget, ForgetKeys};
 use atelier_state::job::{Job, JobId};

@@ -35,10 +35,10 @@ pub use upgrader::raise;
 
 use crate::cluster_time;
 use crate::liveness::{Liveness, LivenessTable};
-use crate::ports::Clock;
-use crate::ports::{Log, ProposeError, RaftStatus};
 use crate::traces::Tracer;
-use crate::view::View;
+use atelier_ports::Clock;
+use atelier_ports::view::View;
+use atelier_ports::{Log, ProposeError, RaftStatus};
 use atelier_state::command::Command;
 use atelier_state::limits::{ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, RELEASE_JOBS_MAX};
 use atelier_state::reply::Reply;

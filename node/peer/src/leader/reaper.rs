@@ -15,7 +15,7 @@
 
 use super::Moment;
 use crate::liveness::Liveness;
-use crate::view::View;
+use atelier_ports::view::View;
 use atelier_state::command::{Command, Fail, Revoke};
 use atelier_state::job::JobId;
 use atelier_state::lease::{FencingToken, RevokeReason};

@@ -3,7 +3,7 @@
 //! Owns the decision when; `atelier_state::placement` owns which job goes where.
 
 use crate::liveness::Liveness;
-use crate::view::View;
+use atelier_ports::view::View;
 use atelier_state::command::Command;
 use atelier_state::placement::place;
 use atelier_state::roster::NodeId;

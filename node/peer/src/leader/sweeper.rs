@@ -5,7 +5,7 @@
 //! that is registered and no member was one. What is not registered may be on its way in: it goes when nobody has come for
 //! an hour, or places of the roster would be lost to calls that were broken off.
 
-use crate::view::View;
+use atelier_ports::view::View;
 use atelier_state::Author;
 use atelier_state::command::{Command, RemoveNode};
 use atelier_state::roster::{Node, NodeId};

@@ -6,7 +6,7 @@
 //! change of leaders, and never for less than its time.
 
 use super::Moment;
-use crate::view::View;
+use atelier_ports::view::View;
 use atelier_state::command::{Command, Expire, Fail};
 use atelier_state::job::JobId;
 use atelier_state::lease::FencingToken;

@@ -4,7 +4,7 @@
 //! back: an old process would stop at a command that it does not know.
 
 use crate::liveness::Liveness;
-use crate::view::View;
+use atelier_ports::view::View;
 use atelier_state::command::{Command, RaiseFeatures};
 use atelier_state::limits::FEATURES;
 use atelier_state::mutants::{self, Mutant};

@@ -3,7 +3,7 @@
 //! The trail in the state remembers the last ones; a log outlives them, and goes where logs go.
 
 use super::Task;
-use crate::view::View;
+use atelier_ports::view::View;
 use atelier_state::{LogIndex, TrailRecord};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

@@ -2,9 +2,9 @@
 
 use super::Task;
 use crate::gateway::metrics::Metrics;
-use crate::ports::Clock;
-use crate::tasks;
 use crate::tls::Tls;
+use atelier_ports::Clock;
+use atelier_ports::tasks;
 use std::sync::Arc;
 use std::time::Duration;
 

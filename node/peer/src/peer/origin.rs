@@ -6,10 +6,10 @@
 use super::{Outside, StartError};
 use crate::config::Config;
 use crate::lines::Lines;
-use crate::ports::{Purpose, Store};
 use crate::raft::{base_of, generation_of};
 use crate::storage::{OpenError, identity};
-use crate::tasks;
+use atelier_ports::tasks;
+use atelier_ports::{Purpose, Store};
 use atelier_proto::peer::v1 as wire;
 use futures_util::future::join_all;
 use std::error::Error as _;

@@ -1,8 +1,8 @@
 //! Puts it into the event log when a peer takes the lead over from one that fell silent.
 
-use crate::ports::{Clock, Log};
 use crate::proposer::Proposer;
-use crate::tasks;
+use atelier_ports::tasks;
+use atelier_ports::{Clock, Log};
 use atelier_state::{Author, Command, NodeId, NoteAct, State};
 use std::sync::Arc;
 use std::time::Duration;

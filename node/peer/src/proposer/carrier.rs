@@ -8,7 +8,7 @@
 use super::{Ask, ProposeFailure, ProposerParts, ProposerSettings};
 use crate::codec::{command_to_proto, reply_from_proto};
 use crate::peer_service::LEADER_METADATA;
-use crate::ports::{ProposeError, Proposed, Purpose, RaftStatus};
+use atelier_ports::{ProposeError, Proposed, Purpose, RaftStatus};
 use atelier_proto::peer::v1::{ProposeReply, ProposeRequest};
 use atelier_state::command::Command;
 use atelier_state::reply::LogIndex;

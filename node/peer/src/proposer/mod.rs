@@ -16,8 +16,8 @@ mod batcher;
 mod carrier;
 
 use crate::lines::Lines;
-use crate::ports::{Clock, Entropy, Log};
-use crate::tasks;
+use atelier_ports::tasks;
+use atelier_ports::{Clock, Entropy, Log};
 use atelier_state::Author;
 use atelier_state::command::{Command, Submit};
 use atelier_state::limits::ENTRY_BYTES_MAX;

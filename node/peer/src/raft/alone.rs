@@ -3,9 +3,9 @@
 use super::codec;
 use super::recover::RecoverError;
 use super::types::{Commands, Entry, LogId, Membership, Vote};
-use crate::ports::Batch;
 use crate::storage::log::{Hard, put_entry, put_hard};
 use crate::storage::{Identity, identity};
+use atelier_ports::Batch;
 use atelier_state::command::{RemoveNode, Revoke};
 use atelier_state::lease::RevokeReason;
 use atelier_state::{Author, Command, State};

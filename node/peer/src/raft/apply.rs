@@ -14,8 +14,8 @@
 use super::invariants;
 use super::snapshots::{Shelf, SnapshotData};
 use super::types::{Entry, LogId, Payload, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
-use crate::ports::upkeep::MARKS_KEPT;
-use crate::view::View;
+use atelier_ports::maintenance::MARKS_KEPT;
+use atelier_ports::view::View;
 use atelier_state::mutants::{self, Mutant};
 use atelier_state::{LogIndex, Reply, State};
 use futures_util::{Stream, TryStreamExt};

@@ -6,7 +6,7 @@
 //! and jobs that they may leave waiting, whose turn comes first.
 
 use super::types::Commands;
-use crate::view::View;
+use atelier_ports::view::View;
 use atelier_state::{Assign, Command, JobId, NodeId, place_at_once};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::watch;

@@ -19,10 +19,10 @@
 
 use super::codec::DecodeError;
 use super::network::MESSAGE_BYTES_MAX;
-use crate::ports::store::COME_BACK;
-use crate::ports::{Dial, Purpose, Store};
 use crate::storage::{DiskId, identity};
-use crate::tasks;
+use atelier_ports::store::COME_BACK;
+use atelier_ports::tasks;
+use atelier_ports::{Dial, Purpose, Store};
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::raft_client::RaftClient;
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! What a leader is asked to do beside leading: hand the lead over, and take a snapshot.
 
 use super::node::RaftNode;
-use crate::ports::RaftStatus;
+use atelier_ports::RaftStatus;
 use atelier_state::{LogIndex, NodeId};
 use openraft::Instant;
 use openraft::async_runtime::watch::WatchReceiver;

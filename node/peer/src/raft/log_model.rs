@@ -3,8 +3,8 @@
 use super::codec;
 use super::log_storage::LogStorage;
 use super::types::{Commands, Entry, LogId, TypeConfig, Vote};
-use crate::ports::Store;
 use crate::storage::MemoryStore;
+use atelier_ports::Store;
 use atelier_state::{Author, Command, NodeId, RemoveNode};
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::storage::{IOFlushed, RaftLogStorage};

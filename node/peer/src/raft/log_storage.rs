@@ -10,9 +10,9 @@
 use super::codec::{self, DecodeError};
 use super::invariants;
 use super::types::{Entry, LogId, TypeConfig, Vote};
-use crate::ports::{Store, Tree};
 use crate::storage::log::{self, Extent, Hard, LogWriter};
 use crate::storage::{LoadError, frame};
+use atelier_ports::{Store, Tree};
 use atelier_state::mutants::{self, Mutant};
 use bytes::Bytes;
 use openraft::entry::RaftEntry;

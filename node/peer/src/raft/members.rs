@@ -8,7 +8,7 @@ use super::handover::TransferError;
 use super::node::{Inner, RaftNode, leader_of};
 use super::status;
 use super::types::TypeConfig;
-use crate::ports::RaftStatus;
+use atelier_ports::RaftStatus;
 use atelier_state::NodeId;
 use atelier_state::mutants::{self, Mutant};
 use openraft::ChangeMembers;

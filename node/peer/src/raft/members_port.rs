@@ -1,7 +1,7 @@
 //! The Raft node behind the port through which the membership is changed.
 
-use crate::ports::members::{Members, MembersError};
 use crate::raft::{ChangeMembersError, RaftNode, TransferError};
+use atelier_ports::members::{Members, MembersError};
 use atelier_state::NodeId;
 use futures_util::future::BoxFuture;
 use std::collections::BTreeSet;

@@ -51,7 +51,7 @@ mod succession;
 mod suite;
 mod types;
 
-pub use crate::ports::lineage::{base_of, generation_of};
+pub use atelier_ports::lineage::{base_of, generation_of};
 pub use handover::{SnapshotError, TransferError};
 pub use invariants::BROKEN as INVARIANT_BROKEN;
 pub use members::{ChangeMembersError, InitializeClusterError};

@@ -1,6 +1,6 @@
 //! The runtime that openraft runs on: tokio's, with tasks that belong to whoever started them.
 
-use crate::tasks;
+use atelier_ports::tasks;
 use openraft::OptionalSend;
 use openraft::rt::AsyncRuntime;
 use openraft_rt_tokio::{

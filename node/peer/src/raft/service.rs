@@ -10,7 +10,7 @@ use super::snapshots::{Received, SnapshotData};
 use super::status::Heard;
 use super::succession::Doubts;
 use super::types::{Raft, Snapshot, TypeConfig};
-use crate::tasks;
+use atelier_ports::tasks;
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::raft_server::{self, RaftServer};
 use bytes::{BufMut, Bytes, BytesMut};

@@ -3,10 +3,10 @@
 
 use super::codec;
 use super::types::{LogId, Snapshot, SnapshotMeta};
-use crate::ports::{Store, StoreError, Tree};
 use crate::storage::LoadError;
 use crate::storage::snapshots::{Snapshots, Stored};
-use crate::tasks;
+use atelier_ports::tasks;
+use atelier_ports::{Store, StoreError, Tree};
 use atelier_state::State;
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream, StreamExt};

@@ -5,7 +5,7 @@ use super::disk::{self, OwnDisk};
 use super::log_storage::LogBytes;
 use super::options::RaftOptions;
 use super::types::{LogId, Membership, Raft, TypeConfig, Vote};
-use crate::ports::RaftStatus;
+use atelier_ports::RaftStatus;
 use atelier_state::{LogIndex, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;

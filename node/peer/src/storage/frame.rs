@@ -7,7 +7,7 @@
 //! sled sums its own messages, but not what comes out of its cache, and other stores may not sum at all. The key is
 //! summed too, so a value that turns up under another key is found out.
 
-use crate::ports::store::VALUE_BYTES_MAX;
+use atelier_ports::store::VALUE_BYTES_MAX;
 use bytes::{BufMut, Bytes, BytesMut};
 
 /// The format that this version writes, and the only one that it reads.

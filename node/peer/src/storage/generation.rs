@@ -8,7 +8,7 @@
 use super::census::Census;
 use super::sled_store::OpenError;
 use super::values::{Place, Values};
-use crate::ports::{Batch, StoreError};
+use atelier_ports::{Batch, StoreError};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -33,7 +33,7 @@ const CENSUS: &[u8] = &[2];
 const HEAD_BYTES: usize = 5;
 
 const _: () = assert!(FAR_BYTES_MIN / PIECE_BYTES < FAR as usize);
-const _: () = assert!(crate::ports::store::KEY_BYTES_MAX < u8::MAX as usize);
+const _: () = assert!(atelier_ports::store::KEY_BYTES_MAX < u8::MAX as usize);
 const _: () = assert!(19 * (PIECE_BYTES + 128) < 128 * 1024);
 
 /// One database of a tree. A tree has one that is current.

@@ -9,7 +9,7 @@
 
 use super::LoadError;
 use super::frame;
-use crate::ports::{Batch, Entropy, Store, StoreError, Tree};
+use atelier_ports::{Batch, Entropy, Store, StoreError, Tree};
 use atelier_state::NodeId;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::fmt;

@@ -9,8 +9,8 @@
 //! taken for one that follows it. Each is durable before the next is written, so a crash spoils the last alone: one that
 //! is not whole and has a newer one behind it is damaged. That the end is missing is for `floor` to tell.
 
-use crate::ports::Batch;
-use crate::ports::store::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use atelier_ports::Batch;
+use atelier_ports::store::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use bytes::Bytes;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};

@@ -12,8 +12,8 @@
 
 use super::LoadError;
 use super::frame;
-use crate::ports::{Batch, Store, StoreError, Tree};
-use crate::tasks;
+use atelier_ports::tasks;
+use atelier_ports::{Batch, Store, StoreError, Tree};
 use atelier_state::mutants::{self, Mutant};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};

@@ -3,7 +3,7 @@
 //! It keeps [`Store`]'s contract as long as the process lives. For tests and simulations; the product has no use for
 //! it.
 
-use crate::ports::{Batch, Store, StoreError, Tree};
+use atelier_ports::{Batch, Store, StoreError, Tree};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Bound;

@@ -32,8 +32,8 @@ pub use log::{LogImage, LogWriter};
 pub use memory::MemoryStore;
 pub use sled_store::{OpenError, RewriteBounds, SledStore};
 
-use crate::ports::StoreError;
-use crate::ports::store::COME_BACK;
+use atelier_ports::StoreError;
+use atelier_ports::store::COME_BACK;
 
 /// Why what is stored cannot be used. Nothing is deleted or repaired.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -9,7 +9,7 @@
 //! waits for the whole copy: of a log that held up the writes of three peers on two cores for 1.4 s.
 
 use super::generation::{Count, Generation};
-use crate::ports::{Batch, StoreError};
+use atelier_ports::{Batch, StoreError};
 use bytes::Bytes;
 
 /// Bytes that are copied with a batch, beside twice the batch's own: so the copy reaches the end, however fast that moves.

@@ -7,7 +7,7 @@
 
 use super::LoadError;
 use super::frame;
-use crate::ports::{Batch, Store, StoreError, Tree};
+use atelier_ports::{Batch, Store, StoreError, Tree};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};

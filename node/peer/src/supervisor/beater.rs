@@ -7,7 +7,7 @@
 use super::{LeaseKey, SupervisorParts, SupervisorSettings};
 use crate::liveness::Beat;
 use crate::peer_service::vitals_to_wire;
-use crate::ports::Purpose;
+use atelier_ports::Purpose;
 use atelier_proto::peer::v1::{BeatRequest, RunningLease};
 use atelier_state::roster::NodeId;
 use std::time::Duration;

@@ -4,8 +4,8 @@
 //! until it has left the view, which may be behind. Decides, and moves nothing.
 
 use super::LeaseKey;
-use crate::ports::traces::Context;
 use crate::traces::place_of;
+use atelier_ports::traces::Context;
 use atelier_state::job::{JobId, Phase};
 use atelier_state::lease::FencingToken;
 use atelier_state::roster::NodeId;

@@ -4,10 +4,10 @@
 //! comparison with the view; [`register`] moves.
 
 use super::SupervisorSettings;
-use crate::ports::Clock;
-use crate::ports::engine::EngineState;
+use crate::engine_port::EngineState;
 use crate::proposer::Proposer;
-use crate::view::View;
+use atelier_ports::Clock;
+use atelier_ports::view::View;
 use atelier_state::command::{Command, RegisterNode};
 use atelier_state::limits::{SLOTS_MAX, TEXT_BYTES_MAX};
 use atelier_state::reply::{LogIndex, Refusal, Reply};
@@ -175,7 +175,7 @@ fn cut(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ports::engine::EngineInfo;
+    use crate::engine_port::EngineInfo;
     use atelier_state::state::State;
 
     fn ready() -> [EngineState; 1] {

@@ -1,8 +1,8 @@
 //! Lines to other peers over TLS.
 
 use super::Tls;
-use crate::ports::{Dial, DialError, Line, Purpose};
 use crate::real::TonicDial;
+use atelier_ports::{Dial, DialError, Line, Purpose};
 use std::io;
 use std::sync::Arc;
 use tokio::net::TcpStream;

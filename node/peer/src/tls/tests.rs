@@ -1,7 +1,7 @@
 //! Handshakes over real sockets, with certificates made for the test.
 
 use super::*;
-use crate::ports::{Dial, Purpose};
+use atelier_ports::{Dial, Purpose};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use std::path::Path;
 use tempfile::TempDir;

@@ -5,7 +5,7 @@ use super::error::Problem;
 use crate::gateway::held::Held;
 use crate::gateway::pace::{Pace, Paced};
 use crate::gateway::shares::{CALLER, Caller, Share, Shares};
-use crate::ports::Clock;
+use atelier_ports::Clock;
 use axum::body::{Body, HttpBody};
 use axum::extract::{Request, State};
 use axum::http::HeaderMap;

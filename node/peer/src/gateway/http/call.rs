@@ -6,7 +6,7 @@ use super::{Front, Open};
 use crate::gateway::convert::TENANT_DEFAULT;
 use crate::gateway::pictures::Turn;
 use crate::gateway::shares::Share;
-use crate::ports::traces::Context;
+use atelier_ports::traces::Context;
 use axum::body::{Body, HttpBody};
 use axum::extract::{ConnectInfo, Request};
 use axum::http::{HeaderMap, StatusCode};

@@ -9,8 +9,8 @@
 
 use super::CALLS_MAX;
 use crate::gateway::held::Held;
-use crate::tasks;
 use crate::tls::{Port, Tls};
+use atelier_ports::tasks;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::ConnectInfo;

@@ -11,7 +11,7 @@ use super::keyed::ANEW;
 use crate::gateway::Gateway;
 use crate::gateway::convert::or_default;
 use crate::parameters::{GUIDANCE_DEFAULT, TextToImage};
-use crate::tasks;
+use atelier_ports::tasks;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1::Drawer;
 use atelier_state::limits::NAME_BYTES_MAX;
@@ -428,10 +428,10 @@ impl Front {
     }
 
     /// What this peer's engine says of itself, where it can draw.
-    pub(super) fn engine(&self) -> Option<crate::ports::engine::EngineInfo> {
+    pub(super) fn engine(&self) -> Option<crate::engine_port::EngineInfo> {
         let state = self.probes.health.engine.as_ref()?.borrow().clone();
         match state {
-            crate::ports::engine::EngineState::Ready(info) => Some(info),
+            crate::engine_port::EngineState::Ready(info) => Some(info),
             _ => None,
         }
     }

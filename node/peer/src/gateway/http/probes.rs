@@ -6,9 +6,9 @@
 use crate::gateway::exposition;
 use crate::gateway::health::Health;
 use crate::gateway::metrics::{Metrics, Observed};
-use crate::ports::Clock;
-use crate::tasks;
-use crate::view::View;
+use atelier_ports::Clock;
+use atelier_ports::tasks;
+use atelier_ports::view::View;
 use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
@@ -106,8 +106,8 @@ fn answer(status: StatusCode, body: &serde_json::Value) -> Response {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ports::RaftStatus;
-    use crate::testing::StillClock;
+    use atelier_ports::RaftStatus;
+    use atelier_ports::testing::StillClock;
     use atelier_state::NodeId;
     use axum::body::{Body, to_bytes};
     use axum::http::Request;

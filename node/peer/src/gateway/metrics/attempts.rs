@@ -1,7 +1,7 @@
 //! What this peer's worker was given, and what came of it.
 
+use crate::engine_port::Picture;
 use crate::gateway::png_header::size_of;
-use crate::ports::engine::Picture;
 use crate::supervisor::Assignment;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;

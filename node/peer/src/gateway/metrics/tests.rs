@@ -1,7 +1,7 @@
 //! The names of the metrics, and what is counted.
 
 use super::*;
-use crate::ports::engine::Engine as _;
+use crate::engine_port::Engine as _;
 use crate::testing_engine::PaperEngine;
 use atelier_state::{Cancel, Command, JobId};
 use std::collections::{BTreeMap, BTreeSet};

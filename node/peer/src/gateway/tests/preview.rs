@@ -1,7 +1,7 @@
 //! Previews in a watch.
 
 use super::*;
-use crate::ports::engine::Preview;
+use crate::engine_port::Preview;
 
 fn shown(number: u32) -> EngineStep {
     EngineStep { preview: Preview::new(vec![number as u8; 9].into()), ..step(number) }

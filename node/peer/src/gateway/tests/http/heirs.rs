@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::peer_service::{PeerService, PeerServiceParts};
-use crate::ports::{DialError, Line, LineError, Purpose};
+use atelier_ports::{DialError, Line, LineError, Purpose};
 
 const DRAW: &str = "/v1/images/generations";
 

@@ -3,7 +3,7 @@
 use super::*;
 use crate::artifacts::Kept;
 use crate::checkpoints::Checkpoint;
-use crate::ports::engine::{Point, Preview};
+use crate::engine_port::{Point, Preview};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 

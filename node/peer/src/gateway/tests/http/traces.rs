@@ -1,9 +1,9 @@
 //! What a collector of traces is told, and what a client is.
 
 use super::*;
-use crate::ports::engine::EngineStep;
-use crate::ports::traces::{Context, Side, Span, Traces};
+use crate::engine_port::EngineStep;
 use crate::traces::{Parts, Tracer};
+use atelier_ports::traces::{Context, Side, Span, Traces};
 use std::sync::Mutex;
 
 const CLIENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";

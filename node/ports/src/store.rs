@@ -1,4 +1,4 @@
-//! The disk below the log and the snapshots: ordered keys, and writes that are durable when they return.
+//! The key-value store below the log and the snapshots. A write is durable when it returns.
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;

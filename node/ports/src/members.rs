@@ -1,4 +1,4 @@
-//! How the membership of the Raft cluster is changed.
+//! The port for Raft membership changes.
 //!
 //! Owns the port that `PeerService` calls and the Raft node implements. Works on the leader only.
 

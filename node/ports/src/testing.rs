@@ -1,17 +1,16 @@
-//! Support of this crate's tests: a still clock, a log that always works, and an engine without a
-//! device.
+//! Test doubles of the ports: clocks, entropy and a single-node log.
 
-use crate::ports::{Clock, Entropy, Log, ProposeError, Proposed, RaftStatus};
 use crate::view::View;
+use crate::{Clock, Entropy, Log, ProposeError, Proposed, RaftStatus};
 use atelier_state::{Command, LogIndex, NodeId};
 use futures_util::future::BoxFuture;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
 
 /// Stands at zero; its sleeps are tokio's, so that a paused runtime skips them.
-pub(crate) struct StillClock;
+pub struct StillClock;
 
 impl Clock for StillClock {
     fn now(&self) -> Duration {
@@ -28,7 +27,7 @@ impl Clock for StillClock {
 }
 
 /// Goes as tokio's time does, which a paused runtime skips.
-pub(crate) struct TokioClock(pub(crate) tokio::time::Instant);
+pub struct TokioClock(pub tokio::time::Instant);
 
 impl Clock for TokioClock {
     fn now(&self) -> Duration {
@@ -46,7 +45,7 @@ impl Clock for TokioClock {
 
 /// Counts instead of drawing.
 #[derive(Default)]
-pub(crate) struct Counting(AtomicU64);
+pub struct Counting(AtomicU64);
 
 impl Entropy for Counting {
     fn fill(&self, bytes: &mut [u8]) {
@@ -56,18 +55,18 @@ impl Entropy for Counting {
 }
 
 /// A log of one node that applies at once, unless it is told to fail.
-pub(crate) struct MemoryLog {
-    pub(crate) status: watch::Sender<RaftStatus>,
-    pub(crate) view: watch::Sender<View>,
+pub struct MemoryLog {
+    pub status: watch::Sender<RaftStatus>,
+    pub view: watch::Sender<View>,
     /// What the next proposals answer instead of being applied.
-    pub(crate) failure: Mutex<Option<ProposeError>>,
+    pub failure: Mutex<Option<ProposeError>>,
     /// What the log has and the view does not show yet, from [`MemoryLog::lag`] on.
     ahead: Mutex<Option<View>>,
 }
 
 impl MemoryLog {
     /// A log that this node leads.
-    pub(crate) fn led_by_itself() -> Self {
+    pub fn led_by_itself() -> Self {
         let status = RaftStatus {
             node: NodeId(1),
             leader: Some(NodeId(1)),
@@ -84,7 +83,7 @@ impl MemoryLog {
     }
 
     /// Applies commands as one entry.
-    pub(crate) fn apply(&self, commands: &[Command]) -> Proposed {
+    pub fn apply(&self, commands: &[Command]) -> Proposed {
         let mut ahead = self.ahead.lock().expect("no test panics here");
         let mut state = ahead
             .as_ref()
@@ -103,12 +102,12 @@ impl MemoryLog {
     }
 
     /// From here on the view stays as it is.
-    pub(crate) fn lag(&self) {
+    pub fn lag(&self) {
         *self.ahead.lock().expect("no test panics here") = Some(self.view.borrow().clone());
     }
 
     /// Lets the view show everything again.
-    pub(crate) fn catch_up(&self) {
+    pub fn catch_up(&self) {
         let ahead = self.ahead.lock().expect("no test panics here").take();
         ahead.into_iter().for_each(|view| self.show(view));
     }

@@ -1,4 +1,4 @@
-//! Time, as the loops see it.
+//! The clock port.
 
 use futures_util::future::BoxFuture;
 use std::time::Duration;

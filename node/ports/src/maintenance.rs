@@ -1,4 +1,4 @@
-//! What operators ask of one peer's own part in the cluster.
+//! The port for maintenance of one node's log and state.
 //!
 //! Owns the port that the gateway calls and the Raft node implements. Works on every peer, with or without a leader.
 

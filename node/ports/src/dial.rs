@@ -1,4 +1,4 @@
-//! Connections to other peers.
+//! The port that opens connections to other nodes.
 
 use atelier_state::limits;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! The replicated log, as the loops see it.
+//! The port of the replicated log.
 
 use crate::view::View;
 use atelier_state::{Command, LogIndex, NodeId, Reply};

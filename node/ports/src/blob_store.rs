@@ -1,4 +1,4 @@
-//! Where artifacts lie on one machine.
+//! The port that stores artifacts on one node.
 //!
 //! Owns the port and its in-memory implementation; `artifacts` holds the one on a disk. It must not
 //! know jobs or peers. The contract, kept by both: bytes are returned only when they have the

@@ -1,4 +1,4 @@
-//! Where a peer's tasks run, and how all of them end or stand still at once.
+//! Task groups, which stop or pause all tasks of a node at once.
 //!
 //! In a daemon a task is tokio's and ends with the process. In a simulated world many peers share
 //! one thread; there the tasks of each form a [`Group`], which whatever they spawn joins, openraft's
@@ -188,7 +188,7 @@ pub async fn blocking<T: Send + 'static>(
 }
 
 /// Returns the seed of a source of randomness: the group's next, or one that nobody can tell.
-pub(crate) fn seed() -> u64 {
+pub fn seed() -> u64 {
     match GROUP.try_with(|group| group.lock().rng.next_u64()) {
         Ok(seed) => seed,
         Err(_) => rand::rng().next_u64(),

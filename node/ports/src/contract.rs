@@ -1,4 +1,4 @@
-//! What each port promises, as functions that run against any implementation. They panic where a promise is broken.
+//! Contract tests that run against any implementation of a port, and panic on a violation.
 
 use super::{Batch, Clock, Dial, Entropy, Purpose, Store, StoreError, Tree};
 use bytes::Bytes;

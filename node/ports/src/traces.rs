@@ -1,4 +1,4 @@
-//! Where finished spans go: to whoever collects traces, if anybody does.
+//! The port that exports finished spans.
 //!
 //! Owns the words for a piece of work as OpenTelemetry has them. It must not know what a job is, nor how spans travel.
 

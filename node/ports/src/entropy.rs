@@ -1,4 +1,4 @@
-//! Randomness, as the loops see it.
+//! The port for random numbers.
 
 /// Gives bytes that nobody can guess.
 pub trait Entropy: Send + Sync + 'static {

@@ -1,0 +1,14 @@
+//! Keeps the paths that this crate exported before its modules became crates.
+
+pub use atelier_ports::{tasks, view};
+
+/// The traits for the outside world.
+pub mod ports {
+    pub use crate::{engine_gpu as cards, engine_port as engine};
+    pub use atelier_ports::{
+        Batch, Clock, Dial, DialError, Entropy, Line, LineError, Log, ProposeError, Proposed,
+        Purpose, RaftStatus, Store, StoreError, Tree,
+    };
+    pub use atelier_ports::{blob_store as shelf, maintenance as upkeep};
+    pub use atelier_ports::{clock, contract, dial, entropy, log, members, store, traces};
+}
