@@ -24,7 +24,6 @@ pub mod awaited;
 pub mod backup;
 pub mod checkpoints;
 pub mod cluster_time;
-mod codec;
 pub mod config;
 #[doc(hidden)]
 pub mod engine_gpu;

@@ -6,8 +6,8 @@
 //! doubtful, and it stays so.
 
 use super::{Ask, ProposeFailure, ProposerParts, ProposerSettings};
-use crate::codec::{command_to_proto, reply_from_proto};
 use crate::peer_service::LEADER_METADATA;
+use atelier_codec::{command_to_proto, reply_from_proto};
 use atelier_ports::{ProposeError, Proposed, Purpose, RaftStatus};
 use atelier_proto::peer::v1::{ProposeReply, ProposeRequest};
 use atelier_state::command::Command;

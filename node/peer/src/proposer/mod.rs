@@ -400,7 +400,7 @@ fn bytes_of_submit(submit: &Submit) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::command_to_proto;
+    use atelier_codec::command_to_proto;
     use atelier_state::command::{Complete, Fail, Forget, RegisterNode};
     use atelier_state::job::{ArtifactRef, Digest, JobId};
     use atelier_state::lease::FencingToken;

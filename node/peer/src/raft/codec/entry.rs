@@ -1,8 +1,8 @@
 //! Log ids, votes, memberships and entries.
 
-use crate::codec::{DecodeError, parse};
-use crate::codec::{command_from_proto, command_to_proto};
 use crate::raft::types::{Commands, Entry, LogId, Membership, StoredMembership, Vote};
+use atelier_codec::{DecodeError, parse};
+use atelier_codec::{command_from_proto, command_to_proto};
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::entry::Payload;
 use atelier_state::Command;

@@ -13,7 +13,7 @@ mod snapshot;
 #[cfg(test)]
 mod tests;
 
-pub use crate::codec::{
+pub use atelier_codec::{
     COMMAND_FORMAT, DecodeError, command_from_proto, command_to_proto, reply_from_proto,
     reply_to_proto,
 };

@@ -3,17 +3,17 @@
 use super::SNAPSHOT_FORMAT;
 use super::chunks::Chunks;
 use super::entry::{log_id_from_proto, log_id_to_proto, membership_to_proto, stored_membership};
-use crate::codec::command::{
+use crate::raft::types::SnapshotMeta;
+use crate::storage::frame::{self, FrameError, Sum};
+use atelier_codec::command::{
     artifact_to_proto, artifacts_from_proto, job, job_bytes, kept, submit_from_proto,
     submit_to_proto,
 };
-use crate::codec::records::{
+use atelier_codec::records::{
     author_from_proto, author_to_proto, change_from_proto, change_to_proto, value_from_proto,
     value_to_proto,
 };
-use crate::codec::{DecodeError, array, check_format, parse};
-use crate::raft::types::SnapshotMeta;
-use crate::storage::frame::{self, FrameError, Sum};
+use atelier_codec::{DecodeError, array, check_format, parse};
 use atelier_proto::client::v1::Phase as PhaseNumber;
 use atelier_proto::peer::v1 as pb;
 use atelier_state::{

@@ -7,6 +7,8 @@
 //! Decoding never panics: invalid bytes give an error that names the field. A command of a later
 //! version is an error too, because a node that skipped it would reach a different state.
 
+#![forbid(unsafe_code)]
+
 pub mod command;
 pub mod records;
 mod reply;

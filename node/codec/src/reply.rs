@@ -1,4 +1,4 @@
-//! Replies, which travel when a peer forwards a proposal to the leader.
+//! Encodes and decodes replies, which a node receives when it forwards a proposal.
 
 use super::DecodeError;
 use super::command::{job, job_bytes};

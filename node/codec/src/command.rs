@@ -1,4 +1,4 @@
-//! Commands.
+//! Encodes and decodes commands.
 //!
 //! The format of a command is the feature level that it needs: what the version before understands
 //! keeps its bytes and its format, so that both can run in one cluster.
