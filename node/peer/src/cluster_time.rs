@@ -227,7 +227,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_stamp_waits_until_the_time_was_told() {
-        let own: Arc<dyn Clock> = Arc::new(crate::real::SystemClock::new());
+        let own: Arc<dyn Clock> = Arc::new(atelier_net::system::SystemClock::new());
         let time = Arc::<ClusterTime>::default();
         let clock = ClusterClock { own: own.clone(), time: time.clone() };
         let mut settled = clock.settled();

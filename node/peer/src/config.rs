@@ -10,7 +10,7 @@ mod hub_id;
 mod sources;
 
 pub use crate::backup::{BackupSettings, CACHE_FOLDER};
-pub use crate::tls::TlsFiles;
+pub use atelier_net::tls::TlsFiles;
 pub use devices::{Devices, ENGINES_MAX};
 pub use hub_id::HubId;
 pub use sources::{Fault, Faults, Setting, Sources};

@@ -12,7 +12,7 @@
 //!   round the log, never through it: progress · liveness · artifacts · checkpoints · awaited
 //! ```
 //!
-//! Whatever a peer touches outside of its memory is behind a trait of [`atelier_ports`]; [`real`] and [`storage`]
+//! Whatever a peer touches outside of its memory is behind a trait of [`atelier_ports`]; [`atelier_net::system`] and [`storage`]
 //! stand behind them here, a simulated world elsewhere. [`peer`] composes it all. Facts go in through
 //! `proposer` and the leader's loops, and come out through the view; whoever reads holds no lock that
 //! `apply` waits for. It must not know how pictures are drawn.
@@ -31,9 +31,7 @@ pub mod engine_link;
 #[doc(hidden)]
 pub mod engine_port;
 mod gateway;
-mod grpc_server;
 pub mod leader;
-pub mod lines;
 pub mod liveness;
 pub mod model_files;
 pub mod parameters;
@@ -42,13 +40,11 @@ pub mod peer_service;
 pub mod progress;
 pub mod proposer;
 pub mod raft;
-pub mod real;
 mod reexports;
 pub mod storage;
 pub mod supervisor;
 #[cfg(test)]
 mod testing_engine;
-pub mod tls;
 pub mod traces;
 
 pub use reexports::*;

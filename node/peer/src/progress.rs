@@ -6,7 +6,7 @@
 //! nothing is kept of a preview but the newest one of each attempt, and one for each who follows it.
 
 use crate::engine_port::{EngineStep, Preview, StageTimes};
-use crate::lines::Lines;
+use atelier_net::channel_pool::Lines;
 use atelier_ports::tasks;
 use atelier_ports::view::View;
 use atelier_ports::{Clock, Purpose, RaftStatus};

@@ -1,5 +1,6 @@
 //! Keeps the paths that this crate exported before its modules became crates.
 
+pub use atelier_net::{channel_pool as lines, system as real, tls};
 pub use atelier_ports::{tasks, view};
 
 /// The traits for the outside world.

@@ -12,8 +12,8 @@ mod wire;
 pub use directory::DirectoryShelf;
 pub(crate) use wire::chunks_of;
 
-use crate::lines::Lines;
 use crate::parameters::pictures_of;
+use atelier_net::channel_pool::Lines;
 use atelier_ports::blob_store::{Shelf, ShelfError};
 use atelier_ports::tasks;
 use atelier_ports::view::View;

@@ -2,10 +2,10 @@
 
 use super::*;
 use crate::artifacts::{ArtifactParts, ArtifactSettings};
-use crate::lines::Lines;
 use crate::raft::{RaftNode, RaftOptions};
-use crate::real::TonicDial;
 use crate::storage::SledStore;
+use atelier_net::channel_pool::Lines;
+use atelier_net::system::TonicDial;
 use atelier_ports::blob_store::{MemoryShelf, Shelf};
 use atelier_ports::testing::{Counting, MemoryLog, StillClock};
 use atelier_ports::{Log, Store};

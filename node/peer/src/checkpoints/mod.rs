@@ -14,11 +14,11 @@
 mod held;
 mod wire;
 
-pub use crate::lines::MESSAGE_BYTES_MAX;
+pub use atelier_net::channel_pool::MESSAGE_BYTES_MAX;
 pub use wire::CheckpointError;
 
 use crate::engine_port::Point;
-use crate::lines::Lines;
+use atelier_net::channel_pool::Lines;
 use atelier_ports::view::View;
 use atelier_ports::{Clock, RaftStatus};
 use atelier_state::job::{ArtifactRef, Digest, JobId};

@@ -4,7 +4,7 @@
 use super::{Checkpoint, Checkpoints};
 use crate::artifacts::digest_of;
 use crate::engine_port::Point;
-use crate::lines::MESSAGE_BYTES_MAX;
+use atelier_net::channel_pool::MESSAGE_BYTES_MAX;
 use atelier_ports::{DialError, Purpose};
 use atelier_proto::peer::v1 as pb;
 use atelier_state::job::{ArtifactRef, Digest, JobId};

@@ -10,7 +10,7 @@ use super::Gateway;
 use crate::cluster_time::APART_MAX;
 use crate::engine_port::{Engine, EngineInfo, EngineState};
 use crate::model_files::check::{Difference, Look, ModelCheck};
-use crate::tls::{Ending, Tls};
+use atelier_net::tls::{Ending, Tls};
 use atelier_ports::backups::{BackupService, Standing, age};
 use atelier_ports::lineage::base_of;
 use atelier_ports::tasks;

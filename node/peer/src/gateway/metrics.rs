@@ -11,7 +11,7 @@ mod outputs;
 use crate::engine_gpu::{Card, Cards};
 use crate::engine_port::{EngineState, Picture};
 use crate::supervisor::Assignment;
-use crate::tls::Ending;
+use atelier_net::tls::Ending;
 use atelier_ports::RaftStatus;
 use atelier_state::{Job, JobId, LogIndex, NodeId, State};
 use prometheus_client::encoding::{EncodeLabelSet, text};

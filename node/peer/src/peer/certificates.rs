@@ -2,7 +2,7 @@
 
 use super::Task;
 use crate::gateway::metrics::Metrics;
-use crate::tls::Tls;
+use atelier_net::tls::Tls;
 use atelier_ports::Clock;
 use atelier_ports::tasks;
 use std::sync::Arc;

@@ -5,9 +5,9 @@
 
 use super::{Outside, StartError};
 use crate::config::Config;
-use crate::lines::Lines;
 use crate::raft::{base_of, generation_of};
 use crate::storage::{OpenError, identity};
+use atelier_net::channel_pool::Lines;
 use atelier_ports::tasks;
 use atelier_ports::{Purpose, Store};
 use atelier_proto::peer::v1 as wire;

@@ -4,8 +4,8 @@
 use super::Task;
 use super::origin::{goes_on, greet, remember};
 use crate::gateway::leader::Leader as WayToLeader;
-use crate::lines::Lines;
 use crate::raft::RaftNode;
+use atelier_net::channel_pool::Lines;
 use atelier_ports::members::Change;
 use atelier_ports::{Clock, Log, RaftStatus, Store};
 use atelier_state::NodeId;

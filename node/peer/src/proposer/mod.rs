@@ -15,7 +15,7 @@
 mod batcher;
 mod carrier;
 
-use crate::lines::Lines;
+use atelier_net::channel_pool::Lines;
 use atelier_ports::tasks;
 use atelier_ports::{Clock, Entropy, Log};
 use atelier_state::Author;

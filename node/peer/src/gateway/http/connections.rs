@@ -9,7 +9,7 @@
 
 use super::CALLS_MAX;
 use crate::gateway::held::Held;
-use crate::tls::{Port, Tls};
+use atelier_net::tls::{Port, Tls};
 use atelier_ports::tasks;
 use axum::Router;
 use axum::body::Body;

@@ -138,7 +138,7 @@ async fn a_peer_tells_what_it_finds() {
 async fn served(gateway: Gateway) -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = format!("http://{}", listener.local_addr().expect("it is bound"));
-    let router = crate::grpc_server::grpc_server().add_service(AtelierServer::new(gateway));
+    let router = atelier_net::grpc_server::grpc_server().add_service(AtelierServer::new(gateway));
     let incoming = tonic::transport::server::TcpIncoming::from(listener);
     tokio::spawn(router.serve_with_incoming(incoming));
     address

@@ -1,4 +1,4 @@
-//! The answer to whoever speaks plain HTTP where TLS is spoken: what to do, in the words of what it asked with.
+//! Returns an explanatory error to a client that sends plain HTTP to a TLS port.
 
 use axum::body::Body;
 use axum::http::header::{CONTENT_TYPE, HeaderMap, HeaderValue};

@@ -1,4 +1,4 @@
-//! Connections to other peers, made once and kept.
+//! A pool of gRPC channels to other nodes.
 //!
 //! Owns the cache in front of the port `Dial`, which makes a new line at each call. It must not
 //! know what is said over them.

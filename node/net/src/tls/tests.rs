@@ -72,7 +72,7 @@ async fn peers_of_one_authority_speak_and_no_others() {
     ask(&TlsDial(two), &address).await.expect("they trust one another");
     let refused = ask(&TlsDial(stranger), &address).await.expect_err("of another authority");
     assert!(refused.contains("the same tls.ca?"), "{refused}");
-    let plain = ask(&crate::real::TonicDial, &address).await.expect_err("it speaks plain");
+    let plain = ask(&crate::system::TonicDial, &address).await.expect_err("it speaks plain");
     assert!(plain.contains("this port speaks TLS") && plain.contains("tls.certificate"), "{plain}");
 }
 

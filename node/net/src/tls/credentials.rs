@@ -1,4 +1,4 @@
-//! The certificates of one moment: read from their files, checked, and made into what a handshake needs.
+//! Reads and validates certificates, and builds the TLS configurations.
 
 use super::TlsFiles;
 use std::fmt::Display;
@@ -32,11 +32,11 @@ pub struct TlsError {
 
 /// When the first certificate of a file ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Ending {
+pub struct Ending {
     /// The setting that names the file.
-    pub(crate) setting: &'static str,
+    pub setting: &'static str,
     /// Seconds since 1970.
-    pub(crate) unix_s: i64,
+    pub unix_s: i64,
 }
 
 /// A file and what it held.

@@ -1,4 +1,4 @@
-//! The ports as a process has them: the system's clock and entropy, and tonic's channels as lines.
+//! The system's implementations of the ports: clock, entropy and tonic channels.
 //!
 //! The store is `storage::SledStore`, the log `raft::RaftNode`. Wall time and randomness are reached from here alone.
 

@@ -1,4 +1,4 @@
-//! TLS: what this peer shows to whoever connects, and whom it believes.
+//! TLS for incoming and outgoing connections, with certificate reloading.
 //!
 //! ```text
 //!   tls.certificate, tls.key, tls.ca ──► credentials ──┬─► connections that are accepted: HTTP, gRPC
@@ -17,7 +17,7 @@ pub use credentials::TlsError;
 pub use dial::TlsDial;
 pub use files::TlsFiles;
 
-pub(crate) use credentials::Ending;
+pub use credentials::Ending;
 
 use credentials::{Credentials, Sources};
 use futures_util::{Stream, StreamExt};
@@ -50,7 +50,7 @@ struct Held {
 
 /// Which of the listeners a client has come to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Port {
+pub enum Port {
     /// For browsers too, which have no certificates.
     Http,
     /// For peers and clients; with an authority it asks for a certificate.
@@ -73,7 +73,7 @@ impl Tls {
 
     /// Takes new files where there are any. Those that do not fit are told of once, and the credentials from before are
     /// kept: whoever renews them may have written one file and not yet the other. Blocks.
-    pub(crate) fn renew(&self) {
+    pub fn renew(&self) {
         let held = self.credentials();
         let read = Sources::read(&self.files);
         let renewed = read.and_then(|sources| match sources == held.sources {
@@ -99,12 +99,12 @@ impl Tls {
     }
 
     /// When the certificates in use end, by setting.
-    pub(crate) fn endings(&self) -> Vec<Ending> {
+    pub fn endings(&self) -> Vec<Ending> {
         self.credentials().endings.clone()
     }
 
     /// Why newer files are not taken; `None` where those in use are the newest.
-    pub(crate) fn refused(&self) -> Option<String> {
+    pub fn refused(&self) -> Option<String> {
         self.held().refused.clone()
     }
 
@@ -112,11 +112,7 @@ impl Tls {
     ///
     /// # Errors
     /// When it speaks no TLS, which it is told, when it shows no certificate where one is asked for, or takes too long.
-    pub(crate) async fn accept(
-        &self,
-        port: Port,
-        socket: TcpStream,
-    ) -> io::Result<TlsStream<TcpStream>> {
+    pub async fn accept(&self, port: Port, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let accepted = async {
             // Of a client that leaves without a word it stays as it is.
             let mut first = [HANDSHAKE_RECORD];
@@ -137,7 +133,7 @@ impl Tls {
 
     /// Makes the connections of the gRPC port speak TLS. Handshakes go on side by side, so one that takes long holds up
     /// nobody else.
-    pub(crate) fn incoming(
+    pub fn incoming(
         self: Arc<Self>,
         sockets: impl Stream<Item = io::Result<TcpStream>>,
     ) -> impl Stream<Item = io::Result<TlsStream<TcpStream>>> {

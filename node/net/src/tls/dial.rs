@@ -1,7 +1,7 @@
-//! Lines to other peers over TLS.
+//! Opens TLS connections to other nodes.
 
 use super::Tls;
-use crate::real::TonicDial;
+use crate::system::TonicDial;
 use atelier_ports::{Dial, DialError, Line, Purpose};
 use std::io;
 use std::sync::Arc;
