@@ -25,16 +25,9 @@ pub mod backup;
 pub mod checkpoints;
 pub mod cluster_time;
 pub mod config;
-#[doc(hidden)]
-pub mod engine_gpu;
-pub mod engine_link;
-#[doc(hidden)]
-pub mod engine_port;
 mod gateway;
 pub mod leader;
 pub mod liveness;
-pub mod model_files;
-pub mod parameters;
 pub mod peer;
 pub mod peer_service;
 pub mod progress;
@@ -43,8 +36,6 @@ pub mod raft;
 mod reexports;
 pub mod storage;
 pub mod supervisor;
-#[cfg(test)]
-mod testing_engine;
 pub mod traces;
 
 pub use reexports::*;

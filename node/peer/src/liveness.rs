@@ -10,7 +10,7 @@
 //! until it hears.
 
 use crate::cluster_time::{ClusterTime, millis, signed};
-use crate::engine_port::Vitals;
+use atelier_engine::port::Vitals;
 use atelier_state::LogIndex;
 use atelier_state::job::{JobId, Phase};
 use atelier_state::lease::FencingToken;

@@ -9,10 +9,10 @@
 use crate::artifacts::{ARTIFACT_BYTES_MAX, Artifacts, KeepError, chunks_of};
 use crate::awaited::AwaitedJobs;
 use crate::checkpoints::{Checkpoints, MESSAGE_BYTES_MAX};
-use crate::engine_port::{EngineInfo, EngineState, Vitals};
 use crate::liveness::{BEAT_LEASES_MAX, Beat, LivenessTable};
 use crate::progress::{ProgressBoard, step_to_wire};
 use atelier_codec::{command_from_proto, reply_to_proto};
+use atelier_engine::port::{EngineInfo, EngineState, Vitals};
 use atelier_ports::members::{Change, Members, MembersError};
 use atelier_ports::view::View;
 use atelier_ports::{Clock, Log, ProposeError, RaftStatus};

@@ -5,7 +5,7 @@
 //! losing it costs nothing. A watcher that is slow sees the newest step and not the ones between; so
 //! nothing is kept of a preview but the newest one of each attempt, and one for each who follows it.
 
-use crate::engine_port::{EngineStep, Preview, StageTimes};
+use atelier_engine::port::{EngineStep, Preview, StageTimes};
 use atelier_net::channel_pool::Lines;
 use atelier_ports::tasks;
 use atelier_ports::view::View;

@@ -1,15 +1,22 @@
 //! Keeps the paths that this crate exported before its modules became crates.
 
+pub use atelier_engine::{model_files, text_to_image as parameters};
 pub use atelier_net::{channel_pool as lines, system as real, tls};
 pub use atelier_ports::{tasks, view};
 
 /// The traits for the outside world.
 pub mod ports {
-    pub use crate::{engine_gpu as cards, engine_port as engine};
+    pub use atelier_engine::{gpu as cards, port as engine};
     pub use atelier_ports::{
         Batch, Clock, Dial, DialError, Entropy, Line, LineError, Log, ProposeError, Proposed,
         Purpose, RaftStatus, Store, StoreError, Tree,
     };
     pub use atelier_ports::{blob_store as shelf, maintenance as upkeep};
     pub use atelier_ports::{clock, contract, dial, entropy, log, members, store, traces};
+}
+
+/// The pipe between a node and its engine process.
+pub mod engine_link {
+    pub use atelier_engine::process::pool as fleet;
+    pub use atelier_engine::process::*;
 }

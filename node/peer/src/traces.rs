@@ -9,7 +9,7 @@
 //! The job carries its place in the trace through the log. Attempts are named by the job and their number, so that a
 //! worker can link to the attempt of one that died. Nothing is made where nobody collects traces.
 
-use crate::engine_port::EngineStep;
+use atelier_engine::port::EngineStep;
 use atelier_ports::traces::{Attribute, Context, Side, Span, Traces};
 use atelier_ports::{Clock, Entropy};
 use atelier_state::{Job, JobId, NodeId, Submit};

@@ -1,7 +1,7 @@
 //! A peer that is about to leave its cluster: what lies there alone goes to others first.
 
 use super::Artifacts;
-use crate::parameters::pictures_of;
+use atelier_engine::text_to_image::pictures_of;
 use atelier_ports::blob_store::ShelfError;
 use atelier_ports::tasks;
 use atelier_state::Job;

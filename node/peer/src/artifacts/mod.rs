@@ -12,7 +12,7 @@ mod wire;
 pub use directory::DirectoryShelf;
 pub(crate) use wire::chunks_of;
 
-use crate::parameters::pictures_of;
+use atelier_engine::text_to_image::pictures_of;
 use atelier_net::channel_pool::Lines;
 use atelier_ports::blob_store::{Shelf, ShelfError};
 use atelier_ports::tasks;

@@ -27,7 +27,7 @@ pub use crate::peer::restore;
 pub use atelier_ports::backups::age;
 
 use crate::artifacts::Artifacts;
-use crate::parameters::pictures_of;
+use atelier_engine::text_to_image::pictures_of;
 use atelier_ports::backups::{BackupService, Made, Standing};
 use atelier_ports::tasks;
 use atelier_ports::view::View;

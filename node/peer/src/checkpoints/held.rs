@@ -67,7 +67,7 @@ impl Held {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine_port::Point;
+    use atelier_engine::port::Point;
     use atelier_state::job::Digest;
     use atelier_state::lease::FencingToken;
 

@@ -17,7 +17,7 @@ mod wire;
 pub use atelier_net::channel_pool::MESSAGE_BYTES_MAX;
 pub use wire::CheckpointError;
 
-use crate::engine_port::Point;
+use atelier_engine::port::Point;
 use atelier_net::channel_pool::Lines;
 use atelier_ports::view::View;
 use atelier_ports::{Clock, RaftStatus};

@@ -3,7 +3,7 @@
 
 use super::{Checkpoint, Checkpoints};
 use crate::artifacts::digest_of;
-use crate::engine_port::Point;
+use atelier_engine::port::Point;
 use atelier_net::channel_pool::MESSAGE_BYTES_MAX;
 use atelier_ports::{DialError, Purpose};
 use atelier_proto::peer::v1 as pb;

@@ -11,8 +11,8 @@ pub(super) use queue::{
 };
 pub(super) use settings::{labels, setting_changes, settings, settings_history, trail};
 
-use crate::engine_port::Vitals;
-use crate::parameters::{
+use atelier_engine::port::Vitals;
+use atelier_engine::text_to_image::{
     GUIDANCE_MAX, IMAGES_MAX, LORAS_MAX, NEGATIVE_BYTES_MAX, PROMPT_BYTES_MAX, ParametersError,
     SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE, STRENGTH_MIN, TextToImage,
 };
@@ -36,7 +36,7 @@ pub(crate) const LIST_JOBS_MAX: usize = 1_000;
 /// Jobs that `ListJobs` answers where no limit is named.
 const LIST_JOBS_DEFAULT: usize = 100;
 
-const _: () = assert!(STEPS_ASKED_MAX <= crate::parameters::STEPS_MAX);
+const _: () = assert!(STEPS_ASKED_MAX <= atelier_engine::text_to_image::STEPS_MAX);
 const _: () = assert!(PRIORITY_DEFAULT <= PRIORITY_MAX);
 const _: () = assert!(STATE_BYTES_MAX <= TEXT_BYTES_MAX);
 

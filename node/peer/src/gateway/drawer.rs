@@ -1,8 +1,8 @@
 //! Whoever will draw: a peer without an engine asks one that has.
 
 use super::Gateway;
-use crate::engine_port::EngineState;
 use crate::peer_service::drawer_to_wire;
+use atelier_engine::port::EngineState;
 use atelier_ports::Purpose;
 use atelier_proto::peer::v1::{Drawer, GreetRequest};
 use atelier_state::Node;

@@ -8,8 +8,8 @@
 
 use super::Gateway;
 use crate::cluster_time::APART_MAX;
-use crate::engine_port::{Engine, EngineInfo, EngineState};
-use crate::model_files::check::{Difference, Look, ModelCheck};
+use atelier_engine::model_files::check::{Difference, Look, ModelCheck};
+use atelier_engine::port::{Engine, EngineInfo, EngineState};
 use atelier_net::tls::{Ending, Tls};
 use atelier_ports::backups::{BackupService, Standing, age};
 use atelier_ports::lineage::base_of;
@@ -483,7 +483,7 @@ fn told(files: &[(PathBuf, Difference)]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing_engine::PaperEngine;
+    use atelier_engine::testing::PaperEngine;
 
     #[test]
     fn a_peer_that_stopped_is_not_told_to_restart_where_its_reason_says_otherwise() {

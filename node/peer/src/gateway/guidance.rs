@@ -5,8 +5,8 @@
 
 use super::Gateway;
 use super::convert::{self, Invalid};
-use crate::engine_port::EngineState;
-use crate::parameters::{GUIDANCE_DEFAULT, Guidance, PICTURES_LEVEL, TextToImage};
+use atelier_engine::port::EngineState;
+use atelier_engine::text_to_image::{GUIDANCE_DEFAULT, Guidance, PICTURES_LEVEL, TextToImage};
 use atelier_proto::client::v1 as wire;
 use atelier_state::{State, Submit};
 use tonic::metadata::MetadataMap;

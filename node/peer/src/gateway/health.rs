@@ -3,7 +3,7 @@
 //! Ready means: a client that is sent here is served. Alive is less and never depends on others, or
 //! a partition would make an orchestrator kill every peer at once.
 
-use crate::engine_port::EngineState;
+use atelier_engine::port::EngineState;
 use atelier_ports::RaftStatus;
 use tokio::sync::watch;
 

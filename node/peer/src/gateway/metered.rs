@@ -1,7 +1,7 @@
 //! An engine, a store and a shelf that count: what those behind them do goes into the metrics.
 
 use super::metrics::Metrics;
-use crate::engine_port::{
+use atelier_engine::port::{
     DrawRequest, ENGINE_EVENTS_MAX, Engine, EngineError, EngineEvent, EngineState, EngineStep,
     Picture, Vitals,
 };
@@ -214,7 +214,7 @@ fn label(step: &EngineStep) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine_port::StageTimes;
+    use atelier_engine::port::StageTimes;
     use std::path::Path;
 
     #[test]

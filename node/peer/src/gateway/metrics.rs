@@ -8,9 +8,9 @@ mod attempts;
 mod cards;
 mod outputs;
 
-use crate::engine_gpu::{Card, Cards};
-use crate::engine_port::{EngineState, Picture};
 use crate::supervisor::Assignment;
+use atelier_engine::gpu::{Card, Cards};
+use atelier_engine::port::{EngineState, Picture};
 use atelier_net::tls::Ending;
 use atelier_ports::RaftStatus;
 use atelier_state::{Job, JobId, LogIndex, NodeId, State};

@@ -3,8 +3,8 @@
 use super::convert::Stamp;
 use super::error::{bytes_full, unavailable};
 use super::{Gateway, deadline_of};
-use crate::model_files::loras;
-use crate::parameters::LORAS_LEVEL;
+use atelier_engine::model_files::loras;
+use atelier_engine::text_to_image::LORAS_LEVEL;
 use atelier_proto::client::v1 as wire;
 use atelier_state::{Command, Reply, State, Submit};
 use std::time::Duration;

@@ -8,8 +8,8 @@
 use super::error::unavailable;
 use super::lookout::Sight;
 use super::{convert, not_found};
-use crate::engine_port::{EngineStep, Preview};
 use crate::progress::ProgressFollower;
+use atelier_engine::port::{EngineStep, Preview};
 use atelier_ports::view::View;
 use atelier_ports::{Clock, RaftStatus};
 use atelier_proto::client::v1 as wire;

@@ -3,8 +3,8 @@
 mod timed;
 
 use super::*;
-use crate::engine_port::Vitals;
 use crate::liveness::Beat;
+use atelier_engine::port::Vitals;
 use atelier_state::command::{Assign, Complete, RegisterNode, Submit};
 use atelier_state::job::{ArtifactRef, Digest, JobId, Phase};
 use atelier_state::lease::FencingToken;

@@ -3,10 +3,10 @@
 use super::notify::{READY, STOPPING, notify};
 use super::{Instruments, Listeners, Outside, Peer, StartError, TASK_END_MAX};
 use crate::config::{Config, LogFormat};
-use crate::engine_gpu::Cards;
-use crate::engine_link::child::ChildCommand;
-use crate::engine_link::{ChildEngine, ChildSettings, Fleet, OwnCards};
-use crate::engine_port::Engine;
+use atelier_engine::gpu::Cards;
+use atelier_engine::port::Engine;
+use atelier_engine::process::child::ChildCommand;
+use atelier_engine::process::{ChildEngine, ChildSettings, Fleet, OwnCards};
 use futures_util::future::join_all;
 use std::io::{IsTerminal, Write};
 use std::sync::Arc;

@@ -5,7 +5,7 @@ mod doors;
 
 use super::*;
 use crate::config::Member;
-use crate::testing_engine::{PAPER_STEPS, PaperEngine};
+use atelier_engine::testing::{PAPER_STEPS, PaperEngine};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::atelier_client::AtelierClient;
 use atelier_state::lease::FencingToken;

@@ -8,14 +8,14 @@ use super::Assignment;
 use super::courier::Courier;
 use crate::artifacts::{Artifacts, KeepError};
 use crate::checkpoints::Checkpoints;
-use crate::engine_port::{
-    DrawRequest, ENGINE_EVENTS_MAX, Engine, EngineCheckpoint, EngineError, EngineEvent,
-    EngineState, Picture, Pictures,
-};
-use crate::parameters::pictures_of;
 use crate::progress::{ProgressBoard, ProgressWriter};
 use crate::proposer::{ProposeFailure, Proposer};
 use crate::traces::{Attempt, Tracer};
+use atelier_engine::port::{
+    DrawRequest, ENGINE_EVENTS_MAX, Engine, EngineCheckpoint, EngineError, EngineEvent,
+    EngineState, Picture, Pictures,
+};
+use atelier_engine::text_to_image::pictures_of;
 use atelier_ports::Clock;
 use atelier_state::command::{Command, Complete, Fail, Revoke};
 use atelier_state::job::ArtifactRef;

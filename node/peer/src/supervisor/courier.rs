@@ -8,7 +8,7 @@ use super::Assignment;
 use super::attempt::AttemptParts;
 use crate::artifacts::KeepError;
 use crate::checkpoints::{Checkpoint, order_digest};
-use crate::engine_port::{EngineCheckpoint, EngineState, Picture, Resume};
+use atelier_engine::port::{EngineCheckpoint, EngineState, Picture, Resume};
 use atelier_state::job::ArtifactRef;
 use atelier_state::mutants::{self, Mutant};
 use std::convert::Infallible;

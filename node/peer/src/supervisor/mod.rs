@@ -27,11 +27,11 @@ pub(crate) use registration::BETWEEN_CLASSES;
 
 use crate::artifacts::Artifacts;
 use crate::checkpoints::Checkpoints;
-use crate::engine_port::{Engine, EngineState};
 use crate::liveness::LivenessTable;
 use crate::progress::ProgressBoard;
 use crate::proposer::Proposer;
 use crate::traces::Tracer;
+use atelier_engine::port::{Engine, EngineState};
 use atelier_net::channel_pool::Lines;
 use atelier_ports::tasks;
 use atelier_ports::view::View;

@@ -4,8 +4,8 @@
 //! comparison with the view; [`register`] moves.
 
 use super::SupervisorSettings;
-use crate::engine_port::EngineState;
 use crate::proposer::Proposer;
+use atelier_engine::port::EngineState;
 use atelier_ports::Clock;
 use atelier_ports::view::View;
 use atelier_state::command::{Command, RegisterNode};
@@ -175,7 +175,7 @@ fn cut(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine_port::EngineInfo;
+    use atelier_engine::port::EngineInfo;
     use atelier_state::state::State;
 
     fn ready() -> [EngineState; 1] {

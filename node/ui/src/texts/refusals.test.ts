@@ -30,9 +30,9 @@ it("each stands in the source, is Chinese, and has everything that the peer told
   const all = [
     ...[GATEWAY, `${GATEWAY}/http`].flatMap(filesOf).map(source),
     files("state/src/reply.rs", "state/src/apply.rs", "peer/src/proposer/mod.rs", "peer/src/raft/handover.rs"),
-    files("peer/src/leader/timekeeper.rs", "peer/src/supervisor/attempt.rs", "peer/src/engine_port.rs"),
-    files("peer/src/engine_link/process.rs", "peer/src/artifacts/mod.rs", "diffusion/src/run.rs",
-      "peer/src/model_files/loras.rs"),
+    files("peer/src/leader/timekeeper.rs", "peer/src/supervisor/attempt.rs", "engine/src/port.rs"),
+    files("engine/src/process/pipes.rs", "peer/src/artifacts/mod.rs", "diffusion/src/run.rs",
+      "engine/src/model_files/loras.rs"),
   ].join("\n");
   for (const [english, chinese] of refusals) {
     // What comes before is another sentence.

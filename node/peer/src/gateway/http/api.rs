@@ -17,7 +17,7 @@ use super::sse::JOBS_MAX;
 use super::{Front, Open, ok, reply};
 use crate::gateway::STALE_KEY;
 use crate::gateway::png_header;
-use crate::parameters::PICTURES_LEVEL;
+use atelier_engine::text_to_image::PICTURES_LEVEL;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::atelier_server::Atelier;
 use axum::extract::{Path, Request, State};

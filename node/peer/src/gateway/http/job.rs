@@ -2,7 +2,7 @@
 
 use super::infotext::as_written;
 use super::loras;
-use crate::parameters::STRENGTH_DEFAULT;
+use atelier_engine::text_to_image::STRENGTH_DEFAULT;
 use atelier_proto::client::v1 as wire;
 use serde_json::{Value, json};
 

@@ -10,7 +10,7 @@ use super::error::Problem;
 use super::keyed::ANEW;
 use crate::gateway::Gateway;
 use crate::gateway::convert::or_default;
-use crate::parameters::{GUIDANCE_DEFAULT, TextToImage};
+use atelier_engine::text_to_image::{GUIDANCE_DEFAULT, TextToImage};
 use atelier_ports::tasks;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1::Drawer;
@@ -428,10 +428,10 @@ impl Front {
     }
 
     /// What this peer's engine says of itself, where it can draw.
-    pub(super) fn engine(&self) -> Option<crate::engine_port::EngineInfo> {
+    pub(super) fn engine(&self) -> Option<atelier_engine::port::EngineInfo> {
         let state = self.probes.health.engine.as_ref()?.borrow().clone();
         match state {
-            crate::engine_port::EngineState::Ready(info) => Some(info),
+            atelier_engine::port::EngineState::Ready(info) => Some(info),
             _ => None,
         }
     }

@@ -25,7 +25,7 @@ use super::{Front, headers, ok};
 use crate::gateway::convert::STEPS_ASKED_MAX;
 use crate::gateway::grpc::beside;
 use crate::gateway::png_header;
-use crate::parameters::{IMAGES_MAX, SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE, STRENGTH_MIN};
+use atelier_engine::text_to_image::{IMAGES_MAX, SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE, STRENGTH_MIN};
 use atelier_proto::peer::v1::Drawer;
 use axum::Router;
 use axum::extract::{Request, State};

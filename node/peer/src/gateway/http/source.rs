@@ -5,7 +5,7 @@ use super::call::Call;
 use super::error::{Fault, Problem};
 use super::fields::Fields;
 use crate::gateway::pictures::{self, Unreadable};
-use crate::parameters::STRENGTH_MIN;
+use atelier_engine::text_to_image::STRENGTH_MIN;
 use atelier_proto::client::v1 as wire;
 use atelier_state::Digest;
 use base64::Engine as _;

@@ -1,8 +1,8 @@
 //! What this peer's worker was given, and what came of it.
 
-use crate::engine_port::Picture;
 use crate::gateway::png_header::size_of;
 use crate::supervisor::Assignment;
+use atelier_engine::port::Picture;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;

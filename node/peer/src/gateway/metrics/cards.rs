@@ -1,6 +1,6 @@
 //! The graphics cards of this machine. Without a driver there are none, and none of these metrics has a sample.
 
-use crate::engine_gpu::Card;
+use atelier_engine::gpu::Card;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;

@@ -1,8 +1,8 @@
 //! The names of the metrics, and what is counted.
 
 use super::*;
-use crate::engine_port::Engine as _;
-use crate::testing_engine::PaperEngine;
+use atelier_engine::port::Engine as _;
+use atelier_engine::testing::PaperEngine;
 use atelier_state::{Cancel, Command, JobId};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -16,7 +16,7 @@ mod traces;
 use super::*;
 use crate::gateway::health::Health;
 use crate::gateway::http::{Front, Probes, router};
-use crate::testing_engine::{PAPER_STEPS, PaperEngine};
+use atelier_engine::testing::{PAPER_STEPS, PaperEngine};
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::{HeaderMap, Method, Request as Call, StatusCode};
@@ -139,7 +139,8 @@ impl Door {
     fn images_of(&self, job: JobId) -> u32 {
         let state = self.log.view.borrow().state.clone();
         let submit = &state.job(job).expect("known").submit;
-        let asked = crate::parameters::TextToImage::decode(&submit.kind, &submit.parameters);
+        let asked =
+            atelier_engine::text_to_image::TextToImage::decode(&submit.kind, &submit.parameters);
         asked.expect("parameters").images
     }
 

@@ -1,7 +1,7 @@
 //! Previews in a watch.
 
 use super::*;
-use crate::engine_port::Preview;
+use atelier_engine::port::Preview;
 
 fn shown(number: u32) -> EngineStep {
     EngineStep { preview: Preview::new(vec![number as u8; 9].into()), ..step(number) }

@@ -1,7 +1,7 @@
 //! The base model's default guidance, through every API.
 
 use super::*;
-use crate::parameters::TextToImage;
+use atelier_engine::text_to_image::TextToImage;
 use atelier_state::JobId;
 
 const BASE: &str = "z-image@0123456789ab";

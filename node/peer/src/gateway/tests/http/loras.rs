@@ -1,9 +1,9 @@
 //! LoRAs, through the dialects that name them.
 
 use super::*;
-use crate::model_files::{FileStamp, ModelFile, ModelFiles};
-use crate::parameters::{Lora, TextToImage};
-use crate::testing_engine::PaperEngine;
+use atelier_engine::model_files::{FileStamp, ModelFile, ModelFiles};
+use atelier_engine::testing::PaperEngine;
+use atelier_engine::text_to_image::{Lora, TextToImage};
 
 const JOBS: &str = "/api/v1/jobs";
 const DRAW: &str = "/sdapi/v1/txt2img";

@@ -1,7 +1,7 @@
 //! `/v1`.
 
 use super::*;
-use crate::engine_port::Preview;
+use atelier_engine::port::Preview;
 use atelier_state::Expire;
 
 const DRAW: &str = "/v1/images/generations";

@@ -3,7 +3,7 @@
 use super::*;
 use crate::gateway::pictures;
 use crate::gateway::shares::CALLER;
-use crate::parameters::{Source, TextToImage};
+use atelier_engine::text_to_image::{Source, TextToImage};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 

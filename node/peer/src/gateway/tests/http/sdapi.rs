@@ -3,7 +3,7 @@
 use super::*;
 use crate::artifacts::Kept;
 use crate::checkpoints::Checkpoint;
-use crate::engine_port::{Point, Preview};
+use atelier_engine::port::{Point, Preview};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
@@ -115,7 +115,8 @@ async fn what_a_call_leaves_open_is_taken_from_its_infotext() {
     assert_eq!(info["extra_generation_params"], json!({}));
     let state = door.log.view.borrow().state.clone();
     let submit = &state.jobs().next().expect("it was submitted").1.submit;
-    let asked = crate::parameters::TextToImage::decode(&submit.kind, &submit.parameters);
+    let asked =
+        atelier_engine::text_to_image::TextToImage::decode(&submit.kind, &submit.parameters);
     let asked = asked.expect("parameters");
     assert_eq!((asked.width, asked.height), (64, 80));
 }
@@ -597,7 +598,8 @@ async fn a_side_is_drawn_as_the_next_one_that_the_model_has() {
     assert!(note.starts_with("1000 asked for, 1008 drawn"), "{note}");
     let state = door.log.view.borrow().state.clone();
     let submit = &state.jobs().next().expect("it was submitted").1.submit;
-    let asked = crate::parameters::TextToImage::decode(&submit.kind, &submit.parameters);
+    let asked =
+        atelier_engine::text_to_image::TextToImage::decode(&submit.kind, &submit.parameters);
     assert_eq!(asked.map(|asked| (asked.width, asked.height)), Ok((1008, 1024)));
 }
 

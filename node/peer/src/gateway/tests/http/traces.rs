@@ -1,8 +1,8 @@
 //! What a collector of traces is told, and what a client is.
 
 use super::*;
-use crate::engine_port::EngineStep;
 use crate::traces::{Parts, Tracer};
+use atelier_engine::port::EngineStep;
 use atelier_ports::traces::{Context, Side, Span, Traces};
 use std::sync::Mutex;
 

@@ -1,4 +1,4 @@
-//! Whether a model's files are still what was loaded.
+//! Checks whether a model's files have changed since they were loaded.
 //!
 //! Stamps are compared first, and only what has another stamp is read: a file whose length, inode
 //! and times of writing and of change are the same was not written to. Reading everything at each
@@ -24,28 +24,39 @@ const NICENESS: i32 = 15;
 
 /// What a look at the files found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Look {
+pub enum Look {
     /// All are as they were loaded.
     Same,
     /// These are not.
     Differs(Vec<(PathBuf, Difference)>),
     /// This one and perhaps others have another stamp, and are being read: `bytes` of `total` so
     /// far.
-    Reading { path: PathBuf, bytes: u64, total: u64 },
+    Reading {
+        /// The file being hashed.
+        path: PathBuf,
+        /// Bytes hashed so far.
+        bytes: u64,
+        /// Bytes to hash in all.
+        total: u64,
+    },
 }
 
 /// What happened to a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Difference {
+pub enum Difference {
+    /// Its contents differ.
     Changed,
+    /// It cannot be read.
     Unreadable,
+    /// It was deleted.
     Missing,
+    /// It is new.
     Added,
 }
 
 /// Compares a model's files with what was loaded.
 #[derive(Debug, Default)]
-pub(crate) struct ModelCheck {
+pub struct ModelCheck {
     reader: Arc<Reader>,
 }
 
@@ -55,7 +66,7 @@ impl ModelCheck {
     ///
     /// # Errors
     /// The directory cannot be listed.
-    pub(crate) fn look(&self, loaded: &ModelFiles) -> io::Result<Look> {
+    pub fn look(&self, loaded: &ModelFiles) -> io::Result<Look> {
         let there: BTreeMap<_, _> = list(loaded)?.into_iter().collect();
         let (mut differing, mut unknown) = (Vec::new(), Vec::new());
         for file in &loaded.files {
@@ -91,7 +102,7 @@ impl ModelCheck {
     }
 
     /// Returns when nothing is being read.
-    pub(crate) async fn idle(&self) {
+    pub async fn idle(&self) {
         // Cannot fail: the sender lives as long as this does.
         let _ = self.reader.busy.subscribe().wait_for(|busy| !busy).await;
     }

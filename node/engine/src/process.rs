@@ -1,5 +1,4 @@
-//! The pipe between a peer and the process that owns a device: engine.v1 frames over stdin and
-//! stdout.
+//! The pipe between a node and its engine process: engine.v1 frames over stdin and stdout.
 //!
 //! ```text
 //!   peer: ChildEngine ── Draw, Stop ──────────────────────► serve: engine (blocking thread)
@@ -7,18 +6,18 @@
 //!            └──── Loading, Ready, Step, Checkpoint, Picture, Done
 //! ```
 //!
-//! Owns the frames ([`frame`]), the peer's side ([`child`]), several of them as one ([`fleet`]) and the
+//! Owns the frames ([`frame`]), the peer's side ([`child`]), several of them as one ([`pool`]) and the
 //! engine's side ([`serve`]). It must not know jobs, leases or peers. A CUDA fault, a hang or a torn
 //! frame ends the child process alone; the peer's side answers `Crashed` and starts another.
 
 pub mod child;
-pub mod fleet;
 pub mod frame;
-mod patience;
-mod process;
+mod pipes;
+pub mod pool;
+mod resource_usage;
 pub mod serve;
-mod vitals;
+mod watchdog;
 
 pub use child::{ChildEngine, ChildSettings};
-pub use fleet::{Fleet, OwnCards};
+pub use pool::{Fleet, OwnCards};
 pub use serve::{DrawFailure, DrawOrder, DrawSource, EngineServer, ServeError, Teller, Told};

@@ -1,4 +1,4 @@
-//! The LoRAs of a model: files of its directory that change it for single jobs.
+//! Finds the LoRA files in a model's directory by name.
 //!
 //! Since they lie there, the model's name covers them, and every peer with a model of that name has them.
 
@@ -64,7 +64,7 @@ impl ModelFiles {
 
 /// Returns the index of the name in `known` that `name` means. A whole name outranks the end of
 /// one, and equal letter case outranks another.
-pub(crate) fn resolve(name: &str, known: &[impl AsRef<str>]) -> Result<usize, UnknownLora> {
+pub fn resolve(name: &str, known: &[impl AsRef<str>]) -> Result<usize, UnknownLora> {
     let (lower, end) = (name.to_lowercase(), format!("/{name}"));
     let lower_end = end.to_lowercase();
     let rules: [&dyn Fn(&str) -> bool; 4] = [

@@ -1,7 +1,7 @@
-//! What engines take of their machine: of its memory, as Linux tells it, or of their graphics cards.
+//! Measures the host memory and the GPU usage of engines.
 
-use crate::engine_gpu::Card;
-use crate::engine_port::Vitals;
+use crate::gpu::Card;
+use crate::port::Vitals;
 use std::fs;
 use std::time::Duration;
 

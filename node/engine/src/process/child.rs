@@ -1,17 +1,17 @@
-//! The peer's side of the pipe: a child process that is started again when it dies or hangs.
+//! Runs an engine as a child process, and restarts it when it crashes or hangs.
 //!
 //! Owns the child, its restarts and the work that it carries. It must not know whose work it is.
 //! Drawing is one at a time: one more request waits in the queue, others wait for the queue.
 
-use super::patience::Patience;
-use super::process::{Crash, Process};
-use super::vitals;
-use crate::engine_port::{
+use super::pipes::{Crash, Process};
+use super::resource_usage;
+use super::watchdog::Patience;
+use crate::model_files::{FILES_MAX, FileStamp, ModelFile, ModelFiles};
+use crate::port::{
     DrawRequest, Engine, EngineCheckpoint, EngineError, EngineEvent, EngineInfo, EngineState,
     EngineStep, Picture, Pictures, Point, Preview, Resume, StageTimes, Vitals,
 };
-use crate::model_files::{FILES_MAX, FileStamp, ModelFile, ModelFiles};
-use crate::parameters::{Guidance, Lora, Source, TextToImage};
+use crate::text_to_image::{Guidance, Lora, Source, TextToImage};
 use atelier_proto::engine::v1::{
     self as wire, EngineReply, EngineRequest, engine_reply::Reply, engine_request::Request,
 };
@@ -120,7 +120,7 @@ impl ChildEngine {
         stop: CancellationToken,
     ) -> Result<Vec<Picture>, EngineError> {
         let refuse =
-            |error: crate::parameters::ParametersError| EngineError::Refused(error.to_string());
+            |error: crate::text_to_image::ParametersError| EngineError::Refused(error.to_string());
         let parameters = TextToImage::decode(&request.kind, &request.parameters).map_err(refuse)?;
         parameters.validate().map_err(refuse)?;
         let source = parameters.source.as_ref().map(|source| begin_from(source, &request.pictures));
@@ -190,7 +190,7 @@ impl Engine for ChildEngine {
     }
 
     fn vitals(&self) -> Vitals {
-        vitals::of(self.pid.load(Ordering::Relaxed))
+        resource_usage::of(self.pid.load(Ordering::Relaxed))
     }
 }
 
@@ -615,7 +615,7 @@ pub(super) fn reply_of(frame: EngineReply) -> Result<Reply, Crash> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine_port::PREVIEW_BYTES_MAX;
+    use crate::port::PREVIEW_BYTES_MAX;
 
     #[test]
     fn a_preview_that_is_too_long_is_dropped_and_its_step_is_not() {

@@ -1,11 +1,11 @@
-//! One child process with its three pipes.
+//! One child process and its three pipes.
 //!
 //! Owns starting, reading, writing and ending it. Frames are read by a task of their own, because a
 //! frame that is read halfway cannot be read again. Dropping the process kills the child.
 
 use super::child::reply_of;
 use super::frame::{FrameError, receive_frame, send_frame};
-use super::vitals;
+use super::resource_usage;
 use atelier_proto::engine::v1::{EngineReply, EngineRequest, engine_reply::Reply};
 use std::fmt;
 use std::os::unix::process::ExitStatusExt;
@@ -163,12 +163,12 @@ impl Process {
     ) -> Result<Reply, Crash> {
         let mut waited = Duration::ZERO;
         for _ in 0..periods {
-            let before = vitals::cpu_time(self.id());
+            let before = resource_usage::cpu_time(self.id());
             if let Ok(reply) = tokio::time::timeout(silence, self.next()).await {
                 return reply;
             }
             waited += silence;
-            if vitals::cpu_time(self.id()).saturating_sub(before) < silence / BUSY_SHARE {
+            if resource_usage::cpu_time(self.id()).saturating_sub(before) < silence / BUSY_SHARE {
                 break;
             }
         }

@@ -1,5 +1,5 @@
-//! One frame: a length (u32, big-endian) and one message. Both sides check the bound, in both
-//! directions.
+//! Frames on the engine's pipe: a length (u32, big-endian) and one message. Both sides check the
+//! size limit.
 
 use prost::Message;
 use std::io::{self, ErrorKind, Read, Write};

@@ -1,10 +1,10 @@
-//! What a `text_to_image` job asks for.
+//! The parameters of a `text_to_image` job, and their limits.
 //!
 //! Owns the bounds, the defaults and the bytes of the parameters; shared by the gateway, which
 //! refuses what an engine would refuse, and by the engine's link. Everything between them sees
 //! bytes.
 
-use crate::engine_port::EngineInfo;
+use crate::port::EngineInfo;
 use atelier_proto::client::v1 as wire;
 use atelier_state::Digest;
 use atelier_state::limits::{NAME_BYTES_MAX, PARAMETERS_BYTES_MAX};

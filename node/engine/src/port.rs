@@ -1,4 +1,4 @@
-//! What a peer asks of the process that owns a device.
+//! The `Engine` trait: what a node requests from the process that owns a device.
 //!
 //! Owns the port alone: a job's kind and parameters pass through it as bytes, because only whoever
 //! implements it understands them. It must not know jobs, leases, tokens or the log.

@@ -1,14 +1,12 @@
-//! Several engines behind one port: each draws for itself, and whoever asks sees one that draws more at a time.
+//! Presents several engines as one that runs several jobs at a time.
 //!
 //! Owns who has work and who waits. It must not know what is drawn, nor how an engine is started. Work waits here, in
 //! the order of its coming, and never at an engine: so none waits behind a long drawing, or behind an engine that is
 //! being started again, while another is free.
 
-use super::vitals;
-use crate::engine_gpu::Cards;
-use crate::engine_port::{
-    DrawRequest, Engine, EngineError, EngineEvent, EngineState, Picture, Vitals,
-};
+use super::resource_usage;
+use crate::gpu::Cards;
+use crate::port::{DrawRequest, Engine, EngineError, EngineEvent, EngineState, Picture, Vitals};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::select_all;
@@ -135,8 +133,10 @@ impl Engine for Fleet {
 
     fn vitals(&self) -> Vitals {
         match &self.cards {
-            Some(OwnCards { cards, names }) => vitals::of_cards(&cards.look(), names),
-            None => vitals::of_neighbours(self.engines.iter().map(|engine| engine.vitals())),
+            Some(OwnCards { cards, names }) => resource_usage::of_cards(&cards.look(), names),
+            None => {
+                resource_usage::of_neighbours(self.engines.iter().map(|engine| engine.vitals()))
+            }
         }
     }
 }

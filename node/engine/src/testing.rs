@@ -1,10 +1,10 @@
 //! A test double of an engine, which needs no device.
 
-use crate::engine_port::{
+use crate::model_files::ModelFiles;
+use crate::port::{
     DrawRequest, Engine, EngineError, EngineEvent, EngineInfo, EngineState, EngineStep, Picture,
     StageTimes,
 };
-use crate::model_files::ModelFiles;
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,24 +12,24 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 /// Draws at once and without a device: the same parameters give the same bytes, on every peer.
-pub(crate) struct PaperEngine {
+pub struct PaperEngine {
     state: watch::Receiver<EngineState>,
     /// Between two steps.
     pace: Duration,
 }
 
 /// Steps of a paper picture.
-pub(crate) const PAPER_STEPS: u32 = 4;
+pub const PAPER_STEPS: u32 = 4;
 /// Bytes of a paper picture: more than one chunk.
 const PAPER_BYTES: usize = 150_000;
 
 impl PaperEngine {
-    pub(crate) fn new(pace: Duration) -> Self {
+    pub fn new(pace: Duration) -> Self {
         Self::of(ModelFiles::default(), pace)
     }
 
     /// One whose model has files.
-    pub(crate) fn of(files: ModelFiles, pace: Duration) -> Self {
+    pub fn of(files: ModelFiles, pace: Duration) -> Self {
         let info = EngineInfo {
             class: "paper".to_owned(),
             model: "none".to_owned(),

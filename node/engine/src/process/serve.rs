@@ -1,12 +1,12 @@
-//! The engine's side of the pipe: blocking, one piece of work at a time.
+//! The engine's side of the pipe: a blocking loop that handles one request at a time.
 //!
 //! Owns the loop of the engine's process. It must not know how a picture is drawn. A second thread
 //! reads the requests, so that Stop and the end of the peer are seen while a picture is drawn.
 
 use super::frame::{FrameError, read_frame, write_frame};
-use crate::engine_port::{EngineInfo, EngineStep, Picture, Point, Preview, StageTimes};
 use crate::model_files::{FileStamp, ModelFile};
-use crate::parameters::{Guidance, Lora};
+use crate::port::{EngineInfo, EngineStep, Picture, Point, Preview, StageTimes};
+use crate::text_to_image::{Guidance, Lora};
 use atelier_proto::engine::v1::{
     self as wire, EngineReply, EngineRequest, engine_reply::Reply, engine_request::Request,
 };

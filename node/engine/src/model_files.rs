@@ -1,9 +1,9 @@
-//! The files of a model: what an engine loaded, and what lies there now.
+//! Describes the files that an engine loaded, and lists those now on disk.
 //!
 //! Owns the account of a model's directory, the comparison with it ([`check`]), and which of them are
 //! LoRAs ([`loras`]). It must not know what is in the files.
 
-pub(crate) mod check;
+pub mod check;
 mod listing;
 pub mod loras;
 

@@ -1,5 +1,4 @@
-//! How long a child at work may be silent, by what its own steps have taken. Decides, and moves
-//! nothing.
+//! Computes how long a busy engine may be unresponsive, from the duration of its earlier steps.
 //!
 //! Between two steps of denoising nothing new is done, so the slowest one so far tells what to
 //! expect. Before the first two, and in stages that come once an image, the settings tell, or the

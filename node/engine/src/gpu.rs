@@ -1,4 +1,4 @@
-//! What a graphics card says of itself.
+//! GPU measurements.
 //!
 //! Owns the port alone. It must not know what is drawn, nor whether this peer draws on a card at all.
 
