@@ -12,7 +12,7 @@
 //!   round the log, never through it: progress · liveness · artifacts · checkpoints · awaited
 //! ```
 //!
-//! Whatever a peer touches outside of its memory is behind a trait of [`atelier_ports`]; [`atelier_net::system`] and [`storage`]
+//! Whatever a peer touches outside of its memory is behind a trait of [`atelier_ports`]; [`atelier_net::system`] and [`atelier_storage`]
 //! stand behind them here, a simulated world elsewhere. [`peer`] composes it all. Facts go in through
 //! `proposer` and the leader's loops, and come out through the view; whoever reads holds no lock that
 //! `apply` waits for. It must not know how pictures are drawn.
@@ -34,7 +34,6 @@ pub mod progress;
 pub mod proposer;
 pub mod raft;
 mod reexports;
-pub mod storage;
 pub mod supervisor;
 pub mod traces;
 

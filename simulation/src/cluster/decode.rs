@@ -1,7 +1,7 @@
 //! Reads what a peer writes to its log's tree, as far as the eye must understand it.
 //!
 //! Written apart from the product's codec, after `proto/peer/v1/entry.proto`, so that a codec which
-//! writes and reads the same mistake is found out. Layout of the tree: `node/peer/src/storage/log.rs`.
+//! writes and reads the same mistake is found out. Layout of the tree: `node/storage/src/log.rs`.
 
 use crate::checkers::raft::{Change, Entry, LeaderId, LogId, Membership};
 use atelier_peer::ports::Batch;

@@ -104,7 +104,7 @@ impl Damage {
 }
 
 /// The keys of the current snapshot's chunks; none where there is no snapshot. Its head names them, as
-/// `node/peer/src/storage/snapshots.rs` lays them out.
+/// `node/storage/src/snapshots.rs` lays them out.
 fn chunks(state: &BTreeMap<Bytes, Bytes>) -> Vec<Bytes> {
     let head = state.get(SNAPSHOT).and_then(|head| frame::open(SNAPSHOT, head).ok());
     let Some(generation) = head.as_ref().and_then(|head| head.get(..8)) else { return Vec::new() };

@@ -5,9 +5,9 @@
 //! ```
 
 use crate::raft::{decode_state, encode_state};
-use crate::storage::frame;
 use atelier_proto::peer::v1 as pb;
 use atelier_state::{Digest, NodeId, State};
+use atelier_storage::frame;
 use prost::Message;
 use rustix::fs::{Advice, fadvise};
 use std::collections::BTreeSet;

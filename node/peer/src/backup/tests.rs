@@ -3,7 +3,6 @@
 use super::*;
 use crate::artifacts::{ArtifactParts, ArtifactSettings};
 use crate::raft::{RaftNode, RaftOptions};
-use crate::storage::SledStore;
 use atelier_net::channel_pool::Lines;
 use atelier_net::system::TonicDial;
 use atelier_ports::blob_store::{MemoryShelf, Shelf};
@@ -13,6 +12,7 @@ use atelier_state::command::Forget;
 use atelier_state::{
     ArtifactRef, Assign, Command, Complete, JobId, NodeId, Phase, RegisterNode, Reply, Submit,
 };
+use atelier_storage::SledStore;
 use std::fs;
 use tempfile::TempDir;
 

@@ -4,7 +4,6 @@ use super::StartError;
 use crate::artifacts::DirectoryShelf;
 use crate::backup::check_whole;
 use crate::config::Config;
-use crate::storage::SledStore;
 use atelier_engine::gpu::Cards;
 use atelier_engine::port::Engine;
 use atelier_net::system::{SystemClock, SystemEntropy, TonicDial};
@@ -14,6 +13,7 @@ use atelier_ports::tasks;
 use atelier_ports::traces::Traces;
 use atelier_ports::{Clock, Dial, Entropy, Store};
 use atelier_state::limits::FEATURES;
+use atelier_storage::SledStore;
 use std::path::PathBuf;
 use std::sync::Arc;
 

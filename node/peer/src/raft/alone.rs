@@ -3,12 +3,12 @@
 use super::codec;
 use super::recover::RecoverError;
 use super::types::{Commands, Entry, LogId, Membership, Vote};
-use crate::storage::log::{Hard, put_entry, put_hard};
-use crate::storage::{Identity, identity};
 use atelier_ports::Batch;
 use atelier_state::command::{RemoveNode, Revoke};
 use atelier_state::lease::RevokeReason;
 use atelier_state::{Author, Command, State};
+use atelier_storage::log::{Hard, put_entry, put_hard};
+use atelier_storage::{Identity, identity};
 use openraft::EntryPayload;
 use openraft::impls::leader_id_adv::LeaderId;
 use std::collections::{BTreeMap, BTreeSet};

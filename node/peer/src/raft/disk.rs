@@ -19,12 +19,12 @@
 
 use super::codec::DecodeError;
 use super::network::MESSAGE_BYTES_MAX;
-use crate::storage::{DiskId, identity};
 use atelier_ports::store::COME_BACK;
 use atelier_ports::tasks;
 use atelier_ports::{Dial, Purpose, Store};
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::raft_client::RaftClient;
+use atelier_storage::{DiskId, identity};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
@@ -208,7 +208,7 @@ pub(super) async fn ask(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::MemoryStore;
+    use atelier_storage::MemoryStore;
 
     #[test]
     fn a_member_is_an_address_and_perhaps_a_disk() {

@@ -3,9 +3,9 @@
 use super::codec;
 use super::log_storage::LogStorage;
 use super::types::{Commands, Entry, LogId, TypeConfig, Vote};
-use crate::storage::MemoryStore;
 use atelier_ports::Store;
 use atelier_state::{Author, Command, NodeId, RemoveNode};
+use atelier_storage::MemoryStore;
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;

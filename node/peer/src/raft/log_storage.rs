@@ -10,10 +10,10 @@
 use super::codec::{self, DecodeError};
 use super::invariants;
 use super::types::{Entry, LogId, TypeConfig, Vote};
-use crate::storage::log::{self, Extent, Hard, LogWriter};
-use crate::storage::{LoadError, frame};
 use atelier_ports::{Store, Tree};
 use atelier_state::mutants::{self, Mutant};
+use atelier_storage::log::{self, Extent, Hard, LogWriter};
+use atelier_storage::{LoadError, frame};
 use bytes::Bytes;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};

@@ -14,7 +14,6 @@ use super::snapshots::Shelf;
 use super::status::{self, Heard};
 use super::succession::{Doubts, Succession};
 use super::types::{Commands, Raft};
-use crate::storage::{DiskId, Identity, IdentityError, LoadError, identity};
 use atelier_ports::maintenance::Upkeep;
 use atelier_ports::tasks;
 use atelier_ports::view::View;
@@ -22,6 +21,7 @@ use atelier_ports::{Dial, Entropy, Log, ProposeError, Proposed, RaftStatus, Stor
 use atelier_proto::peer::v1::raft_server::RaftServer;
 use atelier_state::mutants::{self, Mutant};
 use atelier_state::{Command, LogIndex, NodeId, Reply, State, limits};
+use atelier_storage::{DiskId, Identity, IdentityError, LoadError, identity};
 use futures_util::future::BoxFuture;
 use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
 use std::collections::BTreeSet;

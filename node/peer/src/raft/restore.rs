@@ -11,11 +11,11 @@ use super::alone::Alone;
 use super::codec;
 use super::recover::RecoverError;
 use super::types::{LogId, SnapshotMeta, StoredMembership};
-use crate::storage::log::{Hard, put_hard};
-use crate::storage::snapshots::Snapshots;
-use crate::storage::{Identity, LoadError, identity};
 use atelier_ports::{Batch, Store, Tree};
 use atelier_state::{Author, State};
+use atelier_storage::log::{Hard, put_hard};
+use atelier_storage::snapshots::Snapshots;
+use atelier_storage::{Identity, LoadError, identity};
 use bytes::Bytes;
 use openraft::impls::leader_id_adv::LeaderId;
 

@@ -3,11 +3,11 @@
 
 use super::codec;
 use super::types::{LogId, Snapshot, SnapshotMeta};
-use crate::storage::LoadError;
-use crate::storage::snapshots::{Snapshots, Stored};
 use atelier_ports::tasks;
 use atelier_ports::{Store, StoreError, Tree};
 use atelier_state::State;
+use atelier_storage::LoadError;
+use atelier_storage::snapshots::{Snapshots, Stored};
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use std::io;

@@ -7,9 +7,9 @@ use super::entry::{
 };
 pub(in crate::raft) use super::entry::{vote_from_proto, vote_to_proto};
 use crate::raft::types::{SnapshotMeta, TypeConfig, Vote};
-use crate::storage::frame::BODY_BYTES_MAX;
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::append_reply::Result as Outcome;
+use atelier_storage::frame::BODY_BYTES_MAX;
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest,
     VoteRequest, VoteResponse,

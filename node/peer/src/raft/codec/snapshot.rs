@@ -4,7 +4,6 @@ use super::SNAPSHOT_FORMAT;
 use super::chunks::Chunks;
 use super::entry::{log_id_from_proto, log_id_to_proto, membership_to_proto, stored_membership};
 use crate::raft::types::SnapshotMeta;
-use crate::storage::frame::{self, FrameError, Sum};
 use atelier_codec::command::{
     artifact_to_proto, artifacts_from_proto, job, job_bytes, kept, submit_from_proto,
     submit_to_proto,
@@ -20,6 +19,7 @@ use atelier_state::{
     Attempt, Digest, FencingToken, Job, KeyRecord, Lease, LogIndex, Node, NodeId, Phase,
     SettingValue, SettingsRecord, Snapshot, State, TenantKey, TrailRecord, limits,
 };
+use atelier_storage::frame::{self, FrameError, Sum};
 use bytes::{Buf, Bytes};
 use prost::Message;
 use prost::encoding::{

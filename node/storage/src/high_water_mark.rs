@@ -1,4 +1,4 @@
-//! How far a database had come when it was last heard of, in a file beside it.
+//! A database's high-water mark, stored in a file beside it to detect lost writes.
 //!
 //! A checksum cannot tell that the end is missing: sled takes a damaged or cut file for one that ends there, opens it,
 //! and a vote or an acknowledged entry is gone without a word. So each batch carries a number, and the number of the

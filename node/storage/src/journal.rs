@@ -1,4 +1,4 @@
-//! The newest batches of a tree, one after another in a file of a fixed size, until its database has them.
+//! A fixed-size write-ahead journal of a tree's latest batches.
 //!
 //! sled makes a batch durable by two syncs, a change of its file's size, and by waking each thread of its pool: with
 //! three peers on two cores that was the larger part of what an entry cost. A record here costs one write and one sync of

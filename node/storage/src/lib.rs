@@ -1,4 +1,4 @@
-//! Bytes on a disk: the durable log, the vote and the snapshots.
+//! Durable storage of the log, the vote and the snapshots. This is the only crate that uses sled.
 //!
 //! ```text
 //!   raft/ ──► LogWriter ── one thread, group commit ──┐
@@ -11,21 +11,23 @@
 //! votes and states are bytes here. What it promises upwards: acknowledged means durable, and bytes that come back
 //! are the bytes that went in; otherwise there is an error that says where.
 
-mod census;
+#![forbid(unsafe_code)]
+
+mod blob_files;
+mod compaction;
 mod current;
-mod floor;
 pub mod frame;
 mod generation;
+mod high_water_mark;
 pub mod identity;
 mod journal;
 pub mod log;
 pub mod memory;
-mod renewal;
+mod preopen_copy;
 mod retired;
 pub mod sled_store;
 pub mod snapshots;
-mod untouched;
-mod values;
+mod stats;
 
 pub use identity::{DiskId, Identity, IdentityError};
 pub use log::{LogImage, LogWriter};

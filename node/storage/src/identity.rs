@@ -1,4 +1,4 @@
-//! Whose directory this is. A directory serves one node of one cluster for ever.
+//! Records the node and the cluster that a data directory belongs to, permanently.
 //!
 //! Each tree holds the identity, and is refused under another one: a directory that was copied to another node would
 //! vote twice, and one of another cluster would bring its log along. A tree without an identity beside one with an

@@ -1,13 +1,13 @@
-//! One sled database: opened with care, read with checks, written durably.
+//! One sled database, with checked opening, checked reads and durable writes.
 //!
 //! Layout, in its default tree: `0 key` holds the number of further pieces, the checksum of key and value, and the
 //! first piece; `1 length key number` holds a further piece; `2` holds the census. So the first pieces lie in the
 //! order of their keys. A large value is not in the tree: in place of the number there is [`FAR`], and in place of the first
 //! piece its [`Place`].
 
-use super::census::Census;
+use super::blob_files::{Place, Values};
 use super::sled_store::OpenError;
-use super::values::{Place, Values};
+use super::stats::Census;
 use atelier_ports::{Batch, StoreError};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};

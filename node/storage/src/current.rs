@@ -1,4 +1,4 @@
-//! Which generation of a database holds, as a file beside it.
+//! The file that names a database's current generation.
 //!
 //! ```text
 //!   <dir>/CURRENT            names the generation; none for 0

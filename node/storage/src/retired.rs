@@ -1,4 +1,4 @@
-//! The file of a database that another one has replaced.
+//! Deletes the file of a database that compaction has replaced.
 //!
 //! Its names are gone, and whoever still reads it reads on. Then its space is given back a piece at a time: where the
 //! system tells the disk of each block that is free, 256 MiB at once hold up every sync on that disk for a third of a

@@ -1,4 +1,4 @@
-//! The store on sled 0.34.7, made to keep the promises of [`Store`].
+//! Implements [`Store`] on sled 0.34.7.
 //!
 //! sled alone does not keep them. What was found, and what is done here:
 //!
@@ -26,13 +26,13 @@
 //! 11. A batch costs sled two syncs and wakes each thread of its pool. So the log's batches go to a `journal` first, and
 //!     into the database many at a time. The census counts them all, so that an end that is missing is still found.
 
+use super::compaction::Renewal;
 use super::current;
-use super::floor::Floor;
 use super::generation::{Count, Generation, guarded};
+use super::high_water_mark::Floor;
 use super::journal::{self, Journal};
-use super::renewal::Renewal;
+use super::preopen_copy::Untouched;
 use super::retired;
-use super::untouched::Untouched;
 use atelier_ports::store::COME_BACK;
 use atelier_ports::{Batch, Store, StoreError, Tree};
 use bytes::Bytes;

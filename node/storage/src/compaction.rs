@@ -1,4 +1,4 @@
-//! A database that is written anew beside the one in use, a slice with each batch that this one takes in.
+//! Compacts a database by copying it to a new one, a slice with each batch.
 //!
 //! ```text
 //!   old    a b c d e f g h

@@ -1,4 +1,4 @@
-//! Snapshots of the state on the disk: chunks of a generation, and one switch that makes them the current ones.
+//! Stores snapshots as chunks, and switches to a new snapshot atomically.
 //!
 //! Layout in [`Tree::State`]: `c generation number` holds a chunk, `snapshot` says which generation holds, how many
 //! chunks it has and how many bytes. A new generation is written beside the old one, then one batch flips `snapshot`,

@@ -1,4 +1,4 @@
-//! A store in memory: what the real one is compared with, and a disk that can be told to fail.
+//! An in-memory store with fault injection, and the reference for tests of the real one.
 //!
 //! It keeps [`Store`]'s contract as long as the process lives. For tests and simulations; the product has no use for
 //! it.

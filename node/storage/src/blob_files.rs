@@ -1,4 +1,4 @@
-//! Large values, in files beside the database that names them.
+//! Stores large values in files beside the database.
 //!
 //! ```text
 //!   db         key ──► file 7, from byte 98304 on, 49157 bytes

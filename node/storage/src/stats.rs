@@ -1,4 +1,4 @@
-//! What a database holds, in three numbers that change with each batch and lie in it.
+//! Three summary figures of a database's contents, stored with each batch.
 //!
 //! Damage inside a database may lose a page, or bring an older one back, and leave all others whole. So the keys are
 //! counted and the checksums of all pairs are added up; at open the pairs are walked and must come to the same.

@@ -1,4 +1,4 @@
-//! The files of a database as they were before sled opened them.
+//! Keeps a copy of a database's files as they were before sled opened them.
 //!
 //! sled mends whatever it takes for a torn end, without a word: it zeroes segments and cuts the file as it opens it.
 //! Where that end was damage, what could have been saved would be gone. So the files are copied first. A database
