@@ -113,7 +113,7 @@ fn only_the_applier_applies_and_only_raft_knows_openraft() {
     for (name, text) in sources() {
         let product = (name.starts_with("node/peer/src") || name.starts_with("node/src"))
             && !name.contains("test");
-        if product && name != "node/peer/src/raft/apply.rs" {
+        if product && name != "node/raft/src/apply.rs" {
             assert!(!text.contains(".apply(index"), "{name} applies commands; raft/apply.rs does");
         }
         // The daemon names its modules in a log filter; it has no edge to it.

@@ -32,7 +32,6 @@ pub mod peer;
 pub mod peer_service;
 pub mod progress;
 pub mod proposer;
-pub mod raft;
 mod reexports;
 pub mod supervisor;
 pub mod traces;

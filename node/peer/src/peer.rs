@@ -55,7 +55,6 @@ use crate::liveness::LivenessTable;
 use crate::peer_service::{Door, PeerService, PeerServiceParts};
 use crate::progress::{ProgressBoard, ProgressFollower};
 use crate::proposer::{Proposer, ProposerParts, ProposerSettings};
-use crate::raft::{RaftNode, RaftOptions};
 use crate::supervisor::{Supervisor, SupervisorParts, SupervisorSettings};
 use crate::traces::{self, Tracer};
 use atelier_engine::port::Engine;
@@ -66,6 +65,7 @@ use atelier_ports::maintenance::Upkeep;
 use atelier_ports::members::Members;
 use atelier_ports::tasks;
 use atelier_ports::{Clock, Log};
+use atelier_raft::{RaftNode, RaftOptions};
 use atelier_state::NodeId;
 use atelier_state::limits::UNFINISHED_BYTES_MAX;
 use atelier_storage::OpenError;
@@ -114,7 +114,7 @@ pub enum StartError {
     Tls(#[from] TlsError),
     /// The node's part in Raft did not start.
     #[error(transparent)]
-    Raft(#[from] crate::raft::StartError),
+    Raft(#[from] atelier_raft::StartError),
     /// This peer must not take part, or was not let in.
     #[error(transparent)]
     Origin(#[from] OriginError),

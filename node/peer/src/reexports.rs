@@ -3,6 +3,7 @@
 pub use atelier_engine::{model_files, text_to_image as parameters};
 pub use atelier_net::{channel_pool as lines, system as real, tls};
 pub use atelier_ports::{tasks, view};
+pub use atelier_raft as raft;
 pub use atelier_storage as storage;
 
 /// The traits for the outside world.

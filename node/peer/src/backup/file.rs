@@ -4,8 +4,8 @@
 //!   [bytes of the head u32, big-endian][head, framed][snapshot, framed]
 //! ```
 
-use crate::raft::{decode_state, encode_state};
 use atelier_proto::peer::v1 as pb;
+use atelier_raft::{decode_state, encode_state};
 use atelier_state::{Digest, NodeId, State};
 use atelier_storage::frame;
 use prost::Message;

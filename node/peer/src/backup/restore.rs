@@ -3,8 +3,8 @@
 use super::file::{self, Head};
 use super::place::{newest, pictures_of};
 use crate::artifacts::{DirectoryShelf, digest_of};
-use crate::raft::{RecoverError, base_of, next_lineage, put_log, put_state};
 use atelier_ports::blob_store::{Shelf, ShelfError};
+use atelier_raft::{RecoverError, base_of, next_lineage, put_log, put_state};
 use atelier_state::{Author, Digest, NodeId, SnapshotError, State};
 use atelier_storage::{Identity, LoadError, OpenError, SledStore};
 use bytes::Bytes;

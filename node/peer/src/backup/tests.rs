@@ -2,12 +2,12 @@
 
 use super::*;
 use crate::artifacts::{ArtifactParts, ArtifactSettings};
-use crate::raft::{RaftNode, RaftOptions};
 use atelier_net::channel_pool::Lines;
 use atelier_net::system::TonicDial;
 use atelier_ports::blob_store::{MemoryShelf, Shelf};
 use atelier_ports::testing::{Counting, MemoryLog, StillClock};
 use atelier_ports::{Log, Store};
+use atelier_raft::{RaftNode, RaftOptions};
 use atelier_state::command::Forget;
 use atelier_state::{
     ArtifactRef, Assign, Command, Complete, JobId, NodeId, Phase, RegisterNode, Reply, Submit,

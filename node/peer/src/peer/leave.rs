@@ -1,8 +1,8 @@
 //! How a peer leaves, so that neither its cluster nor its clients lose anything.
 
 use super::Peer;
-use crate::raft::{RaftNode, TransferError};
 use atelier_ports::{Clock, Log};
+use atelier_raft::{RaftNode, TransferError};
 use std::time::Duration;
 
 /// How long a leader that leaves waits for its heir; a transfer takes some milliseconds.

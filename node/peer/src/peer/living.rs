@@ -6,10 +6,10 @@ use super::origin::greet;
 use super::outside::dial_by;
 use crate::backup::Backup;
 use crate::config::Config;
-use crate::raft::{Recovered, base_of, generation_of};
 use atelier_net::channel_pool::Lines;
 use atelier_net::tls::Tls;
 use atelier_proto::peer::v1::GreetReply;
+use atelier_raft::{Recovered, base_of, generation_of};
 use atelier_state::NodeId;
 use std::collections::BTreeMap;
 

@@ -5,11 +5,11 @@
 
 use super::{Outside, StartError};
 use crate::config::Config;
-use crate::raft::{base_of, generation_of};
 use atelier_net::channel_pool::Lines;
 use atelier_ports::tasks;
 use atelier_ports::{Purpose, Store};
 use atelier_proto::peer::v1 as wire;
+use atelier_raft::{base_of, generation_of};
 use atelier_storage::{OpenError, identity};
 use futures_util::future::join_all;
 use std::error::Error as _;
@@ -146,9 +146,9 @@ pub(super) async fn settle(config: &Config, outside: &Outside) -> Result<Config,
     let read = move || (identity::stored(store.as_ref()), identity::successor(store.as_ref()));
     let (stored, successor) = tasks::blocking(read).await?;
     let lines = Lines::new(outside.dial.clone());
-    match stored.map_err(crate::raft::StartError::from)? {
+    match stored.map_err(atelier_raft::StartError::from)? {
         Some(found) => {
-            if let Some(other) = successor.map_err(crate::raft::StartError::from)? {
+            if let Some(other) = successor.map_err(atelier_raft::StartError::from)? {
                 return Err(OriginError::GivenUpBefore { own: found.cluster, other }.into());
             }
             let joined = !config.join_through.is_empty();
@@ -175,7 +175,7 @@ pub(super) async fn settle(config: &Config, outside: &Outside) -> Result<Config,
                 // Only before it has served: later on the others are the ones that came back.
                 let store = outside.store.clone();
                 let untried = tasks::blocking(move || identity::untried(store.as_ref())).await?;
-                if let Some(lost) = untried.map_err(crate::raft::StartError::from)? {
+                if let Some(lost) = untried.map_err(atelier_raft::StartError::from)? {
                     // The configuration names those of the first day, and that of a peer which has joined nobody.
                     check_lost(&lines, &config, if lost.is_empty() { &others } else { &lost })
                         .await?;

@@ -14,12 +14,12 @@ use crate::gateway::http::{self, Bounds, Front, Inference, Intake, Probes, Sende
 use crate::gateway::traced::traced;
 use crate::peer_service::PeerService;
 use crate::proposer::COMMANDS_TOGETHER_MAX;
-use crate::raft::RaftService;
 use atelier_net::grpc_server::grpc_server;
 use atelier_net::tls::Tls;
 use atelier_proto::DESCRIPTORS;
 use atelier_proto::client::v1::atelier_server::AtelierServer;
 use atelier_proto::peer::v1::raft_server::RaftServer;
+use atelier_raft::RaftService;
 use atelier_state::limits::{PARAMETERS_BYTES_MAX, TEXT_BYTES_MAX};
 use axum::middleware::{from_fn, from_fn_with_state};
 use guests::guests;

@@ -4,10 +4,10 @@
 use super::Task;
 use super::origin::{goes_on, greet, remember};
 use crate::gateway::leader::Leader as WayToLeader;
-use crate::raft::RaftNode;
 use atelier_net::channel_pool::Lines;
 use atelier_ports::members::Change;
 use atelier_ports::{Clock, Log, RaftStatus, Store};
+use atelier_raft::RaftNode;
 use atelier_state::NodeId;
 use std::sync::Arc;
 use std::time::Duration;

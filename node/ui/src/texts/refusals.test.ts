@@ -19,7 +19,7 @@ it("every refusal of the state, of the log, and of handing the lead over is know
   const told = [
     errorsOf("Refusal", "state/src/reply.rs"),
     errorsOf("ProposeFailure", "peer/src/proposer/mod.rs"),
-    errorsOf("TransferError", "peer/src/raft/handover.rs"),
+    errorsOf("TransferError", "raft/src/leader_transfer.rs"),
   ];
   for (const texts of told) expect(texts.length).toBeGreaterThan(4);
   const known = refusals.map(([english]) => english);
@@ -29,7 +29,7 @@ it("every refusal of the state, of the log, and of handing the lead over is know
 it("each stands in the source, is Chinese, and has everything that the peer told", () => {
   const all = [
     ...[GATEWAY, `${GATEWAY}/http`].flatMap(filesOf).map(source),
-    files("state/src/reply.rs", "state/src/apply.rs", "peer/src/proposer/mod.rs", "peer/src/raft/handover.rs"),
+    files("state/src/reply.rs", "state/src/apply.rs", "peer/src/proposer/mod.rs", "raft/src/leader_transfer.rs"),
     files("peer/src/leader/timekeeper.rs", "peer/src/supervisor/attempt.rs", "engine/src/port.rs"),
     files("engine/src/process/pipes.rs", "peer/src/artifacts/mod.rs", "diffusion/src/run.rs",
       "engine/src/model_files/loras.rs"),

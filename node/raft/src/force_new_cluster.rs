@@ -1,0 +1,80 @@
+//! Builds the log entries that make a node the only voter of a new lineage.
+
+use super::codec;
+use super::recover::RecoverError;
+use super::types::{Commands, Entry, LogId, Membership, Vote};
+use atelier_ports::Batch;
+use atelier_state::command::{RemoveNode, Revoke};
+use atelier_state::lease::RevokeReason;
+use atelier_state::{Author, Command, State};
+use atelier_storage::log::{Hard, put_entry, put_hard};
+use atelier_storage::{Identity, identity};
+use openraft::EntryPayload;
+use openraft::impls::leader_id_adv::LeaderId;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Commands of one entry that is written here; each has some dozens of bytes, and an author.
+const ENTRY_COMMANDS: usize = 32;
+
+/// A node that goes on alone.
+pub(super) struct Alone<'a> {
+    /// The node, and the cluster's name with the new lineage.
+    pub(super) identity: &'a Identity,
+    /// Where its gRPC is dialled.
+    pub(super) address: &'a str,
+    /// Where the voters that it gives up were; none of a backup, which may be restored for a drill beside them.
+    pub(super) lost: &'a [String],
+    /// As it is after the last entry.
+    pub(super) state: &'a State,
+    /// The last entry.
+    pub(super) last: u64,
+    /// The latest term that the log knows of.
+    pub(super) term: u64,
+    /// Who the trail names; at feature level 1 nobody.
+    pub(super) author: Author,
+}
+
+impl Alone<'_> {
+    /// The entries behind the log, the vote that they stand under, and the log's new lineage: all or nothing.
+    ///
+    /// # Errors
+    /// [`RecoverError::Membership`]: this is a bug.
+    pub(super) fn batch(&self) -> Result<Batch, RecoverError> {
+        let (node, term) = (self.identity.node.0, self.term + 1);
+        let alone = Membership::new(
+            vec![BTreeSet::from([node])],
+            BTreeMap::from([(node, self.address.to_owned())]),
+        );
+        let alone = alone.map_err(|error| RecoverError::Membership(error.to_string()))?;
+        let mut payloads = vec![EntryPayload::Membership(alone)];
+        let commands = self.commands();
+        let chunks = commands.chunks(ENTRY_COMMANDS);
+        payloads.extend(chunks.map(|chunk| EntryPayload::Normal(Commands::new(chunk.to_vec()))));
+        let mut batch = Batch::new();
+        for (index, payload) in (self.last + 1..).zip(payloads) {
+            let log_id = LogId::new(LeaderId { term, node_id: node }, index);
+            put_entry(&mut batch, index, &codec::encode_entry(&Entry { log_id, payload }));
+        }
+        let vote: Vote = Vote::new_committed(term, node);
+        put_hard(&mut batch, Hard::Vote, &codec::encode_vote(&vote));
+        identity::mark_untried(&mut batch, self.identity, self.lost);
+        Ok(batch)
+    }
+
+    /// Gives back what this node held, and drops the others with what they held.
+    fn commands(&self) -> Vec<Command> {
+        let own = self.identity.node;
+        let revokes = self.state.leases_of(own).map(|(job, lease)| {
+            Command::Revoke(Revoke { job, token: lease.token, reason: RevokeReason::Silent })
+        });
+        let others = self.state.nodes().map(|(node, _)| node).filter(|node| *node != own);
+        // Before feature level 2 an author would be refused, and the removal with it.
+        let author = match self.state.features() {
+            0 | 1 => Author::default(),
+            _ => self.author.clone(),
+        };
+        let removals =
+            others.map(|node| Command::RemoveNode(RemoveNode { node, author: author.clone() }));
+        revokes.chain(removals).collect()
+    }
+}

@@ -1,0 +1,104 @@
+//! Checks the invariants of a running node at each write.
+//!
+//! Checked in every build, since each check compares two numbers. One that is broken is a bug here or below: the write
+//! is refused, and the node takes no part any more and says why.
+
+use super::types::{LogId, Vote};
+use std::cmp::Ordering;
+use std::fmt::Display;
+use std::io;
+
+/// How the reason begins for which such a node has stopped.
+pub const BROKEN: &str = "an invariant of Raft is broken";
+
+/// A vote that was promised is never taken back: else two could win one term.
+pub(super) fn vote_rises(promised: Option<&Vote>, now: &Vote) -> io::Result<()> {
+    match promised {
+        Some(promised) if promised.partial_cmp(now) == Some(Ordering::Greater) => {
+            broken(format!("the vote would go back from {promised} to {now}"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// An entry comes behind the last one, from the same leader or a later one. What is replaced is cut off first.
+pub(super) fn follows(last: Option<&LogId>, next: &LogId) -> io::Result<()> {
+    rises("the log", last, next)
+}
+
+/// Nothing that is known to be committed is cut off.
+pub(super) fn keeps_committed(committed: Option<&LogId>, first_cut: u64) -> io::Result<()> {
+    match committed {
+        Some(committed) if first_cut <= committed.index() => {
+            broken(format!("the log would be cut at {first_cut}, and {committed} is committed"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// An entry is applied once, in the order of the log.
+pub(super) fn applied_once(applied: Option<&LogId>, next: &LogId) -> io::Result<()> {
+    rises("the state", applied, next)
+}
+
+/// A snapshot that comes from another node brings the state on, never back.
+pub(super) fn brings_on(applied: Option<&LogId>, snapshot: Option<&LogId>) -> io::Result<()> {
+    match (applied, snapshot) {
+        (Some(applied), Some(snapshot)) if snapshot.index() >= applied.index() => Ok(()),
+        (None, _) => Ok(()),
+        (Some(applied), snapshot) => {
+            let to = snapshot.map_or_else(|| "the beginning".to_owned(), LogId::to_string);
+            broken(format!("a snapshot would bring the state back from {applied} to {to}"))
+        }
+    }
+}
+
+fn rises(what: &str, last: Option<&LogId>, next: &LogId) -> io::Result<()> {
+    match last {
+        Some(last) if next.index() <= last.index() || next < last => {
+            broken(format!("{what} is at {last}, and {next} would come next"))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn broken(how: impl Display) -> io::Result<()> {
+    Err(io::Error::other(format!("{BROKEN}: {how}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use openraft::impls::leader_id_adv::LeaderId;
+
+    fn id(term: u64, index: u64) -> LogId {
+        LogId::new(LeaderId { term, node_id: 1 }, index)
+    }
+
+    #[test]
+    fn what_raft_does_is_allowed() {
+        let (older, newer) = (Vote::new(3, 1), Vote::new(4, 2));
+        vote_rises(None, &older).expect("the first vote");
+        vote_rises(Some(&older), &older).expect("the same again");
+        vote_rises(Some(&older), &newer).expect("a later term");
+        follows(None, &id(1, 0)).expect("the first entry");
+        follows(Some(&id(1, 7)), &id(2, 8)).expect("a new leader's entry");
+        keeps_committed(Some(&id(1, 7)), 8).expect("what nobody has acknowledged");
+        applied_once(Some(&id(1, 7)), &id(1, 8)).expect("the next one");
+        brings_on(Some(&id(1, 7)), Some(&id(1, 7))).expect("where it is already");
+    }
+
+    #[test]
+    fn what_would_lose_or_repeat_something_is_refused() {
+        let text = |result: io::Result<()>| result.expect_err("it is refused").to_string();
+        let back = text(vote_rises(Some(&Vote::new(4, 2)), &Vote::new(3, 1)));
+        assert!(back.contains("the vote would go back"), "{back}");
+        text(follows(Some(&id(1, 7)), &id(1, 7)));
+        text(follows(Some(&id(2, 7)), &id(1, 8)));
+        text(keeps_committed(Some(&id(1, 7)), 7));
+        let again = text(applied_once(Some(&id(1, 7)), &id(1, 5)));
+        assert!(again.contains("the state is at"), "{again}");
+        text(brings_on(Some(&id(1, 7)), Some(&id(1, 6))));
+        text(brings_on(Some(&id(1, 7)), None));
+    }
+}

@@ -1,0 +1,78 @@
+//! Serialises the state for a backup, and writes it into an empty directory.
+//!
+//! ```text
+//!   state ──► put_state: snapshot, mark ──► whatever else belongs to it ──► put_log: one batch, with the log's mark
+//! ```
+//!
+//! The order is what makes an interrupted restoration harmless: a directory whose state is marked and whose log is not is
+//! refused by every start.
+
+use super::codec;
+use super::force_new_cluster::Alone;
+use super::recover::RecoverError;
+use super::types::{LogId, SnapshotMeta, StoredMembership};
+use atelier_ports::{Batch, Store, Tree};
+use atelier_state::{Author, State};
+use atelier_storage::log::{Hard, put_hard};
+use atelier_storage::snapshots::Snapshots;
+use atelier_storage::{Identity, LoadError, identity};
+use bytes::Bytes;
+use openraft::impls::leader_id_adv::LeaderId;
+
+/// Encodes a state as a snapshot, and hands it out in parts. Blocks for as long as that takes.
+///
+/// # Errors
+/// As `put`.
+pub fn encode_state<E>(state: &State, put: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+    codec::encode_snapshot(&meta_of(state), state, put)
+}
+
+/// Decodes what [`encode_state`] has encoded.
+///
+/// # Errors
+/// When it is damaged, or of a later version.
+pub fn decode_state(bytes: &Bytes) -> Result<State, codec::DecodeError> {
+    codec::decode_snapshot(vec![bytes.clone()]).map(|(_, state)| state)
+}
+
+/// Puts a state into an empty store, as the snapshot that its node will start from. Blocks.
+///
+/// # Errors
+/// When the store fails.
+pub fn put_state(store: &dyn Store, state: &State, identity: &Identity) -> Result<(), LoadError> {
+    let mut mark = Batch::new();
+    identity::mark(&mut mark, identity);
+    store.write(Tree::State, mark)?;
+    let (mut snapshots, _) = Snapshots::load(store)?;
+    snapshots.save_parts(store, |put| encode_state(state, put))?;
+    Ok(())
+}
+
+/// Begins the log behind a state that was put: the node is the only voter, and whatever was leased waits again. Blocks.
+///
+/// # Errors
+/// When the store fails.
+pub fn put_log(
+    store: &dyn Store,
+    state: &State,
+    identity: &Identity,
+    address: &str,
+    author: Author,
+) -> Result<(), RecoverError> {
+    let last = last_of(state);
+    let alone = Alone { identity, address, lost: &[], state, last: last.index(), term: 0, author };
+    let mut batch = alone.batch()?;
+    put_hard(&mut batch, Hard::Purged, &codec::encode_log_id(&last));
+    store.write(Tree::Log, batch)?;
+    Ok(())
+}
+
+/// Nobody is a member: whoever goes on from here says anew who is.
+fn meta_of(state: &State) -> SnapshotMeta {
+    SnapshotMeta { last_log_id: Some(last_of(state)), last_membership: StoredMembership::default() }
+}
+
+/// Of no term: no leader of the new lineage has written it.
+fn last_of(state: &State) -> LogId {
+    LogId::new(LeaderId { term: 0, node_id: 0 }, state.applied().0)
+}
