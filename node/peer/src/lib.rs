@@ -19,10 +19,8 @@
 
 #![forbid(unsafe_code)]
 
-pub mod artifacts;
 pub mod awaited;
 pub mod backup;
-pub mod checkpoints;
 pub mod cluster_time;
 pub mod config;
 mod gateway;

@@ -6,11 +6,11 @@
 //! opinion; others answer FAILED_PRECONDITION with the leader's address in the metadata
 //! `atelier-leader`.
 
-use crate::artifacts::{ARTIFACT_BYTES_MAX, Artifacts, KeepError, chunks_of};
 use crate::awaited::AwaitedJobs;
-use crate::checkpoints::{Checkpoints, MESSAGE_BYTES_MAX};
 use crate::liveness::{BEAT_LEASES_MAX, Beat, LivenessTable};
 use crate::progress::{ProgressBoard, step_to_wire};
+use atelier_artifacts::checkpoints::{Checkpoints, MESSAGE_BYTES_MAX};
+use atelier_artifacts::{ARTIFACT_BYTES_MAX, Artifacts, KeepError, chunks_of};
 use atelier_codec::{command_from_proto, reply_to_proto};
 use atelier_engine::port::{EngineInfo, EngineState, Vitals};
 use atelier_ports::members::{Change, Members, MembersError};

@@ -1,5 +1,7 @@
 //! Keeps the paths that this crate exported before its modules became crates.
 
+pub use atelier_artifacts as artifacts;
+pub use atelier_artifacts::checkpoints;
 pub use atelier_engine::{model_files, text_to_image as parameters};
 pub use atelier_net::{channel_pool as lines, system as real, tls};
 pub use atelier_ports::{tasks, view};

@@ -26,7 +26,7 @@ pub use restore::{
 pub use crate::peer::restore;
 pub use atelier_ports::backups::age;
 
-use crate::artifacts::Artifacts;
+use atelier_artifacts::Artifacts;
 use atelier_engine::text_to_image::pictures_of;
 use atelier_ports::backups::{BackupService, Made, Standing};
 use atelier_ports::tasks;

@@ -4,7 +4,7 @@
 
 use super::blocking;
 use super::file::{Head, UNFINISHED};
-use crate::artifacts::DirectoryShelf;
+use atelier_artifacts::DirectoryShelf;
 use atelier_ports::blob_store::Shelf;
 use atelier_state::{Digest, LogIndex, NodeId};
 use bytes::Bytes;

@@ -2,7 +2,7 @@
 
 use super::file::{self, Head};
 use super::place::{newest, pictures_of};
-use crate::artifacts::{DirectoryShelf, digest_of};
+use atelier_artifacts::{DirectoryShelf, digest_of};
 use atelier_ports::blob_store::{Shelf, ShelfError};
 use atelier_raft::{RecoverError, base_of, next_lineage, put_log, put_state};
 use atelier_state::{Author, Digest, NodeId, SnapshotError, State};

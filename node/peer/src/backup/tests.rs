@@ -1,7 +1,7 @@
 //! What is copied, what is kept, what is refused, and that a node goes on from it.
 
 use super::*;
-use crate::artifacts::{ArtifactParts, ArtifactSettings};
+use atelier_artifacts::{ArtifactParts, ArtifactSettings};
 use atelier_net::channel_pool::Lines;
 use atelier_net::system::TonicDial;
 use atelier_ports::blob_store::{MemoryShelf, Shelf};

@@ -8,7 +8,7 @@ use super::shares::{Share, caller};
 use super::wait::Waits;
 use super::watch::Watch;
 use super::{CATCH_UP_MAX, Gateway, deadline_of};
-use crate::artifacts::FetchError;
+use atelier_artifacts::FetchError;
 use atelier_ports::tasks;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::atelier_server::Atelier;

@@ -7,7 +7,7 @@ use super::error::unavailable;
 use super::shares::{Share, Shares, caller};
 use super::submit::level_needed;
 use super::{Gateway, convert};
-use crate::artifacts::{ARTIFACT_BYTES_MAX, FetchError, KeepError};
+use atelier_artifacts::{ARTIFACT_BYTES_MAX, FetchError, KeepError};
 use atelier_engine::text_to_image::{PICTURES_LEVEL, SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE};
 use atelier_ports::tasks;
 use atelier_proto::client::v1 as wire;

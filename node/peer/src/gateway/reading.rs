@@ -5,7 +5,7 @@
 use super::error::unavailable;
 use super::pace::{Pace, Paced};
 use super::shares::{Caller, Share, Shares};
-use crate::artifacts::ARTIFACT_BYTES_MAX;
+use atelier_artifacts::ARTIFACT_BYTES_MAX;
 use atelier_ports::Clock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -6,11 +6,11 @@
 
 use super::Assignment;
 use super::courier::Courier;
-use crate::artifacts::{Artifacts, KeepError};
-use crate::checkpoints::Checkpoints;
 use crate::progress::{ProgressBoard, ProgressWriter};
 use crate::proposer::{ProposeFailure, Proposer};
 use crate::traces::{Attempt, Tracer};
+use atelier_artifacts::checkpoints::Checkpoints;
+use atelier_artifacts::{Artifacts, KeepError};
 use atelier_engine::port::{
     DrawRequest, ENGINE_EVENTS_MAX, Engine, EngineCheckpoint, EngineError, EngineEvent,
     EngineState, Picture, Pictures,

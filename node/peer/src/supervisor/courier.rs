@@ -6,8 +6,8 @@
 
 use super::Assignment;
 use super::attempt::AttemptParts;
-use crate::artifacts::KeepError;
-use crate::checkpoints::{Checkpoint, order_digest};
+use atelier_artifacts::KeepError;
+use atelier_artifacts::checkpoints::{Checkpoint, order_digest};
 use atelier_engine::port::{EngineCheckpoint, EngineState, Picture, Resume};
 use atelier_state::job::ArtifactRef;
 use atelier_state::mutants::{self, Mutant};

@@ -25,12 +25,12 @@ mod registration;
 pub use duties::{Assignment, Duties, Duty};
 pub(crate) use registration::BETWEEN_CLASSES;
 
-use crate::artifacts::Artifacts;
-use crate::checkpoints::Checkpoints;
 use crate::liveness::LivenessTable;
 use crate::progress::ProgressBoard;
 use crate::proposer::Proposer;
 use crate::traces::Tracer;
+use atelier_artifacts::Artifacts;
+use atelier_artifacts::checkpoints::Checkpoints;
 use atelier_engine::port::{Engine, EngineState};
 use atelier_net::channel_pool::Lines;
 use atelier_ports::tasks;

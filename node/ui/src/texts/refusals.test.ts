@@ -31,7 +31,7 @@ it("each stands in the source, is Chinese, and has everything that the peer told
     ...[GATEWAY, `${GATEWAY}/http`].flatMap(filesOf).map(source),
     files("state/src/reply.rs", "state/src/apply.rs", "peer/src/proposer/mod.rs", "raft/src/leader_transfer.rs"),
     files("peer/src/leader/timekeeper.rs", "peer/src/supervisor/attempt.rs", "engine/src/port.rs"),
-    files("engine/src/process/pipes.rs", "peer/src/artifacts/mod.rs", "diffusion/src/run.rs",
+    files("engine/src/process/pipes.rs", "artifacts/src/lib.rs", "diffusion/src/run.rs",
       "engine/src/model_files/loras.rs"),
   ].join("\n");
   for (const [english, chinese] of refusals) {

@@ -1,8 +1,8 @@
 //! `/sdapi/v1`.
 
 use super::*;
-use crate::artifacts::Kept;
-use crate::checkpoints::Checkpoint;
+use atelier_artifacts::Kept;
+use atelier_artifacts::checkpoints::Checkpoint;
 use atelier_engine::port::{Point, Preview};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -1,4 +1,4 @@
-//! A peer that is about to leave its cluster: what lies there alone goes to others first.
+//! Copies the artifacts that only this node holds to other nodes before it is decommissioned.
 
 use super::Artifacts;
 use atelier_engine::text_to_image::pictures_of;

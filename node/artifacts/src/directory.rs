@@ -1,4 +1,4 @@
-//! Artifacts in a directory of files, named by digest.
+//! Stores artifacts as files in a directory, named by digest.
 //!
 //! Owns the directory. A file is written under a temporary name, flushed, renamed, and then the
 //! directory is flushed: after power loss it is there whole or not at all. What is read is hashed

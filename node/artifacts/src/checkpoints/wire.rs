@@ -1,8 +1,7 @@
-//! Checkpoints on the way between peers: one message each, with a digest that whoever receives it
-//! checks.
+//! Transfers checkpoints between nodes, one message each, with a digest that the receiver checks.
 
 use super::{Checkpoint, Checkpoints};
-use crate::artifacts::digest_of;
+use crate::digest_of;
 use atelier_engine::port::Point;
 use atelier_net::channel_pool::MESSAGE_BYTES_MAX;
 use atelier_ports::{DialError, Purpose};

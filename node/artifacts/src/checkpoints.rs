@@ -1,5 +1,5 @@
-//! Where running jobs stand, kept by their worker and by one other peer, so that a lost worker
-//! costs some steps and not the whole drawing.
+//! Keeps checkpoints of running jobs on their worker and on one peer, so that losing a worker costs
+//! only a few steps.
 //!
 //! ```text
 //!   worker: engine ─► attempt ─► put ─┬─► held here

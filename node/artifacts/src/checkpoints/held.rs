@@ -1,4 +1,4 @@
-//! What one peer holds in memory: the newest checkpoint of each job, within bounds.
+//! Holds the latest checkpoint of each job in memory, within limits.
 
 use super::Checkpoint;
 use atelier_state::job::JobId;

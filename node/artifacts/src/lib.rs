@@ -1,16 +1,20 @@
-//! The bytes of results: kept here, copied to other peers, fetched from them, collected.
+//! Stores images and other artifacts, replicates them to peers, fetches them and deletes unused
+//! ones.
 //!
 //! Owns where copies go and come from; [`atelier_ports::blob_store`] owns the bytes on this machine. It
 //! must not know engines or attempts. The log names digests and who held them; the bytes go round
 //! it. A digest is the only name, so bytes from any peer are as good as any other's: they are
 //! hashed on arrival.
 
+#![forbid(unsafe_code)]
+
+pub mod checkpoints;
+mod decommission;
 mod directory;
-mod leaving;
 mod wire;
 
 pub use directory::DirectoryShelf;
-pub(crate) use wire::chunks_of;
+pub use wire::chunks_of;
 
 use atelier_engine::text_to_image::pictures_of;
 use atelier_net::channel_pool::Lines;
@@ -509,7 +513,7 @@ async fn name_of(bytes: &Bytes) -> Result<Digest, KeepError> {
 }
 
 /// Hashes beside the runtime where that takes long.
-pub(crate) async fn digest_of(bytes: &Bytes) -> Digest {
+pub async fn digest_of(bytes: &Bytes) -> Digest {
     // BLAKE3 hashes about a gigabyte a second: below this it takes less than half a millisecond.
     const INLINE_BYTES_MAX: usize = 256 * 1024;
     if bytes.len() <= INLINE_BYTES_MAX {

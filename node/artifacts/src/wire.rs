@@ -1,4 +1,4 @@
-//! Artifacts on the way between peers: chunks of a stream, hashed by whoever receives them.
+//! Transfers artifacts between nodes as a stream of chunks, which the receiver hashes.
 
 use super::{ARTIFACT_BYTES_MAX, Artifacts, Candidate, digest_of};
 use atelier_ports::{DialError, Purpose};
@@ -28,7 +28,7 @@ pub(super) enum CallError {
 }
 
 /// Cuts bytes into chunks without copying them; no bytes are one empty chunk.
-pub(crate) fn chunks_of(bytes: Bytes) -> impl Iterator<Item = Bytes> + Send + 'static {
+pub fn chunks_of(bytes: Bytes) -> impl Iterator<Item = Bytes> + Send + 'static {
     let count = bytes.len().div_ceil(CHUNK_BYTES).max(1);
     (0..count).map(move |number| {
         let start = number * CHUNK_BYTES;
