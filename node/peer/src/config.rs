@@ -9,7 +9,7 @@ mod fields;
 mod hub_id;
 mod sources;
 
-pub use crate::backup::{BackupSettings, CACHE_FOLDER};
+pub use atelier_backup::{BackupSettings, CACHE_FOLDER};
 pub use atelier_net::tls::TlsFiles;
 pub use devices::{Devices, ENGINES_MAX};
 pub use hub_id::HubId;

@@ -20,7 +20,6 @@
 #![forbid(unsafe_code)]
 
 pub mod awaited;
-pub mod backup;
 pub mod cluster_time;
 pub mod config;
 mod gateway;

@@ -36,7 +36,6 @@ pub use run::{Place, RunError, Signals, run};
 pub use serve::Listeners;
 
 use crate::awaited::AwaitedJobs;
-use crate::backup::{BackupParts, Backups, RestoreError};
 use crate::cluster_time::{ClusterClock, ClusterTime};
 use crate::config::{Config, Shutdown};
 use crate::gateway::Gateway;
@@ -57,6 +56,7 @@ use crate::supervisor::{Supervisor, SupervisorParts, SupervisorSettings};
 use crate::traces::{self, Tracer};
 use atelier_artifacts::checkpoints::{CheckpointParts, CheckpointSettings, Checkpoints};
 use atelier_artifacts::{ArtifactParts, ArtifactSettings, Artifacts};
+use atelier_backup::{BackupParts, Backups, RestoreError};
 use atelier_engine::port::Engine;
 use atelier_net::channel_pool::Lines;
 use atelier_net::tls::TlsError;

@@ -24,3 +24,9 @@ pub mod engine_link {
     pub use atelier_engine::process::pool as fleet;
     pub use atelier_engine::process::*;
 }
+
+/// Backup and restore.
+pub mod backup {
+    pub use crate::peer::restore;
+    pub use atelier_backup::*;
+}

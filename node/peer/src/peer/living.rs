@@ -4,8 +4,8 @@
 use super::StartError;
 use super::origin::greet;
 use super::outside::dial_by;
-use crate::backup::Backup;
 use crate::config::Config;
+use atelier_backup::Backup;
 use atelier_net::channel_pool::Lines;
 use atelier_net::tls::Tls;
 use atelier_proto::peer::v1::GreetReply;

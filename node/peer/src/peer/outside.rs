@@ -1,9 +1,9 @@
 //! The world of one peer: real here, simulated elsewhere.
 
 use super::StartError;
-use crate::backup::check_whole;
 use crate::config::Config;
 use atelier_artifacts::DirectoryShelf;
+use atelier_backup::check_whole;
 use atelier_engine::gpu::Cards;
 use atelier_engine::port::Engine;
 use atelier_net::system::{SystemClock, SystemEntropy, TonicDial};

@@ -1,7 +1,7 @@
 //! Restores a backup into the data directory that a configuration names.
 
-use crate::backup::{Backup, RestoreError, RestoreTarget, Restored, restore_to};
 use crate::config::Config;
+use atelier_backup::{Backup, RestoreError, RestoreTarget, Restored, restore_to};
 use atelier_state::NodeId;
 
 /// Calls [`restore_to`] for the node of a configuration. Node 0 stands for the backup's own node.

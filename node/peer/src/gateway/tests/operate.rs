@@ -1,7 +1,7 @@
 //! Batches, retries, purges and settings at the front door.
 
 use super::*;
-use crate::backup::{BackupParts, BackupSettings, Backups};
+use atelier_backup::{BackupParts, BackupSettings, Backups};
 use atelier_state::{Cancel, Fail, SetSettings, SettingChange, SettingValue};
 
 fn leveled() -> World {

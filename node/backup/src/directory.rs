@@ -1,4 +1,4 @@
-//! The directory of one node's backups: what lies there, and what has to go.
+//! Lists and prunes the backup directory of one node.
 //!
 //! Owns the names. Pictures lie there as on the shelf of a peer, each once, however many backups name it.
 

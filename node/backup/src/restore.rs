@@ -1,7 +1,7 @@
-//! The way back: a backup, and an empty data directory that a peer goes on from as the only voter.
+//! Restores a backup into an empty data directory, as the only voter of a new lineage.
 
+use super::directory::{newest, pictures_of};
 use super::file::{self, Head};
-use super::place::{newest, pictures_of};
 use atelier_artifacts::{DirectoryShelf, digest_of};
 use atelier_ports::blob_store::{Shelf, ShelfError};
 use atelier_raft::{RecoverError, base_of, next_lineage, put_log, put_state};

@@ -1,4 +1,4 @@
-//! Backups: the state and the pictures that it names, in a directory that outlives this peer's machine.
+//! Backs up the state and the images that it references to a directory, and restores them.
 //!
 //! ```text
 //!   every backup.every_s, or asked ──► view ──► pictures that are not there yet ──► state ──► what is not kept goes
@@ -11,8 +11,10 @@
 //! pictures. Peers share no picture: one could remove what another is about to name. One task makes all backups, one
 //! after another, and its disk is touched from threads that may block: a disk that hangs holds up nothing else.
 
+#![forbid(unsafe_code)]
+
+mod directory;
 mod file;
-mod place;
 mod restore;
 #[cfg(test)]
 mod tests;
@@ -23,7 +25,6 @@ pub use restore::{
     check_whole, restore_to,
 };
 
-pub use crate::peer::restore;
 pub use atelier_ports::backups::age;
 
 use atelier_artifacts::Artifacts;
@@ -33,8 +34,8 @@ use atelier_ports::tasks;
 use atelier_ports::view::View;
 use atelier_ports::{Clock, RaftStatus};
 use atelier_state::{Digest, State};
+use directory::Place;
 use futures_util::future::BoxFuture;
-use place::Place;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io;
@@ -63,17 +64,21 @@ pub struct BackupSettings {
 }
 
 /// What backups are made of.
-pub(crate) struct BackupParts {
-    pub(crate) artifacts: Arc<Artifacts>,
-    pub(crate) status: watch::Receiver<RaftStatus>,
-    pub(crate) view: watch::Receiver<View>,
-    pub(crate) clock: Arc<dyn Clock>,
+pub struct BackupParts {
+    /// The artifact store.
+    pub artifacts: Arc<Artifacts>,
+    /// Raft's status.
+    pub status: watch::Receiver<RaftStatus>,
+    /// The applied state.
+    pub view: watch::Receiver<View>,
+    /// The node's clock.
+    pub clock: Arc<dyn Clock>,
     /// Told when the newest backup was made, by the wall clock in milliseconds; 0 for never.
-    pub(crate) told: Arc<dyn Fn(u64) + Send + Sync>,
+    pub told: Arc<dyn Fn(u64) + Send + Sync>,
 }
 
 /// The backups of one peer.
-pub(crate) struct Backups {
+pub struct Backups {
     parts: BackupParts,
     settings: BackupSettings,
     /// The cluster's name with its lineage.
@@ -89,7 +94,7 @@ type Ask = oneshot::Sender<Result<Made, String>>;
 
 impl Backups {
     /// Makes the backups of a peer whose configuration names a directory.
-    pub(crate) fn new(parts: BackupParts, settings: BackupSettings, cluster: String) -> Backups {
+    pub fn new(parts: BackupParts, settings: BackupSettings, cluster: String) -> Backups {
         // Told at once: a directory that hangs must not look like none.
         (parts.told)(0);
         let (asks, asked) = mpsc::channel(ASKS_MAX);
@@ -102,7 +107,7 @@ impl Backups {
     }
 
     /// Makes backups when they are due or asked for, until `shutdown`. It is called once.
-    pub(crate) async fn run(self: Arc<Self>, shutdown: CancellationToken) {
+    pub async fn run(self: Arc<Self>, shutdown: CancellationToken) {
         let asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner).take();
         let asked = asked.expect("one task makes backups");
         tokio::select! {

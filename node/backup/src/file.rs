@@ -1,4 +1,4 @@
-//! One backup: a file that says whose it is and which pictures belong to it, and holds the state.
+//! The format of a backup file: a header with the cluster, the node and the images, then the state.
 //!
 //! ```text
 //!   [bytes of the head u32, big-endian][head, framed][snapshot, framed]
