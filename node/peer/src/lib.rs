@@ -19,19 +19,10 @@
 
 #![forbid(unsafe_code)]
 
-pub mod awaited;
-pub mod cluster_time;
 pub mod config;
 mod gateway;
-pub mod leader;
-pub mod liveness;
 pub mod peer;
-pub mod peer_service;
-pub mod progress;
-pub mod proposer;
 mod reexports;
-pub mod supervisor;
-pub mod traces;
 
 pub use reexports::*;
 

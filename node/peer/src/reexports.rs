@@ -2,6 +2,10 @@
 
 pub use atelier_artifacts as artifacts;
 pub use atelier_artifacts::checkpoints;
+pub use atelier_cluster::{
+    cluster_time, leader, liveness, peer_service, progress, proposer, traces, waiters as awaited,
+    worker as supervisor,
+};
 pub use atelier_engine::{model_files, text_to_image as parameters};
 pub use atelier_net::{channel_pool as lines, system as real, tls};
 pub use atelier_ports::{tasks, view};

@@ -4,7 +4,7 @@
 //! and one that is left in the middle says so.
 
 use super::Gateway;
-use crate::proposer::Proposer;
+use atelier_cluster::proposer::Proposer;
 use atelier_ports::tasks;
 use atelier_state::{Author, Command, NoteAct, Reply};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Lets peers that have the cluster's token join by themselves.
 
 use super::{DEADLINE_DEFAULT, Gateway};
-use crate::peer_service::Door;
+use atelier_cluster::peer_service::Door;
 use atelier_state::{Author, NodeId};
 use axum::http::Uri;
 use futures_util::future::BoxFuture;

@@ -1,7 +1,7 @@
 //! Whoever will draw: a peer without an engine asks one that has.
 
 use super::Gateway;
-use crate::peer_service::drawer_to_wire;
+use atelier_cluster::peer_service::drawer_to_wire;
 use atelier_engine::port::EngineState;
 use atelier_ports::Purpose;
 use atelier_proto::peer::v1::{Drawer, GreetRequest};

@@ -5,7 +5,7 @@
 //! the job, so that the client can ask again under the same id.
 
 use super::convert::Invalid;
-use crate::proposer::ProposeFailure;
+use atelier_cluster::proposer::ProposeFailure;
 use atelier_ports::members::MembersError;
 use atelier_state::Refusal;
 use tonic::metadata::{MetadataMap, MetadataValue};

@@ -7,7 +7,7 @@
 //! well, or the page's tests fail.
 
 use super::Gateway;
-use crate::cluster_time::APART_MAX;
+use atelier_cluster::cluster_time::APART_MAX;
 use atelier_engine::model_files::check::{Difference, Look, ModelCheck};
 use atelier_engine::port::{Engine, EngineInfo, EngineState};
 use atelier_net::tls::{Ending, Tls};

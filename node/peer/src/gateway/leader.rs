@@ -5,8 +5,8 @@
 
 use super::convert::Opinion;
 use super::error::{not_changed, status, unavailable};
-use crate::liveness::LivenessTable;
-use crate::peer_service::vitals_from_wire;
+use atelier_cluster::liveness::LivenessTable;
+use atelier_cluster::peer_service::vitals_from_wire;
 use atelier_net::channel_pool::Lines;
 use atelier_ports::members::{Change, Members};
 use atelier_ports::{Clock, Line, Log, Purpose};

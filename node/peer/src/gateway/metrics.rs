@@ -8,7 +8,7 @@ mod attempts;
 mod cards;
 mod outputs;
 
-use crate::supervisor::Assignment;
+use atelier_cluster::worker::Assignment;
 use atelier_engine::gpu::{Card, Cards};
 use atelier_engine::port::{EngineState, Picture};
 use atelier_net::tls::Ending;

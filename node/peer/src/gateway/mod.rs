@@ -44,12 +44,12 @@ pub(crate) mod traced;
 mod wait;
 mod watch;
 
-use crate::awaited::AwaitedJobs;
-use crate::progress::ProgressFollower;
-use crate::proposer::Proposer;
-use crate::traces::Tracer;
 use atelier_artifacts::Artifacts;
 use atelier_artifacts::checkpoints::Checkpoints;
+use atelier_cluster::progress::ProgressFollower;
+use atelier_cluster::proposer::Proposer;
+use atelier_cluster::traces::Tracer;
+use atelier_cluster::waiters::AwaitedJobs;
 use atelier_ports::backups::BackupService;
 use atelier_ports::maintenance::Upkeep;
 use atelier_ports::view::View;

@@ -4,7 +4,7 @@ use super::convert;
 use super::error::{not_proposed, refused};
 use super::submit::Room;
 use super::{Gateway, deadline_of, not_found};
-use crate::proposer::ProposeFailure;
+use atelier_cluster::proposer::ProposeFailure;
 use atelier_proto::client::v1 as wire;
 use atelier_state::limits::FORGET_JOBS_MAX;
 use atelier_state::{Command, Forget, JobId, LogIndex, Phase, Reply, State};

@@ -7,11 +7,11 @@ mod wait;
 mod world;
 
 use super::*;
-use crate::liveness::{Beat, LivenessTable};
-use crate::progress::ProgressBoard;
-use crate::proposer::{ProposerParts, ProposerSettings};
 use atelier_artifacts::checkpoints::{CheckpointParts, CheckpointSettings};
 use atelier_artifacts::{ArtifactParts, ArtifactSettings};
+use atelier_cluster::liveness::{Beat, LivenessTable};
+use atelier_cluster::progress::ProgressBoard;
+use atelier_cluster::proposer::{ProposerParts, ProposerSettings};
 use atelier_engine::port::{EngineStep, StageTimes, Vitals};
 use atelier_net::channel_pool::Lines;
 use atelier_net::system::TonicDial;

@@ -4,7 +4,7 @@
 //! others noted of the trace, its `tracestate`, goes with it.
 //! The answer names it too.
 
-use crate::traces::{Begun, Tracer};
+use atelier_cluster::traces::{Begun, Tracer};
 use atelier_ports::traces::Context;
 use axum::extract::{Request, State};
 use axum::http::header::CONTENT_TYPE;

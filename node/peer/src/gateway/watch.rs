@@ -8,7 +8,7 @@
 use super::error::unavailable;
 use super::lookout::Sight;
 use super::{convert, not_found};
-use crate::progress::ProgressFollower;
+use atelier_cluster::progress::ProgressFollower;
 use atelier_engine::port::{EngineStep, Preview};
 use atelier_ports::view::View;
 use atelier_ports::{Clock, RaftStatus};

@@ -1,6 +1,6 @@
 //! Puts it into the event log when a peer takes the lead over from one that fell silent.
 
-use crate::proposer::Proposer;
+use atelier_cluster::proposer::Proposer;
 use atelier_ports::tasks;
 use atelier_ports::{Clock, Log};
 use atelier_state::{Author, Command, NodeId, NoteAct, State};

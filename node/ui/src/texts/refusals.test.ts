@@ -18,7 +18,7 @@ function errorsOf(name: string, file: string): string[] {
 it("every refusal of the state, of the log, and of handing the lead over is known in Chinese", () => {
   const told = [
     errorsOf("Refusal", "state/src/reply.rs"),
-    errorsOf("ProposeFailure", "peer/src/proposer/mod.rs"),
+    errorsOf("ProposeFailure", "cluster/src/proposer.rs"),
     errorsOf("TransferError", "raft/src/leader_transfer.rs"),
   ];
   for (const texts of told) expect(texts.length).toBeGreaterThan(4);
@@ -29,8 +29,8 @@ it("every refusal of the state, of the log, and of handing the lead over is know
 it("each stands in the source, is Chinese, and has everything that the peer told", () => {
   const all = [
     ...[GATEWAY, `${GATEWAY}/http`].flatMap(filesOf).map(source),
-    files("state/src/reply.rs", "state/src/apply.rs", "peer/src/proposer/mod.rs", "raft/src/leader_transfer.rs"),
-    files("peer/src/leader/timekeeper.rs", "peer/src/supervisor/attempt.rs", "engine/src/port.rs"),
+    files("state/src/reply.rs", "state/src/apply.rs", "cluster/src/proposer.rs", "raft/src/leader_transfer.rs"),
+    files("cluster/src/leader/deadlines.rs", "cluster/src/worker/attempt.rs", "engine/src/port.rs"),
     files("engine/src/process/pipes.rs", "artifacts/src/lib.rs", "diffusion/src/run.rs",
       "engine/src/model_files/loras.rs"),
   ].join("\n");

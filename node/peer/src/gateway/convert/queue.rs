@@ -1,7 +1,7 @@
 //! Batches, retries, purges and statistics between the wire and the state.
 
 use super::{Invalid, Stamp, TENANT_DEFAULT, job_id};
-use crate::proposer::COMMANDS_TOGETHER_MAX;
+use atelier_cluster::proposer::COMMANDS_TOGETHER_MAX;
 use atelier_proto::client::v1 as wire;
 use atelier_state::{Job, JobId, LogIndex, PriorityStats, State, Submit, TenantStats};
 use std::cmp::Reverse;

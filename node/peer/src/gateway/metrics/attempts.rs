@@ -1,7 +1,7 @@
 //! What this peer's worker was given, and what came of it.
 
 use crate::gateway::png_header::size_of;
-use crate::supervisor::Assignment;
+use atelier_cluster::worker::Assignment;
 use atelier_engine::port::Picture;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;

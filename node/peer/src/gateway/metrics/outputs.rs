@@ -4,8 +4,8 @@
 //! is drawn to find out. Orders repeat by themselves, since people have the same drawn again, and the log names what
 //! came of each, so every peer compares what all of them drew.
 
-use crate::supervisor::BETWEEN_CLASSES;
 use atelier_artifacts::checkpoints::order_digest;
+use atelier_cluster::worker::BETWEEN_CLASSES;
 use atelier_state::job::Digest;
 use atelier_state::{Job, JobId, Phase, State};
 use prometheus_client::metrics::counter::Counter;

@@ -1,7 +1,7 @@
 //! What becomes of a job whose client leaves: it ends, unless somebody waits for it, at whichever peer.
 
 use super::*;
-use crate::peer_service::{PeerService, PeerServiceParts};
+use atelier_cluster::peer_service::{PeerService, PeerServiceParts};
 use atelier_ports::{DialError, Line, LineError, Purpose};
 
 const DRAW: &str = "/v1/images/generations";

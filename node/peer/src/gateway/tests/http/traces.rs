@@ -1,7 +1,7 @@
 //! What a collector of traces is told, and what a client is.
 
 use super::*;
-use crate::traces::{Parts, Tracer};
+use atelier_cluster::traces::{Parts, Tracer};
 use atelier_engine::port::EngineStep;
 use atelier_ports::traces::{Context, Side, Span, Traces};
 use std::sync::Mutex;

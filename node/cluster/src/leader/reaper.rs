@@ -1,0 +1,89 @@
+//! Revokes the leases of workers that are unresponsive or no longer run the job.
+//!
+//! Owns, for each lease, the last moment at which its holder was known to work on it: when this
+//! leadership first saw the lease, and then each beat of the holder that lists it. A lease whose
+//! moment is older than the lease time is revoked, and sooner where nobody listens on the holder's
+//! machine. One rule covers three faults: the holder is silent, the holder never started the job, the
+//! holder forgot it. The revoked holder may still be
+//! drawing; its token is old and its answer is refused.
+//!
+//! A holder that speaks and yet does not list its lease is shunned for a while: it would be given
+//! the same job again at once, and again, for it has the most free slots of all.
+//!
+//! A job that takes its machine down each time would go round all of them for ever. So a lease beyond
+//! a bound is no chance more: its job fails.
+
+use super::Moment;
+use crate::liveness::Liveness;
+use atelier_ports::view::View;
+use atelier_state::command::{Command, Fail, Revoke};
+use atelier_state::job::JobId;
+use atelier_state::lease::{FencingToken, RevokeReason};
+use atelier_state::roster::NodeId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// The reaper of one leadership.
+#[derive(Debug, Default)]
+pub struct Reaper {
+    // Exactly the leases of the view that was last decided upon, so bounded by nodes and slots.
+    confirmed: BTreeMap<(JobId, FencingToken), Duration>,
+    // Which process, until when. Nodes of the roster alone, so bounded as that is.
+    shunned: BTreeMap<NodeId, (u64, Duration)>,
+}
+
+/// How many lease times a node is shunned.
+const SHUN_LEASES: u32 = 4;
+/// Leases of one job, far more than failed attempts may have taken. When the holder of a further one falls silent, the job is
+/// taken for what ends its workers, and fails for good; whoever retries it has read why.
+const LEASES_MANY: u32 = 32;
+/// The same whatever the holder does, for workers that are back before they are missed. No drains come to so many.
+const LEASES_MAX: u32 = 1_000;
+
+impl Reaper {
+    /// Returns a Revoke for each lease that was not confirmed for longer than its holder may be silent, and a Fail for each
+    /// whose job was leased too often.
+    pub fn decide(&mut self, at: Moment, view: &View, liveness: &Liveness) -> Vec<Command> {
+        let now = at.now;
+        let mut confirmed = BTreeMap::new();
+        let mut ends = Vec::new();
+        for (job, lease) in view.state.leases() {
+            let key = (job, lease.token);
+            let before = self.confirmed.get(&key).copied().unwrap_or(now);
+            let listed = liveness.confirmed(lease.node, lease.incarnation, key);
+            let last = listed.map_or(before, |at| at.max(before));
+            confirmed.insert(key, last);
+            let leases = view.state.job(job).map_or(0, |job| job.leases);
+            let is_silent = now.saturating_sub(last) > liveness.patience(lease.node);
+            if leases > LEASES_MAX || (is_silent && leases > LEASES_MANY) {
+                ends.push(fail(job, lease.token, leases, at.wall_ms));
+            } else if is_silent {
+                if liveness.is_alive(now, lease.node) {
+                    let until = now + SHUN_LEASES * liveness.lease();
+                    self.shunned.insert(lease.node, (lease.incarnation, until));
+                }
+                let reason = RevokeReason::Silent;
+                ends.push(Command::Revoke(Revoke { job, token: lease.token, reason }));
+            }
+        }
+        self.confirmed = confirmed;
+        assert_eq!(self.confirmed.len(), view.state.leased_count());
+        ends
+    }
+
+    /// Names the nodes that shall be given nothing for now. Ask after `decide`.
+    pub fn shunned(&mut self, now: Duration, view: &View) -> BTreeSet<NodeId> {
+        let process = |node: NodeId| view.state.node(node).map(|node| node.incarnation);
+        self.shunned.retain(|node, (incarnation, until)| {
+            now < *until && process(*node) == Some(*incarnation)
+        });
+        self.shunned.keys().copied().collect()
+    }
+}
+
+fn fail(job: JobId, token: FencingToken, leases: u32, finished_ms: u64) -> Command {
+    let error = format!(
+        "leased {leases} times without an end; see the logs whether it takes its workers down"
+    );
+    Command::Fail(Fail { job, token, error, permanent: true, finished_ms })
+}

@@ -1,0 +1,158 @@
+//! Deletes finished jobs that exceed the retention limits of age, count and size.
+//!
+//! Where there are too many, the oldest go of those that ended as most did: a wave of cancelled jobs does not push out
+//! finished pictures, nor pictures the dead letters.
+//!
+//! A slice at a time, with a pause after each: whoever writes meanwhile waits for one slice at
+//! most. Keys of forgotten jobs are kept until a day after their job's end, so that a client that
+//! repeats itself late still gets the first answer.
+
+use super::Moment;
+use atelier_ports::view::View;
+use atelier_state::LogIndex;
+use atelier_state::command::{Command, Forget, ForgetKeys};
+use atelier_state::job::{Job, JobId};
+use atelier_state::limits::{
+    ENDED_BYTES_MAX, FORGET_JOBS_MAX, FORGET_KEYS_MAX, JOBS_KEPT_MAX, NAME_BYTES_MAX,
+};
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// Between two slices. A slice has at most 256 jobs, so 50,000 are forgotten a second: more than
+/// end.
+const SLICE_PAUSE: Duration = Duration::from_millis(5);
+/// Keys of one slice: so few that they fit beside the other commands of a round.
+const SLICE_KEYS_MAX: usize = 64;
+/// A bound of what a slice takes in an entry.
+pub(super) const SLICE_BYTES: usize = SLICE_KEYS_MAX * (2 * NAME_BYTES_MAX + 16);
+/// For how long after its job's end an idempotency key is known, at least.
+const KEY_AGE_MS: u64 = 24 * 60 * 60 * 1_000;
+/// For how long an ended job is remembered at least, while there are no more than a peer can hold: a client that lost the
+/// answer asks again for half a minute, and a job that nobody knows any more would be drawn a second time.
+const YOUNG: Duration = Duration::from_secs(60);
+/// Between two notes of how far the log was.
+const NOTE_EVERY: Duration = Duration::from_secs(5);
+
+const _: () = assert!(SLICE_KEYS_MAX <= FORGET_KEYS_MAX);
+const _: () = assert!(32 * FORGET_JOBS_MAX <= SLICE_BYTES);
+
+/// The janitor of one leadership.
+#[derive(Debug)]
+pub struct Janitor {
+    // Instead of the setting.
+    jobs_kept: Option<usize>,
+    bytes_kept: u64,
+    young: Duration,
+    sliced: Option<Duration>,
+    // How far the log was at which time, by this leader's own clock; a dozen notes.
+    notes: VecDeque<(Duration, LogIndex)>,
+}
+
+impl Default for Janitor {
+    fn default() -> Janitor {
+        Janitor {
+            jobs_kept: None,
+            bytes_kept: ENDED_BYTES_MAX,
+            young: YOUNG,
+            sliced: None,
+            notes: VecDeque::new(),
+        }
+    }
+}
+
+impl Janitor {
+    /// Makes a janitor with another number than the setting `retention.jobs`, to which it comes at once.
+    pub fn keeping(jobs_kept: usize) -> Janitor {
+        Janitor { jobs_kept: Some(jobs_kept), young: Duration::ZERO, ..Janitor::default() }
+    }
+
+    /// Makes a janitor that keeps fewer bytes of ended jobs.
+    pub fn keeping_bytes(bytes_kept: u64) -> Janitor {
+        Janitor { bytes_kept, ..Janitor::default() }
+    }
+
+    /// Returns one slice, of jobs or else of keys, where there is anything to forget.
+    pub fn decide(&mut self, at: Moment, view: &View) -> Option<Command> {
+        let old = self.note(at.now, view.state.applied());
+        if self.next(at.now) > Some(Duration::ZERO) {
+            return None;
+        }
+        // Before any age, so that what is too much goes all the same.
+        let wall_ms = if at.is_agreed { at.wall_ms } else { 0 };
+        let slice = forget(self.too_many(old, view))
+            .or_else(|| forget(too_old(wall_ms, view)))
+            .or_else(|| keys(wall_ms, view));
+        self.sliced = slice.is_some().then_some(at.now);
+        slice
+    }
+
+    /// How long until the next slice may go; none when the last look found nothing.
+    pub fn next(&self, now: Duration) -> Option<Duration> {
+        self.sliced.map(|sliced| (sliced + SLICE_PAUSE).saturating_sub(now))
+    }
+
+    /// Returns the end of the log as it was when today's young jobs had not ended; 0 where this leader has not been there
+    /// for so long.
+    fn note(&mut self, now: Duration, applied: LogIndex) -> LogIndex {
+        if self.young.is_zero() {
+            return applied;
+        }
+        if self.notes.back().is_none_or(|(noted, _)| now.saturating_sub(*noted) >= NOTE_EVERY) {
+            self.notes.push_back((now, applied));
+        }
+        let is_old = |note: &(Duration, LogIndex)| now.saturating_sub(note.0) >= self.young;
+        while self.notes.get(1).is_some_and(is_old) {
+            self.notes.pop_front();
+        }
+        self.notes.front().filter(|note| is_old(note)).map_or(LogIndex(0), |(_, applied)| *applied)
+    }
+
+    /// Picks jobs above what is kept: each is the oldest of the phase that has the most by then.
+    fn too_many(&self, old: LogIndex, view: &View) -> Vec<JobId> {
+        let (state, mut jobs) = (&view.state, Vec::new());
+        let kept = self.jobs_kept.unwrap_or_else(|| state.settings().retention_jobs());
+        let (mut count, mut bytes) = (state.terminal_count(), state.ended_bytes());
+        let mut phases = [
+            Ended { left: state.succeeded_count(), oldest: Box::new(state.succeeded()) },
+            Ended { left: state.failed_count(), oldest: Box::new(state.failed()) },
+            Ended { left: state.cancelled_count(), oldest: Box::new(state.cancelled()) },
+        ];
+        while jobs.len() < FORGET_JOBS_MAX && (count > kept || bytes > self.bytes_kept) {
+            let most = phases.iter_mut().max_by_key(|phase| phase.left).expect("there are three");
+            let Some((id, job)) = most.oldest.next() else { break };
+            let has_room = count <= JOBS_KEPT_MAX && bytes <= self.bytes_kept;
+            if has_room && job.finished > old {
+                break;
+            }
+            most.left -= 1;
+            (count, bytes) = (count - 1, bytes.saturating_sub(job.bytes()));
+            jobs.push(*id);
+        }
+        jobs
+    }
+}
+
+/// The jobs that ended in one way.
+struct Ended<'a> {
+    left: usize,
+    oldest: Box<dyn Iterator<Item = (&'a JobId, &'a Job)> + 'a>,
+}
+
+fn forget(jobs: Vec<JobId>) -> Option<Command> {
+    (!jobs.is_empty()).then_some(Command::Forget(Forget { jobs }))
+}
+
+fn too_old(wall_ms: u64, view: &View) -> Vec<JobId> {
+    let age_ms = view.state.settings().retention_age_s().saturating_mul(1_000);
+    let ended_by = wall_ms.saturating_sub(age_ms);
+    // In the order of their ends, so behind the first young one all are young.
+    let old = view.state.terminal_oldest().take_while(|(_, job)| job.finished_ms < ended_by);
+    old.take(FORGET_JOBS_MAX).map(|(job, _)| *job).collect()
+}
+
+fn keys(wall_ms: u64, view: &View) -> Option<Command> {
+    let ended_by = wall_ms.saturating_sub(KEY_AGE_MS);
+    let old = view.state.forgotten_keys().take_while(|record| record.finished_ms < ended_by);
+    let keys: Vec<_> = old.take(SLICE_KEYS_MAX).map(|record| record.key.clone()).collect();
+    (!keys.is_empty()).then_some(Command::ForgetKeys(ForgetKeys { keys }))
+}

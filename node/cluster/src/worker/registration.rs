@@ -1,0 +1,276 @@
+//! Registers this process as a worker in the replicated state.
+//!
+//! Owns the incarnation and what the roster should say. Decides in [`Registration::wanted`], by
+//! comparison with the view; [`register`] moves.
+
+use super::SupervisorSettings;
+use crate::proposer::Proposer;
+use atelier_engine::port::EngineState;
+use atelier_ports::Clock;
+use atelier_ports::view::View;
+use atelier_state::command::{Command, RegisterNode};
+use atelier_state::limits::{SLOTS_MAX, TEXT_BYTES_MAX};
+use atelier_state::reply::{LogIndex, Refusal, Reply};
+use atelier_state::roster::NodeId;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Stands between the classes of a node whose engines are of several.
+pub const BETWEEN_CLASSES: &str = ", ";
+/// Before a registration that failed is tried again.
+const RETRY: Duration = Duration::from_millis(500);
+
+/// This process in the roster.
+#[derive(Debug)]
+pub(super) struct Registration {
+    node: NodeId,
+    address: String,
+    // Of each engine.
+    slots: u32,
+    is_witness: bool,
+    // Whether the cluster understands that yet.
+    says_witness: bool,
+    incarnation: u64,
+    // Of all engines that were ready in this process, since pictures of one that is lost may be compared yet.
+    classes: BTreeSet<String>,
+    // Of the first engine that is ready, or was last.
+    model: String,
+    // The last that was applied, and where; the view may not show it yet.
+    last: Option<(RegisterNode, LogIndex)>,
+    superseded: bool,
+}
+
+/// How a registration ended.
+#[derive(Debug)]
+pub(super) enum Registered {
+    At(RegisterNode, LogIndex),
+    /// The roster knows a later process under this node's id.
+    Stale(u64),
+    Failed,
+}
+
+impl Registration {
+    pub(super) fn new(settings: &SupervisorSettings, incarnation: u64) -> Registration {
+        let SupervisorSettings { node, address, slots, witness: is_witness, .. } = settings.clone();
+        let (classes, model) = (BTreeSet::new(), String::new());
+        let (last, superseded) = (None, false);
+        Registration {
+            node,
+            address,
+            slots,
+            is_witness,
+            says_witness: false,
+            incarnation,
+            classes,
+            model,
+            last,
+            superseded,
+        }
+    }
+
+    pub(super) fn incarnation(&self) -> u64 {
+        self.incarnation
+    }
+
+    /// Returns what to register, when the roster says something else.
+    pub(super) fn wanted(&mut self, view: &View, engines: &[EngineState]) -> Option<RegisterNode> {
+        let ready = engines.iter().filter_map(|state| match state {
+            EngineState::Ready(info) => Some(info),
+            EngineState::Loading { .. } | EngineState::Unfit(_) => None,
+        });
+        if let Some(info) = ready.clone().next() {
+            self.classes.extend(ready.clone().map(|info| info.class.clone()));
+            self.model = cut(&info.model);
+        }
+        // Leases beyond it stay; an engine that is lost may come back and finish them.
+        let slots = ready.map(|_| self.slots).sum::<u32>().min(SLOTS_MAX);
+        self.says_witness = self.is_witness && view.state.features() >= 2;
+        let wanted = self.record(slots);
+        if let Some((last, index)) = &self.last
+            && *last == wanted
+            && view.applied < *index
+        {
+            return None;
+        }
+        let known = view.state.node(self.node);
+        let is_known = known.is_some_and(|known| {
+            known.address == wanted.address
+                && known.incarnation == wanted.incarnation
+                && known.slots == wanted.slots
+                && known.class == wanted.class
+                && *known.model == *wanted.model
+                && known.witness == wanted.witness
+        });
+        let later = known.is_some_and(|known| known.incarnation > self.incarnation);
+        if later && self.last.is_some() && !self.superseded {
+            // Two processes that take the id from one another would never end.
+            tracing::error!(node = %self.node, "another process runs under this node's id");
+            self.superseded = true;
+        }
+        (!is_known && !self.superseded).then_some(wanted)
+    }
+
+    /// Returns the last registration: no slots.
+    pub(super) fn farewell(&self) -> RegisterNode {
+        self.record(0)
+    }
+
+    pub(super) fn take(&mut self, registered: Registered) {
+        let node = self.node;
+        match registered {
+            Registered::At(record, index) => {
+                let (incarnation, slots) = (record.incarnation, record.slots);
+                tracing::info!(%node, incarnation, slots, index = index.0, "registered");
+                self.last = Some((record, index));
+            }
+            Registered::Stale(known) => {
+                // The wall clock went back between two starts.
+                let incarnation = known.saturating_add(1).max(self.incarnation);
+                tracing::warn!(%node, known, incarnation, "incarnation raised above the roster's");
+                self.incarnation = incarnation;
+            }
+            Registered::Failed => {}
+        }
+    }
+
+    fn record(&self, slots: u32) -> RegisterNode {
+        let classes: Vec<&str> = self.classes.iter().map(String::as_str).collect();
+        RegisterNode {
+            node: self.node,
+            address: self.address.clone(),
+            incarnation: self.incarnation,
+            slots,
+            class: cut(&classes.join(BETWEEN_CLASSES)),
+            model: self.model.clone(),
+            witness: self.says_witness,
+        }
+    }
+}
+
+/// Proposes a registration; after a failure it waits, so that the caller may call again at once.
+pub(super) async fn register(
+    proposer: Proposer,
+    clock: Arc<dyn Clock>,
+    record: RegisterNode,
+) -> Registered {
+    let node = record.node;
+    match proposer.propose(Command::RegisterNode(record.clone())).await {
+        Ok((index, Reply::Done)) => return Registered::At(record, index),
+        Ok((_, Reply::Refused(Refusal::StaleIncarnation(known)))) => {
+            return Registered::Stale(known);
+        }
+        Ok((_, reply)) => tracing::error!(%node, ?reply, "registration was refused"),
+        Err(error) => tracing::warn!(%node, %error, "not registered, tries again"),
+    }
+    clock.sleep(RETRY).await;
+    Registered::Failed
+}
+
+/// Cuts a text to what the state takes.
+fn cut(text: &str) -> String {
+    text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use atelier_engine::port::EngineInfo;
+    use atelier_state::state::State;
+
+    fn ready() -> [EngineState; 1] {
+        [EngineState::Ready(EngineInfo {
+            class: "c".repeat(2 * TEXT_BYTES_MAX),
+            model: "m".to_owned(),
+            default_width: 64,
+            default_height: 64,
+            default_steps: 4,
+            guided: false,
+            files: Arc::default(),
+        })]
+    }
+
+    fn registration() -> Registration {
+        Registration::new(&SupervisorSettings::new("c", NodeId(1), "http://a:1"), 5)
+    }
+
+    fn view(records: &[RegisterNode], applied: u64) -> View {
+        let mut state = State::new();
+        for record in records {
+            let reply = state.apply(LogIndex(1), &Command::RegisterNode(record.clone()));
+            assert_eq!(reply, Reply::Done);
+        }
+        View { state, applied: LogIndex(applied) }
+    }
+
+    #[test]
+    fn what_is_registered_is_not_said_again_while_the_view_is_behind() {
+        let mut registration = registration();
+        let record = registration.wanted(&view(&[], 3), &ready()).expect("nothing is known");
+        assert_eq!((record.slots, record.class.len()), (1, TEXT_BYTES_MAX));
+        registration.take(Registered::At(record.clone(), LogIndex(7)));
+        assert_eq!(registration.wanted(&view(&[], 6), &ready()), None);
+        // The view has passed it, and somebody has removed the node.
+        assert_eq!(registration.wanted(&view(&[], 7), &ready()), Some(record.clone()));
+        assert_eq!(registration.wanted(&view(&[record], 7), &ready()), None);
+    }
+
+    #[test]
+    fn a_change_is_said_though_the_last_one_is_not_in_the_view_yet() {
+        let mut registration = registration();
+        let record = registration.wanted(&view(&[], 3), &ready()).expect("nothing is known");
+        registration.take(Registered::At(record.clone(), LogIndex(7)));
+        let unfit = [EngineState::Unfit(String::new())];
+        let without = registration.wanted(&view(&[], 3), &unfit).expect("slots changed");
+        // The engine's name stays: it is whose slots these were.
+        assert_eq!(without, RegisterNode { slots: 0, ..record });
+    }
+
+    #[test]
+    fn there_are_slots_for_each_engine_that_is_ready() {
+        let check = |slots: u32, engines: &[EngineState], expected: u32| {
+            let settings = SupervisorSettings {
+                slots,
+                ..SupervisorSettings::new("c", NodeId(1), "http://a:1")
+            };
+            let mut registration = Registration::new(&settings, 5);
+            let record = registration.wanted(&view(&[], 3), engines).expect("nothing is known");
+            assert_eq!(record.slots, expected);
+        };
+        let [one] = ready();
+        let loading = EngineState::Loading { bytes: 0, total: 0 };
+        let unfit = EngineState::Unfit(String::new());
+        check(2, &[loading, one.clone(), unfit, one.clone()], 4);
+        check(2, &[], 0);
+        check(40, &[one.clone(), one], SLOTS_MAX);
+    }
+
+    #[test]
+    fn a_node_with_engines_of_several_classes_says_so() {
+        let engine = |class: &str| {
+            let [EngineState::Ready(info)] = ready() else { unreachable!("it is ready") };
+            EngineState::Ready(EngineInfo { class: class.to_owned(), ..info })
+        };
+        let engines = [engine("b"), engine("a"), engine("b")];
+        let mut registration = registration();
+        let record = registration.wanted(&view(&[], 3), &engines).expect("nothing is known");
+        assert_eq!(record.class, "a, b");
+        let record = registration.wanted(&view(&[], 3), &engines[..1]).expect("it has fewer slots");
+        assert_eq!(record.class, "a, b", "the one that is lost has drawn");
+    }
+
+    #[test]
+    fn a_process_that_was_superseded_does_not_fight() {
+        let mut registration = registration();
+        let record = registration.wanted(&view(&[], 3), &ready()).expect("nothing is known");
+        let later = RegisterNode { incarnation: 9, ..record.clone() };
+        // Before it was ever registered, a later incarnation is a clock that went back.
+        assert!(registration.wanted(&view(std::slice::from_ref(&later), 3), &ready()).is_some());
+        registration.take(Registered::Stale(9));
+        assert_eq!(registration.incarnation(), 10);
+        registration.take(Registered::At(record, LogIndex(4)));
+        let latest = RegisterNode { incarnation: 11, ..later };
+        assert_eq!(registration.wanted(&view(&[latest], 5), &ready()), None);
+        assert_eq!(registration.wanted(&view(&[], 6), &ready()), None);
+    }
+}
