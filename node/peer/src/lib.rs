@@ -20,7 +20,7 @@
 #![forbid(unsafe_code)]
 
 pub mod config;
-mod gateway;
+mod http;
 pub mod peer;
 mod reexports;
 

@@ -1,7 +1,7 @@
 //! Takes renewed certificates while the peer runs, and tells the metrics when those in use end.
 
 use super::Task;
-use crate::gateway::metrics::Metrics;
+use atelier_api::metrics::Metrics;
 use atelier_net::tls::Tls;
 use atelier_ports::Clock;
 use atelier_ports::tasks;

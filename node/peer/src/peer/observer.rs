@@ -1,8 +1,8 @@
 //! Watches the peer's health and tells of each change: to gRPC health checks, the metrics, the log.
 
 use super::Task;
-use crate::gateway::health::Health;
-use crate::gateway::metrics::Metrics;
+use atelier_api::health::Health;
+use atelier_api::metrics::Metrics;
 use atelier_engine::port::Engine;
 use atelier_proto::client::v1::atelier_server;
 use atelier_proto::inference::v2::grpc_inference_service_server;

@@ -1,0 +1,231 @@
+//! Admin operations: membership changes, leadership transfer, snapshots, backups and state digests.
+
+use super::convert;
+use super::error::{behind_for_clients, unavailable};
+use super::{CATCH_UP_MAX, Gateway};
+use atelier_ports::RaftStatus;
+use atelier_ports::members::Change;
+use atelier_proto::client::v1 as wire;
+use atelier_state::command::SetNode;
+use atelier_state::{Author, Command, LogIndex, NodeId};
+use std::time::Duration;
+use tonic::{Code, Status};
+
+/// Between two questions whether a newcomer has caught up.
+const CATCH_UP_POLL: Duration = Duration::from_millis(200);
+/// For the trail's record of what needs no leader, and is wanted most where there is none.
+const RECORD_MAX: Duration = Duration::from_secs(2);
+
+impl Gateway {
+    /// Takes a voter's vote away.
+    pub(super) async fn do_demote_member(
+        &self,
+        request: &wire::DemoteMemberRequest,
+        author: Author,
+        deadline: Duration,
+    ) -> Result<wire::Member, Status> {
+        let node = convert::node(request.node)?;
+        let is_accepted = request.accept_two_voters || request.force;
+        self.check_pair(is_accepted, deadline, |voters| voters.remove(&node)).await?;
+        let is_repeat = !self.raft_status().voters.contains(&node);
+        let change = Change::Demote(node);
+        let change = self.leader.change(&change, request.force, deadline);
+        match is_repeat {
+            true => change.await?,
+            false => {
+                let act = format!("take the vote of node {node}");
+                self.recorded(act, (author, deadline), change).await?;
+            }
+        }
+        tracing::info!(node = node.0, "voter demoted");
+        self.member_once(node, |status| !status.voters.contains(&node)).await
+    }
+
+    /// Puts a newcomer into a member's place, as soon as it has caught up.
+    pub(super) async fn do_replace_member(
+        &self,
+        request: wire::ReplaceMemberRequest,
+        author: Author,
+        deadline: Duration,
+    ) -> Result<wire::Member, Status> {
+        let leaves = convert::node(request.node)?;
+        let comes = match request.comes {
+            0 => self.newcomer(leaves, &request.address, author.clone(), deadline).await?,
+            comes => convert::node(comes)?,
+        };
+        let is_repeat = self.raft_status().voters.contains(&comes);
+        let gives_a_vote = !self.raft_status().learners.contains(&leaves);
+        let begun = self.clock.now();
+        if !request.force {
+            self.entrust(leaves, deadline / 2).await?;
+        }
+        let change = Change::Replace(leaves, comes);
+        let replace = async {
+            loop {
+                let left = deadline.saturating_sub(self.clock.now().saturating_sub(begun));
+                match self.leader.change(&change, request.force, left).await {
+                    // A newcomer that has only been added needs time.
+                    Err(status) if status.code() == Code::OutOfRange && left > CATCH_UP_POLL => {
+                        self.clock.sleep(CATCH_UP_POLL).await;
+                    }
+                    other => break other.map_err(behind_for_clients),
+                }
+            }
+        };
+        match is_repeat {
+            true => replace.await?,
+            false => {
+                let act = format!("put node {comes} into the place of node {leaves}");
+                self.recorded(act, (author.clone(), deadline), replace).await?;
+            }
+        }
+        self.forget_node(leaves, author, deadline).await?;
+        tracing::info!(leaves = leaves.0, comes = comes.0, "member replaced");
+        self.member_once(comes, |status| !gives_a_vote || status.voters.contains(&comes)).await
+    }
+
+    /// Who comes into a member's place. The peer may be the same with an empty directory, at the same address.
+    async fn newcomer(
+        &self,
+        leaves: NodeId,
+        address: &str,
+        author: Author,
+        deadline: Duration,
+    ) -> Result<NodeId, Status> {
+        let status = self.raft_status();
+        let mut others = status.addresses.iter().filter(|(node, _)| **node != leaves);
+        match others.find(|(_, known)| *known == address) {
+            Some((node, _)) => Ok(*node),
+            None => Ok(NodeId(self.do_add_member(address, author, deadline).await?.node)),
+        }
+    }
+
+    /// Notes what operators say about a member.
+    pub(super) async fn do_set_member(
+        &self,
+        request: wire::SetMemberRequest,
+        author: Author,
+        deadline: Duration,
+    ) -> Result<wire::Member, Status> {
+        let node = convert::node(request.node)?;
+        let status = self.raft_status();
+        if !status.voters.contains(&node) && !status.learners.contains(&node) {
+            return Err(Status::not_found(format!("no member {node}; `member list` names them")));
+        }
+        convert::labels(&request.labels_set)?;
+        let command = Command::SetNode(SetNode {
+            node,
+            draining: request.draining,
+            labels_set: request.labels_set.into_iter().collect(),
+            labels_removed: request.labels_removed,
+            author,
+        });
+        let what = format!("node {node}");
+        let (index, _) = self.propose(command, deadline, &what).await?;
+        self.show(index, &what).await?;
+        tracing::info!(node = node.0, draining = request.draining, "member changed");
+        self.member_once(node, |_| true).await
+    }
+
+    /// Hands the lead over, and answers who leads then.
+    pub(super) async fn do_transfer_leader(
+        &self,
+        to: u64,
+        author: Author,
+        deadline: Duration,
+    ) -> Result<wire::TransferLeaderReply, Status> {
+        let before = self.raft_status().leader;
+        let to = (to != 0).then_some(NodeId(to));
+        if to.is_none() || to != before {
+            let change = Change::Transfer(to, self.view().unfit_to_lead());
+            self.leader.change(&change, false, deadline).await?;
+        }
+        let leads = |status: &RaftStatus| match to {
+            Some(to) => status.leader == Some(to),
+            None => status.leader.is_some() && status.leader != before,
+        };
+        let mut status = self.log.status();
+        tokio::select! {
+            _ = status.wait_for(leads) => {}
+            () = self.clock.sleep(CATCH_UP_MAX) => {}
+        }
+        let leader = self.raft_status().leader;
+        if let Some(leader) = leader.filter(|_| leader != before) {
+            let mut record = self.record(author, deadline);
+            record.act = Some(format!("hand the lead to node {leader}"));
+            record.end().await;
+        }
+        let leader = leader.map_or(0, |leader| leader.0);
+        Ok(wire::TransferLeaderReply { leader })
+    }
+
+    /// Takes a snapshot here.
+    pub(super) async fn do_take_snapshot(
+        &self,
+        author: Author,
+    ) -> Result<wire::TakeSnapshotReply, Status> {
+        let node = self.raft_status().node;
+        let act = format!("take a snapshot at node {node}");
+        let taken =
+            async { self.upkeep.take_snapshot().await.map_err(|why| unavailable(why, None)) };
+        let (log_index, bytes) = self.recorded(act, (author, RECORD_MAX), taken).await?;
+        tracing::info!(index = log_index.0, bytes, "snapshot taken on demand");
+        Ok(wire::TakeSnapshotReply { log_index: log_index.0, bytes })
+    }
+
+    /// Backs the cluster up here; a peer without a directory for that answers no place.
+    pub(super) async fn do_back_up(&self, author: Author) -> Result<wire::BackUpReply, Status> {
+        let Some(backups) = &self.backups else { return Ok(wire::BackUpReply::default()) };
+        let node = self.raft_status().node;
+        let act = format!("back the cluster up at node {node}");
+        let made = async { backups.back_up().await.map_err(Status::failed_precondition) };
+        let made = self.recorded(act, (author, RECORD_MAX), made).await?;
+        Ok(wire::BackUpReply {
+            place: made.place.display().to_string(),
+            log_index: made.log_index,
+            bytes: made.bytes,
+            pictures: made.pictures as u64,
+            missing: made.missing as u64,
+        })
+    }
+
+    /// Puts a mark into the log.
+    pub(super) async fn do_place_mark(
+        &self,
+        deadline: Duration,
+    ) -> Result<wire::PlaceMarkReply, Status> {
+        let (index, _) = self.propose(Command::Mark, deadline, "the mark").await?;
+        Ok(wire::PlaceMarkReply { log_index: index.0 })
+    }
+
+    /// The digest of this peer's state at a mark, once it has come that far.
+    pub(super) async fn do_digest_at(
+        &self,
+        log_index: u64,
+        deadline: Duration,
+    ) -> Result<wire::DigestAtReply, Status> {
+        let index = LogIndex(log_index);
+        let mut view = self.log.view();
+        let reached = tokio::select! {
+            reached = view.wait_for(|view| view.applied >= index) => reached.is_ok(),
+            () = self.clock.sleep(deadline) => false,
+        };
+        let applied = self.view().applied.0;
+        if !reached {
+            let text = format!("this peer stands at entry {applied}, not yet at {log_index}");
+            return Err(unavailable(text, None));
+        }
+        let Some(state) = self.upkeep.marked(index) else {
+            let text = format!("no state of entry {log_index} is kept here; place another mark");
+            return Err(Status::not_found(text));
+        };
+        let digest = super::grpc::beside(move || state.digest()).await?;
+        let node = self.raft_status().node.0;
+        Ok(wire::DigestAtReply { node, state_digest: digest.to_string() })
+    }
+
+    /// The cluster's name, with its lineage after a recovery.
+    pub fn cluster(&self) -> String {
+        self.leader.cluster.clone()
+    }
+}

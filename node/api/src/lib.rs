@@ -1,0 +1,292 @@
+//! The operations that clients call, their gRPC service, and the limits and metrics around them.
+//!
+//! ```text
+//!   gRPC ──► grpc ──┐
+//!                   ├──► Gateway ──► convert ──► proposer ──► log
+//!   atelier-http ───┘       ▲                                  │
+//!                           ├── watch ◄── applied state ◄──────┘
+//!                           └── progress from the job's worker, outside the log
+//! ```
+//!
+//! It defines what a client may request and how a request is refused. It must not decide what the
+//! state or the leader's loops decide. Any node handles any request, and queries the leader if needed.
+
+#![forbid(unsafe_code)]
+
+pub(crate) mod admin;
+mod audit_log;
+pub mod convert;
+pub mod diagnostics;
+pub mod error;
+pub mod exposition;
+pub mod grpc;
+mod guidance;
+pub mod health;
+pub mod input_images;
+pub mod job_notifier;
+pub mod join_auth;
+pub mod leader;
+pub mod limits;
+mod linearizable_read;
+mod members;
+pub mod metered;
+pub mod metrics;
+mod model_info;
+pub mod png_header;
+mod queue;
+mod remote_waiters;
+mod settings;
+mod submit;
+#[cfg(any(test, feature = "testing"))]
+#[allow(missing_docs)]
+pub mod testing;
+pub mod traced;
+mod wait;
+mod watch;
+
+use atelier_artifacts::Artifacts;
+use atelier_artifacts::checkpoints::Checkpoints;
+use atelier_cluster::progress::ProgressFollower;
+use atelier_cluster::proposer::Proposer;
+use atelier_cluster::traces::Tracer;
+use atelier_cluster::waiters::AwaitedJobs;
+use atelier_ports::backups::BackupService;
+use atelier_ports::maintenance::Upkeep;
+use atelier_ports::view::View;
+use atelier_ports::{Clock, Entropy, Log};
+use atelier_state::mutants::{self, Mutant};
+use atelier_state::{Command, JobId, LogIndex, Reply};
+use diagnostics::Examined;
+use error::unavailable;
+use job_notifier::Lookout;
+use leader::Leader;
+use limits::response_budget::Reading;
+use linearizable_read::Reads;
+use metrics::Metrics;
+use settings::Stamps;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::sync::watch as channel;
+use tonic::metadata::MetadataMap;
+use tonic::{Code, Status};
+
+/// Metadata of a read that may be answered with what is old.
+pub const STALE_KEY: &str = "atelier-stale";
+/// How long a call waits for a leader where its client sets no `grpc-timeout`.
+pub const DEADLINE_DEFAULT: Duration = Duration::from_secs(30);
+/// The longest that a call is held, whatever its client asks.
+const DEADLINE_MAX: Duration = Duration::from_secs(600);
+/// How long a read waits for the local view to catch up before it tells what it sees.
+const CATCH_UP_MAX: Duration = Duration::from_secs(2);
+
+/// How long a read waits for the leader's opinions before it tells what this peer knows by itself. Shorter than
+/// the patience of whoever asks how a cluster without a leader is.
+const OPINIONS_MAX: Duration = Duration::from_millis(500);
+
+/// The gRPC front door of one peer.
+pub struct Gateway {
+    /// The replicated log.
+    pub log: Arc<dyn Log>,
+    /// Proposes commands.
+    pub proposer: Proposer,
+    /// Notifies the watchers of jobs.
+    pub lookout: Arc<Lookout>,
+    /// Follows the progress of jobs on their workers.
+    pub progress: ProgressFollower,
+    /// The artifact store.
+    pub artifacts: Arc<Artifacts>,
+    /// The checkpoints of running jobs.
+    pub checkpoints: Arc<Checkpoints>,
+    /// The jobs that clients of this node wait for.
+    pub awaited: Arc<AwaitedJobs>,
+    /// Reaches the leader.
+    pub leader: Leader,
+    /// The node's clock.
+    pub clock: Arc<dyn Clock>,
+    /// Random numbers.
+    pub entropy: Arc<dyn Entropy>,
+    /// Snapshots and state digests.
+    pub upkeep: Arc<dyn Upkeep>,
+    /// What the diagnostics inspect.
+    pub examined: Examined,
+    /// None where the configuration names no directory for them.
+    pub backups: Option<Arc<dyn BackupService>>,
+    /// The node's metrics.
+    pub metrics: Arc<Metrics>,
+    /// Creates spans.
+    pub tracer: Tracer,
+    /// True once the peer leaves: watchers are sent to another one.
+    pub leaving: channel::Receiver<bool>,
+    /// True once it holds no call any longer, not even of clients that know no other peer.
+    pub closing: channel::Receiver<bool>,
+    /// For pictures that clients send.
+    pub turns: input_images::Turns,
+    /// For answers that clients are reading.
+    pub reading: Arc<Reading>,
+    /// From the configuration; it holds until the cluster has settings.
+    pub attempts_max: u32,
+    /// Names by which people open the page, from the configuration.
+    pub hosts: Vec<String>,
+    /// Bytes of unfinished jobs above which new ones are refused.
+    pub unfinished_bytes_max: u64,
+    /// What the model takes, as others told.
+    pub known: model_info::Known,
+    /// Linearizable reads in progress.
+    pub reads: Reads,
+    /// Timestamps of settings changes.
+    pub stamps: Stamps,
+    /// The newest entry that this gateway told a client of: whoever asks for it here waits until it is in the view.
+    pub acknowledged: AtomicU64,
+}
+
+impl Gateway {
+    /// The newest applied state.
+    pub fn view(&self) -> View {
+        self.log.view().borrow().clone()
+    }
+
+    /// Makes a job id: time first, so that ids sort by age, then chance.
+    pub fn new_job_id(&self) -> JobId {
+        let mut chance = [0; 16];
+        self.entropy.fill(&mut chance);
+        let chance = u128::from_be_bytes(chance) >> 48;
+        JobId((u128::from(self.clock.wall_ms()) << 80) | chance)
+    }
+
+    /// Proposes a command on behalf of a client, and tells its failure as a status. The local view may show the entry
+    /// later: see [`Gateway::catch_up`].
+    async fn propose(
+        &self,
+        command: Command,
+        deadline: Duration,
+        what: &str,
+    ) -> Result<(LogIndex, Reply), Status> {
+        match self.proposer.propose_within(command, deadline).await {
+            Ok((_, Reply::Refused(refusal))) => Err(error::refused(&refusal)),
+            Ok((index, reply)) => {
+                self.acknowledged.fetch_max(index.0, Ordering::Relaxed);
+                Ok((index, reply))
+            }
+            Err(failure) => {
+                let leader = self.leader.address();
+                Err(error::not_proposed(&failure, what, leader.as_deref()))
+            }
+        }
+    }
+
+    /// Waits, not for long, until the local view contains an entry.
+    pub async fn catch_up(&self, index: LogIndex) {
+        let mut view = self.log.view();
+        let reached = async {
+            while view.borrow_and_update().applied < index {
+                if view.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            () = reached => {}
+            () = self.clock.sleep(CATCH_UP_MAX) => {}
+        }
+    }
+
+    /// Waits until the local view has come as far as a client has seen elsewhere.
+    ///
+    /// # Errors
+    /// UNAVAILABLE when this peer lags for long: another one may be ahead.
+    async fn reach(&self, index: LogIndex) -> Result<(), Status> {
+        self.catch_up(index).await;
+        let applied = self.view().applied;
+        if applied >= index {
+            return Ok(());
+        }
+        let text =
+            format!("this peer has come to index {}, not to {}; try another", applied.0, index.0);
+        Err(unavailable(text, self.leader.address().as_deref()))
+    }
+
+    /// Waits until the local view has a change that was made, so that the answer shows it.
+    ///
+    /// # Errors
+    /// DEADLINE_EXCEEDED when this peer lags for long: it cannot tell what came of the change, and a repeat at another
+    /// peer finds it made.
+    async fn show(&self, index: LogIndex, what: &str) -> Result<(), Status> {
+        self.catch_up(index).await;
+        let applied = self.view().applied;
+        if applied >= index || mutants::is(Mutant::ChangeShownEarly) {
+            return Ok(());
+        }
+        let text = format!(
+            "{what}: it is in the log as entry {}, and this peer has come to {}; ask another one",
+            index.0, applied.0
+        );
+        let leader = self.leader.address();
+        Err(error::status(Code::DeadlineExceeded, text, leader.as_deref(), None))
+    }
+
+    /// Makes sure that a job which the local view does not know is not known to the leader either.
+    ///
+    /// # Errors
+    /// NOT_FOUND when it does not exist; UNAVAILABLE when the leader could not be asked.
+    async fn find(&self, job: JobId) -> Result<View, Status> {
+        let view = self.view();
+        if view.state.job(job).is_some() {
+            return Ok(view);
+        }
+        self.catch_up(LogIndex(self.acknowledged.load(Ordering::Relaxed))).await;
+        let view = self.view();
+        if view.state.job(job).is_some() {
+            return Ok(view);
+        }
+        let last = self.leader.last_index(CATCH_UP_MAX).await.map_err(|_| {
+            let text = format!(
+                "job {job} is not known here, and the leader could not be asked; try another peer"
+            );
+            unavailable(text, self.leader.address().as_deref())
+        })?;
+        self.catch_up(last).await;
+        let view = self.view();
+        match view.state.job(job) {
+            Some(_) => Ok(view),
+            None if view.applied < last => {
+                let text = format!("job {job} is not known here, and this peer lags; try another");
+                Err(unavailable(text, self.leader.address().as_deref()))
+            }
+            None => Err(not_found(job)),
+        }
+    }
+}
+
+fn not_found(job: JobId) -> Status {
+    let text = format!("no job {job}; it was never accepted, or it is past its retention");
+    Status::not_found(text)
+}
+
+/// How long a call may be held: its client's `grpc-timeout` less what the answer needs, or a
+/// default.
+fn deadline_of(metadata: &MetadataMap) -> Duration {
+    let asked = metadata.get("grpc-timeout").and_then(|value| value.to_str().ok());
+    let asked = asked.and_then(timeout_of).unwrap_or(DEADLINE_DEFAULT).min(DEADLINE_MAX);
+    // The server drops a call at its timeout; our own answer, which names the job, must come
+    // before.
+    asked - (asked / 10).min(Duration::from_millis(200))
+}
+
+/// Reads a `grpc-timeout`: up to eight digits and a unit.
+fn timeout_of(text: &str) -> Option<Duration> {
+    let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let number: u64 = digits.parse().ok().filter(|_| digits.len() <= 8)?;
+    match unit {
+        "H" => Some(Duration::from_secs(number * 3_600)),
+        "M" => Some(Duration::from_secs(number * 60)),
+        "S" => Some(Duration::from_secs(number)),
+        "m" => Some(Duration::from_millis(number)),
+        "u" => Some(Duration::from_micros(number)),
+        "n" => Some(Duration::from_nanos(number)),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests;

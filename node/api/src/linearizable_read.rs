@@ -1,0 +1,71 @@
+//! Linearizable reads on any node, using Raft's ReadIndex.
+//!
+//! The leader says how far that is, and the read waits until this peer's view has come there. Reads that come while the
+//! leader is asked share the next question, so that it hears one at a time from a peer, however many read there.
+
+use super::error::unavailable;
+use super::{CATCH_UP_MAX, Gateway, STALE_KEY};
+use atelier_state::LogIndex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::sync::Mutex;
+use tonic::Status;
+use tonic::metadata::MetadataMap;
+
+/// What the leader was asked on behalf of reads.
+#[derive(Debug, Default)]
+pub struct Reads {
+    /// How many have come.
+    count: AtomicU64,
+    newest: Mutex<Answer>,
+}
+
+/// What the leader said, which holds for the reads that had come when it was asked.
+#[derive(Debug)]
+struct Answer {
+    reads: u64,
+    index: Result<LogIndex, Status>,
+}
+
+impl Default for Answer {
+    fn default() -> Answer {
+        Answer { reads: 0, index: Ok(LogIndex(0)) }
+    }
+}
+
+impl Gateway {
+    /// Waits until the view shows whatever was acknowledged before this call, also over an election. The metadata
+    /// `atelier-stale` takes it as it is: this peer may be cut off, or removed, and what it knows may be of yesterday.
+    ///
+    /// # Errors
+    /// UNAVAILABLE where no leader is known for long, or answers, or this peer lags: another peer may know more.
+    ///
+    /// # Cancel safety
+    /// Safe: the next read asks anew.
+    pub(super) async fn freshen(&self, metadata: &MetadataMap) -> Result<(), Status> {
+        if metadata.contains_key(STALE_KEY) {
+            return Ok(());
+        }
+        let number = 1 + self.reads.count.fetch_add(1, Ordering::SeqCst);
+        let mut newest = self.reads.newest.lock().await;
+        if newest.reads < number {
+            let reads = self.reads.count.load(Ordering::SeqCst);
+            *newest = Answer { reads, index: self.leader.last_index(CATCH_UP_MAX).await };
+        }
+        let index = newest.index.clone();
+        drop(newest);
+        let why = || match self.raft_status().leader {
+            None => "follows no leader",
+            Some(_) => "hears from no leader that a majority follows",
+        };
+        self.reach(index.map_err(|_| self.may_be_old(why()))?).await
+    }
+
+    fn may_be_old(&self, why: &str) -> Status {
+        let (node, applied) = (self.raft_status().node, self.view().applied.0);
+        let text = format!(
+            "node {node} {why}, so what it knows, up to entry {applied}, may be old; ask another peer, or take it as it \
+             is: ?stale=1 by HTTP, --stale of `atelier`, the metadata {STALE_KEY} by gRPC"
+        );
+        unavailable(text, None)
+    }
+}

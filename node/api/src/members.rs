@@ -1,0 +1,317 @@
+//! Lists and changes the members of the cluster.
+
+use super::convert::{self, Opinion};
+use super::error::{behind_for_clients, unavailable};
+use super::{CATCH_UP_MAX, Gateway, OPINIONS_MAX};
+use atelier_ports::members::Change;
+use atelier_ports::{Purpose, RaftStatus};
+use atelier_proto::client::v1 as wire;
+use atelier_proto::peer::v1::EntrustRequest;
+use atelier_state::mutants::{self, Mutant};
+use atelier_state::{AllocateNode, Author, Command, Node, NodeId, RemoveNode, Reply, State};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tonic::{Code, Request, Status};
+
+impl Gateway {
+    /// Lists the members. Works without a leader: then nobody but this peer counts as alive.
+    pub(super) async fn do_list_members(&self) -> Vec<wire::Member> {
+        let opinions = self.opinions().await;
+        convert::members(&self.raft_status(), &self.view().state, &opinions)
+    }
+
+    /// Adds a learner under a new id. A repeat finishes what an interrupted call began.
+    pub(super) async fn do_add_member(
+        &self,
+        address: &str,
+        author: Author,
+        deadline: Duration,
+    ) -> Result<wire::Member, Status> {
+        let address = convert::address(address)?;
+        self.know_the_newest(deadline).await?;
+        if let Some(node) = self.settled_at(&address).first() {
+            let text = format!("node {node} listens at {address}; remove it first, or use another");
+            return Err(Status::failed_precondition(text));
+        }
+        self.add_at(address, author, deadline).await
+    }
+
+    /// Lets in a peer that asks by itself, as [`Gateway::do_add_member`] adds one. Where a member of its address is
+    /// silent, that one's directory was lost or set aside, and the newcomer is to be put into its place.
+    ///
+    /// Both have one address for a while. That is safe: whatever is sent to a member says which one is meant, and no
+    /// other takes it.
+    pub(super) async fn do_let_in(
+        &self,
+        address: &str,
+        author: Author,
+        deadline: Duration,
+    ) -> Result<wire::Member, Status> {
+        let address = convert::address(address)?;
+        self.know_the_newest(deadline).await?;
+        let settled = self.settled_at(&address);
+        if !settled.is_empty() {
+            // This peer's own opinion would not do: without a leader it takes everybody for silent.
+            let opinions = self.leader.opinions(OPINIONS_MAX).await?;
+            let is_alive = |node: &&NodeId| opinions.get(node).is_some_and(|it| it.alive);
+            if let Some(node) = settled.iter().find(is_alive) {
+                let text = format!(
+                    "node {node} was heard at {address} just now; end it first, or name another address"
+                );
+                return Err(unavailable(text, None));
+            }
+        }
+        self.add_at(address, author, deadline).await
+    }
+
+    /// Waits for whatever others have agreed upon by now. An earlier call for the same newcomer may have come further than
+    /// this peer's view; it would get a second id, and the cluster would wait for the first one for ever.
+    pub(super) async fn know_the_newest(&self, within: Duration) -> Result<(), Status> {
+        if mutants::is(Mutant::LetInTwice) {
+            return Ok(());
+        }
+        let last = self.leader.last_index(within).await?;
+        self.reach(last).await
+    }
+
+    /// The members of an address; none where one of them has yet to come there.
+    fn settled_at(&self, address: &str) -> Vec<NodeId> {
+        let status = self.raft_status();
+        let members = status.addresses.iter().filter(|(_, known)| *known == address);
+        match self.awaited_at(address) {
+            Some(_) => Vec::new(),
+            None => members.map(|(node, _)| *node).collect(),
+        }
+    }
+
+    /// A newcomer that was let in and has not come yet: it asks again.
+    fn awaited_at(&self, address: &str) -> Option<NodeId> {
+        let (status, state) = (self.raft_status(), self.view().state);
+        let came = |node: &NodeId| state.node(*node).is_none_or(Node::is_registered);
+        let mut learners = status.learners.iter().copied();
+        learners
+            .find(|node| status.addresses.get(node).is_some_and(|at| at == address) && !came(node))
+    }
+
+    async fn add_at(
+        &self,
+        address: String,
+        author: Author,
+        deadline: Duration,
+    ) -> Result<wire::Member, Status> {
+        if let Some(node) = self.awaited_at(&address) {
+            return self.member_once(node, |_| true).await;
+        }
+        let node = match announced(&self.view().state, &address) {
+            Some(node) => node,
+            None => self.allocate(address.clone(), deadline).await?,
+        };
+        let act = format!("add node {node} at {address}");
+        let change = Change::AddLearner(node, address);
+        let change = self.leader.change(&change, false, deadline);
+        self.recorded(act, (author, deadline), change).await?;
+        tracing::info!(node = node.0, "learner added");
+        self.member_once(node, |status| status.learners.contains(&node)).await
+    }
+
+    async fn allocate(&self, address: String, deadline: Duration) -> Result<NodeId, Status> {
+        let what = format!("the id for {address}");
+        let command = Command::AllocateNode(AllocateNode { address });
+        let (_, reply) = self.propose(command, deadline, &what).await?;
+        match reply {
+            Reply::NodeAllocated { node } => Ok(node),
+            other => Err(Status::internal(format!("expected an allocated node, got {other:?}"))),
+        }
+    }
+
+    /// Makes a learner a voter.
+    pub(super) async fn do_promote_member(
+        &self,
+        request: &wire::PromoteMemberRequest,
+        author: Author,
+        deadline: Duration,
+    ) -> Result<wire::Member, Status> {
+        let node = convert::node(request.node)?;
+        let is_accepted = request.accept_two_voters || request.force;
+        self.check_pair(is_accepted, deadline, |voters| voters.insert(node)).await?;
+        let is_repeat = self.raft_status().voters.contains(&node);
+        let change = Change::Promote(node);
+        let change = self.leader.change(&change, request.force, deadline);
+        let promoted = match is_repeat {
+            true => change.await,
+            false => {
+                self.recorded(format!("give node {node} a vote"), (author, deadline), change).await
+            }
+        };
+        promoted.map_err(behind_for_clients)?;
+        tracing::info!(node = node.0, "learner promoted");
+        self.member_once(node, |status| status.voters.contains(&node)).await
+    }
+
+    /// Takes a member out of the cluster and of the roster.
+    pub(super) async fn do_remove_member(
+        &self,
+        request: &wire::RemoveMemberRequest,
+        author: Author,
+        deadline: Duration,
+    ) -> Result<(), Status> {
+        let node = convert::node(request.node)?;
+        let status = self.raft_status();
+        let is_member = status.voters.contains(&node) || status.learners.contains(&node);
+        if !is_member && self.view().state.node(node).is_none() {
+            return Err(Status::not_found(format!("no member {node}; `member list` names them")));
+        }
+        let begun = self.clock.now();
+        let is_accepted = request.accept_two_voters || request.force;
+        self.check_pair(is_accepted, deadline, |voters| voters.remove(&node)).await?;
+        if !request.force {
+            self.entrust(node, deadline / 2).await?;
+        }
+        let left = deadline.saturating_sub(self.clock.now().saturating_sub(begun));
+        self.leader.change(&Change::Remove(node), request.force, left).await?;
+        self.forget_node(node, author, deadline).await?;
+        tracing::info!(node = node.0, "member removed");
+        Ok(())
+    }
+
+    /// Refuses a change of the voters that would leave two of them where there were not: both are needed, and one of
+    /// two fails sooner than one alone.
+    pub(super) async fn check_pair(
+        &self,
+        is_accepted: bool,
+        within: Duration,
+        change: impl FnOnce(&mut BTreeSet<NodeId>) -> bool,
+    ) -> Result<(), Status> {
+        if is_accepted {
+            return Ok(());
+        }
+        self.know_the_newest(within).await?;
+        let mut voters = self.raft_status().voters;
+        if change(&mut voters) && voters.len() == 2 {
+            // Earlier versions of the command line ask for this themselves, and cannot tell it on.
+            let text = "there would be two voters, and neither could fail; have one or three, or on the way from one size \
+                        to another set accept_two_voters (`atelier` of this version: --accept-two-voters)";
+            return Err(Status::failed_precondition(text));
+        }
+        Ok(())
+    }
+
+    /// Has a member that is about to leave send to others what lies there alone. Of one that is silent nothing can be had.
+    ///
+    /// # Errors
+    /// UNAVAILABLE while it still sends, FAILED_PRECONDITION where nobody takes it.
+    pub(super) async fn entrust(&self, leaves: NodeId, within: Duration) -> Result<(), Status> {
+        let (status, state, opinions) =
+            (self.raft_status(), self.view().state, self.opinions().await);
+        let is_alive = |node: &NodeId| opinions.get(node).is_some_and(|opinion| opinion.alive);
+        let Some(address) = status.addresses.get(&leaves).filter(|_| is_alive(&leaves)) else {
+            return Ok(());
+        };
+        let is_leaving = |node| state.node(node).is_some_and(|node| node.draining);
+        let others = status.addresses.keys().copied().filter(|node| *node != leaves);
+        let staying = others.filter(|node| is_alive(node) && !is_leaving(*node));
+        let sent = self.entrusted(leaves, address, staying.collect());
+        let alone = tokio::select! {
+            alone = sent => alone?,
+            () = self.clock.sleep(within) => {
+                let text = format!("node {leaves} still sends its pictures to others; ask again, and it goes on");
+                return Err(unavailable(text, None));
+            }
+        };
+        if alone == 0 {
+            return Ok(());
+        }
+        Err(Status::failed_precondition(format!(
+            "{alone} pictures lie at node {leaves} alone, and no other member takes them; see what the others lack, such as \
+             room on their disks, or remove it by force, and lose them"
+        )))
+    }
+
+    /// How many artifacts a member could give to nobody.
+    async fn entrusted(
+        &self,
+        leaves: NodeId,
+        address: &str,
+        staying: BTreeSet<NodeId>,
+    ) -> Result<u64, Status> {
+        let why = |reason: &str| {
+            let text = format!(
+                "node {leaves} cannot say which pictures lie there alone: {reason}; ask again"
+            );
+            unavailable(text, None)
+        };
+        if leaves == self.raft_status().node {
+            let alone = self.artifacts.entrust(&staying).await;
+            return alone.map(|alone| alone as u64).map_err(|error| why(&error.to_string()));
+        }
+        let peer = self.leader.lines.peer(address, Purpose::Artifact);
+        let mut peer = peer.map_err(|error| why(&error.to_string()))?;
+        let staying = staying.into_iter().map(|node| node.0).collect();
+        let request = EntrustRequest { cluster: self.cluster(), staying };
+        match peer.entrust(Request::new(request)).await {
+            Ok(reply) => Ok(reply.into_inner().alone),
+            // One of an earlier version.
+            Err(status) if status.code() == Code::Unimplemented => Ok(0),
+            Err(status) => Err(why(status.message())),
+        }
+    }
+
+    /// Drops a node from the roster, and gives back what it held.
+    pub(super) async fn forget_node(
+        &self,
+        node: NodeId,
+        author: Author,
+        deadline: Duration,
+    ) -> Result<(), Status> {
+        // Before feature level 2 an author would be refused, and the removal with it.
+        let knows_authors = self.view().state.features() >= 2;
+        let author = if knows_authors { author } else { Author::default() };
+        let command = Command::RemoveNode(RemoveNode { node, author });
+        match self.propose(command, deadline, &format!("removing node {node}")).await {
+            // It was never registered, or a repeat finds it gone.
+            Err(status) if status.code() == tonic::Code::NotFound => Ok(()),
+            other => other.map(drop),
+        }
+    }
+
+    /// Returns Raft's current status.
+    pub fn raft_status(&self) -> RaftStatus {
+        self.log.status().borrow().clone()
+    }
+
+    /// The leader's opinions; without a leader only that this peer lives.
+    pub(super) async fn opinions(&self) -> BTreeMap<NodeId, Opinion> {
+        let own = || {
+            BTreeMap::from([(
+                self.raft_status().node,
+                Opinion {
+                    alive: true,
+                    features: self.leader.liveness.own_features(),
+                    ..Opinion::default()
+                },
+            )])
+        };
+        self.leader.opinions(OPINIONS_MAX).await.unwrap_or_else(|_| own())
+    }
+
+    /// A member as soon as this peer's status shows the change, or after a while as it is.
+    pub(super) async fn member_once(
+        &self,
+        node: NodeId,
+        shown: impl Fn(&RaftStatus) -> bool,
+    ) -> Result<wire::Member, Status> {
+        let mut status = self.log.status();
+        tokio::select! {
+            _ = status.wait_for(|status| shown(status)) => {}
+            () = self.clock.sleep(CATCH_UP_MAX) => {}
+        }
+        let opinions = self.opinions().await;
+        Ok(convert::member(node, &self.raft_status(), &self.view().state, &opinions))
+    }
+}
+
+/// A node that was allocated for an address and has not come there yet; to add it again changes nothing.
+fn announced(state: &State, address: &str) -> Option<NodeId> {
+    let mut nodes = state.nodes().filter(|(_, node)| node.address == address);
+    nodes.find(|(_, node)| !node.is_registered()).map(|(id, _)| id)
+}
