@@ -20,7 +20,6 @@
 #![forbid(unsafe_code)]
 
 pub mod config;
-mod http;
 pub mod peer;
 mod reexports;
 

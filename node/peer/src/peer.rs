@@ -36,7 +36,6 @@ pub use run::{Place, RunError, Signals, run};
 pub use serve::Listeners;
 
 use crate::config::{Config, Shutdown};
-use crate::http::Probes;
 use atelier_api::Gateway;
 use atelier_api::diagnostics::Examined;
 use atelier_api::health::Health;
@@ -58,6 +57,7 @@ use atelier_cluster::traces::{self, Tracer};
 use atelier_cluster::waiters::AwaitedJobs;
 use atelier_cluster::worker::{Supervisor, SupervisorParts, SupervisorSettings};
 use atelier_engine::port::Engine;
+use atelier_http::Probes;
 use atelier_net::channel_pool::Lines;
 use atelier_net::tls::TlsError;
 use atelier_ports::blob_store::ShelfError;

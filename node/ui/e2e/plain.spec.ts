@@ -14,7 +14,7 @@ const FILES = [
  */
 async function servePlainPage(page: Page): Promise<void> {
   for (const { path, name, type } of FILES) {
-    const body = await readFile(new URL(`../../peer/src/http/page/${name}`, import.meta.url));
+    const body = await readFile(new URL(`../../http/src/web_ui/${name}`, import.meta.url));
     await page.route(({ pathname }) => pathname === path, async (route) => {
       const own = await route.fetch({ url: new URL("/", route.request().url()).href });
       const policy = own.headers()["content-security-policy"] ?? "";

@@ -8,12 +8,12 @@ mod guests;
 use super::grpc_health::health;
 use super::{StartError, Task};
 use crate::config::Config;
-use crate::http::{self, Bounds, Front, Inference, Intake, Probes, Senders, arriving};
 use atelier_api::Gateway;
 use atelier_api::limits::guarded_body::kept_while_read;
 use atelier_api::traced::traced;
 use atelier_cluster::peer_service::PeerService;
 use atelier_cluster::proposer::COMMANDS_TOGETHER_MAX;
+use atelier_http::{Bounds, Front, Inference, Intake, Probes, Senders, arriving};
 use atelier_net::grpc_server::grpc_server;
 use atelier_net::tls::Tls;
 use atelier_proto::DESCRIPTORS;
@@ -220,7 +220,13 @@ async fn serve_http(
     tls: Option<Arc<Tls>>,
     stop: CancellationToken,
 ) {
-    let served = http::serve(http::router(front), listener, tls, stop.clone(), Bounds::default());
+    let served = atelier_http::serve(
+        atelier_http::router(front),
+        listener,
+        tls,
+        stop.clone(),
+        Bounds::default(),
+    );
     let graceful = async {
         stop.cancelled().await;
         tokio::time::sleep(GRACE).await;

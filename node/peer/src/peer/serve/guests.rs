@@ -1,6 +1,6 @@
 //! Connections to the gRPC port: each says something, or ends.
 
-use crate::http::{Quiet, Seat};
+use atelier_http::{Quiet, Seat};
 use futures_util::{Stream, StreamExt};
 use std::io;
 use std::pin::Pin;

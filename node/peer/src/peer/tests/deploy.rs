@@ -1,7 +1,7 @@
 //! What ships in `node/deploy` names settings, ports and paths that peers have.
 
 use crate::config::{Config, Sources};
-use crate::http::paths_of_tests;
+use atelier_http::paths_of_tests;
 use std::path::Path;
 
 const MANIFEST: &str = include_str!("../../../../deploy/kubernetes.yaml");

@@ -63,7 +63,7 @@ async fn a_peer_stays_until_its_answers_were_read() {
     let mut peer = cluster(&data, 1).await.remove(0).peer;
     peer.shutdown.hold_ms = 600_000;
     let call = Request::get("/api/v1/queue").body(Body::empty()).expect("a call");
-    let unread = crate::http::router(peer.servers.front.clone()).oneshot(call).await;
+    let unread = atelier_http::router(peer.servers.front.clone()).oneshot(call).await;
     let mut leaves = tokio::spawn(peer.stop());
     tokio::time::timeout(Duration::from_secs(3), &mut leaves).await.expect_err("it stays");
     drop(unread);

@@ -1,0 +1,67 @@
+//! Rejects cross-site requests and DNS rebinding from browsers.
+//!
+//! Programs are let through. Nobody is asked who he is here, so they need no page's help.
+
+use super::Front;
+use super::error::Problem;
+use axum::extract::Request;
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, StatusCode, header};
+use std::net::IpAddr;
+
+const FETCH_SITE: &str = "sec-fetch-site";
+/// Endings of names for private networks: no site can have one of these (RFC 6761, 6762 and 8375, and ICANN's).
+const PRIVATE: [&str; 4] = [".localhost", ".local", ".home.arpa", ".internal"];
+
+/// Whether a page elsewhere has its visitor's browser act.
+pub(super) fn is_of_another(request: &Request) -> bool {
+    let headers = request.headers();
+    let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
+    let is_elsewhere = match (text(FETCH_SITE), text(header::ORIGIN.as_str())) {
+        (Some(site), _) => site == "cross-site",
+        // Over plain HTTP browsers say that to their own machine alone. Without the port, which a proxy may change.
+        (None, Some(origin)) => {
+            let host = text(header::HOST.as_str()).or(request.uri().host()).unwrap_or_default();
+            name_of(origin.split_once("://").map_or(origin, |(_, place)| place)) != name_of(host)
+        }
+        (None, None) => false,
+    };
+    !request.method().is_safe() && is_elsewhere
+}
+
+/// Lets a browser act for an operator where its page has a name that only this cluster can have.
+///
+/// Whoever owns a name can have it lead to any address, a peer's too, once his page is open (DNS rebinding). To the
+/// browser that page is then one of the peer's own. With TLS it is not: the peer has no certificate for the name.
+///
+/// # Errors
+/// 403 with the setting that makes a name known.
+pub(super) fn check_name(front: &Front, headers: &HeaderMap) -> Result<(), Problem> {
+    let is_browser = headers.contains_key(header::ORIGIN) || headers.contains_key(FETCH_SITE);
+    let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+    let host = name_of(host);
+    if !is_browser || front.gateway.examined.tls.is_some() || is_known(front, &host) {
+        return Ok(());
+    }
+    let text = format!(
+        "the page was opened by the name {host}, and any site could have that lead here; add it to listen.hosts in \
+         the configuration of each peer, or open the page by a peer's IP address"
+    );
+    Err(Problem::new(StatusCode::FORBIDDEN, "unknown_host", text))
+}
+
+fn is_known(front: &Front, host: &str) -> bool {
+    let is_address = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
+    let is_private = !host.contains('.') || PRIVATE.iter().any(|ending| host.ends_with(ending));
+    let members = front.gateway.raft_status().addresses;
+    is_address
+        || is_private
+        || front.gateway.hosts.iter().any(|known| known == host)
+        || members.values().any(|address| name_of(address.trim_start_matches("http://")) == host)
+}
+
+/// The name in `host:port`, in lower case.
+fn name_of(place: &str) -> String {
+    let authority = place.parse::<Authority>();
+    authority.as_ref().map_or(place, Authority::host).to_ascii_lowercase()
+}

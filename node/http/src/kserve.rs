@@ -1,0 +1,348 @@
+//! `/v2`, the Open Inference Protocol of KServe and Triton. [`grpc`] has its gRPC form.
+//!
+//! Inputs are `prompt` (BYTES), and where they are given `seed`, `steps`, `width`, `height` and
+//! `images`; outputs are `image` (BYTES, a PNG each, base64 in JSON) and `seed`. The binary extension
+//! is spoken both ways, because Triton's client uses it unless it is told not to.
+
+pub(super) mod grpc;
+mod tensors;
+
+use super::error::{Fault, Problem};
+use super::fields::Fields;
+use super::generate::{Order, succeeded};
+use super::job::picture_of;
+use super::request::{BODY_BYTES_MAX, Call};
+use super::{Front, headers, ok, reply};
+use super::{infotext, loras};
+use atelier_proto::client::v1 as wire;
+use axum::Router;
+use axum::extract::{Path, Request, State};
+use axum::http::{HeaderName, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde_json::{Value, json};
+use tensors::{Tensors, bytes_tensor, fault};
+
+/// Bytes of the JSON before binary tensors.
+const HEADER_LENGTH: &str = "inference-header-content-length";
+const SERVER: &str = "atelier";
+const EXTENSIONS: [&str; 1] = ["binary_tensor_data"];
+/// Name, type and length of what a call takes, and of what it is answered; -1 is one a picture.
+const INPUTS: [(&str, &str, i64); 6] = [
+    ("prompt", "BYTES", 1),
+    ("seed", "INT64", 1),
+    ("steps", "INT32", 1),
+    ("width", "INT32", 1),
+    ("height", "INT32", 1),
+    ("images", "INT32", 1),
+];
+const OUTPUTS: [(&str, &str, i64); 2] = [("image", "BYTES", -1), ("seed", "INT64", -1)];
+
+pub(super) fn router() -> Router<Front> {
+    Router::new()
+        .route("/v2", get(server))
+        .route("/v2/health/live", get(live))
+        .route("/v2/health/ready", get(ready))
+        .route("/v2/models/{model}", get(model))
+        .route("/v2/models/{model}/ready", get(model_ready))
+        .route("/v2/models/{model}/infer", post(infer))
+        .route("/v2/models/{model}/versions/{version}", get(version))
+        .route("/v2/models/{model}/versions/{version}/ready", get(version_ready))
+        .route("/v2/models/{model}/versions/{version}/infer", post(infer_version))
+}
+
+async fn server() -> Response {
+    let version = env!("CARGO_PKG_VERSION");
+    ok(&json!({ "name": SERVER, "version": version, "extensions": EXTENSIONS }))
+}
+
+async fn live() -> Response {
+    ok(&json!({ "live": true }))
+}
+
+async fn ready(State(front): State<Front>) -> Response {
+    let reasons = front.probes.health.reasons();
+    let status = match reasons.is_empty() {
+        true => StatusCode::OK,
+        false => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    reply(status, &json!({ "ready": reasons.is_empty(), "reasons": reasons }))
+}
+
+/// The version of a model: the hash of its files.
+fn version_of(model: &str) -> String {
+    model.rsplit_once('@').map_or("1", |(_, hash)| hash).to_owned()
+}
+
+/// Refuses a model, or a version of it, that is not here. While no peer has loaded one, nobody knows.
+fn check(front: &Front, model: &str, version: Option<&str>) -> Result<(), Problem> {
+    let (own, name) = (front.model(), front.model_name());
+    if !own.is_empty() && model != name && model != own {
+        let text = format!("no model {model:?}; there is {name:?}");
+        return Err(Problem::not_found(text));
+    }
+    let known = version_of(&own);
+    // "1" is what clients write who know of no versions.
+    if let Some(version) = version.filter(|version| *version != known && *version != "1") {
+        let text = format!("no version {version:?} of {model:?}; there is {known:?}");
+        return Err(Problem::not_found(text));
+    }
+    Ok(())
+}
+
+fn described(front: &Front, model: &str, version: Option<&str>) -> Response {
+    if let Err(problem) = check(front, model, version) {
+        return problem.kserve();
+    }
+    let tensor = |(name, datatype, length): (&str, &str, i64)| {
+        json!({
+            "name": name,
+            "datatype": datatype,
+            "shape": [length],
+        })
+    };
+    ok(&json!({
+        "name": model,
+        "versions": [version_of(&front.model())],
+        "platform": SERVER,
+        "inputs": INPUTS.map(tensor),
+        "outputs": OUTPUTS.map(tensor),
+    }))
+}
+
+async fn model(State(front): State<Front>, Path(model): Path<String>) -> Response {
+    described(&front, &model, None)
+}
+
+async fn version(
+    State(front): State<Front>,
+    Path((model, version)): Path<(String, String)>,
+) -> Response {
+    described(&front, &model, Some(&version))
+}
+
+async fn model_ready(front: State<Front>, Path(model): Path<String>) -> Response {
+    match check(&front, &model, None) {
+        Ok(()) => ready(front).await,
+        Err(problem) => problem.kserve(),
+    }
+}
+
+async fn version_ready(
+    front: State<Front>,
+    Path((model, version)): Path<(String, String)>,
+) -> Response {
+    match check(&front, &model, Some(&version)) {
+        Ok(()) => ready(front).await,
+        Err(problem) => problem.kserve(),
+    }
+}
+
+async fn infer(
+    State(front): State<Front>,
+    Path(model): Path<String>,
+    request: Request,
+) -> Response {
+    let drawn = draw(&front, &model, None, request).await;
+    drawn.unwrap_or_else(|problem| problem.kserve())
+}
+
+async fn infer_version(
+    State(front): State<Front>,
+    Path((model, version)): Path<(String, String)>,
+    request: Request,
+) -> Response {
+    let drawn = draw(&front, &model, Some(&version), request).await;
+    drawn.unwrap_or_else(|problem| problem.kserve())
+}
+
+async fn draw(
+    front: &Front,
+    model: &str,
+    version: Option<&str>,
+    request: Request,
+) -> Result<Response, Problem> {
+    check(front, model, version)?;
+    let (mut call, body) = Call::read(front, request, BODY_BYTES_MAX).await?;
+    let (json, binary) = parts(&call, &body)?;
+    let mut fields = Fields::read(json)?;
+    let id = fields.text("id").unwrap_or_default();
+    let wanted = wanted(&fields)?;
+    let tensors = Tensors::read(fields.value("inputs"), binary)?;
+    let order = order(tensors, call.key(&body)?)?;
+    fields.end()?;
+    // Others may have its room while the pictures are drawn.
+    drop(body);
+    call.taken = None;
+    let Drawn { job, pictures, accepted } = drawn(front, &call, order).await?;
+    let version = version_of(&front.model_of(&job));
+    let head = json!({ "model_name": model, "model_version": version, "id": id });
+    let mut response = answer(head, &job, &pictures, &wanted);
+    headers::tell_job(front, &job, response.headers_mut());
+    headers::tell_replayed(&accepted, response.headers_mut());
+    Ok(response)
+}
+
+/// What came of a call.
+struct Drawn {
+    accepted: wire::SubmitReply,
+    job: wire::Job,
+    /// With the text that says how to draw each again.
+    pictures: Vec<Bytes>,
+}
+
+/// What the inputs of a call ask for.
+fn order(mut tensors: Tensors<'_>, key: Option<String>) -> Result<Order, Problem> {
+    let prompt = tensors.text("prompt")?.unwrap_or_default();
+    let (prompt, loras) = loras::taken_out(&prompt).map_err(|message| {
+        let field = "prompt".to_owned();
+        Problem::invalid(vec![Fault { field, message, kind: "value_error" }])
+    })?;
+    let order = Order {
+        prompt,
+        loras,
+        seed: tensors.number("seed")?,
+        steps: tensors.small("steps")?.unwrap_or(0),
+        width: tensors.small("width")?.unwrap_or(0),
+        height: tensors.small("height")?.unwrap_or(0),
+        images: tensors.small("images")?.unwrap_or(1),
+        key,
+        ..Order::default()
+    };
+    tensors.end()?;
+    if order.images == 0 {
+        return Err(fault("images", "at least 1, got 0; leave it out for one picture".to_owned()));
+    }
+    if order.prompt.trim().is_empty() {
+        let message = "inputs: expected a tensor \"prompt\" of BYTES, got none; say what to draw";
+        let (field, message) = ("inputs".to_owned(), message.to_owned());
+        return Err(Problem::invalid(vec![Fault { field, message, kind: "missing" }]));
+    }
+    Ok(order)
+}
+
+/// Draws it, and waits for the pictures.
+async fn drawn(front: &Front, call: &Call, order: Order) -> Result<Drawn, Problem> {
+    let (accepted, job) = front.draw(call, &order).await?;
+    let job = succeeded(job)?;
+    let told =
+        |(at, png): (u32, Bytes)| infotext::with_text(&png, &front.infotext_of(&job, at, &png));
+    let pictures = (0..).zip(front.pictures(call, &job).await?).map(told).collect();
+    Ok(Drawn { accepted, job, pictures })
+}
+
+/// The JSON of a body, and the binary tensors behind it.
+fn parts<'a>(call: &Call, body: &'a Bytes) -> Result<(&'a [u8], &'a [u8]), Problem> {
+    let Some(length) = call.header(HEADER_LENGTH) else { return Ok((body, &[])) };
+    let split = length.parse().ok().and_then(|length: usize| body.split_at_checked(length));
+    split.ok_or_else(|| {
+        let got = body.len();
+        let message = format!(
+            "Inference-Header-Content-Length: expected the bytes of the JSON within the body's {got}, \
+             got {length:?}"
+        );
+        let (field, kind) = (String::new(), "value_error");
+        Problem::invalid(vec![Fault { field, message, kind }])
+    })
+}
+
+/// How an output is told.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    /// In the message itself.
+    Plain,
+    /// As raw bytes behind the JSON.
+    Binary,
+}
+
+/// Which outputs a call is answered with: those that it names, or all.
+struct Wanted {
+    image: Option<Form>,
+    seed: Option<Form>,
+}
+
+impl Wanted {
+    /// Reads the names, each with its form; the other form is for a call that names none.
+    ///
+    /// # Errors
+    /// For one that the model has not.
+    fn of(named: &[(&str, Form)], unnamed: Form) -> Result<Wanted, Problem> {
+        let known = OUTPUTS.map(|(name, ..)| name);
+        if let Some((other, _)) = named.iter().find(|(name, _)| !known.contains(name)) {
+            let message = format!("outputs: expected {}, got {other:?}", known.join(" or "));
+            let (field, kind) = ("outputs".to_owned(), "value_error");
+            return Err(Problem::invalid(vec![Fault { field, message, kind }]));
+        }
+        let form = |known: &str| match named.is_empty() {
+            true => Some(unnamed),
+            false => named.iter().find(|(name, _)| *name == known).map(|(_, form)| *form),
+        };
+        let [image, seed] = known.map(form);
+        Ok(Wanted { image, seed })
+    }
+}
+
+/// The outputs that a call asks for. Each says whether it is wanted in binary, else the call does.
+fn wanted(fields: &Fields) -> Result<Wanted, Problem> {
+    let says = |parameters: Option<&Value>, name: &str| {
+        let is_binary = parameters.and_then(|all| all.get(name)).and_then(Value::as_bool);
+        is_binary.map(|is_binary| if is_binary { Form::Binary } else { Form::Plain })
+    };
+    let unnamed = says(fields.value("parameters"), "binary_data_output").unwrap_or(Form::Plain);
+    let outputs = fields.value("outputs").and_then(Value::as_array).into_iter().flatten();
+    let named = outputs.filter_map(|output| {
+        let form = says(output.get("parameters"), "binary_data").unwrap_or(unnamed);
+        Some((output["name"].as_str()?, form))
+    });
+    Wanted::of(&named.collect::<Vec<_>>(), unnamed)
+}
+
+/// The seed of each picture of a job.
+fn seeds_of(job: &wire::Job, count: usize) -> Vec<u64> {
+    let first = picture_of(job).seed;
+    (0..count as u64).map(|at| first.saturating_add(at)).collect()
+}
+
+fn answer(mut head: Value, job: &wire::Job, pictures: &[Bytes], wanted: &Wanted) -> Response {
+    let (count, seeds) = (pictures.len(), seeds_of(job, pictures.len()));
+    let mut behind = Vec::new();
+    let mut binary = |tensor: Vec<u8>| {
+        behind.extend_from_slice(&tensor);
+        json!({ "binary_data_size": tensor.len() })
+    };
+    let image = wanted.image.map(|form| {
+        let mut image = json!({ "name": "image", "datatype": "BYTES", "shape": [count] });
+        if form == Form::Binary {
+            image["parameters"] = binary(bytes_tensor(pictures));
+        } else {
+            image["parameters"] = json!({ "encoding": "base64" });
+            image["data"] = pictures.iter().map(|png| STANDARD.encode(png)).collect();
+        }
+        image["parameters"]["content_type"] = json!("image/png");
+        image
+    });
+    let seed = wanted.seed.map(|form| {
+        let mut seed = json!({ "name": "seed", "datatype": "INT64", "shape": [count] });
+        if form == Form::Binary {
+            seed["parameters"] = binary(seeds.iter().flat_map(|seed| seed.to_le_bytes()).collect());
+        } else {
+            seed["data"] = json!(seeds);
+        }
+        seed
+    });
+    head["outputs"] = image.into_iter().chain(seed).collect();
+    if ![wanted.image, wanted.seed].contains(&Some(Form::Binary)) {
+        return ok(&head);
+    }
+    let mut body = head.to_string().into_bytes();
+    let length = HeaderValue::from(body.len());
+    body.append(&mut behind);
+    let mut response = Bytes::from(body).into_response();
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
+    headers.insert(HeaderName::from_static(HEADER_LENGTH), length);
+    response
+}

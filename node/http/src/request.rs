@@ -1,0 +1,357 @@
+//! Reads what every handler needs from a request: the client, the trace context and the body.
+
+use super::error::{Fault, Problem};
+use super::fields::Fields;
+use super::{Front, Open};
+use atelier_api::convert::TENANT_DEFAULT;
+use atelier_api::input_images::Turn;
+use atelier_api::limits::fair_semaphore::Share;
+use atelier_ports::traces::Context;
+use axum::body::{Body, HttpBody};
+use axum::extract::{ConnectInfo, Request};
+use axum::http::{HeaderMap, StatusCode};
+use bytes::{Bytes, BytesMut};
+use futures_util::StreamExt;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// Bytes of a body that describes a picture. A longer one is refused with 413: the longest prompt is
+/// a hundredth of it.
+pub(super) const BODY_BYTES_MAX: usize = 1024 * 1024;
+/// Bytes of a body that may carry a picture, in base64; a longer one is refused with 413.
+pub(super) const PICTURE_BODY_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// So many bytes of a body take no room: with the bound of open calls, all of them together have one.
+pub(super) const SMALL_BYTES: usize = 64 * 1024;
+/// MiB of longer bodies that are arriving or being read, all calls together. Filled by clients who send pictures, above all
+/// by slow ones; at the brim a body is refused with 503 and Retry-After.
+pub(super) const BODIES_MIB_MAX: usize = 512;
+/// What a client sends of a body at least, or it gives way where others wait.
+pub(super) const BYTES_A_SECOND: u64 = 64 * 1024;
+/// For a body to arrive, 64 MiB over a slow line; then the call is refused with 408.
+const BODY_MAX: Duration = Duration::from_secs(300);
+/// For the next bytes of one; then the same.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// What a key begins with that was made of a proxy's id.
+const BY_PROXY: &str = "request:";
+/// Digits of a caller's name: enough that two callers do not meet.
+const CALLER_DIGITS: usize = 16;
+
+/// A request without its body.
+pub(super) struct Call {
+    pub(super) headers: HeaderMap,
+    /// Who calls, as digits of a hash: by the key that it shows, else by its address.
+    pub(super) caller: String,
+    /// Keeps the call counted; a stream takes it along.
+    pub(super) open: Option<Open>,
+    /// What its body takes; to be given back with it.
+    pub(super) taken: Option<Taken>,
+}
+
+/// What is held for a body that is not small.
+pub(super) struct Taken {
+    _room: Share,
+    /// For one that is longer than a description.
+    _turn: Option<Turn>,
+}
+
+impl Call {
+    /// A call that came by another way than HTTP.
+    pub(super) fn of(headers: HeaderMap, open: Open) -> Call {
+        Call { headers, caller: open.caller.to_string(), open: Some(open), taken: None }
+    }
+
+    /// Takes a request apart, the body unread.
+    pub(super) fn split(request: Request) -> (Call, Body) {
+        let (parts, body) = request.into_parts();
+        let address = parts.extensions.get::<ConnectInfo<SocketAddr>>().map(|info| info.0);
+        let open = parts.extensions.get::<Open>().cloned();
+        // Whoever was let in is known by now.
+        let caller = match &open {
+            Some(open) => open.caller.to_string(),
+            None => caller_of(&parts.headers, address),
+        };
+        (Call { headers: parts.headers, caller, open, taken: None }, body)
+    }
+
+    /// Reads the body as well.
+    ///
+    /// # Errors
+    /// 415 for a compressed body, 413 for one that is too long, 408 for one that does not come, 400 for one that breaks off, 503 where too many
+    /// long ones come at once.
+    pub(super) async fn read(
+        front: &Front,
+        request: Request,
+        bytes_max: usize,
+    ) -> Result<(Call, Bytes), Problem> {
+        let (mut call, body) = Call::split(request);
+        if let Some(coding) = call.header("content-encoding").filter(|name| *name != "identity") {
+            let text = format!(
+                "body: expected it as it is, got Content-Encoding {coding}; send it uncompressed"
+            );
+            let status = StatusCode::UNSUPPORTED_MEDIA_TYPE;
+            return Err(Problem::new(status, "unsupported_encoding", text));
+        }
+        let read = tokio::select! {
+            read = gather(front, call.open.as_ref(), body, bytes_max) => read,
+            () = front.gateway.clock.sleep(BODY_MAX) => {
+                return Err(late(format!("the body did not come within {} s", BODY_MAX.as_secs())));
+            }
+        };
+        let (body, room) = read?;
+        if let Some(room) = room {
+            // Only now: who sends slowly must not hold up others who begin from a picture.
+            let turn = match body.len() > BODY_BYTES_MAX {
+                true => Some(front.gateway.turn().await?),
+                false => None,
+            };
+            call.taken = Some(Taken { _room: room, _turn: turn });
+        }
+        Ok((call, body))
+    }
+
+    /// Reads the body as the fields of a picture's description.
+    ///
+    /// # Errors
+    /// As [`Call::read`], and for what is no JSON object.
+    pub(super) async fn fields(
+        front: &Front,
+        request: Request,
+    ) -> Result<(Call, Fields, Bytes), Problem> {
+        let (call, body) = Call::read(front, request, BODY_BYTES_MAX).await?;
+        let fields = Fields::read(&body)?;
+        Ok((call, fields, body))
+    }
+
+    /// Reads the body as the fields of a picture's description that may hold pictures.
+    ///
+    /// # Errors
+    /// As [`Call::fields`].
+    pub(super) async fn fields_with_pictures(
+        front: &Front,
+        request: Request,
+    ) -> Result<(Call, Fields, Bytes), Problem> {
+        let (call, body) = Call::read(front, request, PICTURE_BODY_BYTES_MAX).await?;
+        let fields = if body.len() <= BODY_BYTES_MAX {
+            Fields::read(&body)?
+        } else {
+            // Milliseconds for each MiB, in which the runtime would answer no probe.
+            let long = body.clone();
+            front.gateway.beside(move || Ok(Fields::read(&long))).await??
+        };
+        Ok((call, fields, body))
+    }
+
+    pub(super) fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name).and_then(|value| value.to_str().ok())
+    }
+
+    /// The key under which a repeat is the same job; quotes of a structured string are dropped. Where the caller shows
+    /// who it is, the key is its own: others may have thought of the same.
+    ///
+    /// # Errors
+    /// For one that is empty.
+    pub(super) fn idempotency_key(&self) -> Result<Option<String>, Problem> {
+        let Some(key) = self.header("idempotency-key") else { return Ok(None) };
+        let key = key.trim().trim_matches('"');
+        if key.is_empty() {
+            let message = "Idempotency-Key: expected 1 to 128 characters, got none; make a UUID, \
+                           or leave the header out";
+            let (field, kind) = (String::new(), "value_error");
+            return Err(Problem::invalid(vec![Fault { field, message: message.to_owned(), kind }]));
+        }
+        let shown = self.header("authorization").is_some_and(|shown| !shown.trim().is_empty());
+        Ok(Some(match shown {
+            true => format!("{}:{}", self.caller, digits(key.as_bytes())),
+            false => key.to_owned(),
+        }))
+    }
+
+    /// Whose fair share and bound the call counts to: the header `X-Tenant`, for clients and proxies of dialects that have
+    /// no field for it.
+    pub(super) fn tenant(&self) -> &str {
+        self.header("x-tenant").filter(|name| !name.is_empty()).unwrap_or(TENANT_DEFAULT)
+    }
+
+    /// A name for this call: by the id that a proxy gave it, which is the same at each peer that the proxy
+    /// tries; none without such an id.
+    pub(super) fn request_name(&self, body: &[u8]) -> Option<String> {
+        let id = self.header("x-request-id").filter(|id| !id.is_empty())?;
+        Some(digits(&[self.caller.as_bytes(), id.as_bytes(), body].join(&0)))
+    }
+
+    /// The key under which a repeat is the same job: the client's, else one of the proxy's id.
+    ///
+    /// # Errors
+    /// As [`Call::idempotency_key`].
+    pub(super) fn key(&self, body: &[u8]) -> Result<Option<String>, Problem> {
+        let by_proxy = || self.request_name(body).map(|name| format!("{BY_PROXY}{name}"));
+        Ok(self.idempotency_key()?.or_else(by_proxy))
+    }
+
+    /// The trace that the call belongs to; one that is malformed counts as none, as W3C has it.
+    pub(super) fn traceparent(&self) -> String {
+        self.place_in_trace().map_or_else(String::new, |context| context.to_string())
+    }
+
+    /// What others noted of that trace.
+    pub(super) fn tracestate(&self) -> String {
+        self.place_in_trace().map_or_else(String::new, |context| context.state)
+    }
+
+    fn place_in_trace(&self) -> Option<Context> {
+        let state = self.header("tracestate").unwrap_or_default();
+        Context::read(self.header("traceparent")?, state)
+    }
+
+    /// Where the client believes this peer to be, for addresses that it follows.
+    pub(super) fn base(&self) -> String {
+        // Of several proxies the first one heard it from the client.
+        let first = |name: &str| self.header(name)?.split(',').next().map(str::trim);
+        let host = first("x-forwarded-host").or_else(|| self.header("host"));
+        let is_https =
+            first("x-forwarded-proto").is_some_and(|it| it.eq_ignore_ascii_case("https"));
+        let plain = |host: &&str| host.bytes().all(|b| b.is_ascii_graphic() && b != b'"');
+        match host.filter(plain) {
+            Some(host) => format!("{}://{host}", if is_https { "https" } else { "http" }),
+            None => String::new(),
+        }
+    }
+}
+
+/// Reads a body; what is not small takes room, so that memory has a bound.
+async fn gather(
+    front: &Front,
+    open: Option<&Open>,
+    body: Body,
+    bytes_max: usize,
+) -> Result<(Bytes, Option<Share>), Problem> {
+    let too_large = |got: &str| {
+        let text = format!("body: expected at most {bytes_max} bytes, got {got}; send less");
+        Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", text)
+    };
+    // What is too long by its own account is not read at all.
+    let announced = body.size_hint().lower();
+    if announced > bytes_max as u64 {
+        return Err(too_large(&announced.to_string()));
+    }
+    let (mut frames, mut bytes) = (body.into_data_stream(), BytesMut::new());
+    let caller = open.map_or("", |open| &open.caller);
+    let mut room: Option<Share> = None;
+    let mut sending = [open.map(|open| front.sender(&front.slow, &open.place, open)), None];
+    loop {
+        let frame = tokio::select! {
+            frame = frames.next() => frame,
+            () = front.gateway.clock.sleep(SILENCE_MAX) => {
+                let (got, silence) = (bytes.len(), SILENCE_MAX.as_secs());
+                return Err(late(format!("nothing came for {silence} s after {got} bytes of the body")));
+            }
+        };
+        let Some(frame) = frame else { return Ok((bytes.freeze(), room)) };
+        let frame = frame.map_err(|error| {
+            let text =
+                format!("body: it broke off after {} bytes: {error}; send it again", bytes.len());
+            Problem::new(StatusCode::BAD_REQUEST, "incomplete", text)
+        })?;
+        let length = bytes.len() + frame.len();
+        if length > bytes_max {
+            return Err(too_large("more"));
+        }
+        let taken = room.as_ref().map_or(0, Share::pieces) + 1;
+        let more = length.div_ceil(SMALL_BYTES).saturating_sub(taken);
+        if more > 0 {
+            let more = front.body_room(caller, more).await?;
+            match &mut room {
+                Some(room) => room.add(more),
+                None => {
+                    // Grown by doubling it would take twice as much.
+                    bytes.reserve((announced as usize).saturating_sub(bytes.len()));
+                    sending[1] = open.map(|open| front.sender(&front.bodies.pace, &more, open));
+                    room = Some(more);
+                }
+            }
+        }
+        bytes.extend_from_slice(&frame);
+        sending.iter_mut().flatten().for_each(|sender| sender.moved(frame.len()));
+    }
+}
+
+fn late(text: String) -> Problem {
+    Problem::new(StatusCode::REQUEST_TIMEOUT, "timeout", text)
+}
+
+/// The client's address as the nearest proxy saw it, without the port, which is another one for each connection.
+pub(super) fn forwarded_for(headers: &HeaderMap) -> Option<String> {
+    let list = headers.get("x-forwarded-for").and_then(|value| value.to_str().ok())?;
+    // The last one; the others are hearsay.
+    let at = list.rsplit(',').next().map(str::trim).filter(|at| !at.is_empty())?;
+    Some(at.parse::<SocketAddr>().map_or_else(|_| at.to_owned(), |at| at.ip().to_string()))
+}
+
+/// Who calls: by the key that he shows, else by his address.
+pub(super) fn caller_of(headers: &HeaderMap, address: Option<SocketAddr>) -> String {
+    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+    // Some clients send an empty one; that is nobody's key.
+    let key = text("authorization").map(str::trim).filter(|key| !key.is_empty());
+    let who = match (key, forwarded_for(headers), address) {
+        (Some(key), _, _) => format!("key {key}"),
+        (None, Some(forwarded), _) => format!("at {forwarded}"),
+        (None, None, Some(address)) => format!("at {}", address.ip()),
+        (None, None, None) => "somebody".to_owned(),
+    };
+    digits(who.as_bytes())
+}
+
+/// A short name of some bytes.
+pub(super) fn digits(bytes: &[u8]) -> String {
+    blake3::hash(bytes).to_hex()[..CALLER_DIGITS].to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn headers(pairs: &[(&'static str, &'static str)]) -> HeaderMap {
+        let pair = |(name, value): &(&'static str, &'static str)| {
+            (axum::http::HeaderName::from_static(name), value.parse().expect("a value"))
+        };
+        pairs.iter().map(pair).collect()
+    }
+
+    fn call(pairs: &[(&'static str, &'static str)]) -> Call {
+        Call { headers: headers(pairs), caller: String::new(), open: None, taken: None }
+    }
+
+    #[test]
+    fn callers_differ_by_key_then_by_the_address_that_the_nearest_proxy_saw() {
+        let of = |pairs: &[(&'static str, &'static str)]| {
+            caller_of(&headers(pairs), Some(([10, 0, 0, 1], 999).into()))
+        };
+        let direct = of(&[]);
+        assert_eq!(of(&[("authorization", "")]), direct, "an empty key is none");
+        assert_ne!(of(&[("authorization", "Bearer a")]), direct);
+        assert_ne!(of(&[("authorization", "Bearer a")]), of(&[("authorization", "Bearer b")]));
+        let behind = of(&[("x-forwarded-for", "1.1.1.1, 10.0.0.7")]);
+        assert_eq!(behind, of(&[("x-forwarded-for", "2.2.2.2,10.0.0.7")]));
+        assert_ne!(behind, direct);
+        assert_eq!(behind, of(&[("x-forwarded-for", "10.0.0.7:50123")]), "with a port");
+    }
+
+    #[test]
+    fn a_malformed_trace_is_none() {
+        let good = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+        assert_eq!(call(&[("traceparent", good)]).traceparent(), good);
+        assert_eq!(call(&[("traceparent", "00-1-2-3")]).traceparent(), "");
+    }
+
+    #[test]
+    fn addresses_are_those_that_the_client_used() {
+        assert_eq!(call(&[("host", "a:7860")]).base(), "http://a:7860");
+        let behind =
+            [("host", "a:7860"), ("x-forwarded-host", "draw.lan"), ("x-forwarded-proto", "https")];
+        assert_eq!(call(&behind).base(), "https://draw.lan");
+        let twice =
+            [("x-forwarded-host", "draw.lan, inner.lan"), ("x-forwarded-proto", "HTTPS, http")];
+        assert_eq!(call(&twice).base(), "https://draw.lan");
+        assert_eq!(call(&[("host", "a\"b")]).base(), "");
+    }
+}

@@ -1,0 +1,68 @@
+//! Lists requested features that this model lacks in `extra_generation_params`.
+
+use super::metadata;
+use crate::Front;
+use crate::fields::Fields;
+use crate::infotext::SAMPLER;
+use serde_json::{Map, Value};
+
+/// Fields that nothing here answers to, with what is said where a call sets one.
+const UNUSED: [(&str, &str); 11] = [
+    ("enable_hr", "not used: the size is drawn at once; ask for a larger one by width and height"),
+    ("alwayson_scripts", "not used: there are no scripts, such as ControlNet"),
+    ("script_name", "not used: there are no scripts"),
+    ("styles", "not used: none are kept here; write them into the prompt"),
+    ("restore_faces", "not used: pictures stay as the model draws them"),
+    ("tiling", "not used: the model draws nothing that tiles"),
+    ("refiner_checkpoint", "not used: one model draws every step"),
+    ("scheduler", "not used: the model has a noise schedule of its own"),
+    ("subseed_strength", "not used: the seed alone makes the noise"),
+    ("seed_resize_from_w", "not used: the noise is that of the size that is drawn"),
+    ("seed_resize_from_h", "not used: the noise is that of the size that is drawn"),
+];
+/// What clients write for nothing, in any case.
+const NOTHING: [&str; 3] = ["", "none", "automatic"];
+
+/// Notes what of a call is left out.
+pub(super) fn notes(front: &Front, fields: &mut Fields) -> Map<String, Value> {
+    let mut notes = Map::new();
+    let mut note = |name: &str, text: String| {
+        notes.insert(name.to_owned(), Value::String(text));
+    };
+    for (name, text) in UNUSED {
+        if fields.value(name).is_some_and(is_set) {
+            note(name, text.to_owned());
+        }
+    }
+    let sampler = fields.text("sampler_name").or_else(|| fields.text("sampler_index"));
+    if let Some(sampler) = sampler.filter(|sampler| sampler != SAMPLER) {
+        note("sampler", format!("{sampler} asked for, {SAMPLER} used, the model's own"));
+    }
+    let Some(Value::Object(overridden)) = fields.value("override_settings") else { return notes };
+    let model = overridden.get("sd_model_checkpoint").and_then(Value::as_str);
+    // The webui, too, goes on with its own where it has not the one that is named.
+    if let Some(model) = model.filter(|model| !metadata::is_ours(front, model)) {
+        note(
+            "sd_model_checkpoint",
+            format!("{model} asked for, {} used, the whole cluster's", front.model_name()),
+        );
+    }
+    let own = metadata::settings(front);
+    let mut others = overridden.iter().filter(|(name, _)| *name != "sd_model_checkpoint");
+    if others.any(|(name, value)| is_set(value) && own.get(name) != Some(value)) {
+        note("override_settings", "not used, but for sd_model_checkpoint".to_owned());
+    }
+    notes
+}
+
+/// Whether a value asks for something; clients send all fields, most of them as they are by default.
+fn is_set(value: &Value) -> bool {
+    match value {
+        Value::Null => false,
+        Value::Bool(flag) => *flag,
+        Value::Number(number) => number.as_f64().is_some_and(|number| number > 0.0),
+        Value::String(text) => !NOTHING.iter().any(|nothing| nothing.eq_ignore_ascii_case(text)),
+        Value::Array(list) => !list.is_empty(),
+        Value::Object(fields) => !fields.is_empty(),
+    }
+}

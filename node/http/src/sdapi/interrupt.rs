@@ -1,0 +1,217 @@
+//! Interrupts a client's jobs, or skips the current image. As in the webui, the waiting request
+//! gets the images that are finished; after a skip [`super::results`] continues.
+//!
+//! That call may be at another peer. So whoever interrupts a job names its pictures in the reason of the cancellation, which
+//! every peer learns. No job has them as its result, so they are kept for some minutes only.
+
+use super::keys_of;
+use super::progress::{JOBS_MAX, look, unfinished};
+use crate::error::Problem;
+use crate::job::picture_of;
+use crate::key_lookup::{key_of, lately};
+use crate::request::Call;
+use crate::{Front, ok};
+use atelier_api::grpc::beside;
+use atelier_proto::client::v1 as wire;
+use atelier_state::limits::{ARTIFACTS_MAX, ERROR_BYTES_MAX};
+use atelier_state::{Digest, Job, JobId};
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::response::Response;
+use axum::routing::post;
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// What is told of an interrupted job to whoever asks later why it ended.
+const INTERRUPTED: &str = "interrupted by its caller";
+/// The same of one whose picture was skipped; that one's number follows, from 1.
+const SKIPPED: &str = "caller skipped picture ";
+/// Before the digests of the finished pictures in a reason.
+const SO_FAR: &str = "; pictures so far:";
+/// Before the digest of what was seen of an unfinished one, where none was finished.
+const PREVIEW: &str = "; preview: ";
+/// Of a digest in a reason, with the space before it.
+const DIGEST_BYTES: usize = 65;
+/// All pictures but the last, without which a job has not ended, fit into a reason, behind a number of two digits.
+const _: () = assert!(
+    SKIPPED.len() + 2 + SO_FAR.len() + (ARTIFACTS_MAX - 1) * DIGEST_BYTES <= ERROR_BYTES_MAX
+);
+
+/// A call submits what is behind a skipped picture within this time, in milliseconds, or later and to be interrupted again.
+const REST_MS: u64 = 1_000;
+/// Before the next look for it.
+pub(super) const REST_PAUSE: Duration = Duration::from_millis(100);
+/// Looks for it; a caller that skips all the while interrupts what there is by the last one.
+pub(super) const RESTS_MAX: u32 = 12;
+
+/// What a job has left that its caller ended early.
+pub(super) struct Left {
+    /// The finished pictures in order, from the first on.
+    pub(super) pictures: Vec<Bytes>,
+    /// Where none was finished, perhaps what was seen of the one that was drawn.
+    pub(super) preview: Option<Bytes>,
+    /// Which picture was skipped, from 0; none: all that was not finished.
+    pub(super) skipped: Option<u32>,
+}
+
+pub(super) fn router() -> Router<Front> {
+    Router::new().route("/sdapi/v1/interrupt", post(interrupt)).route("/sdapi/v1/skip", post(skip))
+}
+
+/// Ends the caller's calls that are drawn. As at the webui those that wait are drawn then; where none has begun they are meant.
+async fn interrupt(State(front): State<Front>, request: Request) -> Response {
+    let (call, _) = Call::split(request);
+    let result = async {
+        let mut interrupted: Option<BTreeSet<String>> = None;
+        for _ in 0..RESTS_MAX {
+            // Also those that another peer accepted a moment ago.
+            let state = front.newest_state().await;
+            let mut jobs = unfinished(state.clone(), &call).await?;
+            let rests = skipped_lately(&front, keys_of(&call)).await?;
+            let call_of = |job: &JobId| state.job(*job).and_then(key_of).map(str::to_owned);
+            // What is behind a skipped picture belongs to them; a call that comes from now on does not.
+            let meant = || {
+                let is_drawn =
+                    |job: &&JobId| state.job(**job).is_some_and(|job| job.lease().is_some());
+                let drawn = jobs.iter().filter(is_drawn).filter_map(call_of);
+                let drawn: BTreeSet<String> = drawn.chain(rests.iter().cloned()).collect();
+                match drawn.is_empty() {
+                    true => jobs.iter().filter_map(call_of).collect(),
+                    false => drawn,
+                }
+            };
+            let calls = interrupted.get_or_insert_with(meant);
+            jobs.retain(|job| call_of(job).is_some_and(|call| calls.contains(&call)));
+            // Looked for once more also behind the last of them, which a skip may have ended a moment before.
+            if jobs.is_empty() && rests.is_empty() {
+                break;
+            }
+            // All at once: one after another, a worker would begin the next one meanwhile.
+            try_join_all(jobs.into_iter().map(|job| end(&front, job))).await?;
+            if !rests.is_empty() {
+                front.gateway.clock.sleep(REST_PAUSE).await;
+            }
+        }
+        Ok::<_, Problem>(ok(&json!({})))
+    };
+    result.await.unwrap_or_else(|problem| problem.sdapi())
+}
+
+/// The calls with such keys that may be about to submit what is behind a skipped picture.
+pub(super) async fn skipped_lately(front: &Front, keys: String) -> Result<Vec<String>, Problem> {
+    let state = front.gateway.view().state;
+    let now_ms = front.gateway.clock.wall_ms();
+    let is_new = move |job: &Job| {
+        job.finished_ms + REST_MS > now_ms && job.cancel_reason.starts_with(SKIPPED)
+    };
+    let calls = move || {
+        let skipped = lately(state.cancelled(), &keys, now_ms).filter(|job| is_new(job));
+        skipped.filter_map(key_of).take(JOBS_MAX).map(str::to_owned).collect()
+    };
+    Ok(beside(calls).await?)
+}
+
+/// Skips a picture of one job: that of which [`super::progress`] tells. As at the webui, a second call before the next one is
+/// begun skips nothing more, nor a picture of another call.
+async fn skip(State(front): State<Front>, request: Request) -> Response {
+    let (call, _) = Call::split(request);
+    let result = async {
+        let state = front.newest_state().await;
+        let jobs = unfinished(state.clone(), &call).await?;
+        let goes_on = |skipped: &String| {
+            jobs.iter().any(|job| state.job(*job).and_then(key_of) == Some(skipped))
+        };
+        let rests = skipped_lately(&front, keys_of(&call)).await?;
+        if let Some(job) = jobs.first().filter(|_| rests.iter().all(goes_on)) {
+            skip_one(&front, *job).await?;
+        }
+        Ok::<_, Problem>(ok(&Value::Null))
+    };
+    result.await.unwrap_or_else(|problem| problem.sdapi())
+}
+
+/// Ends a job with its pictures so far.
+async fn end(front: &Front, job: JobId) -> Result<(), Problem> {
+    let pictures = finished(front, job).await;
+    let seen = match pictures.is_empty() {
+        true => look(front, job, true).await.unwrap_or_default(),
+        false => wire::JobEvent::default(),
+    };
+    // Of a later one it would pass for the first.
+    let is_first = seen.progress.as_ref().is_some_and(|step| step.image == 0);
+    let preview = if is_first { preview(front, seen).await } else { None };
+    cancel(front, job, INTERRUPTED.to_owned(), &pictures, preview).await
+}
+
+/// Ends a job at the picture that is drawn, which its call leaves out.
+async fn skip_one(front: &Front, job: JobId) -> Result<(), Problem> {
+    let (seen, pictures) = (look(front, job, true).await?, finished(front, job).await);
+    let known = u32::try_from(pictures.len()).expect("bounded by the images of a job");
+    let drawn = match &seen.progress {
+        // A picture may be finished before anybody hears of it.
+        Some(step) => step.image.max(known),
+        None if known > 0 => known,
+        // It waits, or its worker has not begun or does not answer: nobody knows which one is meant.
+        None => return Ok(()),
+    };
+    let preview = if pictures.is_empty() { preview(front, seen).await } else { None };
+    cancel(front, job, format!("{SKIPPED}{}", drawn + 1), &pictures, preview).await
+}
+
+async fn cancel(
+    front: &Front,
+    job: JobId,
+    why: String,
+    pictures: &[Digest],
+    preview: Option<Digest>,
+) -> Result<(), Problem> {
+    let reason = match preview {
+        Some(preview) => format!("{why}{PREVIEW}{preview}"),
+        None => pictures.iter().fold(why + SO_FAR, |reason, digest| format!("{reason} {digest}")),
+    };
+    let request = tonic::Request::new(wire::CancelJobRequest { job_id: job.to_string() });
+    match front.gateway.cancel_because(request, reason).await {
+        Ok(_) => Ok(()),
+        // It ended meanwhile, which is what was asked for.
+        Err(status) if status.code() == tonic::Code::FailedPrecondition => Ok(()),
+        Err(status) => Err(status.into()),
+    }
+}
+
+/// The finished pictures of a job that is drawn, in order.
+async fn finished(front: &Front, job: JobId) -> Vec<Digest> {
+    let worker = front.gateway.view().state.job(job).and_then(|job| Some(job.lease()?.node));
+    let Some(worker) = worker else { return Vec::new() };
+    let finished = front.gateway.checkpoints.finished(job, worker).await;
+    finished.iter().map(|picture| picture.digest).collect()
+}
+
+/// Keeps the preview of a step as a picture.
+async fn preview(front: &Front, seen: wire::JobEvent) -> Option<Digest> {
+    let asked = picture_of(&seen.job?);
+    front.gateway.put_preview(seen.preview, (asked.width, asked.height)).await
+}
+
+/// What is left of a job that its caller ended early, up to a picture that is lost, since their order tells their seeds; none
+/// where the job ended otherwise.
+pub(super) async fn left_of(front: &Front, job: &wire::Job) -> Option<Left> {
+    let split = |at: &str| job.error.split_once(at);
+    let (why, preview, digests) = match split(PREVIEW) {
+        Some((why, preview)) => (why, front.picture(preview).await.ok(), ""),
+        None => split(SO_FAR).map(|(why, digests)| (why, None, digests))?,
+    };
+    let skipped = match why.strip_prefix(SKIPPED) {
+        Some(number) => Some(number.parse::<u32>().ok()?.checked_sub(1)?),
+        None if why == INTERRUPTED => None,
+        None => return None,
+    };
+    let mut pictures = Vec::new();
+    for digest in digests.split_whitespace() {
+        let Ok(picture) = front.picture(digest).await else { break };
+        pictures.push(picture);
+    }
+    Some(Left { pictures, preview, skipped })
+}

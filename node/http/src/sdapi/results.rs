@@ -1,0 +1,147 @@
+//! Collects the images of one request, including when the client skips some.
+//!
+//! ```text
+//!   job of 0..4 ── skipped at 1 ──► job of 2..4 ──► pictures 0, 2, 3
+//! ```
+//!
+//! A skipped picture ends its job, and the pictures behind it are another one's. That has its place as its key: a call that is
+//! repeated, at any peer, comes the same way to the same jobs.
+
+use super::interrupt::{Left, left_of};
+use crate::Front;
+use crate::error::Problem;
+use crate::generate::{Order, succeeded};
+use crate::job::picture_of;
+use crate::key_lookup::PART;
+use crate::request::Call;
+use atelier_proto::client::v1 as wire;
+use atelier_state::limits::PRIORITY_MAX;
+use bytes::Bytes;
+use std::ops::Range;
+use std::time::Duration;
+
+/// Before a part is submitted again that was refused for a bound.
+const PLACE_PAUSE: Duration = Duration::from_secs(1);
+/// How often it is; then the call ends with what there is.
+const PLACES_MAX: u32 = 600;
+
+/// What came of a call.
+pub(super) struct Drawn {
+    /// How the first job was accepted.
+    pub(super) accepted: wire::SubmitReply,
+    /// The last job.
+    pub(super) job: wire::Job,
+    /// What the call asked for, with what it left open.
+    pub(super) asked: wire::TextToImage,
+    /// Each with its number in the call, from 0, in that order. Where none was finished, what was seen of the first one that
+    /// was ended early, if anything: clients expect a picture.
+    pub(super) pictures: Vec<(u32, Bytes)>,
+    preview: Option<(u32, Bytes)>,
+    pub(super) interrupted: bool,
+    /// Numbers of the pictures that were skipped.
+    pub(super) skipped: Vec<u32>,
+    /// Why those behind a skipped one are not there.
+    pub(super) broken: Option<String>,
+}
+
+impl Drawn {
+    /// Has an order drawn.
+    ///
+    /// # Errors
+    /// As [`Front::draw`], and where a job ended otherwise than well or by its caller; but what there is by then is not thrown
+    /// away for what is not.
+    pub(super) async fn of(front: &Front, call: &Call, order: &Order) -> Result<Drawn, Problem> {
+        let (accepted, job) = front.draw(call, order).await?;
+        let asked = picture_of(&job);
+        let all = 0..asked.images.max(1);
+        let mut drawn = Drawn {
+            accepted,
+            job,
+            asked,
+            pictures: Vec::new(),
+            preview: None,
+            interrupted: false,
+            skipped: Vec::new(),
+            broken: None,
+        };
+        // The next part is last; bounded by the pictures of a job.
+        let mut parts = drawn.take(front, call, all).await?;
+        while let Some(part) = parts.pop().filter(|_| !drawn.interrupted) {
+            match drawn.go_on(front, call, order, part).await {
+                Ok(rest) => parts.extend(rest),
+                // Where the peer leaves, its client finds all of it at another one.
+                Err(problem) if drawn.pictures.is_empty() || front.is_leaving() => {
+                    return Err(problem);
+                }
+                Err(problem) => {
+                    drawn.broken = Some(problem.message);
+                    break;
+                }
+            }
+        }
+        if drawn.pictures.is_empty() {
+            drawn.pictures.extend(drawn.preview.take());
+        }
+        Ok(drawn)
+    }
+
+    /// Has a part drawn. The skipped one may have left its place to another job, so the call waits for the next free one.
+    async fn go_on(
+        &mut self,
+        front: &Front,
+        call: &Call,
+        order: &Order,
+        part: Range<u32>,
+    ) -> Result<Vec<Range<u32>>, Problem> {
+        let (order, mut left) = (self.order_of(order, &part), PLACES_MAX);
+        self.job = loop {
+            match front.draw(call, &order).await {
+                Err(problem) if problem.bound.is_some() && left > 0 => {
+                    left -= 1;
+                    front.gateway.clock.sleep(PLACE_PAUSE).await;
+                }
+                drawn => break drawn?.1,
+            }
+        };
+        self.take(front, call, part).await
+    }
+
+    /// Takes the pictures of the job for a part of the call; returns the parts that it has left to draw, the last one first.
+    async fn take(
+        &mut self,
+        front: &Front,
+        call: &Call,
+        part: Range<u32>,
+    ) -> Result<Vec<Range<u32>>, Problem> {
+        let Some(Left { pictures, preview, skipped }) = left_of(front, &self.job).await else {
+            let job = succeeded(self.job.clone())?;
+            self.pictures.extend(part.zip(front.pictures(call, &job).await?));
+            return Ok(Vec::new());
+        };
+        let known = u32::try_from(pictures.len()).expect("they are some of a job");
+        self.pictures.extend(part.clone().zip(pictures));
+        let seen = preview.map(|preview| (part.start + skipped.unwrap_or(0), preview));
+        self.preview = self.preview.take().or(seen);
+        let Some(skipped) = skipped else {
+            self.interrupted = true;
+            return Ok(Vec::new());
+        };
+        let at = part.start + skipped;
+        self.skipped.push(at);
+        // Before the skipped one there may be some that were finished, and that nobody had heard of.
+        let unheard = part.start + known..at;
+        Ok([at + 1..part.end, unheard].into_iter().filter(|part| !part.is_empty()).collect())
+    }
+
+    fn order_of(&self, order: &Order, part: &Range<u32>) -> Order {
+        let (start, end) = (part.start, part.end);
+        let key = order.key.as_ref().map(|key| format!("{key}{PART}{start}-{end}"));
+        // The picture that it begins from is the one that was made fit: the one that was sent is not kept for long.
+        let wire::TextToImage { width, height, steps, seed, source, .. } = self.asked.clone();
+        let seed = Some(seed.wrapping_add(start.into()));
+        // Its turn had come.
+        let priority = Some(PRIORITY_MAX.into());
+        let images = end - start;
+        Order { key, width, height, steps, seed, source, priority, images, ..order.clone() }
+    }
+}

@@ -1,0 +1,71 @@
+//! What one caller can take of a peer, and what is left for the next.
+
+use super::*;
+use crate::arriving;
+use atelier_api::limits::guarded_body::kept_while_read;
+use atelier_proto::client::v1::atelier_server::AtelierServer;
+use axum::middleware::{from_fn, from_fn_with_state};
+use axum::response::Response;
+use tonic::service::Routes;
+
+fn by_grpc(door: &Door) -> Router {
+    let routes = Routes::new(AtelierServer::from_arc(door.gateway.clone())).into_axum_router();
+    routes
+        .layer(from_fn(kept_while_read))
+        .layer(from_fn_with_state(door.front.bodies.clone(), arriving))
+}
+
+/// Sends an empty message, and reads nothing of the answer.
+async fn unread(router: &Router, method: &str, caller: &str) -> Result<Response, Code> {
+    let call = Call::post(format!("/atelier.client.v1.Atelier/{method}"));
+    let call = call.header("authorization", caller).body(Body::from(vec![0; 5])).expect("a call");
+    let answer = router.clone().oneshot(call).await.expect("infallible");
+    Status::from_header_map(answer.headers()).map_or(Ok(answer), |status| Err(status.code()))
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_so_many_calls_by_grpc_are_open() {
+    let door = door();
+    let (router, mut open) = (by_grpc(&door), Vec::new());
+    for _ in 0..6_144 {
+        open.push(unread(&router, "Await", "ada").await.expect("let in"));
+    }
+    assert_eq!(unread(&router, "Await", "ada").await.err(), Some(Code::ResourceExhausted));
+    assert!(unread(&router, "Await", "bob").await.is_ok());
+    open.pop();
+    assert!(unread(&router, "Await", "ada").await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_list_has_room_until_it_was_read() {
+    let door = door();
+    for _ in 0..20 {
+        door.post("/api/v1/jobs", &json!({ "prompt": "x".repeat(8_000) })).await;
+    }
+    let taken =
+        || atelier_api::limits::response_budget::ANSWERS_KIB_MAX - door.gateway.reading.kib_left();
+    let answer = unread(&by_grpc(&door), "ListJobs", "ada").await.expect("a list");
+    assert!(taken() > 150, "{} KiB", taken());
+    let read = to_bytes(answer.into_body(), usize::MAX).await.expect("whole");
+    assert!(read.len() > 160_000 && taken() == 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn who_sends_many_pictures_holds_up_no_other_caller() {
+    let door = door().risen();
+    let turn = || Box::pin(door.gateway.turn());
+    let _taken = futures_util::future::join_all((0..3).map(|_| turn())).await;
+    let mut waiting: Vec<_> = (0..20).map(|_| turn()).collect();
+    assert!(waiting.iter_mut().all(|turn| turn.now_or_never().is_none()));
+    let put = Call::post("/api/v1/artifacts").body(Body::from(vec![7; 2 << 20])).expect("a call");
+    let told = door.send(put).await;
+    assert_eq!(told.status, StatusCode::BAD_REQUEST, "it was read, and is no picture");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_wrong_value_is_not_quoted_whole() {
+    let wrong = json!({ "prompt": "a cat", "steps": "猫".repeat(100_000) });
+    let told = door().post("/api/v1/jobs", &wrong).await;
+    assert!(told.body.len() < 4_096, "{} bytes", told.body.len());
+    assert!(told.json().to_string().contains("steps: expected a whole number"));
+}
