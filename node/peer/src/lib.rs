@@ -1,21 +1,16 @@
-//! One Raft participant: moves bytes, keeps time, runs loops.
+//! One node: its configuration, and the composition of the crates below it.
 //!
 //! ```text
-//!   clients ── gRPC, HTTP ──► gateway ──┐                       ┌── gRPC ──► the other peers
-//!                                       ▼                       │
-//!   engine ◄── engine_link ◄── supervisor ──► proposer ──► raft ┴──► storage ──► disk
-//!   (a child process)               ▲            ▲          │
-//!                                   │      leader loops     ▼
-//!                                   │            ▲       apply: State (crate atelier-state)
-//!                                   └────────────┴── view ◄─┘
-//!
-//!   round the log, never through it: progress · liveness · artifacts · checkpoints · awaited
+//!   clients ── HTTP, gRPC ──► http, api ──┐                    ┌── gRPC ──► other nodes
+//!                                         ▼                    │
+//!   engine ◄── cluster::worker ──► cluster::proposer ──► raft ─┴──► storage ──► disk
+//!                    ▲                    ▲               │
+//!                    │             cluster::leader        ▼
+//!                    └────────────────────┴───────── applied state
 //! ```
 //!
-//! Whatever a peer touches outside of its memory is behind a trait of [`atelier_ports`]; [`atelier_net::system`] and [`atelier_storage`]
-//! stand behind them here, a simulated world elsewhere. [`peer`] composes it all. Facts go in through
-//! `proposer` and the leader's loops, and come out through the view; whoever reads holds no lock that
-//! `apply` waits for. It must not know how pictures are drawn.
+//! Everything that a node touches beyond its memory is behind a trait of [`atelier_ports`], so the
+//! simulation runs the same composition. [`peer`] starts and stops it.
 
 #![forbid(unsafe_code)]
 

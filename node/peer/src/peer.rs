@@ -13,24 +13,24 @@
 //! not decide anything; whoever wants to know why a job moved will not find it here.
 
 mod auditor;
+mod bootstrap;
 mod certificates;
+mod environment;
 mod grpc_health;
-mod leave;
-mod living;
+mod liveness_probe;
 mod notify;
 mod observer;
-mod origin;
-mod outside;
 mod restore;
 mod run;
+mod self_check;
 mod serve;
-mod standing;
+mod shutdown;
 mod succession;
 
 pub use atelier_net::grpc_server::grpc_server;
-pub use living::{Others, majority_beside, others_of_survivor};
-pub use origin::OriginError;
-pub use outside::{Instruments, Outside};
+pub use bootstrap::OriginError;
+pub use environment::{Instruments, Outside};
+pub use liveness_probe::{Others, majority_beside, others_of_survivor};
 pub use restore::restore;
 pub use run::{Place, RunError, Signals, run};
 pub use serve::Listeners;
@@ -165,7 +165,7 @@ struct Shared {
     lookout: Arc<Lookout>,
     metrics: Arc<Metrics>,
     backups: Option<Arc<Backups>>,
-    /// As [`standing::Standing::admitted`].
+    /// As [`self_check::Standing::admitted`].
     admitted: CancellationToken,
     tracer: Tracer,
 }
@@ -184,7 +184,7 @@ impl Peer {
     ) -> Result<Peer, StartError> {
         let time = Arc::<ClusterTime>::default();
         outside.clock = Arc::new(ClusterClock { own: outside.clock, time: time.clone() });
-        let config = &origin::settle(config, &outside).await?;
+        let config = &bootstrap::settle(config, &outside).await?;
         let options = match &listeners {
             Some(_) => raft_options(config),
             None => RaftOptions { threads: 0, ..raft_options(config) },
@@ -503,13 +503,13 @@ impl Shared {
         raft: &RaftNode,
         given_up: watch::Sender<Option<String>>,
     ) -> Task {
-        standing::start(standing::Standing {
+        self_check::start(self_check::Standing {
             raft: raft.clone(),
             leader: self.way_to_leader(config, outside),
             lines: self.lines.clone(),
             clock: outside.clock.clone(),
             cluster: config.cluster.clone(),
-            others: origin::others_of(config),
+            others: bootstrap::others_of(config),
             witness: config.witness,
             promote: config.promote,
             store: outside.store.clone(),
@@ -639,7 +639,7 @@ fn door(config: &Config, gateway: &Arc<Gateway>) -> Option<Arc<dyn Door>> {
 /// Starts Raft on a store that is measured.
 ///
 /// # Errors
-/// When the store cannot be opened, and as [`origin::check_founders`] where a cluster would be formed.
+/// When the store cannot be opened, and as [`bootstrap::check_founders`] where a cluster would be formed.
 async fn start_raft(
     config: &Config,
     outside: &Outside,
@@ -650,7 +650,7 @@ async fn start_raft(
     let store = Arc::new(MeteredStore { inner, metrics, clock });
     let dial = outside.dial.clone();
     let raft = RaftNode::start(options, store, dial, outside.entropy.as_ref()).await?;
-    if let Err(refused) = origin::check_founders(config)
+    if let Err(refused) = bootstrap::check_founders(config)
         && forms_the_cluster(config)
         && !raft.is_initialized().await
     {

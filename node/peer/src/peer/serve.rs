@@ -3,7 +3,7 @@
 //! A world without sockets has none; it calls the gRPC services by their [`Routes`], or serves them by [`grpc_server`]
 //! over connections of its own.
 
-mod guests;
+mod grpc_connections;
 
 use super::grpc_health::health;
 use super::{StartError, Task};
@@ -22,7 +22,7 @@ use atelier_proto::peer::v1::raft_server::RaftServer;
 use atelier_raft::RaftService;
 use atelier_state::limits::{PARAMETERS_BYTES_MAX, TEXT_BYTES_MAX};
 use axum::middleware::{from_fn, from_fn_with_state};
-use guests::guests;
+use grpc_connections::guests;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};

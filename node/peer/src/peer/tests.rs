@@ -357,7 +357,7 @@ async fn a_cluster_of_two_is_formed_where_it_is_meant() {
         Peer::start(config, outside, Some(listeners().await)).await
     };
     let high = Config { peers: vec![member(1), member(30)], ..config.clone() };
-    let refused = origin::check_founders(&high).expect_err("a newcomer might be 30").to_string();
+    let refused = bootstrap::check_founders(&high).expect_err("a newcomer might be 30").to_string();
     assert!(refused.contains("expected the ids 1 to 2, got 30"), "{refused}");
     let refused = started(&Config { node: 30, ..high }).await.err().expect("that one knows it too");
     assert!(refused.to_string().contains("got 30"), "{refused}");

@@ -1,4 +1,4 @@
-//! How a peer leaves, so that neither its cluster nor its clients lose anything.
+//! Shuts a node down gracefully, so that the cluster and its clients lose nothing.
 
 use super::Peer;
 use atelier_ports::{Clock, Log};

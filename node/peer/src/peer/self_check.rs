@@ -1,8 +1,8 @@
-//! What a member sees to by itself: a witness gives the lead away, a newcomer asks for its vote, and a peer that was
-//! removed or whose lineage was given up ends.
+//! A member's periodic checks: a witness transfers leadership, a learner requests promotion, and a
+//! removed node stops.
 
 use super::Task;
-use super::origin::{goes_on, greet, remember};
+use super::bootstrap::{goes_on, greet, remember};
 use atelier_api::leader::Leader as WayToLeader;
 use atelier_net::channel_pool::Lines;
 use atelier_ports::members::Change;

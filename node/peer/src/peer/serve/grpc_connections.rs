@@ -1,4 +1,4 @@
-//! Connections to the gRPC port: each says something, or ends.
+//! Accepts gRPC connections, and closes those that send nothing.
 
 use atelier_http::{Quiet, Seat};
 use futures_util::{Stream, StreamExt};

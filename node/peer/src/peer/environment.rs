@@ -1,4 +1,4 @@
-//! The world of one peer: real here, simulated elsewhere.
+//! The ports that a node runs on, real or simulated.
 
 use super::StartError;
 use crate::config::Config;

@@ -1,9 +1,9 @@
-//! Who of a cluster answers: asked before it is given up for another lineage, since two clusters would go on under
+//! Probes which members are still alive before a recovery or restore, to prevent two clusters with
 //! one name.
 
 use super::StartError;
-use super::origin::greet;
-use super::outside::dial_by;
+use super::bootstrap::greet;
+use super::environment::dial_by;
 use crate::config::Config;
 use atelier_backup::Backup;
 use atelier_net::channel_pool::Lines;

@@ -1,4 +1,4 @@
-//! Which node of which cluster this process is: what the data directory says, else what the cluster says.
+//! Determines a node's id and cluster at start, from its data directory or from the cluster.
 //!
 //! Owns what happens before Raft starts: the lineage of a directory that was recovered, a newcomer's id, and the look at
 //! the others that keeps a peer of a lineage which was given up from taking part.
