@@ -1,5 +1,6 @@
 //! Where the daemon's words go: standard error for people, standard output and files for programs.
 
+use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{IsTerminal, stderr, stdout};
 use std::path::Path;
@@ -93,8 +94,52 @@ const AUDIT: &str = "atelier::audit=info";
 
 /// A later directive outranks an earlier one, so whoever wants to hear more of openraft, or nothing of the acts, can.
 pub(crate) fn filter(text: &str) -> Result<EnvFilter> {
-    let all = format!("{QUIET},{AUDIT},{text}");
+    let directives: Vec<_> = text.split(',').flat_map(with_former_modules).collect();
+    let all = format!("{QUIET},{AUDIT},{}", directives.join(","));
     EnvFilter::try_new(all).with_context(|| format!("log filter `{text}`"))
+}
+
+/// Each module that `atelier_peer` had before it was split, and its present target.
+const MOVED: [(&str, &str); 24] = [
+    ("artifacts", "atelier_artifacts"),
+    ("awaited", "atelier_cluster::waiters"),
+    ("backup", "atelier_backup"),
+    ("checkpoints", "atelier_artifacts::checkpoints"),
+    ("cluster_time", "atelier_cluster::cluster_time"),
+    ("engine_link", "atelier_engine::process"),
+    ("gateway", "atelier_api"),
+    ("gateway", "atelier_http"),
+    ("leader", "atelier_cluster::leader"),
+    ("lines", "atelier_net::channel_pool"),
+    ("liveness", "atelier_cluster::liveness"),
+    ("model_files", "atelier_engine::model_files"),
+    ("parameters", "atelier_engine::text_to_image"),
+    ("peer_service", "atelier_cluster::peer_service"),
+    ("ports", "atelier_ports"),
+    ("progress", "atelier_cluster::progress"),
+    ("proposer", "atelier_cluster::proposer"),
+    ("raft", "atelier_codec"),
+    ("raft", "atelier_raft"),
+    ("real", "atelier_net::system"),
+    ("storage", "atelier_storage"),
+    ("supervisor", "atelier_cluster::worker"),
+    ("tls", "atelier_net::tls"),
+    ("traces", "atelier_cluster::traces"),
+];
+
+/// Returns a directive and, if it names `atelier_peer` or one of its former modules, the same
+/// directive for the crates that the code moved to.
+fn with_former_modules(directive: &str) -> Vec<String> {
+    let (target, rest) = directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len()));
+    let mut targets = BTreeSet::from([target]);
+    for (module, moved) in MOVED {
+        if target == "atelier_peer" {
+            targets.extend(moved.split("::").next());
+        } else if target.strip_prefix("atelier_peer::") == Some(module) {
+            targets.insert(moved);
+        }
+    }
+    targets.into_iter().map(|target| format!("{target}{rest}")).collect()
 }
 
 #[cfg(test)]
@@ -113,6 +158,21 @@ mod tests {
         };
         assert!(tells("info") && tells("warn") && tells("atelier_peer=debug"));
         assert!(!tells("warn,atelier::audit=off"));
+    }
+
+    #[test]
+    fn a_filter_on_atelier_peer_covers_the_crates_that_were_split_from_it() {
+        let debugs = |text| {
+            let subscriber = tracing_subscriber::registry().with(filter(text).expect("a filter"));
+            tracing::subscriber::with_default(subscriber, || {
+                let raft = tracing::enabled!(target: "atelier_raft::node", tracing::Level::DEBUG);
+                (raft, tracing::enabled!(target: "atelier_cluster::worker", tracing::Level::DEBUG))
+            })
+        };
+        assert_eq!(debugs("info"), (false, false));
+        assert_eq!(debugs("info,atelier_peer=debug"), (true, true));
+        assert_eq!(debugs("info,atelier_peer::supervisor=debug"), (false, true));
+        assert_eq!(debugs("atelier_peer=debug,atelier_raft=warn"), (false, true));
     }
 
     #[test]

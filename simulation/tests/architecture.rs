@@ -5,22 +5,30 @@ use cargo_metadata::{DependencyKind, MetadataCommand, Package};
 use std::collections::BTreeSet;
 use std::process::Command;
 
-/// Every edge between the workspace's packages, and no other. Source: docs/architecture.md, "Code map".
-const EDGES: [(&str, &str); 11] = [
-    ("atelier-client", "atelier-proto"),
-    ("atelier-node", "atelier-diffusion"),
-    ("atelier-node", "atelier-peer"),
-    ("atelier-peer", "atelier-proto"),
-    ("atelier-peer", "atelier-state"),
-    ("atelier-simulation", "atelier-client"),
-    // Unsafe code, which the simulation forbids: libraries read the system's clock without a port.
-    ("atelier-simulation", "atelier-clock"),
-    ("atelier-simulation", "atelier-peer"),
-    ("atelier-simulation", "atelier-state"),
-    // For tests alone: the end-to-end tests drive the real daemon with the real client.
-    ("atelier-node (tests)", "atelier-client"),
-    // The tests of downloads read an engine's frames.
-    ("atelier-node (tests)", "atelier-proto"),
+/// Each package, the packages that it uses, and the further ones that its tests use, without the
+/// prefix `atelier-`. Source: docs/architecture.md, "Code map".
+const EDGES: &[(&str, &str, &str)] = &[
+    ("proto", "", ""),
+    ("state", "", ""),
+    ("diffusion", "", ""),
+    ("ports", "proto state", ""),
+    ("codec", "proto state", ""),
+    ("engine", "proto state", ""),
+    ("net", "ports proto state", ""),
+    ("storage", "ports state", ""),
+    ("raft", "codec ports proto state storage", "net"),
+    ("artifacts", "engine net ports proto state", ""),
+    ("backup", "artifacts engine ports proto raft state storage", "net"),
+    ("cluster", "artifacts codec engine net ports proto state", ""),
+    ("api", "artifacts cluster engine net ports proto state", "backup"),
+    ("http", "api engine net ports proto state", "artifacts cluster"),
+    ("peer", "api artifacts backup cluster engine http net ports proto raft state storage", ""),
+    ("node", "diffusion peer", "client proto"),
+    ("client", "proto", ""),
+    // `clock` has unsafe code, which the simulation forbids: libraries read the system's clock without a port.
+    ("simulation", "client clock peer state", ""),
+    ("clock", "", ""),
+    ("card", "", ""),
 ];
 
 fn metadata() -> cargo_metadata::Metadata {
@@ -31,37 +39,42 @@ fn metadata() -> cargo_metadata::Metadata {
         .expect("cargo metadata reads the workspace")
 }
 
-fn edges_of(package: &Package, members: &BTreeSet<String>) -> BTreeSet<(String, String)> {
-    package
-        .dependencies
-        .iter()
-        .filter(|dependency| members.contains(dependency.name.as_str()))
-        .map(|dependency| {
-            let from = match dependency.kind {
-                DependencyKind::Development => format!("{} (tests)", package.name),
-                _ => package.name.to_string(),
-            };
-            (from, dependency.name.to_string())
-        })
-        .collect()
+fn short(name: &str) -> Option<&str> {
+    name.strip_prefix("atelier-")
+}
+
+/// The workspace's packages that a package names in its ordinary or its development dependencies.
+fn edges_of(package: &Package, for_tests: bool) -> BTreeSet<&str> {
+    let all = package.dependencies.iter();
+    let chosen = all.filter(|it| (it.kind == DependencyKind::Development) == for_tests);
+    chosen.filter_map(|dependency| short(&dependency.name)).collect()
 }
 
 #[test]
 fn the_workspace_has_the_allowed_edges_and_no_other() {
     let metadata = metadata();
-    let packages = metadata.workspace_packages();
-    let members: BTreeSet<String> = packages.iter().map(|p| p.name.to_string()).collect();
-    assert_eq!(members.len(), 9, "the nine crates of the tree: {members:?}");
+    let mut checked = 0;
+    for package in metadata.workspace_packages() {
+        let Some(name) = short(&package.name) else { continue };
+        let row = EDGES.iter().find(|row| row.0 == name);
+        let (_, uses, tests_use) = row.unwrap_or_else(|| panic!("{name} has no row in EDGES"));
+        let ordinary = edges_of(package, false);
+        assert_eq!(ordinary, uses.split_whitespace().collect(), "what {name} uses");
+        let further = &edges_of(package, true) - &ordinary;
+        assert_eq!(further, tests_use.split_whitespace().collect(), "what the tests of {name} use");
+        checked += 1;
+    }
+    assert_eq!(checked, EDGES.len(), "a row of EDGES names no package");
+}
 
-    let found: BTreeSet<(String, String)> =
-        packages.iter().flat_map(|package| edges_of(package, &members)).collect();
-    let allowed: BTreeSet<(String, String)> =
-        EDGES.iter().map(|(from, to)| (from.to_string(), to.to_string())).collect();
-
-    let forbidden: Vec<_> = found.difference(&allowed).collect();
-    assert!(forbidden.is_empty(), "edges that the tree does not allow: {forbidden:?}");
-    let stale: Vec<_> = allowed.difference(&found).collect();
-    assert!(stale.is_empty(), "allowed edges that nothing uses: {stale:?}; delete them");
+#[test]
+fn only_raft_uses_openraft_and_only_storage_uses_sled() {
+    let metadata = metadata();
+    for (library, owner) in [("openraft", "atelier-raft"), ("sled", "atelier-storage")] {
+        let mut users = metadata.workspace_packages();
+        users.retain(|user| user.dependencies.iter().any(|it| it.name == library));
+        assert_eq!(users.iter().map(|user| user.name.as_str()).collect::<Vec<_>>(), [owner]);
+    }
 }
 
 /// Names of all packages that `root` reaches by ordinary and build dependencies, built by itself.

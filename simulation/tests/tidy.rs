@@ -108,28 +108,62 @@ fn nothing_is_left_to_do_and_no_test_is_skipped() {
     }
 }
 
+/// The library crates of a node, by directory below `node/`.
+const NODE_CRATES: [&str; 13] = [
+    "api",
+    "artifacts",
+    "backup",
+    "cluster",
+    "codec",
+    "engine",
+    "http",
+    "net",
+    "peer",
+    "ports",
+    "raft",
+    "state",
+    "storage",
+];
+/// A crate of a node that has more lines of source than this is split.
+const CRATE_LINES_MAX: usize = 12_000;
+
+/// The source files of a node's crate, without their tests.
+fn product_of(krate: &str) -> Vec<(String, String)> {
+    let mut files = sources();
+    files.retain(|(name, _)| {
+        name.starts_with(&format!("node/{krate}/src/")) && !name.contains("test")
+    });
+    assert!(!files.is_empty(), "node/{krate} has no source");
+    for (_, text) in &mut files {
+        text.truncate(text.find("#[cfg(test)]\nmod tests {").unwrap_or(text.len()));
+    }
+    files
+}
+
 #[test]
-fn only_the_applier_applies_and_only_raft_knows_openraft() {
-    for (name, text) in sources() {
-        let product = (name.starts_with("node/peer/src") || name.starts_with("node/src"))
-            && !name.contains("test");
-        if product && name != "node/raft/src/apply.rs" {
-            assert!(!text.contains(".apply(index"), "{name} applies commands; raft/apply.rs does");
-        }
-        // The daemon names its modules in a log filter; it has no edge to it.
-        if name.starts_with("node/peer/src") && !name.starts_with("node/peer/src/raft") {
-            let uses = text.lines().filter(|line| !line.trim_start().starts_with("//"));
-            assert!(!uses.clone().any(|l| l.contains("openraft::")), "{name} reaches openraft");
-        }
+fn only_the_applier_applies() {
+    let mut files: Vec<_> =
+        NODE_CRATES.into_iter().filter(|krate| *krate != "state").flat_map(product_of).collect();
+    files.extend(sources().into_iter().filter(|(name, _)| name.starts_with("node/src/")));
+    files.retain(|(_, text)| text.contains(".apply(index"));
+    let names: Vec<_> = files.iter().map(|(name, _)| name).collect();
+    assert_eq!(names, ["node/raft/src/apply.rs"]);
+}
+
+#[test]
+fn no_crate_of_a_node_is_too_large() {
+    for krate in NODE_CRATES {
+        let lines: usize = product_of(krate).iter().map(|(_, text)| text.lines().count()).sum();
+        assert!(lines <= CRATE_LINES_MAX, "node/{krate} has {lines} lines of source");
     }
 }
 
 #[test]
 fn unsafe_stays_in_the_engine() {
-    let libraries = ["proto", "node/state", "node/peer", "client", "simulation"];
-    let libraries = libraries.map(|krate| format!("{krate}/src/lib.rs"));
+    let node = NODE_CRATES.map(|krate| format!("node/{krate}/src/lib.rs"));
+    let libraries = ["proto", "client", "simulation"].map(|krate| format!("{krate}/src/lib.rs"));
     let programs = ["node", "client", "simulation"].map(|krate| format!("{krate}/src/main.rs"));
-    for file in libraries.into_iter().chain(programs) {
+    for file in node.into_iter().chain(libraries).chain(programs) {
         let text = fs::read_to_string(root().join(&file)).expect("a crate root");
         assert!(text.contains("#![forbid(unsafe_code)]"), "{file} does not forbid unsafe");
     }

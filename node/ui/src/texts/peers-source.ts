@@ -4,7 +4,8 @@ import { readFileSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 
 export const NODE = join(import.meta.dirname, "../../..");
-export const GATEWAY = join(NODE, "peer/src/gateway");
+export const GATEWAY = join(NODE, "api/src");
+export const HTTP = join(NODE, "http/src");
 
 /** Source without its tests and comments, and with each literal in one line. */
 export function source(path: string): string {
@@ -16,4 +17,4 @@ export const literals = (text: string): string[] =>
   [...text.matchAll(/"((?:[^"\\]|\\.)*)"/g)].map(([, held = ""]) => held);
 
 export const filesOf = (folder: string): string[] =>
-  readdirSync(folder).filter((name) => name.endsWith(".rs")).map((name) => join(folder, name));
+  readdirSync(folder).filter((name) => name.endsWith(".rs") && !name.startsWith("test")).map((name) => join(folder, name));

@@ -18,7 +18,7 @@ function acts(path: string): string[] {
 
 it("what peers find, and what the event log tells, are the sentences that are known in Chinese", () => {
   const said = [
-    ...literals(source(join(GATEWAY, "examine.rs"))),
+    ...literals(source(join(GATEWAY, "diagnostics.rs"))),
     ...literals(bodyOf("age", source(join(NODE, "ports/src/backups.rs")))),
     ...[...filesOf(GATEWAY), ...filesOf(join(NODE, "state/src/apply"))].flatMap(acts),
     ...acts(join(NODE, "peer/src/peer/succession.rs")),

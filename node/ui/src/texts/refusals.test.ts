@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { filesOf, GATEWAY, NODE, source } from "./peers-source";
+import { filesOf, GATEWAY, HTTP, NODE, source } from "./peers-source";
 import { codes, errorInChinese, refusalInChinese, refusals } from "./refusals";
 
 /** The peer's words follow what the code says: an unknown outcome names what to look for. */
@@ -28,7 +28,7 @@ it("every refusal of the state, of the log, and of handing the lead over is know
 
 it("each stands in the source, is Chinese, and has everything that the peer told", () => {
   const all = [
-    ...[GATEWAY, `${GATEWAY}/http`].flatMap(filesOf).map(source),
+    ...[GATEWAY, `${GATEWAY}/limits`, HTTP].flatMap(filesOf).map(source),
     files("state/src/reply.rs", "state/src/apply.rs", "cluster/src/proposer.rs", "raft/src/leader_transfer.rs"),
     files("cluster/src/leader/deadlines.rs", "cluster/src/worker/attempt.rs", "engine/src/port.rs"),
     files("engine/src/process/pipes.rs", "artifacts/src/lib.rs", "diffusion/src/run.rs",
@@ -46,7 +46,7 @@ it("each stands in the source, is Chinese, and has everything that the peer told
 });
 
 it("the codes are those that peers answer with", () => {
-  const answers = filesOf(`${GATEWAY}/http`).map(source).join("\n");
+  const answers = filesOf(HTTP).map(source).join("\n");
   const given = [...answers.matchAll(/(?:StatusCode::[A-Z_]+|::new\(status),\s*"(\w+)"/g)].map(([, code = ""]) => code);
   const expected = new Set(given.filter((code) => !NO_CODES.includes(code)));
   expect(Object.keys(codes).toSorted()).toEqual([...expected].toSorted());
