@@ -39,10 +39,7 @@ SIMULATION = cargo run --profile $(if $(filter process,$(RIG)),release,simulatio
 SUITE = cargo test --release --locked --workspace --test suite
 BENCH = cargo bench --locked --workspace --bench
 
-# What `make upgrade` upgrades from.
-PREVIOUS ?= HEAD~1
-
-.PHONY: help tools demo page page-test test check simulate reproduce mutants coverage parity card bench bench-failover bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-queue storage upgrade bench-storage bench-endurance bench-doors
+.PHONY: help tools demo page page-test setup test test-full test-crate check simulate reproduce mutants coverage parity card bench bench-failover bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-queue storage upgrade bench-storage bench-endurance bench-doors
 
 help: ## List the targets.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -66,12 +63,19 @@ node/ui/dist/index.html: node/ui/package-lock.json node/ui/index.html node/ui/vi
 		|| echo "the page could not be built, so the program gets the plain one; docs/development.md has what it needs" >&2
 
 page-test: tools ## Unit tests of the page, and a browser at three peers: make page-test, or ALL=1 for every test
+	@.ci/setup full
 	@.ci/page unit
 	@$(BUILD)
 	@.ci/page e2e $(if $(ALL),all)
 
-test: tools ## Everything that CI runs: formatting, lints, all tests.
+setup: tools ## Install what the tests need; Debian packages need root.
+	@.ci/setup
+
+test: tools ## What CI runs: formatting, lints, tests and a sample of simulation seeds.
 	@.ci/test
+
+test-full: test ## Also the release build, Kubernetes, the upgrade, the browser, all seeds, mutants and CUDA lints.
+	@.ci/test-full
 
 check: tools ## Type-check the cluster, without burn.
 	@cargo check --locked
@@ -114,12 +118,8 @@ card: tools ## Kernels, parity and memory of the CUDA engine; on a simulated car
 acceptance: tools ## Draw 100 fixed prompts with the bundled model and judge them.
 	@cargo test --release --locked -p atelier-diffusion --test suite acceptance:: -- --nocapture
 
-upgrade: tools ## Run the previous commit's daemon beside today's, under load: make upgrade PREVIOUS=HEAD~1
-	@git worktree remove --force target/previous 2>/dev/null; git worktree prune
-	@git worktree add --detach target/previous "$(PREVIOUS)"
-	@cd target/previous && CARGO_TARGET_DIR=../previous-build cargo build --release --locked -p atelier-node
-	@git worktree remove --force target/previous
-	@PREVIOUS_DAEMON=$(CURDIR)/target/previous-build/release/atelierd $(SUITE) upgrade:: -- --nocapture
+upgrade: tools ## Upgrade a cluster under load from the release, or from a commit: make upgrade PREVIOUS=HEAD~1
+	@.ci/upgrade $(PREVIOUS)
 
 bench: tools ## Measure; writes docs/benchmarks.md beside the machine's own limits.
 	@$(BUILD)

@@ -16,19 +16,24 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("engine", "proto state", ""),
     ("net", "ports proto state", ""),
     ("storage", "ports state", ""),
-    ("raft", "codec ports proto state storage", "net"),
+    ("raft", "codec ports proto state storage", "net testing"),
     ("artifacts", "engine net ports proto state", ""),
     ("backup", "artifacts engine ports proto raft state storage", "net"),
     ("cluster", "artifacts codec engine net ports proto state", ""),
     ("api", "artifacts cluster engine net ports proto state", "backup"),
     ("http", "api engine net ports proto state", "artifacts cluster"),
-    ("peer", "api artifacts backup cluster engine http net ports proto raft state storage", ""),
-    ("node", "diffusion peer", "client proto"),
+    (
+        "peer",
+        "api artifacts backup cluster engine http net ports proto raft state storage",
+        "testing",
+    ),
+    ("node", "diffusion peer", "client proto testing"),
     ("client", "proto", ""),
     // `clock` has unsafe code, which the simulation forbids: libraries read the system's clock without a port.
-    ("simulation", "client clock peer state", ""),
+    ("simulation", "client clock peer state", "testing"),
     ("clock", "", ""),
     ("card", "", ""),
+    ("testing", "", ""),
 ];
 
 fn metadata() -> cargo_metadata::Metadata {

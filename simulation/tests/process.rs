@@ -47,8 +47,7 @@ fn real_peers_survive_what_simulated_ones_do() {
     let (told, error) =
         (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     if error.contains("cargo build") || told.starts_with("skipped") {
-        println!("not run: {told}{error}");
-        return;
+        return atelier_testing::skip(format!("{told}{error}").trim(), "run `make test` as root");
     }
     assert!(output.status.success(), "{told}\n{error}");
     assert!(told.contains("no violation") && told.contains("9 jobs accepted"), "{told}");

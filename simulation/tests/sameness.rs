@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Seeds of each rig.
-const SEEDS: u64 = 20;
+/// Seeds of each rig; `make test-full` sets more.
+fn seeds() -> u64 {
+    std::env::var("SAMENESS_SEEDS").map_or(3, |text| text.parse().expect("a number"))
+}
 
 struct Hashes {
     lines: Vec<String>,
@@ -58,15 +60,16 @@ fn hashes(folder: &Path, rig: &str, (from, seeds): (u64, u64), hurries: bool) ->
 fn check(rig: &str) -> (Hashes, Hashes) {
     let folder = tempfile::tempdir().expect("a temporary directory");
     witness(folder.path());
-    let first = hashes(folder.path(), rig, (1, SEEDS), false);
-    let second = hashes(folder.path(), rig, (1, SEEDS), true);
-    let last = hashes(folder.path(), rig, (SEEDS, 1), false);
+    let seeds = seeds();
+    let first = hashes(folder.path(), rig, (1, seeds), false);
+    let second = hashes(folder.path(), rig, (1, seeds), true);
+    let last = hashes(folder.path(), rig, (seeds, 1), false);
     assert_eq!(first.lines, second.lines, "the same seeds, another run");
-    assert_eq!(first.lines.len() as u64, SEEDS);
+    assert_eq!(first.lines.len() as u64, seeds);
     assert_eq!(last.lines.last(), first.lines.last(), "it depends on what ran before");
     let distinct: BTreeSet<_> = first.lines.iter().collect();
-    assert_eq!(distinct.len() as u64, SEEDS, "every seed has a run of its own");
-    for (count, it) in [(1, &last), (SEEDS, &first), (SEEDS, &second)] {
+    assert_eq!(distinct.len() as u64, seeds, "every seed has a run of its own");
+    for (count, it) in [(1, &last), (seeds, &first), (seeds, &second)] {
         let Hashes { entropy, clocks, .. } = it;
         println!("{rig}, {count} worlds: {entropy} of entropy, {clocks} of clocks");
     }

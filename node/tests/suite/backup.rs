@@ -30,7 +30,7 @@ async fn allow(client: &Client, attempts: u64) -> Settings {
 
 /// Restores a peer's data directory, and returns its exit code and what it said.
 fn restore(cluster: &Cluster, id: u64, from: &Path, words: &[&str]) -> (Option<i32>, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_atelierd"))
+    let output = Command::new(crate::support::today())
         .args(["restore", "--config"])
         .arg(cluster.config(id))
         .arg("--from")

@@ -39,8 +39,7 @@ pub(crate) fn daemon_of_another_month(directory: &Path, library: &Path, offset: 
 
 async fn a_wrong_clock_leads(offset: &str) {
     let Some(library) = library() else {
-        println!("skipped: libfaketime is not here; apt-get install libfaketime");
-        return;
+        return atelier_testing::skip("libfaketime is missing", "apt-get install libfaketime");
     };
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(Setup::default());

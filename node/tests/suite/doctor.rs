@@ -48,7 +48,12 @@ fn each_fault_is_named_with_its_place() {
     match network::enter(Some("doctor::each_fault_is_named_with_its_place")) {
         Ok(None) => {}
         Ok(Some(success)) => return assert!(success, "see above"),
-        Err(why) => return println!("skipped: {why}"),
+        Err(why) => {
+            return atelier_testing::skip(
+                &why,
+                "apt-get install iproute2 nftables, and run as root",
+            );
+        }
     }
     let network = Arc::new(Network::new(3));
     let setup = Setup { engine: false, network: Some(network.clone()), ..Setup::default() };

@@ -208,12 +208,20 @@ fn asked_by<'a>(container: &'a Value, probe: &str) -> (u16, &'a str) {
 #[test]
 fn kubernetes_makes_three_peers_of_the_manifest() {
     if let Some(name) = missing() {
-        return println!("skipped: {name} is not here; conda-forge has kubernetes-server and etcd");
+        return atelier_testing::skip(
+            &format!("{name} is missing"),
+            "run `.ci/setup full` with micromamba",
+        );
     }
     match network::enter(Some("kubernetes::kubernetes_makes_three_peers_of_the_manifest")) {
         Ok(None) => {}
         Ok(Some(success)) => return assert!(success, "see above"),
-        Err(why) => return println!("skipped: {why}"),
+        Err(why) => {
+            return atelier_testing::skip(
+                &why,
+                "apt-get install iproute2 nftables, and run as root",
+            );
+        }
     }
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {

@@ -141,8 +141,8 @@ fn expressions(part: &Value) -> Vec<&str> {
 #[test]
 fn the_dashboard_asks_in_valid_promql() {
     if let Some(name) = missing() {
-        println!("skipped: {name} is not here; apt-get install prometheus prometheus-alertmanager");
-        return;
+        let remedy = "apt-get install prometheus prometheus-alertmanager";
+        return atelier_testing::skip(&format!("{name} is missing"), remedy);
     }
     let shipped = fs::read(Path::new(SHIPPED).join("grafana.json")).unwrap();
     let dashboard: Value = serde_json::from_slice(&shipped).unwrap();
@@ -164,8 +164,8 @@ fn the_dashboard_asks_in_valid_promql() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_hears_of_a_peer_that_was_killed() {
     if let Some(name) = missing() {
-        println!("skipped: {name} is not here; apt-get install prometheus prometheus-alertmanager");
-        return;
+        let remedy = "apt-get install prometheus prometheus-alertmanager";
+        return atelier_testing::skip(&format!("{name} is missing"), remedy);
     }
     promtool(&["test", "rules", "rules_test.yml"], "");
     let mut cluster = Cluster::start(Setup::default());

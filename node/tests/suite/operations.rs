@@ -246,7 +246,7 @@ impl Newcomer {
     fn start(&mut self, words: &[&str]) {
         let log = fs::File::options().append(true).create(true).open(self.log()).unwrap();
         let model = Setup::default().model;
-        let child = Command::new(env!("CARGO_BIN_EXE_atelierd"))
+        let child = Command::new(crate::support::today())
             .args(["start", "--backend", "cpu", "--set", "jobs.lease_ms=2000"])
             .args(["--grpc", &format!("127.0.0.1:{}", self.grpc)])
             .args(["--http", &format!("127.0.0.1:{}", self.http)])

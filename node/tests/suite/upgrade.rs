@@ -1,7 +1,6 @@
 //! The previous build beside this one: a cluster under load is upgraded peer by peer.
 //!
-//! `make upgrade` builds the previous commit's daemon and names it in `PREVIOUS_DAEMON`. Without it there is nothing
-//! to upgrade from: the test says so and passes.
+//! `make upgrade` builds the released daemon and names it in `PREVIOUS_DAEMON`.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -36,8 +35,7 @@ async fn level_is_reached(client: &Client, level: u32) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_is_upgraded_peer_by_peer_and_loses_nothing() {
     let Some(previous) = std::env::var_os("PREVIOUS_DAEMON").map(PathBuf::from) else {
-        println!("skipped: `make upgrade` builds the previous daemon and runs this test with it");
-        return;
+        return atelier_testing::skip("PREVIOUS_DAEMON is not set", "run `make upgrade`");
     };
     let mut cluster = Cluster::start(Setup { program: previous, ..Setup::default() });
     let stop = Arc::new(AtomicBool::new(false));

@@ -17,7 +17,12 @@ fn a_client_that_vanishes_takes_its_job_along() {
     match network::enter(Some("vanished::a_client_that_vanishes_takes_its_job_along")) {
         Ok(None) => {}
         Ok(Some(success)) => return assert!(success, "see above"),
-        Err(why) => return println!("skipped: {why}"),
+        Err(why) => {
+            return atelier_testing::skip(
+                &why,
+                "apt-get install iproute2 nftables, and run as root",
+            );
+        }
     }
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {

@@ -81,14 +81,12 @@ impl Default for Setup {
 
 /// The daemon of this build.
 pub fn today() -> PathBuf {
-    env!("CARGO_BIN_EXE_atelierd").into()
+    atelier_testing::program("atelierd")
 }
 
 /// The command line, which is built beside the daemon.
 pub fn command_line() -> PathBuf {
-    let program = today().with_file_name("atelier");
-    assert!(program.is_file(), "{} is built with --workspace", program.display());
-    program
+    atelier_testing::program("atelier")
 }
 
 /// A cluster; its processes end with it.

@@ -10,7 +10,7 @@ use atelier_peer::config::{Config, Member};
 use atelier_peer::peer::{Listeners, Outside, Peer};
 
 use crate::python_with;
-use crate::tools::{IMPORTS, PACKAGES, painter};
+use crate::tools::painter;
 
 /// Tells this program to be a peer: its id, its directory, its HTTP port, and all gRPC ports.
 const BE_A_PEER: &str = "TEST_BE_A_PEER";
@@ -120,16 +120,12 @@ fn nginx(directory: &Path, http: &[u16], front: u16) -> Option<Nginx> {
 
 #[test]
 fn every_client_behind_nginx_gets_its_picture_while_the_leader_is_killed() {
-    let Some(python) = python_with(IMPORTS, &PACKAGES) else {
-        println!("skipped: no python3 with {PACKAGES:?} here, and pip could not install them");
-        return;
-    };
+    let Some(python) = python_with("tools") else { return };
     let directory = tempfile::tempdir().unwrap();
     let ports = ports(7);
     let (http, grpc, front) = (&ports[..3], &ports[3..6], ports[6]);
     let Some(_nginx) = nginx(directory.path(), http, front) else {
-        println!("skipped: nginx is not installed");
-        return;
+        return atelier_testing::skip("nginx is missing", "apt-get install nginx-light");
     };
     let mut peers: Vec<Process> =
         (0..3).map(|at| peer(at + 1, directory.path(), http[at], grpc)).collect();

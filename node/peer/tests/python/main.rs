@@ -1,8 +1,7 @@
 //! A Python client, generated from the contracts by grpcio-tools, against a real peer; and the tools
 //! that people have ([`tools`]), also while a leader is killed ([`failover`]).
 //!
-//! What Python needs is taken from the machine, or else from a virtual environment below `target`
-//! that pip fills. Where neither is possible the test says so and passes.
+//! `.ci/setup` installs the packages of `grpc.txt` and `tools.txt` before any test starts.
 
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 #![forbid(unsafe_code)]
@@ -23,10 +22,6 @@ use futures_util::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
-
-/// What the client imports, and the packages that bring it.
-const IMPORTS: &str = "import grpc, grpc_tools.protoc";
-const PACKAGES: [&str; 2] = ["grpcio==1.86.1", "grpcio-tools==1.86.0"];
 
 /// Draws the same few bytes at once.
 struct Instant(watch::Sender<EngineState>);
@@ -60,29 +55,17 @@ fn instant() -> Arc<dyn Engine> {
     Arc::new(Instant(watch::Sender::new(EngineState::Ready(info))))
 }
 
-fn succeeds(command: &mut Command) -> bool {
-    command.output().is_ok_and(|output| output.status.success())
-}
-
-/// A Python that has the packages; none where it cannot be had.
-fn python_with(imports: &str, packages: &[&str]) -> Option<PathBuf> {
-    let has = |python: &Path| succeeds(Command::new(python).args(["-c", imports]));
-    let own = PathBuf::from("python3");
-    if has(&own) {
-        return Some(own);
+/// Returns the interpreter of an environment that `.ci/setup` installs, or reports the test as skipped.
+fn python_with(packages: &str) -> Option<PathBuf> {
+    let environment = Path::new(env!("CARGO_TARGET_TMPDIR")).join("python").join(packages);
+    if !environment.join("installed").exists() {
+        atelier_testing::skip(
+            &format!("the packages of {packages}.txt are missing"),
+            "run `make setup`",
+        );
+        return None;
     }
-    // Named by what is in it: other versions are in another one.
-    let venv = Path::new(env!("CARGO_TARGET_TMPDIR")).join(packages.join("+"));
-    let made = venv.join("bin/python3");
-    if has(&made) {
-        return Some(made);
-    }
-    let create = succeeds(Command::new(&own).args(["-m", "venv"]).arg(&venv));
-    let fill = || {
-        let mut pip = Command::new(&made);
-        succeeds(pip.args(["-m", "pip", "install", "--quiet"]).args(packages))
-    };
-    (create && fill() && has(&made)).then_some(made)
+    Some(environment.join("bin/python3"))
 }
 
 /// A cluster of one, ready, and its gRPC address.
@@ -121,10 +104,7 @@ fn run(python: &Path, address: &str, generated: &Path) -> Output {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_generated_by_grpcio_tools_works_unmodified() {
-    let Some(python) = python_with(IMPORTS, &PACKAGES) else {
-        println!("skipped: no python3 with {PACKAGES:?} here, and pip could not install them");
-        return;
-    };
+    let Some(python) = python_with("grpc") else { return };
     let directory = tempfile::tempdir().unwrap();
     let (peer, address) = start(directory.path(), instant()).await;
     let generated = directory.path().to_owned();

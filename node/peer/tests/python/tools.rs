@@ -16,12 +16,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{python_with, start};
 
-/// What the scripts import, and the packages that bring it. Of one version each, so that a test which fails speaks of
-/// this repository; newer ones are taken by hand.
-pub(crate) const IMPORTS: &str =
-    "import webuiapi, openai, tritonclient.http, tritonclient.grpc, PIL";
-pub(crate) const PACKAGES: [&str; 3] =
-    ["webuiapi==0.9.17", "openai==3.72.0", "tritonclient[http,grpc]==2.75.0"];
 /// Steps of a picture, and what each takes of a prompt that speaks of something slow.
 const STEPS: u32 = 4;
 const SLOW: Duration = Duration::from_millis(500);
@@ -95,10 +89,7 @@ pub(crate) fn painter() -> Arc<dyn Engine> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn webuiapi_openai_tritonclient_and_curl_work_unmodified() {
-    let Some(python) = python_with(IMPORTS, &PACKAGES) else {
-        println!("skipped: no python3 with {PACKAGES:?} here, and pip could not install them");
-        return;
-    };
+    let Some(python) = python_with("tools") else { return };
     let directory = tempfile::tempdir().unwrap();
     let (peer, grpc) = start(directory.path(), painter()).await;
     let address = peer.http_address().unwrap().to_string();

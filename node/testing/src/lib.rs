@@ -1,0 +1,45 @@
+//! What tests and benchmarks of real processes share: where the built programs are, and what
+//! happens when a prerequisite is missing.
+
+#![forbid(unsafe_code)]
+
+use std::env;
+use std::fs::OpenOptions;
+use std::io::Write as _;
+use std::path::PathBuf;
+
+/// Returns a program of this workspace, such as `atelierd`.
+///
+/// It is taken from the directory in `ATELIER_PROGRAMS`, or else from the build of the running test.
+///
+/// # Panics
+/// If it has not been built.
+#[must_use]
+pub fn program(name: &str) -> PathBuf {
+    let directory = env::var_os("ATELIER_PROGRAMS").map_or_else(build_directory, PathBuf::from);
+    let program = directory.join(name);
+    assert!(program.is_file(), "{} is missing; build with --workspace", program.display());
+    program
+}
+
+/// Reports that the running test cannot run here. The caller then returns.
+///
+/// The report is appended to `skipped.txt` in the build directory, which `make test` prints last.
+///
+/// # Panics
+/// With `CI=true`, so that a gate never passes without testing.
+pub fn skip(missing: &str, remedy: &str) {
+    let test = std::thread::current().name().unwrap_or("a test").to_owned();
+    let report = format!("{test}: {missing}; {remedy}\n");
+    assert!(env::var_os("CI").is_none_or(|ci| ci != "true"), "prerequisite missing: {report}");
+    print!("skipped {report}");
+    let list = build_directory().join("skipped.txt");
+    let file = OpenOptions::new().create(true).append(true).open(list);
+    file.and_then(|mut file| file.write_all(report.as_bytes())).expect("the list is writable");
+}
+
+/// Returns `target/<profile>`, whose directory `deps` holds the running test.
+fn build_directory() -> PathBuf {
+    let test = env::current_exe().expect("the running test has a path");
+    test.ancestors().nth(2).expect("a test is in target/<profile>/deps").to_owned()
+}
