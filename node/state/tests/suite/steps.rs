@@ -1,15 +1,12 @@
 //! Plants steps that no command makes, to see `audit::check_step` find each.
 
-#[allow(dead_code, reason = "each test file uses its part")]
-mod story;
-
+use crate::story::{check, command};
 use atelier_state::Invariant::{S1, S2, S3, S4, S5, S7, S8};
 use atelier_state::{
     Attempt, FencingToken, Invariant, Job, LogIndex, Node, NodeId, Phase, Refusal, Reply, Snapshot,
     State, audit,
 };
 use std::sync::Arc;
-use story::{check, command};
 
 #[test]
 fn terminal_job_that_changes_is_found() {

@@ -1,10 +1,7 @@
 //! Feature level 2, told as stories with recorded replies.
 
-#[allow(dead_code, reason = "each test file uses its part")]
-mod story;
-
+use crate::story::{apply_audited, check, command};
 use atelier_state::{Command, JobId, LogIndex, NodeId, Reply, SetSettings, State, limits};
-use story::{apply_audited, check, command};
 
 #[test]
 fn commands_of_a_later_level_wait_for_it() {
@@ -40,7 +37,7 @@ fn commands_of_a_later_level_wait_for_it() {
 /// Both must be the same for ever, since both versions may run in one cluster.
 #[test]
 fn first_level_is_as_the_version_before() {
-    let state = check(include_str!("first_level.txt"));
+    let state = check(include_str!("../first_level.txt"));
     assert_eq!(state.features(), limits::FEATURES_FIRST);
     assert!(state.forgotten_count() > 0, "the script goes through a job's whole life");
 }

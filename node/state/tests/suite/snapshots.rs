@@ -1,15 +1,12 @@
 //! A snapshot restores its state, and data that is no state is refused by name.
 
-#[allow(dead_code, reason = "each test file uses its part")]
-mod story;
-
+use crate::story::check;
 use atelier_state::Invariant::{S1, S2, S3, S4, S5, S6};
 use atelier_state::{
     Attempt, Digest, FencingToken, Invariant, Job, JobId, JobIdError, LogIndex, NodeId, Phase,
     Snapshot, SnapshotError, State, limits,
 };
 use std::sync::Arc;
-use story::check;
 
 #[test]
 fn snapshot_restores_every_answer() {

@@ -1,13 +1,10 @@
 //! What the state answers, told as stories with recorded replies.
 
-#[allow(dead_code, reason = "each test file uses its part")]
-mod story;
-
+use crate::story::{apply_audited, check};
 use atelier_state::{
     Author, Cancel, Command, Digest, Fail, FencingToken, Forget, JobId, LogIndex, NodeId, Phase,
     Refusal, RegisterNode, Reply, State, Submit, audit, limits,
 };
-use story::{apply_audited, check};
 
 #[test]
 fn job_is_served_from_submit_to_artifact() {

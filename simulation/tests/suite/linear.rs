@@ -3,7 +3,6 @@
 
 #![expect(clippy::ptr_arg, reason = "mutators have one type, whether they insert or not")]
 
-#[path = "linear/world.rs"]
 mod world;
 
 use atelier_simulation::checkers::judge_operations;

@@ -1,13 +1,10 @@
 //! The order of serving: shares among tenants, ageing among priorities, places that last.
 
-#[allow(dead_code, reason = "each test file uses its part")]
-mod story;
-
+use crate::story::{apply_audited, check, command};
 use atelier_state::{Assign, Command, JobId, LogIndex, NodeId, Reply, State, limits, place};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
-use story::{apply_audited, check, command};
 
 #[test]
 fn tenants_take_turns_by_their_weights() {

@@ -1,8 +1,6 @@
 //! Random commands, sensible and absurd: every step is audited, and what must be equal is.
 
-#[allow(dead_code, reason = "each test file uses its part")]
-mod story;
-
+use crate::story::apply_audited;
 use atelier_state::limits::FEATURES;
 use atelier_state::{
     AllocateNode, ArtifactRef, Assign, Author, Cancel, Command, Complete, Digest, Expire, Fail,
@@ -16,7 +14,6 @@ use proptest::sample::{Index, select};
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 use std::collections::{BTreeMap, BTreeSet};
-use story::apply_audited;
 
 fn config() -> ProptestConfig {
     ProptestConfig { cases: 96, failure_persistence: None, ..ProptestConfig::default() }
@@ -139,7 +136,7 @@ fn random_commands_reach_every_answer() {
     let found: BTreeSet<String> =
         answers.into_iter().map(|(ask, answer)| format!("{ask} -> {answer}")).collect();
     let missing: Vec<&str> =
-        include_str!("answers.txt").lines().filter(|line| !found.contains(*line)).collect();
+        include_str!("../answers.txt").lines().filter(|line| !found.contains(*line)).collect();
     assert!(missing.is_empty(), "never seen: {missing:#?}\nseen: {found:#?}");
 }
 

@@ -1,0 +1,9 @@
+//! The tests of the state machine, as one program so that they are linked once.
+
+mod level;
+mod order;
+mod properties;
+mod scripts;
+mod snapshots;
+mod steps;
+mod story;

@@ -1,0 +1,18 @@
+//! The tests of the simulation, and of the source tree, as one program so that they are linked once.
+
+mod architecture;
+mod checkers;
+mod cluster;
+mod command_line;
+mod core_rig;
+mod linear;
+mod mutants;
+mod operations;
+mod ports;
+mod process;
+mod raft;
+mod sameness;
+mod seeds;
+mod shrink;
+mod tidy;
+mod wire;
