@@ -21,7 +21,7 @@ ROUNDS  ?= 200
 JOBS    ?= 1000000
 
 # Handed over by the environment, so that the shell never reads a prompt.
-export MODEL PROMPT SEED
+export MODEL PROMPT SEED PYTHON
 BIN = $(or $(CARGO_TARGET_DIR),target)/release
 
 # With a CUDA driver the engine is built for it; without one that build would cost minutes for nothing.
@@ -37,9 +37,10 @@ SIMULATION = cargo run --profile $(if $(filter process,$(RIG)),release,simulatio
 
 # As `make test` builds them, so that what is there already is not built again.
 SUITE = cargo test --release --locked --workspace --test suite
-BENCH = cargo bench --locked --workspace --bench
+# The benchmarks start the release programs.
+BENCH = $(BUILD) --release && cargo bench --locked --workspace --bench
 
-.PHONY: help tools demo page page-test setup test test-full test-crate check simulate reproduce mutants coverage parity card bench bench-failover bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-queue storage upgrade bench-storage bench-endurance bench-doors
+.PHONY: help tools demo page page-test setup test test-full test-crate check simulate reproduce mutants coverage parity card bench bench-failover bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-queue storage upgrade bench-storage bench-endurance bench-doors bench-http bench-log
 
 help: ## List the targets.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -122,24 +123,22 @@ upgrade: tools ## Upgrade a cluster under load from the release, or from a commi
 	@.ci/upgrade $(PREVIOUS)
 
 bench: tools ## Measure; writes docs/benchmarks.md beside the machine's own limits.
-	@$(BUILD)
-	@ONLY="$(ONLY)" $(BENCH) cluster
+	@export ONLY="$(ONLY)"; $(BENCH) cluster
 	@[ -n "$(ONLY)" ] || $(MAKE) --no-print-directory bench-failover
 
 bench-failover: tools ## Lose the leader 60 times in three ways: make bench-failover RUNS=20
-	@$(BUILD)
 	@$(BENCH) failover
 
 bench-engine: tools ## Each stage beside PyTorch, on the CPU and on a GPU if there is one: make bench-engine PYTHON=python3 ONLY=full LAYERS=4
 ifeq ($(ONLY),full)
 	@cargo build --release --locked --workspace --bin checkpoint --example stages
-	@"$(PYTHON)" node/diffusion/benches/full.py --programs "$(BIN)" --directory "$(BIN)" $(LAYERS:%=--layers %)
+	@"$(PYTHON)" node/bench/python/full.py --programs "$(BIN)" --directory "$(BIN)" $(LAYERS:%=--layers %)
 else
-	@[ "$(ONLY)" = card ] || PYTHON="$(PYTHON)" $(BENCH) engine
+	@[ "$(ONLY)" = card ] || { $(BENCH) engine; }
 ifneq ($(CUDA),)
 	@cargo build --release --locked -p atelier-diffusion --features cuda --example draw --bin checkpoint
 	@[ -e "$(FULL)/model_index.json" ] || "$(BIN)/checkpoint" generate "$(FULL)"
-	@"$(PYTHON)" node/diffusion/benches/card.py "$(FULL)" --draw "$(BIN)/examples/draw"
+	@"$(PYTHON)" node/bench/python/card.py "$(FULL)" --draw "$(BIN)/examples/draw"
 else
 	@echo "no NVIDIA driver is here: nothing was measured on a card"
 endif
@@ -148,14 +147,19 @@ endif
 bench-queue: tools ## The queue beside etcd, RabbitMQ and NATS; adds its section to docs/benchmarks.md.
 	@$(BENCH) queue
 
-bench-doors: tools ## HTTP beside nginx and the engine alone, and what three peers draw beside one.
-	@$(BENCH) doors
+bench-doors: bench-http
+
+bench-log: tools ## Entries a second of one log beside a plain file, and of three Raft nodes.
+	@$(BENCH) log
+
+bench-http: tools ## HTTP beside nginx and the engine alone, and what three peers draw beside one.
+	@$(BENCH) http
 
 bench-endurance: tools ## Hours of load, 100,000 waiting, 1,000,000 kept: make bench-endurance ONLY=half-load MINUTES=10
-	@ONLY="$(ONLY)" MINUTES="$(MINUTES)" RATE="$(RATE)" JOBS="$(JOBS)" $(BENCH) endurance
+	@export ONLY="$(ONLY)" MINUTES="$(MINUTES)" RATE="$(RATE)" JOBS="$(JOBS)"; $(BENCH) endurance
 
 bench-storage: tools ## Disk, memory and restart of one peer's store after many jobs: make bench-storage JOBS=1000000
-	@JOBS="$(JOBS)" $(BENCH) storage
+	@export JOBS="$(JOBS)"; $(BENCH) storage
 
 bench-clean: tools ## Minutes of make demo and make test in a fresh clone.
 	@.ci/clean

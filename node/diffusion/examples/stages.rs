@@ -1,6 +1,6 @@
 //! Runs one step and one decode of a model at each size, and prints a line of JSON for each.
 //!
-//! `benches/full.py` compares the times and the velocities with those of diffusers.
+//! `node/bench/python/full.py` compares the times and the velocities with those of diffusers.
 
 use std::path::PathBuf;
 

@@ -61,7 +61,9 @@ pub struct Setup {
 
 impl Default for Setup {
     fn default() -> Self {
-        let model = Path::new(env!("CARGO_MANIFEST_DIR")).join("diffusion/toy/model");
+        let node =
+            Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().find(|at| at.ends_with("node"));
+        let model = node.expect("this package is in node/").join("diffusion/toy/model");
         Self {
             peers: 3,
             engine: true,

@@ -33,6 +33,7 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("simulation", "client clock peer state", "testing"),
     ("clock", "", ""),
     ("card", "", ""),
+    ("bench", "", "client diffusion net peer ports raft state storage testing"),
     ("testing", "", ""),
 ];
 

@@ -7,7 +7,6 @@ mod harness;
 mod kill;
 mod ports;
 mod power;
-mod speed;
 mod start;
 mod store;
 mod writer;

@@ -4,17 +4,17 @@
 //! them share the machine's cores with the clients. `ONLY=etcd,atelier` runs some of the systems,
 //! `ROUNDS=1` shortens the run; then nothing is written.
 
-#[path = "../../../client/src/cli/bench/load.rs"]
+#[path = "../../../../client/src/cli/bench/load.rs"]
 #[allow(dead_code, unused_imports, reason = "its tests run with the command line")]
 mod load;
 #[path = "../report/mod.rs"]
 mod report;
-#[path = "../../tests/support/mod.rs"]
+#[path = "../../../tests/support/mod.rs"]
 mod support;
 
+mod baselines;
 mod calls;
 mod peer;
-mod rivals;
 mod table;
 
 use std::path::Path;
@@ -22,9 +22,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atelier_client::{Client, Submission, TextToImage};
+use baselines::Processes;
 use calls::{BYTES, Consumed, Etcd, Nats, Nothing, Rabbit};
 use load::{Figures, Limit};
-use rivals::Processes;
 use support::{Cluster, Setup};
 use table::Table;
 
@@ -163,7 +163,7 @@ async fn atelier_clients(cluster: &Cluster, clients: usize, most: usize) -> Vec<
 }
 
 async fn etcd(table: &mut Table) {
-    let Some((processes, nodes)) = rivals::etcd() else {
+    let Some((processes, nodes)) = baselines::etcd() else {
         return table.absent("etcd", "etcd-server");
     };
     for node in &nodes {
@@ -173,7 +173,7 @@ async fn etcd(table: &mut Table) {
                 Err(_) => false,
             }
         };
-        rivals::wait_until(&processes, "etcd", serves).await;
+        baselines::wait_until(&processes, "etcd", serves).await;
     }
     for (clients, calls) in LEVELS {
         for _ in 0..table.rounds {
@@ -193,7 +193,7 @@ async fn etcd(table: &mut Table) {
 }
 
 async fn rabbitmq(table: &mut Table) {
-    let Some((processes, nodes)) = rivals::rabbitmq() else {
+    let Some((processes, nodes)) = baselines::rabbitmq() else {
         return table.absent("RabbitMQ", "rabbitmq-server");
     };
     wait_for_rabbitmq(&processes, &nodes).await;
@@ -226,7 +226,7 @@ async fn rabbitmq(table: &mut Table) {
 async fn wait_for_rabbitmq(processes: &Processes, nodes: &[String]) {
     for node in nodes {
         let serves = || async { calls::connect_rabbit(node).await.is_ok() };
-        rivals::wait_until(processes, "RabbitMQ", serves).await;
+        baselines::wait_until(processes, "RabbitMQ", serves).await;
     }
     // All three listen, so all three have joined: a node joins before it listens.
     let connection = calls::connect_rabbit(&nodes[0]).await.expect("RabbitMQ");
@@ -263,7 +263,7 @@ async fn close(connections: Vec<lapin::Connection>) {
 }
 
 async fn nats(table: &mut Table) {
-    let Some((processes, nodes)) = rivals::nats() else {
+    let Some((processes, nodes)) = baselines::nats() else {
         return table.absent("NATS", "nats-server");
     };
     let serves = || async {
@@ -275,7 +275,7 @@ async fn nats(table: &mut Table) {
             Err(_) => false,
         }
     };
-    rivals::wait_until(&processes, "NATS", serves).await;
+    baselines::wait_until(&processes, "NATS", serves).await;
     for (clients, calls) in LEVELS {
         for _ in 0..table.rounds {
             let mut publishers = Vec::new();

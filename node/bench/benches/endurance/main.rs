@@ -5,14 +5,14 @@
 //! `MINUTES`, `JOBS` and `ROUNDS` change how long they take; below what they are by default nothing
 //! is written.
 
-#[path = "../../../client/src/cli/bench/load.rs"]
+#[path = "../../../../client/src/cli/bench/load.rs"]
 #[allow(dead_code, unused_imports, reason = "its tests run with the command line")]
 mod load;
 #[path = "../queue/peer.rs"]
 mod peer;
 #[path = "../report/mod.rs"]
 mod report;
-#[path = "../../tests/support/mod.rs"]
+#[path = "../../../tests/support/mod.rs"]
 mod support;
 
 mod batch;

@@ -39,7 +39,7 @@ fn random<const D: usize>(shape: [usize; D]) -> Tensor<Flex, D> {
 
 /// A whole block of the transformer: modulation, attention and feed-forward.
 fn block(criterion: &mut Criterion) {
-    let toy = Path::new(env!("CARGO_MANIFEST_DIR")).join("toy/model");
+    let toy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../diffusion/toy/model");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let medium = folder.path().join("medium");
     let mut settings = Scale::Medium.settings();

@@ -3,7 +3,7 @@
 
 #[path = "report/mod.rs"]
 mod report;
-#[path = "../tests/support/mod.rs"]
+#[path = "../../tests/support/mod.rs"]
 mod support;
 
 use std::fs;

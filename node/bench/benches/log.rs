@@ -1,9 +1,13 @@
-//! How fast the log takes entries, beside what the disk can do. It asserts nothing: the numbers are the machine's.
+//! How fast the log accepts entries: beside a plain file, and through three Raft nodes.
 
-use crate::harness::{Cluster, calm, open, submit};
+#[path = "../../raft/tests/raft/harness.rs"]
+#[allow(dead_code, reason = "the benchmark uses a part of it")]
+mod harness;
+
 use atelier_ports::{Log, Store};
 use atelier_storage::log::{Extent, LogWriter};
 use bytes::Bytes;
+use harness::{Cluster, calm, open, submit};
 use std::fs::File;
 use std::io::Write;
 use std::sync::Arc;
@@ -11,18 +15,21 @@ use std::time::{Duration, Instant};
 
 const BATCHES: [u64; 3] = [1, 16, 256];
 const ENTRY_BYTES: usize = 256;
+/// How long each rate is measured.
+const SPAN: Duration = Duration::from_secs(2);
 
-/// Set to measure for so many milliseconds a line; a test run takes a glance only.
-const MEASURE_MS: &str = "ATELIER_TEST_SPEED_MS";
+fn main() {
+    measure_one_log();
+    tokio::runtime::Runtime::new().expect("a runtime").block_on(measure_three_nodes());
+}
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_of_three_keeps_up() {
+async fn measure_three_nodes() {
     let cluster = Cluster::three(calm).await;
     let leader = cluster.node(cluster.leader().await);
     let mut base = 0;
     for (proposers, commands) in [(1, 1), (64, 1), (64, 64)] {
         let (started, mut taken) = (Instant::now(), 0);
-        while started.elapsed() < span() {
+        while started.elapsed() < SPAN {
             let proposals = (0..proposers).map(|proposer| {
                 let first = base + proposer * commands;
                 leader.propose((first..first + commands).map(|number| submit(number + 1)).collect())
@@ -39,16 +46,9 @@ async fn a_cluster_of_three_keeps_up() {
     }
 }
 
-fn span() -> Duration {
-    let span = std::env::var(MEASURE_MS).ok().and_then(|ms| ms.parse().ok()).unwrap_or(200);
-    Duration::from_millis(span)
-}
-
-#[test]
-fn the_log_keeps_up() {
-    let span = span();
+fn measure_one_log() {
     for batch in BATCHES {
-        let (file, log) = (file_rate(span, batch), log_rate(span, batch));
+        let (file, log) = (file_rate(SPAN, batch), log_rate(SPAN, batch));
         println!(
             "batch {batch}: file {:.0} syncs/s, {:.0} entries/s; log {:.0} batches/s, {:.0} entries/s",
             file,

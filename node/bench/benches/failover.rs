@@ -10,7 +10,7 @@
 
 #[path = "report/mod.rs"]
 mod report;
-#[path = "../tests/support/mod.rs"]
+#[path = "../../tests/support/mod.rs"]
 mod support;
 
 use std::sync::Arc;

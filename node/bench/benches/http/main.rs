@@ -1,9 +1,9 @@
-//! What the front doors cost, and what more peers bring: `make bench-doors`.
+//! What the front doors cost, and what more peers bring: `make bench-http`.
 //!
 //! The engine is the same everywhere, and done at once or after a fixed time. Without a peer it stands behind a small
 //! HTTP server and Debian's nginx: what people had before. All of it shares the machine's cores with the clients.
 
-#[path = "../../../client/src/cli/bench/load.rs"]
+#[path = "../../../../client/src/cli/bench/load.rs"]
 #[allow(dead_code, unused_imports, reason = "its tests run with the command line")]
 mod load;
 #[path = "../queue/peer.rs"]
@@ -11,7 +11,7 @@ mod load;
 mod peer;
 #[path = "../report/mod.rs"]
 mod report;
-#[path = "../../tests/support/mod.rs"]
+#[path = "../../../tests/support/mod.rs"]
 mod support;
 
 mod direct;
@@ -49,7 +49,7 @@ fn main() {
         _ => {}
     }
     let mut report = Report::new("HTTP overhead").about(&format!(
-        "`make bench-doors`: `POST /sdapi/v1/txt2img` on a keep-alive connection, with the image \
+        "`make bench-http`: `POST /sdapi/v1/txt2img` on a keep-alive connection, with the image \
          in the response. The engine is instant, except in the last two rows, where it sleeps {} \
          per image. Results are stored on {COPIES} nodes.",
         milliseconds(peer::PACE)

@@ -5,7 +5,7 @@
 //! PyTorch and diffusers (`pip install -r node/diffusion/toy/requirements.txt`) only our own
 //! figures are printed, and nothing is written.
 
-#[path = "../../benches/report/mod.rs"]
+#[path = "report/mod.rs"]
 mod report;
 
 use std::hint::black_box;
@@ -49,7 +49,7 @@ fn main() {
                  The medium model has random weights. The H200 floor is calculated, not measured: all stages of one image at \
                  788 TFLOP/s.";
     let mut report = Report::new("The engine beside PyTorch").about(about);
-    let toy = Path::new(env!("CARGO_MANIFEST_DIR")).join("toy/model");
+    let toy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../diffusion/toy/model");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let medium = folder.path().join("medium");
     let settings = Scale::Medium.settings();
@@ -295,7 +295,7 @@ struct Torch {
 
 impl Torch {
     fn start(directory: &Path, edge: u32, ids: &[u32], threads: usize) -> Option<Self> {
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/torch_stages.py");
+        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("python/torch_stages.py");
         let python = std::env::var("PYTHON").unwrap_or_else(|_| "python3".into());
         let ids: Vec<String> = ids.iter().map(u32::to_string).collect();
         let edge = edge.to_string();
