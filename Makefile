@@ -22,21 +22,21 @@ JOBS    ?= 1000000
 
 # Handed over by the environment, so that the shell never reads a prompt.
 export MODEL PROMPT SEED PYTHON
-BIN = $(or $(CARGO_TARGET_DIR),target)/release
+TARGET = $(or $(CARGO_TARGET_DIR),target)
+BIN = $(TARGET)/release
 
 # With a CUDA driver the engine is built for it; without one that build would cost minutes for nothing.
 CUDA := $(if $(shell ldconfig -p 2>/dev/null | grep -F libcuda.so.1),--features atelier-node/cuda)
 
 # The page is built where Node is; a program without it has a plain one, which still draws.
 PAGE := $(if $(shell command -v npm 2>/dev/null),node/ui/dist/index.html)
-# The example gives the dependencies the features that tests have, so that `make test` compiles none of them again.
-BUILD = cargo build --release --locked --workspace --bin atelier --bin atelierd --example generate $(CUDA)
+BUILD = cargo build --locked --workspace --bin atelier --bin atelierd $(CUDA)
 
 # The rig of processes looks for the daemon beside itself.
 SIMULATION = cargo run --profile $(if $(filter process,$(RIG)),release,simulation) --locked -p atelier-simulation --
 
 # As `make test` builds them, so that what is there already is not built again.
-SUITE = cargo test --release --locked --workspace --test suite
+SUITE = cargo test --locked --workspace --test suite
 # The benchmarks start the release programs.
 BENCH = $(BUILD) --release && cargo bench --locked --workspace --bench
 
@@ -51,8 +51,8 @@ tools: ## Name what a build needs and this machine lacks.
 
 demo: tools $(PAGE) ## Build, start three peers, draw a picture: make demo PROMPT="a dog" SEED=7 MODEL=DIR SIZE=256 STEPS=8 PRECISION=q8_0 PEERS=3
 	@echo "building (the first time takes minutes, later ones seconds) $(if $(CUDA),with CUDA,for the CPU)"
-	@$(BUILD)
-	@"$(BIN)/atelier" demo --model "$$MODEL" --prompt "$$PROMPT" --seed "$$SEED" --directory demo \
+	@$(BUILD) $(if $(CUDA),--release)
+	@"$(TARGET)/$(if $(CUDA),release,debug)/atelier" demo --model "$$MODEL" --prompt "$$PROMPT" --seed "$$SEED" --directory demo \
 		$${SIZE:+--size "$$SIZE"} $${STEPS:+--steps "$$STEPS"} $${PRECISION:+--precision "$$PRECISION"} $${PEERS:+--peers "$$PEERS"}
 
 page: $(PAGE) ## Build the web page, where npm is here.
@@ -78,6 +78,9 @@ test: tools ## What CI runs: formatting, lints, tests and a sample of simulation
 test-full: test ## Also the release build, Kubernetes, the upgrade, the browser, all seeds, mutants and CUDA lints.
 	@.ci/test-full
 
+test-crate: tools ## The tests of one crate, reusing the build of make test: make test-crate P=http ONLY=openai
+	@cargo test --locked -p "atelier-$(P)" -p workspace-hack --tests -- $(ONLY)
+
 check: tools ## Type-check the cluster, without burn.
 	@cargo check --locked
 
@@ -90,7 +93,8 @@ reproduce: tools ## One world again, step by step: make reproduce SEED=7
 	@$(SIMULATION) reproduce --rig "$(RIG)" --seed "$(SEED)"
 
 mutants: tools ## Plant bugs in the product, one at a time; each must be found: make mutants ONLY=lost-wakeup
-	@cargo run --release --locked -p atelier-simulation --features mutants -- mutants $(ONLY:%=--only %)
+	@cargo build --locked --workspace --features atelier-simulation/mutants --bin atelier-simulation
+	@"$(TARGET)/debug/atelier-simulation" mutants $(ONLY:%=--only %)
 
 coverage: tools ## Which faults and paths the seeds reach: make coverage RIG=cluster SEEDS=100
 	@$(SIMULATION) coverage --rig "$(RIG)" --seeds "$(SEEDS)"
@@ -108,16 +112,17 @@ soak: tools ## Cancel jobs at random moments and measure what is left: make soak
 	@CANCELS="$(CANCELS)" $(SUITE) cancel:: -- --nocapture
 
 storage: tools ## Kill and damage one store again and again: make storage ROUNDS=200
-	@ATELIER_TEST_ROUNDS="$(ROUNDS)" cargo test --release --locked --workspace --test raft -- --nocapture --test-threads 1 kill:: power:: damage::
+	@ATELIER_TEST_ROUNDS="$(ROUNDS)" cargo test --locked --workspace --test raft -- --nocapture --test-threads 1 kill:: power:: damage::
 
 parity: tools ## Compare the model with golden tensors: make parity GOLDEN=DIR OUT=DIR
-	@cargo run --release --locked -p atelier-diffusion --bin parity -- "$(GOLDEN)" "$(OUT)"
+	@cargo build --locked --workspace --bin parity
+	@"$(TARGET)/debug/parity" "$(GOLDEN)" "$(OUT)"
 
 card: tools ## Kernels, parity and memory of the CUDA engine; on a simulated card where there is none.
 	@.ci/card
 
 acceptance: tools ## Draw 100 fixed prompts with the bundled model and judge them.
-	@cargo test --release --locked -p atelier-diffusion --test suite acceptance:: -- --nocapture
+	@cargo test --locked -p atelier-diffusion -p workspace-hack --test suite acceptance:: -- --nocapture
 
 upgrade: tools ## Upgrade a cluster under load from the release, or from a commit: make upgrade PREVIOUS=HEAD~1
 	@.ci/upgrade $(PREVIOUS)
@@ -168,8 +173,8 @@ verify: test ## The gate before a change lands; changes nothing.
 	@cargo doc --locked --no-deps -q
 
 fix: ## Format and apply lint suggestions; changes files.
-	@cargo fmt
-	@cargo clippy --fix --allow-dirty --allow-staged --all-targets
+	@cargo fmt --all
+	@cargo clippy --workspace --fix --allow-dirty --allow-staged --all-targets
 
 train: ## Train the bundled model again (an hour or two on two cores; see its README for what it needs).
 	@cd node/diffusion/toy && python3 train.py

@@ -83,6 +83,28 @@ fn only_raft_uses_openraft_and_only_storage_uses_sled() {
     }
 }
 
+/// Every third-party package that a selection builds, with its features.
+fn features_of(selection: &[&str]) -> BTreeSet<String> {
+    let tree = Command::new(env!("CARGO"))
+        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
+        .args(["tree", "--locked", "--prefix", "none", "--format", "{p} {f}"])
+        .args(selection)
+        .output()
+        .expect("cargo runs");
+    assert!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
+    let lines = String::from_utf8(tree.stdout).expect("package names are UTF-8");
+    let third_party = lines.lines().filter(|line| !line.is_empty() && !line.contains("(/"));
+    third_party.map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+}
+
+#[test]
+fn the_workspace_hack_selects_the_features_of_the_whole_workspace() {
+    let (all, hack) = (features_of(&["--workspace"]), features_of(&["-p", "workspace-hack"]));
+    assert!(all.len() > 300, "the tree was read");
+    let missing: Vec<_> = all.difference(&hack).collect();
+    assert!(missing.is_empty(), "add to node/workspace-hack/Cargo.toml: {missing:#?}");
+}
+
 /// Names of all packages that `root` reaches by ordinary and build dependencies, built by itself.
 ///
 /// `cargo tree` and not the metadata: there the features that other members ask for are mixed in.
