@@ -34,10 +34,9 @@ use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Code, Request, Status};
@@ -190,12 +189,11 @@ impl Network {
         // refuses connections would be called again at once, for ever.
         let Some(first) = input.next().await else { return Ok(Box::pin(stream::empty())) };
         let (sender, receiver) = mpsc::channel(APPENDS_WAITING_MAX);
-        let (target, sent) = (self.target.clone(), Arc::new(AtomicU64::new(0)));
-        let counter = sent.clone();
+        let (target, (counter, sent)) = (self.target.clone(), watch::channel(0));
         let pump = AbortOnDropHandle::new(tasks::spawn(async move {
             let mut input = stream::iter([first]).chain(input);
             while let Some(request) = input.next().await {
-                counter.fetch_add(1, Ordering::Relaxed);
+                counter.send_modify(|sent| *sent += 1);
                 if sender.send(codec::append_request_to_proto(&target, &request)).await.is_err() {
                     break;
                 }
@@ -210,19 +208,19 @@ impl Network {
     /// Asks for whom the peer has voted, which changes nothing there; none where it does not say so in time.
     pub(super) async fn voted(self, vote: Vote, patience: Duration) -> Option<Vote> {
         let request = VoteRequest::new(vote, None);
-        let reply = self.vote_call(&request, &RPCOption::new(patience), true).await;
+        let reply = self.vote_call(&request, patience, true).await;
         reply.ok().map(|reply| reply.vote)
     }
 
     async fn vote_call(
         &self,
         request: &VoteRequest<TypeConfig>,
-        option: &RPCOption,
+        timeout: Duration,
         pre_vote: bool,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let mut client = reachable(&self.election)?;
         let request = codec::vote_request_to_proto(&self.target, request);
-        let reply = within(option.hard_ttl(), |deadline| async move {
+        let reply = within(timeout, |deadline| async move {
             let request = self.timed(request, deadline);
             if pre_vote { client.pre_vote(request).await } else { client.vote(request).await }
         });
@@ -235,7 +233,7 @@ type AppendItem = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 /// The replies to a stream of appends. Dropping them stops the requests.
 struct Replies {
     replies: tonic::Streaming<pb::AppendReply>,
-    sent: Arc<AtomicU64>,
+    sent: watch::Receiver<u64>,
     received: u64,
     _pump: AbortOnDropHandle<()>,
 }
@@ -252,16 +250,12 @@ impl Replies {
     }
 
     async fn next(&mut self) -> Option<AppendItem> {
-        let wait = Duration::from_millis(APPEND_REPLY_MS);
-        let reply = loop {
-            match tokio::time::timeout(wait, self.replies.message()).await {
-                Ok(reply) => break reply,
-                // Nothing is asked, so no reply is late.
-                Err(_) if self.sent.load(Ordering::Relaxed) == self.received => {}
-                Err(_) => {
-                    let reason = format!("no reply to an append within {APPEND_REPLY_MS} ms");
-                    return Some(Err(NetworkError::from_string(reason).into()));
-                }
+        let reply = tokio::select! {
+            biased;
+            reply = self.replies.message() => reply,
+            () = reply_overdue(&mut self.sent, self.received) => {
+                let reason = format!("no reply to an append within {APPEND_REPLY_MS} ms");
+                return Some(Err(NetworkError::from_string(reason).into()));
             }
         };
         self.received += 1;
@@ -273,6 +267,22 @@ impl Replies {
     }
 }
 
+/// Completes when an append has had no reply for [`APPEND_REPLY_MS`]. Idle time does not count.
+async fn reply_overdue(sent: &mut watch::Receiver<u64>, received: u64) {
+    if sent.wait_for(|sent| *sent > received).await.is_err() {
+        std::future::pending::<()>().await;
+    }
+    tokio::time::sleep(Duration::from_millis(APPEND_REPLY_MS)).await;
+}
+
+/// Returns the timeout of a heartbeat.
+///
+/// Other RPCs use `soft_ttl`, as openraft asks. A heartbeat's limit is only the heartbeat interval, and three quarters
+/// of that would fail every heartbeat on links whose round trip is just below `raft.heartbeat_ms`.
+fn heartbeat_timeout(option: &RPCOption) -> Duration {
+    option.hard_ttl()
+}
+
 impl RaftNetworkV2<TypeConfig> for Network {
     type SnapshotData = SnapshotData;
 
@@ -281,7 +291,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let result = self.heartbeat(&request, option.hard_ttl()).await?;
+        let result = self.heartbeat(&request, heartbeat_timeout(&option)).await?;
         Ok(match result {
             Ok(matched) => AppendEntriesResponse::PartialSuccess(matched),
             Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
@@ -307,7 +317,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
                 let none: BoxStream<'s, AppendItem> = Box::pin(stream::empty());
                 return Ok(none);
             };
-            let reply = self.heartbeat(&request, option.hard_ttl()).await?;
+            let reply = self.heartbeat(&request, heartbeat_timeout(&option)).await?;
             let one: BoxStream<'s, AppendItem> = Box::pin(stream::iter([Ok(reply)]));
             Ok(one)
         })
@@ -318,7 +328,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.vote_call(&request, &option, false).await
+        self.vote_call(&request, option.soft_ttl(), false).await
     }
 
     // A failure must stay one: openraft counts only what the peer itself grants, and the default of this method
@@ -328,7 +338,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.vote_call(&request, &option, true).await
+        self.vote_call(&request, option.soft_ttl(), true).await
     }
 
     async fn full_snapshot(
@@ -345,7 +355,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         let head = codec::snapshot_head_to_proto(&self.target, &head);
         // Nothing is read before there is a connection: a peer that is gone for good is asked again and again.
         let chunks = self.meant(Chunks { head: Some(head), parts: data.parts() });
-        let limit = option.hard_ttl() + Duration::from_secs(bytes / SNAPSHOT_BYTES_PER_SECOND);
+        let limit = option.soft_ttl() + Duration::from_secs(bytes / SNAPSHOT_BYTES_PER_SECOND);
         let call = within(limit, |_| client.install_snapshot(chunks));
         let reply = tokio::select! {
             reply = call => reply?.into_inner(),
@@ -362,7 +372,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let mut client = reachable(&self.election)?;
         let request = codec::transfer_request_to_proto(&self.target, &request);
-        within(option.hard_ttl(), |deadline| client.transfer_leader(self.timed(request, deadline)))
+        within(option.soft_ttl(), |deadline| client.transfer_leader(self.timed(request, deadline)))
             .await?;
         Ok(Ok(()))
     }
@@ -428,4 +438,22 @@ pub(super) fn refused(status: &Status) -> bool {
 
 fn undecodable(error: DecodeError) -> RPCError<TypeConfig> {
     NetworkError::new(&error).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::time::{Instant, sleep};
+
+    #[tokio::test(start_paused = true)]
+    async fn the_reply_timeout_begins_when_an_append_is_sent() {
+        let ((counter, mut sent), begun) = (watch::channel(3), Instant::now());
+        let idle = Duration::from_millis(2 * APPEND_REPLY_MS - 1);
+        let send = async {
+            sleep(idle).await;
+            counter.send_replace(4);
+        };
+        tokio::join!(reply_overdue(&mut sent, 3), send);
+        assert_eq!(begun.elapsed(), idle + Duration::from_millis(APPEND_REPLY_MS));
+    }
 }
