@@ -1,11 +1,12 @@
-//! What tests and benchmarks of real processes share: where the built programs are, and what
+//! What tests and benchmarks of real processes share: the built programs, free ports, and what
 //! happens when a prerequisite is missing.
 
 #![forbid(unsafe_code)]
 
 use std::env;
-use std::fs::OpenOptions;
+use std::fs::{File, OpenOptions};
 use std::io::Write as _;
+use std::net::TcpListener;
 use std::path::PathBuf;
 
 /// Returns a program of this workspace, such as `atelierd`.
@@ -42,4 +43,28 @@ pub fn skip(missing: &str, remedy: &str) {
 fn build_directory() -> PathBuf {
     let test = env::current_exe().expect("the running test has a path");
     test.ancestors().nth(2).expect("a test is in target/<profile>/deps").to_owned()
+}
+
+/// Reserves TCP ports on loopback until this process ends.
+///
+/// They are below the range of outgoing connections, and each has a lock file, so a port stays free while its
+/// node is down and another test runs.
+///
+/// # Panics
+/// If there are not enough free ports.
+#[must_use]
+pub fn free_ports(count: usize) -> Vec<u16> {
+    let locks = env::temp_dir().join("atelier-test-ports");
+    std::fs::create_dir_all(&locks).expect("the temporary directory is writable");
+    let reserve = |port: &u16| {
+        let Ok(lock) = File::create(locks.join(port.to_string())) else { return false };
+        let is_free = lock.try_lock().is_ok() && TcpListener::bind(("127.0.0.1", *port)).is_ok();
+        if is_free {
+            std::mem::forget(lock);
+        }
+        is_free
+    };
+    let ports: Vec<u16> = (20_000..32_000).filter(reserve).take(count).collect();
+    assert_eq!(ports.len(), count, "too few free ports");
+    ports
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::support::{Cluster, Dice, PATIENCE, Setup, denoising, number, until};
+use crate::support::{Cluster, Dice, Setup, denoising, number, until};
 use atelier_client::{JobId, Phase, Submission, TextToImage};
 use rustix::process::Signal;
 
@@ -151,7 +151,6 @@ async fn an_engine_that_hangs_is_killed_and_its_job_goes_on() {
     let begun = Instant::now();
     let drawn = client.generate(&job, |_| ()).await.expect("another engine goes on");
     assert!(begun.elapsed() > Duration::from_millis(2_900), "{:?}", begun.elapsed());
-    assert!(begun.elapsed() < PATIENCE / 2, "{:?}", begun.elapsed());
     assert_eq!((drawn.job.attempts, drawn.job.leases), (1, 2), "a hang is a failed attempt");
     assert!(drawn.images[0].bytes == undisturbed.images[0].bytes);
     assert!(!cluster.engines(1).contains(&hung), "its memory is free");

@@ -10,10 +10,11 @@ pub mod hub;
 pub mod network;
 pub mod writers;
 
+pub use atelier_testing::free_ports;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Arc, mpsc};
@@ -596,14 +597,6 @@ pub fn resident_bytes(pid: u32) -> u64 {
     let text = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap_or("0");
     line.split_whitespace().next().and_then(|n| n.parse::<u64>().ok()).unwrap_or(0) * 1024
-}
-
-/// Ports that nobody has at the moment.
-pub fn free_ports(count: usize) -> Vec<u16> {
-    // All are held until the last is found, so that they differ.
-    let held: Vec<TcpListener> =
-        (0..count).map(|_| TcpListener::bind("127.0.0.1:0").expect("a free port")).collect();
-    held.iter().map(|listener| listener.local_addr().expect("its address").port()).collect()
 }
 
 fn tail(text: &str, lines: usize) -> String {

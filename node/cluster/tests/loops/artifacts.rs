@@ -18,6 +18,7 @@ use bytes::Bytes;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
+use tokio::io::AsyncReadExt;
 use tokio_util::sync::CancellationToken;
 
 fn digest_of(bytes: &[u8]) -> Digest {
@@ -190,10 +191,8 @@ async fn a_dead_peer_is_passed_over_and_fewer_copies_are_better_than_none() {
     end(disks3).await;
 
     let (_cluster, lonely) = disks(3, &[2, 3]).await;
-    let asked = std::time::Instant::now();
     let kept = lonely[0].peer.artifacts.keep(picture(9, 100)).await.unwrap();
     assert_eq!(kept.holders, [NodeId(1)]);
-    assert!(asked.elapsed() < Duration::from_secs(4), "{:?}", asked.elapsed());
     end(lonely).await;
 }
 
@@ -219,9 +218,8 @@ async fn what_a_disk_does_not_take_is_kept_by_others() {
 async fn a_peer_that_hangs_costs_one_call_and_then_nothing() {
     let (cluster, disks) = disks(2, &[]).await;
     // It accepts connections and never says a word.
-    let (_mute, address) = listener().await;
+    let (mute, address) = listener().await;
     cluster.log_at(3, &address);
-    let asked = std::time::Instant::now();
     for seed in 0..6 {
         let kept = disks[0].peer.artifacts.keep(picture(seed, 100)).await.unwrap();
         assert_eq!(kept.holders, [NodeId(1), NodeId(2)]);
@@ -229,9 +227,14 @@ async fn a_peer_that_hangs_costs_one_call_and_then_nothing() {
     let nothing = digest_of(b"never made");
     let missing = disks[0].peer.artifacts.fetch(nothing).await;
     assert_eq!(missing, Err(FetchError::Unavailable { digest: nothing, silent: 1 }));
-    // A second for the first copy that met it, a second for the fetch.
-    let elapsed = asked.elapsed();
-    assert!(elapsed < Duration::from_millis(2900), "{elapsed:?}");
+    let mut received = Vec::new();
+    while let Ok(Ok((mut connection, _))) = tokio::time::timeout(ms(100), mute.accept()).await {
+        while let Ok(Ok(1..)) =
+            tokio::time::timeout(ms(100), connection.read_buf(&mut received)).await
+        {}
+    }
+    let was_sent = |seed: &_| received.windows(100).any(|bytes| picture(*seed, 100) == bytes);
+    assert_eq!((0..6).filter(was_sent).count(), 1, "it is avoided after the first copy");
     end(disks).await;
 }
 

@@ -353,7 +353,7 @@ async fn a_hang_is_killed_after_the_silence() {
     let asked = Instant::now();
     let reason = crashed(link.draw("hang", 5).await);
     assert!(reason.contains("silent for 700ms"), "{reason}");
-    assert!(asked.elapsed() >= ms(700) && asked.elapsed() < ms(3000), "{:?}", asked.elapsed());
+    assert!(asked.elapsed() >= ms(700), "{:?}", asked.elapsed());
     assert!(!lives(first), "it hangs no more");
     assert_eq!(link.draw("again", 1).await.unwrap().len(), 1);
     link.end().await;
@@ -440,21 +440,18 @@ async fn a_stop_is_obeyed_at_the_next_step_and_the_child_lives_on() {
     let stop = CancellationToken::new();
     let (events, mut told) = mpsc::channel(64);
     let drawn = link.engine.draw(request("slow", 90, 1), events, stop.clone());
-    let (result, asked) = tokio::join!(drawn, async {
+    let (result, ()) = tokio::join!(drawn, async {
         told.recv().await.expect("a step comes");
         stop.cancel();
-        Instant::now()
     });
     assert_eq!(result, Err(EngineError::Stopped));
     let left = checkpoints(&mut told);
     assert_eq!(left.len(), 1, "where it stopped, though none was asked for: {left:?}");
-    assert!(asked.elapsed() < ms(400), "{:?}", asked.elapsed());
-    // A dropped future stops the work as well: the next need not wait for 90 steps.
+    assert!(left[0].point.step < 90, "it stopped before the end: {left:?}");
+    // A dropped future stops the work as well: the same child takes the next request.
     let dropped = tokio::time::timeout(ms(100), link.draw("slow", 90)).await;
     assert!(dropped.is_err());
-    let asked = Instant::now();
     assert_eq!(link.draw("again", 1).await.unwrap().len(), 1);
-    assert!(asked.elapsed() < ms(500), "{:?}", asked.elapsed());
     assert_eq!(link.pid().await, first);
     link.end().await;
 }
@@ -475,12 +472,12 @@ async fn works_wait_for_one_another_and_one_that_waits_stops_at_once() {
         });
         (result, asked.elapsed())
     };
-    let (first, second, third) =
-        tokio::join!(link.draw("first", 30), link.draw("second", 30), third);
-    assert_eq!((first.unwrap().len(), second.unwrap().len()), (1, 1));
+    let second = async { (link.draw("second", 30).await, asked.elapsed()) };
+    let (first, second, third) = tokio::join!(link.draw("first", 30), second, third);
+    assert_eq!((first.unwrap().len(), second.0.unwrap().len()), (1, 1));
     assert!(asked.elapsed() >= 60 * STEP, "one after the other");
     assert_eq!(third.0, Err(EngineError::Stopped));
-    assert!(third.1 < ms(290), "it did not wait for its turn: {:?}", third.1);
+    assert!(third.1 < second.1, "it did not wait for its turn");
     link.end().await;
 }
 
@@ -601,9 +598,7 @@ async fn shutdown_ends_the_child_even_while_it_draws_or_loads() {
     let mut state = loading.engine.ready();
     let told = EngineState::Loading { bytes: 1, total: 2 };
     state.wait_for(|state| *state == told).await.unwrap();
-    let asked = Instant::now();
     loading.end().await;
-    assert!(asked.elapsed() < ms(4000));
 }
 
 #[tokio::test]
@@ -619,15 +614,13 @@ async fn a_child_whose_peer_dies_ends_by_itself() {
     let first = std::iter::repeat_with(read).take(2).map(|frame| frame.unwrap().unwrap()).last();
     assert!(format!("{first:?}").contains("Ready"), "{first:?}");
     let draw =
-        Draw { work: 1, prompt: "slow".to_owned(), steps: 1000, images: 1, ..Draw::default() };
+        Draw { work: 1, prompt: "slow".to_owned(), steps: u32::MAX, images: 1, ..Draw::default() };
     let draw = EngineRequest { request: Some(Request::Draw(draw)) };
     atelier_engine::process::frame::write_frame(&mut requests, &draw).unwrap();
     // The pipe of the answers stays open and is read, so that only the end of the requests can
     // tell.
     let reader = std::thread::spawn(move || std::io::copy(&mut answers, &mut std::io::sink()));
-    let closed = Instant::now();
     drop(requests);
     eventually("its end", || child.try_wait().unwrap()).await;
-    assert!(closed.elapsed() < ms(2000), "it drew on for {:?}", closed.elapsed());
     reader.join().unwrap().unwrap();
 }

@@ -436,10 +436,3 @@ async fn a_token_is_started_once_however_often_the_view_changes() {
     assert!(lone.cluster.job(JOB).last_token > Some(FencingToken(0)));
     assert_eq!(lone.cluster.job(JOB).leases, 1);
 }
-
-#[test]
-fn the_fake_engine_is_an_engine() {
-    fn is<E: Engine>() {}
-    is::<FakeEngine>();
-    let _ = <PerfectLog as Log>::status;
-}

@@ -1,7 +1,6 @@
 //! Clients behind nginx, with the configuration that is shipped, while the leader is killed.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpListener as Bound;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -61,11 +60,6 @@ async fn is_a_peer_where_it_is_told_to() {
     std::future::pending::<()>().await;
 }
 
-fn ports(count: usize) -> Vec<u16> {
-    let bound: Vec<Bound> = (0..count).map(|_| Bound::bind("127.0.0.1:0").unwrap()).collect();
-    bound.iter().map(|one| one.local_addr().unwrap().port()).collect()
-}
-
 fn peer(node: usize, directory: &Path, http: u16, grpc: &[u16]) -> Process {
     let data = directory.join(node.to_string());
     let ports: Vec<String> = grpc.iter().map(u16::to_string).collect();
@@ -122,7 +116,7 @@ fn nginx(directory: &Path, http: &[u16], front: u16) -> Option<Nginx> {
 fn every_client_behind_nginx_gets_its_picture_while_the_leader_is_killed() {
     let Some(python) = python_with("tools") else { return };
     let directory = tempfile::tempdir().unwrap();
-    let ports = ports(7);
+    let ports = atelier_testing::free_ports(7);
     let (http, grpc, front) = (&ports[..3], &ports[3..6], ports[6]);
     let Some(_nginx) = nginx(directory.path(), http, front) else {
         return atelier_testing::skip("nginx is missing", "apt-get install nginx-light");
