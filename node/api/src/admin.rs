@@ -219,13 +219,13 @@ impl Gateway {
             let text = format!("no state of entry {log_index} is kept here; place another mark");
             return Err(Status::not_found(text));
         };
-        let digest = super::grpc::beside(move || state.digest()).await?;
+        let digest = super::beside(move || state.digest()).await?;
         let node = self.raft_status().node.0;
         Ok(wire::DigestAtReply { node, state_digest: digest.to_string() })
     }
 
     /// The cluster's name, with its lineage after a recovery.
-    pub fn cluster(&self) -> String {
+    pub(super) fn cluster(&self) -> String {
         self.leader.cluster.clone()
     }
 }

@@ -11,6 +11,7 @@ pub(super) use queue::{
 };
 pub(super) use settings::{labels, setting_changes, settings, settings_history, trail};
 
+use crate::{RequestContext, Trace};
 use atelier_engine::port::Vitals;
 use atelier_engine::text_to_image::{
     GUIDANCE_MAX, IMAGES_MAX, LORAS_MAX, NEGATIVE_BYTES_MAX, PROMPT_BYTES_MAX, ParametersError,
@@ -22,7 +23,6 @@ use atelier_proto::client::v1 as wire;
 use atelier_state::limits::{NAME_BYTES_MAX, PRIORITY_MAX, TEXT_BYTES_MAX};
 use atelier_state::{ArtifactRef, Attempt, Digest, Job, JobId, NodeId, Phase, State, Submit};
 use std::collections::{BTreeMap, BTreeSet};
-use tonic::metadata::MetadataMap;
 
 /// Steps that a client may ask for. A front-door bound, below what an engine takes: the model needs
 /// 8.
@@ -69,7 +69,7 @@ pub(crate) struct Stamp {
 /// [`Invalid`] with every fault.
 pub(crate) fn submit(
     request: wire::SubmitRequest,
-    metadata: &MetadataMap,
+    context: &RequestContext,
     stamp: Stamp,
 ) -> Result<Submit, Invalid> {
     let mut faults = Vec::new();
@@ -80,10 +80,11 @@ pub(crate) fn submit(
             stamp.job
         }),
     };
-    let key = or_metadata(request.idempotency_key, metadata, "idempotency-key");
+    let key = or_default(request.idempotency_key, context.idempotency_key.clone());
     let (traceparent, tracestate) =
-        place_in_trace(request.traceparent, request.tracestate, metadata);
-    check_name("tenant", &request.tenant, &mut faults);
+        place_in_trace(request.traceparent, request.tracestate, &context.trace);
+    let tenant = or_default(request.tenant, context.tenant.clone().unwrap_or_default());
+    check_name("tenant", &tenant, &mut faults);
     check_name("idempotency_key", &key, &mut faults);
     check_name("traceparent", &traceparent, &mut faults);
     let priority = match request.priority {
@@ -112,10 +113,7 @@ pub(crate) fn submit(
     if !faults.is_empty() {
         return Err(Invalid(faults));
     }
-    let tenant = match request.tenant.as_str() {
-        "" => TENANT_DEFAULT.to_owned(),
-        _ => request.tenant,
-    };
+    let tenant = or_default(tenant, TENANT_DEFAULT.to_owned());
     let deadline_s = or_default(u64::from(request.deadline_s), stamp.deadline_s);
     let cost = parameters.images.max(1);
     Ok(Submit {
@@ -138,13 +136,12 @@ pub(crate) fn submit(
 
 /// The job's place in its trace: the call that brought it, where that is of the same trace; a call may bring jobs of
 /// several.
-fn place_in_trace(own: String, mut state: String, metadata: &MetadataMap) -> (String, String) {
-    let of_call = or_metadata(String::new(), metadata, "traceparent");
+fn place_in_trace(own: String, mut state: String, call: &Trace) -> (String, String) {
+    let of_call = call.parent.clone();
     let trace = |text: &str| Context::read(text, "").map(|context| context.trace);
     let is_of_call = own.is_empty() || (trace(&own).is_some() && trace(&own) == trace(&of_call));
     if is_of_call && state.is_empty() {
-        let noted = metadata.get("tracestate").and_then(|value| value.to_str().ok());
-        state = noted.unwrap_or_default().to_owned();
+        state.clone_from(&call.state);
     }
     let place = if is_of_call { of_call } else { own };
     let state = Context::read(&place, &state).map_or_else(String::new, |context| context.state);
@@ -282,24 +279,14 @@ pub fn check_side(name: &str, side: u32, faults: &mut Vec<String>) {
     }
 }
 
-/// The field, or the metadata of a name where the field is empty; quotes of a structured string are
-/// dropped.
-fn or_metadata(field: String, metadata: &MetadataMap, name: &str) -> String {
-    if !field.is_empty() {
-        return field;
-    }
-    let value = metadata.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    value.trim_matches('"').to_owned()
-}
-
 /// A job's place in the queue: 1 for the next, 0 when it does not wait. The cost grows with the
 /// place.
-pub fn position(state: &State, job: JobId) -> u64 {
+pub(crate) fn position(state: &State, job: JobId) -> u64 {
     state.position(job).map_or(0, |before| before as u64 + 1)
 }
 
 /// A job as clients see it.
-pub fn job(job: &Job, position: u64) -> wire::Job {
+pub(crate) fn job(job: &Job, position: u64) -> wire::Job {
     let error = match job.phase {
         Phase::Cancelled => job.cancel_reason.clone(),
         _ => job.last_error().unwrap_or_default().to_owned(),

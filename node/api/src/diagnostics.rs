@@ -72,7 +72,7 @@ pub struct Examined {
 
 impl Gateway {
     /// What each member finds, this peer first. One that does not answer is a finding itself.
-    pub async fn examine_all(&self) -> Vec<wire::ExamineReply> {
+    pub(super) async fn examine_all(&self) -> Vec<wire::ExamineReply> {
         let status = self.raft_status();
         let others = status.addresses.iter().filter(|(node, _)| **node != status.node);
         let others = others.take(NODES_MAX).map(|(node, address)| self.ask_other(*node, address));

@@ -51,7 +51,7 @@ impl From<Invalid> for Status {
 }
 
 /// What the state refused.
-pub fn refused(refusal: &Refusal) -> Status {
+pub(crate) fn refused(refusal: &Refusal) -> Status {
     let (code, retry_after_s) = match refusal {
         Refusal::Invalid(_) => (Code::InvalidArgument, None),
         Refusal::QueueFull(_) | Refusal::TenantsFull(_) | Refusal::TenantFull(_) => {

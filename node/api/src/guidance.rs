@@ -3,13 +3,12 @@
 //! In a request, absent guidance means the model's default and a scale of 0 means none. In a stored
 //! job, absent guidance always means none: the default is written into the job when it is accepted.
 
-use super::Gateway;
 use super::convert::{self, Invalid};
+use super::{Gateway, RequestContext};
 use atelier_engine::port::EngineState;
 use atelier_engine::text_to_image::{GUIDANCE_DEFAULT, Guidance, PICTURES_LEVEL, TextToImage};
 use atelier_proto::client::v1 as wire;
 use atelier_state::{State, Submit};
-use tonic::metadata::MetadataMap;
 
 /// Prefix of the name that engines register for a model that was not distilled.
 const BASE_MODEL: &str = "z-image@";
@@ -22,7 +21,7 @@ impl Gateway {
     pub(super) fn submit_command(
         &self,
         mut request: wire::SubmitRequest,
-        metadata: &MetadataMap,
+        context: &RequestContext,
         state: &State,
     ) -> Result<Submit, Invalid> {
         let mut is_named = false;
@@ -31,7 +30,7 @@ impl Gateway {
             is_named = asked.guidance.is_some();
             asked.guidance.take_if(|guidance| is_off(guidance));
         }
-        let mut submit = convert::submit(request, metadata, self.stamp(state))?;
+        let mut submit = convert::submit(request, context, self.stamp(state))?;
         if !is_named && self.gets_default_guidance(&submit, state) {
             let guidance = Guidance { scale: GUIDANCE_DEFAULT, negative_prompt: String::new() };
             let asked = TextToImage::decode(&submit.kind, &submit.parameters);

@@ -48,7 +48,7 @@ type Format = image::ImageFormat;
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// What pictures are taken under.
-pub struct Turns {
+pub(crate) struct Turns {
     turns: Shares,
     /// For pictures that are decoded and encoded; others wait for theirs, however short the bodies are that they came in.
     hands: Shares,
@@ -170,7 +170,10 @@ impl Gateway {
     ///
     /// # Errors
     /// INVALID_ARGUMENT for what is no picture; UNAVAILABLE where this machine cannot keep it.
-    pub async fn put_picture(&self, bytes: Bytes) -> Result<(wire::Artifact, (u32, u32)), Status> {
+    pub(super) async fn put_picture(
+        &self,
+        bytes: Bytes,
+    ) -> Result<(wire::Artifact, (u32, u32)), Status> {
         let kept = move || read(&bytes).map(|picture| (to_png(&picture), picture.dimensions()));
         let (png, size) = self.beside(kept).await?;
         Ok((self.keep(png).await?, size))

@@ -1,41 +1,49 @@
 //! The operations that clients call, their gRPC service, and the limits and metrics around them.
 //!
 //! ```text
-//!   gRPC ──► grpc ──┐
-//!                   ├──► Gateway ──► convert ──► proposer ──► log
-//!   atelier-http ───┘       ▲                                  │
-//!                           ├── watch ◄── applied state ◄──────┘
-//!                           └── progress from the job's worker, outside the log
+//!   grpc ─────────┐ RequestContext
+//!                 ├────────────────► operations ──► convert ──► proposer ──► log
+//!   atelier-http ─┘                      ▲                                    │
+//!                                        ├── watch ◄── applied state ◄────────┘
+//!                                        └── progress from the job's worker, outside the log
 //! ```
+//!
+//! A transport builds a [`RequestContext`] and calls a method of [`Gateway`]. Methods without a context
+//! only read this node's own state or lend its resources.
 //!
 //! It defines what a client may request and how a request is refused. It must not decide what the
 //! state or the leader's loops decide. Any node handles any request, and queries the leader if needed.
 
 #![forbid(unsafe_code)]
 
-pub(crate) mod admin;
+mod admin;
+mod artifacts;
 mod audit_log;
-pub mod convert;
-pub mod diagnostics;
+mod context;
+mod convert;
+mod diagnostics;
 pub mod error;
 pub mod exposition;
-pub mod grpc;
+mod grpc;
 mod guidance;
 pub mod health;
 pub mod input_images;
-pub mod job_notifier;
-pub mod join_auth;
-pub mod leader;
+mod job_notifier;
+mod jobs;
+mod join_auth;
+mod leader;
 pub mod limits;
 mod linearizable_read;
 mod members;
 pub mod metered;
 pub mod metrics;
 mod model_info;
+mod operations;
 pub mod png_header;
 mod queue;
 mod remote_waiters;
 mod settings;
+mod status;
 mod submit;
 #[cfg(any(test, feature = "testing"))]
 #[allow(missing_docs)]
@@ -43,6 +51,14 @@ pub mod testing;
 pub mod traced;
 mod wait;
 mod watch;
+
+pub use context::{Principal, RequestContext, Trace};
+pub use convert::{STEPS_ASKED_MAX, TENANT_DEFAULT, check_side, or_default};
+pub use diagnostics::Examined;
+pub use job_notifier::Lookout;
+pub use join_auth::TokenDoor;
+pub use leader::Leader;
+pub use operations::{JobEvents, Listed, WatchUntil, beside};
 
 use atelier_artifacts::Artifacts;
 use atelier_artifacts::checkpoints::Checkpoints;
@@ -56,10 +72,8 @@ use atelier_ports::view::View;
 use atelier_ports::{Clock, Entropy, Log};
 use atelier_state::mutants::{self, Mutant};
 use atelier_state::{Command, JobId, LogIndex, Reply};
-use diagnostics::Examined;
+use context::DEADLINE_DEFAULT;
 use error::unavailable;
-use job_notifier::Lookout;
-use leader::Leader;
 use limits::response_budget::Reading;
 use linearizable_read::Reads;
 use metrics::Metrics;
@@ -68,15 +82,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch as channel;
-use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
 /// Metadata of a read that may be answered with what is old.
-pub const STALE_KEY: &str = "atelier-stale";
-/// How long a call waits for a leader where its client sets no `grpc-timeout`.
-pub const DEADLINE_DEFAULT: Duration = Duration::from_secs(30);
-/// The longest that a call is held, whatever its client asks.
-const DEADLINE_MAX: Duration = Duration::from_secs(600);
+const STALE_KEY: &str = "atelier-stale";
 /// How long a read waits for the local view to catch up before it tells what it sees.
 const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 
@@ -84,8 +93,8 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 /// the patience of whoever asks how a cluster without a leader is.
 const OPINIONS_MAX: Duration = Duration::from_millis(500);
 
-/// The gRPC front door of one peer.
-pub struct Gateway {
+/// What a [`Gateway`] is built from.
+pub struct GatewayParts {
     /// The replicated log.
     pub log: Arc<dyn Log>,
     /// Proposes commands.
@@ -120,27 +129,145 @@ pub struct Gateway {
     pub leaving: channel::Receiver<bool>,
     /// True once it holds no call any longer, not even of clients that know no other peer.
     pub closing: channel::Receiver<bool>,
-    /// For pictures that clients send.
-    pub turns: input_images::Turns,
-    /// For answers that clients are reading.
-    pub reading: Arc<Reading>,
     /// From the configuration; it holds until the cluster has settings.
     pub attempts_max: u32,
     /// Names by which people open the page, from the configuration.
     pub hosts: Vec<String>,
     /// Bytes of unfinished jobs above which new ones are refused.
     pub unfinished_bytes_max: u64,
+}
+
+/// The client operations of one node.
+pub struct Gateway {
+    log: Arc<dyn Log>,
+    proposer: Proposer,
+    lookout: Arc<Lookout>,
+    progress: ProgressFollower,
+    artifacts: Arc<Artifacts>,
+    checkpoints: Arc<Checkpoints>,
+    awaited: Arc<AwaitedJobs>,
+    leader: Leader,
+    clock: Arc<dyn Clock>,
+    entropy: Arc<dyn Entropy>,
+    upkeep: Arc<dyn Upkeep>,
+    examined: Examined,
+    backups: Option<Arc<dyn BackupService>>,
+    metrics: Arc<Metrics>,
+    tracer: Tracer,
+    leaving: channel::Receiver<bool>,
+    closing: channel::Receiver<bool>,
+    /// For pictures that clients send.
+    turns: input_images::Turns,
+    /// For answers that clients are reading.
+    reading: Arc<Reading>,
+    attempts_max: u32,
+    hosts: Vec<String>,
+    unfinished_bytes_max: u64,
     /// What the model takes, as others told.
-    pub known: model_info::Known,
+    known: model_info::Known,
     /// Linearizable reads in progress.
-    pub reads: Reads,
+    reads: Reads,
     /// Timestamps of settings changes.
-    pub stamps: Stamps,
+    stamps: Stamps,
     /// The newest entry that this gateway told a client of: whoever asks for it here waits until it is in the view.
-    pub acknowledged: AtomicU64,
+    acknowledged: AtomicU64,
 }
 
 impl Gateway {
+    /// Creates the gateway of a node.
+    pub fn new(parts: GatewayParts) -> Gateway {
+        Gateway {
+            log: parts.log,
+            proposer: parts.proposer,
+            lookout: parts.lookout,
+            progress: parts.progress,
+            artifacts: parts.artifacts,
+            checkpoints: parts.checkpoints,
+            awaited: parts.awaited,
+            leader: parts.leader,
+            clock: parts.clock,
+            entropy: parts.entropy,
+            upkeep: parts.upkeep,
+            examined: parts.examined,
+            backups: parts.backups,
+            metrics: parts.metrics,
+            tracer: parts.tracer,
+            leaving: parts.leaving,
+            closing: parts.closing,
+            attempts_max: parts.attempts_max,
+            hosts: parts.hosts,
+            unfinished_bytes_max: parts.unfinished_bytes_max,
+            turns: input_images::Turns::default(),
+            reading: Arc::default(),
+            known: model_info::Known::default(),
+            reads: Reads::default(),
+            stamps: Stamps::default(),
+            acknowledged: AtomicU64::new(0),
+        }
+    }
+
+    /// Returns the node's clock.
+    pub fn clock(&self) -> &Arc<dyn Clock> {
+        &self.clock
+    }
+
+    /// Returns the node's source of random numbers.
+    pub fn entropy(&self) -> &Arc<dyn Entropy> {
+        &self.entropy
+    }
+
+    /// Returns the node's metrics.
+    pub fn metrics(&self) -> &Arc<Metrics> {
+        &self.metrics
+    }
+
+    /// Returns the node's tracer.
+    pub fn tracer(&self) -> &Tracer {
+        &self.tracer
+    }
+
+    /// Returns the memory budget for responses, which all transports share.
+    pub fn response_budget(&self) -> &Reading {
+        &self.reading
+    }
+
+    /// Returns the jobs that clients of this node wait for.
+    pub fn awaited(&self) -> &Arc<AwaitedJobs> {
+        &self.awaited
+    }
+
+    /// Whether the node is shutting down and accepts no new jobs.
+    pub fn is_leaving(&self) -> bool {
+        *self.leaving.borrow()
+    }
+
+    /// Whether the node has stopped holding requests open.
+    pub fn is_closing(&self) -> bool {
+        *self.closing.borrow()
+    }
+
+    /// Whether the node serves TLS.
+    pub fn has_tls(&self) -> bool {
+        self.examined.tls.is_some()
+    }
+
+    /// Whether `listen.hosts` contains a host name.
+    pub fn lists_host(&self, host: &str) -> bool {
+        self.hosts.iter().any(|listed| listed == host)
+    }
+
+    /// Waits briefly until the local view has every entry that this node has acknowledged.
+    pub async fn catch_up_with_own_writes(&self) {
+        self.catch_up(LogIndex(self.acknowledged.load(Ordering::Relaxed))).await;
+    }
+
+    /// Waits until the local view has the leader's read index; gives up if no leader responds.
+    pub async fn catch_up_with_leader(&self) {
+        if let Ok(last) = self.leader.last_index(DEADLINE_DEFAULT).await {
+            self.catch_up(last).await;
+        }
+    }
+
     /// The newest applied state.
     pub fn view(&self) -> View {
         self.log.view().borrow().clone()
@@ -234,7 +361,7 @@ impl Gateway {
         if view.state.job(job).is_some() {
             return Ok(view);
         }
-        self.catch_up(LogIndex(self.acknowledged.load(Ordering::Relaxed))).await;
+        self.catch_up_with_own_writes().await;
         let view = self.view();
         if view.state.job(job).is_some() {
             return Ok(view);
@@ -261,31 +388,6 @@ impl Gateway {
 fn not_found(job: JobId) -> Status {
     let text = format!("no job {job}; it was never accepted, or it is past its retention");
     Status::not_found(text)
-}
-
-/// How long a call may be held: its client's `grpc-timeout` less what the answer needs, or a
-/// default.
-fn deadline_of(metadata: &MetadataMap) -> Duration {
-    let asked = metadata.get("grpc-timeout").and_then(|value| value.to_str().ok());
-    let asked = asked.and_then(timeout_of).unwrap_or(DEADLINE_DEFAULT).min(DEADLINE_MAX);
-    // The server drops a call at its timeout; our own answer, which names the job, must come
-    // before.
-    asked - (asked / 10).min(Duration::from_millis(200))
-}
-
-/// Reads a `grpc-timeout`: up to eight digits and a unit.
-fn timeout_of(text: &str) -> Option<Duration> {
-    let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-    let number: u64 = digits.parse().ok().filter(|_| digits.len() <= 8)?;
-    match unit {
-        "H" => Some(Duration::from_secs(number * 3_600)),
-        "M" => Some(Duration::from_secs(number * 60)),
-        "S" => Some(Duration::from_secs(number)),
-        "m" => Some(Duration::from_millis(number)),
-        "u" => Some(Duration::from_micros(number)),
-        "n" => Some(Duration::from_nanos(number)),
-        _ => None,
-    }
 }
 
 #[cfg(test)]

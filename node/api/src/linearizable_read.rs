@@ -4,16 +4,15 @@
 //! leader is asked share the next question, so that it hears one at a time from a peer, however many read there.
 
 use super::error::unavailable;
-use super::{CATCH_UP_MAX, Gateway, STALE_KEY};
+use super::{CATCH_UP_MAX, Gateway, RequestContext, STALE_KEY};
 use atelier_state::LogIndex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Mutex;
 use tonic::Status;
-use tonic::metadata::MetadataMap;
 
 /// What the leader was asked on behalf of reads.
 #[derive(Debug, Default)]
-pub struct Reads {
+pub(crate) struct Reads {
     /// How many have come.
     count: AtomicU64,
     newest: Mutex<Answer>,
@@ -33,16 +32,16 @@ impl Default for Answer {
 }
 
 impl Gateway {
-    /// Waits until the view shows whatever was acknowledged before this call, also over an election. The metadata
-    /// `atelier-stale` takes it as it is: this peer may be cut off, or removed, and what it knows may be of yesterday.
+    /// Waits until the view shows whatever was acknowledged before this call, also over an election. A context that
+    /// allows stale reads takes it as it is: this peer may be cut off, or removed, and what it knows may be of yesterday.
     ///
     /// # Errors
     /// UNAVAILABLE where no leader is known for long, or answers, or this peer lags: another peer may know more.
     ///
     /// # Cancel safety
     /// Safe: the next read asks anew.
-    pub(super) async fn freshen(&self, metadata: &MetadataMap) -> Result<(), Status> {
-        if metadata.contains_key(STALE_KEY) {
+    pub(super) async fn freshen(&self, context: &RequestContext) -> Result<(), Status> {
+        if context.allows_stale {
             return Ok(());
         }
         let number = 1 + self.reads.count.fetch_add(1, Ordering::SeqCst);

@@ -18,7 +18,7 @@ const ASKED_MAX: usize = 3;
 
 /// What was last told, and the newest start at that time: LoRAs come with one, without another digest of the model.
 #[derive(Debug, Default)]
-pub struct Known(Mutex<Option<(u64, Drawer)>>);
+pub(crate) struct Known(Mutex<Option<(u64, Drawer)>>);
 
 impl Gateway {
     /// What the model takes that will draw a job, and what it takes for granted. Zeros where nobody tells: the engine

@@ -3,40 +3,37 @@
 use super::convert;
 use super::error::{not_proposed, refused};
 use super::submit::Room;
-use super::{Gateway, deadline_of, not_found};
+use super::{Gateway, RequestContext, not_found};
 use atelier_cluster::proposer::ProposeFailure;
 use atelier_proto::client::v1 as wire;
 use atelier_state::limits::FORGET_JOBS_MAX;
 use atelier_state::{Command, Forget, JobId, LogIndex, Phase, Reply, State};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tonic::metadata::MetadataMap;
-use tonic::{Request, Status};
+use tonic::Status;
 
 impl Gateway {
     /// Accepts many jobs; each has its own outcome, and one that is refused leaves the others.
     pub(super) async fn do_submit_batch(
         &self,
-        request: Request<wire::SubmitBatchRequest>,
+        context: &RequestContext,
+        request: wire::SubmitBatchRequest,
     ) -> Result<wire::SubmitBatchReply, Status> {
         self.check_stays()?;
-        let (metadata, _, request) = request.into_parts();
         convert::check_batch(&request)?;
         let mut jobs = Vec::with_capacity(request.jobs.len());
         for mut job in request.jobs {
             let fits = self.fit_submission(&mut job).await;
             jobs.push((job, fits));
         }
-        let deadline = self.settle(deadline_of(&metadata)).await;
-        let no_metadata = MetadataMap::new();
+        let deadline = self.settle(context.deadline).await;
+        let context = context.for_batch();
         let state = self.view().state;
         let mut room = Room::beside(&state, self.unfinished_bytes_max);
         let (mut commands, mut outcomes, mut places) = (Vec::new(), Vec::new(), Vec::new());
         for (place, (job, fits)) in jobs.into_iter().enumerate() {
-            // Metadata is of the call, not of one of its jobs.
-            let submit = fits.and_then(|()| {
-                self.submit_command(job, &no_metadata, &state).map_err(Status::from)
-            });
+            let submit = fits
+                .and_then(|()| self.submit_command(job, &context, &state).map_err(Status::from));
             let submit = submit.and_then(|submit| room.take(&state, &submit).map(|()| submit));
             match submit {
                 Ok(submit) => {
@@ -90,11 +87,12 @@ impl Gateway {
     /// Submits a failed job again. A key of its own makes a repeat the same new job.
     pub(super) async fn do_retry_job(
         &self,
-        request: Request<wire::RetryJobRequest>,
+        id: &str,
+        deadline: Duration,
     ) -> Result<wire::SubmitReply, Status> {
         self.check_stays()?;
-        let deadline = self.settle(deadline_of(request.metadata())).await;
-        let failed = convert::job_id(&request.get_ref().job_id)?;
+        let deadline = self.settle(deadline).await;
+        let failed = convert::job_id(id)?;
         let mut view = self.find(failed).await?;
         if view.state.job(failed).is_some_and(|job| !job.phase.is_terminal()) {
             // Others may know of its end already.
@@ -135,12 +133,13 @@ impl Gateway {
     /// Forgets jobs that have ended, slice by slice, so that others get their turns between.
     pub(super) async fn do_purge_jobs(
         &self,
-        request: Request<wire::PurgeJobsRequest>,
+        context: &RequestContext,
+        request: wire::PurgeJobsRequest,
     ) -> Result<wire::PurgeJobsReply, Status> {
-        let deadline = deadline_of(request.metadata());
-        let author = self.author(&request, |request| request.author.clone())?;
-        let wanted = convert::purge(request.get_ref())?;
-        self.catch_up(LogIndex(self.acknowledged.load(Ordering::Relaxed))).await;
+        let deadline = context.deadline;
+        let author = self.author(context, request.author.clone())?;
+        let wanted = convert::purge(&request)?;
+        self.catch_up_with_own_writes().await;
         let jobs = wanted.jobs(&self.view().state);
         let mut purged = 0;
         let mut failed = None;
@@ -183,7 +182,7 @@ impl Gateway {
     }
 
     pub(super) async fn do_queue_stats(&self) -> wire::QueueStatsReply {
-        self.catch_up(LogIndex(self.acknowledged.load(Ordering::Relaxed))).await;
+        self.catch_up_with_own_writes().await;
         convert::queue_stats(&self.view().state)
     }
 }

@@ -2,13 +2,13 @@
 
 use super::convert;
 use super::error::{not_proposed, refused};
-use super::{CATCH_UP_MAX, Gateway, deadline_of};
+use super::{CATCH_UP_MAX, Gateway, RequestContext};
 use atelier_ports::view::View;
 use atelier_proto::client::v1 as wire;
 use atelier_state::settings::SettingChange;
-use atelier_state::{Author, Command, LogIndex, NoteAct, Refusal, Reply, SetSettings, validate};
+use atelier_state::{Author, Command, NoteAct, Refusal, Reply, SetSettings, validate};
 use std::sync::atomic::{AtomicU64, Ordering};
-use tonic::{Request, Status};
+use tonic::Status;
 
 /// How often a change that expects no version is tried against the newest one. Others would have to
 /// change the settings between each reading and writing.
@@ -17,7 +17,7 @@ const TRIES_MAX: u32 = 8;
 /// When this peer took calls that are recorded, in milliseconds of the wall clock. No two share one, so that a record
 /// tells which call made it.
 #[derive(Debug, Default)]
-pub struct Stamps(AtomicU64);
+pub(crate) struct Stamps(AtomicU64);
 
 impl Stamps {
     fn next(&self, wall_ms: u64) -> u64 {
@@ -29,18 +29,18 @@ impl Stamps {
 
 impl Gateway {
     pub(super) async fn do_get_settings(&self) -> wire::SettingsReply {
-        self.catch_up(LogIndex(self.acknowledged.load(Ordering::Relaxed))).await;
+        self.catch_up_with_own_writes().await;
         convert::settings(&self.view().state)
     }
 
     /// Changes the settings by compare-and-set, and answers as they are then.
     pub(super) async fn do_set_settings(
         &self,
-        request: Request<wire::SetSettingsRequest>,
+        context: &RequestContext,
+        request: wire::SetSettingsRequest,
     ) -> Result<wire::SettingsReply, Status> {
-        let deadline = deadline_of(request.metadata());
-        let author = self.author(&request, |request| request.author.clone())?;
-        let request = request.into_inner();
+        let deadline = context.deadline;
+        let author = self.author(context, request.author)?;
         let changes = convert::setting_changes(request.changes)?;
         if request.expected_version.is_none() && self.are_made(&changes).await {
             return Ok(convert::settings(&self.view().state));
@@ -115,21 +115,19 @@ impl Gateway {
         convert::trail(&self.view().state, limit)
     }
 
-    /// Who asks: as the request says, or who brings it from another front door, else the caller's address; when, by this
-    /// peer's clock.
+    /// Returns the author for the audit log: the one that the request names, or else the principal's
+    /// address, with this node's time.
     ///
     /// # Errors
     /// INVALID_ARGUMENT for what the trail would refuse: told before anything is done.
-    pub(super) fn author<T>(
+    pub(super) fn author(
         &self,
-        request: &Request<T>,
-        named: impl Fn(&T) -> Option<wire::Author>,
+        context: &RequestContext,
+        named: Option<wire::Author>,
     ) -> Result<Author, Status> {
-        let brought = || request.extensions().get::<wire::Author>().cloned();
-        let named = named(request.get_ref()).or_else(brought);
         let wire::Author { who, why, at_ms: _ } = named.unwrap_or_default();
-        let address = || request.remote_addr().map(|address| address.to_string());
-        let who = if who.is_empty() { address().unwrap_or_default() } else { who };
+        let address = || context.principal.address.clone().unwrap_or_default();
+        let who = if who.is_empty() { address() } else { who };
         let author = Author { who, why, at_ms: self.stamps.next(self.clock.wall_ms()) };
         let record = NoteAct { act: "act".to_owned(), author: author.clone() };
         validate::check(&Command::NoteAct(record)).map_err(|refusal| refused(&refusal))?;

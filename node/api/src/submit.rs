@@ -2,13 +2,13 @@
 
 use super::convert::Stamp;
 use super::error::{bytes_full, unavailable};
-use super::{Gateway, deadline_of};
+use super::{Gateway, RequestContext};
 use atelier_engine::model_files::loras;
 use atelier_engine::text_to_image::LORAS_LEVEL;
 use atelier_proto::client::v1 as wire;
 use atelier_state::{Command, Reply, State, Submit};
 use std::time::Duration;
-use tonic::{Code, Request, Status};
+use tonic::{Code, Status};
 
 /// From this feature level on the state has settings, deadlines and costs.
 const SETTINGS_LEVEL: u32 = 2;
@@ -18,14 +18,14 @@ const TRACESTATE_LEVEL: u32 = 5;
 impl Gateway {
     pub(super) async fn do_submit(
         &self,
-        request: Request<wire::SubmitRequest>,
+        context: &RequestContext,
+        mut request: wire::SubmitRequest,
     ) -> Result<wire::SubmitReply, Status> {
         self.check_stays()?;
-        let (metadata, _, mut request) = request.into_parts();
         self.fit_submission(&mut request).await?;
-        let deadline = self.settle(deadline_of(&metadata)).await;
+        let deadline = self.settle(context.deadline).await;
         let state = self.view().state;
-        let submit = self.submit_command(request, &metadata, &state)?;
+        let submit = self.submit_command(request, context, &state)?;
         Room::beside(&state, self.unfinished_bytes_max).take(&state, &submit)?;
         drop(state);
         let what = format!("job {}", submit.job);

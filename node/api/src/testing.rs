@@ -1,17 +1,18 @@
 //! Test support: a gateway over an in-memory log that commits at once, or fails on request.
 
-use crate::Gateway;
 use crate::diagnostics::Examined;
 use crate::job_notifier::Lookout;
 use crate::leader::Leader;
 use crate::metrics::Metrics;
+use crate::{Gateway, GatewayParts};
 use atelier_artifacts::checkpoints::{CheckpointParts, CheckpointSettings, Checkpoints};
 use atelier_artifacts::{ArtifactParts, ArtifactSettings, Artifacts};
 use atelier_cluster::liveness::LivenessTable;
+use atelier_cluster::peer_service::PeerServiceParts;
 use atelier_cluster::progress::{ProgressBoard, ProgressFollower};
 use atelier_cluster::proposer::{Proposer, ProposerParts, ProposerSettings};
 use atelier_cluster::traces::Tracer;
-use atelier_engine::port::{EngineStep, StageTimes};
+use atelier_engine::port::{Engine, EngineStep, StageTimes};
 use atelier_net::channel_pool::Lines;
 use atelier_net::system::TonicDial;
 use atelier_ports::blob_store::MemoryShelf;
@@ -26,7 +27,6 @@ use atelier_state::{Assign, Command, FencingToken, JobId, LogIndex, NodeId, Regi
 use futures_util::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use tokio::sync::watch as channel;
 use tokio_util::sync::CancellationToken;
@@ -170,7 +170,7 @@ pub fn world_of(log: Arc<MemoryLog>, dial: Arc<dyn Dial>) -> World {
     let progress = follower(&log, lines, &board, &clock);
     let lookout = Arc::<Lookout>::default();
     tokio::spawn(lookout.clone().run(log.view(), CancellationToken::new()));
-    let gateway = Gateway {
+    let gateway = Gateway::new(GatewayParts {
         log: log.clone(),
         proposer,
         lookout,
@@ -191,13 +191,7 @@ pub fn world_of(log: Arc<MemoryLog>, dial: Arc<dyn Dial>) -> World {
         attempts_max: 3,
         hosts: vec!["draw.example.com".to_owned()],
         unfinished_bytes_max: UNFINISHED_BYTES_MAX,
-        turns: Default::default(),
-        reading: Default::default(),
-        known: Default::default(),
-        reads: Default::default(),
-        stamps: Default::default(),
-        acknowledged: AtomicU64::new(0),
-    };
+    });
     World { log, board, leaving, gateway }
 }
 
@@ -221,6 +215,52 @@ pub fn cat() -> wire::SubmitRequest {
     let cat = wire::TextToImage { prompt: "a cat".to_owned(), ..Default::default() };
     let parameters = Some(wire::submit_request::Parameters::TextToImage(cat));
     wire::SubmitRequest { parameters, ..Default::default() }
+}
+
+/// Access to the gateway's parts for the tests of other crates.
+impl Gateway {
+    pub fn artifact_store(&self) -> &Artifacts {
+        &self.artifacts
+    }
+
+    pub fn checkpoint_store(&self) -> &Checkpoints {
+        &self.checkpoints
+    }
+
+    pub fn set_engine(&mut self, engine: Arc<dyn Engine>) {
+        self.examined.engine = Some(engine);
+    }
+
+    pub fn set_tracer(&mut self, tracer: Tracer) {
+        self.tracer = tracer;
+    }
+
+    pub fn set_unfinished_bytes_max(&mut self, bytes: u64) {
+        self.unfinished_bytes_max = bytes;
+    }
+
+    /// Returns the parts of the service that this node offers its peers.
+    pub fn peer_service_parts(&self, board: Arc<ProgressBoard>) -> PeerServiceParts {
+        PeerServiceParts {
+            cluster: self.cluster(),
+            log: self.log.clone(),
+            members: self.leader.members.clone(),
+            liveness: self.leader.liveness.clone(),
+            board,
+            artifacts: self.artifacts.clone(),
+            checkpoints: self.checkpoints.clone(),
+            awaited: self.awaited.clone(),
+            door: None,
+            promote: false,
+            clock: self.clock.clone(),
+            engine: None,
+        }
+    }
+}
+
+/// Returns the status that a client gets for a refusal of the state.
+pub fn status_of(refusal: &atelier_state::Refusal) -> Status {
+    crate::error::refused(refusal)
 }
 
 impl World {

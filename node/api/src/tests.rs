@@ -5,6 +5,7 @@ mod preview;
 mod wait;
 
 use super::*;
+use crate::grpc::timeout_of;
 use crate::testing::{UNANSWERED, World, cat, step, world};
 use atelier_cluster::liveness::Beat;
 use atelier_engine::port::{EngineStep, Vitals};

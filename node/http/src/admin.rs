@@ -6,18 +6,17 @@
 use super::error::{Fault, Problem};
 use super::fields::Fields;
 use super::query::Query;
-use super::request::{Call, forwarded_for};
+use super::request::Call;
 use super::{Front, csrf, job, ok};
+use atelier_api::RequestContext;
 use atelier_proto::client::v1 as wire;
-use atelier_proto::client::v1::atelier_server::Atelier;
 use axum::Router;
-use axum::extract::{ConnectInfo, Path, Request, State};
+use axum::extract::{Path, Request, State};
 use axum::http::{StatusCode, Uri, header};
 use axum::response::Response;
 use axum::routing::{get, post};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 
 type Answer = Result<Response, Problem>;
 
@@ -38,8 +37,11 @@ pub(super) fn router() -> Router<Front> {
         .route("/api/v1/cluster/transfer-leader", post(transfer_leader))
 }
 
-/// The body of an act, and who asks for it: as it says, else from which address.
-async fn act(front: &Front, request: Request) -> Result<(Fields, wire::Author), Problem> {
+/// Reads the body of an admin action, its context, and the author that it names.
+async fn act(
+    front: &Front,
+    request: Request,
+) -> Result<(Fields, RequestContext, Option<wire::Author>), Problem> {
     let kind = request.headers().get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
     if !kind.is_some_and(|kind| kind.starts_with("application/json")) {
         let got = kind.unwrap_or("none");
@@ -50,34 +52,26 @@ async fn act(front: &Front, request: Request) -> Result<(Fields, wire::Author), 
         return Err(Problem::new(status, "unsupported_media_type", text));
     }
     csrf::check_name(front, request.headers())?;
-    let address = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|info| info.0);
-    let address = forwarded_for(request.headers()).or(address.map(|it| it.to_string()));
-    let (_, mut fields, _) = Call::fields(front, request).await?;
-    let who = fields.text("who").or(address);
+    let (call, mut fields, _) = Call::fields(front, request).await?;
+    let (mut context, who) = (call.context(), fields.text("who"));
+    // An explicitly empty author is recorded as empty, not as the address.
+    context.principal.address.take_if(|_| who.as_deref() == Some(""));
     let why = fields.text("why").unwrap_or_default();
-    Ok((fields, wire::Author { who: who.unwrap_or_default(), why, at_ms: 0 }))
+    Ok((fields, context, Some(wire::Author { who: who.unwrap_or_default(), why, at_ms: 0 })))
 }
 
-async fn config(State(front): State<Front>, uri: Uri) -> Answer {
-    let request = super::native::asked(wire::GetSettingsRequest {}, &Query::of(&uri)?);
-    Ok(ok(&job::config(front.gateway.get_settings(request).await?.get_ref())))
+async fn config(State(front): State<Front>, call: Call, uri: Uri) -> Answer {
+    let context = call.read_context(&Query::of(&uri)?);
+    Ok(ok(&job::config(&front.gateway.read_settings(&context).await?)))
 }
 
 async fn set_config(State(front): State<Front>, request: Request) -> Answer {
-    let (mut fields, author) = act(&front, request).await?;
+    let (mut fields, context, author) = act(&front, request).await?;
     let changes = changes(&mut fields);
     let expected_version = fields.number("expect_version");
     fields.end()?;
-    let settings =
-        set(&front, wire::SetSettingsRequest { expected_version, changes, author: Some(author) });
-    Ok(ok(&job::config(&settings.await?)))
-}
-
-async fn set(
-    front: &Front,
-    request: wire::SetSettingsRequest,
-) -> Result<wire::SettingsReply, Problem> {
-    Ok(front.gateway.set_settings(tonic::Request::new(request)).await?.into_inner())
+    let request = wire::SetSettingsRequest { expected_version, changes, author };
+    Ok(ok(&job::config(&front.gateway.change_settings(&context, request).await?)))
 }
 
 /// What `set` asks to change: a number or a flag for each key, and null for its default.
@@ -111,9 +105,9 @@ fn changes(fields: &mut Fields) -> Vec<wire::SettingChange> {
     changes
 }
 
-async fn history(State(front): State<Front>, uri: Uri) -> Answer {
-    let request = super::native::asked(wire::SettingsHistoryRequest {}, &Query::of(&uri)?);
-    let history = front.gateway.settings_history(request).await?.into_inner();
+async fn history(State(front): State<Front>, call: Call, uri: Uri) -> Answer {
+    let context = call.read_context(&Query::of(&uri)?);
+    let history = front.gateway.read_settings_history(&context).await?.into_inner();
     let versions: Vec<Value> = history.versions.iter().map(version).collect();
     Ok(ok(&json!({ "versions": versions })))
 }
@@ -142,7 +136,7 @@ fn version(version: &wire::SettingsVersion) -> Value {
     })
 }
 
-async fn trail(State(front): State<Front>, uri: Uri) -> Answer {
+async fn trail(State(front): State<Front>, call: Call, uri: Uri) -> Answer {
     let query = Query::of(&uri)?;
     let limit = match query.get("limit").map(str::parse) {
         None => TRAIL_DEFAULT,
@@ -153,8 +147,7 @@ async fn trail(State(front): State<Front>, uri: Uri) -> Answer {
             return Err(Problem::invalid(vec![fault]));
         }
     };
-    let request = super::native::asked(wire::TrailRequest { limit }, &query);
-    let trail = front.gateway.trail(request).await?.into_inner();
+    let trail = front.gateway.read_audit_log(&call.read_context(&query), limit).await?.into_inner();
     let record = |record: &wire::TrailRecord| {
         let author = record.author.clone().unwrap_or_default();
         json!({
@@ -169,8 +162,8 @@ async fn trail(State(front): State<Front>, uri: Uri) -> Answer {
 }
 
 /// What every member finds about itself, as far as they answer.
-async fn findings(State(front): State<Front>) -> Answer {
-    let examined = front.gateway.examine_all().await;
+async fn findings(State(front): State<Front>, call: Call) -> Answer {
+    let examined = front.gateway.diagnose_all(&call.context()).await;
     let level = |finding: &wire::Finding| match finding.level() {
         wire::FindingLevel::Unspecified => "unknown",
         wire::FindingLevel::Ok => "ok",
@@ -209,14 +202,13 @@ async fn unpause(State(front): State<Front>, request: Request) -> Answer {
 }
 
 async fn set_paused(front: &Front, request: Request, paused: bool) -> Answer {
-    let (fields, author) = act(front, request).await?;
+    let (fields, context, author) = act(front, request).await?;
     fields.end()?;
     let value = wire::SettingValue { value: Some(wire::setting_value::Value::Flag(paused)) };
     let changes = vec![wire::SettingChange { key: PAUSED.to_owned(), value: Some(value) }];
-    let author = Some(author);
-    set(front, wire::SetSettingsRequest { expected_version: None, changes, author }).await?;
-    let stats = front.gateway.queue_stats(tonic::Request::new(wire::QueueStatsRequest {})).await?;
-    Ok(ok(&job::queue(stats.get_ref())))
+    let request = wire::SetSettingsRequest { expected_version: None, changes, author };
+    front.gateway.change_settings(&context, request).await?;
+    Ok(ok(&job::queue(&front.gateway.read_queue(&context).await?)))
 }
 
 async fn drain(State(front): State<Front>, node: Path<String>, request: Request) -> Answer {
@@ -228,7 +220,7 @@ async fn resume(State(front): State<Front>, node: Path<String>, request: Request
 }
 
 async fn set_draining(front: &Front, node: &str, request: Request, draining: bool) -> Answer {
-    let (mut fields, author) = act(front, request).await?;
+    let (mut fields, context, author) = act(front, request).await?;
     let node = node.parse().unwrap_or_else(|_| {
         let message = format!("node: expected the id of a member in the path, got {node:?}");
         fields.fault("node", message, "int_type");
@@ -238,20 +230,17 @@ async fn set_draining(front: &Front, node: &str, request: Request, draining: boo
     let request = wire::SetMemberRequest {
         node,
         draining: Some(draining),
-        author: Some(author),
+        author,
         ..wire::SetMemberRequest::default()
     };
-    let member = front.gateway.set_member(tonic::Request::new(request)).await?;
-    Ok(ok(&job::member(member.get_ref())))
+    let member = front.gateway.change_member(&context, request).await?;
+    Ok(ok(&job::member(&member)))
 }
 
 async fn transfer_leader(State(front): State<Front>, request: Request) -> Answer {
-    let (mut fields, author) = act(&front, request).await?;
+    let (mut fields, context, author) = act(&front, request).await?;
     let node = fields.number("to").unwrap_or(0);
     fields.end()?;
-    let mut request = tonic::Request::new(wire::TransferLeaderRequest { node });
-    // The message has no field for it.
-    request.extensions_mut().insert(author);
-    let moved = front.gateway.transfer_leader(request).await?;
-    Ok(ok(&json!({ "leader": moved.get_ref().leader })))
+    let moved = front.gateway.transfer_leadership(&context, node, author).await?;
+    Ok(ok(&json!({ "leader": moved.leader })))
 }

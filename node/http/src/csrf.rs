@@ -40,7 +40,7 @@ pub(super) fn check_name(front: &Front, headers: &HeaderMap) -> Result<(), Probl
     let is_browser = headers.contains_key(header::ORIGIN) || headers.contains_key(FETCH_SITE);
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
     let host = name_of(host);
-    if !is_browser || front.gateway.examined.tls.is_some() || is_known(front, &host) {
+    if !is_browser || front.gateway.has_tls() || is_known(front, &host) {
         return Ok(());
     }
     let text = format!(
@@ -56,7 +56,7 @@ fn is_known(front: &Front, host: &str) -> bool {
     let members = front.gateway.raft_status().addresses;
     is_address
         || is_private
-        || front.gateway.hosts.iter().any(|known| known == host)
+        || front.gateway.lists_host(host)
         || members.values().any(|address| name_of(address.trim_start_matches("http://")) == host)
 }
 

@@ -289,7 +289,7 @@ pub(super) fn dialect_at(path: &str) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use atelier_api::error::refused;
+    use atelier_api::testing::status_of as refused;
     use atelier_state::{JobId, Refusal};
 
     fn told(refusal: Refusal) -> (u16, Option<u32>) {

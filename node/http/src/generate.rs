@@ -8,20 +8,18 @@ use super::Front;
 use super::error::Problem;
 use super::key_lookup::ANEW;
 use super::request::Call;
-use atelier_api::Gateway;
-use atelier_api::convert::or_default;
+use atelier_api::{Gateway, Principal, RequestContext, WatchUntil, or_default};
 use atelier_engine::text_to_image::{GUIDANCE_DEFAULT, TextToImage};
 use atelier_ports::tasks;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1::Drawer;
 use atelier_state::limits::NAME_BYTES_MAX;
-use atelier_state::{Job, LogIndex, NodeId, State};
+use atelier_state::{Job, NodeId, State};
 use axum::http::StatusCode;
 use bytes::Bytes;
 use futures_util::StreamExt;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tonic::{Code, Request, Status};
+use tonic::{Code, Status};
 
 /// Seeds that chance draws are below this: what every client of these dialects can write.
 const SEEDS: u64 = 4_294_967_294;
@@ -159,7 +157,7 @@ impl Front {
         if !accepted.duplicate {
             return false;
         }
-        self.gateway.catch_up(LogIndex(self.gateway.acknowledged.load(Ordering::Relaxed))).await;
+        self.gateway.catch_up_with_own_writes().await;
         let state = self.gateway.view().state;
         let job = accepted.job_id.parse().ok().and_then(|id| state.job(id));
         job.is_some_and(|job| job.cancel_reason == CALLED_OFF)
@@ -193,13 +191,12 @@ impl Front {
             tenant,
             idempotency_key,
             priority,
-            traceparent: call.traceparent(),
-            tracestate: call.tracestate(),
             deadline_s: order.deadline_s,
             max_runtime_s: order.max_runtime_s,
             parameters: Some(wire::submit_request::Parameters::TextToImage(picture)),
+            ..wire::SubmitRequest::default()
         };
-        Ok(self.gateway.accept(Request::new(request)).await?.into_inner())
+        Ok(self.gateway.submit_job(&call.context(), request).await?)
     }
 
     /// An order with the steps and the size that the model takes where they were left open: so its job says what was drawn,
@@ -232,7 +229,7 @@ impl Front {
         let name = order.key.as_deref().filter(|key| !key.is_empty()).unwrap_or(&order.job_id);
         let mut bytes = [0; 8];
         if name.is_empty() {
-            self.gateway.entropy.fill(&mut bytes);
+            self.gateway.entropy().fill(&mut bytes);
         } else {
             bytes.copy_from_slice(&blake3::hash(name.as_bytes()).as_bytes()[..8]);
         }
@@ -242,7 +239,7 @@ impl Front {
     /// Notes that a call waits for a job; the job is cancelled when the last such call is dropped
     /// before its end, where that is asked for.
     pub(super) fn holder(&self, job_id: &str, cancels: bool) -> Holder {
-        self.gateway.awaited.lock().enter(job_id, cancels);
+        self.gateway.awaited().lock().enter(job_id, cancels);
         Holder { front: self.clone(), job_id: job_id.to_owned(), told: false, tries: 0 }
     }
 
@@ -259,7 +256,7 @@ impl Front {
         cancels: bool,
     ) -> Option<(wire::SubmitReply, Holder)> {
         let job = {
-            let mut held = self.gateway.awaited.lock();
+            let mut held = self.gateway.awaited().lock();
             let job = jobs.into_iter().find(|job| held.is_free(&job.job_id, tries))?;
             held.give(&job.job_id, tries);
             held.enter(&job.job_id, cancels);
@@ -282,7 +279,7 @@ impl Front {
     ) -> Result<(wire::SubmitReply, wire::Job), Problem> {
         loop {
             let (accepted, holder) = self.submit_held(call, order.clone(), true).await?;
-            let job = self.end_of(&accepted, holder).await?;
+            let job = self.end_of(call, &accepted, holder).await?;
             if !is_called_off(&job) {
                 return Ok((accepted, job));
             }
@@ -298,12 +295,13 @@ impl Front {
     /// A call that is dropped takes its job along, as its holder says.
     pub(super) async fn end_of(
         &self,
+        call: &Call,
         accepted: &wire::SubmitReply,
         mut holder: Holder,
     ) -> Result<wire::Job, Problem> {
         let ended = tokio::select! {
-            ended = self.ended(accepted) => ended,
-            () = self.gateway.clock.sleep(HELD_MAX) => {
+            ended = self.ended(call, accepted) => ended,
+            () = self.gateway.clock().sleep(HELD_MAX) => {
                 let text = format!(
                     "job {} has not ended within {} s; it goes on: GET /api/v1/jobs/{}",
                     accepted.job_id, HELD_MAX.as_secs(), accepted.job_id,
@@ -319,17 +317,17 @@ impl Front {
         })
     }
 
-    async fn ended(&self, accepted: &wire::SubmitReply) -> Result<wire::Job, Problem> {
+    async fn ended(&self, call: &Call, accepted: &wire::SubmitReply) -> Result<wire::Job, Problem> {
         loop {
             let request = wire::WatchRequest {
                 job_id: accepted.job_id.clone(),
                 after_index: accepted.log_index,
                 previews: false,
             };
-            match last_of(&self.gateway, request).await {
+            match last_of(&self.gateway, &call.context(), request).await {
                 Ok(job) => return Ok(job),
                 Err(status) if status.code() == Code::Unavailable && !self.is_closing() => {
-                    self.gateway.clock.sleep(AGAIN).await;
+                    self.gateway.clock().sleep(AGAIN).await;
                 }
                 Err(status) => return Err(status.into()),
             }
@@ -346,15 +344,15 @@ impl Front {
             if has_ended(self.gateway.view().state) || self.gateway.has_heirs(job).await {
                 return;
             }
-            let mut request = Request::new(wire::CancelJobRequest { job_id: job_id.to_owned() });
-            request.set_timeout(LEFT_MAX);
-            match self.gateway.cancel_because(request, CALLED_OFF.to_owned()).await {
+            // The client is gone, so the node cancels on its own behalf.
+            let context = RequestContext::new(Principal::default()).with_timeout(LEFT_MAX);
+            match self.gateway.cancel(&context, job_id, CALLED_OFF.to_owned()).await {
                 Ok(_) => {
                     tracing::info!(job = job_id, "its client left, so the job is cancelled");
                     return;
                 }
                 Err(status) if may_come(status.code()) => {
-                    self.gateway.clock.sleep(LEFT_MAX).await;
+                    self.gateway.clock().sleep(LEFT_MAX).await;
                 }
                 Err(status) => {
                     tracing::debug!(job = job_id, reason = status.message(), "not cancelled");
@@ -365,11 +363,11 @@ impl Front {
     }
 
     pub(super) fn is_closing(&self) -> bool {
-        *self.gateway.closing.borrow()
+        self.gateway.is_closing()
     }
 
     pub(super) fn is_leaving(&self) -> bool {
-        *self.gateway.leaving.borrow()
+        self.gateway.is_leaving()
     }
 
     /// The pictures of a job that succeeded, in order, with room for an answer that has them in base64.
@@ -388,7 +386,7 @@ impl Front {
         }
         let mut pictures = Vec::new();
         for artifact in &job.artifacts {
-            pictures.push(self.picture(&artifact.digest).await?);
+            pictures.push(self.picture(call, &artifact.digest).await?);
         }
         Ok(pictures)
     }
@@ -397,13 +395,13 @@ impl Front {
     ///
     /// # Errors
     /// When no peer that answers has them.
-    pub(super) async fn picture(&self, digest: &str) -> Result<Bytes, Problem> {
+    pub(super) async fn picture(&self, call: &Call, digest: &str) -> Result<Bytes, Problem> {
         let mut left = FETCHES_MAX;
         loop {
             left -= 1;
-            match self.gateway.artifact(digest).await {
+            match self.gateway.read_artifact(&call.context(), digest).await {
                 Err(status) if status.code() == Code::Unavailable && left > 0 => {
-                    self.gateway.clock.sleep(AGAIN).await;
+                    self.gateway.clock().sleep(AGAIN).await;
                 }
                 other => return Ok(other?),
             }
@@ -443,8 +441,12 @@ fn may_come(code: Code) -> bool {
 }
 
 /// Follows a job to its end.
-async fn last_of(gateway: &Gateway, request: wire::WatchRequest) -> Result<wire::Job, Status> {
-    let mut events = gateway.follow(&request, &gateway.closing).await?.into_inner();
+async fn last_of(
+    gateway: &Gateway,
+    context: &RequestContext,
+    request: wire::WatchRequest,
+) -> Result<wire::Job, Status> {
+    let mut events = gateway.watch_job(context, &request, WatchUntil::Closing).await?;
     let mut last = None;
     while let Some(event) = events.next().await {
         last = event?.job;
@@ -518,7 +520,7 @@ impl Holder {
     /// Has the job be a repeated call's, as [`Front::take_over`] does.
     pub(super) fn give(&mut self, tries: u32) {
         self.tries = tries;
-        self.front.gateway.awaited.lock().give(&self.job_id, tries);
+        self.front.gateway.awaited().lock().give(&self.job_id, tries);
     }
 }
 
@@ -526,13 +528,13 @@ impl Drop for Holder {
     fn drop(&mut self) {
         // Where the peer leaves its clients are sent elsewhere, and find their jobs there.
         let told = self.told || self.front.is_leaving();
-        let left = self.front.gateway.awaited.lock().leave(&self.job_id, told);
+        let left = self.front.gateway.awaited().lock().leave(&self.job_id, told);
         let Some(leaving) = left else { return };
         let (front, job_id, pause) =
             (self.front.clone(), self.job_id.clone(), pause_after(self.tries));
         tasks::spawn(async move {
-            front.gateway.clock.sleep(pause).await;
-            let is_over = front.gateway.awaited.lock().is_over(&job_id, leaving);
+            front.gateway.clock().sleep(pause).await;
+            let is_over = front.gateway.awaited().lock().is_over(&job_id, leaving);
             if is_over && !front.is_leaving() {
                 front.call_off(&job_id).await;
             }

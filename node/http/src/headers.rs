@@ -4,7 +4,6 @@
 //! where it has a bound, and for the queue.
 
 use super::Front;
-use atelier_api::convert;
 use atelier_proto::client::v1 as wire;
 use atelier_state::State;
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
@@ -54,10 +53,8 @@ pub(super) fn tell_accepted(
     put(headers, "x-request-id", &accepted.job_id);
     put(headers, "x-model-version", front.model());
     tell_replayed(accepted, headers);
-    let state = front.gateway.view().state;
-    if let Some(job) = accepted.job_id.parse().ok().and_then(|id| state.job(id)) {
-        let position = convert::position(&state, job.id());
-        tell_job(front, &convert::job(job, position), headers);
+    if let Some(job) = front.gateway.job_in_view(&accepted.job_id) {
+        tell_job(front, &job, headers);
     }
     tell_openai(front, tenant, headers);
 }

@@ -1,7 +1,6 @@
 //! Finds a client's jobs by idempotency key prefix, for APIs whose requests have no job id.
 
 use super::Front;
-use atelier_api::DEADLINE_DEFAULT;
 use atelier_state::{Job, JobId, State};
 
 /// A job that ended longer ago is not what a call speaks of.
@@ -18,9 +17,7 @@ pub(super) const PART: char = '+';
 impl Front {
     /// The state with whatever other peers have accepted by now, as far as a leader tells.
     pub(super) async fn newest_state(&self) -> State {
-        if let Ok(last) = self.gateway.leader.last_index(DEADLINE_DEFAULT).await {
-            self.gateway.catch_up(last).await;
-        }
+        self.gateway.catch_up_with_leader().await;
         self.gateway.view().state
     }
 }

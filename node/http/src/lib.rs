@@ -118,7 +118,7 @@ impl Front {
     /// Creates the state that all handlers share.
     pub fn new(gateway: Arc<Gateway>, probes: Probes) -> Front {
         let open = Arc::new(Shares::new(CALLS_MAX, CALLS_OF_ONE));
-        let bodies = Intake::new(Senders::Clients, gateway.clock.clone());
+        let bodies = Intake::new(Senders::Clients, gateway.clock().clone());
         let slow = Pace::new(request::BYTES_A_SECOND);
         Front { gateway, probes, open, bodies, slow, linked_until: Arc::default() }
     }
@@ -130,11 +130,12 @@ impl Front {
 
     /// Whether a client may be about to fetch a picture from an address that it was just given.
     pub fn is_linked(&self) -> bool {
-        self.gateway.clock.now() < *self.linked_until.lock().unwrap_or_else(PoisonError::into_inner)
+        self.gateway.clock().now()
+            < *self.linked_until.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn note_link(&self) {
-        let until = self.gateway.clock.now() + FOLLOWED_WITHIN;
+        let until = self.gateway.clock().now() + FOLLOWED_WITHIN;
         *self.linked_until.lock().unwrap_or_else(PoisonError::into_inner) = until;
     }
 
@@ -144,8 +145,8 @@ impl Front {
     /// When every call that may be open is.
     async fn enter(&self, caller: String, leave: CancellationToken) -> Result<Open, Problem> {
         let who = self.open.of(&caller);
-        if !who.has(1, 0) && self.slow.make_room(self.gateway.clock.now(), &who, 1) {
-            self.gateway.clock.sleep(LOOK_AGAIN).await;
+        if !who.has(1, 0) && self.slow.make_room(self.gateway.clock().now(), &who, 1) {
+            self.gateway.clock().sleep(LOOK_AGAIN).await;
         }
         self.enter_now(caller, leave)
     }
@@ -162,7 +163,7 @@ impl Front {
     /// # Errors
     /// When clients read as much as they may, and go on doing so.
     async fn take_room(&self, open: &Open, bytes: u64) -> Result<(), Problem> {
-        let (reading, clock) = (&self.gateway.reading, self.gateway.clock.as_ref());
+        let (reading, clock) = (self.gateway.response_budget(), self.gateway.clock().as_ref());
         let more = reading.room_for(clock, &open.caller, bytes).await;
         open.take(more, bytes)
     }
@@ -175,7 +176,9 @@ impl Front {
         let exact = answer.body().size_hint().exact();
         let taken = open.room().as_ref().map_or(0, |room| room.pieces() as u64 * 1024);
         let more = exact.unwrap_or(0).saturating_sub(taken);
-        if let Err(problem) = open.take(self.gateway.reading.room_now(&open.caller, more), more) {
+        if let Err(problem) =
+            open.take(self.gateway.response_budget().room_now(&open.caller, more), more)
+        {
             let job = answer.headers().get("x-job-id").and_then(|job| job.to_str().ok());
             return Err(job.map_or(problem.clone(), |job| problem.about(job, 0)));
         }
@@ -191,7 +194,7 @@ impl Front {
     /// taken from its client alone.
     fn hold_message(&self, body: Body, open: Open) -> Body {
         revocable(|message| {
-            let (reading, clock) = (&self.gateway.reading, &self.gateway.clock);
+            let (reading, clock) = (self.gateway.response_budget(), self.gateway.clock());
             let (place, own) = (message.clone(), message);
             let by_room = move || own.take();
             let room = open.room();
@@ -205,14 +208,16 @@ impl Front {
 
     /// Notes that a client begins to read; where it is late and others need the room, its connection is closed.
     fn reader(&self, open: &Open, is_told: bool) -> Option<Paced> {
-        let (leave, clock) = (open.leave.clone(), &self.gateway.clock);
-        self.gateway.reading.begins(clock, open.room().as_ref()?, is_told, move || leave.cancel())
+        let (leave, clock) = (open.leave.clone(), self.gateway.clock());
+        self.gateway
+            .response_budget()
+            .begins(clock, open.room().as_ref()?, is_told, move || leave.cancel())
     }
 
     /// The same of one that begins to send a body, which has taken a share of its caller's.
     fn sender(&self, among: &Pace, taken: &Share, open: &Open) -> Paced {
         let leave = open.leave.clone();
-        among.begins(&self.gateway.clock, taken.caller(), 0, move || leave.cancel())
+        among.begins(self.gateway.clock(), taken.caller(), 0, move || leave.cancel())
     }
 
     /// Takes room for so many pieces more of a body; clients that are late with theirs give way.
@@ -225,10 +230,10 @@ impl Front {
             if let Some(room) = caller.take(pieces) {
                 return Ok(room);
             }
-            if !self.bodies.pace.make_room(self.gateway.clock.now(), &caller, pieces) {
+            if !self.bodies.pace.make_room(self.gateway.clock().now(), &caller, pieces) {
                 return Err(Problem::many_bodies(request::BODIES_MIB_MAX));
             }
-            self.gateway.clock.sleep(LOOK_AGAIN).await;
+            self.gateway.clock().sleep(LOOK_AGAIN).await;
         }
     }
 }
@@ -267,7 +272,7 @@ pub fn router(front: Front) -> Router {
         .merge(openapi::router())
         .merge(web_ui::router())
         .method_not_allowed_fallback(wrong_method)
-        .layer(from_fn_with_state(front.gateway.tracer.clone(), traced))
+        .layer(from_fn_with_state(front.gateway.tracer().clone(), traced))
         .layer(from_fn_with_state(front.clone(), bounded))
         .with_state(front);
     probes.merge(dialects).fallback(unknown_path).layer(from_fn(short_head))
@@ -290,7 +295,7 @@ async fn short_head(request: Request, next: Next) -> Response {
 
 /// Lets a call in where there is room, and says which peer answered it.
 async fn bounded(State(front): State<Front>, mut request: Request, next: Next) -> Response {
-    let (path, begun) = (request.uri().path().to_owned(), front.gateway.clock.now());
+    let (path, begun) = (request.uri().path().to_owned(), front.gateway.clock().now());
     let api = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str).to_owned();
     let method = method_name(request.method());
     let asks = [Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method());
@@ -314,7 +319,7 @@ async fn bounded(State(front): State<Front>, mut request: Request, next: Next) -
         }
     };
     let answer = Answer { method, api, status: response.status().as_u16() };
-    front.gateway.metrics.answered(&answer, front.gateway.clock.now().saturating_sub(begun));
+    front.gateway.metrics().answered(&answer, front.gateway.clock().now().saturating_sub(begun));
     let node = front.gateway.raft_status().node.0;
     response.headers_mut().insert(HeaderName::from_static("x-served-by"), HeaderValue::from(node));
     response

@@ -14,18 +14,15 @@ use super::request::{Call, PICTURE_BODY_BYTES_MAX, digits};
 use super::source::Given;
 use super::sse::JOBS_MAX;
 use super::{Front, Open, ok, reply};
-use atelier_api::STALE_KEY;
 use atelier_api::png_header;
 use atelier_engine::text_to_image::PICTURES_LEVEL;
 use atelier_proto::client::v1 as wire;
-use atelier_proto::client::v1::atelier_server::Atelier;
 use axum::extract::{Path, Request, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
+use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Router};
 use serde_json::json;
-use tonic::metadata::MetadataValue;
 
 type Answer = Result<Response, Problem>;
 
@@ -59,10 +56,13 @@ async fn submit(State(front): State<Front>, request: Request) -> Answer {
     let id = accepted.job_id.clone();
     let (status, told) = if waits {
         // Whoever submits a job by its own name asked for the job, and waiting is a convenience.
-        (StatusCode::OK, succeeded(front.end_of(&accepted, front.holder(&id, false)).await?)?)
+        (
+            StatusCode::OK,
+            succeeded(front.end_of(&call, &accepted, front.holder(&id, false)).await?)?,
+        )
     } else {
         front.gateway.catch_up(atelier_state::LogIndex(accepted.log_index)).await;
-        let job = front.gateway.job(&id).await;
+        let job = front.gateway.read_job_locally(&call.context(), &id).await;
         // The job is accepted, whether or not this peer knows it by now.
         let unseen = || wire::Job {
             job_id: id.clone(),
@@ -118,16 +118,7 @@ fn guidance(fields: &mut Fields) -> Option<wire::Guidance> {
     scale.map(|scale| wire::Guidance { scale: scale as f32, negative_prompt })
 }
 
-/// A call of the gateway; where the query says so it is answered by what this peer knows, however old.
-pub(super) fn asked<T>(message: T, query: &Query) -> tonic::Request<T> {
-    let mut request = tonic::Request::new(message);
-    if query.says("stale") {
-        request.metadata_mut().insert(STALE_KEY, MetadataValue::from_static("1"));
-    }
-    request
-}
-
-async fn list(State(front): State<Front>, uri: Uri) -> Answer {
+async fn list(State(front): State<Front>, call: Call, uri: Uri) -> Answer {
     let query = Query::of(&uri)?;
     let mut faults = Vec::new();
     let mut fault = |field: &str, message: String| {
@@ -155,29 +146,33 @@ async fn list(State(front): State<Front>, uri: Uri) -> Answer {
         return Err(Problem::invalid(faults));
     }
     let after = query.get("after").unwrap_or_default().to_owned();
-    let request = asked(wire::ListJobsRequest { phases, limit, after }, &query);
-    let listed = front.gateway.list_jobs(request).await?.into_inner();
+    let request = wire::ListJobsRequest { phases, limit, after };
+    let listed = front.gateway.read_jobs(&call.read_context(&query), request).await?.into_inner();
     let jobs: Vec<_> = listed.jobs.iter().map(job::job).collect();
     let next = Some(listed.next).filter(|next| !next.is_empty());
     Ok(ok(&json!({ "jobs": jobs, "total": listed.total, "next": next })))
 }
 
-async fn one(State(front): State<Front>, Path(job_id): Path<String>, uri: Uri) -> Answer {
-    let request = asked(wire::GetJobRequest { job_id }, &Query::of(&uri)?);
-    let found = front.gateway.get_job(request).await?.into_inner();
+async fn one(
+    State(front): State<Front>,
+    Path(job_id): Path<String>,
+    call: Call,
+    uri: Uri,
+) -> Answer {
+    let found = front.gateway.read_job(&call.read_context(&Query::of(&uri)?), &job_id).await?;
     let mut response = ok(&job::job(&found));
     tell_job(&front, &found, response.headers_mut());
     Ok(response)
 }
 
-async fn cancel(State(front): State<Front>, Path(job_id): Path<String>) -> Answer {
-    let request = tonic::Request::new(wire::CancelJobRequest { job_id });
-    Ok(ok(&job::job(front.gateway.cancel_job(request).await?.get_ref())))
+async fn cancel(State(front): State<Front>, Path(job_id): Path<String>, call: Call) -> Answer {
+    let cancelled =
+        front.gateway.cancel(&call.context(), &job_id, "cancelled by a client".to_owned()).await?;
+    Ok(ok(&job::job(&cancelled)))
 }
 
-async fn retry(State(front): State<Front>, Path(job_id): Path<String>) -> Answer {
-    let request = tonic::Request::new(wire::RetryJobRequest { job_id });
-    let accepted = front.gateway.retry_job(request).await?.into_inner();
+async fn retry(State(front): State<Front>, Path(job_id): Path<String>, call: Call) -> Answer {
+    let accepted = front.gateway.retry(&call.context(), &job_id).await?;
     let body = json!({ "id": accepted.job_id, "log_index": accepted.log_index });
     let mut response = reply(StatusCode::ACCEPTED, &body);
     headers::put(response.headers_mut(), "x-job-id", &accepted.job_id);
@@ -214,8 +209,8 @@ async fn all_events(State(front): State<Front>, request: Request) -> Answer {
 
 /// Takes a picture to begin from.
 async fn put(State(front): State<Front>, request: Request) -> Answer {
-    let (_call, body) = Call::read(&front, request, PICTURE_BODY_BYTES_MAX).await?;
-    let (kept, (width, height)) = front.gateway.put_picture(body).await?;
+    let (call, body) = Call::read(&front, request, PICTURE_BODY_BYTES_MAX).await?;
+    let (kept, (width, height)) = front.gateway.store_image(&call.context(), body).await?;
     let location = format!("/api/v1/artifacts/{}", kept.digest);
     let body = json!({
         "digest": kept.digest,
@@ -235,19 +230,19 @@ async fn bytes(
     Extension(open): Extension<Open>,
     Path(digest): Path<String>,
     uri: Uri,
-    headers: HeaderMap,
+    call: Call,
 ) -> Answer {
     let format = format(&Query::of(&uri)?)?;
     front.take_room(&open, front.gateway.artifact_bytes(&digest).await).await?;
-    let bytes = front.picture(&digest).await?;
+    let bytes = front.picture(&call, &digest).await?;
     let Some(format) = format.filter(|format| *format != Format::Png) else {
         let media_type = front.media_type(&digest, &bytes);
-        return Ok(artifact::serve(Entity { bytes, media_type, tag: digest }, &headers));
+        return Ok(artifact::serve(Entity { bytes, media_type, tag: digest }, &call.headers));
     };
     let tag = format!("{digest}-{}", format.label());
     let bytes = format.of(&front, bytes, None).await?;
     let media_type = format.media_type().to_owned();
-    Ok(artifact::serve(Entity { bytes, media_type, tag }, &headers))
+    Ok(artifact::serve(Entity { bytes, media_type, tag }, &call.headers))
 }
 
 /// The format that a query asks for.
@@ -274,18 +269,15 @@ async fn image(
     Extension(open): Extension<Open>,
     Path((job_id, index)): Path<(String, String)>,
     uri: Uri,
-    headers: HeaderMap,
+    call: Call,
 ) -> Answer {
     let query = Query::of(&uri)?;
     let format = format(&query)?.unwrap_or(Format::Png);
     // The pictures of a job that has ended are what they are, whoever leads.
-    let known = front.gateway.job(&job_id).await.ok().filter(|job| job::is_terminal(job.phase()));
-    let found = match known {
-        Some(job) => job,
-        None => {
-            let request = asked(wire::GetJobRequest { job_id }, &query);
-            front.gateway.get_job(request).await?.into_inner()
-        }
+    let context = call.read_context(&query);
+    let found = match front.gateway.read_job_locally(&context, &job_id).await {
+        Ok(job) if job::is_terminal(job.phase()) => job,
+        _ => front.gateway.read_job(&context, &job_id).await?,
     };
     let at: Option<u32> = index.parse().ok();
     let Some((at, named)) = at.and_then(|at| Some((at, found.artifacts.get(at as usize)?))) else {
@@ -296,21 +288,20 @@ async fn image(
         return Err(Problem::not_found(text));
     };
     front.take_room(&open, named.bytes).await?;
-    let bytes = front.picture(&named.digest).await?;
+    let bytes = front.picture(&call, &named.digest).await?;
     let text = front.infotext_of(&found, at, &bytes);
     let bytes = format.of(&front, bytes, Some(&text)).await?;
     let media_type = format.media_type().to_owned();
     // The text follows from the job, so the two digests name these bytes.
     let tag = format!("{}-{}-{}", named.digest, digits(text.as_bytes()), format.label());
-    let mut response = artifact::serve(Entity { bytes, media_type, tag }, &headers);
+    let mut response = artifact::serve(Entity { bytes, media_type, tag }, &call.headers);
     tell_job(&front, &found, response.headers_mut());
     Ok(response)
 }
 
-async fn cluster(State(front): State<Front>) -> Answer {
-    let status = front.gateway.status(tonic::Request::new(wire::StatusRequest {})).await?;
-    let status = status.get_ref();
-    let (mut told, drawer) = (job::cluster(status), front.gateway.drawer().await);
+async fn cluster(State(front): State<Front>, call: Call) -> Answer {
+    let status = front.gateway.read_status(&call.context()).await?;
+    let (mut told, drawer) = (job::cluster(&status), front.gateway.drawer().await);
     // Nobody may have loaded a model yet.
     let known = |default: u32| (default > 0).then_some(default);
     told["takes"] = json!({
@@ -324,9 +315,9 @@ async fn cluster(State(front): State<Front>) -> Answer {
     Ok(ok(&told).into_response())
 }
 
-async fn queue(State(front): State<Front>, uri: Uri) -> Answer {
-    let request = asked(wire::QueueStatsRequest {}, &Query::of(&uri)?);
-    Ok(ok(&job::queue(front.gateway.queue_stats(request).await?.get_ref())))
+async fn queue(State(front): State<Front>, call: Call, uri: Uri) -> Answer {
+    let context = call.read_context(&Query::of(&uri)?);
+    Ok(ok(&job::queue(&front.gateway.read_queue(&context).await?)))
 }
 
 impl Front {

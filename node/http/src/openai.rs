@@ -17,8 +17,8 @@ use super::multipart::Parts;
 use super::request::{Call, digits};
 use super::source::{Given, Picture};
 use super::{Front, headers, loras, ok, reply};
-use atelier_api::convert::check_side;
-use atelier_api::grpc::beside;
+use atelier_api::beside;
+use atelier_api::check_side;
 use atelier_api::png_header;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1::Drawer;
@@ -85,7 +85,7 @@ async fn generations(State(front): State<Front>, request: Request) -> Response {
 }
 
 async fn draw(front: &Front, request: Request) -> Result<Response, Problem> {
-    let begun = front.gateway.clock.now();
+    let begun = front.gateway.clock().now();
     let (call, mut fields, body) = Call::fields(front, request).await?;
     let asked = asked(&front.gateway.drawer().await, &mut fields, &call)?;
     fields.end()?;
@@ -101,7 +101,7 @@ async fn edits(State(front): State<Front>, request: Request) -> Response {
 
 /// Draws a picture anew, all of it, or where its mask is transparent.
 async fn edit(front: &Front, request: Request) -> Result<Response, Problem> {
-    let begun = front.gateway.clock.now();
+    let begun = front.gateway.clock().now();
     let (mut call, mut parts) = Parts::read(front, request).await?;
     let (image, mask) = (parts.picture("image")?, parts.picture("mask")?);
     let Parts { mut fields, name, .. } = parts;
@@ -165,7 +165,7 @@ impl Submitting {
     ) -> Result<(wire::SubmitReply, wire::Job), Problem> {
         let (mut accepted, mut holder) = held;
         loop {
-            let job = front.end_of(&accepted, holder).await?;
+            let job = front.end_of(call, &accepted, holder).await?;
             if !is_called_off(&job) {
                 return Ok((accepted, succeeded(job)?));
             }
@@ -302,7 +302,7 @@ fn size(fields: &mut Fields) -> (u32, u32) {
 /// The jobs of calls that are equal to one that is repeated: those that go on, and behind them those that have just ended
 /// well, the newest first. Of the latter some had their answer heard, which nobody here can know.
 async fn equal(front: &Front, keys: String) -> Result<Vec<wire::SubmitReply>, Problem> {
-    let (state, now_ms) = (front.newest_state().await, front.gateway.clock.wall_ms());
+    let (state, now_ms) = (front.newest_state().await, front.gateway.clock().wall_ms());
     Ok(beside(move || {
         let mut jobs = unfinished(&state, &keys);
         jobs.sort_by_key(|job| Reverse(job.sequence));
@@ -367,7 +367,7 @@ fn tell(front: &Front, job: &wire::Job, form: &Form, response: &mut Response) {
     let headers = response.headers_mut();
     headers::tell_job(front, job, headers);
     headers::tell_openai(front, &job.tenant, headers);
-    let took = front.gateway.clock.now().saturating_sub(form.begun);
+    let took = front.gateway.clock().now().saturating_sub(form.begun);
     headers::put(headers, "x-request-id", &job.job_id);
     headers::put(headers, "openai-processing-ms", took.as_millis().to_string());
 }

@@ -2,16 +2,19 @@
 
 use super::error::{Fault, Problem};
 use super::fields::Fields;
+use super::query::Query;
 use super::{Front, Open};
-use atelier_api::convert::TENANT_DEFAULT;
 use atelier_api::input_images::Turn;
 use atelier_api::limits::fair_semaphore::Share;
+use atelier_api::{Principal, RequestContext, TENANT_DEFAULT, Trace};
 use atelier_ports::traces::Context;
 use axum::body::{Body, HttpBody};
-use axum::extract::{ConnectInfo, Request};
-use axum::http::{HeaderMap, StatusCode};
+use axum::extract::{ConnectInfo, FromRequestParts, Request};
+use axum::http::request::Parts;
+use axum::http::{Extensions, HeaderMap, StatusCode};
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -41,6 +44,8 @@ pub(super) struct Call {
     pub(super) headers: HeaderMap,
     /// Who calls, as digits of a hash: by the key that it shows, else by its address.
     pub(super) caller: String,
+    /// The address of the connection's other end.
+    address: Option<SocketAddr>,
     /// Keeps the call counted; a stream takes it along.
     pub(super) open: Option<Open>,
     /// What its body takes; to be given back with it.
@@ -54,23 +59,56 @@ pub(super) struct Taken {
     _turn: Option<Turn>,
 }
 
+impl<S: Sync> FromRequestParts<S> for Call {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Call, Infallible> {
+        Ok(Call::of_parts(parts.headers.clone(), &parts.extensions))
+    }
+}
+
 impl Call {
     /// A call that came by another way than HTTP.
     pub(super) fn of(headers: HeaderMap, open: Open) -> Call {
-        Call { headers, caller: open.caller.to_string(), open: Some(open), taken: None }
+        Call {
+            headers,
+            caller: open.caller.to_string(),
+            address: None,
+            open: Some(open),
+            taken: None,
+        }
     }
 
     /// Takes a request apart, the body unread.
     pub(super) fn split(request: Request) -> (Call, Body) {
         let (parts, body) = request.into_parts();
-        let address = parts.extensions.get::<ConnectInfo<SocketAddr>>().map(|info| info.0);
-        let open = parts.extensions.get::<Open>().cloned();
+        (Call::of_parts(parts.headers, &parts.extensions), body)
+    }
+
+    fn of_parts(headers: HeaderMap, extensions: &Extensions) -> Call {
+        let address = extensions.get::<ConnectInfo<SocketAddr>>().map(|info| info.0);
+        let open = extensions.get::<Open>().cloned();
         // Whoever was let in is known by now.
         let caller = match &open {
             Some(open) => open.caller.to_string(),
-            None => caller_of(&parts.headers, address),
+            None => caller_of(&headers, address),
         };
-        (Call { headers: parts.headers, caller, open, taken: None }, body)
+        Call { headers, caller, address, open, taken: None }
+    }
+
+    /// Builds the context for the gateway's operations.
+    pub(super) fn context(&self) -> RequestContext {
+        let address = forwarded_for(&self.headers).or(self.address.map(|it| it.to_string()));
+        RequestContext {
+            tenant: Some(self.tenant().to_owned()),
+            trace: Trace { parent: self.traceparent(), state: self.tracestate() },
+            ..RequestContext::new(Principal { client: self.caller.clone(), address })
+        }
+    }
+
+    /// Builds the context for a read, which may be stale if the query has `stale`.
+    pub(super) fn read_context(&self, query: &Query) -> RequestContext {
+        RequestContext { allows_stale: query.says("stale"), ..self.context() }
     }
 
     /// Reads the body as well.
@@ -93,7 +131,7 @@ impl Call {
         }
         let read = tokio::select! {
             read = gather(front, call.open.as_ref(), body, bytes_max) => read,
-            () = front.gateway.clock.sleep(BODY_MAX) => {
+            () = front.gateway.clock().sleep(BODY_MAX) => {
                 return Err(late(format!("the body did not come within {} s", BODY_MAX.as_secs())));
             }
         };
@@ -189,12 +227,12 @@ impl Call {
     }
 
     /// The trace that the call belongs to; one that is malformed counts as none, as W3C has it.
-    pub(super) fn traceparent(&self) -> String {
+    fn traceparent(&self) -> String {
         self.place_in_trace().map_or_else(String::new, |context| context.to_string())
     }
 
     /// What others noted of that trace.
-    pub(super) fn tracestate(&self) -> String {
+    fn tracestate(&self) -> String {
         self.place_in_trace().map_or_else(String::new, |context| context.state)
     }
 
@@ -241,7 +279,7 @@ async fn gather(
     loop {
         let frame = tokio::select! {
             frame = frames.next() => frame,
-            () = front.gateway.clock.sleep(SILENCE_MAX) => {
+            () = front.gateway.clock().sleep(SILENCE_MAX) => {
                 let (got, silence) = (bytes.len(), SILENCE_MAX.as_secs());
                 return Err(late(format!("nothing came for {silence} s after {got} bytes of the body")));
             }
@@ -280,7 +318,7 @@ fn late(text: String) -> Problem {
 }
 
 /// The client's address as the nearest proxy saw it, without the port, which is another one for each connection.
-pub(super) fn forwarded_for(headers: &HeaderMap) -> Option<String> {
+fn forwarded_for(headers: &HeaderMap) -> Option<String> {
     let list = headers.get("x-forwarded-for").and_then(|value| value.to_str().ok())?;
     // The last one; the others are hearsay.
     let at = list.rsplit(',').next().map(str::trim).filter(|at| !at.is_empty())?;
@@ -318,7 +356,13 @@ mod tests {
     }
 
     fn call(pairs: &[(&'static str, &'static str)]) -> Call {
-        Call { headers: headers(pairs), caller: String::new(), open: None, taken: None }
+        Call {
+            headers: headers(pairs),
+            caller: String::new(),
+            address: None,
+            open: None,
+            taken: None,
+        }
     }
 
     #[test]

@@ -22,8 +22,8 @@ use super::loras;
 use super::request::{Call, PICTURE_BODY_BYTES_MAX, digits};
 use super::source::{self, Given};
 use super::{Front, headers, ok};
-use atelier_api::convert::STEPS_ASKED_MAX;
-use atelier_api::grpc::beside;
+use atelier_api::STEPS_ASKED_MAX;
+use atelier_api::beside;
 use atelier_api::png_header;
 use atelier_engine::text_to_image::{IMAGES_MAX, SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE, STRENGTH_MIN};
 use atelier_proto::peer::v1::Drawer;
@@ -112,7 +112,7 @@ impl Name {
         if !is_task && among.is_none() {
             return Ok(keys + &unique);
         }
-        let (state, now_ms) = (front.newest_state().await, front.gateway.clock.wall_ms());
+        let (state, now_ms) = (front.newest_state().await, front.gateway.clock().wall_ms());
         let tenant = call.tenant().to_owned();
         let known = move || {
             let known = match &among {

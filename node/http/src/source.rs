@@ -112,21 +112,21 @@ impl Front {
             call.taken = None;
             return Ok(None);
         };
-        let image = self.kept(field, image).await?;
+        let image = self.kept(call, field, image).await?;
         let mask = match given.mask {
-            Some(mask) => self.kept("mask", mask).await?,
+            Some(mask) => self.kept(call, "mask", mask).await?,
             None => String::new(),
         };
         call.taken = None;
         Ok(Some(wire::Source { image, strength: given.strength, mask }))
     }
 
-    async fn kept(&self, name: &str, picture: Picture) -> Result<String, Problem> {
+    async fn kept(&self, call: &Call, name: &str, picture: Picture) -> Result<String, Problem> {
         let sent = match picture {
             Picture::Kept(digest) => return Ok(digest),
             Picture::Sent(bytes) => bytes,
         };
-        let kept = self.gateway.put_picture(sent).await;
+        let kept = self.gateway.store_image(&call.context(), sent).await;
         kept.map(|(artifact, _)| artifact.digest).map_err(|status| of_field(name, status))
     }
 

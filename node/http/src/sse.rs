@@ -12,8 +12,8 @@ use super::error::Problem;
 use super::job::{self, is_terminal};
 use super::request::Call;
 use super::{Front, Open};
+use atelier_api::WatchUntil;
 use atelier_proto::client::v1 as wire;
-use atelier_proto::client::v1::atelier_server::Atelier;
 use axum::body::Body;
 use axum::http::{HeaderName, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -26,7 +26,7 @@ use serde_json::{Value, json};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use tonic::{Request, Status};
+use tonic::Status;
 
 /// Jobs that one stream follows; more are refused, since each follows a worker.
 pub(super) const JOBS_MAX: usize = 64;
@@ -88,7 +88,8 @@ impl Front {
             let after_index = last_event(&call);
             let job_id = job_id.clone();
             let request = wire::WatchRequest { job_id, after_index, previews };
-            let events = self.gateway.watch(Request::new(request)).await?.into_inner();
+            let events =
+                self.gateway.watch_job(&call.context(), &request, WatchUntil::Leaving).await?;
             streams.push(told(events, Teller::new(together.clone(), heard)));
         }
         let first = stream::iter([format!("retry: {RETRY_MS}\n\n")]);

@@ -75,12 +75,12 @@ fn door() -> Door {
 fn door_of(world: World) -> Door {
     let World { log, board, leaving, gateway } = world;
     let gateway = Arc::new(gateway);
-    let health = Health { raft: log.status(), engine: None, draining: gateway.leaving.clone() };
+    let health = Health { raft: log.status(), engine: None, draining: leaving.subscribe() };
     let probes = Probes {
         health,
         view: log.view(),
-        metrics: gateway.metrics.clone(),
-        clock: gateway.clock.clone(),
+        metrics: gateway.metrics().clone(),
+        clock: gateway.clock().clone(),
         started: Arc::default(),
     };
     let front = Front::new(gateway.clone(), probes);
@@ -146,10 +146,10 @@ impl Door {
         for image in 0..images {
             let png = crate::png_of_tests(32 + 16 * image, 16);
             let (bytes, media_type) = (png.len() as u64, "image/png".to_owned());
-            let digest = self.gateway.artifacts.put(png).await.expect("kept");
+            let digest = self.gateway.artifact_store().put(png).await.expect("kept");
             artifacts.push(ArtifactRef { digest, bytes, media_type, holders: vec![NodeId(1)] });
         }
-        let finished_ms = self.gateway.clock.wall_ms();
+        let finished_ms = self.gateway.clock().wall_ms();
         let complete = Complete { job, token, artifacts, finished_ms };
         self.log.apply(&[Command::Complete(complete)]);
     }
@@ -264,9 +264,10 @@ async fn the_contract_is_the_golden_one_and_every_path_of_it_is_there() {
 #[tokio::test(start_paused = true)]
 async fn an_answer_waits_for_room_and_a_small_one_needs_none() {
     let door = door();
-    let digest = door.gateway.artifacts.put(Bytes::from(vec![7; 200_000])).await.expect("kept");
+    let digest =
+        door.gateway.artifact_store().put(Bytes::from(vec![7; 200_000])).await.expect("kept");
     let path = format!("/api/v1/artifacts/{digest}");
-    let (reading, clock) = (&door.gateway.reading, door.gateway.clock.clone());
+    let (reading, clock) = (door.gateway.response_budget(), door.gateway.clock().clone());
     let half = 256 * 1024 * 1024;
     let others = ["one", "another"].map(|caller| reading.room_now(caller, half).expect("free"));
     let told = door.get(&path).await;
@@ -303,7 +304,7 @@ async fn every_dialect_calls_the_model_what_it_is() {
 #[tokio::test(start_paused = true)]
 async fn what_a_call_leaves_open_is_settled_when_its_job_is_accepted() {
     let mut world = world();
-    world.gateway.examined.engine = Some(Arc::new(PaperEngine::new(Duration::ZERO)));
+    world.gateway.set_engine(Arc::new(PaperEngine::new(Duration::ZERO)));
     let door = door_of(world);
     let cat = json!({ "prompt": "a cat", "seed": 7 });
     let job = door.post("/api/v1/jobs", &cat).await.json();

@@ -36,14 +36,10 @@ pub use run::{Place, RunError, Signals, run};
 pub use serve::Listeners;
 
 use crate::config::{Config, Shutdown};
-use atelier_api::Gateway;
-use atelier_api::diagnostics::Examined;
 use atelier_api::health::Health;
-use atelier_api::job_notifier::Lookout;
-use atelier_api::join_auth::TokenDoor;
-use atelier_api::leader::Leader as WayToLeader;
 use atelier_api::metered::{MeteredEngine, MeteredShelf, MeteredStore};
 use atelier_api::metrics::Metrics;
+use atelier_api::{Examined, Gateway, GatewayParts, Leader as WayToLeader, Lookout, TokenDoor};
 use atelier_artifacts::checkpoints::{CheckpointParts, CheckpointSettings, Checkpoints};
 use atelier_artifacts::{ArtifactParts, ArtifactSettings, Artifacts};
 use atelier_backup::{BackupParts, Backups, RestoreError};
@@ -73,7 +69,7 @@ use serve::{Servers, Services};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use succession::Succession;
 use tokio::sync::watch;
@@ -535,7 +531,7 @@ impl Shared {
             view: self.log.view(),
             clock: outside.clock.clone(),
         };
-        Gateway {
+        Gateway::new(GatewayParts {
             log: self.log.clone(),
             proposer,
             lookout: self.lookout.clone(),
@@ -561,13 +557,7 @@ impl Shared {
             attempts_max: config.jobs.attempts_max,
             unfinished_bytes_max: UNFINISHED_BYTES_MAX,
             hosts: config.listen.hosts.clone(),
-            turns: Default::default(),
-            reading: Default::default(),
-            known: Default::default(),
-            reads: Default::default(),
-            stamps: Default::default(),
-            acknowledged: AtomicU64::new(0),
-        }
+        })
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use proptest::prelude::*;
-use tonic::metadata::MetadataValue;
+use tonic::metadata::{MetadataMap, MetadataValue};
 
 fn cat() -> wire::TextToImage {
     let prompt = "a cat on a blue background".to_owned();
@@ -27,8 +27,12 @@ fn stamp() -> Stamp {
     }
 }
 
+fn context(metadata: &MetadataMap) -> RequestContext {
+    crate::grpc::context_of(&tonic::Request::from_parts(metadata.clone(), Default::default(), ()))
+}
+
 fn submitted(request: wire::SubmitRequest) -> Result<Submit, Invalid> {
-    submit(request, &MetadataMap::new(), stamp())
+    submit(request, &context(&MetadataMap::new()), stamp())
 }
 
 #[track_caller]
@@ -125,6 +129,17 @@ fn what_is_left_out_gets_a_default() {
 }
 
 #[test]
+fn a_job_without_a_tenant_gets_that_of_its_context() {
+    let context =
+        RequestContext { tenant: Some("studio".to_owned()), ..context(&MetadataMap::new()) };
+    let tenant = |tenant: &str| {
+        let request = wire::SubmitRequest { tenant: tenant.to_owned(), ..request(cat()) };
+        submit(request, &context, stamp()).expect("valid").tenant
+    };
+    assert_eq!((&*tenant(""), &*tenant("own")), ("studio", "own"));
+}
+
+#[test]
 fn priorities_travel_as_one_more_than_they_are() {
     for (sent, meant) in [(1, 0), (10, 9)] {
         let submit = submitted(wire::SubmitRequest { priority: sent, ..request(cat()) });
@@ -137,7 +152,7 @@ fn the_key_may_come_as_metadata_bare_or_quoted_and_the_field_wins() {
     let submitted = |request, value: &'static str| {
         let mut metadata = MetadataMap::new();
         metadata.insert("idempotency-key", MetadataValue::from_static(value));
-        submit(request, &metadata, stamp()).expect("valid").idempotency_key
+        submit(request, &context(&metadata), stamp()).expect("valid").idempotency_key
     };
     assert_eq!(submitted(request(cat()), "k1").as_deref(), Some("k1"));
     assert_eq!(submitted(request(cat()), "\"k1\"").as_deref(), Some("k1"));
@@ -154,7 +169,8 @@ fn a_tracestate_is_that_of_the_jobs_own_trace() {
     let check = |traceparent: String, tracestate: &str, expect: &str| {
         let tracestate = tracestate.to_owned();
         let request = wire::SubmitRequest { traceparent, tracestate, ..request(cat()) };
-        let submit = |stamp| submit(request.clone(), &metadata, stamp).expect("valid").tracestate;
+        let submit =
+            |stamp| submit(request.clone(), &context(&metadata), stamp).expect("valid").tracestate;
         assert_eq!(submit(stamp()), expect);
         let of_level_4 = Stamp { has_tracestates: false, ..stamp() };
         assert_eq!(submit(of_level_4), "", "older peers know none");

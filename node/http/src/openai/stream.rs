@@ -13,15 +13,16 @@ use crate::request::Call;
 use crate::{headers, sse};
 use atelier_api::limits::fair_semaphore::{CALLER, caller};
 use atelier_api::limits::slow_client::Paced;
+use atelier_api::{JobEvents, WatchUntil};
 use atelier_proto::client::v1 as wire;
 use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures_util::StreamExt;
-use futures_util::stream::{self, BoxStream};
+use futures_util::stream;
 use serde_json::{Value, json};
-use tonic::{Code, Status};
+use tonic::Code;
 
 /// The second word of an event of this stream; the first one says what the call was.
 const COMPLETED: &str = "completed";
@@ -32,7 +33,7 @@ const OPENINGS_MAX: u32 = 260;
 
 struct Streaming {
     front: Front,
-    events: Events,
+    events: JobEvents,
     holder: Holder,
     form: Form,
     partials: u32,
@@ -58,7 +59,7 @@ pub(super) async fn answer(
     partials: u32,
     submitting: Submitting,
 ) -> Result<Response, Problem> {
-    let events = watched(front, &accepted, partials).await?;
+    let events = watched(front, &call, &accepted, partials).await?;
     let (open, tenant) = (call.open.clone(), call.tenant().to_owned());
     let streaming = Streaming {
         front: front.clone(),
@@ -80,29 +81,29 @@ pub(super) async fn answer(
     Ok(response)
 }
 
-type Events = BoxStream<'static, Result<wire::JobEvent, Status>>;
-
 /// Opens the events of a job. A peer that lags is waited for: no other one has this call.
 async fn watched(
     front: &Front,
+    call: &Call,
     accepted: &wire::SubmitReply,
     partials: u32,
-) -> Result<Events, Problem> {
+) -> Result<JobEvents, Problem> {
     let request = wire::WatchRequest {
         job_id: accepted.job_id.clone(),
         after_index: accepted.log_index,
         previews: partials > 0,
     };
-    let open = || front.gateway.follow(&request, &front.gateway.closing);
+    let context = call.context();
+    let open = || front.gateway.watch_job(&context, &request, WatchUntil::Closing);
     for _ in 1..OPENINGS_MAX {
         match open().await {
             Err(status) if status.code() == Code::Unavailable && !front.is_closing() => {
-                front.gateway.clock.sleep(AGAIN).await;
+                front.gateway.clock().sleep(AGAIN).await;
             }
-            watch => return Ok(watch?.into_inner()),
+            watch => return Ok(watch?),
         }
     }
-    Ok(open().await?.into_inner())
+    Ok(open().await?)
 }
 
 impl Streaming {
@@ -148,7 +149,7 @@ impl Streaming {
     async fn begin_again(&mut self) -> Result<(), Problem> {
         let (accepted, holder) = self.submitting.submit(&self.front, &self.call).await?;
         self.holder = holder;
-        self.events = watched(&self.front, &accepted, self.partials).await?;
+        self.events = watched(&self.front, &self.call, &accepted, self.partials).await?;
         Ok(())
     }
 
@@ -179,7 +180,7 @@ impl Streaming {
             text += &sse::event(&name, &data);
         }
         self.reader = self.call.open.as_ref().and_then(|open| self.front.reader(open, false));
-        let elapsed = self.front.gateway.clock.now().saturating_sub(self.form.begun);
+        let elapsed = self.front.gateway.clock().now().saturating_sub(self.form.begun);
         tracing::debug!(job = job.job_id, elapsed_ms = elapsed.as_millis(), "pictures streamed");
         Ok(text)
     }

@@ -11,7 +11,7 @@ use crate::job::picture_of;
 use crate::key_lookup::{key_of, lately};
 use crate::request::Call;
 use crate::{Front, ok};
-use atelier_api::grpc::beside;
+use atelier_api::beside;
 use atelier_proto::client::v1 as wire;
 use atelier_state::limits::{ARTIFACTS_MAX, ERROR_BYTES_MAX};
 use atelier_state::{Digest, Job, JobId};
@@ -90,9 +90,9 @@ async fn interrupt(State(front): State<Front>, request: Request) -> Response {
                 break;
             }
             // All at once: one after another, a worker would begin the next one meanwhile.
-            try_join_all(jobs.into_iter().map(|job| end(&front, job))).await?;
+            try_join_all(jobs.into_iter().map(|job| end(&front, &call, job))).await?;
             if !rests.is_empty() {
-                front.gateway.clock.sleep(REST_PAUSE).await;
+                front.gateway.clock().sleep(REST_PAUSE).await;
             }
         }
         Ok::<_, Problem>(ok(&json!({})))
@@ -103,7 +103,7 @@ async fn interrupt(State(front): State<Front>, request: Request) -> Response {
 /// The calls with such keys that may be about to submit what is behind a skipped picture.
 pub(super) async fn skipped_lately(front: &Front, keys: String) -> Result<Vec<String>, Problem> {
     let state = front.gateway.view().state;
-    let now_ms = front.gateway.clock.wall_ms();
+    let now_ms = front.gateway.clock().wall_ms();
     let is_new = move |job: &Job| {
         job.finished_ms + REST_MS > now_ms && job.cancel_reason.starts_with(SKIPPED)
     };
@@ -126,7 +126,7 @@ async fn skip(State(front): State<Front>, request: Request) -> Response {
         };
         let rests = skipped_lately(&front, keys_of(&call)).await?;
         if let Some(job) = jobs.first().filter(|_| rests.iter().all(goes_on)) {
-            skip_one(&front, *job).await?;
+            skip_one(&front, &call, *job).await?;
         }
         Ok::<_, Problem>(ok(&Value::Null))
     };
@@ -134,21 +134,22 @@ async fn skip(State(front): State<Front>, request: Request) -> Response {
 }
 
 /// Ends a job with its pictures so far.
-async fn end(front: &Front, job: JobId) -> Result<(), Problem> {
-    let pictures = finished(front, job).await;
+async fn end(front: &Front, call: &Call, job: JobId) -> Result<(), Problem> {
+    let pictures = front.gateway.finished_images(job).await;
     let seen = match pictures.is_empty() {
-        true => look(front, job, true).await.unwrap_or_default(),
+        true => look(front, call, job, true).await.unwrap_or_default(),
         false => wire::JobEvent::default(),
     };
     // Of a later one it would pass for the first.
     let is_first = seen.progress.as_ref().is_some_and(|step| step.image == 0);
     let preview = if is_first { preview(front, seen).await } else { None };
-    cancel(front, job, INTERRUPTED.to_owned(), &pictures, preview).await
+    cancel(front, call, job, INTERRUPTED.to_owned(), &pictures, preview).await
 }
 
 /// Ends a job at the picture that is drawn, which its call leaves out.
-async fn skip_one(front: &Front, job: JobId) -> Result<(), Problem> {
-    let (seen, pictures) = (look(front, job, true).await?, finished(front, job).await);
+async fn skip_one(front: &Front, call: &Call, job: JobId) -> Result<(), Problem> {
+    let (seen, pictures) =
+        (look(front, call, job, true).await?, front.gateway.finished_images(job).await);
     let known = u32::try_from(pictures.len()).expect("bounded by the images of a job");
     let drawn = match &seen.progress {
         // A picture may be finished before anybody hears of it.
@@ -158,11 +159,12 @@ async fn skip_one(front: &Front, job: JobId) -> Result<(), Problem> {
         None => return Ok(()),
     };
     let preview = if pictures.is_empty() { preview(front, seen).await } else { None };
-    cancel(front, job, format!("{SKIPPED}{}", drawn + 1), &pictures, preview).await
+    cancel(front, call, job, format!("{SKIPPED}{}", drawn + 1), &pictures, preview).await
 }
 
 async fn cancel(
     front: &Front,
+    call: &Call,
     job: JobId,
     why: String,
     pictures: &[Digest],
@@ -172,21 +174,12 @@ async fn cancel(
         Some(preview) => format!("{why}{PREVIEW}{preview}"),
         None => pictures.iter().fold(why + SO_FAR, |reason, digest| format!("{reason} {digest}")),
     };
-    let request = tonic::Request::new(wire::CancelJobRequest { job_id: job.to_string() });
-    match front.gateway.cancel_because(request, reason).await {
+    match front.gateway.cancel(&call.context(), &job.to_string(), reason).await {
         Ok(_) => Ok(()),
         // It ended meanwhile, which is what was asked for.
         Err(status) if status.code() == tonic::Code::FailedPrecondition => Ok(()),
         Err(status) => Err(status.into()),
     }
-}
-
-/// The finished pictures of a job that is drawn, in order.
-async fn finished(front: &Front, job: JobId) -> Vec<Digest> {
-    let worker = front.gateway.view().state.job(job).and_then(|job| Some(job.lease()?.node));
-    let Some(worker) = worker else { return Vec::new() };
-    let finished = front.gateway.checkpoints.finished(job, worker).await;
-    finished.iter().map(|picture| picture.digest).collect()
 }
 
 /// Keeps the preview of a step as a picture.
@@ -197,10 +190,10 @@ async fn preview(front: &Front, seen: wire::JobEvent) -> Option<Digest> {
 
 /// What is left of a job that its caller ended early, up to a picture that is lost, since their order tells their seeds; none
 /// where the job ended otherwise.
-pub(super) async fn left_of(front: &Front, job: &wire::Job) -> Option<Left> {
+pub(super) async fn left_of(front: &Front, call: &Call, job: &wire::Job) -> Option<Left> {
     let split = |at: &str| job.error.split_once(at);
     let (why, preview, digests) = match split(PREVIEW) {
-        Some((why, preview)) => (why, front.picture(preview).await.ok(), ""),
+        Some((why, preview)) => (why, front.picture(call, preview).await.ok(), ""),
         None => split(SO_FAR).map(|(why, digests)| (why, None, digests))?,
     };
     let skipped = match why.strip_prefix(SKIPPED) {
@@ -210,7 +203,7 @@ pub(super) async fn left_of(front: &Front, job: &wire::Job) -> Option<Left> {
     };
     let mut pictures = Vec::new();
     for digest in digests.split_whitespace() {
-        let Ok(picture) = front.picture(digest).await else { break };
+        let Ok(picture) = front.picture(call, digest).await else { break };
         pictures.push(picture);
     }
     Some(Left { pictures, preview, skipped })

@@ -140,7 +140,7 @@ async fn memory(State(front): State<Front>) -> Response {
     };
     let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let ram = told(bytes_of(&text, "MemTotal:"), bytes_of(&text, "MemAvailable:"));
-    let cards = front.gateway.metrics.cards();
+    let cards = front.gateway.metrics().cards();
     let cuda = cards.first().map_or_else(
         || json!({ "error": "unavailable" }),
         |card| {

@@ -8,9 +8,8 @@ use crate::key_lookup::{self, key_of, lately};
 use crate::query::Query;
 use crate::request::Call;
 use crate::{Front, ok};
-use atelier_api::grpc::beside;
+use atelier_api::{WatchUntil, beside};
 use atelier_proto::client::v1 as wire;
-use atelier_proto::client::v1::atelier_server::Atelier;
 use atelier_state::{Job, JobId};
 use axum::Router;
 use axum::extract::{Request, State};
@@ -64,7 +63,7 @@ fn keys_of_named(front: &Front, call: &Call, task: &str) -> String {
 
 /// The newest job with such keys; one that has ended is known for a while.
 async fn newest(front: &Front, keys: String) -> Result<Option<JobId>, Problem> {
-    let (state, now_ms) = (front.gateway.view().state, front.gateway.clock.wall_ms());
+    let (state, now_ms) = (front.gateway.view().state, front.gateway.clock().wall_ms());
     let newest = move || {
         let ended = || {
             let done = lately(state.succeeded(), &keys, now_ms);
@@ -94,7 +93,7 @@ async fn seen(
             None => unfinished(front.gateway.view().state, call).await?.first().copied(),
         };
         let event = match job {
-            Some(job) => look(front, job, previews).await?,
+            Some(job) => look(front, call, job, previews).await?,
             None => wire::JobEvent::default(),
         };
         let goes_on = event.job.as_ref().is_some_and(|job| !is_terminal(job.phase()));
@@ -102,20 +101,22 @@ async fn seen(
             return Ok(event);
         }
         rests += 1;
-        front.gateway.clock.sleep(REST_PAUSE).await;
+        front.gateway.clock().sleep(REST_PAUSE).await;
     }
 }
 
 /// A job with its newest step, as far as it can be told at once.
 pub(super) async fn look(
     front: &Front,
+    call: &Call,
     job: JobId,
     previews: bool,
 ) -> Result<wire::JobEvent, Problem> {
     let request = wire::WatchRequest { job_id: job.to_string(), after_index: 0, previews };
-    let mut events = front.gateway.watch(tonic::Request::new(request)).await?.into_inner();
+    let mut events =
+        front.gateway.watch_job(&call.context(), &request, WatchUntil::Leaving).await?;
     let mut last: Option<wire::JobEvent> = None;
-    let late = front.gateway.clock.sleep(LOOK_MAX);
+    let late = front.gateway.clock().sleep(LOOK_MAX);
     tokio::pin!(late);
     loop {
         let event = tokio::select! {

@@ -98,7 +98,7 @@ impl Drawn {
             match front.draw(call, &order).await {
                 Err(problem) if problem.bound.is_some() && left > 0 => {
                     left -= 1;
-                    front.gateway.clock.sleep(PLACE_PAUSE).await;
+                    front.gateway.clock().sleep(PLACE_PAUSE).await;
                 }
                 drawn => break drawn?.1,
             }
@@ -113,7 +113,8 @@ impl Drawn {
         call: &Call,
         part: Range<u32>,
     ) -> Result<Vec<Range<u32>>, Problem> {
-        let Some(Left { pictures, preview, skipped }) = left_of(front, &self.job).await else {
+        let Some(Left { pictures, preview, skipped }) = left_of(front, call, &self.job).await
+        else {
             let job = succeeded(self.job.clone())?;
             self.pictures.extend(part.zip(front.pictures(call, &job).await?));
             return Ok(Vec::new());

@@ -42,8 +42,10 @@ async fn a_long_list_has_room_until_it_was_read() {
     for _ in 0..20 {
         door.post("/api/v1/jobs", &json!({ "prompt": "x".repeat(8_000) })).await;
     }
-    let taken =
-        || atelier_api::limits::response_budget::ANSWERS_KIB_MAX - door.gateway.reading.kib_left();
+    let taken = || {
+        atelier_api::limits::response_budget::ANSWERS_KIB_MAX
+            - door.gateway.response_budget().kib_left()
+    };
     let answer = unread(&by_grpc(&door), "ListJobs", "ada").await.expect("a list");
     assert!(taken() > 150, "{} KiB", taken());
     let read = to_bytes(answer.into_body(), usize::MAX).await.expect("whole");

@@ -31,7 +31,7 @@ impl Door {
     }
 
     async fn size_of(&self, digest: Digest) -> (u32, u32) {
-        let bytes = self.gateway.artifacts.fetch(digest).await.expect("it is kept");
+        let bytes = self.gateway.artifact_store().fetch(digest).await.expect("it is kept");
         input_images::read(&bytes).expect("a picture").dimensions()
     }
 }
@@ -131,7 +131,8 @@ async fn webui_draws_a_picture_anew() {
     assert!(text.contains("Model: z-image-turbo, Denoising strength: 0.3"), "{text}");
     let (asked, source) = door.source();
     assert_eq!((asked.width, source.strength, asked.seed), (64, 0.3, 5));
-    let mask = door.gateway.artifacts.fetch(source.mask.expect("a mask")).await.expect("kept");
+    let mask =
+        door.gateway.artifact_store().fetch(source.mask.expect("a mask")).await.expect("kept");
     let inverted = input_images::read(&mask).expect("a picture");
     assert_eq!(inverted.get_pixel(3, 3).0, [248; 3], "7 of 255, inverted");
     let told = door.post(REDRAW, &json!({ "prompt": "a cat", "init_images": [] })).await;

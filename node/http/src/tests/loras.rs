@@ -15,7 +15,7 @@ fn door_with_loras() -> Door {
     let files = ["loras/ink.safetensors", "loras/oil.safetensors", "vae/weights"].map(file);
     let files = ModelFiles { directory: "/models/z".into(), files: files.into() };
     let mut world = world();
-    world.gateway.examined.engine = Some(Arc::new(PaperEngine::of(files, Duration::ZERO)));
+    world.gateway.set_engine(Arc::new(PaperEngine::of(files, Duration::ZERO)));
     door_of(world)
 }
 

@@ -117,7 +117,7 @@ async fn a_job_that_is_waited_for_has_its_pictures() {
 async fn an_artifact_has_a_tag_a_length_and_parts() {
     let door = door();
     let bytes = Bytes::from((0..100_u8).collect::<Vec<u8>>());
-    let digest = door.gateway.artifacts.put(bytes.clone()).await.expect("kept");
+    let digest = door.gateway.artifact_store().put(bytes.clone()).await.expect("kept");
     let path = format!("/api/v1/artifacts/{digest}");
     let whole = door.get(&path).await;
     assert_eq!((whole.status, &whole.body), (StatusCode::OK, &bytes));
@@ -226,7 +226,7 @@ async fn without_a_leader_old_reads_are_taken_only_where_asked_for() {
 #[tokio::test(start_paused = true)]
 async fn a_full_queue_is_told_with_when_to_come_back() {
     let mut world = world();
-    world.gateway.unfinished_bytes_max = 0;
+    world.gateway.set_unfinished_bytes_max(0);
     let door = door_of(world);
     let told = door.post(JOBS, &json!({ "prompt": "a cat" })).await;
     assert_eq!((told.status, told.header("retry-after")), (StatusCode::SERVICE_UNAVAILABLE, "5"));

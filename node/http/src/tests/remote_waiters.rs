@@ -1,7 +1,7 @@
 //! What becomes of a job whose client leaves: it ends, unless somebody waits for it, at whichever peer.
 
 use super::*;
-use atelier_cluster::peer_service::{PeerService, PeerServiceParts};
+use atelier_cluster::peer_service::PeerService;
 use atelier_net::system::TonicDial;
 use atelier_ports::{DialError, Line, LineError, Purpose};
 
@@ -18,21 +18,7 @@ impl Dial for Beside {
 
 /// What a door's peer answers to others.
 fn answers(door: &Door) -> Arc<dyn Dial> {
-    let gateway = &door.gateway;
-    let service = PeerService::new(PeerServiceParts {
-        cluster: gateway.cluster(),
-        log: gateway.log.clone(),
-        members: gateway.leader.members.clone(),
-        liveness: gateway.leader.liveness.clone(),
-        board: door.board.clone(),
-        artifacts: gateway.artifacts.clone(),
-        checkpoints: gateway.checkpoints.clone(),
-        awaited: gateway.awaited.clone(),
-        door: None,
-        promote: false,
-        clock: gateway.clock.clone(),
-        engine: None,
-    });
+    let service = PeerService::new(door.gateway.peer_service_parts(door.board.clone()));
     let service = service.server();
     Arc::new(Beside(Line::new(tower::service_fn(move |call| {
         let answered = service.clone().oneshot(call);

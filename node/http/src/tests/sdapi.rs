@@ -203,10 +203,10 @@ fn picture(told: &Told) -> Bytes {
 async fn an_interrupted_call_has_the_pictures_so_far() {
     let door = door();
     let finished = interrupted(&door, async |(job, token)| {
-        let kept = door.gateway.artifacts.keep(crate::png_of_tests(48, 32)).await;
+        let kept = door.gateway.artifact_store().keep(crate::png_of_tests(48, 32)).await;
         let Kept { digest, holders } = kept.expect("kept");
         let media_type = "image/png".to_owned();
-        door.gateway.checkpoints.put(Checkpoint {
+        door.gateway.checkpoint_store().put(Checkpoint {
             job,
             token,
             class: "class".to_owned(),

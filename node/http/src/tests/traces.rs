@@ -27,9 +27,9 @@ impl Heard {
 
 fn heard() -> (Arc<Heard>, Door) {
     let (heard, mut world) = (Arc::<Heard>::default(), world());
-    let (clock, entropy) = (world.gateway.clock.clone(), world.gateway.entropy.clone());
+    let (clock, entropy) = (world.gateway.clock().clone(), world.gateway.entropy().clone());
     let sink = heard.clone();
-    world.gateway.tracer = Tracer::new(Parts { sink, clock, entropy, node: NodeId(1) });
+    world.gateway.set_tracer(Tracer::new(Parts { sink, clock, entropy, node: NodeId(1) }));
     (heard, door_of(world))
 }
 
@@ -65,7 +65,7 @@ async fn only_calls_that_submit_begin_a_trace_and_unsampled_ones_pass_by() {
 async fn attempts_are_siblings_that_link_to_the_ones_before() {
     let (heard, door) = heard();
     let job = JobId(7);
-    let tracer = &door.gateway.tracer;
+    let tracer = door.gateway.tracer();
     for number in [1, 2] {
         let place = Context::read(CLIENT, "congo=t61rcWkgMzE");
         let mut attempt = tracer.attempt(place, job, number).expect("somebody listens");

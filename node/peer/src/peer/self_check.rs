@@ -3,7 +3,7 @@
 
 use super::Task;
 use super::bootstrap::{goes_on, greet, remember};
-use atelier_api::leader::Leader as WayToLeader;
+use atelier_api::Leader as WayToLeader;
 use atelier_net::channel_pool::Lines;
 use atelier_ports::members::Change;
 use atelier_ports::{Clock, Log, RaftStatus, Store};

@@ -152,7 +152,7 @@ fn routes(
     front: Front,
 ) -> Result<(Routes, HealthReporter), StartError> {
     let (reporter, health) = health();
-    let (tracer, clock) = (gateway.tracer.clone(), gateway.clock.clone());
+    let (tracer, clock) = (gateway.tracer().clone(), gateway.clock().clone());
     let clients = AtelierServer::from_arc(gateway).max_decoding_message_size(REQUEST_BYTES_MAX);
     let inference =
         Routes::new(Inference::server(front.clone())).into_axum_router().reset_fallback();

@@ -1,0 +1,76 @@
+//! Fetches artifacts, and streams them within the response budget.
+
+use super::error::unavailable;
+use super::limits::fair_semaphore::{Share, caller};
+use super::limits::response_budget::{self, ANSWERS_KIB_MAX, UNKNOWN_BYTES};
+use super::{Gateway, convert};
+use atelier_artifacts::FetchError;
+use atelier_proto::client::v1 as wire;
+use bytes::Bytes;
+use futures_util::stream;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tonic::Status;
+
+/// Bytes of one chunk of an artifact: small enough that other streams of the connection get a turn.
+const CHUNK_BYTES: usize = 64 * 1024;
+
+impl Gateway {
+    pub(super) async fn room_for(&self, bytes: u64) -> Result<Share, Status> {
+        let room = self.reading.room_for(self.clock.as_ref(), &caller(), bytes).await;
+        room.ok_or_else(|| {
+            let text = format!(
+                "clients at this peer are still reading {ANSWERS_KIB_MAX} KiB of answers, its bound"
+            );
+            unavailable(text, None)
+        })
+    }
+
+    /// How many bytes an artifact has; as many as the largest where nobody here knows.
+    pub async fn artifact_bytes(&self, digest: &str) -> u64 {
+        let Ok(digest) = convert::digest(digest) else { return UNKNOWN_BYTES };
+        self.artifacts.length(digest).await.unwrap_or(UNKNOWN_BYTES)
+    }
+
+    /// Bytes in pieces, which keep their room until the last one is on its way, or until others need it more.
+    pub(super) fn chunks(
+        &self,
+        bytes: Bytes,
+        room: Share,
+    ) -> impl futures_util::Stream<Item = Result<wire::ArtifactChunk, Status>> + use<> {
+        let rest = Arc::new(Mutex::new(None));
+        let held = Arc::downgrade(&rest);
+        let give_way = move || {
+            let held = held.upgrade();
+            // Who has all of it needs only hear of the end.
+            drop(held.and_then(|rest| {
+                lock(&rest).take_if(|(rest, _): &mut (Bytes, _)| !rest.is_empty())
+            }));
+        };
+        let reader = self.reading.begins(&self.clock, &room, true, give_way);
+        *lock(&rest) = Some((bytes, room));
+        stream::try_unfold((rest, reader), |(held, mut reader)| async move {
+            let data = match lock(&held).as_mut() {
+                Some((rest, _)) if rest.is_empty() => return Ok(None),
+                Some((rest, _)) => rest.split_to(rest.len().min(CHUNK_BYTES)),
+                None => return Err(response_budget::too_slow()),
+            };
+            if let Some(reader) = &mut reader {
+                reader.moved(data.len());
+            }
+            Ok(Some((wire::ArtifactChunk { data }, (held, reader))))
+        })
+    }
+
+    /// Fetches an artifact by digest, from this node or a peer.
+    pub(super) async fn artifact(&self, digest: &str) -> Result<Bytes, Status> {
+        let digest = convert::digest(digest)?;
+        self.artifacts.fetch(digest).await.map_err(|error| match error {
+            FetchError::NotFound(_) => Status::not_found(error.to_string()),
+            FetchError::Unavailable { .. } => unavailable(error.to_string(), None),
+        })
+    }
+}
+
+fn lock<T>(held: &Mutex<T>) -> MutexGuard<'_, T> {
+    held.lock().unwrap_or_else(PoisonError::into_inner)
+}
