@@ -17,9 +17,9 @@ use crate::repeat::Repeat;
 use crate::types::JobId;
 
 /// Metadata that names the leader's address.
-const LEADER_KEY: &str = "atelier-leader";
+const LEADER_KEY: &str = atelier_proto::metadata::LEADER;
 /// Metadata that says how many seconds to wait.
-const RETRY_AFTER_KEY: &str = "retry-after";
+const RETRY_AFTER_KEY: &str = atelier_proto::metadata::RETRY_AFTER;
 /// The exponent of the back-off stops growing here; the pause is at its bound long before.
 const DOUBLINGS_MAX: u32 = 16;
 /// The least time that a repeat must have left. A shorter one would be cut off before an answer can

@@ -29,7 +29,7 @@ pub(crate) type Rpc = AtelierClient<Line>;
 /// A list of the most jobs with the longest prompts fits; a larger answer is refused.
 const MESSAGE_BYTES_MAX: usize = 32 << 20;
 /// Metadata of a read that may be answered with what is old.
-const STALE_KEY: &str = "atelier-stale";
+const STALE_KEY: &str = atelier_proto::metadata::STALE;
 /// Learning who else is there may delay a watch by no more than this.
 const LEARN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Who leads is asked again so often; at once where an endpoint falls silent.

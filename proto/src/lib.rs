@@ -18,6 +18,7 @@
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
 pub mod line;
+pub mod metadata;
 
 /// What clients speak with any peer.
 pub mod client {

@@ -7,12 +7,9 @@
 use super::Gateway;
 use atelier_cluster::proposer::Proposer;
 use atelier_ports::tasks;
-use atelier_state::{Author, Command, NoteAct, Reply};
+use atelier_state::{Author, Command, NoteAct, Reply, features};
 use std::time::Duration;
 use tonic::{Code, Status};
-
-/// The feature level from which on the trail takes such acts.
-const LEVEL: u32 = 3;
 
 /// The record of an act under way. Where this is dropped before its end, it says so.
 pub(super) struct Record {
@@ -27,7 +24,8 @@ pub(super) struct Record {
 impl Gateway {
     /// Begins a record; the deadline is for writing it.
     pub(super) fn record(&self, author: Author, deadline: Duration) -> Record {
-        let proposer = (self.view().state.features() >= LEVEL).then(|| self.proposer.clone());
+        let proposer = (self.view().state.features() >= features::AUDITED_ACTIONS)
+            .then(|| self.proposer.clone());
         Record { proposer, author, deadline, act: None }
     }
 

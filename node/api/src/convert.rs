@@ -14,21 +14,16 @@ pub(super) use settings::{labels, setting_changes, settings, settings_history, t
 use crate::{RequestContext, Trace};
 use atelier_engine::port::Vitals;
 use atelier_engine::text_to_image::{
-    GUIDANCE_MAX, IMAGES_MAX, LORAS_MAX, NEGATIVE_BYTES_MAX, PROMPT_BYTES_MAX, ParametersError,
-    SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE, STRENGTH_MIN, TextToImage,
+    Fault, GUIDANCE_MAX, IMAGES_MAX, NEGATIVE_BYTES_MAX, PROMPT_BYTES_MAX, ParametersError,
+    SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE, STEPS_MAX, STRENGTH_MIN, TextToImage,
 };
 use atelier_ports::RaftStatus;
 use atelier_ports::traces::{Context, STATE_BYTES_MAX};
 use atelier_proto::client::v1 as wire;
-use atelier_state::limits::{NAME_BYTES_MAX, PRIORITY_MAX, TEXT_BYTES_MAX};
+use atelier_state::limits::{NAME_BYTES_MAX, PRIORITY_DEFAULT, PRIORITY_MAX, TEXT_BYTES_MAX};
 use atelier_state::{ArtifactRef, Attempt, Digest, Job, JobId, NodeId, Phase, State, Submit};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Steps that a client may ask for. A front-door bound, below what an engine takes: the model needs
-/// 8.
-pub const STEPS_ASKED_MAX: u32 = 50;
-/// The priority of a job that names none; as many are below it as above, and one more.
-pub(crate) const PRIORITY_DEFAULT: u8 = 5;
 /// The tenant of a job that names none.
 pub const TENANT_DEFAULT: &str = "default";
 /// Jobs that one `ListJobs` answers at most; a larger limit is refused.
@@ -36,8 +31,6 @@ pub(crate) const LIST_JOBS_MAX: usize = 1_000;
 /// Jobs that `ListJobs` answers where no limit is named.
 const LIST_JOBS_DEFAULT: usize = 100;
 
-const _: () = assert!(STEPS_ASKED_MAX <= atelier_engine::text_to_image::STEPS_MAX);
-const _: () = assert!(PRIORITY_DEFAULT <= PRIORITY_MAX);
 const _: () = assert!(STATE_BYTES_MAX <= TEXT_BYTES_MAX);
 
 /// A request that cannot be served as it is: every fault, each with expected, got and what to do.
@@ -109,7 +102,7 @@ pub(crate) fn submit(
             TextToImage::default()
         }
     };
-    check_parameters(&parameters, &mut faults);
+    faults.extend(parameters.faults().iter().map(describe_fault));
     if !faults.is_empty() {
         return Err(Invalid(faults));
     }
@@ -117,12 +110,9 @@ pub(crate) fn submit(
     let deadline_s = or_default(u64::from(request.deadline_s), stamp.deadline_s);
     let cost = parameters.images.max(1);
     Ok(Submit {
-        job,
         tenant: tenant.into(),
         idempotency_key: (!key.is_empty()).then(|| key.into()),
         priority,
-        kind: parameters.kind().into(),
-        parameters: parameters.encode(),
         traceparent,
         tracestate: if stamp.has_tracestates { tracestate } else { String::new() },
         submitted_ms: stamp.now_ms,
@@ -130,7 +120,7 @@ pub(crate) fn submit(
         deadline_ms: if deadline_s > 0 { stamp.now_ms + 1_000 * deadline_s } else { 0 },
         max_runtime_s: or_default(request.max_runtime_s, stamp.max_runtime_s),
         cost: if stamp.has_costs { cost } else { 1 },
-        retry_of: None,
+        ..Submit::new(job, parameters.kind(), parameters.encode())
     })
 }
 
@@ -204,78 +194,46 @@ fn check_name(name: &str, text: &str, faults: &mut Vec<String>) {
     }
 }
 
-fn check_parameters(asked: &TextToImage, faults: &mut Vec<String>) {
-    if asked.prompt.len() > PROMPT_BYTES_MAX {
-        let bytes = asked.prompt.len();
-        faults.push(format!(
-            "prompt has {bytes} bytes, expected at most {PROMPT_BYTES_MAX}; shorten it, the model \
-             reads 512 tokens"
-        ));
-    }
-    check_side("width", asked.width, faults);
-    check_side("height", asked.height, faults);
-    if asked.steps > STEPS_ASKED_MAX {
-        let steps = asked.steps;
-        faults.push(format!(
-            "steps {steps}: expected 1 to {STEPS_ASKED_MAX}, or 0 for the model's default"
-        ));
-    }
-    if asked.images > IMAGES_MAX {
-        let images = asked.images;
-        faults.push(format!(
-            "images {images}: expected 1 to {IMAGES_MAX}; submit several jobs for more"
-        ));
-    }
-    if asked.seed.checked_add(u64::from(asked.images.max(1)) - 1).is_none() {
-        let (seed, images) = (asked.seed, asked.images);
-        faults.push(format!(
-            "seed {seed} with {images} images goes beyond 64 bits; use a smaller seed"
-        ));
-    }
-    if let Some(guidance) = &asked.guidance {
-        let bytes = guidance.negative_prompt.len();
-        if bytes > NEGATIVE_BYTES_MAX {
-            faults.push(format!(
-                "negative_prompt has {bytes} bytes, expected at most {NEGATIVE_BYTES_MAX}; shorten it"
-            ));
+/// Describes a fault of a job's parameters for the client.
+pub fn describe_fault(fault: &Fault) -> String {
+    let error = match fault {
+        Fault::Limit(error) => error,
+        Fault::SeedOverflow { seed, images } => {
+            return format!(
+                "seed {seed} with {images} images goes beyond 64 bits; use a smaller seed"
+            );
         }
-        let scale = guidance.scale;
-        if !(scale > 0.0 && scale <= GUIDANCE_MAX) {
-            faults.push(format!(
-                "guidance {scale}: expected more than 0 and at most {GUIDANCE_MAX}; for none, use \
-                 0 without a negative_prompt"
-            ));
+    };
+    match error {
+        ParametersError::Prompt(bytes) => format!(
+            "prompt has {bytes} bytes, expected at most {PROMPT_BYTES_MAX}; shorten it, the model reads 512 tokens"
+        ),
+        ParametersError::Side { name, got, .. } if (SIDE_MIN..=SIDE_MAX).contains(got) => {
+            let below = got / SIDE_MULTIPLE * SIDE_MULTIPLE;
+            format!(
+                "{name} {got} is not a multiple of {SIDE_MULTIPLE}; use {below} or {}",
+                below + SIDE_MULTIPLE
+            )
         }
-    }
-    if asked.loras.len() > LORAS_MAX {
-        faults.push(ParametersError::Loras(asked.loras.len()).to_string());
-    }
-    faults.extend(asked.loras.iter().filter_map(|lora| Some(lora.validate().err()?.to_string())));
-    let strength = asked.source.as_ref().map_or(0.0, |source| source.strength);
-    if strength != 0.0 && !(STRENGTH_MIN..=1.0).contains(&strength) {
-        faults.push(format!(
-            "strength {strength}: expected {STRENGTH_MIN} to 1, or 0 for the default"
-        ));
-    }
-}
-
-/// Checks one side of a picture; a fault names the nearest sizes that fit.
-pub fn check_side(name: &str, side: u32, faults: &mut Vec<String>) {
-    if side == 0 {
-        return;
-    }
-    if !(SIDE_MIN..=SIDE_MAX).contains(&side) {
-        let nearest = side.clamp(SIDE_MIN, SIDE_MAX);
-        faults.push(format!(
-            "{name} {side}: expected a multiple of {SIDE_MULTIPLE} from {SIDE_MIN} to {SIDE_MAX}, \
-             or 0 for the model's default; use {nearest}"
-        ));
-    } else if !side.is_multiple_of(SIDE_MULTIPLE) {
-        let below = side / SIDE_MULTIPLE * SIDE_MULTIPLE;
-        let above = below + SIDE_MULTIPLE;
-        faults.push(format!(
-            "{name} {side} is not a multiple of {SIDE_MULTIPLE}; use {below} or {above}"
-        ));
+        ParametersError::Side { name, got, near } => format!(
+            "{name} {got}: expected a multiple of {SIDE_MULTIPLE} from {SIDE_MIN} to {SIDE_MAX}, or 0 for the model's default; use {near}"
+        ),
+        ParametersError::Steps(steps) => {
+            format!("steps {steps}: expected 1 to {STEPS_MAX}, or 0 for the model's default")
+        }
+        ParametersError::Images(images) => {
+            format!("images {images}: expected 1 to {IMAGES_MAX}; submit several jobs for more")
+        }
+        ParametersError::Negative(bytes) => format!(
+            "negative_prompt has {bytes} bytes, expected at most {NEGATIVE_BYTES_MAX}; shorten it"
+        ),
+        ParametersError::Guidance(scale) => format!(
+            "guidance {scale}: expected more than 0 and at most {GUIDANCE_MAX}; for none, use 0 without a negative_prompt"
+        ),
+        ParametersError::Strength(strength) => format!(
+            "strength {strength}: expected {STRENGTH_MIN} to 1; leave it out for the default"
+        ),
+        other => other.to_string(),
     }
 }
 

@@ -7,16 +7,11 @@
 use super::convert::Invalid;
 use atelier_cluster::proposer::ProposeFailure;
 use atelier_ports::members::MembersError;
+use atelier_proto::metadata::{BOUND, LEADER, RETRY_AFTER};
 use atelier_state::Refusal;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
-/// Metadata that names the leader's address.
-pub const LEADER_KEY: &str = "atelier-leader";
-/// Metadata that names the seconds to wait.
-pub const RETRY_AFTER_KEY: &str = "retry-after";
-/// Metadata that says whose bound is reached: `tenant` or `queue`.
-pub const BOUND_KEY: &str = "atelier-bound";
 /// Seconds to wait for a leader: the longest election fits in.
 const RETRY_ELECTION_S: u64 = 1;
 /// Seconds to wait for room in a queue: a few pictures are drawn in this time.
@@ -31,10 +26,10 @@ pub fn status(
 ) -> Status {
     let mut metadata = MetadataMap::new();
     if let Some(Ok(leader)) = leader.map(MetadataValue::try_from) {
-        metadata.insert(LEADER_KEY, leader);
+        metadata.insert(LEADER, leader);
     }
     if let Some(seconds) = retry_after_s {
-        metadata.insert(RETRY_AFTER_KEY, MetadataValue::from(seconds));
+        metadata.insert(RETRY_AFTER, MetadataValue::from(seconds));
     }
     Status::with_metadata(code, text, metadata)
 }
@@ -76,7 +71,7 @@ pub(crate) fn refused(refusal: &Refusal) -> Status {
         Refusal::TenantFull(_) => "tenant",
         _ => return status,
     };
-    status.metadata_mut().insert(BOUND_KEY, MetadataValue::from_static(bound));
+    status.metadata_mut().insert(BOUND, MetadataValue::from_static(bound));
     status
 }
 
@@ -86,7 +81,7 @@ pub(crate) fn bytes_full(bytes: u64, bytes_max: u64) -> Status {
         "the unfinished jobs take {bytes} bytes, and the bound is {bytes_max}; try again later"
     );
     let mut status = status(Code::ResourceExhausted, text, None, Some(RETRY_FULL_S));
-    status.metadata_mut().insert(BOUND_KEY, MetadataValue::from_static("queue"));
+    status.metadata_mut().insert(BOUND, MetadataValue::from_static("queue"));
     status
 }
 

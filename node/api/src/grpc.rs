@@ -1,9 +1,10 @@
 //! The gRPC service `atelier.client.v1.Atelier`: translates each request to an operation.
 
 use crate::limits::guarded_body::kept;
-use crate::{Gateway, JobEvents, Listed, Principal, RequestContext, STALE_KEY, Trace, WatchUntil};
+use crate::{Gateway, JobEvents, Listed, Principal, RequestContext, Trace, WatchUntil};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::atelier_server::Atelier;
+use atelier_proto::metadata::STALE;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use std::time::Duration;
@@ -260,7 +261,7 @@ pub(crate) fn context_of<T>(request: &Request<T>) -> RequestContext {
     let state = text("tracestate").unwrap_or_default().to_owned();
     let context = RequestContext {
         trace: Trace { parent: unquoted("traceparent"), state },
-        allows_stale: metadata.contains_key(STALE_KEY),
+        allows_stale: metadata.contains_key(STALE),
         idempotency_key: unquoted("idempotency-key"),
         ..RequestContext::new(Principal::current(address))
     };

@@ -6,8 +6,9 @@
 use super::convert::{self, Invalid};
 use super::{Gateway, RequestContext};
 use atelier_engine::port::EngineState;
-use atelier_engine::text_to_image::{GUIDANCE_DEFAULT, Guidance, PICTURES_LEVEL, TextToImage};
+use atelier_engine::text_to_image::{GUIDANCE_DEFAULT, Guidance, TextToImage};
 use atelier_proto::client::v1 as wire;
+use atelier_state::features;
 use atelier_state::{State, Submit};
 
 /// Prefix of the name that engines register for a model that was not distilled.
@@ -48,7 +49,7 @@ impl Gateway {
         match state.job(first) {
             Some(first) => TextToImage::decode(&first.submit.kind, &first.submit.parameters)
                 .is_ok_and(|first| first.guidance.is_some()),
-            None => state.features() >= PICTURES_LEVEL && self.model_is_guided(),
+            None => state.features() >= features::INPUT_IMAGES && self.model_is_guided(),
         }
     }
 

@@ -8,10 +8,11 @@ use super::limits::fair_semaphore::{Share, Shares, caller};
 use super::submit::level_needed;
 use super::{Gateway, convert};
 use atelier_artifacts::{ARTIFACT_BYTES_MAX, FetchError, KeepError};
-use atelier_engine::text_to_image::{PICTURES_LEVEL, SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE};
+use atelier_engine::text_to_image::{SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE};
 use atelier_ports::tasks;
 use atelier_proto::client::v1 as wire;
 use atelier_state::Digest;
+use atelier_state::features;
 use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, StreamExt};
 use image::codecs::jpeg::JpegEncoder;
@@ -217,7 +218,11 @@ impl Gateway {
         if asked.guidance.as_ref().is_none_or(super::guidance::is_off) && asked.source.is_none() {
             return Ok(());
         }
-        level_needed(&self.view().state, PICTURES_LEVEL, "guidance, or a picture to begin from,")?;
+        level_needed(
+            &self.view().state,
+            features::INPUT_IMAGES,
+            "guidance, or a picture to begin from,",
+        )?;
         let Some(mut source) = asked.source.take() else { return Ok(()) };
         let _turn = self.turn().await?;
         let image = self.fetch_picture("source.image", &source.image).await?;

@@ -145,20 +145,9 @@ mod tests {
 
     fn submit(job: u128) -> Command {
         Command::Submit(Submit {
-            job: JobId(job),
             tenant: "t".into(),
-            idempotency_key: None,
-            priority: 5,
-            kind: "text_to_image/v1".into(),
-            parameters: Default::default(),
-            traceparent: String::new(),
-            tracestate: String::new(),
             submitted_ms: 1,
-            attempts_max: 3,
-            deadline_ms: 0,
-            max_runtime_s: 0,
-            cost: 1,
-            retry_of: None,
+            ..Submit::new(JobId(job), "text_to_image/v1", Default::default())
         })
     }
 

@@ -53,7 +53,7 @@ mod wait;
 mod watch;
 
 pub use context::{Principal, RequestContext, Trace};
-pub use convert::{STEPS_ASKED_MAX, TENANT_DEFAULT, check_side, or_default};
+pub use convert::{TENANT_DEFAULT, describe_fault, or_default};
 pub use diagnostics::Examined;
 pub use job_notifier::Lookout;
 pub use join_auth::TokenDoor;
@@ -84,8 +84,6 @@ use std::time::Duration;
 use tokio::sync::watch as channel;
 use tonic::{Code, Status};
 
-/// Metadata of a read that may be answered with what is old.
-const STALE_KEY: &str = "atelier-stale";
 /// How long a read waits for the local view to catch up before it tells what it sees.
 const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 

@@ -4,7 +4,8 @@
 //! leader is asked share the next question, so that it hears one at a time from a peer, however many read there.
 
 use super::error::unavailable;
-use super::{CATCH_UP_MAX, Gateway, RequestContext, STALE_KEY};
+use super::{CATCH_UP_MAX, Gateway, RequestContext};
+use atelier_proto::metadata::STALE;
 use atelier_state::LogIndex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Mutex;
@@ -63,7 +64,7 @@ impl Gateway {
         let (node, applied) = (self.raft_status().node, self.view().applied.0);
         let text = format!(
             "node {node} {why}, so what it knows, up to entry {applied}, may be old; ask another peer, or take it as it \
-             is: ?stale=1 by HTTP, --stale of `atelier`, the metadata {STALE_KEY} by gRPC"
+             is: ?stale=1 by HTTP, --stale of `atelier`, the metadata {STALE} by gRPC"
         );
         unavailable(text, None)
     }

@@ -8,7 +8,9 @@ use atelier_ports::{Purpose, RaftStatus};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1::EntrustRequest;
 use atelier_state::mutants::{self, Mutant};
-use atelier_state::{AllocateNode, Author, Command, Node, NodeId, RemoveNode, Reply, State};
+use atelier_state::{
+    AllocateNode, Author, Command, Node, NodeId, RemoveNode, Reply, State, features,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tonic::{Code, Request, Status};
@@ -264,7 +266,7 @@ impl Gateway {
         deadline: Duration,
     ) -> Result<(), Status> {
         // Before feature level 2 an author would be refused, and the removal with it.
-        let knows_authors = self.view().state.features() >= 2;
+        let knows_authors = self.view().state.features() >= features::SETTINGS;
         let author = if knows_authors { author } else { Author::default() };
         let command = Command::RemoveNode(RemoveNode { node, author });
         match self.propose(command, deadline, &format!("removing node {node}")).await {

@@ -4,16 +4,10 @@ use super::convert::Stamp;
 use super::error::{bytes_full, unavailable};
 use super::{Gateway, RequestContext};
 use atelier_engine::model_files::loras;
-use atelier_engine::text_to_image::LORAS_LEVEL;
 use atelier_proto::client::v1 as wire;
-use atelier_state::{Command, Reply, State, Submit};
+use atelier_state::{Command, Reply, State, Submit, features};
 use std::time::Duration;
 use tonic::{Code, Status};
-
-/// From this feature level on the state has settings, deadlines and costs.
-const SETTINGS_LEVEL: u32 = 2;
-/// From this one on jobs have a `tracestate`.
-const TRACESTATE_LEVEL: u32 = 5;
 
 impl Gateway {
     pub(super) async fn do_submit(
@@ -64,7 +58,7 @@ impl Gateway {
         if asked.is_empty() {
             return Ok(());
         }
-        level_needed(&self.view().state, LORAS_LEVEL, "a LoRA")?;
+        level_needed(&self.view().state, features::LORAS, "a LoRA")?;
         let drawer = self.drawer().await;
         match asked.iter().find_map(|lora| loras::resolve(&lora.name, &drawer.loras).err()) {
             // Whoever tells of a model tells the steps that it takes.
@@ -101,7 +95,7 @@ impl Gateway {
     /// What this peer and the settings, as they are at this moment, add to a submission.
     pub(super) fn stamp(&self, state: &State) -> Stamp {
         let settings = state.settings();
-        let has_settings = state.features() >= SETTINGS_LEVEL;
+        let has_settings = state.features() >= features::SETTINGS;
         Stamp {
             job: self.new_job_id(),
             now_ms: self.clock.wall_ms(),
@@ -112,7 +106,7 @@ impl Gateway {
             deadline_s: if has_settings { settings.jobs_deadline_s() } else { 0 },
             max_runtime_s: if has_settings { settings.jobs_max_runtime_s() } else { 0 },
             has_costs: has_settings,
-            has_tracestates: state.features() >= TRACESTATE_LEVEL,
+            has_tracestates: state.features() >= features::TRACESTATE,
         }
     }
 

@@ -13,6 +13,7 @@ use atelier_ports::testing::TokioClock;
 use atelier_ports::{ProposeError, RaftStatus};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::atelier_server::Atelier;
+use atelier_proto::metadata;
 use atelier_state::limits::PARAMETERS_BYTES_MAX;
 use atelier_state::{
     ArtifactRef, Author, Complete, Digest, NodeId, RaiseFeatures, Revoke, RevokeReason, Submit,
@@ -152,7 +153,7 @@ async fn without_a_leader_a_submit_is_held_then_unavailable_with_hints() {
     let status = world.refused_submit(Request::new(cat())).await;
     assert_eq!(status.code(), Code::Unavailable, "{status}");
     assert!(begun.elapsed() > Duration::from_secs(25), "it was held: {:?}", begun.elapsed());
-    assert!(status.metadata().contains_key(error::RETRY_AFTER_KEY));
+    assert!(status.metadata().contains_key(metadata::RETRY_AFTER));
 }
 
 #[tokio::test(start_paused = true)]

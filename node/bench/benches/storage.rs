@@ -117,20 +117,9 @@ async fn live(node: &RaftNode, worker: NodeId, first: u64, incarnation: u64) {
 
 fn submit(job: JobId) -> Command {
     Command::Submit(Submit {
-        job,
         tenant: "bench".into(),
-        idempotency_key: None,
-        priority: 5,
-        kind: "text_to_image/v1".into(),
-        parameters: vec![7; PARAMETERS_BYTES].into(),
-        traceparent: String::new(),
-        tracestate: String::new(),
         submitted_ms: 1_700_000_000_000,
-        attempts_max: 3,
-        deadline_ms: 0,
-        max_runtime_s: 0,
-        cost: 1,
-        retry_of: None,
+        ..Submit::new(job, "text_to_image/v1", vec![7; PARAMETERS_BYTES].into())
     })
 }
 

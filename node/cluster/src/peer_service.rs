@@ -40,7 +40,7 @@ use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tonic::{Code, Request, Response, Status, Streaming};
 
 /// Metadata that names the leader's address.
-pub const LEADER_METADATA: &str = "atelier-leader";
+pub const LEADER_METADATA: &str = atelier_proto::metadata::LEADER;
 /// Proposals of other peers under way. Filled while the log is slow; at the brim
 /// RESOURCE_EXHAUSTED, and the other peer tries again.
 const PROPOSALS_IN_FLIGHT_MAX: usize = 256;

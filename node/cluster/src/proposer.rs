@@ -419,20 +419,14 @@ mod tests {
         };
         let commands = [
             Command::Submit(Submit {
-                job,
                 tenant: text(128).into(),
                 idempotency_key: Some(text(128).into()),
                 priority: 9,
-                kind: text(128).into(),
-                parameters: vec![7; 16 * 1024].into(),
                 traceparent: text(128),
                 tracestate: text(512),
                 submitted_ms: u64::MAX,
                 attempts_max: u32::MAX,
-                deadline_ms: 0,
-                max_runtime_s: 0,
-                cost: 1,
-                retry_of: None,
+                ..Submit::new(job, text(128), vec![7; 16 * 1024].into())
             }),
             Command::Complete(Complete {
                 job,

@@ -4,10 +4,14 @@
 //! refuses what an engine would refuse, and by the engine's link. Everything between them sees
 //! bytes.
 
+mod validate;
+
+pub use validate::{Fault, check_images, check_side, check_strength};
+
 use crate::port::EngineInfo;
 use atelier_proto::client::v1 as wire;
-use atelier_state::Digest;
 use atelier_state::limits::{NAME_BYTES_MAX, PARAMETERS_BYTES_MAX};
+use atelier_state::{Digest, features};
 use bytes::Bytes;
 use prost::Message;
 
@@ -17,11 +21,11 @@ pub const TEXT_TO_IMAGE_KIND: &str = "text_to_image/v1";
 /// leave both out and draw something else; it refuses a kind that it does not know.
 pub const TEXT_TO_IMAGE_2_KIND: &str = "text_to_image/v2";
 /// The feature level from which on a cluster takes the second kind.
-pub const PICTURES_LEVEL: u32 = 4;
+pub const PICTURES_LEVEL: u32 = features::INPUT_IMAGES;
 /// The kind of those with LoRAs, for the same reason.
 pub const TEXT_TO_IMAGE_3_KIND: &str = "text_to_image/v3";
 /// The feature level from which on a cluster takes the third kind.
-pub const LORAS_LEVEL: u32 = 5;
+pub const LORAS_LEVEL: u32 = features::LORAS;
 /// Bytes of a prompt; longer ones are refused. The model reads 512 tokens and ignores the rest,
 /// which no text of this length stays below in any script.
 pub const PROMPT_BYTES_MAX: usize = 8 * 1024;
@@ -45,8 +49,8 @@ pub const SIDE_MIN: u32 = 64;
 pub const SIDE_MAX: u32 = 2048;
 /// Sides are a multiple of this: the autoencoder's 8 times the transformer's patch of 2.
 pub const SIDE_MULTIPLE: u32 = 16;
-/// Forwards of the transformer, at most.
-pub const STEPS_MAX: u32 = 100;
+/// The most denoising steps of one image. Turbo needs 8.
+pub const STEPS_MAX: u32 = 50;
 /// Pictures of one job, at most.
 pub const IMAGES_MAX: u32 = 16;
 
@@ -172,24 +176,6 @@ pub enum ParametersError {
     },
 }
 
-impl Lora {
-    /// Checks every bound.
-    ///
-    /// # Errors
-    /// [`ParametersError::LoraName`] and [`ParametersError::LoraWeight`].
-    pub fn validate(&self) -> Result<(), ParametersError> {
-        let Lora { name, weight } = self;
-        if !(1..=NAME_BYTES_MAX).contains(&name.len()) {
-            return Err(ParametersError::LoraName(name.len()));
-        }
-        // A number that is none is refused as well.
-        if !(weight.abs() > 0.0 && weight.abs() <= LORA_WEIGHT_MAX) {
-            return Err(ParametersError::LoraWeight { name: name.clone(), weight: *weight });
-        }
-        Ok(())
-    }
-}
-
 impl TextToImage {
     /// The kind of a job with these parameters.
     pub fn kind(&self) -> &'static str {
@@ -253,43 +239,6 @@ impl TextToImage {
         TextToImage::from_wire(message)
     }
 
-    /// Checks every bound. What was left open is within them.
-    ///
-    /// # Errors
-    /// The first bound that is broken, in the order of the fields.
-    pub fn validate(&self) -> Result<(), ParametersError> {
-        if self.prompt.len() > PROMPT_BYTES_MAX {
-            return Err(ParametersError::Prompt(self.prompt.len()));
-        }
-        check_side("width", self.width)?;
-        check_side("height", self.height)?;
-        if self.steps > STEPS_MAX {
-            return Err(ParametersError::Steps(self.steps));
-        }
-        if self.images > IMAGES_MAX {
-            return Err(ParametersError::Images(self.images));
-        }
-        if let Some(Guidance { scale, negative_prompt }) = &self.guidance {
-            if negative_prompt.len() > NEGATIVE_BYTES_MAX {
-                return Err(ParametersError::Negative(negative_prompt.len()));
-            }
-            // A number that is none is refused as well.
-            if !(*scale > 0.0 && *scale <= GUIDANCE_MAX) {
-                return Err(ParametersError::Guidance(*scale));
-            }
-        }
-        if self.loras.len() > LORAS_MAX {
-            return Err(ParametersError::Loras(self.loras.len()));
-        }
-        self.loras.iter().try_for_each(Lora::validate)?;
-        match self.source.as_ref().map(|source| source.strength) {
-            Some(strength) if strength != 0.0 && !(STRENGTH_MIN..=1.0).contains(&strength) => {
-                Err(ParametersError::Strength(strength))
-            }
-            _ => Ok(()),
-        }
-    }
-
     /// Fills in what was left open, from the model that will draw.
     pub fn resolve(self, engine: &EngineInfo) -> TextToImage {
         let or = |value, default| if value == 0 { default } else { value };
@@ -331,15 +280,6 @@ pub fn pictures_of(kind: &str, parameters: &[u8]) -> Vec<Digest> {
     let source = TextToImage::decode(kind, parameters).ok().and_then(|asked| asked.source);
     source
         .map_or_else(Vec::new, |source| std::iter::once(source.image).chain(source.mask).collect())
-}
-
-fn check_side(name: &'static str, got: u32) -> Result<(), ParametersError> {
-    if got == 0 || (SIDE_MIN..=SIDE_MAX).contains(&got) && got.is_multiple_of(SIDE_MULTIPLE) {
-        return Ok(());
-    }
-    let clamped = got.clamp(SIDE_MIN, SIDE_MAX);
-    let near = (clamped + SIDE_MULTIPLE / 2) / SIDE_MULTIPLE * SIDE_MULTIPLE;
-    Err(ParametersError::Side { name, got, near })
 }
 
 #[cfg(test)]

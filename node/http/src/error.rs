@@ -11,8 +11,9 @@
 //! | DEADLINE_EXCEEDED | 504 | the outcome is not known: repeat under the same key |
 
 use super::headers::put;
-use atelier_api::error::{BOUND_KEY, LEADER_KEY, RETRY_AFTER_KEY, status};
+use atelier_api::error::status;
 use atelier_proto::client::v1 as wire;
+use atelier_proto::metadata::{BOUND, LEADER, RETRY_AFTER};
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
@@ -252,7 +253,7 @@ impl IntoResponse for Problem {
 impl From<Status> for Problem {
     fn from(status: Status) -> Self {
         let text = |key| status.metadata().get(key).and_then(|value| value.to_str().ok());
-        let bound = match text(BOUND_KEY) {
+        let bound = match text(BOUND) {
             Some("tenant") => Some("tenant"),
             Some(_) => Some("queue"),
             None => None,
@@ -270,8 +271,8 @@ impl From<Status> for Problem {
             Code::DeadlineExceeded => (StatusCode::GATEWAY_TIMEOUT, "outcome_unknown"),
             _ => (StatusCode::INTERNAL_SERVER_ERROR, "internal"),
         };
-        let retry_after_s = text(RETRY_AFTER_KEY).and_then(|seconds| seconds.parse().ok());
-        let leader = text(LEADER_KEY).map(Box::from);
+        let retry_after_s = text(RETRY_AFTER).and_then(|seconds| seconds.parse().ok());
+        let leader = text(LEADER).map(Box::from);
         Self { retry_after_s, bound, leader, ..Self::new(http, code, status.message()) }
     }
 }

@@ -5,6 +5,8 @@
 
 use super::error::{Fault, Problem};
 use super::request::SMALL_BYTES;
+use atelier_api::describe_fault;
+use atelier_engine::text_to_image::{self, ParametersError};
 use atelier_state::limits::PRIORITY_MAX;
 use serde_json::{Map, Value};
 
@@ -211,6 +213,11 @@ impl Fields {
         if self.faults.iter().all(|fault| fault.field != field) {
             self.faults.push(Fault { field: field.to_owned(), message, kind });
         }
+    }
+
+    /// Notes that a field breaks a limit of a job's parameters.
+    pub(super) fn out_of_range(&mut self, field: &str, error: ParametersError) {
+        self.fault(field, describe_fault(&text_to_image::Fault::Limit(error)), "value_error");
     }
 
     /// Ends the reading.

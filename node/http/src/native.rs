@@ -15,8 +15,8 @@ use super::source::Given;
 use super::sse::JOBS_MAX;
 use super::{Front, Open, ok, reply};
 use atelier_api::png_header;
-use atelier_engine::text_to_image::PICTURES_LEVEL;
 use atelier_proto::client::v1 as wire;
+use atelier_state::features;
 use axum::extract::{Path, Request, State};
 use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
@@ -305,7 +305,7 @@ async fn cluster(State(front): State<Front>, call: Call) -> Answer {
     // Nobody may have loaded a model yet.
     let known = |default: u32| (default > 0).then_some(default);
     told["takes"] = json!({
-        "image": status.features >= PICTURES_LEVEL,
+        "image": status.features >= features::INPUT_IMAGES,
         "guidance": drawer.guided,
         "width": known(drawer.width),
         "height": known(drawer.height),

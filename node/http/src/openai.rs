@@ -18,8 +18,8 @@ use super::request::{Call, digits};
 use super::source::{Given, Picture};
 use super::{Front, headers, loras, ok, reply};
 use atelier_api::beside;
-use atelier_api::check_side;
 use atelier_api::png_header;
+use atelier_engine::text_to_image::check_side;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1::Drawer;
 use atelier_state::Job;
@@ -283,20 +283,15 @@ fn size(fields: &mut Fields) -> (u32, u32) {
         return (0, 0);
     }
     let sides = text.split_once('x').and_then(|(w, h)| Some((w.parse().ok()?, h.parse().ok()?)));
-    let mut faults = Vec::new();
-    match sides {
-        Some((width, height)) => {
-            check_side("width", width, &mut faults);
-            check_side("height", height, &mut faults);
-        }
-        None => {
-            faults.push(format!("size: expected \"auto\" or such as \"512x512\", got {text:?}"))
-        }
-    }
-    for message in faults {
+    let Some((width, height)) = sides else {
+        let message = format!("size: expected \"auto\" or such as \"512x512\", got {text:?}");
         fields.fault("size", message, "value_error");
+        return (0, 0);
+    };
+    if let Err(error) = check_side("width", width).and(check_side("height", height)) {
+        fields.out_of_range("size", error);
     }
-    sides.unwrap_or_default()
+    (width, height)
 }
 
 /// The jobs of calls that are equal to one that is repeated: those that go on, and behind them those that have just ended

@@ -22,10 +22,11 @@ use super::loras;
 use super::request::{Call, PICTURE_BODY_BYTES_MAX, digits};
 use super::source::{self, Given};
 use super::{Front, headers, ok};
-use atelier_api::STEPS_ASKED_MAX;
 use atelier_api::beside;
 use atelier_api::png_header;
-use atelier_engine::text_to_image::{IMAGES_MAX, SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE, STRENGTH_MIN};
+use atelier_engine::text_to_image::{
+    IMAGES_MAX, SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE, STEPS_MAX, STRENGTH_MIN, check_images,
+};
 use atelier_proto::peer::v1::Drawer;
 use axum::Router;
 use axum::extract::{Request, State};
@@ -260,18 +261,15 @@ fn asked(front: &Front, drawer: &Drawer, fields: &mut Fields) -> Asked {
         notes.insert(name.to_owned(), Value::String(text));
     };
     let steps = match fields.small("steps") {
-        Some(steps) if steps > STEPS_ASKED_MAX => {
-            note(
-                "steps",
-                format!("{steps} asked for, {STEPS_ASKED_MAX} drawn, which is the bound"),
-            );
-            STEPS_ASKED_MAX
+        Some(steps) if steps > STEPS_MAX => {
+            note("steps", format!("{steps} asked for, {STEPS_MAX} drawn, which is the bound"));
+            STEPS_MAX
         }
         steps => steps.unwrap_or(0),
     };
     let batch_size = fields.small("batch_size").unwrap_or(1).max(1);
     let images = batch_size.saturating_mul(fields.small("n_iter").unwrap_or(1).max(1));
-    if images > IMAGES_MAX {
+    if check_images(images).is_err() {
         let message = format!(
             "batch_size times n_iter is {images}, expected at most {IMAGES_MAX}; make several calls"
         );

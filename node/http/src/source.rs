@@ -5,7 +5,7 @@ use super::error::{Fault, Problem};
 use super::fields::Fields;
 use super::request::Call;
 use atelier_api::input_images::{self, Unreadable};
-use atelier_engine::text_to_image::STRENGTH_MIN;
+use atelier_engine::text_to_image::check_strength;
 use atelier_proto::client::v1 as wire;
 use atelier_state::Digest;
 use base64::Engine as _;
@@ -41,12 +41,8 @@ impl Given {
             fields.fault("image", message, "missing");
         }
         // 0 leaves it to the default on the wire, and here it is a number that somebody wrote.
-        let fits = |strength: &f64| (STRENGTH_MIN..=1.0).contains(strength);
-        if let Some(strength) = strength.filter(|strength| !fits(strength)) {
-            let message = format!(
-                "strength {strength}: expected {STRENGTH_MIN} to 1; leave it out for the default"
-            );
-            fields.fault("strength", message, "value_error");
+        if let Some(Err(error)) = strength.map(check_strength) {
+            fields.out_of_range("strength", error);
         }
         Given { image, mask, strength: strength.unwrap_or(0.0) }
     }

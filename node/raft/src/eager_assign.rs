@@ -159,22 +159,7 @@ mod tests {
     }
 
     fn submit(job: u128) -> Command {
-        Command::Submit(Submit {
-            job: JobId(job),
-            tenant: "".into(),
-            idempotency_key: None,
-            priority: 5,
-            kind: "k".into(),
-            parameters: bytes::Bytes::new(),
-            traceparent: String::new(),
-            tracestate: String::new(),
-            submitted_ms: 0,
-            attempts_max: 3,
-            deadline_ms: 0,
-            max_runtime_s: 0,
-            cost: 1,
-            retry_of: None,
-        })
+        Command::Submit(Submit::new(JobId(job), "k", bytes::Bytes::new()))
     }
 
     #[test]

@@ -117,20 +117,12 @@ fn submit(state: &mut State, number: u128, random: u128) {
         "{{\"prompt\":\"{prompt} {number}\",\"width\":512,\"height\":512,\"steps\":8,\"seed\":7}}"
     );
     let submit = Submit {
-        job: JobId(number),
         tenant: format!("tenant {}", random % 100).into(),
         idempotency_key: Some(format!("order {number:020}").into()),
         priority: (random % 10) as u8,
-        kind: "text_to_image/v1".into(),
-        parameters: parameters.into(),
         traceparent: "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01".to_owned(),
-        tracestate: String::new(),
         submitted_ms: 1_763_755_200_000,
-        attempts_max: 3,
-        deadline_ms: 0,
-        max_runtime_s: 0,
-        cost: 1,
-        retry_of: None,
+        ..Submit::new(JobId(number), "text_to_image/v1", parameters.into())
     };
     apply(state, &Command::Submit(submit));
 }

@@ -27,6 +27,7 @@ mod records;
 mod submit;
 
 use crate::command::{Assign, Cancel, Command, Complete, Expire, Fail, Forget, Release, Revoke};
+use crate::features;
 use crate::job::{Attempt, Job, JobId, Phase};
 use crate::lease::{FencingToken, Lease};
 use crate::limits;
@@ -100,7 +101,7 @@ impl State {
         let (node, incarnation) = (assign.node, assign.incarnation);
         let (priority, tag) = (job.submit.priority, job.tag);
         let node_model = self.node(node).map(|node| Arc::clone(&node.model));
-        let model = node_model.filter(|_| self.features.0 >= 6);
+        let model = node_model.filter(|_| self.features.0 >= features::JOB_MODEL);
         self.change(assign.job, |job| {
             job.phase = Phase::Leased(Lease { token, node, incarnation });
             job.last_token = Some(token);

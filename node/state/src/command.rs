@@ -1,8 +1,9 @@
 //! What may be asked of the state: the closed list of commands.
 
+use crate::features;
 use crate::job::{ArtifactRef, JobId};
 use crate::lease::{FencingToken, RevokeReason};
-use crate::limits::FEATURES_FIRST;
+use crate::limits::PRIORITY_DEFAULT;
 use crate::roster::NodeId;
 use crate::settings::SettingChange;
 use crate::trail::Author;
@@ -265,9 +266,9 @@ impl Command {
     /// Returns the feature level that a cluster must have for this command to be proposed: what
     /// every peer must understand. `RaiseFeatures` goes before the level, and counts as 2.
     pub fn features(&self) -> u32 {
-        let level = |is_first| if is_first { FEATURES_FIRST } else { 2 };
+        let level = |is_first| if is_first { features::FIRST } else { features::SETTINGS };
         match self {
-            Command::Submit(submit) if !submit.tracestate.is_empty() => 5,
+            Command::Submit(submit) if !submit.tracestate.is_empty() => features::TRACESTATE,
             Command::Submit(submit) => level(submit.is_of_first_level()),
             Command::RegisterNode(register) => level(!register.witness),
             Command::RemoveNode(remove) => level(remove.author == Author::default()),
@@ -277,20 +278,41 @@ impl Command {
             | Command::Revoke(_)
             | Command::Cancel(_)
             | Command::Forget(_)
-            | Command::AllocateNode(_) => FEATURES_FIRST,
+            | Command::AllocateNode(_) => features::FIRST,
             Command::Release(_)
             | Command::Expire(_)
             | Command::ForgetKeys(_)
             | Command::SetSettings(_)
             | Command::SetNode(_)
             | Command::RaiseFeatures(_)
-            | Command::Mark => 2,
-            Command::NoteAct(_) => 3,
+            | Command::Mark => features::SETTINGS,
+            Command::NoteAct(_) => features::AUDITED_ACTIONS,
         }
     }
 }
 
 impl Submit {
+    /// Creates a job of cost 1 with the default priority and three attempts, and with no tenant,
+    /// key, trace or time limit. Set other fields with `Submit { field, ..Submit::new(..) }`.
+    pub fn new(job: JobId, kind: impl Into<Arc<str>>, parameters: Bytes) -> Submit {
+        Submit {
+            job,
+            tenant: Arc::default(),
+            idempotency_key: None,
+            priority: PRIORITY_DEFAULT,
+            kind: kind.into(),
+            parameters,
+            traceparent: String::new(),
+            tracestate: String::new(),
+            submitted_ms: 0,
+            attempts_max: 3,
+            deadline_ms: 0,
+            max_runtime_s: 0,
+            cost: 1,
+            retry_of: None,
+        }
+    }
+
     /// Bytes of all its texts.
     pub fn text_bytes(&self) -> usize {
         let key = self.idempotency_key.as_ref().map_or(0, |key| key.len());

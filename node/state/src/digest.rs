@@ -6,6 +6,7 @@
 //! level, since peers of two builds compare digests.
 
 use crate::command::{Submit, TenantKey};
+use crate::features;
 use crate::job::{ArtifactRef, Attempt, Digest, Job, Phase};
 use crate::keys::KeyRecord;
 use crate::lease::Lease;
@@ -32,10 +33,10 @@ impl State {
         let is_whole = self.has_level_2();
         let mut encoder = Encoder { hasher: blake3::Hasher::new(), is_whole, level };
         encoder.bytes(match level {
-            0..2 => DOMAIN_FIRST,
-            2..5 => DOMAIN_SECOND,
-            5 => DOMAIN_THIRD,
-            6.. => DOMAIN,
+            ..features::SETTINGS => DOMAIN_FIRST,
+            features::SETTINGS..features::TRACESTATE => DOMAIN_SECOND,
+            features::TRACESTATE => DOMAIN_THIRD,
+            features::JOB_MODEL.. => DOMAIN,
         });
         encoder.number(self.applied.0);
         encoder.number(self.submit_sequence);
@@ -126,7 +127,7 @@ impl Encoder {
             self.number(*stamp);
             self.number(*retry_at_ms);
         }
-        if self.level >= 6 {
+        if self.level >= features::JOB_MODEL {
             self.text(model.as_deref().unwrap_or_default());
         }
     }
@@ -166,7 +167,7 @@ impl Encoder {
         self.text(kind);
         self.bytes(parameters);
         self.text(traceparent);
-        if self.level >= 5 {
+        if self.level >= features::TRACESTATE {
             self.text(tracestate);
         }
         self.number(*submitted_ms);

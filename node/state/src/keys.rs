@@ -1,6 +1,7 @@
 //! Idempotency keys: which job each leads to, and those that outlive their jobs.
 
 use crate::command::{Submit, TenantKey};
+use crate::features;
 use crate::job::{Digest, Job, JobId};
 use crate::limits::{KEYS_MAX, KEYS_MAX_BEFORE_5};
 use crate::state::FeatureLevel;
@@ -32,7 +33,7 @@ pub(crate) fn request_digest(submit: &Submit) -> Digest {
 
 /// How many keys of forgotten jobs are kept at a feature level.
 pub(crate) const fn keys_max(level: FeatureLevel) -> usize {
-    if level.0 < 5 { KEYS_MAX_BEFORE_5 } else { KEYS_MAX }
+    if level.0 < features::TENANT_KEY_EVICTION { KEYS_MAX_BEFORE_5 } else { KEYS_MAX }
 }
 
 /// All keys. Clones share their structure.

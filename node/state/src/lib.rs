@@ -32,6 +32,7 @@ pub mod audit;
 pub mod command;
 pub mod digest;
 mod fair;
+pub mod features;
 pub mod job;
 pub mod keys;
 pub mod lease;

@@ -1,13 +1,7 @@
 //! Every bound of the replicated state: who fills it, and what happens when it is full.
 
-/// Highest feature level that this version understands; `RaiseFeatures` beyond it stops a peer.
-/// 2 brought back-off, deadlines, settings and the trail, 3 the trail of changes of members and of the lead, 4 jobs with
-/// guidance or a picture to begin from, 5 jobs with LoRAs, of both of which the state knows the kind alone, jobs with a
-/// `tracestate`, and more room for idempotency keys, with a share for each tenant, 6 jobs that know which model draws
-/// them.
-pub const FEATURES: u32 = 6;
-/// The feature level of a cluster that was never raised.
-pub const FEATURES_FIRST: u32 = 1;
+pub use crate::features::{FIRST as FEATURES_FIRST, LATEST as FEATURES};
+
 /// Jobs that wait, at feature level 1. Filled by clients; at the bound `Submit` is refused.
 pub const QUEUE_JOBS_MAX_FIRST: usize = 10_000;
 /// Jobs that are remembered, at feature level 1; at the bound `Submit` is refused.
@@ -74,11 +68,14 @@ pub const FORGET_KEYS_MAX: usize = 128;
 pub const COST_MAX: u32 = 1_000;
 /// Highest priority; a higher one is refused.
 pub const PRIORITY_MAX: u8 = 9;
+/// The priority of a job that names none.
+pub const PRIORITY_DEFAULT: u8 = 5;
 /// Commands of one log entry; the proposer never makes more.
 pub const ENTRY_COMMANDS_MAX: usize = 256;
 /// Bytes of one encoded log entry; the proposer never makes a larger one.
 pub const ENTRY_BYTES_MAX: usize = 48 * 1024;
 
+const _: () = assert!(PRIORITY_DEFAULT <= PRIORITY_MAX);
 const _: () = assert!(JOBS_KEPT_MAX + QUEUE_JOBS_MAX + NODES_MAX * SLOTS_MAX as usize <= JOBS_MAX);
 // A full batch of keys, each with its two texts and their frames, fits into an entry.
 const _: () = assert!(FORGET_KEYS_MAX * (2 * NAME_BYTES_MAX + 16) <= ENTRY_BYTES_MAX);

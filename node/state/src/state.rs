@@ -6,6 +6,7 @@
 
 use crate::command::{Submit, TenantKey};
 use crate::fair::Fair;
+use crate::features;
 use crate::job::{ArtifactRef, Digest, Job, JobId, Phase};
 use crate::keys::{KeyRecord, Keys};
 use crate::lease::Lease;
@@ -422,7 +423,7 @@ impl State {
     }
 
     pub(crate) fn has_level_2(&self) -> bool {
-        self.features.0 >= 2
+        self.features.0 >= features::SETTINGS
     }
 
     fn ageing(&self) -> Ageing {

@@ -192,20 +192,8 @@ mod tests {
 
     fn submit(job: u64) -> Command {
         Command::Submit(Submit {
-            job: id(job),
             tenant: "default".into(),
-            idempotency_key: None,
-            priority: 5,
-            kind: "text_to_image/v1".into(),
-            parameters: format!("picture {job}").into(),
-            traceparent: String::new(),
-            tracestate: String::new(),
-            submitted_ms: 0,
-            attempts_max: 3,
-            deadline_ms: 0,
-            max_runtime_s: 0,
-            cost: 1,
-            retry_of: None,
+            ..Submit::new(id(job), "text_to_image/v1", format!("picture {job}").into())
         })
     }
 

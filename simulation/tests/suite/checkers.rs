@@ -112,20 +112,8 @@ fn a_history_survives_its_text() {
 #[test]
 fn the_audit_passes_what_apply_does_and_finds_what_it_does_not_do() {
     let submit = Command::Submit(Submit {
-        job: JobId(1),
-        tenant: "".into(),
-        idempotency_key: None,
-        priority: 5,
-        kind: "text_to_image/v1".into(),
-        parameters: Default::default(),
-        traceparent: String::new(),
-        tracestate: String::new(),
-        submitted_ms: 0,
         attempts_max: 1,
-        deadline_ms: 0,
-        max_runtime_s: 0,
-        cost: 1,
-        retry_of: None,
+        ..Submit::new(JobId(1), "text_to_image/v1", Default::default())
     });
     let before = State::new();
     let mut after = before.clone();

@@ -110,22 +110,7 @@ mod tests {
         /// Has a node draw an order to such a picture at the time 100, and returns what was counted by then.
         fn draw(&mut self, node: u64, order: &'static str, picture: u8) -> u64 {
             let job = JobId(u128::from(self.state.applied().0));
-            self.apply(Command::Submit(Submit {
-                job,
-                tenant: "".into(),
-                idempotency_key: None,
-                priority: 5,
-                kind: "k".into(),
-                parameters: order.as_bytes().into(),
-                traceparent: String::new(),
-                tracestate: String::new(),
-                submitted_ms: 0,
-                attempts_max: 3,
-                deadline_ms: 0,
-                max_runtime_s: 0,
-                cost: 1,
-                retry_of: None,
-            }));
+            self.apply(Command::Submit(Submit::new(job, "k", order.as_bytes().into())));
             let incarnation = self.state.node(NodeId(node)).expect("it is registered").incarnation;
             let assign = Assign { job, node: NodeId(node), incarnation };
             let Reply::Assigned { token, .. } = self.apply(Command::Assign(assign)) else {

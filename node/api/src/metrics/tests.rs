@@ -176,20 +176,11 @@ fn a_job_that_ends_is_counted_once_and_none_from_before() {
     let mut end = |job: u128, index: u64| {
         let parameters = Default::default();
         let submit = atelier_state::Submit {
-            job: JobId(job),
             tenant: "t".into(),
-            idempotency_key: None,
             priority: 0,
-            kind: "text_to_image/v1".into(),
-            parameters,
-            traceparent: String::new(),
-            tracestate: String::new(),
             submitted_ms: 1,
             attempts_max: 1,
-            deadline_ms: 0,
-            max_runtime_s: 0,
-            cost: 1,
-            retry_of: None,
+            ..atelier_state::Submit::new(JobId(job), "text_to_image/v1", parameters)
         };
         let cancel = Cancel { job: JobId(job), reason: String::new(), finished_ms: 2 };
         state.apply(LogIndex(index), &Command::Submit(submit));

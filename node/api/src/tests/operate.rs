@@ -118,11 +118,11 @@ async fn a_peer_that_follows_nobody_answers_reads_only_where_they_may_be_old() {
     world.log.status.send_modify(|status| status.leader = None);
 
     let mut stale = get();
-    stale.metadata_mut().insert(STALE_KEY, "yes".parse().expect("metadata"));
+    stale.metadata_mut().insert(metadata::STALE, "yes".parse().expect("metadata"));
     let job = world.gateway.get_job(stale).await.expect("as it was").into_inner();
     assert_eq!(job.job_id, job_id);
     let mut stale = list();
-    stale.metadata_mut().insert(STALE_KEY, "yes".parse().expect("metadata"));
+    stale.metadata_mut().insert(metadata::STALE, "yes".parse().expect("metadata"));
     assert_eq!(world.gateway.list_jobs(stale).await.expect("as it was").into_inner().total, 1);
 }
 
@@ -135,7 +135,7 @@ async fn a_read_waits_for_what_was_acknowledged_elsewhere_unless_it_may_be_old()
     world.log.apply(&[Command::Cancel(Cancel { job, reason, finished_ms })]);
     let get = || Request::new(wire::GetJobRequest { job_id: job.to_string() });
     let mut stale = get();
-    stale.metadata_mut().insert(STALE_KEY, "yes".parse().expect("metadata"));
+    stale.metadata_mut().insert(metadata::STALE, "yes".parse().expect("metadata"));
     let old = world.gateway.get_job(stale).await.expect("as it was").into_inner();
     assert_eq!(old.phase(), wire::Phase::Queued);
     let status = world.gateway.get_job(get()).await.expect_err("this peer does not catch up");

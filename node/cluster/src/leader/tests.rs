@@ -191,22 +191,7 @@ impl World {
 }
 
 fn submit(job: u128) -> Submit {
-    Submit {
-        job: JobId(job),
-        tenant: "".into(),
-        idempotency_key: None,
-        priority: 0,
-        kind: "k".into(),
-        parameters: bytes::Bytes::new(),
-        traceparent: String::new(),
-        tracestate: String::new(),
-        submitted_ms: 0,
-        attempts_max: 3,
-        deadline_ms: 0,
-        max_runtime_s: 0,
-        cost: 1,
-        retry_of: None,
-    }
+    Submit { priority: 0, ..Submit::new(JobId(job), "k", bytes::Bytes::new()) }
 }
 
 fn register(node: u64, incarnation: u64, slots: u32) -> Command {

@@ -9,6 +9,7 @@ use atelier_engine::port::EngineState;
 use atelier_ports::Clock;
 use atelier_ports::view::View;
 use atelier_state::command::{Command, RegisterNode};
+use atelier_state::features;
 use atelier_state::limits::{SLOTS_MAX, TEXT_BYTES_MAX};
 use atelier_state::reply::{LogIndex, Refusal, Reply};
 use atelier_state::roster::NodeId;
@@ -85,7 +86,7 @@ impl Registration {
         }
         // Leases beyond it stay; an engine that is lost may come back and finish them.
         let slots = ready.map(|_| self.slots).sum::<u32>().min(SLOTS_MAX);
-        self.says_witness = self.is_witness && view.state.features() >= 2;
+        self.says_witness = self.is_witness && view.state.features() >= features::SETTINGS;
         let wanted = self.record(slots);
         if let Some((last, index)) = &self.last
             && *last == wanted

@@ -39,20 +39,8 @@ fn command(act: &Act, state: &State, jobs: &mut u128) -> Option<Command> {
         Act::Submit => {
             *jobs += 1;
             Command::Submit(Submit {
-                job: JobId(*jobs),
-                tenant: "".into(),
-                idempotency_key: None,
                 priority: 0,
-                kind: format!("kind of {jobs}").into(),
-                parameters: bytes::Bytes::new(),
-                traceparent: String::new(),
-                tracestate: String::new(),
-                submitted_ms: 0,
-                attempts_max: 3,
-                deadline_ms: 0,
-                max_runtime_s: 0,
-                cost: 1,
-                retry_of: None,
+                ..Submit::new(JobId(*jobs), format!("kind of {jobs}"), bytes::Bytes::new())
             })
         }
         Act::Assign { job, node } => {

@@ -330,20 +330,13 @@ impl Log for PerfectLog {
 pub fn submit(job: u128) -> Submit {
     let prompt = format!("job {job}");
     Submit {
-        job: JobId(job),
         tenant: "t".into(),
-        idempotency_key: None,
         priority: 4,
-        kind: TEXT_TO_IMAGE_KIND.into(),
-        parameters: TextToImage { prompt, ..TextToImage::default() }.encode(),
-        traceparent: String::new(),
-        tracestate: String::new(),
-        submitted_ms: 0,
-        attempts_max: 3,
-        deadline_ms: 0,
-        max_runtime_s: 0,
-        cost: 1,
-        retry_of: None,
+        ..Submit::new(
+            JobId(job),
+            TEXT_TO_IMAGE_KIND,
+            TextToImage { prompt, ..TextToImage::default() }.encode(),
+        )
     }
 }
 

@@ -3,6 +3,7 @@
 use atelier_cluster::proposer::Proposer;
 use atelier_ports::tasks;
 use atelier_ports::{Clock, Log};
+use atelier_state::features;
 use atelier_state::{Author, Command, NodeId, NoteAct, State};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +15,6 @@ const SILENT_MIN: Duration = Duration::from_millis(500);
 const RECORDS_MAX: usize = 64;
 /// For the record to be agreed upon.
 const RECORD_WAIT: Duration = Duration::from_secs(5);
-/// From here on the state has such records.
-const LEVEL: u32 = 3;
 
 /// What a succession is told with.
 #[derive(Clone)]
@@ -33,7 +32,7 @@ impl Succession {
         let seconds = format!("{:.1}", without.as_secs_f64());
         tracing::info!(node = %self.node, from = %from, seconds, "takes the lead over");
         let state = self.log.view().borrow().state.clone();
-        if without < SILENT_MIN || state.features() < LEVEL || flaps(&state) {
+        if without < SILENT_MIN || state.features() < features::AUDITED_ACTIONS || flaps(&state) {
             return;
         }
         let act =

@@ -34,20 +34,12 @@ fn snapshot_bytes(meta: &SnapshotMeta, state: &State) -> Bytes {
 
 fn submit(job: u128) -> Submit {
     Submit {
-        job: JobId(job),
         tenant: "studio".into(),
         idempotency_key: Some("order-7".into()),
         priority: 7,
-        kind: "text_to_image/v1".into(),
-        parameters: Bytes::from_static(b"{\"prompt\":\"a fox\"}"),
         traceparent: "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01".to_owned(),
-        tracestate: String::new(),
         submitted_ms: 1_763_755_200_000,
-        attempts_max: 3,
-        deadline_ms: 0,
-        max_runtime_s: 0,
-        cost: 1,
-        retry_of: None,
+        ..Submit::new(JobId(job), "text_to_image/v1", Bytes::from_static(b"{\"prompt\":\"a fox\"}"))
     }
 }
 

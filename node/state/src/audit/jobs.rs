@@ -1,6 +1,7 @@
 //! What each job shows by itself, and whether every index finds it.
 
 use super::{Invariant, Violation, ensure, within};
+use crate::features;
 use crate::job::{Attempt, Job, Phase};
 use crate::lease::{FencingToken, Lease};
 use crate::limits;
@@ -60,7 +61,7 @@ fn check_life(state: &State, job: &Job) -> Result<(), Violation> {
         format!("job {id} was leased {} times and its node is {:?}", job.leases, job.last_node)
     })?;
     ensure(
-        job.model.is_none() || (is_leased_once && state.features.0 >= 6),
+        job.model.is_none() || (is_leased_once && state.features.0 >= features::JOB_MODEL),
         Invariant::S7,
         || format!("job {id} has the model {:?} and nobody to draw it", job.model),
     )?;
@@ -145,7 +146,8 @@ fn check_level(state: &State, job: &Job) -> Result<(), Violation> {
     let is_bare = |attempt: &Attempt| {
         (attempt.token, attempt.node, attempt.failed_ms) == (FencingToken(0), NodeId(0), 0)
     };
-    let fits = state.features.0 >= 2 || (is_plain && job.attempts.iter().all(is_bare));
+    let fits =
+        state.features.0 >= features::SETTINGS || (is_plain && job.attempts.iter().all(is_bare));
     ensure(fits, Invariant::S7, || {
         format!("job {} has marks of feature level 2 at level 1", job.id())
     })

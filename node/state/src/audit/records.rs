@@ -1,6 +1,7 @@
 //! What is kept beside jobs: tenants, keys, settings, the trail.
 
 use super::{Invariant, Violation, ensure, violation};
+use crate::features;
 use crate::job::{JobId, Phase};
 use crate::keys::keys_max;
 use crate::limits;
@@ -30,7 +31,7 @@ fn check_level(state: &State) -> Result<(), Violation> {
     let level = state.features.0;
     let known = limits::FEATURES_FIRST..=limits::FEATURES;
     ensure(known.contains(&level), Invariant::S6, || format!("feature level {level}"))?;
-    if level >= 2 {
+    if level >= features::SETTINGS {
         return Ok(());
     }
     let tags = state.fair.tenants.values().map(|tenant| tenant.finish_tags);
@@ -167,7 +168,7 @@ pub(super) fn check_node(node: &Node, level: u32) -> Result<(), String> {
     if !is_labelled {
         return Err(format!("{} labels, or long ones", node.labels.len()));
     }
-    if level < 2 && (node.witness || node.draining || !node.labels.is_empty()) {
+    if level < features::SETTINGS && (node.witness || node.draining || !node.labels.is_empty()) {
         return Err("marks of feature level 2 at level 1".to_owned());
     }
     Ok(())

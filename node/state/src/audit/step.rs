@@ -6,6 +6,7 @@ mod rest;
 
 use super::{Invariant, Violation, ensure, violation};
 use crate::command::{Command, Submit};
+use crate::features;
 use crate::job::{Job, JobId, Phase};
 use crate::lease::FencingToken;
 use crate::limits;
@@ -113,7 +114,7 @@ impl Step<'_> {
 
     fn had_room(&self, submit: &Submit) -> bool {
         let before = self.before;
-        if before.features.0 < 2 {
+        if before.features.0 < features::SETTINGS {
             return before.queue.len() < limits::QUEUE_JOBS_MAX_FIRST
                 && before.jobs.len() < limits::JOBS_MAX_FIRST;
         }
@@ -219,7 +220,8 @@ impl Step<'_> {
             || format!("job {id} has token {:?}, not the index of its Assign", new.last_token),
         )?;
         let node = new.last_node.and_then(|node| self.after.node(node));
-        let model = node.filter(|_| self.after.features.0 >= 6).map(|node| &node.model);
+        let model =
+            node.filter(|_| self.after.features.0 >= features::JOB_MODEL).map(|node| &node.model);
         ensure(new.model.as_ref() == model, Invariant::S4, || {
             format!("job {id} has the model {:?}, its node {model:?}", new.model)
         })?;

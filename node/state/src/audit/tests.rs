@@ -127,20 +127,9 @@ fn register() -> Command {
 
 fn submit(id: u128) -> Command {
     Command::Submit(Submit {
-        job: JobId(id),
         tenant: "default".into(),
         idempotency_key: Some(format!("key {id}").into()),
-        priority: 5,
-        kind: "text_to_image/v1".into(),
-        parameters: "a cat".into(),
-        traceparent: String::new(),
-        tracestate: String::new(),
-        submitted_ms: 0,
-        attempts_max: 3,
-        deadline_ms: 0,
-        max_runtime_s: 0,
-        cost: 1,
-        retry_of: None,
+        ..Submit::new(JobId(id), "text_to_image/v1", "a cat".into())
     })
 }
 

@@ -485,19 +485,8 @@ fn text() -> impl Strategy<Value = String> {
 
 fn submit(job: JobId, priority: u8) -> Submit {
     Submit {
-        job,
         tenant: "default".into(),
-        idempotency_key: None,
         priority,
-        kind: "text_to_image/v1".into(),
-        parameters: "a cat".into(),
-        traceparent: String::new(),
-        tracestate: String::new(),
-        submitted_ms: 0,
-        attempts_max: 3,
-        deadline_ms: 0,
-        max_runtime_s: 0,
-        cost: 1,
-        retry_of: None,
+        ..Submit::new(job, "text_to_image/v1", "a cat".into())
     }
 }

@@ -4,6 +4,7 @@ use super::Step;
 use crate::audit::{Invariant, Violation, ensure};
 use crate::command::{Command, Submit, TenantKey};
 use crate::fair::{PRIORITIES, Tags};
+use crate::features;
 use crate::job::{Job, JobId, Phase};
 use crate::keys::{keys_max, request_digest};
 use crate::reply::Reply;
@@ -47,15 +48,17 @@ impl Step<'_> {
             let most = self.before.settings.jobs_backoff_ms_max() * 12 / 10;
             let waits = new.retry_at_ms.saturating_sub(fail.finished_ms);
             let base = self.before.settings.jobs_backoff_ms_base();
-            let is_asked = self.before.features.0 >= 2 && base > 0;
+            let is_asked = self.before.features.0 >= features::SETTINGS && base > 0;
             ensure(new.is_delayed() == is_asked && waits <= most, Invariant::S9, || {
                 format!("job {id} waits for {waits} ms, at most {most}")
             })?;
             let failed = new.attempts.last();
             let is_whole = failed.is_some_and(|it| it.token == fail.token);
-            return ensure(is_whole || self.before.features.0 < 2, Invariant::S1, || {
-                format!("job {id} failed under {}, and keeps {failed:?}", fail.token)
-            });
+            return ensure(
+                is_whole || self.before.features.0 < features::SETTINGS,
+                Invariant::S1,
+                || format!("job {id} failed under {}, and keeps {failed:?}", fail.token),
+            );
         }
         ensure(!new.is_delayed(), Invariant::S9, || format!("job {id} waits without a failure"))
     }
@@ -65,7 +68,7 @@ impl Step<'_> {
         let (before, after) = (self.before, self.after);
         let (mut assigned, mut times) = (before.assigned, before.fair.virtual_times);
         if let (Command::Assign(assign), Reply::Assigned { .. }) = (self.command, self.reply)
-            && before.features.0 >= 2
+            && before.features.0 >= features::SETTINGS
             && let Some(job) = before.job(assign.job)
         {
             assigned += 1;
@@ -78,7 +81,7 @@ impl Step<'_> {
             format!("virtual times {found:?} after {leases} leases, expected {times:?}, {assigned}")
         })?;
         let mut changed = tags_changed(before, after);
-        if let Some(submit) = self.accepted().filter(|_| before.features.0 >= 2) {
+        if let Some(submit) = self.accepted().filter(|_| before.features.0 >= features::SETTINGS) {
             let own = changed.remove(submit.tenant.as_ref()).map(|(_, new)| new);
             self.check_tag(submit, own)?;
         }
@@ -138,7 +141,7 @@ impl Step<'_> {
             ensure(is_allowed, Invariant::S2, || format!("key {key:?} by {:?}", self.command))?;
         }
         let Command::Forget(forget) = self.command else { return Ok(()) };
-        if self.before.features.0 < 2 || is_full {
+        if self.before.features.0 < features::SETTINGS || is_full {
             return Ok(());
         }
         for job in forget.jobs.iter().filter_map(|job| self.before.job(*job)) {

@@ -1,0 +1,23 @@
+//! The feature levels, each named for what it introduced.
+//!
+//! The leader raises the cluster's level once every member supports it. A node uses a feature only
+//! from its level on, so that older nodes never meet what they do not understand.
+
+/// The level of a cluster that was never raised.
+pub const FIRST: u32 = 1;
+/// Settings, retry backoff, deadlines, job costs, witnesses and the audit log.
+pub const SETTINGS: u32 = 2;
+/// Audit records for actions that have no command of their own, such as membership changes.
+pub const AUDITED_ACTIONS: u32 = 3;
+/// Jobs with an input image or guidance.
+pub const INPUT_IMAGES: u32 = 4;
+/// Jobs with LoRAs.
+pub const LORAS: u32 = 5;
+/// Jobs with a `tracestate`.
+pub const TRACESTATE: u32 = 5;
+/// More idempotency keys, with per-tenant eviction.
+pub const TENANT_KEY_EVICTION: u32 = 5;
+/// Each job records the model that generates it.
+pub const JOB_MODEL: u32 = 6;
+/// The highest level that this version supports; `RaiseFeatures` beyond it stops a node.
+pub const LATEST: u32 = JOB_MODEL;

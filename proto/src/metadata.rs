@@ -1,0 +1,10 @@
+//! The keys of gRPC metadata that clients and nodes exchange.
+
+/// On an error: the leader's address, if it is known.
+pub const LEADER: &str = "atelier-leader";
+/// On an error: the seconds to wait before a retry.
+pub const RETRY_AFTER: &str = "retry-after";
+/// On RESOURCE_EXHAUSTED: which limit was reached, `tenant` or `queue`.
+pub const BOUND: &str = "atelier-bound";
+/// On a read, with any value: the node may respond without contacting the leader.
+pub const STALE: &str = "atelier-stale";
