@@ -21,7 +21,9 @@ use atelier_ports::RaftStatus;
 use atelier_ports::traces::{Context, STATE_BYTES_MAX};
 use atelier_proto::client::v1 as wire;
 use atelier_state::limits::{NAME_BYTES_MAX, PRIORITY_DEFAULT, PRIORITY_MAX, TEXT_BYTES_MAX};
-use atelier_state::{ArtifactRef, Attempt, Digest, Job, JobId, NodeId, Phase, State, Submit};
+use atelier_state::{
+    ArtifactRef, Attempt, CancelCause, Digest, Job, JobId, NodeId, Phase, State, Submit,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The tenant of a job that names none.
@@ -246,7 +248,7 @@ pub(crate) fn position(state: &State, job: JobId) -> u64 {
 /// A job as clients see it.
 pub(crate) fn job(job: &Job, position: u64) -> wire::Job {
     let error = match job.phase {
-        Phase::Cancelled => job.cancel_reason.clone(),
+        Phase::Cancelled => CancelCause::describe(&job.cancel_reason),
         _ => job.last_error().unwrap_or_default().to_owned(),
     };
     let made = || job.attempts.iter().filter(|attempt| attempt.was_made());

@@ -5,13 +5,11 @@ use crate::{Gateway, JobEvents, Listed, Principal, RequestContext, Trace, WatchU
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::atelier_server::Atelier;
 use atelier_proto::metadata::STALE;
+use atelier_state::CancelCause;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use std::time::Duration;
 use tonic::{Request, Response, Status, Streaming};
-
-/// What is told to whoever asks later why a job was cancelled.
-const CANCEL_REASON: &str = "cancelled by a client";
 
 #[tonic::async_trait]
 impl Atelier for Gateway {
@@ -62,7 +60,7 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::CancelJobRequest>,
     ) -> Result<Response<wire::Job>, Status> {
-        self.cancel(&context_of(&request), &request.get_ref().job_id, CANCEL_REASON.to_owned())
+        self.cancel(&context_of(&request), &request.get_ref().job_id, CancelCause::Requested)
             .await
             .map(Response::new)
     }

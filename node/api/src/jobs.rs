@@ -6,7 +6,7 @@ use super::wait::Waits;
 use super::watch::Watch;
 use super::{CATCH_UP_MAX, Gateway, JobEvents, WatchUntil, convert};
 use atelier_proto::client::v1 as wire;
-use atelier_state::{Cancel, Command, Digest, JobId, LogIndex, Phase, Refusal};
+use atelier_state::{Cancel, CancelCause, Command, Digest, JobId, LogIndex, Phase, Refusal};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use std::sync::Arc;
@@ -26,6 +26,19 @@ impl Gateway {
     pub fn job_in_view(&self, id: &str) -> Option<wire::Job> {
         let (id, state) = (id.parse().ok()?, self.view().state);
         Some(convert::job(state.job(id)?, convert::position(&state, id)))
+    }
+
+    /// Returns why a job that this node has reported was cancelled.
+    pub fn cancel_cause(&self, job: &wire::Job) -> Option<CancelCause> {
+        if job.phase() != wire::Phase::Cancelled {
+            return None;
+        }
+        let state = self.view().state;
+        match job.job_id.parse().ok().and_then(|id| state.job(id)) {
+            Some(stored) => stored.cancel_cause(),
+            // It was purged since. The sentence that clients see is also a stored form.
+            None => CancelCause::from_stored(&job.error),
+        }
     }
 
     /// Returns the images that a running job has finished so far, in order.
@@ -90,7 +103,7 @@ impl Gateway {
     pub(super) async fn do_cancel(
         &self,
         id: &str,
-        reason: String,
+        cause: CancelCause,
         deadline: Duration,
     ) -> Result<wire::Job, Status> {
         let job = convert::job_id(id)?;
@@ -102,6 +115,7 @@ impl Gateway {
             }
             let deadline = self.settle(deadline).await;
             let finished_ms = self.clock.wall_ms();
+            let reason = cause.to_stored(view.state.features());
             let cancel = Command::Cancel(Cancel { job, reason, finished_ms });
             let what = format!("cancelling job {job}");
             match self.propose(cancel, deadline, &what).await {

@@ -237,6 +237,21 @@ async fn cancelling_twice_answers_as_the_first_time_and_a_result_stays() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_cancellation_stores_a_code_only_once_every_member_supports_it() {
+    let world = world();
+    for (level, stored) in [(6, "cancelled by a client"), (7, "cause:requested")] {
+        world.log.apply(&[Command::RaiseFeatures(RaiseFeatures { level })]);
+        let job_id = world.submit().await.job_id;
+        let id = job_id.parse().expect("a job id");
+        let request = Request::new(wire::CancelJobRequest { job_id });
+        let job = world.gateway.cancel_job(request).await.expect("cancelled").into_inner();
+        assert_eq!(world.gateway.view().state.job(id).expect("kept").cancel_reason, stored);
+        assert_eq!(job.error, "cancelled by a client");
+        assert_eq!(world.gateway.cancel_cause(&job), Some(atelier_state::CancelCause::Requested));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_artifact_comes_in_chunks_and_a_missing_one_is_not_found() {
     let world = world();
     let bytes = Bytes::from((0..200_000_u32).map(|i| i as u8).collect::<Vec<u8>>());

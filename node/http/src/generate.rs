@@ -14,7 +14,7 @@ use atelier_ports::tasks;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1::Drawer;
 use atelier_state::limits::NAME_BYTES_MAX;
-use atelier_state::{Job, NodeId, State};
+use atelier_state::{CancelCause, Job, NodeId, State};
 use axum::http::StatusCode;
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -39,8 +39,6 @@ pub(super) const AGAIN: Duration = Duration::from_millis(250);
 /// Questions for one picture; with the pauses about ten seconds, which is longer than an election.
 const FETCHES_MAX: u32 = 40;
 
-/// The reason of the cancellation, by which every peer knows that nobody wanted the job to end.
-pub(super) const CALLED_OFF: &str = "its client left";
 /// Jobs under one key that may be called off; then a repeat is refused. Filled by a client that never waits as long as a
 /// picture takes.
 const CALLED_OFF_MAX: u32 = 16;
@@ -160,7 +158,7 @@ impl Front {
         self.gateway.catch_up_with_own_writes().await;
         let state = self.gateway.view().state;
         let job = accepted.job_id.parse().ok().and_then(|id| state.job(id));
-        job.is_some_and(|job| job.cancel_reason == CALLED_OFF)
+        job.is_some_and(|job| job.cancel_cause() == Some(CancelCause::Disconnected))
     }
 
     async fn submit_one(&self, call: &Call, order: Order) -> Result<wire::SubmitReply, Problem> {
@@ -280,7 +278,7 @@ impl Front {
         loop {
             let (accepted, holder) = self.submit_held(call, order.clone(), true).await?;
             let job = self.end_of(call, &accepted, holder).await?;
-            if !is_called_off(&job) {
+            if !self.is_called_off(&job) {
                 return Ok((accepted, job));
             }
         }
@@ -346,7 +344,7 @@ impl Front {
             }
             // The client is gone, so the node cancels on its own behalf.
             let context = RequestContext::new(Principal::default()).with_timeout(LEFT_MAX);
-            match self.gateway.cancel(&context, job_id, CALLED_OFF.to_owned()).await {
+            match self.gateway.cancel(&context, job_id, CancelCause::Disconnected).await {
                 Ok(_) => {
                     tracing::info!(job = job_id, "its client left, so the job is cancelled");
                     return;
@@ -360,6 +358,11 @@ impl Front {
                 }
             }
         }
+    }
+
+    /// Whether a job was cancelled only because its client disconnected.
+    pub(super) fn is_called_off(&self, job: &wire::Job) -> bool {
+        self.gateway.cancel_cause(job) == Some(CancelCause::Disconnected)
     }
 
     pub(super) fn is_closing(&self) -> bool {
@@ -471,11 +474,6 @@ pub(super) fn guidance(
         true => wire::Guidance { scale, negative_prompt: negative_prompt.to_owned() },
         false => wire::Guidance::default(),
     })
-}
-
-/// Whether a job was cancelled only since its client had left.
-pub(super) fn is_called_off(job: &wire::Job) -> bool {
-    job.phase() == wire::Phase::Cancelled && job.error == CALLED_OFF
 }
 
 /// A job that ended well.

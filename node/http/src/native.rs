@@ -16,7 +16,7 @@ use super::sse::JOBS_MAX;
 use super::{Front, Open, ok, reply};
 use atelier_api::png_header;
 use atelier_proto::client::v1 as wire;
-use atelier_state::features;
+use atelier_state::{CancelCause, features};
 use axum::extract::{Path, Request, State};
 use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
@@ -166,8 +166,7 @@ async fn one(
 }
 
 async fn cancel(State(front): State<Front>, Path(job_id): Path<String>, call: Call) -> Answer {
-    let cancelled =
-        front.gateway.cancel(&call.context(), &job_id, "cancelled by a client".to_owned()).await?;
+    let cancelled = front.gateway.cancel(&call.context(), &job_id, CancelCause::Requested).await?;
     Ok(ok(&job::job(&cancelled)))
 }
 

@@ -10,7 +10,7 @@ mod stream;
 use super::error::Problem;
 use super::fields::Fields;
 use super::format::Format;
-use super::generate::{Holder, Order, guidance, is_called_off, succeeded};
+use super::generate::{Holder, Order, guidance, succeeded};
 use super::job::picture_of;
 use super::key_lookup::{lately, unfinished};
 use super::multipart::Parts;
@@ -166,7 +166,7 @@ impl Submitting {
         let (mut accepted, mut holder) = held;
         loop {
             let job = front.end_of(call, &accepted, holder).await?;
-            if !is_called_off(&job) {
+            if !front.is_called_off(&job) {
                 return Ok((accepted, succeeded(job)?));
             }
             (accepted, holder) = self.submit(front, call).await?;

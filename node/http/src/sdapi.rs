@@ -14,7 +14,7 @@ mod results;
 
 use super::error::Problem;
 use super::fields::Fields;
-use super::generate::{CALLED_OFF, Order, guidance};
+use super::generate::{Order, guidance};
 use super::infotext::{self, SAMPLER};
 use super::job::strength_of;
 use super::key_lookup::{key_of, lately, unfinished};
@@ -28,6 +28,7 @@ use atelier_engine::text_to_image::{
     IMAGES_MAX, SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE, STEPS_MAX, STRENGTH_MIN, check_images,
 };
 use atelier_proto::peer::v1::Drawer;
+use atelier_state::CancelCause;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
@@ -121,7 +122,7 @@ impl Name {
                 Some(among) => {
                     // What was called off is drawn anew, for whoever calls now.
                     let cancelled = lately(state.cancelled(), among, now_ms)
-                        .filter(|job| job.cancel_reason != CALLED_OFF);
+                        .filter(|job| job.cancel_cause() != Some(CancelCause::Disconnected));
                     unfinished(&state, among)
                         .into_iter()
                         .chain(lately(state.succeeded(), among, now_ms))

@@ -140,7 +140,7 @@ pub struct Revoke {
 pub struct Cancel {
     /// The job.
     pub job: JobId,
-    /// For whoever asks later; cut to `ERROR_BYTES_MAX`.
+    /// A [`CancelCause`](crate::CancelCause) in its stored form; cut to `ERROR_BYTES_MAX`.
     pub reason: String,
     /// Wall clock in milliseconds, for display only.
     pub finished_ms: u64,

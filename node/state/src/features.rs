@@ -19,5 +19,7 @@ pub const TRACESTATE: u32 = 5;
 pub const TENANT_KEY_EVICTION: u32 = 5;
 /// Each job records the model that generates it.
 pub const JOB_MODEL: u32 = 6;
+/// Cancellations store a code instead of a sentence.
+pub const CANCEL_CODES: u32 = 7;
 /// The highest level that this version supports; `RaiseFeatures` beyond it stops a node.
-pub const LATEST: u32 = JOB_MODEL;
+pub const LATEST: u32 = CANCEL_CODES;

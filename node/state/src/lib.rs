@@ -29,6 +29,7 @@
 
 pub mod apply;
 pub mod audit;
+pub mod cancel;
 pub mod command;
 pub mod digest;
 mod fair;
@@ -49,6 +50,7 @@ pub mod trail;
 pub mod validate;
 
 pub use audit::{Invariant, Violation};
+pub use cancel::{CancelCause, PartialResult};
 pub use command::{
     AllocateNode, Assign, Cancel, Command, Complete, Expire, Fail, Forget, ForgetKeys, NoteAct,
     RaiseFeatures, RegisterNode, Release, RemoveNode, Revoke, SetNode, SetSettings, Submit,

@@ -4,6 +4,7 @@ use super::{JobEvents, Listed, WatchUntil, beside};
 use crate::limits::response_budget;
 use crate::{Gateway, RequestContext, convert};
 use atelier_proto::client::v1 as wire;
+use atelier_state::CancelCause;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
@@ -85,9 +86,9 @@ impl Gateway {
         &self,
         context: &RequestContext,
         id: &str,
-        reason: String,
+        cause: CancelCause,
     ) -> Result<wire::Job, Status> {
-        self.measured(context, "CancelJob", self.do_cancel(id, reason, context.deadline)).await
+        self.measured(context, "CancelJob", self.do_cancel(id, cause, context.deadline)).await
     }
 
     /// Submits a failed job again.

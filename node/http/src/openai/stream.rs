@@ -7,7 +7,7 @@ use super::{Form, Submitting, size_of};
 use crate::Front;
 use crate::error::Problem;
 use crate::format::Format;
-use crate::generate::{AGAIN, Holder, is_called_off, succeeded};
+use crate::generate::{AGAIN, Holder, succeeded};
 use crate::job::is_terminal;
 use crate::request::Call;
 use crate::{headers, sse};
@@ -122,7 +122,7 @@ impl Streaming {
 
     async fn tell(&mut self, event: wire::JobEvent) -> String {
         let Some(job) = event.job else { return ": alive\n\n".to_owned() };
-        if is_called_off(&job) {
+        if self.front.is_called_off(&job) {
             return match self.begin_again().await {
                 Ok(()) => ": begun again\n\n".to_owned(),
                 Err(problem) => self.fail(&problem),

@@ -13,8 +13,7 @@ use crate::request::Call;
 use crate::{Front, ok};
 use atelier_api::beside;
 use atelier_proto::client::v1 as wire;
-use atelier_state::limits::{ARTIFACTS_MAX, ERROR_BYTES_MAX};
-use atelier_state::{Digest, Job, JobId};
+use atelier_state::{CancelCause, Digest, Job, JobId, PartialResult};
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::Response;
@@ -24,21 +23,6 @@ use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
-
-/// What is told of an interrupted job to whoever asks later why it ended.
-const INTERRUPTED: &str = "interrupted by its caller";
-/// The same of one whose picture was skipped; that one's number follows, from 1.
-const SKIPPED: &str = "caller skipped picture ";
-/// Before the digests of the finished pictures in a reason.
-const SO_FAR: &str = "; pictures so far:";
-/// Before the digest of what was seen of an unfinished one, where none was finished.
-const PREVIEW: &str = "; preview: ";
-/// Of a digest in a reason, with the space before it.
-const DIGEST_BYTES: usize = 65;
-/// All pictures but the last, without which a job has not ended, fit into a reason, behind a number of two digits.
-const _: () = assert!(
-    SKIPPED.len() + 2 + SO_FAR.len() + (ARTIFACTS_MAX - 1) * DIGEST_BYTES <= ERROR_BYTES_MAX
-);
 
 /// A call submits what is behind a skipped picture within this time, in milliseconds, or later and to be interrupted again.
 const REST_MS: u64 = 1_000;
@@ -105,7 +89,8 @@ pub(super) async fn skipped_lately(front: &Front, keys: String) -> Result<Vec<St
     let state = front.gateway.view().state;
     let now_ms = front.gateway.clock().wall_ms();
     let is_new = move |job: &Job| {
-        job.finished_ms + REST_MS > now_ms && job.cancel_reason.starts_with(SKIPPED)
+        job.finished_ms + REST_MS > now_ms
+            && matches!(job.cancel_cause(), Some(CancelCause::Skipped { .. }))
     };
     let calls = move || {
         let skipped = lately(state.cancelled(), &keys, now_ms).filter(|job| is_new(job));
@@ -143,7 +128,7 @@ async fn end(front: &Front, call: &Call, job: JobId) -> Result<(), Problem> {
     // Of a later one it would pass for the first.
     let is_first = seen.progress.as_ref().is_some_and(|step| step.image == 0);
     let preview = if is_first { preview(front, seen).await } else { None };
-    cancel(front, call, job, INTERRUPTED.to_owned(), &pictures, preview).await
+    cancel(front, call, job, CancelCause::Interrupted(partial(pictures, preview))).await
 }
 
 /// Ends a job at the picture that is drawn, which its call leaves out.
@@ -159,22 +144,16 @@ async fn skip_one(front: &Front, call: &Call, job: JobId) -> Result<(), Problem>
         None => return Ok(()),
     };
     let preview = if pictures.is_empty() { preview(front, seen).await } else { None };
-    cancel(front, call, job, format!("{SKIPPED}{}", drawn + 1), &pictures, preview).await
+    let cause = CancelCause::Skipped { image: drawn, partial: partial(pictures, preview) };
+    cancel(front, call, job, cause).await
 }
 
-async fn cancel(
-    front: &Front,
-    call: &Call,
-    job: JobId,
-    why: String,
-    pictures: &[Digest],
-    preview: Option<Digest>,
-) -> Result<(), Problem> {
-    let reason = match preview {
-        Some(preview) => format!("{why}{PREVIEW}{preview}"),
-        None => pictures.iter().fold(why + SO_FAR, |reason, digest| format!("{reason} {digest}")),
-    };
-    match front.gateway.cancel(&call.context(), &job.to_string(), reason).await {
+fn partial(images: Vec<Digest>, preview: Option<Digest>) -> PartialResult {
+    preview.map_or(PartialResult::Images(images), PartialResult::Preview)
+}
+
+async fn cancel(front: &Front, call: &Call, job: JobId, cause: CancelCause) -> Result<(), Problem> {
+    match front.gateway.cancel(&call.context(), &job.to_string(), cause).await {
         Ok(_) => Ok(()),
         // It ended meanwhile, which is what was asked for.
         Err(status) if status.code() == tonic::Code::FailedPrecondition => Ok(()),
@@ -191,20 +170,21 @@ async fn preview(front: &Front, seen: wire::JobEvent) -> Option<Digest> {
 /// What is left of a job that its caller ended early, up to a picture that is lost, since their order tells their seeds; none
 /// where the job ended otherwise.
 pub(super) async fn left_of(front: &Front, call: &Call, job: &wire::Job) -> Option<Left> {
-    let split = |at: &str| job.error.split_once(at);
-    let (why, preview, digests) = match split(PREVIEW) {
-        Some((why, preview)) => (why, front.picture(call, preview).await.ok(), ""),
-        None => split(SO_FAR).map(|(why, digests)| (why, None, digests))?,
+    let (partial, skipped) = match front.gateway.cancel_cause(job)? {
+        CancelCause::Interrupted(partial) => (partial, None),
+        CancelCause::Skipped { image, partial } => (partial, Some(image)),
+        _ => return None,
     };
-    let skipped = match why.strip_prefix(SKIPPED) {
-        Some(number) => Some(number.parse::<u32>().ok()?.checked_sub(1)?),
-        None if why == INTERRUPTED => None,
-        None => return None,
-    };
-    let mut pictures = Vec::new();
-    for digest in digests.split_whitespace() {
-        let Ok(picture) = front.picture(call, digest).await else { break };
-        pictures.push(picture);
+    let fetch = |digest: Digest| async move { front.picture(call, &digest.to_string()).await.ok() };
+    let mut left = Left { pictures: Vec::new(), preview: None, skipped };
+    match partial {
+        PartialResult::Preview(digest) => left.preview = fetch(digest).await,
+        PartialResult::Images(digests) => {
+            for digest in digests {
+                let Some(picture) = fetch(digest).await else { break };
+                left.pictures.push(picture);
+            }
+        }
     }
-    Some(Left { pictures, preview, skipped })
+    Some(left)
 }

@@ -201,7 +201,12 @@ fn picture(told: &Told) -> Bytes {
 
 #[tokio::test(start_paused = true)]
 async fn an_interrupted_call_has_the_pictures_so_far() {
-    let door = door();
+    // Below feature level 7 the cause is stored as a sentence, and from then on as a code.
+    check_interruptions(door()).await;
+    check_interruptions(door().risen()).await;
+}
+
+async fn check_interruptions(door: Door) {
     let finished = interrupted(&door, async |(job, token)| {
         let kept = door.gateway.artifact_store().keep(crate::png_of_tests(48, 32)).await;
         let Kept { digest, holders } = kept.expect("kept");
@@ -238,7 +243,11 @@ async fn an_interrupted_call_has_the_pictures_so_far() {
 
 #[tokio::test(start_paused = true)]
 async fn a_skipped_picture_is_left_out_and_those_behind_it_are_drawn() {
-    let door = door();
+    check_skip(door()).await;
+    check_skip(door().risen()).await;
+}
+
+async fn check_skip(door: Door) {
     let body = json!({ "prompt": "a cat", "seed": 5, "batch_size": 4, "force_task_id": "t" });
     let call = || door.send(post(DRAW, &body));
     let skip = async || {
