@@ -1,4 +1,4 @@
-# Three peers on Kubernetes 1.27 or later; docs/deployment.md has the steps before.
+# Three nodes on Kubernetes 1.27 or later. See docs/deployment.md for the prerequisites.
 apiVersion: v1
 kind: Service
 metadata:
@@ -6,7 +6,7 @@ metadata:
   labels:
     app: atelier
 spec:
-  # Gives each peer a name. Before it is ready too: none is until a majority has found one another.
+  # Gives each pod a DNS name before it is ready, because readiness needs a quorum.
   clusterIP: None
   publishNotReadyAddresses: true
   selector:
@@ -15,7 +15,7 @@ spec:
     - name: grpc
       port: 7861
 ---
-# For clients: any peer answers any call.
+# For clients: every node serves every request.
 apiVersion: v1
 kind: Service
 metadata:
@@ -31,7 +31,7 @@ spec:
     - name: grpc
       port: 7861
 ---
-# Two of three are a majority, so machines are emptied one at a time.
+# A quorum is two of three, so machines are drained one at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -53,10 +53,10 @@ metadata:
 spec:
   serviceName: peers
   replicas: 3
-  # peer-1 to peer-3, as `atelier cluster init` counts.
+  # peer-1 to peer-3, matching the files of `atelier cluster init`.
   ordinals:
     start: 1
-  # One after the other would wait for ever: the first is not ready alone.
+  # An ordered start would deadlock: the first pod cannot become ready alone.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -66,9 +66,9 @@ spec:
       labels:
         app: atelier
     spec:
-      # Else the variables of the service `atelier` would be taken for settings, and refused.
+      # Otherwise the Service's ATELIER_* variables would be rejected as unknown keys.
       enableServiceLinks: false
-      # A peer that leaves takes seconds, and the pause below.
+      # Shutdown takes a few seconds, plus the pause below and shutdown.hold_ms.
       terminationGracePeriodSeconds: 120
       affinity:
         podAntiAffinity:
@@ -93,14 +93,14 @@ spec:
                   fieldPath: metadata.name
             - name: ATELIER_CONFIG
               value: /etc/atelier/$(POD_NAME).toml
-            # These outrank the file.
+            # These override the file.
             - name: ATELIER_DATA
               value: /var/lib/atelier
             - name: ATELIER_ENGINE_MODEL
               value: /models
-            # With a card: fail rather than draw on the CPU.
+            # With a GPU: fail instead of falling back to the CPU.
             # - {name: ATELIER_ENGINE_BACKEND, value: cuda}
-            # Before it closes, for all machines to hear that it leaves.
+            # Lets the Service remove the pod before it stops accepting requests.
             - name: ATELIER_SHUTDOWN_PAUSE_MS
               value: "5000"
           ports:
@@ -108,14 +108,14 @@ spec:
               containerPort: 7860
             - name: grpc
               containerPort: 7861
-          # An hour for a large model from a slow disk, and for a majority.
+          # Allows an hour to load a large model from a slow disk and to reach a quorum.
           startupProbe:
             httpGet:
               path: /startupz
               port: http
             periodSeconds: 5
             failureThreshold: 720
-          # It never depends on other peers.
+          # Never depends on other nodes.
           livenessProbe:
             httpGet:
               path: /livez

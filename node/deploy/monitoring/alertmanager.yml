@@ -1,4 +1,4 @@
-# One webhook for all. Put your pager's address into `url`.
+# Sends every alert to one webhook. Replace `url` with your own receiver.
 route:
   receiver: operators
   group_by: [alertname]
@@ -10,9 +10,9 @@ receivers:
     webhook_configs:
       - url: http://127.0.0.1:9094/
         send_resolved: true
-# While the cluster has no leader, what else is wrong follows from that.
+# Suppresses the alerts that follow from having no leader.
 inhibit_rules:
   - source_matchers: [alertname = AtelierNoLeader]
     target_matchers: [alertname =~ "AtelierQueueOld|AtelierCallsFail|AtelierHttpFails|AtelierNotReady|AtelierSlow"]
-    # Of the same cluster.
+    # Within the same cluster.
     equal: [job]

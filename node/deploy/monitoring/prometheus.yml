@@ -1,4 +1,4 @@
-# Scrapes every peer each 10 s. Name your peers' HTTP addresses (`http.listen` of each).
+# Scrapes every node every 10 s. List your nodes' HTTP addresses (`listen.http`) in `targets`.
 global:
   scrape_interval: 10s
   evaluation_interval: 10s

@@ -1,26 +1,26 @@
-# What an operator is woken for (page) or reads in the morning (ticket). Each says what to do; `promtool test rules
-# rules_test.yml` holds them to it. Figures of the cluster are told by every peer, so they are taken from whichever
-# tells the most; those of a peer by itself alone.
+# Alerts with severity `page` are urgent; those with `ticket` can wait for working hours. Test
+# changes with `promtool test rules rules_test.yml`. Every node reports the cluster-wide metrics, so
+# the rules aggregate those with max.
 groups:
   - name: atelier
     rules:
       - alert: AtelierPeerDown
-        # Three checks in a row, 10 s apart: a range of time would hold two or three, by when it is looked at. `up` is told of
-        # whatever is scraped, so this is the one rule that needs the job's name of prometheus.yml.
+        # Three consecutive failed scrapes, 10 s apart. Every target has `up`, so this is the only
+        # rule that depends on the job name in prometheus.yml.
         expr: up{job="atelier"} == 0
         for: 20s
         labels: {severity: page}
         annotations:
-          summary: 'Peer {{ $labels.instance }} does not answer'
-          action: 'See its log and `atelier doctor`. If the machine is lost: `atelier member replace`.'
+          summary: 'Node {{ $labels.instance }} is down'
+          action: 'Check its log and run `atelier doctor`. If the machine is lost, run `atelier member replace`.'
 
       - alert: AtelierNoLeader
         expr: max by (job) (atelier_raft_is_leader) == 0 or absent(atelier_raft_is_leader)
         for: 10s
         labels: {severity: page}
         annotations:
-          summary: 'No peer leads: nothing is accepted'
-          action: '`atelier doctor --stale` names who is silent. Start them; where a majority is lost for good: `atelier cluster recover`.'
+          summary: 'The cluster has no leader and accepts no jobs'
+          action: 'Run `atelier doctor` to see which nodes are unreachable. Start them, or fix the network between them. If a majority is permanently lost, run `atelier cluster recover`.'
 
       - alert: AtelierNoQuorumMargin
         expr: |
@@ -30,32 +30,32 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: 'One more lost peer stops the cluster'
-          action: 'Bring the lost peer back, or replace it: `atelier member replace`.'
+          summary: 'The cluster cannot tolerate another voter failure'
+          action: 'Restart the failed voter, or replace it with `atelier member replace`.'
 
       - alert: AtelierNotReady
         expr: atelier_ready == 0
         for: 1m
         labels: {severity: ticket}
         annotations:
-          summary: 'Peer {{ $labels.instance }} is up and does not serve'
-          action: 'Ask it why: `curl http://{{ $labels.instance }}/readyz`.'
+          summary: 'Node {{ $labels.instance }} is running but not ready'
+          action: '`curl http://{{ $labels.instance }}/readyz` gives the reason.'
 
       - alert: AtelierLeaderFlaps
-        # More than four: what `increase` tells of four is a little more than that.
+        # More than four. `increase` extrapolates, so four changes give slightly more than 4.
         expr: max by (job) (increase(atelier_raft_leader_changes_total[15m])) > 4.5
         labels: {severity: ticket}
         annotations:
-          summary: 'The lead changed hands {{ $value | humanize }} times in 15 minutes'
-          action: 'Look at the disks (`atelier doctor` measures them) and the network between the peers.'
+          summary: 'The leader changed {{ $value | humanize }} times in 15 minutes'
+          action: 'Check disk latency (`atelier doctor` measures it) and the network between the nodes.'
 
       - alert: AtelierFollowerLag
         expr: max by (job, peer) (atelier_raft_follower_lag_entries) > 10000
         for: 2m
         labels: {severity: ticket}
         annotations:
-          summary: 'Peer {{ $labels.peer }} is {{ $value | humanize }} entries behind'
-          action: 'A slow disk or line; if it never catches up, `atelier member replace`.'
+          summary: 'Node {{ $labels.peer }} is {{ $value | humanize }} log entries behind'
+          action: 'Check its disk and network. If it does not catch up, run `atelier member replace`.'
 
       - alert: AtelierQueueOld
         expr: |
@@ -64,8 +64,8 @@ groups:
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: 'A job has waited for {{ $value | humanizeDuration }}'
-          action: '`atelier queue stats` says who fills the queue; `atelier top` who draws.'
+          summary: 'The oldest job has been queued for {{ $value | humanizeDuration }}'
+          action: '`atelier queue stats` shows which tenants fill the queue, and `atelier top` shows the running jobs.'
 
       - alert: AtelierQueuePaused
         expr: max by (job) (atelier_queue_paused) > 0
@@ -73,7 +73,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: 'The queue has been paused for an hour'
-          action: '`atelier config history` says by whom and why; `atelier queue resume` has jobs drawn again.'
+          action: '`atelier config history` shows who paused it and why. `atelier queue resume` resumes it.'
 
       - alert: AtelierJobsFail
         expr: |
@@ -82,51 +82,51 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: 'More than one job in 20 fails'
-          action: '`atelier job list --phase failed`, then `atelier job show` for the error of every attempt.'
+          summary: 'More than 5% of jobs fail'
+          action: 'Run `atelier job list --phase failed`, then `atelier job show` for the error of each attempt.'
 
       - alert: AtelierCallsFail
-        # Of those by which pictures are had: whoever looks at the cluster calls all the time, and is served.
+        # Only job requests: frequent status polls would dilute the error rate.
         expr: |
           sum by (job) (rate(atelier_request_duration_seconds_count{api=~"Submit|SubmitBatch|Await|Watch|GetArtifact", outcome=~"unavailable|internal|deadline_exceeded"}[5m]))
             > 0.05 * sum by (job) (rate(atelier_request_duration_seconds_count{api=~"Submit|SubmitBatch|Await|Watch|GetArtifact"}[5m]))
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: 'More than one call in 20 is not served'
-          action: '`atelier doctor`; the peers'' logs name the calls at level debug.'
+          summary: 'More than 5% of job requests fail'
+          action: 'Run `atelier doctor`. At debug level, the nodes log each request.'
 
       - alert: AtelierHttpFails
-        # Of calls that ask for something to be done, as above. 501 is what a peer cannot do at all, such as enlarging pictures.
+        # Only POST requests, for the same reason. 501 is an unsupported feature, such as upscaling.
         expr: |
           sum by (job) (rate(atelier_http_request_duration_seconds_count{method="POST", status=~"500|503|504"}[5m]))
             > 0.05 * sum by (job) (rate(atelier_http_request_duration_seconds_count{method="POST"}[5m]))
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: 'More than one HTTP call in 20 is not served'
-          action: '`atelier doctor`, then `curl` one: a refusal names the bound that is full, such as the calls that are open at a peer.'
+          summary: 'More than 5% of HTTP POST requests fail'
+          action: 'Run `atelier doctor`, then repeat a request with `curl`. The error names the limit that was reached.'
 
       - alert: AtelierKeysFull
-        # The bound is 1,000,000; what is kept of each tenant shrinks first.
+        # The limit is 1,000,000. Each tenant's share shrinks before it is reached.
         expr: max by (job) (atelier_idempotency_keys) > 900000
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: '{{ $value | humanize }} idempotency keys are remembered, of 1,000,000'
-          action: 'Soon the oldest are dropped before their 24 hours are over, and a late repeat draws again. `atelier queue stats` says whose jobs they are.'
+          summary: '{{ $value | humanize }} of 1,000,000 idempotency keys are in use'
+          action: 'At the limit, keys are evicted before their 24 hours, and a late retry creates a second job. `atelier queue stats` shows the busiest tenants.'
 
       - alert: AtelierPicturesCorrupt
-        # A peer whose copy is bad fetches another peer's; a disk that loses bits goes on losing them.
+        # The node fetches a good copy from a peer, but a failing disk gets worse.
         expr: sum by (job, instance) (increase(atelier_artifacts_corrupt_total[1h])) > 0
         labels: {severity: ticket}
         annotations:
-          summary: 'Peer {{ $labels.instance }} read pictures that are not what was written'
-          action: 'Look at its disk (`dmesg`, `smartctl -a`), then replace it: `atelier doctor` says how.'
+          summary: 'Node {{ $labels.instance }} read corrupt images from its disk'
+          action: 'Check the disk (`dmesg`, `smartctl -a`). If it is failing, replace the node with `atelier member replace`.'
 
       - alert: AtelierSlow
-        # Of jobs, whichever way they came: most calls are questions, answered at once. Where no job ends in the range there
-        # is no mean, and `for` begins again, so it is as long as that.
+        # Job latency over all APIs. The mean is undefined while no job finishes, which resets
+        # `for`, so the range is as long as `for`.
         expr: |
           max by (job) (
             rate(atelier_job_duration_seconds_sum{outcome="succeeded"}[5m])
@@ -135,47 +135,47 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: 'A picture takes {{ $value | humanizeDuration }} from submit to end, on average, for five minutes'
-          action: '`atelier top`: is it the queue (more peers), or the step (a GPU that is hot or shared)?'
+          summary: 'Mean job latency is {{ $value | humanizeDuration }}'
+          action: 'Run `atelier top`. If jobs are queued, add nodes. If steps are slow, check for a hot or shared GPU.'
 
       - alert: AtelierEngineRestarts
-        # Three, as above.
+        # Three restarts, allowing for extrapolation.
         expr: increase(atelier_engine_restarts_total[10m]) > 2.5
         labels: {severity: ticket}
         annotations:
-          summary: 'Engines of {{ $labels.instance }} died {{ $value | humanize }} times in 10 minutes'
-          action: 'Its log has the last words of each. Drain the peer (`atelier member drain`) while you look.'
+          summary: 'Engines on {{ $labels.instance }} restarted {{ $value | humanize }} times in 10 minutes'
+          action: 'The log of the node has the last output of each engine. Run `atelier member drain` while you investigate.'
 
       - alert: AtelierEngineUnfit
         expr: atelier_engine_state{state="unfit"} > 0
         labels: {severity: page}
         annotations:
-          summary: 'An engine of {{ $labels.instance }} does not start'
-          action: '`atelier doctor` has its last error. Fix the cause; the node retries the engine at least every 5 minutes.'
+          summary: 'An engine on {{ $labels.instance }} cannot start'
+          action: '`atelier doctor` shows its last error. Fix the cause; the node retries the engine at least every 5 minutes.'
 
       - alert: AtelierModelsDiffer
         expr: count by (job) (count by (job, version) (atelier_model_info)) > 1
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: 'The peers draw with {{ $value }} different models'
-          action: '`atelier doctor` names who has which.'
+          summary: 'The nodes run {{ $value }} different model versions'
+          action: '`atelier doctor` shows the version on each node.'
 
       - alert: AtelierPicturesDiffer
-        # Every peer compares the pictures of all.
+        # Every node compares the results of all nodes.
         expr: max by (job) (increase(atelier_output_hash_mismatch_total[1h])) > 0
         labels: {severity: ticket}
         annotations:
-          summary: 'One order became two pictures on machines of the same kind'
-          action: 'The peers'' logs name both jobs ("one order became two pictures"), `atelier job show` who drew each. Drain the one that is wrong: a card or its memory may be failing.'
+          summary: 'Identical requests produced different images in one determinism class'
+          action: 'The nodes log both job ids, and `atelier job show` names the node that ran each. Drain the faulty node: its GPU or memory may be failing.'
 
-      # For the morning, then, if nobody read that, for the night.
+      # A ticket two weeks ahead, and a page two days ahead.
       - alert: AtelierCertificateExpires
         expr: atelier_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: {severity: ticket}
         annotations: &certificate
-          summary: 'The certificate in {{ $labels.setting }} of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}'
-          action: 'Put a new one into the file that the setting names: the peer takes it without a restart. `atelier doctor` says whether it did.'
+          summary: 'The certificate in {{ $labels.setting }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}'
+          action: 'Replace the file that this key names. The node reloads it without a restart; confirm with `atelier doctor`.'
       - alert: AtelierCertificateExpires
         expr: atelier_certificate_expiry_timestamp_seconds - time() < 2 * 86400
         labels: {severity: page}
@@ -186,8 +186,8 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: 'Peer {{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk left'
-          action: 'Make room; a peer whose disk is full stands aside. `atelier config set retention.jobs=…` keeps fewer pictures.'
+          summary: 'Node {{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk free'
+          action: 'Free disk space: a node with a full disk stops participating. `atelier config set retention.jobs=N` keeps fewer images.'
 
       - alert: AtelierDiskSlow
         expr: |
@@ -195,30 +195,31 @@ groups:
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: 'The log of {{ $labels.instance }} takes {{ $value | humanizeDuration }} to be durable, once in a hundred'
-          action: 'Every job waits for that, and elections follow. What else uses the disk? `atelier doctor` measures it.'
+          summary: 'The p99 fsync latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}'
+          action: 'This delays every job and can cause elections. Check what else uses the disk; `atelier doctor` measures it.'
 
       - alert: AtelierNoSnapshots
         expr: atelier_raft_applied_index - atelier_raft_snapshot_index > 200000
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: 'The last snapshot of {{ $labels.instance }} is {{ $value | humanize }} entries old'
-          action: 'Its log grows, and its next start takes long: see its log for why, and the room on its disk.'
+          summary: 'The last snapshot on {{ $labels.instance }} is {{ $value | humanize }} entries old'
+          action: 'Its Raft log keeps growing, which slows the next start. Check its log output and free disk space.'
 
       - alert: AtelierBackupOld
-        # Peers without `backup.directory` tell nothing, and of those that have one any will do. 0 stands for never.
+        # Only nodes with `backup.directory` report this, and one recent backup is enough. 0 means
+        # never.
         expr: time() - max by (job) (atelier_last_backup_timestamp_seconds) > 2 * 86400
         for: 1h
         labels: {severity: ticket}
         annotations:
-          summary: 'No backup is younger than two days'
-          action: '`atelier doctor` says why, `atelier cluster backup` makes one now.'
+          summary: 'There has been no backup for two days'
+          action: '`atelier doctor` gives the cause. `atelier cluster backup` takes a backup now.'
 
       - alert: AtelierCardHot
         expr: atelier_gpu_temperature_celsius > 90
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: 'Card {{ $labels.gpu }} of {{ $labels.instance }} has {{ $value }} °C'
-          action: 'It slows down, then stops. Look at the air; `atelier member drain` takes the load off.'
+          summary: 'GPU {{ $labels.gpu }} on {{ $labels.instance }} is at {{ $value }} °C'
+          action: 'It will throttle, then shut down. Check the cooling; `atelier member drain` removes the load.'

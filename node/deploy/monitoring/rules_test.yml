@@ -15,8 +15,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, job: atelier, instance: a}
             exp_annotations:
-              summary: 'Peer a does not answer'
-              action: 'See its log and `atelier doctor`. If the machine is lost: `atelier member replace`.'
+              summary: 'Node a is down'
+              action: 'Check its log and run `atelier doctor`. If the machine is lost, run `atelier member replace`.'
 
   - name: the same where scrapes and rules take turns
     interval: 2s
