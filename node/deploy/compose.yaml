@@ -1,0 +1,53 @@
+# Three nodes on one Docker host. See docs/deployment.md.
+#
+#   docker compose -f node/deploy/compose.yaml up --build --wait
+name: atelier
+
+x-node: &node
+  build:
+    context: ../..
+    dockerfile: node/deploy/Dockerfile
+  command: [atelierd, start]
+  init: true
+  restart: unless-stopped
+  # Shutdown takes a few seconds, plus up to shutdown.hold_ms.
+  stop_grace_period: 2m
+
+x-environment: &environment
+  ATELIER_CLUSTER: studio
+  ATELIER_PEERS: 1=http://peer-1:7861,2=http://peer-2:7861,3=http://peer-3:7861
+  ATELIER_DATA: /var/lib/atelier
+  ATELIER_LISTEN_HTTP: 0.0.0.0:7860
+  ATELIER_LISTEN_GRPC: 0.0.0.0:7861
+  # A path in the container, or a Hugging Face id. Each node loads its own copy into memory.
+  ATELIER_ENGINE_MODEL: ${ATELIER_MODEL:-/usr/share/atelier/toy/model}
+
+# HTTP is unauthenticated, so it is published on loopback only.
+services:
+  peer-1:
+    <<: *node
+    environment:
+      <<: *environment
+      ATELIER_NODE: "1"
+    ports: ["127.0.0.1:7860:7860"]
+    volumes: ["data-1:/var/lib/atelier", "models:/var/cache/atelier"]
+  peer-2:
+    <<: *node
+    environment:
+      <<: *environment
+      ATELIER_NODE: "2"
+    ports: ["127.0.0.1:7870:7860"]
+    volumes: ["data-2:/var/lib/atelier", "models:/var/cache/atelier"]
+  peer-3:
+    <<: *node
+    environment:
+      <<: *environment
+      ATELIER_NODE: "3"
+    ports: ["127.0.0.1:7880:7860"]
+    volumes: ["data-3:/var/lib/atelier", "models:/var/cache/atelier"]
+
+volumes:
+  data-1:
+  data-2:
+  data-3:
+  models:
