@@ -36,6 +36,9 @@ pub(crate) fn run(arguments: &Plan) -> Result<ExitCode> {
     if !faults.is_empty() {
         return Err(Faults(faults).into());
     }
+    // A skipped file can change which model is chosen. The demo shows these warnings too.
+    let warnings = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_ansi(false);
+    warnings.without_time().with_target(false).with_writer(std::io::stderr).init();
     let source = download::with_progress_bar(|progress| locate::locate(&paths(&engine), progress))?;
     let (backend, gpus) = devices::backend_and_gpus(&engine);
     let settings = load_settings(backend, engine.text_encoder);

@@ -51,7 +51,7 @@ impl FromStr for Placement {
 /// Why a model is not loaded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the model needs {} on a device with {}; {advice}",
+    "the model needs {} on a device with {} available; {advice}",
     gigabytes(*needed),
     gigabytes(*available)
 )]

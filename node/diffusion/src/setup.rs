@@ -21,7 +21,7 @@ const SMALL_BYTES_MAX: u64 = 4_000_000_000;
 const DECODE_BYTES_MAX: u64 = 8_000_000_000;
 
 const SMALLER_FILES: &str =
-    "use GGUF files with fewer bits, such as Q4_K_M, or a device with more memory";
+    "stop other programs that use its memory, or use smaller GGUF files or a larger device";
 const LOWER_PRECISION: &str = "use --precision auto or q8_0, or a device with more memory";
 
 /// Everything that is decided before weights are read.

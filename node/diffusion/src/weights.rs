@@ -89,7 +89,7 @@ pub enum WeightsError {
     },
     /// A file is shorter or longer than its header says.
     #[error(
-        "{path} has {got} bytes, expected {expected} by its header; it was cut off or damaged, copy it again"
+        "{path} has {got} bytes, expected at least {expected} by its header; it was cut off or damaged, copy it again"
     )]
     Length {
         /// The file.

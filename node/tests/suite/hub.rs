@@ -230,3 +230,16 @@ fn plan_reports_the_memory_or_why_the_model_cannot_be_loaded() {
     assert_eq!(machine.hub.state().requests.len(), 0);
     fails(&["--model", "modles/typo"], "modles/typo is not a local path");
 }
+
+#[test]
+fn plan_warns_of_a_damaged_file_that_it_skips() {
+    let machine = Machine::new();
+    let mut generate = Command::new(atelier_testing::program("checkpoint"));
+    generate.args(["generate", "comfy", "--scale", "medium", "--format", "comfyui"]);
+    succeeded(generate.current_dir(machine.home.path()).output().unwrap());
+    fs::write(machine.home.path().join("comfy/models/diffusion_models/cut.gguf"), "GGUF").unwrap();
+    let output = machine.plan(&["--model", "comfy"]).output().unwrap();
+    let warnings = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(warnings.contains("skipping a file") && warnings.contains("cut.gguf"), "{warnings}");
+    succeeded(output);
+}
