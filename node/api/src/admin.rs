@@ -3,6 +3,7 @@
 use super::convert;
 use super::error::{behind_for_clients, unavailable};
 use super::{CATCH_UP_MAX, Gateway};
+use crate::messages::errors;
 use atelier_ports::RaftStatus;
 use atelier_ports::members::Change;
 use atelier_proto::client::v1 as wire;
@@ -110,7 +111,7 @@ impl Gateway {
         let node = convert::node(request.node)?;
         let status = self.raft_status();
         if !status.voters.contains(&node) && !status.learners.contains(&node) {
-            return Err(Status::not_found(format!("no member {node}; `member list` names them")));
+            return Err(errors::member_not_found(node).status(Code::NotFound));
         }
         convert::labels(&request.labels_set)?;
         let command = Command::SetNode(SetNode {
@@ -138,7 +139,14 @@ impl Gateway {
         let to = (to != 0).then_some(NodeId(to));
         if to.is_none() || to != before {
             let change = Change::Transfer(to, self.view().unfit_to_lead());
-            self.leader.change(&change, false, deadline).await?;
+            self.leader.change(&change, false, deadline).await.map_err(|status| {
+                match status.code() {
+                    Code::FailedPrecondition => {
+                        errors::transfer_refused(status.message()).status(Code::FailedPrecondition)
+                    }
+                    _ => status,
+                }
+            })?;
         }
         let leads = |status: &RaftStatus| match to {
             Some(to) => status.leader == Some(to),
@@ -166,8 +174,10 @@ impl Gateway {
     ) -> Result<wire::TakeSnapshotReply, Status> {
         let node = self.raft_status().node;
         let act = format!("take a snapshot at node {node}");
-        let taken =
-            async { self.upkeep.take_snapshot().await.map_err(|why| unavailable(why, None)) };
+        let taken = async {
+            let taken = self.upkeep.take_snapshot().await;
+            taken.map_err(|why| unavailable(errors::snapshot_failed(why), None))
+        };
         let (log_index, bytes) = self.recorded(act, (author, RECORD_MAX), taken).await?;
         tracing::info!(index = log_index.0, bytes, "snapshot taken on demand");
         Ok(wire::TakeSnapshotReply { log_index: log_index.0, bytes })
@@ -178,7 +188,10 @@ impl Gateway {
         let Some(backups) = &self.backups else { return Ok(wire::BackUpReply::default()) };
         let node = self.raft_status().node;
         let act = format!("back the cluster up at node {node}");
-        let made = async { backups.back_up().await.map_err(Status::failed_precondition) };
+        let made = async {
+            let made = backups.back_up().await;
+            made.map_err(|why| errors::backup_failed(why).status(Code::FailedPrecondition))
+        };
         let made = self.recorded(act, (author, RECORD_MAX), made).await?;
         Ok(wire::BackUpReply {
             place: made.place.display().to_string(),
@@ -212,12 +225,10 @@ impl Gateway {
         };
         let applied = self.view().applied.0;
         if !reached {
-            let text = format!("this peer stands at entry {applied}, not yet at {log_index}");
-            return Err(unavailable(text, None));
+            return Err(unavailable(errors::node_lagging(applied, log_index), None));
         }
         let Some(state) = self.upkeep.marked(index) else {
-            let text = format!("no state of entry {log_index} is kept here; place another mark");
-            return Err(Status::not_found(text));
+            return Err(errors::mark_not_kept(log_index).status(Code::NotFound));
         };
         let digest = super::beside(move || state.digest()).await?;
         let node = self.raft_status().node.0;

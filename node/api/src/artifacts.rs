@@ -1,10 +1,10 @@
 //! Fetches artifacts, and streams them within the response budget.
 
-use super::error::unavailable;
+use super::error::{not_fetched, unavailable};
 use super::limits::fair_semaphore::{Share, caller};
 use super::limits::response_budget::{self, ANSWERS_KIB_MAX, UNKNOWN_BYTES};
 use super::{Gateway, convert};
-use atelier_artifacts::FetchError;
+use crate::messages::errors;
 use atelier_proto::client::v1 as wire;
 use bytes::Bytes;
 use futures_util::stream;
@@ -17,12 +17,7 @@ const CHUNK_BYTES: usize = 64 * 1024;
 impl Gateway {
     pub(super) async fn room_for(&self, bytes: u64) -> Result<Share, Status> {
         let room = self.reading.room_for(self.clock.as_ref(), &caller(), bytes).await;
-        room.ok_or_else(|| {
-            let text = format!(
-                "clients at this peer are still reading {ANSWERS_KIB_MAX} KiB of answers, its bound"
-            );
-            unavailable(text, None)
-        })
+        room.ok_or_else(|| unavailable(errors::response_budget_full(ANSWERS_KIB_MAX), None))
     }
 
     /// How many bytes an artifact has; as many as the largest where nobody here knows.
@@ -64,10 +59,7 @@ impl Gateway {
     /// Fetches an artifact by digest, from this node or a peer.
     pub(super) async fn artifact(&self, digest: &str) -> Result<Bytes, Status> {
         let digest = convert::digest(digest)?;
-        self.artifacts.fetch(digest).await.map_err(|error| match error {
-            FetchError::NotFound(_) => Status::not_found(error.to_string()),
-            FetchError::Unavailable { .. } => unavailable(error.to_string(), None),
-        })
+        self.artifacts.fetch(digest).await.map_err(not_fetched)
     }
 }
 

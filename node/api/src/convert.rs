@@ -11,12 +11,10 @@ pub(super) use queue::{
 };
 pub(super) use settings::{labels, setting_changes, settings, settings_history, trail};
 
+use crate::messages::{Message, describe_fault, invalid_request};
 use crate::{RequestContext, Trace};
 use atelier_engine::port::Vitals;
-use atelier_engine::text_to_image::{
-    Fault, GUIDANCE_MAX, IMAGES_MAX, NEGATIVE_BYTES_MAX, PROMPT_BYTES_MAX, ParametersError,
-    SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE, STEPS_MAX, STRENGTH_MIN, TextToImage,
-};
+use atelier_engine::text_to_image::TextToImage;
 use atelier_ports::RaftStatus;
 use atelier_ports::traces::{Context, STATE_BYTES_MAX};
 use atelier_proto::client::v1 as wire;
@@ -36,9 +34,19 @@ const LIST_JOBS_DEFAULT: usize = 100;
 const _: () = assert!(STATE_BYTES_MAX <= TEXT_BYTES_MAX);
 
 /// A request that cannot be served as it is: every fault, each with expected, got and what to do.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{}", .0.join("; "))]
-pub(crate) struct Invalid(pub(crate) Vec<String>);
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Invalid(pub(crate) Vec<Message>);
+
+impl Invalid {
+    /// Wraps faults that have no code of their own.
+    fn of(faults: Vec<String>) -> Invalid {
+        Invalid(faults.into_iter().map(invalid_request).collect())
+    }
+
+    fn texts(&self) -> Vec<String> {
+        self.0.iter().map(Message::to_string).collect()
+    }
+}
 
 /// What a gateway adds to a submission.
 pub(crate) struct Stamp {
@@ -71,7 +79,7 @@ pub(crate) fn submit(
     let job = match request.job_id.as_str() {
         "" => stamp.job,
         text => job_id(text).unwrap_or_else(|invalid| {
-            faults.extend(invalid.0);
+            faults.extend(invalid.texts());
             stamp.job
         }),
     };
@@ -100,13 +108,14 @@ pub(crate) fn submit(
             })
         }
         None => {
-            faults.push("parameters: expected text_to_image, got nothing; name a prompt".into());
+            faults.push("parameters: expected text_to_image, got nothing; set a prompt".into());
             TextToImage::default()
         }
     };
-    faults.extend(parameters.faults().iter().map(describe_fault));
-    if !faults.is_empty() {
-        return Err(Invalid(faults));
+    let mut invalid = Invalid::of(faults);
+    invalid.0.extend(parameters.faults().iter().map(describe_fault));
+    if !invalid.0.is_empty() {
+        return Err(invalid);
     }
     let tenant = or_default(tenant, TENANT_DEFAULT.to_owned());
     let deadline_s = or_default(u64::from(request.deadline_s), stamp.deadline_s);
@@ -147,9 +156,9 @@ fn place_in_trace(own: String, mut state: String, call: &Trace) -> (String, Stri
 pub(crate) fn job_id(text: &str) -> Result<JobId, Invalid> {
     let hint = "expected 26 characters of Crockford base32, or nothing for a new one";
     match text.parse::<JobId>() {
-        Ok(JobId(0)) => Err(Invalid(vec![format!("job_id is zero, which is no job; {hint}")])),
+        Ok(JobId(0)) => Err(Invalid::of(vec![format!("job_id must not be zero; {hint}")])),
         Ok(job) => Ok(job),
-        Err(error) => Err(Invalid(vec![format!("{error}; {hint}")])),
+        Err(error) => Err(Invalid::of(vec![format!("{error}; {hint}")])),
     }
 }
 
@@ -159,7 +168,9 @@ pub(crate) fn job_id(text: &str) -> Result<JobId, Invalid> {
 /// [`Invalid`] unless it is 64 hexadecimal digits.
 pub(crate) fn digest(text: &str) -> Result<Digest, Invalid> {
     text.parse().map_err(|error| {
-        Invalid(vec![format!("{error}; expected the digest of an artifact as its job names it")])
+        Invalid::of(vec![format!(
+            "{error}; expected the digest of an artifact as its job reports it"
+        )])
     })
 }
 
@@ -168,7 +179,7 @@ pub(crate) fn digest(text: &str) -> Result<Digest, Invalid> {
 /// # Errors
 /// [`Invalid`] unless it is `http://host:port`.
 pub(crate) fn address(text: &str) -> Result<String, Invalid> {
-    let fault = || Invalid(vec![format!("address `{text}`: expected http://host:port")]);
+    let fault = || Invalid::of(vec![format!("address `{text}`: expected http://host:port")]);
     atelier_ports::dial::address_of(text).ok_or_else(fault)
 }
 
@@ -177,7 +188,7 @@ pub(crate) fn address(text: &str) -> Result<String, Invalid> {
 /// # Errors
 /// [`Invalid`] for zero.
 pub(crate) fn node(id: u64) -> Result<NodeId, Invalid> {
-    let fault = || Invalid(vec!["node: expected the id of a member, got 0".to_owned()]);
+    let fault = || Invalid::of(vec!["node: expected the id of a member, got 0".to_owned()]);
     (id > 0).then_some(NodeId(id)).ok_or_else(fault)
 }
 
@@ -192,50 +203,7 @@ fn check_name(name: &str, text: &str, faults: &mut Vec<String>) {
         faults.push(format!("{name} has {bytes} bytes, expected at most {NAME_BYTES_MAX}"));
     }
     if text.chars().any(char::is_control) {
-        faults.push(format!("{name} holds a control character; expected plain text"));
-    }
-}
-
-/// Describes a fault of a job's parameters for the client.
-pub fn describe_fault(fault: &Fault) -> String {
-    let error = match fault {
-        Fault::Limit(error) => error,
-        Fault::SeedOverflow { seed, images } => {
-            return format!(
-                "seed {seed} with {images} images goes beyond 64 bits; use a smaller seed"
-            );
-        }
-    };
-    match error {
-        ParametersError::Prompt(bytes) => format!(
-            "prompt has {bytes} bytes, expected at most {PROMPT_BYTES_MAX}; shorten it, the model reads 512 tokens"
-        ),
-        ParametersError::Side { name, got, .. } if (SIDE_MIN..=SIDE_MAX).contains(got) => {
-            let below = got / SIDE_MULTIPLE * SIDE_MULTIPLE;
-            format!(
-                "{name} {got} is not a multiple of {SIDE_MULTIPLE}; use {below} or {}",
-                below + SIDE_MULTIPLE
-            )
-        }
-        ParametersError::Side { name, got, near } => format!(
-            "{name} {got}: expected a multiple of {SIDE_MULTIPLE} from {SIDE_MIN} to {SIDE_MAX}, or 0 for the model's default; use {near}"
-        ),
-        ParametersError::Steps(steps) => {
-            format!("steps {steps}: expected 1 to {STEPS_MAX}, or 0 for the model's default")
-        }
-        ParametersError::Images(images) => {
-            format!("images {images}: expected 1 to {IMAGES_MAX}; submit several jobs for more")
-        }
-        ParametersError::Negative(bytes) => format!(
-            "negative_prompt has {bytes} bytes, expected at most {NEGATIVE_BYTES_MAX}; shorten it"
-        ),
-        ParametersError::Guidance(scale) => format!(
-            "guidance {scale}: expected more than 0 and at most {GUIDANCE_MAX}; for none, use 0 without a negative_prompt"
-        ),
-        ParametersError::Strength(strength) => format!(
-            "strength {strength}: expected {STRENGTH_MIN} to 1; leave it out for the default"
-        ),
-        other => other.to_string(),
+        faults.push(format!("{name} contains a control character; expected plain text"));
     }
 }
 
@@ -347,7 +315,7 @@ pub(crate) fn list_jobs(
         None
     });
     if !faults.is_empty() {
-        return Err(Invalid(faults));
+        return Err(Invalid::of(faults));
     }
     Ok(match queue::ended_alone(&asked) {
         true => queue::list_ended(state, &asked, limit, after),

@@ -3,15 +3,16 @@
 //! Owns the checks and what to do about each. Everything is looked at now, nothing is remembered; what only a client
 //! can see, such as the way to this peer, is the client's to judge.
 //!
-//! The page says each sentence in Chinese too: one that is added or changed here is in `node/ui/src/texts/peers.ts` as
-//! well, or the page's tests fail.
+//! Every text comes from the catalog in `messages/findings.rs`.
 
 use super::Gateway;
+use crate::messages::{Message, Messages, findings as text};
 use atelier_cluster::cluster_time::APART_MAX;
 use atelier_engine::model_files::check::{Difference, Look, ModelCheck};
+use atelier_engine::model_files::loras;
 use atelier_engine::port::{Engine, EngineInfo, EngineState};
 use atelier_net::tls::{Ending, Tls};
-use atelier_ports::backups::{BackupService, Standing, age};
+use atelier_ports::backups::{BackupService, Standing};
 use atelier_ports::lineage::base_of;
 use atelier_ports::tasks;
 use atelier_ports::{Clock, Purpose, RaftStatus};
@@ -31,10 +32,6 @@ use tonic::Request;
 const GREET_MAX: Duration = Duration::from_secs(2);
 /// For another peer to examine itself. The page, which asks for all of them, waits a little longer.
 const EXAMINE_MAX: Duration = Duration::from_secs(6);
-/// The check that a peer fails which does not examine itself.
-const ANSWERS: &str = "answers";
-/// What to do about a peer that is not heard.
-const SILENT_FIX: &str = "is its process running, and its gRPC port open from this machine?";
 /// Clocks further apart than this confuse people who read times; nothing else reads them.
 const SKEW_WARN_MS: u64 = 1_000;
 /// For a model's files to be read, where one may have changed; whoever asks again after that is told.
@@ -86,17 +83,18 @@ impl Gateway {
     /// Lets another member examine itself.
     async fn ask_other(&self, node: NodeId, address: &str) -> wire::ExamineReply {
         let ask = async {
-            let mut peer = self.leader.lines.front(address).map_err(|error| error.to_string())?;
+            let peer = self.leader.lines.front(address);
+            let mut peer = peer.map_err(text::peer_address_invalid)?;
             let mut request = Request::new(wire::ExamineRequest {});
             request.set_timeout(EXAMINE_MAX);
             let reply = peer.examine(request).await;
-            reply.map_err(|error| format!("{address}: {}", error.message()))
+            reply.map_err(|error| text::peer_unreachable(address, error.message()))
         };
         let findings = match ask.await.map(tonic::Response::into_inner) {
             Ok(reply) if reply.node == node.0 => return reply,
             // Another one is at its address, which the way there tells already.
             Ok(_) => Vec::new(),
-            Err(why) => vec![finding(ANSWERS, Level::Fail, why, SILENT_FIX)],
+            Err(why) => vec![failure(text::check_responds(), why, text::fix_unreachable())],
         };
         wire::ExamineReply { node: node.0, findings, ..wire::ExamineReply::default() }
     }
@@ -164,11 +162,11 @@ impl Gateway {
 
     /// Asks another member who it is: shows the way there, its name, and its clock.
     async fn way_to(&self, status: &RaftStatus, node: NodeId, address: &str) -> wire::Finding {
-        let check = format!("to node {node}");
-        let fail = |found: String, fix: &str| finding(&check, Level::Fail, found, fix);
+        let check = || text::check_connection(node);
+        let fail = |found, fix| failure(check(), found, fix);
         let mut peer = match self.leader.lines.peer(address, Purpose::Control) {
             Ok(peer) => peer,
-            Err(error) => return fail(error.to_string(), "correct that peer's listen.advertise"),
+            Err(error) => return fail(text::peer_address_invalid(error), text::fix_advertise()),
         };
         let request = || peer_wire::GreetRequest { cluster: self.cluster(), node: status.node.0 };
         let timed = |message| {
@@ -178,53 +176,54 @@ impl Gateway {
         };
         // The first one connects; the second one shows the way there and back.
         if let Err(error) = peer.greet(timed(request())).await {
-            return fail(format!("{address}: {}", error.message()), SILENT_FIX);
+            return fail(text::peer_unreachable(address, error.message()), text::fix_unreachable());
         }
         let start = self.clock.now();
         let greeted = peer.greet(timed(request())).await;
         let round_trip = self.clock.now().saturating_sub(start);
         let greeted = match greeted {
             Ok(greeted) => greeted.into_inner(),
-            Err(error) => return fail(error.message().to_owned(), "it was there a moment ago"),
+            Err(error) => {
+                return fail(
+                    text::peer_unreachable(address, error.message()),
+                    text::fix_connection_dropped(),
+                );
+            }
         };
         let (newcomer, is_ours) = (greeted.node, greeted.cluster == self.cluster());
         if newcomer != node.0 && is_ours && is_at(status, NodeId(newcomer), address) {
-            let found = format!("node {newcomer} has come to the address of node {node}");
             let fix = match status.voters.contains(&node) {
-                true => format!("`atelier member replace {node} --by {newcomer}`"),
-                false => format!("`atelier member remove {node}`"),
+                true => text::fix_replace_member(node, newcomer),
+                false => text::fix_remove_member(node),
             };
-            return finding(&check, Level::Warn, found, &fix);
+            return warning(check(), text::peer_address_taken(newcomer, node), fix);
         }
         if greeted.node != node.0 || !is_ours {
-            let found = format!(
-                "{address} is node {} of cluster {:?}, expected node {node} of {:?}",
+            let found = text::peer_identity_wrong(
+                address,
                 greeted.node,
-                greeted.cluster,
-                self.cluster()
+                greeted.cluster.escape_debug(),
+                node,
+                self.cluster(),
             );
             // An emptied directory knows the cluster's first name alone.
             let was_left_behind =
                 greeted.node == node.0 && base_of(&greeted.cluster) == base_of(&self.cluster());
             let fix = match was_left_behind {
-                true => {
-                    "start it with an empty directory and --join, then `atelier member replace`"
-                }
-                false => "correct listen.advertise, or start the right process there",
+                true => text::fix_rejoin(),
+                false => text::fix_wrong_process(),
             };
             return fail(found, fix);
         }
         let half_ms = u64::try_from(round_trip.as_millis() / 2).unwrap_or(u64::MAX);
         let skew = self.clock.own_wall_ms().saturating_sub(half_ms).abs_diff(greeted.wall_ms);
-        let found = format!("{:.1} ms there and back, clocks {skew} ms apart", ms(round_trip));
-        let fix = "run a time service, such as chrony, on both machines";
+        let found = text::peer_latency(ms(round_trip), skew);
         match u128::from(skew) {
             skew if skew > APART_MAX.as_millis() => {
-                let found = format!("{found}; until that is mended most voters' clocks count");
-                finding(&check, Level::Fail, found, fix)
+                failure(check(), vec![found, text::peer_clock_ignored()], text::fix_clock())
             }
-            skew if skew > SKEW_WARN_MS.into() => finding(&check, Level::Warn, found, fix),
-            _ => finding(&check, Level::Ok, found, ""),
+            skew if skew > SKEW_WARN_MS.into() => warning(check(), found, text::fix_clock()),
+            _ => passed(check(), found),
         }
     }
 }
@@ -236,10 +235,12 @@ fn is_at(status: &RaftStatus, node: NodeId, address: &str) -> bool {
 
 /// Takes away what each member finds about its way to one that does not answer: a dead peer is one fault.
 fn tell_silent_once(all: &mut [wire::ExamineReply]) {
+    let responds = text::check_responds().to_string();
     let is_silent =
-        |reply: &&wire::ExamineReply| reply.findings.iter().any(|it| it.check == ANSWERS);
+        |reply: &&wire::ExamineReply| reply.findings.iter().any(|it| it.check == responds);
     let silent = all.iter().filter(is_silent).map(|reply| reply.node);
-    let ways: BTreeSet<String> = silent.map(|node| format!("to node {node}")).collect();
+    let ways: BTreeSet<String> =
+        silent.map(|node| text::check_connection(node).to_string()).collect();
     for reply in all {
         reply.findings.retain(|finding| !ways.contains(&finding.check));
     }
@@ -247,53 +248,58 @@ fn tell_silent_once(all: &mut [wire::ExamineReply]) {
 
 type Level = wire::FindingLevel;
 
-fn finding(check: &str, level: Level, found: String, fix: &str) -> wire::Finding {
-    wire::Finding { check: check.to_owned(), level: level.into(), found, fix: fix.to_owned() }
+fn finding(check: Message, level: Level, found: Messages, fix: Messages) -> wire::Finding {
+    let (check, check_details) = Messages::from(check).into_parts();
+    let ((found, found_details), (fix, fix_details)) = (found.into_parts(), fix.into_parts());
+    let level = level.into();
+    wire::Finding { check, level, found, fix, check_details, found_details, fix_details }
 }
 
-fn ms(time: Duration) -> f64 {
-    time.as_secs_f64() * 1e3
+fn passed(check: Message, found: impl Into<Messages>) -> wire::Finding {
+    finding(check, Level::Ok, found.into(), Messages::default())
+}
+
+fn warning(check: Message, found: impl Into<Messages>, fix: Message) -> wire::Finding {
+    finding(check, Level::Warn, found.into(), fix.into())
+}
+
+fn failure(check: Message, found: impl Into<Messages>, fix: Message) -> wire::Finding {
+    finding(check, Level::Fail, found.into(), fix.into())
+}
+
+/// Formats a duration as milliseconds.
+fn ms(time: Duration) -> String {
+    format!("{:.1}", time.as_secs_f64() * 1e3)
 }
 
 fn part_in_raft(status: &RaftStatus) -> wire::Finding {
-    let RaftStatus { committed, applied, .. } = status;
-    let lag = committed.0.saturating_sub(applied.0);
+    let (check, lag) = (text::check_raft(), status.committed.0.saturating_sub(status.applied.0));
     if let Some(stopped) = &status.stopped {
         // A damaged or older directory says itself what to do, and a restart would not mend it.
-        let fix = "do as that says; where it says nothing: mend the disk, then restart the peer";
-        return finding("raft", Level::Fail, format!("takes no part any more: {stopped}"), fix);
+        return failure(check, text::raft_stopped(stopped), text::fix_raft_stopped());
     }
     match status.leader {
-        None => {
-            let fix = "are the other voters running, and reachable from this machine?";
-            finding("raft", Level::Fail, "follows nobody".to_owned(), fix)
-        }
-        Some(_) if status.is_leader && !status.quorum_acked => {
-            // Those that are down cannot be told from a network that is.
-            let fix = "start the other voters, or mend the network between them";
-            finding("raft", Level::Fail, "leads, but no quorum answers it".to_owned(), fix)
-        }
-        Some(leader) => {
-            let role = if status.is_leader { "leads".into() } else { format!("follows {leader}") };
-            finding("raft", Level::Ok, format!("{role}, {lag} entries to apply"), "")
-        }
+        None => failure(check, text::raft_no_leader(), text::fix_quorum()),
+        Some(leader) if !status.is_leader => passed(check, text::raft_follower(leader, lag)),
+        Some(_) if status.quorum_acked => passed(check, text::raft_leader(lag)),
+        // Those that are down cannot be told from a network that is.
+        Some(_) => failure(check, text::raft_no_quorum(), text::fix_quorum()),
     }
 }
 
 /// Times small durable writes beside the log. Blocks.
 fn fsync(data: &Path, clock: &dyn Clock) -> wire::Finding {
-    let fix = "every acknowledgement waits for it: a faster disk, or one that others use less";
+    let check = text::check_fsync();
     match slowest_fsync(data, clock) {
         Err(error) => {
-            let fix = "is the disk full, read-only or failing? `dmesg` may say";
-            finding("fsync", Level::Fail, format!("{}: {error}", data.display()), fix)
+            failure(check, text::fsync_failed(data.display(), error), text::fix_disk_error())
         }
         Ok(slowest) => {
-            let found = format!("slowest of {FSYNCS}: {:.1} ms", ms(slowest));
+            let found = text::fsync_latency(FSYNCS, ms(slowest));
             match slowest {
-                _ if slowest > FSYNC_FAIL => finding("fsync", Level::Fail, found, fix),
-                _ if slowest > FSYNC_WARN => finding("fsync", Level::Warn, found, fix),
-                _ => finding("fsync", Level::Ok, found, ""),
+                _ if slowest > FSYNC_FAIL => failure(check, found, text::fix_slow_disk()),
+                _ if slowest > FSYNC_WARN => warning(check, found, text::fix_slow_disk()),
+                _ => passed(check, found),
             }
         }
     }
@@ -319,16 +325,16 @@ fn slowest_fsync(data: &Path, clock: &dyn Clock) -> std::io::Result<Duration> {
 
 /// Looks at the room below the data directory. Blocks.
 fn space(data: &Path) -> wire::Finding {
-    let fix = "make room, or move the data directory; without room the peer stops taking part";
+    let check = text::check_disk();
     match rustix::fs::statvfs(data) {
-        Err(error) => finding("disk", Level::Warn, format!("cannot be looked at: {error}"), ""),
+        Err(error) => warning(check, text::disk_unreadable(error), text::fix_disk_error()),
         Ok(stat) => {
             let free = stat.f_bavail.saturating_mul(stat.f_frsize);
-            let found = format!("{:.1} GiB free", free as f64 / f64::from(1 << 30));
+            let found = text::disk_free(format!("{:.1}", free as f64 / f64::from(1 << 30)));
             match free {
-                _ if free < DISK_FAIL_BYTES => finding("disk", Level::Fail, found, fix),
-                _ if free < DISK_WARN_BYTES => finding("disk", Level::Warn, found, fix),
-                _ => finding("disk", Level::Ok, found, ""),
+                _ if free < DISK_FAIL_BYTES => failure(check, found, text::fix_disk_space()),
+                _ if free < DISK_WARN_BYTES => warning(check, found, text::fix_disk_space()),
+                _ => passed(check, found),
             }
         }
     }
@@ -336,44 +342,41 @@ fn space(data: &Path) -> wire::Finding {
 
 fn certificate(ending: &Ending, now_s: i64) -> wire::Finding {
     let left_s = ending.unix_s.saturating_sub(now_s);
-    let days = left_s as f64 / 86_400.0;
     let found = match left_s {
-        ..=0 => format!("{} has ended", ending.setting),
-        _ => format!("{} ends in {days:.1} days", ending.setting),
+        ..=0 => text::certificate_expired(ending.setting),
+        _ => text::certificate_expires(ending.setting, format!("{:.1}", left_s as f64 / 86_400.0)),
     };
-    let fix = "put a new one into its file: the peer takes it within seconds, without a restart";
+    let (check, fix) = (text::check_certificate(), text::fix_renew_certificate());
     match left_s {
-        _ if left_s < CERTIFICATE_FAIL_S => finding("certificate", Level::Fail, found, fix),
-        _ if left_s < CERTIFICATE_WARN_S => finding("certificate", Level::Warn, found, fix),
-        _ => finding("certificate", Level::Ok, found, ""),
+        _ if left_s < CERTIFICATE_FAIL_S => failure(check, found, fix),
+        _ if left_s < CERTIFICATE_WARN_S => warning(check, found, fix),
+        _ => passed(check, found),
     }
 }
 
 fn refused(why: &str) -> wire::Finding {
-    let found = format!("newer files are not taken: {why}");
-    let fix = "correct the files; until then the certificates from before are shown";
-    finding("certificate", Level::Warn, found, fix)
+    let found = text::certificate_reload_failed(why);
+    warning(text::check_certificate(), found, text::fix_certificate_files())
 }
 
 /// How old the newest backup is, what it lacks, and why there is no newer one.
 fn backup(backups: &dyn BackupService, now_ms: u64) -> wire::Finding {
     let (Standing { newest_ms, missing, failed }, is_late) = backups.standing();
     let directory = backups.directory().display();
-    let found = match newest_ms {
-        0 => format!("none yet in {directory}"),
-        made_ms => format!("the newest in {directory} was made {}", age(made_ms, now_ms)),
+    let found = match now_ms.saturating_sub(newest_ms) / 60_000 {
+        _ if newest_ms == 0 => text::backup_none(directory),
+        minutes @ ..120 => text::backup_minutes_old(directory, minutes),
+        minutes @ ..2_880 => text::backup_hours_old(directory, minutes / 60),
+        minutes => text::backup_days_old(directory, minutes / 1_440),
     };
-    let fix = "is the directory mounted, writable, and is there room? `atelier cluster backup` tries it now";
+    let (check, fix) = (text::check_backup(), text::fix_backup_directory());
     match failed {
-        Some(why) => finding("backup", Level::Warn, format!("{found}; then: {why}"), fix),
-        None if is_late => finding("backup", Level::Warn, found, fix),
+        Some(why) => warning(check, vec![found, text::backup_attempt_failed(why)], fix),
+        None if is_late => warning(check, found, fix),
         None if missing > 0 => {
-            let found = format!("{found}, and lacks {missing} of its pictures");
-            let fix =
-                "no peer gave them: are all peers up? `atelier cluster backup` tries it again";
-            finding("backup", Level::Warn, found, fix)
+            warning(check, vec![found, text::backup_incomplete(missing)], text::fix_backup_images())
         }
-        None => finding("backup", Level::Ok, found, ""),
+        None => passed(check, found),
     }
 }
 
@@ -384,25 +387,25 @@ fn drawing(engines: &[EngineState]) -> wire::Finding {
         EngineState::Loading { .. } => 1,
         EngineState::Ready(_) => 2,
     };
+    let check = text::check_engine();
     let Some(worst) = engines.iter().min_by_key(|engine| health(engine)) else {
-        return finding("engine", Level::Ok, "none, it only votes".to_owned(), "");
+        return passed(check, text::engine_none());
     };
     let alike = engines.iter().filter(|engine| health(engine) == health(worst)).count();
-    let count = match engines.len() {
-        1 => String::new(),
-        all => format!("{alike} of {all} "),
+    let found = |state: Message| match engines.len() {
+        1 => vec![state],
+        all => vec![state, text::engines_affected(alike, all)],
     };
     match worst {
-        EngineState::Ready(info) => {
-            finding("engine", Level::Ok, format!("{count}ready: {}", info.class), "")
+        EngineState::Ready(info) => passed(check, found(text::engine_ready(&info.class))),
+        EngineState::Loading { total: 0, .. } => {
+            warning(check, found(text::engine_starting()), text::fix_engine_starting())
         }
         EngineState::Loading { bytes, total } => {
-            let found = format!("{count}loading its model, {bytes} of {total} bytes");
-            finding("engine", Level::Warn, found, "wait; large models take minutes")
+            warning(check, found(text::engine_loading(bytes, total)), text::fix_engine_loading())
         }
         EngineState::Unfit(why) => {
-            let fix = "see the engine's lines in the peer's log; is the model directory complete?";
-            finding("engine", Level::Fail, format!("{count}unfit: {why}"), fix)
+            failure(check, found(text::engine_unfit(why)), text::fix_engine_unfit())
         }
     }
 }
@@ -421,62 +424,46 @@ fn device(engines: &[EngineState], cards: usize) -> Option<wire::Finding> {
     let has_card = devices.last()?.0;
     let kinds = devices.into_iter().map(|(_, kind)| kind).collect::<Vec<_>>().join(", ");
     if has_card || cards == 0 {
-        let found = if has_card { kinds } else { format!("the processor: {kinds}") };
-        return Some(finding("device", Level::Ok, found, ""));
+        let found = if has_card { text::device_gpu(kinds) } else { text::device_cpu(kinds) };
+        return Some(passed(text::check_device(), found));
     }
-    let found = format!("the processor, though this machine has {cards} graphics cards");
-    let fix = "set engine.devices and engine.backend to auto, in a build with cuda; where they are, the engine's \
-               lines in the peer's log say why a card is of no use";
-    Some(finding("device", Level::Warn, found, fix))
+    Some(warning(text::check_device(), text::device_gpus_unused(cards), text::fix_use_gpu()))
 }
 
 fn of_model(info: &EngineInfo, looked: Result<Look, String>) -> wire::Finding {
-    let model = &info.model;
+    let (check, model) = (text::check_model(), &info.model);
     match looked {
-        Ok(Look::Same) if info.files.files.is_empty() => {
-            finding("model", Level::Ok, model.clone(), "")
-        }
-        Ok(Look::Same) => {
-            let count = info.files.files.len();
-            let found = format!("{model}, its {count} files are as they were loaded");
-            finding("model", Level::Ok, found, "")
-        }
+        Ok(Look::Same) if info.files.files.is_empty() => passed(check, text::model_loaded(model)),
+        Ok(Look::Same) => passed(check, text::model_unchanged(model, info.files.files.len())),
         Ok(Look::Reading { path, bytes, total }) => {
-            let path = path.display();
-            let found = format!(
-                "{model}, hashing {path} and what else has a new date: {bytes} of {total} bytes"
-            );
-            finding("model", Level::Warn, found, "ask again in a minute")
+            let found = text::model_hashing(model, path.display(), bytes, total);
+            warning(check, found, text::fix_check_later())
         }
-        Ok(Look::Differs(files)) => {
-            let found = format!("{model} was loaded, but since then {}", told(&files));
-            let fix = "it draws from what it loaded, and would load something else: put the files back as \
-                       another peer has them, or give every peer the new ones and restart it";
-            finding("model", Level::Fail, found, fix)
-        }
+        Ok(Look::Differs(files)) => differences(model, &files),
         Err(error) => {
-            let found = format!("{model} was loaded, but its files cannot be looked at: {error}");
-            let fix = "bring the directory back before the engine has to be started again";
-            finding("model", Level::Fail, found, fix)
+            failure(check, text::model_unreadable(model, error), text::fix_model_directory())
         }
     }
 }
 
-/// The first few files with what happened to each, and how many more there are.
-fn told(files: &[(PathBuf, Difference)]) -> String {
-    let named = files.iter().take(NAMED_MAX).map(|(path, difference)| {
-        let path = path.display();
-        match difference {
-            Difference::Changed => format!("{path} changed"),
-            Difference::Unreadable => format!("{path} cannot be read"),
-            Difference::Missing => format!("{path} is missing"),
-            Difference::Added => format!("{path} was added"),
-        }
-    });
-    let text = named.collect::<Vec<_>>().join(", ");
-    match files.len().saturating_sub(NAMED_MAX) {
-        0 => text,
-        more => format!("{text} and {more} more"),
+/// Names the first few files that differ. New LoRAs alone are only a warning: they need a restart.
+fn differences(model: &str, files: &[(PathBuf, Difference)]) -> wire::Finding {
+    let mut found = vec![text::model_differs(model)];
+    found.extend(files.iter().take(NAMED_MAX).map(|(path, difference)| match difference {
+        Difference::Changed => text::file_changed(path.display()),
+        Difference::Unreadable => text::file_unreadable(path.display()),
+        Difference::Missing => text::file_missing(path.display()),
+        Difference::Added => text::file_added(path.display()),
+    }));
+    if files.len() > NAMED_MAX {
+        found.push(text::more_files(files.len() - NAMED_MAX));
+    }
+    let is_new_lora = |(path, difference): &(PathBuf, Difference)| {
+        matches!(difference, Difference::Added) && loras::is_in_library(path)
+    };
+    match files.iter().all(is_new_lora) {
+        true => warning(text::check_model(), found, text::fix_load_loras()),
+        false => failure(text::check_model(), found, text::fix_model_files()),
     }
 }
 
@@ -490,7 +477,7 @@ mod tests {
         let stopped = Some("an older copy; keep it and `atelier member replace`".to_owned());
         let told = part_in_raft(&RaftStatus { stopped, ..RaftStatus::default() });
         assert!(told.found.ends_with("`atelier member replace`"), "{}", told.found);
-        assert!(told.fix.starts_with("do as that says"), "{}", told.fix);
+        assert!(told.fix.starts_with("follow the remedy"), "{}", told.fix);
         let status =
             RaftStatus { leader: Some(NodeId(1)), is_leader: true, ..RaftStatus::default() };
         let alone = part_in_raft(&status);
@@ -507,11 +494,21 @@ mod tests {
             let told = drawing(&engines);
             assert_eq!((told.level, told.found.as_str()), (level as i32, found));
         };
-        check(&[], Level::Ok, "none, it only votes");
+        check(&[], Level::Ok, "none; this node only votes");
         check(&[&ready], Level::Ok, "ready: paper");
-        check(&[&ready, &ready], Level::Ok, "2 of 2 ready: paper");
-        check(&[&ready, &loading], Level::Warn, "1 of 2 loading its model, 1 of 2 bytes");
-        check(&[&ready, &unfit, &loading], Level::Fail, "1 of 3 unfit: no memory");
+        check(&[&ready, &ready], Level::Ok, "ready: paper; engines in this state: 2/2");
+        check(
+            &[&ready, &loading],
+            Level::Warn,
+            "loading its model, 1 of 2 bytes; engines in this state: 1/2",
+        );
+        check(
+            &[&ready, &unfit, &loading],
+            Level::Fail,
+            "unfit: no memory; engines in this state: 1/3",
+        );
+        let starting = EngineState::Loading { bytes: 0, total: 0 };
+        check(&[&starting], Level::Warn, "starting, or restarting after a crash");
     }
 
     #[test]
@@ -526,8 +523,8 @@ mod tests {
         let (cpu, cuda) = ("1+burn/flex-f32/x86_64-v4/ab", "1+burn/cuda-bf16/NVIDIA-H200/cd");
         let well = |found: &str| Some((Level::Ok, found.to_owned(), true));
         assert_eq!(told(on(cuda), 8), well("NVIDIA-H200"));
-        assert_eq!(told(on(cpu), 0), well("the processor: x86_64-v4"));
-        let idle = "the processor, though this machine has 2 graphics cards".to_owned();
+        assert_eq!(told(on(cpu), 0), well("CPU: x86_64-v4"));
+        let idle = "CPU, although this machine has GPUs (2)".to_owned();
         assert_eq!(told(on(cpu), 2), Some((Level::Warn, idle, false)));
         assert_eq!(told(ready.clone(), 2), None, "paper is no device");
         assert_eq!(told(EngineState::Unfit("no memory".to_owned()), 2), None);
@@ -540,20 +537,32 @@ mod tests {
             let told = certificate(&ending, 1_000);
             (told.level(), told.found, told.fix.is_empty())
         };
-        let ends = |days: i64| format!("tls.ca ends in {days}.0 days");
+        let ends = |days: i64| format!("tls.ca expires in {days}.0 days");
         assert_eq!(told(80), (Level::Ok, ends(80), true));
         assert_eq!(told(13), (Level::Warn, ends(13), false));
         assert_eq!(told(1), (Level::Fail, ends(1), false));
-        assert_eq!(told(0), (Level::Fail, "tls.ca has ended".to_owned(), false));
+        assert_eq!(told(0), (Level::Fail, "tls.ca has expired".to_owned(), false));
     }
 
     #[test]
     fn what_happened_to_a_model_is_told_in_few_words() {
         let file = |name: &str| (PathBuf::from(name), Difference::Changed);
-        assert_eq!(told(&[file("a")]), "a changed");
+        let found = |files: &[(PathBuf, Difference)]| differences("m", files).found;
+        let head = "the files of m differ from those that were loaded";
         let missing = (PathBuf::from("vae/b"), Difference::Missing);
-        assert_eq!(told(&[file("a"), missing]), "a changed, vae/b is missing");
-        let many: Vec<_> = ["a", "b", "c", "d", "e"].map(file).into();
-        assert_eq!(told(&many), "a changed, b changed, c changed and 2 more");
+        assert_eq!(found(&[file("a"), missing]), format!("{head}; a changed; vae/b is missing"));
+        let many = ["a", "b", "c", "d", "e"].map(file);
+        assert_eq!(found(&many), format!("{head}; a changed; b changed; c changed; and 2 more"));
+    }
+
+    #[test]
+    fn a_new_lora_needs_only_a_restart() {
+        let check = |path: &str, level: Level, fix: &str| {
+            let finding = differences("m", &[(PathBuf::from(path), Difference::Added)]);
+            assert_eq!((finding.level(), finding.fix_details[0].code.as_str()), (level, fix));
+            assert_eq!(finding.found_details[1].args["path"], path);
+        };
+        check("loras/ink.safetensors", Level::Warn, "fix_load_loras");
+        check("vae/other.safetensors", Level::Fail, "fix_model_files");
     }
 }

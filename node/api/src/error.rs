@@ -5,10 +5,14 @@
 //! the job, so that the client can ask again under the same id.
 
 use super::convert::Invalid;
+use crate::messages::{Messages, errors};
+use atelier_artifacts::FetchError;
 use atelier_cluster::proposer::ProposeFailure;
 use atelier_ports::members::MembersError;
 use atelier_proto::metadata::{BOUND, LEADER, RETRY_AFTER};
 use atelier_state::Refusal;
+use atelier_state::limits::NODES_MAX;
+use std::sync::Arc;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
@@ -20,7 +24,7 @@ const RETRY_FULL_S: u64 = 5;
 /// Makes a status with the leader and the seconds to wait, where they are known.
 pub fn status(
     code: Code,
-    text: impl Into<String>,
+    text: impl Into<Messages>,
     leader: Option<&str>,
     retry_after_s: Option<u64>,
 ) -> Status {
@@ -31,17 +35,21 @@ pub fn status(
     if let Some(seconds) = retry_after_s {
         metadata.insert(RETRY_AFTER, MetadataValue::from(seconds));
     }
-    Status::with_metadata(code, text, metadata)
+    let messages: Messages = text.into();
+    let mut status = Status::with_metadata(code, messages.to_string(), metadata);
+    // The source stays in this process, where the HTTP APIs read the codes from it.
+    status.set_source(Arc::new(messages));
+    status
 }
 
 /// No leader or no quorum: nothing was done, and the same call may be repeated.
-pub(crate) fn unavailable(text: impl Into<String>, leader: Option<&str>) -> Status {
+pub(crate) fn unavailable(text: impl Into<Messages>, leader: Option<&str>) -> Status {
     status(Code::Unavailable, text, leader, Some(RETRY_ELECTION_S))
 }
 
 impl From<Invalid> for Status {
     fn from(invalid: Invalid) -> Self {
-        status(Code::InvalidArgument, invalid.to_string(), None, None)
+        status(Code::InvalidArgument, invalid.0, None, None)
     }
 }
 
@@ -65,7 +73,7 @@ pub(crate) fn refused(refusal: &Refusal) -> Status {
         | Refusal::Draining
         | Refusal::Unsupported(_) => (Code::FailedPrecondition, None),
     };
-    let mut status = status(code, refusal.to_string(), None, retry_after_s);
+    let mut status = status(code, describe(refusal), None, retry_after_s);
     let bound = match refusal {
         Refusal::QueueFull(_) | Refusal::TenantsFull(_) => "queue",
         Refusal::TenantFull(_) => "tenant",
@@ -75,11 +83,50 @@ pub(crate) fn refused(refusal: &Refusal) -> Status {
     status
 }
 
+fn describe(refusal: &Refusal) -> Messages {
+    let message = match refusal {
+        Refusal::Invalid(_) => errors::invalid_request(refusal),
+        Refusal::QueueFull(limit) => errors::queue_full(limit),
+        Refusal::TenantsFull(limit) => errors::too_many_tenants(limit),
+        Refusal::TenantFull(limit) => errors::tenant_full(limit),
+        Refusal::RosterFull => errors::too_many_nodes(NODES_MAX),
+        Refusal::IdempotencyConflict(job) => errors::idempotency_conflict(job),
+        Refusal::UnknownJob => errors::job_unknown(),
+        Refusal::UnknownNode => errors::node_not_registered(),
+        Refusal::StaleToken(token) => errors::lease_ended(token.0),
+        Refusal::NotQueued => errors::job_not_queued(),
+        Refusal::Terminal => errors::job_ended(),
+        Refusal::StaleIncarnation(incarnation) => errors::node_restarted(incarnation),
+        Refusal::NoSlot => errors::node_slots_full(),
+        Refusal::StaleVersion(version) => errors::settings_version_conflict(version),
+        Refusal::Paused => errors::queue_paused(),
+        Refusal::Draining => errors::node_draining(),
+        Refusal::Unsupported(level) => {
+            return vec![errors::feature_level_too_low(level), errors::feature_level_rises()]
+                .into();
+        }
+    };
+    message.into()
+}
+
+/// A bug or a panic on this node.
+pub(crate) fn internal(reason: impl std::fmt::Display) -> Status {
+    errors::internal_error(reason).status(Code::Internal)
+}
+
+/// Why an artifact could not be fetched.
+pub(crate) fn not_fetched(error: FetchError) -> Status {
+    match error {
+        FetchError::NotFound(digest) => errors::artifact_not_found(digest).status(Code::NotFound),
+        FetchError::Unavailable { digest, silent } => {
+            unavailable(errors::artifact_unavailable(digest, silent), None)
+        }
+    }
+}
+
 /// The unfinished jobs take all the bytes that they may.
 pub(crate) fn bytes_full(bytes: u64, bytes_max: u64) -> Status {
-    let text = format!(
-        "the unfinished jobs take {bytes} bytes, and the bound is {bytes_max}; try again later"
-    );
+    let text = errors::queue_bytes_full(bytes, bytes_max);
     let mut status = status(Code::ResourceExhausted, text, None, Some(RETRY_FULL_S));
     status.metadata_mut().insert(BOUND, MetadataValue::from_static("queue"));
     status
@@ -88,27 +135,40 @@ pub(crate) fn bytes_full(bytes: u64, bytes_max: u64) -> Status {
 /// Why a command did not get into the log, as far as is known. `what` names the thing to ask for
 /// again where the outcome is unknown, for example `job 01ABC…`.
 pub(crate) fn not_proposed(failure: &ProposeFailure, what: &str, leader: Option<&str>) -> Status {
-    let text = failure.to_string();
     match failure {
-        ProposeFailure::Unknown(_) => {
-            status(Code::DeadlineExceeded, format!("{what}: {text}"), leader, None)
+        ProposeFailure::Unknown(reason) => {
+            status(Code::DeadlineExceeded, errors::outcome_unknown(what, reason), leader, None)
         }
-        ProposeFailure::Refused(_) => status(Code::InvalidArgument, text, leader, None),
-        ProposeFailure::Busy => status(Code::ResourceExhausted, text, leader, Some(RETRY_FULL_S)),
-        ProposeFailure::Unavailable | ProposeFailure::Stopped(_) => unavailable(text, leader),
+        ProposeFailure::Refused(reason) => {
+            status(Code::InvalidArgument, errors::invalid_request(reason), leader, None)
+        }
+        ProposeFailure::Busy => status(
+            Code::ResourceExhausted,
+            errors::too_many_proposals(),
+            leader,
+            Some(RETRY_FULL_S),
+        ),
+        ProposeFailure::Unavailable => unavailable(errors::leader_timeout(), leader),
+        ProposeFailure::Stopped(reason) => unavailable(errors::node_stopped(reason), leader),
     }
 }
 
 /// Why the membership was not changed.
 pub(crate) fn not_changed(error: &MembersError) -> Status {
-    let text = error.to_string();
     match error {
-        MembersError::NotLeader { leader } => {
-            unavailable(text, leader.as_ref().map(|(_, address)| address.as_str()))
+        MembersError::NotLeader { leader } => unavailable(
+            errors::leader_unavailable(error),
+            leader.as_ref().map(|(_, address)| address.as_str()),
+        ),
+        MembersError::Refused(_) => {
+            errors::membership_change_refused(error).status(Code::FailedPrecondition)
         }
-        MembersError::Refused(_) => status(Code::FailedPrecondition, text, None, None),
-        MembersError::Behind(_) => status(Code::OutOfRange, text, None, None),
-        MembersError::Unknown(_) => status(Code::DeadlineExceeded, text, None, None),
+        MembersError::Behind(_) => {
+            errors::membership_change_refused(error).status(Code::OutOfRange)
+        }
+        MembersError::Unknown(_) => {
+            errors::membership_change_unknown(error).status(Code::DeadlineExceeded)
+        }
     }
 }
 
@@ -118,5 +178,5 @@ pub(crate) fn behind_for_clients(refusal: Status) -> Status {
     if refusal.code() != Code::OutOfRange {
         return refusal;
     }
-    status(Code::FailedPrecondition, refusal.message(), None, None)
+    errors::membership_change_refused(refusal.message()).status(Code::FailedPrecondition)
 }

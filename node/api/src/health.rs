@@ -53,7 +53,7 @@ impl Health {
 fn reasons(raft: &RaftStatus, engine: Option<&EngineState>, draining: bool) -> Vec<String> {
     let mut reasons = Vec::new();
     if draining {
-        reasons.push("this peer is leaving".to_owned());
+        reasons.push("this node is shutting down".to_owned());
     }
     if let Some(stopped) = &raft.stopped {
         reasons.push(format!("storage stopped: {stopped}"));
@@ -62,14 +62,16 @@ fn reasons(raft: &RaftStatus, engine: Option<&EngineState>, draining: bool) -> V
         reasons.push("no leader is known".to_owned());
     }
     if raft.leader == Some(raft.node) && !raft.quorum_acked {
-        reasons.push("this peer leads, but no quorum answers it".to_owned());
+        reasons.push(
+            "this node is the leader, but a majority of the voters does not respond".to_owned(),
+        );
     }
     if raft.leader.is_some() && raft.applied.0 == 0 {
-        reasons.push("nothing of the log has come here yet".to_owned());
+        reasons.push("this node has not received the log yet".to_owned());
     }
     let lag = raft.committed.0.saturating_sub(raft.applied.0);
     if lag > LAG_ENTRIES_MAX {
-        reasons.push(format!("the state lags {lag} entries behind the log"));
+        reasons.push(format!("the applied state is {lag} entries behind the log"));
     }
     match engine {
         Some(EngineState::Loading { total: 0, .. }) => {
@@ -79,7 +81,9 @@ fn reasons(raft: &RaftStatus, engine: Option<&EngineState>, draining: bool) -> V
             let percent = u128::from(*bytes) * 100 / u128::from(*total);
             reasons.push(format!("the engine is loading its model: {percent} %"));
         }
-        Some(EngineState::Unfit(error)) => reasons.push(format!("the engine is unfit: {error}")),
+        Some(EngineState::Unfit(error)) => {
+            reasons.push(format!("the engine is unavailable: {error}"))
+        }
         Some(EngineState::Ready(_)) | None => {}
     }
     reasons
@@ -116,19 +120,19 @@ mod tests {
         assert_eq!(
             reasons(&behind, Some(&loading), true),
             [
-                "this peer is leaving",
+                "this node is shutting down",
                 "storage stopped: disk full",
                 "no leader is known",
-                "the state lags 2000 entries behind the log",
+                "the applied state is 2000 entries behind the log",
                 "the engine is loading its model: 43 %",
             ]
         );
         let unfit = EngineState::Unfit("CUDA error".to_owned());
-        assert_eq!(reasons(&led(), Some(&unfit), false), ["the engine is unfit: CUDA error"]);
+        assert_eq!(reasons(&led(), Some(&unfit), false), ["the engine is unavailable: CUDA error"]);
         let empty = RaftStatus { applied: LogIndex(0), ..led() };
-        assert_eq!(reasons(&empty, None, false), ["nothing of the log has come here yet"]);
+        assert_eq!(reasons(&empty, None, false), ["this node has not received the log yet"]);
         let deserted = RaftStatus { leader: Some(NodeId(1)), ..led() };
-        let alone = ["this peer leads, but no quorum answers it"];
+        let alone = ["this node is the leader, but a majority of the voters does not respond"];
         assert_eq!(reasons(&deserted, None, false), alone);
     }
 }

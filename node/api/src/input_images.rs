@@ -3,10 +3,11 @@
 //! Owns the reading of pictures that strangers send, and its bounds. What is kept is a PNG of eight-bit RGB without a
 //! word of metadata, so an engine meets nothing else. The log names digests; the bytes go round it, as those of results.
 
-use super::error::unavailable;
+use super::error::{internal, not_fetched, unavailable};
 use super::limits::fair_semaphore::{Share, Shares, caller};
 use super::submit::level_needed;
 use super::{Gateway, convert};
+use crate::messages::{Message, errors};
 use atelier_artifacts::{ARTIFACT_BYTES_MAX, FetchError, KeepError};
 use atelier_engine::text_to_image::{SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE};
 use atelier_ports::tasks;
@@ -24,7 +25,7 @@ use image::{
 };
 use std::io::Cursor;
 use std::time::Duration;
-use tonic::Status;
+use tonic::{Code, Status};
 
 /// Bytes of a picture as it is sent; a longer one is refused.
 pub(crate) const PICTURE_BYTES_MAX: usize = ARTIFACT_BYTES_MAX;
@@ -70,9 +71,9 @@ impl Default for Turns {
 }
 
 /// Why bytes are no picture to begin from; the text is for whoever sent them.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[error("{0}")]
-pub struct Unreadable(String);
+pub struct Unreadable(Message);
 
 impl Gateway {
     /// Waits for a turn.
@@ -118,19 +119,15 @@ impl Gateway {
             work()
         };
         let done = tasks::blocking(work).await;
-        let done =
-            done.map_err(|error| Status::internal(format!("a picture was not read: {error}")))?;
-        done.map_err(|unreadable| Status::invalid_argument(unreadable.to_string()))
+        let done = done.map_err(|error| internal(format!("reading an image: {error}")))?;
+        done.map_err(|unreadable| unreadable.0.status(Code::InvalidArgument))
     }
 
     async fn in_time(&self, among: &Shares) -> Result<Share, Status> {
         tokio::select! {
             share = among.of(&caller()).wait() => Ok(share),
             () = self.clock.sleep(TURN_MAX) => {
-                let text = format!(
-                    "{AT_ONCE_MAX} pictures are taken at a time, {AT_ONCE_OF_ONE} of one caller; ask again in a moment"
-                );
-                Err(unavailable(text, None))
+                Err(unavailable(errors::image_workers_busy(AT_ONCE_MAX, AT_ONCE_OF_ONE), None))
             }
         }
     }
@@ -149,15 +146,15 @@ impl Gateway {
                 chunk = chunks.next() => chunk,
                 () = self.clock.sleep(SILENCE_MAX) => {
                     let (got, silence) = (bytes.len(), SILENCE_MAX.as_secs());
-                    let text = format!("picture: nothing came for {silence} s after {got} bytes; send it again");
-                    return Err(Status::deadline_exceeded(text));
+                    return Err(errors::image_upload_timeout(silence, got).status(Code::DeadlineExceeded));
                 }
             };
             let Some(chunk) = chunk else { break };
             bytes.extend_from_slice(&chunk?.data);
             if bytes.len() > PICTURE_BYTES_MAX {
-                let text = format!("picture: expected at most {PICTURE_BYTES_MAX} bytes, got more");
-                return Err(Status::invalid_argument(text));
+                return Err(
+                    errors::image_too_large(PICTURE_BYTES_MAX).status(Code::InvalidArgument)
+                );
             }
         }
         // It has come, and nobody has to give way for it any more.
@@ -187,7 +184,7 @@ impl Gateway {
         let enlarged = move || {
             // Our own, and an eighth of the picture's size.
             let preview = image::load_from_memory(&preview)
-                .map_err(|error| Unreadable(error.to_string()))?
+                .map_err(|error| Unreadable(errors::image_corrupt(error)))?
                 .into_rgb8();
             // A size that was left to the model is not known here.
             let size = if size.0 == 0 || size.1 == 0 { preview.dimensions() } else { size };
@@ -200,10 +197,11 @@ impl Gateway {
     async fn keep(&self, png: Bytes) -> Result<wire::Artifact, Status> {
         let bytes = png.len() as u64;
         let kept = self.artifacts.keep(png).await.map_err(|error| match error {
-            KeepError::TooLarge(_) | KeepError::Digest { .. } => {
-                Status::invalid_argument(format!("picture: {error}; send a smaller one"))
+            KeepError::TooLarge(_) => {
+                errors::image_too_large(ARTIFACT_BYTES_MAX).status(Code::InvalidArgument)
             }
-            KeepError::Shelf(_) => unavailable(format!("{error}; send it to another peer"), None),
+            KeepError::Digest { .. } => errors::image_corrupt(error).status(Code::InvalidArgument),
+            KeepError::Shelf(_) => unavailable(errors::image_not_stored(error), None),
         })?;
         let digest = kept.digest.to_string();
         Ok(wire::Artifact { digest, bytes, media_type: "image/png".to_owned() })
@@ -218,11 +216,7 @@ impl Gateway {
         if asked.guidance.as_ref().is_none_or(super::guidance::is_off) && asked.source.is_none() {
             return Ok(());
         }
-        level_needed(
-            &self.view().state,
-            features::INPUT_IMAGES,
-            "guidance, or a picture to begin from,",
-        )?;
+        level_needed(&self.view().state, features::INPUT_IMAGES, errors::input_images_need_level)?;
         let Some(mut source) = asked.source.take() else { return Ok(()) };
         let _turn = self.turn().await?;
         let image = self.fetch_picture("source.image", &source.image).await?;
@@ -242,10 +236,9 @@ impl Gateway {
         let digest: Digest = convert::digest(digest)?;
         self.artifacts.fetch(digest).await.map_err(|error| match error {
             FetchError::NotFound(_) => {
-                let how = "send it first, by POST /api/v1/artifacts or gRPC's PutArtifact";
-                Status::not_found(format!("{name}: {error}; {how}"))
+                errors::input_image_not_found(name, digest).status(Code::NotFound)
             }
-            FetchError::Unavailable { .. } => unavailable(format!("{name}: {error}"), None),
+            FetchError::Unavailable { .. } => not_fetched(error),
         })
     }
 
@@ -266,7 +259,7 @@ impl Gateway {
 fn size_of(png: &Bytes) -> Result<(u32, u32), Status> {
     let reader = ImageReader::with_format(Cursor::new(png), Format::Png);
     let size = reader.into_dimensions();
-    size.map_err(|error| Status::invalid_argument(format!("picture: {error}; send a picture")))
+    size.map_err(|error| errors::image_corrupt(error).status(Code::InvalidArgument))
 }
 
 /// The size that is drawn: as asked for; what was left open is near the picture's own, or keeps its shape.
@@ -316,10 +309,9 @@ fn over_paper(colour: u8, alpha: u8) -> u8 {
 /// As [`read`], and where nothing is transparent: the whole picture would be drawn anew, or nothing of it.
 pub fn mask_of_alpha(bytes: &[u8]) -> Result<Bytes, Unreadable> {
     let has_hole = |parts: &RgbImage| parts.pixels().any(|pixel| pixel.0 == [0; 3]);
-    let mut mask = opaque_parts(&decode(bytes)?).filter(has_hole).ok_or_else(|| {
-        let text = "expected transparent pixels where the picture is drawn anew, got none; make them transparent, or leave the mask out";
-        Unreadable(text.to_owned())
-    })?;
+    let mut mask = opaque_parts(&decode(bytes)?)
+        .filter(has_hole)
+        .ok_or_else(|| Unreadable(errors::mask_not_transparent()))?;
     imageops::invert(&mut mask);
     Ok(to_png(&mask))
 }
@@ -348,24 +340,25 @@ fn opaque_parts(picture: &DynamicImage) -> Option<RgbImage> {
 }
 
 fn decode(bytes: &[u8]) -> Result<DynamicImage, Unreadable> {
-    let refuse = |got: &str| {
-        let text = format!("picture: expected a PNG, JPEG or WebP, got {got}; send one of these");
-        Unreadable(text)
-    };
     let format = match image::guess_format(bytes) {
         Ok(format @ (Format::Png | Format::Jpeg | Format::WebP)) => format,
-        Ok(other) => return Err(refuse(&format!("{other:?}"))),
-        Err(_) if bytes.is_empty() => return Err(refuse("nothing")),
-        Err(_) => return Err(refuse(&format!("{} bytes that are none", bytes.len()))),
+        Ok(other) => {
+            return Err(Unreadable(errors::image_format_unsupported(format!("{other:?}"))));
+        }
+        Err(_) if bytes.is_empty() => return Err(Unreadable(errors::image_empty())),
+        Err(_) => return Err(Unreadable(errors::image_format_unknown(bytes.len()))),
     };
-    let broken = |error: image::ImageError| refuse(&format!("one that cannot be read: {error}"));
+    let broken = |error: image::ImageError| Unreadable(errors::image_corrupt(error));
     let reader = ImageReader::with_format(Cursor::new(bytes), format);
     let mut decoder = reader.into_decoder().map_err(broken)?;
     let (width, height) = decoder.dimensions();
     let sides = PICTURE_SIDE_MIN..=PICTURE_SIDE_MAX;
     if !sides.contains(&width) || !sides.contains(&height) {
-        return Err(Unreadable(format!(
-            "picture: {width}x{height} pixels, expected {PICTURE_SIDE_MIN} to {PICTURE_SIDE_MAX} a side; scale it first"
+        return Err(Unreadable(errors::image_size_out_of_range(
+            width,
+            height,
+            PICTURE_SIDE_MIN,
+            PICTURE_SIDE_MAX,
         )));
     }
     let mut limits = Limits::default();
@@ -491,7 +484,7 @@ mod tests {
     fn what_is_no_picture_is_refused_with_what_came() {
         let refused = |bytes: &[u8]| read(bytes).expect_err("refused").to_string();
         assert!(refused(b"").contains("got nothing"), "{}", refused(b""));
-        assert!(refused(b"a cat").contains("got 5 bytes that are none"));
+        assert!(refused(b"a cat").contains("got 5 bytes of an unknown format"));
         assert!(refused(b"GIF89a.........").contains("got Gif"));
         let whole = to_png(&gradient(40, 24));
         assert!(refused(&whole[..whole.len() / 2]).contains("cannot be read"));

@@ -1,12 +1,13 @@
 //! Authenticates join requests with the cluster token.
 
 use super::{DEADLINE_DEFAULT, Gateway};
+use crate::messages::errors;
 use atelier_cluster::peer_service::Door;
 use atelier_state::{Author, NodeId};
 use axum::http::Uri;
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
-use tonic::Status;
+use tonic::{Code, Status};
 
 /// The gateway behind a door that a token opens.
 pub struct TokenDoor {
@@ -26,10 +27,7 @@ impl TokenDoor {
         if !is_loopback(address) || status.addresses.values().all(|known| is_loopback(known)) {
             return Ok(());
         }
-        let text = format!(
-            "expected an address at which the members reach the newcomer, got {address}; give it one with --advertise"
-        );
-        Err(Status::invalid_argument(text))
+        Err(errors::address_is_loopback(address).status(Code::InvalidArgument))
     }
 }
 
@@ -51,7 +49,7 @@ impl Door for TokenDoor {
             // Hashes compare in constant time, so that the time tells nothing of the token.
             if blake3::hash(token.as_bytes()) != self.token {
                 tracing::warn!(address, "a peer with another token asked to join");
-                return Err(Status::unauthenticated("this is not the cluster's token"));
+                return Err(errors::join_token_wrong().status(Code::Unauthenticated));
             }
             self.check_reach(address)?;
             // Whoever knows the token may act; nobody else is known.

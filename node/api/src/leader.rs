@@ -4,7 +4,8 @@
 //! retries over elections until a deadline; every call it makes may be repeated without harm.
 
 use super::convert::Opinion;
-use super::error::{not_changed, status, unavailable};
+use super::error::{not_changed, unavailable};
+use crate::messages::errors;
 use atelier_cluster::liveness::LivenessTable;
 use atelier_cluster::peer_service::vitals_from_wire;
 use atelier_net::channel_pool::Lines;
@@ -93,7 +94,7 @@ impl Leader {
             peer.liveness(bounded(request)).await.map_err(|status| match status.code() {
                 // A read may be repeated whatever came of it, but for another cluster's refusal.
                 Code::PermissionDenied => status,
-                _ => unavailable(status.message(), None),
+                _ => unavailable(errors::leader_unavailable(status.message()), None),
             })?;
         let opinion = |peer: wire::PeerLiveness| {
             let wire::PeerLiveness { alive, matched_index: matched, features, .. } = peer;
@@ -110,9 +111,11 @@ impl Leader {
 
     /// What this peer knows as the leader.
     async fn own_word(&self) -> Result<Word, Status> {
-        let read_index = self.log.read_index().await.map_err(|reason| {
-            unavailable(format!("this peer led, and may lead no more: {reason}"), None)
-        })?;
+        let read_index = self
+            .log
+            .read_index()
+            .await
+            .map_err(|reason| unavailable(errors::leadership_unconfirmed(reason), None))?;
         let status = self.log.status().borrow().clone();
         let (now, liveness) = (self.clock.now(), self.liveness.get());
         let applied = self.log.view().borrow().applied;
@@ -150,9 +153,7 @@ impl Leader {
         };
         match self.retried(within, ask).await {
             Err(last) if last.code() == Code::Unavailable && is_asked.load(Ordering::Relaxed) => {
-                let text = "a leader was asked and has not answered, so the change may have been made; look before \
-                            repeating it";
-                Err(status(Code::DeadlineExceeded, text, None, None))
+                Err(errors::membership_change_unanswered().status(Code::DeadlineExceeded))
             }
             changed => changed,
         }
@@ -191,11 +192,16 @@ impl Leader {
                 // It does not lead any more; the next one is asked.
                 Code::FailedPrecondition => {
                     is_asked.store(was_asked, Ordering::Relaxed);
-                    unavailable(refusal.message(), None)
+                    unavailable(errors::leader_unavailable(refusal.message()), None)
                 }
-                Code::Aborted => status(Code::FailedPrecondition, refusal.message(), None, None),
+                Code::Aborted => errors::membership_change_refused(refusal.message())
+                    .status(Code::FailedPrecondition),
                 // A change may be repeated: it leads to the same members.
-                Code::Unknown | Code::Cancelled => unavailable(refusal.message(), None),
+                Code::Unknown | Code::Cancelled => {
+                    unavailable(errors::leader_unavailable(refusal.message()), None)
+                }
+                Code::DeadlineExceeded => errors::membership_change_unknown(refusal.message())
+                    .status(Code::DeadlineExceeded),
                 _ => refusal,
             }),
         }
@@ -219,7 +225,7 @@ impl Leader {
         within: Duration,
         call: impl Fn(Option<PeerClient<Line>>) -> BoxFuture<'a, Result<T, Status>>,
     ) -> Result<T, Status> {
-        let mut last = unavailable("no leader is known; try again later", None);
+        let mut last = unavailable(errors::no_leader(), None);
         let attempts = async {
             loop {
                 match self.reach() {
@@ -227,7 +233,7 @@ impl Leader {
                         Err(status) if status.code() == Code::Unavailable => last = status,
                         result => return result,
                     },
-                    None => last = unavailable("no leader is known; try again later", None),
+                    None => last = unavailable(errors::no_leader(), None),
                 }
                 self.clock.sleep(RETRY_PAUSE).await;
             }

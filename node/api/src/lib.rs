@@ -35,6 +35,7 @@ mod leader;
 pub mod limits;
 mod linearizable_read;
 mod members;
+pub mod messages;
 pub mod metered;
 pub mod metrics;
 mod model_info;
@@ -53,7 +54,7 @@ mod wait;
 mod watch;
 
 pub use context::{Principal, RequestContext, Trace};
-pub use convert::{TENANT_DEFAULT, describe_fault, or_default};
+pub use convert::{TENANT_DEFAULT, or_default};
 pub use diagnostics::Examined;
 pub use job_notifier::Lookout;
 pub use join_auth::TokenDoor;
@@ -76,6 +77,7 @@ use context::DEADLINE_DEFAULT;
 use error::unavailable;
 use limits::response_budget::Reading;
 use linearizable_read::Reads;
+use messages::errors;
 use metrics::Metrics;
 use settings::Stamps;
 use std::sync::Arc;
@@ -326,9 +328,7 @@ impl Gateway {
         if applied >= index {
             return Ok(());
         }
-        let text =
-            format!("this peer has come to index {}, not to {}; try another", applied.0, index.0);
-        Err(unavailable(text, self.leader.address().as_deref()))
+        Err(unavailable(errors::node_lagging(applied.0, index.0), self.leader.address().as_deref()))
     }
 
     /// Waits until the local view has a change that was made, so that the answer shows it.
@@ -342,10 +342,7 @@ impl Gateway {
         if applied >= index || mutants::is(Mutant::ChangeShownEarly) {
             return Ok(());
         }
-        let text = format!(
-            "{what}: it is in the log as entry {}, and this peer has come to {}; ask another one",
-            index.0, applied.0
-        );
+        let text = errors::committed_not_applied(what, index.0, applied.0);
         let leader = self.leader.address();
         Err(error::status(Code::DeadlineExceeded, text, leader.as_deref(), None))
     }
@@ -365,9 +362,7 @@ impl Gateway {
             return Ok(view);
         }
         let last = self.leader.last_index(CATCH_UP_MAX).await.map_err(|_| {
-            let text = format!(
-                "job {job} is not known here, and the leader could not be asked; try another peer"
-            );
+            let text = errors::job_lookup_without_leader(job);
             unavailable(text, self.leader.address().as_deref())
         })?;
         self.catch_up(last).await;
@@ -375,7 +370,7 @@ impl Gateway {
         match view.state.job(job) {
             Some(_) => Ok(view),
             None if view.applied < last => {
-                let text = format!("job {job} is not known here, and this peer lags; try another");
+                let text = errors::job_lookup_lagging(job);
                 Err(unavailable(text, self.leader.address().as_deref()))
             }
             None => Err(not_found(job)),
@@ -384,8 +379,7 @@ impl Gateway {
 }
 
 fn not_found(job: JobId) -> Status {
-    let text = format!("no job {job}; it was never accepted, or it is past its retention");
-    Status::not_found(text)
+    errors::job_not_found(job).status(Code::NotFound)
 }
 
 #[cfg(test)]

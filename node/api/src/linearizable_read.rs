@@ -5,7 +5,7 @@
 
 use super::error::unavailable;
 use super::{CATCH_UP_MAX, Gateway, RequestContext};
-use atelier_proto::metadata::STALE;
+use crate::messages::errors;
 use atelier_state::LogIndex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Mutex;
@@ -53,19 +53,15 @@ impl Gateway {
         }
         let index = newest.index.clone();
         drop(newest);
-        let why = || match self.raft_status().leader {
-            None => "follows no leader",
-            Some(_) => "hears from no leader that a majority follows",
-        };
-        self.reach(index.map_err(|_| self.may_be_old(why()))?).await
+        self.reach(index.map_err(|_| self.may_be_stale())?).await
     }
 
-    fn may_be_old(&self, why: &str) -> Status {
-        let (node, applied) = (self.raft_status().node, self.view().applied.0);
-        let text = format!(
-            "node {node} {why}, so what it knows, up to entry {applied}, may be old; ask another peer, or take it as it \
-             is: ?stale=1 by HTTP, --stale of `atelier`, the metadata {STALE} by gRPC"
-        );
-        unavailable(text, None)
+    fn may_be_stale(&self) -> Status {
+        let (raft, applied) = (self.raft_status(), self.view().applied.0);
+        let cause = match raft.leader {
+            None => errors::read_without_leader(raft.node, applied),
+            Some(_) => errors::read_without_quorum(raft.node, applied),
+        };
+        unavailable(vec![cause, errors::stale_read_hint()], None)
     }
 }

@@ -1,8 +1,9 @@
 //! Lists and changes the members of the cluster.
 
 use super::convert::{self, Opinion};
-use super::error::{behind_for_clients, unavailable};
+use super::error::{behind_for_clients, internal, unavailable};
 use super::{CATCH_UP_MAX, Gateway, OPINIONS_MAX};
+use crate::messages::errors;
 use atelier_ports::members::Change;
 use atelier_ports::{Purpose, RaftStatus};
 use atelier_proto::client::v1 as wire;
@@ -32,8 +33,7 @@ impl Gateway {
         let address = convert::address(address)?;
         self.know_the_newest(deadline).await?;
         if let Some(node) = self.settled_at(&address).first() {
-            let text = format!("node {node} listens at {address}; remove it first, or use another");
-            return Err(Status::failed_precondition(text));
+            return Err(errors::address_in_use(node, address).status(Code::FailedPrecondition));
         }
         self.add_at(address, author, deadline).await
     }
@@ -57,10 +57,7 @@ impl Gateway {
             let opinions = self.leader.opinions(OPINIONS_MAX).await?;
             let is_alive = |node: &&NodeId| opinions.get(node).is_some_and(|it| it.alive);
             if let Some(node) = settled.iter().find(is_alive) {
-                let text = format!(
-                    "node {node} was heard at {address} just now; end it first, or name another address"
-                );
-                return Err(unavailable(text, None));
+                return Err(unavailable(errors::address_in_use_by_live_node(node, address), None));
             }
         }
         self.add_at(address, author, deadline).await
@@ -122,7 +119,7 @@ impl Gateway {
         let (_, reply) = self.propose(command, deadline, &what).await?;
         match reply {
             Reply::NodeAllocated { node } => Ok(node),
-            other => Err(Status::internal(format!("expected an allocated node, got {other:?}"))),
+            other => Err(internal(format!("expected an allocated node, got {other:?}"))),
         }
     }
 
@@ -161,7 +158,7 @@ impl Gateway {
         let status = self.raft_status();
         let is_member = status.voters.contains(&node) || status.learners.contains(&node);
         if !is_member && self.view().state.node(node).is_none() {
-            return Err(Status::not_found(format!("no member {node}; `member list` names them")));
+            return Err(errors::member_not_found(node).status(Code::NotFound));
         }
         let begun = self.clock.now();
         let is_accepted = request.accept_two_voters || request.force;
@@ -191,9 +188,7 @@ impl Gateway {
         let mut voters = self.raft_status().voters;
         if change(&mut voters) && voters.len() == 2 {
             // Earlier versions of the command line ask for this themselves, and cannot tell it on.
-            let text = "there would be two voters, and neither could fail; have one or three, or on the way from one size \
-                        to another set accept_two_voters (`atelier` of this version: --accept-two-voters)";
-            return Err(Status::failed_precondition(text));
+            return Err(errors::two_voters().status(Code::FailedPrecondition));
         }
         Ok(())
     }
@@ -216,17 +211,13 @@ impl Gateway {
         let alone = tokio::select! {
             alone = sent => alone?,
             () = self.clock.sleep(within) => {
-                let text = format!("node {leaves} still sends its pictures to others; ask again, and it goes on");
-                return Err(unavailable(text, None));
+                return Err(unavailable(errors::images_still_copying(leaves), None));
             }
         };
         if alone == 0 {
             return Ok(());
         }
-        Err(Status::failed_precondition(format!(
-            "{alone} pictures lie at node {leaves} alone, and no other member takes them; see what the others lack, such as \
-             room on their disks, or remove it by force, and lose them"
-        )))
+        Err(errors::images_only_on_node(alone, leaves).status(Code::FailedPrecondition))
     }
 
     /// How many artifacts a member could give to nobody.
@@ -236,12 +227,7 @@ impl Gateway {
         address: &str,
         staying: BTreeSet<NodeId>,
     ) -> Result<u64, Status> {
-        let why = |reason: &str| {
-            let text = format!(
-                "node {leaves} cannot say which pictures lie there alone: {reason}; ask again"
-            );
-            unavailable(text, None)
-        };
+        let why = |reason: &str| unavailable(errors::images_not_listed(leaves, reason), None);
         if leaves == self.raft_status().node {
             let alone = self.artifacts.entrust(&staying).await;
             return alone.map(|alone| alone as u64).map_err(|error| why(&error.to_string()));

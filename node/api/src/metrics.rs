@@ -211,7 +211,7 @@ impl Metrics {
             cursor: Mutex::default(),
         };
         let version = vec![("version", env!("CARGO_PKG_VERSION"))];
-        metrics.registry.register("build", "Version of this peer", Info::new(version));
+        metrics.registry.register("build", "Version of this node", Info::new(version));
         metrics.register_events();
         metrics.register_queue();
         metrics.register_raft();
@@ -230,31 +230,30 @@ impl Metrics {
         let registry = &mut self.registry;
         registry.register(
             "submissions",
-            "Submit calls at this peer: accepted, duplicate, refused, unavailable or unknown",
+            "Job submissions on this node, by outcome: accepted, duplicate, refused, unavailable or unknown",
             self.submissions.clone(),
         );
-        let help = "Time that a call took at this peer, by API and gRPC status";
+        let help = "Request latency on this node, by operation and gRPC status";
         let (unit, requests) = (Unit::Seconds, self.requests.clone());
         registry.register_with_unit("request_duration", help, unit, requests);
-        let help = "Time until this peer answered an HTTP call, but for probes; of a stream, until it began";
+        let help = "HTTP request latency on this node, excluding probes; for streams, until the response starts";
         let (unit, answers) = (Unit::Seconds, self.answers.clone());
         registry.register_with_unit("http_request_duration", help, unit, answers);
         registry.register(
             "jobs",
-            "Jobs of the cluster that ended while this peer ran, by outcome",
+            "Jobs in the cluster that ended while this node ran, by outcome",
             self.finished.clone(),
         );
-        let help =
-            "Time from a job's acceptance to its end, of those jobs, by the peers' wall clocks";
+        let help = "Time from a job's acceptance to its end, by the nodes' wall clocks";
         let (unit, durations) = (Unit::Seconds, self.job_duration.clone());
         registry.register_with_unit("job_duration", help, unit, durations);
         self.attempts.register(registry);
         self.cursor.get_mut().unwrap_or_else(PoisonError::into_inner).outputs.register(registry);
-        registry.register("steps", "Denoise steps that this peer did", self.steps.clone());
-        let help = "Time of one denoise step on this peer";
+        registry.register("steps", "Denoising steps run on this node", self.steps.clone());
+        let help = "Duration of one denoising step on this node";
         let step_duration = self.step_duration.clone();
         registry.register_with_unit("step_duration", help, Unit::Seconds, step_duration);
-        let help = "Time of one stage of a picture on this peer";
+        let help = "Duration of one stage of an image on this node";
         let stage_duration = self.stage_duration.clone();
         registry.register_with_unit("stage_duration", help, Unit::Seconds, stage_duration);
     }
@@ -263,39 +262,39 @@ impl Metrics {
         let (registry, scraped) = (&mut self.registry, &self.scraped);
         registry.register(
             "queue_depth",
-            "Jobs of the cluster that wait, by priority, 9 first",
+            "Queued jobs in the cluster, by priority; 9 is the highest",
             scraped.queue_depth.clone(),
         );
-        let help = "Age of the oldest job that waits, by the wall clock of whoever accepted it";
+        let help = "Age of the oldest queued job, by the wall clock of the node that accepted it";
         let oldest = scraped.queue_oldest_age.clone();
         registry.register_with_unit("queue_oldest_age", help, Unit::Seconds, oldest);
-        let help = "1 while no job is given out";
+        let help = "1 while the queue is paused";
         registry.register("queue_paused", help, scraped.queue_paused.clone());
-        let help = "Jobs of the cluster that are remembered, by phase";
+        let help = "Jobs retained in the cluster's state, by phase";
         registry.register("jobs_remembered", help, scraped.jobs.clone());
-        let help = "Jobs of the cluster that a worker holds";
+        let help = "Jobs in the cluster that are leased to a worker";
         registry.register("jobs_running", help, scraped.jobs_running.clone());
-        let help = "Idempotency keys whose jobs are forgotten; above 1000000 the oldest of who has most go before their day is over";
+        let help = "Idempotency keys of purged jobs; above 1000000, the tenant with the most loses its oldest early";
         registry.register("idempotency_keys", help, scraped.keys.clone());
-        let help = "Results that this peer holds, as the jobs name it";
+        let help = "Result images whose jobs list this node as a holder; excludes copies from a restore or a later fetch";
         registry.register("artifacts", help, scraped.artifacts.clone());
-        let help = "Bytes of the results that this peer holds";
+        let help = "Size of the result images whose jobs list this node as a holder";
         registry.register_with_unit("artifact", help, Unit::Bytes, scraped.artifact_bytes.clone());
-        registry.register("ready", "1 while this peer serves", scraped.ready.clone());
-        let help = "Engines of this peer that are in a state; none is 1 where it never draws";
+        registry.register("ready", "1 while this node is ready", scraped.ready.clone());
+        let help = "Engines on this node, by state; none is 1 on a node without an engine";
         registry.register("engine_state", help, scraped.engine_state.clone());
-        let help = "How often an engine of this peer was lost after it had been ready";
+        let help = "Times that an engine on this node failed after it had been ready";
         registry.register("engine_restarts", help, self.engine_restarts.clone());
-        let help = "1 for each model, its version and determinism class that this peer draws with";
+        let help = "1 for each model, version and determinism class loaded on this node";
         registry.register("model_info", help, scraped.model.clone());
-        let help = "Bytes that are free on the disk of this peer's data";
+        let help = "Free space on the disk of this node's data directory";
         registry.register_with_unit("disk_free", help, Unit::Bytes, scraped.disk_free.clone());
-        let help = "Size of that disk";
+        let help = "Size of the disk of this node's data directory";
         registry.register_with_unit("disk_size", help, Unit::Bytes, scraped.disk_size.clone());
-        let help = "When the first certificate ends of the file that a setting names";
+        let help = "Earliest certificate expiry in the file that a setting names";
         let (unit, certificates) = (Unit::Seconds, self.certificates.clone());
         registry.register_with_unit("certificate_expiry_timestamp", help, unit, certificates);
-        let help = "When this peer's newest backup of the cluster was made; 0 before the first";
+        let help = "Time of this node's newest backup; 0 before the first";
         let (unit, last_backup) = (Unit::Seconds, self.last_backup.clone());
         registry.register_with_unit("last_backup_timestamp", help, unit, last_backup);
         scraped.cards.register(registry);
@@ -304,26 +303,25 @@ impl Metrics {
     fn register_raft(&mut self) {
         let (registry, scraped) = (&mut self.registry, &self.scraped);
         registry.register("raft_is_leader", "1 on the leader", scraped.is_leader.clone());
-        let help = "1 on a voter that follows a leader or leads, 0 on one that takes no part, and on a learner";
+        let help = "1 on a voter that is the leader or has one; 0 on other voters and on learners";
         registry.register("raft_is_voter", help, scraped.is_voter.clone());
-        registry.register("raft_term", "Election that this peer knows of", scraped.term.clone());
-        let help = "Index up to which the log is agreed upon, as far as this peer knows";
+        registry.register("raft_term", "Current Raft term on this node", scraped.term.clone());
+        let help = "Raft commit index known to this node";
         registry.register("raft_commit_index", help, scraped.commit_index.clone());
-        let help = "Index of the last entry that is applied here";
+        let help = "Index of the last log entry applied on this node";
         registry.register("raft_applied_index", help, scraped.applied_index.clone());
-        let help =
-            "Index up to which this peer's log is in its newest snapshot; 0 before the first";
+        let help = "Last log index in this node's newest snapshot; 0 before the first";
         registry.register("raft_snapshot_index", help, scraped.snapshot_index.clone());
-        let help = "Time until entries of the log were durable on this peer's disk";
+        let help = "Time to write log entries durably to this node's disk";
         registry.register_with_unit("raft_fsync", help, Unit::Seconds, self.log_writes.clone());
-        let help = "Artifacts that had rotted on this peer's disk when they were read";
+        let help = "Artifacts found corrupt when read from this node's disk";
         registry.register("artifacts_corrupt", help, self.corrupt.clone());
-        let help = "How often this peer saw another leader";
+        let help = "Leader changes seen by this node";
         registry.register("raft_leader_changes", help, self.leader_changes.clone());
-        let help = "Time for which nobody led before this peer took over, by who had led; told by the leader alone";
+        let help = "Time without a leader before this node took over, by previous leader; reported only by the leader";
         let (unit, last_failover) = (Unit::Seconds, self.last_failover.clone());
         registry.register_with_unit("last_failover", help, unit, last_failover);
-        let help = "Entries that a peer lacks; told by the leader alone";
+        let help = "Log entries that a follower lags behind; reported only by the leader";
         registry.register("raft_follower_lag_entries", help, scraped.follower_lag.clone());
         let help = "Members of the cluster, by role";
         registry.register("raft_members", help, scraped.members.clone());

@@ -6,6 +6,7 @@
 mod cluster;
 mod jobs;
 
+use crate::error::internal;
 use crate::limits::fair_semaphore::Share;
 use crate::{Gateway, RequestContext};
 use atelier_ports::tasks;
@@ -78,7 +79,7 @@ pub async fn beside<T: Send + 'static>(
     walk: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Status> {
     let walked = tasks::blocking(walk).await;
-    walked.map_err(|error| Status::internal(format!("walking the state: {error}")))
+    walked.map_err(|error| internal(format!("reading the state: {error}")))
 }
 
 /// The code's name in the metrics' words.

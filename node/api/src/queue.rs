@@ -1,16 +1,17 @@
 //! Operations on many jobs: batches, dead letters, purges and statistics.
 
 use super::convert;
-use super::error::{not_proposed, refused};
+use super::error::{internal, not_proposed, refused};
 use super::submit::Room;
 use super::{Gateway, RequestContext, not_found};
+use crate::messages::errors;
 use atelier_cluster::proposer::ProposeFailure;
 use atelier_proto::client::v1 as wire;
 use atelier_state::limits::FORGET_JOBS_MAX;
 use atelier_state::{Command, Forget, JobId, LogIndex, Phase, Reply, State};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tonic::Status;
+use tonic::{Code, Status};
 
 impl Gateway {
     /// Accepts many jobs; each has its own outcome, and one that is refused leaves the others.
@@ -69,9 +70,7 @@ impl Gateway {
                 Ok(wire::SubmitReply { job_id, duplicate, log_index })
             }
             Ok((_, Reply::Refused(refusal))) => Err(refused(&refusal)),
-            Ok((_, other)) => {
-                Err(Status::internal(format!("expected an accepted job, got {other:?}")))
-            }
+            Ok((_, other)) => Err(internal(format!("expected an accepted job, got {other:?}"))),
             Err(failure) => {
                 let leader = self.leader.address();
                 Err(not_proposed(&failure, &format!("job {job}"), leader.as_deref()))
@@ -102,8 +101,7 @@ impl Gateway {
         let job = view.state.job(failed).ok_or_else(|| not_found(failed))?;
         if job.phase != Phase::Failed {
             let phase = job.phase.name();
-            let text = format!("job {failed} is {phase}, and only a failed job is retried");
-            return Err(Status::failed_precondition(text));
+            return Err(errors::job_not_failed(failed, phase).status(Code::FailedPrecondition));
         }
         // Told without a proposal: whoever retries all that failed names most of them again.
         if let Some(first) = convert::retried(&view.state, job) {
@@ -121,10 +119,7 @@ impl Gateway {
             let first = convert::job_id(&reply.job_id)?;
             self.show(LogIndex(reply.log_index), &what).await?;
             if self.view().state.job(first).is_none() {
-                let text = format!(
-                    "job {failed} was retried as {first}, which has ended and is forgotten; submit it anew"
-                );
-                return Err(Status::not_found(text));
+                return Err(errors::retry_purged(failed, first).status(Code::NotFound));
             }
         }
         Ok(reply)

@@ -3,12 +3,13 @@
 use super::convert;
 use super::error::{not_proposed, refused};
 use super::{CATCH_UP_MAX, Gateway, RequestContext};
+use crate::messages::errors;
 use atelier_ports::view::View;
 use atelier_proto::client::v1 as wire;
 use atelier_state::settings::SettingChange;
 use atelier_state::{Author, Command, NoteAct, Refusal, Reply, SetSettings, validate};
 use std::sync::atomic::{AtomicU64, Ordering};
-use tonic::Status;
+use tonic::{Code, Status};
 
 /// How often a change that expects no version is tried against the newest one. Others would have to
 /// change the settings between each reading and writing.
@@ -79,8 +80,7 @@ impl Gateway {
             self.show(index, "changing the settings").await?;
             return Ok(convert::settings(&self.view().state));
         }
-        let text = "others change the settings all the time; name the version that you expect";
-        Err(Status::failed_precondition(text))
+        Err(errors::settings_contended().status(Code::FailedPrecondition))
     }
 
     /// Says whether the settings are so already, as the leader knows them: then there is nothing to write. Where no

@@ -1,8 +1,9 @@
 //! Accepts one job. Batches and retries share this code.
 
 use super::convert::Stamp;
-use super::error::{bytes_full, unavailable};
+use super::error::{bytes_full, internal, status, unavailable};
 use super::{Gateway, RequestContext};
+use crate::messages::{Message, describe_unknown_lora, errors};
 use atelier_engine::model_files::loras;
 use atelier_proto::client::v1 as wire;
 use atelier_state::{Command, Reply, State, Submit, features};
@@ -58,11 +59,15 @@ impl Gateway {
         if asked.is_empty() {
             return Ok(());
         }
-        level_needed(&self.view().state, features::LORAS, "a LoRA")?;
+        level_needed(&self.view().state, features::LORAS, errors::loras_need_level)?;
         let drawer = self.drawer().await;
-        match asked.iter().find_map(|lora| loras::resolve(&lora.name, &drawer.loras).err()) {
+        let unknown = asked.iter().find_map(|lora| {
+            let error = loras::resolve(&lora.name, &drawer.loras).err()?;
+            Some(describe_unknown_lora(&lora.name, &error, &drawer.loras))
+        });
+        match unknown {
             // Whoever tells of a model tells the steps that it takes.
-            Some(unknown) if drawer.steps > 0 => Err(Status::invalid_argument(unknown.to_string())),
+            Some(unknown) if drawer.steps > 0 => Err(unknown.status(Code::InvalidArgument)),
             _ => Ok(()),
         }
     }
@@ -75,7 +80,7 @@ impl Gateway {
                 let (job_id, log_index) = (job.to_string(), log_index.0);
                 Ok(wire::SubmitReply { job_id, duplicate, log_index })
             }
-            other => Err(Status::internal(format!("expected an accepted job, got {other:?}"))),
+            other => Err(internal(format!("expected an accepted job, got {other:?}"))),
         }
     }
 
@@ -120,7 +125,7 @@ impl Gateway {
     /// Refuses new jobs while this peer leaves.
     pub(super) fn check_stays(&self) -> Result<(), Status> {
         if *self.leaving.borrow() {
-            let text = "this peer is leaving; submit the job to another peer";
+            let text = errors::node_shutting_down();
             return Err(unavailable(text, self.leader.address().as_deref()));
         }
         Ok(())
@@ -128,16 +133,17 @@ impl Gateway {
 }
 
 /// Refuses what an engine of an earlier version would draw otherwise, until all are of today's.
-pub(super) fn level_needed(state: &State, level: u32, what: &str) -> Result<(), Status> {
+pub(super) fn level_needed(
+    state: &State,
+    level: u32,
+    describe: fn(u32, u32) -> Message,
+) -> Result<(), Status> {
     let has = state.features();
     if has >= level {
         return Ok(());
     }
-    let text = format!(
-        "{what} needs a cluster of feature level {level}, this one has {has}; it rises by itself once every member runs \
-         a version that knows it"
-    );
-    Err(Status::failed_precondition(text))
+    let text = vec![describe(level, has), errors::feature_level_rises()];
+    Err(status(Code::FailedPrecondition, text, None, None))
 }
 
 /// What is left for further jobs beside the unfinished ones.

@@ -210,7 +210,7 @@ async fn jobs_above_the_bytes_are_refused_and_repeats_are_not() {
     let status = world.refused_submit(Request::new(cat())).await;
     assert_eq!(status.code(), Code::ResourceExhausted);
     assert_eq!(status.metadata().get("retry-after").expect("a hint"), "5");
-    assert!(status.message().contains(&format!("the bound is {bytes}")), "{}", status.message());
+    assert!(status.message().contains(&format!("the limit is {bytes}")), "{}", status.message());
 }
 
 #[tokio::test(start_paused = true)]
@@ -464,7 +464,7 @@ async fn a_peer_is_let_in_at_the_address_of_a_silent_member_alone() {
     liveness.lead(now, LogIndex(0));
     liveness.beat(now, beat);
     let refused = let_in().await.expect_err("it lives");
-    assert!(refused.message().contains("was heard at http://127.0.0.1:9001"), "{refused}");
+    assert!(refused.message().contains("is still running at http://127.0.0.1:9001"), "{refused}");
     assert_eq!(refused.code(), Code::Unavailable, "it may ask again");
 
     liveness.follow();

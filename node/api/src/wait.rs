@@ -7,6 +7,7 @@ use super::convert;
 use super::error::unavailable;
 use super::job_notifier::{Lookout, Sight, WAITS_MAX};
 use super::limits::fair_semaphore::Caller;
+use crate::messages::errors;
 use atelier_ports::view::View;
 use atelier_ports::{Clock, RaftStatus};
 use atelier_proto::client::v1 as wire;
@@ -18,7 +19,7 @@ use prost::Message;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, watch};
-use tonic::Status;
+use tonic::{Code, Status};
 
 /// Jobs that one stream waits for at a time. Filled by its client; at the bound the stream ends
 /// with RESOURCE_EXHAUSTED, and whoever waits for more opens another.
@@ -89,7 +90,7 @@ impl Waiting {
         let mut keep_alive = self.waits.clock.sleep(KEEP_ALIVE).fuse();
         loop {
             if *self.waits.leaving.borrow() {
-                let text = "this peer is leaving; wait for the jobs at another peer";
+                let text = errors::node_shutting_down();
                 return Err(unavailable(text, self.leader().as_deref()));
             }
             if self.closed && self.open.is_empty() {
@@ -123,17 +124,15 @@ impl Waiting {
     fn take(&mut self, request: wire::AwaitRequest) -> Result<(), Status> {
         let count = self.open.len() + request.job_ids.len();
         if count > JOBS_MAX {
-            let text =
-                format!("{count} jobs in a stream, expected at most {JOBS_MAX}; open another");
-            return Err(Status::resource_exhausted(text));
+            return Err(
+                errors::too_many_jobs_in_stream(count, JOBS_MAX).status(Code::ResourceExhausted)
+            );
         }
         let after = LogIndex(request.after_index);
         for id in &request.job_ids {
             let job = convert::job_id(id)?;
             let share = self.waits.caller.take(1).ok_or_else(|| {
-                Status::resource_exhausted(format!(
-                    "this peer waits for as many jobs as it may, {WAITS_MAX} in all; wait at another, or later"
-                ))
+                errors::too_many_awaited_jobs(WAITS_MAX).status(Code::ResourceExhausted)
             })?;
             let sight = self.waits.lookout.watch(job, &self.waits.view.borrow());
             let end = end_of(job, after, sight, self.waits.view.clone(), self.early.clone());

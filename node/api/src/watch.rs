@@ -8,6 +8,7 @@
 use super::error::unavailable;
 use super::job_notifier::Sight;
 use super::{convert, not_found};
+use crate::messages::errors;
 use atelier_cluster::progress::ProgressFollower;
 use atelier_engine::port::{EngineStep, Preview};
 use atelier_ports::view::View;
@@ -106,7 +107,7 @@ impl Following {
         let mut keep_alive = self.watch.clock.sleep(KEEP_ALIVE).fuse();
         loop {
             if *self.watch.leaving.borrow() {
-                let text = "this peer is leaving; watch the job at another peer";
+                let text = errors::node_shutting_down();
                 return Err(unavailable(text, self.leader().as_deref()));
             }
             let event = self.look()?;

@@ -124,7 +124,7 @@ impl PeerService {
         }
         // Not FAILED_PRECONDITION: nobody else of this cluster would answer otherwise.
         Err(Status::permission_denied(format!(
-            "this peer belongs to cluster {:?}, the request to {cluster:?}",
+            "this node belongs to cluster {:?}, the request to {cluster:?}",
             self.parts.cluster
         )))
     }
@@ -364,14 +364,14 @@ impl Peer for PeerService {
         let JoinRequest { token, address, features } = request.into_inner();
         let Some(door) = &self.parts.door else {
             return Err(Status::failed_precondition(
-                "this cluster has no token; set cluster_token on its peers, or use `member add`",
+                "this cluster has no token; set cluster_token on its nodes, or use `atelier member add`",
             ));
         };
         let level = self.parts.log.view().borrow().state.features();
         if (1..level).contains(&features) {
             // It would stop at the first entry that it does not know.
             return Err(Status::failed_precondition(format!(
-                "this cluster is at feature level {level} and the newcomer understands {features}; install the version \
+                "this cluster is at feature level {level} and the new node supports {features}; install the version \
                  that the members run"
             )));
         }
@@ -426,7 +426,7 @@ pub fn drawer_to_wire(info: &EngineInfo) -> Drawer {
 
 /// Makes the status of a peer that does not lead.
 pub(crate) fn not_leader(leader: Option<(NodeId, String)>) -> Status {
-    let mut status = Status::new(Code::FailedPrecondition, "this peer does not lead");
+    let mut status = Status::new(Code::FailedPrecondition, "this node is not the leader");
     if let Some((_, address)) = leader
         && let Ok(address) = address.parse()
     {

@@ -83,19 +83,21 @@ impl ProposerSettings {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeFailure {
     /// Too many commands wait here; nothing was proposed. Try again later.
-    #[error("{COMMANDS_WAITING_MAX} commands wait for the log, the bound; try again later")]
+    #[error(
+        "{COMMANDS_WAITING_MAX} commands are waiting for the log, which is the limit; retry later"
+    )]
     Busy,
     /// The command is larger than a log entry; nothing was proposed, and a repeat is of no use.
     #[error("{0}")]
     Refused(String),
     /// No leader took the command before the deadline; nothing was applied. Try again later.
-    #[error("no leader took the command in time; try again later")]
+    #[error("no leader accepted the command in time; a majority of the voters may be down")]
     Unavailable,
     /// The command may be applied or not. Repeat it with the same ids, or look.
     #[error("the outcome is unknown: {0}; try again with the same id")]
     Unknown(String),
     /// This peer is stopping or has failed; nothing was applied through it. Ask another peer.
-    #[error("this peer takes no commands any more: {0}")]
+    #[error("this node no longer accepts commands: {0}")]
     Stopped(String),
 }
 
@@ -279,7 +281,7 @@ impl Answer {
 
     fn missed(&self, within: Duration) -> ProposeFailure {
         match self.is_doubtful() {
-            true => ProposeFailure::Unknown(format!("no answer within {within:?}")),
+            true => ProposeFailure::Unknown(format!("no response within {within:?}")),
             false => ProposeFailure::Unavailable,
         }
     }
@@ -316,7 +318,7 @@ async fn run(
             () = shutdown.cancelled() => break,
             Some(landed) = carriers.join_next() => {
                 if let Err(error) = landed {
-                    tracing::error!(%error, "a carrier of proposals died");
+                    tracing::error!(%error, "the task that sent the proposal failed");
                 }
                 batcher.landed();
             }

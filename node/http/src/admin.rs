@@ -3,11 +3,12 @@
 //! Each act is one that `atelier` does by gRPC too, and stands in the trail. Its body has to be sent as JSON, which a
 //! page of another site cannot do without asking first, and it is told no; one that passes for ours is found by its name.
 
-use super::error::{Fault, Problem};
+use super::error::{Fault, Problem, details};
 use super::fields::Fields;
 use super::query::Query;
 use super::request::Call;
 use super::{Front, csrf, job, ok};
+use crate::messages;
 use atelier_api::RequestContext;
 use atelier_proto::client::v1 as wire;
 use axum::Router;
@@ -44,10 +45,7 @@ async fn act(
 ) -> Result<(Fields, RequestContext, Option<wire::Author>), Problem> {
     let kind = request.headers().get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
     if !kind.is_some_and(|kind| kind.starts_with("application/json")) {
-        let got = kind.unwrap_or("none");
-        let text = format!(
-            "Content-Type: expected application/json, got {got}; send a JSON body, {{}} at least"
-        );
+        let text = messages::json_required(kind.unwrap_or("none"));
         let status = StatusCode::UNSUPPORTED_MEDIA_TYPE;
         return Err(Problem::new(status, "unsupported_media_type", text));
     }
@@ -92,7 +90,7 @@ fn changes(fields: &mut Fields) -> Vec<wire::SettingChange> {
             Value::Number(ref number) if number.is_u64() => number.as_u64().map(Number),
             other => {
                 let expected =
-                    "expected a whole number from 0 on, true, false, or null for the default";
+                    "expected a non-negative integer, true, false, or null for the default";
                 let (field, text) =
                     (format!("set.{key}"), format!("set: {key}: {expected}, got {other}"));
                 fields.fault(&field, text, "value_error");
@@ -142,7 +140,7 @@ async fn trail(State(front): State<Front>, call: Call, uri: Uri) -> Answer {
         None => TRAIL_DEFAULT,
         Some(Ok(limit)) => limit,
         Some(Err(_)) => {
-            let message = "limit: expected a number; 0 is for all that are kept".to_owned();
+            let message = "limit: expected a number; 0 returns all records".to_owned();
             let fault = Fault { field: "limit".to_owned(), message, kind: "value_error" };
             return Err(Problem::invalid(vec![fault]));
         }
@@ -177,6 +175,9 @@ async fn findings(State(front): State<Front>, call: Call) -> Answer {
             "level": level(finding),
             "found": finding.found,
             "fix": finding.fix,
+            "check_details": details(&finding.check_details),
+            "found_details": details(&finding.found_details),
+            "fix_details": details(&finding.fix_details),
         })
     };
     let found = |of: &wire::ExamineReply| {

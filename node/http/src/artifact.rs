@@ -1,6 +1,7 @@
 //! Serves image bytes, with entity tags, ranges and HEAD.
 
 use super::error::Problem;
+use crate::messages;
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
@@ -49,7 +50,7 @@ pub(crate) fn serve(entity: Entity, headers: &HeaderMap) -> Response {
             response
         }
         Asked::Nothing => {
-            let text = format!("Range: expected a part of {total} bytes, got {:?}", asked);
+            let text = messages::range_not_satisfiable(total, asked.unwrap_or_default());
             let status = StatusCode::RANGE_NOT_SATISFIABLE;
             let mut response = Problem::new(status, "range_not_satisfiable", text).own();
             tell_range(&mut response, &format!("bytes */{total}"));

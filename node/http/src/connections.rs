@@ -61,8 +61,8 @@ const UNREAD_BYTES: usize = 64 * 1024;
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 
 /// What is told to a client whose head does not come.
-const TOO_SLOW: &str = "{\"error\":{\"code\":\"timeout\",\"message\":\"the head of the request did not come in time; \
-                        send it at once\"}}";
+const TOO_SLOW: &str = "{\"error\":{\"code\":\"timeout\",\"message\":\"the request headers did not arrive in time; \
+                        send them without pausing\"}}";
 
 /// The bounds; tests have smaller ones.
 #[derive(Clone, Copy, Debug)]

@@ -4,6 +4,7 @@
 
 use super::Front;
 use super::error::Problem;
+use crate::messages;
 use axum::extract::Request;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, StatusCode, header};
@@ -43,10 +44,7 @@ pub(super) fn check_name(front: &Front, headers: &HeaderMap) -> Result<(), Probl
     if !is_browser || front.gateway.has_tls() || is_known(front, &host) {
         return Ok(());
     }
-    let text = format!(
-        "the page was opened by the name {host}, and any site could have that lead here; add it to listen.hosts in \
-         the configuration of each peer, or open the page by a peer's IP address"
-    );
+    let text = messages::unknown_host(host);
     Err(Problem::new(StatusCode::FORBIDDEN, "unknown_host", text))
 }
 

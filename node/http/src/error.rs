@@ -11,7 +11,9 @@
 //! | DEADLINE_EXCEEDED | 504 | the outcome is not known: repeat under the same key |
 
 use super::headers::put;
+use crate::messages;
 use atelier_api::error::status;
+use atelier_api::messages::{Message, Messages, invalid_request};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::metadata::{BOUND, LEADER, RETRY_AFTER};
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
@@ -43,7 +45,9 @@ pub(super) struct Problem {
     /// A word for programs.
     pub(super) code: &'static str,
     pub(super) message: String,
-    pub(super) faults: Vec<Fault>,
+    /// The same as codes.
+    details: Box<Messages>,
+    pub(super) faults: Box<[Fault]>,
     pub(super) retry_after_s: Option<u32>,
     /// Whose bound is reached.
     pub(super) bound: Option<&'static str>,
@@ -65,45 +69,56 @@ impl Fault {
 }
 
 impl Problem {
-    pub(super) fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> Self {
-        let message = message.into();
-        let (faults, retry_after_s, bound) = (Vec::new(), None, None);
-        Self { status, code, message, faults, retry_after_s, bound, leader: None, job: None }
+    pub(super) fn new(
+        status: StatusCode,
+        code: &'static str,
+        messages: impl Into<Messages>,
+    ) -> Self {
+        let details = Box::new(messages.into());
+        let (message, faults, retry_after_s, bound) =
+            (details.to_string(), Box::default(), None, None);
+        Self {
+            status,
+            code,
+            message,
+            details,
+            faults,
+            retry_after_s,
+            bound,
+            leader: None,
+            job: None,
+        }
     }
 
     /// A request that cannot be served as it is, with every fault.
     pub(super) fn invalid(mut faults: Vec<Fault>) -> Self {
         faults.iter_mut().for_each(Fault::shorten);
-        let words: Vec<&str> = faults.iter().map(|fault| fault.message.as_str()).collect();
-        let problem = Self::new(StatusCode::BAD_REQUEST, "invalid_argument", words.join("; "));
-        Self { faults, ..problem }
+        let messages: Vec<_> = faults.iter().map(|fault| invalid_request(&fault.message)).collect();
+        let problem = Self::new(StatusCode::BAD_REQUEST, "invalid_argument", messages);
+        Self { faults: faults.into(), ..problem }
     }
 
-    pub(super) fn not_found(message: impl Into<String>) -> Self {
+    pub(super) fn not_found(message: Message) -> Self {
         Self::new(StatusCode::NOT_FOUND, "not_found", message)
     }
 
     /// Every call that may be open is.
     pub(super) fn busy(open: usize) -> Self {
-        let text = format!("{open} calls are open at this peer, its bound; try another, or later");
+        let text = messages::too_many_requests(open);
         let problem = Self::new(StatusCode::SERVICE_UNAVAILABLE, "busy", text);
         Self { retry_after_s: Some(RETRY_BUSY_S), bound: Some("calls"), ..problem }
     }
 
     /// Clients are reading as much as they may at a time.
     pub(super) fn unread(kib: u64, most: usize) -> Self {
-        let text = format!(
-            "clients at this peer are still reading {most} KiB of answers, its bound, and this one has {kib}; the \
-             pictures are kept: GET /api/v1/jobs, or ask again in a moment"
-        );
+        let text = messages::response_too_large_now(most, kib);
         let problem = Self::new(StatusCode::SERVICE_UNAVAILABLE, "busy", text);
         Self { retry_after_s: Some(RETRY_BUSY_S), bound: Some("answers"), ..problem }
     }
 
     /// Clients are sending as much as they may at a time.
     pub(super) fn many_bodies(mib: usize) -> Self {
-        let text =
-            format!("clients are sending {mib} MiB to this peer, its bound; try another, or later");
+        let text = messages::too_many_uploads(mib);
         let problem = Self::new(StatusCode::SERVICE_UNAVAILABLE, "busy", text);
         Self { retry_after_s: Some(RETRY_BUSY_S), bound: Some("bodies"), ..problem }
     }
@@ -112,7 +127,7 @@ impl Problem {
     pub(super) fn ended(
         status: StatusCode,
         code: &'static str,
-        message: String,
+        message: Message,
         job: &wire::Job,
     ) -> Self {
         let job = Some(Box::new((job.job_id.clone(), job.leases)));
@@ -136,7 +151,9 @@ impl Problem {
 
     /// In our own words.
     pub(super) fn own(&self) -> Response {
-        self.answer(&json!({ "error": { "code": self.code, "message": self.message } }))
+        let details = details(self.details.coded());
+        let error = json!({ "code": self.code, "message": self.message, "details": details });
+        self.answer(&json!({ "error": error }))
     }
 
     /// As OpenAI's library reads it; `x-should-retry` tells it what a repeat would do.
@@ -215,7 +232,7 @@ impl Problem {
             _ => Code::Internal,
         };
         let retry_after_s = self.retry_after_s.map(u64::from);
-        status(code, self.message.clone(), self.leader.as_deref(), retry_after_s)
+        status(code, Messages::clone(&self.details), self.leader.as_deref(), retry_after_s)
     }
 
     /// Whether the same call may succeed in a moment.
@@ -273,8 +290,13 @@ impl From<Status> for Problem {
         };
         let retry_after_s = text(RETRY_AFTER).and_then(|seconds| seconds.parse().ok());
         let leader = text(LEADER).map(Box::from);
-        Self { retry_after_s, bound, leader, ..Self::new(http, code, status.message()) }
+        Self { retry_after_s, bound, leader, ..Self::new(http, code, Messages::of(&status)) }
     }
+}
+
+/// Returns the JSON of coded messages.
+pub(super) fn details(messages: &[wire::CodedMessage]) -> Value {
+    messages.iter().map(|message| json!({ "code": message.code, "args": message.args })).collect()
 }
 
 /// Names the dialect that is spoken at a path.

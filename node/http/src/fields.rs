@@ -5,7 +5,7 @@
 
 use super::error::{Fault, Problem};
 use super::request::SMALL_BYTES;
-use atelier_api::describe_fault;
+use atelier_api::messages::describe_fault;
 use atelier_engine::text_to_image::{self, ParametersError};
 use atelier_state::limits::PRIORITY_MAX;
 use serde_json::{Map, Value};
@@ -32,8 +32,7 @@ impl Fields {
             return Ok(Fields { fields: Map::new(), faults: Vec::new() });
         }
         if has_too_many(body) {
-            let message =
-                format!("body: more than {VALUES_MAX} values; leave out what describes no picture");
+            let message = format!("body: more than {VALUES_MAX} values; leave out unused fields");
             return fault(message, "too_long");
         }
         match serde_json::from_slice(body) {
@@ -73,7 +72,7 @@ impl Fields {
             Value::String(text) => Some(text.clone()),
             other => {
                 let got = kind_of(other);
-                self.fault(name, format!("{name}: expected a text, got {got}"), "string_type");
+                self.fault(name, format!("{name}: expected a string, got {got}"), "string_type");
                 None
             }
         }
@@ -86,7 +85,7 @@ impl Fields {
             Value::String(text) => Some(text),
             other => {
                 let got = kind_of(&other);
-                self.fault(name, format!("{name}: expected a text, got {got}"), "string_type");
+                self.fault(name, format!("{name}: expected a string, got {got}"), "string_type");
                 None
             }
         }
@@ -129,7 +128,7 @@ impl Fields {
         }
         let number = whole(value);
         if number.is_none() {
-            let message = format!("{name}: expected a whole number from 0 on, got {value}");
+            let message = format!("{name}: expected a non-negative integer, got {value}");
             self.fault(name, message, "int_type");
         }
         number
@@ -151,7 +150,7 @@ impl Fields {
         let priority = self.small("priority")?;
         if priority > u32::from(PRIORITY_MAX) {
             let message =
-                format!("priority {priority}: expected 0 to {PRIORITY_MAX}, the most urgent");
+                format!("priority {priority}: expected 0 to {PRIORITY_MAX}, which is the highest");
             self.fault("priority", message, "value_error");
             return None;
         }
@@ -165,8 +164,9 @@ impl Fields {
         match self.fields.get(name) {
             Some(value) if is_open(value) => None,
             Some(value) if is_below(value) => {
-                let message =
-                    format!("{name}: expected a whole number, or -1 for any, got {value}");
+                let message = format!(
+                    "{name}: expected a non-negative integer, or -1 for random, got {value}"
+                );
                 self.fault(name, message, "value_error");
                 None
             }
@@ -217,7 +217,11 @@ impl Fields {
 
     /// Notes that a field breaks a limit of a job's parameters.
     pub(super) fn out_of_range(&mut self, field: &str, error: ParametersError) {
-        self.fault(field, describe_fault(&text_to_image::Fault::Limit(error)), "value_error");
+        self.fault(
+            field,
+            describe_fault(&text_to_image::Fault::Limit(error)).to_string(),
+            "value_error",
+        );
     }
 
     /// Ends the reading.
@@ -275,7 +279,7 @@ fn kind_of(value: &Value) -> &'static str {
         Value::Null => "null",
         Value::Bool(_) => "true or false",
         Value::Number(_) => "a number",
-        Value::String(_) => "a text",
+        Value::String(_) => "a string",
         Value::Array(_) => "a list",
         Value::Object(_) => "an object",
     }
@@ -322,8 +326,8 @@ mod tests {
         let _ = (read.text("prompt"), read.number("steps"), read.number("n"), read.flag("stream"));
         let problem = read.end().expect_err("four faults");
         assert_eq!(problem.faults.len(), 4);
-        assert!(problem.message.contains("prompt: expected a text, got a number"));
-        assert!(problem.message.contains("steps: expected a whole number from 0 on, got 1.5"));
+        assert!(problem.message.contains("prompt: expected a string, got a number"));
+        assert!(problem.message.contains("steps: expected a non-negative integer, got 1.5"));
     }
 
     #[test]

@@ -8,6 +8,7 @@ use super::Front;
 use super::error::Problem;
 use super::key_lookup::ANEW;
 use super::request::Call;
+use crate::messages;
 use atelier_api::{Gateway, Principal, RequestContext, WatchUntil, or_default};
 use atelier_engine::text_to_image::{GUIDANCE_DEFAULT, TextToImage};
 use atelier_ports::tasks;
@@ -142,10 +143,7 @@ impl Front {
             }
             order.called_off += 1;
             if order.called_off == CALLED_OFF_MAX {
-                let text = format!(
-                    "{CALLED_OFF_MAX} jobs under this Idempotency-Key were cancelled, each since its client had left; \
-                     take a new key, and wait longer, or ask for the job alone: POST /api/v1/jobs"
-                );
+                let text = messages::key_cancelled_too_often(CALLED_OFF_MAX);
                 return Err(Problem::new(StatusCode::CONFLICT, "cancelled", text));
             }
         }
@@ -300,10 +298,7 @@ impl Front {
         let ended = tokio::select! {
             ended = self.ended(call, accepted) => ended,
             () = self.gateway.clock().sleep(HELD_MAX) => {
-                let text = format!(
-                    "job {} has not ended within {} s; it goes on: GET /api/v1/jobs/{}",
-                    accepted.job_id, HELD_MAX.as_secs(), accepted.job_id,
-                );
+                let text = messages::job_still_running(&accepted.job_id, HELD_MAX.as_secs());
                 Err(Problem::new(StatusCode::GATEWAY_TIMEOUT, "outcome_unknown", text))
             }
         };
@@ -485,14 +480,11 @@ pub(super) fn succeeded(job: wire::Job) -> Result<wire::Job, Problem> {
     match job.phase() {
         wire::Phase::Succeeded => Ok(job),
         wire::Phase::Cancelled => {
-            let text = format!(
-                "job {id} was cancelled: {}; a call under another Idempotency-Key, or without one, has it drawn after all",
-                job.error
-            );
+            let text = messages::job_cancelled(id, &job.error);
             Err(Problem::ended(StatusCode::CONFLICT, "cancelled", text, &job))
         }
         _ => {
-            let text = format!("job {id} failed: {}", job.error);
+            let text = messages::job_failed(id, &job.error);
             let is_late = (1..=job.finished_ms).contains(&job.deadline_ms);
             let (status, code) = match is_late {
                 true => (StatusCode::GATEWAY_TIMEOUT, "deadline_missed"),

@@ -14,6 +14,7 @@ use super::job::picture_of;
 use super::request::{BODY_BYTES_MAX, Call};
 use super::{Front, headers, ok, reply};
 use super::{infotext, loras};
+use crate::messages;
 use atelier_proto::client::v1 as wire;
 use axum::Router;
 use axum::extract::{Path, Request, State};
@@ -81,13 +82,14 @@ fn version_of(model: &str) -> String {
 fn check(front: &Front, model: &str, version: Option<&str>) -> Result<(), Problem> {
     let (own, name) = (front.model(), front.model_name());
     if !own.is_empty() && model != name && model != own {
-        let text = format!("no model {model:?}; there is {name:?}");
+        let text = messages::model_not_found(model.escape_debug(), name);
         return Err(Problem::not_found(text));
     }
     let known = version_of(&own);
     // "1" is what clients write who know of no versions.
     if let Some(version) = version.filter(|version| *version != known && *version != "1") {
-        let text = format!("no version {version:?} of {model:?}; there is {known:?}");
+        let text =
+            messages::model_version_not_found(version.escape_debug(), model.escape_debug(), &known);
         return Err(Problem::not_found(text));
     }
     Ok(())
@@ -214,10 +216,10 @@ fn order(mut tensors: Tensors<'_>, key: Option<String>) -> Result<Order, Problem
     };
     tensors.end()?;
     if order.images == 0 {
-        return Err(fault("images", "at least 1, got 0; leave it out for one picture".to_owned()));
+        return Err(fault("images", "at least 1, got 0; leave it out for one image".to_owned()));
     }
     if order.prompt.trim().is_empty() {
-        let message = "inputs: expected a tensor \"prompt\" of BYTES, got none; say what to draw";
+        let message = "inputs: expected a tensor \"prompt\" of BYTES, got none; describe the image";
         let (field, message) = ("inputs".to_owned(), message.to_owned());
         return Err(Problem::invalid(vec![Fault { field, message, kind: "missing" }]));
     }
@@ -241,7 +243,7 @@ fn parts<'a>(call: &Call, body: &'a Bytes) -> Result<(&'a [u8], &'a [u8]), Probl
     split.ok_or_else(|| {
         let got = body.len();
         let message = format!(
-            "Inference-Header-Content-Length: expected the bytes of the JSON within the body's {got}, \
+            "Inference-Header-Content-Length: expected the length of the JSON, at most {got}, \
              got {length:?}"
         );
         let (field, kind) = (String::new(), "value_error");

@@ -27,6 +27,7 @@ mod job;
 mod key_lookup;
 mod kserve;
 mod loras;
+mod messages;
 mod multipart;
 mod native;
 mod openai;
@@ -286,9 +287,7 @@ async fn short_head(request: Request, next: Next) -> Response {
     if bytes <= HEAD_BYTES_MAX {
         return next.run(request).await;
     }
-    let text = format!(
-        "headers: expected at most {HEAD_BYTES_MAX} bytes, got {bytes}; send fewer cookies, and what is long in the body"
-    );
+    let text = messages::headers_too_large(HEAD_BYTES_MAX, bytes);
     let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
     Problem::new(status, "headers_too_large", text).at(request.uri().path())
 }
@@ -328,15 +327,14 @@ async fn bounded(State(front): State<Front>, mut request: Request, next: Next) -
 /// Why no handler is asked.
 async fn unfit(request: &mut Request) -> Option<Problem> {
     if csrf::is_of_another(request) {
-        let text =
-            "a page of another site may not act here; ask from a page of this one, or by a program";
+        let text = messages::cross_site();
         return Some(Problem::new(StatusCode::FORBIDDEN, "cross_site", text));
     }
     match request.extract_parts::<RawPathParams>().await {
         Err(RawPathParamsRejection::InvalidUtf8InPathParam(_)) => {
             let got = request.uri().path();
             let message = format!(
-                "path: expected UTF-8 behind each %, got {got}; ids are letters and digits alone"
+                "path: expected percent-encoded UTF-8, got {got}; ids contain only letters and digits"
             );
             let (field, kind) = (String::new(), "value_error");
             Some(Problem::invalid(vec![Fault { field, message, kind }]))
@@ -352,12 +350,12 @@ fn method_name(method: &Method) -> &'static str {
 }
 
 async fn unknown_path(uri: Uri) -> Response {
-    let text = format!("no path {}; GET /openapi.json names every path for programs", uri.path());
+    let text = messages::path_not_found(uri.path());
     Problem::not_found(text).at(uri.path())
 }
 
 async fn wrong_method(request: Request) -> Response {
-    let text = format!("{} is not for this path; GET /openapi.json says what is", request.method());
+    let text = messages::method_not_allowed(request.method());
     let status = StatusCode::METHOD_NOT_ALLOWED;
     Problem::new(status, "method_not_allowed", text).at(request.uri().path())
 }

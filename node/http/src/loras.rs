@@ -83,7 +83,7 @@ pub(super) fn prompt(fields: &mut Fields) -> (String, Vec<wire::Lora>) {
     let text = fields.text("prompt").unwrap_or_default();
     let (prompt, loras) = of_prompt(fields, &text);
     if prompt.trim().is_empty() {
-        let message = "prompt: expected a text, got nothing; say what to draw".to_owned();
+        let message = "prompt: expected a string, got nothing; describe the image".to_owned();
         fields.fault("prompt", message, "missing");
     }
     (prompt, loras)

@@ -4,6 +4,7 @@ use super::Front;
 use super::error::{Fault, Problem};
 use super::fields::Fields;
 use super::request::{Call, PICTURE_BODY_BYTES_MAX, digits};
+use crate::messages;
 use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use bytes::Bytes;
@@ -37,7 +38,7 @@ impl Parts {
         let kind = request.headers().get(header::CONTENT_TYPE);
         let kind = kind.and_then(|kind| kind.to_str().ok()).unwrap_or_default().to_owned();
         let Ok(boundary) = multer::parse_boundary(&kind) else {
-            let text = format!("content-type: expected multipart/form-data, got {kind:?}");
+            let text = messages::multipart_required(kind.escape_debug());
             let status = StatusCode::UNSUPPORTED_MEDIA_TYPE;
             return Err(Problem::new(status, "unsupported_media_type", text));
         };
@@ -57,7 +58,7 @@ impl Parts {
             0 => Ok(None),
             1 => Ok(own.into_iter().next().map(|(_, bytes)| bytes)),
             several => {
-                Err(fault(name, format!("{name}: expected one picture, got {several}; send one")))
+                Err(fault(name, format!("{name}: expected one image, got {several}; send one")))
             }
         }
     }
@@ -67,12 +68,8 @@ async fn parts(body: Bytes, boundary: String) -> Result<Parts, Problem> {
     let whole = stream::once(ready(Ok::<_, Infallible>(body)));
     let mut multipart = multer::Multipart::new(whole, boundary);
     let (mut texts, mut pictures, mut heard) = (Map::new(), Vec::new(), blake3::Hasher::new());
-    let broken = |error: multer::Error| {
-        fault(
-            "",
-            format!("body: expected parts of multipart/form-data, got one that breaks: {error}"),
-        )
-    };
+    let broken =
+        |error: multer::Error| fault("", format!("body: invalid multipart/form-data: {error}"));
     let mut count = 0;
     while let Some(part) = multipart.next_field().await.map_err(broken)? {
         count += 1;

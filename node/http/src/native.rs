@@ -14,6 +14,7 @@ use super::request::{Call, PICTURE_BODY_BYTES_MAX, digits};
 use super::source::Given;
 use super::sse::JOBS_MAX;
 use super::{Front, Open, ok, reply};
+use crate::messages;
 use atelier_api::png_header;
 use atelier_proto::client::v1 as wire;
 use atelier_state::{CancelCause, features};
@@ -85,7 +86,7 @@ fn order(fields: &mut Fields, key: Option<String>) -> Order {
     let (prompt, tagged) = loras::prompt(fields);
     let images = fields.small("count").unwrap_or(1);
     if images == 0 {
-        let message = "count 0: expected at least 1; leave it out for one picture".to_owned();
+        let message = "count 0: expected at least 1; leave it out for one image".to_owned();
         fields.fault("count", message, "value_error");
     }
     Order {
@@ -111,7 +112,7 @@ fn guidance(fields: &mut Fields) -> Option<wire::Guidance> {
     let scale = fields.float("guidance");
     let negative_prompt = fields.text("negative_prompt").unwrap_or_default();
     if scale.is_none_or(|scale| scale == 0.0) && !negative_prompt.is_empty() {
-        let message = "negative_prompt: expected guidance beside it, got none; give guidance, such \
+        let message = "negative_prompt: needs guidance, got none; set guidance, such \
                        as 4, or leave both out";
         fields.fault("negative_prompt", message.to_owned(), "value_error");
     }
@@ -282,8 +283,7 @@ async fn image(
     let Some((at, named)) = at.and_then(|at| Some((at, found.artifacts.get(at as usize)?))) else {
         let (id, count) = (&found.job_id, found.artifacts.len());
         let phase = job::phase_name(found.phase());
-        let text =
-            format!("job {id} is {phase} and has {count} pictures, so none of index {index}");
+        let text = messages::image_index_not_found(id, phase, count, index);
         return Err(Problem::not_found(text));
     };
     front.take_room(&open, named.bytes).await?;

@@ -17,6 +17,7 @@ use super::multipart::Parts;
 use super::request::{Call, digits};
 use super::source::{Given, Picture};
 use super::{Front, headers, loras, ok, reply};
+use crate::messages;
 use atelier_api::beside;
 use atelier_api::png_header;
 use atelier_engine::text_to_image::check_side;
@@ -107,7 +108,7 @@ async fn edit(front: &Front, request: Request) -> Result<Response, Problem> {
     let Parts { mut fields, name, .. } = parts;
     let mut asked = asked(&front.gateway.drawer().await, &mut fields, &call)?;
     if image.is_none() {
-        let message = "image: expected a picture to begin from, got none; send it as a file";
+        let message = "image: expected an input image, got none; send it as a file";
         fields.fault("image", message.to_owned(), "missing");
     }
     // The parts of a picture that are drawn anew are drawn whole: their mask says where.
@@ -229,7 +230,7 @@ fn asked(drawer: &Drawer, fields: &mut Fields, call: &Call) -> Result<Asked, Pro
     let images = fields.small("n").unwrap_or(1);
     if !(1..=IMAGES_MAX).contains(&images) {
         let message =
-            format!("n {images}: expected 1 to {IMAGES_MAX}; make several calls for more");
+            format!("n {images}: expected 1 to {IMAGES_MAX}; send several requests for more");
         fields.fault("n", message, "value_error");
     }
     let partials = fields.small("partial_images").unwrap_or(0);
@@ -284,7 +285,8 @@ fn size(fields: &mut Fields) -> (u32, u32) {
     }
     let sides = text.split_once('x').and_then(|(w, h)| Some((w.parse().ok()?, h.parse().ok()?)));
     let Some((width, height)) = sides else {
-        let message = format!("size: expected \"auto\" or such as \"512x512\", got {text:?}");
+        let message =
+            format!("size: expected \"auto\" or a size such as \"512x512\", got {text:?}");
         fields.fault("size", message, "value_error");
         return (0, 0);
     };
@@ -387,8 +389,8 @@ async fn model(State(front): State<Front>, Path(asked): Path<String>) -> Respons
     match names.iter().find(|name| **name == asked) {
         Some(name) => ok(&told(name)),
         None => {
-            let known = if names.is_empty() { "none yet".into() } else { names.join(" and ") };
-            let text = format!("no model {asked:?}; there is {known}");
+            let known = if names.is_empty() { "none yet".into() } else { names.join(", ") };
+            let text = messages::model_not_found(asked.escape_debug(), known);
             Problem::not_found(text).openai()
         }
     }

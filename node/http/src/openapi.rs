@@ -17,13 +17,12 @@ type Route = (&'static str, &'static str, &'static str, &'static str, &'static s
 type Parameter = (&'static str, &'static str, &'static str);
 
 const STALE: Parameter =
-    ("stale", "boolean", "Takes what this peer knows, however old, while no leader is known");
+    ("stale", "boolean", "Reads this node's state without contacting the leader");
 const PREVIEWS: Parameter =
-    ("previews", "boolean", "Steps bring a small picture with them, as a data: URL");
+    ("previews", "boolean", "Adds a preview image to step events, as a data: URL");
 
-const FORMAT: Parameter =
-    ("format", "string", "png, jpeg or webp; left out, the bytes as they are");
-const QUALITY: Parameter = ("quality", "integer", "1 to 100, of jpeg");
+const FORMAT: Parameter = ("format", "string", "png, jpeg or webp; by default the stored bytes");
+const QUALITY: Parameter = ("quality", "integer", "JPEG quality, 1 to 100");
 
 /// What a stream answers with.
 const EVENTS: &str = "text/event-stream";
@@ -36,27 +35,27 @@ const QUERIES: &[(&str, &[Parameter])] = &[
             (
                 "phase",
                 "string",
-                "queued, running, succeeded, failed, cancelled; several with commas, or again",
+                "queued, running, succeeded, failed or cancelled; comma-separated or repeated",
             ),
             ("limit", "integer", "1 to 1000 jobs"),
-            ("after", "string", "Goes on where a page ended: its next"),
+            ("after", "string", "The next cursor of the previous page"),
             STALE,
         ],
     ),
     ("/api/v1/jobs/{id}", &[STALE]),
     ("/api/v1/jobs/{id}/events", &[PREVIEWS]),
     ("/api/v1/jobs/{id}/images/{index}", &[FORMAT, QUALITY, STALE]),
-    ("/api/v1/events", &[("jobs", "string", "1 to 64 ids, with commas between them"), PREVIEWS]),
+    ("/api/v1/events", &[("jobs", "string", "1 to 64 comma-separated job ids"), PREVIEWS]),
     ("/api/v1/artifacts/{digest}", &[FORMAT, QUALITY]),
     ("/api/v1/queue", &[STALE]),
     ("/api/v1/config", &[STALE]),
     ("/api/v1/config/history", &[STALE]),
-    ("/api/v1/trail", &[("limit", "integer", "Records; 0 is for all that are kept"), STALE]),
+    ("/api/v1/trail", &[("limit", "integer", "Number of records; 0 returns all"), STALE]),
     (
         "/sdapi/v1/progress",
         &[
-            ("task_id", "string", "The force_task_id of a call; left out, the caller's first job"),
-            ("skip_current_image", "boolean", "Leaves the preview out"),
+            ("task_id", "string", "A request's force_task_id; by default the client's first job"),
+            ("skip_current_image", "boolean", "Omits the preview"),
         ],
     ),
 ];
@@ -67,7 +66,7 @@ pub(super) const ROUTES: &[Route] = &[
         "post",
         "/api/v1/jobs",
         "jobs",
-        "Submits a job; with wait it answers at its end, and goes on where its client leaves",
+        "Submits a job. With wait, responds when it ends; the job survives a disconnect",
         "Order",
         "Job",
     ),
@@ -80,7 +79,7 @@ pub(super) const ROUTES: &[Route] = &[
         "get",
         "/api/v1/jobs/{id}/events",
         "jobs",
-        "Follows a job; resumes by Last-Event-ID",
+        "Streams a job's events; resumes from Last-Event-ID",
         "",
         "Events",
     ),
@@ -88,16 +87,16 @@ pub(super) const ROUTES: &[Route] = &[
         "get",
         "/api/v1/jobs/{id}/images/{index}",
         "jobs",
-        "A picture with its parameters",
+        "Downloads an image with its parameters embedded",
         "",
         "Bytes",
     ),
-    ("get", "/api/v1/events", "jobs", "Follows several jobs in one stream", "", "Events"),
+    ("get", "/api/v1/events", "jobs", "Streams the events of several jobs", "", "Events"),
     (
         "post",
         "/api/v1/artifacts",
         "jobs",
-        "Takes a picture to begin from: PNG, JPEG or WebP as it is",
+        "Uploads an input image: raw PNG, JPEG or WebP",
         "Bytes",
         "Kept",
     ),
@@ -105,37 +104,37 @@ pub(super) const ROUTES: &[Route] = &[
         "get",
         "/api/v1/artifacts/{digest}",
         "jobs",
-        "The bytes of a digest without a picture's parameters, or a part of them by Range",
+        "Downloads an artifact without embedded parameters; supports Range",
         "",
         "Bytes",
     ),
-    ("get", "/api/v1/cluster", "cluster", "Members and where this peer stands", "", "Cluster"),
-    ("get", "/api/v1/queue", "cluster", "How full the queue is, and who fills it", "", "Queue"),
-    (
-        "post",
-        "/api/v1/queue/pause",
-        "cluster",
-        "Gives no job out until it is resumed: why",
-        "Act",
-        "Queue",
-    ),
-    ("post", "/api/v1/queue/resume", "cluster", "Gives jobs out again: why", "Act", "Queue"),
+    ("get", "/api/v1/cluster", "cluster", "The members and this node's Raft status", "", "Cluster"),
+    ("get", "/api/v1/queue", "cluster", "Queue statistics by priority and tenant", "", "Queue"),
+    ("post", "/api/v1/queue/pause", "cluster", "Pauses the queue", "Act", "Queue"),
+    ("post", "/api/v1/queue/resume", "cluster", "Resumes the queue", "Act", "Queue"),
     ("get", "/api/v1/config", "cluster", "The settings of the cluster", "", "Config"),
     (
         "patch",
         "/api/v1/config",
         "cluster",
-        "Changes settings by compare-and-set: set, expect_version, why",
+        "Changes settings, with optional compare-and-set",
         "Changes",
         "Config",
     ),
-    ("get", "/api/v1/config/history", "cluster", "Who changed what, and why", "", "ConfigHistory"),
-    ("get", "/api/v1/trail", "cluster", "What operators did, newest first", "", "Trail"),
+    (
+        "get",
+        "/api/v1/config/history",
+        "cluster",
+        "The history of the settings",
+        "",
+        "ConfigHistory",
+    ),
+    ("get", "/api/v1/trail", "cluster", "The audit log, newest first", "", "Trail"),
     (
         "get",
         "/api/v1/findings",
         "cluster",
-        "What each peer finds wrong, and the fix",
+        "Diagnostics of every node, with remedies",
         "",
         "Findings",
     ),
@@ -143,7 +142,7 @@ pub(super) const ROUTES: &[Route] = &[
         "post",
         "/api/v1/members/{node}/drain",
         "cluster",
-        "Gives a member no new jobs: why",
+        "Drains a member: it gets no new jobs",
         "Act",
         "Member",
     ),
@@ -151,7 +150,7 @@ pub(super) const ROUTES: &[Route] = &[
         "post",
         "/api/v1/members/{node}/resume",
         "cluster",
-        "Gives a member jobs again: why",
+        "Resumes a drained member",
         "Act",
         "Member",
     ),
@@ -159,7 +158,7 @@ pub(super) const ROUTES: &[Route] = &[
         "post",
         "/api/v1/cluster/transfer-leader",
         "cluster",
-        "Hands the lead over: to, or to whoever has come furthest",
+        "Transfers leadership to a given voter, or to the most up-to-date one",
         "Transfer",
         "Leader",
     ),
@@ -167,7 +166,7 @@ pub(super) const ROUTES: &[Route] = &[
         "post",
         "/sdapi/v1/txt2img",
         "sdapi",
-        "Draws, as stable-diffusion-webui does",
+        "Generates images from a prompt",
         "Txt2Img",
         "WebuiPictures",
     ),
@@ -175,51 +174,72 @@ pub(super) const ROUTES: &[Route] = &[
         "post",
         "/sdapi/v1/img2img",
         "sdapi",
-        "Draws a picture anew, as stable-diffusion-webui does",
+        "Generates images from an input image",
         "Img2Img",
         "WebuiPictures",
     ),
-    ("get", "/sdapi/v1/progress", "sdapi", "The caller's own job", "", "WebuiProgress"),
-    ("post", "/sdapi/v1/interrupt", "sdapi", "Ends the caller's jobs as they are", "", "Nothing"),
+    ("get", "/sdapi/v1/progress", "sdapi", "Progress of the client's own job", "", "WebuiProgress"),
+    (
+        "post",
+        "/sdapi/v1/interrupt",
+        "sdapi",
+        "Interrupts the client's jobs, which return their finished images",
+        "",
+        "Nothing",
+    ),
     (
         "post",
         "/sdapi/v1/skip",
         "sdapi",
-        "Leaves out the picture that is drawn for the caller, and submits those behind it",
+        "Skips the client's current image and continues with the rest",
         "",
         "Nothing",
     ),
-    ("get", "/sdapi/v1/options", "sdapi", "Which model draws", "", "WebuiOptions"),
-    ("post", "/sdapi/v1/options", "sdapi", "Takes what is so already", "WebuiOptions", "Nothing"),
+    (
+        "get",
+        "/sdapi/v1/options",
+        "sdapi",
+        "The options, including the served model",
+        "",
+        "WebuiOptions",
+    ),
+    (
+        "post",
+        "/sdapi/v1/options",
+        "sdapi",
+        "Accepts options; cannot change the model",
+        "WebuiOptions",
+        "Nothing",
+    ),
     ("get", "/sdapi/v1/sd-models", "sdapi", "The model", "", "WebuiModels"),
     ("get", "/sdapi/v1/samplers", "sdapi", "The sampler", "", "WebuiNames"),
     ("get", "/sdapi/v1/schedulers", "sdapi", "The noise schedule", "", "WebuiNames"),
-    ("get", "/sdapi/v1/scripts", "sdapi", "None", "", "NoScripts"),
-    ("get", "/sdapi/v1/sd-vae", "sdapi", "None", "", "None"),
-    ("get", "/sdapi/v1/latent-upscale-modes", "sdapi", "None", "", "None"),
+    ("get", "/sdapi/v1/scripts", "sdapi", "Empty; for compatibility", "", "NoScripts"),
+    ("get", "/sdapi/v1/sd-vae", "sdapi", "Empty; for compatibility", "", "None"),
+    ("get", "/sdapi/v1/latent-upscale-modes", "sdapi", "Empty; for compatibility", "", "None"),
     ("get", "/sdapi/v1/loras", "sdapi", "The LoRAs of the model", "", "WebuiNames"),
-    ("get", "/sdapi/v1/hypernetworks", "sdapi", "None", "", "None"),
-    ("get", "/sdapi/v1/face-restorers", "sdapi", "None", "", "None"),
-    ("get", "/sdapi/v1/realesrgan-models", "sdapi", "None", "", "None"),
-    ("get", "/sdapi/v1/prompt-styles", "sdapi", "None", "", "None"),
-    ("get", "/sdapi/v1/script-info", "sdapi", "None", "", "None"),
-    ("get", "/sdapi/v1/extensions", "sdapi", "None", "", "None"),
-    ("get", "/sdapi/v1/sd-modules", "sdapi", "None", "", "None"),
-    ("get", "/sdapi/v1/upscalers", "sdapi", "None", "", "WebuiNames"),
-    ("get", "/sdapi/v1/embeddings", "sdapi", "None", "", "NoEmbeddings"),
-    ("get", "/sdapi/v1/cmd-flags", "sdapi", "None", "", "Nothing"),
-    ("get", "/sdapi/v1/memory", "sdapi", "Memory of this machine and its card", "", "WebuiMemory"),
+    ("get", "/sdapi/v1/hypernetworks", "sdapi", "Empty; for compatibility", "", "None"),
+    ("get", "/sdapi/v1/face-restorers", "sdapi", "Empty; for compatibility", "", "None"),
+    ("get", "/sdapi/v1/realesrgan-models", "sdapi", "Empty; for compatibility", "", "None"),
+    ("get", "/sdapi/v1/prompt-styles", "sdapi", "Empty; for compatibility", "", "None"),
+    ("get", "/sdapi/v1/script-info", "sdapi", "Empty; for compatibility", "", "None"),
+    ("get", "/sdapi/v1/extensions", "sdapi", "Empty; for compatibility", "", "None"),
+    ("get", "/sdapi/v1/sd-modules", "sdapi", "Empty; for compatibility", "", "None"),
+    ("get", "/sdapi/v1/upscalers", "sdapi", "Empty; for compatibility", "", "WebuiNames"),
+    ("get", "/sdapi/v1/embeddings", "sdapi", "Empty; for compatibility", "", "NoEmbeddings"),
+    ("get", "/sdapi/v1/cmd-flags", "sdapi", "Empty; for compatibility", "", "Nothing"),
+    ("get", "/sdapi/v1/memory", "sdapi", "RAM and GPU memory", "", "WebuiMemory"),
     ("post", "/sdapi/v1/refresh-checkpoints", "sdapi", "Does nothing", "", "Nothing"),
     ("post", "/sdapi/v1/refresh-vae", "sdapi", "Does nothing", "", "Nothing"),
     ("post", "/sdapi/v1/refresh-loras", "sdapi", "Does nothing", "", "Nothing"),
-    ("post", "/sdapi/v1/extra-single-image", "sdapi", "Refused with 501", "", "Nothing"),
-    ("post", "/sdapi/v1/extra-batch-images", "sdapi", "Refused with 501", "", "Nothing"),
-    ("post", "/sdapi/v1/interrogate", "sdapi", "Refused with 501", "", "Nothing"),
+    ("post", "/sdapi/v1/extra-single-image", "sdapi", "Not supported: returns 501", "", "Nothing"),
+    ("post", "/sdapi/v1/extra-batch-images", "sdapi", "Not supported: returns 501", "", "Nothing"),
+    ("post", "/sdapi/v1/interrogate", "sdapi", "Not supported: returns 501", "", "Nothing"),
     (
         "post",
         "/sdapi/v1/png-info",
         "sdapi",
-        "Reads a picture's parameters",
+        "Reads the parameters embedded in an image",
         "WebuiPicture",
         "WebuiPictureInfo",
     ),
@@ -231,14 +251,21 @@ pub(super) const ROUTES: &[Route] = &[
         "WebuiTask",
         "WebuiTaskProgress",
     ),
-    ("get", "/internal/pendingTasks", "sdapi", "The caller's own jobs", "", "WebuiTasks"),
-    ("get", "/internal/ping", "sdapi", "Answers", "", "Nothing"),
-    ("post", "/v1/images/generations", "openai", "Draws, as OpenAI does", "Generation", "Pictures"),
+    ("get", "/internal/pendingTasks", "sdapi", "The client's unfinished jobs", "", "WebuiTasks"),
+    ("get", "/internal/ping", "sdapi", "Returns an empty object", "", "Nothing"),
+    (
+        "post",
+        "/v1/images/generations",
+        "openai",
+        "Generates images from a prompt",
+        "Generation",
+        "Pictures",
+    ),
     (
         "post",
         "/v1/images/edits",
         "openai",
-        "Draws a picture anew, as OpenAI does",
+        "Edits an input image, with an optional mask",
         "Edit",
         "Pictures",
     ),
@@ -249,7 +276,7 @@ pub(super) const ROUTES: &[Route] = &[
     ("get", "/v2/health/ready", "kserve", "Ready", "", "Ready"),
     ("get", "/v2/models/{model}", "kserve", "Inputs and outputs", "", "InferenceModel"),
     ("get", "/v2/models/{model}/ready", "kserve", "Ready", "", "Ready"),
-    ("post", "/v2/models/{model}/infer", "kserve", "Draws", "Inference", "Inferred"),
+    ("post", "/v2/models/{model}/infer", "kserve", "Generates images", "Inference", "Inferred"),
     (
         "get",
         "/v2/models/{model}/versions/{version}",
@@ -263,14 +290,21 @@ pub(super) const ROUTES: &[Route] = &[
         "post",
         "/v2/models/{model}/versions/{version}/infer",
         "kserve",
-        "Draws",
+        "Generates images",
         "Inference",
         "Inferred",
     ),
-    ("get", "/livez", "probes", "The process turns around; never depends on a quorum", "", "Alive"),
-    ("get", "/readyz", "probes", "Whether a client is served here, and why not", "", "Ready"),
-    ("get", "/startupz", "probes", "Whether it was ready once", "", "Started"),
-    ("get", "/health", "probes", "The same as a word", "", "Healthy"),
+    ("get", "/livez", "probes", "Liveness; never depends on a quorum", "", "Alive"),
+    ("get", "/readyz", "probes", "Readiness, with the reasons if not ready", "", "Ready"),
+    (
+        "get",
+        "/startupz",
+        "probes",
+        "Whether the node has been ready since it started",
+        "",
+        "Started",
+    ),
+    ("get", "/health", "probes", "Readiness as healthy or unhealthy", "", "Healthy"),
     ("get", "/metrics", "probes", "OpenMetrics", "", "Text"),
 ];
 
@@ -278,10 +312,10 @@ pub(super) const ROUTES: &[Route] = &[
 const HEADERS: &[(&str, &str)] = &[
     (
         "Idempotency-Key",
-        "A repeat under the same key is the same job; what it leaves open, such as the size, is what the first call had, and \
-         any other difference is refused",
+        "A retry with the same key gets the same job. Omitted fields take the first request's values; \
+         any other difference is rejected",
     ),
-    ("X-Tenant", "Whose share of the queue the call takes, and whose bound"),
+    ("X-Tenant", "The tenant whose fair share and quota the request counts against"),
 ];
 
 pub(super) fn router() -> Router<Front> {
@@ -311,7 +345,7 @@ pub(super) fn document() -> Value {
         "openapi": "3.1.0",
         "info": {
             "title": "Atelier",
-            "description": "Any peer answers any call. Refusals say what was expected and what came.",
+            "description": "Any node handles any request. Errors give the cause and the remedy.",
             "version": "1",
             "license": { "name": "Apache-2.0", "identifier": "Apache-2.0" },
         },
@@ -359,17 +393,17 @@ fn operation(route: &Route) -> Value {
         "summary": summary,
         "parameters": parameters(route),
         "responses": {
-            "2XX": { "description": "Done", "content": answers },
-            "default": { "description": "Refused, in the dialect's own shape", "content": refused },
+            "2XX": { "description": "Success", "content": answers },
+            "default": { "description": "An error, in this API's format", "content": refused },
         },
     });
     if *answer == "Events" {
-        let ended = "The client has heard the last event; browsers stop reconnecting";
+        let ended = "The client has received the last event; browsers stop reconnecting";
         operation["responses"]["204"] = json!({ "description": ended });
     }
     if matches!(*answer, "Ready" | "Started" | "Healthy") {
         operation["responses"]["503"] =
-            json!({ "description": "Not now", "content": content(answer) });
+            json!({ "description": "Not ready", "content": content(answer) });
     }
     if !body.is_empty() {
         let needs = SCHEMAS[*body]["required"].as_array().is_some_and(|needed| !needed.is_empty());

@@ -188,7 +188,7 @@ mod tests {
         world.draining.send_replace(true);
         let (status, body) = get(&world, "/readyz").await;
         assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
-        assert_eq!(body, r#"{"ready":false,"reasons":["this peer is leaving"]}"#);
+        assert_eq!(body, r#"{"ready":false,"reasons":["this node is shutting down"]}"#);
         world.draining.send_replace(false);
         world.raft.send_modify(|raft| raft.stopped = Some("disk full".to_owned()));
         assert!(get(&world, "/readyz").await.1.contains("storage stopped: disk full"));

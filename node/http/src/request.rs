@@ -4,8 +4,10 @@ use super::error::{Fault, Problem};
 use super::fields::Fields;
 use super::query::Query;
 use super::{Front, Open};
+use crate::messages;
 use atelier_api::input_images::Turn;
 use atelier_api::limits::fair_semaphore::Share;
+use atelier_api::messages::Message;
 use atelier_api::{Principal, RequestContext, TENANT_DEFAULT, Trace};
 use atelier_ports::traces::Context;
 use axum::body::{Body, HttpBody};
@@ -123,16 +125,14 @@ impl Call {
     ) -> Result<(Call, Bytes), Problem> {
         let (mut call, body) = Call::split(request);
         if let Some(coding) = call.header("content-encoding").filter(|name| *name != "identity") {
-            let text = format!(
-                "body: expected it as it is, got Content-Encoding {coding}; send it uncompressed"
-            );
+            let text = messages::body_compressed(coding);
             let status = StatusCode::UNSUPPORTED_MEDIA_TYPE;
             return Err(Problem::new(status, "unsupported_encoding", text));
         }
         let read = tokio::select! {
             read = gather(front, call.open.as_ref(), body, bytes_max) => read,
             () = front.gateway.clock().sleep(BODY_MAX) => {
-                return Err(late(format!("the body did not come within {} s", BODY_MAX.as_secs())));
+                return Err(late(messages::body_timeout(BODY_MAX.as_secs())));
             }
         };
         let (body, room) = read?;
@@ -263,14 +263,14 @@ async fn gather(
     body: Body,
     bytes_max: usize,
 ) -> Result<(Bytes, Option<Share>), Problem> {
-    let too_large = |got: &str| {
-        let text = format!("body: expected at most {bytes_max} bytes, got {got}; send less");
+    let too_large = |got: u64| {
+        let text = messages::body_too_large(bytes_max, got);
         Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", text)
     };
     // What is too long by its own account is not read at all.
     let announced = body.size_hint().lower();
     if announced > bytes_max as u64 {
-        return Err(too_large(&announced.to_string()));
+        return Err(too_large(announced));
     }
     let (mut frames, mut bytes) = (body.into_data_stream(), BytesMut::new());
     let caller = open.map_or("", |open| &open.caller);
@@ -281,18 +281,17 @@ async fn gather(
             frame = frames.next() => frame,
             () = front.gateway.clock().sleep(SILENCE_MAX) => {
                 let (got, silence) = (bytes.len(), SILENCE_MAX.as_secs());
-                return Err(late(format!("nothing came for {silence} s after {got} bytes of the body")));
+                return Err(late(messages::body_stalled(silence, got)));
             }
         };
         let Some(frame) = frame else { return Ok((bytes.freeze(), room)) };
         let frame = frame.map_err(|error| {
-            let text =
-                format!("body: it broke off after {} bytes: {error}; send it again", bytes.len());
+            let text = messages::body_incomplete(bytes.len(), error);
             Problem::new(StatusCode::BAD_REQUEST, "incomplete", text)
         })?;
         let length = bytes.len() + frame.len();
         if length > bytes_max {
-            return Err(too_large("more"));
+            return Err(too_large(length as u64));
         }
         let taken = room.as_ref().map_or(0, Share::pieces) + 1;
         let more = length.div_ceil(SMALL_BYTES).saturating_sub(taken);
@@ -313,7 +312,7 @@ async fn gather(
     }
 }
 
-fn late(text: String) -> Problem {
+fn late(text: Message) -> Problem {
     Problem::new(StatusCode::REQUEST_TIMEOUT, "timeout", text)
 }
 

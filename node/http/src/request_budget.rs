@@ -234,7 +234,7 @@ impl Intake {
         match self.senders {
             Senders::Clients | Senders::Probes => Problem::many_bodies(BODIES_MIB_MAX).grpc(),
             Senders::Peers => Status::unavailable(format!(
-                "peers are sending this one as much as it takes, {BODIES_MIB_MAX} MiB in all; send it again"
+                "this node is already receiving {BODIES_MIB_MAX} MiB from its peers; retry"
             )),
         }
     }
@@ -271,8 +271,7 @@ impl HttpBody for Arriving {
             && let Some(sender) = &mut self.sender
             && sender.leave.as_mut().poll(context).is_ready()
         {
-            let text =
-                "others waited for the room of this message, which came too slowly; send it again";
+            let text = "request aborted: the client sent too slowly while the server was under load; retry";
             return Poll::Ready(Some(Err(axum::Error::new(Status::unavailable(text)))));
         }
         polled

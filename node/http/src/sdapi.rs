@@ -22,6 +22,7 @@ use super::loras;
 use super::request::{Call, PICTURE_BODY_BYTES_MAX, digits};
 use super::source::{self, Given};
 use super::{Front, headers, ok};
+use crate::messages;
 use atelier_api::beside;
 use atelier_api::png_header;
 use atelier_engine::text_to_image::{
@@ -180,16 +181,14 @@ async fn finish(
     asked.order.key = Some(name.key(front, call).await?);
     let drawn = Drawn::of(front, call, &asked.order).await?;
     if drawn.interrupted {
-        let note =
-            "by its caller: these are the pictures so far; where none was finished, a preview";
+        let note = "by the client: these are the finished images, or a preview if there are none";
         asked.notes.insert("interrupted".to_owned(), json!(note));
     }
     if !drawn.skipped.is_empty() {
         let numbers: Vec<String> = drawn.skipped.iter().map(|at| (at + 1).to_string()).collect();
         let numbers = numbers.join(", ");
-        let note = format!(
-            "by its caller, and left out: picture {numbers}; where there is no other, a preview"
-        );
+        let note =
+            format!("by the client: image {numbers}; a preview is returned if no image is left");
         asked.notes.insert("skipped".to_owned(), json!(note));
     }
     if let Some(why) = &drawn.broken {
@@ -235,20 +234,24 @@ async fn given(front: &Front, fields: &mut Fields) -> Result<(Given, Map<String,
         notes.insert("init_images".to_owned(), json!(format!("the first of {} used", sent.len())));
     }
     let Some(first) = sent.into_iter().next() else {
-        return Err(Problem::not_found("Init image not found"));
+        return Err(Problem::not_found(messages::init_image_missing()));
     };
     let image = first.as_str().and_then(source::in_base64);
     if image.is_none() {
-        let message = "init_images: expected pictures in base64, got something else".to_owned();
+        let message = "init_images: expected images in base64, got something else".to_owned();
         fields.fault("init_images", message, "value_error");
     }
     let mask = source::picture(fields, "mask");
     let mask = front.painted(mask, fields.flag_or_number("inpainting_mask_invert")).await?;
     if fields.small("resize_mode").unwrap_or(0) != 0 {
-        notes.insert("resize_mode".to_owned(), json!("0 used: the picture is scaled to the size"));
+        notes.insert(
+            "resize_mode".to_owned(),
+            json!("0 used: the image is scaled to the requested size"),
+        );
     }
     if mask.is_some() && fields.flag_or_number("inpaint_full_res") {
-        notes.insert("inpaint_full_res".to_owned(), json!("not used: the whole picture is drawn"));
+        notes
+            .insert("inpaint_full_res".to_owned(), json!("not used: the whole image is generated"));
     }
     let strength = fields.float("denoising_strength").unwrap_or(DENOISING_DEFAULT);
     // The webui takes 0, and draws as good as nothing anew.
@@ -263,7 +266,7 @@ fn asked(front: &Front, drawer: &Drawer, fields: &mut Fields) -> Asked {
     };
     let steps = match fields.small("steps") {
         Some(steps) if steps > STEPS_MAX => {
-            note("steps", format!("{steps} asked for, {STEPS_MAX} drawn, which is the bound"));
+            note("steps", format!("{steps} requested, {STEPS_MAX} used, which is the limit"));
             STEPS_MAX
         }
         steps => steps.unwrap_or(0),
@@ -272,7 +275,7 @@ fn asked(front: &Front, drawer: &Drawer, fields: &mut Fields) -> Asked {
     let images = batch_size.saturating_mul(fields.small("n_iter").unwrap_or(1).max(1));
     if check_images(images).is_err() {
         let message = format!(
-            "batch_size times n_iter is {images}, expected at most {IMAGES_MAX}; make several calls"
+            "batch_size times n_iter is {images}, expected at most {IMAGES_MAX}; send several requests"
         );
         fields.fault("batch_size", message, "value_error");
     }
@@ -285,7 +288,7 @@ fn asked(front: &Front, drawer: &Drawer, fields: &mut Fields) -> Asked {
         note("negative_prompt", "not used: this model is distilled without guidance".to_owned());
     }
     if let Some(scale) = scale.filter(|scale| is_unguided && *scale > 1.0) {
-        note("cfg_scale", format!("{scale} asked for, not used: the model has no guidance"));
+        note("cfg_scale", format!("{scale} requested, not used: the model has no guidance"));
     }
     let prompt = fields.text("prompt").unwrap_or_default();
     let (prompt, loras) = loras::of_prompt(fields, &prompt);
@@ -298,7 +301,7 @@ fn asked(front: &Front, drawer: &Drawer, fields: &mut Fields) -> Asked {
         let drawn = asked.next_multiple_of(SIDE_MULTIPLE);
         note(
             name,
-            format!("{asked} asked for, {drawn} drawn, the next multiple of {SIDE_MULTIPLE}"),
+            format!("{asked} requested, {drawn} used, the next multiple of {SIDE_MULTIPLE}"),
         );
         drawn
     };
@@ -395,10 +398,7 @@ async fn unsupported(State(front): State<Front>, request: Request) -> Response {
     let problem = match read {
         Err(problem) => problem,
         Ok(_) => {
-            let text = format!(
-                "{path}: this model draws pictures, it neither enlarges nor describes them; use /sdapi/v1/txt2img or \
-                 /sdapi/v1/img2img"
-            );
+            let text = messages::not_implemented(path);
             Problem::new(StatusCode::NOT_IMPLEMENTED, "NotImplementedError", text)
         }
     };
@@ -420,7 +420,7 @@ async fn read_info(front: &Front, request: Request) -> Result<Response, Problem>
     let base64 = image.rsplit_once("base64,").map_or(image.as_str(), |(_, base64)| base64);
     let picture = source::bytes_of(base64);
     if picture.is_none() {
-        let message = "image: expected a picture in base64, got something else".to_owned();
+        let message = "image: expected an image in base64, got something else".to_owned();
         fields.fault("image", message, "value_error");
     }
     fields.end()?;

@@ -37,7 +37,8 @@ impl Given {
         let mask = picture(fields, "mask");
         let strength = fields.float("strength");
         if image.is_none() && (mask.is_some() || strength.is_some()) {
-            let message = "image: expected a picture beside mask and strength, got none".to_owned();
+            let message =
+                "image: expected an input image with mask or strength, got none".to_owned();
             fields.fault("image", message, "missing");
         }
         // 0 leaves it to the default on the wire, and here it is a number that somebody wrote.
@@ -58,7 +59,7 @@ pub(super) fn picture(fields: &mut Fields, name: &str) -> Option<Picture> {
     let sent = in_base64(&text);
     if sent.is_none() {
         let message =
-            format!("{name}: expected a picture in base64, or its digest, got something else");
+            format!("{name}: expected an image in base64, or its digest, got something else");
         fields.fault(name, message, "value_error");
     }
     sent

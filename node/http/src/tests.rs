@@ -272,7 +272,7 @@ async fn an_answer_waits_for_room_and_a_small_one_needs_none() {
     let others = ["one", "another"].map(|caller| reading.room_now(caller, half).expect("free"));
     let told = door.get(&path).await;
     assert_eq!((told.status, told.header("retry-after")), (StatusCode::SERVICE_UNAVAILABLE, "1"));
-    assert!(told.json()["error"]["message"].as_str().expect("text").contains("still reading"));
+    assert!(told.json()["error"]["message"].as_str().expect("text").contains("already sending"));
     assert_eq!(door.get("/api/v1/jobs").await.status, StatusCode::OK);
     let given_back = async {
         clock.sleep(Duration::from_secs(3)).await;

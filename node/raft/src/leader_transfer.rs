@@ -17,18 +17,16 @@ const SNAPSHOT_MS: u64 = 60_000;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
     /// Another node leads, or none does.
-    #[error("this node does not lead, so it cannot hand the lead over")]
+    #[error("this node is not the leader, so it cannot transfer leadership")]
     NotLeader,
     /// Only voters lead.
-    #[error("node {0} is no voter; `atelier member list` says who is")]
+    #[error("node {0} is not a voter; `atelier member list` shows the voters")]
     NotVoter(NodeId),
     /// It would not hear that it leads.
-    #[error("node {0} does not answer; start it, or choose another")]
+    #[error("node {0} does not respond; start it, or choose another")]
     Silent(NodeId),
     /// There is no other voter that answers.
-    #[error(
-        "there is no other voter to hand the lead to; add and promote one, or start those that are down"
-    )]
+    #[error("no other voter responds; start those that are down, or add and promote one")]
     NoHeir,
     /// The node lags; try again once it has caught up.
     #[error("node {node} is {entries} entries behind; let it catch up first")]
@@ -39,10 +37,10 @@ pub enum TransferError {
         entries: u64,
     },
     /// Nobody, or somebody else, took over in time. The cluster elects by itself.
-    #[error("node {0} did not take over in time; see who leads")]
+    #[error("node {0} did not take over in time; `atelier status` shows the leader")]
     TimedOut(NodeId),
     /// This node takes no part any more.
-    #[error("the node stopped taking part: {0}")]
+    #[error("the node stopped participating: {0}")]
     Stopped(String),
 }
 
@@ -56,7 +54,7 @@ pub enum SnapshotError {
     #[error("no snapshot within {SNAPSHOT_MS} ms; it is still being made")]
     Late,
     /// This node takes no part any more.
-    #[error("the node stopped taking part: {0}")]
+    #[error("the node stopped participating: {0}")]
     Stopped(String),
 }
 

@@ -38,7 +38,7 @@ pub enum InitializeClusterError {
     #[error("{0}")]
     Emptied(String),
     /// This node takes no part any more.
-    #[error("the node stopped taking part: {0}")]
+    #[error("the node stopped participating: {0}")]
     Stopped(String),
 }
 
@@ -46,7 +46,7 @@ pub enum InitializeClusterError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeMembersError {
     /// Another node leads, or none does; ask the one that does.
-    #[error("this node does not lead, so it cannot change the members")]
+    #[error("this node is not the leader, so it cannot change the members")]
     NotLeader {
         /// Who leads and where it listens, as far as this node knows.
         leader: Option<(NodeId, String)>,
@@ -57,7 +57,7 @@ pub enum ChangeMembersError {
     /// Those who answer are too few to agree upon the change, or upon anything after it. The change would wait in the
     /// log, and every later write behind it.
     #[error(
-        "{answer} of {voters} voters would answer, and {} must agree; first start {}, or remove who is gone for good",
+        "{answer} of {voters} voters would respond, and a quorum is {}; first start {}, or remove the members that are permanently lost",
         .voters / 2 + 1, named(.silent)
     )]
     NoQuorum {
@@ -70,7 +70,7 @@ pub enum ChangeMembersError {
     },
     /// No such member.
     #[error(
-        "node {0} is no member: it was never added, or has left; `atelier member list` names them"
+        "node {0} is not a member: it was never added, or has left; `atelier member list` shows the members"
     )]
     UnknownNode(NodeId),
     /// The member listens elsewhere. Two processes under one id would split the cluster.
@@ -84,7 +84,7 @@ pub enum ChangeMembersError {
         asked: String,
     },
     /// The node does not answer, so nobody says which disk it would vote with.
-    #[error("node {node} at {address} does not answer ({reason}); start it and let it catch up")]
+    #[error("node {node} at {address} does not respond ({reason}); start it and let it catch up")]
     Silent {
         /// Who should vote.
         node: NodeId,
@@ -102,24 +102,24 @@ pub enum ChangeMembersError {
         entries: u64,
     },
     /// The node that should leave stays in, or the one that should come is not there.
-    #[error("node {leaves} cannot be replaced by itself; add the new peer first")]
+    #[error("node {leaves} cannot be replaced by itself; add the new node first")]
     SameNode {
         /// Both.
         leaves: NodeId,
     },
     /// The node that should come into the place of another has one of its own.
     #[error(
-        "node {0} votes already, and to put it into the place of another voter would make the cluster smaller; add a new peer, or remove the one that should leave"
+        "node {0} is already a voter, so using it as a replacement would shrink the cluster; add a new node, or remove the one that should leave"
     )]
     Votes(NodeId),
     /// Another change is under way, or the leader is too new; try again shortly.
     #[error("the members cannot be changed right now: {0}; try again")]
     Busy(String),
     /// The outcome is unknown: look at the members, and ask again where they are not as they should be.
-    #[error("the outcome is unknown: {0}; look at the members and ask again")]
+    #[error("the outcome is unknown: {0}; check `atelier member list`, then retry")]
     Unknown(String),
     /// This node takes no part any more.
-    #[error("the node stopped taking part: {0}")]
+    #[error("the node stopped participating: {0}")]
     Stopped(String),
 }
 

@@ -92,14 +92,14 @@ const JOBS_MAX: Field = number(
     100_000,
     (1, limits::QUEUE_JOBS_MAX as u64),
     "jobs",
-    "jobs that may wait; further ones are refused with a time to retry",
+    "maximum number of queued jobs; more are rejected with Retry-After",
 );
 const TENANT_JOBS_MAX: Field = number(
     "queue.tenant_jobs_max",
     0,
     (0, limits::QUEUE_JOBS_MAX as u64),
     "jobs",
-    "unfinished jobs that one tenant may have; 0: no bound of its own",
+    "maximum number of unfinished jobs per tenant; 0: no quota",
 );
 const PAUSED: Field = Field {
     key: "queue.paused",
@@ -107,70 +107,65 @@ const PAUSED: Field = Field {
     least: 0,
     most: 1,
     unit: "",
-    about: "no job is given out; jobs are accepted, and those that run go on",
+    about: "start no jobs; new jobs are still accepted, and running jobs continue",
 };
 const AGEING_JOBS: Field = number(
     "queue.ageing_jobs",
     1_000,
     (0, 1_000_000),
     "leases",
-    "leases after which a waiting job counts as one of the next priority; 0: it never does",
+    "job starts after which a waiting job moves up one priority; 0: no aging",
 );
 const BACKOFF_MS_BASE: Field = number(
     "jobs.backoff_ms_base",
     1_000,
     (0, 3_600_000),
     "ms",
-    "wait after the first failed attempt, doubled after each further one; 0: none",
+    "retry backoff after the first failed attempt, doubled after each further one; 0: none",
 );
 const BACKOFF_MS_MAX: Field = number(
     "jobs.backoff_ms_max",
     60_000,
     (1, DAY_S * 1_000),
     "ms",
-    "longest wait after a failed attempt, before a fifth is added or taken by chance",
+    "maximum retry backoff, before 20% of random jitter",
 );
 const DEADLINE_S: Field = number(
     "jobs.deadline_s",
     0,
     (0, 365 * DAY_S),
     "s",
-    "time from acceptance after which an unfinished job is failed, where it names none; 0: none",
+    "default deadline: time from acceptance after which an unfinished job fails; 0: none",
 );
-const MAX_RUNTIME_S: Field = number(
-    "jobs.max_runtime_s",
-    0,
-    (0, DAY_S),
-    "s",
-    "time after which an attempt is ended, where the job names none; 0: none",
-);
+const MAX_RUNTIME_S: Field =
+    number("jobs.max_runtime_s", 0, (0, DAY_S), "s", "default time limit of one attempt; 0: none");
 const ATTEMPTS_MAX: Field = number(
     "jobs.attempts_max",
     3,
     (1, limits::ATTEMPTS_MAX as u64),
     "attempts",
-    "failed attempts after which a job is failed",
+    "failed attempts after which a job fails",
 );
 const RETENTION_JOBS: Field = number(
     "retention.jobs",
     20_000,
     (0, limits::JOBS_KEPT_MAX as u64),
     "jobs",
-    "jobs that have ended and are remembered; the oldest above, or above 1 GiB, are forgotten",
+    "finished jobs to retain; the oldest are purged above this number or above 1 GiB",
 );
 const RETENTION_AGE_S: Field = number(
     "retention.age_s",
     7 * DAY_S,
     (60, 3_650 * DAY_S),
     "s",
-    "time after its end for which a job is remembered",
+    "how long a finished job is retained",
 );
 const WEIGHT: Field = number(
     "queue.weight.<tenant>",
     1,
     (1, 100),
     "shares",
-    "the tenant's share of the slots, compared with the others of the same priority",
+    "the tenant's share of the slots, relative to other tenants at the same priority",
 );
 
 /// The table, without the weights of tenants.

@@ -193,8 +193,8 @@ async fn heavy(door: Door) {
         let _ = socket.write_all(last).await;
         let told = told(socket).await;
         match told.status {
-            400 => assert!(told.body.contains("67108864 bytes that are none"), "{told:?}"),
-            503 => assert!(told.body.contains("are sending 512 MiB"), "{told:?}"),
+            400 => assert!(told.body.contains("67108864 bytes of an unknown format"), "{told:?}"),
+            503 => assert!(told.body.contains("already receiving 512 MiB"), "{told:?}"),
             _ => panic!("{told:?}"),
         }
         statuses.push(told.status);

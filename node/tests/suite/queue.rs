@@ -72,11 +72,11 @@ async fn a_full_queue_is_refused_with_its_bound_and_a_time_to_retry() {
         client.submit(&of("a", seed)).await.unwrap();
     }
     let (message, retry_after) = bound(&of("a", 2)).await;
-    assert!(message.contains("the tenant has 2 unfinished jobs, its bound"), "{message}");
+    assert!(message.contains("the tenant has 2 unfinished jobs, which is its quota"), "{message}");
     assert!(retry_after.is_some());
     client.submit(&of("b", 3)).await.unwrap();
     let (message, retry_after) = bound(&of("c", 4)).await;
-    assert!(message.contains("its bound is 3"), "{message}");
+    assert!(message.contains("its limit is 3"), "{message}");
     assert!(retry_after.is_some());
 
     let outcomes = client.submit_batch(&[of("c", 5), of("a", 0)]).await.unwrap();

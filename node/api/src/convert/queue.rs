@@ -29,7 +29,9 @@ pub(crate) fn check_batch(request: &wire::SubmitBatchRequest) -> Result<(), Inva
     if got <= BATCH_JOBS_MAX {
         return Ok(());
     }
-    Err(Invalid(vec![format!("{got} jobs, expected at most {BATCH_JOBS_MAX}; split the batch")]))
+    Err(Invalid::of(vec![format!(
+        "{got} jobs, expected at most {BATCH_JOBS_MAX}; split the batch"
+    )]))
 }
 
 pub(crate) fn batch_accepted(reply: wire::SubmitReply) -> wire::BatchOutcome {
@@ -79,10 +81,10 @@ pub(crate) fn purge(request: &wire::PurgeJobsRequest) -> Result<Purge, Invalid> 
     let mut faults = Vec::new();
     if request.job_ids.len() > PURGE_JOBS_MAX {
         let got = request.job_ids.len();
-        faults.push(format!("{got} job_ids, expected at most {PURGE_JOBS_MAX}; split the call"));
+        faults.push(format!("{got} job_ids, expected at most {PURGE_JOBS_MAX}; split the request"));
     }
     if request.job_ids.is_empty() == request.phases.is_empty() {
-        faults.push("expected either job_ids or phases, to say what shall be forgotten".to_owned());
+        faults.push("expected either job_ids or phases, to select the jobs to purge".to_owned());
     }
     let limit = match request.limit as usize {
         0 => PURGE_JOBS_MAX,
@@ -96,7 +98,7 @@ pub(crate) fn purge(request: &wire::PurgeJobsRequest) -> Result<Purge, Invalid> 
     for text in request.job_ids.iter().take(PURGE_JOBS_MAX) {
         match job_id(text) {
             Ok(job) => jobs.push(job),
-            Err(invalid) => faults.extend(invalid.0),
+            Err(invalid) => faults.extend(invalid.texts()),
         }
     }
     let mut phases = Vec::new();
@@ -105,7 +107,7 @@ pub(crate) fn purge(request: &wire::PurgeJobsRequest) -> Result<Purge, Invalid> 
         match wire::Phase::try_from(*number) {
             Ok(phase @ (Succeeded | Failed | Cancelled)) => phases.push(phase),
             _ => faults.push(format!(
-                "phase {number}: expected one of jobs that have ended: succeeded, failed or \
+                "phase {number}: expected a final phase: succeeded, failed or \
                  cancelled (3 to 5)"
             )),
         }
@@ -113,7 +115,7 @@ pub(crate) fn purge(request: &wire::PurgeJobsRequest) -> Result<Purge, Invalid> 
     phases.sort_unstable();
     phases.dedup();
     if !faults.is_empty() {
-        return Err(Invalid(faults));
+        return Err(Invalid::of(faults));
     }
     Ok(if phases.is_empty() { Purge::Jobs(jobs) } else { Purge::Phases(phases, limit) })
 }
@@ -179,7 +181,8 @@ impl After {
             _ => None,
         };
         let shown: String = text.chars().take(AFTER_CHARS_TOLD).collect();
-        let expected = "expected `next` of a reply to the same phases, or nothing for the newest";
+        let expected =
+            "expected `next` of a response for the same phases, or nothing for the newest";
         place.map(Some).ok_or_else(|| format!("after {shown:?}: {expected}"))
     }
 }

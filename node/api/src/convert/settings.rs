@@ -19,7 +19,7 @@ pub(crate) fn setting_changes(
     let got = changes.len();
     if !(1..=SETTINGS_CHANGES_MAX).contains(&got) {
         let expected = format!("expected 1 to {SETTINGS_CHANGES_MAX} changes, got {got}");
-        return Err(Invalid(vec![expected]));
+        return Err(Invalid::of(vec![expected]));
     }
     let changes: Vec<SettingChange> = changes.into_iter().map(setting_change).collect();
     let mut faults: Vec<String> = changes.iter().filter_map(|change| check(change).err()).collect();
@@ -28,7 +28,7 @@ pub(crate) fn setting_changes(
             faults.push(format!("{}: expected one change of a setting, got two", change.key));
         }
     }
-    if faults.is_empty() { Ok(changes) } else { Err(Invalid(faults)) }
+    if faults.is_empty() { Ok(changes) } else { Err(Invalid::of(faults)) }
 }
 
 /// Refuses labels that no terminal shows as they are.
@@ -42,7 +42,7 @@ pub(crate) fn labels(labels: &BTreeMap<String, String>) -> Result<(), Invalid> {
         .filter(|(key, value)| !is_plain(key) || !is_plain(value))
         .map(|(key, value)| format!("label {key:?}: expected no control characters, got {value:?}"))
         .collect();
-    if faults.is_empty() { Ok(()) } else { Err(Invalid(faults)) }
+    if faults.is_empty() { Ok(()) } else { Err(Invalid::of(faults)) }
 }
 
 fn setting_change(change: wire::SettingChange) -> SettingChange {

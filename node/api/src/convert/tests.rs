@@ -38,7 +38,7 @@ fn submitted(request: wire::SubmitRequest) -> Result<Submit, Invalid> {
 #[track_caller]
 fn check(request: wire::SubmitRequest, expect: &[&str]) {
     let invalid = submitted(request).expect_err("must be refused");
-    assert_eq!(invalid.0, expect);
+    assert_eq!(invalid.texts(), expect);
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn every_bound_is_told_with_expected_got_and_what_to_do() {
     );
     check(
         wire::SubmitRequest::default(),
-        &["parameters: expected text_to_image, got nothing; name a prompt"],
+        &["parameters: expected text_to_image, got nothing; set a prompt"],
     );
     check(
         wire::SubmitRequest { priority: 11, ..request(cat()) },
@@ -90,7 +90,7 @@ fn every_bound_is_told_with_expected_got_and_what_to_do() {
     );
     check(
         wire::SubmitRequest { idempotency_key: "a\nb".to_owned(), ..request(cat()) },
-        &["idempotency_key holds a control character; expected plain text"],
+        &["idempotency_key contains a control character; expected plain text"],
     );
     check(
         wire::SubmitRequest { job_id: "one".to_owned(), ..request(cat()) },
@@ -101,10 +101,8 @@ fn every_bound_is_told_with_expected_got_and_what_to_do() {
     );
     check(
         wire::SubmitRequest { job_id: "0".repeat(26), ..request(cat()) },
-        &[
-            "job_id is zero, which is no job; expected 26 characters of Crockford base32, or nothing \
-         for a new one",
-        ],
+        &["job_id must not be zero; expected 26 characters of Crockford base32, or nothing \
+         for a new one"],
     );
 }
 
@@ -208,11 +206,11 @@ fn jobs_are_listed_newest_first_within_the_limit() {
     assert_eq!(list_jobs(&state, &none).expect("valid").total, 0);
     let wrong = wire::ListJobsRequest { phases: vec![9], limit: 1001, after: "x".to_owned() };
     assert_eq!(
-        list_jobs(&state, &wrong).expect_err("refused").0,
+        list_jobs(&state, &wrong).expect_err("refused").texts(),
         [
             "limit 1001: expected 1 to 1000, or 0 for 100",
             "phase 9: expected queued, leased, succeeded, failed or cancelled (1 to 5)",
-            "after \"x\": expected `next` of a reply to the same phases, or nothing for the newest",
+            "after \"x\": expected `next` of a response for the same phases, or nothing for the newest",
         ]
     );
 }

@@ -5,6 +5,7 @@
 use crate::error::unavailable;
 use crate::limits::fair_semaphore::{Caller, Share, Shares};
 use crate::limits::slow_client::{Pace, Paced};
+use crate::messages::errors;
 use atelier_artifacts::ARTIFACT_BYTES_MAX;
 use atelier_ports::Clock;
 use std::collections::BTreeMap;
@@ -84,8 +85,7 @@ fn kib_of(bytes: u64) -> usize {
 
 /// What a client is told by gRPC that has had to give way.
 pub(crate) fn too_slow() -> Status {
-    let text = "others waited for the room of this answer, which was read too slowly; ask again";
-    unavailable(text, None)
+    unavailable(errors::response_too_slow(), None)
 }
 
 /// Gives back what was taken beyond an answer, now that its size is known.

@@ -44,14 +44,15 @@ impl Attempts {
     }
 
     pub(super) fn register(&self, registry: &mut Registry) {
-        let help = "Time that jobs had waited when this peer was the first to begin them, by the peers' wall clocks";
+        let help =
+            "Queue wait of jobs whose first attempt ran on this node, by the nodes' wall clocks";
         registry.register_with_unit("queue_wait", help, Unit::Seconds, self.waits.clone());
-        let help = "Attempts that this peer began: first ones, and others by whether an earlier one failed or its peer was lost, restarted or drained";
+        let help = "Attempts started on this node, by cause: the first, after a failure, or after a node was lost, restarted or drained";
         registry.register("job_attempts", help, self.begun.clone());
-        registry.register("images", "Pictures that this peer drew", self.images.clone());
-        let help = "Pixels of a picture that this peer drew";
+        registry.register("images", "Images generated on this node", self.images.clone());
+        let help = "Pixels per image generated on this node";
         registry.register("image_pixels", help, self.pixels.clone());
-        let help = "Pictures of one job that this peer drew";
+        let help = "Images per job generated on this node";
         registry.register("batch_size", help, self.batch.clone());
     }
 

@@ -27,19 +27,19 @@ struct Gpu {
 
 impl Cards {
     pub(super) fn register(&self, registry: &mut Registry) {
-        let help = "Share of time in which something ran on a graphics card of this machine";
+        let help = "Fraction of time that a GPU of this machine was busy";
         let (unit, utilization) = (Unit::Other("ratio".to_owned()), self.utilization.clone());
         registry.register_with_unit("gpu_utilization", help, unit, utilization);
-        let help = "Bytes of a card's memory that are taken, by whatever runs there";
+        let help = "GPU memory in use by all processes";
         registry.register_with_unit("gpu_memory_used", help, Unit::Bytes, self.memory_used.clone());
-        let help = "Size of a card's memory";
+        let help = "Total GPU memory";
         let (unit, total) = (Unit::Bytes, self.memory_total.clone());
         registry.register_with_unit("gpu_memory_total", help, unit, total);
-        let help = "Temperature of a card";
+        let help = "GPU temperature";
         let (unit, temperature) = (Unit::Celsius, self.temperature.clone());
         registry.register_with_unit("gpu_temperature", help, unit, temperature);
         let unit = Unit::Other("watts".to_owned());
-        registry.register_with_unit("gpu_power", "What a card takes", unit, self.power.clone());
+        registry.register_with_unit("gpu_power", "GPU power draw", unit, self.power.clone());
     }
 
     pub(super) fn scrape(&self, cards: &[Card]) {

@@ -31,7 +31,7 @@ struct Drawn {
 
 impl Outputs {
     pub(super) fn register(&self, registry: &mut Registry) {
-        let help = "Jobs whose order had been drawn before in the same determinism class, with other bytes";
+        let help = "Jobs whose images differ from an earlier job with the same parameters, model and determinism class";
         registry.register("output_hash_mismatch", help, self.mismatches.clone());
     }
 

@@ -94,7 +94,7 @@ async fn a_peer_that_follows_nobody_answers_reads_only_where_they_may_be_old() {
     let get = || Request::new(wire::GetJobRequest { job_id: job_id.clone() });
     let refused = world.gateway.get_job(get()).await.expect_err("it follows nobody");
     assert_eq!(refused.code(), Code::Unavailable);
-    assert!(refused.message().contains("follows no leader"), "{}", refused.message());
+    assert!(refused.message().contains("has no leader"), "{}", refused.message());
     let list = || Request::new(wire::ListJobsRequest::default());
     let stats = || Request::new(wire::QueueStatsRequest {});
     let settings = || Request::new(wire::GetSettingsRequest {});

@@ -29,6 +29,26 @@ enum Mismatch {
     Ambiguous { name: String, candidates: String },
 }
 
+impl UnknownLora {
+    /// Whether the name matches several LoRAs, not none.
+    pub fn is_ambiguous(&self) -> bool {
+        matches!(self.0, Mismatch::Ambiguous { .. })
+    }
+
+    /// Lists the names that could be used instead, for a message.
+    pub fn alternatives(&self) -> &str {
+        match &self.0 {
+            Mismatch::Missing { there, .. } => there,
+            Mismatch::Ambiguous { candidates, .. } => candidates,
+        }
+    }
+}
+
+/// Whether a path, relative to the model's directory, is in the folder of LoRAs.
+pub fn is_in_library(path: &Path) -> bool {
+    path.starts_with(FOLDER)
+}
+
 impl ModelFiles {
     /// The LoRAs by name, in order. A name is the path below `loras/` without its extension; if two
     /// files would share it, only `NAME.safetensors` gets it and the other keeps its whole path.

@@ -59,7 +59,7 @@ impl<'a> Tensors<'a> {
         let (inputs, raw) = (&request.inputs, &request.raw_input_contents);
         if !raw.is_empty() && raw.len() != inputs.len() {
             let (expected, got) = (inputs.len(), raw.len());
-            let what = format!("{expected} raw contents, one an input, or none, got {got}");
+            let what = format!("{expected} raw contents, one per input, or none, got {got}");
             return Err(fault("raw_input_contents", what));
         }
         let mut tensors = BTreeMap::new();
@@ -82,7 +82,7 @@ impl<'a> Tensors<'a> {
     pub(super) fn end(self) -> Result<(), Problem> {
         match self.0.into_keys().next() {
             Some(name) => {
-                let what = "an input that the model's metadata list, got none of them";
+                let what = "one of the inputs in the model's metadata, got another";
                 Err(fault(&name, what.to_owned()))
             }
             None => Ok(()),
@@ -102,9 +102,9 @@ impl<'a> Tensors<'a> {
         match text.filter(|_| tensor.datatype == "BYTES") {
             Some(text) => Ok(Some(text)),
             None if tensor.datatype == "BYTES" => {
-                Err(fault(name, "one text in UTF-8, got other BYTES".to_owned()))
+                Err(fault(name, "one UTF-8 string, got other BYTES".to_owned()))
             }
-            None => Err(fault(name, format!("one text of BYTES, got {}", tensor.datatype))),
+            None => Err(fault(name, format!("one string of BYTES, got {}", tensor.datatype))),
         }
     }
 
@@ -149,7 +149,7 @@ pub(super) fn fault(name: &str, what: String) -> Problem {
 
 /// A call draws one order, as the model's metadata say: several pictures of it are asked for by `images`.
 fn several(name: &str, got: &str) -> Problem {
-    fault(name, format!("one element, got {got}; make a call for each"))
+    fault(name, format!("one element, got {got}; send one request for each"))
 }
 
 /// Shape `[1]` and `[1, 1]` mean the same here.
@@ -270,8 +270,9 @@ mod tests {
     fn a_tensor_of_several_elements_is_refused_and_none_is_dropped() {
         let check = |input: Value, got: &str| {
             let problem = Tensors::read(Some(&json!([input])), b"").err().expect("two orders");
-            let text =
-                format!("input \"prompt\": expected one element, got {got}; make a call for each");
+            let text = format!(
+                "input \"prompt\": expected one element, got {got}; send one request for each"
+            );
             assert_eq!(problem.message, text);
         };
         let both = json!(["a cat", "a dog"]);

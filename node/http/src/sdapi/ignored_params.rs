@@ -8,17 +8,17 @@ use serde_json::{Map, Value};
 
 /// Fields that nothing here answers to, with what is said where a call sets one.
 const UNUSED: [(&str, &str); 11] = [
-    ("enable_hr", "not used: the size is drawn at once; ask for a larger one by width and height"),
+    ("enable_hr", "not used: there is no second pass; set a larger width and height"),
     ("alwayson_scripts", "not used: there are no scripts, such as ControlNet"),
     ("script_name", "not used: there are no scripts"),
-    ("styles", "not used: none are kept here; write them into the prompt"),
-    ("restore_faces", "not used: pictures stay as the model draws them"),
-    ("tiling", "not used: the model draws nothing that tiles"),
-    ("refiner_checkpoint", "not used: one model draws every step"),
+    ("styles", "not used: no styles are stored; put them in the prompt"),
+    ("restore_faces", "not used: images are not post-processed"),
+    ("tiling", "not used: the model cannot generate tileable images"),
+    ("refiner_checkpoint", "not used: there is no refiner"),
     ("scheduler", "not used: the model has a noise schedule of its own"),
     ("subseed_strength", "not used: the seed alone makes the noise"),
-    ("seed_resize_from_w", "not used: the noise is that of the size that is drawn"),
-    ("seed_resize_from_h", "not used: the noise is that of the size that is drawn"),
+    ("seed_resize_from_w", "not used: the noise depends on the output size"),
+    ("seed_resize_from_h", "not used: the noise depends on the output size"),
 ];
 /// What clients write for nothing, in any case.
 const NOTHING: [&str; 3] = ["", "none", "automatic"];
@@ -36,7 +36,7 @@ pub(super) fn notes(front: &Front, fields: &mut Fields) -> Map<String, Value> {
     }
     let sampler = fields.text("sampler_name").or_else(|| fields.text("sampler_index"));
     if let Some(sampler) = sampler.filter(|sampler| sampler != SAMPLER) {
-        note("sampler", format!("{sampler} asked for, {SAMPLER} used, the model's own"));
+        note("sampler", format!("{sampler} requested, {SAMPLER} used, the model's own"));
     }
     let Some(Value::Object(overridden)) = fields.value("override_settings") else { return notes };
     let model = overridden.get("sd_model_checkpoint").and_then(Value::as_str);
@@ -44,13 +44,13 @@ pub(super) fn notes(front: &Front, fields: &mut Fields) -> Map<String, Value> {
     if let Some(model) = model.filter(|model| !metadata::is_ours(front, model)) {
         note(
             "sd_model_checkpoint",
-            format!("{model} asked for, {} used, the whole cluster's", front.model_name()),
+            format!("{model} requested, {} used, which the cluster serves", front.model_name()),
         );
     }
     let own = metadata::settings(front);
     let mut others = overridden.iter().filter(|(name, _)| *name != "sd_model_checkpoint");
     if others.any(|(name, value)| is_set(value) && own.get(name) != Some(value)) {
-        note("override_settings", "not used, but for sd_model_checkpoint".to_owned());
+        note("override_settings", "not used, except for sd_model_checkpoint".to_owned());
     }
     notes
 }

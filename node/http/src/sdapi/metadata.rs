@@ -82,8 +82,7 @@ async fn set_options(State(front): State<Front>, request: Request) -> Response {
         if !is_ours(&front, &asked) {
             let title = title(&front);
             let message = format!(
-                "sd_model_checkpoint: expected {title:?}, got {asked:?}; the model is the whole cluster's, and a \
-                 caller cannot change it"
+                "sd_model_checkpoint: expected {title:?}, got {asked:?}; the cluster serves one model, and a client cannot change it"
             );
             fields.fault("sd_model_checkpoint", message, "value_error");
         }

@@ -85,7 +85,7 @@ pub(super) fn fill(fields: &mut Fields, own: &str) -> Map<String, Value> {
     }
     let is_other = |model: &&str| !own.is_empty() && !model.eq_ignore_ascii_case(own);
     if let Some(model) = word("Model").filter(is_other) {
-        let note = format!("the infotext is of {model}; {own} used, the whole cluster's");
+        let note = format!("the infotext is of {model}; {own} used, which the cluster serves");
         notes.insert("model".to_owned(), json!(note));
     }
     notes

@@ -51,8 +51,10 @@ async fn a_change_that_cannot_be_read_changes_nothing() {
         assert!(message.contains(expect), "{body}: {message}");
     };
     check(json!({}), "set: expected an object").await;
-    check(json!({ "set": { "queue.paused": "yes" } }), "queue.paused: expected a whole").await;
-    check(json!({ "set": { "queue.jobs_max": -1 } }), "queue.jobs_max: expected a whole").await;
+    check(json!({ "set": { "queue.paused": "yes" } }), "queue.paused: expected a non-negative")
+        .await;
+    check(json!({ "set": { "queue.jobs_max": -1 } }), "queue.jobs_max: expected a non-negative")
+        .await;
     check(json!({ "set": { "no.such": 1 } }), "no.such").await;
     assert_eq!(door.get(CONFIG).await.json()["version"], json!(0));
 }
@@ -173,6 +175,8 @@ async fn what_another_peer_finds_is_told_and_a_silent_one_once() {
     let [only] = of_silent[..] else { panic!("{of_silent:?}") };
     assert_eq!((&only["check"], &only["level"]), (&json!("answers"), &json!("fail")));
     assert!(only["found"].as_str().expect("text").starts_with(&silent_address), "{only}");
+    let coded = json!([{ "code": "raft_stopped", "args": { "reason": "no space is left" } }]);
+    assert_eq!(stopped.expect("it was examined")["found_details"], coded, "codes cross nodes");
     let versions: Vec<_> = (0..3).map(|at| told["peers"][at]["version"].clone()).collect();
     let own = json!(env!("CARGO_PKG_VERSION"));
     assert_eq!(versions, [own.clone(), own, Value::Null]);

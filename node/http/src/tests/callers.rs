@@ -69,5 +69,5 @@ async fn a_long_wrong_value_is_not_quoted_whole() {
     let wrong = json!({ "prompt": "a cat", "steps": "猫".repeat(100_000) });
     let told = door().post("/api/v1/jobs", &wrong).await;
     assert!(told.body.len() < 4_096, "{} bytes", told.body.len());
-    assert!(told.json().to_string().contains("steps: expected a whole number"));
+    assert!(told.json().to_string().contains("steps: expected a non-negative integer"));
 }

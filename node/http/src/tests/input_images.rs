@@ -57,7 +57,7 @@ async fn a_picture_is_kept_and_a_job_begins_from_it_at_the_size_that_is_drawn() 
     let body = json!({ "prompt": "a cat", "image": "0".repeat(64) });
     let told = door.post(JOBS, &body).await;
     assert_eq!(told.status, StatusCode::NOT_FOUND, "{:?}", told.body);
-    assert!(String::from_utf8_lossy(&told.body).contains("by POST /api/v1/artifacts"));
+    assert!(String::from_utf8_lossy(&told.body).contains("with POST /api/v1/artifacts"));
 
     let inline = format!("data:image/png;base64,{}", STANDARD.encode(grey(100, 50)));
     let mask = STANDARD.encode(grey(20, 20));
@@ -84,13 +84,13 @@ async fn what_cannot_be_begun_from_is_refused_with_what_came() {
         body.as_object_mut().expect("fields").extend(more.as_object().expect("fields").clone());
         body
     };
-    refused(cat(json!({ "image": "not base64!" })), "image: expected a picture in base64").await;
+    refused(cat(json!({ "image": "not base64!" })), "image: expected an image in base64").await;
     refused(cat(json!({ "image": STANDARD.encode("cat") })), "expected a PNG, JPEG or WebP").await;
-    refused(cat(json!({ "mask": own })), "image: expected a picture beside mask").await;
-    refused(cat(json!({ "strength": 0.5 })), "image: expected a picture beside mask").await;
+    refused(cat(json!({ "mask": own })), "image: expected an input image with mask").await;
+    refused(cat(json!({ "strength": 0.5 })), "image: expected an input image with mask").await;
     refused(cat(json!({ "image": own, "strength": 0 })), "strength 0: expected 0.001 to 1").await;
     refused(cat(json!({ "image": own, "strength": 2 })), "strength 2: expected 0.001 to 1").await;
-    refused(cat(json!({ "negative_prompt": "a dog" })), "expected guidance beside it").await;
+    refused(cat(json!({ "negative_prompt": "a dog" })), "needs guidance").await;
     refused(cat(json!({ "guidance": 31 })), "guidance 31: expected more than 0").await;
     let told = door.post(JOBS, &cat(json!({ "image": Digest([9; 32]).to_string() }))).await;
     assert_eq!(told.status, StatusCode::NOT_FOUND);
@@ -105,7 +105,7 @@ async fn a_cluster_with_an_old_peer_says_what_it_lacks() {
     let body = json!({ "prompt": "a cat", "image": STANDARD.encode(grey(64, 64)) });
     let told = door.post(JOBS, &body).await;
     assert_eq!(told.status, StatusCode::CONFLICT);
-    assert!(String::from_utf8_lossy(&told.body).contains("feature level 4, this one has 1"));
+    assert!(String::from_utf8_lossy(&told.body).contains("feature level 4, and this one is at 1"));
     let takes = |told: &Told| told.json()["takes"]["image"].clone();
     assert_eq!(takes(&door.get("/api/v1/cluster").await), json!(false));
     assert_eq!(takes(&door.risen().get("/api/v1/cluster").await), json!(true));

@@ -150,7 +150,7 @@ async fn a_long_message_has_room_until_it_was_handled_or_is_refused() {
     assert_eq!(bodies.left(), all, "it was given back");
     let others = ["one", "another"].map(|caller| bodies.of(caller).take(all / 2).expect("free"));
     let refused = String::from_utf8_lossy(&told().await).into_owned();
-    assert!(refused.contains("clients are sending 512 MiB to this peer"), "{refused}");
+    assert!(refused.contains("already receiving 512 MiB"), "{refused}");
     drop(others);
     assert_eq!(told().await, "3");
 }

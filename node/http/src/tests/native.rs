@@ -56,7 +56,7 @@ async fn what_cannot_be_read_is_told_with_what_was_expected() {
     };
     check("{\"prompt\": \"a", "body: expected JSON").await;
     check("[]", "expected a JSON object, got a list").await;
-    check("", "prompt: expected a text, got nothing").await;
+    check("", "prompt: expected a string, got nothing").await;
     check("{\"prompt\": \"a cat\", \"width\": 1000}", "use 992 or 1008").await;
     check("{\"prompt\": \"a cat\", \"priority\": 11}", "priority 11: expected 0 to 9").await;
     check("{\"image\": \"aaaa\", \"strength\": 2}", "strength 2: expected 0.001 to 1").await;
@@ -218,7 +218,7 @@ async fn without_a_leader_old_reads_are_taken_only_where_asked_for() {
         let told = door.get(&path).await;
         assert_eq!(told.status, StatusCode::SERVICE_UNAVAILABLE, "{path}");
         let message = told.json()["error"]["message"].as_str().expect("text").to_owned();
-        assert!(message.contains("?stale=1 by HTTP"), "{message}");
+        assert!(message.contains("?stale=1 over HTTP"), "{message}");
         assert_eq!(door.get(&format!("{path}?stale=1")).await.status, StatusCode::OK, "{path}");
     }
 }
@@ -247,4 +247,17 @@ async fn cluster_queue_and_settings_are_told() {
     let config = door.get("/api/v1/config").await.json();
     let keys = config["settings"].as_array().expect("a list").iter();
     assert!(keys.map(|one| &one["key"]).any(|key| key == "queue.jobs_max"), "{config}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_has_a_code_and_arguments_for_each_part_of_its_message() {
+    let body = json!({ "prompt": "a cat", "steps": 51, "count": 17 });
+    let error = door().post("/api/v1/jobs", &body).await.json()["error"].take();
+    let details = json!([
+        { "code": "steps_out_of_range", "args": { "value": "51", "max": "50" } },
+        { "code": "images_out_of_range", "args": { "value": "17", "max": "16" } },
+    ]);
+    assert_eq!((&error["code"], &error["details"]), (&json!("invalid_argument"), &details));
+    let message = error["message"].as_str().expect("a string");
+    assert!(message.starts_with("steps 51: ") && message.contains("; images 17: "), "{message}");
 }

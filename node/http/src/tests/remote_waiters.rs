@@ -166,7 +166,7 @@ async fn a_client_that_never_waits_long_enough_is_told_so_in_the_end() {
     assert_eq!(jobs(&door), (16, 16));
     let told = door.send(call()).await;
     assert_eq!(told.status, StatusCode::CONFLICT);
-    assert!(String::from_utf8_lossy(&told.body).contains("take a new key"), "{:?}", told.body);
+    assert!(String::from_utf8_lossy(&told.body).contains("use a new key"), "{:?}", told.body);
 }
 
 #[tokio::test(start_paused = true)]

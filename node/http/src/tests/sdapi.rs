@@ -92,7 +92,7 @@ async fn a_call_that_names_another_model_is_told_which_one_drew() {
     };
     let own =
         ["Z-Image-Turbo [0123456789]", "z-image-turbo", "0123456789ab", ""].map(|it| json!(it));
-    for (model, says) in [(json!("sdxl"), Some("sdxl asked for")), (Value::Null, None)]
+    for (model, says) in [(json!("sdxl"), Some("sdxl requested")), (Value::Null, None)]
         .into_iter()
         .chain(own.map(|name| (name, None)))
     {
@@ -285,7 +285,7 @@ async fn check_skip(door: Door) {
     assert_eq!(told.json()["images"].as_array().map(Vec::len), Some(3));
     assert!(seen["infotexts"][2].as_str().is_some_and(|text| text.contains("Seed: 8")), "{seen}");
     let note = seen["extra_generation_params"]["skipped"].as_str().expect("a note");
-    assert!(note.contains("picture 2;"), "{note}");
+    assert!(note.contains("image 2;"), "{note}");
     assert_eq!(
         door.jobs(),
         3,
@@ -378,7 +378,7 @@ async fn numbers_may_be_text() {
     let told = info(&door.drawn(post(DRAW, &body)).await);
     assert_eq!((&told["steps"], &told["seed"]), (&json!(5), &json!(3)));
     let note = told["extra_generation_params"]["cfg_scale"].as_str().expect("a note");
-    assert!(note.starts_with("7 asked for"), "{note}");
+    assert!(note.starts_with("7 requested"), "{note}");
     let told = door.post(DRAW, &json!({ "prompt": "a cat", "cfg_scale": "much" })).await;
     assert_eq!(told.status, StatusCode::UNPROCESSABLE_ENTITY);
 }
@@ -601,7 +601,7 @@ async fn a_side_is_drawn_as_the_next_one_that_the_model_has() {
     let body = json!({ "prompt": "a cat", "width": 1000, "height": 1024 });
     let told = info(&door.drawn(post(DRAW, &body)).await);
     let note = told["extra_generation_params"]["width"].as_str().expect("a note");
-    assert!(note.starts_with("1000 asked for, 1008 drawn"), "{note}");
+    assert!(note.starts_with("1000 requested, 1008 used"), "{note}");
     let state = door.log.view.borrow().state.clone();
     let submit = &state.jobs().next().expect("it was submitted").1.submit;
     let asked =

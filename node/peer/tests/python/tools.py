@@ -59,7 +59,7 @@ def webui(host, port):
     assert [one["name"] for one in api.get_samplers()] == ["Euler", "Euler a"]
     assert api.get_loras() == [] and api.get_hypernetworks() == []
     told = api.txt2img(prompt="a cat", width=72, height=64)
-    assert told.image.size == (80, 64) and "72 asked for" in told.info["extra_generation_params"]["width"], told.info
+    assert told.image.size == (80, 64) and "72 requested" in told.info["extra_generation_params"]["width"], told.info
     error = refused(lambda: api.txt2img(prompt="a cat", width=4000), RuntimeError)
     assert error.args[0] == 422 and "use 2048" in error.args[1], error
     redrawn(api)

@@ -271,14 +271,14 @@ async fn a_voter_is_replaced_by_one_change_and_another_is_demoted() {
     let (changed, shrunk) = tokio::join!(by_four(NodeId(follower)), by_four(other));
     changed.expect("one change");
     let shrunk = shrunk.expect_err("two cannot be replaced by one");
-    assert!(shrunk.to_string().contains("node 4 votes already"), "{shrunk}");
+    assert!(shrunk.to_string().contains("node 4 is already a voter"), "{shrunk}");
     let changed = status_when(&node, |s| s.voters.contains(&NodeId(4))).await;
     assert_eq!(changed.voters.len(), 3);
     assert!(!changed.addresses.contains_key(&NodeId(follower)), "{changed:?}");
     node.replace(NodeId(follower), NodeId(4)).await.expect("a repeat is no second change");
     let voters = node.status().borrow().voters.clone();
     let shrunk = node.replace(other, NodeId(4)).await.expect_err("both vote");
-    assert!(shrunk.to_string().contains("node 4 votes already"), "{shrunk}");
+    assert!(shrunk.to_string().contains("node 4 is already a voter"), "{shrunk}");
     assert_eq!(node.status().borrow().voters, voters);
     let itself = node.replace(NodeId(4), NodeId(4)).await;
     assert_eq!(itself, Err(ChangeMembersError::SameNode { leaves: NodeId(4) }));
@@ -380,7 +380,8 @@ async fn a_change_that_the_living_could_not_agree_upon_is_refused() {
     let members: &dyn Members = &node;
     for change in [Change::Remove(NodeId(other)), Change::Demote(NodeId(other))] {
         let refused = members.change(change, false).await.expect_err("two must agree, one answers");
-        let says = format!("1 of 2 voters would answer, and 2 must agree; first start node {dead}");
+        let says =
+            format!("1 of 2 voters would respond, and a quorum is 2; first start node {dead}");
         assert!(
             matches!(&refused, MembersError::Refused(text) if text.contains(&says)),
             "{refused}"

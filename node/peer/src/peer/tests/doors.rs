@@ -93,7 +93,7 @@ async fn calls_are_held_no_longer_than_configured_and_not_where_nobody_else_draw
         stop(leaves).await;
         for call in held {
             let told = call.await.expect("an answer");
-            assert!(told.contains("this peer is leaving"), "{told}");
+            assert!(told.contains("this node is shutting down"), "{told}");
         }
     }
 }

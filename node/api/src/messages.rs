@@ -1,0 +1,102 @@
+//! Messages for users, each a stable code with named arguments.
+//!
+//! A catalog defines a message's code, arguments and English text in one place. Clients get the text,
+//! and over HTTP and in diagnostics also the code, which the web UI translates.
+
+pub(crate) mod errors;
+pub(crate) mod findings;
+mod parameters;
+
+pub use errors::invalid_request;
+pub use parameters::describe_fault;
+pub(crate) use parameters::describe_unknown_lora;
+
+use atelier_proto::client::v1 as wire;
+use std::fmt;
+use tonic::{Code, Status};
+
+/// Defines one function per message. Its name is the code, and its parameters are the arguments.
+#[macro_export]
+macro_rules! message_catalog {
+    ($($visibility:vis $code:ident($($arg:ident),*) = $text:literal;)*) => {$(
+        #[doc = concat!("Returns the message `", stringify!($code), "`.")]
+        $visibility fn $code($($arg: impl ::std::fmt::Display),*) -> $crate::messages::Message {
+            $crate::messages::Message::new(
+                stringify!($code),
+                &[$((stringify!($arg), &$arg)),*],
+                ::std::fmt::format(format_args!($text $(, $arg = $arg)*)),
+            )
+        }
+    )*};
+}
+
+/// One entry of a catalog, with its arguments filled in.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Message {
+    coded: wire::CodedMessage,
+    text: String,
+}
+
+/// The messages of one error or finding. `Display` joins their English texts.
+#[derive(Clone, Debug, Default, PartialEq, thiserror::Error)]
+#[error("{text}")]
+pub struct Messages {
+    coded: Vec<wire::CodedMessage>,
+    text: String,
+}
+
+impl Message {
+    /// Creates a message; only [`message_catalog`] calls this.
+    #[doc(hidden)]
+    pub fn new(code: &str, args: &[(&str, &dyn fmt::Display)], text: String) -> Message {
+        let args =
+            args.iter().map(|(name, value)| ((*name).to_owned(), value.to_string())).collect();
+        Message { coded: wire::CodedMessage { code: code.to_owned(), args }, text }
+    }
+
+    /// Returns a status with this message and no metadata.
+    pub(crate) fn status(self, code: Code) -> Status {
+        crate::error::status(code, self, None, None)
+    }
+}
+
+impl fmt::Display for Message {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.text)
+    }
+}
+
+impl Messages {
+    /// Returns the messages of a status. One that this node did not create has only its text.
+    pub fn of(status: &Status) -> Messages {
+        let attached =
+            std::error::Error::source(status).and_then(|it| it.downcast_ref::<Messages>());
+        attached
+            .cloned()
+            .unwrap_or_else(|| Messages { coded: Vec::new(), text: status.message().to_owned() })
+    }
+
+    /// Returns each message's code and arguments, in order.
+    pub fn coded(&self) -> &[wire::CodedMessage] {
+        &self.coded
+    }
+
+    /// Returns the English text and the codes.
+    pub(crate) fn into_parts(self) -> (String, Vec<wire::CodedMessage>) {
+        (self.text, self.coded)
+    }
+}
+
+impl From<Message> for Messages {
+    fn from(message: Message) -> Messages {
+        Messages { coded: vec![message.coded], text: message.text }
+    }
+}
+
+impl From<Vec<Message>> for Messages {
+    fn from(messages: Vec<Message>) -> Messages {
+        let (coded, texts): (Vec<_>, Vec<_>) =
+            messages.into_iter().map(|it| (it.coded, it.text)).unzip();
+        Messages { coded, text: texts.join("; ") }
+    }
+}

@@ -1,0 +1,198 @@
+//! The errors of client operations.
+//!
+//! Codes and argument names are stable. `node/ui/src/texts/codes/` translates each code.
+
+crate::message_catalog! {
+    // Requests and job parameters.
+    pub invalid_request(reason) = "{reason}";
+    pub(crate) prompt_too_long(bytes, max) =
+        "prompt has {bytes} bytes, expected at most {max}; shorten it, the model reads 512 tokens";
+    pub(crate) negative_prompt_too_long(bytes, max) =
+        "negative_prompt has {bytes} bytes, expected at most {max}; shorten it";
+    pub(crate) size_not_multiple(field, value, multiple, below, above) =
+        "{field} {value} is not a multiple of {multiple}; use {below} or {above}";
+    pub(crate) size_out_of_range(field, value, multiple, min, max, nearest) =
+        "{field} {value}: expected a multiple of {multiple} from {min} to {max}, or 0 for the \
+         model's default; use {nearest}";
+    pub(crate) steps_out_of_range(value, max) =
+        "steps {value}: expected 1 to {max}, or 0 for the model's default";
+    pub(crate) images_out_of_range(value, max) =
+        "images {value}: expected 1 to {max}; submit several jobs for more";
+    pub(crate) seed_overflow(seed, images) =
+        "seed {seed} with {images} images goes beyond 64 bits; use a smaller seed";
+    pub(crate) guidance_out_of_range(value, max) =
+        "guidance {value}: expected more than 0 and at most {max}; for none, use 0 without a \
+         negative_prompt";
+    pub(crate) strength_out_of_range(value, min) =
+        "strength {value}: expected {min} to 1; leave it out for the default";
+    pub(crate) too_many_loras(count, max) = "{count} LoRAs, at most {max} are allowed";
+    pub(crate) lora_weight_out_of_range(value, name, max) =
+        "weight {value} of LoRA \"{name}\": expected -{max} to {max} and not 0; 1 is usual";
+    pub(crate) lora_unknown(name, available) =
+        "no LoRA is called \"{name}\"; this model has {available}; restart the nodes to load a \
+         file that was added since they started";
+    pub(crate) lora_none_loaded(name) =
+        "no LoRA is called \"{name}\"; this model has none; put it in the model's directory as \
+         loras/NAME.safetensors and restart the nodes";
+    pub(crate) lora_ambiguous(name, candidates) =
+        "the LoRA name \"{name}\" is ambiguous; use one of {candidates}";
+
+    // Feature levels.
+    pub(crate) feature_level_too_low(level) =
+        "the cluster is at feature level {level}, which is too low for this request";
+    pub(crate) input_images_need_level(needed, level) =
+        "guidance or an input image needs a cluster of feature level {needed}, and this one is at \
+         {level}";
+    pub(crate) loras_need_level(needed, level) =
+        "a LoRA needs a cluster of feature level {needed}, and this one is at {level}";
+    pub(crate) feature_level_rises() =
+        "the level rises automatically once every member is running and supports it: in a new \
+         cluster, retry in a few seconds; otherwise start, upgrade or remove the remaining \
+         members";
+
+    // Capacity.
+    pub(crate) queue_full(limit) = "the queue is full: its limit is {limit} jobs; retry later";
+    pub(crate) queue_bytes_full(bytes, limit) =
+        "unfinished jobs use {bytes} bytes, and the limit is {limit}; retry later";
+    pub(crate) too_many_tenants(limit) =
+        "the queue has jobs of {limit} tenants, which is the limit; retry when one of them has \
+         none left";
+    pub(crate) tenant_full(limit) =
+        "the tenant has {limit} unfinished jobs, which is its quota; retry later";
+    pub(crate) too_many_proposals() = "too many writes are waiting for the Raft log; retry later";
+    pub(crate) response_budget_full(limit_kib) =
+        "this node is already sending {limit_kib} KiB of responses, which is its limit; retry \
+         later";
+    pub(crate) response_too_slow() =
+        "response aborted: the client read too slowly while the server was under load; retry";
+    pub(crate) image_workers_busy(limit, per_client) =
+        "this node processes {limit} images at a time, {per_client} per client; retry in a moment";
+    pub(crate) too_many_jobs_in_stream(count, max) =
+        "{count} jobs in a stream, expected at most {max}; open another";
+    pub(crate) too_many_awaited_jobs(limit) =
+        "clients of this node already wait for {limit} jobs, which is the limit; use another \
+         node, or retry later";
+
+    // Availability.
+    pub(crate) no_leader() =
+        "no leader is known: an election is in progress, or a majority of the voters is down or \
+         unreachable; retry, and run `atelier doctor` if this persists";
+    pub(crate) leader_timeout() =
+        "no leader accepted the request in time: an election is in progress, or a majority of the \
+         voters is down or unreachable; retry, and run `atelier doctor` if this persists";
+    pub(crate) leader_unavailable(reason) =
+        "the leader did not handle the request: {reason}; retry";
+    pub(crate) leadership_unconfirmed(reason) =
+        "this node could not confirm that it is still the leader: {reason}";
+    pub(crate) read_without_leader(node, applied) =
+        "node {node} has no leader, so its state, up to log entry {applied}, may be stale";
+    pub(crate) read_without_quorum(node, applied) =
+        "node {node} cannot reach a leader that has a quorum, so its state, up to log entry \
+         {applied}, may be stale";
+    pub(crate) stale_read_hint() =
+        "use another node, or allow a stale read: ?stale=1 over HTTP, --stale in `atelier`, the \
+         metadata atelier-stale over gRPC";
+    pub(crate) node_lagging(applied, needed) =
+        "this node has applied the log up to entry {applied}, not yet {needed}; retry, or use \
+         another node";
+    pub(crate) node_shutting_down() = "this node is shutting down; use another node";
+    pub(crate) node_stopped(reason) = "this node no longer accepts writes: {reason}";
+    pub(crate) outcome_unknown(operation, reason) =
+        "{operation}: the outcome is unknown: {reason}; retry with the same id";
+    pub(crate) committed_not_applied(operation, index, applied) =
+        "{operation}: committed as log entry {index}, but this node has applied only up to \
+         {applied}; read the result from another node";
+    pub(crate) internal_error(reason) = "internal error: {reason}";
+
+    // Jobs.
+    pub(crate) job_not_found(job) =
+        "no job {job}; it was never accepted, or it is past its retention";
+    pub(crate) job_unknown() = "no such job; it was never accepted, or it is past its retention";
+    pub(crate) job_lookup_without_leader(job) =
+        "job {job} is not known on this node, and the leader is unreachable; use another node";
+    pub(crate) job_lookup_lagging(job) =
+        "job {job} is not known on this node, which lags behind the leader; use another node";
+    pub(crate) job_ended() = "the job has ended";
+    pub(crate) job_not_queued() = "the job is not waiting in the queue";
+    pub(crate) job_not_failed(job, phase) =
+        "job {job} is {phase}, and only a failed job can be retried";
+    pub(crate) retry_purged(job, retry) =
+        "job {job} was already retried as {retry}, which has ended and was purged; submit a new \
+         job";
+    pub(crate) idempotency_conflict(job) =
+        "this idempotency key or job id was used for another request, job {job}; repeat that \
+         request unchanged, or use a new key or id";
+    pub(crate) lease_ended(token) = "the lease has ended; the newest token of this job is {token}";
+    pub(crate) queue_paused() = "the queue is paused; resume it first";
+
+    // Images and artifacts.
+    pub(crate) artifact_not_found(digest) = "no node has the artifact {digest}";
+    pub(crate) artifact_unavailable(digest, unresponsive) =
+        "no reachable node has the artifact {digest}; unresponsive nodes: {unresponsive}";
+    pub(crate) input_image_not_found(field, digest) =
+        "{field}: no node has the artifact {digest}; upload it first with POST /api/v1/artifacts \
+         or gRPC's PutArtifact";
+    pub(crate) image_empty() = "image: expected a PNG, JPEG or WebP, got nothing";
+    pub(crate) image_format_unknown(bytes) =
+        "image: expected a PNG, JPEG or WebP, got {bytes} bytes of an unknown format";
+    pub(crate) image_format_unsupported(format) =
+        "image: expected a PNG, JPEG or WebP, got {format}; convert it first";
+    pub(crate) image_corrupt(reason) = "image: the file cannot be read: {reason}";
+    pub(crate) image_size_out_of_range(width, height, min, max) =
+        "image: {width}x{height} pixels, expected {min} to {max} a side; resize it first";
+    pub(crate) image_too_large(max) =
+        "image: expected at most {max} bytes, got more; send a smaller one";
+    pub(crate) image_not_stored(reason) =
+        "the image could not be stored: {reason}; send it to another node";
+    pub(crate) image_upload_timeout(seconds, bytes) =
+        "image: no data arrived for {seconds} s after {bytes} bytes; send it again";
+    pub(crate) mask_not_transparent() =
+        "expected transparent pixels in the area to repaint, got none; make that area \
+         transparent, or leave the mask out";
+
+    // Settings.
+    pub(crate) settings_version_conflict(version) =
+        "the settings have been changed since you read them, and their version is now {version}; \
+         read them again, then retry";
+    pub(crate) settings_contended() =
+        "other clients keep changing the settings; retry with the version that you expect";
+
+    // Members and maintenance.
+    pub(crate) member_not_found(node) = "no member {node}; `atelier member list` shows the members";
+    pub(crate) node_not_registered() = "no such node is registered";
+    pub(crate) node_restarted(incarnation) =
+        "the node has restarted, and its incarnation is now {incarnation}";
+    pub(crate) node_slots_full() = "every slot of the node is in use";
+    pub(crate) node_draining() = "the node is being drained; resume it first";
+    pub(crate) too_many_nodes(limit) =
+        "the cluster has {limit} nodes, which is the limit; remove one first";
+    pub(crate) address_in_use(node, address) =
+        "node {node} listens at {address}; remove it first, or use another address";
+    pub(crate) address_in_use_by_live_node(node, address) =
+        "node {node} is still running at {address}; stop it first, or use another address";
+    pub(crate) address_is_loopback(address) =
+        "the members cannot reach a new node at the loopback address {address}; give it a \
+         reachable one with --advertise";
+    pub(crate) join_token_wrong() = "this is not the cluster's token";
+    pub(crate) two_voters() =
+        "there would be two voters, and the failure of either would stop the cluster; use one or \
+         three, or while resizing set accept_two_voters (--accept-two-voters in a current \
+         `atelier`)";
+    pub(crate) membership_change_refused(reason) = "{reason}";
+    pub(crate) membership_change_unknown(reason) = "{reason}";
+    pub(crate) membership_change_unanswered() =
+        "the leader received the change but did not respond, so it may have been made; check \
+         `atelier member list` before you retry";
+    pub(crate) transfer_refused(reason) = "leadership was not transferred: {reason}";
+    pub(crate) images_still_copying(node) =
+        "node {node} is still copying its images to other nodes; retry to continue";
+    pub(crate) images_only_on_node(count, node) =
+        "{count} images are stored only on node {node}, and no other member accepted them; check \
+         the others' free disk space, or force the removal and lose the images";
+    pub(crate) images_not_listed(node, reason) =
+        "node {node} could not report which images only it stores: {reason}; retry";
+    pub(crate) snapshot_failed(reason) = "{reason}";
+    pub(crate) backup_failed(reason) = "{reason}";
+    pub(crate) mark_not_kept(index) =
+        "this node no longer keeps the state at log entry {index}; place another mark";
+}

@@ -1,0 +1,135 @@
+//! The names, results and remedies of diagnostic checks.
+//!
+//! Codes and argument names are stable. `node/ui/src/texts/codes/` translates each code.
+
+crate::message_catalog! {
+    // The names of checks. Clients match on their English text.
+    pub(crate) check_raft() = "raft";
+    pub(crate) check_connection(node) = "to node {node}";
+    pub(crate) check_responds() = "answers";
+    pub(crate) check_fsync() = "fsync";
+    pub(crate) check_disk() = "disk";
+    pub(crate) check_certificate() = "certificate";
+    pub(crate) check_backup() = "backup";
+    pub(crate) check_engine() = "engine";
+    pub(crate) check_device() = "device";
+    pub(crate) check_model() = "model";
+
+    // Raft. Released clients match on the start of `raft_stopped`.
+    pub(crate) raft_leader(lag) = "leader, {lag} entries to apply";
+    pub(crate) raft_follower(leader, lag) = "follows node {leader}, {lag} entries to apply";
+    pub(crate) raft_no_leader() = "no leader is known";
+    pub(crate) raft_no_quorum() = "leader, but a majority of the voters does not respond";
+    pub(crate) raft_stopped(reason) = "takes no part any more: {reason}";
+    pub(crate) fix_quorum() =
+        "check that the other voters are running, and that the network lets this node reach them";
+    pub(crate) fix_raft_stopped() =
+        "follow the remedy in the message; if it has none, repair the disk and restart the node";
+
+    // Connections to other nodes.
+    pub(crate) peer_latency(round_trip_ms, skew_ms) =
+        "round trip {round_trip_ms} ms, clock skew {skew_ms} ms";
+    pub(crate) peer_clock_ignored() =
+        "until this is fixed, the cluster uses the time of the majority of the voters";
+    pub(crate) peer_unreachable(address, reason) = "{address}: {reason}";
+    pub(crate) peer_address_invalid(reason) = "{reason}";
+    pub(crate) peer_address_taken(newcomer, node) =
+        "node {newcomer} now runs at the address of node {node}";
+    pub(crate) peer_identity_wrong(address, found_node, found_cluster, node, cluster) =
+        "{address} is node {found_node} of cluster \"{found_cluster}\", expected node {node} of \
+         \"{cluster}\"";
+    pub(crate) fix_clock() = "run a time service, such as chrony, on both machines";
+    pub(crate) fix_unreachable() =
+        "check that its process is running and that this machine can reach its gRPC port";
+    pub(crate) fix_connection_dropped() =
+        "it responded a moment ago: check whether it restarted or the network is unstable";
+    pub(crate) fix_advertise() = "correct that node's listen.advertise";
+    pub(crate) fix_wrong_process() =
+        "correct listen.advertise, or start the right node at that address";
+    pub(crate) fix_rejoin() =
+        "start it with an empty data directory and --join, then run `atelier member replace`";
+    pub(crate) fix_replace_member(node, newcomer) =
+        "run `atelier member replace {node} --by {newcomer}`";
+    pub(crate) fix_remove_member(node) = "run `atelier member remove {node}`";
+
+    // The disk.
+    pub(crate) fsync_latency(count, latency_ms) = "slowest of {count}: {latency_ms} ms";
+    pub(crate) fsync_failed(path, reason) = "{path}: {reason}";
+    pub(crate) disk_free(gib) = "{gib} GiB free";
+    pub(crate) disk_unreadable(reason) = "free space is unknown: {reason}";
+    pub(crate) fix_slow_disk() =
+        "every write waits for fsync: use a faster disk, or one with less other load";
+    pub(crate) fix_disk_error() =
+        "check whether the disk is full, read-only or failing; see `dmesg`";
+    pub(crate) fix_disk_space() =
+        "free some space, or move the data directory; a node with a full disk stops participating";
+
+    // Certificates.
+    pub(crate) certificate_expires(setting, days) = "{setting} expires in {days} days";
+    pub(crate) certificate_expired(setting) = "{setting} has expired";
+    pub(crate) certificate_reload_failed(reason) = "the changed files were not loaded: {reason}";
+    pub(crate) fix_renew_certificate() =
+        "replace the file with a new certificate; the node reloads it within seconds";
+    pub(crate) fix_certificate_files() =
+        "correct the files; until then the node uses the previous certificates";
+
+    // Backups.
+    pub(crate) backup_none(directory) = "none yet in {directory}";
+    pub(crate) backup_minutes_old(directory, minutes) =
+        "the newest in {directory} was made {minutes} min ago";
+    pub(crate) backup_hours_old(directory, hours) =
+        "the newest in {directory} was made {hours} h ago";
+    pub(crate) backup_days_old(directory, days) =
+        "the newest in {directory} was made {days} days ago";
+    pub(crate) backup_attempt_failed(reason) = "the last attempt failed: {reason}";
+    pub(crate) backup_incomplete(count) = "it lacks {count} of its images";
+    pub(crate) fix_backup_directory() =
+        "check that the directory is mounted, writable and has free space; `atelier cluster \
+         backup` retries now";
+    pub(crate) fix_backup_images() =
+        "no node supplied them: start any node that is down, then run `atelier cluster backup`";
+
+    // Engines. `atelier demo` reads the last two integers of `engine_loading`.
+    pub(crate) engine_none() = "none; this node only votes";
+    pub(crate) engine_ready(class) = "ready: {class}";
+    pub(crate) engine_starting() = "starting, or restarting after a crash";
+    pub(crate) engine_loading(bytes, total) = "loading its model, {bytes} of {total} bytes";
+    pub(crate) engine_unfit(reason) = "unfit: {reason}";
+    pub(crate) engines_affected(count, total) = "engines in this state: {count}/{total}";
+    pub(crate) fix_engine_starting() =
+        "if this persists, the engine keeps crashing: its errors are in the node's log";
+    pub(crate) fix_engine_loading() = "wait; large models take minutes";
+    pub(crate) fix_engine_unfit() =
+        "see the engine's errors in the node's log, and check that the model directory is \
+         complete";
+    pub(crate) device_gpu(kinds) = "{kinds}";
+    pub(crate) device_cpu(kinds) = "CPU: {kinds}";
+    pub(crate) device_gpus_unused(count) = "CPU, although this machine has GPUs ({count})";
+    pub(crate) fix_use_gpu() =
+        "use a build with CUDA, and set engine.devices and engine.backend to auto; if they are, \
+         the node's log says why a GPU is unusable";
+
+    // The model's files.
+    pub(crate) model_loaded(model) = "{model}";
+    pub(crate) model_unchanged(model, count) =
+        "{model}, its {count} files are unchanged since loading";
+    pub(crate) model_hashing(model, path, bytes, total) =
+        "{model}, hashing {path} and other modified files: {bytes} of {total} bytes";
+    pub(crate) model_differs(model) = "the files of {model} differ from those that were loaded";
+    pub(crate) model_unreadable(model, reason) =
+        "{model} was loaded, but its files cannot be read: {reason}";
+    pub(crate) file_changed(path) = "{path} changed";
+    pub(crate) file_unreadable(path) = "{path} cannot be read";
+    pub(crate) file_missing(path) = "{path} is missing";
+    pub(crate) file_added(path) = "{path} was added";
+    pub(crate) more_files(count) = "and {count} more";
+    pub(crate) fix_check_later() = "check again in a minute";
+    pub(crate) fix_model_files() =
+        "the engine still uses what it loaded: restore the files from another node, or install \
+         the new files on every node and restart them";
+    pub(crate) fix_load_loras() =
+        "new LoRAs are loaded at startup: copy them to every node, then restart the nodes one at \
+         a time";
+    pub(crate) fix_model_directory() =
+        "restore the model directory before the engine next restarts";
+}
