@@ -27,6 +27,12 @@ it("a refusal is told in the peer's words with its time to wait", async () => {
   expect([servedBy.value, reachable.value]).toEqual([2, true]);
 });
 
+it("an error keeps the codes of its message", async () => {
+  const details = [{ code: "queue_full", args: { limit: "7" } }];
+  answers(503, JSON.stringify({ error: { code: "full", message: "the queue is full", details } }), { "x-served-by": "1" });
+  expect((await refusal(getCluster())).details).toEqual(details);
+});
+
 it("what an older peer does not know is missing, not broken", async () => {
   answers(404, '{"error":{"code":"not_found","message":"no path"}}');
   expect((await refusal(getHistory())).refusal).toBe("missing");

@@ -6,7 +6,7 @@
 
 import { signal } from "@preact/signals";
 import type {
-  Cluster, Config, ConfigVersion, Findings, Job, JobList, Member, Order, Phase, PngInfo, Queue, SettingValue,
+  Cluster, Config, ConfigVersion, Detail, Findings, Job, JobList, Member, Order, Phase, PngInfo, Queue, SettingValue,
   TrailRecord, Uploaded,
 } from "./wire";
 
@@ -42,6 +42,8 @@ export class ApiError extends Error {
     readonly retryAfterS: number | null = null,
     /** The kind of a refusal, in the peer's word for programs; empty where it has none. */
     readonly code = "",
+    /** The message as codes; empty if the node sent none. */
+    readonly details: Detail[] = [],
   ) {
     super(message);
   }
@@ -71,6 +73,12 @@ export function codeOf(body: unknown): string {
   if (typeof error === "object" && error !== null && "code" in error) return String(error.code);
   // `/sdapi/v1` lists the faults of a request, and has no word for that.
   return Array.isArray(detail) ? "invalid_argument" : "";
+}
+
+/** The codes of an error of `/api/v1`. */
+function detailsOf(body: unknown): Detail[] {
+  const details = (body as { error?: { details?: unknown } } | null)?.error?.details;
+  return Array.isArray(details) ? (details as Detail[]) : [];
 }
 
 /** `Retry-After` in seconds; dates are not written by peers, so they count as none. */
@@ -107,7 +115,7 @@ async function call<T>(path: string, options: RequestInit = {}, within = READ_MS
   const missing = body !== null && (response.status === 405 || (response.status === 404 && !served));
   const refusal = missing ? "missing" : body === null ? "unreachable" : "refused";
   const wait = retryAfter(response.headers.get("retry-after"));
-  throw new ApiError(refusal, messageOf(body, response.status), response.status, wait, codeOf(body));
+  throw new ApiError(refusal, messageOf(body, response.status), response.status, wait, codeOf(body), detailsOf(body));
 }
 
 function send<T>(method: string, path: string, body: unknown, headers: Record<string, string> = {}): Promise<T> {
@@ -152,7 +160,7 @@ export async function getPicture(url: string): Promise<Blob> {
     throw new ApiError("unreachable", String(error), 0, 2);
   }
   const body: unknown = await response.json().catch(() => null);
-  throw new ApiError("refused", messageOf(body, response.status), response.status, null, codeOf(body));
+  throw new ApiError("refused", messageOf(body, response.status), response.status, null, codeOf(body), detailsOf(body));
 }
 
 export function getJob(id: string): Promise<Job> {

@@ -223,6 +223,12 @@ export interface TrailRecord {
 
 export type Level = "ok" | "warn" | "fail";
 
+/** One part of a message: a stable code, and the values that its text contains. */
+export interface Detail {
+  code: string;
+  args: Record<string, string>;
+}
+
 export interface Finding {
   /** Who found it; older peers tell of themselves alone. */
   node?: number;
@@ -230,6 +236,10 @@ export interface Finding {
   level: Level;
   found: string;
   fix: string;
+  /** The three texts as codes; absent or empty from older nodes. */
+  check_details?: Detail[];
+  found_details?: Detail[];
+  fix_details?: Detail[];
 }
 
 /** A member that examined itself. */

@@ -69,9 +69,9 @@ function ofFindings(told: Findings, cluster: Cluster | null, t: Texts): Callout[
   // Whoever is not alive is told already.
   const isDead = (node: number) =>
     cluster !== null && cluster.leader !== 0 && cluster.members.some((member) => member.node === node && !member.alive);
-  return told.findings.flatMap(({ node = told.node, check, level, found, fix }) => {
+  return told.findings.flatMap(({ node = told.node, check, level, found, fix, ...codes }) => {
     if (level === "ok" || (check === "answers" && isDead(node))) return [];
-    const what = t.findingOf(node, t.saidByPeer(check), t.saidByPeer(found));
-    return [{ level, what, fix: t.saidByPeer(fix) }];
+    const what = t.findingOf(node, t.diagnostic(check, codes.check_details), t.diagnostic(found, codes.found_details));
+    return [{ level, what, fix: t.diagnostic(fix, codes.fix_details) }];
   });
 }

@@ -24,8 +24,8 @@ export const language = stored<Language>("language", "shared", (raw) =>
 export const t = computed(() => dictionaries[language.value]);
 
 /** Why a call did not do what it was to do. */
-export function whyOf({ refusal, code, message }: ApiError): string {
-  return refusal === "unreachable" ? t.value.silent : t.value.refusal(code, message);
+export function whyOf({ refusal, code, message, details }: ApiError): string {
+  return refusal === "unreachable" ? t.value.silent : t.value.refusal(code, message, details);
 }
 
 /** What `Intl` and the `lang` attribute call the language. */

@@ -1,0 +1,123 @@
+/** Chinese for the codes in `node/api/src/messages/errors.rs`. */
+
+export const errors: Record<string, string> = {
+  // Requests and job parameters.
+  invalid_request: "请求有误（{reason}）",
+  prompt_too_long: "提示词有 {bytes} 字节，最多允许 {max} 字节；请缩短",
+  negative_prompt_too_long: "反向提示词有 {bytes} 字节，最多允许 {max} 字节；请缩短",
+  size_not_multiple: "{field} {value} 不是 {multiple} 的倍数；请使用 {below} 或 {above}",
+  size_out_of_range: "{field} {value} 应为 {min} 到 {max} 之间 {multiple} 的倍数；请使用 {nearest}",
+  steps_out_of_range: "步数 {value} 应在 1 到 {max} 之间",
+  images_out_of_range: "图片数 {value} 应在 1 到 {max} 之间；需要更多请提交多个任务",
+  seed_overflow: "种子 {seed} 加上 {images} 张图片超出 64 位；请使用较小的种子",
+  guidance_out_of_range:
+    "引导强度 {value} 应大于 0 且不超过 {max}；不需要引导时请设为 0 并清空反向提示词",
+  strength_out_of_range: "重绘强度 {value} 应在 {min} 到 1 之间",
+  too_many_loras: "使用了 {count} 个 LoRA，最多允许 {max} 个",
+  lora_weight_out_of_range: "LoRA “{name}” 的权重 {value} 应在 ±{max} 之内且不为 0；通常为 1",
+  lora_unknown:
+    "没有名为“{name}”的 LoRA；此模型有：{available}。节点启动后新增的文件需重启节点才会加载",
+  lora_none_loaded:
+    "没有名为“{name}”的 LoRA；此模型没有加载任何 LoRA。请把文件放到模型目录的 loras/NAME.safetensors，然后重启节点",
+  lora_ambiguous: "LoRA 名称“{name}”有歧义；请使用以下之一：{candidates}",
+
+  // Feature levels.
+  feature_level_too_low: "集群的功能级别是 {level}，不足以处理此请求",
+  input_images_need_level: "引导或输入图片需要集群达到功能级别 {needed}，目前是 {level}",
+  loras_need_level: "LoRA 需要集群达到功能级别 {needed}，目前是 {level}",
+  feature_level_rises:
+    "所有成员都在运行且支持更高级别后，级别会自动提高：新建的集群请几秒后重试，否则请启动、升级或移除其余成员",
+
+  // Capacity.
+  queue_full: "队列已满，上限为 {limit} 个任务；请稍后重试",
+  queue_bytes_full: "未完成的任务占用 {bytes} 字节，上限为 {limit}；请稍后重试",
+  too_many_tenants:
+    "队列中已有 {limit} 个租户的任务，达到上限；请等其中一个租户的任务全部结束后再试",
+  tenant_full: "该租户已有 {limit} 个未完成的任务，达到配额；请稍后重试",
+  too_many_proposals: "等待写入 Raft 日志的请求过多；请稍后重试",
+  response_budget_full: "此节点正在发送 {limit_kib} KiB 的响应，达到上限；请稍后重试",
+  response_too_slow: "响应已中止：服务器繁忙，而客户端读取过慢；请重试",
+  image_workers_busy: "此节点同时最多处理 {limit} 张图片，每个客户端 {per_client} 张；请稍后重试",
+  too_many_jobs_in_stream: "一个流中有 {count} 个任务，最多允许 {max} 个；请另开一个流",
+  too_many_awaited_jobs:
+    "此节点的客户端已在等待 {limit} 个任务，达到上限；请换一个节点，或稍后重试",
+
+  // Availability.
+  no_leader:
+    "目前没有领导者：正在选举，或多数投票成员已停止或无法访问；请重试，若持续如此请运行 `atelier doctor`",
+  leader_timeout:
+    "没有领导者及时接受请求：正在选举，或多数投票成员已停止或无法访问；请重试，若持续如此请运行 `atelier doctor`",
+  leader_unavailable: "领导者未能处理请求（{reason}）；请重试",
+  leadership_unconfirmed: "此节点无法确认自己仍是领导者（{reason}）",
+  read_without_leader: "节点 {node} 没有领导者，其状态（到日志条目 {applied}）可能已过时",
+  read_without_quorum:
+    "节点 {node} 联系不上得到多数成员支持的领导者，其状态（到日志条目 {applied}）可能已过时",
+  stale_read_hint:
+    "请换一个节点，或允许读取过时数据：HTTP 用 ?stale=1，`atelier` 用 --stale，gRPC 用元数据 atelier-stale",
+  node_lagging: "此节点只应用到日志条目 {applied}，尚未到 {needed}；请重试，或换一个节点",
+  node_shutting_down: "此节点正在关闭；请换一个节点",
+  node_stopped: "此节点不再接受写入（{reason}）",
+  outcome_unknown: "结果未知（{operation}：{reason}）；请用同一标识重试",
+  committed_not_applied:
+    "已提交为日志条目 {index}（{operation}），但此节点只应用到 {applied}；请从其他节点读取结果",
+  internal_error: "节点内部出错（{reason}）",
+
+  // Jobs.
+  job_not_found: "没有任务 {job}：从未被接受，或已超过保留期限",
+  job_unknown: "没有这个任务：从未被接受，或已超过保留期限",
+  job_lookup_without_leader: "此节点没有任务 {job}，且无法联系领导者；请换一个节点",
+  job_lookup_lagging: "此节点落后于领导者，尚没有任务 {job}；请换一个节点",
+  job_ended: "该任务已结束",
+  job_not_queued: "该任务不在队列中等待",
+  job_not_failed: "任务 {job} 的状态是 {phase}，只有失败的任务才能重试",
+  retry_purged: "任务 {job} 已重试为 {retry}，后者已结束并被清除；请提交新任务",
+  idempotency_conflict:
+    "此幂等键或任务 ID 已用于另一个请求（任务 {job}）；请原样重复该请求，或使用新的标识",
+  lease_ended: "租约已结束；此任务最新的令牌是 {token}",
+  queue_paused: "队列已暂停；请先恢复",
+
+  // Images and artifacts.
+  artifact_not_found: "没有节点存有 {digest}",
+  artifact_unavailable: "可访问的节点都没有 {digest}；有 {unresponsive} 个节点没有响应",
+  input_image_not_found: "{field}：没有节点存有 {digest}；请先上传图片",
+  image_empty: "图片为空；应为 PNG、JPEG 或 WebP",
+  image_format_unknown: "图片应为 PNG、JPEG 或 WebP，收到的是 {bytes} 字节未知格式的数据",
+  image_format_unsupported: "图片应为 PNG、JPEG 或 WebP，收到的是 {format}；请先转换格式",
+  image_corrupt: "无法读取图片（{reason}）",
+  image_size_out_of_range: "图片为 {width}x{height} 像素，每边应在 {min} 到 {max} 之间；请先缩放",
+  image_too_large: "图片最多允许 {max} 字节；请使用较小的图片",
+  image_not_stored: "无法保存图片（{reason}）；请换一个节点",
+  image_upload_timeout: "收到 {bytes} 字节后 {seconds} 秒没有数据；请重新上传",
+  mask_not_transparent: "蒙版中没有透明像素；请把要重绘的区域设为透明，或不使用蒙版",
+
+  // Settings.
+  settings_version_conflict: "设置此后已被更改，现为版本 {version}；请查看后重试",
+  settings_contended: "其他客户端在不断更改设置；请指定预期的版本后重试",
+
+  // Members and maintenance.
+  member_not_found: "没有成员 {node}；`atelier member list` 会列出成员",
+  node_not_registered: "该节点尚未注册",
+  node_restarted: "该节点已重启，当前的运行编号是 {incarnation}",
+  node_slots_full: "该节点的槽位都已占用",
+  node_draining: "该节点正在排空；请先恢复",
+  too_many_nodes: "集群已有 {limit} 个节点，达到上限；请先移除一个",
+  address_in_use: "节点 {node} 已使用地址 {address}；请先移除它，或换一个地址",
+  address_in_use_by_live_node: "节点 {node} 仍在 {address} 运行；请先停止它，或换一个地址",
+  address_is_loopback:
+    "成员无法通过回环地址 {address} 访问新节点；请用 --advertise 指定可访问的地址",
+  join_token_wrong: "这不是该集群的令牌",
+  two_voters:
+    "这样会剩下两个投票成员，任一故障都会使集群停止；请使用一个或三个，或在调整规模期间使用 --accept-two-voters",
+  membership_change_refused: "成员变更被拒绝（{reason}）",
+  membership_change_unknown: "变更结果未知（{reason}）；请先查看成员状态再重试",
+  membership_change_unanswered:
+    "领导者已收到变更但没有响应，变更可能已生效；请先查看成员列表再重试",
+  transfer_refused: "未能移交领导权：接任者必须是正在运行且日志已跟上的投票成员（{reason}）",
+  images_still_copying: "节点 {node} 仍在把图片复制到其他节点；重试即可继续",
+  images_only_on_node:
+    "有 {count} 张图片只存于节点 {node}，其他成员都未能接收；请检查它们的磁盘空间，或强制移除并丢失这些图片",
+  images_not_listed: "节点 {node} 无法报告哪些图片只存于该节点（{reason}）；请重试",
+  snapshot_failed: "快照失败（{reason}）",
+  backup_failed: "备份失败（{reason}）",
+  mark_not_kept: "此节点已不再保留日志条目 {index} 处的状态；请重新放置标记",
+};

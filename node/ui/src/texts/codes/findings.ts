@@ -1,0 +1,101 @@
+/** Chinese for the codes in `node/api/src/messages/findings.rs`. */
+
+export const findings: Record<string, string> = {
+  // The names of checks.
+  check_raft: "Raft 共识",
+  check_connection: "到节点 {node} 的连接",
+  check_responds: "响应",
+  check_fsync: "写盘（fsync）",
+  check_disk: "磁盘空间",
+  check_certificate: "证书",
+  check_backup: "备份",
+  check_engine: "引擎",
+  check_device: "设备",
+  check_model: "模型",
+
+  // Raft.
+  raft_leader: "是领导者，尚有 {lag} 个日志条目待应用",
+  raft_follower: "跟随节点 {leader}，尚有 {lag} 个日志条目待应用",
+  raft_no_leader: "没有领导者",
+  raft_no_quorum: "是领导者，但多数投票成员没有响应",
+  raft_stopped: "已不再参与共识：{reason}",
+  fix_quorum: "请检查其他投票成员是否在运行，以及本节点能否通过网络访问它们",
+  fix_raft_stopped: "请按消息中的办法处理；若未说明，请修复磁盘并重启该节点",
+
+  // Connections to other nodes.
+  peer_latency: "往返 {round_trip_ms} 毫秒，时钟相差 {skew_ms} 毫秒",
+  peer_clock_ignored: "修复之前以多数投票成员的时钟为准",
+  peer_unreachable: "无法访问 {address}：{reason}",
+  peer_address_invalid: "地址无效：{reason}",
+  peer_address_taken: "节点 {newcomer} 现在运行于节点 {node} 的地址",
+  peer_identity_wrong:
+    "{address} 是集群“{found_cluster}”的节点 {found_node}，应为集群“{cluster}”的节点 {node}",
+  fix_clock: "请在两台机器上运行时间同步服务，例如 chrony",
+  fix_unreachable: "请检查其进程是否在运行，以及本机能否访问其 gRPC 端口",
+  fix_connection_dropped: "它片刻前还有响应：请检查它是否已重启，或网络是否不稳定",
+  fix_advertise: "请更正该节点的 listen.advertise",
+  fix_wrong_process: "请更正 listen.advertise，或在该地址启动正确的节点",
+  fix_rejoin: "请用空的数据目录和 --join 启动它，然后运行 `atelier member replace`",
+  fix_replace_member: "请运行 `atelier member replace {node} --by {newcomer}`",
+  fix_remove_member: "请运行 `atelier member remove {node}`",
+
+  // The disk.
+  fsync_latency: "{count} 次中最慢的一次：{latency_ms} 毫秒",
+  fsync_failed: "无法写入 {path}：{reason}",
+  disk_free: "剩余 {gib} GiB",
+  disk_unreadable: "无法获知剩余空间：{reason}",
+  fix_slow_disk: "每次写入都要等待 fsync：请换用更快或负载更低的磁盘",
+  fix_disk_error: "请检查磁盘是否已满、只读或有故障；可查看 `dmesg`",
+  fix_disk_space: "请腾出空间，或迁移数据目录；磁盘写满后节点会停止参与",
+
+  // Certificates.
+  certificate_expires: "{setting} 将在 {days} 天后过期",
+  certificate_expired: "{setting} 已过期",
+  certificate_reload_failed: "未能加载更改后的文件：{reason}",
+  fix_renew_certificate: "请用新证书替换该文件；节点会在几秒内重新加载",
+  fix_certificate_files: "请更正这些文件；在此之前节点仍使用原来的证书",
+
+  // Backups.
+  backup_none: "{directory} 中尚无备份",
+  backup_minutes_old: "{directory} 中最新的备份制作于 {minutes} 分钟前",
+  backup_hours_old: "{directory} 中最新的备份制作于 {hours} 小时前",
+  backup_days_old: "{directory} 中最新的备份制作于 {days} 天前",
+  backup_attempt_failed: "最近一次备份失败：{reason}",
+  backup_incomplete: "其中缺少 {count} 张图片",
+  fix_backup_directory:
+    "请检查该目录是否已挂载、可写且有剩余空间；`atelier cluster backup` 可立即重试",
+  fix_backup_images: "没有节点能提供它们：请启动已停止的节点，然后运行 `atelier cluster backup`",
+
+  // Engines.
+  engine_none: "无，该节点只参与投票",
+  engine_ready: "就绪：{class}",
+  engine_starting: "正在启动，或崩溃后正在重启",
+  engine_loading: "正在加载模型，已加载 {bytes} 字节，共 {total} 字节",
+  engine_unfit: "无法使用：{reason}",
+  engines_affected: "{total} 个引擎中有 {count} 个处于此状态",
+  fix_engine_starting: "若持续如此，说明引擎在反复崩溃：请在节点日志中查看其错误",
+  fix_engine_loading: "请稍候；大模型需要几分钟",
+  fix_engine_unfit: "请在节点日志中查看引擎的错误，并检查模型目录是否完整",
+  device_gpu: "显卡：{kinds}",
+  device_cpu: "处理器：{kinds}",
+  device_gpus_unused: "使用处理器，尽管这台机器有 {count} 块显卡",
+  fix_use_gpu:
+    "请使用带 CUDA 的构建，并把 engine.devices 和 engine.backend 设为 auto；若已如此，节点日志会说明显卡为何不可用",
+
+  // The model's files.
+  model_loaded: "已加载 {model}",
+  model_unchanged: "{model}，其 {count} 个文件与加载时相同",
+  model_hashing: "{model}，正在校验 {path} 及其他有改动的文件：已读 {bytes} 字节，共 {total} 字节",
+  model_differs: "{model} 的文件与加载时不同",
+  model_unreadable: "已加载 {model}，但无法读取其文件：{reason}",
+  file_changed: "{path} 已改变",
+  file_unreadable: "{path} 无法读取",
+  file_missing: "{path} 已缺失",
+  file_added: "{path} 是新增的",
+  more_files: "另有 {count} 个",
+  fix_check_later: "请一分钟后再查看",
+  fix_model_files:
+    "引擎仍在使用已加载的内容：请从其他节点恢复这些文件，或在每个节点安装新文件并重启",
+  fix_load_loras: "新的 LoRA 在启动时加载：请把它们复制到每个节点，然后逐个重启节点",
+  fix_model_directory: "请在引擎下次重启之前恢复模型目录",
+};

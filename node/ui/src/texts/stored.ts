@@ -1,0 +1,117 @@
+/**
+ * Translates the English sentences that the replicated log stores: the audit log's actions and the
+ * errors of failed attempts. They have no codes, so they are matched against the server's templates.
+ *
+ * The first template that fits is used. `$1` is the content of the first braces: one word, or any
+ * text at the end of the template. `$$1` is translated in turn.
+ */
+
+type Templates = [english: string, chinese: string][];
+
+export const actions: Templates = [
+  ["{act}; who asked for it left before its end", "$$1；发起者在完成前离开"],
+  ["{act}; its outcome is not known", "$$1；结果未知"],
+  ["add node {node} at {address}", "添加节点 $1，地址 $2"],
+  ["remove node {}", "移除节点 $1"],
+  ["put node {comes} into the place of node {leaves}", "用节点 $1 替换节点 $2"],
+  ["give node {node} a vote", "给予节点 $1 投票权"],
+  ["take the vote of node {node}", "取消节点 $1 的投票权"],
+  ["hand the lead to node {leader}", "把领导权移交给节点 $1"],
+  [
+    "take the lead over from node {from}, after {seconds} s without a leader",
+    "在无领导者 $2 秒后，从节点 $1 接过领导权",
+  ],
+  ["purge {purged} of the jobs that have ended", "清除 $1 个已结束的任务"],
+  ["take a snapshot at node {node}", "在节点 $1 上制作快照"],
+  ["back the cluster up at node {node}", "在节点 $1 上备份集群"],
+  ["raise the feature level to {}", "把功能级别提高到 $1"],
+  ["node {}: {}", "节点 $1：$$2"],
+  ["drain", "排空"],
+  ["resume", "恢复"],
+  ["set label {label}={value}", "设置标签 $1=$2"],
+  ["take away label {label}", "去掉标签 $1"],
+  ["set {}", "设置 $$1"],
+  ["{}=default", "$1=默认"],
+  ["{}={value}", "$1=$2"],
+];
+
+export const failures: Templates = [
+  ["no LoRA is called {name:?}; this model has {there}", "没有名为 $1 的 LoRA；此模型有：$2"],
+  [
+    "the LoRA name {name:?} is ambiguous; use one of {candidates}",
+    "LoRA 名称 $1 有歧义；请使用以下之一：$2",
+  ],
+  ["engine crashed: {0}", "引擎崩溃：$$1"],
+  ["{what}; its last words: {words}", "$$1；其最后输出：$2"],
+  ["the engine's process ended", "引擎进程已退出"],
+  ["the engine was silent for {silence:?}", "引擎 $1 没有响应"],
+  ["cannot start {program}: {error}", "无法启动 $1：$2"],
+  ["request was not taken: {error}", "引擎未接受请求：$1"],
+  ["request was not taken within {within:?}", "引擎在 $1 内未接受请求"],
+  ["the attempt ran longer than max_runtime_s {max_runtime_s}", "本次尝试超过了时限 $1 秒"],
+  ["the deadline passed, {} s after the job was accepted", "已过期限：接受后 $1 秒仍未完成"],
+  ["a picture to begin from: {error}", "输入图片：$$1"],
+  ["no peer has the artifact {0}", "没有节点存有 $1"],
+  [
+    "no peer that answers has the artifact {digest}; {silent} did not answer",
+    "响应的节点都没有 $1；$2 个节点没有响应",
+  ],
+  [
+    "artifact has {0} bytes, at most {ARTIFACT_BYTES_MAX} are allowed",
+    "图片有 $1 字节，最多允许 $2 字节",
+  ],
+  [
+    "{what} hold a value that is no finite number; check the weights, and never compute in F16",
+    "$$1含有非有限的数值；请检查权重，且不要用 F16 计算",
+  ],
+];
+
+/** Says in Chinese what a table knows; undefined where it knows no such sentence. */
+function speaker(table: Templates): (text: string) => string | undefined {
+  const known = table.map(([english, chinese]) => ({
+    pattern: patternOf(english, chinese),
+    chinese,
+  }));
+  const said = (text: string): string | undefined => {
+    const list = text.split(", ");
+    const each = list.length > 1 ? list.map(said) : [undefined];
+    if (each.every((one) => one !== undefined)) return each.join("，");
+    for (const { pattern, chinese } of known) {
+      const held = pattern.exec(text);
+      if (!held) continue;
+      return chinese.replace(/(\$\$?)(\d)/g, (_, sign: string, place: string) => {
+        const part = held[Number(place)] ?? "";
+        return sign === "$" ? part : (said(part) ?? part);
+      });
+    }
+    return undefined;
+  };
+  return said;
+}
+
+function patternOf(english: string, chinese: string): RegExp {
+  const words = english
+    .split(/\{[^}]*\}/)
+    .map((word) => word.replace(/[.*+?^${}()|[\]\\]/g, "\\$&"));
+  const held = (place: number) =>
+    chinese.includes(`$$${place}`) || (place === words.length - 1 && words[place] === "")
+      ? "(.*)"
+      : "(\\S+)";
+  return new RegExp(
+    `^${words.map((word, place) => (place === 0 ? word : held(place) + word)).join("")}$`,
+    "s",
+  );
+}
+
+const action = speaker(actions);
+const failure = speaker(failures);
+
+/** Translates an action of the audit log; an unknown one stays in English. */
+export function actionInChinese(text: string): string {
+  return action(text) ?? text;
+}
+
+/** Translates the error of an attempt; an unknown one, such as a system error, stays in English. */
+export function failureInChinese(text: string): string {
+  return failure(text) ?? text;
+}
