@@ -40,7 +40,7 @@ SUITE = cargo test --locked --workspace --test suite
 # The benchmarks start the release programs.
 BENCH = $(BUILD) --release && cargo bench --locked --workspace --bench
 
-.PHONY: help tools demo page page-test setup test test-full test-crate check simulate reproduce mutants coverage parity card bench bench-failover bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-queue storage upgrade bench-storage bench-endurance bench-doors bench-http bench-log
+.PHONY: help tools demo package page page-test setup test test-full test-crate check simulate reproduce mutants coverage parity card bench bench-failover bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-queue storage upgrade bench-storage bench-endurance bench-doors bench-http bench-log
 
 help: ## List the targets.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -54,6 +54,10 @@ demo: tools $(PAGE) ## Build, start three peers, draw a picture: make demo PROMP
 	@$(BUILD) $(if $(CUDA),--release)
 	@"$(TARGET)/$(if $(CUDA),release,debug)/atelier" demo --model "$$MODEL" --prompt "$$PROMPT" --seed "$$SEED" --directory demo \
 		$${SIZE:+--size "$$SIZE"} $${STEPS:+--steps "$$STEPS"} $${PRECISION:+--precision "$$PRECISION"} $${PEERS:+--peers "$$PEERS"}
+
+package: tools $(PAGE) ## Build a tarball and a Debian package in target/package/.
+	@$(BUILD) --release
+	@.ci/package
 
 page: $(PAGE) ## Build the web page, where npm is here.
 	@[ -n "$(PAGE)" ] || echo "npm is not here: programs are built with the plain page; apt-get install -y nodejs npm"
@@ -75,7 +79,7 @@ setup: tools ## Install what the tests need; Debian packages need root.
 test: tools ## What CI runs: formatting, lints, tests and a sample of simulation seeds.
 	@.ci/test
 
-test-full: test ## Also the release build, Kubernetes, the upgrade, the browser, all seeds, mutants and CUDA lints.
+test-full: test ## Also the release build, the packages, Kubernetes, the upgrade, the browser, all seeds, mutants and CUDA lints.
 	@.ci/test-full
 
 test-crate: tools ## The tests of one crate, reusing the build of make test: make test-crate P=http ONLY=openai
