@@ -6,8 +6,8 @@ use futures_util::stream;
 use tokio::time::{Instant, timeout};
 use tonic::{Request, Status};
 
+use crate::balancer::Wish;
 use crate::budget::{Budget, Class, Failure, Kind};
-use crate::choice::Wish;
 use crate::client::Client;
 use crate::convert;
 use crate::error::{ArtifactError, Error};

@@ -13,7 +13,7 @@ use tonic::{Code, ConnectError, Status, TimeoutExpired};
 use crate::error::{Error, Tried};
 use crate::mutants::{self, Mutant};
 use crate::options::Options;
-use crate::repeat::Repeat;
+use crate::retry::Repeat;
 use crate::types::JobId;
 
 /// Metadata that names the leader's address.

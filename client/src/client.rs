@@ -12,11 +12,11 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response};
 
+use crate::balancer::Wish;
+use crate::batcher::{Gatherer, Unsettled};
 use crate::budget::{Budget, Failure, Kind, Next};
-use crate::choice::Wish;
 use crate::convert;
 use crate::error::{ConnectError, Error};
-use crate::gather::{Gatherer, Unsettled};
 use crate::mutants::{self, Mutant};
 use crate::options::Options;
 use crate::pool::{self, Dial, Endpoint, Pool, Scheme};

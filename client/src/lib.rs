@@ -11,7 +11,7 @@
 //! ```
 //!
 //! - The id of a job is made here, before the first attempt, so a repeated submit is the same job.
-//! - `pool` knows addresses and holds one lazy channel to each; `choice` says whom to ask first and
+//! - `pool` knows addresses and holds one lazy channel to each; `balancer` says whom to ask first and
 //!   `breaker` whom to leave alone; `budget` decides whether and when a call is tried again. All
 //!   three do without IO and clock; `client` moves bytes between them.
 //! - `watch` outlives the peer that it began on, and never goes backwards.
@@ -33,23 +33,23 @@
 #![deny(missing_docs)]
 
 mod artifact;
+mod balancer;
+mod batcher;
 mod breaker;
 mod budget;
-mod choice;
 mod client;
 mod convert;
 mod error;
-mod gather;
 mod generate;
+mod leader_check;
 mod members;
 pub mod mutants;
 mod operations;
 mod options;
 mod pool;
 mod queue;
-mod repeat;
+mod retry;
 mod settings;
-mod standing;
 mod survey;
 mod types;
 mod wait;
@@ -61,7 +61,7 @@ pub use error::{ArtifactError, ConnectError, Error, GenerateError, Tried};
 pub use generate::{Generated, Image};
 pub use options::{Entropy, Options, Tls};
 pub use queue::BATCH_JOBS_MAX;
-pub use repeat::{OnRepeat, Repeat};
+pub use retry::{OnRepeat, Repeat};
 pub use survey::{Answer, Survey};
 pub use types::{
     Accepted, Artifact, Author, Backup, BatchOutcome, BatchRefusal, Event, Examination,

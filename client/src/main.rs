@@ -1,11 +1,13 @@
-//! The command line `atelier`: speaks with a cluster, or starts a small one to try.
+//! The `atelier` CLI: operates a cluster, or starts a local one for a demo.
 //!
 //! ```text
-//!   args ──► cli::run ──► generate │ job │ status │ member │ demo │ bench ──► atelier_client ──► any peer
-//!                │            └── progress, timeline, files                 ▲
-//!                │            └── demo: atelierd × 3 ───────────────────────┘
-//!                └── output (text, TSV or JSON) on stdout, failure (what, why, hint) on stderr
+//!   args ──► cli::run ──► job │ queue │ config │ member │ cluster │ doctor │ top │ demo │ bench
+//!                                               │                 │
+//!                                                ▼                 ▼
+//!            any node ◄── atelier_client ◄── connection ──► output (stdout, stderr, files)
 //! ```
+//!
+//! Imports follow the arrows, and no module imports from its parent.
 
 #![forbid(unsafe_code)]
 

@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::error::ConnectError;
 use crate::pool;
-use crate::repeat::OnRepeat;
+use crate::retry::OnRepeat;
 
 /// Bounds on waiting and repeating; the defaults suit a cluster in one region.
 #[derive(Clone, Debug)]

@@ -11,8 +11,8 @@ use atelier_proto::line::{self, Line};
 use tokio::time::Instant;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint as Dialled, Identity};
 
+use crate::balancer::{self, Candidate, Wish};
 use crate::breaker::Breaker;
-use crate::choice::{self, Candidate, Wish};
 use crate::error::ConnectError;
 use crate::options::{Options, Tls};
 use crate::types::Member;
@@ -102,11 +102,11 @@ impl Pool {
         }
     }
 
-    /// Whom to ask first; see [`choice::choose`]. Equals are taken from the one that answered last.
+    /// Whom to ask first; see [`balancer::choose`]. Equals are taken from the one that answered last.
     pub(crate) fn choose(&self, wish: Wish, now: Instant) -> Endpoint {
         let known = self.known();
         let candidates: Vec<_> = known.entries.iter().map(|entry| entry.candidate(now)).collect();
-        let best = choice::choose(&candidates, wish, self.region.as_deref(), known.preferred);
+        let best = balancer::choose(&candidates, wish, self.region.as_deref(), known.preferred);
         known.entries[best.unwrap_or(known.preferred)].endpoint.clone()
     }
 

@@ -10,8 +10,8 @@ use crate::budget::Failure;
 use crate::client::Client;
 use crate::convert;
 use crate::error::{Error, Tried};
+use crate::leader_check::unconfirmed;
 use crate::pool::Endpoint;
-use crate::standing::unconfirmed;
 use crate::types::{Member, NodeId, Status};
 
 /// A peer that is well answers a status in a millisecond; more than this is an answer as well.

@@ -19,8 +19,8 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Status, Streaming};
 
+use crate::balancer::Wish;
 use crate::budget::{Backoff, Class, Failure};
-use crate::choice::Wish;
 use crate::client::Client;
 use crate::convert;
 use crate::error::{Error, Tried};

@@ -12,8 +12,8 @@ use futures_util::Stream;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tonic::{Code, Request, Streaming};
 
+use crate::balancer::Wish;
 use crate::budget::{Backoff, Class, Failure};
-use crate::choice::Wish;
 use crate::client::Client;
 use crate::convert;
 use crate::error::{Error, Tried};

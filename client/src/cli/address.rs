@@ -1,17 +1,17 @@
-//! Addresses of members: read as strictly as the cluster does, compared by where they lead.
+//! Parses and compares member addresses, as strictly as the cluster does.
 
 use std::net::Ipv6Addr;
 
 /// Where an address leads: two spellings of one place are equal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Place {
-    pub(super) host: String,
-    pub(super) port: u16,
+pub(crate) struct Place {
+    pub(crate) host: String,
+    pub(crate) port: u16,
 }
 
 impl Place {
     /// `None` for what is no address of a member.
-    pub(super) fn of(address: &str) -> Option<Self> {
+    pub(crate) fn of(address: &str) -> Option<Self> {
         let (host, port) = split(address)?;
         let v6 = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
         let host = match v6.and_then(|v6| v6.parse::<Ipv6Addr>().ok()) {
@@ -24,7 +24,7 @@ impl Place {
 }
 
 /// Whether two addresses lead to one place. Who speaks TLS says https where the cluster says http.
-pub(super) fn same(one: &str, other: &str) -> bool {
+pub(crate) fn same(one: &str, other: &str) -> bool {
     fn place(address: &str) -> &str {
         address.split_once("://").map_or(address, |(_, place)| place)
     }
@@ -32,7 +32,7 @@ pub(super) fn same(one: &str, other: &str) -> bool {
 }
 
 /// Reads the address of a member as strictly as the cluster does.
-pub(super) fn address(text: &str) -> Result<String, String> {
+pub(crate) fn address(text: &str) -> Result<String, String> {
     if split(text).is_some() {
         return Ok(text.to_owned());
     }
@@ -44,7 +44,7 @@ pub(super) fn address(text: &str) -> Result<String, String> {
 }
 
 /// Host and port of an address.
-pub(super) fn split(address: &str) -> Option<(&str, u16)> {
+pub(crate) fn split(address: &str) -> Option<(&str, u16)> {
     let (host, port) = address.strip_prefix("http://")?.rsplit_once(':')?;
     let plain = |letter: char| letter.is_ascii_alphanumeric() || "-._".contains(letter);
     let host_fits = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {

@@ -1,17 +1,12 @@
-//! What went wrong, why, and what to do next; and the exit code that says so to a script.
+//! A command's error, with its causes, hints and exit code.
 
-use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
 use atelier_client::{ArtifactError, ConnectError, Error, GenerateError, Tried};
 
-use super::json;
-use super::output::{Format, plain_lines};
-use super::yaml;
-
 /// How a command ended. The numbers are a promise; `atelier --help` lists them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Exit {
+pub(crate) enum Exit {
     Ok = 0,
     Failed = 1,
     Usage = 2,
@@ -32,32 +27,32 @@ impl From<Exit> for ExitCode {
 
 /// A failure as it is told to a person.
 #[derive(Debug)]
-pub(super) struct Failure {
-    pub(super) exit: Exit,
-    pub(super) what: String,
-    pub(super) why: Vec<String>,
-    pub(super) hints: Vec<String>,
-    pub(super) leader: Option<String>,
+pub(crate) struct Failure {
+    pub(crate) exit: Exit,
+    pub(crate) what: String,
+    pub(crate) why: Vec<String>,
+    pub(crate) hints: Vec<String>,
+    pub(crate) leader: Option<String>,
     /// No peer could serve the command: how the cluster stands says why, and what to do.
-    pub(super) unserved: bool,
+    pub(crate) unserved: bool,
 }
 
 impl Failure {
-    pub(super) fn new(exit: Exit, what: impl Into<String>) -> Self {
+    pub(crate) fn new(exit: Exit, what: impl Into<String>) -> Self {
         let (why, hints) = (Vec::new(), Vec::new());
         Self { exit, what: what.into(), why, hints, leader: None, unserved: false }
     }
 
-    pub(super) fn why(mut self, why: impl IntoIterator<Item = String>) -> Self {
+    pub(crate) fn why(mut self, why: impl IntoIterator<Item = String>) -> Self {
         self.why.extend(why);
         self
     }
 
-    pub(super) fn hint(self, hint: impl Into<String>) -> Self {
+    pub(crate) fn hint(self, hint: impl Into<String>) -> Self {
         self.hints([hint.into()])
     }
 
-    pub(super) fn hints(mut self, hints: impl IntoIterator<Item = String>) -> Self {
+    pub(crate) fn hints(mut self, hints: impl IntoIterator<Item = String>) -> Self {
         self.hints.extend(hints);
         self
     }
@@ -68,45 +63,13 @@ impl Failure {
     }
 
     /// Names the line of a file that it is about.
-    pub(super) fn of_line(self, number: u64) -> Self {
+    pub(crate) fn of_line(self, number: u64) -> Self {
         Self { what: format!("line {number}: {}", self.what), ..self }
     }
 
     /// With these hints alone: the place knows better than the kind of the error.
-    pub(super) fn hinted(self, hints: impl IntoIterator<Item = String>) -> Self {
+    pub(crate) fn hinted(self, hints: impl IntoIterator<Item = String>) -> Self {
         Self { hints: hints.into_iter().collect(), ..self }
-    }
-
-    /// Tells it on standard error.
-    pub(super) fn report(&self, format: Format, no_color: bool) -> ExitCode {
-        let text = match format {
-            Format::Json => json::line(&json::Document::error(self)),
-            Format::Yaml => yaml::document(&json::value(&json::Document::error(self))),
-            Format::Text | Format::Name => self.text(!no_color && color()),
-        };
-        // Nobody is left to be told when even standard error is gone.
-        let _ = writeln!(std::io::stderr(), "{}", text.trim_end());
-        self.exit.into()
-    }
-
-    fn text(&self, color: bool) -> String {
-        let mark = |word: &str, code: &str| match color {
-            true => format!("\x1b[1;{code}m{word}\x1b[0m"),
-            false => word.to_owned(),
-        };
-        // Indented, no line of what others wrote passes for one of ours.
-        let plain = |text: &str| plain_lines(text).replace('\n', "\n  ");
-        let mut text = format!("{} {}\n", mark("error:", "31"), plain(&self.what));
-        for why in &self.why {
-            text.push_str(&format!("  {}\n", plain(why)));
-        }
-        if let Some(leader) = &self.leader {
-            text.push_str(&format!("  the leader is at {}\n", plain(leader)));
-        }
-        for hint in &self.hints {
-            text.push_str(&format!("{} {}\n", mark("hint:", "36"), plain(hint)));
-        }
-        text
     }
 }
 
@@ -125,11 +88,6 @@ fn look(change: &str) -> &'static str {
         }
         _ => "look before repeating it: `atelier member list`",
     }
-}
-
-fn color() -> bool {
-    let refused = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-    std::io::stderr().is_terminal() && !refused
 }
 
 /// What to do about a picture that is lost.
@@ -206,7 +164,7 @@ impl From<ConnectError> for Failure {
 }
 
 /// What is missing where an address that cannot be used begins with https.
-pub(super) fn wants_tls(address: &str) -> Option<String> {
+pub(crate) fn wants_tls(address: &str) -> Option<String> {
     let hint = || "https needs the authority that vouches for the peers: --ca FILE".to_owned();
     address.trim().starts_with("https://").then(hint)
 }
@@ -266,4 +224,9 @@ impl From<anyhow::Error> for Failure {
         let why = error.chain().skip(1).map(ToString::to_string);
         Self::new(Exit::Failed, error.to_string()).why(why)
     }
+}
+
+/// A failure on one line.
+pub(crate) fn reason(failure: &Failure) -> String {
+    failure.why.first().unwrap_or(&failure.what).clone()
 }

@@ -1,4 +1,4 @@
-//! The arithmetic of a change of members. Pure.
+//! Computes the effect of a membership change on the quorum. Does no IO.
 
 use std::collections::BTreeMap;
 
@@ -6,42 +6,42 @@ use atelier_client::{Member, NodeId, Role};
 
 /// Those who vote, and how many of them are alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Voters {
-    pub(super) total: usize,
-    pub(super) alive: usize,
+pub(crate) struct Voters {
+    pub(crate) total: usize,
+    pub(crate) alive: usize,
 }
 
 impl Voters {
-    pub(super) fn of(members: &[Member]) -> Self {
+    pub(crate) fn of(members: &[Member]) -> Self {
         let voters = members.iter().filter(|member| member.role == Role::Voter);
         let alive = voters.clone().filter(|member| member.alive).count();
         Self { total: voters.count(), alive }
     }
 
     /// How many must agree.
-    pub(super) const fn quorum(self) -> usize {
+    pub(crate) const fn quorum(self) -> usize {
         self.total / 2 + 1
     }
 
     /// How many may fail before nothing can be decided.
-    pub(super) const fn tolerates(self) -> usize {
+    pub(crate) const fn tolerates(self) -> usize {
         self.total.saturating_sub(self.quorum())
     }
 
     /// How many of those alive may fail before nothing can be decided.
-    pub(super) const fn spare(self) -> usize {
+    pub(crate) const fn spare(self) -> usize {
         self.alive.saturating_sub(self.quorum())
     }
 
     /// Whether those alive can decide.
-    pub(super) const fn decides(self) -> bool {
+    pub(crate) const fn decides(self) -> bool {
         self.total > 0 && self.alive >= self.quorum()
     }
 }
 
 /// What is done to a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ChangeKind {
+pub(crate) enum ChangeKind {
     Add,
     Promote,
     Demote,
@@ -50,7 +50,7 @@ pub(super) enum ChangeKind {
 }
 
 impl ChangeKind {
-    pub(super) const fn word(self) -> &'static str {
+    pub(crate) const fn word(self) -> &'static str {
         match self {
             Self::Add => "add",
             Self::Promote => "promote",
@@ -61,49 +61,49 @@ impl ChangeKind {
     }
 
     /// Whether it is asked to be typed out: what cannot be undone, or takes a vote away.
-    pub(super) const fn is_grave(self) -> bool {
+    pub(crate) const fn is_grave(self) -> bool {
         matches!(self, Self::Demote | Self::Remove | Self::Replace)
     }
 }
 
 /// A change, with what it does to the quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Change {
-    pub(super) kind: ChangeKind,
-    pub(super) node: Option<NodeId>,
-    pub(super) address: String,
-    pub(super) before: Voters,
-    pub(super) after: Voters,
+pub(crate) struct Change {
+    pub(crate) kind: ChangeKind,
+    pub(crate) node: Option<NodeId>,
+    pub(crate) address: String,
+    pub(crate) before: Voters,
+    pub(crate) after: Voters,
     /// What is allowed and should be known.
-    pub(super) warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Change {
     /// A learner more: it has no vote.
-    pub(super) fn add(members: &[Member], address: &str) -> Self {
+    pub(crate) fn add(members: &[Member], address: &str) -> Self {
         Self::of(ChangeKind::Add, None, address, members, members)
     }
 
     /// A learner becomes a voter; to a voter nothing happens.
-    pub(super) fn promote(members: &[Member], member: &Member) -> Self {
+    pub(crate) fn promote(members: &[Member], member: &Member) -> Self {
         let after = with_role(members, member.node, Role::Voter);
         Self::of(ChangeKind::Promote, Some(member.node), &member.address, members, &after)
     }
 
     /// A voter becomes a learner; to a learner nothing happens.
-    pub(super) fn demote(members: &[Member], member: &Member) -> Self {
+    pub(crate) fn demote(members: &[Member], member: &Member) -> Self {
         let after = with_role(members, member.node, Role::Learner);
         Self::of(ChangeKind::Demote, Some(member.node), &member.address, members, &after)
     }
 
     /// A member leaves.
-    pub(super) fn remove(members: &[Member], member: &Member) -> Self {
+    pub(crate) fn remove(members: &[Member], member: &Member) -> Self {
         let after = without(members, member.node);
         Self::of(ChangeKind::Remove, Some(member.node), &member.address, members, &after)
     }
 
     /// A member leaves as another one, who has caught up by then, comes.
-    pub(super) fn replace(members: &[Member], member: &Member, comes: Option<&Member>) -> Self {
+    pub(crate) fn replace(members: &[Member], member: &Member, comes: Option<&Member>) -> Self {
         let mut after = without(members, member.node);
         let node = comes.map_or(0, |comes| comes.node);
         after.retain(|other| other.node != node);
@@ -126,7 +126,7 @@ impl Change {
     }
 
     /// The same change of the members as they are by now; none where who it is about is gone.
-    pub(super) fn anew(&self, members: &[Member]) -> Option<Self> {
+    pub(crate) fn anew(&self, members: &[Member]) -> Option<Self> {
         let member = members.iter().find(|member| Some(member.node) == self.node);
         Some(match self.kind {
             ChangeKind::Add => Self::add(members, &self.address),
@@ -140,22 +140,22 @@ impl Change {
 
     /// Whether it leads to the voters that were shown. More of them may be alive: a peer that is to be promoted is
     /// often started only then.
-    pub(super) const fn leads_to(&self, shown: Voters) -> bool {
+    pub(crate) const fn leads_to(&self, shown: Voters) -> bool {
         self.after.total == shown.total && self.after.alive >= shown.alive
     }
 
     /// Whether a cluster that decides now would decide no more.
-    pub(super) const fn loses_quorum(&self) -> bool {
+    pub(crate) const fn loses_quorum(&self) -> bool {
         !self.after.decides()
     }
 
     /// Whether there would be two voters where there were not: one failure stops both.
-    pub(super) const fn makes_two_voters(&self) -> bool {
+    pub(crate) const fn makes_two_voters(&self) -> bool {
         self.after.total == 2 && self.before.total != 2
     }
 
     /// The change in words and numbers.
-    pub(super) fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let Self { before, after, .. } = self;
         let member = self.node.map_or_else(String::new, |node| format!(" {node}"));
         let row = |name: &str, before: usize, after: usize, unit: &str| {
@@ -186,7 +186,7 @@ fn without(members: &[Member], node: NodeId) -> Vec<Member> {
 }
 
 /// The zone whose loss would take the quorum along, where there is more than one zone.
-pub(super) fn zone_warning(members: &[Member]) -> Option<String> {
+pub(crate) fn zone_warning(members: &[Member]) -> Option<String> {
     let voters: Vec<&Member> = members.iter().filter(|one| one.role == Role::Voter).collect();
     let mut zones: BTreeMap<&str, usize> = BTreeMap::new();
     for zone in voters.iter().filter_map(|voter| voter.labels.get("zone")) {

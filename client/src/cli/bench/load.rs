@@ -1,4 +1,4 @@
-//! Closed loops: so many clients, each with one call under way, and what their calls took.
+//! A closed-loop load generator and its latency histogram.
 //!
 //! Knows nothing of what is called, so that the benchmark measures other systems by the same loop.
 

@@ -1,8 +1,8 @@
-//! `atelier bench queue`: how many jobs a second the cluster takes, and how long each call takes.
+//! `atelier bench queue`: measures the cluster's throughput and request latency.
 
-mod calls;
-pub(crate) mod load;
-mod pace;
+mod load;
+mod open_loop;
+mod requests;
 
 use std::fs::File;
 use std::io::Write;
@@ -13,13 +13,14 @@ use std::time::{Duration, Instant};
 use atelier_client::{BATCH_JOBS_MAX, Client, Options};
 use clap::{Subcommand, ValueEnum, value_parser};
 
-use super::args::{OutputArgs, duration};
-use super::failure::{Exit, Failure};
-use super::json::{BenchView, Body, Document};
-use super::output::note;
-use super::{Context, PATIENCE_CHANGE, PATIENCE_DRAW};
-use calls::{Calls, What};
+use crate::cli::connection::context::{Context, PATIENCE_CHANGE, PATIENCE_DRAW};
+use crate::cli::failure::{Exit, Failure};
+use crate::cli::output::format::OutputArgs;
+use crate::cli::output::json::{BenchView, Body, Document};
+use crate::cli::output::text::note;
+use crate::cli::parse::duration;
 use load::{Figures, Limit};
+use requests::{Calls, What};
 
 /// How long the disk is measured.
 const SYNC_TIME: Duration = Duration::from_secs(1);
@@ -138,7 +139,7 @@ pub(super) async fn run(context: &Context, args: BenchArgs) -> Result<Exit, Fail
         }
     };
     let figures = match args.rate {
-        Some(rate) => pace::run(&clients, limit, rate, call).await,
+        Some(rate) => open_loop::run(&clients, limit, rate, call).await,
         None => load::run(&clients, limit, call).await,
     };
     tell(context, &args, syncs, &figures, calls.jobs())

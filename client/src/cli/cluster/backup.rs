@@ -1,20 +1,20 @@
-//! `atelier cluster backup`: lets the peers that have a directory for it back the cluster up.
+//! `atelier cluster backup`: starts a backup on every node that has a backup directory.
 
 use std::time::Duration;
 
 use atelier_client::Member;
 use futures_util::future::join_all;
 
-use super::{exit_of, reason};
-use crate::cli::Context;
-use crate::cli::failure::{Exit, Failure};
-use crate::cli::json::{BackupView, Body, Document};
-use crate::cli::output::{dash, note};
-use crate::cli::reader::Reader;
+use super::outcome::exit_of;
+use crate::cli::connection::context::Context;
+use crate::cli::connection::reader::Reader;
+use crate::cli::failure::{Exit, Failure, reason};
+use crate::cli::output::json::cluster::BackupView;
+use crate::cli::output::json::{Body, Document};
+use crate::cli::output::text::{dash, note};
 
 /// The first backup copies every picture; a peer holds no call for longer.
 const PATIENCE_BACKUP: Duration = Duration::from_secs(600);
-
 /// What to do about pictures that a backup lacks.
 const LACKING_FIX: &str = "hint: start the peers that are down, and repeat the command; a picture that is lost for \
                            good is drawn again by the same job with the same seed";

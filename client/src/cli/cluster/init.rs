@@ -1,4 +1,4 @@
-//! `atelier cluster init`: a token, and a configuration for each peer.
+//! `atelier cluster init`: generates a join token and a configuration file for each node.
 
 use std::fs::OpenOptions;
 use std::io::{Read, Write};
@@ -6,11 +6,12 @@ use std::net::IpAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use crate::cli::Context;
 use crate::cli::address::Place;
+use crate::cli::connection::context::Context;
 use crate::cli::failure::{Exit, Failure};
-use crate::cli::json::{Body, Document, InitView};
-use crate::cli::output::note;
+use crate::cli::output::json::cluster::InitView;
+use crate::cli::output::json::{Body, Document};
+use crate::cli::output::text::note;
 
 /// Bytes of chance in a token; printed as twice as many hexadecimal digits.
 const TOKEN_BYTES: usize = 32;

@@ -1,14 +1,15 @@
-//! `atelier cluster recover`: hands over to the daemon, which knows what lies in a data directory.
+//! `atelier cluster recover`: confirms, then runs `atelierd recover`.
 
 use std::io::{IsTerminal, Write, stderr, stdin};
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
-use crate::cli::args::RecoverArgs;
-use crate::cli::change::confirm;
+use super::args::RecoverArgs;
+use crate::cli::connection::context::Context;
 use crate::cli::failure::{Exit, Failure};
-use crate::cli::output::Format;
-use crate::cli::{Context, yaml};
+use crate::cli::operator::confirm;
+use crate::cli::output::format::Format;
+use crate::cli::output::yaml;
 
 pub(super) async fn run(context: &Context, args: &RecoverArgs) -> Result<Exit, Failure> {
     let mut is_meant = args.majority_is_lost;

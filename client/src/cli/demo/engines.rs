@@ -7,9 +7,9 @@ use atelier_client::{Client, Finding, FindingLevel, NodeId, Options};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use super::super::failure::{Exit, Failure};
-use super::super::progress::Progress;
 use super::layout::Layout;
+use crate::cli::failure::{Exit, Failure};
+use crate::cli::output::progress::Progress;
 
 /// Between two checks of the engines.
 const CHECK_PAUSE: Duration = Duration::from_secs(1);

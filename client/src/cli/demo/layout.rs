@@ -1,4 +1,4 @@
-//! Where the demo's cluster lives: directory, ports, configuration of each peer.
+//! The demo's directories, ports and node configuration files.
 //!
 //! A cluster remembers its members by address, so its data belong to its ports: each block of
 //! ports has a directory of its own below the demo's, and a second run finds the same cluster as
@@ -10,8 +10,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 
-use super::super::args::DemoArgs;
-use super::plan::{Engines, Settings};
+use super::args::DemoArgs;
+use super::plan::Engines;
+use super::process::Settings;
 
 /// From one peer's ports to the next one's.
 const STRIDE: u16 = 10;

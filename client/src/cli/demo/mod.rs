@@ -1,4 +1,4 @@
-//! `atelier demo`: a cluster on this machine, a picture from it, and what to try next.
+//! `atelier demo`: starts a local cluster, generates an image and suggests next steps.
 //!
 //! ```text
 //!   plan ─► layout (ports, configuration) ─► peers (atelierd × n) ─► ready ─► generate ─► report
@@ -6,37 +6,38 @@
 //!                                              └──── stopped at the end, whatever happens ◄─┘  Ctrl-C
 //! ```
 
+pub(crate) mod args;
 mod engines;
 mod layout;
-mod peers;
+mod nodes;
 mod plan;
+mod process;
 mod report;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::bail;
 use atelier_client::{
     Client, Event, NodeId, Options, Phase, Stage, Submission, Survey, TextToImage,
 };
-use std::io::IsTerminal;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::args::DemoArgs;
-use super::failure::{Exit, Failure};
-use super::files;
-use super::output::note;
-use super::progress::{LiveLine, Progress};
-use super::stall;
-use super::timeline::Timeline;
-use super::{Context, PATIENCE_DRAW};
+use crate::cli::connection::context::{Context, PATIENCE_DRAW};
+use crate::cli::failure::{Exit, Failure};
+use crate::cli::job::stall;
+use crate::cli::job::timeline::Timeline;
+use crate::cli::output::files;
+use crate::cli::output::progress::{LiveLine, Progress};
+use crate::cli::output::text::note;
+use args::DemoArgs;
 use engines::EngineWatch;
 use layout::Layout;
-use peers::{Peers, STOP_TIMEOUT};
+use nodes::{Peers, STOP_TIMEOUT};
 use report::Report;
 
 /// How often a peer that starts is looked at.
@@ -292,9 +293,4 @@ async fn restart_dead(layout: &Layout, peers: &mut Peers, line: &LiveLine) -> In
         }
         sleep(POLL).await;
     }
-}
-
-/// A failure of the demo names the logs, since the reason is mostly there.
-fn died(node: NodeId, how: &str, log: &std::path::Path, tail: &str) -> anyhow::Result<()> {
-    bail!("peer {node} {how}; the end of {}:\n{tail}", log.display())
 }

@@ -11,10 +11,11 @@ use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::ChildStderr;
 
-use super::super::args::DemoArgs;
-use super::super::failure::{Exit, Failure};
-use super::super::output::note;
-use super::peers;
+use super::args::DemoArgs;
+use super::process;
+use super::process::Settings;
+use crate::cli::failure::{Exit, Failure};
+use crate::cli::output::text::note;
 
 /// A diffusers directory below this size is a toy: any number of engines fit.
 const TOY_BYTES_MAX: u64 = 64 << 20;
@@ -22,9 +23,6 @@ const TOY_BYTES_MAX: u64 = 64 << 20;
 const NVIDIA_DRIVER: &str = "/proc/driver/nvidia";
 /// The user's choice of devices, which the demo divides among its nodes.
 const DEVICES: &str = "ATELIER_ENGINE_DEVICES";
-
-/// Keys of the `[engine]` table with their values.
-pub(super) type Settings = Vec<(&'static str, String)>;
 
 /// The engines of the demo.
 #[derive(Debug)]
@@ -131,7 +129,7 @@ fn is_toy(model: &Path) -> bool {
 
 /// Runs `atelierd plan`. On a terminal it shows its own progress bar and error.
 async fn ask(atelierd: &Path, settings: &Settings) -> Result<Plan, Failure> {
-    let mut command = peers::command(atelierd, settings);
+    let mut command = process::command(atelierd, settings);
     command.args(["plan", "--json"]);
     for (key, value) in settings {
         command.arg(format!("--{}", key.replace('_', "-"))).arg(value);
@@ -143,7 +141,8 @@ async fn ask(atelierd: &Path, settings: &Settings) -> Result<Plan, Failure> {
     let output = output?;
     if !output.status.success() {
         let exit = if output.status.code() == Some(2) { Exit::Usage } else { Exit::Failed };
-        let ended = || format!("cannot run the model: atelierd plan {}", peers::how(output.status));
+        let ended =
+            || format!("cannot run the model: atelierd plan {}", process::how(output.status));
         return Err(Failure::new(exit, reason.unwrap_or_else(ended)));
     }
     Ok(serde_json::from_slice(&output.stdout)

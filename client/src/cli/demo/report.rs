@@ -1,4 +1,4 @@
-//! What the demo says when the picture is there.
+//! The demo's final report.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use atelier_client::{Job, NodeId};
 
-use super::super::generate::seconds;
-use super::super::output::dash;
-use super::super::timeline::Timeline;
 use super::layout::Layout;
-use super::peers::Peers;
+use super::nodes::Peers;
+use crate::cli::job::timeline::Timeline;
+use crate::cli::output::text::{dash, seconds};
 
 /// A picture and how it came about.
 pub(super) struct Report {

@@ -1,6 +1,9 @@
-//! Whose clock is wrong: the one with which most peers do not agree.
+//! Detects clock skew by comparing each clock with the majority.
 
-use super::{CheckView, FindingLevel, check};
+use atelier_client::FindingLevel;
+
+use super::check::check;
+use crate::cli::output::json::cluster::CheckView;
 
 /// Clocks further apart than this confuse people who read times.
 const SKEW_WARN_MS: u64 = 1_000;

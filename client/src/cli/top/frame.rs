@@ -1,13 +1,13 @@
-//! Draws a snapshot as lines of text. No IO, no clock.
+//! Renders a sample as lines of text. Does no IO and reads no clock.
 
 use std::time::Duration;
 
 use atelier_client::{Job, Member, PriorityStats, QueueStats, Stage, Status, TenantStats};
 
-use super::reading::Snapshot;
-use crate::cli::json::StatusView;
-use crate::cli::output::{ago, aligned, dash, plain, short};
-use crate::cli::status;
+use super::sample::Snapshot;
+use crate::cli::cluster::status;
+use crate::cli::output::json::member::StatusView;
+use crate::cli::output::text::{ago, aligned, dash, plain, short};
 
 /// Tenants that are shown; who else waits is counted.
 const TENANTS_MAX: usize = 8;

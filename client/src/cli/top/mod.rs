@@ -1,4 +1,4 @@
-//! `atelier top`: the whole cluster at a glance, again and again.
+//! `atelier top`: a live view of the cluster.
 //!
 //! ```text
 //!   all peers ──► reading ──┬──► snapshot ──► frame (lines) ──► screen, or standard output once
@@ -7,8 +7,9 @@
 //!
 //! `frame` is a pure function of a snapshot; `screen` knows terminals and nothing of clusters.
 
+pub(crate) mod args;
 mod frame;
-mod reading;
+mod sample;
 mod screen;
 mod steps;
 
@@ -20,11 +21,13 @@ use tokio::io::AsyncReadExt;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::args::TopArgs;
-use super::failure::{Exit, Failure};
-use super::json::{Body, Document};
-use super::{Context, PATIENCE_ASK, status};
-use reading::{Rates, Reading, Snapshot};
+use crate::cli::cluster::status;
+use crate::cli::connection::context::{Context, PATIENCE_ASK};
+use crate::cli::connection::explain;
+use crate::cli::failure::{Exit, Failure};
+use crate::cli::output::json::{Body, Document};
+use args::TopArgs;
+use sample::{Rates, Reading, Snapshot};
 use screen::Screen;
 use steps::Steps;
 
@@ -68,7 +71,7 @@ async fn once(context: &Context, args: &TopArgs) -> Result<Exit, Failure> {
     let mut view = View::new(client(context)?);
     view.read().await;
     if let Some(reading) = view.newest.as_ref().filter(|reading| !reading.is_answered()) {
-        return Err(status::nobody(context, &reading.survey).await);
+        return Err(explain::no_response(context, &reading.survey).await);
     }
     sleep(args.interval).await;
     view.read().await;

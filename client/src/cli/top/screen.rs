@@ -1,4 +1,4 @@
-//! The terminal while the live view has it: another screen, no echo, keys at once.
+//! Controls the terminal for the live view: alternate screen, no echo, unbuffered keys.
 //!
 //! However the view ends (a key, an error, a panic, a signal that is waited for), the terminal is
 //! given back as it was.

@@ -1,4 +1,4 @@
-//! Follows the steps of running jobs: they go round the log, so only a watch tells them.
+//! Watches running jobs for their progress, which is not in the log.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,4 +1,4 @@
-//! Frames of a cluster that is well, and of one that is not.
+//! Frames of a healthy and of a leaderless cluster.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,7 +9,7 @@ use atelier_client::{
 use tokio::time::Instant;
 
 use super::*;
-use crate::cli::top::reading::{Rates, Reading};
+use crate::cli::top::sample::{Rates, Reading};
 
 /// The moment of a reading, milliseconds since 1970.
 const NOW_MS: u64 = 1_795_290_563_000;

@@ -1,0 +1,29 @@
+//! `atelier cluster`: operations on the whole cluster.
+
+pub(crate) mod args;
+mod backup;
+mod init;
+mod outcome;
+mod recover;
+mod snapshot;
+pub(crate) mod status;
+mod transfer;
+mod verify;
+
+use crate::cli::connection::context::Context;
+use crate::cli::failure::{Exit, Failure};
+use args::ClusterCommand;
+
+pub(crate) async fn run(context: &Context, command: ClusterCommand) -> Result<Exit, Failure> {
+    match command {
+        ClusterCommand::Init { name, peers, directory, accept_two_voters } => {
+            init::run(context, &name, &peers, &directory, accept_two_voters)
+        }
+        ClusterCommand::Status { stale } => status::run(context, stale.stale).await,
+        ClusterCommand::Verify => verify::run(context).await,
+        ClusterCommand::TransferLeader { to, dry_run } => transfer::run(context, to, dry_run).await,
+        ClusterCommand::Snapshot { node, dry_run } => snapshot::run(context, node, dry_run).await,
+        ClusterCommand::Backup => backup::run(context).await,
+        ClusterCommand::Recover(args) => recover::run(context, &args).await,
+    }
+}

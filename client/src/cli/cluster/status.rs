@@ -1,0 +1,183 @@
+//! `atelier status`: one row for each node.
+
+use atelier_client::{Error, NodeId, Status, Survey};
+
+use crate::cli::address::same;
+use crate::cli::connection::context::{Context, PATIENCE_ASK};
+use crate::cli::connection::explain::{Unformed, no_response};
+use crate::cli::failure::{Exit, Failure};
+use crate::cli::output::json::member::{Counts, MemberView, PeerView, StatusView, VotersView};
+use crate::cli::output::json::{Body, Document};
+use crate::cli::output::text::{dash, note};
+use crate::cli::quorum::{Voters, zone_warning};
+
+/// `stale` takes what the peers say without a leader for good.
+pub(crate) async fn run(context: &Context, stale: bool) -> Result<Exit, Failure> {
+    let survey = context.any_client(PATIENCE_ASK)?.survey().await;
+    if survey.statuses().next().is_none() {
+        return Err(no_response(context, &survey).await);
+    }
+    let view = view(&survey);
+    let exit = match exit(&view) {
+        Exit::Unavailable if stale => Exit::Ok,
+        exit => exit,
+    };
+    if context.output.is_json() {
+        context.output.document(&Document::from(Body::Status(view)))?;
+    } else {
+        let silent: Vec<String> = view.peers.iter().filter_map(silence).collect();
+        print(context, &view, &silent)?;
+    }
+    Ok(exit)
+}
+
+/// The cluster as those who answered see it.
+pub(crate) fn view(survey: &Survey) -> StatusView {
+    StatusView {
+        leader: survey.leader(),
+        consistent: survey.consistent(),
+        jobs: counts(survey),
+        peers: peers(survey),
+        cluster: newest(survey).map(|one| one.cluster.clone()).filter(|name| !name.is_empty()),
+        features: newest(survey).map(|one| one.features),
+        paused: newest(survey).map(|one| one.paused),
+        voters: Voters::of(&survey.members).into(),
+        warnings: zone_warning(&survey.members)
+            .into_iter()
+            .chain(Unformed::of(survey).map(|unformed| unformed.words()))
+            .collect(),
+    }
+}
+
+/// Says to a script whether somebody leads and everybody answered.
+pub(crate) fn exit(view: &StatusView) -> Exit {
+    if view.leader.is_none() {
+        return Exit::Unavailable;
+    }
+    if view.peers.iter().all(|peer| peer.answered) { Exit::Ok } else { Exit::Partial }
+}
+
+/// Every member, then every address that answered and is none.
+fn peers(survey: &Survey) -> Vec<PeerView> {
+    let mut peers: Vec<PeerView> = survey
+        .members
+        .iter()
+        .map(|member| {
+            let status = survey.of(member.node);
+            let why = match status {
+                Some(_) => None,
+                None => Some(why(survey, &member.address)),
+            };
+            PeerView::new(MemberView::from(member), status, why)
+        })
+        .collect();
+    let is_member = |node: NodeId| survey.members.iter().any(|member| member.node == node);
+    for status in survey.answers.iter().filter_map(|one| Some((one, one.status.as_ref().ok()?))) {
+        let (answer, status) = status;
+        if !is_member(status.node) {
+            let view = MemberView::stranger(&answer.address, Some(status.node));
+            let why = Some("it answers, and is no member".to_owned());
+            peers.push(PeerView::new(view, Some(status), why));
+        }
+    }
+    for answer in &survey.answers {
+        let known = survey.members.iter().any(|member| same(&member.address, &answer.address));
+        if answer.status.is_err() && !known {
+            let view = MemberView::stranger(&answer.address, None);
+            peers.push(PeerView::new(view, None, Some(why(survey, &answer.address))));
+        }
+    }
+    peers
+}
+
+fn why(survey: &Survey, address: &str) -> String {
+    let answer = survey.answers.iter().find(|answer| same(&answer.address, address));
+    match answer.map(|answer| &answer.status) {
+        // The whole call's error speaks of all endpoints.
+        Some(Err(Error::Unavailable { tried, .. })) if !tried.is_empty() => {
+            tried.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+        }
+        Some(Err(error)) => error.to_string(),
+        _ => format!("{address} was not asked: it cannot be dialled"),
+    }
+}
+
+pub(crate) fn silence(peer: &PeerView) -> Option<String> {
+    if peer.answered {
+        return None;
+    }
+    Some(peer.why.clone().unwrap_or_else(|| "it does not answer".to_owned()))
+}
+
+fn newest(survey: &Survey) -> Option<&Status> {
+    survey.statuses().max_by_key(|status| (status.term, status.applied_index))
+}
+
+fn counts(survey: &Survey) -> Option<Counts> {
+    let newest = newest(survey)?;
+    let (queued, leased, terminal) = (newest.queued, newest.leased, newest.terminal);
+    Some(Counts { queued, leased, terminal })
+}
+
+fn print(context: &Context, view: &StatusView, silent: &[String]) -> Result<(), Failure> {
+    let header = [
+        "id", "address", "role", "leader", "alive", "term", "applied", "engine", "model", "slots",
+        "leases", "state", "labels",
+    ];
+    let rows: Vec<_> = view.peers.iter().map(row).collect();
+    context.output.table(&header, &rows)?;
+    if let Some(Counts { queued, leased, terminal }) = &view.jobs {
+        note(&format!("jobs: {queued} queued, {leased} being drawn, {terminal} over"));
+    }
+    note(&arithmetic(view));
+    for warning in &view.warnings {
+        note(&format!("warning: {warning}"));
+    }
+    if view.paused == Some(true) {
+        note("the queue is paused: no job is given to anybody; `atelier queue resume`");
+    }
+    for why in silent {
+        note(&format!("silent: {why}"));
+    }
+    if view.leader.is_none() {
+        note(&leaderless(&view.voters));
+    }
+    if view.consistent == Some(false) {
+        note("DIVERGED: peers at the same applied index have different states; keep all disks");
+    }
+    Ok(())
+}
+
+/// What it means that nobody leads, from who answers.
+fn leaderless(voters: &VotersView) -> String {
+    let VotersView { voters, alive, quorum, .. } = voters;
+    if alive >= quorum {
+        return "no leader is confirmed: an election is under way, which takes a second; where it \
+                does not end, `atelier doctor` says why"
+            .to_owned();
+    }
+    format!(
+        "no leader is confirmed: {alive} of {voters} voters answer, and {quorum} are needed to \
+         elect one; `atelier doctor` says what to do"
+    )
+}
+
+pub(crate) fn arithmetic(view: &StatusView) -> String {
+    let VotersView { voters, alive, quorum, tolerates } = view.voters;
+    let name = view.cluster.as_ref().map(|name| format!("cluster {name}: ")).unwrap_or_default();
+    let features = view.features.filter(|level| *level > 0);
+    let features = features.map(|level| format!("; feature level {level}")).unwrap_or_default();
+    let left = tolerates.saturating_sub(voters - alive);
+    format!(
+        "{name}{alive} of {voters} voters alive, {quorum} must agree, {left} more may fail{features}"
+    )
+}
+
+fn row(peer: &PeerView) -> Vec<String> {
+    let PeerView { member, .. } = peer;
+    let mut row = member.cells();
+    // After alive, before engine.
+    row.insert(5, dash(peer.applied_index));
+    row.insert(5, dash(peer.term));
+    row
+}

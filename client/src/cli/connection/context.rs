@@ -1,0 +1,121 @@
+//! What every command works with: connection settings, output and default timeouts.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use atelier_client::{Client, Options};
+
+use super::args::Connection;
+use super::retry_notice;
+use crate::cli::failure::{Exit, Failure};
+use crate::cli::operator;
+use crate::cli::output::printer::Output;
+use crate::cli::output::progress::LiveLine;
+
+/// How long a question may take where nothing else is asked for: any peer answers at once.
+pub(crate) const PATIENCE_ASK: Duration = Duration::from_secs(5);
+/// How long a change may take: it goes through the log, and an election fits in.
+pub(crate) const PATIENCE_CHANGE: Duration = Duration::from_secs(30);
+/// How long a job may make no progress.
+pub(crate) const PATIENCE_DRAW: Duration = Duration::from_secs(600);
+
+/// What a command works with.
+pub(crate) struct Context {
+    pub(crate) connection: Connection,
+    pub(crate) output: Output,
+    /// What to tell a user who interrupts: where the work goes on without him.
+    on_interrupt: Mutex<Option<String>>,
+    /// Why the job that is waited for does not move.
+    pause: Mutex<Option<String>>,
+    pub(crate) line: LiveLine,
+}
+
+impl Context {
+    pub(crate) fn new(connection: Connection, output: Output) -> Self {
+        let (on_interrupt, pause, line) = Default::default();
+        Self { connection, output, on_interrupt, pause, line }
+    }
+
+    /// Makes a client; a call may take `default`, a watch as long as it needs, unless a timeout
+    /// was asked for. What a peer says is believed only where a leader answers it.
+    pub(crate) fn client(&self, default: Duration) -> Result<Client, Failure> {
+        self.client_with(Options { leader_confirmed: true, ..self.asking(default) })
+    }
+
+    /// The same, and any peer is believed.
+    pub(crate) fn any_client(&self, default: Duration) -> Result<Client, Failure> {
+        self.client_with(Options { stale_reads: true, ..self.asking(default) })
+    }
+
+    fn asking(&self, default: Duration) -> Options {
+        Options {
+            deadline: self.connection.timeout.unwrap_or(default),
+            watch_deadline: self.connection.timeout,
+            ..Options::default()
+        }
+    }
+
+    /// A client for a picture: its calls go through the log, its watch takes as long as drawing.
+    pub(crate) fn patient_client(&self) -> Result<Client, Failure> {
+        self.client_with(self.patience())
+    }
+
+    /// As [`Context::patient_client`], and it is told of previews.
+    pub(crate) fn previewing_client(&self) -> Result<Client, Failure> {
+        self.client_with(Options { previews: true, ..self.patience() })
+    }
+
+    fn patience(&self) -> Options {
+        let timeout = self.connection.timeout;
+        Options {
+            deadline: timeout.unwrap_or(PATIENCE_CHANGE),
+            // Without one, `stall::finish` ends a wait for a job that makes no progress.
+            watch_deadline: timeout,
+            leader_confirmed: true,
+            ..Options::default()
+        }
+    }
+
+    /// A client that asks one peer alone, once.
+    pub(crate) fn client_of(&self, address: &str, default: Duration) -> Result<Client, Failure> {
+        let deadline = self.connection.timeout.unwrap_or(default);
+        let options = Options {
+            deadline,
+            attempt_timeout: deadline,
+            retries_max: 0,
+            learn_members: false,
+            stale_reads: true,
+            tls: self.connection.tls.read()?,
+            ..Options::default()
+        };
+        Ok(Client::connect([address], options)?)
+    }
+
+    pub(crate) fn client_with(&self, options: Options) -> Result<Client, Failure> {
+        let (region, tls) = (self.connection.region.clone(), self.connection.tls.read()?);
+        let (who, on_repeat) = (operator::who(), retry_notice::told(self.line.clone()));
+        let options = Options { region, who, tls, on_repeat, ..options };
+        Ok(Client::connect(&self.connection.endpoints, options)?)
+    }
+
+    pub(crate) fn say_on_interrupt(&self, hint: String) {
+        *self.on_interrupt.lock().unwrap_or_else(PoisonError::into_inner) = Some(hint);
+    }
+
+    pub(crate) fn note_pause(&self, words: Option<String>) {
+        *self.pause.lock().unwrap_or_else(PoisonError::into_inner) = words;
+    }
+
+    /// Adds that the queue is paused, where that is why somebody has waited in vain.
+    pub(crate) fn paused(&self, failure: Failure) -> Failure {
+        if !matches!(failure.exit, Exit::Timeout | Exit::Interrupted) {
+            return failure;
+        }
+        failure.why(self.pause.lock().unwrap_or_else(PoisonError::into_inner).take())
+    }
+
+    pub(crate) fn interrupted(&self) -> Failure {
+        let hint = self.on_interrupt.lock().unwrap_or_else(PoisonError::into_inner).take();
+        Failure::new(Exit::Interrupted, "interrupted").hints(hint)
+    }
+}

@@ -1,0 +1,9 @@
+//! How commands reach the cluster, and what they report when they cannot.
+
+pub(crate) mod args;
+pub(crate) mod context;
+pub(crate) mod explain;
+pub(crate) mod reader;
+mod retry_notice;
+pub(crate) mod tls;
+mod wrong_port;

@@ -1,0 +1,36 @@
+//! Reports that a request is being retried, and why.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use atelier_client::{OnRepeat, Repeat};
+
+use crate::cli::output::progress::LiveLine;
+
+/// An election is over by then, and worth no word.
+const ELECTION: Duration = Duration::from_secs(2);
+
+/// Tells each reason once: that there is no room at once, that nobody can serve the call after the
+/// time of an election.
+pub(crate) fn told(line: LiveLine) -> OnRepeat {
+    let (full, unserved) = (AtomicBool::new(false), AtomicBool::new(false));
+    OnRepeat::from_fn(move |repeat| {
+        let told = if repeat.full { &full } else { &unserved };
+        let is_worth_a_word = repeat.full || repeat.spent >= ELECTION;
+        if is_worth_a_word && !told.swap(true, Ordering::Relaxed) {
+            line.remark(&words(repeat));
+        }
+    })
+}
+
+fn words(repeat: &Repeat) -> String {
+    let Repeat { last, full, left, .. } = repeat;
+    let (what, why) = match full {
+        true => ("there is no room yet", last.why.clone()),
+        false => ("nobody can serve this yet", last.to_string()),
+    };
+    let seconds = left.as_secs_f64().round();
+    format!(
+        "{what}, so the command tries again for up to {seconds} s (--timeout allows more): {why}"
+    )
+}

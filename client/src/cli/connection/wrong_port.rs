@@ -1,0 +1,33 @@
+//! Detects an endpoint that is a node's HTTP port instead of its gRPC port.
+
+use std::io;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+/// A web server answers at once; whoever does not is none.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Which port is meant, where a web server answers at one of the endpoints.
+pub(crate) async fn hint(endpoints: &[String]) -> Option<String> {
+    let looks = endpoints.iter().map(|endpoint| timeout(ANSWER_TIMEOUT, is_web(endpoint)));
+    let answers = join_all(looks).await;
+    let (web, _) =
+        endpoints.iter().zip(answers).find(|(_, answer)| matches!(answer, Ok(Ok(true))))?;
+    Some(format!(
+        "{web} is a port of HTTP; name the peer's port of gRPC, `listen.grpc` in its configuration: \
+         7861 where HTTP has 7860"
+    ))
+}
+
+async fn is_web(endpoint: &str) -> io::Result<bool> {
+    let place = endpoint.split_once("://").map_or(endpoint, |(_, place)| place);
+    let mut stream = TcpStream::connect(place.trim_end_matches('/')).await?;
+    stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await?;
+    let mut head = [0; 5];
+    stream.read_exact(&mut head).await?;
+    Ok(&head == b"HTTP/")
+}

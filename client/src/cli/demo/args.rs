@@ -1,0 +1,102 @@
+//! Arguments of `atelier demo`.
+
+use std::path::PathBuf;
+
+use clap::value_parser;
+
+use crate::cli::parse::{prompt, whole};
+
+/// The cluster's limits, checked here so that a typo does not cost a model load.
+const SIDES: std::ops::RangeInclusive<u32> = 64..=2048;
+const SIDE_MULTIPLE: u32 = 16;
+const STEPS_MAX: u64 = 50;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct DemoArgs {
+    /// A model directory, a single file, or a Hugging Face id such as Tongyi-MAI/Z-Image-Turbo
+    #[arg(
+        long,
+        env = "ATELIER_MODEL",
+        required_unless_present = "transformer",
+        hide_env_values = true
+    )]
+    pub(crate) model: Option<PathBuf>,
+    /// The transformer's file: safetensors or GGUF
+    #[arg(long, env = "ATELIER_ENGINE_TRANSFORMER", value_name = "FILE", hide_env_values = true)]
+    pub(crate) transformer: Option<PathBuf>,
+    /// The text encoder's file: safetensors or GGUF
+    #[arg(
+        long,
+        env = "ATELIER_ENGINE_TEXT_ENCODER_FILE",
+        value_name = "FILE",
+        hide_env_values = true
+    )]
+    pub(crate) text_encoder_file: Option<PathBuf>,
+    /// The VAE's file
+    #[arg(long, env = "ATELIER_ENGINE_VAE", value_name = "FILE", hide_env_values = true)]
+    pub(crate) vae: Option<PathBuf>,
+    /// The tokenizer's file or directory
+    #[arg(long, env = "ATELIER_ENGINE_TOKENIZER", value_name = "PATH", hide_env_values = true)]
+    pub(crate) tokenizer: Option<PathBuf>,
+    /// Precision of the weights in memory: auto, f32, bf16 or q8_0 [default: auto]
+    #[arg(long, env = "ATELIER_ENGINE_PRECISION", value_name = "NAME", hide_env_values = true)]
+    pub(crate) precision: Option<String>,
+    /// What generates: auto, cpu or cuda [default: auto]
+    #[arg(long, env = "ATELIER_ENGINE_BACKEND", value_name = "NAME", hide_env_values = true)]
+    pub(crate) backend: Option<String>,
+    /// Where an engine on a GPU keeps the text encoder: auto, device or host [default: auto]
+    #[arg(long, env = "ATELIER_ENGINE_TEXT_ENCODER", value_name = "PLACE", hide_env_values = true)]
+    pub(crate) text_encoder: Option<String>,
+    /// Image size in pixels: 256 or 1024x768 [default: the model's]
+    #[arg(long, value_parser = size)]
+    pub(crate) size: Option<(u32, u32)>,
+    /// Denoise steps, 1 to 50 [default: the model's]
+    #[arg(long, value_parser = |text: &str| whole::<u32>(text, 1, STEPS_MAX))]
+    pub(crate) steps: Option<u32>,
+    /// What to draw
+    #[arg(long, default_value = "a cat on a blue background", value_parser = prompt)]
+    pub(crate) prompt: String,
+    /// The same seed draws the same picture
+    #[arg(long, default_value_t = 7)]
+    pub(crate) seed: u64,
+    /// Where pictures, configuration, logs and data go; a second run goes on with the same data
+    #[arg(long, default_value = "demo", value_name = "DIR")]
+    pub(crate) directory: PathBuf,
+    /// How many peers
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u16).range(1..=7))]
+    pub(crate) peers: u16,
+    /// Peer i takes this port + 10 (i - 1) for HTTP and the next for gRPC; the next free block
+    /// is taken where one is busy
+    #[arg(long, default_value_t = 7860, value_parser = value_parser!(u16).range(1024..=65000))]
+    pub(crate) base_port: u16,
+    /// The daemon [default: atelierd beside this program]
+    #[arg(long, value_name = "PATH")]
+    pub(crate) atelierd: Option<PathBuf>,
+}
+
+/// Reads `256` or `1024x768`.
+fn size(text: &str) -> Result<(u32, u32), String> {
+    let side = |text: &str| {
+        text.parse()
+            .ok()
+            .filter(|side: &u32| SIDES.contains(side) && side.is_multiple_of(SIDE_MULTIPLE))
+    };
+    let (width, height) = text.split_once(['x', 'X']).unwrap_or((text, text));
+    side(width).zip(side(height)).ok_or_else(|| {
+        let (least, most) = SIDES.into_inner();
+        format!("expected 256 or 1024x768, each side a multiple of {SIDE_MULTIPLE} from {least} to {most}")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_size_is_one_side_or_two() {
+        assert_eq!((size("256"), size("1024x768")), (Ok((256, 256)), Ok((1024, 768))));
+        for text in ["", "x", "256x", "250", "48", "256x2064", "64x64x64", "-64"] {
+            assert!(size(text).is_err(), "{text}");
+        }
+    }
+}

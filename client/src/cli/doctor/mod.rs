@@ -1,0 +1,405 @@
+//! `atelier doctor`: diagnoses a cluster and suggests remedies.
+//!
+//! Two accounts are put side by side: what each peer finds out about itself and its way to the
+//! others, and what is seen from here: round trips, clocks, versions, models, the arithmetic.
+
+pub(crate) mod args;
+mod bundle;
+mod check;
+mod clocks;
+mod quorum;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, SystemTime};
+
+use atelier_client::{
+    Answer, Client, Error, Examination, FindingLevel, Member, NodeId, Status, Survey,
+};
+use futures_util::future::join_all;
+use tokio::time::Instant;
+
+use crate::cli::address::same;
+use crate::cli::connection::context::{Context, PATIENCE_ASK};
+use crate::cli::connection::explain::where_to_look;
+use crate::cli::connection::reader::furthest;
+use crate::cli::failure::{Exit, Failure, reason};
+use crate::cli::output::json::cluster::{CheckView, DoctorView};
+use crate::cli::output::json::{Body, Document};
+use crate::cli::output::text::dash;
+use crate::cli::queue::pause;
+use crate::cli::quorum::zone_warning;
+use args::DoctorArgs;
+use bundle::{Bundle, records};
+use check::{Visit, check};
+use clocks::Clocks;
+use quorum::Electorate;
+
+/// A peer examines itself within this: it writes to its disk and dials every other one.
+const PATIENCE_EXAMINE: Duration = Duration::from_secs(15);
+/// A round trip above this is no machine of the same region.
+const ROUND_TRIP_WARN: Duration = Duration::from_millis(200);
+
+pub(crate) async fn run(context: &Context, args: DoctorArgs) -> Result<Exit, Failure> {
+    // Before the peers are examined, which takes its time.
+    let bundle = args.bundle.as_deref().map(Bundle::begin).transpose()?;
+    let survey = context.any_client(PATIENCE_ASK)?.survey().await;
+    let Some((address, _)) = furthest(&survey) else {
+        let why = survey.answers.iter().filter_map(|one| one.status.as_ref().err());
+        return Err(Failure::new(Exit::Usage, "no peer answers, so there is nothing to examine")
+            .why(why.map(ToString::to_string).collect::<Vec<_>>())
+            .hints(where_to_look(context).await));
+    };
+    let client = context.client_of(address, PATIENCE_ASK)?;
+    let mut places: Vec<(NodeId, &str)> =
+        survey.members.iter().map(|member| (member.node, member.address.as_str())).collect();
+    if places.is_empty() {
+        // No member is known yet, so those who answer are looked at.
+        let here = survey
+            .answers
+            .iter()
+            .filter_map(|one| Some((one.status.as_ref().ok()?.node, one.address.as_str())));
+        places = here.collect();
+    }
+    let visits = places.into_iter().map(|(node, address)| visit(context, node, address));
+    let visits = join_all(visits).await;
+    let paused = paused(context, &client, &survey).await;
+    let checks = judge(&survey, paused, &visits);
+    let level = checks.iter().map(|check| check.level).max_by_key(|word| severity(word));
+    let view = DoctorView { level: level.unwrap_or(FindingLevel::Ok.word()), checks };
+    let exit = match severity(view.level) {
+        0 => Exit::Ok,
+        1 => Exit::Failed,
+        _ => Exit::Usage,
+    };
+    // The findings first: a bundle that cannot be written costs none of them.
+    if context.output.is_json() {
+        context.output.document(&Document::from(Body::Doctor(view.clone())))?;
+    } else {
+        print(context, &view)?;
+    }
+    if let Some(bundle) = bundle {
+        bundle.write(&view, &survey, records(&client).await)?;
+    }
+    Ok(exit)
+}
+
+/// Says that no job is given out, since when and by whom.
+async fn paused(context: &Context, client: &Client, survey: &Survey) -> Option<CheckView> {
+    let newest = survey.statuses().max_by_key(|status| (status.term, status.applied_index))?;
+    if !newest.paused {
+        return None;
+    }
+    // Whoever answers will do, and no answer only costs these words.
+    let history = client.settings_history().await.unwrap_or_default();
+    let since = pause::paused_by(&history).map(|author| pause::authored(context.output, author));
+    let found = match since {
+        Some(since) => format!("paused {since}"),
+        None => "paused; the history does not say since when".to_owned(),
+    };
+    let fix = "no job is given to anybody until `atelier queue resume`";
+    Some(check(None, "queue", FindingLevel::Warn, found, fix))
+}
+
+async fn visit(context: &Context, node: NodeId, address: &str) -> Visit {
+    let start = Instant::now();
+    let mut visit = Visit {
+        node,
+        round_trip: Duration::ZERO,
+        skew_ms: 0,
+        examined: Err("it was not asked".to_owned()),
+    };
+    let client = match context.client_of(address, PATIENCE_EXAMINE) {
+        Ok(client) => client,
+        Err(failure) => {
+            visit.examined = Err(reason(&failure));
+            return visit;
+        }
+    };
+    // The first call connects; the second one shows the way there and back. Neither waits for a leader.
+    if let Err(error) = client.settings().await {
+        visit.examined = Err(reason(&Failure::from(error)));
+        return visit;
+    }
+    let connected = Instant::now();
+    let again = client.settings().await;
+    visit.round_trip = if again.is_ok() { connected.elapsed() } else { start.elapsed() };
+    match client.examine().await {
+        Ok(examination) => {
+            // What it took to answer a small question, half of it on the way back.
+            let returned_ms = now_ms().saturating_sub(half_ms(visit.round_trip));
+            visit.skew_ms = i64::try_from(examination.wall_ms).unwrap_or(i64::MAX)
+                - i64::try_from(returned_ms).unwrap_or(i64::MAX);
+            visit.examined = Ok(examination);
+        }
+        Err(error) => visit.examined = Err(reason(&Failure::from(error))),
+    }
+    visit
+}
+
+fn half_ms(time: Duration) -> u64 {
+    u64::try_from(time.as_millis() / 2).unwrap_or(u64::MAX)
+}
+
+fn now_ms() -> u64 {
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Everything that was found, the cluster first.
+fn judge(survey: &Survey, paused: Option<CheckView>, visits: &[Visit]) -> Vec<CheckView> {
+    let electorate = Electorate::of(survey, visits);
+    let mut checks = vec![electorate.quorum(survey)];
+    checks.extend(of_the_cluster(survey));
+    checks.extend(of_silent_endpoints(survey));
+    checks.extend(paused);
+    checks.extend(drained(&survey.members));
+    checks.extend(unbacked(visits));
+    // Where a member was replaced at its address, the old one's is answered by the new one.
+    let is_itself = |visit: &&Visit| visit.examined.as_ref().is_ok_and(|it| it.node == visit.node);
+    let examined = visits.iter().filter(is_itself);
+    let clocks = Clocks::of(examined.map(|visit| visit.skew_ms));
+    checks.extend(clocks.here());
+    for visit in visits {
+        of_a_peer(visit, &survey.members, &clocks, &mut checks);
+    }
+    electorate.correct(&mut checks);
+    checks
+}
+
+/// Says that there are no backups, where no peer tells of any; one that does not answer may make them.
+fn unbacked(visits: &[Visit]) -> Option<CheckView> {
+    let mut examined = visits.iter().filter_map(|visit| visit.examined.as_ref().ok()).peekable();
+    examined.peek()?;
+    let tells = |of: &Examination| of.findings.iter().any(|finding| finding.check == "backup");
+    if examined.any(tells) {
+        return None;
+    }
+    let fix = "a peer makes them once its configuration has `backup.directory`";
+    let (level, found) = match visits.iter().all(|visit| visit.examined.is_ok()) {
+        true => (FindingLevel::Ok, "nobody makes any"),
+        false => (FindingLevel::Warn, "nobody who answers makes any; who is silent may have some"),
+    };
+    Some(check(None, "backup", level, found.to_owned(), fix))
+}
+
+/// Says that nobody takes a job, where all who could are drained.
+fn drained(members: &[Member]) -> Option<CheckView> {
+    let mut workers = members.iter().filter(|member| member.slots > 0).peekable();
+    workers.peek()?;
+    workers.all(|member| member.draining).then(|| {
+        let found = "every member that draws is drained".to_owned();
+        let fix = "no job is given to anybody until `atelier member resume ID`";
+        check(None, "workers", FindingLevel::Warn, found, fix)
+    })
+}
+
+/// Endpoints that do not answer and are no member's: those are visited.
+fn of_silent_endpoints(survey: &Survey) -> Vec<CheckView> {
+    let is_member =
+        |address: &str| survey.members.iter().any(|member| same(&member.address, address));
+    let silent = |one: &Answer| {
+        let why = one.status.as_ref().err().filter(|_| !is_member(&one.address))?;
+        let found = match why {
+            Error::Unavailable { tried, .. } if !tried.is_empty() => {
+                tried.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+            }
+            error => format!("{}: {error}", one.address),
+        };
+        // Whoever was replaced is still named by those who ask.
+        Some(match survey.leader() {
+            Some(_) => {
+                let fix = "no member is known by this address: take it out of --endpoints, or start what is behind it";
+                check(None, "answers", FindingLevel::Warn, found, fix)
+            }
+            None => {
+                let fix = "is its process running, and its gRPC port open to this machine?";
+                check(None, "answers", FindingLevel::Fail, found, fix)
+            }
+        })
+    };
+    survey.answers.iter().filter_map(silent).collect()
+}
+
+fn of_the_cluster(survey: &Survey) -> Vec<CheckView> {
+    let check = |check: &str, level: FindingLevel, found: String, fix: &str| {
+        self::check(None, check, level, found, fix)
+    };
+    let mut checks = vec![match survey.leader() {
+        Some(leader) => check("leader", FindingLevel::Ok, format!("node {leader} leads"), ""),
+        None => check(
+            "leader",
+            FindingLevel::Fail,
+            "no leader is confirmed".to_owned(),
+            "see `quorum` above; an election takes a second",
+        ),
+    }];
+    if let Some(found) = zone_warning(&survey.members) {
+        checks.push(check("zones", FindingLevel::Warn, found, "spread the voters over zones"));
+    }
+    let statuses: Vec<&Status> = survey.statuses().collect();
+    let versions: BTreeSet<_> = statuses.iter().map(|one| one.version.as_str()).collect();
+    let several = "finish the upgrade: restart the older ones under the newest version";
+    checks.push(agreement("version", &versions, several));
+    checks.push(models(&survey.members));
+    if survey.consistent() == Some(false) {
+        let found = "peers at the same entry have different states".to_owned();
+        let fix = "keep all disks; `atelier cluster verify` says which peer differs";
+        checks.push(check("state", FindingLevel::Fail, found, fix));
+    }
+    checks
+}
+
+/// Compares what the members draw from. Models of several names are a choice; one name for several
+/// models is a mistake, since the same job then gives other pictures on other peers.
+fn models(members: &[Member]) -> CheckView {
+    let mut nodes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for member in members.iter().filter(|member| member.slots > 0) {
+        nodes.entry(&member.model).or_default().push(member.node.to_string());
+    }
+    let names: BTreeSet<_> = nodes.keys().map(|model| model.split('@').next()).collect();
+    let fix = "give every peer the same model directory";
+    if names.len() == nodes.len() {
+        return agreement("model", &nodes.into_keys().collect(), fix);
+    }
+    let each = nodes.iter().map(|(model, nodes)| format!("{model} on {}", nodes.join(", ")));
+    let found = format!("the same name, other files: {}", each.collect::<Vec<_>>().join("; "));
+    let fix = format!("{fix}, then restart those that differ");
+    check(None, "model", FindingLevel::Fail, found, &fix)
+}
+
+fn agreement(name: &str, values: &BTreeSet<&str>, fix: &str) -> CheckView {
+    let all = values.iter().copied().collect::<Vec<_>>().join(", ");
+    match values.len() {
+        0 => check(None, name, FindingLevel::Ok, "none is served".to_owned(), ""),
+        1 => check(None, name, FindingLevel::Ok, format!("{all} everywhere"), ""),
+        count => check(None, name, FindingLevel::Warn, format!("{count} of them: {all}"), fix),
+    }
+}
+
+fn of_a_peer(visit: &Visit, members: &[Member], clocks: &Clocks, checks: &mut Vec<CheckView>) {
+    let node = Some(visit.node);
+    let examination = match &visit.examined {
+        Ok(examination) => examination,
+        Err(why) => {
+            let fix = "is its process running, and its gRPC port open to this machine?";
+            checks.push(check(node, "answers", FindingLevel::Fail, why.clone(), fix));
+            return;
+        }
+    };
+    if examination.node != visit.node {
+        let (asked, answers) = (visit.node, examination.node);
+        let found = format!("node {answers} answers at its address");
+        let place = |node| members.iter().find(|it| it.node == node).map(|it| &it.address);
+        // Whoever lost its directory comes back as another one, at its old address.
+        let has_come = place(answers).is_some() && place(answers) == place(asked);
+        let replace = format!("`atelier member replace {asked} --by {answers}`");
+        let (level, fix) = match has_come {
+            true => (FindingLevel::Warn, replace.as_str()),
+            false => (FindingLevel::Fail, "correct listen.advertise of both"),
+        };
+        checks.push(check(node, "answers", level, found, fix));
+        return;
+    }
+    checks.push(round_trip(visit));
+    checks.push(clocks.of_a_peer(visit.node, visit.skew_ms));
+    for finding in &examination.findings {
+        let (level, found) = (finding.level, finding.found.clone());
+        checks.push(check(node, &finding.check, level, found, &finding.fix));
+    }
+}
+
+/// The way to a peer and back.
+fn round_trip(visit: &Visit) -> CheckView {
+    let found = format!("{:.1} ms from here", visit.round_trip.as_secs_f64() * 1e3);
+    let (level, fix) = match visit.round_trip <= ROUND_TRIP_WARN {
+        true => (FindingLevel::Ok, ""),
+        false => (FindingLevel::Warn, "far away or loaded: raft.heartbeat_ms must be above it"),
+    };
+    check(Some(visit.node), "round trip", level, found, fix)
+}
+
+/// 0 for ok, 1 for a warning, 2 for a failure; also the exit codes.
+fn severity(word: &str) -> u8 {
+    match word {
+        "ok" => 0,
+        "warn" => 1,
+        _ => 2,
+    }
+}
+
+fn print(context: &Context, view: &DoctorView) -> Result<(), Failure> {
+    let row = |check: &CheckView| {
+        let fix = dash(check.fix.as_ref());
+        let place = check.node.map_or_else(|| "cluster".to_owned(), |node| format!("node {node}"));
+        vec![check.level.to_owned(), place, check.check.clone(), check.found.clone(), fix]
+    };
+    let rows: Vec<_> = view.checks.iter().map(row).collect();
+    context.output.table(&["level", "where", "check", "found", "what to do"], &rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::fixtures::member;
+    use atelier_client::Finding;
+
+    fn visit(examined: Result<Examination, String>, skew_ms: i64) -> Visit {
+        Visit { node: 2, round_trip: Duration::from_millis(3), skew_ms, examined }
+    }
+
+    fn examination(findings: Vec<Finding>) -> Examination {
+        Examination { node: 2, findings, wall_ms: 0 }
+    }
+
+    fn told(visit: &Visit) -> Vec<(String, &'static str)> {
+        let mut checks = Vec::new();
+        of_a_peer(visit, &[], &Clocks::of(std::iter::empty()), &mut checks);
+        checks.into_iter().map(|check| (check.check, check.level)).collect()
+    }
+
+    #[test]
+    fn a_peer_is_judged_by_its_own_findings_and_by_what_is_seen_from_here() {
+        let slow = Finding {
+            check: "fsync".to_owned(),
+            level: FindingLevel::Warn,
+            found: "80 ms".to_owned(),
+            fix: "a faster disk".to_owned(),
+        };
+        let pair = |check: &str, level| (check.to_owned(), level);
+        assert_eq!(
+            told(&visit(Ok(examination(vec![slow])), -1_500)),
+            [pair("round trip", "ok"), pair("clock", "warn"), pair("fsync", "warn")]
+        );
+        assert_eq!(told(&visit(Err("refused".to_owned()), 0)), [pair("answers", "fail")]);
+        let far = Visit { round_trip: Duration::from_millis(500), ..visit(Err(String::new()), 0) };
+        assert_eq!(round_trip(&far).level, "warn");
+        let other = Examination { node: 3, ..examination(Vec::new()) };
+        assert_eq!(told(&visit(Ok(other), 0)), [pair("answers", "fail")]);
+    }
+
+    #[test]
+    fn a_cluster_whose_workers_are_all_drained_has_a_warning() {
+        let worker = |node, draining| Member { draining, ..member(node, "toy@a") };
+        let idle = Member { slots: 0, ..member(3, "") };
+        assert!(drained(&[worker(1, true), worker(2, false)]).is_none());
+        assert!(drained(std::slice::from_ref(&idle)).is_none());
+        let told = drained(&[worker(1, true), worker(2, true), idle]).expect("nobody draws");
+        assert_eq!((told.check.as_str(), told.level), ("workers", "warn"));
+    }
+
+    #[test]
+    fn one_name_for_several_models_is_a_failure_and_says_where() {
+        let check = |all: &[&str]| {
+            let members: Vec<_> =
+                all.iter().enumerate().map(|(at, model)| member(at as u64 + 1, model)).collect();
+            let CheckView { level, found, .. } = models(&members);
+            (level, found)
+        };
+        assert_eq!(check(&["toy@a", "toy@a"]), ("ok", "toy@a everywhere".to_owned()));
+        assert_eq!(check(&["toy@a", "real@a"]), ("warn", "2 of them: real@a, toy@a".to_owned()));
+        let found = "the same name, other files: toy@a on 1, 3; toy@b on 2".to_owned();
+        assert_eq!(check(&["toy@a", "toy@b", "toy@a"]), ("fail", found));
+        let idle = Member { slots: 0, ..member(3, "") };
+        assert_eq!(models(&[member(1, "toy@a"), idle]).level, "ok");
+    }
+}

@@ -1,0 +1,92 @@
+//! `atelier job cancel`.
+
+use std::collections::BTreeSet;
+
+use atelier_client::{Client, Error, Job, JobId, Phase};
+use futures_util::stream::{self, StreamExt};
+
+use super::list::table;
+use super::show::show;
+use crate::cli::connection::context::{Context, PATIENCE_CHANGE};
+use crate::cli::failure::{Exit, Failure};
+use crate::cli::output::json::job::JobView;
+use crate::cli::output::json::{Body, Document};
+use crate::cli::output::text::note;
+
+/// Jobs that are cancelled side by side.
+const CANCELS_MAX: usize = 16;
+
+pub(super) async fn run(
+    context: &Context,
+    ids: Vec<JobId>,
+    dry_run: bool,
+) -> Result<Exit, Failure> {
+    let client = context.client(PATIENCE_CHANGE)?;
+    if let [id] = ids[..] {
+        return show(context, &cancelled(&client, id, dry_run).await?);
+    }
+    let ids: BTreeSet<JobId> = ids.into_iter().collect();
+    let cancel = |id: JobId| cancelled(&client, id, dry_run);
+    let mut outcomes = stream::iter(ids).map(cancel).buffered(CANCELS_MAX);
+    let (mut jobs, mut left) = (Vec::new(), Vec::new());
+    while let Some(outcome) = outcomes.next().await {
+        match outcome {
+            Ok(job) => jobs.push(job),
+            Err(failure) if matches!(failure.exit, Exit::Conflict | Exit::NotFound) => {
+                left.push(failure);
+            }
+            Err(failure) => {
+                return Err(failure.hint("repeat it: what is cancelled already stays so"));
+            }
+        }
+    }
+    let exit = match left.first() {
+        None => Exit::Ok,
+        Some(failure) if jobs.is_empty() => failure.exit,
+        Some(_) => Exit::Partial,
+    };
+    if context.output.is_json() {
+        let (total, jobs) = (jobs.len() as u64, jobs.iter().map(JobView::from).collect());
+        context.output.document(&Document::from(Body::Jobs { jobs, total, next: None }))?;
+    } else {
+        table(context, &jobs)?;
+    }
+    if left.is_empty() {
+        return Ok(exit);
+    }
+    let what = format!("{} jobs were not cancelled", left.len());
+    Err(Failure::new(exit, what).why(left.into_iter().map(|failure| failure.what)))
+}
+
+async fn cancelled(client: &Client, id: JobId, dry_run: bool) -> Result<Job, Failure> {
+    let known = client.job(id).await?;
+    Ok(match known.phase {
+        Phase::Succeeded | Phase::Failed if dry_run => {
+            let message = format!("it has {}", known.phase);
+            return Err(not_cancelled(id, Error::Conflict { message, leader: None }));
+        }
+        Phase::Queued | Phase::Leased if dry_run => {
+            note(&format!("dry run: nothing was changed; job {id} can be cancelled"));
+            known
+        }
+        Phase::Cancelled => {
+            note(&format!("job {id} is already cancelled"));
+            known
+        }
+        _ => client.cancel(id).await.map_err(|error| not_cancelled(id, error))?,
+    })
+}
+
+fn not_cancelled(id: JobId, error: Error) -> Failure {
+    match error {
+        Error::Conflict { .. } => {
+            let what = format!("job {id} is over, and cannot be cancelled");
+            let hints = [
+                format!("`atelier job show {id}` tells how it ended"),
+                format!("`atelier job purge {id}` forgets it"),
+            ];
+            Failure::new(Exit::Conflict, what).why([error.to_string()]).hints(hints)
+        }
+        error => error.into(),
+    }
+}

@@ -1,0 +1,78 @@
+//! `atelier job list`.
+
+use atelier_client::{Client, Job, JobPage, Phase};
+
+use super::args::ListArgs;
+use crate::cli::connection::context::Context;
+use crate::cli::connection::reader::Reader;
+use crate::cli::failure::{Exit, Failure};
+use crate::cli::output::json::Body;
+use crate::cli::output::json::job::JobView;
+use crate::cli::output::printer::Output;
+use crate::cli::output::text::{dash, note, short};
+
+/// A prompt in a list is cut to this.
+const PROMPT_CHARS_MAX: usize = 48;
+/// The most that one call lists.
+const LIST_MAX: u32 = 1_000;
+
+pub(super) async fn run(context: &Context, args: ListArgs) -> Result<Exit, Failure> {
+    let reader = Reader::new(context, args.stale).await?;
+    let phases: Vec<Phase> = args.phase.iter().copied().map(Phase::from).collect();
+    let page = match args.all {
+        true => every(&reader.client, &phases, &args.after).await?,
+        false => reader.client.jobs_after(&phases, args.limit, &args.after).await?,
+    };
+    if context.output.is_json() {
+        let jobs = page.jobs.iter().map(JobView::from).collect();
+        let body = Body::Jobs { jobs, total: page.total, next: page.next };
+        reader.document(context, body)?;
+        return Ok(Exit::Ok);
+    }
+    table(context, &page.jobs)?;
+    if let Some(next) = page.next {
+        let told = format!("{} of {}", page.jobs.len(), page.total);
+        note(&format!("{told}; go on with --after {next}, or take --all"));
+    }
+    reader.told();
+    Ok(Exit::Ok)
+}
+
+/// Every job of these phases, from a place on, by as many calls as it takes.
+///
+/// The pages are held together: a job is small, and the cluster itself remembers them in memory.
+pub(crate) async fn every(
+    client: &Client,
+    phases: &[Phase],
+    after: &str,
+) -> Result<JobPage, Failure> {
+    let mut page = client.jobs_after(phases, LIST_MAX, after).await?;
+    while let Some(next) = page.next.take() {
+        let more = client.jobs_after(phases, LIST_MAX, &next).await?;
+        page.jobs.extend(more.jobs);
+        page.total = more.total;
+        // A peer that names the same place again would be asked for ever.
+        page.next = more.next.filter(|more| *more != next);
+    }
+    Ok(page)
+}
+
+pub(super) fn table(context: &Context, jobs: &[Job]) -> Result<(), Failure> {
+    let rows: Vec<_> = jobs.iter().map(|job| row(context.output, job)).collect();
+    let header = ["job", "phase", "position", "peer", "tenant", "submitted", "prompt"];
+    context.output.table(&header, &rows)
+}
+
+fn row(output: Output, job: &Job) -> Vec<String> {
+    let prompt =
+        job.parameters.as_ref().map(|parameters| short(&parameters.prompt, PROMPT_CHARS_MAX));
+    vec![
+        job.job.to_string(),
+        job.phase.to_string(),
+        dash(job.position),
+        dash(job.node),
+        job.tenant.clone(),
+        output.moment(job.submitted_ms),
+        dash(prompt),
+    ]
+}

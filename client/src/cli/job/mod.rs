@@ -1,0 +1,45 @@
+//! `atelier job` and `atelier generate`.
+
+pub(crate) mod args;
+mod cancel;
+pub(crate) mod generate;
+mod list;
+mod options;
+mod pause_notice;
+mod purge;
+mod retry;
+mod show;
+pub(crate) mod stall;
+mod submit;
+pub(crate) mod timeline;
+mod watch;
+
+use crate::cli::connection::context::Context;
+use crate::cli::connection::reader::Reader;
+use crate::cli::failure::{Exit, Failure};
+use crate::cli::output::json::Body;
+use args::JobCommand;
+use show::show;
+
+pub(crate) async fn run(context: &Context, command: JobCommand) -> Result<Exit, Failure> {
+    match command {
+        JobCommand::Submit(args) => submit::run(context, *args).await,
+        JobCommand::Retry(args) => retry::retry(context, args).await,
+        JobCommand::Purge(args) => purge::purge(context, args).await,
+        JobCommand::List(args) => list::run(context, args).await,
+        JobCommand::Show { id, stale } => {
+            let reader = Reader::new(context, stale).await?;
+            let job = reader.client.job(id).await?;
+            if context.output.is_json() {
+                reader.document(context, Body::Job { job: (&job).into() })?;
+                return Ok(Exit::Ok);
+            }
+            show(context, &job)?;
+            reader.told();
+            Ok(Exit::Ok)
+        }
+        JobCommand::Watch { id } => watch::watch(context, id).await,
+        JobCommand::Fetch { id, to } => watch::fetch(context, id, to).await,
+        JobCommand::Cancel { ids, dry_run } => cancel::run(context, ids, dry_run).await,
+    }
+}

@@ -1,0 +1,114 @@
+//! `atelier job purge`: deletes finished jobs.
+
+use std::collections::BTreeSet;
+
+use atelier_client::{Author, Client, Error, JobId, Phase};
+use futures_util::stream::{self, StreamExt};
+
+use super::args::PurgeArgs;
+use crate::cli::connection::context::{Context, PATIENCE_CHANGE};
+use crate::cli::failure::{Exit, Failure};
+use crate::cli::operator::{confirm, who};
+use crate::cli::output::json::queue::NotPurgedView;
+use crate::cli::output::json::{Body, Document};
+use crate::cli::output::text::note;
+
+/// Jobs that one call forgets.
+const PURGE_JOBS_MAX: usize = 1_000;
+/// Jobs that are looked at side by side.
+const LOOKS_MAX: usize = 16;
+
+pub(crate) async fn purge(context: &Context, args: PurgeArgs) -> Result<Exit, Failure> {
+    let client = context.client(PATIENCE_CHANGE)?;
+    let phases: Vec<Phase> = args.phase.iter().copied().map(Phase::from).collect();
+    if let Some(phase) = phases.iter().find(|phase| !phase.is_terminal()) {
+        let what = format!("{phase} jobs are not over, and cannot be forgotten");
+        return Err(Failure::new(Exit::Usage, what).hint(format!(
+            "cancel them first: atelier job list --phase {phase} --all --format name | xargs atelier job cancel"
+        )));
+    }
+    let (ids, left) = sorted(&client, args.ids).await?;
+    let wanted = match phases.is_empty() {
+        true => ids.len() as u64,
+        false => client.jobs(&phases, 1).await?.total,
+    };
+    if args.dry_run {
+        note("dry run: nothing was changed");
+        return report(context, wanted, left, true);
+    }
+    if wanted > 0 && !args.yes {
+        let lost = "their pictures and errors are gone with them";
+        note(&format!("this forgets {wanted} jobs for good; {lost}"));
+        confirm(&wanted.to_string(), "to forget them", "nothing was forgotten").await?;
+    }
+    let author = Author { who: who(), why: args.reason, at_ms: 0 };
+    let mut purged = 0;
+    for ids in ids.chunks(PURGE_JOBS_MAX) {
+        purged += u64::from(client.purge(ids, &author).await?.purged);
+    }
+    // No more than was counted and confirmed: jobs end meanwhile.
+    while !phases.is_empty() && purged < wanted {
+        let limit = u32::try_from(wanted - purged).unwrap_or(u32::MAX).min(PURGE_JOBS_MAX as u32);
+        let slice = client.purge_phases(&phases, limit, &author).await?;
+        purged += u64::from(slice.purged);
+        if slice.purged == 0 {
+            break;
+        }
+    }
+    report(context, purged, left, false)
+}
+
+/// Those that are over, and why the others are left.
+async fn sorted(
+    client: &Client,
+    ids: Vec<JobId>,
+) -> Result<(Vec<JobId>, Vec<NotPurgedView>), Failure> {
+    let ids: BTreeSet<JobId> = ids.into_iter().collect();
+    let look = |id: JobId| async move { (id, client.job(id).await) };
+    let mut looks = stream::iter(ids.into_iter().map(look)).buffered(LOOKS_MAX);
+    let (mut over, mut left) = (Vec::new(), Vec::new());
+    while let Some((id, known)) = looks.next().await {
+        match known {
+            Ok(job) if job.phase.is_terminal() => over.push(id),
+            Ok(job) => left.push(NotPurgedView::unfinished(id, job.phase)),
+            Err(Error::NotFound { .. }) => left.push(NotPurgedView::unknown(id)),
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok((over, left))
+}
+
+/// Tells how many jobs are forgotten, and why each of the others is not.
+fn report(
+    context: &Context,
+    jobs: u64,
+    left: Vec<NotPurgedView>,
+    dry_run: bool,
+) -> Result<Exit, Failure> {
+    let exit = match left.as_slice() {
+        [] => Exit::Ok,
+        _ if jobs > 0 => Exit::Partial,
+        left if left.iter().all(|one| one.phase.is_none()) => Exit::NotFound,
+        _ => Exit::Conflict,
+    };
+    let why: Vec<String> = left.iter().map(NotPurgedView::told).collect();
+    let running = left.iter().find(|one| one.phase.is_some()).map(|one| one.job.clone());
+    let unknown = left.iter().any(|one| one.phase.is_none());
+    if context.output.is_json() {
+        let body = Body::Purged { jobs, dry_run, not_purged: left };
+        context.output.document(&Document::from(body))?;
+    } else {
+        let verb = if dry_run { "would be" } else { "are" };
+        context.output.line(&format!("{jobs} jobs {verb} forgotten"))?;
+    }
+    if exit == Exit::Ok {
+        return Ok(exit);
+    }
+    let verb = if dry_run { "would not be" } else { "were not" };
+    let stop = running.map(|id| format!("stop it first: atelier job cancel {id}"));
+    let list = unknown.then(|| "`atelier job list` shows what there is".to_owned());
+    Err(Failure::new(exit, format!("{} jobs {verb} forgotten", why.len()))
+        .why(why)
+        .hints(stop)
+        .hints(list))
+}

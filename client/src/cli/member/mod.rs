@@ -1,0 +1,296 @@
+//! `atelier member`: lists members and changes the Raft membership.
+
+pub(crate) mod args;
+mod drain;
+mod join;
+pub(crate) mod lookup;
+mod wait;
+
+use atelier_client::{Client, Member, NodeId, Replacement, Role};
+
+use crate::cli::address::Place;
+use crate::cli::connection::context::{Context, PATIENCE_CHANGE};
+use crate::cli::connection::reader::Reader;
+use crate::cli::failure::{Exit, Failure};
+use crate::cli::operator;
+use crate::cli::output::json::member::MemberView;
+use crate::cli::output::json::{Body, Document};
+use crate::cli::output::text::{dash, note};
+use crate::cli::quorum::{Change, ChangeKind, Voters};
+use args::{Consent, MemberCommand, Newcomer};
+use join::{WayIn, started, way_in};
+use lookup::find;
+use wait::PATIENCE_WAIT;
+
+const HEADER: [&str; 11] = [
+    "id", "address", "role", "leader", "alive", "engine", "model", "slots", "leases", "state",
+    "labels",
+];
+
+pub(crate) async fn run(context: &Context, command: MemberCommand) -> Result<Exit, Failure> {
+    if let MemberCommand::List { stale } = command {
+        return list(context, &Reader::new(context, stale).await?).await;
+    }
+    let patience = match &command {
+        // The newcomer's process may have to be started first.
+        MemberCommand::Replace { .. } => PATIENCE_WAIT,
+        _ => PATIENCE_CHANGE,
+    };
+    let client = context.client(patience)?;
+    let members = client.members().await?;
+    let find = |node| find(&members, node);
+    let (change, consent) = match command {
+        // Told above.
+        MemberCommand::List { .. } => return Ok(Exit::Ok),
+        MemberCommand::Drain { node, wait, dry_run, reason } => {
+            let member = find(node)?;
+            note(&drain::who_draws(&members, node));
+            if dry_run {
+                return drain::try_out(context, member);
+            }
+            return drain::drain(context, &client, member, wait, reason).await;
+        }
+        MemberCommand::Resume { node, dry_run, reason } => {
+            return drain::resume(context, &client, find(node)?, reason, dry_run).await;
+        }
+        MemberCommand::Label { node, labels, dry_run } => {
+            return drain::label(context, &client, find(node)?, labels, dry_run).await;
+        }
+        MemberCommand::Replace { node, by, consent } => {
+            let leaves = find(node)?;
+            let comes = by.known(&members, node).transpose()?;
+            check_newcomer(leaves, comes)?;
+            let change = Change::replace(&members, leaves, comes);
+            return replace(context, &client, &change, &by, &consent).await;
+        }
+        MemberCommand::Add { address, consent } => {
+            if consent.dry_run {
+                check_vacant(&members, &address)?;
+            }
+            (Change::add(&members, &address), consent)
+        }
+        MemberCommand::Promote { node, consent } => {
+            (Change::promote(&members, find(node)?), consent)
+        }
+        MemberCommand::Demote { node, consent } => (Change::demote(&members, find(node)?), consent),
+        MemberCommand::Remove { node, consent } => (Change::remove(&members, find(node)?), consent),
+    };
+    carry_out(context, &client, &change, &consent).await
+}
+
+async fn list(context: &Context, reader: &Reader) -> Result<Exit, Failure> {
+    let members = reader.client.members().await?;
+    let views = members.iter().map(MemberView::from);
+    if context.output.is_json() {
+        reader.document(context, Body::Members { members: views.collect() })?;
+    } else {
+        let rows: Vec<_> = views.map(|view| view.cells()).collect();
+        context.output.table(&HEADER, &rows)?;
+        reader.told();
+    }
+    Ok(Exit::Ok)
+}
+
+/// Refuses the address of a member, as the cluster would. One that was added and has not come yet may be added again, which
+/// changes nothing.
+fn check_vacant(members: &[Member], address: &str) -> Result<(), Failure> {
+    let place = Place::of(address);
+    let there = || members.iter().filter(|member| Place::of(&member.address) == place);
+    let is_awaited =
+        |member: &Member| member.role == Role::Learner && !member.alive && member.slots == 0;
+    let Some(Member { node, .. }) = there().next().filter(|_| !there().any(is_awaited)) else {
+        return Ok(());
+    };
+    Err(Failure::new(Exit::Conflict, format!("member {node} is at {address}"))
+        .hint("name another peer's address")
+        .hint(format!("has it lost its directory? atelier member replace {node} --by {address}")))
+}
+
+/// Refuses whoever cannot take a member's place, in a dry run as well.
+fn check_newcomer(leaves: &Member, comes: Option<&Member>) -> Result<(), Failure> {
+    let Some(comes) = comes else { return Ok(()) };
+    let node = comes.node;
+    if node == leaves.node {
+        let what = format!("member {node} cannot take its own place");
+        return Err(Failure::new(Exit::Usage, what)
+            .why([format!("member {node} is at {}", leaves.address)])
+            .hint("name another peer's address, or the id of a learner, with --by")
+            .hint("was its directory lost? start it with an empty one and --join first"));
+    }
+    if comes.role == Role::Voter {
+        let leaves = leaves.node;
+        let what = format!("member {node} votes already, and cannot take the place of {leaves}");
+        return Err(Failure::new(Exit::Conflict, what)
+            .hint(format!("to have one voter less: atelier member remove {leaves}"))
+            .hint("name another peer's address, or the id of a learner, with --by"));
+    }
+    Ok(())
+}
+
+/// Shows what the change does to the quorum, refuses what must not be, asks. Returns whether to go
+/// on.
+async fn agreed(context: &Context, change: &Change, consent: &Consent) -> Result<bool, Failure> {
+    if !context.output.is_json() {
+        note(&change.describe());
+    }
+    if change.loses_quorum() && !consent.force_unsafe {
+        return Err(Failure::new(Exit::Conflict, "the cluster could decide nothing afterwards")
+            .why([format!(
+                "{} of {} voters would be alive, and {} must agree",
+                change.after.alive,
+                change.after.total,
+                change.after.quorum()
+            )])
+            .hint("bring the other voters up first, or add and promote new ones")
+            .hint("a majority that is lost for good: `atelier cluster recover --help`"));
+    }
+    if change.makes_two_voters() && !consent.accept_two_voters && !consent.force_unsafe {
+        return Err(Failure::new(Exit::Conflict, "there would be two voters")
+            .why(["two tolerate no failure, and one of two fails twice as often".to_owned()])
+            .hint("have one or three; a peer with witness = true is a cheap third")
+            .hint("on the way from one size to another: --accept-two-voters"));
+    }
+    if consent.dry_run {
+        note("dry run: nothing was changed");
+        return Ok(false);
+    }
+    if change.kind.is_grave() && !consent.yes {
+        confirm(change).await?;
+    }
+    Ok(true)
+}
+
+/// Refuses a change that would now lead to something else than was shown: somebody else may have changed the members
+/// while this one was asked, or a learner was waited for.
+async fn check_unchanged(client: &Client, shown: &Change) -> Result<(), Failure> {
+    let now = shown.anew(&client.members().await?);
+    if now.as_ref().is_some_and(|now| now.leads_to(shown.after)) {
+        return Ok(());
+    }
+    let what = "the members have changed since this was shown, so it was not done";
+    let Voters { total, alive } = shown.after;
+    let why = match now {
+        Some(Change { after, .. }) => format!(
+            "there would be {} voters with {} alive, not {total} with {alive}",
+            after.total, after.alive
+        ),
+        None => format!("there is no member {} any more", dash(shown.node)),
+    };
+    Err(Failure::new(Exit::Conflict, what).why([why]).hint(
+        "look again with `atelier member list`, and repeat the command where it is still meant",
+    ))
+}
+
+async fn carry_out(
+    context: &Context,
+    client: &Client,
+    change: &Change,
+    consent: &Consent,
+) -> Result<Exit, Failure> {
+    if !agreed(context, change, consent).await? {
+        return report(context, change, change.node, Done::No);
+    }
+    let how = consent.how();
+    let node = match (change.kind, change.node) {
+        (ChangeKind::Promote, Some(node)) => {
+            wait::caught_up(context, client, node).await?;
+            check_unchanged(client, change).await?;
+            client.promote_member(node, how).await?.node
+        }
+        (ChangeKind::Demote, Some(node)) => {
+            check_unchanged(client, change).await?;
+            client.demote_member(node, how).await?.node
+        }
+        (ChangeKind::Remove, Some(node)) => {
+            check_unchanged(client, change).await?;
+            client.remove_member(node, how).await?;
+            node
+        }
+        (ChangeKind::Replace | ChangeKind::Add, _) | (_, None) => {
+            client.add_member(&change.address, how.why).await?.node
+        }
+    };
+    let way = match change.kind {
+        ChangeKind::Add => way_in(client).await,
+        _ => WayIn::default(),
+    };
+    report(context, change, Some(node), Done::Yes(way))
+}
+
+/// Replaces a member. A newcomer that has no id yet gets one, and is waited for.
+async fn replace(
+    context: &Context,
+    client: &Client,
+    change: &Change,
+    by: &Newcomer,
+    consent: &Consent,
+) -> Result<Exit, Failure> {
+    let Some(leaves) = change.node else { return Ok(Exit::Ok) };
+    if !agreed(context, change, consent).await? {
+        return report(context, change, change.node, Done::No);
+    }
+    // Before a learner is added in vain, and again when it has caught up, which takes its time.
+    check_unchanged(client, change).await?;
+    let comes = match by {
+        Newcomer::Learner(node) => *node,
+        Newcomer::Address(address) => {
+            let members = client.members().await?;
+            let member = match by.known(&members, leaves).transpose()? {
+                Some(member) => member.clone(),
+                None => client.add_member(address, &consent.reason).await?,
+            };
+            if !member.alive {
+                note(&started(context, member.node, address, &way_in(client).await));
+            }
+            member.node
+        }
+    };
+    wait::caught_up(context, client, comes).await?;
+    check_unchanged(client, change).await?;
+    let comes = Replacement::Learner(comes);
+    let member = client.replace_member(leaves, &comes, consent.how()).await?;
+    report(context, change, Some(member.node), Done::Yes(WayIn::default()))
+}
+
+/// Whether a change was made.
+enum Done {
+    No,
+    /// With what a process is told that is to be started for it.
+    Yes(WayIn),
+}
+
+fn report(
+    context: &Context,
+    change: &Change,
+    node: Option<NodeId>,
+    done: Done,
+) -> Result<Exit, Failure> {
+    if context.output.is_json() {
+        let done = matches!(done, Done::Yes(_));
+        context.output.document(&Document::change(change, node, done))?;
+        return Ok(Exit::Ok);
+    }
+    let (Some(node), Done::Yes(way)) = (node, done) else { return Ok(Exit::Ok) };
+    let line = |text: String| context.output.line(&text);
+    match change.kind {
+        ChangeKind::Add => {
+            context.output.line(&node.to_string())?;
+            let start = started(context, node, &change.address, &way);
+            note(&format!("{start}\nthen: atelier member promote {node}"));
+        }
+        ChangeKind::Promote => line(format!("member {node} is a voter"))?,
+        ChangeKind::Demote => line(format!("member {node} is a learner"))?,
+        ChangeKind::Remove => line(format!("member {node} is removed"))?,
+        ChangeKind::Replace => {
+            line(format!("member {node} is in the place of {}", dash(change.node)))?;
+        }
+    }
+    Ok(Exit::Ok)
+}
+
+/// Asks to type the id: a removal is not undone by adding, since ids are never used again.
+async fn confirm(change: &Change) -> Result<(), Failure> {
+    let id = change.node.map(|node| node.to_string()).unwrap_or_default();
+    let not_done = format!("member {id} was left as it is");
+    operator::confirm(&id, &format!("to {} it", change.kind.word()), &not_done).await
+}

@@ -1,0 +1,188 @@
+//! JSON output for jobs.
+
+use atelier_client::{Artifact, FailedAttempt, Job, Lora, Progress, TextToImage};
+use serde::Serialize;
+
+use crate::cli::output::text::{filled, rfc3339};
+
+/// How long each stage took, as the client saw it.
+#[derive(Debug, Serialize)]
+pub(crate) struct Seconds {
+    pub(crate) queue: f64,
+    pub(crate) encode: f64,
+    pub(crate) denoise: f64,
+    pub(crate) decode: f64,
+    pub(crate) fetch: f64,
+    pub(crate) total: f64,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct JobView {
+    job: String,
+    phase: &'static str,
+    tenant: String,
+    priority: u32,
+    submitted: Option<String>,
+    finished: Option<String>,
+    log_index: u64,
+    attempts: u32,
+    leases: u32,
+    node: Option<u64>,
+    model: Option<String>,
+    token: Option<u64>,
+    position: Option<u64>,
+    error: Option<String>,
+    artifacts: Vec<ArtifactView>,
+    failed_attempts: Vec<AttemptView>,
+    retry_at: Option<String>,
+    deadline: Option<String>,
+    max_runtime_s: Option<u32>,
+    retry_of: Option<String>,
+    parameters: Option<ParametersView>,
+}
+
+#[derive(Debug, Serialize)]
+struct ArtifactView {
+    digest: String,
+    bytes: u64,
+    media_type: String,
+}
+
+#[derive(Debug, Serialize)]
+struct AttemptView {
+    node: Option<u64>,
+    token: Option<u64>,
+    error: String,
+    failed: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct ParametersView {
+    kind: &'static str,
+    prompt: String,
+    width: u32,
+    height: u32,
+    steps: u32,
+    seed: u64,
+    images: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    guidance: Option<f32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    negative_prompt: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    image: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mask: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    strength: Option<f64>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    loras: Vec<LoraView>,
+}
+
+#[derive(Debug, Serialize)]
+struct LoraView {
+    name: String,
+    weight: f64,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct ProgressView {
+    node: u64,
+    token: u64,
+    stage: String,
+    step: u32,
+    steps: u32,
+    image: u32,
+}
+
+impl From<&Job> for JobView {
+    fn from(job: &Job) -> Self {
+        Self {
+            job: job.job.to_string(),
+            phase: job.phase.word(),
+            tenant: job.tenant.clone(),
+            priority: job.priority,
+            submitted: (job.submitted_ms > 0).then(|| rfc3339(job.submitted_ms)),
+            finished: job.finished_ms.map(rfc3339),
+            log_index: job.log_index,
+            attempts: job.attempts,
+            leases: job.leases,
+            node: job.node,
+            model: filled(&job.model),
+            token: (job.token > 0).then_some(job.token),
+            position: job.position,
+            error: filled(&job.error),
+            artifacts: job.artifacts.iter().map(ArtifactView::from).collect(),
+            failed_attempts: job.failed_attempts.iter().map(AttemptView::from).collect(),
+            retry_at: job.retry_at_ms.map(rfc3339),
+            deadline: job.deadline_ms.map(rfc3339),
+            max_runtime_s: job.max_runtime_s,
+            retry_of: job.retry_of.map(|job| job.to_string()),
+            parameters: job.parameters.as_ref().map(ParametersView::from),
+        }
+    }
+}
+
+impl From<&Progress> for ProgressView {
+    fn from(at: &Progress) -> Self {
+        Self {
+            node: at.node,
+            token: at.token,
+            stage: at.stage.word().to_owned(),
+            step: at.step,
+            steps: at.steps,
+            image: at.image,
+        }
+    }
+}
+
+impl From<&Artifact> for ArtifactView {
+    fn from(artifact: &Artifact) -> Self {
+        let Artifact { digest, bytes, media_type } = artifact.clone();
+        Self { digest, bytes, media_type }
+    }
+}
+
+impl From<&FailedAttempt> for AttemptView {
+    fn from(attempt: &FailedAttempt) -> Self {
+        Self {
+            node: attempt.node,
+            token: (attempt.token > 0).then_some(attempt.token),
+            error: attempt.error.clone(),
+            failed: attempt.failed_ms.map(rfc3339),
+        }
+    }
+}
+
+impl From<&TextToImage> for ParametersView {
+    fn from(parameters: &TextToImage) -> Self {
+        let TextToImage { prompt, width, height, steps, seed, images, guidance, source, loras } =
+            parameters.clone();
+        let kind = match (&guidance, &source, &loras[..]) {
+            (None, None, []) => "text_to_image/v1",
+            (_, _, []) => "text_to_image/v2",
+            _ => "text_to_image/v3",
+        };
+        let loras = loras.into_iter().map(|Lora { name, weight }| LoraView { name, weight });
+        let (guidance, negative_prompt) =
+            guidance.map(|guidance| (guidance.scale, guidance.negative_prompt)).unzip();
+        let (image, mask, strength) = source.map_or((None, None, None), |source| {
+            (Some(source.image), source.mask, source.strength)
+        });
+        Self {
+            kind,
+            prompt,
+            width,
+            height,
+            steps,
+            seed,
+            images,
+            guidance,
+            negative_prompt,
+            image,
+            mask,
+            strength,
+            loras: loras.collect(),
+        }
+    }
+}

@@ -1,0 +1,262 @@
+//! The JSON output, a stable format that is independent of the library's types.
+//!
+//! Every document has `version` and `kind`. Within a version fields are only added. Times are
+//! RFC 3339 in UTC, ids of jobs are strings, what is not known is null.
+
+pub(crate) mod cluster;
+pub(crate) mod job;
+pub(crate) mod member;
+pub(crate) mod queue;
+pub(crate) mod stale;
+pub(crate) mod top;
+
+use std::collections::BTreeMap;
+
+use atelier_client::Event;
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::cli::failure::Failure;
+use crate::cli::quorum::Change;
+use cluster::{
+    BackupView, ContextView, DoctorView, InitView, SnapshotView, TransferView, VerifyView,
+};
+use job::{JobView, ProgressView, Seconds};
+use member::{MemberView, StatusView, VotersView};
+use queue::{NotPurgedView, QueueView, SettingDifference, SettingView, TrailView, VersionView};
+use stale::StaleView;
+use top::TopView;
+
+/// Rises when a field is taken away or changes its meaning.
+const VERSION: u32 = 1;
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Document {
+    version: u32,
+    #[serde(flatten)]
+    body: Body,
+    /// Whose word it is, where no leader was asked to confirm it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stale: Option<StaleView>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub(crate) enum Body {
+    Job {
+        job: JobView,
+    },
+    Jobs {
+        jobs: Vec<JobView>,
+        total: u64,
+        /// What `--after` takes for the next page; null behind the last one.
+        next: Option<String>,
+    },
+    Event {
+        job: JobView,
+        log_index: u64,
+        progress: Option<ProgressView>,
+    },
+    Submitted {
+        job: String,
+        duplicate: bool,
+        log_index: u64,
+        seed: u64,
+    },
+    Refused {
+        line: u64,
+        job: String,
+        refusal: &'static str,
+        message: String,
+    },
+    Retried {
+        job: String,
+        retry_of: String,
+        duplicate: bool,
+        log_index: u64,
+    },
+    Purged {
+        jobs: u64,
+        dry_run: bool,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        not_purged: Vec<NotPurgedView>,
+    },
+    Generated {
+        job: JobView,
+        duplicate: bool,
+        files: Vec<String>,
+        seconds: Seconds,
+    },
+    Status(StatusView),
+    Top(TopView),
+    Members {
+        members: Vec<MemberView>,
+    },
+    MemberChange(ChangeView),
+    Bench(BenchView),
+    Verify(VerifyView),
+    Transfer(TransferView),
+    Snapshots {
+        snapshots: Vec<SnapshotView>,
+    },
+    Backups {
+        backups: Vec<BackupView>,
+    },
+    Init(InitView),
+    Doctor(DoctorView),
+    Contexts {
+        contexts: Vec<ContextView>,
+    },
+    Queue(QueueView),
+    Settings {
+        settings_version: u64,
+        settings: Vec<SettingView>,
+    },
+    SettingsChange {
+        settings_version: u64,
+        dry_run: bool,
+        changes: Vec<SettingDifference>,
+    },
+    SettingsDiff {
+        settings_version: u64,
+        from: Option<u64>,
+        to: Option<u64>,
+        changes: Vec<SettingDifference>,
+    },
+    SettingsHistory {
+        versions: Vec<VersionView>,
+    },
+    Trail {
+        records: Vec<TrailView>,
+    },
+    Error {
+        error: ErrorView,
+    },
+}
+
+/// What a run of the load generator came to.
+#[derive(Debug, Serialize)]
+pub(crate) struct BenchView {
+    pub(crate) mode: &'static str,
+    /// Jobs of one call; null where each call is one job of its own.
+    pub(crate) batch: Option<u32>,
+    /// Calls a second that were asked for; null where each client called as soon as it was answered.
+    pub(crate) rate: Option<u32>,
+    pub(crate) clients: u32,
+    pub(crate) bytes: u32,
+    pub(crate) done: u64,
+    pub(crate) failed: u64,
+    pub(crate) seconds: f64,
+    /// Calls.
+    pub(crate) per_second: f64,
+    pub(crate) jobs: u64,
+    pub(crate) jobs_per_second: f64,
+    pub(crate) p50_ms: f64,
+    pub(crate) p99_ms: f64,
+    pub(crate) max_ms: f64,
+    pub(crate) fdatasync_per_second: f64,
+    pub(crate) errors: BTreeMap<String, u64>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct ChangeView {
+    change: &'static str,
+    node: Option<u64>,
+    address: String,
+    done: bool,
+    dry_run: bool,
+    before: VotersView,
+    after: VotersView,
+    warnings: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct ErrorView {
+    code: u8,
+    what: String,
+    why: Vec<String>,
+    hints: Vec<String>,
+    leader: Option<String>,
+}
+
+impl From<Body> for Document {
+    fn from(body: Body) -> Self {
+        Self::stale(body, None)
+    }
+}
+
+impl Document {
+    pub(crate) fn stale(body: Body, stale: Option<StaleView>) -> Self {
+        Self { version: VERSION, body, stale }
+    }
+
+    pub(crate) fn event(event: &Event) -> Self {
+        let progress = event.progress.as_ref().map(ProgressView::from);
+        let job = JobView::from(&event.job);
+        Body::Event { job, log_index: event.log_index, progress }.into()
+    }
+
+    pub(crate) fn error(failure: &Failure) -> Self {
+        let error = ErrorView {
+            code: failure.exit as u8,
+            what: failure.what.clone(),
+            why: failure.why.clone(),
+            hints: failure.hints.clone(),
+            leader: failure.leader.clone(),
+        };
+        Body::Error { error }.into()
+    }
+
+    pub(crate) fn change(change: &Change, node: Option<u64>, done: bool) -> Self {
+        let view = VotersView::from;
+        Body::MemberChange(ChangeView {
+            change: change.kind.word(),
+            node,
+            address: change.address.clone(),
+            done,
+            dry_run: !done,
+            before: view(change.before),
+            after: view(change.after),
+            warnings: change.warnings.clone(),
+        })
+        .into()
+    }
+}
+
+/// The document on one line.
+pub(crate) fn line(document: &Document) -> String {
+    // Plain structs of numbers and strings: nothing here can fail to be written.
+    serde_json::to_string(document).unwrap_or_default()
+}
+
+/// The document, indented.
+pub(crate) fn pretty(document: &Document) -> String {
+    serde_json::to_string_pretty(document).unwrap_or_default()
+}
+
+/// The document as a tree.
+pub(crate) fn value(document: &Document) -> Value {
+    serde_json::to_value(document).unwrap_or_default()
+}
+
+/// What the things that a document is about are called by other commands: ids of jobs and members, keys of settings,
+/// names of contexts. None where it is about none, as a measurement is.
+pub(crate) fn names(document: &Document) -> Vec<String> {
+    const LISTS: [&str; 8] =
+        ["jobs", "members", "peers", "settings", "changes", "contexts", "snapshots", "backups"];
+    let document = value(document);
+    let list = LISTS.iter().find_map(|list| document[*list].as_array());
+    list.map_or_else(|| vec![&document], |list| list.iter().collect())
+        .into_iter()
+        .filter_map(name)
+        .collect()
+}
+
+fn name(thing: &Value) -> Option<String> {
+    match ["job", "node", "key", "name", "leader"].iter().find_map(|id| thing.get(*id))? {
+        Value::String(name) => Some(name.clone()),
+        Value::Number(name) => Some(name.to_string()),
+        // A document of one job has it in a field of that name.
+        thing => name(thing),
+    }
+}

@@ -1,0 +1,119 @@
+//! Formats tables, times and untrusted text.
+
+use std::io::Write;
+use std::time::Duration;
+
+use comfy_table::{ContentArrangement, Table, presets};
+use time::{OffsetDateTime, PrimitiveDateTime};
+
+/// Seconds with two digits, as a person reads them.
+pub(crate) fn seconds(time: Duration) -> String {
+    format!("{:.2} s", time.as_secs_f64())
+}
+
+pub(super) fn filled(text: &str) -> Option<String> {
+    (!text.is_empty()).then(|| text.to_owned())
+}
+
+/// Rows under a header, each column as wide as its widest cell.
+pub(crate) fn aligned(header: &[&str], rows: &[Vec<String>]) -> String {
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING);
+    // A terminal wraps a long row better than a table that squeezes each column.
+    table.set_content_arrangement(ContentArrangement::Disabled);
+    table.set_header(header.iter().map(|name| name.to_uppercase()));
+    for row in rows {
+        table.add_row(row.iter().map(|cell| plain(cell)));
+    }
+    table.trim_fmt()
+}
+
+/// Says something that is no result, on standard error.
+pub(crate) fn note(text: &str) {
+    // A note that cannot be told is not worth an error.
+    let _ = writeln!(std::io::stderr(), "{}", plain_lines(text));
+}
+
+/// Without control characters: what others wrote must not steer the terminal.
+pub(crate) fn plain(text: &str) -> String {
+    text.replace(char::is_control, " ")
+}
+
+/// The same, but for the ends of lines.
+pub(crate) fn plain_lines(text: &str) -> String {
+    text.replace(|letter: char| letter.is_control() && letter != '\n', " ")
+}
+
+/// A time that passed, in its largest unit.
+pub(crate) fn ago(time: Duration) -> String {
+    match time.as_secs() {
+        seconds @ 0..120 => format!("{seconds} s ago"),
+        seconds @ 120..7_200 => format!("{} min ago", seconds / 60),
+        seconds @ 7_200..172_800 => format!("{} h ago", seconds / 3_600),
+        seconds => format!("{} days ago", seconds / 86_400),
+    }
+}
+
+/// A dash for nothing.
+pub(crate) fn dash(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
+/// The beginning of a text, with an ellipsis where something is left out.
+pub(crate) fn short(text: &str, chars_max: usize) -> String {
+    let mut chars = text.chars();
+    let mut head: String = chars.by_ref().take(chars_max).collect();
+    if chars.next().is_some() {
+        head.pop();
+        head.push('…');
+    }
+    head
+}
+
+/// Milliseconds since 1970 as RFC 3339 in UTC; the last moment that has a date stands for all behind it.
+pub(crate) fn rfc3339(unix_ms: u64) -> String {
+    let nanoseconds = i128::from(unix_ms) * 1_000_000;
+    let at = OffsetDateTime::from_unix_timestamp_nanos(nanoseconds);
+    let at = at.unwrap_or(PrimitiveDateTime::MAX.assume_utc());
+    let (hour, minute, second, ms) = at.to_hms_milli();
+    let (year, month, day) = (at.year(), u8::from(at.month()), at.day());
+    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z")
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a test that panics has failed")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dates_are_right_around_leap_days() {
+        for (unix_ms, expected) in [
+            (0, "1970-01-01T00:00:00.000Z"),
+            (951_782_399_999, "2000-02-28T23:59:59.999Z"),
+            (951_782_400_000, "2000-02-29T00:00:00.000Z"),
+            (1_709_164_800_000, "2024-02-29T00:00:00.000Z"),
+            (1_709_251_200_000, "2024-03-01T00:00:00.000Z"),
+            (4_107_542_399_000, "2100-02-28T23:59:59.000Z"),
+            (4_107_542_400_000, "2100-03-01T00:00:00.000Z"),
+            (1_795_290_563_007, "2026-11-21T19:49:23.007Z"),
+        ] {
+            assert_eq!(rfc3339(unix_ms), expected);
+        }
+    }
+
+    #[test]
+    fn times_that_passed_are_told_in_their_largest_unit() {
+        let told = |seconds| ago(Duration::from_secs(seconds));
+        assert_eq!(told(0), "0 s ago");
+        assert_eq!(told(119), "119 s ago");
+        assert_eq!(told(7_199), "119 min ago");
+        assert_eq!(told(172_799), "47 h ago");
+        assert_eq!(told(172_800), "2 days ago");
+    }
+
+    #[test]
+    fn long_texts_are_shortened_by_characters() {
+        assert_eq!(short("蓝色背景上的猫", 7), "蓝色背景上的猫");
+        assert_eq!(short("蓝色背景上的猫", 4), "蓝色背…");
+    }
+}

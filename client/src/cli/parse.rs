@@ -1,0 +1,67 @@
+//! Value parsers that several commands share.
+
+use std::time::Duration;
+
+use atelier_client::NodeId;
+
+/// Reads a whole number of this range, and says which it is.
+pub(crate) fn whole<N: TryFrom<u64>>(text: &str, least: u64, most: u64) -> Result<N, String> {
+    let number = text.parse().ok().filter(|number| (least..=most).contains(number));
+    number
+        .and_then(|number| N::try_from(number).ok())
+        .ok_or_else(|| format!("expected a whole number from {least} to {most}"))
+}
+
+/// Reads what to draw: a shell makes nothing of a variable that is not set, and a picture of nothing is seldom meant.
+pub(crate) fn prompt(text: &str) -> Result<String, String> {
+    if text.trim().is_empty() {
+        return Err("expected a text that says what to draw, got nothing".to_owned());
+    }
+    Ok(text.to_owned())
+}
+
+/// Reads 90, 90s, 1500ms, 10m, 2h or 7d.
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+    let digits = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
+    let unit_ms: u64 = match &text[digits.len()..] {
+        "ms" => 1,
+        "" | "s" => 1_000,
+        "m" => 60_000,
+        "h" => 3_600_000,
+        "d" => 24 * 3_600_000,
+        unit => return Err(format!("unknown unit {unit:?}; use ms, s, m, h or d")),
+    };
+    let number: u64 = digits
+        .parse()
+        .map_err(|_| format!("{digits:?} is not a whole number; expected such as 90s or 10m"))?;
+    match number.checked_mul(unit_ms) {
+        Some(ms) if (1..=366 * 24 * 3_600_000).contains(&ms) => Ok(Duration::from_millis(ms)),
+        _ => Err("expected more than nothing and at most a year".to_owned()),
+    }
+}
+
+/// Reads the id of a member.
+pub(crate) fn node(text: &str) -> Result<NodeId, String> {
+    let expected = "expected the id of a peer, such as 2; `atelier member list` has them";
+    text.parse().ok().filter(|node| *node > 0).ok_or_else(|| expected.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_read_with_their_units() {
+        let ms = |text| duration(text).map(|time| time.as_millis());
+        assert_eq!(ms("90"), Ok(90_000));
+        assert_eq!(ms("1500ms"), Ok(1_500));
+        assert_eq!(ms("10m"), Ok(600_000));
+        assert_eq!(ms("2h"), Ok(7_200_000));
+        assert_eq!(ms("366d"), Ok(366 * 86_400_000));
+        for text in
+            ["", "s", "0", "-1", "1.5s", "1w", "367d", "99999999999999999999", "9999h5", "é"]
+        {
+            assert!(ms(text).is_err(), "{text:?}");
+        }
+    }
+}
