@@ -9,6 +9,7 @@ mod library;
 mod minority;
 mod operate;
 mod operations;
+mod released;
 mod shared;
 mod support;
 mod terminal;
