@@ -75,7 +75,7 @@ impl Failure {
         Self {
             address: address.to_owned(),
             code: if expired { Code::DeadlineExceeded } else { status.code() },
-            message: if expired { "no answer in time".to_owned() } else { message_of(status) },
+            message: if expired { "request timed out".to_owned() } else { message_of(status) },
             leader: text(status, LEADER_KEY),
             class: class_of(status),
             silent: expired || status.source().is_some() || status.code() == Code::DeadlineExceeded,
@@ -97,7 +97,7 @@ impl Failure {
 
     /// An attempt that was not answered within its time.
     pub(crate) fn timeout(address: &str, waited: Duration) -> Self {
-        let status = Status::deadline_exceeded(format!("no answer within {waited:.1?}"));
+        let status = Status::deadline_exceeded(format!("no response within {waited:.1?}"));
         Self::new(address, &status)
     }
 

@@ -12,7 +12,7 @@ pub enum ConnectError {
     #[error("no endpoint was given; expected at least one such as http://127.0.0.1:7861")]
     NoEndpoints,
     /// More addresses than a client holds.
-    #[error("{got} endpoints were given; at most {max} are used, so leave some out")]
+    #[error("{got} endpoints were given; the limit is {max}")]
     TooManyEndpoints {
         /// How many came.
         got: usize,
@@ -28,7 +28,9 @@ pub enum ConnectError {
         reason: String,
     },
     /// The certificates or the key cannot be used.
-    #[error("TLS cannot be set up ({reason}); expected PEM certificates, and a key of their own")]
+    #[error(
+        "TLS cannot be set up ({reason}); expected PEM certificates, and a matching private key"
+    )]
     Tls {
         /// What is wrong with them.
         reason: String,
@@ -52,6 +54,15 @@ impl fmt::Display for Tried {
 
 fn list(tried: &[Tried]) -> String {
     tried.iter().map(Tried::to_string).collect::<Vec<_>>().join("; ")
+}
+
+/// The wording of a change in messages. Callers may match on the value itself, so that is fixed.
+fn action(change: &str) -> &str {
+    match change {
+        "hand the lead over" => "transfer leadership",
+        "send the picture" => "upload the image",
+        other => other,
+    }
 }
 
 /// A call to the cluster failed.
@@ -92,7 +103,10 @@ pub enum Error {
         retry_after: Option<Duration>,
     },
     /// No endpoint could serve the call, and certainly nothing was done; try again later.
-    #[error("no endpoint could answer and nothing was done; try again later: {}", list(.tried))]
+    #[error(
+        "no node could serve the request and nothing was changed; retry later: {}",
+        list(.tried)
+    )]
     Unavailable {
         /// Every endpoint that was asked.
         tried: Vec<Tried>,
@@ -101,7 +115,7 @@ pub enum Error {
     },
     /// No endpoint is answered by a leader with its quorum, and nothing was sent; only with
     /// [`crate::Options::leader_confirmed`]. Without it a read takes one peer's word.
-    #[error("no leader confirms what the endpoints have; nothing was done: {}", list(.tried))]
+    #[error("no leader with a quorum was found; nothing was changed: {}", list(.tried))]
     NoLeader {
         /// Every endpoint that was asked.
         tried: Vec<Tried>,
@@ -109,14 +123,14 @@ pub enum Error {
         leader: Option<String>,
     },
     /// A read was not answered in time; nothing was to be changed by it.
-    #[error("no answer within the deadline; allow more time, or try again: {}", list(.tried))]
+    #[error("the request timed out; increase the deadline or retry: {}", list(.tried))]
     Deadline {
         /// Every endpoint that was asked.
         tried: Vec<Tried>,
     },
     /// The job may have been accepted or not; submit again under the same id.
     #[error(
-        "nobody knows whether job {job} was accepted; submit it again under the same id: {}",
+        "outcome unknown: job {job} may have been accepted; resubmit it with the same id: {}",
         list(.tried)
     )]
     UnknownOutcome {
@@ -127,7 +141,8 @@ pub enum Error {
     },
     /// A change may have happened or not; look before doing it again.
     #[error(
-        "nobody knows whether the request to {change} took effect; look before repeating it: {}",
+        "outcome unknown: the request to {} may have taken effect; check before retrying: {}",
+        action(.change),
         list(.tried)
     )]
     UnknownChange {
@@ -137,13 +152,13 @@ pub enum Error {
         tried: Vec<Tried>,
     },
     /// The peer answered what this client cannot read: their versions differ too much.
-    #[error("the answer cannot be read; compare the versions of client and peer: {what}")]
+    #[error("cannot parse the response; compare the client and server versions: {what}")]
     Malformed {
         /// Expected and got.
         what: String,
     },
     /// The peer failed inside.
-    #[error("the peer at {address} failed, its log says more ({code}): {message}")]
+    #[error("the node at {address} failed; see its log ({code}): {message}")]
     Internal {
         /// Who.
         address: String,
@@ -173,7 +188,7 @@ pub enum ArtifactError {
     #[error(transparent)]
     Call(#[from] Error),
     /// The bytes are not those that the digest names; they were thrown away.
-    #[error("artifact {digest} came with the digest {got} from {address}; nothing was kept")]
+    #[error("artifact {digest} from {address} is corrupt: its digest is {got}; it was discarded")]
     Digest {
         /// Asked for.
         digest: String,
@@ -184,7 +199,8 @@ pub enum ArtifactError {
     },
     /// Fewer or more bytes than the job names; they were thrown away.
     #[error(
-        "artifact {digest} has {expected} bytes, but {got} came from {address}; nothing was kept"
+        "artifact {digest} has {expected} bytes, but {got} came from {address}; they were \
+         discarded"
     )]
     Length {
         /// Asked for.
@@ -214,7 +230,7 @@ pub enum GenerateError {
     #[error(transparent)]
     Submit(Error),
     /// The job was accepted and lost from sight; it goes on, and can be watched again.
-    #[error("lost sight of job {job}: {source}")]
+    #[error("could not follow job {job}: {source}")]
     Watch {
         /// The job.
         job: JobId,
@@ -222,7 +238,7 @@ pub enum GenerateError {
         source: Error,
     },
     /// The job is done and its picture could not be fetched; it can be fetched again.
-    #[error("job {job} is done, but its picture could not be fetched: {source}")]
+    #[error("job {job} succeeded, but its image could not be fetched: {source}")]
     Fetch {
         /// The job.
         job: JobId,
@@ -240,6 +256,12 @@ pub enum GenerateError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_unknown_change_is_described_in_standard_terms() {
+        let error = Error::UnknownChange { change: "hand the lead over", tried: Vec::new() };
+        assert!(error.to_string().contains("the request to transfer leadership may have"));
+    }
 
     #[test]
     fn attempts_are_counted_in_words_and_none_is_not_told() {

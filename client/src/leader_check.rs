@@ -77,13 +77,14 @@ pub(crate) fn unconfirmed(members: &[Member]) -> Option<String> {
     let (total, alive) = (voters.clone().count(), voters.filter(|voter| voter.alive).count());
     let quorum = total / 2 + 1;
     match members.iter().find(|member| member.leader) {
-        _ if members.is_empty() => Some("it belongs to no cluster yet".to_owned()),
+        _ if members.is_empty() => Some("it has not joined a cluster yet".to_owned()),
         None => Some("it knows no leader".to_owned()),
         Some(leader) if !leader.alive => {
-            Some(format!("it does not reach the leader, node {}", leader.node))
+            Some(format!("it cannot reach the leader, node {}", leader.node))
         }
         Some(leader) if alive < quorum => Some(format!(
-            "node {} leads no quorum: {alive} of {total} voters answer it, and {quorum} are needed",
+            "node {} is the leader but has no quorum: {alive} of {total} voters respond to it, \
+             and {quorum} are needed",
             leader.node
         )),
         Some(_) => None,
@@ -109,11 +110,14 @@ mod tests {
         assert_eq!(told([true, true, true], None).as_deref(), Some("it knows no leader"));
         assert_eq!(
             told([false, true, false], Some(0)).as_deref(),
-            Some("it does not reach the leader, node 1")
+            Some("it cannot reach the leader, node 1")
         );
         assert_eq!(
             told([true, false, false], Some(0)).as_deref(),
-            Some("node 1 leads no quorum: 1 of 3 voters answer it, and 2 are needed")
+            Some(
+                "node 1 is the leader but has no quorum: 1 of 3 voters respond to it, and 2 are \
+                 needed"
+            )
         );
         assert!(unconfirmed(&[]).is_some());
         assert_eq!(unconfirmed(&[Member { leader: true, ..member(1) }]), None);

@@ -326,16 +326,16 @@ fn normal(address: &str, scheme: Scheme) -> Result<String, ConnectError> {
         Some(("http", host)) => host,
         Some(("https", host)) if scheme == Scheme::Https => host,
         Some(("https", _)) => {
-            return Err(bad(address, "https wants TLS, and the options have none"));
+            return Err(bad(address, "https requires TLS, which is not configured"));
         }
         Some((other, _)) => {
-            return Err(bad(address, &format!("the scheme {other} is not spoken")));
+            return Err(bad(address, &format!("the scheme {other} is not supported")));
         }
     };
     let host = host.trim_end_matches('/');
     let port = host.rsplit_once(':').filter(|(name, _)| !name.is_empty());
     if port.is_none_or(|(_, port)| port.parse::<u16>().is_err()) || host.contains(['/', ' ', '?']) {
-        return Err(bad(address, "there is no host with a port"));
+        return Err(bad(address, "the host or port is missing or invalid"));
     }
     Ok(match scheme {
         Scheme::Http => format!("http://{host}"),

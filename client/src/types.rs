@@ -88,11 +88,11 @@ pub struct ParseJobIdError {
 enum Misread {
     #[error("it has {0} characters")]
     Length(usize),
-    #[error("it has others than digits and the letters A to Z without I, L, O and U")]
+    #[error("it may contain only digits and the letters A to Z except I, L, O and U")]
     Character,
-    #[error("it is above the greatest one, which begins with 7")]
+    #[error("it is out of range: the first character must be 0 to 7")]
     Overflow,
-    #[error("zero is no job")]
+    #[error("the all-zero id is reserved")]
     Zero,
 }
 
@@ -546,13 +546,13 @@ mod tests {
         assert_eq!(greatest.parse::<JobId>().unwrap().to_string(), greatest);
         assert_eq!(greatest.to_lowercase().parse::<JobId>().unwrap().to_string(), greatest);
         for (text, why) in [
-            ("ZZZZZZZZZZZZZZZZZZZZZZZZZZ", "above the greatest one, which begins with 7"),
-            ("80000000000000000000000000", "above the greatest one, which begins with 7"),
-            ("00000000000000000000000000", "zero is no job"),
+            ("ZZZZZZZZZZZZZZZZZZZZZZZZZZ", "out of range: the first character must be 0 to 7"),
+            ("80000000000000000000000000", "out of range: the first character must be 0 to 7"),
+            ("00000000000000000000000000", "the all-zero id is reserved"),
             ("01K9ZJ4Q4Y8V0N5T2M7R3X6B1", "it has 25 characters"),
-            ("01K9ZJ4Q4Y8V0N5T2M7R3X6B1U", "it has others than digits"),
+            ("01K9ZJ4Q4Y8V0N5T2M7R3X6B1U", "it may contain only digits"),
             ("", "it has 0 characters"),
-            ("01K9ZJ4Q4Y8V0N5T2M7R3X6B1é", "it has others than digits"),
+            ("01K9ZJ4Q4Y8V0N5T2M7R3X6B1é", "it may contain only digits"),
         ] {
             let told = text.parse::<JobId>().unwrap_err().to_string();
             assert!(told.contains(&format!("{text:?}")) && told.contains(why), "{told}");

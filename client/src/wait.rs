@@ -93,7 +93,7 @@ impl Client {
 
     fn late(&self) -> Error {
         let address = self.choose(Wish::Any).address;
-        let why = "the job is not over yet".to_owned();
+        let why = "the job has not finished".to_owned();
         Error::Deadline { tried: vec![Tried { address, why }] }
     }
 }
@@ -115,7 +115,10 @@ impl Waiter {
             waits.drop_abandoned();
         }
         if waits.waiting.len() >= WAITING_MAX {
-            let message = format!("{WAITING_MAX} jobs are waited for, the bound; wait for fewer");
+            let message = format!(
+                "{WAITING_MAX} jobs are already being awaited, which is the limit; wait for \
+                 fewer at once"
+            );
             return Err(Error::Full { message, retry_after: None });
         }
         let job = accepted.job;
@@ -252,7 +255,7 @@ impl Pump {
                     if self.waiter.is_idle() {
                         return None;
                     }
-                    return Some(self.ended("it told of no end for long"));
+                    return Some(self.ended("it reported no finished job within the timeout"));
                 }
             };
             match reply {

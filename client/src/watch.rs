@@ -215,7 +215,7 @@ impl Watch {
             Some(deadline) if Instant::now() >= deadline => {
                 let mut tried = std::mem::take(&mut self.tried);
                 if tried.is_empty() {
-                    let why = "the job is not over yet".to_owned();
+                    let why = "the job has not finished".to_owned();
                     tried.push(Tried { address: self.endpoint.address.clone(), why });
                 }
                 Err(Error::Deadline { tried })

@@ -38,7 +38,7 @@ pub(crate) fn address(text: &str) -> Result<String, String> {
     }
     let bare = text.trim_end_matches('/');
     Err(match split(bare) {
-        Some(_) => format!("expected no slash at the end: {bare}"),
+        Some(_) => format!("expected no trailing slash: {bare}"),
         None => "expected http://host:port".to_owned(),
     })
 }

@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{ColorChoice, CommandFactory, FromArgMatches, Parser, Subcommand};
 
@@ -22,12 +22,12 @@ use crate::cli::top::args::TopArgs;
 
 const EXIT_CODES: &str = "\
 Exit codes: 0 ok, 1 failed, 2 usage, 3 not found, 4 conflict or precondition, 5 unavailable or no
-quorum, 6 timeout, 7 partial (some peers did not answer, some jobs were refused, a backup lacks
-pictures), 130 interrupted.
+quorum, 6 timeout, 7 partial (some nodes did not respond, some jobs were rejected, or a backup
+lacks images), 130 interrupted.
 Results go to standard output, everything else to standard error. Tables are tab-separated when
-standard output is no terminal.";
+standard output is not a terminal.";
 
-/// Draws pictures on an Atelier cluster, and looks after the cluster.
+/// Generate images on an Atelier cluster, and operate the cluster.
 #[derive(Debug, Parser)]
 #[command(name = "atelier", version, after_help = EXIT_CODES)]
 pub(crate) struct Args {
@@ -52,7 +52,8 @@ impl Args {
                 Some(_) => arg.env("").hide_env(true),
                 None => arg,
             });
-            bare.try_get_matches_from(std::env::args_os()).err().unwrap_or(error).exit()
+            with_output_tip(bare.try_get_matches_from(std::env::args_os()).err().unwrap_or(error))
+                .exit()
         })
     }
 
@@ -79,7 +80,7 @@ impl Args {
         }
         match (is_flag("endpoints"), is_flag("context")) {
             (true, true) => {
-                let what = "--endpoints and --context both say which cluster is meant; name one";
+                let what = "--endpoints and --context both select a cluster; use only one";
                 return Err(command.error(ErrorKind::ArgumentConflict, what));
             }
             (true, false) => args.connection.context = None,
@@ -87,7 +88,8 @@ impl Args {
             (false, false) => {}
         }
         if args.connection.watch && !args.command.can_be_watched() {
-            let what = "--watch is for status, job list, job show, member list and queue stats; leave it out";
+            let what =
+                "--watch works only with status, job list, job show, member list and queue stats";
             return Err(command.error(ErrorKind::ArgumentConflict, what));
         }
         Ok(args)
@@ -113,35 +115,46 @@ impl Args {
     }
 }
 
+/// Explains an invalid `-o`, which is a file for `generate` and a format everywhere else.
+fn with_output_tip(mut error: clap::Error) -> clap::Error {
+    let argument = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
+    if error.kind() == ErrorKind::InvalidValue && argument == "--output <FORMAT>" {
+        let tip =
+            "-o selects the output format here; `atelier job fetch` takes a file as --to FILE";
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
+    error
+}
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Draw a picture from a prompt, and wait for it
+    /// Generate an image from a prompt and wait for it
     Generate(Box<GenerateArgs>),
-    /// Submit jobs, look at them, watch, fetch, cancel, retry and purge them
+    /// Submit, list, watch, fetch, cancel, retry and purge jobs
     Job(JobArgs),
-    /// Look at the queue, pause and resume it, bound it
+    /// Show queue statistics, pause or resume the queue, or set its limits
     Queue(QueueArgs),
-    /// Look at the settings of the cluster, change them, take changes back
+    /// Show, change and revert cluster settings, and read the audit log
     Config(ConfigArgs),
-    /// Ask every peer of the cluster how it is
+    /// Show the status of every node
     Status(OutputArgs),
-    /// Watch the whole cluster: its members, its queue, the jobs that are being drawn
+    /// Show a live view of members, queue and running jobs
     Top(TopArgs),
-    /// Start, compare, hand over, and bring back a cluster
+    /// Initialise, verify, back up or recover a cluster, or transfer leadership
     Cluster(ClusterArgs),
-    /// List members of the cluster; add, promote, replace, drain and remove them
+    /// List, add, promote, replace, drain, label and remove members
     Member(MemberArgs),
-    /// Look for what is wrong, and say what to do; exits with 0 ok, 1 warnings, 2 failures
+    /// Diagnose problems and suggest remedies; exit code 0 healthy, 1 warnings, 2 failures
     Doctor(DoctorArgs),
-    /// Give clusters names, and choose one
+    /// Save and select named connection settings
     Context(ContextArgs),
-    /// Print a shell's completions of this program
+    /// Print a shell completion script
     Completions(CompletionsArgs),
-    /// Print the manual page of this program: atelier man | man -l -
+    /// Print the man page: atelier man | man -l -
     Man(ManArgs),
-    /// Start a cluster on this machine, and draw a picture on it
+    /// Start a local cluster and generate an image
     Demo(Box<DemoArgs>),
-    /// Measure a cluster
+    /// Load-test a cluster
     Bench(BenchArgs),
 }
 

@@ -76,22 +76,20 @@ impl Failure {
 /// Where to look whether a change took effect, or why that need not be known.
 fn look(change: &str) -> &'static str {
     match change {
-        "change the settings" => "look before repeating it: `atelier config history`",
-        "hand the lead over" => "look before repeating it: `atelier cluster status`",
-        "cancel the job" | "retry the job" | "purge jobs" => {
-            "repeat the command: what was done once is not done twice"
-        }
-        "send the picture" => "repeat the command: the same picture is kept once",
-        "purge the oldest jobs" => "look before repeating it: `atelier job list`",
+        "change the settings" => "check before retrying: `atelier config history`",
+        "hand the lead over" => "check before retrying: `atelier cluster status`",
+        "cancel the job" | "retry the job" | "purge jobs" => "retry the command: it is idempotent",
+        "send the picture" => "retry the command: an identical image is stored only once",
+        "purge the oldest jobs" => "check before retrying: `atelier job list`",
         "submit the batch" => {
             "submit it again: a line with a job_id or an idempotency_key is accepted once"
         }
-        _ => "look before repeating it: `atelier member list`",
+        _ => "check before retrying: `atelier member list`",
     }
 }
 
 /// What to do about a picture that is lost.
-const NO_COPY: &str = "no peer has a sound copy; generate it again with the same seed";
+const NO_COPY: &str = "no node has an intact copy; generate it again with the same seed";
 
 fn lines(tried: Vec<Tried>) -> impl Iterator<Item = String> {
     tried.into_iter().map(|tried| tried.to_string())
@@ -104,12 +102,12 @@ impl From<Error> for Failure {
         let failure = match error {
             Error::Invalid { .. } => Self::new(Exit::Usage, what),
             Error::NotFound { .. } => {
-                Self::new(Exit::NotFound, what).hint("`atelier job list` shows what there is")
+                Self::new(Exit::NotFound, what).hint("`atelier job list` lists the known jobs")
             }
             Error::Conflict { .. } => Self::new(Exit::Conflict, what)
-                .hint("`atelier status` shows how the cluster stands"),
+                .hint("`atelier status` shows the state of the cluster"),
             Error::AlreadyExists { .. } => Self::new(Exit::Conflict, what)
-                .hint("take another --idempotency-key, or --job-id, for another request"),
+                .hint("use another --idempotency-key or --job-id for a different request"),
             Error::Full { retry_after, .. } => {
                 let hint = match retry_after {
                     Some(after) => format!("try again in {} s", after.as_secs()),
@@ -118,35 +116,38 @@ impl From<Error> for Failure {
                 Self::new(Exit::Unavailable, what).hint(hint)
             }
             Error::Unavailable { tried, .. } => {
-                Self::new(Exit::Unavailable, "no endpoint could serve this, and nothing was done")
+                Self::new(Exit::Unavailable, "no node could serve the request; nothing was changed")
                     .why(lines(tried))
                     .unserved()
             }
             Error::NoLeader { tried, .. } => {
-                let what = "no leader with a quorum was found, and nothing was done";
+                let what = "no leader with a quorum was found; nothing was changed";
                 Self::new(Exit::Unavailable, what).why(lines(tried)).unserved()
             }
-            Error::Deadline { tried } => {
-                Self::new(Exit::Timeout, "no answer within the time allowed")
-                    .why(lines(tried))
-                    .hint("allow more with --timeout")
-                    .hint("`atelier doctor` says which peer does not answer")
-            }
-            Error::UnknownOutcome { job, tried } => {
-                Self::new(Exit::Timeout, format!("nobody knows whether job {job} was accepted"))
-                    .why(lines(tried))
-                    .hint(format!("repeat the command with --job-id {job}: it is then drawn once"))
-            }
-            Error::UnknownChange { change, tried } => Self::new(
+            Error::Deadline { tried } => Self::new(Exit::Timeout, "the request timed out")
+                .why(lines(tried))
+                .hint("increase --timeout")
+                .hint("`atelier doctor` shows which nodes do not respond"),
+            Error::UnknownOutcome { job, tried } => Self::new(
                 Exit::Timeout,
-                format!("nobody knows whether the request to {change} took effect"),
+                format!("outcome unknown: job {job} may have been accepted"),
             )
             .why(lines(tried))
-            .hint(look(change)),
+            .hint(format!("retry with --job-id {job}, so that no duplicate job is created")),
+            Error::UnknownChange { change, tried } => {
+                let action = match change {
+                    "hand the lead over" => "transfer leadership",
+                    "send the picture" => "upload the image",
+                    other => other,
+                };
+                let what =
+                    format!("outcome unknown: the request to {action} may have taken effect");
+                Self::new(Exit::Timeout, what).why(lines(tried)).hint(look(change))
+            }
             Error::Malformed { .. } => Self::new(Exit::Failed, what)
                 .hint("compare `atelier --version` with the version in `atelier status -o json`"),
             Error::Internal { .. } => {
-                Self::new(Exit::Failed, what).hint("`atelier doctor` asks every peer what is wrong")
+                Self::new(Exit::Failed, what).hint("`atelier doctor` diagnoses each node")
             }
         };
         Self { leader, ..failure }
@@ -165,7 +166,7 @@ impl From<ConnectError> for Failure {
 
 /// What is missing where an address that cannot be used begins with https.
 pub(crate) fn wants_tls(address: &str) -> Option<String> {
-    let hint = || "https needs the authority that vouches for the peers: --ca FILE".to_owned();
+    let hint = || "https needs the certificate of the cluster's CA: --ca FILE".to_owned();
     address.trim().starts_with("https://").then(hint)
 }
 
@@ -194,20 +195,20 @@ impl From<GenerateError> for Failure {
             }
             GenerateError::Watch { job, source } => {
                 let failure = Self::from(source);
-                let hint = format!("the job goes on: atelier job fetch {job}");
-                Self { hints: vec![hint], what: format!("lost sight of job {job}"), ..failure }
-                    .hint(format!("or stop it: atelier job cancel {job}"))
+                let hint = format!("the job continues: atelier job fetch {job}");
+                Self { hints: vec![hint], what: format!("could not follow job {job}"), ..failure }
+                    .hint(format!("or cancel it: atelier job cancel {job}"))
             }
             GenerateError::Fetch { job, source } => {
                 let failure = Self::from(source);
                 let hint = match failure.hints.iter().any(|hint| hint == NO_COPY) {
-                    true => format!("atelier job show {job} has its seed"),
+                    true => format!("atelier job show {job} shows its seed"),
                     false => format!("fetch it again: atelier job fetch {job}"),
                 };
                 failure.hint(hint)
             }
             GenerateError::Failed(job) => Self::new(Exit::Failed, what)
-                .hint(format!("atelier job show {} has the whole story", job.job)),
+                .hint(format!("atelier job show {} lists its attempts and errors", job.job)),
             GenerateError::Cancelled(_) => Self::new(Exit::Failed, what),
         }
     }

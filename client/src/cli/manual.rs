@@ -9,13 +9,13 @@ use crate::cli::failure::{Exit, Failure};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct CompletionsArgs {
-    /// For which shell
+    /// Shell to generate completions for
     pub(crate) shell: Shell,
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ManArgs {
-    /// Write a page for each command into this directory, such as /usr/local/share/man/man1
+    /// Write one man page per command into this directory, such as /usr/local/share/man/man1
     #[arg(long, value_name = "DIR")]
     pub(crate) to: Option<PathBuf>,
 }

@@ -13,8 +13,8 @@ pub(crate) fn who() -> String {
 pub(crate) async fn confirm(word: &str, to: &str, not_done: &str) -> Result<(), Failure> {
     if !std::io::stdin().is_terminal() {
         return Err(Failure::new(Exit::Usage, not_done)
-            .why(["there is no terminal to ask on".to_owned()])
-            .hint("say --yes when it is meant, or --dry-run to see what it does"));
+            .why(["confirmation is required, but standard input is not a terminal".to_owned()])
+            .hint("add --yes to confirm, or --dry-run to preview the effect"));
     }
     let mut out = std::io::stderr();
     write!(out, "type {word} {to}: ")?;

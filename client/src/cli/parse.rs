@@ -15,7 +15,7 @@ pub(crate) fn whole<N: TryFrom<u64>>(text: &str, least: u64, most: u64) -> Resul
 /// Reads what to draw: a shell makes nothing of a variable that is not set, and a picture of nothing is seldom meant.
 pub(crate) fn prompt(text: &str) -> Result<String, String> {
     if text.trim().is_empty() {
-        return Err("expected a text that says what to draw, got nothing".to_owned());
+        return Err("the prompt is empty; describe the image to generate".to_owned());
     }
     Ok(text.to_owned())
 }
@@ -31,18 +31,18 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
         "d" => 24 * 3_600_000,
         unit => return Err(format!("unknown unit {unit:?}; use ms, s, m, h or d")),
     };
-    let number: u64 = digits
-        .parse()
-        .map_err(|_| format!("{digits:?} is not a whole number; expected such as 90s or 10m"))?;
+    let number: u64 = digits.parse().map_err(|_| {
+        format!("{digits:?} is not a whole number; expected a time such as 90s or 10m")
+    })?;
     match number.checked_mul(unit_ms) {
         Some(ms) if (1..=366 * 24 * 3_600_000).contains(&ms) => Ok(Duration::from_millis(ms)),
-        _ => Err("expected more than nothing and at most a year".to_owned()),
+        _ => Err("expected a time above zero and at most a year".to_owned()),
     }
 }
 
 /// Reads the id of a member.
 pub(crate) fn node(text: &str) -> Result<NodeId, String> {
-    let expected = "expected the id of a peer, such as 2; `atelier member list` has them";
+    let expected = "expected a member id such as 2; `atelier member list` shows the ids";
     text.parse().ok().filter(|node| *node > 0).ok_or_else(|| expected.to_owned())
 }
 

@@ -196,9 +196,7 @@ pub(crate) fn zone_warning(members: &[Member]) -> Option<String> {
     let total = voters.len();
     // Of two voters both are needed, wherever they are: that is told apart.
     (*count > 1 && (total - count) * 2 <= total).then(|| {
-        format!(
-            "{count} of {total} voters are in zone {zone}: without it the others decide nothing"
-        )
+        format!("{count} of {total} voters are in zone {zone}: losing that zone loses the quorum")
     })
 }
 

@@ -219,12 +219,12 @@ fn what_is_out_of_range_is_told_with_the_range() {
         (["generate", "a cat", "--width", "-16"], "from 0 to ".to_owned()),
         (["queue", "limits", "--jobs-max", "-1"], format!("from 0 to {most}")),
         (["generate", "a cat", "--deadline", "1000d"], "at most a year".to_owned()),
-        (["generate", "a cat", "-o", "c.JPG"], "pictures are PNG".to_owned()),
-        (["generate", "a cat", "--preview", "c.webp"], "pictures are PNG".to_owned()),
+        (["generate", "a cat", "-o", "c.JPG"], "images are PNG".to_owned()),
+        (["generate", "a cat", "--preview", "c.webp"], "images are PNG".to_owned()),
         (["generate", "a cat", "--image", "no.png"], "cannot read no.png".to_owned()),
         (["generate", "a cat", "--strength", "0.5"], "--image <FILE>".to_owned()),
         (["generate", "a cat", "--strength", "0"], "expected 0.001 to 1".to_owned()),
-        (["member", "drain", "x", "--wait"], "expected the id of a peer".to_owned()),
+        (["member", "drain", "x", "--wait"], "expected a member id".to_owned()),
         (["cluster", "transfer-leader", "--to", "x"], "`atelier member list`".to_owned()),
     ] {
         let output = run(&peers[0], &args);
@@ -248,7 +248,7 @@ fn who_waits_for_room_in_the_queue_is_told_at_once_and_once() {
         }
         let output = run(&peers[0], &[&args[..], &["--timeout", "20s"]].concat());
         assert_eq!(code(&output), 0, "{}", stderr(&output));
-        let told = format!("tries again for up to 20 s (--timeout allows more): {full}");
+        let told = format!("retrying for up to 20 s (set by --timeout): {full}");
         let text = stderr(&output);
         assert_eq!(text.matches(&told).count(), 1, "{text}");
     }
@@ -288,7 +288,12 @@ fn generate_shows_what_the_picture_will_be() {
     // What cannot be shown is told once, and costs no picture.
     let output = run(&peers[0], &["generate", "a cat", "-o", &cat, "--preview", "/proc/shown.png"]);
     assert_eq!(code(&output), 0, "{}", stderr(&output));
-    assert_eq!(stderr(&output).matches("no preview is shown").count(), 1, "{}", stderr(&output));
+    assert_eq!(
+        stderr(&output).matches("cannot write the preview").count(),
+        1,
+        "{}",
+        stderr(&output)
+    );
     let output = run(&peers[0], &["generate", "a cat", "-o", &cat, "--preview", "-"]);
     assert_eq!(code(&output), 2, "{}", stderr(&output));
 }
@@ -307,17 +312,17 @@ fn generate_writes_the_picture_and_tells_the_way() {
     let mut lines = text.lines();
     assert_eq!(lines.next(), Some(path));
     let story = lines.next().unwrap();
-    assert!(story.contains("drawn by peer 2, seed 7, in "), "{story}");
+    assert!(story.contains("generated on node 2, seed 7, in "), "{story}");
     let way = stderr(&output);
     let told: Vec<_> = way.lines().skip(1).collect();
     let expected = [
         "queued at position 1",
-        "on peer 2",
-        "on peer 2, encode",
-        "on peer 2, step 1 of 3",
-        "on peer 2, step 2 of 3",
-        "on peer 2, step 3 of 3",
-        "on peer 2, decode",
+        "on node 2",
+        "on node 2, encode",
+        "on node 2, step 1 of 3",
+        "on node 2, step 2 of 3",
+        "on node 2, step 3 of 3",
+        "on node 2, decode",
         "done",
     ];
     assert_eq!(told, expected);
@@ -465,7 +470,7 @@ fn exit_codes_are_as_documented() {
     check("submit", refuse(Code::InvalidArgument, size), again, 2, size);
     check("none", None, &["job", "show", "x"], 2, "is not a job id");
     let above = "ZZZZZZZZZZZZZZZZZZZZZZZZZZ";
-    let overflow = "above the greatest one";
+    let overflow = "out of range";
     check("none", None, &["generate", "a cat", "--job-id", above, "--async"], 2, overflow);
     check("none", None, &["job", "cancel", above], 2, overflow);
     check("none", None, &["job", "show", OTHER_JOB], 3, "hint: `atelier job list`");
@@ -475,8 +480,8 @@ fn exit_codes_are_as_documented() {
     check("submit", Some(unavailable()), again, 5, "no leader");
     check("submit", refuse(Code::ResourceExhausted, "10000 jobs wait"), again, 5, "10000 jobs");
     check("submit", Some(Act::DoAndHang), again, 6, &format!("--job-id {OTHER_JOB}"));
-    check("get_job", Some(Act::Hang), &["job", "show", JOB], 6, "allow more with --timeout");
-    check("watch", Some(Act::StallAfter(1)), &["generate", "a cat"], 6, "the job goes on");
+    check("get_job", Some(Act::Hang), &["job", "show", JOB], 6, "increase --timeout");
+    check("watch", Some(Act::StallAfter(1)), &["generate", "a cat"], 6, "the job continues");
 }
 
 #[test]
@@ -541,8 +546,8 @@ fn right_after_the_leaders_death_status_tells_who_answers_and_that_nobody_leads(
         told.lines().skip(1).map(|line| cells(line)[3..5].join(" ")).collect();
     assert_eq!(leads_and_lives, ["no no", "no yes", "no yes"], "{told}");
     let text = stderr(&output);
-    assert!(text.contains("2 of 3 voters alive, 2 must agree, 0 more may fail"), "{text}");
-    assert!(text.contains("no leader is confirmed: an election is under way"), "{text}");
+    assert!(text.contains("2 of 3 voters alive, quorum 2, 0 more may fail"), "{text}");
+    assert!(text.contains("no leader: an election is in progress"), "{text}");
 }
 
 #[test]
@@ -588,7 +593,7 @@ fn the_port_of_http_is_told_from_that_of_grpc() {
     for args in [["job", "list"].as_slice(), &["status"], &["doctor"]] {
         let args = [args, &["--endpoints", &endpoint, "--timeout", "1s"]].concat();
         let text = stderr(&atelier(&args).output().unwrap());
-        assert!(text.contains(&format!("{endpoint} is a port of HTTP")), "{args:?}: {text}");
+        assert!(text.contains(&format!("{endpoint} is an HTTP port")), "{args:?}: {text}");
     }
 }
 

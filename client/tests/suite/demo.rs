@@ -159,9 +159,9 @@ fn the_demo_draws_and_leaves_nobody_behind() {
     assert_eq!(std::fs::read(&file).unwrap(), picture(0));
     for words in [
         file.to_str().unwrap(),
-        "leader   peer 1",
-        "drawn by peer 2",
-        "start of the cluster",
+        "leader   node 1",
+        "worker   node 2",
+        "cluster startup",
         "queue",
         "encode",
         "denoise",
@@ -207,7 +207,7 @@ fn a_busy_port_moves_the_demo_and_is_told() {
     let _held = std::net::TcpListener::bind(("127.0.0.1", port));
     let output = place.demo(port, &["--peers", "1", "--timeout", "60s"]);
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
-    assert!(stderr(&output).contains(&format!("a port from {port} on is busy; using ")));
+    assert!(stderr(&output).contains(&format!("a port in the block at {port} is in use; using ")));
     place.assert_nobody_left(1);
 }
 
@@ -217,7 +217,7 @@ fn a_daemon_that_dies_is_shown_with_the_end_of_its_log() {
     let output = place.demo(some_port(), &[]);
     let text = stderr(&output);
     assert_eq!(output.status.code(), Some(1), "{text}");
-    assert!(text.contains("ended with code 3") && text.contains("no such directory"), "{text}");
+    assert!(text.contains("exited with code 3") && text.contains("no such directory"), "{text}");
 }
 
 #[test]
@@ -280,7 +280,7 @@ fn only_as_many_engines_start_as_fit_and_they_get_the_model_flags() {
     let (text, notes) = (stdout(&output), stderr(&output));
     assert_eq!(output.status.code(), Some(0), "{notes}");
     let fits =
-        "downloading\nan engine needs 13.0 GB in q8_0, 24.0 GB is available: peer 1 generates";
+        "downloading\nan engine needs 13.0 GB in q8_0, 24.0 GB is available: node 1 generates";
     assert!(notes.starts_with(fits), "{notes}");
     assert!(text.contains("dog.png --width 128 --height 64\n") && !text.contains("toy"), "{text}");
 
@@ -332,7 +332,7 @@ fn loading_is_shown_and_an_unfit_engine_ends_the_demo_with_its_reason() {
     let place = place(&serving()).with_plan(ONE_FITS);
     let output = place.command(some_port(), &[]).env(ENGINE, "unfit: no memory").output().unwrap();
     assert_eq!(output.status.code(), Some(1));
-    let reason = "error: the engine of peer 1 is unfit: no memory\n";
+    let reason = "error: the engine of node 1 is unfit: no memory\n";
     assert!(stderr(&output).contains(reason), "{}", stderr(&output));
     place.assert_nobody_left(3);
 

@@ -75,7 +75,7 @@ fn without_a_majority_reads_are_refused_and_stale_ones_say_whose_word_they_are()
         assert_eq!(stdout(&refused), "", "nothing old is told as if it were new");
         assert!(text.contains("no leader with a quorum was found"), "{text}");
         let arithmetic = format!(
-            "2 of 3 voters do not answer: node 1 at {first}, node 2 at {second}; 2 are needed"
+            "2 of 3 voters do not respond: node 1 at {first}, node 2 at {second}; 2 are needed"
         );
         assert!(text.contains(&arithmetic), "{text}");
         assert!(text.contains("atelier doctor") && text.contains("--stale"), "{text}");
@@ -84,8 +84,8 @@ fn without_a_majority_reads_are_refused_and_stale_ones_say_whose_word_they_are()
         let stale = run_at(&[&peers[2]], &[args, &["--stale"]].concat());
         let text = stderr(&stale);
         assert_eq!(code(&stale), 0, "{args:?}: {text}");
-        let word = format!("stale: the word of node 3 at {}, which knows no", peers[2].address);
-        assert!(text.contains(&word) && text.contains("entry 9 in term 3"), "{args:?}: {text}");
+        let word = format!("stale read from node 3 at {}, which knows no", peers[2].address);
+        assert!(text.contains(&word) && text.contains("log index 9 in term 3"), "{args:?}: {text}");
 
         let json = run_at(&[&peers[2]], &[args, &["--stale", "-o", "json"]].concat());
         let told: Value = serde_json::from_str(&stdout(&json)).unwrap();
@@ -105,7 +105,7 @@ fn a_stale_read_takes_the_word_of_the_peer_that_has_come_furthest() {
     let all: Vec<&Peer> = peers.iter().collect();
     let get = run_at(&all, &["config", "get", "jobs.attempts_max", "--stale"]);
     assert_eq!(stdout(&get), "5\n", "{}", stderr(&get));
-    let word = format!("stale: the word of node 3 at {}", peers[2].address);
+    let word = format!("stale read from node 3 at {}", peers[2].address);
     assert!(stderr(&get).contains(&word), "{}", stderr(&get));
     let history = run_at(&all, &["config", "history", "--stale"]);
     assert!(stdout(&history).contains("jobs.attempts_max\tdefault\t5"), "{}", stdout(&history));
@@ -124,7 +124,7 @@ fn a_submit_to_a_minority_is_not_sent_and_says_what_is_missing() {
     let output = run_at(&[&peers[2]], &args);
     let text = stderr(&output);
     assert_eq!(code(&output), 5, "{text}");
-    assert!(text.contains("2 of 3 voters do not answer: node 1 at http"), "{text}");
+    assert!(text.contains("2 of 3 voters do not respond: node 1 at http"), "{text}");
     assert!(text.contains("it knows no leader"), "{text}");
     assert!(text.contains("hint: `atelier cluster status --stale`"), "{text}");
     assert!(text.contains("hint: `atelier doctor`"), "{text}");
@@ -142,7 +142,10 @@ fn a_leader_that_lost_its_quorum_is_not_believed() {
     let output = run_at(&[&peers[0]], &["job", "list", "--timeout", "300ms"]);
     let text = stderr(&output);
     assert_eq!(code(&output), 5, "{text}");
-    assert!(text.contains("node 1 leads no quorum: 1 of 3 voters answer it"), "{text}");
+    assert!(
+        text.contains("node 1 is the leader but has no quorum: 1 of 3 voters respond to it"),
+        "{text}"
+    );
 }
 
 #[test]

@@ -111,7 +111,7 @@ fn an_outcome_that_nobody_knows_is_not_called_refused() {
     let output = fed(&peers[0], &["job", "submit", "--file", "-"], line);
     let text = stderr(&output);
     assert_eq!(code(&output), 6, "{text}");
-    assert!(text.contains("error: nobody knows whether 1 of 1 jobs were accepted"), "{text}");
+    assert!(text.contains("error: the outcome of 1 of 1 jobs is unknown"), "{text}");
     assert!(text.contains("line 1: with \"job_id\": \"") && !text.contains("refused"), "{text}");
 }
 
@@ -175,7 +175,7 @@ fn a_list_of_more_than_one_call_tells_is_walked_or_gone_on_with() {
     let (first, note) = list(&["--limit", "1000"]);
     let next = note.split_once("--after ").and_then(|(_, next)| next.split_once(','));
     let (next, _) = next.unwrap_or_else(|| panic!("{note}"));
-    assert!(note.starts_with("1000 of 2500; go on with --after "), "{note}");
+    assert!(note.starts_with("1000 of 2500; continue with --after "), "{note}");
     let (rest, note) = list(&["--all", "--after", next]);
     assert_eq!(([first, rest].concat(), note.as_str()), (all, ""));
 }
@@ -194,7 +194,7 @@ fn all_failed_jobs_are_retried_once_however_many_they_are() {
     peers[0].forget_script("retry_job");
     let rest = retry();
     assert_eq!(ok(&rest).lines().count(), 1_195);
-    assert_eq!(stderr(&rest), "5 more failed jobs were retried before, or are forgotten\n");
+    assert_eq!(stderr(&rest), "5 more failed jobs were retried earlier or have been deleted\n");
     let none = retry();
     assert_eq!((ok(&none).as_str(), code(&none)), ("", 0));
     assert!(
@@ -308,13 +308,14 @@ fn a_line_that_cannot_be_read_says_which_and_where_to_go_on() {
     let text = stderr(&output);
     assert_eq!(code(&output), 7, "one was accepted: {text}");
     assert!(text.contains("line 2: unknown field `sede`"), "{text}");
-    assert!(text.contains("of the lines up to 1; go on with: tail -n +2"), "{text}");
+    assert!(text.contains("up to line 1; continue with: tail -n +2"), "{text}");
     assert_eq!(peers[0].calls("submit_batch"), ["1"]);
     let lines = "{\"prompt\": \"\"}\n{\"sede\": 7}\n";
     let output = fed(&peers[0], &["job", "submit", "--file", "-"], lines);
     let text = stderr(&output);
     assert_eq!(code(&output), 2, "{text}");
-    let hint = "0 jobs were accepted of the lines up to 1; submit the others again, as told above, and go on";
+    let hint =
+        "0 jobs were accepted up to line 1; resubmit the failed lines listed above, and continue";
     assert!(text.contains(hint), "a line that was refused is not done: {text}");
     let output = run(&peers[0], &["job", "submit", "--file", "/absent"]);
     assert_eq!(code(&output), 2, "{}", stderr(&output));
@@ -332,6 +333,13 @@ fn a_job_is_submitted_from_flags() {
 }
 
 #[test]
+fn a_file_given_to_fetch_with_o_is_pointed_to_the_right_flag() {
+    let output = atelier(&["job", "fetch", JOB, "-o", "cat.png"]).output().unwrap();
+    assert_eq!(code(&output), 2);
+    assert!(stderr(&output).contains("takes a file as --to FILE"), "{}", stderr(&output));
+}
+
+#[test]
 fn a_purge_wants_to_be_meant() {
     let (world, peers) = cluster(1);
     submit(&peers[0], JOB);
@@ -340,7 +348,7 @@ fn a_purge_wants_to_be_meant() {
     assert!(stderr(&output).contains("--yes"), "{}", stderr(&output));
     assert!(lock(&world).jobs.contains_key(JOB));
     let output = run(&peers[0], &["job", "purge", "--phase", "failed", "--yes"]);
-    assert_eq!(ok(&output), "1 jobs are forgotten\n");
+    assert_eq!(ok(&output), "1 jobs were deleted\n");
     let output = run(&peers[0], &["job", "purge", "--phase", "queued", "--yes"]);
     assert_eq!(code(&output), 2, "{}", stderr(&output));
 }
@@ -360,7 +368,10 @@ fn a_purge_says_of_each_job_why_it_is_left() {
         let text = stderr(&running);
         assert_eq!(code(&running), 4, "{text}");
         assert!(text.contains(&format!("{JOB}: it is leased")), "{text}");
-        assert!(text.contains(&format!("hint: stop it first: atelier job cancel {JOB}")), "{text}");
+        assert!(
+            text.contains(&format!("hint: cancel it first: atelier job cancel {JOB}")),
+            "{text}"
+        );
     }
     assert!(peers[0].calls("purge_jobs").is_empty());
 
@@ -384,7 +395,7 @@ fn what_is_so_already_is_not_written_again() {
     assert_eq!(writes(), 1);
     let paused = run_as(&peers[0], &["queue", "pause"]);
     ok(&paused);
-    let words = "the queue is paused already, since 2026-11-21T19:49:30.000Z by ada: maintenance";
+    let words = "the queue is already paused, since 2026-11-21T19:49:30.000Z by ada: maintenance";
     assert!(stderr(&paused).contains(words), "{}", stderr(&paused));
     ok(&run_as(&peers[0], &["config", "set", "queue.paused=true"]));
     ok(&run_as(&peers[0], &["config", "set", "jobs.attempts_max=default"]));

@@ -103,8 +103,8 @@ fn a_backup_that_lacks_pictures_is_partial_and_says_what_that_means() {
         let output = run(&peers[0], &["cluster", "backup", "-o", format]);
         let text = stderr(&output);
         assert_eq!(code(&output), 7, "{}", told(&output));
-        assert!(text.contains("warning: the backup of node 1 lacks 2 of its 3 pictures"), "{text}");
-        assert!(text.contains("start the peers that are down"), "{text}");
+        assert!(text.contains("warning: the backup of node 1 lacks 2 of its 3 images"), "{text}");
+        assert!(text.contains("start the nodes that are down"), "{text}");
     }
 }
 
@@ -114,12 +114,12 @@ fn peers_that_differ_are_told_apart_from_peers_that_do_not_answer() {
     peers[2].script("digest_at", unavailable());
     let output = run(&peers[0], &["cluster", "verify"]);
     assert_eq!(code(&output), 7, "{}", told(&output));
-    assert!(stderr(&output).contains("those that answer have the same state"));
+    assert!(stderr(&output).contains("the nodes that responded have the same state"));
 
     peers[1].script("digest_at", Act::Bytes(b"another"));
     let output = run(&peers[0], &["cluster", "verify"]);
     assert_eq!(code(&output), 1, "{}", told(&output));
-    assert!(stderr(&output).contains("DIVERGED at entry 11"));
+    assert!(stderr(&output).contains("DIVERGED at log index 11"));
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn two_voters_and_lost_quorums_are_refused_unless_they_are_meant() {
     lock(&world).members[2].alive = false;
     let refused = run(&peers[0], &["member", "demote", "2", "--yes", "--accept-two-voters"]);
     assert_eq!(code(&refused), 4, "{}", told(&refused));
-    assert!(stderr(&refused).contains("the cluster could decide nothing afterwards"));
+    assert!(stderr(&refused).contains("this change would leave the cluster without a quorum"));
     let bare = run(&peers[0], &["member", "demote", "2", "--yes", "--force-unsafe"]);
     assert_eq!(code(&bare), 2, "it wants a reason: {}", told(&bare));
     let forced = ["member", "demote", "2", "--yes", "--force-unsafe", "--reason", "a drill"];
@@ -169,14 +169,14 @@ fn a_leader_that_drains_hands_the_lead_over_and_a_stranger_is_not_found() {
     peers[0].script("transfer_leader", alone);
     let output = run(&peers[0], &["member", "drain", "1", "--wait", "--timeout", "5s"]);
     assert_eq!(code(&output), 0, "it drains all the same: {}", told(&output));
-    assert!(told(&output).contains("member 1 keeps the lead: there is no other voter"));
+    assert!(told(&output).contains("member 1 remains the leader: there is no other voter"));
 }
 
 #[test]
 fn the_lead_is_not_handed_to_who_has_it() {
     let (_world, peers) = cluster(3);
     let output = run(&peers[0], &["cluster", "transfer-leader", "--to", "1"]);
-    assert_eq!((code(&output), stdout(&output).as_str()), (0, "member 1 leads already\n"));
+    assert_eq!((code(&output), stdout(&output).as_str()), (0, "member 1 is already the leader\n"));
     assert!(peers[0].calls("transfer_leader").is_empty());
 }
 
@@ -270,6 +270,17 @@ fn a_new_cluster_gets_a_token_and_a_configuration_for_each_peer() {
 }
 
 #[test]
+fn init_warns_of_nodes_that_listen_on_all_interfaces() {
+    for (address, warns) in [("http://peer-1:7861", true), ("http://127.0.0.1:7861", false)] {
+        let directory = tempfile::tempdir().unwrap();
+        let mut init = atelier(&["cluster", "init", "studio", address]);
+        let output = init.current_dir(&directory).output().unwrap();
+        assert_eq!(code(&output), 0, "{}", told(&output));
+        assert_eq!(stderr(&output).contains("without authentication"), warns, "{}", told(&output));
+    }
+}
+
+#[test]
 fn contexts_name_clusters_and_shells_get_completions() {
     let (_world, peers) = cluster(1);
     let home = tempfile::tempdir().unwrap();
@@ -289,7 +300,10 @@ fn contexts_name_clusters_and_shells_get_completions() {
     assert_eq!(code(&ended(&["context", "use", "other"])), 0);
     let elsewhere =
         named(&["context", "use", "other"]).env("ATELIER_ENDPOINTS", "http://a:1").output();
-    assert!(stderr(&elsewhere.unwrap()).contains("http://a:1 is asked"), "the environment wins");
+    assert!(
+        stderr(&elsewhere.unwrap()).contains("commands use http://a:1"),
+        "the environment wins"
+    );
     assert_eq!(code(&ended(&["--context", "studio", "member", "list"])), 0);
     assert_eq!(code(&ended(&["--context", "nowhere", "member", "list"])), 3);
     let there = |args: &[&str]| {
@@ -317,12 +331,13 @@ fn contexts_name_clusters_and_shells_get_completions() {
     }
     let both = ended(&["--context", "studio", "member", "list", "--endpoints", "http://a:1"]);
     assert_eq!(code(&both), 2);
-    assert!(stderr(&both).contains("name one"), "{}", stderr(&both));
+    assert!(stderr(&both).contains("use only one"), "{}", stderr(&both));
     let list = stdout(&ended(&["context", "list"]));
     assert!(list.contains("other\tyes\thttp://127.0.0.1:1\tnorth\n"), "{list}");
     assert!(list.contains(&format!("studio\tno\t{}\t-\n", peers[0].address)), "{list}");
     let again = ended(&["context", "add", "other", "http://127.0.0.1:2"]);
-    let replaced = "other is replaced: it was at http://127.0.0.1:1, and is at http://127.0.0.1:2";
+    let replaced =
+        "replaced context other: endpoints changed from http://127.0.0.1:1 to http://127.0.0.1:2";
     assert!(stderr(&again).contains(replaced), "{}", stderr(&again));
     for odd in ["a/b", "a\nb", "", " a"] {
         assert_eq!(code(&ended(&["context", "add", odd, "http://a:1"])), 2, "{odd:?}");
@@ -351,10 +366,10 @@ fn nobody_takes_its_own_place_or_that_of_another_voter() {
     let (_world, peers) = cluster(3);
     let own = peers[2].address.clone();
     for (by, expected, says) in [
-        ("3", 2, "member 3 cannot take its own place"),
-        (own.as_str(), 2, "member 3 cannot take its own place"),
-        ("2", 4, "member 2 votes already"),
-        (peers[1].address.as_str(), 4, "member 2 votes already"),
+        ("3", 2, "member 3 cannot replace itself"),
+        (own.as_str(), 2, "member 3 cannot replace itself"),
+        ("2", 4, "member 2 is already a voter"),
+        (peers[1].address.as_str(), 4, "member 2 is already a voter"),
     ] {
         for more in ["--dry-run", "--yes"] {
             let output = run(&peers[0], &["member", "replace", "3", "--by", by, more]);
@@ -382,7 +397,7 @@ fn what_a_member_is_already_is_not_written_again() {
     let (_world, peers) = cluster(2);
     let ended = |args: &[&str]| run(&peers[0], args);
     let output = ended(&["member", "resume", "2"]);
-    assert!(stdout(&output).contains("member 2 does not drain"), "{}", told(&output));
+    assert!(stdout(&output).contains("member 2 is not draining"), "{}", told(&output));
     for _ in 0..2 {
         assert_eq!(code(&ended(&["member", "drain", "2"])), 0);
     }
@@ -409,7 +424,7 @@ fn a_bundle_without_a_place_is_refused_before_anybody_is_examined() {
     let missing = directory.path().join("absent/support.tar");
     let packed = directory.path().join("support.tar.gz");
     for (path, expected, says) in [
-        (missing.to_str().unwrap(), 2, "hint: make it: mkdir -p"),
+        (missing.to_str().unwrap(), 2, "hint: create it: mkdir -p"),
         (packed.to_str().unwrap(), 2, "ends in .tar instead of .gz"),
         (directory.path().to_str().unwrap(), 2, "it is a directory"),
         // Nobody makes files there, not even root.
@@ -454,11 +469,11 @@ fn peers_that_would_be_one_or_take_one_port_are_refused() {
     };
     let third = "http://peer-3:7861";
     for (first, second, says) in [
-        ("http://peer-1:7861", "http://peer-1:7861", "are the same peer"),
-        ("http://peer-1:7861", "http://PEER-1.:7861", "are the same peer"),
-        ("http://[::1]:7861", "http://[0:0::1]:7861", "are the same peer"),
+        ("http://peer-1:7861", "http://peer-1:7861", "are the same node"),
+        ("http://peer-1:7861", "http://PEER-1.:7861", "are the same node"),
+        ("http://[::1]:7861", "http://[0:0::1]:7861", "are the same node"),
         ("http://peer-1:7861", "http://peer-1:7862", "need the same port"),
-        ("http://peer-1:7861", "http://peer-1:7861/", "expected no slash at the end"),
+        ("http://peer-1:7861", "http://peer-1:7861/", "expected no trailing slash"),
         ("http://peer-1:7861", "http://peer-1", "expected http://host:port"),
         ("http://peer-1:7861", "http://peer-1:07861", "expected http://host:port"),
     ] {
@@ -490,13 +505,30 @@ fn peers_that_take_no_part_are_no_voters_that_can_agree() {
         found.unwrap_or_else(|| panic!("no {start:?} in {text}")).to_owned()
     };
     let quorum = line("fail\tcluster\tquorum\t");
-    assert!(quorum.contains("1 of 3 voters take part, 2 must agree"), "{quorum}");
-    assert!(quorum.contains("without a part, though running: nodes 1, 2"), "{quorum}");
-    assert!(quorum.contains("end the processes that take no part"), "{quorum}");
+    assert!(quorum.contains("1 of 3 voters participate, quorum 2"), "{quorum}");
+    assert!(quorum.contains("running but not participating: nodes 1, 2"), "{quorum}");
+    assert!(quorum.contains("stop the nodes that do not participate"), "{quorum}");
     let recover = "`atelier cluster recover --config FILE --majority-is-lost`";
     assert!(quorum.contains(recover), "{quorum}");
     let emptied = line("fail\tnode 1\traft\t");
     assert!(emptied.contains("\tsee `quorum` above"), "{emptied}");
+}
+
+#[test]
+fn doctor_advises_starting_a_node_only_if_one_is_down() {
+    let (_world, two) = cluster(2);
+    let text = stdout(&run(&two[0], &["doctor"]));
+    assert!(text.contains("until there are three voters") && !text.contains("start or"), "{text}");
+
+    let (world, mut three) = cluster(3);
+    lock(&world).members[2].alive = false;
+    let text = stdout(&run(&three[0], &["doctor"]));
+    assert!(text.contains("between the leader and node 3") && !text.contains("start or"), "{text}");
+
+    three[2].kill();
+    let text = stdout(&run(&three[0], &["doctor"]));
+    assert!(text.contains("start or replace node 3"), "{text}");
+    assert!(text.contains("not configured on the reachable nodes; cannot check node 3"), "{text}");
 }
 
 #[test]
@@ -506,8 +538,8 @@ fn one_of_two_voters_that_is_lost_for_good_is_no_case_for_a_replacement() {
     peers[1].kill();
     let output = run(&peers[0], &["doctor"]);
     let text = stdout(&output);
-    assert!(text.contains("fail\tcluster\tquorum\t1 of 2 voters alive, 2 must agree"), "{text}");
-    assert!(text.contains("`atelier member replace` works once 2 agree"), "{text}");
+    assert!(text.contains("fail\tcluster\tquorum\t1 of 2 voters alive, quorum 2"), "{text}");
+    assert!(text.contains("`atelier member replace` needs a quorum of 2"), "{text}");
     assert!(text.contains("`atelier cluster recover --config FILE --majority-is-lost`"), "{text}");
 }
 

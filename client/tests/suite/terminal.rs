@@ -184,7 +184,7 @@ fn jobs_are_forgotten_only_when_their_number_is_typed() {
     submit(&peers[0], JOB);
     for (answer, code, left) in [("2\n", 1, true), (CTRL_C, 130, true), ("1\n", 0, false)] {
         let mut terminal = Terminal::start(&peers[0], &["job", "purge", "--phase", "failed"]);
-        terminal.until("type 1 to forget them: ");
+        terminal.until("type 1 to delete them: ");
         terminal.type_in(answer);
         assert_eq!(terminal.ended(), Some(code), "{answer:?}: {}", terminal.shown);
         assert_eq!(lock(&world).jobs.contains_key(JOB), left, "{answer:?}");
@@ -195,8 +195,8 @@ fn jobs_are_forgotten_only_when_their_number_is_typed() {
 fn left_by(leave: impl FnOnce(&mut Terminal)) -> Option<i32> {
     let (_world, peers) = cluster(2);
     let mut terminal = Terminal::start(&peers[0], &["top", "--interval", "100ms"]);
-    terminal.until("q or Ctrl-C leaves");
-    assert!(terminal.shown.contains("peer 1 leads"), "{}", terminal.shown);
+    terminal.until("q or Ctrl-C to quit");
+    assert!(terminal.shown.contains("node 1 is the leader"), "{}", terminal.shown);
     assert!(!terminal.is_as_before(), "keys come at once and unseen");
     leave(&mut terminal);
     let code = terminal.ended();
@@ -220,7 +220,7 @@ fn the_live_view_gives_the_terminal_back() {
 fn the_live_view_gives_the_terminal_back_after_an_error() {
     let (_world, peers) = cluster(1);
     let mut terminal = Terminal::start(&peers[0], &["top", "--endpoints", "nowhere"]);
-    terminal.until("there is no host with a port");
+    terminal.until("the host or port is missing or invalid");
     assert_eq!(terminal.ended(), Some(2));
     let (view, after) = terminal.shown.split_once(LEAVE).unwrap();
     assert!(!view.contains("error:") && after.contains("error:"), "{:?}", terminal.shown);
@@ -231,11 +231,33 @@ fn the_live_view_gives_the_terminal_back_after_an_error() {
 fn the_live_view_goes_on_when_nobody_answers() {
     let (_world, mut peers) = cluster(1);
     let mut terminal = Terminal::start(&peers[0], &["top", "--interval", "100ms"]);
-    terminal.until("peer 1 leads");
+    terminal.until("node 1 is the leader");
     peers[0].kill();
-    terminal.until("NO PEER ANSWERS");
+    terminal.until("NO NODE RESPONDS");
     terminal.type_in("q");
     assert_eq!(terminal.ended(), Some(0));
+}
+
+#[test]
+fn status_fits_100_columns_with_long_names_and_addresses() {
+    let (world, peers) = cluster(3);
+    let model = format!("Tongyi-MAI/Z-Image-Turbo-finetune-2026@{}", "4224c071".repeat(8));
+    for member in &mut lock(&world).members {
+        member.model.clone_from(&model);
+        member.engine = "0.1.0 cuda bf16 NVIDIA H200 NVL, ".repeat(4);
+        member.labels.insert("zone".into(), "europe-north-1a-".repeat(8));
+        member.draining = true;
+    }
+    // The path makes the address invalid, so that the CLI shows it without connecting to it.
+    lock(&world).members[2].address = format!("{}/{}", peers[2].address, "node-3.".repeat(15));
+    let mut terminal = Terminal::start(&peers[0], &["status"]);
+    terminal.until("invalid");
+    assert_eq!(terminal.ended(), Some(7), "{}", terminal.shown);
+    let shown = &terminal.shown;
+    assert!(shown.lines().all(|line| line.chars().count() <= 100), "{shown}");
+    assert!(shown.contains(&peers[1].address) && shown.contains('…'), "{shown}");
+    let joined: String = shown.split_whitespace().collect();
+    assert!(joined.contains(&format!("modelon1,2,3:{model}")), "{shown}");
 }
 
 #[test]

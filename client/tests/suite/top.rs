@@ -42,8 +42,8 @@ fn a_pipe_gets_one_plain_frame() {
     assert_eq!(code(&output), 0, "{}", stderr(&output));
     let text = stdout(&output);
     assert!(!text.contains('\u{1b}'), "{text:?}");
-    assert!(text.contains("jobs: 5 of 100000 queued (1 delayed), 2 being drawn"), "{text}");
-    assert!(text.contains("a second: 0.0 accepted, 0.0 ended, 0.0 entries"), "{text}");
+    assert!(text.contains("jobs: 5 of 100000 queued (1 delayed), 2 running"), "{text}");
+    assert!(text.contains("per second: 0.0 accepted, 0.0 finished, 0.0 log entries"), "{text}");
     assert_eq!(text.lines().filter(|line| line.contains("http://")).count(), 2, "{text}");
 }
 
@@ -57,7 +57,7 @@ fn without_a_leader_what_is_known_is_told_and_called_old() {
     let text = stdout(&output);
     assert!(text.contains("NO LEADER: "), "{text}");
     assert!(text.contains("jobs: 5 of 100000 queued"), "{text}");
-    let silent = format!("silent: {}: cannot connect", peers[2].address);
+    let silent = format!("unreachable: {}: cannot connect", peers[2].address);
     assert!(text.contains(&silent), "{text}");
     let json = stdout(&run(&peers[0], &[&ONCE[..], &["-o", "json"]].concat()));
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
@@ -70,7 +70,7 @@ fn nobody_there_is_an_error() {
     peers[0].kill();
     let output = run(&peers[0], &ONCE);
     assert_eq!((code(&output), stdout(&output).as_str()), (5, ""));
-    assert!(stderr(&output).contains("no peer answers"), "{}", stderr(&output));
+    assert!(stderr(&output).contains("no node responds"), "{}", stderr(&output));
 }
 
 #[test]

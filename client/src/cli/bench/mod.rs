@@ -41,13 +41,13 @@ pub(super) struct BenchArgs {
 
 #[derive(Debug, Subcommand)]
 enum BenchCommand {
-    /// Submit small jobs as fast as the cluster takes them; it draws every one of them
+    /// Submit small jobs as fast as the cluster accepts them; every job is really executed
     Queue(QueueArgs),
 }
 
 #[derive(Debug, clap::Args)]
 struct QueueArgs {
-    /// How many clients; each has one call under way
+    /// Number of concurrent clients, each with one request in flight
     #[arg(
         long,
         default_value_t = 64,
@@ -55,10 +55,10 @@ struct QueueArgs {
         value_parser = value_parser!(u32).range(1..=CLIENTS_MAX)
     )]
     clients: u32,
-    /// Connections to each peer that the clients share [default: one a client, 64 at most]
+    /// Connections per node, shared by the clients [default: one per client, at most 64]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=CLIENTS_MAX))]
     connections: Option<u32>,
-    /// Calls of each client
+    /// Requests per client
     #[arg(
         long,
         default_value_t = 100,
@@ -67,10 +67,10 @@ struct QueueArgs {
         value_parser = value_parser!(u64).range(1..)
     )]
     calls_per_client: u64,
-    /// Call for so long instead
+    /// Run for this long instead of a fixed number of requests
     #[arg(long, value_name = "TIME", value_parser = duration)]
     seconds: Option<Duration>,
-    /// Bytes of a job's prompt
+    /// Prompt size in bytes
     #[arg(
         long,
         default_value_t = 256,
@@ -78,10 +78,10 @@ struct QueueArgs {
         value_parser = value_parser!(u32).range(1..=8192)
     )]
     bytes: u32,
-    /// What one call is: a job that is accepted, or one that is accepted, drawn and seen to end
+    /// What a request measures: submit ends when the job is accepted, cycle when it has finished
     #[arg(long, value_enum, default_value = "submit")]
     mode: Mode,
-    /// Submit so many jobs by each call, as one batch
+    /// Submit this many jobs per request, as one batch
     #[arg(
         long,
         value_name = "N",
@@ -89,15 +89,14 @@ struct QueueArgs {
         value_parser = value_parser!(u32).range(1..=BATCH_JOBS_MAX as i64)
     )]
     batch: Option<u32>,
-    /// Calls a second of all clients together, due whether or not those before are answered; what a
-    /// call takes counts from when it was due, so that a stall is told in full [default: each
-    /// client calls as soon as it is answered]
+    /// Total requests per second (open loop); latency counts from the scheduled start [default:
+    /// closed loop]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=RATE_MAX))]
     rate: Option<u32>,
-    /// Where the disk's fdatasync is measured, for comparison
+    /// Directory in which to measure fdatasync, for comparison
     #[arg(long, default_value = ".", value_name = "DIR")]
     disk: PathBuf,
-    /// The jobs are meant
+    /// Confirm that real jobs may be submitted
     #[arg(long)]
     yes: bool,
 }
@@ -122,8 +121,8 @@ impl QueueArgs {
 pub(super) async fn run(context: &Context, args: BenchArgs) -> Result<Exit, Failure> {
     let BenchCommand::Queue(args) = args.command;
     if !args.yes {
-        let what = "a benchmark submits jobs that the cluster then draws, every one";
-        return Err(Failure::new(Exit::Usage, what).hint("add --yes where that is meant"));
+        let what = "a benchmark submits real jobs, and the cluster executes all of them";
+        return Err(Failure::new(Exit::Usage, what).hint("add --yes to confirm"));
     }
     let limit = args.seconds.map_or(Limit::Calls(args.calls_per_client), Limit::Time);
     let disk = args.disk.clone();

@@ -58,7 +58,8 @@ where
                 }
             }
             Turn::TooLate(calls) => {
-                let text = "not begun in time: no client was free; allow more --clients, or less";
+                let text =
+                    "not started in time: no client was free; raise --clients or lower --rate";
                 count_error(&mut errors, text.to_owned(), calls);
             }
             Turn::Over => return (times, errors),

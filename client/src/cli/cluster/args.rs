@@ -20,66 +20,66 @@ pub(crate) struct ClusterArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Make a token, and write a configuration for each peer of a new cluster
+    /// Generate a join token and a configuration file for each node of a new cluster
     Init {
-        /// Its name
+        /// Cluster name
         name: String,
-        /// Where each peer's gRPC will be dialled, http://host:port
+        /// Each node's advertised gRPC address, http://host:port
         #[arg(required = true, value_name = "URL", value_parser = address::address)]
         peers: Vec<String>,
-        /// Where the files go, peer-1.toml, peer-2.toml …
+        /// Directory for peer-1.toml, peer-2.toml …
         #[arg(long, default_value = ".", value_name = "DIR")]
         directory: PathBuf,
-        /// Two voters are meant: they tolerate no failure, and are twice as likely to have one
+        /// Allow exactly two voters, although the failure of either one then stops the cluster
         #[arg(long)]
         accept_two_voters: bool,
     },
-    /// Ask every peer how it is, as `atelier status`
+    /// Show the status of every node, like `atelier status`
     Status {
         #[command(flatten)]
         stale: StaleArgs,
     },
-    /// Compare the state of every peer at one entry of the log
+    /// Check that all nodes have the same state at one log index
     Verify,
-    /// Hand the lead over
+    /// Transfer Raft leadership to another voter
     TransferLeader {
-        /// To this voter [default: the one that has come furthest]
+        /// Id of the new leader [default: the most up-to-date voter]
         #[arg(long, value_name = "ID", value_parser = node)]
         to: Option<NodeId>,
-        /// Say who would lead, and change nothing
+        /// Show the transfer target, without transferring
         #[arg(long)]
         dry_run: bool,
     },
-    /// Make peers take a snapshot and purge their logs
+    /// Make nodes take a snapshot and truncate their logs
     Snapshot {
-        /// This one alone [default: every member]
+        /// Only this member [default: all members]
         #[arg(long, value_name = "ID", value_parser = node)]
         node: Option<NodeId>,
-        /// Show who would take one, and change nothing
+        /// List the members that would take a snapshot, without taking one
         #[arg(long)]
         dry_run: bool,
     },
-    /// Let the peers that have a directory for it back the cluster up now; `atelierd restore` brings it back
+    /// Back up now on every node that sets backup.directory; restore with `atelierd restore`
     Backup,
-    /// Make a survivor a cluster of its own, after a majority of the voters is lost for good
+    /// Make a surviving node the only voter, after a majority of voters is permanently lost
     Recover(RecoverArgs),
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RecoverArgs {
-    /// The survivor's configuration; its process must not run
+    /// The surviving node's configuration file; stop the node first
     #[arg(long, value_name = "FILE")]
     pub(crate) config: PathBuf,
-    /// A majority of the voters is lost, for good; a terminal is asked where this is not said
+    /// Confirm that a majority of voters is permanently lost, instead of being prompted
     #[arg(long)]
     pub(crate) majority_is_lost: bool,
-    /// Show what there is and what may be lost, and change nothing
+    /// Show what would be kept and what may be lost, without recovering
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Why, for whoever reads the trail of the cluster later
+    /// Reason to record in the audit log
     #[arg(long, default_value = "", value_name = "TEXT", hide_default_value = true)]
     pub(crate) reason: String,
-    /// The daemon [default: atelierd beside this program]
+    /// Path of atelierd [default: next to this program, or on PATH]
     #[arg(long, value_name = "PATH")]
     pub(crate) atelierd: Option<PathBuf>,
 }

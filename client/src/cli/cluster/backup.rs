@@ -16,8 +16,8 @@ use crate::cli::output::text::{dash, note};
 /// The first backup copies every picture; a peer holds no call for longer.
 const PATIENCE_BACKUP: Duration = Duration::from_secs(600);
 /// What to do about pictures that a backup lacks.
-const LACKING_FIX: &str = "hint: start the peers that are down, and repeat the command; a picture that is lost for \
-                           good is drawn again by the same job with the same seed";
+const LACKING_FIX: &str = "hint: start the nodes that are down and retry; to recreate a \
+     permanently lost image, submit the same parameters and seed";
 
 pub(super) async fn run(context: &Context) -> Result<Exit, Failure> {
     // Each peer's own business: no leader is needed to know whom to ask.
@@ -25,9 +25,9 @@ pub(super) async fn run(context: &Context) -> Result<Exit, Failure> {
     let asked = join_all(members.iter().map(|member| back_up(context, member))).await;
     let backups: Vec<BackupView> = asked.into_iter().flatten().collect();
     if backups.is_empty() {
-        let what = "no peer has a directory for backups";
+        let what = "backups are not configured on any node";
         return Err(Failure::new(Exit::Usage, what)
-            .hint("set `backup.directory` in the configuration of one or more, and restart them"));
+            .hint("set `backup.directory` on at least one node, and restart that node"));
     }
     let lacking: Vec<String> = backups.iter().filter_map(lacks).collect();
     let exit = match exit_of(backups.iter().map(|one| one.why.is_some())) {
@@ -49,8 +49,9 @@ fn lacks(backup: &BackupView) -> Option<String> {
     let missing = backup.missing.filter(|missing| *missing > 0)?;
     let (node, pictures) = (backup.node, dash(backup.pictures));
     Some(format!(
-        "warning: the backup of node {node} lacks {missing} of its {pictures} pictures, which no peer could give: a \
-         cluster that is restored from it knows their jobs and cannot show them"
+        "warning: the backup of node {node} lacks {missing} of its {pictures} images, which no \
+         node could supply: a cluster restored from it lists their jobs but cannot serve those \
+         images"
     ))
 }
 
@@ -64,7 +65,7 @@ fn print(context: &Context, backups: Vec<BackupView>) -> Result<(), Failure> {
         place.into_iter().chain(numbers).chain([dash(one.why.as_ref())]).collect()
     };
     let rows: Vec<Vec<String>> = backups.iter().map(row).collect();
-    let header = ["id", "backup", "log index", "bytes", "pictures", "missing", "why"];
+    let header = ["id", "backup", "log index", "bytes", "images", "missing", "error"];
     context.output.table(&header, &rows)
 }
 

@@ -25,27 +25,28 @@ pub(super) fn run(
 ) -> Result<Exit, Failure> {
     let plain = |letter: char| letter.is_ascii_alphanumeric() || letter == '-' || letter == '_';
     if name.is_empty() || name.len() > 64 || !name.chars().all(plain) {
-        let what = format!("{name:?} is no name of a cluster");
+        let what = format!("{name:?} is not a valid cluster name");
         return Err(
             Failure::new(Exit::Usage, what).hint("expected 1 to 64 letters, digits, `-` or `_`")
         );
     }
     if peers.len() == 2 && !accept_two_voters {
         return Err(Failure::new(Exit::Conflict, "there would be two voters")
-            .why(["two tolerate no failure, and one of two fails twice as often".to_owned()])
-            .hint("have one or three, or say --accept-two-voters"));
+            .why(["both are needed for a quorum, so the failure of either one stops the cluster"
+                .to_owned()])
+            .hint("use one or three nodes, or add --accept-two-voters"));
     }
     check_places(peers)?;
     let token = token()?;
     std::fs::create_dir_all(directory).map_err(|error| {
-        let what = format!("cannot make the directory {}: {error}", directory.display());
+        let what = format!("cannot create the directory {}: {error}", directory.display());
         Failure::new(Exit::Failed, what).hint("choose another --directory")
     })?;
     let paths: Vec<_> =
         (1..=peers.len()).map(|node| directory.join(format!("peer-{node}.toml"))).collect();
     // Before the first is written, since half a cluster's files are of no use.
     if let Some(path) = paths.iter().find(|path| path.symlink_metadata().is_ok()) {
-        return Err(not_written(path, &"it exists already"));
+        return Err(not_written(path, &"it already exists"));
     }
     let mut files = Vec::new();
     for (node, path) in (1..).zip(&paths) {
@@ -56,6 +57,7 @@ pub(super) fn run(
         file.write_all(text.as_bytes()).map_err(|error| not_written(path, &error))?;
         files.push(path.display().to_string());
     }
+    warn_if_exposed(peers);
     if context.output.is_json() {
         let view = InitView { cluster: name.to_owned(), token, files };
         context.output.document(&Document::from(Body::Init(view)))?;
@@ -65,15 +67,26 @@ pub(super) fn run(
     note(&format!("wrote {}", files.join(", ")));
     note("set engine.model in each, then on each machine: atelierd start --config peer-N.toml");
     note(&format!(
-        "later peers: atelierd start --join {} --token TOKEN --data DIR --model DIR …",
+        "to add a node later: atelierd start --join {} --token TOKEN --data DIR --model DIR …",
         peers[0]
     ));
     Ok(Exit::Ok)
 }
 
+/// Warns that the generated files, unlike the server's defaults, listen beyond loopback.
+fn warn_if_exposed(peers: &[String]) {
+    let mut places = peers.iter().filter_map(|address| Place::of(address));
+    if places.any(|place| matches!(listener(&place.host), "0.0.0.0" | "[::]")) {
+        note(
+            "warning: these files serve HTTP and gRPC on all interfaces, without authentication or \
+             encryption; restrict the ports with a firewall, or configure [tls] and `listen.http`",
+        );
+    }
+}
+
 fn not_written(path: &Path, why: &dyn std::fmt::Display) -> Failure {
     Failure::new(Exit::Conflict, format!("{} was not written: {why}", path.display()))
-        .hint("choose another --directory; nothing is ever overwritten")
+        .hint("choose another --directory; existing files are never overwritten")
 }
 
 /// Refuses peers that would be one, or would take one another's port: each serves HTTP beside gRPC.
@@ -86,21 +99,21 @@ fn check_places(peers: &[String]) -> Result<(), Failure> {
                 continue;
             }
             let both = format!(
-                "peer {} at {} and peer {} at {}",
+                "node {} at {} and node {} at {}",
                 first + 1,
                 peers[first],
                 second + 1,
                 peers[second]
             );
             if one.port == other.port {
-                return Err(Failure::new(Exit::Usage, format!("{both} are the same peer"))
-                    .hint("name each peer once"));
+                return Err(Failure::new(Exit::Usage, format!("{both} are the same node"))
+                    .hint("list each node once"));
             }
             if http_port(one.port) == other.port || http_port(other.port) == one.port {
                 let what = format!("{both} need the same port");
                 return Err(Failure::new(Exit::Usage, what)
-                    .why(["each peer serves HTTP on the port below that of gRPC".to_owned()])
-                    .hint("leave a port between them, as 7861 and 7871 do"));
+                    .why(["each node serves HTTP one port below its gRPC port".to_owned()])
+                    .hint("use ports at least two apart, such as 7861 and 7871"));
             }
         }
     }
@@ -129,13 +142,13 @@ fn configuration(name: &str, token: &str, node: usize, peers: &[String]) -> Stri
     format!(
         "# `atelierd start --print-config` explains every key.\n\
          node = {node}\ncluster = {name:?}\n\
-         # Whoever has it may join: keep it secret, and the same on every peer.\n\
+         # Allows a node to join the cluster. Keep it secret, and identical on all nodes.\n\
          cluster_token = {token:?}\n\
          data = \"atelier-data-{node}\"\n\
          {two}\
          peers = [\n{}\n]\n\n\
          [listen]\ngrpc = \"{host}:{port}\"\nhttp = \"{host}:{http}\"\nadvertise = {own:?}\n\n\
-         [engine]\n# A model directory in the diffusers layout; enabled = false for a peer that only votes.\n\
+         [engine]\n# A model directory in the diffusers layout; enabled = false for a node that only votes.\n\
          model = \"\"\n",
         members.collect::<Vec<_>>().join("\n"),
     )

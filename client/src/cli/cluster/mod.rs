@@ -7,6 +7,7 @@ mod outcome;
 mod recover;
 mod snapshot;
 pub(crate) mod status;
+mod status_table;
 mod transfer;
 mod verify;
 

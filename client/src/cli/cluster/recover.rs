@@ -20,7 +20,12 @@ pub(super) async fn run(context: &Context, args: &RecoverArgs) -> Result<Exit, F
         if !seen.status.success() {
             return exit_of(&seen);
         }
-        confirm("lost", "when the others are lost for good", "nothing was changed").await?;
+        confirm(
+            "lost",
+            "to confirm that the other voters are permanently lost",
+            "nothing was changed",
+        )
+        .await?;
         is_meant = true;
     }
     let flags = [
@@ -50,7 +55,7 @@ fn daemon(
     command.arg("recover").arg("--config").arg(&args.config).args(["--reason", &args.reason]);
     command.args(flags).output().map_err(|error| {
         Failure::new(Exit::Failed, format!("cannot start {}: {error}", daemon.display()))
-            .hint("name the daemon with --atelierd PATH")
+            .hint("give the path of the server with --atelierd PATH")
     })
 }
 

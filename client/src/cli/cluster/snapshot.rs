@@ -28,7 +28,7 @@ pub(super) async fn run(
         members.iter().filter(|member| node.is_none_or(|node| member.node == node)).collect();
     if let (Some(node), true) = (node, chosen.is_empty()) {
         return Err(Failure::new(Exit::NotFound, format!("there is no member {node}"))
-            .hint("`atelier member list` shows who there is"));
+            .hint("`atelier member list` lists the members"));
     }
     if dry_run {
         note("dry run: nothing was changed");
@@ -67,6 +67,6 @@ pub(super) async fn run(
         vec![one.node.to_string(), one.address.clone(), index, bytes, dash(one.why.as_ref())]
     };
     let rows: Vec<_> = snapshots.iter().map(row).collect();
-    context.output.table(&["id", "address", "log index", "bytes", "why"], &rows)?;
+    context.output.table(&["id", "address", "log index", "bytes", "error"], &rows)?;
     Ok(exit)
 }

@@ -2,14 +2,21 @@
 
 use atelier_client::{Error, NodeId, Status, Survey};
 
+use super::status_table;
 use crate::cli::address::same;
 use crate::cli::connection::context::{Context, PATIENCE_ASK};
 use crate::cli::connection::explain::{Unformed, no_response};
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::member::{Counts, MemberView, PeerView, StatusView, VotersView};
 use crate::cli::output::json::{Body, Document};
-use crate::cli::output::text::{dash, note};
+use crate::cli::output::text::{dash, note, wrapped};
 use crate::cli::quorum::{Voters, zone_warning};
+
+/// The columns in a pipe. A terminal gets the narrower `status_table`.
+const HEADER: [&str; 13] = [
+    "id", "address", "role", "leader", "alive", "term", "applied", "engine", "model", "slots",
+    "leases", "state", "labels",
+];
 
 /// `stale` takes what the peers say without a leader for good.
 pub(crate) async fn run(context: &Context, stale: bool) -> Result<Exit, Failure> {
@@ -76,7 +83,7 @@ fn peers(survey: &Survey) -> Vec<PeerView> {
         let (answer, status) = status;
         if !is_member(status.node) {
             let view = MemberView::stranger(&answer.address, Some(status.node));
-            let why = Some("it answers, and is no member".to_owned());
+            let why = Some("it responds but is not a member".to_owned());
             peers.push(PeerView::new(view, Some(status), why));
         }
     }
@@ -98,7 +105,7 @@ fn why(survey: &Survey, address: &str) -> String {
             tried.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
         }
         Some(Err(error)) => error.to_string(),
-        _ => format!("{address} was not asked: it cannot be dialled"),
+        _ => format!("{address} was not contacted: the address is invalid"),
     }
 }
 
@@ -106,7 +113,7 @@ pub(crate) fn silence(peer: &PeerView) -> Option<String> {
     if peer.answered {
         return None;
     }
-    Some(peer.why.clone().unwrap_or_else(|| "it does not answer".to_owned()))
+    Some(peer.why.clone().unwrap_or_else(|| "it does not respond".to_owned()))
 }
 
 fn newest(survey: &Survey) -> Option<&Status> {
@@ -120,30 +127,37 @@ fn counts(survey: &Survey) -> Option<Counts> {
 }
 
 fn print(context: &Context, view: &StatusView, silent: &[String]) -> Result<(), Failure> {
-    let header = [
-        "id", "address", "role", "leader", "alive", "term", "applied", "engine", "model", "slots",
-        "leases", "state", "labels",
-    ];
-    let rows: Vec<_> = view.peers.iter().map(row).collect();
-    context.output.table(&header, &rows)?;
+    let is_terminal = context.output.is_terminal();
+    if is_terminal {
+        context.output.line(&status_table::render(&view.peers))?;
+    } else {
+        context.output.table(&HEADER, &view.peers.iter().map(row).collect::<Vec<_>>())?;
+    }
+    let note = |text: &str| match is_terminal {
+        true => note(&wrapped(text, status_table::COLUMNS_MAX)),
+        false => note(text),
+    };
     if let Some(Counts { queued, leased, terminal }) = &view.jobs {
-        note(&format!("jobs: {queued} queued, {leased} being drawn, {terminal} over"));
+        note(&format!("jobs: {queued} queued, {leased} running, {terminal} finished"));
     }
     note(&arithmetic(view));
     for warning in &view.warnings {
         note(&format!("warning: {warning}"));
     }
     if view.paused == Some(true) {
-        note("the queue is paused: no job is given to anybody; `atelier queue resume`");
+        note("the queue is paused: no jobs are assigned until you run `atelier queue resume`");
     }
     for why in silent {
-        note(&format!("silent: {why}"));
+        note(&format!("unreachable: {why}"));
     }
     if view.leader.is_none() {
         note(&leaderless(&view.voters));
     }
     if view.consistent == Some(false) {
-        note("DIVERGED: peers at the same applied index have different states; keep all disks");
+        note(
+            "DIVERGED: nodes at the same applied index have different states; keep all data \
+             directories",
+        );
     }
     Ok(())
 }
@@ -152,13 +166,13 @@ fn print(context: &Context, view: &StatusView, silent: &[String]) -> Result<(), 
 fn leaderless(voters: &VotersView) -> String {
     let VotersView { voters, alive, quorum, .. } = voters;
     if alive >= quorum {
-        return "no leader is confirmed: an election is under way, which takes a second; where it \
-                does not end, `atelier doctor` says why"
+        return "no leader: an election is in progress, which takes about a second; if this \
+             persists, run `atelier doctor`"
             .to_owned();
     }
     format!(
-        "no leader is confirmed: {alive} of {voters} voters answer, and {quorum} are needed to \
-         elect one; `atelier doctor` says what to do"
+        "no leader: {alive} of {voters} voters respond, and {quorum} are needed to elect one; \
+         run `atelier doctor` for remedies"
     )
 }
 
@@ -169,7 +183,7 @@ pub(crate) fn arithmetic(view: &StatusView) -> String {
     let features = features.map(|level| format!("; feature level {level}")).unwrap_or_default();
     let left = tolerates.saturating_sub(voters - alive);
     format!(
-        "{name}{alive} of {voters} voters alive, {quorum} must agree, {left} more may fail{features}"
+        "{name}{alive} of {voters} voters alive, quorum {quorum}, {left} more may fail{features}"
     )
 }
 

@@ -20,7 +20,7 @@ pub(super) async fn run(
     to.map_or(Ok(()), |node| lookup::find(&members, node).map(drop))?;
     let before = members.iter().find(|member| member.leader).map(|member| member.node);
     if let (Some(leader), false) = (to.filter(|_| to == before), context.output.is_json()) {
-        context.output.line(&format!("member {leader} leads already"))?;
+        context.output.line(&format!("member {leader} is already the leader"))?;
         return Ok(Exit::Ok);
     }
     let (leader, milliseconds) = if dry_run {
@@ -32,11 +32,11 @@ pub(super) async fn run(
         let leader = client.transfer_leader(to).await?;
         if leader == 0 || to.map_or(Some(leader) == before, |to| leader != to) {
             let what = match leader {
-                0 => "the lead was given up, and nobody has taken it yet".to_owned(),
-                leader => format!("the lead was not handed over: member {leader} has it"),
+                0 => "the leader stepped down, but no new leader has been elected yet".to_owned(),
+                leader => format!("the leadership transfer failed: member {leader} is the leader"),
             };
             return Err(Failure::new(Exit::Failed, what)
-                .hint("`atelier doctor` says who is slow or silent; then try again"));
+                .hint("run `atelier doctor` to find slow or unreachable nodes, then retry"));
         }
         (leader, Some(u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX)))
     };
@@ -47,8 +47,8 @@ pub(super) async fn run(
     }
     let moved = dash(before);
     context.output.line(&match milliseconds {
-        Some(took) => format!("the lead went from {moved} to {leader} in {took} ms"),
-        None => format!("the lead would go from {moved} to {leader}"),
+        Some(took) => format!("leadership moved from {moved} to {leader} in {took} ms"),
+        None => format!("leadership would move from {moved} to {leader}"),
     })?;
     Ok(Exit::Ok)
 }
@@ -61,8 +61,9 @@ fn heir(members: &[Member], to: Option<NodeId>) -> Result<NodeId, Failure> {
     let fit = |member: &Member| (!member.witness && !member.draining, member.matched_index);
     let heir = wanted.filter(can_lead).max_by_key(|member| fit(member));
     heir.map(|member| member.node).ok_or_else(|| {
-        let who = to.map_or("there is no other".to_owned(), |node| format!("member {node} is no"));
-        Failure::new(Exit::Conflict, format!("{who} voter that answers, so the lead would stay"))
-            .hint("`atelier member list` shows who there is")
+        let who =
+            to.map_or("there is no other".to_owned(), |node| format!("member {node} is not a"));
+        Failure::new(Exit::Conflict, format!("cannot transfer leadership: {who} live voter"))
+            .hint("`atelier member list` lists the members")
     })
 }

@@ -29,7 +29,7 @@ pub(super) async fn run(context: &Context) -> Result<Exit, Failure> {
                 let client = context.client_of(&address, PATIENCE_DIGEST)?;
                 let told = client.digest_at(log_index).await?;
                 if told.node != node {
-                    let what = format!("node {} answers at {address}", told.node);
+                    let what = format!("a different node, {}, responds at {address}", told.node);
                     return Err(Failure::new(Exit::Failed, what));
                 }
                 Ok(told.state_digest)
@@ -65,12 +65,15 @@ fn print(context: &Context, view: &VerifyView, exit: Exit) -> Result<(), Failure
         vec![peer.node.to_string(), peer.address.clone(), dash(digest), dash(peer.why.as_ref())]
     };
     let rows: Vec<_> = view.peers.iter().map(row).collect();
-    context.output.table(&["id", "address", "digest", "why"], &rows)?;
+    context.output.table(&["id", "address", "digest", "error"], &rows)?;
     let at = view.log_index;
     note(&match exit {
-        Exit::Ok => format!("every peer has the same state at entry {at}"),
-        Exit::Partial => format!("those that answer have the same state at entry {at}"),
-        _ => format!("DIVERGED at entry {at}: keep all disks, and stop the peer that differs"),
+        Exit::Ok => format!("all nodes have the same state at log index {at}"),
+        Exit::Partial => format!("the nodes that responded have the same state at log index {at}"),
+        _ => format!(
+            "DIVERGED at log index {at}: keep all data directories, and stop the node whose \
+             digest differs"
+        ),
     });
     Ok(())
 }

@@ -16,14 +16,14 @@ pub(crate) struct ConfigArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
-    /// Show the settings; of one key, its value alone
+    /// Show settings; with one key, print only its value
     Get {
-        /// All keys when none is named
+        /// Keys to show [default: all]
         keys: Vec<String>,
         #[command(flatten)]
         stale: StaleArgs,
     },
-    /// Change settings, all or none; they hold on every peer without a restart
+    /// Change settings atomically; they apply to every node without a restart
     Set {
         /// KEY=VALUE, where VALUE is a number, true, false, or default
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = assignment)]
@@ -31,25 +31,25 @@ pub(crate) enum ConfigCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Show what differs from the defaults, or between two versions
+    /// Compare settings with their defaults, or two versions with each other
     Diff {
-        /// A version of the settings, as history lists them
+        /// First version, as listed by `atelier config history`
         from: Option<u64>,
-        /// A later one [default: the present]
+        /// Second version [default: the current one]
         to: Option<u64>,
         #[command(flatten)]
         stale: StaleArgs,
     },
-    /// List the last changes, newest first
+    /// List recent changes, newest first
     History {
         #[command(flatten)]
         stale: StaleArgs,
     },
-    /// Take the last change back, if it still is the last; undone twice, it holds again
+    /// Revert the latest change. The revert is itself a change, so a second undo reapplies it
     Undo(ChangeArgs),
-    /// List the administrative acts that the cluster remembers, newest first
+    /// Show the audit log of admin actions, newest first
     Trail {
-        /// How many at most; 0 for all
+        /// Maximum number of entries; 0 for all
         #[arg(long, default_value_t = 50)]
         limit: u32,
         #[command(flatten)]
@@ -60,13 +60,13 @@ pub(crate) enum ConfigCommand {
 /// How a change of settings is meant.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ChangeArgs {
-    /// Why, for whoever reads the history
+    /// Reason to record in the settings history
     #[arg(long, value_name = "WHY", default_value = "", hide_default_value = true)]
     pub(crate) reason: String,
-    /// Change nothing unless the settings still have this version
+    /// Apply the change only if the settings are still at this version
     #[arg(long, value_name = "VERSION")]
     pub(crate) expect_version: Option<u64>,
-    /// Show what would change, and change nothing
+    /// Show what would change, without changing it
     #[arg(long)]
     pub(crate) dry_run: bool,
 }
@@ -81,7 +81,7 @@ pub(crate) struct Assignment {
 pub(crate) fn assignment(text: &str) -> Result<Assignment, String> {
     let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
     if key.is_empty() || value.is_empty() {
-        return Err("expected KEY=VALUE; `default` is the value of one never set".to_owned());
+        return Err("expected KEY=VALUE; use KEY=default to restore the default".to_owned());
     }
     Ok(Assignment { key: key.to_owned(), value: value.to_owned() })
 }

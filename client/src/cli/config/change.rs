@@ -34,7 +34,7 @@ pub(crate) async fn carry_out(
         .collect::<Result<_, _>>()?;
     check_version(&settings, args)?;
     if changes.iter().all(|change| holds(&settings, change)) {
-        note("nothing was changed: it is so already");
+        note("nothing was changed: the settings already have these values");
         return report(context, settings.version, &[], args.dry_run);
     }
     submit(context, client, &settings, &changes, args).await
@@ -55,9 +55,9 @@ pub(crate) fn check_version(settings: &Settings, args: &ChangeArgs) -> Result<u6
     if expected == settings.version {
         return Ok(expected);
     }
-    let what = format!("the settings have version {}, not {expected}", settings.version);
+    let what = format!("the settings are at version {}, not {expected}", settings.version);
     Err(Failure::new(Exit::Conflict, what)
-        .hint("`atelier config history` shows who changed what; look, then repeat the command"))
+        .hint("`atelier config history` shows what changed; review it, then retry"))
 }
 
 /// Proposes changes against settings that were read, and shows what changed.
@@ -78,7 +78,7 @@ pub(crate) async fn submit(
     let after = client.set_settings(Some(expected), changes, &author).await.map_err(|error| {
         let is_conflict = matches!(error, Error::Conflict { .. });
         let failure = Failure::from(error);
-        let hint = "`atelier config history` shows who was faster; look, then repeat the command";
+        let hint = "`atelier config history` shows the concurrent change; review it, then retry";
         if is_conflict { failure.hinted([hint.to_owned()]) } else { failure }
     })?;
     report(context, after.version, &differences, false)
@@ -102,7 +102,7 @@ pub(crate) fn report(
     }
     table(context, differences)?;
     if !dry_run {
-        note(&format!("version {settings_version}; take it back with: atelier config undo"));
+        note(&format!("version {settings_version}; revert with: atelier config undo"));
     }
     Ok(Exit::Ok)
 }
@@ -135,7 +135,7 @@ fn read(settings: &Settings, assignment: &Assignment) -> Result<SettingChange, F
     let wrong = |expected: String| {
         let what = format!("{key}: expected {expected}, got {value:?}");
         Failure::new(Exit::Usage, what)
-            .hint(format!("`atelier config set {key}=default` unsets it"))
+            .hint(format!("`atelier config set {key}=default` restores the default"))
     };
     let value = match known {
         Some(Setting { default: SettingValue::Flag(_), .. }) => {

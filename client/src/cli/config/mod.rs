@@ -64,7 +64,7 @@ async fn get(context: &Context, reader: &Reader, keys: &[String]) -> Result<Exit
         return Ok(Exit::Ok);
     }
     let rows: Vec<_> = shown.into_iter().map(cells).collect();
-    context.output.table(&["key", "value", "default", "range", "about"], &rows)?;
+    context.output.table(&["key", "value", "default", "range", "description"], &rows)?;
     note(&format!("version {}", settings.version));
     reader.told();
     Ok(Exit::Ok)
@@ -115,7 +115,9 @@ fn between(
     for version in [from, to] {
         if !(oldest..=settings.version).contains(&version) {
             let newest = settings.version;
-            let what = format!("version {version} is not remembered; {oldest} to {newest} are");
+            let what = format!(
+                "version {version} is not in the history, which has versions {oldest} to {newest}"
+            );
             return Err(Failure::new(Exit::NotFound, what)
                 .hint("`atelier config history` lists the versions"));
         }
@@ -173,7 +175,7 @@ async fn history(context: &Context, reader: &Reader) -> Result<Exit, Failure> {
             ]);
         }
     }
-    let header = ["version", "when", "who", "key", "before", "after", "why"];
+    let header = ["version", "time", "user", "key", "before", "after", "reason"];
     context.output.table(&header, &rows)?;
     reader.told();
     Ok(Exit::Ok)
@@ -184,13 +186,16 @@ async fn undo(context: &Context, mut change: ChangeArgs) -> Result<Exit, Failure
     let settings = client.settings().await?;
     let history = client.settings_history().await?;
     let Some(last) = history.first() else {
-        return Err(Failure::new(Exit::Conflict, "there is no change to take back")
+        return Err(Failure::new(Exit::Conflict, "there is no change to revert")
             .hint("`atelier config diff` shows what differs from the defaults"));
     };
     if last.version != settings.version {
-        let what = format!("version {} came meanwhile", last.version.max(settings.version));
+        let what = format!(
+            "the settings changed concurrently, to version {}",
+            last.version.max(settings.version)
+        );
         return Err(Failure::new(Exit::Conflict, what)
-            .hint("`atelier config history` shows it; repeat the command when it is meant"));
+            .hint("`atelier config history` shows that change; review it, then retry"));
     }
     if change.reason.is_empty() {
         change.reason = format!("takes version {} back", last.version);
@@ -217,7 +222,7 @@ async fn trail(context: &Context, reader: &Reader, limit: u32) -> Result<Exit, F
         ]
     };
     let rows: Vec<_> = records.iter().map(row).collect();
-    context.output.table(&["log index", "when", "who", "act", "why"], &rows)?;
+    context.output.table(&["log index", "time", "user", "action", "reason"], &rows)?;
     reader.told();
     Ok(Exit::Ok)
 }
@@ -261,7 +266,10 @@ mod tests {
         assert_eq!(told(2, 3).unwrap(), ["a 5 7"]);
         assert_eq!(told(3, 2).unwrap(), ["a 7 5"]);
         assert_eq!(told(4, 4).unwrap(), [] as [&str; 0]);
-        assert_eq!(told(0, 4).unwrap_err(), "version 0 is not remembered; 1 to 4 are");
+        assert_eq!(
+            told(0, 4).unwrap_err(),
+            "version 0 is not in the history, which has versions 1 to 4"
+        );
         assert!(told(1, 5).is_err());
     }
 }

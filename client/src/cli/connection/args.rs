@@ -9,8 +9,8 @@ use crate::cli::parse::duration;
 /// How to reach the cluster, and how to print.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Connection {
-    /// Peers to ask, separated by commas; any one of the cluster will do [default: the context's,
-    /// else http://127.0.0.1:7861]
+    /// gRPC addresses of nodes, comma-separated; one is enough [default: the context's, or
+    /// http://127.0.0.1:7861]
     #[arg(
         long,
         global = true,
@@ -21,7 +21,7 @@ pub(crate) struct Connection {
         hide_env_values = true
     )]
     pub(crate) endpoints: Vec<String>,
-    /// A cluster that `atelier context add` gave a name [default: the one in use]
+    /// Use a context saved by `atelier context add` [default: the current context]
     #[arg(
         long,
         global = true,
@@ -31,8 +31,7 @@ pub(crate) struct Connection {
         hide_env_values = true
     )]
     pub(crate) context: Option<String>,
-    /// Where this machine stands: peers whose label region is this are asked first [default: the
-    /// context's, else none]
+    /// Prefer nodes whose `region` label has this value [default: the context's, or none]
     #[arg(
         long,
         global = true,
@@ -44,8 +43,8 @@ pub(crate) struct Connection {
     pub(crate) region: Option<String>,
     #[command(flatten)]
     pub(crate) tls: TlsFiles,
-    /// How long the command may take: 90, 90s, 10m, 2h [default: 10m without progress to
-    /// generate, 30s to change, 5s to ask, no end to watch]; finding out why it failed may take 2s more
+    /// Time limit, such as 90, 90s, 10m or 2h; diagnosing a failure may add 2s [default: 5s for
+    /// reads, 30s for changes, 10m without progress to generate, none to watch]
     #[arg(
         long,
         global = true,
@@ -56,15 +55,14 @@ pub(crate) struct Connection {
         hide_env_values = true
     )]
     pub(crate) timeout: Option<Duration>,
-    /// How to print: text for people (tab-separated when standard output is no terminal), JSON with
-    /// a version, stable fields and RFC 3339 times, the same in YAML, or names alone, one a line:
-    /// ids of jobs and members, keys of settings
+    /// Output format: text (tab-separated in a pipe), versioned JSON or YAML with stable fields, or
+    /// one id or key per line
     #[arg(long, global = true, help_heading = HEADING, value_enum, default_value = "text")]
     pub(crate) format: Format,
-    /// Ask again every 2s: status, job list, job show, member list, queue stats
+    /// Repeat every 2s (status, job list, job show, member list, queue stats)
     #[arg(short, long, global = true, help_heading = HEADING)]
     pub(crate) watch: bool,
-    /// Print no colours, as with NO_COLOR
+    /// Disable colours, like NO_COLOR
     #[arg(long, global = true, help_heading = HEADING)]
     pub(crate) no_color: bool,
 }
@@ -72,7 +70,7 @@ pub(crate) struct Connection {
 /// Whether an answer without a leader will do.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct StaleArgs {
-    /// Take one peer's word, whether or not a leader confirms it: it may be old
+    /// Read from one node without confirmation by the leader; results may be stale
     #[arg(long)]
     pub(crate) stale: bool,
 }

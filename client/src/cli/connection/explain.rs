@@ -38,10 +38,13 @@ fn asks_default(context: &Context) -> bool {
 }
 
 fn nobody(asks_default: bool) -> Vec<String> {
-    let others = "name other peers with --endpoints URL,… or ATELIER_ENDPOINTS".to_owned();
+    let others = "select other nodes with --endpoints URL,… or ATELIER_ENDPOINTS".to_owned();
     let start = match asks_default {
         true => "`atelier demo` starts a cluster on this machine",
-        false => "is `atelierd` running there, and its gRPC port open to this machine?",
+        false => {
+            "check that `atelierd` is running there and that its gRPC port is reachable from \
+             this machine"
+        }
     };
     vec![others, start.to_owned()]
 }
@@ -51,18 +54,20 @@ fn explained(failure: Failure, survey: &Survey) -> Failure {
         return failure
             .why([unformed.words()])
             .hint(unformed.next())
-            .hint("`atelier doctor` says what is wrong with each peer, and what to do");
+            .hint("`atelier doctor` diagnoses each node and suggests remedies");
     }
     let (arithmetic, leader) = arithmetic(survey);
     let next = match leader {
-        Some(leader) => format!("repeat the command; the leader is at {}", leader.address),
-        None => "`atelier cluster status --stale` shows what those who answer know".to_owned(),
+        Some(leader) => format!("retry the command; the leader is at {}", leader.address),
+        None => {
+            "`atelier cluster status --stale` shows the state of the reachable nodes".to_owned()
+        }
     };
     failure
         .why(strangers(survey))
         .why([arithmetic])
         .hint(next)
-        .hint("`atelier doctor` says what is wrong with each peer, and what to do")
+        .hint("`atelier doctor` diagnoses each node and suggests remedies")
 }
 
 /// A cluster that has not decided anything yet: too few of its first members are started, or reach
@@ -101,22 +106,20 @@ impl Unformed {
     }
 
     pub(crate) fn words(&self) -> String {
-        let verb = if self.here.len() == 1 { "answers" } else { "answer" };
-        let here = format!("the cluster is not formed yet: {} {verb}", self.here.join(", "));
+        let verb = if self.here.len() == 1 { "responds" } else { "respond" };
+        let here = format!("the cluster has not formed yet: {} {verb}", self.here.join(", "));
         match self.missing.as_slice() {
-            [] => format!("{here}; others of its first members are not started, or not reached"),
-            missing => format!("{here}; waited for: {}", missing.join(", ")),
+            [] => format!("{here}; the other initial members are not running or not reachable"),
+            missing => format!("{here}; waiting for: {}", missing.join(", ")),
         }
     }
 
     pub(crate) fn next(&self) -> String {
         let start = match self.missing.as_slice() {
-            [] => {
-                "start the other peers that `peers` names in the configuration of this one".into()
-            }
+            [] => "start the other nodes listed under `peers` in this node's configuration".into(),
             missing => format!("start `atelierd` at {}", missing.join(" and at ")),
         };
-        format!("{start}; the one with the least id forms the cluster")
+        format!("{start}; the node with the lowest id forms the cluster")
     }
 }
 
@@ -126,8 +129,11 @@ fn strangers(survey: &Survey) -> Vec<String> {
     let stranger = |one: &atelier_client::Answer| {
         let status = one.status.as_ref().ok()?;
         let told = match status.commit_index {
-            0 => format!("{} answers and is no member yet: `atelier member add`", one.address),
-            _ => format!("{} answers and is no member: was it removed?", one.address),
+            0 => format!(
+                "{} responds but is not a member yet: run `atelier member add`",
+                one.address
+            ),
+            _ => format!("{} responds but is not a member; it may have been removed", one.address),
         };
         (!is_member(status.node)).then_some(told)
     };
@@ -144,19 +150,19 @@ fn arithmetic(survey: &Survey) -> (String, Option<&Member>) {
     let leads = |member: &&Member| all.decides() && survey.leader() == Some(member.node);
     let leader = survey.members.iter().find(leads);
     let lead = match leader {
-        Some(leader) => format!("node {} leads", leader.node),
-        None => "none knows a leader: an election is under way, or they do not reach one another"
+        Some(leader) => format!("node {} is the leader", leader.node),
+        None => "none knows a leader: an election is in progress, or they cannot reach each other"
             .to_owned(),
     };
     let name = |voter: &&Member| format!("node {} at {}", voter.node, voter.address);
     let names = silent.iter().map(name).collect::<Vec<_>>().join(", ");
     let (count, quorum) = (silent.len(), all.quorum());
     let words = match count {
-        0 => format!("all {total} voters answer, and {lead}"),
+        0 => format!("all {total} voters respond, and {lead}"),
         _ if all.decides() => {
-            format!("{count} of {total} voters do not answer: {names}; of those who do {lead}")
+            format!("{count} of {total} voters do not respond: {names}; among the rest, {lead}")
         }
-        _ => format!("{count} of {total} voters do not answer: {names}; {quorum} are needed"),
+        _ => format!("{count} of {total} voters do not respond: {names}; {quorum} are needed"),
     };
     (words, leader)
 }
@@ -164,7 +170,7 @@ fn arithmetic(survey: &Survey) -> (String, Option<&Member>) {
 /// Nobody answered: where was looked, and where else to look.
 pub(crate) async fn no_response(context: &Context, survey: &Survey) -> Failure {
     let why = survey.answers.iter().filter_map(|one| one.status.as_ref().err());
-    Failure::new(Exit::Unavailable, "no peer answers")
+    Failure::new(Exit::Unavailable, "no node responds")
         .why(why.map(ToString::to_string).collect::<Vec<_>>())
         .hints(where_to_look(context).await)
 }
@@ -237,21 +243,24 @@ mod tests {
         let minority = told(&[1], None);
         assert_eq!(
             minority.why,
-            ["2 of 3 voters do not answer: node 2 at http://peer-2:7861, node 3 at \
-              http://peer-3:7861; 2 are needed"]
+            ["2 of 3 voters do not respond: node 2 at http://peer-2:7861, node 3 at \
+                 http://peer-3:7861; 2 are needed"]
         );
         assert!(minority.hints[0].contains("atelier cluster status --stale"));
         assert!(minority.hints[1].contains("atelier doctor"));
         let election = told(&[1, 2, 3], None);
-        assert!(election.why[0].starts_with("all 3 voters answer, and none knows a leader"));
+        assert!(election.why[0].starts_with("all 3 voters respond, and none knows a leader"));
         let led = told(&[1, 2], Some(1));
-        assert!(led.why[0].ends_with("; of those who do node 1 leads"), "{:?}", led.why);
-        assert_eq!(led.hints[0], "repeat the command; the leader is at http://peer-1:7861");
+        assert!(led.why[0].ends_with("; among the rest, node 1 is the leader"), "{:?}", led.why);
+        assert_eq!(led.hints[0], "retry the command; the leader is at http://peer-1:7861");
         let deposed = told(&[1], Some(1));
         assert!(deposed.why[0].ends_with("; 2 are needed"), "{:?}", deposed.why);
         assert!(deposed.hints[0].contains("atelier cluster status --stale"));
         let removed = told(&[2, 3, 4], Some(2));
-        assert_eq!(removed.why[0], "http://peer-4:7861 answers and is no member: was it removed?");
+        assert_eq!(
+            removed.why[0],
+            "http://peer-4:7861 responds but is not a member; it may have been removed"
+        );
     }
 
     #[test]
@@ -270,15 +279,15 @@ mod tests {
             let failure = Failure::new(Exit::Unavailable, "no");
             explained(failure, &survey(endpoints, members))
         };
-        let waits = "the cluster is not formed yet: http://peer-2:7861 answers; waited for: \
-                     http://peer-1:7861, http://peer-3:7861";
+        let waits = "the cluster has not formed yet: http://peer-2:7861 responds; waiting for: \
+             http://peer-1:7861, http://peer-3:7861";
         for members in [[].as_slice(), &[1, 2, 3]] {
             let failure = told(&[1, 2, 3], members);
             assert_eq!(failure.why, [waits]);
             assert!(failure.hints[0].starts_with("start `atelierd` at http://peer-1:7861 and at "));
         }
         let alone = told(&[2], &[]);
-        assert!(alone.why[0].ends_with("are not started, or not reached"));
+        assert!(alone.why[0].ends_with("are not running or not reachable"));
         assert!(alone.hints[0].contains("`peers`"), "{:?}", alone.hints);
     }
 

@@ -26,11 +26,9 @@ pub(crate) fn told(line: LiveLine) -> OnRepeat {
 fn words(repeat: &Repeat) -> String {
     let Repeat { last, full, left, .. } = repeat;
     let (what, why) = match full {
-        true => ("there is no room yet", last.why.clone()),
-        false => ("nobody can serve this yet", last.to_string()),
+        true => ("the cluster is at capacity", last.why.clone()),
+        false => ("no node can serve the request yet", last.to_string()),
     };
     let seconds = left.as_secs_f64().round();
-    format!(
-        "{what}, so the command tries again for up to {seconds} s (--timeout allows more): {why}"
-    )
+    format!("{what}; retrying for up to {seconds} s (set by --timeout): {why}")
 }

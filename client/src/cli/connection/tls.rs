@@ -12,8 +12,7 @@ use crate::cli::output::format::HEADING;
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct TlsFiles {
-    /// Speak TLS with peers that this authority vouches for, a PEM file [default: the context's,
-    /// else plain]
+    /// Use TLS and trust this CA certificate (PEM) [default: the context's, or no TLS]
     #[arg(
         long,
         global = true,
@@ -24,7 +23,7 @@ pub(crate) struct TlsFiles {
     )]
     #[serde(skip_serializing_if = "Option::is_none")]
     ca: Option<PathBuf>,
-    /// Certificate to show to the peers, a PEM file; those with tls.ca ask for one
+    /// Client certificate (PEM), required by nodes that set tls.ca
     #[arg(
         long,
         global = true,
@@ -35,7 +34,7 @@ pub(crate) struct TlsFiles {
     )]
     #[serde(skip_serializing_if = "Option::is_none")]
     certificate: Option<PathBuf>,
-    /// Private key of --certificate, a PEM file
+    /// Private key (PEM) of --certificate
     #[arg(
         long,
         global = true,
@@ -57,7 +56,7 @@ impl TlsFiles {
     /// What to do where peers ask for a certificate and none was named.
     pub(crate) fn lacks_certificate(&self) -> Option<String> {
         let hint =
-            "peers with tls.ca serve nobody without a certificate: --certificate FILE --key FILE";
+            "nodes that set tls.ca require a client certificate: --certificate FILE --key FILE";
         (self.ca.is_some() && self.certificate.is_none()).then(|| hint.to_owned())
     }
 
@@ -74,10 +73,7 @@ impl TlsFiles {
             return Ok(None);
         }
         let Some(ca) = &self.ca else {
-            return Err(missing(
-                "--ca",
-                "the certificate of the authority that vouches for the peers",
-            ));
+            return Err(missing("--ca", "the certificate of the cluster's CA"));
         };
         let identity = match (&self.certificate, &self.key) {
             (Some(certificate), Some(key)) => Some((read(certificate)?, read(key)?)),
@@ -96,7 +92,7 @@ fn read(path: &Path) -> Result<Vec<u8>, Failure> {
 }
 
 fn missing(flag: &str, what: &str) -> Failure {
-    Failure::new(Exit::Usage, format!("TLS is half set: expected {flag} FILE, {what}, got nothing"))
+    Failure::new(Exit::Usage, format!("incomplete TLS settings: expected {flag} FILE, {what}"))
 }
 
 #[cfg(test)]

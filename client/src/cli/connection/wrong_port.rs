@@ -18,8 +18,8 @@ pub(crate) async fn hint(endpoints: &[String]) -> Option<String> {
     let (web, _) =
         endpoints.iter().zip(answers).find(|(_, answer)| matches!(answer, Ok(Ok(true))))?;
     Some(format!(
-        "{web} is a port of HTTP; name the peer's port of gRPC, `listen.grpc` in its configuration: \
-         7861 where HTTP has 7860"
+        "{web} is an HTTP port; use the node's gRPC port (`listen.grpc`), which is 7861 if HTTP \
+         is on 7860"
     ))
 }
 

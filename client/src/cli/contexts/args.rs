@@ -9,7 +9,7 @@ fn context_name(text: &str) -> Result<String, String> {
     let is_odd = |letter: char| letter.is_control() || letter == '/' || letter == '\\';
     match text.trim() {
         name if name.is_empty() || name != text || text.contains(is_odd) => {
-            Err("expected a name without slashes, control characters or blanks around it".into())
+            Err("expected a name without slashes, control characters or surrounding spaces".into())
         }
         _ => Ok(text.to_owned()),
     }
@@ -25,25 +25,25 @@ pub(crate) struct ContextArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ContextCommand {
-    /// List the clusters that have a name here
+    /// List saved contexts
     List,
-    /// Give a cluster a name, or change where it is; --region goes with it
+    /// Save or replace a context, including --region and the TLS flags
     Add {
-        /// Its name
+        /// Context name
         #[arg(value_parser = context_name)]
         name: String,
-        /// Its peers
+        /// gRPC addresses of the cluster's nodes
         #[arg(id = "urls", required = true, value_name = "URL")]
         endpoints: Vec<String>,
     },
-    /// Speak with this cluster where no --endpoints are given
+    /// Select the context to use when --endpoints is not given
     Use {
-        /// Its name
+        /// Context name
         name: String,
     },
-    /// Forget a name
+    /// Delete a context
     Remove {
-        /// Its name
+        /// Context name
         name: String,
     },
 }

@@ -69,7 +69,7 @@ pub(crate) fn resolve(connection: &mut Connection) -> Result<(), Failure> {
 
 pub(crate) fn run(context: &Context, command: ContextCommand) -> Result<Exit, Failure> {
     let path = file().ok_or_else(|| {
-        Failure::new(Exit::Failed, "there is no place for contexts")
+        Failure::new(Exit::Failed, "cannot locate the contexts file")
             .hint("set XDG_CONFIG_HOME or HOME")
     })?;
     let mut known = load(&path)?;
@@ -84,7 +84,9 @@ pub(crate) fn run(context: &Context, command: ContextCommand) -> Result<Exit, Fa
             let told = named.endpoints.join(",");
             if let Some(before) = known.contexts.insert(name.clone(), named) {
                 let before = before.endpoints.join(",");
-                note(&format!("{name} is replaced: it was at {before}, and is at {told}"));
+                note(&format!(
+                    "replaced context {name}: endpoints changed from {before} to {told}"
+                ));
             }
             known.current.get_or_insert(name);
         }
@@ -101,14 +103,14 @@ pub(crate) fn run(context: &Context, command: ContextCommand) -> Result<Exit, Fa
     }
     save(&path, &known)?;
     match &known.current {
-        Some(current) => note(&format!("in use: {current}")),
-        None => note(&format!("none is in use: {ENDPOINT_DEFAULT} is asked")),
+        Some(current) => note(&format!("current context: {current}")),
+        None => note(&format!("no current context: commands use {ENDPOINT_DEFAULT}")),
     }
     if let Ok(endpoints) = std::env::var("ATELIER_ENDPOINTS")
         && !endpoints.trim().is_empty()
     {
         note(&format!(
-            "ATELIER_ENDPOINTS comes before it: {endpoints} is asked until that is unset"
+            "ATELIER_ENDPOINTS takes precedence: commands use {endpoints} until it is unset"
         ));
     }
     Ok(Exit::Ok)
@@ -132,7 +134,7 @@ fn list(context: &Context, known: &Contexts) -> Result<Exit, Failure> {
         vec![one.name.clone(), used.to_owned(), one.endpoints.join(","), region]
     };
     let rows: Vec<_> = contexts.iter().map(row).collect();
-    context.output.table(&["name", "in use", "endpoints", "region"], &rows)?;
+    context.output.table(&["name", "current", "endpoints", "region"], &rows)?;
     Ok(Exit::Ok)
 }
 
@@ -142,7 +144,7 @@ fn check_endpoints(endpoints: &[String], speaks_tls: bool) -> Result<(), Failure
         let plain = endpoint.strip_prefix("https://").filter(|_| speaks_tls);
         let plain = plain.map_or_else(|| endpoint.clone(), |place| format!("http://{place}"));
         address(&plain).map_err(|expected| {
-            Failure::new(Exit::Usage, format!("{endpoint:?} is no endpoint: {expected}"))
+            Failure::new(Exit::Usage, format!("{endpoint:?} is not a valid endpoint: {expected}"))
                 .hints(wants_tls(endpoint))
         })?;
     }
@@ -151,7 +153,7 @@ fn check_endpoints(endpoints: &[String], speaks_tls: bool) -> Result<(), Failure
 
 fn unknown(name: &str) -> Failure {
     Failure::new(Exit::NotFound, format!("there is no context {name:?}"))
-        .hint("`atelier context list` shows which there are")
+        .hint("`atelier context list` lists the contexts")
 }
 
 fn file() -> Option<PathBuf> {
@@ -173,7 +175,7 @@ fn load(path: &Path) -> Result<Contexts, Failure> {
     toml::from_str(&text).map_err(|error| {
         Failure::new(Exit::Failed, format!("cannot read {}", path.display()))
             .why(error.to_string().lines().map(str::to_owned))
-            .hint("mend it, or move it away")
+            .hint("fix or delete the file")
     })
 }
 
@@ -182,7 +184,7 @@ fn save(path: &Path, contexts: &Contexts) -> Result<(), Failure> {
     let directory = path.parent().unwrap_or(Path::new("."));
     std::fs::create_dir_all(directory)?;
     let text = toml::to_string(contexts).map_err(|error| {
-        Failure::new(Exit::Failed, format!("contexts cannot be written: {error}"))
+        Failure::new(Exit::Failed, format!("cannot write the contexts: {error}"))
     })?;
     let beside = tempfile::NamedTempFile::new_in(directory)?;
     std::fs::write(beside.path(), text)?;

@@ -21,10 +21,10 @@ pub(crate) struct DemoArgs {
         hide_env_values = true
     )]
     pub(crate) model: Option<PathBuf>,
-    /// The transformer's file: safetensors or GGUF
+    /// Transformer weights: a safetensors or GGUF file
     #[arg(long, env = "ATELIER_ENGINE_TRANSFORMER", value_name = "FILE", hide_env_values = true)]
     pub(crate) transformer: Option<PathBuf>,
-    /// The text encoder's file: safetensors or GGUF
+    /// Text encoder weights: a safetensors or GGUF file
     #[arg(
         long,
         env = "ATELIER_ENGINE_TEXT_ENCODER_FILE",
@@ -32,16 +32,16 @@ pub(crate) struct DemoArgs {
         hide_env_values = true
     )]
     pub(crate) text_encoder_file: Option<PathBuf>,
-    /// The VAE's file
+    /// VAE weights file
     #[arg(long, env = "ATELIER_ENGINE_VAE", value_name = "FILE", hide_env_values = true)]
     pub(crate) vae: Option<PathBuf>,
-    /// The tokenizer's file or directory
+    /// Tokenizer file or directory
     #[arg(long, env = "ATELIER_ENGINE_TOKENIZER", value_name = "PATH", hide_env_values = true)]
     pub(crate) tokenizer: Option<PathBuf>,
     /// Precision of the weights in memory: auto, f32, bf16 or q8_0 [default: auto]
     #[arg(long, env = "ATELIER_ENGINE_PRECISION", value_name = "NAME", hide_env_values = true)]
     pub(crate) precision: Option<String>,
-    /// What generates: auto, cpu or cuda [default: auto]
+    /// Compute backend: auto, cpu or cuda [default: auto]
     #[arg(long, env = "ATELIER_ENGINE_BACKEND", value_name = "NAME", hide_env_values = true)]
     pub(crate) backend: Option<String>,
     /// Where an engine on a GPU keeps the text encoder: auto, device or host [default: auto]
@@ -50,26 +50,26 @@ pub(crate) struct DemoArgs {
     /// Image size in pixels: 256 or 1024x768 [default: the model's]
     #[arg(long, value_parser = size)]
     pub(crate) size: Option<(u32, u32)>,
-    /// Denoise steps, 1 to 50 [default: the model's]
+    /// Denoising steps, 1 to 50 [default: the model's]
     #[arg(long, value_parser = |text: &str| whole::<u32>(text, 1, STEPS_MAX))]
     pub(crate) steps: Option<u32>,
-    /// What to draw
+    /// Text that describes the image
     #[arg(long, default_value = "a cat on a blue background", value_parser = prompt)]
     pub(crate) prompt: String,
-    /// The same seed draws the same picture
+    /// Random seed; the same seed generates the same image
     #[arg(long, default_value_t = 7)]
     pub(crate) seed: u64,
-    /// Where pictures, configuration, logs and data go; a second run goes on with the same data
+    /// Directory for images, configuration, logs and data; a second run reuses the data
     #[arg(long, default_value = "demo", value_name = "DIR")]
     pub(crate) directory: PathBuf,
-    /// How many peers
+    /// Number of nodes
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u16).range(1..=7))]
     pub(crate) peers: u16,
-    /// Peer i takes this port + 10 (i - 1) for HTTP and the next for gRPC; the next free block
-    /// is taken where one is busy
+    /// Node i serves HTTP on this port + 10 (i - 1) and gRPC one port higher; if a port is in use,
+    /// the next free block is taken
     #[arg(long, default_value_t = 7860, value_parser = value_parser!(u16).range(1024..=65000))]
     pub(crate) base_port: u16,
-    /// The daemon [default: atelierd beside this program]
+    /// Path of atelierd [default: next to this program, or on PATH]
     #[arg(long, value_name = "PATH")]
     pub(crate) atelierd: Option<PathBuf>,
 }

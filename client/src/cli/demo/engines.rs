@@ -49,7 +49,7 @@ impl<'a> EngineWatch<'a> {
             let findings = self.findings().await;
             let at = |level| findings.iter().find(|(_, finding)| finding.level == level);
             if let Some((node, finding)) = at(FindingLevel::Fail) {
-                let what = format!("the engine of peer {node} is {}", finding.found);
+                let what = format!("the engine of node {node} is {}", finding.found);
                 let log = self.layout.cluster.join(format!("peer-{node}.log"));
                 return Failure::new(Exit::Failed, what).hint(format!("see {}", log.display()));
             }
@@ -84,7 +84,7 @@ fn loaded(found: &str) -> Option<(u64, u64)> {
 }
 
 fn loading_line(node: NodeId, loaded: Option<(u64, u64)>) -> String {
-    let Some((bytes, total)) = loaded else { return format!("peer {node} is starting its engine") };
+    let Some((bytes, total)) = loaded else { return format!("node {node} is starting its engine") };
     let [bytes, total] = [bytes, total].map(|bytes| bytes as f64 / 1e9);
-    format!("peer {node} is loading and testing the model: {bytes:.1} of {total:.1} GB read")
+    format!("node {node} is loading and testing the model: {bytes:.1} of {total:.1} GB read")
 }

@@ -61,7 +61,7 @@ impl Layout {
         let base_port = free_block(args.base_port, args.peers)?;
         let cluster = args.directory.join(base_port.to_string());
         std::fs::create_dir_all(&cluster)
-            .with_context(|| format!("cannot make the directory {}", cluster.display()))?;
+            .with_context(|| format!("cannot create the directory {}", cluster.display()))?;
         let cluster = cluster.canonicalize()?;
         let nodes: Vec<_> = (0..args.peers)
             .map(|at| Node { engine: settings.next(), ..node(&cluster, base_port, at) })
@@ -70,7 +70,7 @@ impl Layout {
         let more = node(&cluster, base_port, args.peers).config;
         ensure!(
             !more.exists() && (!resumed || nodes.iter().all(|node| node.config.exists())),
-            "{} holds a cluster of another size than {}; give the same --peers as before, or \
+            "{} holds a cluster that does not have {} nodes; use the same --peers as before, or \
              another --directory",
             cluster.display(),
             args.peers
@@ -89,11 +89,9 @@ impl Layout {
         let Self { asked_port, base_port, .. } = self;
         match (asked_port == base_port, self.resumed) {
             (true, false) => None,
-            (true, true) => {
-                Some(format!("going on with the cluster in {}", self.cluster.display()))
-            }
+            (true, true) => Some(format!("reusing the cluster in {}", self.cluster.display())),
             (false, _) => Some(format!(
-                "a port from {asked_port} on is busy; using {base_port} and the following"
+                "a port in the block at {asked_port} is in use; using the block at {base_port}"
             )),
         }
     }
@@ -153,7 +151,7 @@ fn free_block(base: u16, peers: u16) -> anyhow::Result<u16> {
             None => break,
         }
     }
-    bail!("no free block of ports for {peers} peers from {base} on; choose another --base-port")
+    bail!("no free block of ports for {peers} nodes at or above {base}; choose another --base-port")
 }
 
 /// A wildcard listener makes a port busy too, so both are tried.

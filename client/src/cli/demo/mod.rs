@@ -75,7 +75,7 @@ pub(super) async fn run(context: &Context, args: DemoArgs) -> Result<Exit, Failu
         layout = prepare(&args) => layout?,
         () = until(deadline) => {
             let late = Failure::new(Exit::Failed, "the model was not ready in time");
-            return Err(late.hint("allow more with --timeout; a download resumes"));
+            return Err(late.hint("increase --timeout; an interrupted download resumes"));
         }
         () = signals.recv() => return Err(interrupted()),
     };
@@ -83,7 +83,7 @@ pub(super) async fn run(context: &Context, args: DemoArgs) -> Result<Exit, Failu
         note(&words);
     }
     if let Some(model) = args.model.as_ref().or(args.transformer.as_ref()) {
-        note(&format!("starting {} peers with the model {}", args.peers, model.display()));
+        note(&format!("starting {} nodes with the model {}", args.peers, model.display()));
     }
     let mut peers = Peers::start(&layout)?;
     // Children are started only here, on the main thread: they are told when it dies.
@@ -105,7 +105,7 @@ pub(super) async fn run(context: &Context, args: DemoArgs) -> Result<Exit, Failu
         }
         Err(failure) => Err(failure),
     };
-    note("stopping the peers");
+    note("stopping the nodes");
     tokio::select! {
         () = stop(&layout, &mut peers) => {}
         // Asked twice: `Peers` kills what is left when it is dropped.
@@ -166,11 +166,11 @@ async fn draw(
     let started = Instant::now();
     let client = Client::connect(layout.endpoints(), Options::default())?;
     let (progress, engines) = (Progress::new(&context.line), EngineWatch::new(layout)?);
-    let (unfinished, is_running) = (Cell::new("the peers were not ready"), Cell::new(false));
+    let (unfinished, is_running) = (Cell::new("the nodes were not ready"), Cell::new(false));
     let work = async {
-        progress.say("waiting for the peers to be ready");
+        progress.say("waiting for the nodes to be ready");
         ready(peers).await?;
-        unfinished.set("the cluster was not able to draw");
+        unfinished.set("the cluster did not get a leader and a ready engine");
         progress.fill(None);
         progress.say("waiting for a leader and an engine");
         let leader = able(&client, peers).await?;
@@ -192,7 +192,7 @@ async fn draw(
         };
         let timeline = timeline.finish(Instant::now());
         if drawn.images.is_empty() {
-            let what = format!("job {} names no picture", drawn.job.job);
+            let what = format!("job {} has no images", drawn.job.job);
             return Err(Failure::new(Exit::Failed, what));
         }
         let files = files::write(&layout.picture(&args.prompt, args.seed), &drawn.images)?;
@@ -273,10 +273,10 @@ async fn restart_dead(layout: &Layout, peers: &mut Peers, line: &LiveLine) -> In
             let at = *due.entry(node).or_insert_with(|| {
                 let meanwhile = match layout.only_engine() == Some(node) {
                     true => "jobs wait for its engine",
-                    false => "the others go on",
+                    false => "the other nodes continue",
                 };
                 line.remark(&format!(
-                    "peer {node} {}; {meanwhile}, and it is started again in {} s",
+                    "node {node} {}; {meanwhile}; restarting it in {} s",
                     peers.how_it_ended(node),
                     RESTART_PAUSE.as_secs()
                 ));
@@ -286,8 +286,8 @@ async fn restart_dead(layout: &Layout, peers: &mut Peers, line: &LiveLine) -> In
                 continue;
             }
             line.remark(&match peers.restart(layout, node) {
-                Ok(pid) => format!("peer {node} is started again, pid {pid}"),
-                Err(error) => format!("peer {node} cannot be started: {error:#}"),
+                Ok(pid) => format!("node {node} restarted, pid {pid}"),
+                Err(error) => format!("node {node} cannot be restarted: {error:#}"),
             });
             due.remove(&node);
         }

@@ -60,7 +60,7 @@ impl Peers {
 
     /// Starts a peer again that ended; returns its process id.
     pub(super) fn restart(&mut self, layout: &Layout, id: NodeId) -> anyhow::Result<i32> {
-        let node = layout.nodes.iter().find(|node| node.id == id).context("no such peer")?;
+        let node = layout.nodes.iter().find(|node| node.id == id).context("no such node")?;
         let peer = Peer::spawn(&layout.atelierd, node)?;
         let pid = peer.pid.as_raw_nonzero().get();
         self.children.insert(id, peer);
@@ -80,7 +80,7 @@ impl Peers {
     pub(super) fn how_it_ended(&self, id: NodeId) -> String {
         match self.children.get(&id).and_then(|peer| peer.ended) {
             Some(status) => how(status),
-            None => "runs".to_owned(),
+            None => "is running".to_owned(),
         }
     }
 
@@ -146,7 +146,7 @@ impl Peer {
         let spawned = command.spawn();
         let child = spawned.with_context(|| format!("cannot start {}", atelierd.display()))?;
         let pid = child.id().and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
-        let pid = pid.context("the process has ended already")?;
+        let pid = pid.context("the process has already exited")?;
         let log = node.log.clone();
         Ok(Self { child, pid, log, log_start, ready: false, ended: None })
     }
@@ -212,5 +212,5 @@ impl Drop for Peer {
 
 /// A failure of the demo names the logs, since the reason is mostly there.
 fn died(node: NodeId, how: &str, log: &Path, tail: &str) -> anyhow::Result<()> {
-    bail!("peer {node} {how}; the end of {}:\n{tail}", log.display())
+    bail!("node {node} {how}; the end of {}:\n{tail}", log.display())
 }

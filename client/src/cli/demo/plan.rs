@@ -81,7 +81,7 @@ pub(super) async fn engines(args: &DemoArgs, atelierd: &Path) -> Result<Engines,
 /// The engine settings that the arguments name.
 fn settings(args: &DemoArgs) -> Result<Settings, Failure> {
     if let Some(model) = args.model.as_deref().filter(|it| !it.exists() && !is_hub_id(it)) {
-        let what = format!("{} is no directory, file or Hugging Face id", model.display());
+        let what = format!("{} is not a directory, a file or a Hugging Face id", model.display());
         return Err(Failure::new(Exit::Usage, what)
             .hint("name one with --model DIR; the bundled toy is node/diffusion/toy/model"));
     }
@@ -194,8 +194,8 @@ impl Plan {
 
     fn note(&self, generating: usize, peers: usize) -> String {
         let who = match generating {
-            1 => "peer 1 generates".to_owned(),
-            _ => format!("peers 1 to {generating} generate"),
+            1 => "node 1 generates".to_owned(),
+            _ => format!("nodes 1 to {generating} generate"),
         };
         let device = match (&self.device, generating) {
             (Device::Cpu, _) => "the CPU",

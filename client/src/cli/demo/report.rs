@@ -34,14 +34,14 @@ impl Report {
 
     fn result(&self, text: &mut String) {
         for file in &self.files {
-            line(text, &format!("\npicture  {}", file.display()));
+            line(text, &format!("\nimage    {}", file.display()));
         }
         if let Some(parameters) = &self.job.parameters {
             line(text, &format!("prompt   {}, seed {}", parameters.prompt, parameters.seed));
         }
         line(text, &format!("job      {}", self.job.job));
-        line(text, &format!("leader   peer {}", self.leader));
-        line(text, &format!("drawn by peer {}", dash(self.job.node)));
+        line(text, &format!("leader   node {}", self.leader));
+        line(text, &format!("worker   node {}", dash(self.job.node)));
     }
 
     fn times(&self, text: &mut String) {
@@ -49,14 +49,14 @@ impl Report {
         let rows = self.timeline.rows();
         let total: Duration = rows.iter().map(|(_, took)| *took).sum();
         let steps = self.job.parameters.as_ref().map_or(0, |parameters| parameters.steps);
-        line(text, &row("start of the cluster", self.start));
+        line(text, &row("cluster startup", self.start));
         for (stage, took) in rows {
             match (stage, steps) {
                 ("denoise", 1..) => line(text, &row(&format!("denoise, {steps} steps"), took)),
                 _ => line(text, &row(stage, took)),
             }
         }
-        line(text, &row("submit to picture", total));
+        line(text, &row("submit to image", total));
     }
 
     fn more(&self, text: &mut String, layout: &Layout, peers: &Peers, stays: bool) {
@@ -68,7 +68,8 @@ impl Report {
         } else {
             line(
                 text,
-                "\nWithout a terminal the cluster stops now. In a terminal it stays, and then:",
+                "\nThere is no terminal, so the cluster stops now. In a terminal it keeps \
+                 running, and you can try:",
             );
         }
         line(text, &format!("  export ATELIER_ENDPOINTS={endpoints}"));
@@ -88,10 +89,7 @@ impl Report {
         }
         if layout.is_toy {
             line(text, "\nThe bundled model is a toy that knows a few icons on plain backgrounds.");
-            line(
-                text,
-                "For the real one point to a directory of Z-Image-Turbo (diffusers layout):",
-            );
+            line(text, "For the real model, pass a Z-Image-Turbo directory (diffusers layout):");
             line(text, &format!("  {atelier} demo --model DIR --prompt \"a red fox in the snow\""));
         }
         line(text, &format!("\nConfiguration, logs and data are in {place}"));
@@ -101,18 +99,21 @@ impl Report {
     }
 
     fn kills(&self, text: &mut String, layout: &Layout, peers: &Peers) {
-        line(text, "\nKill a peer while it draws: the same picture comes all the same.");
+        line(
+            text,
+            "\nKill a node while it generates: the job fails over and produces the same image.",
+        );
         let is_mixed = layout.generating().count() < layout.nodes.len();
         for (node, pid) in peers.pids() {
             let role = if node == self.leader { ", the leader" } else { "" };
             let has_engine = layout.generating().any(|other| other.id == node);
             let engine = if is_mixed && has_engine { ", generates" } else { "" };
-            line(text, &format!("  kill -9 {pid}    # peer {node}{role}{engine}"));
+            line(text, &format!("  kill -9 {pid}    # node {node}{role}{engine}"));
         }
-        line(text, "A peer that died is started again after a while.");
+        line(text, "The demo restarts a dead node after a short delay.");
         if let Some(node) = layout.only_engine() {
             let waits = "a job waits until it has loaded the model again";
-            line(text, &format!("Peer {node} has the only engine: if you kill it, {waits}."));
+            line(text, &format!("Node {node} has the only engine: if you kill it, {waits}."));
         }
     }
 }

@@ -8,8 +8,8 @@ use crate::cli::output::format::OutputArgs;
 pub(crate) struct DoctorArgs {
     #[command(flatten)]
     pub(crate) output: OutputArgs,
-    /// Write an archive for whoever helps: the findings, the members, the counts of jobs; no
-    /// prompts, no secrets
+    /// Write a support bundle with findings, members, settings and job counts, but no prompts or
+    /// secrets
     #[arg(long, value_name = "FILE.tar")]
     pub(crate) bundle: Option<PathBuf>,
 }

@@ -43,9 +43,9 @@ impl Bundle {
         check_output(path)?;
         let packed = path.extension().and_then(|extension| extension.to_str());
         if let Some(packed) = packed.filter(|name| PACKED.contains(name)) {
-            let what = format!("cannot write {}: the archive is not packed", path.display());
+            let what = format!("cannot write {}: the bundle is not compressed", path.display());
             return Err(Failure::new(Exit::Usage, what)
-                .hint(format!("name a file that ends in .tar instead of .{packed}")));
+                .hint(format!("use a name that ends in .tar instead of .{packed}")));
         }
         let file = tempfile::Builder::new().prefix(".atelier-").tempfile_in(files::directory(path));
         let path = path.to_owned();
@@ -73,7 +73,7 @@ impl Bundle {
 
 fn unwritten(path: &Path, error: &std::io::Error) -> Failure {
     let what = format!("the bundle was not written to {}: {error}", path.display());
-    Failure::new(Exit::Failed, what).hint("name another place with --bundle FILE.tar")
+    Failure::new(Exit::Failed, what).hint("choose another path with --bundle FILE.tar")
 }
 
 /// Writes what a helper needs. Neither prompts nor pictures nor tokens are in any of it: what is

@@ -8,7 +8,7 @@ use crate::cli::output::json::cluster::CheckView;
 /// Clocks further apart than this confuse people who read times.
 const SKEW_WARN_MS: u64 = 1_000;
 /// What to do about one clock that is known to be wrong.
-const SET: &str = "set its clock, and run a time service there, such as chrony";
+const SET: &str = "correct its clock, and run a time service there, such as chrony";
 
 /// What the peers' clocks say together.
 pub(super) struct Clocks {
@@ -33,19 +33,19 @@ impl Clocks {
     /// Says that it is this machine that is wrong.
     pub(super) fn here(&self) -> Option<CheckView> {
         let off_ms = self.most_ms.filter(|most| most.unsigned_abs() > SKEW_WARN_MS)?;
-        let found = format!("this machine: {:+} ms against most peers", -off_ms);
+        let found = format!("this machine: {:+} ms relative to most nodes", -off_ms);
         Some(check(None, "clock", FindingLevel::Warn, found, SET))
     }
 
     /// Judges the clock of a peer that is ahead of this machine's by so much.
     pub(super) fn of_a_peer(&self, node: u64, ahead_ms: i64) -> CheckView {
         let (off_ms, than, fix) = match self.most_ms {
-            Some(most) => (ahead_ms.saturating_sub(most), "most peers", SET),
+            Some(most) => (ahead_ms.saturating_sub(most), "most nodes", SET),
             None => (ahead_ms, "this machine", "run a time service, such as chrony, on both"),
         };
         let off = off_ms.unsigned_abs() > SKEW_WARN_MS;
         let (level, fix) = if off { (FindingLevel::Warn, fix) } else { (FindingLevel::Ok, "") };
-        check(Some(node), "clock", level, format!("{off_ms:+} ms against {than}"), fix)
+        check(Some(node), "clock", level, format!("{off_ms:+} ms relative to {than}"), fix)
     }
 }
 

@@ -30,7 +30,7 @@ use crate::cli::queue::pause;
 use crate::cli::quorum::zone_warning;
 use args::DoctorArgs;
 use bundle::{Bundle, records};
-use check::{Visit, check};
+use check::{Visit, check, named};
 use clocks::Clocks;
 use quorum::Electorate;
 
@@ -45,7 +45,7 @@ pub(crate) async fn run(context: &Context, args: DoctorArgs) -> Result<Exit, Fai
     let survey = context.any_client(PATIENCE_ASK)?.survey().await;
     let Some((address, _)) = furthest(&survey) else {
         let why = survey.answers.iter().filter_map(|one| one.status.as_ref().err());
-        return Err(Failure::new(Exit::Usage, "no peer answers, so there is nothing to examine")
+        return Err(Failure::new(Exit::Usage, "no node responds, so there is nothing to diagnose")
             .why(why.map(ToString::to_string).collect::<Vec<_>>())
             .hints(where_to_look(context).await));
     };
@@ -94,9 +94,9 @@ async fn paused(context: &Context, client: &Client, survey: &Survey) -> Option<C
     let since = pause::paused_by(&history).map(|author| pause::authored(context.output, author));
     let found = match since {
         Some(since) => format!("paused {since}"),
-        None => "paused; the history does not say since when".to_owned(),
+        None => "paused; the change is no longer in the settings history".to_owned(),
     };
-    let fix = "no job is given to anybody until `atelier queue resume`";
+    let fix = "no jobs are assigned until you run `atelier queue resume`";
     Some(check(None, "queue", FindingLevel::Warn, found, fix))
 }
 
@@ -106,7 +106,7 @@ async fn visit(context: &Context, node: NodeId, address: &str) -> Visit {
         node,
         round_trip: Duration::ZERO,
         skew_ms: 0,
-        examined: Err("it was not asked".to_owned()),
+        examined: Err("not contacted".to_owned()),
     };
     let client = match context.client_of(address, PATIENCE_EXAMINE) {
         Ok(client) => client,
@@ -174,12 +174,18 @@ fn unbacked(visits: &[Visit]) -> Option<CheckView> {
     if examined.any(tells) {
         return None;
     }
-    let fix = "a peer makes them once its configuration has `backup.directory`";
-    let (level, found) = match visits.iter().all(|visit| visit.examined.is_ok()) {
-        true => (FindingLevel::Ok, "nobody makes any"),
-        false => (FindingLevel::Warn, "nobody who answers makes any; who is silent may have some"),
+    let unreachable = visits.iter().filter(|visit| visit.examined.is_err());
+    let unreachable: Vec<NodeId> = unreachable.map(|visit| visit.node).collect();
+    let (level, found) = match unreachable.as_slice() {
+        [] => (FindingLevel::Ok, "not configured on any node".to_owned()),
+        nodes => {
+            let found =
+                format!("not configured on the reachable nodes; cannot check {}", named(nodes));
+            (FindingLevel::Warn, found)
+        }
     };
-    Some(check(None, "backup", level, found.to_owned(), fix))
+    let fix = "to enable backups, set `backup.directory` on a node and restart it";
+    Some(check(None, "backup", level, found, fix))
 }
 
 /// Says that nobody takes a job, where all who could are drained.
@@ -187,8 +193,8 @@ fn drained(members: &[Member]) -> Option<CheckView> {
     let mut workers = members.iter().filter(|member| member.slots > 0).peekable();
     workers.peek()?;
     workers.all(|member| member.draining).then(|| {
-        let found = "every member that draws is drained".to_owned();
-        let fix = "no job is given to anybody until `atelier member resume ID`";
+        let found = "all workers are drained".to_owned();
+        let fix = "no jobs are assigned until you run `atelier member resume ID`";
         check(None, "workers", FindingLevel::Warn, found, fix)
     })
 }
@@ -208,11 +214,13 @@ fn of_silent_endpoints(survey: &Survey) -> Vec<CheckView> {
         // Whoever was replaced is still named by those who ask.
         Some(match survey.leader() {
             Some(_) => {
-                let fix = "no member is known by this address: take it out of --endpoints, or start what is behind it";
+                let fix = "this is not a member's address: remove it from --endpoints, or start \
+                     the node there";
                 check(None, "answers", FindingLevel::Warn, found, fix)
             }
             None => {
-                let fix = "is its process running, and its gRPC port open to this machine?";
+                let fix = "check that the node is running and that its gRPC port is reachable \
+                     from this machine";
                 check(None, "answers", FindingLevel::Fail, found, fix)
             }
         })
@@ -225,25 +233,32 @@ fn of_the_cluster(survey: &Survey) -> Vec<CheckView> {
         self::check(None, check, level, found, fix)
     };
     let mut checks = vec![match survey.leader() {
-        Some(leader) => check("leader", FindingLevel::Ok, format!("node {leader} leads"), ""),
+        Some(leader) => {
+            check("leader", FindingLevel::Ok, format!("node {leader} is the leader"), "")
+        }
         None => check(
             "leader",
             FindingLevel::Fail,
-            "no leader is confirmed".to_owned(),
-            "see `quorum` above; an election takes a second",
+            "no leader with a quorum".to_owned(),
+            "see `quorum` above; an election normally takes about a second",
         ),
     }];
     if let Some(found) = zone_warning(&survey.members) {
-        checks.push(check("zones", FindingLevel::Warn, found, "spread the voters over zones"));
+        checks.push(check(
+            "zones",
+            FindingLevel::Warn,
+            found,
+            "spread the voters across more zones",
+        ));
     }
     let statuses: Vec<&Status> = survey.statuses().collect();
     let versions: BTreeSet<_> = statuses.iter().map(|one| one.version.as_str()).collect();
-    let several = "finish the upgrade: restart the older ones under the newest version";
+    let several = "finish the upgrade: restart the remaining nodes with the newest version";
     checks.push(agreement("version", &versions, several));
     checks.push(models(&survey.members));
     if survey.consistent() == Some(false) {
-        let found = "peers at the same entry have different states".to_owned();
-        let fix = "keep all disks; `atelier cluster verify` says which peer differs";
+        let found = "nodes have different states at the same log index".to_owned();
+        let fix = "keep all data directories; `atelier cluster verify` shows which node differs";
         checks.push(check("state", FindingLevel::Fail, found, fix));
     }
     checks
@@ -257,22 +272,28 @@ fn models(members: &[Member]) -> CheckView {
         nodes.entry(&member.model).or_default().push(member.node.to_string());
     }
     let names: BTreeSet<_> = nodes.keys().map(|model| model.split('@').next()).collect();
-    let fix = "give every peer the same model directory";
+    let fix = "configure the same model on every node, unless the difference is intended";
     if names.len() == nodes.len() {
         return agreement("model", &nodes.into_keys().collect(), fix);
     }
     let each = nodes.iter().map(|(model, nodes)| format!("{model} on {}", nodes.join(", ")));
-    let found = format!("the same name, other files: {}", each.collect::<Vec<_>>().join("; "));
-    let fix = format!("{fix}, then restart those that differ");
-    check(None, "model", FindingLevel::Fail, found, &fix)
+    let found = format!(
+        "nodes have different files under one model name (NAME@DIGEST of the files): {}",
+        each.collect::<Vec<_>>().join("; ")
+    );
+    let fix = "compare the model files on these nodes (for example with `sha256sum`), make them \
+               identical, then restart the nodes whose files changed";
+    check(None, "model", FindingLevel::Fail, found, fix)
 }
 
 fn agreement(name: &str, values: &BTreeSet<&str>, fix: &str) -> CheckView {
     let all = values.iter().copied().collect::<Vec<_>>().join(", ");
     match values.len() {
-        0 => check(None, name, FindingLevel::Ok, "none is served".to_owned(), ""),
-        1 => check(None, name, FindingLevel::Ok, format!("{all} everywhere"), ""),
-        count => check(None, name, FindingLevel::Warn, format!("{count} of them: {all}"), fix),
+        0 => check(None, name, FindingLevel::Ok, "none loaded".to_owned(), ""),
+        1 => check(None, name, FindingLevel::Ok, format!("{all} on all nodes"), ""),
+        count => {
+            check(None, name, FindingLevel::Warn, format!("{count} different ones: {all}"), fix)
+        }
     }
 }
 
@@ -281,21 +302,22 @@ fn of_a_peer(visit: &Visit, members: &[Member], clocks: &Clocks, checks: &mut Ve
     let examination = match &visit.examined {
         Ok(examination) => examination,
         Err(why) => {
-            let fix = "is its process running, and its gRPC port open to this machine?";
+            let fix = "check that the node is running and that its gRPC port is reachable from \
+                 this machine";
             checks.push(check(node, "answers", FindingLevel::Fail, why.clone(), fix));
             return;
         }
     };
     if examination.node != visit.node {
         let (asked, answers) = (visit.node, examination.node);
-        let found = format!("node {answers} answers at its address");
+        let found = format!("a different node, {answers}, responds at its address");
         let place = |node| members.iter().find(|it| it.node == node).map(|it| &it.address);
         // Whoever lost its directory comes back as another one, at its old address.
         let has_come = place(answers).is_some() && place(answers) == place(asked);
         let replace = format!("`atelier member replace {asked} --by {answers}`");
         let (level, fix) = match has_come {
             true => (FindingLevel::Warn, replace.as_str()),
-            false => (FindingLevel::Fail, "correct listen.advertise of both"),
+            false => (FindingLevel::Fail, "correct `listen.advertise` on both nodes"),
         };
         checks.push(check(node, "answers", level, found, fix));
         return;
@@ -313,7 +335,11 @@ fn round_trip(visit: &Visit) -> CheckView {
     let found = format!("{:.1} ms from here", visit.round_trip.as_secs_f64() * 1e3);
     let (level, fix) = match visit.round_trip <= ROUND_TRIP_WARN {
         true => (FindingLevel::Ok, ""),
-        false => (FindingLevel::Warn, "far away or loaded: raft.heartbeat_ms must be above it"),
+        false => (
+            FindingLevel::Warn,
+            "the node is distant or overloaded; `raft.heartbeat_ms` must exceed the round trip \
+             between nodes",
+        ),
     };
     check(Some(visit.node), "round trip", level, found, fix)
 }
@@ -334,7 +360,7 @@ fn print(context: &Context, view: &DoctorView) -> Result<(), Failure> {
         vec![check.level.to_owned(), place, check.check.clone(), check.found.clone(), fix]
     };
     let rows: Vec<_> = view.checks.iter().map(row).collect();
-    context.output.table(&["level", "where", "check", "found", "what to do"], &rows)
+    context.output.table(&["level", "scope", "check", "finding", "remedy"], &rows)
 }
 
 #[cfg(test)]
@@ -395,9 +421,14 @@ mod tests {
             let CheckView { level, found, .. } = models(&members);
             (level, found)
         };
-        assert_eq!(check(&["toy@a", "toy@a"]), ("ok", "toy@a everywhere".to_owned()));
-        assert_eq!(check(&["toy@a", "real@a"]), ("warn", "2 of them: real@a, toy@a".to_owned()));
-        let found = "the same name, other files: toy@a on 1, 3; toy@b on 2".to_owned();
+        assert_eq!(check(&["toy@a", "toy@a"]), ("ok", "toy@a on all nodes".to_owned()));
+        assert_eq!(
+            check(&["toy@a", "real@a"]),
+            ("warn", "2 different ones: real@a, toy@a".to_owned())
+        );
+        let found = "nodes have different files under one model name (NAME@DIGEST of the files): \
+             toy@a on 1, 3; toy@b on 2"
+            .to_owned();
         assert_eq!(check(&["toy@a", "toy@b", "toy@a"]), ("fail", found));
         let idle = Member { slots: 0, ..member(3, "") };
         assert_eq!(models(&[member(1, "toy@a"), idle]).level, "ok");

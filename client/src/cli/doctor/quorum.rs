@@ -2,7 +2,7 @@
 
 use atelier_client::{FindingLevel, Member, NodeId, Role, Survey};
 
-use super::check::{Visit, check};
+use super::check::{Visit, check, named};
 use crate::cli::connection::explain::Unformed;
 use crate::cli::output::json::cluster::CheckView;
 use crate::cli::quorum::Voters;
@@ -12,8 +12,8 @@ const PART: &str = "raft";
 /// How that begins where the peer neither votes nor writes, as after the loss of its disk. Its status does not tell.
 const NO_PART: &str = "takes no part any more";
 /// The way out where too many voters are lost for good, with what it needs.
-const RECOVER: &str = "on the survivor that has come furthest end `atelierd` and run `atelier cluster recover \
-                       --config FILE --majority-is-lost`, FILE being its configuration";
+const RECOVER: &str = "on the survivor with the most up-to-date log, stop `atelierd` and run \
+     `atelier cluster recover --config FILE --majority-is-lost` with its configuration file";
 
 /// The voters, as far as they can agree.
 pub(super) struct Electorate {
@@ -47,25 +47,45 @@ impl Electorate {
         let (quorum, spare) = (self.voters.quorum(), self.voters.spare());
         let found = match self.idle.as_slice() {
             [] => {
-                format!(
-                    "{alive} of {total} voters alive, {quorum} must agree, {spare} more may fail"
-                )
+                format!("{alive} of {total} voters alive, quorum {quorum}, {spare} more may fail")
             }
             idle => format!(
-                "{alive} of {total} voters take part, {quorum} must agree, {spare} more may fail; \
-                 without a part, though running: {}",
+                "{alive} of {total} voters participate, quorum {quorum}, {spare} more may fail; \
+                 running but not participating: {}",
                 named(idle)
             ),
         };
         let (level, fix) = match (self.voters.decides(), spare) {
             (false, _) => (FindingLevel::Fail, self.way_out()),
-            (true, 0) => {
-                let fix = "the next failure stops the cluster: start what is down, or add and promote members";
-                (FindingLevel::Warn, fix.to_owned())
-            }
+            (true, 0) => (FindingLevel::Warn, self.regain_tolerance(survey)),
             (true, _) => (FindingLevel::Ok, String::new()),
         };
         check(None, "quorum", level, found, &fix)
+    }
+
+    /// The remedy for a quorum that tolerates no failure, by the reason why it does not.
+    fn regain_tolerance(&self, survey: &Survey) -> String {
+        let voters = survey.members.iter().filter(|member| member.role == Role::Voter);
+        let lost = voters.filter(|member| !member.alive && !self.idle.contains(&member.node));
+        let (cut_off, down): (Vec<NodeId>, Vec<NodeId>) =
+            lost.map(|member| member.node).partition(|node| survey.of(*node).is_some());
+        let mut steps = Vec::new();
+        if !down.is_empty() {
+            steps.push(format!("start or replace {} (not responding)", named(&down)));
+        }
+        if !cut_off.is_empty() {
+            steps.push(format!(
+                "check the network between the leader and {} (running, but out of contact)",
+                named(&cut_off)
+            ));
+        }
+        if !self.idle.is_empty() {
+            steps.push(format!("see the `raft` finding of {}", named(&self.idle)));
+        }
+        if steps.is_empty() {
+            steps.push("add and promote members until there are three voters".to_owned());
+        }
+        format!("the next voter failure stops the cluster: {}", steps.join("; "))
     }
 
     /// What brings a majority back, and what to do where nothing does.
@@ -74,19 +94,19 @@ impl Electorate {
         let mut first = Vec::new();
         if voters.total > voters.alive + idle.len() {
             first.push(
-                "start the voters that are down, or mend the network between them".to_owned(),
+                "start the voters that are down, or repair the network between them".to_owned(),
             );
         }
         let mut end = "";
         if !idle.is_empty() {
             let nodes = named(idle);
-            first.push(format!(
-                "restart {nodes} with the old directory, where there is a sound one"
-            ));
-            end = "end the processes that take no part, then ";
+            first
+                .push(format!("restart {nodes} with the original data directory, if it is intact"));
+            end = "stop the nodes that do not participate, then ";
         }
         format!(
-            "{}; `atelier member replace` works once {} agree; where too many are lost for good: {end}{RECOVER}",
+            "{}; `atelier member replace` needs a quorum of {}; if a majority is permanently \
+             lost: {end}{RECOVER}",
             first.join("; "),
             voters.quorum()
         )
@@ -112,9 +132,4 @@ fn takes_no_part(visit: &Visit) -> bool {
     let mut findings = examination.findings.iter();
     examination.node == visit.node
         && findings.any(|finding| finding.check == PART && finding.found.starts_with(NO_PART))
-}
-
-fn named(nodes: &[NodeId]) -> String {
-    let ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
-    format!("{} {}", if ids.len() == 1 { "node" } else { "nodes" }, ids.join(", "))
 }

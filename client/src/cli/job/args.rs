@@ -12,20 +12,19 @@ use crate::cli::parse::{prompt, whole};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct GenerateArgs {
-    /// What to draw
+    /// Text that describes the image
     #[arg(value_parser = prompt)]
     pub(crate) prompt: String,
-    /// File to write, replaced when it exists; several images become NAME-0.png, NAME-1.png …;
-    /// - is standard output [default: the job's id with .png]
+    /// Output file, overwritten if it exists; - for standard output. Several images are written as
+    /// NAME-0.png, NAME-1.png … [default: JOB_ID.png]
     #[arg(short = 'o', long, value_name = "FILE")]
     pub(crate) output: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) wanted: JobOptions,
-    /// File that shows what the picture will be while it is drawn: small, rewritten as the drawing
-    /// goes on, whole at any moment
+    /// Write a small preview to this file, replacing it atomically as generation proceeds
     #[arg(long, value_name = "FILE")]
     pub(crate) preview: Option<PathBuf>,
-    /// Do not wait: print the job's id as soon as the cluster holds it
+    /// Print the job id once the job is accepted, without waiting for the image
     #[arg(long = "async", conflicts_with_all = ["output", "preview"])]
     pub(crate) no_wait: bool,
 }
@@ -40,54 +39,54 @@ pub(crate) struct JobArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum JobCommand {
-    /// Submit a job, or one for each line of a file, and print the ids
+    /// Submit one job, or one for each line of a file, and print the ids
     Submit(Box<SubmitArgs>),
     /// List jobs, newest first
     List(ListArgs),
-    /// Show one job
+    /// Show a job's details
     #[command(visible_alias = "get")]
     Show {
-        /// Its id
+        /// Job id
         id: JobId,
         #[command(flatten)]
         stale: StaleArgs,
     },
-    /// Follow a job until it is over; JSON comes line by line
+    /// Follow a job until it finishes; JSON output is one event per line
     #[command(visible_alias = "wait")]
     Watch {
-        /// Its id
+        /// Job id
         id: JobId,
     },
-    /// Wait for a job and fetch its pictures
+    /// Wait for a job and download its images
     Fetch {
-        /// Its id
+        /// Job id
         id: JobId,
-        /// File to write, as generate's -o [default: the job's id with .png]
+        /// Output file, like -o of `atelier generate` [default: JOB_ID.png]
         #[arg(long, value_name = "FILE")]
         to: Option<PathBuf>,
     },
     /// Cancel jobs
     Cancel {
-        /// Their ids
+        /// Job ids
         #[arg(required = true, value_name = "ID")]
         ids: Vec<JobId>,
-        /// Show the jobs and whether they can be cancelled, and change nothing
+        /// Show whether the jobs can be cancelled, without cancelling them
         #[arg(long)]
         dry_run: bool,
     },
-    /// Submit failed jobs again as new ones, and print the new ids
+    /// Resubmit failed jobs as new jobs, and print the new ids
     Retry(RetryArgs),
-    /// Forget jobs that are over; asks to type how many, or wants --yes where there is no terminal
+    /// Delete finished jobs; asks for confirmation unless --yes is given
     Purge(PurgeArgs),
 }
 
 /// Arguments of `job list`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ListArgs {
-    /// Only jobs in these phases, separated by commas
+    /// List only jobs in these phases, comma-separated
     #[arg(long, value_enum, value_delimiter = ',')]
     pub(crate) phase: Vec<PhaseArg>,
-    /// How many at most
+    /// Maximum number of jobs to list
     #[arg(
         long,
         default_value_t = 100,
@@ -95,10 +94,10 @@ pub(crate) struct ListArgs {
         allow_negative_numbers = true
     )]
     pub(crate) limit: u32,
-    /// Go on where a list of the same phases ended: it names this
+    /// Continue from the page token that a list of the same phases printed
     #[arg(long, value_name = "TOKEN", default_value = "", hide_default_value = true)]
     pub(crate) after: String,
-    /// All of them, however many there are
+    /// List all jobs, without a limit
     #[arg(long, conflicts_with = "limit")]
     pub(crate) all: bool,
     #[command(flatten)]
@@ -130,12 +129,13 @@ impl From<PhaseArg> for Phase {
 /// Arguments of `job submit`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct SubmitArgs {
-    /// What to draw
+    /// Text that describes the image
     #[arg(required_unless_present = "file", conflicts_with = "file", value_parser = prompt)]
     pub(crate) prompt: Option<String>,
-    /// Submit a job for each line of a file, - for standard input: objects of JSON with the keys
-    /// prompt, width, height, steps, seed, images, image, mask, strength, guidance, negative_prompt,
-    /// loras, priority, tenant, idempotency_key, job_id, deadline_s, max_runtime_s; what a line leaves out is taken from the flags
+    /// Submit one job per line of a JSON Lines file; - for standard input. Keys: prompt, width,
+    /// height, steps, seed, images, image, mask, strength, guidance, negative_prompt, loras,
+    /// priority, tenant, idempotency_key, job_id, deadline_s, max_runtime_s. Flags supply the keys
+    /// that a line omits
     #[arg(long, value_name = "FILE", conflicts_with_all = ["job_id", "idempotency_key"])]
     pub(crate) file: Option<PathBuf>,
     #[command(flatten)]
@@ -148,10 +148,10 @@ pub(crate) struct RetryArgs {
     /// Ids of failed jobs
     #[arg(required_unless_present = "all", value_name = "ID")]
     pub(crate) ids: Vec<JobId>,
-    /// Every failed job that is remembered and was not retried yet
+    /// Retry every retained failed job that has not been retried yet
     #[arg(long, conflicts_with = "ids")]
     pub(crate) all: bool,
-    /// Print the ids of the jobs that it would submit again, and change nothing
+    /// Print the ids of the jobs that would be retried, without retrying them
     #[arg(long)]
     pub(crate) dry_run: bool,
 }
@@ -159,19 +159,19 @@ pub(crate) struct RetryArgs {
 /// Arguments of `job purge`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct PurgeArgs {
-    /// Ids of jobs that are over
+    /// Ids of finished jobs
     #[arg(required_unless_present = "phase", value_name = "ID")]
     pub(crate) ids: Vec<JobId>,
-    /// Every job in these phases, separated by commas: succeeded, failed, cancelled
+    /// Delete every job in these phases, comma-separated: succeeded, failed, cancelled
     #[arg(long, value_enum, value_delimiter = ',', conflicts_with = "ids")]
     pub(crate) phase: Vec<PhaseArg>,
-    /// Say how many jobs it would forget, and change nothing
+    /// Count the jobs that would be deleted, without deleting them
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long, conflicts_with = "dry_run")]
     pub(crate) yes: bool,
-    /// Why, for whoever reads the trail of the cluster later
+    /// Reason to record in the audit log
     #[arg(long, value_name = "WHY", default_value = "", hide_default_value = true)]
     pub(crate) reason: String,
 }

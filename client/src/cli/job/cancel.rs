@@ -36,7 +36,7 @@ pub(super) async fn run(
                 left.push(failure);
             }
             Err(failure) => {
-                return Err(failure.hint("repeat it: what is cancelled already stays so"));
+                return Err(failure.hint("retry the command: cancelling is idempotent"));
             }
         }
     }
@@ -80,10 +80,10 @@ async fn cancelled(client: &Client, id: JobId, dry_run: bool) -> Result<Job, Fai
 fn not_cancelled(id: JobId, error: Error) -> Failure {
     match error {
         Error::Conflict { .. } => {
-            let what = format!("job {id} is over, and cannot be cancelled");
+            let what = format!("job {id} has finished and cannot be cancelled");
             let hints = [
-                format!("`atelier job show {id}` tells how it ended"),
-                format!("`atelier job purge {id}` forgets it"),
+                format!("`atelier job show {id}` shows its outcome"),
+                format!("`atelier job purge {id}` deletes it"),
             ];
             Failure::new(Exit::Conflict, what).why([error.to_string()]).hints(hints)
         }

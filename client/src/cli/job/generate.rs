@@ -33,7 +33,7 @@ pub(crate) async fn run(context: &Context, args: GenerateArgs) -> Result<Exit, F
     }
     if args.output.as_deref() == Some(Path::new(STDOUT)) && args.wanted.images > 1 {
         let images = args.wanted.images;
-        let what = format!("{images} images do not fit into standard output; use -o FILE");
+        let what = format!("{images} images cannot be written to standard output; use -o FILE");
         return Err(Failure::new(Exit::Usage, what));
     }
     if let Some(output) = &args.output {
@@ -59,8 +59,10 @@ pub(crate) async fn run(context: &Context, args: GenerateArgs) -> Result<Exit, F
     let job =
         ended.map_err(|failure| match accepted.duplicate && failure.exit == Exit::NotFound {
             // A key outlives its job.
-            true => failure
-                .hint("it ended before, and is no longer kept; take another --idempotency-key"),
+            true => failure.hint(
+                "the job with this key finished earlier and has been deleted; use another \
+                     --idempotency-key",
+            ),
             false => failure,
         })?;
     let images = client.fetch(&job).await?;
@@ -78,7 +80,7 @@ struct Previews {
 impl Previews {
     fn to(file: PathBuf) -> Result<Self, Failure> {
         if file == Path::new(STDOUT) {
-            let what = "previews do not fit into standard output; use --preview FILE";
+            let what = "previews cannot be written to standard output; use --preview FILE";
             return Err(Failure::new(Exit::Usage, what));
         }
         check_picture(&file)?;
@@ -90,7 +92,7 @@ impl Previews {
         if let Err(error) = files::write_preview(&self.file, preview)
             && !std::mem::replace(&mut self.failed, true)
         {
-            note(&format!("no preview is shown: {error:#}"));
+            note(&format!("cannot write the preview: {error:#}"));
         }
     }
 }
@@ -104,11 +106,14 @@ pub(crate) fn deliver(
 ) -> Result<Exit, Failure> {
     let Generated { accepted, job, images } = generated;
     if images.is_empty() {
-        let what = format!("job {} succeeded, but it names no picture", job.job);
+        let what = format!("job {} succeeded but has no images", job.job);
         return Err(Failure::new(Exit::Failed, what));
     }
     let not_lost = |failure: Failure| {
-        failure.hint(format!("the cluster has it: atelier job fetch {} --to FILE", job.job))
+        failure.hint(format!(
+            "the cluster still has the image: atelier job fetch {} --to FILE",
+            job.job
+        ))
     };
     if output.as_deref() == Some(Path::new(STDOUT)) {
         for image in images {
@@ -136,7 +141,7 @@ pub(crate) fn deliver(
 
 /// Job, peer, seed and times in one line.
 fn story(job: &Job, timeline: Option<&Timeline>) -> String {
-    let mut text = format!("job {}, drawn by peer {}", job.job, dash(job.node));
+    let mut text = format!("job {}, generated on node {}", job.job, dash(job.node));
     if let Some(parameters) = &job.parameters {
         text += &format!(", seed {}", parameters.seed);
     }
@@ -164,14 +169,14 @@ pub(crate) async fn submit(
     }
     context.output.line(&job)?;
     note(&match accepted.duplicate {
-        true => format!("it was accepted before; what became of it: atelier job show {job}"),
+        true => format!("already accepted earlier; see: atelier job show {job}"),
         false => format!("accepted; fetch it with: atelier job fetch {job} --to FILE"),
     });
     Ok(Exit::Ok)
 }
 
 fn goes_on(job: &str) -> String {
-    format!("the job goes on: atelier job fetch {job}; stop it with: atelier job cancel {job}")
+    format!("the job continues: atelier job fetch {job}; cancel it with: atelier job cancel {job}")
 }
 
 /// The seed of a job that was given none: short, so that people can read it out to each other. It

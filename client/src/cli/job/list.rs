@@ -32,7 +32,7 @@ pub(super) async fn run(context: &Context, args: ListArgs) -> Result<Exit, Failu
     table(context, &page.jobs)?;
     if let Some(next) = page.next {
         let told = format!("{} of {}", page.jobs.len(), page.total);
-        note(&format!("{told}; go on with --after {next}, or take --all"));
+        note(&format!("{told}; continue with --after {next}, or use --all"));
     }
     reader.told();
     Ok(Exit::Ok)
@@ -59,7 +59,7 @@ pub(crate) async fn every(
 
 pub(super) fn table(context: &Context, jobs: &[Job]) -> Result<(), Failure> {
     let rows: Vec<_> = jobs.iter().map(|job| row(context.output, job)).collect();
-    let header = ["job", "phase", "position", "peer", "tenant", "submitted", "prompt"];
+    let header = ["job", "phase", "position", "node", "tenant", "submitted", "prompt"];
     context.output.table(&header, &rows)
 }
 

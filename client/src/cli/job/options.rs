@@ -13,7 +13,7 @@ const IMAGES_MAX: u64 = 16;
 /// What a job may be asked to be, besides its prompt.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct JobOptions {
-    /// Pixels, a multiple of 16 [default: the model's]
+    /// Width in pixels, a multiple of 16 [default: the model's]
     #[arg(
         long,
         default_value_t = 0,
@@ -22,7 +22,7 @@ pub(crate) struct JobOptions {
         allow_negative_numbers = true
     )]
     pub(crate) width: u32,
-    /// Pixels, a multiple of 16 [default: the model's]
+    /// Height in pixels, a multiple of 16 [default: the model's]
     #[arg(
         long,
         default_value_t = 0,
@@ -31,7 +31,7 @@ pub(crate) struct JobOptions {
         allow_negative_numbers = true
     )]
     pub(crate) height: u32,
-    /// Denoise steps, 1 to 50; 0 is as many as the model wants [default: the model's]
+    /// Denoising steps, 1 to 50; 0 selects the default [default: the model's]
     #[arg(
         long,
         default_value_t = 0,
@@ -40,21 +40,20 @@ pub(crate) struct JobOptions {
         allow_negative_numbers = true
     )]
     pub(crate) steps: u32,
-    /// The same seed draws the same picture; image i has this plus i [default: one that follows
-    /// from the idempotency key or the job id]
+    /// Random seed; image i uses seed + i [default: derived from the idempotency key or job id]
     #[arg(
         long,
         value_parser = |text: &str| whole::<u64>(text, 0, u64::MAX),
         allow_negative_numbers = true
     )]
     pub(crate) seed: Option<u64>,
-    /// Begin from this picture: PNG, JPEG or WebP; without width and height its own size is drawn
+    /// Input image for img2img (PNG, JPEG or WebP); its size is the default output size
     #[arg(long, value_name = "FILE")]
     pub(crate) image: Option<PathBuf>,
-    /// Draw anew only what is light in this picture
+    /// Inpainting mask: only its light areas are regenerated
     #[arg(long, value_name = "FILE", requires = "image")]
     pub(crate) mask: Option<PathBuf>,
-    /// How much of the picture is drawn anew, 0.001 to 1 [default: 0.6]
+    /// Denoising strength: how much the input image changes, 0.001 to 1 [default: 0.6]
     #[arg(
         long,
         requires = "image",
@@ -62,10 +61,10 @@ pub(crate) struct JobOptions {
         allow_negative_numbers = true
     )]
     pub(crate) strength: Option<f64>,
-    /// Guidance scale, 0 to 30; 0 is none [default: 5 for the base model, none for Turbo]
+    /// Guidance scale, 0 to 30; 0 disables guidance [default: 5 for the base model, 0 for Turbo]
     #[arg(long, allow_negative_numbers = true)]
     pub(crate) guidance: Option<f32>,
-    /// What the picture is led away from
+    /// Text that describes what the image should not contain
     #[arg(
         long,
         default_value = "",
@@ -74,11 +73,11 @@ pub(crate) struct JobOptions {
         requires = "guidance"
     )]
     pub(crate) negative_prompt: String,
-    /// Change the model by this file of its directory, loras/NAME.safetensors, for this job alone; may be
-    /// repeated [default weight: 1]
+    /// Apply the LoRA loras/NAME.safetensors from the model directory; repeatable [default weight:
+    /// 1]
     #[arg(long = "lora", value_name = "NAME:WEIGHT")]
     pub(crate) loras: Vec<Lora>,
-    /// How many images
+    /// Number of images
     #[arg(
         long,
         default_value_t = 1,
@@ -87,33 +86,32 @@ pub(crate) struct JobOptions {
         allow_negative_numbers = true
     )]
     pub(crate) images: u32,
-    /// 0 to 9, higher goes first [default: 5]
+    /// Priority, 0 to 9; higher runs first [default: 5]
     #[arg(
         long,
         value_parser = |text: &str| whole::<u8>(text, 0, 9),
         allow_negative_numbers = true
     )]
     pub(crate) priority: Option<u8>,
-    /// Whose job it is
+    /// Tenant that owns the job, for fair queueing and limits
     #[arg(long, default_value = "", hide_default_value = true)]
     pub(crate) tenant: String,
-    /// Your own name for this job: the first job under a key answers for all
+    /// Deduplication key: a repeated submission with this key returns the first job
     #[arg(long, default_value = "", value_name = "KEY", hide_default_value = true)]
     pub(crate) idempotency_key: String,
-    /// Submit under this id, to repeat a submission whose outcome is unknown [default: a new one]
+    /// Use this job id, to retry a submission whose outcome is unknown [default: a new id]
     #[arg(long, value_name = "ID")]
     pub(crate) job_id: Option<JobId>,
-    /// Fail the job when it has not ended this long after acceptance [default: the cluster's
-    /// setting jobs.deadline_s]
+    /// Fail the job if it has not finished this long after acceptance [default: setting
+    /// jobs.deadline_s]
     #[arg(long, value_name = "TIME", value_parser = whole_seconds)]
     pub(crate) deadline: Option<u32>,
-    /// Fail an attempt that takes longer than this [default: the cluster's setting
-    /// jobs.max_runtime_s]
+    /// Fail an attempt that runs longer than this [default: setting jobs.max_runtime_s]
     #[arg(long, value_name = "TIME", value_parser = whole_seconds)]
     pub(crate) max_runtime: Option<u32>,
 }
 
-const STRENGTH: &str = "expected 0.001 to 1; leave it out for the default";
+const STRENGTH: &str = "expected 0.001 to 1; omit it for the default";
 
 /// Refuses a strength that the cluster would, and 0, which it takes for the default.
 pub(crate) fn strength(strength: f64) -> Result<f64, String> {

@@ -22,7 +22,7 @@ pub(crate) async fn purge(context: &Context, args: PurgeArgs) -> Result<Exit, Fa
     let client = context.client(PATIENCE_CHANGE)?;
     let phases: Vec<Phase> = args.phase.iter().copied().map(Phase::from).collect();
     if let Some(phase) = phases.iter().find(|phase| !phase.is_terminal()) {
-        let what = format!("{phase} jobs are not over, and cannot be forgotten");
+        let what = format!("{phase} jobs have not finished and cannot be deleted");
         return Err(Failure::new(Exit::Usage, what).hint(format!(
             "cancel them first: atelier job list --phase {phase} --all --format name | xargs atelier job cancel"
         )));
@@ -37,9 +37,9 @@ pub(crate) async fn purge(context: &Context, args: PurgeArgs) -> Result<Exit, Fa
         return report(context, wanted, left, true);
     }
     if wanted > 0 && !args.yes {
-        let lost = "their pictures and errors are gone with them";
-        note(&format!("this forgets {wanted} jobs for good; {lost}"));
-        confirm(&wanted.to_string(), "to forget them", "nothing was forgotten").await?;
+        let lost = "their images and errors are deleted too";
+        note(&format!("this permanently deletes {wanted} jobs; {lost}"));
+        confirm(&wanted.to_string(), "to delete them", "nothing was deleted").await?;
     }
     let author = Author { who: who(), why: args.reason, at_ms: 0 };
     let mut purged = 0;
@@ -98,16 +98,16 @@ fn report(
         let body = Body::Purged { jobs, dry_run, not_purged: left };
         context.output.document(&Document::from(body))?;
     } else {
-        let verb = if dry_run { "would be" } else { "are" };
-        context.output.line(&format!("{jobs} jobs {verb} forgotten"))?;
+        let verb = if dry_run { "would be" } else { "were" };
+        context.output.line(&format!("{jobs} jobs {verb} deleted"))?;
     }
     if exit == Exit::Ok {
         return Ok(exit);
     }
     let verb = if dry_run { "would not be" } else { "were not" };
-    let stop = running.map(|id| format!("stop it first: atelier job cancel {id}"));
-    let list = unknown.then(|| "`atelier job list` shows what there is".to_owned());
-    Err(Failure::new(exit, format!("{} jobs {verb} forgotten", why.len()))
+    let stop = running.map(|id| format!("cancel it first: atelier job cancel {id}"));
+    let list = unknown.then(|| "`atelier job list` lists the known jobs".to_owned());
+    Err(Failure::new(exit, format!("{} jobs {verb} deleted", why.len()))
         .why(why)
         .hints(stop)
         .hints(list))

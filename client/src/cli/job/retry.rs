@@ -56,11 +56,13 @@ pub(crate) async fn retry(context: &Context, args: RetryArgs) -> Result<Exit, Fa
     }
     match (retried, before) {
         (0, 0) => note("no job has failed"),
-        (0, _) => {
-            note(&format!("each of the {before} failed jobs was retried before, or is forgotten"))
-        }
+        (0, _) => note(&format!(
+            "each of the {before} failed jobs was retried earlier or has been deleted"
+        )),
         (_, 0) => {}
-        (_, _) => note(&format!("{before} more failed jobs were retried before, or are forgotten")),
+        (_, _) => {
+            note(&format!("{before} more failed jobs were retried earlier or have been deleted"))
+        }
     }
     Ok(Exit::Ok)
 }
@@ -80,7 +82,7 @@ async fn try_out(context: &Context, client: &Client, args: RetryArgs) -> Result<
                 let job = client.job(id).await?;
                 if job.phase != Phase::Failed {
                     let what =
-                        format!("job {id} is {}, and only a failed job is retried", job.phase);
+                        format!("job {id} is {}, and only a failed job can be retried", job.phase);
                     return Err(Failure::new(Exit::Conflict, what));
                 }
                 jobs.push(job);
@@ -110,7 +112,7 @@ fn broken_off(id: JobId, error: Error, tally: Tally) -> Failure {
     let is_conflict = matches!(error, Error::Conflict { .. });
     let mut failure = Failure::from(error);
     if is_conflict {
-        let hint = format!("only a failed job is retried: atelier job show {id}");
+        let hint = format!("only a failed job can be retried: atelier job show {id}");
         failure = failure.hinted([hint]);
     }
     let Tally { retried, left, all } = tally;
@@ -120,8 +122,11 @@ fn broken_off(id: JobId, error: Error, tally: Tally) -> Failure {
     let why = format!("job {id}: {}", failure.what);
     let what = format!("{retried} jobs were retried, and {left} are left");
     let go_on = match all {
-        true => "go on with `atelier job retry --all`: what was retried is left out".to_owned(),
-        false => format!("go on with the ids from {id} on: a repeat is the same new job"),
+        true => {
+            "continue with `atelier job retry --all`, which skips jobs that were already retried"
+                .to_owned()
+        }
+        false => format!("continue from job {id}; retrying a job twice creates only one new job"),
     };
     let why = std::iter::once(why).chain(std::mem::take(&mut failure.why)).collect();
     Failure { exit: Exit::Partial, what, why, ..failure }.hint(go_on)

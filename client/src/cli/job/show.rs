@@ -16,7 +16,7 @@ pub(super) fn show(context: &Context, job: &Job) -> Result<Exit, Failure> {
         ("job", job.job.to_string()),
         ("phase", job.phase.to_string()),
         ("position", dash(job.position)),
-        ("peer", dash(job.node)),
+        ("node", dash(job.node)),
         ("tenant", job.tenant.clone()),
         ("priority", job.priority.to_string()),
         ("submitted", context.output.moment(job.submitted_ms)),
@@ -27,13 +27,13 @@ pub(super) fn show(context: &Context, job: &Job) -> Result<Exit, Failure> {
     ];
     let moment = |ms: u64| context.output.moment(ms);
     rows.extend((!job.model.is_empty()).then(|| ("model", job.model.clone())));
-    rows.extend(job.retry_at_ms.map(|ms| ("tried again", moment(ms))));
+    rows.extend(job.retry_at_ms.map(|ms| ("retry at", moment(ms))));
     rows.extend(job.deadline_ms.map(|ms| ("deadline", moment(ms))));
-    rows.extend(job.max_runtime_s.map(|s| ("longest attempt", format!("{s} s"))));
+    rows.extend(job.max_runtime_s.map(|s| ("max runtime", format!("{s} s"))));
     rows.extend(job.retry_of.map(|job| ("retry of", job.to_string())));
     for attempt in &job.failed_attempts {
         let when = attempt.failed_ms.map(moment);
-        let text = format!("peer {}, {}: {}", dash(attempt.node), dash(when), attempt.error);
+        let text = format!("node {}, {}: {}", dash(attempt.node), dash(when), attempt.error);
         rows.push(("failed attempt", text));
     }
     if let Some(parameters) = &job.parameters {

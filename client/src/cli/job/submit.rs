@@ -115,7 +115,7 @@ async fn send(
         context.say_on_interrupt(match ahead.is_empty() {
             true => tally.words(),
             false => {
-                format!("{}; but leave out lines {ahead:?}, which were accepted", tally.words())
+                format!("{}; but omit lines {ahead:?}, which were accepted", tally.words())
             }
         });
         sleep(ROOM_PAUSE).await;
@@ -205,28 +205,31 @@ impl Tally {
         }
         note(&format!("line {line}: {message}"));
         if is_unknown {
-            note(&format!("line {line}: with \"job_id\": \"{job}\" in it, it is accepted once"));
+            note(&format!(
+                "line {line}: with \"job_id\": \"{job}\" added, this line can be resubmitted \
+                 without creating a duplicate"
+            ));
         }
         Ok(())
     }
 
     fn words(&self) -> String {
         if self.line == 0 {
-            return "no line was answered; begin again with the first".to_owned();
+            return "no line has a result yet; start again from the first line".to_owned();
         }
         let (accepted, line, next) = (self.accepted, self.line, self.line + 1);
         let mend =
-            if accepted < self.jobs { "submit the others again, as told above, and " } else { "" };
+            if accepted < self.jobs { "resubmit the failed lines listed above, and " } else { "" };
         format!(
-            "{accepted} jobs were accepted of the lines up to {line}; {mend}go on with: \
-             tail -n +{next} FILE | atelier job submit --file - (with the same flags)"
+            "{accepted} jobs were accepted up to line {line}; {mend}continue with: tail -n \
+             +{next} FILE | atelier job submit --file - (with the same flags)"
         )
     }
 
     fn so_far(&self, failure: Failure) -> Failure {
         // A change whose outcome is unknown is a timeout.
         if self.line == 0 && failure.exit != Exit::Timeout {
-            return failure.hint("nothing was submitted; begin again with the first line");
+            return failure.hint("nothing was submitted; start again from the first line");
         }
         let again =
             "a line with an idempotency_key is accepted once, however often it is submitted";
@@ -253,16 +256,16 @@ impl Tally {
         };
         let Self { jobs, unknown, .. } = self;
         let what = match (refused, unknown) {
-            (_, 0) => format!("{refused} of {jobs} jobs were refused"),
-            (0, _) => format!("nobody knows whether {unknown} of {jobs} jobs were accepted"),
+            (_, 0) => format!("{refused} of {jobs} jobs were rejected"),
+            (0, _) => format!("the outcome of {unknown} of {jobs} jobs is unknown"),
             _ => format!(
-                "{refused} of {jobs} jobs were refused, and nobody knows whether {unknown} were \
-                 accepted"
+                "{refused} of {jobs} jobs were rejected, and the outcome of {unknown} is unknown"
             ),
         };
-        let mend = (refused > 0).then_some("submit the refused lines again, mended where needed");
+        let mend = (refused > 0).then_some("correct the rejected lines and resubmit them");
         let again = (unknown > 0).then_some(
-            "submit the unknown ones again with the job_id that is told above: each is accepted once",
+            "resubmit lines with an unknown outcome with the job_id shown above, which prevents \
+             duplicates",
         );
         Err(Failure::new(exit, what).hints([mend, again].into_iter().flatten().map(str::to_owned)))
     }
@@ -311,7 +314,7 @@ fn read(file: &Path, defaults: JobOptions) -> Result<mpsc::Receiver<LineRead>, F
     } else {
         let opened = File::open(file).map_err(|error| {
             let what = format!("cannot read {}: {error}", file.display());
-            Failure::new(Exit::Usage, what).hint("- is standard input")
+            Failure::new(Exit::Usage, what).hint("use - for standard input")
         })?;
         Box::new(BufReader::new(opened))
     };
@@ -387,11 +390,11 @@ impl Line {
             return Err("priority: expected 0 to 9".to_owned());
         }
         if options.image.is_none() && (options.mask.is_some() || options.strength.is_some()) {
-            return Err("mask and strength: expected an image beside them".to_owned());
+            return Err("mask and strength: expected an image as well".to_owned());
         }
         if options.guidance.is_none_or(|scale| scale == 0.0) && !options.negative_prompt.is_empty()
         {
-            return Err("negative_prompt: expected guidance beside it".to_owned());
+            return Err("negative_prompt: expected guidance as well".to_owned());
         }
         Ok(options)
     }
@@ -407,9 +410,8 @@ fn parse(line: &str, number: u64, flags: &JobOptions) -> Result<Wanted, Failure>
     let line = serde_json::from_str::<Line>(line).map_err(|error| unread(&error));
     let read = line.and_then(|line| Ok((line.options(flags)?, line)));
     let (options, line) = read.map_err(|why| {
-        Failure::new(Exit::Usage, format!("line {number}: {why}")).hint(
-            r#"a line is such as {"prompt": "a cat", "seed": 7}; see atelier job submit --help"#,
-        )
+        Failure::new(Exit::Usage, format!("line {number}: {why}"))
+            .hint(r#"example line: {"prompt": "a cat", "seed": 7}; see atelier job submit --help"#)
     })?;
     Ok(Wanted { submission: submission(&line.prompt, &options), options })
 }

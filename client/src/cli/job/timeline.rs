@@ -63,8 +63,8 @@ impl Timeline {
     pub(crate) fn rows(&self) -> [(&'static str, Duration); ROWS] {
         let [queue, encode, denoise, decode, fetch] = self.stages();
         [
-            ("queue, log, storing", queue),
-            ("encode the prompt", encode),
+            ("queue and storage", queue),
+            ("encode", encode),
             ("denoise", denoise),
             ("decode", decode),
             ("fetch", fetch),

@@ -50,7 +50,7 @@ const fn ended(phase: Phase) -> &'static str {
     match phase {
         Phase::Cancelled => "was cancelled",
         Phase::Failed => "failed",
-        Phase::Queued | Phase::Leased | Phase::Succeeded => "is not over",
+        Phase::Queued | Phase::Leased | Phase::Succeeded => "has not finished",
     }
 }
 

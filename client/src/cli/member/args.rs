@@ -25,85 +25,87 @@ pub(crate) enum MemberCommand {
         #[command(flatten)]
         stale: StaleArgs,
     },
-    /// Add a peer as a learner, and print the id that it is to be started with
+    /// Add a node as a learner and print the id to start it with; ids are not consecutive
     Add {
-        /// Of its gRPC, http://host:port
+        /// The node's gRPC address, http://host:port
         #[arg(value_parser = address)]
         address: String,
         #[command(flatten)]
         consent: Consent,
     },
-    /// Make a learner a voter, as soon as it has caught up
+    /// Promote a learner to voter once it has caught up
     Promote {
-        /// Its id
+        /// Member id
         #[arg(value_parser = node)]
         node: NodeId,
         #[command(flatten)]
         consent: Consent,
     },
-    /// Take a voter's vote away; it goes on as a learner
+    /// Demote a voter to learner
     Demote {
-        /// Its id
+        /// Member id
         #[arg(value_parser = node)]
         node: NodeId,
         #[command(flatten)]
         consent: Consent,
     },
-    /// Remove a member; asks to type its id, or wants --yes where there is no terminal
+    /// Remove a member; asks for confirmation unless --yes is given
     Remove {
-        /// Its id
+        /// Member id
         #[arg(value_parser = node)]
         node: NodeId,
         #[command(flatten)]
         consent: Consent,
     },
-    /// Put a new peer into a dead one's place, by one safe change once it has caught up
+    /// Replace a failed member with a new one, in one membership change after it has caught up
     Replace {
-        /// Who leaves
+        /// Id of the member to replace
         #[arg(value_parser = node)]
         node: NodeId,
-        /// Who comes: the address of a new peer, http://host:port, or the id of a learner
+        /// The replacement: a new node's address (http://host:port) or a learner's id
         #[arg(long, value_name = "URL|ID", value_parser = newcomer)]
         by: Newcomer,
         #[command(flatten)]
         consent: Consent,
     },
-    /// Give a member no new jobs, and hand the lead over where it leads
+    /// Stop assigning jobs to a member, and transfer leadership if it is the leader
     Drain {
-        /// Its id
+        /// Member id
         #[arg(value_parser = node)]
         node: NodeId,
-        /// Return when it draws nothing any more
+        /// Wait until its running jobs have finished
         #[arg(long)]
         wait: bool,
-        /// Show who would go on drawing and who leads, and change nothing
+        /// Show which workers would remain and whether leadership would move, without draining
         #[arg(long, conflicts_with = "wait")]
         dry_run: bool,
-        /// Why, for whoever reads the trail of the cluster later
+        /// Reason to record in the audit log
         #[arg(long, default_value = "", value_name = "TEXT", hide_default_value = true)]
         reason: String,
     },
-    /// Give a drained member jobs again
+    /// Resume assigning jobs to a drained member
     Resume {
-        /// Its id
+        /// Member id
         #[arg(value_parser = node)]
         node: NodeId,
-        /// Say whether it would get jobs again, and change nothing
+        /// Show whether it would receive jobs again, without resuming it
         #[arg(long)]
         dry_run: bool,
-        /// Why, for whoever reads the trail of the cluster later
+        /// Reason to record in the audit log
         #[arg(long, default_value = "", value_name = "TEXT", hide_default_value = true)]
         reason: String,
     },
-    /// Set labels (zone=a) or take them away (zone-)
+    /// Set (zone=a) or remove (zone-) a member's labels
     Label {
-        /// Its id
+        /// Member id
         #[arg(value_parser = node)]
         node: NodeId,
-        /// KEY=VALUE to set, KEY- to take away; region and zone have a meaning
+        /// KEY=VALUE sets a label and KEY- removes it. Clients started with --region prefer nodes
+        /// with that `region`; `zone` is used to warn when losing one zone would lose the quorum.
+        /// Neither affects where jobs run or images are stored
         #[arg(required = true, value_name = "LABEL", value_parser = label)]
         labels: Vec<Label>,
-        /// Show what its labels would be, and change nothing
+        /// Show the resulting labels, without changing them
         #[arg(long)]
         dry_run: bool,
     },
@@ -112,19 +114,19 @@ pub(crate) enum MemberCommand {
 /// Whether a change is meant.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Consent {
-    /// Show what it would do to the quorum, and change nothing
+    /// Show the effect on the quorum, without changing the membership
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long, conflicts_with = "dry_run")]
     pub(crate) yes: bool,
-    /// Two voters are meant: they tolerate no failure, and are twice as likely to have one as one
+    /// Allow exactly two voters, although the failure of either one then stops the cluster
     #[arg(long)]
     pub(crate) accept_two_voters: bool,
-    /// Do it though too few voters would be alive; the cluster may then decide nothing any more
+    /// Proceed even if the live voters would not form a quorum; the cluster may become unavailable
     #[arg(long, requires = "reason")]
     pub(crate) force_unsafe: bool,
-    /// Why, for whoever reads the trail of the cluster later
+    /// Reason to record in the audit log
     #[arg(long, default_value = "", value_name = "TEXT", hide_default_value = true)]
     pub(crate) reason: String,
 }
@@ -193,7 +195,7 @@ pub(crate) fn label(text: &str) -> Result<Label, String> {
     }
     match text.strip_suffix('-') {
         Some(key) if !key.is_empty() => Ok(Label::Remove(key.to_owned())),
-        _ => Err("expected KEY=VALUE to set a label, or KEY- to take it away".to_owned()),
+        _ => Err("expected KEY=VALUE to set a label, or KEY- to remove it".to_owned()),
     }
 }
 

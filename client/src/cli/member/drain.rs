@@ -28,7 +28,7 @@ pub(crate) async fn drain(
     let update = MemberUpdate { draining: Some(true), why, ..MemberUpdate::default() };
     let mut drained = match member.draining {
         true => {
-            note(&format!("member {node} drains already"));
+            note(&format!("member {node} is already draining"));
             member.clone()
         }
         false => client.set_member(node, &update).await?,
@@ -37,12 +37,12 @@ pub(crate) async fn drain(
     if drained.leader {
         match client.transfer_leader(None).await {
             Ok(heir) => {
-                note(&format!("member {heir} leads now"));
+                note(&format!("member {heir} is now the leader"));
                 drained.leader = false;
             }
             // It drains all the same.
             Err(Error::Conflict { message, .. }) => {
-                note(&format!("member {node} keeps the lead: {message}"));
+                note(&format!("member {node} remains the leader: {message}"));
             }
             Err(error) => return Err(error.into()),
         }
@@ -52,9 +52,12 @@ pub(crate) async fn drain(
     }
     let text = match drained.leases {
         0 => {
-            format!("member {node} is drained: stop its process, or `atelier member resume {node}`")
+            format!(
+                "member {node} is drained: stop its process, or run `atelier member resume \
+                 {node}`"
+            )
         }
-        leases => format!("member {node} gets no new jobs, and draws {leases}"),
+        leases => format!("member {node} is draining; running jobs: {leases}"),
     };
     report(context, &drained, &text)
 }
@@ -64,9 +67,12 @@ pub(crate) fn who_draws(members: &[Member], drained: NodeId) -> String {
     let others = members.iter().filter(|member| member.node != drained && draws(member));
     let others: Vec<_> = others.map(|member| member.node.to_string()).collect();
     match others.len() {
-        0 => format!("nobody will draw: jobs wait until `atelier member resume {drained}`"),
-        1 => format!("member {} goes on drawing", others.join("")),
-        _ => format!("members {} go on drawing", others.join(", ")),
+        0 => format!(
+            "no worker will remain: jobs will wait until you run `atelier member resume \
+             {drained}`"
+        ),
+        1 => format!("member {} continues to run jobs", others.join("")),
+        _ => format!("members {} continue to run jobs", others.join(", ")),
     }
 }
 
@@ -77,10 +83,10 @@ fn draws(member: &Member) -> bool {
 /// Tells what a drain would do.
 pub(crate) fn try_out(context: &Context, member: &Member) -> Result<Exit, Failure> {
     if member.leader {
-        note(&format!("member {} leads, and would hand the lead over", member.node));
+        note(&format!("member {} is the leader, and would transfer leadership", member.node));
     }
     note("dry run: nothing was changed");
-    report(context, member, &format!("member {} draws {} jobs", member.node, member.leases))
+    report(context, member, &format!("member {} is running {} jobs", member.node, member.leases))
 }
 
 pub(crate) async fn resume(
@@ -92,15 +98,19 @@ pub(crate) async fn resume(
 ) -> Result<Exit, Failure> {
     let update = MemberUpdate { draining: Some(false), why, ..MemberUpdate::default() };
     if !member.draining {
-        let text = format!("member {} does not drain; nothing was changed", member.node);
+        let text = format!("member {} is not draining; nothing was changed", member.node);
         return report(context, member, &text);
     }
     if dry_run {
         note("dry run: nothing was changed");
-        return report(context, member, &format!("member {} would get jobs again", member.node));
+        return report(
+            context,
+            member,
+            &format!("member {} would receive jobs again", member.node),
+        );
     }
     let resumed = client.set_member(member.node, &update).await?;
-    report(context, &resumed, &format!("member {} gets jobs again", member.node))
+    report(context, &resumed, &format!("member {} receives jobs again", member.node))
 }
 
 pub(crate) async fn label(
@@ -139,7 +149,7 @@ fn check_plain(label: &Label) -> Result<(), Failure> {
         Label::Remove(key) => format!("{key}-"),
     };
     if text.contains(char::is_control) {
-        let what = format!("a label has no control characters, got {text:?}");
+        let what = format!("a label must not contain control characters, got {text:?}");
         return Err(Failure::new(Exit::Usage, what).hint("nothing was changed"));
     }
     Ok(())
@@ -149,7 +159,7 @@ fn check_plain(label: &Label) -> Result<(), Failure> {
 async fn idle(context: &Context, client: &Client, member: Member) -> Result<Member, Failure> {
     let deadline = wait::deadline(context);
     let total = u64::from(member.leases);
-    let bar = wait::bar(total, format!("member {} finishes its jobs", member.node));
+    let bar = wait::bar(total, format!("waiting for the jobs of member {}", member.node));
     loop {
         let members = client.members().await?;
         let now = find(&members, member.node)?.clone();
@@ -161,7 +171,10 @@ async fn idle(context: &Context, client: &Client, member: Member) -> Result<Memb
         }
         if Instant::now() >= deadline {
             let leases = now.leases;
-            return Err(wait::late(format!("member {} still draws {leases} jobs", member.node)));
+            return Err(wait::late(format!(
+                "member {} is still running {leases} jobs",
+                member.node
+            )));
         }
         sleep(PAUSE).await;
     }
@@ -192,9 +205,9 @@ mod tests {
     fn a_drain_says_who_goes_on() {
         let worker = |node| Member { slots: 1, ..member(node, "toy@a") };
         let said = |members: &[Member]| who_draws(members, 1);
-        assert!(said(&[worker(1)]).starts_with("nobody will draw"));
+        assert!(said(&[worker(1)]).starts_with("no worker will remain"));
         let gone = Member { alive: false, ..worker(3) };
-        assert_eq!(said(&[worker(1), worker(2), gone]), "member 2 goes on drawing");
-        assert_eq!(said(&[worker(1), worker(2), worker(3)]), "members 2, 3 go on drawing");
+        assert_eq!(said(&[worker(1), worker(2), gone]), "member 2 continues to run jobs");
+        assert_eq!(said(&[worker(1), worker(2), worker(3)]), "members 2, 3 continue to run jobs");
     }
 }

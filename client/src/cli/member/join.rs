@@ -45,9 +45,7 @@ pub(super) fn started(context: &Context, node: NodeId, address: &str, way: &WayI
     let told = how_to_start(node, address, way);
     match context.connection.tls.are_none() {
         true => told,
-        false => {
-            told + "\nand with --config FILE, which has the section [tls] as the running peers have it"
-        }
+        false => told + "\nand add --config FILE with the same [tls] section as the running nodes",
     }
 }
 
@@ -57,10 +55,10 @@ fn how_to_start(node: NodeId, address: &str, way: &WayIn) -> String {
         WayIn::Name(Some(_)) => "",
         WayIn::Name(None) => {
             "\nNAME must be the cluster's name: the key `cluster` in the configuration of the \
-             running peers"
+             running nodes"
         }
         WayIn::Member(_) => {
-            "\nTOKEN is the key `cluster_token` in the configuration of the running peers"
+            "\nTOKEN is the key `cluster_token` in the configuration of the running nodes"
         }
     };
     format!("start its process:\n  {command}{what}")

@@ -7,6 +7,6 @@ use crate::cli::failure::{Exit, Failure};
 pub(crate) fn find(members: &[Member], node: NodeId) -> Result<&Member, Failure> {
     members.iter().find(|member| member.node == node).ok_or_else(|| {
         Failure::new(Exit::NotFound, format!("there is no member {node}"))
-            .hint("`atelier member list` shows who there is")
+            .hint("`atelier member list` lists the members")
     })
 }

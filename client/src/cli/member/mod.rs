@@ -102,8 +102,10 @@ fn check_vacant(members: &[Member], address: &str) -> Result<(), Failure> {
         return Ok(());
     };
     Err(Failure::new(Exit::Conflict, format!("member {node} is at {address}"))
-        .hint("name another peer's address")
-        .hint(format!("has it lost its directory? atelier member replace {node} --by {address}")))
+        .hint("use a different address")
+        .hint(format!(
+            "if it lost its data directory: atelier member replace {node} --by {address}"
+        )))
 }
 
 /// Refuses whoever cannot take a member's place, in a dry run as well.
@@ -111,18 +113,18 @@ fn check_newcomer(leaves: &Member, comes: Option<&Member>) -> Result<(), Failure
     let Some(comes) = comes else { return Ok(()) };
     let node = comes.node;
     if node == leaves.node {
-        let what = format!("member {node} cannot take its own place");
+        let what = format!("member {node} cannot replace itself");
         return Err(Failure::new(Exit::Usage, what)
             .why([format!("member {node} is at {}", leaves.address)])
-            .hint("name another peer's address, or the id of a learner, with --by")
-            .hint("was its directory lost? start it with an empty one and --join first"));
+            .hint("give --by another node's address or a learner's id")
+            .hint("if it lost its data directory, first start it with an empty one and --join"));
     }
     if comes.role == Role::Voter {
         let leaves = leaves.node;
-        let what = format!("member {node} votes already, and cannot take the place of {leaves}");
+        let what = format!("member {node} is already a voter, and cannot replace member {leaves}");
         return Err(Failure::new(Exit::Conflict, what)
-            .hint(format!("to have one voter less: atelier member remove {leaves}"))
-            .hint("name another peer's address, or the id of a learner, with --by"));
+            .hint(format!("to reduce the number of voters: atelier member remove {leaves}"))
+            .hint("give --by another node's address or a learner's id"));
     }
     Ok(())
 }
@@ -134,21 +136,25 @@ async fn agreed(context: &Context, change: &Change, consent: &Consent) -> Result
         note(&change.describe());
     }
     if change.loses_quorum() && !consent.force_unsafe {
-        return Err(Failure::new(Exit::Conflict, "the cluster could decide nothing afterwards")
-            .why([format!(
-                "{} of {} voters would be alive, and {} must agree",
-                change.after.alive,
-                change.after.total,
-                change.after.quorum()
-            )])
-            .hint("bring the other voters up first, or add and promote new ones")
-            .hint("a majority that is lost for good: `atelier cluster recover --help`"));
+        return Err(Failure::new(
+            Exit::Conflict,
+            "this change would leave the cluster without a quorum",
+        )
+        .why([format!(
+            "{} of {} voters would be alive, and the quorum is {}",
+            change.after.alive,
+            change.after.total,
+            change.after.quorum()
+        )])
+        .hint("start the other voters first, or add and promote new ones")
+        .hint("if a majority is permanently lost, see `atelier cluster recover --help`"));
     }
     if change.makes_two_voters() && !consent.accept_two_voters && !consent.force_unsafe {
         return Err(Failure::new(Exit::Conflict, "there would be two voters")
-            .why(["two tolerate no failure, and one of two fails twice as often".to_owned()])
-            .hint("have one or three; a peer with witness = true is a cheap third")
-            .hint("on the way from one size to another: --accept-two-voters"));
+            .why(["both are needed for a quorum, so the failure of either one stops the cluster"
+                .to_owned()])
+            .hint("use one or three voters; a node with witness = true is a cheap third voter")
+            .hint("as an intermediate step while resizing, add --accept-two-voters"));
     }
     if consent.dry_run {
         note("dry run: nothing was changed");
@@ -167,18 +173,18 @@ async fn check_unchanged(client: &Client, shown: &Change) -> Result<(), Failure>
     if now.as_ref().is_some_and(|now| now.leads_to(shown.after)) {
         return Ok(());
     }
-    let what = "the members have changed since this was shown, so it was not done";
+    let what = "the members have changed since the preview, so nothing was changed";
     let Voters { total, alive } = shown.after;
     let why = match now {
         Some(Change { after, .. }) => format!(
             "there would be {} voters with {} alive, not {total} with {alive}",
             after.total, after.alive
         ),
-        None => format!("there is no member {} any more", dash(shown.node)),
+        None => format!("member {} no longer exists", dash(shown.node)),
     };
-    Err(Failure::new(Exit::Conflict, what).why([why]).hint(
-        "look again with `atelier member list`, and repeat the command where it is still meant",
-    ))
+    Err(Failure::new(Exit::Conflict, what)
+        .why([why])
+        .hint("check `atelier member list`, and retry if the change is still needed"))
 }
 
 async fn carry_out(
@@ -280,9 +286,9 @@ fn report(
         }
         ChangeKind::Promote => line(format!("member {node} is a voter"))?,
         ChangeKind::Demote => line(format!("member {node} is a learner"))?,
-        ChangeKind::Remove => line(format!("member {node} is removed"))?,
+        ChangeKind::Remove => line(format!("member {node} was removed"))?,
         ChangeKind::Replace => {
-            line(format!("member {node} is in the place of {}", dash(change.node)))?;
+            line(format!("member {node} replaced member {}", dash(change.node)))?;
         }
     }
     Ok(Exit::Ok)
@@ -291,6 +297,6 @@ fn report(
 /// Asks to type the id: a removal is not undone by adding, since ids are never used again.
 async fn confirm(change: &Change) -> Result<(), Failure> {
     let id = change.node.map(|node| node.to_string()).unwrap_or_default();
-    let not_done = format!("member {id} was left as it is");
+    let not_done = format!("member {id} was not changed");
     operator::confirm(&id, &format!("to {} it", change.kind.word()), &not_done).await
 }

@@ -30,7 +30,7 @@ pub(crate) fn deadline(context: &Context) -> Instant {
 }
 
 pub(crate) fn late(what: String) -> Failure {
-    Failure::new(Exit::Timeout, what).hint("allow more with --timeout, and repeat the command")
+    Failure::new(Exit::Timeout, what).hint("increase --timeout and retry")
 }
 
 /// Waits until a learner may be promoted.
@@ -40,7 +40,7 @@ pub(crate) async fn caught_up(
     node: NodeId,
 ) -> Result<(), Failure> {
     let deadline = deadline(context);
-    let bar = bar(0, format!("member {node} catches up"));
+    let bar = bar(0, format!("waiting for member {node} to catch up"));
     loop {
         let status = client.status().await?;
         let Some(member) = status.members.iter().find(|member| member.node == node) else {
@@ -55,10 +55,10 @@ pub(crate) async fn caught_up(
             return Ok(());
         }
         if Instant::now() >= deadline {
-            let state = if member.alive { "lags" } else { "does not answer" };
-            return Err(late(format!("member {node} {state}: {lag} entries are missing"))
-                .hint(format!("is its process started at {}?", member.address))
-                .hint(format!("to give it up: atelier member remove {node}")));
+            let state = if member.alive { "is lagging" } else { "does not respond" };
+            return Err(late(format!("member {node} {state}: it is {lag} log entries behind"))
+                .hint(format!("check that its process is running at {}", member.address))
+                .hint(format!("to remove it: atelier member remove {node}")));
         }
         sleep(PAUSE).await;
     }

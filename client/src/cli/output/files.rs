@@ -79,7 +79,7 @@ const OTHER_FORMATS: [&str; 10] =
 pub(crate) fn check_picture(output: &Path) -> Result<(), Failure> {
     let ending = output.extension().map(|ending| ending.to_string_lossy().to_lowercase());
     if let Some(ending) = ending.filter(|ending| OTHER_FORMATS.contains(&ending.as_str())) {
-        let what = format!("cannot write {} as .{ending}: pictures are PNG", output.display());
+        let what = format!("cannot write {} as .{ending}: images are PNG", output.display());
         let png = output.with_extension("png");
         return Err(Failure::new(Exit::Usage, what).hint(format!("use {}", png.display())));
     }
@@ -96,14 +96,17 @@ pub(crate) fn check_output(output: &Path) -> Result<(), Failure> {
         Err(Failure::new(Exit::Usage, what).hint(hint))
     };
     if output.is_dir() || output.as_os_str().as_encoded_bytes().ends_with(b"/") {
-        let file = output.join("picture.png");
-        return refuse("it is a directory", format!("name a file, such as {}", file.display()));
+        let file = output.join("image.png");
+        return refuse(
+            "it is a directory",
+            format!("give a file name, such as {}", file.display()),
+        );
     }
     let directory = directory(output);
     if !directory.is_dir() {
         return refuse(
-            "its directory is missing",
-            format!("make it: mkdir -p {}", directory.display()),
+            "its directory does not exist",
+            format!("create it: mkdir -p {}", directory.display()),
         );
     }
     Ok(())

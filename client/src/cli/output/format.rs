@@ -8,7 +8,7 @@ pub(crate) const HEADING: &str = "Cluster and output";
 /// `-o json`, for every command that has no file to write.
 #[derive(Debug, clap::Args)]
 pub(crate) struct OutputArgs {
-    /// The same as --format
+    /// Same as --format
     #[arg(
         short = 'o',
         long,

@@ -119,7 +119,7 @@ impl Narrator {
         let job = &event.job;
         if let (Phase::Leased, Some(node)) = (job.phase, job.node) {
             if let Some(before) = self.node.filter(|before| *before != node) {
-                lines.push(format!("moved from peer {before} to peer {node}"));
+                lines.push(format!("moved from node {before} to node {node}"));
             }
             self.node = Some(node);
         }
@@ -142,8 +142,8 @@ impl Narrator {
 
     fn drawing(&self, event: &Event) -> String {
         let peer = match event.job.node {
-            Some(node) => format!("on peer {node}"),
-            None => "on a peer".to_owned(),
+            Some(node) => format!("on node {node}"),
+            None => "on a node".to_owned(),
         };
         let Some(at) = event.progress.as_ref().filter(|at| at.token == event.job.token) else {
             return peer;
@@ -227,13 +227,13 @@ mod tests {
             [
                 "queued at position 3",
                 "queued at position 1",
-                "on peer 2",
-                "on peer 2, encode",
-                "on peer 2, step 5 of 8",
+                "on node 2",
+                "on node 2, encode",
+                "on node 2, step 5 of 8",
                 "queued at position 1",
-                "moved from peer 2 to peer 3",
-                "on peer 3",
-                "on peer 3, decode",
+                "moved from node 2 to node 3",
+                "on node 3",
+                "on node 3, decode",
                 "done",
             ]
         );

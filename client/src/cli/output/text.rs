@@ -70,6 +70,38 @@ pub(crate) fn short(text: &str, chars_max: usize) -> String {
     head
 }
 
+/// An upper bound on the terminal columns of a line: East Asian characters take two.
+pub(crate) fn columns(line: &str) -> usize {
+    line.chars().map(char_columns).sum()
+}
+
+fn char_columns(letter: char) -> usize {
+    if letter < '\u{1100}' { 1 } else { 2 }
+}
+
+/// Wraps a line at spaces, indenting the continuation lines. Splits a word only if it is too long.
+pub(crate) fn wrapped(line: &str, columns_max: usize) -> String {
+    const INDENT: &str = "  ";
+    let (mut lines, mut current) = (Vec::new(), String::new());
+    for word in line.split(' ') {
+        if !current.is_empty() {
+            if columns(&current) + 1 + columns(word) > columns_max {
+                lines.push(std::mem::replace(&mut current, INDENT.to_owned()));
+            } else {
+                current.push(' ');
+            }
+        }
+        for letter in word.chars() {
+            if columns(&current) + char_columns(letter) > columns_max {
+                lines.push(std::mem::replace(&mut current, INDENT.to_owned()));
+            }
+            current.push(letter);
+        }
+    }
+    lines.push(current);
+    lines.join("\n")
+}
+
 /// Milliseconds since 1970 as RFC 3339 in UTC; the last moment that has a date stands for all behind it.
 pub(crate) fn rfc3339(unix_ms: u64) -> String {
     let nanoseconds = i128::from(unix_ms) * 1_000_000;
@@ -109,6 +141,14 @@ mod tests {
         assert_eq!(told(7_199), "119 min ago");
         assert_eq!(told(172_799), "47 h ago");
         assert_eq!(told(172_800), "2 days ago");
+    }
+
+    #[test]
+    fn lines_wrap_at_spaces_and_inside_words_that_are_too_long() {
+        assert_eq!(wrapped("one two", 7), "one two");
+        assert_eq!(wrapped("one two three", 7), "one two\n  three");
+        assert_eq!(wrapped("a 0123456789", 7), "a\n  01234\n  56789");
+        assert_eq!(wrapped("蓝色背景", 7), "蓝色背\n  景");
     }
 
     #[test]

@@ -18,18 +18,18 @@ pub(crate) struct QueueArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum QueueCommand {
-    /// Show how full the queue is, and who fills it
+    /// Show queue depth by priority and tenant
     Stats {
         #[command(flatten)]
         stale: StaleArgs,
     },
-    /// Give out no more jobs; what runs goes on, and jobs are still accepted
+    /// Stop assigning jobs; running jobs continue and new jobs are still accepted
     Pause(ChangeArgs),
-    /// Give out jobs again
+    /// Resume assigning jobs
     Resume(ChangeArgs),
-    /// Show the bounds and weights of the queue, or set them
+    /// Show or set queue limits and tenant weights
     Limits {
-        /// How many jobs may wait
+        /// Maximum number of queued jobs
         #[arg(
             long,
             value_name = "N",
@@ -37,7 +37,7 @@ pub(crate) enum QueueCommand {
             allow_negative_numbers = true
         )]
         jobs_max: Option<u64>,
-        /// How many jobs of one tenant may wait and run; 0 for no bound of its own
+        /// Maximum number of queued and running jobs per tenant; 0 for no limit
         #[arg(
             long,
             value_name = "N",
@@ -45,7 +45,7 @@ pub(crate) enum QueueCommand {
             allow_negative_numbers = true
         )]
         tenant_jobs_max: Option<u64>,
-        /// A tenant's share compared with others, 1 to 100, as TENANT=N
+        /// A tenant's fair-share weight, 1 to 100
         #[arg(long, value_name = "TENANT=N", value_parser = weight)]
         weight: Vec<(String, u64)>,
         #[command(flatten)]

@@ -33,8 +33,11 @@ pub(crate) async fn run(context: &Context, command: QueueCommand) -> Result<Exit
                 return limits(context, &Reader::new(context, stale).await?).await;
             }
             if stale.stale {
-                return Err(Failure::new(Exit::Usage, "--stale is for looking at the bounds")
-                    .hint("leave it out to set them: a change wants a leader"));
+                return Err(Failure::new(
+                    Exit::Usage,
+                    "--stale applies only to reading the limits",
+                )
+                .hint("omit it to set them: a change needs a leader"));
             }
             let wanted: Vec<_> =
                 wanted.iter().map(|(key, n)| (key.as_str(), n.to_string())).collect();
@@ -53,7 +56,7 @@ async fn switch(context: &Context, pause: bool, change: &ChangeArgs) -> Result<E
     }
     check_version(&settings, change)?;
     note(&match pause {
-        true => format!("the queue is paused already{}", since(context, &client).await),
+        true => format!("the queue is already paused{}", since(context, &client).await),
         false => "the queue is not paused; nothing was changed".to_owned(),
     });
     report(context, settings.version, &[], change.dry_run)
@@ -87,7 +90,7 @@ async fn limits(context: &Context, reader: &Reader) -> Result<Exit, Failure> {
         return Ok(Exit::Ok);
     }
     let rows: Vec<_> = bounds.map(cells).collect();
-    context.output.table(&["key", "value", "default", "range", "about"], &rows)?;
+    context.output.table(&["key", "value", "default", "range", "description"], &rows)?;
     reader.told();
     Ok(Exit::Ok)
 }
@@ -127,15 +130,15 @@ async fn stats(context: &Context, reader: &Reader) -> Result<Exit, Failure> {
 fn totals(context: &Context, stats: &QueueStats) -> Result<(), Failure> {
     let rows = [
         ("queued", stats.queued.to_string()),
-        ("of these delayed", stats.delayed.to_string()),
+        ("queued in backoff", stats.delayed.to_string()),
         ("leased", stats.leased.to_string()),
         ("succeeded", stats.succeeded.to_string()),
         ("failed", stats.failed.to_string()),
         ("cancelled", stats.cancelled.to_string()),
-        ("forgotten", stats.forgotten.to_string()),
+        ("deleted", stats.forgotten.to_string()),
         ("paused", if stats.paused { "yes" } else { "no" }.to_owned()),
-        ("bound of queued", stats.jobs_max.to_string()),
-        ("bound of a tenant", dash(stats.tenant_jobs_max)),
+        ("queue limit", stats.jobs_max.to_string()),
+        ("tenant limit", dash(stats.tenant_jobs_max)),
     ];
     let rows: Vec<_> = rows.into_iter().map(|(name, value)| vec![name.to_owned(), value]).collect();
     context.output.table(&["field", "value"], &rows)

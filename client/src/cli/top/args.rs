@@ -12,11 +12,10 @@ const INTERVAL_MIN: Duration = Duration::from_millis(100);
 pub(crate) struct TopArgs {
     #[command(flatten)]
     pub(crate) output: OutputArgs,
-    /// Between two readings; rates are told of what changed between them
+    /// Refresh interval, over which rates are computed
     #[arg(long, default_value = "1s", value_name = "TIME", value_parser = interval)]
     pub(crate) interval: Duration,
-    /// Read twice, print once, and exit as `atelier status` does; so it is, too, where standard
-    /// output is no terminal, and with JSON
+    /// Print one frame and exit with the code of `atelier status`; implied by a pipe or by --format
     #[arg(long)]
     pub(crate) once: bool,
 }

@@ -14,7 +14,7 @@ const TENANTS_MAX: usize = 8;
 /// A tenant's name is cut to this.
 const TENANT_CHARS_MAX: usize = 24;
 /// Below the lines, where they are fitted to a screen.
-const FOOTER: &str = "q or Ctrl-C leaves";
+const FOOTER: &str = "q or Ctrl-C to quit";
 
 /// The lines that fit on a screen of so many, with a word on how to leave below.
 pub(super) fn fitted(snapshot: &Snapshot<'_>, screen: usize) -> Vec<String> {
@@ -51,27 +51,27 @@ pub(super) fn lines(snapshot: &Snapshot<'_>) -> Vec<String> {
 fn heading(snapshot: &Snapshot<'_>, view: &StatusView) -> Vec<String> {
     let reading = snapshot.reading;
     let leader = match view.leader {
-        Some(leader) => format!("peer {leader} leads"),
-        None => "nobody leads".to_owned(),
+        Some(leader) => format!("node {leader} is the leader"),
+        None => "no leader".to_owned(),
     };
     let term = reading.survey.statuses().map(|status| status.term).max().unwrap_or(0);
     let log = format!("{leader}; term {term}, {} entries committed", reading.committed());
-    let jobs = reading.queue.as_ref().map_or("jobs: nobody tells".to_owned(), jobs);
+    let jobs = reading.queue.as_ref().map_or("jobs: unknown".to_owned(), jobs);
     let rates = match snapshot.rates {
         Some(rates) => format!(
-            "a second: {:.1} accepted, {:.1} ended, {:.1} entries",
+            "per second: {:.1} accepted, {:.1} finished, {:.1} log entries",
             rates.accepted, rates.ended, rates.entries
         ),
-        None => "a second: - accepted, - ended, - entries".to_owned(),
+        None => "per second: - accepted, - finished, - log entries".to_owned(),
     };
     [status::arithmetic(view), log, jobs, rates].iter().map(|line| plain(line)).collect()
 }
 
 fn jobs(queue: &QueueStats) -> String {
     let QueueStats { queued, delayed, leased, succeeded, failed, cancelled, .. } = queue;
-    let paused = if queue.paused { "; PAUSED: nothing is given out" } else { "" };
+    let paused = if queue.paused { "; PAUSED: no jobs are assigned" } else { "" };
     format!(
-        "jobs: {queued} of {} queued ({delayed} delayed), {leased} being drawn; {succeeded} \
+        "jobs: {queued} of {} queued ({delayed} delayed), {leased} running; {succeeded} \
          succeeded, {failed} failed, {cancelled} cancelled{paused}",
         queue.jobs_max
     )
@@ -82,19 +82,21 @@ fn warnings(snapshot: &Snapshot<'_>, view: &StatusView) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some(silence) = snapshot.silence {
         let seconds = silence.as_secs();
-        lines.push(format!("NO PEER ANSWERS: what follows is {seconds} s old"));
+        lines.push(format!("NO NODE RESPONDS: this data is {seconds} s old"));
     } else if view.leader.is_none() {
-        let text = "NO LEADER: an election is under way, or there is no quorum; what follows is \
-                    what the peers last knew";
+        let text =
+            "NO LEADER: an election is in progress, or there is no quorum; this data may be stale";
         lines.push(text.to_owned());
     }
     if view.consistent == Some(false) {
-        let text = "DIVERGED: peers at the same applied index have different states; keep all \
-                    disks";
+        let text = "DIVERGED: nodes at the same applied index have different states; keep all \
+             data directories";
         lines.push(text.to_owned());
     }
     lines.extend(view.warnings.iter().map(|warning| format!("warning: {warning}")));
-    lines.extend(view.peers.iter().filter_map(status::silence).map(|why| format!("silent: {why}")));
+    lines.extend(
+        view.peers.iter().filter_map(status::silence).map(|why| format!("unreachable: {why}")),
+    );
     lines.iter().map(|line| plain(line)).collect()
 }
 
@@ -103,7 +105,7 @@ fn members(snapshot: &Snapshot<'_>) -> String {
     let survey = &snapshot.reading.survey;
     let row = |member: &Member| member_row(member, survey.of(member.node), committed);
     let rows: Vec<_> = survey.members.iter().map(row).collect();
-    let header = ["peer", "address", "role", "leads", "alive", "slots", "applied", "lag", "state"];
+    let header = ["node", "address", "role", "leader", "alive", "slots", "applied", "lag", "state"];
     aligned(&header, &rows)
 }
 
@@ -112,7 +114,7 @@ fn member_row(member: &Member, status: Option<&Status>, committed: u64) -> Vec<S
     let yes = |value: bool| if value { "yes" } else { "no" }.to_owned();
     let applied = status.map(|status| status.applied_index);
     let state = match (status, member.draining, member.witness) {
-        (None, _, _) => "silent",
+        (None, _, _) => "unreachable",
         (_, true, _) => "draining",
         (_, _, true) => "witness",
         _ => "-",
@@ -156,7 +158,7 @@ fn running(snapshot: &Snapshot<'_>) -> Option<String> {
     let rows: Vec<_> = page.jobs.iter().map(|job| job_row(snapshot, job)).collect();
     let more = page.total.saturating_sub(rows.len() as u64);
     let more = if more > 0 { format!("\nand {more} more jobs") } else { String::new() };
-    let header = ["being drawn", "peer", "at", "tenant", "priority", "leases", "submitted"];
+    let header = ["running", "node", "stage", "tenant", "priority", "leases", "submitted"];
     (!rows.is_empty()).then(|| aligned(&header, &rows) + &more)
 }
 

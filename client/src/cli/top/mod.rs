@@ -89,7 +89,7 @@ async fn once(context: &Context, args: &TopArgs) -> Result<Exit, Failure> {
 /// Reads and draws until it is dropped.
 async fn live(context: &Context, args: &TopArgs, screen: &Screen) -> Result<Exit, Failure> {
     let mut view = View::new(client(context)?);
-    screen.draw(&[format!("asking {} …", context.connection.endpoints.join(", "))])?;
+    screen.draw(&[format!("connecting to {} …", context.connection.endpoints.join(", "))])?;
     loop {
         let next = Instant::now() + args.interval;
         view.read().await;

@@ -48,19 +48,19 @@ pub(crate) struct PeerView {
 
 #[derive(Debug, Serialize)]
 pub(crate) struct MemberView {
-    node: Option<u64>,
-    address: String,
-    role: Option<&'static str>,
-    leader: bool,
-    alive: Option<bool>,
-    slots: Option<u32>,
-    leases: Option<u32>,
-    engine: Option<String>,
-    model: Option<String>,
+    pub(crate) node: Option<u64>,
+    pub(crate) address: String,
+    pub(crate) role: Option<&'static str>,
+    pub(crate) leader: bool,
+    pub(crate) alive: Option<bool>,
+    pub(crate) slots: Option<u32>,
+    pub(crate) leases: Option<u32>,
+    pub(crate) engine: Option<String>,
+    pub(crate) model: Option<String>,
     matched_index: Option<u64>,
     witness: Option<bool>,
     draining: Option<bool>,
-    labels: BTreeMap<String, String>,
+    pub(crate) labels: BTreeMap<String, String>,
     features: Option<u32>,
 }
 
@@ -124,7 +124,7 @@ impl MemberView {
         ]
     }
 
-    fn state(&self) -> &'static str {
+    pub(crate) fn state(&self) -> &'static str {
         match (self.draining, self.witness) {
             (Some(true), _) => "draining",
             (_, Some(true)) => "witness",

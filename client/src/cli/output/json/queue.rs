@@ -61,7 +61,7 @@ impl NotPurgedView {
         match self.phase {
             None => format!("{}: there is no such job", self.job),
             Some(phase) => {
-                format!("{}: it is {phase}, and only what is over is forgotten", self.job)
+                format!("{}: it is {phase}, and only finished jobs can be deleted", self.job)
             }
         }
     }

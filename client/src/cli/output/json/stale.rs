@@ -32,13 +32,13 @@ impl StaleView {
     pub(crate) fn words(&self) -> String {
         let Self { node, address, leader, term, applied_index, .. } = self;
         let leader = match leader {
-            Some(leader) if leader == node => "takes itself for the leader".to_owned(),
+            Some(leader) if leader == node => "considers itself the leader".to_owned(),
             Some(leader) => format!("follows node {leader}"),
             None => "knows no leader".to_owned(),
         };
         format!(
-            "stale: the word of node {node} at {address}, which {leader}; it stands at entry \
-             {applied_index} in term {term}, and nobody else who answers has come further"
+            "stale read from node {node} at {address}, which {leader}; it is the most up-to-date \
+             reachable node, at log index {applied_index} in term {term}"
         )
     }
 }

@@ -170,10 +170,7 @@ fn what_is_wrong_is_said_above_what_is_left() {
     check(&lines(&snapshot), "top-leaderless.txt");
     snapshot.silence = Some(Duration::from_millis(12_900));
     let told = lines(&snapshot);
-    assert!(
-        told.iter().any(|line| line == "NO PEER ANSWERS: what follows is 12 s old"),
-        "{told:?}"
-    );
+    assert!(told.iter().any(|line| line == "NO NODE RESPONDS: this data is 12 s old"), "{told:?}");
 }
 
 #[test]
