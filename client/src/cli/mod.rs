@@ -7,6 +7,7 @@ mod cluster;
 mod config;
 mod connection;
 mod contexts;
+mod daemon;
 mod demo;
 mod doctor;
 mod failure;

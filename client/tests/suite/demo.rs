@@ -255,11 +255,59 @@ fn what_is_missing_is_named_before_anything_starts() {
     let place = place("exit 0");
     let absent = place.demo(some_port(), &["--model", "/absent"]);
     assert_eq!(absent.status.code(), Some(2));
-    assert!(stderr(&absent).contains("hint: name one with --model"), "{}", stderr(&absent));
+    assert!(stderr(&absent).contains("hint: correct --model"), "{}", stderr(&absent));
     let absent = place.demo(some_port(), &["--atelierd", "/absent"]);
     assert_eq!(absent.status.code(), Some(2));
     assert!(stderr(&absent).contains("hint: build it with"), "{}", stderr(&absent));
     place.assert_nobody_left(0);
+}
+
+/// The demo with no model and no daemon named, run from `bin/` of the place as after an install.
+fn installed(place: &Place, path: &str) -> Command {
+    let program = place.directory.path().join("bin/atelier");
+    if !program.exists() {
+        std::fs::create_dir(program.parent().unwrap()).unwrap();
+        // A copy made by this process could leak its open file into another test's child.
+        let copied = Command::new("cp").arg(env!("CARGO_BIN_EXE_atelier")).arg(&program).status();
+        assert!(copied.unwrap().success());
+    }
+    let mut command = Command::new(program);
+    command.args(["demo", "--base-port", &some_port().to_string(), "--timeout", "60s"]);
+    command.env_clear().env("PATH", path).current_dir(&place.directory).stdin(Stdio::null());
+    command
+}
+
+#[test]
+fn an_installed_demo_extracts_the_toy_model_and_finds_the_daemon() {
+    let place = place(&serving());
+    let (home, toy) = (place.directory.path(), place.directory.path().join("demo/toy-model"));
+    std::fs::write(place.atelierd.with_extension("plan"), format!("{ONE_FITS}\nexit 0\n")).unwrap();
+    let assert_runs_the_toy = |path: &str| {
+        let output = installed(&place, path).output().unwrap();
+        assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
+        assert!(stderr(&output).contains("the model demo/toy-model"), "{}", stderr(&output));
+        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/../node/diffusion/toy/model");
+        let diff = Command::new("diff").args(["-rq", source]).arg(&toy).output().unwrap();
+        assert!(diff.status.success(), "src/cli/demo/toy.rs must list every file: {diff:?}");
+    };
+
+    let absent = installed(&place, "").output().unwrap();
+    assert_eq!(absent.status.code(), Some(2));
+    assert!(stderr(&absent).contains("bin/atelierd or on PATH"), "{}", stderr(&absent));
+    assert!(!toy.exists());
+
+    let on_path = format!("{}:/usr/bin:/bin", home.display());
+    let partial = installed(&place, &on_path).args(["--vae", "vae.safetensors"]).output().unwrap();
+    assert_eq!(partial.status.code(), Some(2), "{}", stderr(&partial));
+    assert_runs_the_toy(&on_path);
+
+    // Next to the program it needs no PATH, and a damaged model file is restored.
+    for name in ["atelierd", "atelierd.plan"] {
+        std::fs::rename(home.join(name), home.join("bin").join(name)).unwrap();
+    }
+    std::fs::write(toy.join("vae/config.json"), "{").unwrap();
+    assert_runs_the_toy("/usr/bin:/bin");
+    place.assert_nobody_left(6);
 }
 
 #[test]

@@ -1,11 +1,11 @@
 //! `atelier cluster recover`: confirms, then runs `atelierd recover`.
 
 use std::io::{IsTerminal, Write, stderr, stdin};
-use std::path::PathBuf;
 use std::process::{Command, Output};
 
 use super::args::RecoverArgs;
 use crate::cli::connection::context::Context;
+use crate::cli::daemon::locate;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::operator::confirm;
 use crate::cli::output::format::Format;
@@ -49,7 +49,7 @@ fn daemon(
 ) -> Result<Output, Failure> {
     let daemon = match &args.atelierd {
         Some(path) => path.clone(),
-        None => beside()?,
+        None => locate(Exit::Failed)?,
     };
     let mut command = Command::new(&daemon);
     command.arg("recover").arg("--config").arg(&args.config).args(["--reason", &args.reason]);
@@ -68,8 +68,4 @@ fn exit_of(ended: &Output) -> Result<Exit, Failure> {
         Some(4) => Exit::Conflict,
         _ => Exit::Failed,
     })
-}
-
-fn beside() -> Result<PathBuf, Failure> {
-    Ok(std::env::current_exe()?.with_file_name("atelierd"))
 }

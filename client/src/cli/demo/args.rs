@@ -14,12 +14,8 @@ const STEPS_MAX: u64 = 50;
 #[derive(Debug, clap::Args)]
 pub(crate) struct DemoArgs {
     /// A model directory, a single file, or a Hugging Face id such as Tongyi-MAI/Z-Image-Turbo
-    #[arg(
-        long,
-        env = "ATELIER_MODEL",
-        required_unless_present = "transformer",
-        hide_env_values = true
-    )]
+    /// [default: the built-in toy model, written to toy-model in --directory]
+    #[arg(long, env = "ATELIER_MODEL", hide_env_values = true)]
     pub(crate) model: Option<PathBuf>,
     /// Transformer weights: a safetensors or GGUF file
     #[arg(long, env = "ATELIER_ENGINE_TRANSFORMER", value_name = "FILE", hide_env_values = true)]

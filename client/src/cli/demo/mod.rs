@@ -13,6 +13,7 @@ mod nodes;
 mod plan;
 mod process;
 mod report;
+mod toy;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -28,6 +29,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::cli::connection::context::{Context, PATIENCE_DRAW};
+use crate::cli::daemon;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::job::stall;
 use crate::cli::job::timeline::Timeline;
@@ -67,12 +69,14 @@ impl Signals {
     }
 }
 
-pub(super) async fn run(context: &Context, args: DemoArgs) -> Result<Exit, Failure> {
+pub(super) async fn run(context: &Context, mut args: DemoArgs) -> Result<Exit, Failure> {
     let mut signals = Signals::new()?;
     let deadline = context.connection.timeout.map(|timeout| Instant::now() + timeout);
     let interrupted = || Failure::new(Exit::Interrupted, "interrupted");
+    let atelierd = server(&args)?;
+    toy::use_by_default(&mut args)?;
     let layout = tokio::select! {
-        layout = prepare(&args) => layout?,
+        layout = prepare(&args, atelierd) => layout?,
         () = until(deadline) => {
             let late = Failure::new(Exit::Failed, "the model was not ready in time");
             return Err(late.hint("increase --timeout; an interrupted download resumes"));
@@ -124,17 +128,20 @@ async fn stop(layout: &Layout, peers: &mut Peers) {
     peers.stop(leader.and_then(|survey| survey.leader()), deadline).await;
 }
 
-/// Finds the daemon and the model, and lays out the cluster's directory.
-async fn prepare(args: &DemoArgs) -> Result<Layout, Failure> {
-    let atelierd = match &args.atelierd {
-        Some(path) => path.clone(),
-        None => beside_this_program()?,
-    };
-    if !atelierd.is_file() {
-        return Err(Failure::new(Exit::Usage, format!("there is no {}", atelierd.display()))
-            .hint("build it with: cargo build --release -p atelier-node")
-            .hint("or name it with --atelierd PATH"));
+/// The server given by `--atelierd`, or else the installed one.
+fn server(args: &DemoArgs) -> Result<PathBuf, Failure> {
+    match &args.atelierd {
+        None => daemon::locate(Exit::Usage),
+        Some(path) if path.is_file() => Ok(path.clone()),
+        Some(path) => Err(daemon::missing(
+            Exit::Usage,
+            format!("--atelierd {} is not a file", path.display()),
+        )),
     }
+}
+
+/// Plans the engines, and lays out the cluster's directory.
+async fn prepare(args: &DemoArgs, atelierd: PathBuf) -> Result<Layout, Failure> {
     let engines = plan::engines(args, &atelierd).await?;
     if let Some(words) = &engines.note {
         note(words);
@@ -148,11 +155,6 @@ async fn until(deadline: Option<Instant>) {
         Some(deadline) => sleep_until(deadline).await,
         None => std::future::pending().await,
     }
-}
-
-fn beside_this_program() -> Result<PathBuf, Failure> {
-    let own = std::env::current_exe()?;
-    Ok(own.with_file_name("atelierd"))
 }
 
 /// Waits for the cluster, draws the picture and writes it.

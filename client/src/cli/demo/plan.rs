@@ -83,7 +83,7 @@ fn settings(args: &DemoArgs) -> Result<Settings, Failure> {
     if let Some(model) = args.model.as_deref().filter(|it| !it.exists() && !is_hub_id(it)) {
         let what = format!("{} is not a directory, a file or a Hugging Face id", model.display());
         return Err(Failure::new(Exit::Usage, what)
-            .hint("name one with --model DIR; the bundled toy is node/diffusion/toy/model"));
+            .hint("correct --model, or omit it to use the built-in toy model"));
     }
     let paths = [
         ("model", &args.model),

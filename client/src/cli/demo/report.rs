@@ -88,7 +88,7 @@ impl Report {
             self.kills(text, layout, peers);
         }
         if layout.is_toy {
-            line(text, "\nThe bundled model is a toy that knows a few icons on plain backgrounds.");
+            line(text, "\nThis model is a toy that knows a few icons on plain backgrounds.");
             line(text, "For the real model, pass a Z-Image-Turbo directory (diffusers layout):");
             line(text, &format!("  {atelier} demo --model DIR --prompt \"a red fox in the snow\""));
         }

@@ -31,7 +31,7 @@ pub(crate) fn write_preview(path: &Path, preview: &Preview) -> anyhow::Result<()
 }
 
 /// Beside its place first and then renamed, so that a reader never sees half a picture.
-fn write_one(path: &Path, bytes: &[u8], durable: bool) -> anyhow::Result<()> {
+pub(crate) fn write_one(path: &Path, bytes: &[u8], durable: bool) -> anyhow::Result<()> {
     let mut builder = tempfile::Builder::new();
     // Readable as any other new file: the process's mask takes away what it should.
     let mode = std::os::unix::fs::PermissionsExt::from_mode(0o666);
