@@ -9,6 +9,8 @@ mod connection;
 mod contexts;
 mod daemon;
 mod demo;
+#[cfg(test)]
+mod docs;
 mod doctor;
 mod failure;
 #[cfg(test)]

@@ -138,7 +138,7 @@ impl World {
     pub(super) fn findings_of(&self, node: u64) -> Vec<wire::Finding> {
         let finding = |check: &str, level: wire::FindingLevel, found: &str, fix: &str| {
             let [check, found, fix] = [check, found, fix].map(str::to_owned);
-            wire::Finding { check, level: level.into(), found, fix }
+            wire::Finding { check, level: level.into(), found, fix, ..Default::default() }
         };
         let mut findings = vec![
             finding("fsync", wire::FindingLevel::Ok, "slowest of 8: 2.0 ms", ""),
