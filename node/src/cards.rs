@@ -33,7 +33,7 @@ pub(crate) fn start() -> Arc<dyn Cards> {
     let watched = Arc::downgrade(&seen);
     let thread = thread::Builder::new().name("cards".to_owned());
     if let Err(error) = thread.spawn(move || watch(&watched)) {
-        tracing::warn!(%error, "nobody watches the graphics cards");
+        tracing::warn!(%error, "GPU monitoring is unavailable");
     }
     seen
 }

@@ -5,11 +5,12 @@ use anyhow::{Context, Result};
 use atelier_diffusion::{BackendChoice, ModelPaths, Placement, WeightPrecision};
 use atelier_peer::config::{HubId, Setting, Sources};
 use clap::{Args, Parser, Subcommand};
+use clap_complete::Shell;
 use std::path::{Path, PathBuf};
 
-/// A peer of an Atelier cluster, which draws pictures from prompts.
+/// The Atelier server: one node of a cluster that generates images from prompts.
 #[derive(Debug, Parser)]
-#[command(name = "atelierd", version, about, disable_help_subcommand = true)]
+#[command(name = "atelierd", version, disable_help_subcommand = true)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,
@@ -17,73 +18,82 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Run a peer until it is told to leave.
+    /// Run a node until it receives SIGTERM or SIGINT.
     Start(Box<Start>),
-    /// Make a survivor a cluster of its own, after a majority of the voters was lost for good. Its
-    /// process must not run.
+    /// Recover from a permanent loss of quorum: make a stopped node the only voter.
     Recover(Recover),
-    /// Fill an empty data directory from a backup. The peer is then the only voter; let others join it.
+    /// Restore a backup into an empty data directory. The node becomes the only voter.
     Restore(Restore),
     /// Show what an engine would load and whether it fits. Downloads what is missing; loads no weights.
     Plan(Box<Plan>),
     /// Download a model into the Hugging Face cache, or update it, and print its path.
     Download(Download),
-    /// Own a device and draw for the peer that started this process, over standard input and
-    /// output.
+    /// Run an inference engine over standard input and output. Nodes start this themselves.
     Engine(Box<Engine>),
+    /// Print a shell completion script.
+    Completions {
+        /// The shell.
+        shell: Shell,
+    },
+    /// Print the man page: atelierd man | man -l -
+    Man {
+        /// Write one page per command into this directory instead.
+        #[arg(long, value_name = "DIR")]
+        to: Option<PathBuf>,
+    },
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Start {
-    /// TOML file of settings; the environment (ATELIER_…) outranks it, flags outrank both.
-    #[arg(long, value_name = "FILE", env = "ATELIER_CONFIG")]
+    /// TOML configuration file. ATELIER_* variables override it, and flags override both.
+    #[arg(long, value_name = "FILE", env = "ATELIER_CONFIG", hide_env_values = true)]
     config: Option<PathBuf>,
-    /// This peer's id (node).
+    /// This node's id. Optional for a single node and with --join URL (node).
     #[arg(long, value_name = "ID")]
     node: Option<String>,
-    /// Name of the cluster (cluster).
+    /// The cluster name (cluster).
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
-    /// Directory of log, state and results (data).
+    /// Directory for the Raft log, state and images (data).
     #[arg(long, value_name = "DIR")]
     data: Option<String>,
     /// The initial members, 1=http://host:port,2=… (peers).
     #[arg(long, value_name = "LIST")]
     peers: Option<String>,
-    /// Join a cluster instead of forming one (join): ask this peer of it to be let in (join_through),
-    /// or without a URL wait to be added.
+    /// Join a cluster through the node at this gRPC URL (join_through). Without a URL, wait for
+    /// `atelier member add` (join).
     #[arg(long, value_name = "URL", num_args = 0..=1, default_missing_value = "")]
     join: Option<String>,
-    /// What lets this peer in (cluster_token); better in the environment, ATELIER_CLUSTER_TOKEN.
+    /// The join token (cluster_token). Prefer ATELIER_CLUSTER_TOKEN, which `ps` does not show.
     #[arg(long, value_name = "TOKEN")]
     token: Option<String>,
-    /// Ask for a vote as soon as this peer has caught up (promote).
+    /// Become a voter after joining and catching up (promote).
     #[arg(long)]
     promote: bool,
-    /// Where HTTP listens (listen.http).
+    /// HTTP listen address (listen.http).
     #[arg(long, value_name = "ADDRESS")]
     http: Option<String>,
-    /// Where gRPC listens (listen.grpc).
+    /// gRPC listen address (listen.grpc).
     #[arg(long, value_name = "ADDRESS")]
     grpc: Option<String>,
-    /// What clients and peers dial, http://host:port (listen.advertise).
+    /// The gRPC URL that clients and peers connect to (listen.advertise).
     #[arg(long, value_name = "URL")]
     advertise: Option<String>,
     #[command(flatten)]
     model: ModelFlags,
-    /// Where it draws, an engine for each: auto, cuda:0,cuda:2 or cpu,cpu (engine.devices).
+    /// Devices, with one engine each: auto, cuda:0,cuda:2 or cpu,cpu (engine.devices).
     #[arg(long, value_name = "LIST")]
     device: Option<String>,
-    /// Vote and serve, without a model (engine.enabled = false).
+    /// Vote and serve requests without a model (engine.enabled = false).
     #[arg(long)]
     no_engine: bool,
-    /// Filter of the log, for example info or debug (log).
+    /// Log filter, such as info or debug (log).
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,
-    /// Any other setting, for example --set jobs.lease_ms=5000; may be repeated.
+    /// Set any configuration key, such as jobs.lease_ms=5000. Repeatable.
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
-    /// Print the effective settings as a commented file, and end.
+    /// Print the effective configuration as commented TOML, and exit.
     #[arg(long)]
     pub(crate) print_config: bool,
 }
@@ -110,18 +120,18 @@ struct ModelFlags {
     /// How weights are stored in memory: auto, f32, bf16 or q8_0 (engine.precision).
     #[arg(long, value_name = "TYPE")]
     precision: Option<String>,
-    /// What draws: auto, cpu or cuda (engine.backend).
+    /// Compute backend: auto, cpu or cuda (engine.backend).
     #[arg(long, value_name = "NAME")]
     backend: Option<String>,
-    /// Where the text encoder lives: auto, device or host (engine.text_encoder).
+    /// Where a GPU engine keeps the text encoder: auto, device or host (engine.text_encoder).
     #[arg(long, value_name = "PLACE")]
     text_encoder: Option<String>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Plan {
-    /// TOML file of settings; the environment (ATELIER_…) outranks it, flags outrank both.
-    #[arg(long, value_name = "FILE", env = "ATELIER_CONFIG")]
+    /// TOML configuration file. ATELIER_* variables override it, and flags override both.
+    #[arg(long, value_name = "FILE", env = "ATELIER_CONFIG", hide_env_values = true)]
     config: Option<PathBuf>,
     #[command(flatten)]
     model: ModelFlags,
@@ -139,16 +149,16 @@ pub(crate) struct Download {
 
 #[derive(Debug, Args)]
 pub(crate) struct Recover {
-    /// The survivor's configuration.
+    /// The surviving node's configuration file.
     #[arg(long, value_name = "FILE", value_parser = existing)]
     pub(crate) config: PathBuf,
-    /// A majority of the voters is lost, for good: none of them will ever be started again.
+    /// Confirm that a majority of the voters is permanently lost and will never restart.
     #[arg(long)]
     pub(crate) majority_is_lost: bool,
-    /// Show what there is and what may be lost, and change nothing.
+    /// Show what would be kept and what may be lost, and change nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Why, for whoever reads the trail of the cluster later.
+    /// The reason, for the audit log.
     #[arg(long, value_name = "TEXT", default_value = "")]
     pub(crate) reason: String,
     /// Print JSON.
@@ -158,13 +168,13 @@ pub(crate) struct Recover {
 
 #[derive(Debug, Args)]
 pub(crate) struct Restore {
-    /// The peer's configuration; its data directory must be empty.
+    /// The node's configuration file. Its data directory must be empty.
     #[arg(long, value_name = "FILE", value_parser = existing)]
     pub(crate) config: PathBuf,
-    /// The backup, or a node's directory of them for the newest in it.
+    /// A backup file, or a node's backup directory to use its newest backup.
     #[arg(long, value_name = "BACKUP")]
     pub(crate) from: PathBuf,
-    /// Show what is in it, and change nothing.
+    /// Verify the backup and show its contents, and change nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,
 }
@@ -189,17 +199,17 @@ pub(crate) struct Engine {
     /// How weights are stored in memory: auto, f32, bf16 or q8_0.
     #[arg(long, value_name = "TYPE", default_value = "auto")]
     pub(crate) precision: WeightPrecision,
-    /// What draws: auto, cpu or cuda.
+    /// Compute backend: auto, cpu or cuda.
     #[arg(long, value_name = "NAME", default_value = "auto")]
     pub(crate) backend: BackendChoice,
-    /// Where the text encoder lives, device or host; left out, on the device where it fits.
+    /// Where to keep the text encoder: device or host. The default is the device if it fits.
     #[arg(long, value_name = "PLACE")]
     pub(crate) text_encoder: Option<Placement>,
-    /// Where digests of the self-test picture are kept, each start's to be compared with the first one's; left
-    /// out, none is drawn.
+    /// Directory for self-test digests, which are compared between starts. Without it, the
+    /// self-test is skipped.
     #[arg(long, value_name = "DIR")]
     pub(crate) records: Option<PathBuf>,
-    /// Filter of the log.
+    /// Log filter.
     #[arg(long, value_name = "FILTER", default_value = "info")]
     pub(crate) log: String,
 }

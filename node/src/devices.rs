@@ -34,7 +34,7 @@ pub(crate) fn places(config: &Config) -> Result<Vec<Place>> {
     if !config.engine.enabled {
         return Ok(Vec::new());
     }
-    let program = std::env::current_exe().context("cannot find this program's own file")?;
+    let program = std::env::current_exe().context("cannot find the path of atelierd")?;
     let seats = seats(&config.engine, &visible_gpus()).into_iter();
     let caches = caches(&config.data, |name| std::env::var_os(name));
     Ok(seats.map(|seat| place(seat, config, program.clone(), caches.clone())).collect())
@@ -133,13 +133,13 @@ fn seats(settings: &EngineSettings, cards: &[String]) -> Vec<Seat> {
 fn missing(number: usize, count: usize) -> String {
     let there = match count {
         0 if !cfg!(feature = "cuda") => {
-            "this build has no cuda, build with --features cuda".to_owned()
+            "this build has no CUDA support; build with --features cuda".to_owned()
         }
-        0 => "none was found, is the driver loaded?".to_owned(),
-        1 => "there is cuda:0 alone".to_owned(),
-        _ => format!("there are cuda:0 to cuda:{}", count - 1),
+        0 => "no GPU was found; check that the driver is loaded".to_owned(),
+        1 => "the only GPU is cuda:0".to_owned(),
+        _ => format!("the GPUs are cuda:0 to cuda:{}", count - 1),
     };
-    format!("no card is cuda:{number}; {there}")
+    format!("cuda:{number} does not exist; {there}")
 }
 
 /// Makes the command of an engine: this very program.
@@ -298,8 +298,8 @@ mod tests {
         let (card, command) = start(Err(missing(1, 1)));
         assert_eq!(card, None);
         let error = command.expect_err("a card that is not there");
-        assert_eq!(error, "no card is cuda:1; there is cuda:0 alone");
-        assert_eq!(missing(9, 4), "no card is cuda:9; there are cuda:0 to cuda:3");
+        assert_eq!(error, "cuda:1 does not exist; the only GPU is cuda:0");
+        assert_eq!(missing(9, 4), "cuda:9 does not exist; the GPUs are cuda:0 to cuda:3");
     }
 
     #[test]

@@ -40,7 +40,7 @@ const DISTILLED_SHIFT: f64 = 3.0;
 /// keep giving no picture; the text says what to do.
 pub(crate) fn run(arguments: &Engine, settings: &LoadSettings, frames: impl Write) -> Result<()> {
     if let Err(error) = rustix::process::nice(NICENESS) {
-        tracing::warn!(%error, "the engine keeps its priority");
+        tracing::warn!(%error, "cannot lower the engine's priority");
     }
     let mut server = EngineServer::new(frames);
     let mut startup = Startup::new(&mut server);
@@ -171,7 +171,12 @@ impl Drawing<'_, '_> {
             _ => Err(format!("the checkpoint has {} bytes", point.latents.len())),
         };
         if let Err(error) = &resumed {
-            tracing::warn!(image, step = point.step, error, "checkpoint is of no use, begins anew");
+            tracing::warn!(
+                image,
+                step = point.step,
+                error,
+                "checkpoint is unusable; restarting the image"
+            );
         }
         resumed.is_ok()
     }

@@ -62,7 +62,7 @@ fn own(directory: &Path) -> Result<File> {
     std::fs::create_dir_all(directory).with_context(|| cannot(directory))?;
     let own = File::open(directory).with_context(|| cannot(directory))?;
     if let Err(TryLockError::WouldBlock) = own.try_lock() {
-        bail!("another process logs to {place}; give each peer a log_directory of its own");
+        bail!("another process logs to {place}; give each node a log_directory of its own");
     }
     Ok(own)
 }

@@ -80,7 +80,7 @@ impl Adapted {
         };
         if !is_unchanged {
             bail!(
-                "{} was changed since the model was loaded; put it back, or restart this peer",
+                "{} was changed since the model was loaded; restore it, or restart this node",
                 path.display()
             );
         }

@@ -14,6 +14,7 @@ mod hub;
 mod locate;
 mod logging;
 mod loras;
+mod manual;
 mod model;
 mod plan;
 mod recover;
@@ -24,7 +25,7 @@ mod traces;
 
 use anyhow::{Context, Result};
 use atelier_diffusion::LoadSettings;
-use atelier_peer::config::{Config, Faults, Sources};
+use atelier_peer::config::{Config, Faults};
 use atelier_peer::peer::{Instruments, RunError, Signals, run};
 use clap::Parser;
 use cli::{Cli, Command, Engine, Start};
@@ -32,7 +33,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io::stderr;
 use std::process::ExitCode;
 
-/// Gives memory back that a peer no longer needs; how fast is set where it is built, in `.cargo/config.toml`.
+/// Gives memory back that a peer no longer needs; `allocator.c` sets how fast.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
@@ -51,6 +52,8 @@ fn main() -> ExitCode {
         Command::Plan(arguments) => plan::run(&arguments),
         Command::Download(arguments) => download::run(&arguments.id),
         Command::Engine(arguments) => serve_engine(&arguments),
+        Command::Completions { shell } => manual::completions(shell),
+        Command::Man { to } => manual::man(to.as_deref()),
     };
     ended.unwrap_or_else(|error| {
         eprintln!("error: {error:#}");
@@ -64,14 +67,17 @@ fn start(arguments: &Start) -> Result<ExitCode> {
         print!("{}", Config::read(&sources).0.to_commented_toml());
         return Ok(ExitCode::SUCCESS);
     }
-    let Some(config) = configured(&sources) else { return Ok(ExitCode::from(USAGE)) };
+    let config = match Config::load_for_start(&sources) {
+        Ok(config) => config,
+        Err(faults) => return Ok(misconfigured(&faults)),
+    };
     let log = logging::start(&config)?;
     allow_open_files();
     let places = devices::places(&config)?;
     let runtime = tokio::runtime::Runtime::new().context("cannot start threads")?;
     let ended = runtime.block_on(async {
         // Before anything that takes long: a signal must never find the default handler.
-        let signals = Signals::install().context("cannot take over signals")?;
+        let signals = Signals::install().context("cannot install signal handlers")?;
         let collector = traces::start(&config);
         let instruments = Instruments {
             traces: collector.as_ref().map(traces::Collector::traces),
@@ -99,18 +105,7 @@ fn allow_open_files() {
     if current != maximum
         && setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).is_err()
     {
-        tracing::warn!(current, maximum, "the number of open files stays as it is");
-    }
-}
-
-/// The configuration; none where it has faults, which are told.
-fn configured(sources: &Sources) -> Option<Config> {
-    match Config::load(sources) {
-        Ok(config) => Some(config),
-        Err(faults) => {
-            misconfigured(&faults);
-            None
-        }
+        tracing::warn!(current, maximum, "cannot raise the limit on open files");
     }
 }
 

@@ -135,7 +135,7 @@ impl Account {
         let now = FileStamp::of(&fs::metadata(&file.source).with_context(unreadable)?);
         if !now.is_unmodified_since(file.stamp) || skipped + seen != file.stamp.bytes {
             bail!(
-                "{} was written to while it was loaded; start again when that is over",
+                "{} was written to while it was loaded; restart when the write has finished",
                 file.source.display()
             );
         }

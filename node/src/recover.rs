@@ -47,7 +47,8 @@ fn try_to(arguments: &Recover) -> Result<ExitCode> {
     faults.retain(|fault| fault.key != "node" && !fault.key.starts_with("engine."));
     let place = config.data.display().to_string();
     if !config.data.is_dir() {
-        let text = format!("expected the survivor's directory, and there is none at {place}");
+        let text =
+            format!("expected the surviving node's data directory, but {place} is not a directory");
         faults.push(Fault { key: "data".to_owned(), text, origin: String::new() });
     }
     if !faults.is_empty() {
@@ -90,7 +91,8 @@ fn try_to(arguments: &Recover) -> Result<ExitCode> {
             return Ok(ExitCode::SUCCESS);
         }
         eprintln!(
-            "error: nothing was changed\nhint: say --majority-is-lost when the others are lost for good"
+            "error: nothing was changed\n\
+             hint: pass --majority-is-lost if the other voters are permanently lost"
         );
         return Ok(ExitCode::from(CONFLICT));
     }
@@ -105,27 +107,29 @@ fn objection(others: Others, seen: &Recovered) -> Option<String> {
     match others {
         Others::Lost => None,
         Others::Majority(living) => Some(format!(
-            "{} of cluster {} answer, and with this one they are a majority\n\
-             hint: start this peer as it is: atelierd start --config FILE\n\
-             hint: whoever is to be given up all the same has to be ended first",
+            "recovery is not needed: this node has a quorum with {} of cluster {}\n\
+             hint: start this node normally: atelierd start --config FILE\n\
+             hint: to recover without the other nodes anyway, stop them first",
             named(&living),
             seen.lineage_before
         )),
         Others::Removed { node } => Some(format!(
-            "node {} was removed from cluster {} before, as node {node} says, and lacks what came later\n\
-             hint: recover node {node} instead, where it cannot go on by itself",
+            "node {} was removed from cluster {} (reported by node {node}) and lacks later \
+             entries\n\
+             hint: recover node {node} instead, if it has no quorum",
             seen.node, seen.lineage_before
         )),
         Others::Ahead { node, last_index } => Some(format!(
-            "node {node} answers as well, and has come to entry {last_index}, where this one ends at {}: what lies between \
-             would be lost\n\
-             hint: recover node {node} instead: end it, then the same command with its configuration\n\
-             hint: if it is to be given up all the same, end it first",
+            "node {node} is running and has a longer log, up to entry {last_index}; this one \
+             ends at {}, so the entries between would be lost\n\
+             hint: recover node {node} instead: stop it, and run this command with its \
+             configuration\n\
+             hint: to recover without it anyway, stop it first",
             seen.last_index
         )),
         Others::Recovered { cluster, node } => Some(format!(
-            "cluster {} was recovered as {cluster} already: node {node} is of it\n\
-             hint: keep this directory, and let the peer join that one with an empty directory: \
+            "cluster {} was recovered as {cluster} already, and node {node} belongs to it\n\
+             hint: keep this data directory for inspection, and rejoin with an empty one: \
              atelierd start --join URL --token TOKEN --promote --data EMPTY …",
             seen.lineage_before
         )),
@@ -156,7 +160,7 @@ fn how_to_start(config: &Config, seen: &Recovered, was_told_its_id: bool) -> Str
         command += " --model DIR";
     }
     if config.advertised() != seen.address {
-        command += &format!(", with the flags by which it listens at {}", seen.address);
+        command += &format!(", plus the flags that make it listen at {}", seen.address);
     }
     command
 }
@@ -181,19 +185,26 @@ fn tell(seen: &Recovered, json: bool, start: Option<&str>) {
     }
     println!(
         "node {node} of cluster {lineage_before}\n\
-         its log ends at entry {last_index}; it knew {committed_index} to be agreed upon\n\
-         LOST, if there was any: whatever the others acknowledged behind entry {last_index}\n\
-         kept: {queued} jobs that wait, {leases} of them given back, and {terminal} that have ended\n\
-         pictures of {pictures_elsewhere} jobs were drawn elsewhere; those that were not copied here are LOST"
+         log: last entry {last_index}, known to be committed up to {committed_index}\n\
+         kept: {queued} queued jobs ({leases} of them were running), {terminal} finished jobs\n\
+         AT RISK: jobs and changes that the lost nodes committed after entry {last_index}; this \
+         node cannot tell whether there are any"
     );
+    if *pictures_elsewhere > 0 {
+        println!(
+            "AT RISK: the images of {pictures_elsewhere} jobs, which other nodes generated; they \
+             survive only if this node holds a copy, which `atelier job fetch ID` shows"
+        );
+    }
     if let Some(start) = start {
         println!(
-            "recovered as cluster {lineage}; voters {lost} are given up: each ends for good once it reaches this peer\n\
-             keep them from starting where they cannot: a majority of them would accept jobs that nobody keeps\n\
-             start it before you do anything to another survivor: {start}\n\
-             then let new peers join: atelierd start --join URL --token TOKEN --promote --data EMPTY …"
+            "recovered as cluster {lineage}; removed voters: {lost}\n\
+             do not restart them: they exit if they reach this node, but a majority that cannot \
+             reach it would accept jobs as a separate cluster\n\
+             start this node before you change any other survivor: {start}\n\
+             then add nodes: atelierd start --join URL --token TOKEN --promote --data EMPTY …"
         );
     } else {
-        println!("it would go on under a new name, without voters {lost}");
+        println!("recovery would remove these voters and start a new lineage: {lost}");
     }
 }

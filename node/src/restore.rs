@@ -13,8 +13,8 @@ use atelier_peer::real::{SystemClock, SystemEntropy};
 use tokio::runtime::Runtime;
 
 use crate::cli::{Restore, sources_of};
+use crate::misconfigured;
 use crate::recover::named;
-use crate::{USAGE, configured};
 
 /// Pictures of the backup are lost.
 const PARTIAL: u8 = 7;
@@ -26,8 +26,9 @@ const LISTENS_MAX: Duration = Duration::from_secs(1);
 /// # Errors
 /// When the backup cannot be used, or the directory not be filled; the text says what to do.
 pub(crate) fn run(arguments: &Restore) -> Result<ExitCode> {
-    let Some(config) = configured(&sources_of(&arguments.config)?) else {
-        return Ok(ExitCode::from(USAGE));
+    let config = match Config::load(&sources_of(&arguments.config)?) {
+        Ok(config) => config,
+        Err(faults) => return Ok(misconfigured(&faults)),
     };
     let now_ms = SystemClock::new().wall_ms();
     let backup = Backup::open(&arguments.from, &config.cluster)?;
@@ -43,7 +44,7 @@ pub(crate) fn run(arguments: &Restore) -> Result<ExitCode> {
         tell_pictures(&pictures);
         // A drill beside the living cluster is none the worse for it.
         if let Err(why) = fits() {
-            println!("it could not be restored here and now: {why:#}");
+            println!("a restore with this configuration would fail: {why:#}");
         }
         println!("dry run: nothing was changed");
         let is_whole = pictures.damaged.is_empty() && pictures.missing.is_empty();
@@ -57,8 +58,8 @@ pub(crate) fn run(arguments: &Restore) -> Result<ExitCode> {
     tell_pictures(&pictures);
     println!(
         "restored into {} as cluster {cluster}\n\
-         start it: atelierd start --config FILE\n\
-         then let new peers join: atelierd start --join URL --token TOKEN --promote --data EMPTY …",
+         start this node: atelierd start --config FILE\n\
+         then add nodes: atelierd start --join URL --token TOKEN --promote --data EMPTY …",
         config.data.display()
     );
     Ok(ExitCode::SUCCESS)
@@ -73,8 +74,9 @@ fn check_address(address: &str) -> Result<()> {
     let is_taken = place.to_socket_addrs().is_ok_and(|mut places| places.any(listens));
     anyhow::ensure!(
         !is_taken,
-        "somebody listens at {address}, where the restored peer would be dialled; end that process, or for a drill give \
-         this configuration addresses of its own (listen.http, listen.grpc, listen.advertise) and leave `peers` out"
+        "{address}, the address of the restored node, is in use; stop that process, or to \
+         rehearse a restore use other addresses (listen.http, listen.grpc, listen.advertise) \
+         and remove `peers`"
     );
     Ok(())
 }
@@ -84,9 +86,9 @@ fn check_lost(runtime: &Runtime, config: &Config, backup: &Backup) -> Result<()>
     let living = runtime.block_on(majority_beside(config, backup))?;
     anyhow::ensure!(
         living.is_empty(),
-        "cluster {} is not lost: {} answer, and two clusters would go on under one name; to bring this one back let it join \
-         them with an empty directory, `atelierd start --join URL --token TOKEN --promote`, and to give them up all the \
-         same end them first",
+        "cluster {} still has a quorum ({}), and a restore would create a second cluster; \
+         rejoin with an empty data directory (`atelierd start --join URL --token TOKEN \
+         --promote`), or stop those nodes first to replace them",
         backup.head.cluster,
         named(&living)
     );
@@ -97,9 +99,9 @@ fn tell(backup: &Backup, now_ms: u64) {
     let (head, state) = (&backup.head, &backup.state);
     println!(
         "{}\n\
-         backup of cluster {}, made {} by node {}, up to entry {}\n\
-         {} jobs that wait, {} that were being drawn and wait again, {} that have ended; {} pictures\n\
-         settings of version {}",
+         backup of cluster {}, made {} by node {}, up to log entry {}\n\
+         jobs: {} queued, {} running (to be queued again), {} finished; {} images\n\
+         settings version {}",
         backup.path.display(),
         head.cluster,
         age(head.made_ms, now_ms),
@@ -115,10 +117,10 @@ fn tell(backup: &Backup, now_ms: u64) {
 
 fn tell_pictures(pictures: &Pictures) {
     let Pictures { whole, damaged, missing } = pictures;
-    println!("{whole} pictures are whole");
+    println!("{whole} images verified");
     for (what, lacking) in [("DAMAGED", damaged), ("MISSING", missing)] {
         if let Some(first) = lacking.first() {
-            println!("{what}: {} pictures of the backup; first {first}", lacking.len());
+            println!("{what}: {} images of the backup; the first is {first}", lacking.len());
         }
     }
 }

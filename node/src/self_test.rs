@@ -34,9 +34,9 @@ pub(crate) fn check(
 ) -> Result<Duration> {
     let begun = Instant::now();
     let (digest, took) =
-        twice(|| draw(pipeline, progress).context("cannot draw the self-test picture"))?;
+        twice(|| draw(pipeline, progress).context("cannot generate the self-test image"))?;
     let elapsed_ms = begun.elapsed().as_millis() as u64;
-    tracing::info!(digest, elapsed_ms, "self-test picture drawn");
+    tracing::info!(digest, elapsed_ms, "self-test image generated");
     let drawn =
         Drawn { digest, program: program(), by: format!("{model} {}", pipeline.lasting_class()) };
     if drawn.is_known(records)? {
@@ -44,7 +44,7 @@ pub(crate) fn check(
     }
     if let Err(error) = drawn.record(records) {
         let records = records.display();
-        tracing::warn!(%records, %error, "the self-test picture is not recorded");
+        tracing::warn!(%records, %error, "cannot record the self-test digest");
     }
     Ok(took)
 }
@@ -54,8 +54,9 @@ fn twice(mut draw: impl FnMut() -> Result<(String, Duration)>) -> Result<(String
     let ((first, _), (second, took)) = (draw()?, draw()?);
     if first != second {
         bail!(
-            "this device draws no picture twice the same: the self-test picture was {first}, then {second}; check the \
-             machine's memory and the card's (`nvidia-smi -q -d ECC`), or leave it out of engine.devices"
+            "this device is not deterministic: the self-test image was {first}, then {second}; \
+             check the host and GPU memory (`nvidia-smi -q -d ECC`), or remove the device from \
+             engine.devices"
         );
     }
     Ok((second, took))
@@ -116,14 +117,14 @@ impl Drawn {
         let [before, build, _] = lines[..] else { return Ok(false) };
         if before != digest && build == program {
             bail!(
-                "this machine no longer draws the same pictures: the self-test picture of {by} was {before}, now it is \
-                 {digest}; check its memory and the card's (`nvidia-smi -q -d ECC`), or remove {} where hardware or \
-                 driver were changed on purpose",
+                "this machine's output has changed: the self-test image of {by} was {before}, \
+                 now it is {digest}; check its memory and the GPU's (`nvidia-smi -q -d ECC`), \
+                 or delete {} if you changed the hardware or driver",
                 file.display()
             );
         }
         if before != digest {
-            tracing::warn!(before, digest, "this build draws other pictures than the last one");
+            tracing::warn!(before, digest, "this build's output differs from the previous build's");
         }
         Ok(build == program)
     }

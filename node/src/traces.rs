@@ -56,14 +56,14 @@ pub(crate) fn start(config: &Config) -> Option<Collector> {
     let endpoint = endpoint(config, |name| env::var(name).ok())?;
     match exporter(config, &endpoint) {
         Ok(exporter) => {
-            tracing::info!(endpoint, "traces are sent");
+            tracing::info!(endpoint, "exporting traces");
             let (sender, spans) = mpsc::channel(SPANS_WAITING_MAX);
             let stop = CancellationToken::new();
             let task = tokio::spawn(send_all(spans, exporter, endpoint, stop.clone()));
             Some(Collector { queue: Arc::new(Queue(sender)), stop, task })
         }
         Err(error) => {
-            tracing::warn!("no traces are sent: {error:#}");
+            tracing::warn!("cannot export traces: {error:#}");
             None
         }
     }
@@ -78,7 +78,7 @@ impl Collector {
     pub(crate) async fn end(self) {
         self.stop.cancel();
         if tokio::time::timeout(FAREWELL_MAX, self.task).await.is_err() {
-            tracing::debug!("the last spans were not taken in time");
+            tracing::debug!("timed out exporting the last spans");
         }
     }
 }
@@ -159,12 +159,12 @@ async fn send_all(
                 tracing::warn!(
                     endpoint,
                     error,
-                    "the collector of traces takes none; they are dropped until it does"
+                    "the trace collector is unavailable; dropping traces"
                 );
                 is_away = true;
             }
             None if is_away => {
-                tracing::info!(endpoint, "the collector takes traces again");
+                tracing::info!(endpoint, "the trace collector is available again");
                 is_away = false;
             }
             _ => {}

@@ -31,7 +31,7 @@ impl Place {
     /// When it cannot be made or read, or when there is nothing above it: a disk may not be mounted.
     pub(super) fn open(above: &Path, cluster: &str, node: NodeId) -> io::Result<Place> {
         if !above.is_dir() {
-            let why = "there is no such directory; make it, or mount what it lies on";
+            let why = "there is no such directory; create it, or mount its storage";
             return Err(io::Error::new(ErrorKind::NotFound, why));
         }
         let directory = above.join(format!("{cluster}-node-{node}"));

@@ -56,7 +56,7 @@ pub(super) fn write(path: &Path, head: &Head, state: &State) -> io::Result<u64> 
     let mut found = blake3::Hasher::new();
     found.update_reader(File::open(&unfinished)?)?;
     if found.finalize() != written.finalize() {
-        return Err(invalid("what was read back is not what was written; check the disk"));
+        return Err(invalid("the backup failed verification after writing; check the disk"));
     }
     fs::rename(&unfinished, path)?;
     File::open(path.parent().unwrap_or(path))?.sync_all()?;
@@ -89,7 +89,7 @@ impl Head {
         let pb::BackupHead { cluster, node, made_ms, pictures } =
             pb::BackupHead::decode(body).map_err(invalid)?;
         let (pictures, []) = pictures.as_chunks::<32>() else {
-            return Err(invalid("its list of pictures is cut"));
+            return Err(invalid("its image list is truncated"));
         };
         let pictures = pictures.iter().copied().map(Digest).collect();
         Ok(Head { cluster, node: NodeId(node), made_ms, pictures })

@@ -158,7 +158,7 @@ impl Backups {
             Ok((newest_ms, missing)) => *standing = Standing { newest_ms, missing, failed: None },
             Err(error) => {
                 let directory = self.directory().display().to_string();
-                tracing::warn!(directory, error, "the cluster was not backed up");
+                tracing::warn!(directory, error, "backup failed");
                 standing.failed = Some(error);
             }
         }
@@ -185,9 +185,9 @@ impl Backups {
         let written = path.clone();
         let bytes = blocking(move || file::write(&written, &head, &state)).await?;
         let file = path.display().to_string();
-        tracing::info!(file, index = log_index, bytes, missing, "the cluster was backed up");
+        tracing::info!(file, index = log_index, bytes, missing, "backup complete");
         if let Err(error) = place.clean(self.settings.keep).await {
-            tracing::warn!(%error, "older backups, or their pictures, were not removed");
+            tracing::warn!(%error, "cannot remove old backups or their images");
         }
         Ok(Made { place: path, made_ms, log_index, bytes, pictures: count, missing })
     }
@@ -200,7 +200,7 @@ impl Backups {
             match self.parts.artifacts.fetch(*picture).await {
                 Ok(bytes) => place.put(*picture, bytes).await?,
                 Err(error) => {
-                    tracing::debug!(%error, "a picture is missing in the backup");
+                    tracing::debug!(%error, "an image is missing from the backup");
                     missing += 1;
                 }
             }
@@ -228,8 +228,8 @@ impl BackupService for Backups {
         Box::pin(async {
             let (ask, made) = oneshot::channel();
             let waiting = self.asks.try_send(ask);
-            waiting.map_err(|_| format!("{ASKS_MAX} backups are waited for already"))?;
-            made.await.unwrap_or_else(|_| Err("the peer is leaving".to_owned()))
+            waiting.map_err(|_| format!("{ASKS_MAX} backups are already pending; retry later"))?;
+            made.await.unwrap_or_else(|_| Err("the node is shutting down".to_owned()))
         })
     }
 }

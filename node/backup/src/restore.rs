@@ -69,12 +69,12 @@ pub struct Pictures {
 pub enum RestoreError {
     /// There is no such file, or it is a directory without backups.
     #[error(
-        "there is no backup at {}; name one, or the directory of a node below that of the backups, \
-         such as studio-node-1", .0.display()
+        "there is no backup at {}; give a backup file, or one node's directory in \
+         backup.directory, such as studio-node-1", .0.display()
     )]
     Missing(PathBuf),
     /// It cannot be read, or is damaged. Another one may be whole.
-    #[error("{} is damaged, or no backup: {error}; take another one", path.display())]
+    #[error("{} is damaged or is not a backup: {error}; use another backup", path.display())]
     Backup {
         /// What was named.
         path: PathBuf,
@@ -82,7 +82,7 @@ pub enum RestoreError {
         error: io::Error,
     },
     /// It is another cluster's.
-    #[error("{} is a backup of cluster `{found}`, the configuration says `{expected}`", path.display())]
+    #[error("{} is a backup of cluster `{found}`, but the configuration is for `{expected}`", path.display())]
     OtherCluster {
         /// What was named.
         path: PathBuf,
@@ -92,15 +92,15 @@ pub enum RestoreError {
         expected: String,
     },
     /// There may be something in it that is still needed.
-    #[error("{} is not empty; name an empty data directory, or move away what lies there", .0.display())]
+    #[error("{} is not empty; set `data` to an empty directory, or move its contents away", .0.display())]
     NotEmpty(PathBuf),
     /// A part of a backup lies in it.
     #[error(
-        "{} was being filled from a backup when that was interrupted; remove what is in it, and restore again", .0.display()
+        "a restore into {} was interrupted; empty the directory and restore again", .0.display()
     )]
     Interrupted(PathBuf),
     /// The data directory cannot be made or written.
-    #[error("{}: {error}; name a directory that this process may write", path.display())]
+    #[error("{}: {error}; set `data` to a writable directory", path.display())]
     Directory {
         /// What was named.
         path: PathBuf,

@@ -72,20 +72,11 @@ impl World {
 
     fn lease(&self, job: u128) -> atelier_state::FencingToken {
         let submit = Submit {
-            job: JobId(job),
             tenant: "t".into(),
-            idempotency_key: None,
             priority: 0,
-            kind: "text_to_image/v1".into(),
-            parameters: Default::default(),
-            traceparent: String::new(),
-            tracestate: String::new(),
             submitted_ms: 1,
             attempts_max: 1,
-            deadline_ms: 0,
-            max_runtime_s: 0,
-            cost: 1,
-            retry_of: None,
+            ..Submit::new(JobId(job), "text_to_image/v1", Default::default())
         };
         self.log.apply(&[Command::Submit(submit)]);
         let assign = Assign { job: JobId(job), node: NodeId(1), incarnation: 1 };
@@ -191,7 +182,7 @@ async fn whoever_asks_is_told_where_it_lies_or_what_is_wrong() {
     assert_eq!((made.missing, backups.standing().0.missing), (1, 1));
     fs::remove_dir_all(world.directory.path()).expect("as if it were not mounted");
     let why = backups.back_up().await.expect_err("there is no directory");
-    assert!(why.contains("make it, or mount what it lies on"), "{why}");
+    assert!(why.contains("create it, or mount its storage"), "{why}");
     assert_eq!(backups.standing().0.failed, Some(why));
     shutdown.cancel();
     running.await.expect("it ends");

@@ -243,8 +243,8 @@ pub struct Shutdown {
 }
 
 impl Default for Config {
-    /// The documented defaults. `node` is 0, which [`Config::load`] refuses: an id is never
-    /// guessed.
+    /// The documented defaults. `node` is 0, which [`Config::load`] rejects and
+    /// [`Config::load_for_start`] accepts for a single node.
     fn default() -> Self {
         Self {
             node: 0,
@@ -315,6 +315,30 @@ impl Config {
         if faults.is_empty() { Ok(config) } else { Err(Faults(faults)) }
     }
 
+    /// Like [`Config::load`], but a single node needs no id.
+    ///
+    /// `node` then stays 0. At start the node takes the id in its data directory, or 1 if that is new.
+    ///
+    /// # Errors
+    /// As [`Config::load`].
+    pub fn load_for_start(sources: &Sources) -> Result<Self, Faults> {
+        let (config, mut faults) = Self::read(sources);
+        if config.is_single_node() {
+            // An invalid id has an origin, and stays an error.
+            faults.retain(|fault| fault.key != "node" || !fault.origin.is_empty());
+        }
+        if faults.is_empty() { Ok(config) } else { Err(Faults(faults)) }
+    }
+
+    /// Returns whether no key suggests that there are other nodes, whose ids a default could repeat.
+    pub(crate) fn is_single_node(&self) -> bool {
+        let texts = [&self.join_through, &self.cluster_token, &self.listen.advertise];
+        self.peers.is_empty()
+            && self.cluster == Config::default().cluster
+            && texts.iter().all(|text| text.is_empty())
+            && !(self.join || self.promote || self.witness || self.accept_two_voters)
+    }
+
     /// Reads all sources as [`Config::load`] does, and keeps what fits beside the faults. For
     /// showing.
     #[must_use]
@@ -370,7 +394,7 @@ impl Config {
     pub fn to_commented_toml(&self) -> String {
         let mut text = String::from(
             "# Configuration of atelierd. Environment variables (ATELIER_RAFT_HEARTBEAT_MS for\n\
-             # raft.heartbeat_ms, and so on) come before this file, flags before both.\n",
+             # raft.heartbeat_ms, and so on) override this file, and flags override both.\n",
         );
         let mut table = "";
         for field in FIELDS {
@@ -399,7 +423,8 @@ impl Config {
             }
         };
         if self.node == 0 && self.join_through.is_empty() {
-            fault("node", "an id from 1 to 18446744073709551615", "nothing".to_owned());
+            let expected = "this node's id, unique in the cluster (such as node = 1, or --node 1)";
+            fault("node", expected, "nothing".to_owned());
         }
         let (min, max) = (self.raft.election_ms_min, self.raft.election_ms_max);
         if min < 3 * self.raft.heartbeat_ms {
@@ -414,11 +439,11 @@ impl Config {
             fault("jobs.lease_ms", expected, self.jobs.lease_ms.to_string());
         }
         if !self.join_through.is_empty() && self.cluster_token.is_empty() {
-            let expected = "the token of the cluster that join_through asks";
+            let expected = "the cluster's token (--token), because join_through is set";
             fault("cluster_token", expected, "nothing".to_owned());
         }
         if self.witness && self.engine.enabled {
-            let expected = "false where witness is true: a witness never draws";
+            let expected = "false because witness is true: a witness runs no engine";
             fault("engine.enabled", expected, "true".to_owned());
         }
         if self.engine.enabled && !self.engine.names_a_model() {
@@ -431,15 +456,15 @@ impl Config {
             (backend, devices),
             (Backend::Cpu, Devices::Cuda(_)) | (Backend::Cuda, Devices::Cpu(_))
         ) {
-            let expected = format!("auto or {0} where engine.backend is {0}", backend.as_str());
+            let expected = format!("auto or {0} because engine.backend is {0}", backend.as_str());
             fault("engine.devices", &expected, devices.text());
         }
         if self.advertised().contains("//0.0.0.0:") || self.advertised().contains("//[::]:") {
             let (why, got) = match self.listen.advertise.as_str() {
-                "" => ("since listen.grpc is every interface", "nothing"),
-                given => ("which every interface is not", given),
+                "" => ("because listen.grpc is a wildcard address", "nothing"),
+                given => ("not a wildcard address", given),
             };
-            let expected = format!("an address that others can dial, {why}");
+            let expected = format!("a URL that peers and clients can connect to, {why}");
             fault("listen.advertise", &expected, got.to_owned());
         }
         self.check_tls(&mut fault);
@@ -451,14 +476,14 @@ impl Config {
         let [certificate, key, ca] = [certificate, key, ca].map(|it| !it.as_os_str().is_empty());
         let mut missing = |setting, expected| fault(setting, expected, "nothing".to_owned());
         if !certificate && (key || ca) {
-            missing("tls.certificate", "this peer's certificate, since tls.key or tls.ca is set");
+            missing("tls.certificate", "this node's certificate, because tls.key or tls.ca is set");
         }
         if !key && (certificate || ca) {
-            missing("tls.key", "the key of this peer's certificate");
+            missing("tls.key", "the private key of tls.certificate");
         }
         let has_others = self.peers.len() > 1 || self.join || !self.join_through.is_empty();
         if certificate && !ca && has_others {
-            let expected = "the authority of all peers' certificates, since they dial one another";
+            let expected = "the CA certificate, which nodes need to verify each other";
             missing("tls.ca", expected);
         }
     }
@@ -467,7 +492,7 @@ impl Config {
         let ids: BTreeSet<u64> = self.peers.iter().map(|peer| peer.id).collect();
         let addresses: BTreeSet<&str> = self.peers.iter().map(|p| p.address.as_str()).collect();
         if ids.len() < self.peers.len() || addresses.len() < self.peers.len() {
-            fault("peers", "each id and each address once", fields::peers_text(&self.peers));
+            fault("peers", "unique ids and addresses", fields::peers_text(&self.peers));
         }
         if self.peers.is_empty() {
             return;
@@ -475,11 +500,11 @@ impl Config {
         match self.peers.iter().find(|peer| peer.id == self.node) {
             None if self.join || self.node == 0 => {}
             None => {
-                let expected = format!("an entry of this node ({}), or join = true", self.node);
+                let expected = format!("an entry for this node ({}), or join = true", self.node);
                 fault("peers", &expected, fields::peers_text(&self.peers));
             }
             Some(own) if own.address != self.advertised() => {
-                let expected = format!("{}, as in this node's entry of peers", own.address);
+                let expected = format!("{}, as in this node's entry in peers", own.address);
                 fault("listen.advertise", &expected, self.listen.advertise.clone());
             }
             Some(_) => {}
@@ -487,5 +512,7 @@ impl Config {
     }
 }
 
+#[cfg(test)]
+mod reference_tests;
 #[cfg(test)]
 mod tests;

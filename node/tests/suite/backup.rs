@@ -71,7 +71,7 @@ async fn a_lost_cluster_comes_back_from_a_backup() {
     fs::remove_dir_all(cluster.data_of(1)).unwrap();
     let (code, text) = restore(&cluster, 1, place, &[]);
     assert_eq!(code, Some(1), "the others live: {text}");
-    assert!(text.contains("is not lost: nodes 2, 3 answer"), "{text}");
+    assert!(text.contains("still has a quorum (nodes 2, 3)"), "{text}");
     assert!(!cluster.data_of(1).exists(), "nothing was begun");
     cluster.kill_all();
     for id in [2, 3] {
@@ -82,7 +82,7 @@ async fn a_lost_cluster_comes_back_from_a_backup() {
     let (code, text) = restore(&cluster, 1, place, &["--dry-run"]);
     assert_eq!(code, Some(0), "{text}");
     assert!(text.contains("0 min ago by node 2") && text.contains("nothing was changed"), "{text}");
-    assert!(text.contains(&format!("{} pictures are whole", made.pictures)), "{text}");
+    assert!(text.contains(&format!("{} images verified", made.pictures)), "{text}");
     let (code, text) = restore(&cluster, 1, place, &[]);
     assert_eq!(code, Some(0), "{text}");
     println!("{text}");
@@ -116,7 +116,7 @@ fn mistakes_are_refused(cluster: &Cluster, above: &Path, place: &Path) {
     let address = cluster.address(1);
     let _alive = TcpListener::bind(address.trim_start_matches("http://")).unwrap();
     let (code, text) = restore(cluster, 1, place, &[]);
-    assert!(code == Some(1) && text.contains("somebody listens at"), "{text}");
+    assert!(code == Some(1) && text.contains("restored node, is in use"), "{text}");
     assert!(!cluster.data_of(1).exists(), "nothing was begun");
 }
 

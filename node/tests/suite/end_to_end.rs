@@ -181,7 +181,10 @@ async fn all_that_are_told_to_leave_leave_in_good_order() {
     cluster.leader().await;
     cluster.terminate_all();
     for id in cluster.ids() {
-        assert!(cluster.log_of(id).contains("peer has left"), "peer {id} did not leave in order");
+        assert!(
+            cluster.log_of(id).contains("shutdown complete"),
+            "peer {id} did not leave in order"
+        );
     }
 }
 

@@ -80,7 +80,7 @@ async fn a_machine_that_draws_otherwise_than_before_is_not_drawn_on() {
     let text = fs::read_to_string(record).unwrap();
     fs::write(record, text.replace(&text[..64], &"0".repeat(64))).unwrap();
     cluster.start_one(1);
-    cluster.unready(1, "this machine no longer draws the same pictures").await;
+    cluster.unready(1, "this machine's output has changed").await;
     let findings = cluster.client_of(1).examine().await.unwrap().findings;
     let engine = findings.into_iter().find(|finding| finding.check == "engine").unwrap();
     assert!(engine.level == FindingLevel::Fail && engine.found.contains("self-test"), "{engine:?}");

@@ -4,6 +4,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 
+mod allocator;
 mod backup;
 mod begin_from;
 mod cancel;
@@ -17,6 +18,7 @@ mod engines;
 mod hub;
 mod kills;
 mod kubernetes;
+mod limits;
 mod load;
 mod logs;
 mod loras;
@@ -28,6 +30,7 @@ mod preload;
 mod preview;
 mod queue;
 mod resume;
+mod single_node;
 mod steady;
 #[path = "../support/mod.rs"]
 mod support;

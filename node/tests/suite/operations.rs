@@ -106,7 +106,7 @@ async fn a_rolling_restart_loses_no_job_and_fails_no_call() {
         let led = cluster.leader().await == id;
         let left = cluster.terminate(id);
         // Else the others would have to find out, and to elect.
-        let handed_over = cluster.log_of(id).contains("handed the lead over");
+        let handed_over = cluster.log_of(id).contains("transferred leadership");
         assert!(handed_over || !led, "peer {id} led, and left without an heir");
         cluster.start_all();
         let slowest = load.slowest_ms();
@@ -441,11 +441,11 @@ async fn of_two_survivors_the_one_that_has_come_further_is_recovered() {
     }
     let (code, text) = recover(&cluster, 1, &["--majority-is-lost"]);
     assert_eq!(code, Some(4), "{text}");
-    assert!(text.contains("node 5 answers as well, and has come to entry"), "{text}");
+    assert!(text.contains("node 5 is running and has a longer log"), "{text}");
     cluster.terminate(5);
     let (code, text) = recover(&cluster, 5, &["--majority-is-lost"]);
     assert_eq!(code, Some(0), "{text}");
-    assert!(text.contains("kept: 3 jobs that wait"), "{text}");
+    assert!(text.contains("kept: 3 queued jobs"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -482,7 +482,7 @@ async fn a_survivor_is_recovered_and_the_lost_never_come_back() {
     cluster.terminate(survivor);
     let (code, text) = recover(&cluster, survivor, &["--majority-is-lost"]);
     assert_eq!(code, Some(4), "the others live: {text}");
-    assert!(text.contains("nodes 1, 3 of cluster test answer"), "{text}");
+    assert!(text.contains("has a quorum with nodes 1, 3 of cluster test"), "{text}");
     cluster.start_these(&[survivor]);
     let mut jobs = Vec::new();
     for seed in 0..12 {
@@ -503,7 +503,7 @@ async fn a_survivor_is_recovered_and_the_lost_never_come_back() {
     assert_eq!(recover(&[]).0, Some(4), "it must be said");
     let (code, text) = recover(&["--dry-run"]);
     assert_eq!(code, Some(0), "{text}");
-    assert!(text.contains("LOST, if there was any"), "{text}");
+    assert!(text.contains("AT RISK: jobs and changes"), "{text}");
     let (code, json) = recover(&["--dry-run", "-o", "json"]);
     let words = json.split(|c: char| c.is_ascii_digit()).filter(|word| !word.is_empty());
     let words: Vec<&str> = words.collect();
@@ -557,7 +557,7 @@ async fn a_majority_that_was_given_up_accepts_nothing_and_remembers_it() {
     });
     cluster.start_one(3);
     let (code, log) = cluster.start_until_it_ends(1);
-    assert!(code == Some(1) && log.contains("node 2 says so"), "{log}");
+    assert!(code == Some(1) && log.contains("reported by node 2"), "{log}");
     assert_eq!(cluster.ended(3).code(), Some(1));
     // A client may find the survivor through them, and then its job is there.
     let accepted = insists.is_finished();
@@ -567,7 +567,7 @@ async fn a_majority_that_was_given_up_accepts_nothing_and_remembers_it() {
     cluster.terminate(2);
     for lost in [1, 3] {
         let (code, log) = cluster.start_until_it_ends(lost);
-        assert!(code == Some(1) && log.contains("as this peer was told before"), "{log}");
+        assert!(code == Some(1) && log.contains("recorded in its data directory"), "{log}");
     }
     assert_eq!(
         recover(&cluster, 1, &["--majority-is-lost"]).0,

@@ -184,7 +184,7 @@ async fn a_collector_that_is_away_stops_nothing_and_is_told_of_once() {
     let more = format!("otlp_endpoint = \"http://127.0.0.1:{port}\"");
     let cluster = Cluster::start(Setup { more, peers: 1, ..Setup::default() });
     let client = cluster.client();
-    let complaints = || cluster.log_of(1).matches("the collector of traces takes none").count();
+    let complaints = || cluster.log_of(1).matches("the trace collector is unavailable").count();
     let begun = Instant::now();
     let mut drawn = 0;
     // Batches go out twice a second: several fail.

@@ -463,6 +463,8 @@ impl Peer {
             None => Command::new(&self.program),
         };
         let mut child = command
+            // Earlier releases reject this variable as an unknown key.
+            .env_remove("ATELIER_PROGRAMS")
             .args(["start", "--config"])
             .arg(&self.config)
             .stdin(Stdio::null())

@@ -37,7 +37,7 @@ macro_rules! number {
         Field {
             key: $key,
             kind: Kind::Number,
-            expected: concat!("a whole number from ", $min, " to ", $max, $unit),
+            expected: concat!("an integer from ", $min, " to ", $max, $unit),
             doc: $doc,
             set: |config, text| {
                 let value = text.parse().ok().filter(|value| ($min..=$max).contains(value));
@@ -81,8 +81,9 @@ pub(super) const FIELDS: &[Field] = &[
         1..=18_446_744_073_709_551_615_u64,
         "",
         node,
-        "This peer's id. Required; unique in the cluster for ever: a machine whose disk was\n\
-         emptied gets a new one (`atelier member add` answers it)."
+        "This node's id, unique in the cluster and never reused: a node that lost its data\n\
+         directory needs a new one. Optional with join_through, and for a single node, which\n\
+         defaults to 1."
     ),
     text!(
         "cluster",
@@ -90,29 +91,27 @@ pub(super) const FIELDS: &[Field] = &[
         name,
         String::clone,
         cluster,
-        "Name of the cluster. Peers refuse those of another name; change it to run two\n\
-         clusters on one network."
+        "The cluster name. Nodes reject peers with another name."
     ),
     text!(
         "data",
-        "a path of a directory",
+        "a directory",
         path,
         path_text,
         data,
-        "Directory of the log, the state and the results; made when it does not exist. Put it\n\
-         on the disk that survives."
+        "The directory for the Raft log, the state and the images. It is created if necessary.\n\
+         Put it on a persistent disk."
     ),
     switch!(
         "join",
         join,
-        "Do not form a cluster, wait to be added to one. Set it on a peer that `atelier member\n\
-         add` announced; `peers` is then not used to form anything."
+        "Wait to be added to an existing cluster instead of creating one from `peers`. Set it on\n\
+         a node that you add with `atelier member add`."
     ),
     switch!(
         "accept_two_voters",
         accept_two_voters,
-        "Form a cluster of two peers though either one's failure stops it. Otherwise `peers` names one,\n\
-         three or more."
+        "Allow `peers` to list exactly two nodes. Such a cluster stops when either node fails."
     ),
     text!(
         "join_through",
@@ -120,8 +119,8 @@ pub(super) const FIELDS: &[Field] = &[
         address_or_nothing,
         String::clone,
         join_through,
-        "Any peer of the cluster to join. A peer with an empty data directory asks it to be let in,\n\
-         for cluster_token, and learns its id and the cluster's name; `node` may then be left out."
+        "The gRPC URL of any node of the cluster to join. A node with an empty data directory\n\
+         sends cluster_token to it, and receives its id and the cluster name."
     ),
     text!(
         "cluster_token",
@@ -129,20 +128,20 @@ pub(super) const FIELDS: &[Field] = &[
         token,
         String::clone,
         cluster_token,
-        "What lets newcomers in, the same on every peer. Keep it secret: `atelier cluster init` makes\n\
-         one. Empty: only `atelier member add` adds members."
+        "The secret that lets new nodes join; the same on every node. `atelier cluster init`\n\
+         generates one. If empty, only `atelier member add` adds members."
     ),
     switch!(
         "promote",
         promote,
-        "Ask for a vote, once, as soon as this peer has joined and caught up. Without it a newcomer\n\
-         stays a learner until `atelier member promote`."
+        "Become a voter after joining and catching up. Otherwise a new member stays a learner\n\
+         until `atelier member promote`."
     ),
     switch!(
         "witness",
         witness,
-        "Vote and never draw: a cheap third voter. Needs engine.enabled = false. It hands the lead on\n\
-         where another voter can take it."
+        "Vote without generating images, as a cheap third voter. Requires engine.enabled =\n\
+         false. A witness transfers leadership to another voter when it can."
     ),
     text!(
         "log",
@@ -150,8 +149,8 @@ pub(super) const FIELDS: &[Field] = &[
         filled,
         String::clone,
         log,
-        "What is logged to standard error. Use `debug` when asked for a report; prompts appear\n\
-         at debug level only. openraft says warnings alone, unless `openraft=info` is added."
+        "The log filter. Prompts are logged only at debug level. openraft logs only warnings\n\
+         unless you add `openraft=info`."
     ),
     text!(
         "log_format",
@@ -159,8 +158,8 @@ pub(super) const FIELDS: &[Field] = &[
         LogFormat::named,
         |format: &LogFormat| format.name().to_owned(),
         log_format,
-        "`text` is for people, on standard error; `json` is one object a line, on standard output,\n\
-         and there is nothing else on it."
+        "`text` writes to standard error. `json` writes one object per line to standard output,\n\
+         and nothing else there."
     ),
     text!(
         "log_directory",
@@ -168,22 +167,22 @@ pub(super) const FIELDS: &[Field] = &[
         |text: &str| Some(std::path::PathBuf::from(text)),
         |path: &std::path::PathBuf| path.display().to_string(),
         log_directory,
-        "Log to files in this directory too, as JSON: `atelierd.log` is the newest. Empty: no files.\n\
-         A peer never waits for this disk; where it is slow, lines are missing."
+        "Also write JSON logs to this directory; `atelierd.log` is the current file. If the disk\n\
+         is slow, lines are dropped. Empty disables log files."
     ),
     number!(
         "log_file_mib",
         1..=10_000_usize,
         " MiB",
         log_file_mib,
-        "A log file of this size is set aside under a number, and a new one begins."
+        "The size at which a log file is rotated."
     ),
     number!(
         "log_files",
         2..=1_000_usize,
         "",
         log_files,
-        "Log files that are kept, the newest included; the oldest is deleted."
+        "How many log files are kept, including the current one."
     ),
     text!(
         "otlp_endpoint",
@@ -191,16 +190,17 @@ pub(super) const FIELDS: &[Field] = &[
         address_or_nothing,
         String::clone,
         otlp_endpoint,
-        "Collector of traces that speaks OTLP by gRPC, mostly at port 4317. Empty: what\n\
-         OTEL_EXPORTER_OTLP_ENDPOINT names, else nobody. No job ever waits for it."
+        "The OTLP/gRPC trace collector, usually on port 4317. If empty,\n\
+         OTEL_EXPORTER_OTLP_ENDPOINT is used; without either, no traces are exported. Exporting\n\
+         never delays a job."
     ),
     Field {
         key: "peers",
         kind: Kind::Peers,
-        expected: "a list of { id = 1, address = \"http://host:port\" }, at most 64; elsewhere than \
-                   in the file 1=http://host:port,2=http://host:port",
-        doc: "The initial members, the same list on each. Empty: a cluster of this peer alone.\n\
-              Read when the data directory is new; later `atelier member` changes members.",
+        expected: "a list of { id = 1, address = \"http://host:port\" }, at most 64; in a flag or \
+                   variable, 1=http://host:port,2=http://host:port",
+        doc: "The initial members; the same list on every node. Empty means a single node. Used\n\
+              to create the cluster; change the membership later with `atelier member`.",
         set: |config, text| parse_peers(text).map(|peers| config.peers = peers).is_some(),
         get: |config| {
             let peer = |p: &Member| format!("{{ id = {}, address = {} }}", p.id, quote(&p.address));
@@ -213,8 +213,9 @@ pub(super) const FIELDS: &[Field] = &[
         socket,
         SocketAddr::to_string,
         listen.http,
-        "HTTP: clients, the page, probes and metrics. Loopback by default, since nothing asks for a password;\n\
-         0.0.0.0:7860 opens it to the network."
+        "The address of the HTTP APIs, web UI, probes and metrics. HTTP is unauthenticated, so\n\
+         the default is loopback. 0.0.0.0:7860 exposes it to the network; `atelier cluster init`\n\
+         writes that unless the node's URL is a loopback address."
     ),
     text!(
         "listen.grpc",
@@ -222,8 +223,8 @@ pub(super) const FIELDS: &[Field] = &[
         socket,
         SocketAddr::to_string,
         listen.grpc,
-        "gRPC: clients and peers share it. Peers on other machines need 0.0.0.0:7861 here and\n\
-         listen.advertise below."
+        "The gRPC address for clients and peers. For peers on other machines, use 0.0.0.0:7861\n\
+         and set listen.advertise."
     ),
     text!(
         "listen.advertise",
@@ -231,31 +232,33 @@ pub(super) const FIELDS: &[Field] = &[
         address_or_nothing,
         String::clone,
         listen.advertise,
-        "What clients and peers dial. Empty: this node's entry of `peers`, else listen.grpc.\n\
-         Set it behind address translation."
+        "The gRPC URL that clients and peers connect to. If empty, this node's entry in `peers`\n\
+         is used, or else listen.grpc. Set it behind NAT."
     ),
     text!(
         "listen.hosts",
-        "names such as draw.example.com, with commas between them, or nothing",
+        "comma-separated host names such as images.example.com, or nothing",
         hosts,
         |hosts: &Vec<String>| hosts.join(","),
         listen.hosts,
-        "Names by which people open the page, such as that of a proxy before the peers. By a name that is\n\
-         not known the page shows the cluster and changes nothing: any site can have its own name lead here. IP\n\
-         addresses, names without a dot, those of private networks (.local, .internal) and the members' are known."
+        "Host names under which the web UI may perform admin actions, such as that of a reverse\n\
+         proxy. Under other names it cannot, to prevent DNS rebinding. IP addresses, names\n\
+         without a dot, private names (.local, .internal) and the members' names are always\n\
+         allowed."
     ),
     text!(
         "tls.certificate",
-        "a path of a PEM file, or nothing",
+        "a PEM file, or nothing",
         path,
         path_text,
         tls.certificate,
-        "This peer's certificate, then those that vouch for it. Both ports speak TLS with it; addresses stay\n\
-         http://host:port in all settings, and it must bear their hosts. New files are taken within seconds."
+        "This node's certificate, followed by any intermediates. It enables TLS on both ports\n\
+         and must cover the node's host names. URLs in the configuration stay http://host:port.\n\
+         Replaced files are reloaded within seconds."
     ),
     text!(
         "tls.key",
-        "a path of a PEM file, or nothing",
+        "a PEM file, or nothing",
         path,
         path_text,
         tls.key,
@@ -263,88 +266,89 @@ pub(super) const FIELDS: &[Field] = &[
     ),
     text!(
         "tls.ca",
-        "a path of a PEM file, or nothing",
+        "a PEM file, or nothing",
         path,
         path_text,
         tls.ca,
-        "The authority of the peers' certificates and of their clients': who comes to the gRPC port without one\n\
-         is refused. HTTP asks nobody for one. Needed where there are several peers."
+        "The CA that signs node and client certificates. gRPC then requires a client\n\
+         certificate; HTTP does not. Required for TLS with more than one node."
     ),
     number!(
         "raft.heartbeat_ms",
         10..=5_000,
         " ms",
         raft.heartbeat_ms,
-        "Milliseconds between heartbeats. Longer between distant regions: above the round trip."
+        "The interval between the leader's heartbeats. Keep it above the round-trip time between\n\
+         nodes."
     ),
     number!(
         "raft.election_ms_min",
         30..=60_000,
         " ms",
         raft.election_ms_min,
-        "Shortest election timeout in milliseconds; at least three heartbeats. Shorter finds a\n\
-         silent leader sooner, and takes a slow disk for one."
+        "The minimum election timeout; at least three heartbeats. A shorter one detects a failed\n\
+         leader sooner, but a slow disk can then cause elections."
     ),
     number!(
         "raft.election_ms_max",
         40..=120_000,
         " ms",
         raft.election_ms_max,
-        "Longest election timeout in milliseconds. The distance to the shortest avoids split\n\
-         votes."
+        "The maximum election timeout. A wide range avoids split votes."
     ),
     number!(
         "raft.snapshot_entries",
         10..=10_000_000,
         " entries",
         raft.snapshot_entries,
-        "Entries between snapshots. Fewer make restarts shorter and write more."
+        "Log entries between snapshots. Fewer entries mean faster restarts and more disk writes."
     ),
     number!(
         "raft.entries_kept",
         0..=10_000_000,
         " entries",
         raft.entries_kept,
-        "Entries kept behind a snapshot, so that a peer that was away for a moment needs no\n\
-         whole snapshot."
+        "Log entries kept after a snapshot, so that a node that was briefly down can catch up\n\
+         without one."
     ),
     number!(
         "jobs.lease_ms",
         100..=600_000,
         " ms",
         jobs.lease_ms,
-        "Milliseconds of silence after which a worker's jobs go to another. Shorter moves the\n\
-         work of a dead worker sooner; longer forgives a loaded machine."
+        "How long a worker may be unresponsive before its jobs are reassigned. A shorter time\n\
+         recovers sooner; a longer one tolerates overloaded machines."
     ),
     number!(
         "jobs.attempts_max",
         1..=10,
         " attempts",
         jobs.attempts_max,
-        "Failed attempts after which a job is failed, while some peer of the cluster is of a\n\
-         version without settings. Then the setting holds: `atelier config set jobs.attempts_max=3`."
+        "Failed attempts after which a job fails. Used only while a member is too old for\n\
+         cluster settings; otherwise use `atelier config set jobs.attempts_max=3`."
     ),
     number!(
         "jobs.artifact_copies",
         1..=8,
-        " peers",
+        " nodes",
         jobs.artifact_copies,
-        "Peers that hold each result before the job counts as done; fewer members hold it\n\
-         all. 2 survives the loss of any one machine."
+        "How many nodes store each image before its job completes; every node, in a smaller\n\
+         cluster. 2 survives the loss of any one machine."
     ),
     number!(
         "jobs.checkpoint_steps",
         0..=100,
         " steps",
         jobs.checkpoint_steps,
-        "Denoise steps between two checkpoints of a running job, from which another peer goes on\n\
-         when this one dies. 0: after each step that costs more than 250 ms. More where the\n\
-         network is slower than the device."
+        "Denoising steps between checkpoints, from which another node resumes a job if this one\n\
+         fails. 0 checkpoints after every step that takes over 250 ms. Raise it on a slow\n\
+         network."
     ),
     switch!(
         "engine.enabled",
         engine.enabled,
-        "Whether this peer draws. false makes a witness: it votes and serves, without a model."
+        "Whether this node generates images. If false, it votes and serves requests without a\n\
+         model."
     ),
     text!(
         "engine.model",
@@ -353,7 +357,7 @@ pub(super) const FIELDS: &[Field] = &[
         path_text,
         engine.model,
         "A diffusers or ComfyUI directory, a single file, or a Hugging Face id such as\n\
-         Tongyi-MAI/Z-Image-Turbo[@revision]; the same on every node. Required where engine.enabled\n\
+         Tongyi-MAI/Z-Image-Turbo[@revision]; the same on every node. Required if engine.enabled\n\
          is true, unless the next three keys are set."
     ),
     text!(
@@ -403,18 +407,18 @@ pub(super) const FIELDS: &[Field] = &[
         Backend::parse,
         Backend::text,
         engine.backend,
-        "What draws. auto takes a CUDA device where there is one. Name it to fail rather than\n\
-         fall back to the CPU."
+        "The compute backend. auto uses CUDA if a GPU is available. cuda makes a missing GPU an\n\
+         error instead of falling back to the CPU."
     ),
     text!(
         "engine.devices",
-        "auto, cards such as cuda:0,cuda:2, each once, or cpu, once for each engine; at most 64",
+        "auto, distinct GPUs such as cuda:0,cuda:2, or one cpu per engine; at most 64",
         Devices::parse,
         Devices::text,
         engine.devices,
-        "Where this peer draws: one engine and one job at a time for each. auto is every NVIDIA card,\n\
-         else one engine on the CPU. Cards are numbered as nvidia-smi does, from 0 among those that\n\
-         CUDA_VISIBLE_DEVICES leaves. Each engine on the CPU has the whole model in memory."
+        "One engine per entry, each running one job at a time. auto uses every NVIDIA GPU, or\n\
+         else one CPU engine. GPUs are numbered as in nvidia-smi, from 0 among those in\n\
+         CUDA_VISIBLE_DEVICES. Each CPU engine holds its own copy of the model."
     ),
     text!(
         "engine.text_encoder",
@@ -422,57 +426,58 @@ pub(super) const FIELDS: &[Field] = &[
         TextEncoder::parse,
         TextEncoder::text,
         engine.text_encoder,
-        "Where an engine on a card keeps the text encoder. auto is on the card where it fits. host\n\
-         leaves 8 GB more of the card to pictures, and the CPU reads the prompts."
+        "Where a GPU engine keeps the text encoder. auto uses the GPU if it fits. host frees 8\n\
+         GB of GPU memory and encodes prompts on the CPU."
     ),
     number!(
         "engine.slots",
         1..=64,
         " jobs",
         engine.slots,
-        "Jobs this peer holds at a time for each of its engines, 64 in all at most. An engine draws\n\
-         one after the other; 2 hides the gap between jobs: some milliseconds, worth it where pictures take\n\
-         less than a tenth of a second. What is held ahead is neither overtaken by a more urgent job, nor drawn\n\
-         by another peer that is free sooner, and its max_runtime_s runs already."
+        "Jobs leased at a time per engine, at most 64 per node. 2 hides the few milliseconds\n\
+         between jobs, which helps if images take under 0.1 s. A job that is leased ahead cannot\n\
+         be overtaken by a more urgent one or moved to an idle node, and its max_runtime_s is\n\
+         already running."
     ),
     number!(
         "engine.silence_ms",
         1_000..=3_600_000,
         " ms",
         engine.silence_ms,
-        "Milliseconds without a step after which an engine at work is killed and restarted.\n\
-         A slow engine has longer by itself: 576 times its self-test's step at 1024x1024."
+        "How long a busy engine may report no progress before it is killed and restarted. A slow\n\
+         engine automatically gets longer: 576 times its self-test's step at 1024x1024."
     ),
     number!(
         "engine.silence_steps",
         2..=10_000,
         " steps",
         engine.silence_steps,
-        "Between two steps of one picture the same, after so many times the slowest step of the\n\
-         drawing, at least 10 s. More where something else takes the device away for long."
+        "The timeout between two steps of an image, as a multiple of its slowest step; at least\n\
+         10 s. Raise it if other programs share the device."
     ),
     number!(
         "engine.start_retries",
         0..=100,
         " restarts",
         engine.start_retries,
-        "Starts in a row that may fail before the peer reports itself unfit and takes no jobs."
+        "Consecutive failed engine starts after which the engine is reported as unfit and gets\n\
+         no jobs."
     ),
     number!(
         "shutdown.pause_ms",
         0..=60_000,
         " ms",
         shutdown.pause_ms,
-        "Milliseconds between turning not-ready and closing. Use 5000 behind a load balancer,\n\
-         so that it looks away first."
+        "The delay between failing /readyz and rejecting requests at shutdown. Use 5000 behind a\n\
+         load balancer, so that its health checks notice first."
     ),
     number!(
         "shutdown.hold_ms",
         0..=600_000,
         " ms",
         shutdown.hold_ms,
-        "Milliseconds for which a peer that leaves still holds HTTP calls whose pictures others draw.\n\
-         Then they are told to ask another peer. Whoever stops it must wait that much longer."
+        "How long a node that is shutting down keeps HTTP requests open for images that other\n\
+         nodes are generating. Allow for it in the service manager's stop timeout."
     ),
     text!(
         "backup.directory",
@@ -480,22 +485,23 @@ pub(super) const FIELDS: &[Field] = &[
         path,
         path_text,
         backup.directory,
-        "Back the cluster up to this directory, which must exist; several peers may share it. Name one\n\
-         below the mount point of a NAS, so that nothing is written while that is not mounted. Empty: no backups."
+        "The directory for backups. It must exist, and nodes may share it. Use a directory below\n\
+         a mount point, so that nothing is written while the storage is unmounted. Empty\n\
+         disables backups."
     ),
     number!(
         "backup.every_s",
         10..=2_592_000,
         " s",
         backup.every_s,
-        "Seconds from one backup to the next. Only pictures that are new are copied."
+        "The interval between backups. Only new images are copied."
     ),
     number!(
         "backup.keep",
         1..=1_000_usize,
         " backups",
         backup.keep,
-        "Backups of this peer that are kept, the newest ones; those that were asked for count too."
+        "How many of this node's backups are kept, including manual ones."
     ),
 ];
 

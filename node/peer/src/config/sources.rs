@@ -9,7 +9,7 @@ use toml::Value;
 const PREFIX: &str = "ATELIER_";
 
 /// Variables of the prefix that are not settings of a peer: where the file is, what its engines
-/// read, and what the command line client reads in the same shell.
+/// read, and what the command line client and the build scripts read in the same shell.
 const FOREIGN: &[&str] = &[
     "ATELIER_CONFIG",
     "ATELIER_CA",
@@ -18,6 +18,7 @@ const FOREIGN: &[&str] = &[
     "ATELIER_CUDA_WITHOUT",
     "ATELIER_ENDPOINTS",
     "ATELIER_KEY",
+    "ATELIER_PROGRAMS",
     "ATELIER_REGION",
     "ATELIER_TIMEOUT",
 ];
@@ -74,7 +75,7 @@ impl fmt::Display for Fault {
 
 impl fmt::Display for Faults {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let noun = if self.0.len() == 1 { "fault" } else { "faults" };
+        let noun = if self.0.len() == 1 { "error" } else { "errors" };
         write!(f, "the configuration has {} {noun}", self.0.len())?;
         self.0.iter().try_for_each(|fault| write!(f, "\n  {fault}"))
     }
@@ -88,7 +89,7 @@ impl Fault {
     }
 
     fn value(field: &Field, got: &str, origin: &str) -> Self {
-        let got = if field.key == SECRET { "another, which is not shown" } else { got };
+        let got = if field.key == SECRET { "an invalid value (not shown)" } else { got };
         let text = format!("expected {}, got {got}", field.expected);
         Self { key: field.key.to_owned(), text, origin: origin.to_owned() }
     }
@@ -102,7 +103,7 @@ pub(super) fn apply_all(config: &mut Config, sources: &Sources) -> Vec<Fault> {
             Ok(table) => apply_table(config, "", &table, name, &mut faults),
             Err(error) => faults.push(Fault {
                 key: name.clone(),
-                text: format!("not TOML: {}", error.to_string().trim_end()),
+                text: format!("invalid TOML: {}", error.to_string().trim_end()),
                 origin: String::new(),
             }),
         }
@@ -218,7 +219,7 @@ fn tables() -> impl Iterator<Item = String> {
 
 fn unknown(key: &str, noun: &str, known: impl Iterator<Item = String>, origin: &str) -> Fault {
     let nearest = known.min_by_key(|known| distance(key, known)).unwrap_or_default();
-    let text = format!("unknown {noun}; the nearest known one is {nearest}");
+    let text = format!("unknown {noun}; did you mean {nearest}?");
     Fault { key: key.to_owned(), text, origin: origin.to_owned() }
 }
 

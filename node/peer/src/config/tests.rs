@@ -28,6 +28,7 @@ fn check(file: &str, environment: &[(&str, &str)], flags: &[(&str, &str)], expec
     assert_eq!(told, expect);
 }
 
+const NO_ID: &str = "node: expected this node's id, unique in the cluster (such as node = 1, or --node 1), got nothing";
 const NO_MODEL: &str = "engine.model: expected a directory, file or hub id (or all of engine.transformer, \
                         engine.text_encoder_file and engine.vae; or engine.enabled = false for a node that \
                         only votes), got nothing";
@@ -50,12 +51,31 @@ fn three_component_files_replace_the_model() {
 
 #[test]
 fn an_empty_file_lacks_only_what_is_never_guessed() {
-    check(
-        "",
-        &[],
-        &[],
-        &["node: expected an id from 1 to 18446744073709551615, got nothing", NO_MODEL],
-    );
+    check("", &[], &[], &[NO_ID, NO_MODEL]);
+}
+
+#[test]
+fn only_a_single_node_starts_without_an_id() {
+    let load = |flags: &[(&str, &str)]| {
+        let loaded = Config::load_for_start(&sources("engine.enabled = false", &[], flags));
+        loaded.map(|config| config.node).map_err(|faults| faults.to_string())
+    };
+    assert_eq!(load(&[]), Ok(0));
+    assert_eq!(load(&[("listen.http", "0.0.0.0:7860")]), Ok(0));
+    assert_eq!(load(&[("node", "7")]), Ok(7));
+    assert!(load(&[("node", "0")]).is_err_and(|error| error.contains("got `0`")));
+    for flag in [
+        ("peers", "1=http://a:7861"),
+        ("join", "true"),
+        ("promote", "true"),
+        ("witness", "true"),
+        ("accept_two_voters", "true"),
+        ("cluster", "studio"),
+        ("cluster_token", "0123456789abcdef"),
+        ("listen.advertise", "http://a:7861"),
+    ] {
+        assert!(load(&[flag]).is_err_and(|error| error.contains(NO_ID)), "{flag:?}");
+    }
 }
 
 #[test]
@@ -65,29 +85,27 @@ fn each_fault_names_key_expected_got_and_source() {
         &file("raft.heartbeat_ms = \"fast\""),
         &[],
         &[],
-        &["raft.heartbeat_ms: expected a whole number from 10 to 5000 ms, got `\"fast\"` (from \
+        &["raft.heartbeat_ms: expected an integer from 10 to 5000 ms, got `\"fast\"` (from \
          atelier.toml)"],
     );
     check(
         &file("raft.heartbeat_ms = 9"),
         &[],
         &[],
-        &[
-            "raft.heartbeat_ms: expected a whole number from 10 to 5000 ms, got `9` (from atelier.toml)",
-        ],
+        &["raft.heartbeat_ms: expected an integer from 10 to 5000 ms, got `9` (from atelier.toml)"],
     );
     check(
         &file("raft.hearbeat_ms = 100"),
         &[],
         &[],
-        &["raft.hearbeat_ms: unknown key; the nearest known one is raft.heartbeat_ms (from \
+        &["raft.hearbeat_ms: unknown key; did you mean raft.heartbeat_ms? (from \
          atelier.toml)"],
     );
     check(
         &file("[listn]\nhttp = \"127.0.0.1:7860\""),
         &[],
         &[],
-        &["listn: unknown table; the nearest known one is listen (from atelier.toml)"],
+        &["listn: unknown table; did you mean listen? (from atelier.toml)"],
     );
     check(
         &file("raft = 3"),
@@ -117,15 +135,15 @@ fn faults_of_environment_and_flags_name_where_they_are_from() {
         &required,
         &[("ATELIER_RAFT_HEARTBEAT_MS", "1e2")],
         &[],
-        &["raft.heartbeat_ms: expected a whole number from 10 to 5000 ms, got `1e2` (from \
+        &["raft.heartbeat_ms: expected an integer from 10 to 5000 ms, got `1e2` (from \
          ATELIER_RAFT_HEARTBEAT_MS)"],
     );
     check(
         &required,
         &[("ATELIER_HEARTBEAT_MS", "100")],
         &[],
-        &["ATELIER_HEARTBEAT_MS: unknown variable; the nearest known one is \
-         ATELIER_RAFT_HEARTBEAT_MS"],
+        &["ATELIER_HEARTBEAT_MS: unknown variable; did you mean \
+         ATELIER_RAFT_HEARTBEAT_MS?"],
     );
     check(
         &required,
@@ -137,18 +155,14 @@ fn faults_of_environment_and_flags_name_where_they_are_from() {
         &required,
         &[],
         &[("engine.devices", "cuda:0,cpu")],
-        &[
-            "engine.devices: expected auto, cards such as cuda:0,cuda:2, each once, or cpu, once for each \
-         engine; at most 64, got `cuda:0,cpu` (from --set engine.devices)",
-        ],
+        &["engine.devices: expected auto, distinct GPUs such as cuda:0,cuda:2, or one cpu per \
+             engine; at most 64, got `cuda:0,cpu` (from --set engine.devices)"],
     );
     check(
         &required,
         &[],
         &[("engine.slot", "2")],
-        &[
-            "engine.slot: unknown key; the nearest known one is engine.slots (from --set engine.slot)",
-        ],
+        &["engine.slot: unknown key; did you mean engine.slots? (from --set engine.slot)"],
     );
     check(
         &required,
@@ -186,17 +200,15 @@ fn what_no_field_can_say_alone_is_told_too() {
         &file("listen.grpc = \"0.0.0.0:7861\""),
         &[],
         &[],
-        &[
-            "listen.advertise: expected an address that others can dial, since listen.grpc is every \
-         interface, got nothing",
-        ],
+        &["listen.advertise: expected a URL that peers and clients can connect to, because \
+             listen.grpc is a wildcard address, got nothing"],
     );
     check(
         &file("listen.advertise = \"http://0.0.0.0:7861\""),
         &[],
         &[],
-        &["listen.advertise: expected an address that others can dial, which every interface is \
-         not, got http://0.0.0.0:7861"],
+        &["listen.advertise: expected a URL that peers and clients can connect to, not a \
+             wildcard address, got http://0.0.0.0:7861"],
     );
     check(
         &file("cluster_token = \"hunter2\""),
@@ -204,28 +216,28 @@ fn what_no_field_can_say_alone_is_told_too() {
         &[],
         &[
             "cluster_token: expected at least 16 printable characters without spaces, or nothing, got \
-         another, which is not shown (from atelier.toml)",
+         an invalid value (not shown) (from atelier.toml)",
         ],
     );
     check(
         &file("peers = [{ id = 2, address = \"http://b:7861\" }]"),
         &[],
         &[],
-        &["peers: expected an entry of this node (1), or join = true, got 2=http://b:7861"],
+        &["peers: expected an entry for this node (1), or join = true, got 2=http://b:7861"],
     );
     check(
         &file("peers = [{ id = 1, address = \"http://a:1\", zone = \"z\" }]"),
         &[],
         &[],
         &["peers: expected a list of { id = 1, address = \"http://host:port\" }, at most 64; \
-         elsewhere than in the file 1=http://host:port,2=http://host:port, got `[{ address = \
+         in a flag or variable, 1=http://host:port,2=http://host:port, got `[{ address = \
          \"http://a:1\", id = 1, zone = \"z\" }]` (from atelier.toml)"],
     );
     check(
         &required_with_twins(),
         &[],
         &[],
-        &["peers: expected each id and each address once, got 1=http://a:7861,1=http://b:7861"],
+        &["peers: expected unique ids and addresses, got 1=http://a:7861,1=http://b:7861"],
     );
 }
 
@@ -236,7 +248,7 @@ fn devices_of_another_backend_are_refused() {
         &format!("node = 1\n[engine]\nenabled = false\n{mismatch}\n"),
         &[],
         &[],
-        &["engine.devices: expected auto or cpu where engine.backend is cpu, got cuda:0,cuda:2"],
+        &["engine.devices: expected auto or cpu because engine.backend is cpu, got cuda:0,cuda:2"],
     );
 }
 
@@ -246,15 +258,16 @@ fn tls_that_is_half_set_is_refused_with_what_is_missing() {
         let line = |name: &&str| format!("tls.{name} = \"{name}.pem\"\n");
         with_required(&names.iter().map(line).collect::<String>())
     };
-    let certificate = "tls.certificate: expected this peer's certificate, since tls.key or tls.ca is set, got nothing";
-    let key = "tls.key: expected the key of this peer's certificate, got nothing";
+    let certificate = "tls.certificate: expected this node's certificate, because tls.key or tls.ca is set, got nothing";
+    let key = "tls.key: expected the private key of tls.certificate, got nothing";
     check(&settings(&["key"]), &[], &[], &[certificate]);
     check(&settings(&["certificate"]), &[], &[], &[key]);
     check(&settings(&["ca"]), &[], &[], &[certificate, key]);
     let both = settings(&["certificate", "key"]);
     let config = Config::load(&sources(&both, &[], &[])).expect("one peer dials nobody");
     assert!(config.tls.are_named());
-    let ca = "tls.ca: expected the authority of all peers' certificates, since they dial one another, got nothing";
+    let ca =
+        "tls.ca: expected the CA certificate, which nodes need to verify each other, got nothing";
     let peers = [("ATELIER_PEERS", "1=http://a:7861,2=http://b:7861")];
     check(&both, &peers, &[], &[ca]);
     let all = settings(&["certificate", "key", "ca"]);
@@ -279,12 +292,12 @@ fn all_faults_of_all_sources_are_told_at_once() {
         &[("raft.entries_kept", "-1")],
         &[
             "engine.enabled: expected true or false, got `\"no\"` (from atelier.toml)",
-            "nod: unknown key; the nearest known one is node (from atelier.toml)",
+            "nod: unknown key; did you mean node? (from atelier.toml)",
             "cluster: expected 1 to 64 letters, digits, `-` or `_`, got `two words` (from \
          ATELIER_CLUSTER)",
-            "raft.entries_kept: expected a whole number from 0 to 10000000 entries, got `-1` (from \
+            "raft.entries_kept: expected an integer from 0 to 10000000 entries, got `-1` (from \
          --set raft.entries_kept)",
-            "node: expected an id from 1 to 18446744073709551615, got nothing",
+            NO_ID,
             NO_MODEL,
         ],
     );
@@ -294,9 +307,9 @@ fn all_faults_of_all_sources_are_told_at_once() {
 fn a_file_that_is_not_toml_is_one_fault_among_the_others() {
     let faults = Config::load(&sources("node = = 1", &[], &[("engine.enabled", "false")]))
         .expect_err("must be refused");
-    assert!(faults.0[0].to_string().starts_with("atelier.toml: not TOML: "), "{faults}");
+    assert!(faults.0[0].to_string().starts_with("atelier.toml: invalid TOML: "), "{faults}");
     assert_eq!(faults.0.len(), 2);
-    assert!(faults.to_string().starts_with("the configuration has 2 faults\n  "));
+    assert!(faults.to_string().starts_with("the configuration has 2 errors\n  "));
 }
 
 #[test]

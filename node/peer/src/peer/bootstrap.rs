@@ -18,6 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Code, Request, Status};
 
+/// The id of a single node that has none in its configuration or data directory.
+const SINGLE_NODE: u64 = 1;
 /// Before the cluster is asked again to let this peer in.
 const JOIN_PAUSE: Duration = Duration::from_secs(1);
 /// For the cluster to answer once: it goes through the log, and a repeat is given the same id.
@@ -36,8 +38,9 @@ const LOST_PAUSE: Duration = Duration::from_secs(1);
 pub enum OriginError {
     /// The cluster was recovered without this peer.
     #[error(
-        "cluster `{own}` was recovered as `{other}` (node {node} says so), and this peer is of what was given up; keep its \
-         directory for inspection, and start with an empty one: `atelierd start --join URL --token TOKEN`"
+        "cluster `{own}` was recovered as `{other}` without this node (reported by node \
+         {node}); keep the data directory for inspection, and rejoin with an empty one: \
+         `atelierd start --join URL --token TOKEN`"
     )]
     GivenUp {
         /// The lineage of this peer.
@@ -49,8 +52,10 @@ pub enum OriginError {
     },
     /// It was told so before.
     #[error(
-        "cluster `{own}` was recovered as `{other}`, as this peer was told before; keep its directory for inspection, and start \
-         with an empty one: `atelierd start --join URL --token TOKEN`. Only where `{other}` is lost for good too: `atelierd recover`"
+        "cluster `{own}` was recovered as `{other}` without this node (recorded in its data \
+         directory); keep the directory for inspection, and rejoin with an empty one: `atelierd \
+         start --join URL --token TOKEN`. Run `atelierd recover` here only if `{other}` is \
+         permanently lost too"
     )]
     GivenUpBefore {
         /// The lineage of this peer.
@@ -60,9 +65,10 @@ pub enum OriginError {
     },
     /// Two survivors were recovered, each by itself.
     #[error(
-        "two clusters were made of one: this directory is of `{own}`, and `{other}` goes on (node {node} says so); keep one of \
-         them: end all peers of the other, or keep this directory and start with an empty one: \
-         `atelierd start --join URL --token TOKEN`"
+        "the cluster was recovered twice: this data directory belongs to `{own}`, but node \
+         {node} is running `{other}`; either stop all nodes of `{other}`, or keep this \
+         directory for inspection and rejoin with an empty one: `atelierd start --join URL \
+         --token TOKEN`"
     )]
     RecoveredTwice {
         /// The lineage of this directory.
@@ -74,9 +80,10 @@ pub enum OriginError {
     },
     /// This directory was recovered, or restored, while a majority of the cluster could not be reached, and it lives.
     #[error(
-        "this directory was made `{own}` for the loss of `{other}`, which is not lost: node {node} goes on with it; end one of \
-         the two for good. To keep the living one, keep this directory for inspection and start with an empty one: \
-         `atelierd start --join URL --token TOKEN`. To keep this one, end node {node} and the others first"
+        "this data directory was recovered or restored as `{own}` to replace `{other}`, which \
+         is not lost: node {node} is still running it. To keep `{other}`, set this directory \
+         aside and rejoin with an empty one: `atelierd start --join URL --token TOKEN`. To keep \
+         `{own}`, permanently stop all nodes of `{other}` first"
     )]
     NotLost {
         /// The lineage of this directory.
@@ -88,9 +95,9 @@ pub enum OriginError {
     },
     /// An operator took this node out of the cluster.
     #[error(
-        "node {own} was removed from cluster `{cluster}` (node {node} says so), and ids are not given twice; keep its \
-         directory for inspection, and to let the peer in again start it with an empty one: \
-         `atelierd start --join URL --token TOKEN`"
+        "node {own} was removed from cluster `{cluster}` (reported by node {node}), and node \
+         ids are never reused; keep the data directory for inspection, and rejoin with an empty \
+         one: `atelierd start --join URL --token TOKEN`"
     )]
     Removed {
         /// This node.
@@ -111,13 +118,14 @@ pub enum OriginError {
     },
     /// A cluster of two was to be formed, and nobody said that it is meant.
     #[error(
-        "peers names two, and both must agree on everything: either one's failure stops the cluster; have one or three, or \
-         set accept_two_voters = true"
+        "peers lists two nodes, so the cluster would stop when either fails; list one or three, \
+         or set accept_two_voters = true"
     )]
     TwoVoters,
     /// A cluster was to be formed with an id that it might give to a newcomer later.
     #[error(
-        "peers: expected the ids 1 to {count}, got {id}; number them so, since greater ids are given to those who join"
+        "peers: expected the ids 1 to {count}, got {id}; higher ids are reserved for nodes that \
+         join later"
     )]
     HighId {
         /// The id.
@@ -126,7 +134,7 @@ pub enum OriginError {
         count: u64,
     },
     /// The cluster did not let it in.
-    #[error("{through} did not let this peer in: {reason}")]
+    #[error("cannot join through {through}: {reason}")]
     NotLetIn {
         /// Who was asked.
         through: String,
@@ -161,8 +169,9 @@ pub(super) async fn settle(config: &Config, outside: &Outside) -> Result<Config,
             let is_initial = |id: u64| config.peers.iter().any(|peer| peer.id == id);
             let has_come_back = is_initial(config.node) && !is_initial(found.node.0);
             if config.node == 0 || joined || has_come_back {
+                // A single node may have been killed before it formed its cluster.
+                config.join = !(config.is_single_node() && found.node.0 == SINGLE_NODE);
                 config.node = found.node.0;
-                config.join = true;
             }
             let others = others_of(&config);
             // One of another cluster is refused when Raft opens it.
@@ -189,8 +198,12 @@ pub(super) async fn settle(config: &Config, outside: &Outside) -> Result<Config,
             check_name(&lines, &config).await?;
             check_model(&config)?;
             let reply = join(&lines, &config, outside).await?;
-            tracing::info!(node = reply.node, cluster = reply.cluster, "let into the cluster");
+            tracing::info!(node = reply.node, cluster = reply.cluster, "joined the cluster");
             (config.node, config.cluster) = (reply.node, reply.cluster);
+        }
+        None if config.node == 0 && config.is_single_node() => {
+            config.node = SINGLE_NODE;
+            tracing::info!(node = config.node, "no node id is configured; starting a single node");
         }
         // Also one of the first day whose directory was lost, and which would wait for the others for ever.
         None => {
@@ -212,7 +225,7 @@ pub(super) async fn remember(store: Arc<dyn Store>, refusal: &OriginError) {
     let other = other.clone();
     let noted = tasks::blocking(move || identity::note_successor(store.as_ref(), &other)).await;
     if !matches!(noted, Ok(Ok(()))) {
-        tracing::error!(?noted, "cannot note that this peer was given up; do not start it again");
+        tracing::error!(?noted, "cannot record that this node was replaced; do not restart it");
     }
 }
 
@@ -353,7 +366,8 @@ async fn check_name(lines: &Lines, config: &Config) -> Result<(), OriginError> {
         Ok(Ok(other)) if base_of(&other) != base_of(&config.cluster) => {
             let own = &config.cluster;
             let reason = format!(
-                "it is of cluster `{other}`, and this peer was told to be of `{own}`; leave the name out, or join a peer of `{own}`"
+                "that node belongs to cluster `{other}`, but this one is configured for \
+                 `{own}`; remove the `cluster` key, or join through a node of `{own}`"
             );
             Err(OriginError::NotLetIn { through, reason })
         }
@@ -367,7 +381,7 @@ async fn join(
     outside: &Outside,
 ) -> Result<wire::JoinReply, OriginError> {
     let through = config.join_through.clone();
-    tracing::info!(through, "asks to be let into the cluster");
+    tracing::info!(through, "joining the cluster");
     let mut reason = "it was not asked".to_owned();
     for _ in 0..JOIN_ATTEMPTS {
         let (token, address) = (config.cluster_token.clone(), config.advertised());
@@ -382,7 +396,7 @@ async fn join(
             Ok(reply) => return Ok(reply.into_inner()),
             Err(status) if may_pass(status.code()) => {
                 reason = why(&status);
-                tracing::info!(through, reason, "not let in yet, asks again");
+                tracing::info!(through, reason, "join failed; retrying");
             }
             Err(status) => {
                 let reason = status.message().to_owned();
@@ -398,11 +412,12 @@ async fn join(
 fn why(status: &Status) -> String {
     match status.source() {
         Some(_) if status.message().contains("Timeout expired") => format!(
-            "it did not do so within {} s; has its cluster a leader? `atelier status` says it",
+            "no response within {} s; check with `atelier status` that the cluster has a leader",
             JOIN_MAX.as_secs()
         ),
         Some(_) => format!(
-            "nobody answers in gRPC there ({}); is its peer running, and is this the port of its `listen.grpc`?",
+            "no gRPC response ({}); check that the node is running and that this is its \
+             `listen.grpc` port",
             status.message()
         ),
         None => status.message().to_owned(),

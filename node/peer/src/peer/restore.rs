@@ -30,6 +30,6 @@ mod tests {
         std::fs::write(data.path().join("restore-under-way"), "").expect("the marker is written");
         let config = Config { node: 5, data: data.path().into(), ..Config::default() };
         let refused = Outside::open(&config, None).await.err().expect("refused").to_string();
-        assert!(refused.contains("remove what is in it, and restore again"), "{refused}");
+        assert!(refused.contains("empty the directory and restore again"), "{refused}");
     }
 }

@@ -47,7 +47,9 @@ pub enum RunError {
     #[error("{0}")]
     GivenUp(String),
     /// A second signal came while the peer was leaving.
-    #[error("ended by a second signal while leaving; its leases move when their time is over")]
+    #[error(
+        "shutdown interrupted by a second signal; jobs are reassigned when their leases expire"
+    )]
     Impatient,
 }
 
@@ -80,9 +82,7 @@ impl Signals {
             if std::mem::take(&mut self.has_terminal) {
                 return "SIGHUP";
             }
-            tracing::info!(
-                "SIGHUP reloads nothing; use `atelier config set`, or start the peer again"
-            );
+            tracing::info!("SIGHUP is ignored; use `atelier config set`, or restart the node");
         }
     }
 }
@@ -141,13 +141,13 @@ pub async fn run(
         peer.stop().await;
         engine_end.cancel();
         if tokio::time::timeout(TASK_END_MAX, join_all(keepers)).await.is_err() {
-            tracing::warn!("an engine's process did not end in time");
+            tracing::warn!("an engine process did not exit in time");
         }
     };
     tokio::select! {
         () = leave => Ok(()),
         name = signals.next() => {
-            tracing::warn!(signal = name, "second signal, ends at once");
+            tracing::warn!(signal = name, "second signal; exiting immediately");
             Err(RunError::Impatient)
         }
     }
@@ -198,7 +198,7 @@ fn say(line: &str) {
 }
 
 fn told_to_leave(signal: &'static str) {
-    tracing::info!(signal, "told to leave");
+    tracing::info!(signal, "shutdown requested");
 }
 
 fn child_settings(config: &Config) -> ChildSettings {

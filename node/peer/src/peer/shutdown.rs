@@ -14,7 +14,7 @@ impl Peer {
     /// Leaves in good order: not ready any more, then no new calls and no leader, then no leases, then no calls at all.
     pub async fn stop(self) {
         self.draining.send_replace(true);
-        tracing::info!("peer is leaving");
+        tracing::info!("shutting down");
         // It serves as ever meanwhile: a balancer needs a while to look away.
         self.clock.sleep(Duration::from_millis(self.shutdown.pause_ms)).await;
         self.leaving.send_replace(true);
@@ -30,7 +30,7 @@ impl Peer {
         // Every call has its answer now, and a large one takes a while to be read.
         stay(clock, deadline, || front.open_calls() > 0 || front.is_linked()).await;
         if let calls @ 1.. = front.open_calls() {
-            tracing::warn!(calls, "calls are still open after shutdown.hold_ms, and are ended");
+            tracing::warn!(calls, "aborting requests still open after shutdown.hold_ms");
         }
         for task in self.loops {
             task.end().await;
@@ -40,7 +40,7 @@ impl Peer {
         // be an error in two logs.
         self.servers.end().await;
         self.raft.shutdown().await;
-        tracing::info!("peer has left");
+        tracing::info!("shutdown complete");
     }
 
     /// Ends at once, since the cluster goes on without this peer: whatever it accepted now, nobody would keep.
@@ -73,11 +73,11 @@ impl Peer {
         match tokio::time::timeout(HAND_OVER_MAX, self.raft.hand_over(&avoided)).await {
             Ok(Ok(leader)) => {
                 let elapsed_ms = self.clock.now().saturating_sub(begun).as_millis();
-                tracing::info!(leader = leader.0, elapsed_ms, "handed the lead over");
+                tracing::info!(leader = leader.0, elapsed_ms, "transferred leadership");
             }
             Ok(Err(TransferError::NoHeir | TransferError::Silent(_))) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "lead not handed over"),
-            Err(_) => tracing::warn!("the heir does not take the lead"),
+            Ok(Err(error)) => tracing::warn!(%error, "leadership transfer failed"),
+            Err(_) => tracing::warn!("leadership transfer timed out"),
         }
     }
 }

@@ -1,0 +1,67 @@
+//! Generates `docs/configuration-reference.md`, and checks that the stored page is current.
+
+use super::Config;
+use super::fields::FIELDS;
+use atelier_state::settings::{self, SettingValue, WEIGHT_PREFIX};
+
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration-reference.md");
+
+const INTRODUCTION: &str = "# Configuration reference
+
+<!-- Generated from node/peer/src/config/fields.rs and node/state/src/settings.rs.
+     UPDATE_GOLDEN=1 rewrites it in the tests. -->
+
+[Configuration](configuration.md) explains how to set these.
+";
+
+const TABLE: &str = "| Key | Default | Values | Description |\n|---|---|---|---|\n";
+
+fn row(key: &str, default: &str, values: &str, description: &str) -> String {
+    let description = description.replace('\n', " ").replace('|', "\\|");
+    format!("| `{key}` | {default} | {values} | {description} |\n")
+}
+
+fn node_keys() -> String {
+    let defaults = Config::default();
+    let mut text = format!("\n## Node configuration\n\n{TABLE}");
+    let mut current = "";
+    for field in FIELDS {
+        let table = field.key.rsplit_once('.').map_or("", |(table, _)| table);
+        if table != current {
+            text += &format!("\n### [{table}]\n\n{TABLE}");
+            current = table;
+        }
+        let default = match field.key {
+            "node" => "none".to_owned(),
+            _ => format!("`{}`", (field.get)(&defaults)),
+        };
+        text += &row(field.key, &default, field.expected, field.doc);
+    }
+    text
+}
+
+fn cluster_settings() -> String {
+    let weight = settings::field(&format!("{WEIGHT_PREFIX}tenant")).expect("tenants have weights");
+    let mut fields = settings::FIELDS.to_vec();
+    fields.push(*weight);
+    fields.sort_by_key(|field| field.key);
+    let mut text = format!("\n## Cluster settings\n\n{TABLE}");
+    for field in fields {
+        let values = match field.default {
+            SettingValue::Flag(_) => "true or false".to_owned(),
+            SettingValue::Number(_) => format!("{} to {} {}", field.least, field.most, field.unit),
+        };
+        text += &row(field.key, &format!("`{}`", field.default), &values, field.about);
+    }
+    text
+}
+
+#[test]
+fn the_configuration_reference_is_current() {
+    let page = [INTRODUCTION, &node_keys(), &cluster_settings()].concat();
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
+        std::fs::write(PAGE, &page).expect("the page is writable");
+    }
+    let stored = std::fs::read_to_string(PAGE).unwrap_or_default();
+    assert!(stored == page, "{PAGE} is stale; run this test with UPDATE_GOLDEN=1");
+}
