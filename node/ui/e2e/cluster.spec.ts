@@ -5,7 +5,7 @@ test("members, queue and plots are shown as they are", smoke, async ({ page }) =
   await open(page, "#/cluster");
   const members = page.getByRole("region", { name: "Members" }).first();
   await expect(members.locator("tbody tr")).not.toHaveCount(0);
-  await expect(members.getByText("leads")).toHaveCount(1);
+  await expect(members.getByText("leader", { exact: true })).toHaveCount(1);
   await expect(page.locator("#queue")).toContainText("Succeeded");
   await expect(page.locator(".uplot canvas")).toHaveCount(2);
   await expectAccessible(page);
@@ -17,10 +17,10 @@ test("a job that ends is seen in the plots", async ({ page }) => {
   // Two looks at least lie before it.
   await page.waitForResponse((response) => response.url().includes("/api/v1/queue"));
   await page.waitForResponse((response) => response.url().includes("/api/v1/queue"));
-  await page.getByRole("link", { name: "Draw" }).click();
+  await page.getByRole("link", { name: "Generate" }).click();
   await order(page, { prompt: unheard("plotted") });
   await page.getByRole("link", { name: "Cluster" }).click();
-  await expect(page.getByRole("img", { name: /From submission to end, seconds: median/ })).toBeVisible();
+  await expect(page.getByRole("img", { name: /Job latency in seconds: median/ })).toBeVisible();
 });
 
 test("a setting is changed with a reason, told in the history and the event log, and taken back", smoke, async ({ page }) => {
@@ -46,7 +46,7 @@ test("a setting is changed with a reason, told in the history and the event log,
   await expect(page.locator("#trail tbody tr", { hasText: why })).toHaveCount(1);
   await expectAccessible(page);
 
-  await last.getByRole("button", { name: "Take back" }).click();
+  await last.getByRole("button", { name: "Revert" }).click();
   await expect(dialog).toContainText("queue.jobs_max: 7000 → default");
   await dialog.getByRole("button", { name: "Confirm" }).click();
   await expect(dialog).toBeHidden();
@@ -62,12 +62,12 @@ test("what somebody else changed meanwhile is not taken back", async ({ page, to
   };
   await set(5_000);
   await open(page, "#/cluster");
-  await page.getByRole("button", { name: "Take back" }).click();
+  await page.getByRole("button", { name: "Revert" }).click();
   const dialog = page.getByRole("dialog");
   await expect(dialog).toContainText("queue.jobs_max: 5000 → ");
   await set(6_000);
   await dialog.getByRole("button", { name: "Confirm" }).click();
-  await expect(dialog).toContainText(/Refused: the settings have been changed since; their version is \d+/);
+  await expect(dialog).toContainText(/Rejected: the settings have been changed since you read them, and their version is now \d+/);
   await dialog.getByRole("button", { name: "Close", exact: true }).last().click();
   await expect(page.locator("#config tbody tr", { hasText: "queue.jobs_max" })).toContainText("6,000");
   await set(null);
@@ -127,8 +127,8 @@ test("a peer of an older version is told as one", async ({ page, tolerate }) => 
     );
   }
   await open(page, "#/cluster");
-  await expect(page.locator("#trail")).toContainText("This peer's version does not tell this");
-  await expect(page.locator("#history")).toContainText("This peer's version does not tell this");
+  await expect(page.locator("#trail")).toContainText("This node's version does not report this");
+  await expect(page.locator("#history")).toContainText("This node's version does not report this");
   await expect(page.getByRole("region", { name: "Members" }).first()).toBeVisible();
 });
 
@@ -139,22 +139,22 @@ test("the queue is paused and resumed", async ({ page }) => {
   await dialog.getByLabel("Reason").fill("new disks");
   await expect(dialog.locator("code")).toHaveText('atelier queue pause --reason "new disks"');
   await dialog.getByRole("button", { name: "Confirm" }).click();
-  await expect(page.getByText("The queue is paused: jobs are accepted, none is given out")).toBeVisible();
+  await expect(page.getByText("The queue is paused: jobs are accepted but not started")).toBeVisible();
   await page.locator("#queue").getByRole("button", { name: "Resume" }).click();
   await dialog.getByRole("button", { name: "Confirm" }).click();
-  await expect(page.getByText("The queue is paused: jobs are accepted, none is given out")).toBeHidden();
+  await expect(page.getByText("The queue is paused: jobs are accepted but not started")).toBeHidden();
   await expect(page.locator("#history")).toContainText("queue.paused");
 });
 
 test("a member is drained and resumed, and the lead is handed over", async ({ page }) => {
   await open(page, "#/cluster");
   const members = page.locator("#members");
-  const follower = members.locator("tbody tr").filter({ hasNotText: "leads" }).last();
+  const follower = members.locator("tbody tr").filter({ hasNot: page.getByText("leader", { exact: true }) }).last();
   const node = await follower.locator("th").textContent();
   await follower.getByRole("button", { name: /^Drain/ }).click();
   const dialog = page.getByRole("dialog");
-  await expect(dialog).toContainText("Votes stay as they are");
-  await expect(dialog).toContainText("Slots that draw: ");
+  await expect(dialog).toContainText("The quorum is unchanged");
+  await expect(dialog).toContainText("Job slots: ");
   await expect(dialog.locator("code")).toHaveText(`atelier member drain ${node}`);
   await dialog.getByRole("button", { name: "Confirm" }).click();
   const row = members.locator("tbody tr").filter({ has: page.getByRole("rowheader", { name: node ?? "", exact: true }) });
@@ -165,5 +165,5 @@ test("a member is drained and resumed, and the lead is handed over", async ({ pa
   await row.getByRole("button", { name: /^Make leader/ }).click();
   await expect(dialog.locator("code")).toHaveText(`atelier cluster transfer-leader --to ${node}`);
   await dialog.getByRole("button", { name: "Confirm" }).click();
-  await expect(row).toContainText("leads");
+  await expect(row.getByText("leader", { exact: true })).toBeVisible();
 });

@@ -6,7 +6,7 @@ test("a picture is drawn, opens large, and can be had again", smoke, async ({ pa
   await open(page);
   const row = await order(page, { prompt, seed: "7" });
   await expect(state(row)).toHaveText(/^Done on node \d+ in /);
-  await row.getByRole("button", { name: `Open “${prompt}” large` }).click();
+  await row.getByRole("button", { name: `Enlarge “${prompt}”` }).click();
   const dialog = page.getByRole("dialog");
   const picture = dialog.getByRole("img", { name: prompt });
   await expect(picture).toHaveJSProperty("complete", true);
@@ -17,14 +17,14 @@ test("a picture is drawn, opens large, and can be had again", smoke, async ({ pa
   await expect(dialog.getByText("Copied")).toBeVisible();
   expect(await page.evaluate(() => navigator.clipboard.readText())).toMatch(new RegExp(`^${prompt}\n.*Seed: 7, Size: `));
   await expect(dialog.getByText("Copied")).toBeHidden();
-  await dialog.getByRole("button", { name: "Copy picture" }).click();
+  await dialog.getByRole("button", { name: "Copy image" }).click();
   await expect(dialog.getByText("Copied")).toBeVisible();
 
   const download = page.waitForEvent("download");
   await dialog.getByRole("link", { name: "Download" }).click();
   const path = await (await download).path();
 
-  await dialog.getByRole("button", { name: "Same again" }).click();
+  await dialog.getByRole("button", { name: "Reuse parameters" }).click();
   await expect(dialog).toBeHidden();
   await expect(page.getByLabel("Prompt", { exact: true })).toBeFocused();
   await expect(page.getByLabel("Seed", { exact: true })).toHaveValue("7");
@@ -34,7 +34,7 @@ test("a picture is drawn, opens large, and can be had again", smoke, async ({ pa
   await page.locator('input[data-for="parameters"]').setInputFiles({
     name: "cat.png", mimeType: "image/png", buffer: await readFile(path),
   });
-  await expect(page.getByText("The form has the parameters of cat.png.")).toBeVisible();
+  await expect(page.getByText("Loaded the parameters of cat.png.")).toBeVisible();
   await expect(page.getByLabel("Prompt", { exact: true })).toHaveValue(prompt);
 });
 
@@ -42,7 +42,7 @@ test("steps and previews are seen, and a reload loses nothing", smoke, async ({ 
   const prompt = unheard("steps");
   await open(page);
   let row = await order(page, { prompt, steps: 50, count: 12 });
-  await expect(state(row)).toHaveText(/On node \d+, step \d+ of 50, picture \d+ of 12/);
+  await expect(state(row)).toHaveText(/On node \d+, step \d+ of 50, image \d+ of 12/);
   await expect(row.getByRole("img", { name: `Preview of “${prompt}”` })).toBeVisible();
   // At once: a job that has ended by then stands in the gallery alone.
   await page.reload();
@@ -57,7 +57,7 @@ test("the keyboard alone draws, and another tab shows the job", smoke, async ({ 
   const prompt = unheard("keyboard");
   await open(page);
   await page.getByLabel("Steps", { exact: true }).fill("50");
-  await page.getByLabel("Pictures", { exact: true }).fill("16");
+  await page.getByLabel("Images", { exact: true }).fill("16");
   await page.getByLabel("Prompt", { exact: true }).fill(prompt);
   const other = await context.newPage();
   await open(other);
@@ -79,8 +79,8 @@ test("a job is cancelled while it is drawn, and another goes on", async ({ page 
   await leftRow.getByRole("button", { name: "Cancel" }).click();
   await expect(state(leftRow)).toHaveText("Cancelled");
   await expect(state(keptRow)).toHaveText(/^Done/, { timeout: 60_000 });
-  await page.getByRole("button", { name: "Clear what ended" }).click();
-  await expect(page.getByText("Nothing is being drawn for you.")).toBeVisible();
+  await page.getByRole("button", { name: "Clear finished" }).click();
+  await expect(page.getByText("You have no active jobs.")).toBeVisible();
 });
 
 test("every peer shows the same gallery, and finds by prompt", smoke, async ({ page }) => {
@@ -108,7 +108,7 @@ test("whoever changes the peer finds the own job there, and follows it", async (
   const row = await order(page, { prompt, steps: 50, count: 16 });
   await expect(state(row)).toHaveText(/step/);
   await open(page, "", 1);
-  await page.getByText(/^Others in work: \d+$/).click();
+  await page.getByText(/^Other active jobs: \d+$/).click();
   await page.getByRole("button", { name: `Follow: ${prompt}` }).click();
   await expect(state(row)).toHaveText(/step \d+ of 50/);
   await row.getByRole("button", { name: "Cancel" }).click();
@@ -119,19 +119,19 @@ test("faults of the form are told at their fields, and sent nowhere", async ({ p
   await open(page);
   await page.getByLabel("Size", { exact: true }).selectOption("custom");
   await page.getByLabel("Width", { exact: true }).fill("1000");
-  await page.getByRole("button", { name: "Draw", exact: true }).click();
-  await expect(page.getByText("Say what to draw.")).toBeVisible();
+  await page.getByRole("button", { name: "Generate", exact: true }).click();
+  await expect(page.getByText("Enter a prompt.")).toBeVisible();
   await expect(page.getByText("Width: a multiple of 16 from 64 to 2048, such as 1008.")).toBeVisible();
   await expect(page.getByLabel("Prompt", { exact: true })).toBeFocused();
-  await expect(page.getByText("Nothing is being drawn for you.")).toBeVisible();
+  await expect(page.getByText("You have no active jobs.")).toBeVisible();
 });
 
 test("the dice takes a seed, and the lock keeps the one that was drawn last", smoke, async ({ page }) => {
   await open(page);
   const seed = page.getByLabel("Seed", { exact: true });
-  const dice = page.getByRole("button", { name: "Draw a seed, and lock it" });
-  const lock = page.getByRole("button", { name: "Keep the seed" });
-  await expect(seed).toHaveAttribute("placeholder", "by chance");
+  const dice = page.getByRole("button", { name: "Pick a random seed and lock it" });
+  const lock = page.getByRole("button", { name: "Lock the seed" });
+  await expect(seed).toHaveAttribute("placeholder", "random");
   await expect(lock).toHaveAttribute("aria-pressed", "false");
   await dice.click();
   await expect(lock).toHaveAttribute("aria-pressed", "true");
@@ -145,7 +145,7 @@ test("the dice takes a seed, and the lock keeps the one that was drawn last", sm
   // By chance each order has a seed of its own, until one is kept.
   const drawn = async () => {
     const answer = page.waitForResponse((response) => response.request().method() === "POST");
-    await page.getByRole("button", { name: "Draw", exact: true }).click();
+    await page.getByRole("button", { name: "Generate", exact: true }).click();
     // As text: a number would lose digits.
     return /"seed":(\d+)/.exec(await (await answer).text())?.[1] ?? "";
   };
@@ -176,10 +176,10 @@ test("a size is chosen, typed, or left to the model", smoke, async ({ page, tole
   const size = page.getByLabel("Size", { exact: true });
   const draw = async () => {
     const sent = orders.length;
-    await page.getByRole("button", { name: "Draw", exact: true }).click();
+    await page.getByRole("button", { name: "Generate", exact: true }).click();
     await expect.poll(() => orders.length).toBe(sent + 1);
   };
-  await expect(size.locator("option:checked")).toHaveText(/model's default$/);
+  await expect(size.locator("option:checked")).toHaveText(/model default\)?$/);
   await draw();
   await size.selectOption("832 × 1248");
   await draw();
@@ -209,8 +209,8 @@ test("a refusal is told with a countdown, and sent again it is the same job", sm
   const prompt = unheard("refused");
   await open(page);
   await page.getByLabel("Prompt", { exact: true }).fill(prompt);
-  await page.getByRole("button", { name: "Draw", exact: true }).click();
-  await expect(page.getByText("Not accepted: no leader is known")).toBeVisible();
+  await page.getByRole("button", { name: "Generate", exact: true }).click();
+  await expect(page.getByText("Rejected: no leader is known")).toBeVisible();
   await expect(page.getByRole("button", { name: /Try again in \d s/ })).toBeDisabled();
   await page.getByRole("button", { name: "Try again", exact: true }).click();
   await expect(page.locator("li[data-job]", { hasText: prompt }).locator(".job-state")).toHaveText(/^Done/);
@@ -224,7 +224,7 @@ test("a job that the cluster has forgotten is told, and the others go on", async
     localStorage.setItem("atelier.open", JSON.stringify(["01ARZ3NDEKTSV4RRFFQ69G5FAV"]));
   });
   await open(page);
-  await expect(page.getByText("The cluster does not know this job any more.").first()).toBeVisible();
+  await expect(page.getByText("This job no longer exists.").first()).toBeVisible();
   const row = await order(page, { prompt: unheard("still draws") });
   await expect(state(row)).toHaveText(/^Done/);
 });
@@ -235,7 +235,7 @@ test.describe("in Chinese", () => {
     await open(page);
     await expect(page.locator("html")).toHaveAttribute("lang", "zh-CN");
     await page.getByLabel("提示词", { exact: true }).fill(unheard("蓝色背景上的猫"));
-    await page.getByRole("button", { name: "绘制", exact: true }).click();
+    await page.getByRole("button", { name: "生成", exact: true }).click();
     await expect(page.locator(".job-state").first()).toHaveText(/^完成/);
     await expectAccessible(page);
     await page.getByRole("button", { name: "切换到英文" }).click();
@@ -247,7 +247,7 @@ test.describe("in Chinese", () => {
   test("a refusal is Chinese, with its bound; one that is too new keeps the peer's words", async ({ page, tolerate }) => {
     tolerate(/status of 503/);
     const refusals = [
-      { code: "full", message: "the queue is full: its bound is 7000; try again later" },
+      { code: "full", message: "the queue is full", details: [{ code: "queue_full", args: { limit: "7000" } }] },
       { code: "full", message: "the moon is full" },
     ];
     await page.route("**/api/v1/jobs", (route) => {
@@ -257,8 +257,8 @@ test.describe("in Chinese", () => {
     });
     await open(page);
     await page.getByLabel("提示词", { exact: true }).fill(unheard("满"));
-    await page.getByRole("button", { name: "绘制", exact: true }).click();
-    await expect(page.getByText("未被接受：队列已满，上限为 7000；请稍后重试", { exact: true })).toBeVisible();
+    await page.getByRole("button", { name: "生成", exact: true }).click();
+    await expect(page.getByText("未被接受：队列已满，上限为 7000 个任务；请稍后重试", { exact: true })).toBeVisible();
     await page.getByRole("button", { name: "重试", exact: true }).click();
     await expect(page.getByText("未被接受：已达上限，请稍后重试（the moon is full）", { exact: true })).toBeVisible();
     await page.getByRole("button", { name: "重试", exact: true }).click();

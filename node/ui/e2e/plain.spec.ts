@@ -30,8 +30,8 @@ test("the plain page draws a picture, too", smoke, async ({ page }) => {
   await open(page);
   await page.getByLabel("Prompt", { exact: true }).fill(prompt);
   await page.getByLabel("Seed", { exact: true }).fill("7");
-  await page.getByRole("button", { name: "Draw", exact: true }).click();
-  await expect(page.locator("#state")).toHaveText(/^Done, on node \d+$/);
+  await page.getByRole("button", { name: "Generate", exact: true }).click();
+  await expect(page.locator("#state")).toHaveText(/^Done on node \d+$/);
   const picture = page.locator("#pictures").getByRole("img", { name: prompt });
   await expect(picture).toHaveJSProperty("complete", true);
   expect(await picture.evaluate((image: HTMLImageElement) => image.naturalWidth)).toBeGreaterThan(0);

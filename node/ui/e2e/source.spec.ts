@@ -4,13 +4,13 @@ import { expect, expectAccessible, expectNoSidewaysScroll, open, smoke, state, t
 
 const SKY = png(96, 64, [90, 140, 220]);
 
-const field = (page: Page) => page.getByRole("group", { name: "Begin from a picture" });
+const field = (page: Page) => page.getByRole("group", { name: "Input image (img2img)" });
 const choose = (page: Page, name = "sky.png", buffer = SKY) =>
   page.locator('input[data-for="source"]').setInputFiles({ name, mimeType: "image/png", buffer });
 
 async function draw(page: Page, prompt: string): Promise<Locator> {
   await page.getByLabel("Prompt", { exact: true }).fill(prompt);
-  await page.getByRole("button", { name: "Draw", exact: true }).click();
+  await page.getByRole("button", { name: "Generate", exact: true }).click();
   return page.locator("li", { hasText: prompt }).first();
 }
 
@@ -33,7 +33,7 @@ test("a picture is chosen, masked, drawn from, and begun from again", smoke, asy
   await open(page);
   await choose(page);
   await expect(field(page)).toContainText("96 × 64");
-  await expect(field(page).getByRole("img", { name: "Begins from sky.png" })).toBeVisible();
+  await expect(field(page).getByRole("img", { name: "Input image sky.png" })).toBeVisible();
   await page.getByLabel("Strength", { exact: false }).fill("0.25");
   await expect(field(page)).toContainText("keeps nearly everything");
   await expectAccessible(page);
@@ -47,7 +47,7 @@ test("a picture is chosen, masked, drawn from, and begun from again", smoke, asy
   await page.mouse.move(box.x + box.width * 0.7, box.y + box.height / 2, { steps: 4 });
   await page.mouse.up();
   const dialog = page.getByRole("dialog");
-  await expect(dialog.getByRole("status")).toHaveText(/^\d+ % of the picture is drawn anew, the rest stays\.$/);
+  await expect(dialog.getByRole("status")).toHaveText(/^\d+ % of the image is regenerated; the rest is kept\.$/);
   await expectAccessible(page);
   await dialog.getByRole("button", { name: "Done" }).click();
 
@@ -58,15 +58,15 @@ test("a picture is chosen, masked, drawn from, and begun from again", smoke, asy
   expect(asked.uploads[0]?.equals(SKY)).toBe(true);
   expect(sizeOf(asked.uploads[1] ?? SKY)).toEqual([96, 64]);
   expect(asked.orders[0]).toMatchObject({ prompt, strength: 0.25 });
-  await expect(row.getByRole("img", { name: `What “${prompt}” began from` })).toBeVisible();
+  await expect(row.getByRole("img", { name: `Input for “${prompt}”` })).toBeVisible();
 
-  await page.getByRole("button", { name: "Remove the picture" }).click();
-  await expect(page.getByRole("button", { name: "Choose a picture …" })).toBeFocused();
-  await row.getByRole("button", { name: `Open “${prompt}” large` }).click();
+  await page.getByRole("button", { name: "Remove the image" }).click();
+  await expect(page.getByRole("button", { name: "Choose an image …" })).toBeFocused();
+  await row.getByRole("button", { name: `Enlarge “${prompt}”` }).click();
   await expectAccessible(page);
-  await dialog.getByRole("button", { name: "Same again" }).click();
+  await dialog.getByRole("button", { name: "Reuse parameters" }).click();
   await expect(field(page)).toContainText("with a mask");
-  await page.getByRole("button", { name: "Draw", exact: true }).click();
+  await page.getByRole("button", { name: "Generate", exact: true }).click();
   await expect.poll(() => asked.orders.length).toBe(2);
   expect(asked.orders[1]).toMatchObject({ image: asked.orders[0]?.["image"], mask: asked.orders[0]?.["mask"], strength: 0.25 });
 });
@@ -79,17 +79,17 @@ test("the mask is black and white, where it was painted", async ({ page }) => {
   const dialog = page.getByRole("dialog");
   const status = dialog.getByRole("status");
   // By the keyboard alone: everything, then a spot in the middle erased.
-  await dialog.getByRole("button", { name: "Paint everything" }).press("Enter");
-  await expect(status).toHaveText("Everything is painted: the whole picture is drawn anew.");
+  await dialog.getByRole("button", { name: "Fill" }).press("Enter");
+  await expect(status).toHaveText("Everything is painted: the whole image is regenerated.");
   await dialog.getByRole("button", { name: "Erase" }).press("Enter");
   await page.getByRole("application").press("Space");
-  await expect(status).toHaveText(/^9\d % of the picture/);
+  await expect(status).toHaveText(/^9\d % of the image/);
   await dialog.getByRole("button", { name: "Invert" }).press("Enter");
-  await expect(status).toHaveText(/^[1-9] % of the picture/);
+  await expect(status).toHaveText(/^[1-9] % of the image/);
   await dialog.getByRole("button", { name: "Undo" }).press("Enter");
-  await expect(status).toHaveText(/^9\d % of the picture/);
+  await expect(status).toHaveText(/^9\d % of the image/);
   await page.keyboard.press("Escape");
-  await expect(page.getByRole("button", { name: "Change the mask …" })).toBeFocused();
+  await expect(page.getByRole("button", { name: "Edit the mask …" })).toBeFocused();
   await accepted(page, unheard("masked"));
   const mask = (asked.uploads[1] ?? SKY).toString("base64");
   const seen = await page.evaluate(async (base64) => {
@@ -114,7 +114,7 @@ test("a mask that is cleared is none", async ({ page }) => {
   await page.getByRole("button", { name: "Paint a mask …" }).click();
   const dialog = page.getByRole("dialog");
   await page.getByRole("application").press("Shift+ArrowLeft");
-  await expect(dialog.getByRole("status")).toHaveText(/^\d+ % of the picture/);
+  await expect(dialog.getByRole("status")).toHaveText(/^\d+ % of the image/);
   await dialog.getByRole("button", { name: "Clear" }).click();
   await dialog.getByRole("button", { name: "Done" }).click();
   await accepted(page, unheard("unmasked"));
@@ -133,7 +133,7 @@ test("a refused picture is told in words, and tried again nothing is lost", asyn
   await choose(page);
   const prompt = unheard("refused picture");
   const row = await draw(page, prompt);
-  await expect(row).toContainText("The picture was not taken: no room for pictures");
+  await expect(row).toContainText("The image was rejected: no room for pictures");
   await expect(page.getByLabel("Prompt", { exact: true })).toHaveValue(prompt);
   await expect(field(page)).toContainText("sky.png");
   await row.getByRole("button", { name: "Try again", exact: true }).click();
@@ -145,7 +145,7 @@ test("what is no picture is told at the field", async ({ page }) => {
   await follow(page);
   await open(page);
   await choose(page, "notes.png", Buffer.from("no picture at all"));
-  await expect(field(page)).toContainText("notes.png is no picture that this browser can read.");
+  await expect(field(page)).toContainText("notes.png is not an image that this browser can read.");
   await choose(page);
   await expect(field(page)).toContainText("96 × 64");
   await expect(field(page)).not.toContainText("notes.png");
@@ -186,10 +186,10 @@ test("a dropped PNG fills the form as ever, and can be begun from; onto the fiel
   const drawn = png(32, 32, [200, 40, 40], "a red square\nSteps: 9, Sampler: Euler, CFG scale: 0, Seed: 42, Size: 32x32");
   const prompt = page.getByLabel("Prompt", { exact: true });
   await drop(page.locator(".results"), "drawn.png", drawn);
-  await expect(page.getByText("The form has the parameters of drawn.png.")).toBeVisible();
+  await expect(page.getByText("Loaded the parameters of drawn.png.")).toBeVisible();
   await expect(prompt).toHaveValue("a red square");
-  await expect(page.getByRole("button", { name: "Choose a picture …" })).toBeVisible();
-  await page.getByRole("button", { name: "Begin from it" }).click();
+  await expect(page.getByRole("button", { name: "Choose an image …" })).toBeVisible();
+  await page.getByRole("button", { name: "Use as input" }).click();
   await expect(field(page)).toContainText("drawn.png");
 
   await prompt.fill("mine");
@@ -215,14 +215,14 @@ test("a pasted picture is begun from, and survives a reload with its mask", asyn
     data.items.add(new File([content], "image.png", { type: "image/png" }));
     area.dispatchEvent(new ClipboardEvent("paste", { clipboardData: data, bubbles: true, cancelable: true }));
   }, SKY.toString("base64"));
-  await expect(page.getByText("The next picture begins from image.png.")).toBeVisible();
+  await expect(page.getByText("Using image.png as the input image.")).toBeVisible();
   await page.getByRole("button", { name: "Paint a mask …" }).click();
   await page.getByRole("application").press("Space");
   await page.getByRole("button", { name: "Done" }).click();
-  await expect(field(page)).toContainText(/mask: \d+ % is drawn anew/);
+  await expect(field(page)).toContainText(/mask: \d+ % is regenerated/);
   await page.reload();
   await expect(field(page)).toContainText("image.png");
-  await expect(field(page)).toContainText(/mask: \d+ % is drawn anew/);
+  await expect(field(page)).toContainText(/mask: \d+ % is regenerated/);
 });
 
 test("a picture of the gallery is begun from, at its own size", async ({ page }) => {
@@ -231,14 +231,14 @@ test("a picture of the gallery is begun from, at its own size", async ({ page })
   await choose(page);
   const prompt = unheard("gallery source");
   const row = await draw(page, prompt);
-  await page.getByRole("button", { name: "Remove the picture" }).click();
+  await page.getByRole("button", { name: "Remove the image" }).click();
   await page.getByLabel("Size", { exact: true }).selectOption("768x768");
-  await row.getByRole("button", { name: `Open “${prompt}” large` }).click();
-  await page.getByRole("dialog").getByRole("button", { name: "Begin from this" }).click();
+  await row.getByRole("button", { name: `Enlarge “${prompt}”` }).click();
+  await page.getByRole("dialog").getByRole("button", { name: "Send to img2img" }).click();
   await expect(field(page)).toContainText("96 × 64");
   await expect(page.getByLabel("Size", { exact: true })).toHaveValue("");
   await page.getByLabel("Size", { exact: true }).selectOption("768x768");
-  await expect(page.getByText("Another shape than the picture's 96 × 64.")).toBeVisible();
+  await expect(page.getByText("The aspect ratio differs from the input image (96 × 64).")).toBeVisible();
 });
 
 test("while an upgrade goes on a chosen picture is kept, and no order leaves without it", async ({ page }) => {
@@ -251,8 +251,8 @@ test("while an upgrade goes on a chosen picture is kept, and no order leaves wit
   await expect(field(page)).toContainText("sky.png");
   await expect(page.locator(".served")).toHaveText(/\d/);
   await page.getByLabel("Prompt", { exact: true }).fill("waits");
-  await page.getByRole("button", { name: "Draw", exact: true }).click();
-  await expect(field(page)).toContainText("Pictures to begin from are not taken now");
+  await page.getByRole("button", { name: "Generate", exact: true }).click();
+  await expect(field(page)).toContainText("Input images are not accepted right now");
   expect(asked.orders).toEqual([]);
 });
 
@@ -277,7 +277,7 @@ test.describe("on a phone", () => {
     await expectNoSidewaysScroll(page);
     await page.getByRole("button", { name: "Paint a mask …" }).tap();
     await page.getByRole("application").tap();
-    await expect(page.getByRole("dialog").getByRole("status")).toHaveText(/^\d+ % of the picture/);
+    await expect(page.getByRole("dialog").getByRole("status")).toHaveText(/^\d+ % of the image/);
     await expectNoSidewaysScroll(page);
     await page.getByRole("button", { name: "Done" }).tap();
     await expect(field(page)).toContainText(/mask: \d+ %/);

@@ -58,9 +58,9 @@ export interface Wish {
 export async function order(page: Page, { prompt, steps, count, seed }: Wish): Promise<Locator> {
   await page.getByLabel("Prompt", { exact: true }).fill(prompt);
   await page.getByLabel("Steps", { exact: true }).fill(String(steps ?? ""));
-  await page.getByLabel("Pictures", { exact: true }).fill(String(count ?? 1));
+  await page.getByLabel("Images", { exact: true }).fill(String(count ?? 1));
   await page.getByLabel("Seed", { exact: true }).fill(seed ?? "");
-  await page.getByRole("button", { name: "Draw", exact: true }).click();
+  await page.getByRole("button", { name: "Generate", exact: true }).click();
   const row = page.locator("li[data-job]", { hasText: prompt }).first();
   await expect(row).toBeVisible();
   return row;

@@ -2,7 +2,7 @@ import { expect, it } from "vitest";
 import { cluster, member, queue } from "../fixtures";
 import { en } from "../texts/en";
 import { zh } from "../texts/zh";
-import type { Cluster, Findings, Queue } from "../wire";
+import type { Cluster, Finding, Findings, Queue } from "../wire";
 import { attention } from "./attention";
 
 const three = [member(1), member(2), member(3)];
@@ -16,23 +16,23 @@ it("a healthy cluster needs nobody", () => {
 it("a dead voter is told, and that no further one may fail", () => {
   const members = [member(1), member(2), member(3, { alive: false })];
   expect(told(cluster(members))).toEqual([
-    "fail Node 3 is not alive (http://peer-3)",
-    "warn No margin: with 2 voters alive the next failure stops all writing",
+    "fail Node 3 is down (http://peer-3)",
+    "warn No fault tolerance: with 2 voters up, another failure stops all writes",
   ]);
 });
 
 it("without a leader nobody is called dead", () => {
   const members = three.map((one) => ({ ...one, alive: false, leader: false }));
-  expect(told(cluster(members, { leader: 0 }))).toEqual(["fail Nobody leads"]);
+  expect(told(cluster(members, { leader: 0 }))).toEqual(["fail No leader"]);
 });
 
 it("a single peer, another model, a full and paused queue are told", () => {
-  expect(told(cluster([member(1)]))).toEqual(["warn Only 1 of 3 voters: no failure is survived"]);
+  expect(told(cluster([member(1)]))).toEqual(["warn Only 1 of the recommended 3 voters: no fault tolerance"]);
   const odd = [member(1), member(2), member(3, { model: "z@bb" })];
   expect(told(cluster(odd), queue({ paused: true, queued: 90, delayed: 10 }))).toEqual([
-    "warn Node 3 has another model than most",
-    "warn The queue is paused: jobs are accepted, none is given out",
-    "warn 90 jobs wait, 100 may",
+    "warn Node 3 runs a different model from the majority",
+    "warn The queue is paused: jobs are accepted but not started",
+    "warn The queue is nearly full: 90 of 100 jobs",
   ]);
   // Those that are delayed are among those that are queued.
   expect(told(null, queue({ queued: 89, delayed: 20 }))).toEqual([]);
@@ -67,11 +67,17 @@ it("a silent peer is told once", () => {
 });
 
 it("findings are told in Chinese, and errors within them as they are", () => {
-  const fix = "wait; large models take minutes";
-  const loading = { check: "engine", level: "warn", found: "loading its model, 1 of 2 bytes", fix } as const;
-  const unread = { check: "certificate", level: "warn", found: "newer files are not taken: no key", fix: "" } as const;
+  const coded = (code: string, args: Record<string, string> = {}) => [{ code, args }];
+  const loading: Finding = {
+    check: "engine", level: "warn", found: "loading", fix: "wait", check_details: coded("check_engine"),
+    found_details: coded("engine_loading", { bytes: "1", total: "2" }), fix_details: coded("fix_engine_loading"),
+  };
+  const unread: Finding = {
+    check: "certificate", level: "warn", found: "not loaded", fix: "", check_details: coded("check_certificate"),
+    found_details: coded("certificate_reload_failed", { reason: "no key" }), fix_details: [],
+  };
   expect(attention(null, null, { node: 2, wall_ms: 1, findings: [loading, unread] }, zh, "zh-CN")).toEqual([
     { level: "warn", what: "节点 2，引擎：正在加载模型，已加载 1 字节，共 2 字节", fix: "请稍候；大模型需要几分钟" },
-    { level: "warn", what: "节点 2，证书：较新的文件未被采用：no key", fix: "" },
+    { level: "warn", what: "节点 2，证书：未能加载更改后的文件：no key", fix: "" },
   ]);
 });

@@ -22,9 +22,9 @@ describe("a job's life in words", () => {
     tell({ job: job({ phase: "succeeded", node: 3, token: 8, attempt: 2, finished_ms: 4_200 }), progress: null }, 5);
     expect(said).toEqual([
       "Queued 3rd",
-      "Node 2 begins",
+      "Starting on node 2",
       "On node 2, step 5 of 8",
-      "Node 2 was lost or gave it back; waiting for another (1st)",
+      "Node 2 failed or released the job; requeued (1st)",
       "Moved to node 3",
       "Moved to node 3, step 6 of 8",
       "Done on node 3 in 3.2 s",
@@ -35,9 +35,9 @@ describe("a job's life in words", () => {
 
   it("names the picture of several, and the stages around the steps", () => {
     const one = merge(track("01J"), { job: { ...running(2, 5), count: 4 }, progress: progress({ image: 1 }) }, 2);
-    expect(words(one, en)).toBe("On node 2, step 5 of 8, picture 2 of 4");
+    expect(words(one, en)).toBe("On node 2, step 5 of 8, image 2 of 4");
     const decoded = merge(one, { job: running(2, 5), progress: progress({ stage: "decode" }) }, 2);
-    expect(words(decoded, en)).toBe("On node 2, developing the picture");
+    expect(words(decoded, en)).toBe("On node 2, decoding the image");
   });
 
   it("tells a failed attempt apart from a lost node", () => {
