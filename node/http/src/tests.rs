@@ -366,7 +366,8 @@ fn sources(folder: &std::path::Path) -> Vec<String> {
             vec![text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default().to_owned()]
         }
     };
-    entries.flat_map(source).collect()
+    let is_product = |path: &std::path::PathBuf| path.file_stem().is_none_or(|it| it != "tests");
+    entries.filter(is_product).flat_map(source).collect()
 }
 
 #[test]

@@ -67,7 +67,10 @@ fn each_fault_is_named_with_its_place() {
     assert_eq!(closed.faults(), [(Some(3), "to node 2")], "{:#?}", closed.checks);
     assert_eq!(closed.code, Some(2));
     let words = closed.words(Some(3), "to node 2");
-    assert!(words.contains(&cluster.address(2)) && words.contains("gRPC port open"), "{words}");
+    assert!(
+        words.contains(&cluster.address(2)) && words.contains("reach its gRPC port"),
+        "{words}"
+    );
     network.heal(2);
 
     if let Some(library) = library() {
@@ -90,6 +93,6 @@ fn each_fault_is_named_with_its_place() {
     assert!(dead.faults().contains(&(None, "quorum")), "{:#?}", dead.checks);
     assert!(dead.faults().contains(&(Some(1), "answers")), "{:#?}", dead.checks);
     let words = dead.words(None, "quorum");
-    assert!(words.starts_with("2 of 3 voters alive, 2 must agree, 0 more may fail"), "{words}");
+    assert!(words.starts_with("2 of 3 voters alive, quorum 2, 0 more may fail"), "{words}");
     assert_eq!(dead.code, Some(2));
 }
