@@ -29,6 +29,7 @@ mod power_cut;
 mod preload;
 mod preview;
 mod queue;
+mod released;
 mod resume;
 mod single_node;
 mod steady;

@@ -1,0 +1,52 @@
+#!/usr/bin/env bash
+# Writes a small data directory, a backup and the responses that they must give, with a released build:
+#   write.sh ATELIERD ATELIER OUT.tar.gz
+# Run it once for each release. An archive that is committed is never written again.
+set -euo pipefail
+daemon=$(realpath "$1") cli=$(realpath "$2") archive=$(realpath "$3")
+model=$(realpath "$(dirname "$0")/../../diffusion/toy/model")
+api=http://127.0.0.1:19860/api/v1
+work=$(mktemp -d)
+cd "$work"
+mkdir backups
+"$daemon" start --node 1 --cluster test --data data --model "$model" --log warn \
+  --http 127.0.0.1:19860 --grpc 127.0.0.1:19861 --set backup.directory=backups &
+trap 'kill $! 2>/dev/null || true; rm -rf "$work"' EXIT
+
+atelier() { "$cli" --endpoints http://127.0.0.1:19861 "$@" >/dev/null; }
+field() { python3 -c 'import json, sys; print(json.load(sys.stdin)[sys.argv[1]])' "$1"; }
+# Submits a job under an idempotency key, records the request and prints the job's id.
+submit() {
+  local body="{\"width\": 64, \"height\": 64, \"steps\": 2, \"seed\": 7, $3}"
+  echo "{\"key\": \"$1\", \"tenant\": \"$2\", \"body\": $body}" >"expected/$1.request"
+  curl -fsS "$api/jobs" -H "Idempotency-Key: $1" -H "X-Tenant: $2" --json "$body" | field id | tee "expected/$1.id"
+}
+
+mkdir expected
+curl -fs --retry 60 --retry-all-errors --retry-delay 1 "${api%/api/v1}/readyz" >/dev/null
+sleep 3 # The feature level rises after the start.
+# The longest retention, ten years.
+atelier config set jobs.attempts_max=5 retention.age_s=315360000
+cat=$(submit cat default '"prompt": "a cat on a blue background", "wait": true')
+submit pair studio '"prompt": "蓝色背景上的猫", "count": 2, "priority": 8, "wait": true' >/dev/null
+# What came before is in the snapshot, and what follows is in the log.
+atelier cluster snapshot
+input=$(curl -fsS "$api/jobs/$cat/images/0" | curl -fsS "$api/artifacts" --data-binary @- | field digest)
+submit edit studio "\"prompt\": \"a dog\", \"image\": \"$input\", \"strength\": 0.5, \"wait\": true" >/dev/null
+atelier queue pause
+curl -fsS -X DELETE "$api/jobs/$(submit cancelled default '"prompt": "a bird"')" >/dev/null
+submit queued default "\"prompt\": \"a fish\", \"image\": \"$input\", \"strength\": 0.5" >/dev/null
+# A client that disconnects cancels its job, with a stored reason.
+curl -s --max-time 1 "${api%/api/v1}/sdapi/v1/txt2img" --json '{"prompt": "a cow", "width": 64, "height": 64}' || true
+until [ "$(curl -fsS "$api/jobs?phase=cancelled" | grep -o '"prompt"' | wc -l)" = 2 ]; do sleep 1; done
+atelier cluster backup
+
+for path in jobs config config/history; do curl -fsS "$api/$path" >"expected/${path//\//-}.json"; done
+for image in cat/0 pair/0 pair/1 edit/0; do
+  id=$(cat "expected/${image%/*}.id")
+  curl -fsS "$api/jobs/$id/images/${image#*/}" >"expected/$id-${image#*/}.png"
+done
+# Killed, so that the journal and the log still hold what a clean stop would have moved.
+kill -9 $!
+wait $! || true
+tar --sparse --owner=0 --group=0 -czf "$archive" data backups expected
