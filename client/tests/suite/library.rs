@@ -99,10 +99,12 @@ async fn a_peer_that_froze_is_left_before_its_connection_tells() {
     let (_, peers) = cluster(2);
     peers[0].script("submit", Act::Hang);
     peers[0].script("status", Act::Hang);
-    let options = Options { connect_timeout: Duration::from_millis(200), ..quick() };
-    let (submission, begun) = (wanted(), Instant::now());
-    client(&[&peers[0], &peers[1]], options.clone()).submit(&submission).await.unwrap();
-    assert!(begun.elapsed() < options.attempt_timeout / 2, "after {:?}", begun.elapsed());
+    // The attempt outlasts the request, so the request succeeds only if the client leaves early.
+    let (connect_timeout, attempt_timeout) =
+        (Duration::from_millis(200), Duration::from_secs(3_600));
+    let options = Options { connect_timeout, attempt_timeout, ..quick() };
+    let submission = wanted();
+    client(&[&peers[0], &peers[1]], options).submit(&submission).await.unwrap();
     assert_eq!(peers[1].calls("submit"), [submission.job.to_string()]);
 }
 
