@@ -32,6 +32,9 @@ const KEPT: [(Mutant, &str, &str); 4] = [
     ),
 ];
 
+/// Sets of latencies that each kept plan is tried with.
+const VARIANTS: u64 = 30;
+
 /// How a bug was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
@@ -46,6 +49,8 @@ pub struct Found {
 pub enum Shown {
     /// A plan that is kept in this package.
     Plan(&'static str),
+    /// A kept plan with another `shape.seed`, which changes only its latencies.
+    Variant(&'static str, u64),
     /// A seed; the first that is tried is 1.
     Seed(u64),
 }
@@ -85,9 +90,9 @@ pub fn hunt(entry: &Entry, seeds: u64, begins: impl Fn(u64)) -> (Option<Found>, 
     panics::watch();
     let begun = processor::spent();
     let own = KEPT.iter().filter(|(mutant, ..)| entry.bug == Bug::Product(*mutant));
-    let kept = own.map(|(_, path, plan)| {
+    let kept = own.flat_map(|(_, path, plan)| {
         let plan = Scenario::read(entry.world, plan).expect("a test reads each plan that is kept");
-        (Shown::Plan(path), plan)
+        std::iter::once((Shown::Plan(path), plan.clone())).chain(variants(path, plan))
     });
     let drawn = (1..=seeds).map(|seed| {
         begins(seed);
@@ -103,6 +108,16 @@ pub fn hunt(entry: &Entry, seeds: u64, begins: impl Fn(u64)) -> (Option<Found>, 
         broken_by(&scenario).is_none().then_some(Found { broken, by })
     });
     (found, processor::spent().saturating_sub(begun))
+}
+
+/// Returns a kept plan with other latencies. Any change of the product shifts the timing of a run, and a race that
+/// one set of latencies no longer hits is still hit by another.
+fn variants(path: &'static str, plan: Scenario) -> impl Iterator<Item = (Shown, Scenario)> {
+    (1..=VARIANTS).filter_map(move |seed| {
+        let Scenario::Cluster(mut plan) = plan.clone() else { return None };
+        plan.shape.seed = seed;
+        Some((Shown::Variant(path, seed), Scenario::Cluster(plan)))
+    })
 }
 
 fn broken_by(scenario: &Scenario) -> Option<Broken> {

@@ -66,7 +66,7 @@ pub(crate) fn run(only: &[String], seeds: u64) -> anyhow::Result<ExitCode> {
         panics::be_quiet(false);
         let by = found.as_ref().map_or("NOT FOUND", |found| found.broken.property.as_str());
         let tried = match found.as_ref().map(|found| found.by) {
-            Some(Shown::Plan(_)) => "plan".to_owned(),
+            Some(Shown::Plan(_) | Shown::Variant(..)) => "plan".to_owned(),
             Some(Shown::Seed(seed)) => seed.to_string(),
             None => seeds.to_string(),
         };
@@ -76,7 +76,7 @@ pub(crate) fn run(only: &[String], seeds: u64) -> anyhow::Result<ExitCode> {
             println!("{name:<29} {rig:<8} {by:<21} {tried:>5} {spent:>6.1}  {}", entry.models)
         });
         // The product has changed since, and with it what becomes of a plan.
-        let by_plan = found.as_ref().is_some_and(|found| matches!(found.by, Shown::Plan(_)));
+        let by_plan = found.as_ref().is_some_and(|found| !matches!(found.by, Shown::Seed(_)));
         if let Some(path) = kept(entry.bug).filter(|_| !by_plan) {
             bar.suspend(|| println!("    {path} shows it no more; cut one down anew: shrink"));
         }
@@ -85,6 +85,10 @@ pub(crate) fn run(only: &[String], seeds: u64) -> anyhow::Result<ExitCode> {
                 let again = match found.by {
                     Shown::Plan(path) => {
                         super::again_from(entry.world, Some(name), Path::new(path))
+                    }
+                    Shown::Variant(path, seed) => {
+                        let again = super::again_from(entry.world, Some(name), Path::new(path));
+                        format!("{again}, after setting its shape.seed to {seed}")
                     }
                     Shown::Seed(seed) => super::again(entry.world, seed, name),
                 };
