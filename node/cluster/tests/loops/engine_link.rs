@@ -23,7 +23,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 const MODE: &str = "ATELIER_TEST_ENGINE";
-const STEP: Duration = Duration::from_millis(10);
+const STEP: Duration = Duration::from_millis(20);
 
 // ------------------------------------------------------------------------------------ in the child
 
@@ -322,7 +322,7 @@ async fn work_goes_on_from_a_checkpoint_of_the_same_engine_alone() {
 async fn kill_9_in_the_midst_is_a_crash_and_another_child_draws_on() {
     let link = link("draws");
     let first = link.pid().await;
-    let (result, ()) = tokio::join!(link.draw("slow", 90), async {
+    let (result, ()) = tokio::join!(link.draw("slow", 45), async {
         tokio::time::sleep(ms(100)).await;
         kill_9(first);
     });
@@ -370,7 +370,7 @@ async fn a_child_with_a_slow_self_test_has_longer_and_is_killed_all_the_same() {
 #[tokio::test]
 async fn steps_keep_a_slow_child_alive_beyond_the_silence() {
     let link = link("draws");
-    assert_eq!(link.draw("slow", 95).await.unwrap().len(), 1);
+    assert_eq!(link.draw("slow", 48).await.unwrap().len(), 1);
     link.end().await;
 }
 
@@ -439,7 +439,7 @@ async fn a_stop_is_obeyed_at_the_next_step_and_the_child_lives_on() {
     let first = link.pid().await;
     let stop = CancellationToken::new();
     let (events, mut told) = mpsc::channel(64);
-    let drawn = link.engine.draw(request("slow", 90, 1), events, stop.clone());
+    let drawn = link.engine.draw(request("slow", 45, 1), events, stop.clone());
     let (result, ()) = tokio::join!(drawn, async {
         told.recv().await.expect("a step comes");
         stop.cancel();
@@ -447,9 +447,9 @@ async fn a_stop_is_obeyed_at_the_next_step_and_the_child_lives_on() {
     assert_eq!(result, Err(EngineError::Stopped));
     let left = checkpoints(&mut told);
     assert_eq!(left.len(), 1, "where it stopped, though none was asked for: {left:?}");
-    assert!(left[0].point.step < 90, "it stopped before the end: {left:?}");
+    assert!(left[0].point.step < 45, "it stopped before the end: {left:?}");
     // A dropped future stops the work as well: the same child takes the next request.
-    let dropped = tokio::time::timeout(ms(100), link.draw("slow", 90)).await;
+    let dropped = tokio::time::timeout(ms(100), link.draw("slow", 45)).await;
     assert!(dropped.is_err());
     assert_eq!(link.draw("again", 1).await.unwrap().len(), 1);
     assert_eq!(link.pid().await, first);
@@ -587,7 +587,7 @@ async fn shutdown_ends_the_child_even_while_it_draws_or_loads() {
     let draws = drawing.engine.clone();
     let (events, _told) = mpsc::channel(64);
     let drawn = tokio::spawn(async move {
-        draws.draw(request("slow", 90, 1), events, CancellationToken::new()).await
+        draws.draw(request("slow", 45, 1), events, CancellationToken::new()).await
     });
     tokio::time::sleep(ms(50)).await;
     drawing.end().await;

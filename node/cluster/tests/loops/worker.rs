@@ -2,9 +2,9 @@
 
 use crate::support::*;
 use atelier_cluster::liveness::Beat;
-use atelier_engine::port::{Engine, EngineError, EngineState, Vitals};
+use atelier_engine::port::{EngineError, EngineState, Vitals};
+use atelier_ports::Clock;
 use atelier_ports::blob_store::MemoryShelf;
-use atelier_ports::{Clock, Log};
 use atelier_state::{
     Author, Cancel, Command, Complete, FencingToken, Job, JobId, NodeId, Phase, Refusal,
     RemoveNode, Reply,

@@ -89,7 +89,7 @@ fn auto_takes_the_widest_precision_that_fits_a_large_model() {
     assert_eq!(chosen(128, WeightPrecision::Auto), "bf16");
     assert_eq!(chosen(24, WeightPrecision::Auto), "q8_0");
     assert_eq!(chosen(16, WeightPrecision::Auto), "q8_0");
-    assert!(chosen(8, WeightPrecision::Auto).contains("Q4_K_M"));
+    assert!(chosen(8, WeightPrecision::Auto).contains("smaller GGUF files"));
     assert!(chosen(24, WeightPrecision::F32).contains("--precision auto"));
 }
 
