@@ -85,8 +85,10 @@ fn a_file_of_lines_is_submitted_in_batches() {
     assert!(stderr(&output).contains("2500 jobs accepted"), "{}", stderr(&output));
     let batches: u64 =
         peers[0].calls("submit_batch").iter().map(|n| n.parse::<u64>().unwrap()).sum();
-    assert_eq!(batches, 2_500);
+    // A batch that times out on a busy machine is sent again, with the same job ids.
+    assert!(batches >= 2_500, "{batches} jobs were sent in batches");
     let world = lock(&world);
+    assert_eq!(world.jobs.len(), 2_500);
     let first = &world.jobs[ids.lines().next().unwrap()];
     assert_eq!(first.tenant, "studio");
     let Some(wire::job::Parameters::TextToImage(asked)) = &first.parameters else { panic!() };
