@@ -28,6 +28,8 @@ pub(crate) enum Command {
     Plan(Box<Plan>),
     /// Download a model into the Hugging Face cache, or update it, and print its path.
     Download(Download),
+    /// List the files of a model that an engine would use, as JSON. Downloads what is missing.
+    Files(Box<PathFlags>),
     /// Run an inference engine over standard input and output. Nodes start this themselves.
     Engine(Box<Engine>),
     /// Print a shell completion script.
@@ -179,8 +181,9 @@ pub(crate) struct Restore {
     pub(crate) dry_run: bool,
 }
 
+/// The flags that `files` and `engine` share. Neither reads a configuration.
 #[derive(Debug, Args)]
-pub(crate) struct Engine {
+pub(crate) struct PathFlags {
     /// The model: a directory, a file or a Hugging Face id.
     #[arg(long, value_name = "PATH|ID")]
     model: Option<PathBuf>,
@@ -196,6 +199,15 @@ pub(crate) struct Engine {
     /// A tokenizer.json, instead of the model's.
     #[arg(long, value_name = "PATH|ID")]
     tokenizer: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Engine {
+    #[command(flatten)]
+    pub(crate) model: PathFlags,
+    /// Load a version from a node's store, instead of --model and the component flags.
+    #[arg(long, value_name = "DIR")]
+    pub(crate) stored: Option<PathBuf>,
     /// How weights are stored in memory: auto, f32, bf16 or q8_0.
     #[arg(long, value_name = "TYPE", default_value = "auto")]
     pub(crate) precision: WeightPrecision,
@@ -279,7 +291,7 @@ impl Plan {
     }
 }
 
-impl Engine {
+impl PathFlags {
     /// The model and its overrides, as given: each may still be a hub id.
     pub(crate) fn paths(&self) -> ModelPaths {
         ModelPaths {

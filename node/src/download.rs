@@ -1,4 +1,4 @@
-//! `atelierd download`, and the progress bar that it shares with `atelierd plan`.
+//! `atelierd download`, and the progress bar that it shares with `plan` and `files`.
 
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;

@@ -30,8 +30,6 @@ const NICENESS: i32 = 10;
 /// Work that costs more than this is worth a checkpoint where the order leaves that open.
 const CHECKPOINT_WORTH: Duration = Duration::from_millis(250);
 const MEDIA_TYPE: &str = "image/png";
-/// The static shift of the schedule of models that were distilled; the base model has 6.
-const DISTILLED_SHIFT: f64 = 3.0;
 
 /// Loads a model, then draws what the peer asks for until it closes the pipe.
 ///
@@ -44,15 +42,12 @@ pub(crate) fn run(arguments: &Engine, settings: &LoadSettings, frames: impl Writ
     }
     let mut server = EngineServer::new(frames);
     let mut startup = Startup::new(&mut server);
-    let (mut pipeline, account) =
-        startup.load(&arguments.paths(), settings, arguments.precision)?;
-    let edge = pipeline.config().autoencoder.sample_size;
-    let guided = pipeline.config().scheduler.shift > DISTILLED_SHIFT;
-    // By what the files say, not by their directory: that is another one on each machine, and "model" on many.
-    let (name, files) = account.finish(if guided { "z-image" } else { "z-image-turbo" })?;
+    let (mut pipeline, source, manifest) = startup.load(arguments, settings)?;
+    let (edge, guided) = (pipeline.config().autoencoder.sample_size, source.is_guided());
+    let (label, files) = manifest.finish()?;
     let info = EngineInfo {
         class: pipeline.class().to_owned(),
-        model: name,
+        model: label,
         default_width: edge,
         default_height: edge,
         default_steps: if guided { STEPS_GUIDED } else { STEPS_DISTILLED },
@@ -65,7 +60,7 @@ pub(crate) fn run(arguments: &Engine, settings: &LoadSettings, frames: impl Writ
         server.self_tested(took);
     }
     tracing::info!(model = info.model, class = info.class, "engine ready");
-    let mut model = Adapted::new(pipeline, info.files.clone());
+    let mut model = Adapted::new(pipeline, info.files.directory.clone());
     server.serve(io::stdin(), &info, |order, tell| draw(&mut model, order, tell))?;
     Ok(())
 }
@@ -74,7 +69,7 @@ pub(crate) fn run(arguments: &Engine, settings: &LoadSettings, frames: impl Writ
 fn draw(model: &mut Adapted, order: &DrawOrder, tell: &mut Teller<'_>) -> Result<(), DrawFailure> {
     let request = request(order)?;
     let begun = Instant::now();
-    let pipeline = model.with(&order.loras)?;
+    let pipeline = model.with(&order.loras, &order.lora_paths)?;
     // LoRAs are read before the prompt is.
     let spent = StageTimes { encode_us: micros(begun), ..StageTimes::default() };
     let mut drawing = Drawing { pipeline, order, request, spent, tell };

@@ -6,6 +6,7 @@ use anyhow::{Context, Result, bail};
 use atelier_diffusion::{LoadError, ModelPaths, ModelSource, SourceError};
 use atelier_peer::config::HubId;
 
+use crate::download;
 use crate::hub::{Hub, HubError, Part, Progress};
 
 /// Supplies the tokenizer for single files, which come without one.
@@ -45,12 +46,12 @@ pub(crate) fn locate(given: &ModelPaths, progress: Progress) -> Result<ModelSour
     }
 }
 
-/// Whether the model is a local diffusers directory without overrides, in which every file counts
-/// towards its name. The unused files in a hub snapshot depend on who else uses the cache.
-pub(crate) fn is_plain_directory(given: &ModelPaths, source: &ModelSource) -> bool {
-    source.is_diffusers_directory()
-        && overrides(given).all(|(_, is_set)| !is_set)
-        && given.model.as_deref().and_then(HubId::of_path).is_none()
+/// Like [`locate`], for a command that a user waits for: shows downloads and warnings on standard
+/// error. A skipped file can change which model is chosen.
+pub(crate) fn in_foreground(given: &ModelPaths) -> Result<ModelSource> {
+    let warnings = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_ansi(false);
+    warnings.without_time().with_target(false).with_writer(std::io::stderr).init();
+    download::with_progress_bar(|progress| locate(given, progress))
 }
 
 /// Each component's folder in a diffusers directory, and whether it is overridden.

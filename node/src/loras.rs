@@ -2,15 +2,16 @@
 //!
 //! Owns which of them are on. Those of the last order stay, since jobs of one kind often follow one another.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
-use std::sync::Arc;
+use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
 use atelier_diffusion::AnyPipeline;
 use atelier_diffusion::lora::{Lora as Change, LoraError};
 use atelier_peer::engine_link::DrawFailure;
-use atelier_peer::model_files::{FileStamp, ModelFile, ModelFiles, NOT_HASHED};
+use atelier_peer::model_files::{Blob, Digest, FileStamp, ModelFile, ModelFiles};
 use atelier_peer::parameters::Lora;
 
 /// Bytes of a LoRA's file; a longer one is refused. Reading one takes up to three times as much of the host's memory;
@@ -20,71 +21,115 @@ const FILE_BYTES_MAX: u64 = 2 << 30;
 /// A model that draws with LoRAs or without.
 pub(crate) struct Adapted {
     pipeline: AnyPipeline,
-    /// As the model was loaded.
-    files: Arc<ModelFiles>,
+    /// The folder whose `loras/` serves jobs that name no files.
+    root: PathBuf,
     /// Which are on.
-    on: Vec<Lora>,
+    on: Vec<Located>,
+}
+
+/// A LoRA with its files. A replaced LoRA is not equal to the earlier one.
+#[derive(PartialEq)]
+struct Located {
+    weights: LoraFile,
+    config: Option<LoraFile>,
+    weight: f64,
+}
+
+#[derive(PartialEq)]
+struct LoraFile {
+    path: PathBuf,
+    expected: Expected,
+}
+
+/// What a file must match when it is read.
+#[derive(PartialEq)]
+enum Expected {
+    Content(Blob),
+    Stamp(FileStamp),
 }
 
 impl Adapted {
-    pub(crate) fn new(pipeline: AnyPipeline, files: Arc<ModelFiles>) -> Adapted {
-        Adapted { pipeline, files, on: Vec::new() }
+    pub(crate) fn new(pipeline: AnyPipeline, root: PathBuf) -> Adapted {
+        Adapted { pipeline, root, on: Vec::new() }
     }
 
-    /// The model with these LoRAs and no others.
+    /// Returns the model with these LoRAs and no others. `paths` locates their files.
     ///
     /// # Errors
-    /// [`DrawFailure::Failed`] for a file that is not here, or not as it was, and for want of memory: another peer
-    /// may have either.
-    /// [`DrawFailure::Refused`] for one that does not fit the model.
-    pub(crate) fn with(&mut self, asked: &[Lora]) -> Result<&AnyPipeline, DrawFailure> {
-        if self.on == asked {
+    /// [`DrawFailure::Failed`] if a file is missing or damaged, or memory is short: another node may
+    /// succeed. [`DrawFailure::Refused`] if a LoRA does not fit the model.
+    pub(crate) fn with(
+        &mut self,
+        asked: &[Lora],
+        paths: &BTreeMap<Digest, PathBuf>,
+    ) -> Result<&AnyPipeline, DrawFailure> {
+        let failed = |error: anyhow::Error| DrawFailure::Failed(format!("{error:#}"));
+        let located = asked.iter().map(|lora| self.locate(lora, paths));
+        let located = located.collect::<Result<Vec<_>>>().map_err(failed)?;
+        if self.on == located {
             return Ok(&self.pipeline);
         }
         let unfit = |error: LoraError| failure(asked, &error);
         let mut changes = Vec::new();
-        for Lora { name, weight } in asked {
-            let read = self.read_lora(name);
-            let (bytes, config) =
-                read.map_err(|error| DrawFailure::Failed(format!("{error:#}")))?;
+        for Located { weights, config, weight } in &located {
+            let bytes = weights.read().map_err(failed)?;
+            let config = config.as_ref().map(LoraFile::read).transpose().map_err(failed)?;
             let change = Change::parse_with_config(&bytes, config.as_deref(), *weight as f32);
             changes.push(change.map_err(unfit)?);
         }
         // Where it fails none is on.
         self.on.clear();
         self.pipeline.adapt(&changes).map_err(unfit)?;
-        self.on = asked.to_vec();
+        self.on = located;
         Ok(&self.pipeline)
     }
 
-    /// Reads a LoRA's weights and its PEFT configuration.
-    fn read_lora(&self, name: &str) -> Result<(Vec<u8>, Option<Vec<u8>>)> {
-        let file = self.files.lora(name)?;
-        let config = self.files.adapter_config(file).map(|config| self.read(config));
-        Ok((self.read(file)?, config.transpose()?))
+    fn locate(&self, lora: &Lora, paths: &BTreeMap<Digest, PathBuf>) -> Result<Located> {
+        let weight = lora.weight;
+        if let Some(files) = lora.files {
+            let stored = |blob: Blob| -> Result<LoraFile> {
+                let path = paths.get(&blob.digest).context("a LoRA's file has no path")?.clone();
+                Ok(LoraFile { path, expected: Expected::Content(blob) })
+            };
+            let config = files.config.map(stored).transpose()?;
+            return Ok(Located { weights: stored(files.weights)?, config, weight });
+        }
+        let library = ModelFiles::library(&self.root);
+        let listed = |file: &ModelFile| LoraFile {
+            path: self.root.join(&file.path),
+            expected: Expected::Stamp(file.stamp),
+        };
+        let file = library.lora(&lora.name)?;
+        let config = library.adapter_config(file).map(listed);
+        Ok(Located { weights: listed(file), config, weight })
     }
+}
 
-    /// Reads a file, which must be the one that the model's name covers: else peers would draw different pictures.
-    fn read(&self, file: &ModelFile) -> Result<Vec<u8>> {
-        let path = self.files.directory.join(&file.path);
-        let length = file.stamp.bytes;
+impl LoraFile {
+    fn read(&self) -> Result<Vec<u8>> {
+        let LoraFile { path, expected } = self;
+        let length = match expected {
+            Expected::Content(blob) => blob.bytes,
+            Expected::Stamp(stamp) => stamp.bytes,
+        };
         if length > FILE_BYTES_MAX {
             bail!("{} has {length} bytes, expected at most {FILE_BYTES_MAX}", path.display());
         }
         let mut bytes = Vec::new();
-        let read = File::open(&path).and_then(|file| file.take(length + 1).read_to_end(&mut bytes));
+        let read = File::open(path).and_then(|file| file.take(length + 1).read_to_end(&mut bytes));
         read.with_context(|| format!("cannot read {}", path.display()))?;
-        let is_unchanged = match file.digest {
-            NOT_HASHED => FileStamp::of(&path.metadata()?).is_unmodified_since(file.stamp),
-            digest => *blake3::hash(&bytes).as_bytes() == digest,
-        };
-        if !is_unchanged {
-            bail!(
-                "{} was changed since the model was loaded; restore it, or restart this node",
+        match expected {
+            Expected::Content(blob) if *blake3::hash(&bytes).as_bytes() != blob.digest.0 => bail!(
+                "{} does not match its digest; delete it so that it is fetched again",
                 path.display()
-            );
+            ),
+            Expected::Stamp(stamp)
+                if !FileStamp::of(&path.metadata()?).is_unmodified_since(*stamp) =>
+            {
+                bail!("{} was written to while it was read; retry later", path.display())
+            }
+            _ => Ok(bytes),
         }
-        Ok(bytes)
     }
 }
 

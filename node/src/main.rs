@@ -9,6 +9,7 @@ mod cli;
 mod devices;
 mod download;
 mod engine;
+mod files;
 mod frames;
 mod hub;
 mod locate;
@@ -51,6 +52,7 @@ fn main() -> ExitCode {
         Command::Restore(arguments) => restore::run(&arguments),
         Command::Plan(arguments) => plan::run(&arguments),
         Command::Download(arguments) => download::run(&arguments.id),
+        Command::Files(arguments) => files::run(&arguments.paths()),
         Command::Engine(arguments) => serve_engine(&arguments),
         Command::Completions { shell } => manual::completions(shell),
         Command::Man { to } => manual::man(to.as_deref()),

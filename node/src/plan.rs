@@ -13,7 +13,7 @@ use indicatif::DecimalBytes;
 use serde::Serialize;
 
 use crate::cli::Plan;
-use crate::{devices, download, locate};
+use crate::{devices, locate};
 
 /// The output of `--json`.
 #[derive(Serialize)]
@@ -36,10 +36,7 @@ pub(crate) fn run(arguments: &Plan) -> Result<ExitCode> {
     if !faults.is_empty() {
         return Err(Faults(faults).into());
     }
-    // A skipped file can change which model is chosen. The demo shows these warnings too.
-    let warnings = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_ansi(false);
-    warnings.without_time().with_target(false).with_writer(std::io::stderr).init();
-    let source = download::with_progress_bar(|progress| locate::locate(&paths(&engine), progress))?;
+    let source = locate::in_foreground(&paths(&engine))?;
     let (backend, gpus) = devices::backend_and_gpus(&engine);
     let settings = load_settings(backend, engine.text_encoder);
     let estimate = AnyPipeline::estimate(&settings, precision(engine.precision), &source)?;

@@ -12,8 +12,9 @@ use atelier_diffusion::{
 };
 use atelier_peer::engine_link::EngineServer;
 
+use crate::cli::Engine;
 use crate::locate;
-use crate::model::{Account, Inventory};
+use crate::model::{self, ManifestBuilder};
 
 /// A frame is sent after this many bytes or after [`FRAME_PAUSE`], whichever comes first.
 const FRAME_BYTES: u64 = 4 << 20;
@@ -42,23 +43,27 @@ impl<'a, W: Write> Startup<'a, W> {
     /// The model is missing, damaged, unsupported or too large.
     pub(crate) fn load(
         &mut self,
-        paths: &ModelPaths,
+        arguments: &Engine,
         settings: &LoadSettings,
-        precision: WeightPrecision,
-    ) -> Result<(AnyPipeline, Account)> {
-        let source = locate::locate(paths, &mut |bytes, total| {
+    ) -> Result<(AnyPipeline, ModelSource, ManifestBuilder)> {
+        let paths = match &arguments.stored {
+            // Absolute, so that no path in it is taken for a hub id.
+            Some(directory) => ModelPaths::of_copy(&std::path::absolute(directory)?),
+            None => arguments.model.paths(),
+        };
+        let source = locate::locate(&paths, &mut |bytes, total| {
             if self.advance(bytes, total) {
                 tracing::info!(bytes, total, "downloading the model");
             }
         });
         let source = source.context("cannot load the model")?;
-        let is_whole = locate::is_plain_directory(paths, &source);
-        let inventory = Inventory::list(source.root(), &source.files(), is_whole)?;
-        let total = inventory.bytes();
-        let mut account = Account::new(inventory);
-        let pipeline = self.read(&source, settings, precision, total, &mut account)?;
+        let stored = arguments.stored.as_deref().map(model::stored_files);
+        let files = stored.as_deref().unwrap_or(source.portable_files());
+        let mut manifest = ManifestBuilder::new(model::family(&source), source.root(), files)?;
+        let total = manifest.bytes();
+        let pipeline = self.read(&source, settings, arguments.precision, total, &mut manifest)?;
         self.send(total, total);
-        Ok((pipeline, account))
+        Ok((pipeline, source, manifest))
     }
 
     /// Reports that a stage of the self-test begins.
@@ -75,7 +80,7 @@ impl<'a, W: Write> Startup<'a, W> {
         settings: &LoadSettings,
         precision: WeightPrecision,
         total: u64,
-        account: &mut Account,
+        manifest: &mut ManifestBuilder,
     ) -> Result<AnyPipeline> {
         let (mut before, mut component) = (0, LoadProgress::default());
         let begun = Instant::now();
@@ -90,7 +95,7 @@ impl<'a, W: Write> Startup<'a, W> {
                 tracing::info!(bytes, total, mb_per_second, "loading weights");
             }
         };
-        let mut see = |path: &Path, bytes: &[u8]| account.see(path, bytes);
+        let mut see = |path: &Path, bytes: &[u8]| manifest.see(path, bytes);
         let mut watch = Watch { progress: &mut progress, bytes: Some(&mut see) };
         let pipeline = AnyPipeline::load_source_as(settings, precision, source, &mut watch)
             .with_context(|| format!("cannot load the model in {}", source.root().display()))?;

@@ -147,14 +147,14 @@ impl Setup {
 }
 
 /// The format of every tensor in a model's files.
-struct Survey<'a> {
+pub(crate) struct Survey<'a> {
     config: &'a PipelineConfig,
     layout: Layout,
     stored: HashMap<String, Encoding>,
 }
 
 impl<'a> Survey<'a> {
-    fn of(source: &'a ModelSource) -> Result<Self, LoadError> {
+    pub(crate) fn of(source: &'a ModelSource) -> Result<Self, LoadError> {
         let (config, mut stored) = (source.config(), HashMap::new());
         let layout = Layout::of(config);
         let components = [

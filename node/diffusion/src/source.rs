@@ -15,6 +15,7 @@ mod component;
 mod configs;
 mod error;
 mod layout;
+mod portable;
 mod schedule;
 mod search;
 mod shapes;
@@ -33,6 +34,7 @@ use crate::config::{
     AutoencoderConfig, ModelIndex, PipelineConfig, TextEncoderConfig, TransformerConfig,
 };
 use crate::loading::LoadError;
+use crate::setup::Survey;
 use crate::tokenizer::Tokenizer;
 use crate::weights::WeightsError;
 use crate::weights::files::{FileSet, Files};
@@ -57,6 +59,7 @@ pub struct ModelPaths {
 pub struct ModelSource {
     root: PathBuf,
     is_diffusers_directory: bool,
+    portable_files: Vec<(String, PathBuf)>,
     config: PipelineConfig,
     /// The files that the configuration comes from.
     config_files: Vec<PathBuf>,
@@ -86,30 +89,41 @@ impl ModelSource {
         let (transformer, encoder, vae) = components(paths, &layout)?;
         let (scheduler, schedule_file) = schedule::find(&transformer, &layout)?;
         let config = PipelineConfig {
-            transformer: transformer.config,
-            text_encoder: encoder.config,
-            autoencoder: vae.config,
+            transformer: transformer.config.clone(),
+            text_encoder: encoder.config.clone(),
+            autoencoder: vae.config.clone(),
             scheduler,
         };
         config.check_fit(&transformer.origin)?;
+        let tokenizer = match &paths.tokenizer {
+            Some(path) => TokenizerSource::named(path)?,
+            None => {
+                let (set, transformer) = (&encoder.selection.set, &transformer.selection.set);
+                TokenizerSource::find(&layout, set, &encoder.files, transformer)?
+            }
+        };
+        let schedule = (&config.scheduler, &*schedule_file);
+        let portable_files =
+            portable::by_component((&transformer, &encoder, &vae), schedule, &tokenizer);
         config_files.extend([schedule_file, transformer.origin, encoder.origin, vae.origin]);
         let selections = [transformer.selection, encoder.selection, vae.selection];
         let is_standard = selections.iter().all(|selection| selection.is_standard);
         let [transformer, text_encoder, vae] = selections.map(|selection| selection.set);
-        let tokenizer = match &paths.tokenizer {
-            Some(path) => TokenizerSource::named(path)?,
-            None => TokenizerSource::find(&layout, &text_encoder, &encoder.files, &transformer)?,
-        };
-        Ok(Self {
+        let mut source = Self {
             root: layout.root,
             is_diffusers_directory: is_standard && paths.tokenizer.is_none(),
+            portable_files,
             config,
             config_files,
             transformer,
             text_encoder,
             vae,
             tokenizer,
-        })
+        };
+        if source.is_diffusers_directory {
+            source.portable_files = portable::relative(&source.root, source.files());
+        }
+        Ok(source)
     }
 
     /// As [`Self::locate`], with `path` as the only path given.
@@ -153,6 +167,32 @@ impl ModelSource {
             }
         }
         files
+    }
+
+    /// Every file in use, after its path in a self-contained copy of the model, which
+    /// [`ModelPaths::of_copy`] loads. A file with several components is listed for each.
+    ///
+    /// A diffusers directory keeps its paths. For any other layout they do not depend on where the
+    /// files are or what they are called.
+    #[must_use]
+    pub fn portable_files(&self) -> &[(String, PathBuf)] {
+        &self.portable_files
+    }
+
+    /// Whether the schedule is that of a model that was not distilled, which needs guidance.
+    #[must_use]
+    pub fn is_guided(&self) -> bool {
+        schedule::is_base(&self.config.scheduler)
+    }
+
+    /// Checks the tokenizer and the tensor headers. Reads no weights.
+    ///
+    /// # Errors
+    /// One of them is damaged, unsupported or does not fit the configuration.
+    pub fn check(&self) -> Result<(), LoadError> {
+        self.tokenizer()?;
+        Survey::of(self)?;
+        Ok(())
     }
 
     /// Loads the tokenizer and checks it against the text encoder's vocabulary size.

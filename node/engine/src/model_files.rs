@@ -1,43 +1,68 @@
 //! Describes the files that an engine loaded, and lists those now on disk.
 //!
-//! Owns the account of a model's directory, the comparison with it ([`check`]), and which of them are
-//! LoRAs ([`loras`]). It must not know what is in the files.
+//! Owns the comparison of the files in use with the disk ([`check`]) and the lookup of LoRAs
+//! ([`loras`]). It must not know what is in the files.
 
 pub mod check;
 mod listing;
 pub mod loras;
 
+pub use atelier_state::Digest;
+pub use atelier_state::registry::{Blob, Manifest};
 pub use listing::Listing;
 
 use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
-/// Files in a model's directory, without `loras/`. A model has a few dozen; in a directory with
-/// more, only the files in use are tracked.
+/// Files that a listing of a model's directory returns, without `loras/`.
 pub const DIRECTORY_FILES_MAX: usize = 4096;
 /// Weights and configurations in `loras/`. Further ones are ignored, with a warning.
 pub const LORA_FILES_MAX: usize = 10_000;
-/// Files that an engine reports.
-pub const FILES_MAX: usize = DIRECTORY_FILES_MAX + LORA_FILES_MAX;
-/// The digest of a LoRA in a library that is too large to hash at start.
+/// The digest of a file in [`ModelFiles::library`].
 pub const NOT_HASHED: [u8; 32] = [0; 32];
 
-/// The directory of a model as it was loaded.
+/// The files of a model as it was loaded, or those of a LoRA library.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ModelFiles {
-    /// Where it lies.
+    /// The folder whose `loras/` holds LoRAs.
     pub directory: PathBuf,
-    /// Either everything in it that is not hidden, or the files in use by their absolute paths;
-    /// and the LoRAs.
+    /// The files in use, once each.
     pub files: Vec<ModelFile>,
+    /// What identifies the model; `None` for a library and for test doubles.
+    pub manifest: Option<Manifest>,
+    /// Whether it was loaded from the node's store, and not from the configuration.
+    pub is_stored: bool,
 }
 
 impl ModelFiles {
-    /// Whether every file of the directory counts, and not only those in use.
-    fn covers_directory(&self) -> bool {
-        self.files.iter().all(|file| file.path.is_relative())
+    /// Lists the LoRAs in `root/loras` without reading them. Blocks.
+    #[must_use]
+    pub fn library(root: &Path) -> ModelFiles {
+        let Listing { files, skipped, is_truncated } = Listing::of_loras(root);
+        for (path, reason) in skipped {
+            tracing::debug!(file = %root.join(path).display(), reason, "file skipped");
+        }
+        if is_truncated {
+            let limit = LORA_FILES_MAX;
+            tracing::warn!(limit, "the LoRA library is too large; the rest is ignored");
+        }
+        let files =
+            files.into_iter().map(|(path, stamp)| ModelFile { path, stamp, digest: NOT_HASHED });
+        ModelFiles { directory: root.to_owned(), files: files.collect(), ..ModelFiles::default() }
+    }
+
+    /// Returns each file in use: its content, its absolute path, and its modification time when it
+    /// was hashed.
+    #[must_use]
+    pub fn sources(&self) -> Vec<(Blob, PathBuf, SystemTime)> {
+        let source = |file: &ModelFile| {
+            let modified = SystemTime::UNIX_EPOCH + Duration::from_nanos(file.stamp.modified_ns);
+            (file.blob(), self.directory.join(&file.path), modified)
+        };
+        self.files.iter().map(source).collect()
     }
 }
 
@@ -50,6 +75,14 @@ pub struct ModelFile {
     pub stamp: FileStamp,
     /// BLAKE3 of its content, or [`NOT_HASHED`].
     pub digest: [u8; 32],
+}
+
+impl ModelFile {
+    /// Returns its digest and length.
+    #[must_use]
+    pub fn blob(&self) -> Blob {
+        Blob { digest: Digest(self.digest), bytes: self.stamp.bytes }
+    }
 }
 
 /// What the file system tells of a file without reading it. Whoever writes to a file changes its

@@ -11,10 +11,12 @@
 
 use crate::model_files::ModelFiles;
 use atelier_state::Digest;
+use atelier_state::registry::Manifest;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -58,6 +60,29 @@ pub trait Engine: Send + Sync + 'static {
     fn vitals(&self) -> Vitals {
         Vitals::default()
     }
+
+    /// Ends the current model and starts to load a stored version. Work in progress ends with
+    /// [`EngineError::Stopped`].
+    ///
+    /// When the future completes, [`Engine::engines`] shows no state of the earlier model.
+    fn load(&self, _version: StoredVersion) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
+    /// Returns false on a node that was started without a model. Its engines start no process and
+    /// stay [`EngineState::Loading`] until [`Engine::load`].
+    fn has_configured_model(&self) -> bool {
+        true
+    }
+}
+
+/// A model version in the node's store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredVersion {
+    /// What the engine must report after loading it.
+    pub manifest: Manifest,
+    /// Holds exactly the manifest's paths.
+    pub directory: PathBuf,
 }
 
 /// What an engine takes of its machine.
@@ -82,6 +107,8 @@ pub struct DrawRequest {
     pub parameters: Bytes,
     /// What the parameters name by digest.
     pub pictures: Pictures,
+    /// Where each file of the job's LoRAs is. The engine verifies the digests.
+    pub lora_paths: BTreeMap<Digest, PathBuf>,
     /// Steps between checkpoints; 0: after each step that costs more than a quarter of a second.
     pub checkpoint_steps: u32,
     /// Where an earlier attempt stood; none: from the beginning.
@@ -230,7 +257,8 @@ pub enum EngineState {
     },
     /// It can draw.
     Ready(EngineInfo),
-    /// It failed to start repeatedly; the text is the last error. It is retried with a back-off.
+    /// It failed to start repeatedly, or loaded the wrong files; the text is the last error. It is
+    /// retried with a back-off.
     Unfit(String),
 }
 
@@ -239,7 +267,7 @@ pub enum EngineState {
 pub struct EngineInfo {
     /// Determinism class: engine build, backend, device kind.
     pub class: String,
-    /// Name and digest of the model.
+    /// The label of the model's manifest.
     pub model: String,
     /// Used where a job leaves the width open.
     pub default_width: u32,

@@ -11,12 +11,15 @@
 //! frame ends the child process alone; the peer's side answers `Crashed` and starts another.
 
 pub mod child;
+mod convert;
 pub mod frame;
+mod keeper;
 mod pipes;
 pub mod pool;
 mod resource_usage;
 pub mod serve;
 mod watchdog;
+mod work;
 
 pub use child::{ChildEngine, ChildSettings};
 pub use pool::{Fleet, OwnCards};

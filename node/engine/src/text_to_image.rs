@@ -4,8 +4,12 @@
 //! refuses what an engine would refuse, and by the engine's link. Everything between them sees
 //! bytes.
 
+mod lora;
 mod validate;
 
+pub use lora::{
+    Lora, blob_from_wire, blob_to_wire, lora_files_from_wire, lora_files_to_wire, loras_of,
+};
 pub use validate::{Fault, check_images, check_side, check_strength};
 
 use crate::port::EngineInfo;
@@ -26,6 +30,10 @@ pub const PICTURES_LEVEL: u32 = features::INPUT_IMAGES;
 pub const TEXT_TO_IMAGE_3_KIND: &str = "text_to_image/v3";
 /// The feature level from which on a cluster takes the third kind.
 pub const LORAS_LEVEL: u32 = features::LORAS;
+/// The kind of jobs that name their LoRAs' files by digest.
+pub const TEXT_TO_IMAGE_4_KIND: &str = "text_to_image/v4";
+const KINDS: [&str; 4] =
+    [TEXT_TO_IMAGE_KIND, TEXT_TO_IMAGE_2_KIND, TEXT_TO_IMAGE_3_KIND, TEXT_TO_IMAGE_4_KIND];
 /// Bytes of a prompt; longer ones are refused. The model reads 512 tokens and ignores the rest,
 /// which no text of this length stays below in any script.
 pub const PROMPT_BYTES_MAX: usize = 8 * 1024;
@@ -57,7 +65,7 @@ pub const IMAGES_MAX: u32 = 16;
 const _: () = assert!(IMAGES_MAX as usize <= atelier_state::limits::ARTIFACTS_MAX);
 // Both prompts with all numbers, digests and names of LoRAs fit into a job's parameters.
 const _: () = assert!(
-    PROMPT_BYTES_MAX + NEGATIVE_BYTES_MAX + 512 + LORAS_MAX * (NAME_BYTES_MAX + 16)
+    PROMPT_BYTES_MAX + NEGATIVE_BYTES_MAX + 512 + LORAS_MAX * (NAME_BYTES_MAX + 192)
         <= PARAMETERS_BYTES_MAX
 );
 
@@ -84,16 +92,6 @@ pub struct TextToImage {
     pub loras: Vec<Lora>,
 }
 
-/// A change of the model for one job: a file of the model's directory, as
-/// [`ModelFiles::lora`](crate::model_files::ModelFiles::lora) finds it.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Lora {
-    /// Its name there.
-    pub name: String,
-    /// How strongly it is applied: 1 is as it was trained; at most [`LORA_WEIGHT_MAX`] either way, and not 0.
-    pub weight: f64,
-}
-
 /// Classifier-free guidance, for models that were not distilled.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Guidance {
@@ -118,10 +116,7 @@ pub struct Source {
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ParametersError {
     /// Another kind of job.
-    #[error(
-        "kind {0:?} is not known; this engine draws {TEXT_TO_IMAGE_KIND:?}, \
-         {TEXT_TO_IMAGE_2_KIND:?} and {TEXT_TO_IMAGE_3_KIND:?}"
-    )]
+    #[error("kind {0:?} is not known; expected {TEXT_TO_IMAGE_KIND:?} to {TEXT_TO_IMAGE_4_KIND:?}")]
     Kind(String),
     /// Not the bytes of these parameters.
     #[error("parameters are no text_to_image message: {0}")]
@@ -182,6 +177,7 @@ impl TextToImage {
         match (&self.guidance, &self.source, &self.loras[..]) {
             (None, None, []) => TEXT_TO_IMAGE_KIND,
             (_, _, []) => TEXT_TO_IMAGE_2_KIND,
+            (_, _, loras) if loras.iter().any(|lora| lora.files.is_some()) => TEXT_TO_IMAGE_4_KIND,
             _ => TEXT_TO_IMAGE_3_KIND,
         }
     }
@@ -204,8 +200,7 @@ impl TextToImage {
             strength,
             mask: mask.map_or_else(String::new, |mask| mask.to_string()),
         });
-        let loras = loras.into_iter().map(|Lora { name, weight }| wire::Lora { name, weight });
-        let loras = loras.collect();
+        let loras = loras.into_iter().map(Lora::into_wire).collect();
         wire::TextToImage { prompt, width, height, steps, seed, images, guidance, source, loras }
     }
 
@@ -221,8 +216,7 @@ impl TextToImage {
             Guidance { scale, negative_prompt }
         });
         let source = source.map(source_from_wire).transpose()?;
-        let loras = loras.into_iter().map(|wire::Lora { name, weight }| Lora { name, weight });
-        let loras = loras.collect();
+        let loras = loras.into_iter().map(Lora::from_wire).collect::<Result<_, _>>()?;
         Ok(TextToImage { prompt, width, height, steps, seed, images, guidance, source, loras })
     }
 
@@ -231,7 +225,7 @@ impl TextToImage {
     /// # Errors
     /// [`ParametersError::Kind`] and [`ParametersError::Malformed`].
     pub fn decode(kind: &str, parameters: &[u8]) -> Result<TextToImage, ParametersError> {
-        if ![TEXT_TO_IMAGE_KIND, TEXT_TO_IMAGE_2_KIND, TEXT_TO_IMAGE_3_KIND].contains(&kind) {
+        if !KINDS.contains(&kind) {
             return Err(ParametersError::Kind(kind.to_owned()));
         }
         let message = wire::TextToImage::decode(parameters)
@@ -345,7 +339,7 @@ mod tests {
 
     #[test]
     fn loras_have_bounds() {
-        let named = |name: &str, weight| Lora { name: name.to_owned(), weight };
+        let named = |name: &str, weight| Lora { name: name.to_owned(), weight, files: None };
         let weighed = |weight| named("ink", weight).validate().is_ok();
         assert_eq!(
             [1.0, -10.0, 0.01, 0.0, 10.1, -11.0, f64::NAN, f64::INFINITY].map(weighed),
@@ -382,8 +376,9 @@ mod tests {
             prompt in ".{0,40}", width: u32, steps: u32, seed: u64, images: u32,
             negative in ".{0,40}", scale in 0.1_f32..30.0, strength in 0.001..1.0, mask: bool,
             guides: bool, begins: bool,
-            loras in vec(("[a-z]{1,9}", 0.1..9.0).prop_map(|(name, weight)| Lora { name, weight }), 0..3),
+            loras in vec(("[a-z]{1,9}", 0.1..9.0), 0..3),
         ) {
+            let loras = loras.into_iter().map(|(name, weight)| Lora { name, weight, files: None });
             let guidance = Guidance { scale, negative_prompt: negative };
             let mask = mask.then_some(Digest([2; 32]));
             let source = Source { image: Digest([1; 32]), strength, mask };
@@ -391,7 +386,7 @@ mod tests {
                 prompt, width, height: 64, steps, seed, images,
                 guidance: guides.then_some(guidance),
                 source: begins.then_some(source),
-                loras,
+                loras: loras.collect(),
             };
             let read = TextToImage::decode(asked.kind(), &asked.encode());
             let named = pictures_of(asked.kind(), &asked.encode());

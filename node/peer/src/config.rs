@@ -150,7 +150,8 @@ pub struct Jobs {
 pub struct EngineSettings {
     /// Whether this peer draws at all.
     pub enabled: bool,
-    /// The model: a directory, a file or a [`HubId`]. May be empty if its components are named.
+    /// The model: a directory, a file or a [`HubId`]. May be empty if its components are named,
+    /// or if the node joins a cluster and loads the active version.
     pub model: PathBuf,
     /// Overrides the model's transformer, unless empty.
     pub transformer: PathBuf,
@@ -190,11 +191,15 @@ impl EngineSettings {
     /// Returns the first configured model path that neither exists nor is a hub id.
     #[must_use]
     pub fn missing_path(&self) -> Option<&Path> {
+        self.paths().find(|path| !path.exists() && HubId::of_path(path).is_none())
+    }
+
+    /// Returns the model paths that are set.
+    fn paths(&self) -> impl Iterator<Item = &Path> {
         [&self.model, &self.transformer, &self.text_encoder_file, &self.vae, &self.tokenizer]
             .into_iter()
             .map(PathBuf::as_path)
             .filter(|path| !path.as_os_str().is_empty())
-            .find(|path| !path.exists() && HubId::of_path(path).is_none())
     }
 }
 
@@ -446,7 +451,9 @@ impl Config {
             let expected = "false because witness is true: a witness runs no engine";
             fault("engine.enabled", expected, "true".to_owned());
         }
-        if self.engine.enabled && !self.engine.names_a_model() {
+        let joins = self.join || !self.join_through.is_empty();
+        let uses_active_version = joins && self.engine.paths().next().is_none();
+        if self.engine.enabled && !self.engine.names_a_model() && !uses_active_version {
             let expected = "a directory, file or hub id (or all of engine.transformer, engine.text_encoder_file \
                             and engine.vae; or engine.enabled = false for a node that only votes)";
             fault("engine.model", expected, "nothing".to_owned());

@@ -1,5 +1,7 @@
 //! A model's file that changes on the disk of one peer is found, and named.
 
+mod stored;
+
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -78,7 +80,10 @@ async fn a_changed_file_of_one_peer_is_named() {
     // It goes on with what it has in memory.
     cluster.client().generate(&picture("a cat", 7, 2), |_| ()).await.unwrap();
 
-    // What it would load next has another name.
+    // A restarted engine must not switch the node to another model.
     cluster.signal_engine(2, rustix::process::Signal::KILL);
-    assert_ne!(judged(&cluster, 2, FindingLevel::Ok).await.found, models[0]);
+    cluster.unready(2, &format!("{WEIGHTS} changed; restore the files")).await;
+    change_a_byte(&weights);
+    cluster.ready(2).await;
+    assert_eq!(judged(&cluster, 2, FindingLevel::Ok).await.found, models[0]);
 }

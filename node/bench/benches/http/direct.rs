@@ -110,6 +110,7 @@ async fn draw(State(engine): State<Arc<dyn Engine>>, parameters: Bytes) -> Json<
         kind: "text_to_image/v1".to_owned(),
         parameters,
         pictures: Pictures::default(),
+        lora_paths: Default::default(),
         checkpoint_steps: 0,
         resume: None,
     };

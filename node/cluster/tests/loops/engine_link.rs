@@ -13,6 +13,7 @@ use atelier_engine::process::{
 };
 use atelier_engine::text_to_image::{Guidance, Lora, Source, TEXT_TO_IMAGE_KIND, TextToImage};
 use atelier_state::Digest;
+use atelier_state::registry::{Blob, LoraFiles};
 use bytes::Bytes;
 use std::io::Write;
 use std::sync::Arc;
@@ -120,6 +121,9 @@ fn draw(
         }
         for lora in &order.loras {
             text += &format!(" with {} by {}", lora.name, lora.weight);
+            if let Some(files) = lora.files {
+                text += &format!(" at {}", order.lora_paths[&files.weights.digest].display());
+            }
         }
         let (media_type, data) = ("image/png".to_owned(), text.into_bytes().into());
         told(Told::Picture(Picture { image, media_type, data }));
@@ -192,6 +196,7 @@ fn request(prompt: &str, steps: u32, images: u32) -> DrawRequest {
         kind: TEXT_TO_IMAGE_KIND.to_owned(),
         parameters: parameters.encode(),
         pictures: Pictures::default(),
+        lora_paths: Default::default(),
         checkpoint_steps: 0,
         resume: None,
     }
@@ -240,26 +245,30 @@ async fn pictures_and_steps_come_from_the_child() {
 async fn everything_that_a_job_asks_for_reaches_the_child() {
     let link = link("draws");
     let (cat, mask) = (Digest([1; 32]), Digest([2; 32]));
+    let files = LoraFiles { weights: Blob { digest: Digest([3; 32]), bytes: 9 }, config: None };
     let asked = TextToImage {
         prompt: "a dog".to_owned(),
         steps: 1,
         guidance: Some(Guidance { scale: 2.5, negative_prompt: "a cat".to_owned() }),
         source: Some(Source { image: cat, strength: 0.0, mask: Some(mask) }),
-        loras: vec![Lora { name: "ink".to_owned(), weight: 0.8 }],
+        loras: vec![Lora { name: "ink".to_owned(), weight: 0.8, files: Some(files) }],
         ..TextToImage::default()
     };
     let (kind, parameters) = (asked.kind().to_owned(), asked.encode());
     let pictures =
         Pictures([(cat, Bytes::from_static(&[7])), (mask, Bytes::from_static(&[8]))].into());
-    let wanted = DrawRequest { kind, parameters, pictures, ..request("", 1, 1) };
+    let lora_paths = [(files.weights.digest, "/ink".into())].into();
+    let wanted = DrawRequest { kind, parameters, pictures, lora_paths, ..request("", 1, 1) };
     let draw = async |wanted: DrawRequest| {
         let (events, _told) = mpsc::channel(64);
         link.engine.draw(wanted, events, CancellationToken::new()).await
     };
     let drawn = draw(wanted.clone()).await.unwrap().remove(0).data;
     let expected =
-        "a dog 64x64 1 seed 0 not a cat by 2.5 from [7] Some([8]) by 0.6 with ink by 0.8";
+        "a dog 64x64 1 seed 0 not a cat by 2.5 from [7] Some([8]) by 0.6 with ink by 0.8 at /ink";
     assert_eq!(drawn, expected);
+    let pathless = draw(DrawRequest { lora_paths: Default::default(), ..wanted.clone() }).await;
+    assert!(matches!(pathless, Err(EngineError::Failed(_))), "{pathless:?}");
     let bare = DrawRequest { pictures: Pictures::default(), ..wanted };
     match draw(bare).await {
         Err(EngineError::Failed(text)) => assert!(text.contains("is not there"), "{text}"),

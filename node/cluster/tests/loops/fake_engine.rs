@@ -42,6 +42,7 @@ pub fn info() -> EngineInfo {
                 stamp: FileStamp { bytes: 1, inode: 2, modified_ns: 3, changed_ns: 4 },
                 digest: [5; 32],
             }],
+            ..ModelFiles::default()
         }),
     }
 }

@@ -30,6 +30,7 @@ fn request(work: u64) -> DrawRequest {
         kind: TEXT_TO_IMAGE_KIND.to_owned(),
         parameters: submit(u128::from(work)).parameters,
         pictures: Pictures::default(),
+        lora_paths: Default::default(),
         checkpoint_steps: 0,
         resume: None,
     }

@@ -10,7 +10,7 @@ use super::layout::{Layout, folder_of};
 use crate::config::{SchedulerConfig, TransformerConfig, published, read_json};
 use crate::loading::LoadError;
 
-const FILE: &str = "scheduler_config.json";
+pub(super) const FILE: &str = "scheduler_config.json";
 const TURBO_SHIFT: f64 = 3.0;
 const BASE_SHIFT: f64 = 6.0;
 
@@ -54,6 +54,11 @@ pub(super) fn find(
     let mut json = published::json(published::SCHEDULER);
     json["shift"] = named.unwrap_or(TURBO_SHIFT).into();
     Ok((SchedulerConfig::from_json(json, path)?, path.clone()))
+}
+
+/// Distilled models have Turbo's shift or less.
+pub(super) fn is_base(schedule: &SchedulerConfig) -> bool {
+    schedule.shift > TURBO_SHIFT
 }
 
 fn shift_by_name(name: &str) -> Option<f64> {

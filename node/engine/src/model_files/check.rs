@@ -8,8 +8,8 @@
 //! Owns the thread that reads, and what it found. It must not hold up whoever asks: the answer comes
 //! at once, and what it does not know yet, a later one does.
 
-use super::{FILES_MAX, FileStamp, Listing, ModelFile, ModelFiles, NOT_HASHED, files_below};
-use std::collections::{BTreeMap, BTreeSet};
+use super::{FileStamp, ModelFile, ModelFiles};
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -17,6 +17,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
+/// Digests that are remembered.
+const DIGESTS_MAX: usize = 4096;
 /// Read at a time; then the thread looks whether it is still wanted.
 const PIECE_BYTES: usize = 1 << 20;
 /// How far the thread steps back: neither the log nor an engine shall wait for it.
@@ -61,38 +63,29 @@ pub struct ModelCheck {
 }
 
 impl ModelCheck {
-    /// Looks at the files, and begins to read those that may have changed. Blocks for as long as it
-    /// takes to list a directory.
+    /// Compares the files in use with the disk, and begins to read those that may have changed.
+    /// Blocks for one `stat` of each.
     ///
     /// # Errors
-    /// The directory cannot be listed.
+    /// The file system fails for another reason than a missing file.
     pub fn look(&self, loaded: &ModelFiles) -> io::Result<Look> {
-        let there: BTreeMap<_, _> = list(loaded)?.into_iter().collect();
         let (mut differing, mut unknown) = (Vec::new(), Vec::new());
         for file in &loaded.files {
             let path = loaded.directory.join(&file.path);
-            let difference = match there.get(&file.path) {
+            let difference = match stamp_of(&path)? {
                 None => Some(Difference::Missing),
-                Some(stamp) if *stamp == file.stamp => None,
+                Some(stamp) if stamp == file.stamp => None,
                 Some(stamp) if stamp.bytes != file.stamp.bytes => Some(Difference::Changed),
-                Some(stamp) if file.digest == NOT_HASHED => {
-                    (!stamp.is_unmodified_since(file.stamp)).then_some(Difference::Changed)
-                }
-                Some(stamp) => match self.reader.known(&path, *stamp) {
+                Some(stamp) => match self.reader.known(&path, stamp) {
                     Some(digest) => compare(file, digest),
                     None => {
-                        unknown.push((path, *stamp));
+                        unknown.push((path, stamp));
                         None
                     }
                 },
             };
             differing.extend(difference.map(|difference| (file.path.clone(), difference)));
         }
-        let known: BTreeSet<_> = loaded.files.iter().map(|file| &file.path).collect();
-        // The engine skips unreadable files, so they are not additions.
-        let is_readable = |path: &PathBuf| File::open(loaded.directory.join(path)).is_ok();
-        let added = there.into_keys().filter(|path| !known.contains(path) && is_readable(path));
-        differing.extend(added.map(|path| (path, Difference::Added)));
         let reading = self.read(unknown);
         Ok(match reading {
             _ if !differing.is_empty() => Look::Differs(differing),
@@ -131,15 +124,12 @@ impl Drop for ModelCheck {
     }
 }
 
-/// Lists what an engine would track now. A directory that is shared with other models is not listed.
-fn list(loaded: &ModelFiles) -> io::Result<Vec<(PathBuf, FileStamp)>> {
-    if loaded.covers_directory() {
-        return files_below(&loaded.directory);
+fn stamp_of(path: &Path) -> io::Result<Option<FileStamp>> {
+    match fs::metadata(path) {
+        Ok(metadata) => Ok(Some(FileStamp::of(&metadata))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(super::named(path, &error)),
     }
-    let in_use = loaded.files.iter().filter(|file| file.path.is_absolute()).filter_map(|file| {
-        Some((file.path.clone(), FileStamp::of(&fs::metadata(&file.path).ok()?)))
-    });
-    Ok(in_use.chain(Listing::of_loras(&loaded.directory).files).collect())
 }
 
 fn compare(loaded: &ModelFile, found: Option<[u8; 32]>) -> Option<Difference> {
@@ -154,7 +144,7 @@ type Digests = BTreeMap<(PathBuf, FileStamp), Option<[u8; 32]>>;
 
 #[derive(Debug, Default)]
 struct Reader {
-    // At FILES_MAX it is emptied, and what is asked for again is read again.
+    // At DIGESTS_MAX it is emptied, and what is asked for again is read again.
     digests: Mutex<Digests>,
     busy: watch::Sender<bool>,
     /// Read since it became busy.
@@ -177,7 +167,7 @@ impl Reader {
             // What was written to meanwhile is read again at the next look.
             if !unwanted && now.is_ok_and(|now| now == stamp) {
                 let mut digests = self.lock();
-                if digests.len() >= FILES_MAX {
+                if digests.len() >= DIGESTS_MAX {
                     digests.clear();
                 }
                 digests.insert((path, stamp), digest.ok());
@@ -209,6 +199,7 @@ impl Reader {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model_files::files_below;
     use tempfile::TempDir;
 
     /// A directory of two files, with the account of it.
@@ -223,7 +214,8 @@ mod tests {
             ModelFile { path, stamp, digest: blake3::hash(&content).into() }
         });
         let files = files.collect();
-        let loaded = ModelFiles { directory: folder.path().to_owned(), files };
+        let loaded =
+            ModelFiles { directory: folder.path().to_owned(), files, ..Default::default() };
         (folder, loaded)
     }
 
@@ -262,41 +254,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn in_a_shared_directory_only_files_in_use_and_loras_are_compared() {
-        let (folder, mut loaded) = model();
-        let weights = folder.path().join("vae/weights");
-        loaded.files = vec![ModelFile { path: weights.clone(), ..loaded.files[1].clone() }];
-        let check = ModelCheck::default();
-        assert_eq!(found(&check, &loaded).await, Look::Same, "`index` belongs to another model");
-
-        let lora = folder.path().join("loras/ink.sft");
-        fs::create_dir(folder.path().join("loras")).expect("a folder");
-        fs::write(&lora, b"ink").expect("a file");
-        assert_eq!(found(&check, &loaded).await, differs("loras/ink.sft", Difference::Added));
-        let stamp = FileStamp::of(&fs::metadata(&lora).expect("a file"));
-        let stamp = FileStamp { changed_ns: 0, ..stamp };
-        loaded.files.push(ModelFile { path: "loras/ink.sft".into(), stamp, digest: NOT_HASHED });
-        assert_eq!(found(&check, &loaded).await, Look::Same);
-        loaded.files[1].stamp.modified_ns -= 1;
-        assert_eq!(found(&check, &loaded).await, differs("loras/ink.sft", Difference::Changed));
-
-        loaded.files.pop();
-        fs::remove_file(&lora).expect("a file");
-        fs::write(&weights, b"longer weights").expect("a file");
-        let changed = Look::Differs(vec![(weights, Difference::Changed)]);
-        assert_eq!(found(&check, &loaded).await, changed);
-    }
-
-    #[tokio::test]
-    async fn a_file_that_is_gone_or_new_is_told() {
+    async fn a_missing_file_is_reported_and_a_new_one_is_ignored() {
         let (folder, loaded) = model();
         let check = ModelCheck::default();
         fs::remove_file(folder.path().join("index")).expect("it was there");
         assert_eq!(check.look(&loaded).expect("a list"), differs("index", Difference::Missing));
         fs::write(folder.path().join("index"), b"index").expect("it is back");
-        fs::write(folder.path().join("vae/more"), b"more").expect("a file");
-        assert_eq!(found(&check, &loaded).await, differs("vae/more", Difference::Added));
-        drop(folder);
-        assert!(check.look(&loaded).is_err(), "the directory is gone");
+        fs::write(folder.path().join("README.md"), b"more").expect("a file");
+        assert_eq!(found(&check, &loaded).await, Look::Same);
     }
 }

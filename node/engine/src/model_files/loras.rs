@@ -1,6 +1,4 @@
 //! Finds the LoRA files in a model's directory by name.
-//!
-//! Since they lie there, the model's name covers them, and every peer with a model of that name has them.
 
 use super::{ModelFile, ModelFiles};
 use std::collections::BTreeMap;
@@ -107,7 +105,8 @@ pub fn resolve(name: &str, known: &[impl AsRef<str>]) -> Result<usize, UnknownLo
     }
     let there = match known.is_empty() {
         true => format!(
-            "none; put it in the model's directory as {FOLDER}/NAME.{EXTENSION} and restart"
+            "none; use `atelier lora add`, or put it in the model's directory as \
+             {FOLDER}/NAME.{EXTENSION}"
         ),
         false => listed(&known),
     };
@@ -146,7 +145,7 @@ mod tests {
         let stamp = FileStamp { bytes: 1, inode: 2, modified_ns: 3, changed_ns: 4 };
         let file = |path: &&str| ModelFile { path: path.into(), stamp, digest: [5; 32] };
         let files = paths.iter().map(file).collect();
-        ModelFiles { directory: "/models/z".into(), files }
+        ModelFiles { directory: "/models/z".into(), files, ..ModelFiles::default() }
     }
 
     #[test]
@@ -193,7 +192,7 @@ mod tests {
     #[test]
     fn a_refusal_tells_where_they_lie_and_stays_short() {
         let error = model(&["index"]).lora("ink").expect_err("there is none").to_string();
-        assert!(error.ends_with("directory as loras/NAME.safetensors and restart"));
+        assert!(error.ends_with("directory as loras/NAME.safetensors"));
         let many: Vec<_> = (0..100).map(|at| format!("loras/{at:02}.safetensors")).collect();
         let many = model(&many.iter().map(String::as_str).collect::<Vec<_>>());
         let error = many.lora("ink").expect_err("there is none").to_string();

@@ -3,7 +3,6 @@
 //! Owns starting, reading, writing and ending it. Frames are read by a task of their own, because a
 //! frame that is read halfway cannot be read again. Dropping the process kills the child.
 
-use super::child::reply_of;
 use super::frame::{FrameError, receive_frame, send_frame};
 use super::resource_usage;
 use atelier_proto::engine::v1::{EngineReply, EngineRequest, engine_reply::Reply};
@@ -137,7 +136,9 @@ impl Process {
     /// Safe: nothing is lost.
     pub(super) async fn next(&mut self) -> Result<Reply, Crash> {
         match self.frames.recv().await {
-            Some(Ok(frame)) => reply_of(frame),
+            Some(Ok(frame)) => {
+                frame.reply.ok_or_else(|| Crash::new("the engine sent an empty reply".to_owned()))
+            }
             Some(Err(error)) => Err(Crash::new(error.to_string())),
             None => Err(Crash::new("the engine's process ended".to_owned())),
         }

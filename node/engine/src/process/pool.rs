@@ -6,11 +6,13 @@
 
 use super::resource_usage;
 use crate::gpu::Cards;
-use crate::port::{DrawRequest, Engine, EngineError, EngineEvent, EngineState, Picture, Vitals};
+use crate::port::{
+    DrawRequest, Engine, EngineError, EngineEvent, EngineState, Picture, StoredVersion, Vitals,
+};
 use futures_util::StreamExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::select_all;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::WatchStream;
@@ -24,6 +26,8 @@ pub struct Fleet {
     busy: watch::Sender<Vec<bool>>,
     /// Of all together.
     state: watch::Receiver<EngineState>,
+    /// Owned by the task, so that `state` closes when the engines have ended.
+    writer: Weak<watch::Sender<EngineState>>,
     /// Whoever has the only permit gets the next free engine. Those who wait for it are served in order.
     turn: Semaphore,
     cards: Option<OwnCards>,
@@ -50,15 +54,17 @@ impl Fleet {
     ) -> (Arc<Fleet>, JoinHandle<()>) {
         let states: Vec<_> = engines.iter().map(|engine| engine.ready()).collect();
         let (writer, state) = watch::channel(together(&states));
+        let shared = Arc::new(writer);
+        let writer = Arc::downgrade(&shared);
         let task = tokio::spawn(async move {
             let mut changes = select_all(states.iter().cloned().map(WatchStream::new));
             // Told even where all together are as they were: one of them is not.
             while changes.next().await.is_some() {
-                writer.send_replace(together(&states));
+                shared.send_modify(|state| *state = together(&states));
             }
         });
         let busy = watch::Sender::new(vec![false; engines.len()]);
-        (Arc::new(Fleet { engines, busy, state, turn: Semaphore::new(1), cards }), task)
+        (Arc::new(Fleet { engines, busy, state, writer, turn: Semaphore::new(1), cards }), task)
     }
 
     async fn draw_one(
@@ -138,6 +144,21 @@ impl Engine for Fleet {
                 resource_usage::of_neighbours(self.engines.iter().map(|engine| engine.vitals()))
             }
         }
+    }
+
+    fn load(&self, version: StoredVersion) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            join_all(self.engines.iter().map(|engine| engine.load(version.clone()))).await;
+            // The task may not have run yet, and `ready` must not show the earlier model.
+            let states: Vec<_> = self.engines.iter().map(|engine| engine.ready()).collect();
+            if let Some(writer) = self.writer.upgrade() {
+                writer.send_modify(|state| *state = together(&states));
+            }
+        })
+    }
+
+    fn has_configured_model(&self) -> bool {
+        self.engines.iter().all(|engine| engine.has_configured_model())
     }
 }
 

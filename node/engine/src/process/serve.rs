@@ -3,17 +3,19 @@
 //! Owns the loop of the engine's process. It must not know how a picture is drawn. A second thread
 //! reads the requests, so that Stop and the end of the peer are seen while a picture is drawn.
 
+use super::convert::{loras_from_wire, ready_to_wire};
 use super::frame::{FrameError, read_frame, write_frame};
-use crate::model_files::{FileStamp, ModelFile};
 use crate::port::{EngineInfo, EngineStep, Picture, Point, Preview, StageTimes};
 use crate::text_to_image::{Guidance, Lora};
 use atelier_proto::engine::v1::{
     self as wire, EngineReply, EngineRequest, engine_reply::Reply, engine_request::Request,
 };
+use atelier_state::Digest;
 use bytes::Bytes;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::{Read, Write};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::Duration;
 
@@ -50,6 +52,8 @@ pub struct DrawOrder {
     pub source: Option<DrawSource>,
     /// What changes the model for this order alone.
     pub loras: Vec<Lora>,
+    /// Where each file of the LoRAs is.
+    pub lora_paths: BTreeMap<Digest, PathBuf>,
 }
 
 /// A picture to begin from.
@@ -334,27 +338,6 @@ fn failed(work: u64, error: &str, permanent: bool) -> Reply {
     Reply::Failed(wire::Failed { work, error: error.to_owned(), permanent })
 }
 
-fn ready_to_wire(info: &EngineInfo, self_test: Duration) -> wire::Ready {
-    wire::Ready {
-        class: info.class.clone(),
-        model: info.model.clone(),
-        default_width: info.default_width,
-        default_height: info.default_height,
-        default_steps: info.default_steps,
-        guided: info.guided,
-        directory: info.files.directory.to_string_lossy().into_owned(),
-        files: info.files.files.iter().map(file_to_wire).collect(),
-        self_test_us: u64::try_from(self_test.as_micros()).unwrap_or(u64::MAX),
-    }
-}
-
-fn file_to_wire(file: &ModelFile) -> wire::ModelFile {
-    let FileStamp { bytes, inode, modified_ns, changed_ns } = file.stamp;
-    let path = file.path.to_string_lossy().into_owned();
-    let digest = file.digest.to_vec().into();
-    wire::ModelFile { path, bytes, inode, modified_ns, changed_ns, digest }
-}
-
 fn told_to_wire(work: u64, told: Told) -> Reply {
     match told {
         Told::Step(step) => {
@@ -395,7 +378,7 @@ fn order_from_wire(draw: wire::Draw) -> DrawOrder {
         strength,
         mask: (!mask.is_empty()).then_some(mask),
     });
-    let loras = draw.loras.into_iter().map(|wire::Lora { name, weight }| Lora { name, weight });
+    let (loras, lora_paths) = loras_from_wire(draw.loras);
     DrawOrder {
         work,
         prompt,
@@ -408,6 +391,7 @@ fn order_from_wire(draw: wire::Draw) -> DrawOrder {
         resume,
         guidance,
         source,
-        loras: loras.collect(),
+        loras,
+        lora_paths,
     }
 }

@@ -72,7 +72,7 @@ impl Lora {
     /// # Errors
     /// [`ParametersError::LoraName`] and [`ParametersError::LoraWeight`].
     pub fn validate(&self) -> Result<(), ParametersError> {
-        let Lora { name, weight } = self;
+        let Lora { name, weight, .. } = self;
         if !(1..=NAME_BYTES_MAX).contains(&name.len()) {
             return Err(ParametersError::LoraName(name.len()));
         }

@@ -357,8 +357,8 @@ pub(super) const FIELDS: &[Field] = &[
         path_text,
         engine.model,
         "A diffusers or ComfyUI directory, a single file, or a Hugging Face id such as\n\
-         Tongyi-MAI/Z-Image-Turbo[@revision]; the same on every node. Required if engine.enabled\n\
-         is true, unless the next three keys are set."
+         Tongyi-MAI/Z-Image-Turbo[@revision]. Required if engine.enabled is true, unless the next\n\
+         three keys are set or the node joins a cluster: it then fetches the active version."
     ),
     text!(
         "engine.transformer",

@@ -50,6 +50,13 @@ fn three_component_files_replace_the_model() {
 }
 
 #[test]
+fn a_joining_node_needs_no_model_but_not_a_part_of_one() {
+    let file = "node = 1\njoin = true";
+    assert!(!Config::load(&sources(file, &[], &[])).expect("valid").engine.names_a_model());
+    check(file, &[], &[("engine.vae", "v")], &[NO_MODEL]);
+}
+
+#[test]
 fn an_empty_file_lacks_only_what_is_never_guessed() {
     check("", &[], &[], &[NO_ID, NO_MODEL]);
 }

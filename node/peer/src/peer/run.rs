@@ -206,6 +206,7 @@ fn child_settings(config: &Config) -> ChildSettings {
         silence: Duration::from_millis(config.engine.silence_ms),
         silence_steps: config.engine.silence_steps,
         start_failures_max: config.engine.start_retries.max(1),
+        has_configured_model: config.engine.names_a_model(),
         ..ChildSettings::default()
     }
 }
