@@ -11,6 +11,7 @@
 pub mod checkpoints;
 mod decommission;
 mod directory;
+pub mod models;
 mod wire;
 
 pub use directory::DirectoryShelf;

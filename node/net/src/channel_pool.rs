@@ -5,6 +5,7 @@
 
 use atelier_ports::{Dial, DialError, Line, Purpose};
 use atelier_proto::client::v1::atelier_client::AtelierClient;
+use atelier_proto::peer::v1::files_client::FilesClient;
 use atelier_proto::peer::v1::peer_client::PeerClient;
 use atelier_state::limits::NODES_MAX;
 use std::collections::BTreeMap;
@@ -13,9 +14,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// The largest message between nodes, in bytes: a checkpoint with 8 MiB of latents.
 pub const MESSAGE_BYTES_MAX: usize = (8 * 1024 + 64) * 1024;
 
-/// Lines that are kept: two purposes a node. Filled by addresses that came and went; at the brim
+/// Lines that are kept: three purposes a node. Filled by addresses that came and went; at the brim
 /// all are dropped and made anew as they are asked for.
-const LINES_MAX: usize = 2 * NODES_MAX;
+const LINES_MAX: usize = 3 * NODES_MAX;
 
 /// The connections of one peer. A line connects again by itself.
 pub struct Lines {
@@ -44,6 +45,15 @@ impl Lines {
     /// When the address cannot be one.
     pub fn front(&self, address: &str) -> Result<AtelierClient<Line>, DialError> {
         Ok(AtelierClient::new(self.line(address, Purpose::Control)?))
+    }
+
+    /// Returns a client for a peer's model files, on a connection that carries nothing else.
+    ///
+    /// # Errors
+    /// The address is invalid.
+    pub fn files(&self, address: &str) -> Result<FilesClient<Line>, DialError> {
+        let line = self.line(address, Purpose::Model)?;
+        Ok(FilesClient::new(line).max_decoding_message_size(MESSAGE_BYTES_MAX))
     }
 
     fn line(&self, address: &str, purpose: Purpose) -> Result<Line, DialError> {

@@ -43,9 +43,14 @@ pub fn entropy(entropy: &impl Entropy) {
 /// Checks a dialler as far as that goes without a peer: good addresses give a channel at once, bad ones are named.
 /// It needs an async runtime.
 pub fn dial(dial: &impl Dial) {
-    for purpose in
-        [Purpose::Election, Purpose::Append, Purpose::Snapshot, Purpose::Control, Purpose::Artifact]
-    {
+    for purpose in [
+        Purpose::Election,
+        Purpose::Append,
+        Purpose::Snapshot,
+        Purpose::Control,
+        Purpose::Artifact,
+        Purpose::Model,
+    ] {
         // A reserved address: nobody answers, and that is no error yet.
         dial.line("http://192.0.2.1:7861", purpose).expect("an address gives a line");
         for bad in ["", "not an address", "http://", "ftp://host:1"] {

@@ -1,0 +1,133 @@
+//! Fetches missing files from peers.
+
+use super::hashing::is_outline;
+use super::partial::{Partial, PieceError};
+use super::peers::Peer;
+use super::service::blob_to_wire;
+use super::{Models, blocking, unavailable};
+use atelier_ports::model_store::ModelStoreError;
+use atelier_proto::peer::v1::{GetOutlineRequest, GetPieceRequest};
+use atelier_proto::pieces;
+use atelier_state::registry::{Blob, StorageFaultKind};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tonic::{Code, Status};
+
+/// Pieces that a node has requested and not yet written, over all its fetches; others wait.
+pub(super) const PIECES_IN_FLIGHT: usize = 4;
+/// For one request, besides the time to hash a file.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// The slowest disk that is waited for while a peer computes an outline.
+const HASHED_BYTES_PER_S_MIN: u64 = 10_000_000;
+/// Library files of the right length that are hashed before peers are asked. LoRAs of one trainer
+/// often have the same length, and hashing them all would take longer than the transfer.
+const LIKELY_COPIES_MAX: usize = 4;
+
+/// Why a file was not fetched from one peer.
+enum Failure {
+    /// Another peer may do better.
+    Source(Status),
+    Disk(io::Error),
+}
+
+impl Models {
+    pub(super) async fn fetch_missing(&self, blobs: BTreeSet<Blob>) -> Result<(), ModelStoreError> {
+        let missing = self.store.prepare(blobs).await?;
+        let _tracked = self.progress.track(&missing);
+        let mut result = Ok(());
+        for blob in &missing {
+            match self.fetch_file(*blob).await {
+                Ok(()) => self.progress.set(*blob, blob.bytes),
+                Err(error) if error.kind == StorageFaultKind::Disk => return Err(error),
+                Err(error) => result = result.and(Err(error)),
+            }
+        }
+        result
+    }
+
+    async fn fetch_file(&self, blob: Blob) -> Result<(), ModelStoreError> {
+        let _fetching = self.fetching.acquire(blob.digest).await;
+        if self.store.holds(blob).await || self.copy_from_library(blob, LIKELY_COPIES_MAX).await? {
+            return Ok(());
+        }
+        let mut last_failure = String::new();
+        for peer in self.peers() {
+            match self.fetch_from(&peer, blob).await {
+                Ok(()) => return Ok(()),
+                Err(Failure::Disk(error)) => return Err(self.store.write_error(&error)),
+                Err(Failure::Source(status)) if status.code() == Code::NotFound => {}
+                Err(Failure::Source(status)) => {
+                    let (digest, error) = (blob.digest, status.message());
+                    tracing::debug!(peer = %peer.node, %digest, error, "cannot fetch a model file");
+                    last_failure = format!(" (node {}: {error})", peer.node);
+                }
+            }
+        }
+        if self.copy_from_library(blob, usize::MAX).await? {
+            return Ok(());
+        }
+        Err(unavailable(format!(
+            "no reachable node has the file {:.12} of {} bytes{last_failure}; start a node that \
+             has it, or add the model or LoRA again",
+            blob.digest, blob.bytes
+        )))
+    }
+
+    async fn fetch_from(&self, peer: &Peer, blob: Blob) -> Result<(), Failure> {
+        let (cluster, file) = (self.parts.cluster.clone(), Some(blob_to_wire(blob)));
+        let timeout = REQUEST_TIMEOUT + Duration::from_secs(blob.bytes / HASHED_BYTES_PER_S_MIN);
+        let mut files = peer.files.clone();
+        let reply =
+            self.call(timeout, files.get_outline(GetOutlineRequest { cluster, file })).await;
+        let outline = reply.map_err(Failure::Source)?.outline;
+        let outline = blocking(move || is_outline(blob, &outline).then_some(outline)).await;
+        let outline = outline.ok_or_else(|| damaged("the outline"))?;
+        let partial = self.store.begin(blob, outline).await.map_err(Failure::Disk)?;
+        self.progress.set(blob, partial.bytes());
+        stream::iter(partial.missing())
+            .map(|piece| self.fetch_piece(peer, &partial, piece))
+            .buffer_unordered(PIECES_IN_FLIGHT)
+            .try_collect()
+            .await
+    }
+
+    async fn fetch_piece(
+        &self,
+        peer: &Peer,
+        partial: &Arc<Partial>,
+        piece: u32,
+    ) -> Result<(), Failure> {
+        let (blob, mut files) = (partial.blob, peer.files.clone());
+        let range = pieces::range(blob.bytes, piece);
+        let _permit = self.pieces_in_flight.acquire().await.expect("it is never closed");
+        for verify in [false, true] {
+            let rate = self.parts.view.borrow().state.settings().models_transfer_mb_per_s();
+            self.pace.admit(&*self.parts.clock, range.end - range.start, rate).await;
+            let (cluster, file) = (self.parts.cluster.clone(), Some(blob_to_wire(blob)));
+            let request = GetPieceRequest { cluster, file, piece, verify };
+            let reply = self.call(REQUEST_TIMEOUT, files.get_piece(request)).await;
+            match self.store.put(partial, piece, reply.map_err(Failure::Source)?.data).await {
+                Ok(()) => {
+                    self.progress.set(blob, partial.bytes());
+                    return Ok(());
+                }
+                Err(PieceError::Damaged) => {
+                    let digest = blob.digest;
+                    tracing::warn!(peer = %peer.node, %digest, piece, "received a damaged piece");
+                }
+                Err(PieceError::Abandoned) => {
+                    return Err(Failure::Source(Status::aborted("the transfer was interrupted")));
+                }
+                Err(PieceError::Disk(error)) => return Err(Failure::Disk(error)),
+            }
+        }
+        Err(damaged("a piece"))
+    }
+}
+
+fn damaged(what: &str) -> Failure {
+    Failure::Source(Status::data_loss(format!("{what} arrived damaged")))
+}

@@ -1,0 +1,154 @@
+//! This node's `loras/` folder: where it is, what is in it, and the digests of its files.
+
+use super::hashing::{Hashed, hash_file, stamp_of};
+use super::{blocking, lock};
+use atelier_engine::model_files::{ModelFile, ModelFiles};
+use atelier_ports::Clock;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use std::{fs, io};
+
+/// How long a listing is reused.
+pub(super) const LISTING_KEPT: Duration = Duration::from_secs(3);
+
+/// The LoRAs by name.
+pub(super) type Listing = Arc<BTreeMap<String, Entry>>;
+
+/// One LoRA.
+pub(super) struct Entry {
+    pub(super) weights: LibraryFile,
+    pub(super) config: Option<LibraryFile>,
+}
+
+/// A file as it was listed.
+pub(super) struct LibraryFile {
+    pub(super) path: PathBuf,
+    pub(super) bytes: u64,
+}
+
+pub(super) struct Library {
+    configured: PathBuf,
+    /// Holds `configured`, a zero byte and the root: a pinned node may never load its own model.
+    root_file: PathBuf,
+    clock: Arc<dyn Clock>,
+    cache: Arc<tokio::sync::Mutex<Cache>>,
+    /// Bounded by the listing: each new one drops the files that are gone.
+    hashed: Mutex<BTreeMap<PathBuf, Hashed>>,
+    /// Held while a file is hashed, so that concurrent requests hash it once.
+    hashing: Arc<tokio::sync::Mutex<()>>,
+}
+
+#[derive(Default)]
+struct Cache {
+    root: Option<PathBuf>,
+    listing: Option<(Duration, Listing)>,
+}
+
+impl Entry {
+    pub(super) fn files(&self) -> impl Iterator<Item = &LibraryFile> {
+        std::iter::once(&self.weights).chain(&self.config)
+    }
+}
+
+impl Library {
+    pub(super) fn new(store: &Path, configured: &Path, clock: Arc<dyn Clock>) -> Library {
+        let (cache, hashed, hashing) = Default::default();
+        let (configured, root_file) = (configured.to_owned(), store.join("lora-root"));
+        Library { configured, root_file, clock, cache, hashed, hashing }
+    }
+
+    /// Sets and remembers the folder that contains `loras/`.
+    pub(super) async fn set_root(self: &Arc<Self>, root: PathBuf) {
+        let (this, mut cache) = (self.clone(), self.cache.clone().lock_owned().await);
+        if root.as_os_str().is_empty() || cache.root.as_ref() == Some(&root) {
+            return;
+        }
+        blocking(move || {
+            if let Err(error) = this.save_root(&root) {
+                tracing::warn!(%error, "cannot record the location of the LoRA folder");
+            }
+            *cache = Cache { root: Some(root), listing: None };
+        })
+        .await;
+    }
+
+    fn save_root(&self, root: &Path) -> io::Result<()> {
+        self.root_file.parent().map_or(Ok(()), fs::create_dir_all)?;
+        let paths = [&self.configured, root].map(|path| path.as_os_str().as_bytes());
+        let temporary = self.root_file.with_extension("new");
+        fs::write(&temporary, paths.join(&0))?;
+        fs::rename(temporary, &self.root_file)
+    }
+
+    /// Finds the root before an engine has reported it.
+    fn find_root(&self) -> Option<PathBuf> {
+        let saved = fs::read(&self.root_file).unwrap_or_default();
+        let root = saved.strip_prefix(self.configured.as_os_str().as_bytes());
+        match root.and_then(|rest| rest.strip_prefix(&[0])) {
+            Some(root) => Some(OsStr::from_bytes(root).into()),
+            None if self.configured.is_dir() => Some(self.configured.clone()),
+            None => std::path::absolute(&self.configured).ok()?.parent().map(Path::to_owned),
+        }
+    }
+
+    /// Lists the folder. A listing that outlasts its caller is still cached.
+    pub(super) async fn listing(self: &Arc<Self>, refresh: bool) -> Listing {
+        let (this, mut cache) = (self.clone(), self.cache.clone().lock_owned().await);
+        match &cache.listing {
+            Some((at, listing)) if !refresh && self.clock.now() < *at + LISTING_KEPT => {
+                return listing.clone();
+            }
+            _ => {}
+        }
+        blocking(move || {
+            let root = cache.root.clone().or_else(|| this.find_root());
+            let listing = Arc::new(root.map(|root| list(&root)).unwrap_or_default());
+            let paths: BTreeSet<_> =
+                listing.values().flat_map(Entry::files).map(|file| &file.path).collect();
+            lock(&this.hashed).retain(|path, _| paths.contains(path));
+            cache.listing = Some((this.clock.now(), listing.clone()));
+            listing
+        })
+        .await
+    }
+
+    /// Returns a file's content, hashing it on first use and after each change.
+    pub(super) async fn hash(self: &Arc<Self>, path: &Path) -> io::Result<Hashed> {
+        let (this, owned) = (self.clone(), path.to_owned());
+        if let Some(hashed) = blocking(move || this.cached_hash(&owned)).await {
+            return Ok(hashed);
+        }
+        let (this, path) = (self.clone(), path.to_owned());
+        let guard = self.hashing.clone().lock_owned().await;
+        blocking(move || {
+            let _guard = guard;
+            let hashed = this.cached_hash(&path).map_or_else(|| hash_file(&path), Ok)?;
+            lock(&this.hashed).insert(path, hashed.clone());
+            Ok(hashed)
+        })
+        .await
+    }
+
+    fn cached_hash(&self, path: &Path) -> Option<Hashed> {
+        let stamp = stamp_of(path).ok()?;
+        lock(&self.hashed).get(path).filter(|hashed| hashed.stamp == stamp).cloned()
+    }
+
+    pub(super) fn forget_hash(&self, path: &Path) {
+        lock(&self.hashed).remove(path);
+    }
+}
+
+fn list(root: &Path) -> BTreeMap<String, Entry> {
+    let library = ModelFiles::library(root);
+    let file = |it: &ModelFile| LibraryFile { path: root.join(&it.path), bytes: it.stamp.bytes };
+    let entry = |weights: &ModelFile| Entry {
+        weights: file(weights),
+        config: library.adapter_config(weights).map(file),
+    };
+    library.loras().map(|(name, weights)| (name.to_owned(), entry(weights))).collect()
+}
