@@ -2,13 +2,16 @@
 
 use prost::Message;
 
-const FILES: [&str; 6] = [
+const FILES: [&str; 9] = [
     "client/v1/client.proto",
+    "client/v1/models.proto",
     "engine/v1/engine.proto",
     "inference/v2/inference.proto",
     "peer/v1/entry.proto",
+    "peer/v1/files.proto",
     "peer/v1/peer.proto",
     "peer/v1/raft.proto",
+    "peer/v1/registry.proto",
 ];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {

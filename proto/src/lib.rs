@@ -19,6 +19,7 @@ pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descrip
 
 pub mod line;
 pub mod metadata;
+pub mod pieces;
 
 /// What clients speak with any peer.
 pub mod client {

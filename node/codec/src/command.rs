@@ -4,13 +4,14 @@
 //! keeps its bytes and its format, so that both can run in one cluster.
 
 use super::records::{author_from_proto, author_to_proto, change_from_proto, change_to_proto};
-use super::{COMMAND_FORMAT, DecodeError, array, check_format};
+use super::{COMMAND_FORMAT, DecodeError, array, check_format, registry};
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::command::Command as Kind;
 use atelier_state::{
-    AllocateNode, ArtifactRef, Assign, Author, Cancel, Command, Complete, Digest, Expire, Fail,
-    FencingToken, Forget, ForgetKeys, JobId, NodeId, NoteAct, RaiseFeatures, RegisterNode, Release,
-    RemoveNode, Revoke, RevokeReason, SetNode, SetSettings, Submit, TenantKey, limits,
+    AllocateNode, ArtifactRef, Assign, Author, Cancel, ChangeRegistry, Command, Complete, Digest,
+    Expire, Fail, FencingToken, Forget, ForgetKeys, JobId, NodeId, NoteAct, RaiseFeatures,
+    RegisterNode, Release, RemoveNode, Revoke, RevokeReason, SetNode, SetSettings, Submit,
+    TenantKey, limits,
 };
 use bytes::Bytes;
 
@@ -93,6 +94,10 @@ fn later_to_proto(command: &Command) -> Kind {
         Command::NoteAct(note) => Kind::NoteAct(pb::NoteAct {
             act: note.act.clone(),
             author: Some(author_to_proto(&note.author)),
+        }),
+        Command::ChangeRegistry(command) => Kind::ChangeRegistry(pb::ChangeRegistry {
+            change: Some(registry::change_to_proto(&command.change)),
+            author: Some(author_to_proto(&command.author)),
         }),
         // Named, so that the compiler asks for one that is new.
         Command::Submit(_)
@@ -208,6 +213,10 @@ fn later_from_proto(kind: Kind) -> Result<Command, DecodeError> {
         Kind::NoteAct(note) => {
             Command::NoteAct(NoteAct { act: note.act, author: author_from_proto(note.author) })
         }
+        Kind::ChangeRegistry(command) => Command::ChangeRegistry(Box::new(ChangeRegistry {
+            change: registry::change_from_proto(command.change)?,
+            author: author_from_proto(command.author),
+        })),
         _ => return Err(DecodeError::missing("command").newer()),
     })
 }
@@ -262,6 +271,7 @@ pub fn submit_to_proto(submit: &Submit) -> pb::Submit {
         // Format 1 has no cost, and 0 is read as 1.
         cost: if submit.cost == 1 { 0 } else { submit.cost },
         retry_of: submit.retry_of.map(job_bytes),
+        model: submit.model.as_deref().map(str::to_owned),
     }
 }
 
@@ -286,6 +296,7 @@ pub fn submit_from_proto(submit: pb::Submit) -> Result<Submit, DecodeError> {
         max_runtime_s: submit.max_runtime_s,
         cost: submit.cost.max(1),
         retry_of: submit.retry_of.map(|id| job("submit.retry_of", &id)).transpose()?,
+        model: submit.model.map(Into::into),
     })
 }
 

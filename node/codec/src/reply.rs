@@ -75,6 +75,9 @@ fn refusal_to_proto(refusal: &Refusal) -> pb::Refused {
         Refusal::Unsupported(level) => {
             pb::Refused { number: u64::from(*level), ..plain(Kind::Unsupported) }
         }
+        Refusal::Registry(refusal) => {
+            pb::Refused { number: *refusal as u64, ..plain(Kind::Registry) }
+        }
     }
 }
 
@@ -108,6 +111,7 @@ fn refusal_from_proto(refused: pb::Refused) -> Result<Refusal, DecodeError> {
         Kind::StaleVersion => Refusal::StaleVersion(number),
         Kind::Paused => Refusal::Paused,
         Kind::Draining => Refusal::Draining,
+        Kind::Registry => Refusal::Registry(super::registry::refusal_from_proto(number)?),
         Kind::Unsupported => {
             let level = u32::try_from(number);
             let level = level.map_err(|e| DecodeError::new("refused.number", e.to_string()))?;

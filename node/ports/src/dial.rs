@@ -16,8 +16,10 @@ pub enum Purpose {
     Snapshot,
     /// Calls of the loops: forwarded proposals, signs of life, progress.
     Control,
-    /// Bytes of artifacts and model files.
+    /// Bytes of artifacts.
     Artifact,
+    /// Bytes of model files and LoRAs.
+    Model,
 }
 
 /// Opens connections to peers.
@@ -56,6 +58,7 @@ impl fmt::Display for Purpose {
             Purpose::Snapshot => "snapshot",
             Purpose::Control => "control",
             Purpose::Artifact => "artifact",
+            Purpose::Model => "model",
         })
     }
 }

@@ -21,6 +21,7 @@ pub mod lineage;
 pub mod log;
 pub mod maintenance;
 pub mod members;
+pub mod model_store;
 pub mod store;
 pub mod tasks;
 #[cfg(any(test, feature = "testing"))]

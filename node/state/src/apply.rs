@@ -24,6 +24,8 @@
 
 mod nodes;
 mod records;
+mod registry;
+mod rollout;
 mod submit;
 
 use crate::command::{Assign, Cancel, Command, Complete, Expire, Fail, Forget, Release, Revoke};
@@ -32,6 +34,7 @@ use crate::job::{Attempt, Job, JobId, Phase};
 use crate::lease::{FencingToken, Lease};
 use crate::limits;
 use crate::mutants::{self, Mutant};
+use crate::registry::RegistryRefusal;
 use crate::reply::{LogIndex, Refusal, Reply};
 use crate::roster::NodeId;
 use crate::state::State;
@@ -68,6 +71,7 @@ impl State {
             Command::RaiseFeatures(raise) => self.raise_features(index, *raise),
             Command::Mark => Ok(self.mark(index)),
             Command::NoteAct(note) => Ok(self.note(index, note)),
+            Command::ChangeRegistry(change) => self.change_registry(index, change),
         });
         outcome.unwrap_or_else(Reply::Refused)
     }
@@ -101,6 +105,11 @@ impl State {
         let (node, incarnation) = (assign.node, assign.incarnation);
         let (priority, tag) = (job.submit.priority, job.tag);
         let node_model = self.node(node).map(|node| Arc::clone(&node.model));
+        let is_accepted = node_model.as_ref().is_some_and(|model| self.accepts_model(job, model));
+        if !is_accepted || !self.has_eligible_version(node) {
+            return Err(RegistryRefusal::WrongVersion.into());
+        }
+        self.count_rollout_lease(node);
         let model = node_model.filter(|_| self.features.0 >= features::JOB_MODEL);
         self.change(assign.job, |job| {
             job.phase = Phase::Leased(Lease { token, node, incarnation });
@@ -142,6 +151,7 @@ impl State {
             let is_repeat = job.phase == Phase::Succeeded && job.artifacts == complete.artifacts;
             return repeat_or_over(job, is_repeat);
         }
+        self.count_rollout_success(index, complete.job, complete.finished_ms);
         self.change(complete.job, |job| {
             job.artifacts = complete.artifacts.clone();
             job.artifacts.iter_mut().for_each(|it| mutants::in_map_order(&mut it.holders));
@@ -163,6 +173,11 @@ impl State {
             let is_repeat = was_failed && job.attempts.last().is_some_and(is_told);
             return repeat_or_over(job, is_repeat);
         };
+        if self.is_candidate_failure(job) {
+            self.change(fail.job, |job| job.phase = Phase::Queued);
+            self.count_candidate_failure(index, fail.job, fail.finished_ms);
+            return Ok(Reply::Done);
+        }
         let failed = self.attempt(Some(lease), error, fail.finished_ms);
         let attempts = u32::try_from(job.attempts.len() + 1).expect("attempts are bounded");
         assert!(attempts <= job.submit.attempts_max);

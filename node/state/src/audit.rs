@@ -1,4 +1,4 @@
-//! Proves the invariants S1 to S9: `check` what a state shows by itself, `check_step` what one
+//! Proves the invariants S1 to S10: `check` what a state shows by itself, `check_step` what one
 //! command did.
 //!
 //! Tests and the simulation call both after every step, a snapshot is refused by the first. `apply`
@@ -7,6 +7,7 @@
 
 mod jobs;
 mod records;
+mod registry;
 mod step;
 #[cfg(test)]
 mod tests;
@@ -40,6 +41,9 @@ pub enum Invariant {
     /// A job's place in the order follows from what was accepted before it and never changes; only
     /// a lease moves the virtual time and makes others older.
     S9,
+    /// A lease goes to the active model version or to an admitted candidate, and to the version that
+    /// its job names. The registry refers only to what exists.
+    S10,
 }
 
 /// What is wrong.
@@ -84,6 +88,7 @@ pub(crate) fn check_records(state: &State) -> Result<(), Violation> {
         })?;
     }
     records::check(state)?;
+    registry::check(state)?;
     check_sequences(state)?;
     check_index_sizes(state)
 }

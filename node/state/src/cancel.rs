@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `cause:requested` | `cancelled by a client` |
 //! | `cause:disconnected` | `its client left` |
+//! | `cause:version_retired` | `the model version that it names is no longer active` |
 //! | `cause:interrupted images D D` | `interrupted by its caller; pictures so far: D D` |
 //! | `cause:skipped 2 preview D` | `caller skipped picture 2; preview: D` |
 //!
@@ -23,6 +24,8 @@ pub enum CancelCause {
     Requested,
     /// The client that waited for the job disconnected; a retry may run it again.
     Disconnected,
+    /// The job names a model version that was replaced before the job ran.
+    VersionRetired,
     /// The client interrupted the job, and gets what is finished.
     Interrupted(PartialResult),
     /// The client skipped one image; the rest is submitted as another job.
@@ -47,6 +50,7 @@ pub enum PartialResult {
 struct Form {
     requested: &'static str,
     disconnected: &'static str,
+    version_retired: &'static str,
     interrupted: &'static str,
     skipped: &'static str,
     images: &'static str,
@@ -56,6 +60,7 @@ struct Form {
 const CODE: Form = Form {
     requested: "cause:requested",
     disconnected: "cause:disconnected",
+    version_retired: "cause:version_retired",
     interrupted: "cause:interrupted",
     skipped: "cause:skipped ",
     images: " images",
@@ -65,6 +70,7 @@ const CODE: Form = Form {
 const SENTENCE: Form = Form {
     requested: "cancelled by a client",
     disconnected: "its client left",
+    version_retired: "the model version that it names is no longer active",
     interrupted: "interrupted by its caller",
     skipped: "caller skipped picture ",
     images: "; pictures so far:",
@@ -116,6 +122,7 @@ impl Form {
         let (head, partial) = match cause {
             CancelCause::Requested => return self.requested.to_owned(),
             CancelCause::Disconnected => return self.disconnected.to_owned(),
+            CancelCause::VersionRetired => return self.version_retired.to_owned(),
             CancelCause::Interrupted(partial) => (self.interrupted.to_owned(), partial),
             CancelCause::Skipped { image, partial } => {
                 (format!("{}{}", self.skipped, u64::from(*image) + 1), partial)
@@ -135,6 +142,9 @@ impl Form {
         }
         if reason == self.disconnected {
             return Some(CancelCause::Disconnected);
+        }
+        if reason == self.version_retired {
+            return Some(CancelCause::VersionRetired);
         }
         let (head, partial) = match reason.split_once(self.preview) {
             Some((head, digest)) => (head, PartialResult::Preview(digest.parse().ok()?)),

@@ -4,8 +4,9 @@ use crate::features;
 use crate::job::{ArtifactRef, JobId};
 use crate::lease::{FencingToken, RevokeReason};
 use crate::limits::PRIORITY_DEFAULT;
+use crate::registry::RegistryChange;
 use crate::roster::NodeId;
-use crate::settings::SettingChange;
+use crate::settings::{self, SettingChange};
 use crate::trail::Author;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -50,6 +51,8 @@ pub enum Command {
     Mark,
     /// Notes an administrative act that was done round the log. From here on feature level 3.
     NoteAct(NoteAct),
+    /// Changes the model registry. Needs feature level 8.
+    ChangeRegistry(Box<ChangeRegistry>),
 }
 
 /// Accepts a job.
@@ -83,6 +86,8 @@ pub struct Submit {
     pub cost: u32,
     /// The failed job that this one repeats.
     pub retry_of: Option<JobId>,
+    /// The label of the only model version that may run it.
+    pub model: Option<Arc<str>>,
 }
 
 /// Leases a queued job to a node.
@@ -262,12 +267,33 @@ pub struct NoteAct {
     pub author: Author,
 }
 
+/// Changes the model registry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ChangeRegistry {
+    /// The change.
+    pub change: RegistryChange,
+    /// Who asked; a node's own changes set only the time.
+    pub author: Author,
+}
+
 impl Command {
+    /// Creates a change of the registry that a node makes by itself, at a wall clock time.
+    pub fn registry(change: RegistryChange, at_ms: u64) -> Command {
+        let author = Author { at_ms, ..Author::default() };
+        Command::ChangeRegistry(Box::new(ChangeRegistry { change, author }))
+    }
+
     /// Returns the feature level that a cluster must have for this command to be proposed: what
     /// every peer must understand. `RaiseFeatures` goes before the level, and counts as 2.
     pub fn features(&self) -> u32 {
         let level = |is_first| if is_first { features::FIRST } else { features::SETTINGS };
         match self {
+            Command::Submit(submit) if submit.model.is_some() => features::MODEL_REGISTRY,
+            Command::ChangeRegistry(_) => features::MODEL_REGISTRY,
+            Command::SetSettings(set) => {
+                let levels = set.changes.iter().map(|change| settings::level_of(&change.key));
+                levels.max().unwrap_or(features::SETTINGS)
+            }
             Command::Submit(submit) if !submit.tracestate.is_empty() => features::TRACESTATE,
             Command::Submit(submit) => level(submit.is_of_first_level()),
             Command::RegisterNode(register) => level(!register.witness),
@@ -282,7 +308,6 @@ impl Command {
             Command::Release(_)
             | Command::Expire(_)
             | Command::ForgetKeys(_)
-            | Command::SetSettings(_)
             | Command::SetNode(_)
             | Command::RaiseFeatures(_)
             | Command::Mark => features::SETTINGS,
@@ -310,6 +335,7 @@ impl Submit {
             max_runtime_s: 0,
             cost: 1,
             retry_of: None,
+            model: None,
         }
     }
 
@@ -317,7 +343,8 @@ impl Submit {
     pub fn text_bytes(&self) -> usize {
         let key = self.idempotency_key.as_ref().map_or(0, |key| key.len());
         let trace = self.traceparent.len() + self.tracestate.len();
-        self.tenant.len() + key + self.kind.len() + trace + self.parameters.len()
+        let model = self.model.as_ref().map_or(0, |model| model.len());
+        self.tenant.len() + key + model + self.kind.len() + trace + self.parameters.len()
     }
 
     fn is_of_first_level(&self) -> bool {

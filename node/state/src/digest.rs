@@ -5,6 +5,8 @@
 //! records and are left out. A change of this encoding raises `DOMAIN` and belongs to a feature
 //! level, since peers of two builds compare digests.
 
+mod registry;
+
 use crate::command::{Submit, TenantKey};
 use crate::features;
 use crate::job::{ArtifactRef, Attempt, Digest, Job, Phase};
@@ -21,7 +23,9 @@ const DOMAIN_FIRST: &[u8] = b"atelier-state 1";
 const DOMAIN_SECOND: &[u8] = b"atelier-state 2";
 /// At feature level 5, where no job has a model.
 const DOMAIN_THIRD: &[u8] = b"atelier-state 3";
-const DOMAIN: &[u8] = b"atelier-state 4";
+/// At feature levels 6 and 7, where there is no model registry.
+const DOMAIN_FOURTH: &[u8] = b"atelier-state 4";
+const DOMAIN: &[u8] = b"atelier-state 5";
 
 impl State {
     /// Returns the digest of the state's canonical encoding: equal states have equal digests on
@@ -36,7 +40,8 @@ impl State {
             ..features::SETTINGS => DOMAIN_FIRST,
             features::SETTINGS..features::TRACESTATE => DOMAIN_SECOND,
             features::TRACESTATE => DOMAIN_THIRD,
-            features::JOB_MODEL.. => DOMAIN,
+            features::JOB_MODEL..features::MODEL_REGISTRY => DOMAIN_FOURTH,
+            features::MODEL_REGISTRY.. => DOMAIN,
         });
         encoder.number(self.applied.0);
         encoder.number(self.submit_sequence);
@@ -47,6 +52,9 @@ impl State {
         self.nodes.iter().for_each(|(id, node)| encoder.node(*id, node));
         if is_whole {
             self.encode_rest(&mut encoder);
+        }
+        if level >= features::MODEL_REGISTRY {
+            encoder.registry(&self.registry);
         }
         Digest(*encoder.hasher.finalize().as_bytes())
     }
@@ -158,6 +166,7 @@ impl Encoder {
             max_runtime_s,
             cost,
             retry_of,
+            model,
         } = submit;
         self.hasher.update(&job.to_bytes());
         self.text(tenant);
@@ -178,6 +187,9 @@ impl Encoder {
             self.number(u64::from(*cost));
             // 0 is no job.
             self.hasher.update(&retry_of.map_or([0; 16], |job| job.to_bytes()));
+        }
+        if self.level >= features::MODEL_REGISTRY {
+            self.text(model.as_deref().unwrap_or_default());
         }
     }
 

@@ -21,5 +21,7 @@ pub const TENANT_KEY_EVICTION: u32 = 5;
 pub const JOB_MODEL: u32 = 6;
 /// Cancellations store a code instead of a sentence.
 pub const CANCEL_CODES: u32 = 7;
+/// Model versions, rollouts, and jobs that carry their LoRAs' digests.
+pub const MODEL_REGISTRY: u32 = 8;
 /// The highest level that this version supports; `RaiseFeatures` beyond it stops a node.
-pub const LATEST: u32 = CANCEL_CODES;
+pub const LATEST: u32 = MODEL_REGISTRY;

@@ -6,7 +6,7 @@
 //!                               ▼
 //!   ┌────────────────────────── State ───────────────────────────┐
 //!   │ jobs  JobId ─► Job      nodes  NodeId ─► Node    the truth │
-//!   │ fair · keys · settings · trail · features        too       │
+//!   │ fair · keys · settings · trail · features · registry   too │
 //!   │ queue · leases · ended · artifacts · deadlines   follow    │
 //!   └────────┬─────────────┬─────────────┬───────────────┬───────┘
 //!            ▼             ▼             ▼               ▼
@@ -41,6 +41,7 @@ pub mod limits;
 pub mod mutants;
 pub mod placement;
 mod queue;
+pub mod registry;
 pub mod reply;
 pub mod roster;
 pub mod settings;
@@ -52,9 +53,9 @@ pub mod validate;
 pub use audit::{Invariant, Violation};
 pub use cancel::{CancelCause, PartialResult};
 pub use command::{
-    AllocateNode, Assign, Cancel, Command, Complete, Expire, Fail, Forget, ForgetKeys, NoteAct,
-    RaiseFeatures, RegisterNode, Release, RemoveNode, Revoke, SetNode, SetSettings, Submit,
-    TenantKey,
+    AllocateNode, Assign, Cancel, ChangeRegistry, Command, Complete, Expire, Fail, Forget,
+    ForgetKeys, NoteAct, RaiseFeatures, RegisterNode, Release, RemoveNode, Revoke, SetNode,
+    SetSettings, Submit, TenantKey,
 };
 pub use job::{ArtifactRef, Attempt, Digest, DigestError, Job, JobId, JobIdError, Phase};
 pub use keys::KeyRecord;

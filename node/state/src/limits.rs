@@ -70,6 +70,20 @@ pub const COST_MAX: u32 = 1_000;
 pub const PRIORITY_MAX: u8 = 9;
 /// The priority of a job that names none.
 pub const PRIORITY_DEFAULT: u8 = 5;
+/// Files of a model version; more are refused. The full model has about 15.
+pub const MANIFEST_FILES_MAX: usize = 128;
+/// Bytes of a path in a manifest; longer ones are refused.
+pub const MANIFEST_PATH_BYTES_MAX: usize = 200;
+/// Model versions in the registry. Filled by operators; at the limit a new one is refused.
+pub const VERSIONS_MAX: usize = 16;
+/// Bytes of a model version's name; longer ones are refused.
+pub const VERSION_NAME_BYTES_MAX: usize = 64;
+/// LoRAs in the registry. Filled by operators; at the limit a new one is refused.
+pub const REGISTERED_LORAS_MAX: usize = 4_096;
+/// Unfinished jobs that have failed on a rollout's candidate; at the limit it is rolled back.
+pub const CANDIDATE_FAILURES_MAX: usize = 64;
+/// The longest canary phase, in seconds: 30 days.
+pub const SOAK_S_MAX: u32 = 30 * 24 * 60 * 60;
 /// Commands of one log entry; the proposer never makes more.
 pub const ENTRY_COMMANDS_MAX: usize = 256;
 /// Bytes of one encoded log entry; the proposer never makes a larger one.
@@ -81,3 +95,6 @@ const _: () = assert!(JOBS_KEPT_MAX + QUEUE_JOBS_MAX + NODES_MAX * SLOTS_MAX as 
 const _: () = assert!(FORGET_KEYS_MAX * (2 * NAME_BYTES_MAX + 16) <= ENTRY_BYTES_MAX);
 // The largest Submit fits into an entry with room for its names.
 const _: () = assert!(PARAMETERS_BYTES_MAX + 8 * TEXT_BYTES_MAX <= ENTRY_BYTES_MAX);
+// The largest manifest fits into an entry, beside the rest of a node's report.
+const _: () =
+    assert!(MANIFEST_FILES_MAX * (MANIFEST_PATH_BYTES_MAX + 64) + 8_192 <= ENTRY_BYTES_MAX);

@@ -50,6 +50,8 @@ pub enum Mutant {
     StuckConnectionKept,
     ChangeShownEarly,
     LetInTwice,
+    LeaseToAnyVersion,
+    CandidateFailureCounts,
 }
 
 #[cfg(feature = "mutants")]

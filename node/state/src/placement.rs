@@ -2,10 +2,14 @@
 //! anew.
 
 use crate::command::Assign;
-use crate::job::JobId;
-use crate::roster::NodeId;
+use crate::job::{Job, JobId};
+use crate::registry::RolloutPhase;
+use crate::roster::{Node, NodeId};
 use crate::state::State;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Jobs that one call passes over because no free node has a version that may run them.
+const SKIPPED_MAX: usize = 512;
 
 /// Suggests leases for the jobs at the head of the queue, at most `limit` of them.
 ///
@@ -15,66 +19,111 @@ use std::collections::{BTreeMap, BTreeSet};
 /// attempt failed goes where none of its has, if such a one is free: it may have been the machine. No
 /// node gets more than its free slots, and none that drains or is a witness gets any. While the queue
 /// is paused there are none.
+///
+/// A node needs an eligible model version. A canary gets its share of the leases and no more, unless
+/// no other node can serve.
 pub fn place(state: &State, alive: &BTreeSet<NodeId>, limit: usize) -> Vec<Assign> {
-    let mut free = Free::all(state, alive, &BTreeMap::new());
-    let limit = limit.min(free.iter().map(|free| free.slots).sum());
-    let assigns: Vec<_> =
-        state.queued().take(limit).map(|(job, _)| Free::give(&mut free, state, *job)).collect();
-    assert!(assigns.len() <= limit);
-    assigns
+    let mut slots = Slots::new(state, alive, &BTreeMap::new());
+    let limit = limit.min(slots.count());
+    let jobs = state.queued().take(limit + SKIPPED_MAX);
+    jobs.filter_map(|(id, job)| slots.give(*id, Some(job))).take(limit).collect()
 }
 
 /// Suggests leases for jobs that are only being accepted: for all of them, or for none.
 ///
 /// There are none where a job waits, or where they do not all find a slot: who goes first is then
 /// the queue's to say. `taken` counts slots that were given away and are still free in the state.
+/// There are none during a rollout either, whose share must count every earlier lease.
 pub fn place_at_once(
     state: &State,
     alive: &BTreeSet<NodeId>,
     taken: &BTreeMap<NodeId, usize>,
     jobs: &[JobId],
 ) -> Vec<Assign> {
-    let mut free = Free::all(state, alive, taken);
-    let slots: usize = free.iter().map(|free| free.slots).sum();
-    if state.queued_count() > state.delayed_count() || slots < jobs.len() {
+    let is_rolling_out = state.registry().rollout_in_progress().is_some();
+    if state.queued_count() > state.delayed_count() || is_rolling_out {
         return Vec::new();
     }
-    jobs.iter().map(|job| Free::give(&mut free, state, *job)).collect()
+    let mut slots = Slots::new(state, alive, taken);
+    let assigns = jobs.iter().map(|job| slots.give(*job, state.job(*job)));
+    assigns.collect::<Option<_>>().unwrap_or_default()
 }
 
-struct Free {
-    node: NodeId,
-    incarnation: u64,
+/// The free slots of the nodes that may be given work.
+struct Slots<'a> {
+    state: &'a State,
+    /// In order of ids.
+    nodes: Vec<Free<'a>>,
+    share: Option<Share>,
+}
+
+struct Free<'a> {
+    id: NodeId,
+    node: &'a Node,
     slots: usize,
 }
 
-impl Free {
-    /// Counts the free slots of each node that may be given work, in order of ids.
-    fn all(state: &State, alive: &BTreeSet<NodeId>, taken: &BTreeMap<NodeId, usize>) -> Vec<Free> {
-        if state.paused() {
-            return Vec::new();
-        }
+/// The leases of a rollout's canary phase, those of this call included.
+struct Share {
+    canary: NodeId,
+    percent: u64,
+    leases: u64,
+    canary_leases: u64,
+}
+
+impl<'a> Slots<'a> {
+    fn new(state: &'a State, alive: &BTreeSet<NodeId>, taken: &BTreeMap<NodeId, usize>) -> Self {
         let free = |id: &NodeId| {
-            let node = state.node(*id).filter(|node| node.is_open())?;
+            let node = state.node(*id).filter(|node| node.is_open() && node.slots > 0)?;
             let taken = state.leased_count_of(*id) + taken.get(id).copied().unwrap_or(0);
             let slots = usize::try_from(node.slots).expect("a u32 fits").saturating_sub(taken);
-            Some(Free { node: *id, incarnation: node.incarnation, slots })
+            let may_serve = !state.paused() && state.has_eligible_version(*id);
+            may_serve.then_some(Free { id: *id, node, slots })
         };
-        alive.iter().filter_map(free).collect()
+        let nodes: Vec<Free> = alive.iter().filter_map(free).collect();
+        let rollout = state.registry().rollout.as_ref();
+        let share = rollout.filter(|it| it.phase == RolloutPhase::Canary).and_then(|rollout| {
+            let canary = rollout.canary.filter(|it| nodes.iter().any(|free| free.id != *it))?;
+            let (percent, leases) = (u64::from(rollout.plan.share_percent), rollout.leases);
+            Some(Share { canary, percent, leases, canary_leases: rollout.candidate_leases })
+        });
+        Slots { state, nodes, share }
     }
 
-    /// Takes a slot where the job has not failed, then where it can go on, else where most are free. There must be one.
-    fn give(all: &mut [Free], state: &State, job: JobId) -> Assign {
-        let kind = |node: NodeId| state.node(node).map(|node| (&node.class, &node.model));
-        let before = state.job(job).and_then(|job| kind(job.last_node?));
-        let goes_on = |free: &Free| before.is_some() && kind(free.node) == before;
-        let attempts = state.job(job).map_or(&[][..], |job| &job.attempts);
-        let is_new = |free: &Free| attempts.iter().all(|attempt| attempt.node != free.node);
+    fn count(&self) -> usize {
+        self.nodes.iter().map(|free| free.slots).sum()
+    }
+
+    /// Takes a slot where the job has not failed, then where it can go on, else where most are free.
+    fn give(&mut self, id: JobId, job: Option<&Job>) -> Option<Assign> {
+        let state = self.state;
+        let before = job.and_then(|job| state.node(job.last_node?));
+        let goes_on = |Free { node, .. }: &Free| {
+            before.is_some_and(|it| it.class == node.class && it.model == node.model)
+        };
+        let attempts = job.map_or(&[][..], |job| &job.attempts);
+        let is_new = |free: &Free| attempts.iter().all(|attempt| attempt.node != free.id);
+        let is_canary = |free: &Free| self.share.as_ref().is_some_and(|it| it.canary == free.id);
+        let is_due = self.share.as_ref().is_some_and(Share::is_due);
         // The last of equals wins: from the back, that is the least id.
-        let open = all.iter_mut().rev().filter(|free| free.slots > 0);
-        let best = open.max_by_key(|free| (is_new(free), goes_on(free), free.slots));
-        let free = best.expect("there are free slots");
+        let open = self.nodes.iter_mut().rev().filter(|free| {
+            free.slots > 0
+                && (is_due || !is_canary(free))
+                && job.is_none_or(|job| state.accepts_model(job, &free.node.model))
+        });
+        let free = open.max_by_key(|it| (is_new(it), goes_on(it), is_canary(it), it.slots))?;
         free.slots -= 1;
-        Assign { job, node: free.node, incarnation: free.incarnation }
+        if let Some(share) = &mut self.share {
+            share.leases += 1;
+            share.canary_leases += u64::from(share.canary == free.id);
+        }
+        Some(Assign { job: id, node: free.id, incarnation: free.node.incarnation })
+    }
+}
+
+impl Share {
+    /// Whether the canary would be below its share if the next lease went elsewhere.
+    fn is_due(&self) -> bool {
+        self.canary_leases * 100 < self.percent * (self.leases + 1)
     }
 }

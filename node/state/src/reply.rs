@@ -3,6 +3,7 @@
 use crate::job::JobId;
 use crate::lease::FencingToken;
 use crate::limits;
+use crate::registry::RegistryRefusal;
 use crate::roster::NodeId;
 
 /// The position of an entry in the replicated log.
@@ -95,4 +96,7 @@ pub enum Refusal {
     /// The cluster is at this feature level, and the command is of a later one.
     #[error("the cluster is at feature level {0}; upgrade every peer first")]
     Unsupported(u32),
+    /// The model registry does not allow it.
+    #[error(transparent)]
+    Registry(#[from] RegistryRefusal),
 }

@@ -4,6 +4,7 @@
 //! its default is not stored. They must not name what differs between peers: that is each peer's
 //! configuration.
 
+use crate::features;
 use crate::limits;
 use crate::trail::Author;
 use imbl::{OrdMap, Vector};
@@ -160,6 +161,28 @@ const RETENTION_AGE_S: Field = number(
     "s",
     "how long a finished job is retained",
 );
+const ALLOW_MIXED: Field = Field {
+    key: "models.allow_mixed",
+    default: SettingValue::Flag(false),
+    least: 0,
+    most: 1,
+    unit: "",
+    about: "let each node serve the model of its own configuration; equal requests may then give different images",
+};
+const TRANSFER_MB_PER_S: Field = number(
+    "models.transfer_mb_per_s",
+    100,
+    (0, 100_000),
+    "MB/s",
+    "maximum rate at which each node fetches model files; 0: no limit",
+);
+const SLOWDOWN_PERCENT_MAX: Field = number(
+    "models.slowdown_percent_max",
+    50,
+    (0, 100_000),
+    "%",
+    "roll back if the candidate's probes take this much longer than the stable version's; 0: never",
+);
 const WEIGHT: Field = number(
     "queue.weight.<tenant>",
     1,
@@ -169,7 +192,7 @@ const WEIGHT: Field = number(
 );
 
 /// The table, without the weights of tenants.
-pub const FIELDS: [Field; 11] = [
+pub const FIELDS: [Field; 14] = [
     JOBS_MAX,
     TENANT_JOBS_MAX,
     PAUSED,
@@ -181,10 +204,21 @@ pub const FIELDS: [Field; 11] = [
     ATTEMPTS_MAX,
     RETENTION_JOBS,
     RETENTION_AGE_S,
+    ALLOW_MIXED,
+    TRANSFER_MB_PER_S,
+    SLOWDOWN_PERCENT_MAX,
 ];
 
 static WEIGHT_FIELD: Field = WEIGHT;
-static FIELDS_TABLE: [Field; 11] = FIELDS;
+static FIELDS_TABLE: [Field; FIELDS.len()] = FIELDS;
+
+/// Returns the feature level that introduced a setting. An older node would refuse its key.
+pub fn level_of(key: &str) -> u32 {
+    match field(key) {
+        Some(field) if field.key.starts_with("models.") => features::MODEL_REGISTRY,
+        _ => features::SETTINGS,
+    }
+}
 
 /// Finds the row of a key; tenants' weights share one.
 pub fn field(key: &str) -> Option<&'static Field> {
@@ -275,7 +309,7 @@ impl Settings {
 
     /// Says whether no job is given out.
     pub fn queue_paused(&self) -> bool {
-        self.values.get(PAUSED.key).is_some_and(|(value, _)| *value == SettingValue::Flag(true))
+        self.flag(&PAUSED)
     }
 
     /// Returns the leases after which a job counts as one of the next priority; 0: never.
@@ -328,6 +362,26 @@ impl Settings {
     /// Returns for how long an ended job is remembered.
     pub fn retention_age_s(&self) -> u64 {
         self.number(&RETENTION_AGE_S)
+    }
+
+    /// Whether nodes may serve different model versions.
+    pub fn models_allow_mixed(&self) -> bool {
+        self.flag(&ALLOW_MIXED)
+    }
+
+    /// Returns the rate at which a node fetches model files; 0: no limit.
+    pub fn models_transfer_mb_per_s(&self) -> u64 {
+        self.number(&TRANSFER_MB_PER_S)
+    }
+
+    /// Returns how much slower a candidate may be; 0: no limit.
+    pub fn models_slowdown_percent_max(&self) -> u64 {
+        self.number(&SLOWDOWN_PERCENT_MAX)
+    }
+
+    fn flag(&self, field: &Field) -> bool {
+        self.values.get(field.key).map_or(field.default, |(value, _)| *value)
+            == SettingValue::Flag(true)
     }
 
     fn number(&self, field: &Field) -> u64 {

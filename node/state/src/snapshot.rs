@@ -6,6 +6,7 @@ use crate::job::{Job, JobId, Phase};
 use crate::keys::KeyRecord;
 use crate::limits::{FEATURES, FEATURES_FIRST, PRIORITY_MAX};
 use crate::mutants::{self, Mutant};
+use crate::registry::Registry;
 use crate::reply::LogIndex;
 use crate::roster::{Node, NodeId};
 use crate::settings::{self, SettingChange, SettingValue, Settings, SettingsRecord};
@@ -48,6 +49,8 @@ pub struct Snapshot {
     pub marked: LogIndex,
     /// Administrative acts, oldest first.
     pub trail: Vec<TrailRecord>,
+    /// Empty below feature level 8.
+    pub registry: Arc<Registry>,
 }
 
 /// Why data is not a state. Nothing is repaired: fetch the snapshot anew from another peer.
@@ -101,6 +104,7 @@ impl State {
             settings_history: self.settings_history().cloned().collect(),
             marked: self.marked,
             trail: self.trail().cloned().collect(),
+            registry: Arc::clone(&self.registry),
         }
     }
 
@@ -128,6 +132,7 @@ impl State {
             marked: snapshot.marked,
             settings: settings_of(&snapshot)?,
             trail: snapshot.trail.into_iter().map(Arc::new).collect(),
+            registry: snapshot.registry,
             nodes: snapshot.nodes.into_iter().collect(),
             ..State::default()
         };

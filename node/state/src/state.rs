@@ -12,6 +12,7 @@ use crate::keys::{KeyRecord, Keys};
 use crate::lease::Lease;
 use crate::limits;
 use crate::queue::{Ageing, Queue};
+use crate::registry::Registry;
 use crate::reply::LogIndex;
 use crate::roster::{Node, NodeId};
 use crate::settings::{Settings, SettingsRecord};
@@ -37,12 +38,15 @@ pub struct State {
     pub(crate) settings: Settings,
     pub(crate) marked: LogIndex,
     pub(crate) trail: Vector<Arc<TrailRecord>>,
+    pub(crate) registry: Arc<Registry>,
     // Derived.
     pub(crate) queue: Queue,
     pub(crate) leases: OrdSet<(NodeId, JobId)>,
     pub(crate) ended: Ended,
     pub(crate) artifacts: OrdSet<(Digest, JobId)>,
     pub(crate) deadlines: OrdSet<(u64, JobId)>,
+    // Unfinished jobs that name a model version.
+    pub(crate) pinned: OrdSet<(Arc<str>, JobId)>,
     pub(crate) bytes: JobBytes,
 }
 
@@ -386,13 +390,15 @@ impl State {
     }
 
     /// Walks every job's account of an artifact, largest job id first. Equal bytes may result from
-    /// several jobs, and the holders may differ.
+    /// several jobs, and the holders may differ. A rollout's probe images come last.
     pub fn artifact_refs(&self, digest: &Digest) -> impl Iterator<Item = &ArtifactRef> {
         let digest = *digest;
-        self.artifacts.range((digest, JOB_LEAST)..=(digest, JOB_MOST)).rev().map(move |(_, job)| {
+        let jobs = self.artifacts.range((digest, JOB_LEAST)..=(digest, JOB_MOST)).rev();
+        let of_jobs = jobs.map(move |(_, job)| {
             let mut artifacts = self.indexed(job).artifacts.iter();
             artifacts.find(|artifact| artifact.digest == digest).expect("the index names its job")
-        })
+        });
+        of_jobs.chain(self.registry.probe_images().filter(move |image| image.digest == digest))
     }
 
     /// Walks the digests of all artifacts that a job refers to, in order, without repeats.
@@ -513,6 +519,9 @@ impl State {
         assert_eq!(job.id(), id);
         self.index(&job);
         self.fair.settle(&job.submit.tenant);
+        if job.phase.is_terminal() {
+            self.untrack_in_rollout(id);
+        }
         self.jobs.insert(id, job);
     }
 
@@ -557,6 +566,9 @@ impl State {
         if job.submit.deadline_ms > 0 {
             self.deadlines.insert((job.submit.deadline_ms, job.id()));
         }
+        if let Some(model) = &job.submit.model {
+            self.pinned.insert((Arc::clone(model), job.id()));
+        }
     }
 
     fn unindex(&mut self, job: &Job) {
@@ -584,6 +596,9 @@ impl State {
         }
         if job.submit.deadline_ms > 0 {
             self.deadlines.remove(&(job.submit.deadline_ms, job.id()));
+        }
+        if let Some(model) = &job.submit.model {
+            self.pinned.remove(&(Arc::clone(model), job.id()));
         }
     }
 }

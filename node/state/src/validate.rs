@@ -3,6 +3,8 @@
 //! `apply` asks before anything else; the gateway may ask before it proposes, so that nonsense
 //! never enters the log.
 
+mod registry;
+
 use crate::command::{
     Command, Complete, Fail, RegisterNode, RemoveNode, Revoke, SetNode, SetSettings, Submit,
 };
@@ -55,6 +57,10 @@ pub fn check(command: &Command) -> Result<(), Refusal> {
             length("act", note.act.len(), 1..=TEXT_BYTES_MAX)?;
             check_author(&note.author)
         }
+        Command::ChangeRegistry(command) => {
+            registry::check(&command.change)?;
+            check_author(&command.author)
+        }
     }
 }
 
@@ -77,6 +83,9 @@ fn check_submit(submit: &Submit) -> Result<(), Refusal> {
     }
     if !(1..=COST_MAX).contains(&submit.cost) {
         return Err(invalid("cost", &format!("1 to {COST_MAX}"), submit.cost));
+    }
+    if let Some(model) = &submit.model {
+        length("model", model.len(), 1..=TEXT_BYTES_MAX)?;
     }
     submit.retry_of.map_or(Ok(()), check_job)
 }

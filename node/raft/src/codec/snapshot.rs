@@ -12,12 +12,13 @@ use atelier_codec::records::{
     author_from_proto, author_to_proto, change_from_proto, change_to_proto, value_from_proto,
     value_to_proto,
 };
+use atelier_codec::registry::{registry_from_proto, registry_to_proto};
 use atelier_codec::{DecodeError, array, check_format, parse};
 use atelier_proto::client::v1::Phase as PhaseNumber;
 use atelier_proto::peer::v1 as pb;
 use atelier_state::{
     Attempt, Digest, FencingToken, Job, KeyRecord, Lease, LogIndex, Node, NodeId, Phase,
-    SettingValue, SettingsRecord, Snapshot, State, TenantKey, TrailRecord, limits,
+    SettingValue, SettingsRecord, Snapshot, State, TenantKey, TrailRecord, features, limits,
 };
 use atelier_storage::frame::{self, FrameError, Sum};
 use bytes::{Buf, Bytes};
@@ -202,6 +203,8 @@ fn tail_to_proto(snapshot: &Snapshot, whole: bool) -> pb::StateSnapshot {
         features: snapshot.features,
         marked: snapshot.marked.0,
         trail: snapshot.trail.iter().map(act_to_proto).collect(),
+        registry: (snapshot.features >= features::MODEL_REGISTRY)
+            .then(|| registry_to_proto(&snapshot.registry)),
         ..first
     }
 }
@@ -245,6 +248,7 @@ fn state_from_proto(
             .collect::<Result<_, _>>()?,
         marked: LogIndex(snapshot.marked),
         trail: snapshot.trail.into_iter().map(act_from_proto).collect(),
+        registry: Arc::new(registry_from_proto(snapshot.registry.unwrap_or_default())?),
         ..first
     })
 }
@@ -494,6 +498,7 @@ mod tests {
                 max_runtime_s: u32::MAX,
                 cost: u32::MAX,
                 retry_of: Some(JobId(u128::MAX)),
+                model: Some(text(limits::TEXT_BYTES_MAX).into()),
             },
             accepted: LogIndex(most),
             sequence: most,
@@ -519,6 +524,7 @@ mod tests {
                 kind: "".into(),
                 traceparent: String::new(),
                 tracestate: String::new(),
+                model: None,
                 ..largest.submit.clone()
             },
             model: None,

@@ -108,5 +108,7 @@ fn is_same_submit(first: &Submit, second: &Submit) -> bool {
 }
 
 fn is_same_request(first: &Submit, second: &Submit) -> bool {
-    first.kind == second.kind && first.parameters == second.parameters
+    first.kind == second.kind
+        && first.parameters == second.parameters
+        && first.model == second.model
 }

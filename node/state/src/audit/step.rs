@@ -4,7 +4,7 @@
 
 mod rest;
 
-use super::{Invariant, Violation, ensure, violation};
+use super::{Invariant, Violation, ensure, registry, violation};
 use crate::command::{Command, Submit};
 use crate::features;
 use crate::job::{Job, JobId, Phase};
@@ -151,6 +151,9 @@ impl Step<'_> {
         ensure(same_origin, Invariant::S2, || format!("job {id} is another than submitted"))?;
         self.check_transition(old, new)?;
         self.check_token(old, new)?;
+        if self.is_forgiven(old, new) {
+            return ensure(!new.is_delayed(), Invariant::S10, || format!("job {id} is in backoff"));
+        }
         let failed = usize::from(matches!(self.command, Command::Fail(_) | Command::Expire(_)));
         let same_errors = new.attempts.starts_with(&old.attempts);
         ensure(
@@ -159,6 +162,14 @@ impl Step<'_> {
             || format!("job {id} had {} errors and has {}", old.attempts.len(), new.attempts.len()),
         )?;
         self.check_backoff(old, new)
+    }
+
+    /// Whether a failure on a rollout's candidate queued the job again without counting an attempt.
+    fn is_forgiven(&self, old: &Job, new: &Job) -> bool {
+        matches!(self.command, Command::Fail(_))
+            && new.phase == Phase::Queued
+            && new.attempts == old.attempts
+            && registry::ran_on_candidate(self.before, old)
     }
 
     /// Checks who moved the job, and that it was allowed to.
@@ -174,7 +185,9 @@ impl Step<'_> {
                 assign.job == id && was_queued && !old.is_delayed()
             }
             (Command::Complete(it), Phase::Succeeded) => holds(it.job, it.token),
-            (Command::Fail(it), Phase::Queued) => holds(it.job, it.token) && !it.permanent,
+            (Command::Fail(it), Phase::Queued) => {
+                holds(it.job, it.token) && (!it.permanent || self.is_forgiven(old, new))
+            }
             (Command::Fail(it), Phase::Failed) => {
                 let attempts_left = new.attempts.len() < new.submit.attempts_max as usize;
                 holds(it.job, it.token) && (it.permanent || !attempts_left)
@@ -225,6 +238,7 @@ impl Step<'_> {
         ensure(new.model.as_ref() == model, Invariant::S4, || {
             format!("job {id} has the model {:?}, its node {model:?}", new.model)
         })?;
+        registry::check_lease(self.before, new)?;
         ensure(new.leases == old.leases.saturating_add(1), Invariant::S4, || {
             format!("job {id} was leased {} times, then {}", old.leases, new.leases)
         })

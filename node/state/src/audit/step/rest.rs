@@ -23,6 +23,7 @@ pub(super) fn is_same(before: &State, after: &State) -> bool {
         && before.settings == after.settings
         && before.marked == after.marked
         && before.trail == after.trail
+        && before.registry == after.registry
 }
 
 /// Finds the tenants whose finish tags changed: before and after, zeros for one that is not there.
@@ -174,7 +175,22 @@ impl Step<'_> {
         ensure(may_mark || before.marked == after.marked, Invariant::S8, || {
             format!("marked by {:?}", self.command)
         })?;
+        let counts = matches!(
+            self.command,
+            Command::Assign(_)
+                | Command::Complete(_)
+                | Command::Fail(_)
+                | Command::Cancel(_)
+                | Command::Expire(_)
+        );
+        let may_register =
+            matches!(self.command, Command::ChangeRegistry(_) | Command::RemoveNode(_))
+                || counts && before.registry.rollout_in_progress().is_some();
+        ensure(may_register || before.registry == after.registry, Invariant::S10, || {
+            format!("the registry changed by {:?}", self.command)
+        })?;
         let may_act = may_set
+            || may_register
             || is_risen
             || matches!(
                 self.command,
@@ -229,6 +245,8 @@ impl Step<'_> {
                 let last = after.trail().next_back();
                 is_noted && last.is_some_and(|it| it.act == note.act && it.author == note.author)
             }
+            // `audit::check` covers what it leaves behind.
+            Command::ChangeRegistry(_) => true,
             _ => false,
         }
     }
