@@ -7,6 +7,7 @@
 //!   tick ───────┤   (this module) ├─ Scheduler  ─► Assign             │
 //!   what is due ┘                 ├─ Janitor    ─► Forget, ForgetKeys │
 //!                                 ├─ sweeper    ─► RemoveNode         │
+//!                                 ├─ Rollouts   ─► ChangeRegistry     │
 //!                                 └─ upgrader   ─► RaiseFeatures      ┘
 //! ```
 //!
@@ -22,6 +23,7 @@ mod deadlines;
 mod node_gc;
 mod reaper;
 mod retention;
+pub mod rollout;
 mod scheduler;
 mod upgrader;
 
@@ -38,11 +40,12 @@ use crate::traces::Tracer;
 use atelier_ports::Clock;
 use atelier_ports::view::View;
 use atelier_ports::{Log, ProposeError, RaftStatus};
-use atelier_state::command::Command;
+use atelier_state::command::{Cancel, Command};
 use atelier_state::limits::{ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, RELEASE_JOBS_MAX};
 use atelier_state::reply::Reply;
-use atelier_state::{Job, JobId, NodeId};
+use atelier_state::{CancelCause, Job, JobId, NodeId};
 use node_gc::Sweeper;
+use rollout::Rollouts;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,14 +61,16 @@ const ROUND_ENDS_MAX: usize = 64;
 const ASSIGN_BYTES: usize = 64;
 const END_BYTES: usize = 192;
 const RELEASED_BYTES: usize = 32;
+const REGISTRY_BYTES: usize = 1_280;
 
 const _: () =
-    assert!(ROUND_ASSIGNS_MAX + ROUND_ENDS_MAX + node_gc::ROUND_MAX + 4 <= ENTRY_COMMANDS_MAX);
+    assert!(ROUND_ASSIGNS_MAX + ROUND_ENDS_MAX + node_gc::ROUND_MAX + 5 <= ENTRY_COMMANDS_MAX);
 const _: () = assert!(
     ASSIGN_BYTES * ROUND_ASSIGNS_MAX
         + END_BYTES * ROUND_ENDS_MAX
         + RELEASED_BYTES * RELEASE_JOBS_MAX
         + retention::SLICE_BYTES
+        + REGISTRY_BYTES
         + 256
         <= ENTRY_BYTES_MAX
 );
@@ -102,6 +107,7 @@ pub struct Deciders {
     scheduler: Scheduler,
     sweeper: Sweeper,
     janitor: Janitor,
+    rollouts: Rollouts,
 }
 
 impl Deciders {
@@ -127,6 +133,8 @@ impl Deciders {
         let assigns = self.scheduler.decide(at.now, view, liveness, &shunned, ROUND_ASSIGNS_MAX);
         let is_new = |command: &Command| job_of(command).is_none_or(|job| !ended.contains(&job));
         commands.extend(assigns.into_iter().filter(is_new));
+        let change = self.rollouts.decide(at, &view.state, liveness);
+        commands.extend(change.map(|change| Command::registry(change, at.wall_ms)));
         commands.extend(self.janitor.decide(at, view));
         assert!(commands.len() <= ENTRY_COMMANDS_MAX);
         commands
@@ -145,6 +153,20 @@ impl Deciders {
         };
         commands.extend(self.timekeeper.stop(at, view));
         commands.extend(self.reaper.decide(at, view, liveness));
+        commands.extend(
+            view.state
+                .jobs_of_retired_versions()
+                .filter_map(|job| {
+                    let is_waiting = view.state.job(job)?.lease().is_none();
+                    let reason = CancelCause::VersionRetired.to_stored(view.state.features());
+                    is_waiting.then_some(Command::Cancel(Cancel {
+                        job,
+                        reason,
+                        finished_ms: at.wall_ms,
+                    }))
+                })
+                .take(ROUND_ENDS_MAX),
+        );
         let mut ended = BTreeSet::new();
         commands.retain(|command| job_of(command).is_some_and(|job| ended.insert(job)));
         commands.truncate(ROUND_ENDS_MAX);
@@ -163,6 +185,7 @@ impl Deciders {
 fn job_of(command: &Command) -> Option<JobId> {
     match command {
         Command::Assign(assign) => Some(assign.job),
+        Command::Cancel(cancel) => Some(cancel.job),
         Command::Expire(expire) => Some(expire.job),
         Command::Fail(fail) => Some(fail.job),
         Command::Revoke(revoke) => Some(revoke.job),
@@ -447,6 +470,9 @@ fn log_decisions(commands: &[Command], replies: &[Reply]) {
             }
             Command::RaiseFeatures(raise) => {
                 tracing::info!(features = raise.level, "raises the feature level");
+            }
+            Command::ChangeRegistry(command) => {
+                tracing::info!(change = ?command.change, "changes the model registry");
             }
             other => tracing::debug!(?other, "proposes"),
         }

@@ -14,6 +14,7 @@
 pub mod cluster_time;
 pub mod leader;
 pub mod liveness;
+pub mod models;
 pub mod peer_service;
 pub mod progress;
 pub mod proposer;

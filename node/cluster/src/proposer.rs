@@ -19,7 +19,7 @@ use atelier_net::channel_pool::Lines;
 use atelier_ports::tasks;
 use atelier_ports::{Clock, Entropy, Log};
 use atelier_state::Author;
-use atelier_state::command::{Command, Submit};
+use atelier_state::command::Command;
 use atelier_state::limits::ENTRY_BYTES_MAX;
 use atelier_state::reply::{LogIndex, Reply};
 use batcher::{Batcher, Next};
@@ -349,7 +349,7 @@ fn bytes_of(command: &Command) -> usize {
     const JOB: usize = 20;
     const FRAME: usize = 32;
     let varied = match command {
-        Command::Submit(submit) => bytes_of_submit(submit),
+        Command::Submit(submit) => submit.text_bytes(),
         Command::Complete(complete) => {
             let artifacts = complete.artifacts.iter();
             let bytes = artifacts.map(|a| ARTIFACT + a.media_type.len() + HOLDER * a.holders.len());
@@ -376,6 +376,9 @@ fn bytes_of(command: &Command) -> usize {
             texts.sum::<usize>() + bytes_of_author(&set.author)
         }
         Command::NoteAct(note) => note.act.len() + bytes_of_author(&note.author),
+        Command::ChangeRegistry(_) => {
+            prost::Message::encoded_len(&atelier_codec::command_to_proto(command))
+        }
         Command::Assign(_)
         | Command::Revoke(_)
         | Command::Expire(_)
@@ -389,21 +392,11 @@ fn bytes_of_author(author: &Author) -> usize {
     author.who.len() + author.why.len()
 }
 
-fn bytes_of_submit(submit: &Submit) -> usize {
-    let key = submit.idempotency_key.as_ref().map_or(0, |key| key.len());
-    submit.tenant.len()
-        + key
-        + submit.kind.len()
-        + submit.parameters.len()
-        + submit.traceparent.len()
-        + submit.tracestate.len()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use atelier_codec::command_to_proto;
-    use atelier_state::command::{Complete, Fail, Forget, RegisterNode};
+    use atelier_state::command::{Complete, Fail, Forget, RegisterNode, Submit};
     use atelier_state::job::{ArtifactRef, Digest, JobId};
     use atelier_state::lease::FencingToken;
     use atelier_state::roster::NodeId;

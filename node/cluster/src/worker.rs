@@ -33,6 +33,7 @@ use atelier_artifacts::Artifacts;
 use atelier_artifacts::checkpoints::Checkpoints;
 use atelier_engine::port::{Engine, EngineState};
 use atelier_net::channel_pool::Lines;
+use atelier_ports::model_store::ModelStore;
 use atelier_ports::tasks;
 use atelier_ports::view::View;
 use atelier_ports::{Clock, Log};
@@ -138,6 +139,7 @@ pub struct Supervisor {
     engine_state: watch::Receiver<EngineState>,
     // There is no engine, or it will not say anything more.
     engine_is_mute: bool,
+    models: Option<Arc<dyn ModelStore>>,
     registration: Registration,
     registering: JoinSet<Registered>,
     duties: Duties,
@@ -185,12 +187,19 @@ impl Supervisor {
             view,
             engine_state,
             engine_is_mute: false,
+            models: None,
             registering: JoinSet::new(),
             attempts: JoinSet::new(),
             running: BTreeMap::new(),
             works: 0,
             signs: watch::Sender::new(signs),
         }
+    }
+
+    /// Sets the store from which attempts get their LoRAs.
+    #[must_use]
+    pub fn with_models(self, models: Option<Arc<dyn ModelStore>>) -> Supervisor {
+        Supervisor { models, ..self }
     }
 
     /// Works until `shutdown`, then drains.
@@ -303,6 +312,8 @@ impl Supervisor {
             board: self.parts.board.clone(),
             clock: self.parts.clock.clone(),
             tracer: self.parts.tracer.clone(),
+            models: self.models.clone(),
+            model: self.view.borrow().state.job(job).and_then(|job| job.model.clone()),
             work: self.works,
             checkpoint_steps: self.settings.checkpoint_steps,
         };

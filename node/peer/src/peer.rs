@@ -18,6 +18,7 @@ mod certificates;
 mod environment;
 mod grpc_health;
 mod liveness_probe;
+mod models;
 mod notify;
 mod observer;
 mod restore;
@@ -41,6 +42,7 @@ use atelier_api::metered::{MeteredEngine, MeteredShelf, MeteredStore};
 use atelier_api::metrics::Metrics;
 use atelier_api::{Examined, Gateway, GatewayParts, Leader as WayToLeader, Lookout, TokenDoor};
 use atelier_artifacts::checkpoints::{CheckpointParts, CheckpointSettings, Checkpoints};
+use atelier_artifacts::models::Models;
 use atelier_artifacts::{ArtifactParts, ArtifactSettings, Artifacts};
 use atelier_backup::{BackupParts, Backups, RestoreError};
 use atelier_cluster::cluster_time::{ClusterClock, ClusterTime};
@@ -157,6 +159,8 @@ struct Shared {
     board: Arc<ProgressBoard>,
     artifacts: Arc<Artifacts>,
     checkpoints: Arc<Checkpoints>,
+    /// None in a world without files.
+    models: Option<Arc<Models>>,
     awaited: Arc<AwaitedJobs>,
     lookout: Arc<Lookout>,
     metrics: Arc<Metrics>,
@@ -197,6 +201,7 @@ impl Peer {
         let (proposer, proposer_task) = shared.start_proposer(config, &outside);
         let supervisor = shared.start_supervisor(config, &outside, proposer.clone());
         let mut loops = shared.start_loops(&outside);
+        loops.extend(shared.start_model_loops(config, &outside, proposer.clone()));
         let (given_up, given_up_seen) = watch::channel(None);
         loops.push(shared.start_standing(config, &outside, &raft, given_up));
         let (upkeep, leaves) = (Arc::new(raft.clone()), [&leaving, &closing]);
@@ -205,6 +210,7 @@ impl Peer {
         let services = Services {
             raft: raft.service(),
             peer: shared.peer_service(config, &outside, door(config, &gateway)),
+            models: shared.models.clone(),
             gateway,
             tls: outside.tls.clone(),
             probes: Probes {
@@ -359,6 +365,7 @@ impl Shared {
         let artifacts = Arc::new(Artifacts::new(parts, settings));
         Shared {
             backups: backups(config, outside, raft, &artifacts, &metrics),
+            models: models::open(config, outside, raft, &lines),
             log: Arc::new(raft.clone()),
             members: Arc::new(raft.clone()),
             lines,
@@ -435,7 +442,7 @@ impl Shared {
             lease: lease(config),
             ..SupervisorSettings::new(cluster, node, config.advertised())
         };
-        let supervisor = Supervisor::new(parts, settings);
+        let supervisor = Supervisor::new(parts, settings).with_models(self.model_store(outside));
         Task::spawn("supervisor", |stop| supervisor.run(stop))
     }
 
@@ -538,6 +545,7 @@ impl Shared {
             progress,
             artifacts: self.artifacts.clone(),
             checkpoints: self.checkpoints.clone(),
+            models: self.models.clone(),
             awaited: self.awaited.clone(),
             leader,
             clock: outside.clock.clone(),

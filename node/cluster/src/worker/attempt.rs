@@ -15,12 +15,15 @@ use atelier_engine::port::{
     DrawRequest, ENGINE_EVENTS_MAX, Engine, EngineCheckpoint, EngineError, EngineEvent,
     EngineState, Picture, Pictures,
 };
-use atelier_engine::text_to_image::pictures_of;
+use atelier_engine::text_to_image::{loras_of, pictures_of};
 use atelier_ports::Clock;
+use atelier_ports::model_store::ModelStore;
 use atelier_state::command::{Command, Complete, Fail, Revoke};
-use atelier_state::job::ArtifactRef;
+use atelier_state::job::{ArtifactRef, Digest};
 use atelier_state::lease::RevokeReason;
 use atelier_state::reply::{Refusal, Reply};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,6 +46,9 @@ pub(super) struct AttemptParts {
     pub(super) board: Arc<ProgressBoard>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) tracer: Tracer,
+    pub(super) models: Option<Arc<dyn ModelStore>>,
+    /// The model that the lease was granted for.
+    pub(super) model: Option<Arc<str>>,
     /// The supervisor's name for the work.
     pub(super) work: u64,
     pub(super) checkpoint_steps: u32,
@@ -100,6 +106,7 @@ async fn work(
 ) -> Ended {
     let (mut courier, teller) = Courier::new(parts, assignment);
     let drawn = draw(parts, assignment, orders, &mut courier, teller, trace).await;
+    let drawn = check_model(parts).and(drawn);
     parts.clock.settled().await;
     let answer = answer_to(parts, assignment, drawn, orders, &mut courier).await;
     let Some(mut answer) = answer else { return Ended::Stopped };
@@ -135,11 +142,13 @@ async fn draw(
         () = &mut away => return Err(restarted()),
         resume = courier.find() => resume,
     };
-    let pictures = tokio::select! {
+    let inputs =
+        async { Ok((pictures(parts, assignment).await?, loras(parts, assignment).await?)) };
+    let (pictures, lora_paths) = tokio::select! {
         biased;
         () = orders.stop.cancelled() => return Err(EngineError::Stopped),
         () = orders.hand_over.cancelled() => return Err(EngineError::Stopped),
-        pictures = pictures(parts, assignment) => pictures?,
+        inputs = inputs => inputs?,
     };
     let (events, mut told) = mpsc::channel(ENGINE_EVENTS_MAX);
     let request = DrawRequest {
@@ -149,6 +158,7 @@ async fn draw(
         pictures,
         checkpoint_steps: parts.checkpoint_steps,
         resume,
+        lora_paths,
     };
     let halt = orders.stop.child_token();
     let mut drawn = parts.engine.draw(request, events, halt.clone());
@@ -177,6 +187,41 @@ async fn draw(
         take(event, &progress, &teller, trace);
     }
     result
+}
+
+/// Rejects the result of another model than the lease names.
+///
+/// 1. A rollout changes the node's target, and the node begins to load the candidate.
+/// 2. It is rolled back before the roster shows that, and the node gets a lease for the stable version.
+/// 3. The candidate becomes ready and runs the job.
+///
+/// A node does not switch again while it holds the lease, so checking afterwards is enough.
+fn check_model(parts: &AttemptParts) -> Result<(), EngineError> {
+    let is_other = |state: &EngineState| match (state, &parts.model) {
+        (EngineState::Ready(info), Some(model)) => {
+            info.files.manifest.is_some() && *info.model != **model
+        }
+        _ => false,
+    };
+    match parts.engine.engines().iter().any(is_other) {
+        true => Err(EngineError::Unfit("it has loaded another model version".to_owned())),
+        false => Ok(()),
+    }
+}
+
+/// Fetches the files of a job's LoRAs.
+async fn loras(
+    parts: &AttemptParts,
+    assignment: &Assignment,
+) -> Result<BTreeMap<Digest, PathBuf>, EngineError> {
+    let loras = loras_of(&assignment.kind, &assignment.parameters);
+    let blobs: BTreeSet<_> = loras.iter().flat_map(|files| files.blobs()).collect();
+    let Some(store) = parts.models.as_ref().filter(|_| !blobs.is_empty()) else {
+        return Ok(BTreeMap::new());
+    };
+    let fetched = store.fetch(blobs.clone()).await;
+    fetched.map_err(|error| EngineError::Failed(format!("cannot fetch a LoRA: {error}")))?;
+    Ok(blobs.into_iter().map(|blob| (blob.digest, store.path(blob))).collect())
 }
 
 fn restarted() -> EngineError {

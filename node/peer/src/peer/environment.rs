@@ -9,6 +9,7 @@ use atelier_engine::port::Engine;
 use atelier_net::system::{SystemClock, SystemEntropy, TonicDial};
 use atelier_net::tls::{Tls, TlsDial};
 use atelier_ports::blob_store::Shelf;
+use atelier_ports::model_store::ModelStore;
 use atelier_ports::tasks;
 use atelier_ports::traces::Traces;
 use atelier_ports::{Clock, Dial, Entropy, Store};
@@ -30,6 +31,8 @@ pub struct Outside {
     pub store: Arc<dyn Store>,
     /// Where results lie.
     pub shelf: Arc<dyn Shelf>,
+    /// Replaces the model files below [`Outside::files`], in a world without files.
+    pub models: Option<Arc<dyn ModelStore>>,
     /// What its listeners prove themselves with; none where they speak plain.
     pub tls: Option<Arc<Tls>>,
     /// Draws; none on a witness.
@@ -86,6 +89,7 @@ impl Outside {
             tls,
             store: Arc::new(store),
             shelf: Arc::new(shelf),
+            models: None,
             engine,
             files: Some(config.data.clone()),
             instruments: Instruments::default(),

@@ -11,6 +11,7 @@ use crate::config::Config;
 use atelier_api::Gateway;
 use atelier_api::limits::guarded_body::kept_while_read;
 use atelier_api::traced::traced;
+use atelier_artifacts::models::Models;
 use atelier_cluster::peer_service::PeerService;
 use atelier_cluster::proposer::COMMANDS_TOGETHER_MAX;
 use atelier_http::{Bounds, Front, Inference, Intake, Probes, Senders, arriving};
@@ -18,6 +19,7 @@ use atelier_net::grpc_server::grpc_server;
 use atelier_net::tls::Tls;
 use atelier_proto::DESCRIPTORS;
 use atelier_proto::client::v1::atelier_server::AtelierServer;
+use atelier_proto::client::v1::models_server::ModelsServer;
 use atelier_proto::peer::v1::raft_server::RaftServer;
 use atelier_raft::RaftService;
 use atelier_state::limits::{PARAMETERS_BYTES_MAX, TEXT_BYTES_MAX};
@@ -57,6 +59,7 @@ pub struct Listeners {
 pub(super) struct Services {
     pub(super) raft: RaftServer<RaftService>,
     pub(super) peer: PeerService,
+    pub(super) models: Option<Arc<Models>>,
     pub(super) gateway: Arc<Gateway>,
     pub(super) probes: Probes,
     /// None where both listeners speak plain.
@@ -107,9 +110,13 @@ pub(super) fn start(
     listeners: Option<Listeners>,
     services: Services,
 ) -> Result<(Servers, HealthReporter), StartError> {
-    let Services { raft, peer, gateway, probes, tls } = services;
+    let Services { raft, peer, models, gateway, probes, tls } = services;
+    let mut peers = Routes::new(raft).add_service(peer.server());
+    if let Some(models) = models {
+        peers = peers.add_service(models.server());
+    }
     let front = Front::new(gateway.clone(), probes);
-    let (routes, reporter) = routes(raft, peer, gateway, front.clone())?;
+    let (routes, reporter) = routes(peers, gateway, front.clone())?;
     let open = listeners.map(|listeners| open(listeners, tls, routes.clone(), front.clone()));
     Ok((Servers { routes, front, sockets: open.transpose()? }, reporter))
 }
@@ -146,18 +153,19 @@ impl Servers {
 }
 
 fn routes(
-    raft: RaftServer<RaftService>,
-    peer: PeerService,
+    peers: Routes,
     gateway: Arc<Gateway>,
     front: Front,
 ) -> Result<(Routes, HealthReporter), StartError> {
     let (reporter, health) = health();
     let (tracer, clock) = (gateway.tracer().clone(), gateway.clock().clone());
+    let models =
+        ModelsServer::from_arc(gateway.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
     let clients = AtelierServer::from_arc(gateway).max_decoding_message_size(REQUEST_BYTES_MAX);
     let inference =
         Routes::new(Inference::server(front.clone())).into_axum_router().reset_fallback();
     // What is added later is not traced: peers speak with one another a thousand times a second.
-    let clients = Routes::new(clients).into_axum_router().merge(inference);
+    let clients = Routes::new(clients).add_service(models).into_axum_router().merge(inference);
     let clients = clients.layer(from_fn(kept_while_read));
     let clients = clients.layer(from_fn_with_state(tracer, traced));
     let reflection = REFLECTION.clone().map_err(StartError::Reflection)?;
@@ -166,7 +174,7 @@ fn routes(
         let intake = Intake::new(senders, clock.clone());
         routes.into_axum_router().reset_fallback().layer(from_fn_with_state(intake, arriving))
     };
-    let peers = apart(Routes::new(raft).add_service(peer.server()), Senders::Peers);
+    let peers = apart(peers, Senders::Peers);
     let probes = apart(Routes::new(health), Senders::Probes);
     Ok((Routes::from(clients.merge(peers).merge(probes)).prepare(), reporter))
 }

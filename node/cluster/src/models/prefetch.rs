@@ -1,0 +1,124 @@
+//! Fetches every registered version and LoRA, and deletes the files that nothing refers to.
+
+use super::{POLL, RETRY, Shared, record_fault};
+use atelier_engine::text_to_image::loras_of;
+use atelier_ports::tasks;
+use atelier_state::registry::{Blob, LoraFiles, Manifest, Registry, VersionId};
+use atelier_state::{Phase, State};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Between two checks for files that were modified or deleted.
+const CHECK_EVERY: Duration = Duration::from_secs(5);
+/// Between two collections, unless a version is removed.
+const COLLECT_EVERY: Duration = Duration::from_secs(600);
+
+/// Keeps the registered files here.
+pub(super) async fn run(shared: &Shared) {
+    let clock = &shared.parts.clock;
+    loop {
+        let state = shared.current_state().filter(|_| shared.findings().may_fetch);
+        let Some(registry) = state.map(|state| state.registry().clone()) else {
+            clock.sleep(POLL).await;
+            continue;
+        };
+        let versions = by_urgency(&registry);
+        let is_unchanged = |state: &State| {
+            by_urgency(state.registry()) == versions && state.registry().loras == registry.loras
+        };
+        let pass = async {
+            let has_all = fetch_versions(shared, &versions).await;
+            fetch_loras(shared, &registry).await;
+            clock.sleep(if has_all { CHECK_EVERY } else { RETRY }).await;
+        };
+        shared.run_while(is_unchanged, pass).await;
+    }
+}
+
+/// Lists the named versions: the active one, the candidate, then the others from the newest.
+fn by_urgency(registry: &Registry) -> Vec<Manifest> {
+    let candidate = registry.rollout_in_progress().map(|rollout| rollout.plan.to);
+    let named = registry.versions.iter().rev().filter(|version| !version.name.is_empty());
+    let mut manifests: Vec<Manifest> = named.map(|version| version.manifest.clone()).collect();
+    manifests.sort_by_key(|it| (Some(it.id()) != registry.active, Some(it.id()) != candidate));
+    manifests
+}
+
+/// Returns whether every version is here.
+async fn fetch_versions(shared: &Shared, versions: &[Manifest]) -> bool {
+    let store = &shared.parts.store;
+    let mut stored = BTreeSet::<VersionId>::new();
+    for manifest in versions {
+        if store.holds(manifest.blobs()).await {
+            stored.insert(manifest.id());
+        }
+    }
+    let missing: Vec<_> = versions.iter().filter(|it| !stored.contains(&it.id())).collect();
+    {
+        let mut findings = shared.findings();
+        findings.stored = Some(stored);
+        findings.prefetch_fault.take_if(|fault| missing.iter().all(|it| it.id() != fault.version));
+    }
+    let mut has_all = true;
+    for manifest in missing {
+        let (id, model) = (manifest.id(), manifest.label());
+        let fetched = store.fetch(manifest.blobs()).await;
+        let mut findings = shared.findings();
+        match fetched {
+            Ok(()) => {
+                tracing::info!(%model, bytes = manifest.bytes(), "fetched a model version");
+                findings.stored.get_or_insert_default().insert(id);
+                findings.prefetch_fault.take_if(|fault| fault.version == id);
+            }
+            // Only the most urgent fault is reported.
+            Err(error) if std::mem::take(&mut has_all) => {
+                record_fault(&mut findings.prefetch_fault, id, &error);
+            }
+            Err(_) => {}
+        }
+    }
+    has_all
+}
+
+async fn fetch_loras(shared: &Shared, registry: &Registry) {
+    for (name, files) in &registry.loras {
+        // A job that needs it fetches it again, and reports the error.
+        if let Err(error) = shared.parts.store.fetch(files.blobs().collect()).await {
+            tracing::debug!(name, %error, "cannot fetch a LoRA");
+        }
+    }
+}
+
+/// Deletes unused files regularly, and at once when a version is removed.
+pub(super) async fn collect(shared: &Shared) {
+    let clock = &shared.parts.clock;
+    let mut before = BTreeSet::new();
+    loop {
+        let Some(state) = shared.current_state() else {
+            clock.sleep(RETRY).await;
+            continue;
+        };
+        let ids = |state: &State| -> Vec<VersionId> {
+            state.registry().versions.iter().map(|version| version.manifest.id()).collect()
+        };
+        let known = ids(&state);
+        let versions = state.registry().versions.iter();
+        let of_versions: BTreeSet<Blob> = versions.flat_map(|it| it.manifest.blobs()).collect();
+        let Ok(mut wanted) = tasks::blocking(move || loras_in_use(&state)).await else { return };
+        wanted.extend(&of_versions);
+        wanted.extend(shared.findings().own.iter().flat_map(Manifest::blobs));
+        let released = &before - &wanted;
+        shared.parts.store.collect(wanted, released).await;
+        before = of_versions;
+        shared.run_while(|state| ids(state) == known, clock.sleep(COLLECT_EVERY)).await;
+    }
+}
+
+/// Lists the registered LoRAs, and those of jobs that may still run or be retried.
+fn loras_in_use(state: &State) -> BTreeSet<Blob> {
+    let jobs =
+        state.jobs().filter(|(_, job)| !matches!(job.phase, Phase::Succeeded | Phase::Cancelled));
+    let of_jobs = jobs.flat_map(|(_, job)| loras_of(&job.submit.kind, &job.submit.parameters));
+    let all = of_jobs.chain(state.registry().loras.values().copied());
+    all.flat_map(|files: LoraFiles| files.blobs()).collect()
+}

@@ -1,0 +1,58 @@
+//! Composes a node's model store and the loops that follow the registry.
+
+use super::{Outside, Shared, Task};
+use crate::config::Config;
+use atelier_artifacts::models::{ModelParts, Models};
+use atelier_cluster::models::ModelLoops;
+use atelier_cluster::proposer::Proposer;
+use atelier_net::channel_pool::Lines;
+use atelier_ports::Log;
+use atelier_ports::model_store::ModelStore;
+use atelier_raft::RaftNode;
+use atelier_state::NodeId;
+use std::sync::Arc;
+
+/// The folder of the data directory that holds model files and LoRAs.
+const FOLDER: &str = "models";
+
+/// Creates the store; `None` in a world without files.
+pub(super) fn open(
+    config: &Config,
+    outside: &Outside,
+    raft: &RaftNode,
+    lines: &Arc<Lines>,
+) -> Option<Arc<Models>> {
+    Some(Models::new(ModelParts {
+        cluster: config.cluster.clone(),
+        directory: outside.files.as_ref()?.join(FOLDER),
+        configured: config.engine.model.clone(),
+        lines: lines.clone(),
+        status: raft.status(),
+        view: raft.view(),
+        clock: outside.clock.clone(),
+    }))
+}
+
+impl Shared {
+    pub(super) fn model_store(&self, outside: &Outside) -> Option<Arc<dyn ModelStore>> {
+        outside.models.clone().or_else(|| Some(self.models.clone()?))
+    }
+
+    pub(super) fn start_model_loops(
+        &self,
+        config: &Config,
+        outside: &Outside,
+        proposer: Proposer,
+    ) -> Option<Task> {
+        let loops = ModelLoops {
+            node: NodeId(config.node),
+            log: self.log.clone(),
+            proposer,
+            engine: outside.engine.clone(),
+            store: self.model_store(outside)?,
+            artifacts: self.artifacts.clone(),
+            clock: outside.clock.clone(),
+        };
+        Some(Task::spawn("models", |stop| loops.run(stop)))
+    }
+}
