@@ -18,6 +18,7 @@ use std::convert::Infallible;
 use std::fmt::Write as _;
 
 mod level;
+mod registry;
 
 /// The bytes of format 1, which the version before wrote. They never change.
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/entry.txt");

@@ -3,6 +3,7 @@
 mod level;
 mod order;
 mod properties;
+mod registry;
 mod scripts;
 mod snapshots;
 mod steps;

@@ -1,7 +1,10 @@
 //! Random commands, sensible and absurd: every step is audited, and what must be equal is.
 
+mod registry;
+
 use crate::story::apply_audited;
 use atelier_state::limits::FEATURES;
+use atelier_state::registry::{RegistryChange, RolloutStep};
 use atelier_state::{
     AllocateNode, ArtifactRef, Assign, Author, Cancel, Command, Complete, Digest, Expire, Fail,
     FencingToken, Forget, ForgetKeys, JobId, LogIndex, NodeId, NoteAct, RaiseFeatures,
@@ -23,12 +26,12 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn random_commands_keep_every_invariant(steps in steps()) {
+    fn random_commands_keep_every_invariant(steps in any_steps()) {
         play(&steps, |_, _| {});
     }
 
     #[test]
-    fn snapshot_restores_the_same_state(steps in steps(), at in any::<Index>()) {
+    fn snapshot_restores_the_same_state(steps in any_steps(), at in any::<Index>()) {
         let at = at.index(steps.len());
         let mut step = 0;
         play(&steps, |state, _| {
@@ -44,7 +47,7 @@ proptest! {
     }
 
     #[test]
-    fn replicas_agree_and_views_stay(steps in steps(), restart in any::<Index>()) {
+    fn replicas_agree_and_views_stay(steps in any_steps(), restart in any::<Index>()) {
         let restart = restart.index(steps.len());
         let (mut entries, mut replica, mut views) = (Vec::new(), State::new(), Vec::new());
         let state = play(&steps, |state, entry| {
@@ -228,6 +231,8 @@ enum Op {
     Register(RegisterNode, u64, u64),
     /// The expected version is the present one, plus this.
     Set(Vec<SettingChange>, u64),
+    /// A step of the current or last rollout.
+    Advance(RolloutStep),
 }
 
 #[derive(Clone, Debug)]
@@ -267,6 +272,10 @@ impl Op {
                 let author = Author { who: "ann".to_owned(), ..Author::default() };
                 Command::SetSettings(SetSettings { expected_version, changes, author })
             }
+            Op::Advance(step) => {
+                let number = state.registry().rollout.as_ref().map_or(LogIndex(0), |it| it.number);
+                Command::registry(RegistryChange::Advance(number, step), 7)
+            }
         }
     }
 }
@@ -284,6 +293,10 @@ impl Token {
 
 fn incarnation(state: &State, node: NodeId) -> u64 {
     state.node(node).map_or(0, |node| node.incarnation)
+}
+
+fn any_steps() -> impl Strategy<Value = Vec<Step>> {
+    prop_oneof![steps(), registry::steps()]
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
@@ -367,6 +380,8 @@ fn changes() -> impl Strategy<Value = Vec<SettingChange>> {
         ("jobs.backoff_ms_base", None),
         ("queue.weight.x", number(3)),
         ("queue.weight.x", number(0)),
+        ("models.allow_mixed", flag(true)),
+        ("models.allow_mixed", None),
         ("queue.unknown", None),
     ]);
     vec(change.prop_map(|(key, value)| SettingChange { key: key.to_owned(), value }), 1..3)
@@ -423,6 +438,7 @@ fn submits() -> BoxedStrategy<Command> {
                 max_runtime_s: 0,
                 cost,
                 retry_of: None,
+                model: None,
             })
         })
         .boxed()

@@ -246,6 +246,7 @@ impl<'a> Line<'a> {
             max_runtime_s: u32::try_from(self.number("runtime", 0)).expect("a small number"),
             cost: u32::try_from(self.number("cost", 1)).expect("a small number"),
             retry_of: self.option("retry").map(job_id),
+            model: None,
         }
     }
 

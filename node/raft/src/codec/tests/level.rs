@@ -16,7 +16,7 @@ const GOLDEN_5: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/entry5
 /// A snapshot of format 6, which has no new command.
 const GOLDEN_6: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/entry6.txt");
 
-fn author() -> Author {
+pub(super) fn author() -> Author {
     Author { who: "ann".to_owned(), why: "disk fails".to_owned(), at_ms: 1_763_755_300_000 }
 }
 
@@ -169,7 +169,7 @@ fn bytes_of_format_2_are_those_of_the_golden_file() {
 }
 
 /// Compares the bytes of commands, and of a snapshot after them, and returns the state that came back.
-fn check_format(
+pub(super) fn check_format(
     golden: &str,
     before: &[(&'static str, Command)],
     new: &[(&'static str, Command)],

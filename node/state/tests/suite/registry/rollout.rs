@@ -1,0 +1,152 @@
+//! Rollouts: phases, the canary's share, failures on the candidate, and automatic rollbacks.
+
+use super::rig::{CANARY, CANDIDATE, Rig, STABLE, abort, manifest, plan, probed, refused};
+use atelier_state::limits::CANDIDATE_FAILURES_MAX;
+use atelier_state::registry::RegistryRefusal::{WrongPhase, WrongVersion};
+use atelier_state::registry::{
+    RegistryChange, RollbackCause, RolloutPhase, RolloutPlan, RolloutStep, STRIKES_MAX,
+};
+use atelier_state::{NodeId, Phase};
+
+fn cause(rig: &Rig) -> Option<RollbackCause> {
+    rig.rollout().rollback.as_ref().map(|rollback| rollback.cause)
+}
+
+#[test]
+fn candidate_gets_jobs_only_after_its_probes_and_until_a_rollback() {
+    let mut rig = Rig::probing(100);
+    rig.run("submit j1");
+    assert_eq!(rig.assign(1, CANARY), refused(WrongVersion));
+    assert_eq!(rig.advance(probed(1, CANDIDATE, 1_000)), refused(WrongPhase), "not the canary");
+    rig.step(probed(CANARY, CANDIDATE, 1_000));
+    assert_eq!(rig.placed(&[1, 2, CANARY]), [(1, CANARY)]);
+
+    rig.step(abort());
+    assert!(rig.is_active(STABLE) && cause(&rig) == Some(RollbackCause::Requested));
+    assert_eq!(rig.assign(1, CANARY), refused(WrongVersion));
+    rig.load(CANARY, STABLE);
+    rig.run("assign j1 n3");
+}
+
+#[test]
+fn promoted_candidate_becomes_active_and_a_revert_needs_no_canary() {
+    let mut rig = Rig::canary(10);
+    rig.run("submit j1");
+    rig.step(RolloutStep::Promote);
+    rig.step(RolloutStep::Switch(NodeId(1)));
+    assert_eq!(rig.assign(1, 1), refused(WrongVersion), "it has yet to load the candidate");
+    assert_eq!(rig.placed(&[2]), [(1, 2)]);
+    rig.step(RolloutStep::Finish);
+    assert!(rig.is_active(CANDIDATE));
+    assert_eq!(rig.state.registry().previous, Some(manifest(STABLE).id()));
+    assert_eq!(rig.assign(1, 2), refused(WrongVersion));
+    assert_eq!(rig.advance(abort()), refused(WrongPhase));
+
+    rig.accept(RegistryChange::Start(RolloutPlan { reverts: true, ..plan(STABLE, 0) }));
+    assert_eq!(rig.advance(RolloutStep::ChooseCanary(NodeId(1))), refused(WrongPhase));
+    rig.step(RolloutStep::Promote);
+    rig.step(RolloutStep::Finish);
+    assert!(rig.is_active(STABLE));
+}
+
+#[test]
+fn replaced_canary_repeats_the_probes() {
+    let mut rig = Rig::canary(100);
+    rig.run("submit j1");
+    rig.step(RolloutStep::ChooseCanary(NodeId(2)));
+    assert_eq!((rig.rollout().phase, rig.rollout().canaries), (RolloutPhase::Probing, 2));
+    assert_eq!(rig.state.registry().probe_images().count(), 0);
+    assert_eq!(rig.placed(&[2, CANARY]), []);
+}
+
+#[test]
+fn canary_gets_its_share_of_the_leases() {
+    for share_percent in [0, 10, 35, 100] {
+        let mut rig = Rig::canary(share_percent);
+        for job in 1..=20 {
+            rig.run(&format!("submit j{job}"));
+            let [(_, node)] = rig.placed(&[1, 2, CANARY])[..] else { panic!("one job waits") };
+            rig.attempt(job, node, "complete", "");
+        }
+        let (rollout, share) = (rig.rollout(), u64::from(share_percent / 5));
+        assert_eq!((rollout.leases, rollout.candidate_leases), (20, share));
+        assert_eq!(rollout.succeeded, share);
+    }
+}
+
+#[test]
+fn canary_exceeds_its_share_only_if_no_other_node_can_serve() {
+    let mut rig = Rig::canary(0);
+    (1..=6).for_each(|job| rig.run(&format!("submit j{job}")));
+    assert_eq!(rig.placed(&[1, CANARY]), [(1, 1), (2, 1), (3, 1), (4, 1)]);
+    assert_eq!(rig.placed(&[CANARY]).len(), 4);
+}
+
+#[test]
+fn failure_on_the_candidate_is_no_attempt_and_the_job_avoids_it() {
+    for options in ["", "permanent"] {
+        let mut rig = Rig::canary(100);
+        rig.run("submit j1 attempts=1");
+        rig.attempt(1, CANARY, "fail", options);
+        assert!(rig.job(1).phase == Phase::Queued && rig.job(1).attempts.is_empty());
+        assert_eq!(rig.assign(1, CANARY), refused(WrongVersion));
+        assert_eq!(rig.placed(&[1, CANARY]), [(1, 1)], "without a back-off");
+
+        // The job is at fault, so the candidate gets no strike.
+        rig.attempt(1, 1, "fail", options);
+        assert_eq!(rig.job(1).phase, Phase::Failed);
+        assert_eq!((rig.rollout().strikes, rig.rollout().failed.len()), (0, 0));
+    }
+}
+
+#[test]
+fn late_failure_is_forgiven_after_a_rollback_but_not_after_success() {
+    let phase_after = |steps: Vec<RolloutStep>| {
+        let mut rig = Rig::canary(100);
+        rig.run("submit j1 attempts=1");
+        rig.run("assign j1 n3");
+        steps.into_iter().for_each(|step| rig.step(step));
+        rig.end(1, "fail", "");
+        rig.job(1).phase.name()
+    };
+    assert_eq!(phase_after(vec![abort()]), "queued");
+    assert_eq!(phase_after(vec![RolloutStep::Promote, RolloutStep::Finish]), "failed");
+}
+
+#[test]
+fn last_strike_rolls_back() {
+    let mut rig = Rig::canary(100);
+    for job in 1..=STRIKES_MAX.into() {
+        rig.run(&format!("submit j{job}"));
+        rig.attempt(job, CANARY, "fail", "");
+        assert_eq!(cause(&rig), None);
+        rig.attempt(job, 1, "complete", "");
+    }
+    assert_eq!(cause(&rig), Some(RollbackCause::JobsFailed));
+    assert!(rig.is_active(STABLE));
+}
+
+#[test]
+fn too_many_unfinished_failures_roll_back() {
+    let mut rig = Rig::canary(100);
+    for job in (1..).take(CANDIDATE_FAILURES_MAX) {
+        assert_eq!(cause(&rig), None);
+        rig.run(&format!("submit j{job}"));
+        rig.attempt(job, CANARY, "fail", "");
+    }
+    assert_eq!(cause(&rig), Some(RollbackCause::JobsFailed));
+}
+
+#[test]
+fn slow_probes_roll_back_unless_the_limit_is_off() {
+    let cause_at = |elapsed_ms, percent: u32| {
+        let mut rig = Rig::probing(10);
+        rig.run(&format!("set v0 models.slowdown_percent_max={percent}"));
+        rig.step(probed(CANARY, CANDIDATE, elapsed_ms));
+        cause(&rig)
+    };
+    // 1,000 ms on the stable version, 50 % more, and 500 ms of slack.
+    assert_eq!(cause_at(2_000, 50), None);
+    assert_eq!(cause_at(2_001, 50), Some(RollbackCause::Slower));
+    assert_eq!(cause_at(u64::MAX, 0), None);
+}
