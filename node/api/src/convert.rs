@@ -66,7 +66,7 @@ pub(crate) struct Stamp {
     pub(crate) has_tracestates: bool,
 }
 
-/// Checks a submission and makes the command of it.
+/// Checks a submission whose LoRAs and model version are resolved, and makes its command.
 ///
 /// # Errors
 /// [`Invalid`] with every fault.
@@ -131,6 +131,7 @@ pub(crate) fn submit(
         deadline_ms: if deadline_s > 0 { stamp.now_ms + 1_000 * deadline_s } else { 0 },
         max_runtime_s: or_default(request.max_runtime_s, stamp.max_runtime_s),
         cost: if stamp.has_costs { cost } else { 1 },
+        model: (!request.model_version.is_empty()).then(|| request.model_version.into()),
         ..Submit::new(job, parameters.kind(), parameters.encode())
     })
 }

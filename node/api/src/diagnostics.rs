@@ -5,11 +5,12 @@
 //!
 //! Every text comes from the catalog in `messages/findings.rs`.
 
+mod versions;
+
 use super::Gateway;
 use crate::messages::{Message, Messages, findings as text};
 use atelier_cluster::cluster_time::APART_MAX;
 use atelier_engine::model_files::check::{Difference, Look, ModelCheck};
-use atelier_engine::model_files::loras;
 use atelier_engine::port::{Engine, EngineInfo, EngineState};
 use atelier_net::tls::{Ending, Tls};
 use atelier_ports::backups::{BackupService, Standing};
@@ -130,6 +131,7 @@ impl Gateway {
             findings.push(finding);
             model_files = u32::try_from(whole).unwrap_or(u32::MAX);
         }
+        findings.extend(versions::check(&self.view().state, &status, self.clock.wall_ms()));
         let others = status.addresses.iter().filter(|(node, _)| **node != status.node);
         let greetings = others.map(|(node, address)| self.way_to(&status, *node, address));
         findings.extend(join_all(greetings).await);
@@ -432,6 +434,10 @@ fn device(engines: &[EngineState], cards: usize) -> Option<wire::Finding> {
 
 fn of_model(info: &EngineInfo, looked: Result<Look, String>) -> wire::Finding {
     let (check, model) = (text::check_model(), &info.model);
+    let fix = match info.files.is_stored {
+        true => text::fix_stored_model_files(),
+        false => text::fix_model_files(),
+    };
     match looked {
         Ok(Look::Same) if info.files.files.is_empty() => passed(check, text::model_loaded(model)),
         Ok(Look::Same) => passed(check, text::model_unchanged(model, info.files.files.len())),
@@ -439,15 +445,13 @@ fn of_model(info: &EngineInfo, looked: Result<Look, String>) -> wire::Finding {
             let found = text::model_hashing(model, path.display(), bytes, total);
             warning(check, found, text::fix_check_later())
         }
-        Ok(Look::Differs(files)) => differences(model, &files),
-        Err(error) => {
-            failure(check, text::model_unreadable(model, error), text::fix_model_directory())
-        }
+        Ok(Look::Differs(files)) => failure(check, differences(model, &files), fix),
+        Err(error) => failure(check, text::model_unreadable(model, error), fix),
     }
 }
 
-/// Names the first few files that differ. New LoRAs alone are only a warning: they need a restart.
-fn differences(model: &str, files: &[(PathBuf, Difference)]) -> wire::Finding {
+/// Names the first few files that differ.
+fn differences(model: &str, files: &[(PathBuf, Difference)]) -> Vec<Message> {
     let mut found = vec![text::model_differs(model)];
     found.extend(files.iter().take(NAMED_MAX).map(|(path, difference)| match difference {
         Difference::Changed => text::file_changed(path.display()),
@@ -458,13 +462,7 @@ fn differences(model: &str, files: &[(PathBuf, Difference)]) -> wire::Finding {
     if files.len() > NAMED_MAX {
         found.push(text::more_files(files.len() - NAMED_MAX));
     }
-    let is_new_lora = |(path, difference): &(PathBuf, Difference)| {
-        matches!(difference, Difference::Added) && loras::is_in_library(path)
-    };
-    match files.iter().all(is_new_lora) {
-        true => warning(text::check_model(), found, text::fix_load_loras()),
-        false => failure(text::check_model(), found, text::fix_model_files()),
-    }
+    found
 }
 
 #[cfg(test)]
@@ -547,22 +545,12 @@ mod tests {
     #[test]
     fn what_happened_to_a_model_is_told_in_few_words() {
         let file = |name: &str| (PathBuf::from(name), Difference::Changed);
-        let found = |files: &[(PathBuf, Difference)]| differences("m", files).found;
+        let found =
+            |files: &[(PathBuf, Difference)]| Messages::from(differences("m", files)).to_string();
         let head = "the files of m differ from those that were loaded";
         let missing = (PathBuf::from("vae/b"), Difference::Missing);
         assert_eq!(found(&[file("a"), missing]), format!("{head}; a changed; vae/b is missing"));
         let many = ["a", "b", "c", "d", "e"].map(file);
         assert_eq!(found(&many), format!("{head}; a changed; b changed; c changed; and 2 more"));
-    }
-
-    #[test]
-    fn a_new_lora_needs_only_a_restart() {
-        let check = |path: &str, level: Level, fix: &str| {
-            let finding = differences("m", &[(PathBuf::from(path), Difference::Added)]);
-            assert_eq!((finding.level(), finding.fix_details[0].code.as_str()), (level, fix));
-            assert_eq!(finding.found_details[1].args["path"], path);
-        };
-        check("loras/ink.safetensors", Level::Warn, "fix_load_loras");
-        check("vae/other.safetensors", Level::Fail, "fix_model_files");
     }
 }

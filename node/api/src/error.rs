@@ -5,13 +5,14 @@
 //! the job, so that the client can ask again under the same id.
 
 use super::convert::Invalid;
-use crate::messages::{Messages, errors};
+use crate::messages::{Message, Messages, errors};
 use atelier_artifacts::FetchError;
 use atelier_cluster::proposer::ProposeFailure;
 use atelier_ports::members::MembersError;
 use atelier_proto::metadata::{BOUND, LEADER, RETRY_AFTER};
 use atelier_state::Refusal;
-use atelier_state::limits::NODES_MAX;
+use atelier_state::limits::{NODES_MAX, REGISTERED_LORAS_MAX, VERSIONS_MAX};
+use atelier_state::registry::RegistryRefusal;
 use std::sync::Arc;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
@@ -60,6 +61,7 @@ pub(crate) fn refused(refusal: &Refusal) -> Status {
         Refusal::QueueFull(_) | Refusal::TenantsFull(_) | Refusal::TenantFull(_) => {
             (Code::ResourceExhausted, Some(RETRY_FULL_S))
         }
+        Refusal::Registry(refusal) => (of_registry(*refusal).0, None),
         Refusal::RosterFull => (Code::ResourceExhausted, None),
         Refusal::IdempotencyConflict(_) => (Code::AlreadyExists, None),
         Refusal::UnknownJob | Refusal::UnknownNode => (Code::NotFound, None),
@@ -101,12 +103,32 @@ fn describe(refusal: &Refusal) -> Messages {
         Refusal::StaleVersion(version) => errors::settings_version_conflict(version),
         Refusal::Paused => errors::queue_paused(),
         Refusal::Draining => errors::node_draining(),
+        Refusal::Registry(refusal) => of_registry(*refusal).1,
         Refusal::Unsupported(level) => {
             return vec![errors::feature_level_too_low(level), errors::feature_level_rises()]
                 .into();
         }
     };
     message.into()
+}
+
+fn of_registry(refusal: RegistryRefusal) -> (Code, Message) {
+    let conflict = |message| (Code::FailedPrecondition, message);
+    let full = |message| (Code::ResourceExhausted, message);
+    match refusal {
+        RegistryRefusal::UnknownVersion => (Code::NotFound, errors::model_unknown()),
+        RegistryRefusal::NameTaken => (Code::AlreadyExists, errors::model_name_taken()),
+        RegistryRefusal::AlreadyRegistered => (Code::AlreadyExists, errors::model_registered()),
+        RegistryRefusal::VersionsFull => full(errors::too_many_models(VERSIONS_MAX)),
+        RegistryRefusal::LorasFull => full(errors::too_many_registered_loras(REGISTERED_LORAS_MAX)),
+        RegistryRefusal::WrongVersion => conflict(errors::node_model_ineligible()),
+        RegistryRefusal::InUse => conflict(errors::model_in_use()),
+        RegistryRefusal::RolloutInProgress => conflict(errors::rollout_in_progress()),
+        RegistryRefusal::WrongPhase => conflict(errors::rollout_phase_changed()),
+        RegistryRefusal::Pinned => conflict(errors::model_pinned()),
+        RegistryRefusal::Mixed => conflict(errors::rollout_with_mixed_versions()),
+        RegistryRefusal::NoActiveVersion => conflict(errors::no_active_model()),
+    }
 }
 
 /// A bug or a panic on this node.

@@ -5,7 +5,6 @@
 
 use super::convert::{self, Invalid};
 use super::{Gateway, RequestContext};
-use atelier_engine::port::EngineState;
 use atelier_engine::text_to_image::{GUIDANCE_DEFAULT, Guidance, TextToImage};
 use atelier_proto::client::v1 as wire;
 use atelier_state::features;
@@ -53,14 +52,10 @@ impl Gateway {
         }
     }
 
-    /// Whether the model uses guidance, according to this node's engine or else the roster. Asks no
+    /// Whether the model uses guidance, according to this node's engine or else its label. Asks no
     /// other node, so it never delays a submission.
     pub(super) fn model_is_guided(&self) -> bool {
-        let own =
-            self.examined.engine.as_ref().and_then(|engine| match &*engine.ready().borrow() {
-                EngineState::Ready(info) => Some(info.guided),
-                EngineState::Loading { .. } | EngineState::Unfit(_) => None,
-            });
+        let own = self.serving_engine().map(|info| info.guided);
         own.unwrap_or_else(|| self.newest_model().starts_with(BASE_MODEL))
     }
 }

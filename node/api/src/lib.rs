@@ -34,11 +34,13 @@ mod join_auth;
 mod leader;
 pub mod limits;
 mod linearizable_read;
+mod loras;
 mod members;
 pub mod messages;
 pub mod metered;
 pub mod metrics;
 mod model_info;
+mod models;
 mod operations;
 pub mod png_header;
 mod queue;
@@ -63,6 +65,7 @@ pub use operations::{JobEvents, Listed, WatchUntil, beside};
 
 use atelier_artifacts::Artifacts;
 use atelier_artifacts::checkpoints::Checkpoints;
+use atelier_artifacts::models::Models;
 use atelier_cluster::progress::ProgressFollower;
 use atelier_cluster::proposer::Proposer;
 use atelier_cluster::traces::Tracer;
@@ -107,6 +110,8 @@ pub struct GatewayParts {
     pub artifacts: Arc<Artifacts>,
     /// The checkpoints of running jobs.
     pub checkpoints: Arc<Checkpoints>,
+    /// The store of model files and LoRAs; `None` in a simulation, which has no files.
+    pub models: Option<Arc<Models>>,
     /// The jobs that clients of this node wait for.
     pub awaited: Arc<AwaitedJobs>,
     /// Reaches the leader.
@@ -145,6 +150,7 @@ pub struct Gateway {
     progress: ProgressFollower,
     artifacts: Arc<Artifacts>,
     checkpoints: Arc<Checkpoints>,
+    models: Option<Arc<Models>>,
     awaited: Arc<AwaitedJobs>,
     leader: Leader,
     clock: Arc<dyn Clock>,
@@ -165,6 +171,7 @@ pub struct Gateway {
     unfinished_bytes_max: u64,
     /// What the model takes, as others told.
     known: model_info::Known,
+    last_lora_refresh: loras::LastRefresh,
     /// Linearizable reads in progress.
     reads: Reads,
     /// Timestamps of settings changes.
@@ -183,6 +190,7 @@ impl Gateway {
             progress: parts.progress,
             artifacts: parts.artifacts,
             checkpoints: parts.checkpoints,
+            models: parts.models,
             awaited: parts.awaited,
             leader: parts.leader,
             clock: parts.clock,
@@ -200,6 +208,7 @@ impl Gateway {
             turns: input_images::Turns::default(),
             reading: Arc::default(),
             known: model_info::Known::default(),
+            last_lora_refresh: loras::LastRefresh::default(),
             reads: Reads::default(),
             stamps: Stamps::default(),
             acknowledged: AtomicU64::new(0),

@@ -7,6 +7,7 @@
 mod attempts;
 mod gpu;
 mod outputs;
+mod versions;
 
 use atelier_cluster::worker::Assignment;
 use atelier_engine::gpu::{Card, Cards};
@@ -91,6 +92,7 @@ struct Scraped {
     snapshot_index: Gauge,
     follower_lag: Family<Peer, Gauge>,
     cards: gpu::Cards,
+    versions: versions::Versions,
     members: Family<Role, Gauge>,
 }
 
@@ -298,6 +300,7 @@ impl Metrics {
         let (unit, last_backup) = (Unit::Seconds, self.last_backup.clone());
         registry.register_with_unit("last_backup_timestamp", help, unit, last_backup);
         scraped.cards.register(registry);
+        scraped.versions.register(registry);
     }
 
     fn register_raft(&mut self) {
@@ -427,6 +430,7 @@ impl Metrics {
     pub fn render(&self, observed: &Observed<'_>) -> String {
         self.scrape_jobs(observed);
         self.scrape_peer(observed);
+        self.scraped.versions.scrape(observed);
         let mut text = String::new();
         text::encode(&mut text, &self.registry).expect("a String takes every write");
         text

@@ -1,11 +1,11 @@
-//! Describes the served model. A node without an engine queries one that has an engine.
+//! Describes the served model. A node that has not loaded it queries one that has.
 
 use super::Gateway;
 use atelier_cluster::peer_service::drawer_to_wire;
-use atelier_engine::port::EngineState;
+use atelier_engine::port::{EngineInfo, EngineState};
 use atelier_ports::Purpose;
 use atelier_proto::peer::v1::{Drawer, GreetRequest};
-use atelier_state::Node;
+use atelier_state::{Node, features};
 use futures_util::future::select_ok;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -16,46 +16,73 @@ const TOLD_MAX: Duration = Duration::from_millis(500);
 /// How many are asked at once.
 const ASKED_MAX: usize = 3;
 
-/// What was last told, and the newest start at that time: LoRAs come with one, without another digest of the model.
+/// The last description that a peer gave, with the result of [`Gateway::newest`] at that time.
 #[derive(Debug, Default)]
-pub(crate) struct Known(Mutex<Option<(u64, Drawer)>>);
+pub(crate) struct Known(Mutex<Option<((u64, String), Drawer)>>);
 
 impl Gateway {
-    /// What the model takes that will draw a job, and what it takes for granted. Zeros where nobody tells: the engine
-    /// fills them in when it draws.
+    /// Returns [`Gateway::model_defaults`] with the names of all LoRAs, which may query every node.
     pub async fn drawer(&self) -> Drawer {
-        let own = self.examined.engine.as_ref().map(|engine| engine.ready().borrow().clone());
-        if let Some(EngineState::Ready(info)) = own {
+        let state = self.view().state;
+        let (mut drawer, loras) = tokio::join!(self.model_defaults(), self.lora_names(&state));
+        // Below this level, older nodes report their LoRAs only with their defaults.
+        if state.features() >= features::MODEL_REGISTRY {
+            drawer.loras.clear();
+        }
+        drawer.loras.extend(loras);
+        drawer.loras.sort();
+        drawer.loras.dedup();
+        drawer
+    }
+
+    /// Returns the active version's default size, steps and guidance. They are zero if no node
+    /// reports them; the engine then fills them in.
+    pub async fn model_defaults(&self) -> Drawer {
+        if let Some(info) = self.serving_engine() {
             return drawer_to_wire(&info);
         }
-        let (start, model) = self.newest();
+        let newest = self.newest();
         let known = self.known.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if let Some((_, drawer)) = known.filter(|(known, _)| *known == start) {
+        if let Some((_, drawer)) = known.filter(|(known, _)| *known == newest) {
             return drawer;
         }
         let drawer = tokio::select! {
-            drawer = self.asked_of_others(&model) => drawer,
+            drawer = self.asked_of_others(&newest.1) => drawer,
             () = self.clock.sleep(TOLD_MAX) => None,
         };
         let Some(drawer) = drawer else {
             return Drawer { guided: self.model_is_guided(), ..Drawer::default() };
         };
-        let known = Some((start, drawer.clone()));
+        let known = Some((newest, drawer.clone()));
         *self.known.0.lock().unwrap_or_else(PoisonError::into_inner) = known;
         drawer
     }
 
-    /// Name and digest of the model of whoever started last; empty while no peer has loaded any.
+    /// Returns the active version's label, or without one the model of the node that started last.
+    /// Empty until a node has loaded a model.
     pub fn newest_model(&self) -> String {
         self.newest().1
     }
 
-    /// The incarnation and the model of whoever started last with one.
+    /// Returns this node's engine if it is ready, and no other version is the only one served.
+    pub(crate) fn serving_engine(&self) -> Option<EngineInfo> {
+        let EngineState::Ready(info) = self.examined.engine.as_ref()?.ready().borrow().clone()
+        else {
+            return None;
+        };
+        let state = self.view().state;
+        let active = state.registry().active_version().filter(|_| !state.allows_mixed_versions());
+        active.is_none_or(|active| **active.manifest.label() == *info.model).then_some(info)
+    }
+
+    /// Returns the highest incarnation among the nodes with a model, and [`Gateway::newest_model`].
     fn newest(&self) -> (u64, String) {
         let state = self.view().state;
-        let loaded = state.nodes().filter(|(_, node)| !node.model.is_empty());
-        let newest = loaded.max_by_key(|(_, node)| node.incarnation);
-        newest.map(|(_, node)| (node.incarnation, node.model.to_string())).unwrap_or_default()
+        let loaded = state.nodes().map(|(_, node)| node).filter(|node| !node.model.is_empty());
+        let newest = loaded.max_by_key(|node| node.incarnation);
+        let active = state.registry().active_version().map(|version| version.manifest.label());
+        let model = active.or(newest.map(|node| &node.model)).map(ToString::to_string);
+        (newest.map_or(0, |node| node.incarnation), model.unwrap_or_default())
     }
 
     async fn asked_of_others(&self, model: &str) -> Option<Drawer> {

@@ -41,7 +41,7 @@ impl<T> Listed<T> {
 
 impl Gateway {
     /// Runs an operation, and records its duration and outcome under the label `api`.
-    async fn measured<T>(
+    pub(crate) async fn measured<T>(
         &self,
         context: &RequestContext,
         api: &'static str,
@@ -93,6 +93,7 @@ fn name_of(code: Code) -> &'static str {
         Code::ResourceExhausted => "resource_exhausted",
         Code::Unavailable => "unavailable",
         Code::DeadlineExceeded => "deadline_exceeded",
+        Code::DataLoss => "data_loss",
         _ => "internal",
     }
 }

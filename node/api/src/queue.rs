@@ -5,6 +5,7 @@ use super::error::{internal, not_proposed, refused};
 use super::submit::Room;
 use super::{Gateway, RequestContext, not_found};
 use crate::messages::errors;
+use crate::models::check_served;
 use atelier_cluster::proposer::ProposeFailure;
 use atelier_proto::client::v1 as wire;
 use atelier_state::limits::FORGET_JOBS_MAX;
@@ -22,13 +23,15 @@ impl Gateway {
     ) -> Result<wire::SubmitBatchReply, Status> {
         self.check_stays()?;
         convert::check_batch(&request)?;
+        let begun = self.clock.now();
+        let context = context.for_batch();
+        self.catch_up_with_registry(&context, &request.jobs).await;
         let mut jobs = Vec::with_capacity(request.jobs.len());
         for mut job in request.jobs {
-            let fits = self.fit_submission(&mut job).await;
+            let fits = self.resolve_submission(&context, &mut job).await;
             jobs.push((job, fits));
         }
-        let deadline = self.settle(context.deadline).await;
-        let context = context.for_batch();
+        let deadline = self.settle(self.time_left(&context, begun)).await;
         let state = self.view().state;
         let mut room = Room::beside(&state, self.unfinished_bytes_max);
         let (mut commands, mut outcomes, mut places) = (Vec::new(), Vec::new(), Vec::new());
@@ -107,6 +110,9 @@ impl Gateway {
         if let Some(first) = convert::retried(&view.state, job) {
             let (job_id, log_index) = (first.id().to_string(), first.accepted.0);
             return Ok(wire::SubmitReply { job_id, duplicate: true, log_index });
+        }
+        if let Some(label) = &job.submit.model {
+            check_served(&view.state, label)?;
         }
         let submit = convert::retry(job, self.stamp(&view.state));
         Room::beside(&view.state, self.unfinished_bytes_max).take(&view.state, &submit)?;

@@ -1,12 +1,12 @@
 //! Accepts one job. Batches and retries share this code.
 
-use super::convert::Stamp;
+use super::convert::{Stamp, TENANT_DEFAULT, or_default};
 use super::error::{bytes_full, internal, status, unavailable};
 use super::{Gateway, RequestContext};
-use crate::messages::{Message, describe_unknown_lora, errors};
-use atelier_engine::model_files::loras;
+use crate::messages::{Message, errors};
 use atelier_proto::client::v1 as wire;
-use atelier_state::{Command, Reply, State, Submit, features};
+use atelier_proto::client::v1::submit_request::Parameters;
+use atelier_state::{Command, Job, Reply, State, Submit, features};
 use std::time::Duration;
 use tonic::{Code, Status};
 
@@ -17,8 +17,10 @@ impl Gateway {
         mut request: wire::SubmitRequest,
     ) -> Result<wire::SubmitReply, Status> {
         self.check_stays()?;
-        self.fit_submission(&mut request).await?;
-        let deadline = self.settle(context.deadline).await;
+        let begun = self.clock.now();
+        self.catch_up_with_registry(context, std::slice::from_ref(&request)).await;
+        self.resolve_submission(context, &mut request).await?;
+        let deadline = self.settle(self.time_left(context, begun)).await;
         let state = self.view().state;
         let submit = self.submit_command(request, context, &state)?;
         Room::beside(&state, self.unfinished_bytes_max).take(&state, &submit)?;
@@ -34,42 +36,43 @@ impl Gateway {
         self.submitted(proposed?.1)
     }
 
-    /// Makes the picture that a submission begins from fit for it, and makes sure that its LoRAs are there.
-    ///
-    /// # Errors
-    /// As [`Gateway::fit`] and [`Gateway::check_loras`].
-    pub(super) async fn fit_submission(
+    /// Catches up with the leader if a request names a version or a LoRA, which another node may
+    /// just have changed. Without a leader, the proposal reports the failure.
+    pub(super) async fn catch_up_with_registry(
         &self,
-        request: &mut wire::SubmitRequest,
-    ) -> Result<(), Status> {
-        match &mut request.parameters {
-            Some(wire::submit_request::Parameters::TextToImage(asked)) => {
-                self.check_loras(&asked.loras).await?;
-                self.fit(asked).await
-            }
-            None => Ok(()),
+        context: &RequestContext,
+        requests: &[wire::SubmitRequest],
+    ) {
+        let uses_registry = |request: &wire::SubmitRequest| {
+            let has_loras = |Parameters::TextToImage(asked): &Parameters| !asked.loras.is_empty();
+            !request.model_version.is_empty() || request.parameters.as_ref().is_some_and(has_loras)
+        };
+        if requests.iter().any(uses_registry) {
+            let _ = self.freshen(context).await;
         }
     }
 
-    /// Refuses LoRAs that the model has not. Where nobody tells which there are, that is left to whoever draws.
+    /// Resolves a submission's model version and LoRAs, and fits its input image.
     ///
     /// # Errors
-    /// FAILED_PRECONDITION in a cluster that is not upgraded yet, INVALID_ARGUMENT with the names that there are.
-    async fn check_loras(&self, asked: &[wire::Lora]) -> Result<(), Status> {
-        if asked.is_empty() {
-            return Ok(());
-        }
-        level_needed(&self.view().state, features::LORAS, errors::loras_need_level)?;
-        let drawer = self.drawer().await;
-        let unknown = asked.iter().find_map(|lora| {
-            let error = loras::resolve(&lora.name, &drawer.loras).err()?;
-            Some(describe_unknown_lora(&lora.name, &error, &drawer.loras))
-        });
-        match unknown {
-            // Whoever tells of a model tells the steps that it takes.
-            Some(unknown) if drawer.steps > 0 => Err(unknown.status(Code::InvalidArgument)),
-            _ => Ok(()),
-        }
+    /// As [`Gateway::pin`], [`Gateway::resolve_loras`] and [`Gateway::fit`].
+    pub(super) async fn resolve_submission(
+        &self,
+        context: &RequestContext,
+        request: &mut wire::SubmitRequest,
+    ) -> Result<(), Status> {
+        let state = self.view().state;
+        let first = first_job(&state, context, request);
+        request.model_version = self.pin(&state, &request.model_version, first)?;
+        let Some(Parameters::TextToImage(asked)) = &mut request.parameters else { return Ok(()) };
+        self.resolve_loras(&state, &mut asked.loras, first).await?;
+        drop(state);
+        self.fit(asked).await
+    }
+
+    /// Returns what remains of the deadline of a request that began at `begun`.
+    pub(super) fn time_left(&self, context: &RequestContext, begun: Duration) -> Duration {
+        context.deadline.saturating_sub(self.clock.now().saturating_sub(begun))
     }
 
     /// Reads the reply to a Submit that was not refused.
@@ -130,6 +133,18 @@ impl Gateway {
         }
         Ok(())
     }
+}
+
+/// Finds the job that a request retries, by its id or its idempotency key.
+fn first_job<'a>(
+    state: &'a State,
+    context: &RequestContext,
+    request: &wire::SubmitRequest,
+) -> Option<&'a Job> {
+    let key = or_default(&*request.idempotency_key, &context.idempotency_key);
+    let tenant = or_default(&*request.tenant, context.tenant.as_deref().unwrap_or_default());
+    let by_key = || state.job(state.key_owner(or_default(tenant, TENANT_DEFAULT), key)?);
+    request.job_id.parse().ok().and_then(|id| state.job(id)).or_else(by_key)
 }
 
 /// Refuses what an engine of an earlier version would draw otherwise, until all are of today's.

@@ -6,6 +6,7 @@ use crate::leader::Leader;
 use crate::metrics::Metrics;
 use crate::{Gateway, GatewayParts};
 use atelier_artifacts::checkpoints::{CheckpointParts, CheckpointSettings, Checkpoints};
+use atelier_artifacts::models::{ModelParts, Models};
 use atelier_artifacts::{ArtifactParts, ArtifactSettings, Artifacts};
 use atelier_cluster::liveness::LivenessTable;
 use atelier_cluster::peer_service::PeerServiceParts;
@@ -26,6 +27,7 @@ use atelier_state::limits::UNFINISHED_BYTES_MAX;
 use atelier_state::{Assign, Command, FencingToken, JobId, LogIndex, NodeId, RegisterNode, Reply};
 use futures_util::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch as channel;
@@ -177,6 +179,7 @@ pub fn world_of(log: Arc<MemoryLog>, dial: Arc<dyn Dial>) -> World {
         progress,
         artifacts: Arc::new(Artifacts::new(parts, ArtifactSettings::new("test"))),
         checkpoints,
+        models: None,
         awaited: Arc::default(),
         leader,
         clock,
@@ -229,6 +232,19 @@ impl Gateway {
 
     pub fn set_engine(&mut self, engine: Arc<dyn Engine>) {
         self.examined.engine = Some(engine);
+    }
+
+    /// Gives the gateway a store in `directory`, and a configured model that may have `loras/`.
+    pub fn set_model_store(&mut self, directory: PathBuf, configured: PathBuf) {
+        self.models = Some(Models::new(ModelParts {
+            cluster: self.cluster(),
+            directory,
+            configured,
+            lines: self.leader.lines.clone(),
+            status: self.log.status(),
+            view: self.log.view(),
+            clock: self.clock.clone(),
+        }));
     }
 
     pub fn set_tracer(&mut self, tracer: Tracer) {

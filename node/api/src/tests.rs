@@ -1,5 +1,7 @@
 //! The gRPC front door over a log that works at once, or fails as it is told.
 
+mod loras;
+pub(crate) mod models;
 mod operate;
 mod preview;
 mod wait;

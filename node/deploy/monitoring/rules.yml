@@ -154,12 +154,39 @@ groups:
           action: '`atelier doctor` shows its last error. Fix the cause; the node retries the engine at least every 5 minutes.'
 
       - alert: AtelierModelsDiffer
-        expr: count by (job) (count by (job, version) (atelier_model_info)) > 1
+        expr: |
+          count by (job) (count by (job, version) (atelier_model_info)) > 1
+            unless max by (job) (atelier_model_rollout_phase{phase=~"probing|canary|switching"}) > 0
         for: 15m
         labels: {severity: ticket}
         annotations:
           summary: 'The nodes run {{ $value }} different model versions'
           action: '`atelier doctor` shows the version on each node.'
+
+      - alert: AtelierModelMismatch
+        # A node that fetches the pinned version needs a few minutes.
+        expr: atelier_model_version_mismatch > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'Node {{ $labels.instance }} gets no jobs: its model differs from the active version in {{ or $labels.file "its files" }}'
+          action: '`atelier doctor` lists the files. After `atelier model adopt NAME`, the node fetches the active version.'
+
+      - alert: AtelierRolloutRolledBack
+        # Resolves after a day, or when the next rollout starts.
+        expr: max by (job, cause) (atelier_model_rolled_back{cause!="requested"}) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: 'A model rollout was rolled back automatically: {{ $labels.cause }}'
+          action: 'The stable version is still active. `atelier model status` shows the node and the error.'
+
+      - alert: AtelierModelStorageFault
+        expr: atelier_model_storage_fault > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'Node {{ $labels.instance }} cannot store or fetch a model version'
+          action: '`atelier doctor` gives the cause. Free disk space, or start a node that has the files.'
 
       - alert: AtelierPicturesDiffer
         # Every node compares the results of all nodes.

@@ -249,3 +249,23 @@ tests:
       - expr: 'count by (job) (ALERTS{alertname="AtelierBackupOld", alertstate="firing"})'
         eval_time: 110m
         exp_samples: [{labels: '{job="atelier"}', value: 1}]
+
+  - name: a lasting mismatch, a storage fault and an automatic rollback alert, but a canary does not
+    interval: 1m
+    input_series:
+      - {series: 'atelier_model_version_mismatch{job="atelier", instance="a", file="vae/config.json"}', values: '1x20'}
+      - {series: 'atelier_model_version_mismatch{job="atelier", instance="b", file="vae/config.json"}', values: '1x3 0x17'}
+      - {series: 'atelier_model_storage_fault{job="atelier", instance="b"}', values: '1x20'}
+      - {series: 'atelier_model_rolled_back{job="atelier", instance="a", cause="slower"}', values: '1x20'}
+      - {series: 'atelier_model_rolled_back{job="atelier", instance="b", cause="slower"}', values: '1x20'}
+      - {series: 'atelier_model_rolled_back{job="manual", instance="a", cause="requested"}', values: '1x20'}
+      - {series: 'atelier_model_info{job="canary", instance="a", version="1"}', values: '1x20'}
+      - {series: 'atelier_model_info{job="canary", instance="b", version="2"}', values: '1x20'}
+      - {series: 'atelier_model_rollout_phase{job="canary", instance="a", phase="canary"}', values: '1x20'}
+    promql_expr_test:
+      - expr: 'count by (alertname, instance, cause) (ALERTS{alertname=~"AtelierModel.*|AtelierRollout.*", alertstate="firing"})'
+        eval_time: 18m
+        exp_samples:
+          - {labels: '{alertname="AtelierModelMismatch", instance="a"}', value: 1}
+          - {labels: '{alertname="AtelierModelStorageFault", instance="b"}', value: 1}
+          - {labels: '{alertname="AtelierRolloutRolledBack", cause="slower"}', value: 1}

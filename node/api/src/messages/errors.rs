@@ -29,11 +29,11 @@ crate::message_catalog! {
     pub(crate) lora_weight_out_of_range(value, name, max) =
         "weight {value} of LoRA \"{name}\": expected -{max} to {max} and not 0; 1 is usual";
     pub(crate) lora_unknown(name, available) =
-        "no LoRA is called \"{name}\"; this model has {available}; restart the nodes to load a \
-         file that was added since they started";
+        "no LoRA is called \"{name}\"; this model has {available}; add another with `atelier lora \
+         add NAME FILE`";
     pub(crate) lora_none_loaded(name) =
-        "no LoRA is called \"{name}\"; this model has none; put it in the model's directory as \
-         loras/NAME.safetensors and restart the nodes";
+        "no LoRA is called \"{name}\"; this model has none; add one with `atelier lora add NAME \
+         FILE`, or put it in the model's directory as loras/NAME.safetensors";
     pub(crate) lora_ambiguous(name, candidates) =
         "the LoRA name \"{name}\" is ambiguous; use one of {candidates}";
 
@@ -149,6 +149,110 @@ crate::message_catalog! {
     pub(crate) mask_not_transparent() =
         "expected transparent pixels in the area to repaint, got none; make that area \
          transparent, or leave the mask out";
+
+    // Model versions.
+    pub(crate) registry_needs_level(needed, level) =
+        "managing model versions and LoRAs needs a cluster of feature level {needed}, and this \
+         one is at {level}";
+    pub(crate) pin_needs_level(needed, level) =
+        "the nodes have different model versions; selecting one needs a cluster of feature level \
+         {needed}, and this one is at {level}";
+    pub(crate) model_not_registered(name, available) =
+        "no model version is called \"{name}\"; the registry has {available}";
+    pub(crate) model_none_registered(name) =
+        "no model version is called \"{name}\"; no node has loaded a model yet, so retry once one \
+         has";
+    pub(crate) model_unknown() = "no such model version; `atelier model list` shows them";
+    pub(crate) model_version_unknown(name, active) =
+        "no model version is called \"{name}\"; the active one is {active}: use it, or leave the \
+         version out";
+    pub(crate) model_version_inactive(version, active) =
+        "model version {version} is not active; submit a job with {active}, which is, or without \
+         a version";
+    pub(crate) model_version_not_loaded(version) =
+        "no node has loaded model version {version}; `atelier model status` shows the loaded ones";
+    pub(crate) model_name_taken() =
+        "another model version has this name; choose a new name, or remove that version first";
+    pub(crate) model_registered() =
+        "these files are already registered under another name; `atelier model list` shows it";
+    pub(crate) model_registered_as(name) =
+        "these files are already registered as {name}; use that name";
+    pub(crate) too_many_models(limit) =
+        "the registry has {limit} model versions, which is the limit; remove one with `atelier \
+         model remove`";
+    pub(crate) model_in_use() =
+        "the model version is active, or is being rolled out; roll out another version or roll \
+         back first";
+    pub(crate) model_already_active(name) =
+        "{name} is already the active version; `atelier model list` shows the others";
+    pub(crate) model_pinned() =
+        "the active model version is pinned; change it with `atelier model rollout NAME`";
+    pub(crate) no_active_model() =
+        "no node has loaded a model yet; start one with --model, and wait until it is ready";
+    pub(crate) node_model_ineligible() = "the node's model version may not run this job";
+
+    // Rollouts.
+    pub(crate) share_out_of_range(value) = "share_percent {value}: expected 0 to 100";
+    pub(crate) soak_out_of_range(value, max) =
+        "soak_s {value}: expected at most {max}; for longer, use a manual rollout";
+    pub(crate) rollout_in_progress() =
+        "a rollout is in progress; wait until it ends, or abort it with `atelier model rollback`";
+    pub(crate) rollout_with_mixed_versions() =
+        "a rollout needs one version on all nodes; run `atelier config set \
+         models.allow_mixed=false` first";
+    pub(crate) rollout_disk_fault(node, reason) =
+        "node {node} cannot store this version: {reason}; free disk space there, then retry";
+    pub(crate) rollout_none() =
+        "there has been no rollout; start one with `atelier model rollout NAME`";
+    pub(crate) rollout_not_current(number, current) =
+        "rollout {number} is not the latest one, which is {current}; check `atelier model \
+         status`, then retry";
+    pub(crate) rollout_phase_changed() =
+        "the rollout has moved to another phase; check `atelier model status`, then retry";
+    pub(crate) rollout_not_in_canary() =
+        "the candidate has not passed its probes yet; wait for the canary phase, which `atelier \
+         model status --watch` shows";
+    pub(crate) rollout_rolled_back() =
+        "the rollout was rolled back; `atelier model status` shows why, and `atelier model \
+         rollout NAME` starts another";
+    pub(crate) rollout_already_reverted() =
+        "the last rollout was itself a rollback; to change the version again, run `atelier model \
+         rollout NAME`";
+    pub(crate) rollout_superseded() =
+        "another version was adopted after the last rollout; to change the version, run `atelier \
+         model rollout NAME`";
+    pub(crate) previous_model_removed() =
+        "the previous version was removed; add it again, then run `atelier model rollout NAME`";
+
+    // Uploads and the LoRA registry.
+    pub(crate) no_model_store() = "this node stores no model files; use another node";
+    pub(crate) upload_not_begun() =
+        "the upload of this file was not begun on this node, or the node has restarted; begin it \
+         again";
+    pub(crate) piece_damaged() =
+        "the piece does not match its hash: the file changed while it was read, or the piece was \
+         damaged in transit; add the file again";
+    pub(crate) upload_incomplete() =
+        "this node does not have every file; upload them to it first, which resumes where it \
+         stopped";
+    pub(crate) files_not_stored(reason) = "this node cannot store the files: {reason}";
+    pub(crate) files_unavailable(reason) = "this node could not fetch the files: {reason}";
+    pub(crate) lora_too_large(bytes, max) =
+        "a file of the LoRA has {bytes} bytes, expected at most {max}; add a whole model with \
+         `atelier model add`";
+    pub(crate) lora_not_safetensors() =
+        "the LoRA is not a safetensors file; download it again, or convert it to safetensors";
+    pub(crate) lora_without_tensors() =
+        "the file has no LoRA tensors, such as lora_A or lora_down; add a whole model with \
+         `atelier model add`";
+    pub(crate) lora_truncated(bytes, expected) =
+        "the LoRA is truncated: it has {bytes} of {expected} bytes; download it again";
+    pub(crate) lora_not_registered(name) =
+        "no LoRA is registered as \"{name}\"; `atelier lora list` shows the names, and a file in \
+         a node's loras/ folder is removed by deleting it";
+    pub(crate) too_many_registered_loras(limit) =
+        "the registry has {limit} LoRAs, which is the limit; remove one with `atelier lora \
+         remove`";
 
     // Settings.
     pub(crate) settings_version_conflict(version) =

@@ -14,6 +14,9 @@ crate::message_catalog! {
     pub(crate) check_engine() = "engine";
     pub(crate) check_device() = "device";
     pub(crate) check_model() = "model";
+    pub(crate) check_model_version() = "model version";
+    pub(crate) check_model_storage() = "model storage";
+    pub(crate) check_rollout() = "rollout";
 
     // Raft. Released clients match on the start of `raft_stopped`.
     pub(crate) raft_leader(lag) = "leader, {lag} entries to apply";
@@ -125,11 +128,54 @@ crate::message_catalog! {
     pub(crate) more_files(count) = "and {count} more";
     pub(crate) fix_check_later() = "check again in a minute";
     pub(crate) fix_model_files() =
-        "the engine still uses what it loaded: restore the files from another node, or install \
-         the new files on every node and restart them";
-    pub(crate) fix_load_loras() =
-        "new LoRAs are loaded at startup: copy them to every node, then restart the nodes one at \
-         a time";
-    pub(crate) fix_model_directory() =
-        "restore the model directory before the engine next restarts";
+        "the engine still uses what it loaded, and cannot restart with other files: restore them, \
+         or to change the model, run `atelier model add` and `atelier model rollout`";
+    pub(crate) fix_stored_model_files() =
+        "the engine still uses what it loaded; restart the node, which fetches damaged files \
+         again from its peers";
+
+    // Model versions.
+    pub(crate) version_pinned(name, model) = "{name} ({model}) is active and pinned";
+    pub(crate) version_not_adopted(model) =
+        "{model} is active, and follows the majority of the nodes; `atelier model adopt NAME` \
+         pins it";
+    pub(crate) versions_mixed() =
+        "models.allow_mixed is set, so the nodes may serve different versions";
+    pub(crate) version_mismatch(loaded, active) =
+        "this node gets no jobs: it has loaded {loaded}, but {active} is active";
+    pub(crate) file_differs(path) = "{path} differs";
+    pub(crate) version_not_stored(version, reason) = "cannot store {version}: {reason}";
+    pub(crate) fix_version_mismatch() =
+        "run `atelier model adopt NAME`, and this node fetches the active version; or give it the \
+         same files as the others and restart it";
+    pub(crate) fix_version_pinned() =
+        "wait while the node fetches and loads the active version; `atelier model status` shows \
+         the progress";
+    pub(crate) fix_model_disk() =
+        "free disk space on this node, or remove a version with `atelier model remove`; the node \
+         keeps trying";
+    pub(crate) fix_model_source() =
+        "start a node that has the files, or upload them again with `atelier model add`; the node \
+         keeps trying";
+
+    // Rollouts.
+    pub(crate) rollout_fetching(version) = "the nodes are fetching {version}";
+    pub(crate) rollout_probing(version) = "the canary is generating the probe images for {version}";
+    pub(crate) rollout_canary(share, version) =
+        "the canary serves {share}% of the jobs with {version}";
+    pub(crate) rollout_awaits_promotion(version) =
+        "{version} is on the canary until `atelier model promote`";
+    pub(crate) rollout_switching(version) = "the nodes are switching to {version}";
+    pub(crate) rollout_was_rolled_back(version) = "the rollout of {version} was rolled back";
+    pub(crate) rollback_requested() = "an operator requested it";
+    pub(crate) rollback_disk_full() = "a node could not store it";
+    pub(crate) rollback_load_failed() = "it did not load, or failed the self-test";
+    pub(crate) rollback_probe_failed() = "a probe prompt failed";
+    pub(crate) rollback_slower() = "it was much slower than the stable version";
+    pub(crate) rollback_jobs_failed() = "jobs failed on it";
+    pub(crate) rollback_canaries_lost() = "several canaries stopped responding";
+    pub(crate) rollback_detail(detail) = "{detail}";
+    pub(crate) fix_rollback() =
+        "the stable version is still active; fix the cause, then run `atelier model rollout NAME` \
+         again";
 }

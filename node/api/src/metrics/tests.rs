@@ -41,7 +41,7 @@ fn rendered_with(metrics: &Metrics, engine: &EngineState) -> String {
     let matched = BTreeMap::from([(NodeId(2), LogIndex(0))]);
     let (node, is_leader, quorum_acked) = (NodeId(1), true, true);
     let raft = RaftStatus { node, is_leader, quorum_acked, matched, ..Default::default() };
-    let state = State::new();
+    let state = crate::tests::models::cluster_state();
     metrics.engines_are(vec![engine.clone()]);
     metrics.render(&Observed { state: &state, raft: &raft, ready: false, now_ms: 9 })
 }
@@ -101,7 +101,12 @@ fn every_name_has_help_and_a_type() {
         ("atelier_jobs_running", "gauge"),
         ("atelier_last_backup_timestamp_seconds", "gauge"),
         ("atelier_last_failover_seconds", "gauge"),
+        ("atelier_model_active_info", "gauge"),
         ("atelier_model_info", "gauge"),
+        ("atelier_model_rolled_back", "gauge"),
+        ("atelier_model_rollout_phase", "gauge"),
+        ("atelier_model_storage_fault", "gauge"),
+        ("atelier_model_version_mismatch", "gauge"),
         ("atelier_output_hash_mismatch", "counter"),
         ("atelier_queue_depth", "gauge"),
         ("atelier_queue_oldest_age_seconds", "gauge"),

@@ -16,9 +16,9 @@ export const errors: Record<string, string> = {
   too_many_loras: "使用了 {count} 个 LoRA，最多允许 {max} 个",
   lora_weight_out_of_range: "LoRA “{name}” 的权重 {value} 应在 ±{max} 之内且不为 0；通常为 1",
   lora_unknown:
-    "没有名为“{name}”的 LoRA；此模型有：{available}。节点启动后新增的文件需重启节点才会加载",
+    "没有名为“{name}”的 LoRA；此模型有：{available}。可用 `atelier lora add NAME FILE` 添加",
   lora_none_loaded:
-    "没有名为“{name}”的 LoRA；此模型没有加载任何 LoRA。请把文件放到模型目录的 loras/NAME.safetensors，然后重启节点",
+    "没有名为“{name}”的 LoRA；此模型还没有 LoRA。请用 `atelier lora add NAME FILE` 添加，或把文件放到模型目录的 loras/NAME.safetensors",
   lora_ambiguous: "LoRA 名称“{name}”有歧义；请使用以下之一：{candidates}",
 
   // Feature levels.
@@ -89,6 +89,64 @@ export const errors: Record<string, string> = {
   image_not_stored: "无法保存图片（{reason}）；请换一个节点",
   image_upload_timeout: "收到 {bytes} 字节后 {seconds} 秒没有数据；请重新上传",
   mask_not_transparent: "蒙版中没有透明像素；请把要重绘的区域设为透明，或不使用蒙版",
+
+  // Model versions.
+  registry_needs_level: "管理模型版本和 LoRA 需要集群达到功能级别 {needed}，目前是 {level}",
+  pin_needs_level: "各节点的模型版本不同；指定版本需要集群达到功能级别 {needed}，目前是 {level}",
+  model_not_registered: "没有名为“{name}”的模型版本；已注册的有：{available}",
+  model_none_registered: "没有名为“{name}”的模型版本；还没有节点加载模型，请在加载完成后重试",
+  model_unknown: "没有这个模型版本；可用 `atelier model list` 查看",
+  model_version_unknown: "没有名为“{name}”的模型版本；当前版本是 {active}：请使用它，或不指定版本",
+  model_version_inactive:
+    "模型版本 {version} 不是当前版本；请使用当前版本 {active} 提交任务，或不指定版本",
+  model_version_not_loaded:
+    "没有节点加载模型版本 {version}；可用 `atelier model status` 查看已加载的版本",
+  model_name_taken: "此名称已被另一个模型版本使用；请换一个名称，或先移除那个版本",
+  model_registered: "这些文件已用其他名称注册；可用 `atelier model list` 查看",
+  model_registered_as: "这些文件已注册为 {name}；请使用该名称",
+  too_many_models: "已注册 {limit} 个模型版本，达到上限；请用 `atelier model remove` 移除一个",
+  model_in_use: "此模型版本是当前版本，或正在发布；请先发布其他版本或回滚",
+  model_already_active: "{name} 已是当前版本；可用 `atelier model list` 查看其他版本",
+  model_pinned: "当前模型版本已固定；请用 `atelier model rollout NAME` 更换",
+  no_active_model: "还没有节点加载模型；请用 --model 启动一个节点，并等待其就绪",
+  node_model_ineligible: "该节点的模型版本不能运行此任务",
+
+  // Rollouts.
+  share_out_of_range: "金丝雀比例 {value} 应在 0 到 100 之间",
+  soak_out_of_range: "观察时间 {value} 秒超过上限 {max} 秒；如需更久，请使用手动发布",
+  rollout_in_progress: "已有发布正在进行；请等待其结束，或用 `atelier model rollback` 中止",
+  rollout_with_mixed_versions:
+    "发布要求所有节点使用同一版本；请先运行 `atelier config set models.allow_mixed=false`",
+  rollout_disk_fault: "节点 {node} 无法存储此版本（{reason}）；请释放该节点的磁盘空间后重试",
+  rollout_none: "还没有进行过发布；可用 `atelier model rollout NAME` 开始",
+  rollout_not_current: "发布 {number} 不是最新的一次，最新的是 {current}；请查看最新状态后重试",
+  rollout_phase_changed: "发布已进入其他阶段；请查看最新状态后重试",
+  rollout_not_in_canary: "候选版本尚未通过探测；请等到金丝雀阶段",
+  rollout_rolled_back:
+    "此次发布已回滚；可用 `atelier model status` 查看原因，用 `atelier model rollout NAME` 重新发布",
+  rollout_already_reverted:
+    "上一次发布本身就是回滚；如需再次更换版本，请运行 `atelier model rollout NAME`",
+  rollout_superseded:
+    "上一次发布之后已采用了其他版本；如需更换版本，请运行 `atelier model rollout NAME`",
+  previous_model_removed: "上一个版本已被移除；请重新添加，然后运行 `atelier model rollout NAME`",
+
+  // Uploads and the LoRA registry.
+  no_model_store: "此节点不存储模型文件；请使用其他节点",
+  upload_not_begun: "此文件的上传未在此节点开始，或节点已重启；请重新开始上传",
+  piece_damaged: "分片与其哈希不符：文件在读取期间被修改，或分片在传输中损坏；请重新添加文件",
+  upload_incomplete: "此节点缺少部分文件；请先上传到此节点，上传会从中断处继续",
+  files_not_stored: "此节点无法存储这些文件（{reason}）",
+  files_unavailable: "此节点无法获取这些文件（{reason}）",
+  lora_too_large:
+    "LoRA 的一个文件有 {bytes} 字节，上限为 {max}；完整模型请用 `atelier model add` 添加",
+  lora_not_safetensors: "此 LoRA 不是 safetensors 文件；请重新下载，或转换为 safetensors",
+  lora_without_tensors:
+    "文件中没有 lora_A、lora_down 等 LoRA 张量；完整模型请用 `atelier model add` 添加",
+  lora_truncated: "LoRA 文件不完整：应有 {expected} 字节，实际只有 {bytes} 字节；请重新下载",
+  lora_not_registered:
+    "没有注册名为“{name}”的 LoRA；可用 `atelier lora list` 查看名称。节点 loras/ 目录中的文件请直接删除",
+  too_many_registered_loras:
+    "已注册 {limit} 个 LoRA，达到上限；请用 `atelier lora remove` 移除一个",
 
   // Settings.
   settings_version_conflict: "设置此后已被更改，现为版本 {version}；请查看后重试",

@@ -12,6 +12,9 @@ export const findings: Record<string, string> = {
   check_engine: "引擎",
   check_device: "设备",
   check_model: "模型",
+  check_model_version: "模型版本",
+  check_model_storage: "模型存储",
+  check_rollout: "发布",
 
   // Raft.
   raft_leader: "是领导者，尚有 {lag} 个日志条目待应用",
@@ -95,7 +98,37 @@ export const findings: Record<string, string> = {
   more_files: "另有 {count} 个",
   fix_check_later: "请一分钟后再查看",
   fix_model_files:
-    "引擎仍在使用已加载的内容：请从其他节点恢复这些文件，或在每个节点安装新文件并重启",
-  fix_load_loras: "新的 LoRA 在启动时加载：请把它们复制到每个节点，然后逐个重启节点",
-  fix_model_directory: "请在引擎下次重启之前恢复模型目录",
+    "引擎仍在使用已加载的内容，且不能用其他文件重启：请恢复这些文件；如需更换模型，请运行 `atelier model add` 和 `atelier model rollout`",
+  fix_stored_model_files: "引擎仍在使用已加载的内容；请重启节点，它会从其他节点重新获取损坏的文件",
+
+  // Model versions.
+  version_pinned: "当前版本是 {name}（{model}），已固定",
+  version_not_adopted: "当前版本是 {model}，随多数节点而定；可用 `atelier model adopt NAME` 固定",
+  versions_mixed: "已设置 models.allow_mixed，各节点可以使用不同版本",
+  version_mismatch: "此节点不会分到任务：它加载的是 {loaded}，而当前版本是 {active}",
+  file_differs: "{path} 不同",
+  version_not_stored: "无法存储 {version}（{reason}）",
+  fix_version_mismatch:
+    "请运行 `atelier model adopt NAME`，此节点会自动获取当前版本；或为它换上与其他节点相同的文件并重启",
+  fix_version_pinned: "请等待节点获取并加载当前版本；可用 `atelier model status` 查看进度",
+  fix_model_disk:
+    "请释放此节点的磁盘空间，或用 `atelier model remove` 移除一个版本；节点会持续重试",
+  fix_model_source: "请启动存有这些文件的节点，或用 `atelier model add` 重新上传；节点会持续重试",
+
+  // Rollouts.
+  rollout_fetching: "各节点正在获取 {version}",
+  rollout_probing: "金丝雀节点正在为 {version} 生成探测图片",
+  rollout_canary: "金丝雀节点正用 {version} 处理 {share}% 的任务",
+  rollout_awaits_promotion: "{version} 正在金丝雀节点上运行，等待 `atelier model promote`",
+  rollout_switching: "各节点正在切换到 {version}",
+  rollout_was_rolled_back: "{version} 的发布已回滚",
+  rollback_requested: "由管理员发起",
+  rollback_disk_full: "有节点无法存储该版本",
+  rollback_load_failed: "该版本无法加载，或未通过自检",
+  rollback_probe_failed: "探测提示词生成失败",
+  rollback_slower: "该版本比稳定版本慢得多",
+  rollback_jobs_failed: "有任务在该版本上失败",
+  rollback_canaries_lost: "多个金丝雀节点停止响应",
+  rollback_detail: "详情：{detail}",
+  fix_rollback: "稳定版本仍是当前版本；请排除原因后再次运行 `atelier model rollout NAME`",
 };

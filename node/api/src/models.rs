@@ -1,0 +1,247 @@
+//! Operations on the registry of model versions.
+//!
+//! Every change first catches up with the leader, and returns once the local view shows it.
+
+pub(crate) mod mismatch;
+mod pin;
+mod reply;
+mod rollouts;
+mod uploads;
+
+pub(crate) use pin::check_served;
+pub(crate) use rollouts::recent_rollback;
+pub(crate) use uploads::not_stored;
+
+use crate::error::refused;
+use crate::messages::{describe_fault, errors};
+use crate::submit::level_needed;
+use crate::{Gateway, OPINIONS_MAX, RequestContext};
+use atelier_engine::text_to_image::{Fault, ParametersError, blob_from_wire};
+use atelier_ports::model_store::ModelStore;
+use atelier_proto::client::v1 as wire;
+use atelier_state::limits::NAME_BYTES_MAX;
+use atelier_state::registry::{Manifest, Registry, RegistryChange, RegistryRefusal, Version};
+use atelier_state::{Author, ChangeRegistry, Command, NodeId, State, features};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tonic::{Code, Status};
+
+/// How long a request waits for a new cluster to raise its feature level or report its model.
+const STARTUP_WAIT_MAX: Duration = Duration::from_secs(3);
+
+impl Gateway {
+    /// Reads the versions, the nodes' models and the rollout; needs no leader.
+    pub async fn read_models(&self, context: &RequestContext) -> Result<wire::ModelsReply, Status> {
+        self.measured(context, "GetModels", async {
+            let (alive, ()) = tokio::join!(self.presumed_alive(), self.catch_up_briefly());
+            Ok(self.models_reply(&alive).await)
+        })
+        .await
+    }
+
+    /// Names and pins the version that the nodes have.
+    pub(crate) async fn adopt_version(
+        &self,
+        context: &RequestContext,
+        request: wire::AdoptModelRequest,
+    ) -> Result<wire::ModelsReply, Status> {
+        self.measured(context, "AdoptModel", async {
+            let author = self.author(context, request.author)?;
+            let alive = self.prepare_registry_change(context).await?;
+            self.wait_for_startup(|state| state.registry().active.is_some()).await;
+            self.change_registry(context, author, "adopting the model", |state| {
+                let manifest = adoptable(state, &alive);
+                let manifest = manifest.ok_or_else(|| refusal(RegistryRefusal::NoActiveVersion))?;
+                addition(state.registry(), &request.name, manifest, true).map(Some)
+            })
+            .await?;
+            Ok(self.models_reply(&alive).await)
+        })
+        .await
+    }
+
+    /// Registers a version whose files were uploaded to this node.
+    pub(crate) async fn add_version(
+        &self,
+        context: &RequestContext,
+        request: wire::AddModelRequest,
+    ) -> Result<wire::ModelsReply, Status> {
+        self.measured(context, "AddModel", async {
+            let author = self.author(context, request.author)?;
+            let manifest = manifest_from_wire(&request.family, request.files)?;
+            if let Some(models) = &self.models
+                && !models.holds(manifest.blobs()).await
+            {
+                return Err(errors::upload_incomplete().status(Code::FailedPrecondition));
+            }
+            let alive = self.prepare_registry_change(context).await?;
+            self.change_registry(context, author, "adding the model version", |state| {
+                addition(state.registry(), &request.name, &manifest, false).map(Some)
+            })
+            .await?;
+            Ok(self.models_reply(&alive).await)
+        })
+        .await
+    }
+
+    /// Unregisters a version that is not in use.
+    pub(crate) async fn remove_version(
+        &self,
+        context: &RequestContext,
+        request: wire::RemoveModelRequest,
+    ) -> Result<wire::ModelsReply, Status> {
+        self.measured(context, "RemoveModel", async {
+            let author = self.author(context, request.author)?;
+            let alive = self.prepare_registry_change(context).await?;
+            self.change_registry(context, author, "removing the model version", |state| {
+                match find(state.registry(), &request.name)?.name.as_str() {
+                    // Only the active version can lack a name.
+                    "" => Err(refusal(RegistryRefusal::InUse)),
+                    name => Ok(Some(RegistryChange::Remove(name.to_owned()))),
+                }
+            })
+            .await?;
+            Ok(self.models_reply(&alive).await)
+        })
+        .await
+    }
+
+    /// Catches up with the leader, checks the feature level, and returns the live nodes.
+    pub(crate) async fn prepare_registry_change(
+        &self,
+        context: &RequestContext,
+    ) -> Result<BTreeSet<NodeId>, Status> {
+        self.know_the_newest(context.deadline).await?;
+        self.require_registry().await?;
+        let opinions = self.leader.opinions(context.deadline).await?;
+        Ok(opinions.into_iter().filter_map(|(node, it)| it.alive.then_some(node)).collect())
+    }
+
+    /// Proposes the change that `decide` derives from the state, if there is one.
+    ///
+    /// A rollout may advance between the decision and its commit, so a refusal gets one more try.
+    pub(crate) async fn change_registry(
+        &self,
+        context: &RequestContext,
+        author: Author,
+        what: &str,
+        decide: impl Fn(&State) -> Result<Option<RegistryChange>, Status>,
+    ) -> Result<(), Status> {
+        let mut may_retry = true;
+        loop {
+            let state = self.view().state;
+            let Some(change) = decide(&state)? else { return Ok(()) };
+            let change = Box::new(ChangeRegistry { change, author: author.clone() });
+            match self.propose(Command::ChangeRegistry(change), context.deadline, what).await {
+                Ok((index, _)) => return self.show(index, what).await,
+                Err(status) if status.code() == Code::FailedPrecondition && may_retry => {
+                    self.catch_up_briefly().await;
+                    if self.view().state.registry() == state.registry() {
+                        return Err(status);
+                    }
+                    may_retry = false;
+                }
+                Err(status) => return Err(status),
+            }
+        }
+    }
+
+    /// Refuses unless the cluster has the model registry, which a new cluster gets within a second.
+    async fn require_registry(&self) -> Result<(), Status> {
+        self.wait_for_startup(|state| state.features() >= features::MODEL_REGISTRY).await;
+        level_needed(&self.view().state, features::MODEL_REGISTRY, errors::registry_needs_level)
+    }
+
+    async fn wait_for_startup(&self, is_done: impl Fn(&State) -> bool) {
+        let mut view = self.log.view();
+        let done = async { drop(view.wait_for(|view| is_done(&view.state)).await) };
+        tokio::select! {
+            biased;
+            () = done => {}
+            () = self.clock.sleep(STARTUP_WAIT_MAX) => {}
+        }
+    }
+
+    /// Catches up with the leader if it responds quickly, and else with this node's own writes.
+    pub(crate) async fn catch_up_briefly(&self) {
+        match self.leader.last_index(OPINIONS_MAX).await {
+            Ok(index) => self.catch_up(index).await,
+            Err(_) => self.catch_up_with_own_writes().await,
+        }
+    }
+
+    /// Returns the live nodes; only this one if no leader responds.
+    async fn presumed_alive(&self) -> BTreeSet<NodeId> {
+        let opinions = self.opinions().await;
+        opinions.into_iter().filter_map(|(node, it)| it.alive.then_some(node)).collect()
+    }
+}
+
+/// Returns the active version, unless no live node has it. Then returns the most common configured
+/// model, which lets an operator replace a pinned version whose files are lost.
+fn adoptable<'a>(state: &'a State, alive: &BTreeSet<NodeId>) -> Option<&'a Manifest> {
+    let registry = state.registry();
+    let live = || registry.nodes.iter().filter(|(node, _)| alive.contains(node));
+    let active = registry.active_version().map(|version| &version.manifest);
+    let is_available = |manifest: &&Manifest| {
+        live().any(|(node, models)| {
+            models.stored.contains(&manifest.id())
+                || state.node(*node).is_some_and(|node| node.model == *manifest.label())
+        })
+    };
+    let configured = || live().filter_map(|(_, models)| models.own.as_ref());
+    let votes = |manifest: &&Manifest| configured().filter(|it| it.id() == manifest.id()).count();
+    active.filter(is_available).or_else(|| configured().max_by_key(votes)).or(active)
+}
+
+fn addition(
+    registry: &Registry,
+    name: &str,
+    manifest: &Manifest,
+    activates: bool,
+) -> Result<RegistryChange, Status> {
+    match registry.version(manifest.id()) {
+        Some(known) if !known.name.is_empty() && known.name != name => {
+            Err(errors::model_registered_as(&known.name).status(Code::AlreadyExists))
+        }
+        _ => Ok(RegistryChange::Add { name: name.into(), manifest: manifest.clone(), activates }),
+    }
+}
+
+fn manifest_from_wire(family: &str, files: Vec<wire::VersionFile>) -> Result<Manifest, Status> {
+    let file = |file: wire::VersionFile| Ok((file.path, blob_from_wire(file.content)?));
+    let files: Result<Vec<_>, ParametersError> = files.into_iter().map(file).collect();
+    Manifest::new(family, files.map_err(malformed)?)
+        .map_err(|error| errors::invalid_request(error).status(Code::InvalidArgument))
+}
+
+/// Finds a version by name or id, or lists the registered ones.
+fn find<'a>(registry: &'a Registry, text: &str) -> Result<&'a Version, Status> {
+    registry.find(text).ok_or_else(|| {
+        let names: Vec<&str> = registry.versions.iter().map(name_of).collect();
+        let message = match names.is_empty() {
+            true => errors::model_none_registered(excerpt(text)),
+            false => errors::model_not_registered(excerpt(text), names.join(", ")),
+        };
+        message.status(Code::NotFound)
+    })
+}
+
+/// Returns a version's name, or its label if it has none.
+pub(crate) fn name_of(version: &Version) -> &str {
+    if version.name.is_empty() { version.manifest.label() } else { &version.name }
+}
+
+/// Bounds and escapes a client's text for an error message.
+pub(crate) fn excerpt(text: &str) -> impl std::fmt::Display {
+    text[..text.floor_char_boundary(NAME_BYTES_MAX)].escape_debug()
+}
+
+/// Returns the status for a file's digest that does not parse.
+pub(crate) fn malformed(error: ParametersError) -> Status {
+    describe_fault(&Fault::Limit(error)).status(Code::InvalidArgument)
+}
+
+fn refusal(refusal: RegistryRefusal) -> Status {
+    refused(&refusal.into())
+}
