@@ -39,7 +39,7 @@ pub(super) fn router() -> Router<Front> {
 }
 
 /// Reads the body of an admin action, its context, and the author that it names.
-async fn act(
+pub(super) async fn act(
     front: &Front,
     request: Request,
 ) -> Result<(Fields, RequestContext, Option<wire::Author>), Problem> {

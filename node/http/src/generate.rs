@@ -15,7 +15,7 @@ use atelier_ports::tasks;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1::Drawer;
 use atelier_state::limits::NAME_BYTES_MAX;
-use atelier_state::{CancelCause, Job, NodeId, State};
+use atelier_state::{CancelCause, Job, State};
 use axum::http::StatusCode;
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -68,6 +68,8 @@ pub(super) struct Order {
     pub(super) guidance: Option<wire::Guidance>,
     pub(super) source: Option<wire::Source>,
     pub(super) loras: Vec<wire::Lora>,
+    /// The only model version that may run it; empty: any.
+    pub(super) model_version: String,
 }
 
 impl Order {
@@ -189,6 +191,7 @@ impl Front {
             priority,
             deadline_s: order.deadline_s,
             max_runtime_s: order.max_runtime_s,
+            model_version: order.model_version,
             parameters: Some(wire::submit_request::Parameters::TextToImage(picture)),
             ..wire::SubmitRequest::default()
         };
@@ -210,7 +213,7 @@ impl Front {
         let (width, height, steps) = match first {
             Some(first) => (first.width, first.height, first.steps),
             None => {
-                let drawer = self.gateway.drawer().await;
+                let drawer = self.gateway.model_defaults().await;
                 (drawer.width, drawer.height, drawer.steps)
             }
         };
@@ -406,23 +409,6 @@ impl Front {
         }
     }
 
-    /// Name and digest of the model that will draw: that of whoever started last. Empty while no peer has loaded any.
-    pub(super) fn model(&self) -> String {
-        let newest = Some(self.gateway.newest_model()).filter(|model| !model.is_empty());
-        newest.or_else(|| self.engine().map(|info| info.model)).unwrap_or_default()
-    }
-
-    /// The same of the model that drew a job, or will draw it. A job that was drawn below feature level 6 does not say so:
-    /// it is told with the model that its worker has now.
-    pub(super) fn model_of(&self, job: &wire::Job) -> String {
-        if !job.model.is_empty() {
-            return job.model.clone();
-        }
-        let state = self.gateway.view().state;
-        let worker = state.node(NodeId(job.node)).filter(|node| !node.model.is_empty());
-        worker.map_or_else(|| self.model(), |node| node.model.to_string())
-    }
-
     /// What this peer's engine says of itself, where it can draw.
     pub(super) fn engine(&self) -> Option<atelier_engine::port::EngineInfo> {
         let state = self.probes.health.engine.as_ref()?.borrow().clone();
@@ -475,10 +461,14 @@ pub(super) fn guidance(
 ///
 /// # Errors
 /// Says how it ended instead.
-pub(super) fn succeeded(job: wire::Job) -> Result<wire::Job, Problem> {
+pub(super) fn succeeded(front: &Front, job: wire::Job) -> Result<wire::Job, Problem> {
     let id = &job.job_id;
     match job.phase() {
         wire::Phase::Succeeded => Ok(job),
+        _ if front.gateway.cancel_cause(&job) == Some(CancelCause::VersionRetired) => {
+            let text = messages::job_version_retired(id, front.model());
+            Err(Problem::ended(StatusCode::CONFLICT, "failed_precondition", text, &job))
+        }
         wire::Phase::Cancelled => {
             let text = messages::job_cancelled(id, &job.error);
             Err(Problem::ended(StatusCode::CONFLICT, "cancelled", text, &job))

@@ -78,21 +78,39 @@ fn version_of(model: &str) -> String {
     model.rsplit_once('@').map_or("1", |(_, hash)| hash).to_owned()
 }
 
-/// Refuses a model, or a version of it, that is not here. While no peer has loaded one, nobody knows.
-fn check(front: &Front, model: &str, version: Option<&str>) -> Result<(), Problem> {
-    let (own, name) = (front.model(), front.model_name());
-    if !own.is_empty() && model != name && model != own {
-        let text = messages::model_not_found(model.escape_debug(), name);
-        return Err(Problem::not_found(text));
+/// Lists the served versions of a model's family.
+fn versions_of(front: &Front, model: &str) -> Vec<String> {
+    let family = infotext::name_of(model);
+    let labels = front.served_versions();
+    let labels = labels.iter().filter(|label| infotext::name_of(label) == family);
+    let versions: Vec<_> = labels.map(|label| version_of(label)).collect();
+    if versions.is_empty() { vec![version_of("")] } else { versions }
+}
+
+/// Returns the job's `model_version` for a model, which is a family or a label, and a version.
+///
+/// # Errors
+/// 404 if the cluster does not serve them. Any model passes until a node has loaded one.
+fn check(front: &Front, model: &str, version: Option<&str>) -> Result<String, Problem> {
+    let is_named = |label: &String| label == model || infotext::name_of(label) == model;
+    let served = front.served_versions();
+    if !served.is_empty() && !served.iter().any(is_named) {
+        let available = format!("{}, {}", front.model_name(), served.join(", "));
+        return Err(Problem::not_found(messages::model_not_found(model.escape_debug(), available)));
     }
-    let known = version_of(&own);
-    // "1" is what clients write who know of no versions.
-    if let Some(version) = version.filter(|version| *version != known && *version != "1") {
-        let text =
-            messages::model_version_not_found(version.escape_debug(), model.escape_debug(), &known);
-        return Err(Problem::not_found(text));
-    }
-    Ok(())
+    // Clients that know of no versions send "1".
+    let version = version.filter(|version| *version != "1" || front.gateway.is_version_name("1"));
+    let Some(version) = version else {
+        // A family other than the active one is served only by nodes with another version.
+        let label = served.iter().find(|label| is_named(label)).map_or(model, String::as_str);
+        let is_pinned = model.contains('@') || label.contains('@') && model != front.model_name();
+        return Ok(if is_pinned { label.to_owned() } else { String::new() });
+    };
+    front.served_version(version).filter(is_named).ok_or_else(|| {
+        let available = versions_of(front, model).join(", ");
+        let (version, model) = (version.escape_debug(), model.escape_debug());
+        Problem::not_found(messages::model_version_not_found(version, model, available))
+    })
 }
 
 fn described(front: &Front, model: &str, version: Option<&str>) -> Response {
@@ -108,7 +126,7 @@ fn described(front: &Front, model: &str, version: Option<&str>) -> Response {
     };
     ok(&json!({
         "name": model,
-        "versions": [version_of(&front.model())],
+        "versions": versions_of(front, model),
         "platform": SERVER,
         "inputs": INPUTS.map(tensor),
         "outputs": OUTPUTS.map(tensor),
@@ -128,7 +146,7 @@ async fn version(
 
 async fn model_ready(front: State<Front>, Path(model): Path<String>) -> Response {
     match check(&front, &model, None) {
-        Ok(()) => ready(front).await,
+        Ok(_) => ready(front).await,
         Err(problem) => problem.kserve(),
     }
 }
@@ -138,7 +156,7 @@ async fn version_ready(
     Path((model, version)): Path<(String, String)>,
 ) -> Response {
     match check(&front, &model, Some(&version)) {
-        Ok(()) => ready(front).await,
+        Ok(_) => ready(front).await,
         Err(problem) => problem.kserve(),
     }
 }
@@ -167,14 +185,14 @@ async fn draw(
     version: Option<&str>,
     request: Request,
 ) -> Result<Response, Problem> {
-    check(front, model, version)?;
+    let model_version = check(front, model, version)?;
     let (mut call, body) = Call::read(front, request, BODY_BYTES_MAX).await?;
     let (json, binary) = parts(&call, &body)?;
     let mut fields = Fields::read(json)?;
     let id = fields.text("id").unwrap_or_default();
     let wanted = wanted(&fields)?;
     let tensors = Tensors::read(fields.value("inputs"), binary)?;
-    let order = order(tensors, call.key(&body)?)?;
+    let order = Order { model_version, ..order(tensors, call.key(&body)?)? };
     fields.end()?;
     // Others may have its room while the pictures are drawn.
     drop(body);
@@ -229,7 +247,7 @@ fn order(mut tensors: Tensors<'_>, key: Option<String>) -> Result<Order, Problem
 /// Draws it, and waits for the pictures.
 async fn drawn(front: &Front, call: &Call, order: Order) -> Result<Drawn, Problem> {
     let (accepted, job) = front.draw(call, &order).await?;
-    let job = succeeded(job)?;
+    let job = succeeded(front, job)?;
     let told =
         |(at, png): (u32, Bytes)| infotext::with_text(&png, &front.infotext_of(&job, at, &png));
     let pictures = (0..).zip(front.pictures(call, &job).await?).map(told).collect();

@@ -1,7 +1,7 @@
 //! The HTTP server: the native REST API, the compatible APIs, probes, metrics and the web UI.
 //!
 //! ```text
-//!   native · admin · sdapi · openai · kserve      one API each
+//!   native, admin, models · sdapi · openai · kserve
 //!        ├──► generate ──► Gateway                submits, waits, fetches the images
 //!        ├──► source ──► Gateway                  stores input images
 //!        └──► sse ──► Gateway                     streams a job's events
@@ -28,6 +28,8 @@ mod key_lookup;
 mod kserve;
 mod loras;
 mod messages;
+mod model_versions;
+mod models;
 mod multipart;
 mod native;
 mod openai;
@@ -267,6 +269,7 @@ pub fn router(front: Front) -> Router {
     let dialects = Router::new()
         .merge(native::router())
         .merge(admin::router())
+        .merge(models::router())
         .merge(sdapi::router())
         .merge(openai::router())
         .merge(kserve::router())

@@ -1,6 +1,8 @@
 //! Parses LoRAs from request bodies and prompts.
 
+use super::error::Problem;
 use super::fields::Fields;
+use super::request::Call;
 use super::{Front, ok};
 use atelier_proto::client::v1 as wire;
 use axum::extract::State;
@@ -36,7 +38,7 @@ fn lora(asked: &Value) -> Option<wire::Lora> {
         None | Some(Value::Null) => 1.0,
         Some(weight) => weight.as_f64()?,
     };
-    Some(wire::Lora { name: asked.get("name")?.as_str()?.to_owned(), weight })
+    Some(wire::Lora { name: asked.get("name")?.as_str()?.to_owned(), weight, files: None })
 }
 
 /// LoRAs as `/api/v1` shows them.
@@ -59,7 +61,7 @@ pub(super) fn taken_out(prompt: &str) -> Result<(String, Vec<wire::Lora>), Strin
             format!("prompt: expected a weight such as <lora:{name}:0.8>, got <lora:{inner}>")
         })?;
         if weight != 0.0 {
-            loras.push(wire::Lora { name: name.trim().to_owned(), weight });
+            loras.push(wire::Lora { name: name.trim().to_owned(), weight, files: None });
         }
         text.push_str(before);
         rest = after;
@@ -95,13 +97,24 @@ pub(super) fn written_in(asked: &wire::TextToImage) -> String {
     std::iter::once(asked.prompt.clone()).chain(tags).collect()
 }
 
-/// Answers `/sdapi/v1/loras`.
-pub(super) async fn list(State(front): State<Front>) -> Response {
-    let told = |name: String| {
+/// Handles `/sdapi/v1/loras`: the registered LoRAs and those in the nodes' `loras/` folders.
+pub(super) async fn list(State(front): State<Front>, call: Call) -> Response {
+    let entry = |wire::LoraEntry { name, .. }| {
         let path = format!("loras/{name}.safetensors");
         json!({ "name": name, "alias": name, "path": path, "metadata": {} })
     };
-    ok(&front.gateway.drawer().await.loras.into_iter().map(told).collect::<Value>())
+    match front.gateway.read_loras(&call.context(), false).await {
+        Ok(listed) => ok(&listed.loras.into_iter().map(entry).collect()),
+        Err(status) => Problem::from(status).sdapi(),
+    }
+}
+
+/// Handles `/sdapi/v1/refresh-loras`: every node lists its `loras/` folder again.
+pub(super) async fn refresh(State(front): State<Front>, call: Call) -> Response {
+    match front.gateway.read_loras(&call.context(), true).await {
+        Ok(_) => ok(&Value::Null),
+        Err(status) => Problem::from(status).sdapi(),
+    }
 }
 
 #[cfg(test)]
@@ -109,7 +122,7 @@ mod tests {
     use super::*;
 
     fn lora(name: &str, weight: f64) -> wire::Lora {
-        wire::Lora { name: name.to_owned(), weight }
+        wire::Lora { name: name.to_owned(), weight, files: None }
     }
 
     #[test]

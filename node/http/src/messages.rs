@@ -50,6 +50,9 @@ atelier_api::message_catalog! {
         "job {job} has not ended within {seconds} s and continues: GET /api/v1/jobs/{job}";
     pub(crate) job_cancelled(job, reason) =
         "job {job} was cancelled: {reason}; to run it again, use another Idempotency-Key or none";
+    pub(crate) job_version_retired(job, active) =
+        "job {job} was cancelled: the model version that it names was replaced by {active} \
+         before it ran; submit a new job that names that version, or none";
     pub(crate) job_failed(job, reason) = "job {job} failed: {reason}";
     pub(crate) key_cancelled_too_often(count) =
         "{count} jobs with this Idempotency-Key were cancelled because their client disconnected; \

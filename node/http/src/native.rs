@@ -46,6 +46,7 @@ async fn submit(State(front): State<Front>, request: Request) -> Answer {
     let (mut call, mut fields, body) = Call::fields_with_pictures(&front, request).await?;
     let mut given = Given::read(&mut fields);
     let mut order = order(&mut fields, call.key(&body)?);
+    order.model_version = front.pin(&fields.text("model_version").unwrap_or_default());
     let waits = fields.flag("wait").unwrap_or(false);
     fields.only(&openapi::fields_of("Order"));
     fields.end()?;
@@ -59,7 +60,7 @@ async fn submit(State(front): State<Front>, request: Request) -> Answer {
         // Whoever submits a job by its own name asked for the job, and waiting is a convenience.
         (
             StatusCode::OK,
-            succeeded(front.end_of(&call, &accepted, front.holder(&id, false)).await?)?,
+            succeeded(&front, front.end_of(&call, &accepted, front.holder(&id, false)).await?)?,
         )
     } else {
         front.gateway.catch_up(atelier_state::LogIndex(accepted.log_index)).await;
@@ -303,6 +304,7 @@ async fn cluster(State(front): State<Front>, call: Call) -> Answer {
     let (mut told, drawer) = (job::cluster(&status), front.gateway.drawer().await);
     // Nobody may have loaded a model yet.
     let known = |default: u32| (default > 0).then_some(default);
+    told["model"] = json!(Some(front.model()).filter(|model| !model.is_empty()));
     told["takes"] = json!({
         "image": status.features >= features::INPUT_IMAGES,
         "guidance": drawer.guided,

@@ -88,7 +88,7 @@ async fn generations(State(front): State<Front>, request: Request) -> Response {
 async fn draw(front: &Front, request: Request) -> Result<Response, Problem> {
     let begun = front.gateway.clock().now();
     let (call, mut fields, body) = Call::fields(front, request).await?;
-    let asked = asked(&front.gateway.drawer().await, &mut fields, &call)?;
+    let asked = asked(front, &front.gateway.model_defaults().await, &mut fields, &call)?;
     fields.end()?;
     run(front, call, asked, body, begun).await
 }
@@ -106,7 +106,7 @@ async fn edit(front: &Front, request: Request) -> Result<Response, Problem> {
     let (mut call, mut parts) = Parts::read(front, request).await?;
     let (image, mask) = (parts.picture("image")?, parts.picture("mask")?);
     let Parts { mut fields, name, .. } = parts;
-    let mut asked = asked(&front.gateway.drawer().await, &mut fields, &call)?;
+    let mut asked = asked(front, &front.gateway.model_defaults().await, &mut fields, &call)?;
     if image.is_none() {
         let message = "image: expected an input image, got none; send it as a file";
         fields.fault("image", message.to_owned(), "missing");
@@ -168,7 +168,7 @@ impl Submitting {
         loop {
             let job = front.end_of(call, &accepted, holder).await?;
             if !front.is_called_off(&job) {
-                return Ok((accepted, succeeded(job)?));
+                return Ok((accepted, succeeded(front, job)?));
             }
             (accepted, holder) = self.submit(front, call).await?;
         }
@@ -225,7 +225,12 @@ async fn run(
     Ok(response)
 }
 
-fn asked(drawer: &Drawer, fields: &mut Fields, call: &Call) -> Result<Asked, Problem> {
+fn asked(
+    front: &Front,
+    drawer: &Drawer,
+    fields: &mut Fields,
+    call: &Call,
+) -> Result<Asked, Problem> {
     let (prompt, tagged) = loras::prompt(fields);
     let images = fields.small("n").unwrap_or(1);
     if !(1..=IMAGES_MAX).contains(&images) {
@@ -245,7 +250,9 @@ fn asked(drawer: &Drawer, fields: &mut Fields, call: &Call) -> Result<Asked, Pro
     let steps = fields.small("num_inference_steps").or_else(|| fields.small("steps"));
     let scale = fields.float("guidance_scale");
     let negative_prompt = fields.text("negative_prompt").unwrap_or_default();
+    let model = fields.value("model").and_then(Value::as_str).unwrap_or_default();
     let order = Order {
+        model_version: front.pin_if_version(model),
         prompt,
         width,
         height,
@@ -369,10 +376,14 @@ fn tell(front: &Front, job: &wire::Job, form: &Form, response: &mut Response) {
     headers::put(headers, "openai-processing-ms", took.as_millis().to_string());
 }
 
-/// The names of what draws: the one for people, and the one with the hash of its files.
+/// Lists the model's family, the labels of the served versions, and their registered names.
 fn names(front: &Front) -> Vec<String> {
-    let names = [front.model_name(), front.model()];
-    names.into_iter().filter(|name| !name.is_empty()).collect()
+    let (labels, state) = (front.served_versions(), front.gateway.view().state);
+    let family = front.model_name();
+    let versions = labels.iter().filter_map(|label| state.registry().find(label));
+    let named: Vec<_> =
+        versions.map(|version| version.name.clone()).filter(|name| *name != family).collect();
+    [vec![family], labels, named].concat().into_iter().filter(|name| !name.is_empty()).collect()
 }
 
 fn told(name: &str) -> Value {

@@ -164,7 +164,7 @@ async fn draw(front: &Front, request: Request) -> Result<Response, Problem> {
     drop(body);
     let notes = png_info::fill(&mut fields, &front.model_name());
     let echo = fields.echo();
-    let mut asked = asked(front, &front.gateway.drawer().await, &mut fields);
+    let mut asked = asked(front, &front.gateway.model_defaults().await, &mut fields);
     asked.notes.extend(notes);
     fields.end()?;
     call.taken = None;
@@ -216,7 +216,7 @@ async fn redraw(front: &Front, request: Request) -> Result<Response, Problem> {
     let (given, notes) = given(front, &mut fields).await?;
     // Without the pictures, as the webui leaves them out.
     let echo = fields.echo();
-    let mut asked = asked(front, &front.gateway.drawer().await, &mut fields);
+    let mut asked = asked(front, &front.gateway.model_defaults().await, &mut fields);
     asked.notes.extend(pasted.into_iter().chain(notes));
     fields.end()?;
     asked.order.source = front.source(&mut call, "init_images", given).await?;
@@ -315,6 +315,7 @@ fn asked(front: &Front, drawer: &Drawer, fields: &mut Fields) -> Asked {
         images,
         guidance,
         loras,
+        model_version: front.pin_if_version(metadata::checkpoint(fields)),
         ..Order::default()
     };
     let sends_images = fields.flag("send_images").unwrap_or(true);

@@ -7,6 +7,7 @@ mod guidance;
 mod input_images;
 mod kserve;
 mod loras;
+mod models;
 mod native;
 mod openai;
 mod remote_waiters;
@@ -24,6 +25,7 @@ use atelier_ports::testing::MemoryLog;
 use atelier_ports::{Dial, Log, ProposeError};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::atelier_server::Atelier;
+use atelier_state::registry::RegistryChange;
 use atelier_state::{
     ArtifactRef, Assign, Command, Complete, Digest, FencingToken, JobId, NodeId, RaiseFeatures,
     RegisterNode, Reply,
@@ -190,6 +192,11 @@ impl Door {
         let level = atelier_state::limits::FEATURES;
         self.log.apply(&[Command::RaiseFeatures(RaiseFeatures { level })]);
         self
+    }
+
+    fn change_registry(&self, change: RegistryChange) {
+        let reply = self.log.apply(&[Command::registry(change, 1)]).replies.remove(0);
+        assert!(!matches!(reply, Reply::Refused(_)), "{reply:?}");
     }
 
     fn jobs(&self) -> usize {

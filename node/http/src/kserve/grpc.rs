@@ -5,10 +5,11 @@
 use super::tensors::{Tensors, bytes_tensor};
 use super::{
     Drawn, EXTENSIONS, Form, INPUTS, OUTPUTS, SERVER, Wanted, check, drawn, order, seeds_of,
-    version_of,
+    version_of, versions_of,
 };
 use crate::Front;
 use crate::error::Problem;
+use crate::generate::Order;
 use crate::headers;
 use crate::request::{Call, SMALL_BYTES};
 use atelier_api::limits::fair_semaphore::caller;
@@ -56,12 +57,13 @@ impl Inference {
         let open = front.enter(caller(), CancellationToken::new()).await?;
         let (metadata, _, request) = request.into_parts();
         let call = Call::of(metadata.into_headers(), open);
-        check(front, &request.model_name, named(&request.model_version))?;
+        let model_version = check(front, &request.model_name, named(&request.model_version))?;
         let key = call.key(&request.encode_to_vec())?;
         let named = request.outputs.iter().map(|output| (output.name.as_str(), Form::Plain));
         let wanted = Wanted::of(&named.collect::<Vec<_>>(), Form::Plain)?;
         let tensors = Tensors::of_message(&request)?;
-        let Drawn { job, pictures, accepted } = drawn(front, &call, order(tensors, key)?).await?;
+        let order = Order { model_version, ..order(tensors, key)? };
+        let Drawn { job, pictures, accepted } = drawn(front, &call, order).await?;
         let mut told = HeaderMap::new();
         headers::tell_job(front, &job, &mut told);
         headers::tell_replayed(&accepted, &mut told);
@@ -175,8 +177,8 @@ impl GrpcInferenceService for Inference {
             shape: vec![length],
         };
         Ok(Response::new(wire::ModelMetadataResponse {
+            versions: versions_of(&self.front, &name),
             name,
-            versions: vec![version_of(&self.front.model())],
             platform: SERVER.to_owned(),
             inputs: INPUTS.map(tensor).into(),
             outputs: OUTPUTS.map(tensor).into(),

@@ -169,7 +169,7 @@ impl Streaming {
     }
 
     async fn completed(&mut self, job: wire::Job) -> Result<String, Problem> {
-        let job = succeeded(job)?;
+        let job = succeeded(&self.front, job)?;
         let mut text = String::new();
         for (at, png) in (0..).zip(self.front.pictures(&self.call, &job).await?) {
             let (name, size, format) = (self.name(COMPLETED), size_of(&png), self.form.format);

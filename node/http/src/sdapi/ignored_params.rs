@@ -39,9 +39,9 @@ pub(super) fn notes(front: &Front, fields: &mut Fields) -> Map<String, Value> {
         note("sampler", format!("{sampler} requested, {SAMPLER} used, the model's own"));
     }
     let Some(Value::Object(overridden)) = fields.value("override_settings") else { return notes };
-    let model = overridden.get("sd_model_checkpoint").and_then(Value::as_str);
+    let model = metadata::checkpoint(fields);
     // The webui, too, goes on with its own where it has not the one that is named.
-    if let Some(model) = model.filter(|model| !metadata::is_ours(front, model)) {
+    if !metadata::is_ours(front, model) && front.pin_if_version(model).is_empty() {
         note(
             "sd_model_checkpoint",
             format!("{model} requested, {} used, which the cluster serves", front.model_name()),

@@ -1,6 +1,7 @@
 //! Metadata routes: the model, samplers, options, and lists that are always empty here.
 
 use crate::error::Problem;
+use crate::fields::Fields;
 use crate::infotext::{SAMPLER, hash_of};
 use crate::loras;
 use crate::request::Call;
@@ -26,7 +27,7 @@ pub(super) fn router() -> Router<Front> {
         .route("/sdapi/v1/memory", get(memory))
         .route("/sdapi/v1/refresh-checkpoints", post(refreshed))
         .route("/sdapi/v1/refresh-vae", post(refreshed))
-        .route("/sdapi/v1/refresh-loras", post(refreshed))
+        .route("/sdapi/v1/refresh-loras", post(loras::refresh))
         .route("/sdapi/v1/sd-vae", none())
         .route("/sdapi/v1/latent-upscale-modes", none())
         .route("/sdapi/v1/loras", get(loras::list))
@@ -71,7 +72,15 @@ pub(super) fn is_ours(front: &Front, asked: &str) -> bool {
     let (title, model) = (title(front), front.model());
     let hash = model.rsplit_once('@').map_or("", |(_, hash)| hash);
     let names = ["", title.as_str(), &front.model_name(), &model, hash, &hash_of(&model)];
-    model.is_empty() || names.iter().any(|name| name.eq_ignore_ascii_case(asked))
+    model.is_empty()
+        || names.iter().any(|name| name.eq_ignore_ascii_case(asked))
+        || front.served_version(asked).is_some_and(|label| label == model)
+}
+
+/// Returns `override_settings.sd_model_checkpoint`; empty if there is none.
+pub(super) fn checkpoint(fields: &Fields) -> &str {
+    let settings = fields.value("override_settings");
+    settings.and_then(|settings| settings["sd_model_checkpoint"].as_str()).unwrap_or_default()
 }
 
 /// Takes what is so already.

@@ -115,7 +115,7 @@ impl Drawn {
     ) -> Result<Vec<Range<u32>>, Problem> {
         let Some(Left { pictures, preview, skipped }) = left_of(front, call, &self.job).await
         else {
-            let job = succeeded(self.job.clone())?;
+            let job = succeeded(front, self.job.clone())?;
             self.pictures.extend(part.zip(front.pictures(call, &job).await?));
             return Ok(Vec::new());
         };

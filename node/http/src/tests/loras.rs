@@ -1,22 +1,24 @@
 //! LoRAs, through the dialects that name them.
 
 use super::*;
-use atelier_engine::model_files::{FileStamp, ModelFile, ModelFiles};
-use atelier_engine::testing::PaperEngine;
 use atelier_engine::text_to_image::{Lora, TextToImage};
+use atelier_state::registry::{Blob, LoraFiles};
 
 const JOBS: &str = "/api/v1/jobs";
 const DRAW: &str = "/sdapi/v1/txt2img";
 
-/// A peer whose model has two LoRAs.
+fn files(name: &str) -> LoraFiles {
+    let weights = Blob { digest: Digest(blake3::hash(name.as_bytes()).into()), bytes: 100 };
+    LoraFiles { weights, config: None }
+}
+
+/// A cluster with two registered LoRAs.
 fn door_with_loras() -> Door {
-    let stamp = FileStamp { bytes: 1, inode: 2, modified_ns: 3, changed_ns: 4 };
-    let file = |path: &str| ModelFile { path: path.into(), stamp, digest: [5; 32] };
-    let files = ["loras/ink.safetensors", "loras/oil.safetensors", "vae/weights"].map(file);
-    let files = ModelFiles { directory: "/models/z".into(), files: files.into() };
-    let mut world = world();
-    world.gateway.set_engine(Arc::new(PaperEngine::of(files, Duration::ZERO)));
-    door_of(world)
+    let door = door().risen();
+    for name in ["ink", "oil"] {
+        door.change_registry(RegistryChange::SetLora(name.to_owned(), Some(files(name))));
+    }
+    door
 }
 
 impl Door {
@@ -29,12 +31,12 @@ impl Door {
 }
 
 fn lora(name: &str, weight: f64) -> Lora {
-    Lora { name: name.to_owned(), weight }
+    Lora { name: name.to_owned(), weight, files: Some(files(name)) }
 }
 
 #[tokio::test]
 async fn a_job_names_loras_and_is_another_one_with_others() {
-    let door = door_with_loras().risen();
+    let door = door_with_loras();
     let told = door.get("/api/v1/cluster").await.json();
     assert_eq!(told["takes"]["loras"], json!(["ink", "oil"]));
     let body = |loras: Value| json!({ "prompt": "a cat", "seed": 7, "loras": loras });
@@ -60,14 +62,14 @@ async fn a_job_names_loras_and_is_another_one_with_others() {
 
 #[tokio::test]
 async fn loras_that_are_not_there_or_out_of_range_are_refused() {
-    let door = door_with_loras().risen();
+    let door = door_with_loras();
     let refused = async |loras: Value, part: &str| {
         let told = door.post(JOBS, &json!({ "prompt": "a cat", "loras": loras })).await;
         let text = String::from_utf8_lossy(&told.body).into_owned();
         assert_eq!(told.status, StatusCode::BAD_REQUEST, "{text}");
         assert!(text.contains(part), "{text}");
     };
-    refused(json!([{ "name": "pixel" }]), "this model has ink, oil").await;
+    refused(json!([{ "name": "pixel" }]), "ink, oil").await;
     refused(json!([{ "name": "ink", "weight": 0 }]), "and not 0").await;
     refused(json!([{ "name": "ink", "weight": 11 }]), "expected -10 to 10").await;
     refused(json!(vec![json!({ "name": "ink" }); 5]), "5 LoRAs, at most 4").await;
@@ -75,10 +77,7 @@ async fn loras_that_are_not_there_or_out_of_range_are_refused() {
         refused(shape, "loras: expected a list such as").await;
     }
     assert_eq!(door.jobs(), 0);
-    // A peer that knows no model cannot know its LoRAs.
-    let witness = super::door().risen();
     let body = json!({ "prompt": "a cat", "loras": [{ "name": "pixel" }] });
-    assert_eq!(witness.post(JOBS, &body).await.status, StatusCode::ACCEPTED);
     let old = super::door().post(JOBS, &body).await;
     assert_eq!(old.status, StatusCode::CONFLICT);
     assert!(
@@ -88,7 +87,7 @@ async fn loras_that_are_not_there_or_out_of_range_are_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn the_webui_names_them_in_the_prompt_and_reads_them_there_again() {
-    let door = door_with_loras().risen();
+    let door = door_with_loras();
     let listed = door.get("/sdapi/v1/loras").await.json();
     assert_eq!((&listed[0]["name"], &listed[1]["alias"]), (&json!("ink"), &json!("oil")));
     assert_eq!(listed[0]["path"], "loras/ink.safetensors");
@@ -112,4 +111,17 @@ async fn the_webui_names_them_in_the_prompt_and_reads_them_there_again() {
     assert_eq!(told.status, StatusCode::UNPROCESSABLE_ENTITY, "{:?}", told.body);
     let told = door.post(DRAW, &json!({ "prompt": "a cat <lora:ink:much>" })).await;
     assert_eq!(told.json()["detail"][0]["loc"], json!(["body", "prompt"]));
+}
+
+#[tokio::test]
+async fn a_lora_is_listed_as_soon_as_it_is_registered() {
+    let door = door_with_loras();
+    door.change_registry(RegistryChange::SetLora("ash".to_owned(), Some(files("ash"))));
+    assert_eq!(door.post("/sdapi/v1/refresh-loras", &json!({})).await.status, StatusCode::OK);
+    assert_eq!(door.get("/sdapi/v1/loras").await.json()[0]["name"], "ash");
+    let digest = files("ash").weights.digest.to_string();
+    assert_eq!(
+        door.get("/api/v1/loras?refresh=true").await.json()["loras"][0],
+        json!({ "name": "ash", "registered": true, "digest": digest, "bytes": 100, "nodes": [] })
+    );
 }
