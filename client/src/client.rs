@@ -17,6 +17,7 @@ use crate::batcher::{Gatherer, Unsettled};
 use crate::budget::{Budget, Failure, Kind, Next};
 use crate::convert;
 use crate::error::{ConnectError, Error};
+use crate::models::check_level;
 use crate::mutants::{self, Mutant};
 use crate::options::Options;
 use crate::pool::{self, Dial, Endpoint, Pool, Scheme};
@@ -27,7 +28,7 @@ use crate::wait::Waiter;
 pub(crate) type Rpc = AtelierClient<Line>;
 
 /// A list of the most jobs with the longest prompts fits; a larger answer is refused.
-const MESSAGE_BYTES_MAX: usize = 32 << 20;
+pub(crate) const MESSAGE_BYTES_MAX: usize = 32 << 20;
 /// Metadata of a read that may be answered with what is old.
 const STALE_KEY: &str = atelier_proto::metadata::STALE;
 /// Learning who else is there may delay a watch by no more than this.
@@ -41,6 +42,8 @@ const LEARN_EVERY: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug)]
 pub struct Client {
     shared: Arc<Shared>,
+    /// The version that submitted jobs require; empty for any.
+    model_version: Arc<str>,
 }
 
 #[derive(Debug)]
@@ -50,6 +53,8 @@ struct Shared {
     gatherer: Gatherer,
     waiter: Waiter,
     learned: AtomicBool,
+    /// Whether the cluster is known to have the model registry.
+    has_registry: AtomicBool,
     /// When the members are asked for again.
     learn_at: Mutex<Instant>,
 }
@@ -90,8 +95,28 @@ impl Client {
         let learned = AtomicBool::new(!options.learn_members);
         let learn_at = Mutex::new(Instant::now());
         let (gatherer, waiter) = (Gatherer::default(), Waiter::default());
-        let shared = Shared { options, pool, gatherer, waiter, learned, learn_at };
-        Ok(Self { shared: Arc::new(shared) })
+        let has_registry = AtomicBool::new(false);
+        let shared = Shared { options, pool, gatherer, waiter, learned, has_registry, learn_at };
+        Ok(Self { shared: Arc::new(shared), model_version: Arc::default() })
+    }
+
+    /// Returns a clone whose jobs run only on one model version; an empty `version` allows any.
+    ///
+    /// `version` is a version's name, its id, or [`Job::model`]. It applies to [`Client::submit`],
+    /// [`Client::submit_batch`] and [`Client::generate`]. A job is refused unless that version is
+    /// active, and is cancelled if another one becomes active before it runs.
+    pub fn with_model_version(&self, version: &str) -> Self {
+        Self { shared: Arc::clone(&self.shared), model_version: version.into() }
+    }
+
+    /// Returns the version that jobs require. An older node would ignore it, so the cluster's
+    /// feature level is checked once.
+    pub(crate) async fn model_version(&self) -> Result<&str, Error> {
+        if !self.model_version.is_empty() && !self.shared.has_registry.load(Ordering::Relaxed) {
+            check_level(self.status().await?.features)?;
+            self.shared.has_registry.store(true, Ordering::Relaxed);
+        }
+        Ok(&self.model_version)
     }
 
     /// The addresses that this client knows by now, given ones first.
@@ -113,10 +138,10 @@ impl Client {
     /// # Cancel safety
     /// When dropped the outcome is unknown: submit the same value again.
     pub async fn submit(&self, submission: &Submission) -> Result<Accepted, Error> {
-        let request = convert::submit_request(submission);
+        let request = convert::submit_request(submission, self.model_version().await?);
         let mut budget = Budget::new(Kind::Submit(submission.job), self.options(), Instant::now());
         let send =
-            |mut rpc: Rpc, request| async move { rpc.submit(convert::in_trace(request)).await };
+            |line, request| async move { stub(line).submit(convert::in_trace(request)).await };
         if self.options().leader_confirmed {
             let endpoint = self.choose(Wish::Leader);
             return convert::accepted(&self.call_from(endpoint, budget, request, send).await?);
@@ -262,7 +287,7 @@ impl Client {
     }
 
     pub(crate) fn rpc(endpoint: &Endpoint) -> Rpc {
-        AtelierClient::new(endpoint.line.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+        stub(endpoint.line.clone())
     }
 
     /// Sends one call to endpoint after endpoint until it is answered or the budget is spent.
@@ -271,6 +296,20 @@ impl Client {
         kind: Kind,
         message: Q,
         send: impl Fn(Rpc, Request<Q>) -> F,
+    ) -> Result<R, Error>
+    where
+        Q: Clone,
+        F: Future<Output = Result<Response<R>, tonic::Status>>,
+    {
+        self.call_over(kind, message, move |line, request| send(stub(line), request)).await
+    }
+
+    /// As [`Client::call`], for any service: `send` gets the connection.
+    pub(crate) async fn call_over<Q, R, F>(
+        &self,
+        kind: Kind,
+        message: Q,
+        send: impl Fn(Line, Request<Q>) -> F,
     ) -> Result<R, Error>
     where
         Q: Clone,
@@ -290,7 +329,7 @@ impl Client {
         mut endpoint: Endpoint,
         mut budget: Budget,
         message: Q,
-        send: impl Fn(Rpc, Request<Q>) -> F,
+        send: impl Fn(Line, Request<Q>) -> F,
     ) -> Result<R, Error>
     where
         Q: Clone,
@@ -299,7 +338,8 @@ impl Client {
         loop {
             endpoint = self.confirmed(endpoint, &mut budget).await?;
             let allowed = budget.attempt(Instant::now());
-            let failure = match self.attempt(&endpoint, allowed, message.clone(), &send).await {
+            let failure = match self.attempt_over(&endpoint, allowed, message.clone(), &send).await
+            {
                 Ok(reply) => return Ok(reply),
                 Err(failure) => failure,
             };
@@ -318,13 +358,28 @@ impl Client {
     where
         F: Future<Output = Result<Response<R>, tonic::Status>>,
     {
+        let send = move |line, request| send(stub(line), request);
+        self.attempt_over(endpoint, allowed, message, send).await
+    }
+
+    /// As [`Client::attempt`], for any service: `send` gets the connection.
+    pub(crate) async fn attempt_over<Q, R, F>(
+        &self,
+        endpoint: &Endpoint,
+        allowed: Duration,
+        message: Q,
+        send: impl Fn(Line, Request<Q>) -> F,
+    ) -> Result<R, Failure>
+    where
+        F: Future<Output = Result<Response<R>, tonic::Status>>,
+    {
         let mut request = Request::new(message);
         request.set_timeout(allowed);
         if self.options().stale_reads {
             request.metadata_mut().insert(STALE_KEY, MetadataValue::from_static("yes"));
         }
         let under_way = self.pool().begin(&endpoint.address);
-        let sent = timeout(allowed, send(Self::rpc(endpoint), request)).await;
+        let sent = timeout(allowed, send(endpoint.line.clone(), request)).await;
         drop(under_way);
         match sent {
             Ok(Ok(reply)) => {
@@ -431,6 +486,10 @@ impl Client {
         // One assignment each, so a panic cannot have left it half done.
         self.shared.learn_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn stub(line: Line) -> Rpc {
+    AtelierClient::new(line).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 
 fn is_cancelled(job: &Job) -> bool {

@@ -3,6 +3,7 @@
 //! Checks what it reads: an answer that breaks the contract is [`Error::Malformed`], not a
 //! default value.
 
+mod models;
 pub(crate) mod operations;
 mod queue;
 mod settings;
@@ -19,6 +20,7 @@ use crate::types::{
     Progress, Role, Source, Stage, Status, Submission, TextToImage,
 };
 
+pub(crate) use models::{loras, models};
 pub(crate) use queue::{batch_outcomes, purged, queue_stats};
 pub(crate) use settings::{author_to_wire, change_to_wire, history, settings, trail};
 
@@ -35,7 +37,7 @@ fn some(value: u64) -> Option<u64> {
     (value != 0).then_some(value)
 }
 
-pub(crate) fn submit_request(submission: &Submission) -> wire::SubmitRequest {
+pub(crate) fn submit_request(submission: &Submission, model_version: &str) -> wire::SubmitRequest {
     let text_to_image = text_to_image_to_wire(submission.parameters.clone());
     wire::SubmitRequest {
         job_id: submission.job.to_string(),
@@ -46,6 +48,7 @@ pub(crate) fn submit_request(submission: &Submission) -> wire::SubmitRequest {
         tracestate: String::new(),
         deadline_s: submission.deadline_s.unwrap_or(0),
         max_runtime_s: submission.max_runtime_s.unwrap_or(0),
+        model_version: model_version.to_owned(),
         parameters: Some(wire::submit_request::Parameters::TextToImage(text_to_image)),
     }
 }
@@ -69,7 +72,8 @@ fn text_to_image_to_wire(parameters: TextToImage) -> wire::TextToImage {
         strength: strength.unwrap_or(0.0),
         mask: mask.unwrap_or_default(),
     });
-    let loras = loras.into_iter().map(|Lora { name, weight }| wire::Lora { name, weight });
+    let loras =
+        loras.into_iter().map(|Lora { name, weight }| wire::Lora { name, weight, files: None });
     let loras = loras.collect();
     wire::TextToImage { prompt, width, height, steps, seed, images, guidance, source, loras }
 }
@@ -84,7 +88,7 @@ fn text_to_image(text: wire::TextToImage) -> TextToImage {
         strength: (strength != 0.0).then_some(strength),
         mask: Some(mask).filter(|mask| !mask.is_empty()),
     });
-    let loras = loras.into_iter().map(|wire::Lora { name, weight }| Lora { name, weight });
+    let loras = loras.into_iter().map(|wire::Lora { name, weight, .. }| Lora { name, weight });
     let loras = loras.collect();
     TextToImage { prompt, width, height, steps, seed, images, guidance, source, loras }
 }

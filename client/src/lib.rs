@@ -43,6 +43,7 @@ mod error;
 mod generate;
 mod leader_check;
 mod members;
+mod models;
 pub mod mutants;
 mod operations;
 mod options;
@@ -52,6 +53,7 @@ mod retry;
 mod settings;
 mod survey;
 mod types;
+mod upload;
 mod wait;
 mod watch;
 
@@ -59,6 +61,7 @@ pub use atelier_proto::line::{Line, LineError};
 pub use client::Client;
 pub use error::{ArtifactError, ConnectError, Error, GenerateError, Tried};
 pub use generate::{Generated, Image};
+pub use models::{MODEL_REGISTRY_LEVEL, check_lora_name, check_version_name};
 pub use options::{Entropy, Options, Tls};
 pub use queue::BATCH_JOBS_MAX;
 pub use retry::{OnRepeat, Repeat};
@@ -71,4 +74,9 @@ pub use types::{
     Settings, SettingsVersion, Snapshot, Source, Stage, Status, Submission, TenantStats,
     TextToImage, TrailRecord,
 };
+pub use types::{
+    LoraEntry, ModelVersion, Models, NodeModel, Probe, ProbeImage, Rollback, RollbackCause,
+    Rollout, RolloutPhase, RolloutRequest, StorageFault, StorageFaultKind, VersionFile,
+};
+pub use upload::{UploadError, UploadProgress, UploadStage};
 pub use watch::Watch;

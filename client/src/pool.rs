@@ -22,7 +22,7 @@ use crate::types::Member;
 pub(crate) const ENDPOINTS_MAX: usize = 64;
 
 /// The label of a member that says where it stands.
-const REGION_LABEL: &str = "region";
+pub(crate) const REGION_LABEL: &str = "region";
 
 /// Makes a lazy line to an address.
 pub(crate) type Dial = Box<dyn Fn(&str) -> Result<Line, ConnectError> + Send + Sync>;

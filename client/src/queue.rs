@@ -34,7 +34,8 @@ impl Client {
                 format!("{got} jobs in a batch, expected at most {BATCH_JOBS_MAX}; split it");
             return Err(Error::Invalid { message });
         }
-        let jobs = submissions.iter().map(convert::submit_request).collect();
+        let version = self.model_version().await?;
+        let jobs = submissions.iter().map(|job| convert::submit_request(job, version)).collect();
         let request = wire::SubmitBatchRequest { jobs };
         let reply = self
             .call(Kind::Repeatable("submit the batch"), request, |mut rpc, request| async move {

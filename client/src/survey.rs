@@ -118,7 +118,7 @@ impl Client {
     }
 
     /// Asks one peer. Whether it answers is booked: calls that come after know whom to leave alone.
-    async fn ask(&self, endpoint: &Endpoint) -> Answer {
+    pub(crate) async fn ask(&self, endpoint: &Endpoint) -> Answer {
         let address = endpoint.address.clone();
         let mut rpc = Self::rpc(endpoint);
         let patience = ANSWER_TIMEOUT.min(self.options().deadline);

@@ -3,6 +3,7 @@
 //! These types are a promise apart from the wire: a field may come to the protocol without
 //! changing them. `convert` alone knows both.
 
+mod models;
 mod operations;
 mod queue;
 mod settings;
@@ -14,6 +15,10 @@ use std::time::Duration;
 
 use ulid::Ulid;
 
+pub use models::{
+    LoraEntry, ModelVersion, Models, NodeModel, Probe, ProbeImage, Rollback, RollbackCause,
+    Rollout, RolloutPhase, RolloutRequest, StorageFault, StorageFaultKind, VersionFile,
+};
 pub use operations::{
     Backup, Examination, Finding, FindingLevel, MarkDigest, MemberChange, MemberUpdate,
     Replacement, Snapshot,
@@ -120,10 +125,10 @@ pub struct TextToImage {
     pub loras: Vec<Lora>,
 }
 
-/// A file of the model's directory, `loras/NAME.safetensors`, that changes the model for one job.
+/// A LoRA that changes the model for one job: a registered one, or `loras/NAME.safetensors`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Lora {
-    /// Its name there.
+    /// Its name.
     pub name: String,
     /// How strongly it is applied: 1 is as it was trained; -10 to 10 and not 0.
     pub weight: f64,

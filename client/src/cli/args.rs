@@ -14,8 +14,10 @@ use crate::cli::contexts::args::ContextArgs;
 use crate::cli::demo::args::DemoArgs;
 use crate::cli::doctor::args::DoctorArgs;
 use crate::cli::job::args::{GenerateArgs, JobArgs, JobCommand};
+use crate::cli::lora::args::LoraArgs;
 use crate::cli::manual::{CompletionsArgs, ManArgs};
 use crate::cli::member::args::{MemberArgs, MemberCommand};
+use crate::cli::model::args::{ModelArgs, ModelCommand};
 use crate::cli::output::format::{Format, OutputArgs};
 use crate::cli::queue::args::{QueueArgs, QueueCommand};
 use crate::cli::top::args::TopArgs;
@@ -88,8 +90,8 @@ impl Args {
             (false, false) => {}
         }
         if args.connection.watch && !args.command.can_be_watched() {
-            let what =
-                "--watch works only with status, job list, job show, member list and queue stats";
+            let what = "--watch works only with status, job list, job show, member list, model \
+                 status and queue stats";
             return Err(command.error(ErrorKind::ArgumentConflict, what));
         }
         Ok(args)
@@ -100,6 +102,8 @@ impl Args {
         let alias = match &self.command {
             Command::Job(args) => args.output.output,
             Command::Member(args) => args.output.output,
+            Command::Model(args) => args.output.output,
+            Command::Lora(args) => args.output.output,
             Command::Queue(args) => args.output.output,
             Command::Config(args) => args.output.output,
             Command::Status(args) => args.output,
@@ -144,6 +148,10 @@ pub(crate) enum Command {
     Cluster(ClusterArgs),
     /// List, add, promote, replace, drain, label and remove members
     Member(MemberArgs),
+    /// List, add, roll out and roll back model versions
+    Model(ModelArgs),
+    /// Add, list and remove LoRAs
+    Lora(LoraArgs),
     /// Diagnose problems and suggest remedies; exit code 0 healthy, 1 warnings, 2 failures
     Doctor(DoctorArgs),
     /// Save and select named connection settings
@@ -172,6 +180,7 @@ impl Command {
                 matches!(args.command, JobCommand::List(_) | JobCommand::Show { .. })
             }
             Self::Member(args) => matches!(args.command, MemberCommand::List { .. }),
+            Self::Model(args) => matches!(args.command, ModelCommand::Status(_)),
             Self::Queue(args) => matches!(args.command, QueueCommand::Stats { .. }),
             _ => false,
         }

@@ -16,8 +16,10 @@ mod failure;
 #[cfg(test)]
 mod fixtures;
 mod job;
+mod lora;
 mod manual;
 mod member;
+mod model;
 mod operator;
 mod output;
 mod parse;
@@ -124,6 +126,8 @@ async fn once(context: &Context, command: Command) -> Result<Exit, Failure> {
         Command::Completions(args) => manual::completions(context, args, Args::command()),
         Command::Man(args) => manual::manual(context, &args, Args::command()),
         Command::Member(args) => member::run(context, args.command).await,
+        Command::Model(args) => model::run(context, args.command).await,
+        Command::Lora(args) => lora::run(context, args.command).await,
         Command::Bench(args) => bench::run(context, args).await,
         Command::Demo(_) | Command::Top(_) => Ok(Exit::Ok),
     }

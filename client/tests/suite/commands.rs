@@ -116,6 +116,8 @@ fn help_is_as_recorded() {
         &["member"],
         &["member", "add"],
         &["member", "remove"],
+        &["model"],
+        &["lora"],
         &["demo"],
         &["bench", "queue"],
     ];

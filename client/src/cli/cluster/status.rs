@@ -7,6 +7,7 @@ use crate::cli::address::same;
 use crate::cli::connection::context::{Context, PATIENCE_ASK};
 use crate::cli::connection::explain::{Unformed, no_response};
 use crate::cli::failure::{Exit, Failure};
+use crate::cli::model::{self, describe};
 use crate::cli::output::json::member::{Counts, MemberView, PeerView, StatusView, VotersView};
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{dash, note, wrapped};
@@ -24,7 +25,11 @@ pub(crate) async fn run(context: &Context, stale: bool) -> Result<Exit, Failure>
     if survey.statuses().next().is_none() {
         return Err(no_response(context, &survey).await);
     }
-    let view = view(&survey);
+    let mut view = view(&survey);
+    let models = model::details(context, &survey).await.unwrap_or_default();
+    let rollout = models.rollout_in_progress();
+    view.warnings.extend(describe::excluded_nodes(&models));
+    view.rollout = rollout.map(|rollout| Box::new(rollout.clone().into()));
     let exit = match exit(&view) {
         Exit::Unavailable if stale => Exit::Ok,
         exit => exit,
@@ -33,7 +38,8 @@ pub(crate) async fn run(context: &Context, stale: bool) -> Result<Exit, Failure>
         context.output.document(&Document::from(Body::Status(view)))?;
     } else {
         let silent: Vec<String> = view.peers.iter().filter_map(silence).collect();
-        print(context, &view, &silent)?;
+        let rollout = rollout.map(|rollout| describe::rollout(&models, rollout));
+        print(context, &view, &silent, rollout)?;
     }
     Ok(exit)
 }
@@ -53,6 +59,7 @@ pub(crate) fn view(survey: &Survey) -> StatusView {
             .into_iter()
             .chain(Unformed::of(survey).map(|unformed| unformed.words()))
             .collect(),
+        rollout: None,
     }
 }
 
@@ -126,7 +133,12 @@ fn counts(survey: &Survey) -> Option<Counts> {
     Some(Counts { queued, leased, terminal })
 }
 
-fn print(context: &Context, view: &StatusView, silent: &[String]) -> Result<(), Failure> {
+fn print(
+    context: &Context,
+    view: &StatusView,
+    silent: &[String],
+    rollout: Option<String>,
+) -> Result<(), Failure> {
     let is_terminal = context.output.is_terminal();
     if is_terminal {
         context.output.line(&status_table::render(&view.peers))?;
@@ -141,6 +153,9 @@ fn print(context: &Context, view: &StatusView, silent: &[String]) -> Result<(), 
         note(&format!("jobs: {queued} queued, {leased} running, {terminal} finished"));
     }
     note(&arithmetic(view));
+    if let Some(rollout) = rollout {
+        note(&rollout);
+    }
     for warning in &view.warnings {
         note(&format!("warning: {warning}"));
     }

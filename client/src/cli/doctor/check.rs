@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use atelier_client::{Examination, FindingLevel, NodeId};
+use atelier_client::{Examination, FindingLevel};
 
 use crate::cli::output::json::cluster::CheckView;
 
@@ -24,10 +24,4 @@ pub(super) fn check(
 ) -> CheckView {
     let fix = (!fix.is_empty()).then(|| fix.to_owned());
     CheckView { node, check: check.to_owned(), level: level.word(), found, fix }
-}
-
-/// Lists ids as `node 1` or `nodes 1, 2`.
-pub(super) fn named(nodes: &[NodeId]) -> String {
-    let ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
-    format!("{} {}", if ids.len() == 1 { "node" } else { "nodes" }, ids.join(", "))
 }

@@ -7,13 +7,14 @@ pub(crate) mod args;
 mod bundle;
 mod check;
 mod clocks;
+mod models;
 mod quorum;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use atelier_client::{
-    Answer, Client, Error, Examination, FindingLevel, Member, NodeId, Status, Survey,
+    Answer, Client, Error, Examination, FindingLevel, Member, Models, NodeId, Status, Survey,
 };
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -23,14 +24,15 @@ use crate::cli::connection::context::{Context, PATIENCE_ASK};
 use crate::cli::connection::explain::where_to_look;
 use crate::cli::connection::reader::furthest;
 use crate::cli::failure::{Exit, Failure, reason};
+use crate::cli::model;
 use crate::cli::output::json::cluster::{CheckView, DoctorView};
 use crate::cli::output::json::{Body, Document};
-use crate::cli::output::text::dash;
+use crate::cli::output::text::{dash, named};
 use crate::cli::queue::pause;
 use crate::cli::quorum::zone_warning;
 use args::DoctorArgs;
 use bundle::{Bundle, records};
-use check::{Visit, check, named};
+use check::{Visit, check};
 use clocks::Clocks;
 use quorum::Electorate;
 
@@ -50,6 +52,8 @@ pub(crate) async fn run(context: &Context, args: DoctorArgs) -> Result<Exit, Fai
             .hints(where_to_look(context).await));
     };
     let client = context.client_of(address, PATIENCE_ASK)?;
+    // Right after the survey, so that both show the same moment of a rollout.
+    let registry = model::details(context, &survey).await;
     let mut places: Vec<(NodeId, &str)> =
         survey.members.iter().map(|member| (member.node, member.address.as_str())).collect();
     if places.is_empty() {
@@ -63,7 +67,7 @@ pub(crate) async fn run(context: &Context, args: DoctorArgs) -> Result<Exit, Fai
     let visits = places.into_iter().map(|(node, address)| visit(context, node, address));
     let visits = join_all(visits).await;
     let paused = paused(context, &client, &survey).await;
-    let checks = judge(&survey, paused, &visits);
+    let checks = judge(&survey, registry.as_ref(), paused, &visits);
     let level = checks.iter().map(|check| check.level).max_by_key(|word| severity(word));
     let view = DoctorView { level: level.unwrap_or(FindingLevel::Ok.word()), checks };
     let exit = match severity(view.level) {
@@ -146,10 +150,15 @@ fn now_ms() -> u64 {
 }
 
 /// Everything that was found, the cluster first.
-fn judge(survey: &Survey, paused: Option<CheckView>, visits: &[Visit]) -> Vec<CheckView> {
+fn judge(
+    survey: &Survey,
+    registry: Option<&Models>,
+    paused: Option<CheckView>,
+    visits: &[Visit],
+) -> Vec<CheckView> {
     let electorate = Electorate::of(survey, visits);
     let mut checks = vec![electorate.quorum(survey)];
-    checks.extend(of_the_cluster(survey));
+    checks.extend(of_the_cluster(survey, registry));
     checks.extend(of_silent_endpoints(survey));
     checks.extend(paused);
     checks.extend(drained(&survey.members));
@@ -228,7 +237,7 @@ fn of_silent_endpoints(survey: &Survey) -> Vec<CheckView> {
     survey.answers.iter().filter_map(silent).collect()
 }
 
-fn of_the_cluster(survey: &Survey) -> Vec<CheckView> {
+fn of_the_cluster(survey: &Survey, registry: Option<&Models>) -> Vec<CheckView> {
     let check = |check: &str, level: FindingLevel, found: String, fix: &str| {
         self::check(None, check, level, found, fix)
     };
@@ -255,35 +264,13 @@ fn of_the_cluster(survey: &Survey) -> Vec<CheckView> {
     let versions: BTreeSet<_> = statuses.iter().map(|one| one.version.as_str()).collect();
     let several = "finish the upgrade: restart the remaining nodes with the newest version";
     checks.push(agreement("version", &versions, several));
-    checks.push(models(&survey.members));
+    checks.push(models::compare(&survey.members, registry));
     if survey.consistent() == Some(false) {
         let found = "nodes have different states at the same log index".to_owned();
         let fix = "keep all data directories; `atelier cluster verify` shows which node differs";
         checks.push(check("state", FindingLevel::Fail, found, fix));
     }
     checks
-}
-
-/// Compares what the members draw from. Models of several names are a choice; one name for several
-/// models is a mistake, since the same job then gives other pictures on other peers.
-fn models(members: &[Member]) -> CheckView {
-    let mut nodes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for member in members.iter().filter(|member| member.slots > 0) {
-        nodes.entry(&member.model).or_default().push(member.node.to_string());
-    }
-    let names: BTreeSet<_> = nodes.keys().map(|model| model.split('@').next()).collect();
-    let fix = "configure the same model on every node, unless the difference is intended";
-    if names.len() == nodes.len() {
-        return agreement("model", &nodes.into_keys().collect(), fix);
-    }
-    let each = nodes.iter().map(|(model, nodes)| format!("{model} on {}", nodes.join(", ")));
-    let found = format!(
-        "nodes have different files under one model name (NAME@DIGEST of the files): {}",
-        each.collect::<Vec<_>>().join("; ")
-    );
-    let fix = "compare the model files on these nodes (for example with `sha256sum`), make them \
-               identical, then restart the nodes whose files changed";
-    check(None, "model", FindingLevel::Fail, found, fix)
 }
 
 fn agreement(name: &str, values: &BTreeSet<&str>, fix: &str) -> CheckView {
@@ -411,26 +398,5 @@ mod tests {
         assert!(drained(std::slice::from_ref(&idle)).is_none());
         let told = drained(&[worker(1, true), worker(2, true), idle]).expect("nobody draws");
         assert_eq!((told.check.as_str(), told.level), ("workers", "warn"));
-    }
-
-    #[test]
-    fn one_name_for_several_models_is_a_failure_and_says_where() {
-        let check = |all: &[&str]| {
-            let members: Vec<_> =
-                all.iter().enumerate().map(|(at, model)| member(at as u64 + 1, model)).collect();
-            let CheckView { level, found, .. } = models(&members);
-            (level, found)
-        };
-        assert_eq!(check(&["toy@a", "toy@a"]), ("ok", "toy@a on all nodes".to_owned()));
-        assert_eq!(
-            check(&["toy@a", "real@a"]),
-            ("warn", "2 different ones: real@a, toy@a".to_owned())
-        );
-        let found = "nodes have different files under one model name (NAME@DIGEST of the files): \
-             toy@a on 1, 3; toy@b on 2"
-            .to_owned();
-        assert_eq!(check(&["toy@a", "toy@b", "toy@a"]), ("fail", found));
-        let idle = Member { slots: 0, ..member(3, "") };
-        assert_eq!(models(&[member(1, "toy@a"), idle]).level, "ok");
     }
 }

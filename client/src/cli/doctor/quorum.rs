@@ -2,9 +2,10 @@
 
 use atelier_client::{FindingLevel, Member, NodeId, Role, Survey};
 
-use super::check::{Visit, check, named};
+use super::check::{Visit, check};
 use crate::cli::connection::explain::Unformed;
 use crate::cli::output::json::cluster::CheckView;
+use crate::cli::output::text::named;
 use crate::cli::quorum::Voters;
 
 /// The check in which a peer tells of its own part in what the cluster decides.

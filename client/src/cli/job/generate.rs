@@ -21,10 +21,10 @@ use crate::cli::output::progress::Progress;
 use crate::cli::output::text::{dash, note, seconds};
 
 pub(crate) async fn run(context: &Context, args: GenerateArgs) -> Result<Exit, Failure> {
-    let client = match &args.preview {
+    let client = args.wanted.pin(&match &args.preview {
         None => context.patient_client()?,
         Some(_) => context.previewing_client()?,
-    };
+    });
     let mut submission = submission(&args.prompt, &args.wanted);
     context.say_on_interrupt(format!("submit it again with --job-id {}", submission.job));
     if args.no_wait {

@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use atelier_client::{JobId, Lora};
+use atelier_client::{Client, JobId, Lora};
+use clap::builder::NonEmptyStringValueParser;
 
 use crate::cli::parse::{duration, whole};
 
@@ -73,10 +74,12 @@ pub(crate) struct JobOptions {
         requires = "guidance"
     )]
     pub(crate) negative_prompt: String,
-    /// Apply the LoRA loras/NAME.safetensors from the model directory; repeatable [default weight:
-    /// 1]
+    /// Apply a LoRA that `atelier lora list` shows; repeatable [default weight: 1]
     #[arg(long = "lora", value_name = "NAME:WEIGHT")]
     pub(crate) loras: Vec<Lora>,
+    /// Run only on this model version (name or id); the job is rejected unless it is active
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) model_version: Option<String>,
     /// Number of images
     #[arg(
         long,
@@ -109,6 +112,13 @@ pub(crate) struct JobOptions {
     /// Fail an attempt that runs longer than this [default: setting jobs.max_runtime_s]
     #[arg(long, value_name = "TIME", value_parser = whole_seconds)]
     pub(crate) max_runtime: Option<u32>,
+}
+
+impl JobOptions {
+    /// Applies `--model-version` to every job that a client submits.
+    pub(crate) fn pin(&self, client: &Client) -> Client {
+        client.with_model_version(self.model_version.as_deref().unwrap_or_default())
+    }
 }
 
 const STRENGTH: &str = "expected 0.001 to 1; omit it for the default";

@@ -30,7 +30,7 @@ const LINES_WAITING_MAX: usize = 2 * BATCH_JOBS_MAX;
 const ROOM_PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(context: &Context, args: SubmitArgs) -> Result<Exit, Failure> {
-    let client = context.client(PATIENCE_CHANGE)?;
+    let client = args.wanted.pin(&context.client(PATIENCE_CHANGE)?);
     let Some(file) = &args.file else {
         let mut wanted = submission(&args.prompt.unwrap_or_default(), &args.wanted);
         wanted.parameters.source = source(&client, &args.wanted).await?;
@@ -379,6 +379,7 @@ impl Line {
             guidance: self.guidance.or(flags.guidance),
             negative_prompt: text(&self.negative_prompt, &flags.negative_prompt),
             loras: loras.transpose()?.unwrap_or_else(|| flags.loras.clone()),
+            model_version: flags.model_version.clone(),
             priority: self.priority.or(flags.priority),
             tenant: text(&self.tenant, &flags.tenant),
             idempotency_key: self.idempotency_key.clone().unwrap_or_default(),

@@ -59,6 +59,26 @@ pub(crate) fn dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
+/// Items separated by commas; `None` if there are none.
+pub(crate) fn joined(items: impl IntoIterator<Item = impl ToString>) -> Option<String> {
+    filled(&items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", "))
+}
+
+/// Lists ids as `node 1` or `nodes 1, 2`.
+pub(crate) fn named(nodes: &[u64]) -> String {
+    let noun = if nodes.len() == 1 { "node" } else { "nodes" };
+    format!("{noun} {}", joined(nodes).unwrap_or_default())
+}
+
+/// A number of bytes in its largest decimal unit.
+pub(crate) fn size(bytes: u64) -> String {
+    let units = [(1e9, "GB"), (1e6, "MB"), (1e3, "kB")];
+    match units.iter().find(|(unit, _)| bytes as f64 >= *unit) {
+        Some((unit, name)) => format!("{:.1} {name}", bytes as f64 / unit),
+        None => format!("{bytes} B"),
+    }
+}
+
 /// The beginning of a text, with an ellipsis where something is left out.
 pub(crate) fn short(text: &str, chars_max: usize) -> String {
     let mut chars = text.chars();

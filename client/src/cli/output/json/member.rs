@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use atelier_client::{Member, Status};
 use serde::Serialize;
 
+use super::model::RolloutView;
 use crate::cli::output::text::{dash, filled};
 use crate::cli::quorum::Voters;
 
@@ -22,6 +23,9 @@ pub(crate) struct StatusView {
     pub(crate) paused: Option<bool>,
     pub(crate) voters: VotersView,
     pub(crate) warnings: Vec<String>,
+    /// The model rollout in progress.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) rollout: Option<Box<RolloutView>>,
 }
 
 #[derive(Debug, Serialize)]

@@ -6,6 +6,7 @@
 pub(crate) mod cluster;
 pub(crate) mod job;
 pub(crate) mod member;
+pub(crate) mod model;
 pub(crate) mod queue;
 pub(crate) mod stale;
 pub(crate) mod top;
@@ -23,6 +24,7 @@ use cluster::{
 };
 use job::{JobView, ProgressView, Seconds};
 use member::{MemberView, StatusView, VotersView};
+use model::{LoraView, ModelsView};
 use queue::{NotPurgedView, QueueView, SettingDifference, SettingView, TrailView, VersionView};
 use stale::StaleView;
 use top::TopView;
@@ -93,6 +95,10 @@ pub(crate) enum Body {
         members: Vec<MemberView>,
     },
     MemberChange(ChangeView),
+    Models(Box<ModelsView>),
+    Loras {
+        loras: Vec<LoraView>,
+    },
     Bench(BenchView),
     Verify(VerifyView),
     Transfer(TransferView),
@@ -240,10 +246,21 @@ pub(crate) fn value(document: &Document) -> Value {
 }
 
 /// What the things that a document is about are called by other commands: ids of jobs and members, keys of settings,
-/// names of contexts. None where it is about none, as a measurement is.
+/// names of contexts, model versions and LoRAs.
+/// None where it is about none, as a measurement is.
 pub(crate) fn names(document: &Document) -> Vec<String> {
-    const LISTS: [&str; 8] =
-        ["jobs", "members", "peers", "settings", "changes", "contexts", "snapshots", "backups"];
+    const LISTS: [&str; 10] = [
+        "jobs",
+        "members",
+        "peers",
+        "settings",
+        "changes",
+        "contexts",
+        "snapshots",
+        "backups",
+        "versions",
+        "loras",
+    ];
     let document = value(document);
     let list = LISTS.iter().find_map(|list| document[*list].as_array());
     list.map_or_else(|| vec![&document], |list| list.iter().collect())
@@ -254,7 +271,7 @@ pub(crate) fn names(document: &Document) -> Vec<String> {
 
 fn name(thing: &Value) -> Option<String> {
     match ["job", "node", "key", "name", "leader"].iter().find_map(|id| thing.get(*id))? {
-        Value::String(name) => Some(name.clone()),
+        Value::String(name) => (!name.is_empty()).then(|| name.clone()),
         Value::Number(name) => Some(name.to_string()),
         // A document of one job has it in a field of that name.
         thing => name(thing),

@@ -1,0 +1,257 @@
+//! Requests about model versions, rollouts and LoRAs. Those that send files are in `upload`.
+
+use std::future::Future;
+
+use atelier_proto::client::v1 as wire;
+use atelier_proto::client::v1::models_client::ModelsClient;
+use atelier_proto::line::Line;
+use futures_util::TryFutureExt;
+use tonic::{Code, Request, Response, Status};
+
+use crate::budget::Kind;
+use crate::client::{Client, MESSAGE_BYTES_MAX};
+use crate::convert;
+use crate::error::Error;
+use crate::types::{Author, LoraEntry, Models, RolloutRequest};
+
+/// The generated stub of the `Models` service.
+pub(crate) type ModelsRpc = ModelsClient<Line>;
+
+/// The feature level from which a cluster has the model registry.
+pub const MODEL_REGISTRY_LEVEL: u32 = 8;
+const VERSION_NAME_BYTES_MAX: usize = 64;
+const LORA_NAME_BYTES_MAX: usize = 128;
+
+impl Client {
+    /// Reads the model versions, the rollout, and what each node has.
+    ///
+    /// # Errors
+    /// - [`Error::Conflict`]: the node is too old to have a model registry; upgrade it.
+    /// - [`Error::Unavailable`] and [`Error::Deadline`]: no node responds.
+    ///
+    /// # Cancel safety
+    /// Changes nothing.
+    pub async fn models(&self) -> Result<Models, Error> {
+        let send = |mut rpc: ModelsRpc, request| async move { rpc.get_models(request).await };
+        self.call_models(Kind::Read, wire::GetModelsRequest {}, send).await.map(convert::models)
+    }
+
+    /// Names and pins the version that the nodes have loaded, without a copy or a restart.
+    ///
+    /// # Errors
+    /// - [`Error::Invalid`]: see [`check_version_name`].
+    /// - [`Error::Conflict`], [`Error::AlreadyExists`]: the registry refuses it.
+    /// - [`Error::UnknownChange`]: repeat it.
+    ///
+    /// # Cancel safety
+    /// When dropped the outcome is unknown: repeat it.
+    pub async fn adopt_model(&self, name: &str, author: &Author) -> Result<Models, Error> {
+        check_version_name(name)?;
+        let author = Some(convert::author_to_wire(author));
+        let request = wire::AdoptModelRequest { name: name.to_owned(), author };
+        let send = |mut rpc: ModelsRpc, request| async move { rpc.adopt_model(request).await };
+        let kind = Kind::Repeatable("adopt the model");
+        self.call_models(kind, request, send).await.map(convert::models)
+    }
+
+    /// Removes a version from the registry. The nodes then delete the files that only it uses.
+    ///
+    /// # Errors
+    /// - [`Error::Conflict`]: it is active, or is the candidate of a rollout.
+    /// - [`Error::UnknownChange`]: repeat it.
+    ///
+    /// # Cancel safety
+    /// When dropped the outcome is unknown: repeat it.
+    pub async fn remove_model(&self, name: &str, author: &Author) -> Result<Models, Error> {
+        let author = Some(convert::author_to_wire(author));
+        let request = wire::RemoveModelRequest { name: name.to_owned(), author };
+        let send = |mut rpc: ModelsRpc, request| async move { rpc.remove_model(request).await };
+        let kind = Kind::Repeatable("remove the model");
+        self.call_models(kind, request, send).await.map(convert::models)
+    }
+
+    /// Starts a rollout, at most once however often the request is retried.
+    ///
+    /// Returns at once; poll [`Client::models`] to follow it.
+    ///
+    /// # Errors
+    /// - [`Error::NotFound`]: no such version.
+    /// - [`Error::Conflict`]: the version is active, or another rollout is in progress.
+    /// - [`Error::UnknownChange`]: read [`Client::models`] before starting it again.
+    ///
+    /// # Cancel safety
+    /// When dropped the outcome is unknown: read [`Client::models`].
+    pub async fn start_rollout(
+        &self,
+        rollout: &RolloutRequest,
+        author: &Author,
+    ) -> Result<Models, Error> {
+        let request = wire::StartRolloutRequest {
+            name: rollout.name.clone(),
+            share_percent: rollout.share_percent,
+            soak_s: rollout.soak_s,
+            manual: rollout.manual,
+            dry_run: rollout.dry_run,
+            request_id: self.request_id(),
+            author: Some(convert::author_to_wire(author)),
+        };
+        let send = |mut rpc: ModelsRpc, request| async move { rpc.start_rollout(request).await };
+        let kind = if rollout.dry_run { Kind::Read } else { Kind::Repeatable("start the rollout") };
+        self.call_models(kind, request, send).await.map(convert::models)
+    }
+
+    /// Ends the canary phase of the rollout with this number, and switches the other nodes.
+    ///
+    /// # Errors
+    /// - [`Error::Conflict`]: that rollout is not in its canary phase.
+    /// - [`Error::UnknownChange`]: read [`Client::models`].
+    ///
+    /// # Cancel safety
+    /// When dropped the outcome is unknown: read [`Client::models`].
+    pub async fn promote_rollout(&self, rollout: u64, author: &Author) -> Result<Models, Error> {
+        let author = Some(convert::author_to_wire(author));
+        let request = wire::PromoteRolloutRequest { rollout, author };
+        let send = |mut rpc: ModelsRpc, request| async move { rpc.promote_rollout(request).await };
+        let kind = Kind::Repeatable("promote the rollout");
+        self.call_models(kind, request, send).await.map(convert::models)
+    }
+
+    /// Aborts the rollout with this number. If it has succeeded, starts one that reverts it.
+    ///
+    /// # Errors
+    /// - [`Error::Conflict`]: it is not the current or last rollout.
+    /// - [`Error::UnknownChange`]: read [`Client::models`].
+    ///
+    /// # Cancel safety
+    /// When dropped the outcome is unknown: read [`Client::models`].
+    pub async fn roll_back(&self, rollout: u64, author: &Author) -> Result<Models, Error> {
+        let author = Some(convert::author_to_wire(author));
+        let request = wire::RollBackRequest { rollout, request_id: self.request_id(), author };
+        let send = |mut rpc: ModelsRpc, request| async move { rpc.roll_back(request).await };
+        self.call_models(Kind::Repeatable("roll back"), request, send).await.map(convert::models)
+    }
+
+    /// Lists the registered LoRAs and those in the nodes' `loras/` folders, by name.
+    ///
+    /// With `refresh`, every node lists its folder again.
+    ///
+    /// # Errors
+    /// As [`Client::models`].
+    ///
+    /// # Cancel safety
+    /// Changes nothing.
+    pub async fn loras(&self, refresh: bool) -> Result<Vec<LoraEntry>, Error> {
+        let request = wire::ListLorasRequest { refresh };
+        let send = |mut rpc: ModelsRpc, request| async move { rpc.list_loras(request).await };
+        self.call_models(Kind::Read, request, send).await.map(convert::loras)
+    }
+
+    /// Removes a LoRA from the registry, and returns the remaining ones. Accepted jobs keep it.
+    ///
+    /// # Errors
+    /// [`Error::UnknownChange`]: repeat it.
+    ///
+    /// # Cancel safety
+    /// When dropped the outcome is unknown: repeat it.
+    pub async fn remove_lora(&self, name: &str, author: &Author) -> Result<Vec<LoraEntry>, Error> {
+        let author = Some(convert::author_to_wire(author));
+        let request = wire::RemoveLoraRequest { name: name.to_owned(), author };
+        let send = |mut rpc: ModelsRpc, request| async move { rpc.remove_lora(request).await };
+        let kind = Kind::Repeatable("remove the LoRA");
+        self.call_models(kind, request, send).await.map(convert::loras)
+    }
+
+    /// Never 0, which is what a request without an id has.
+    fn request_id(&self) -> u64 {
+        self.options().entropy.draw().max(1)
+    }
+
+    async fn call_models<Q, R, F>(
+        &self,
+        kind: Kind,
+        message: Q,
+        send: impl Fn(ModelsRpc, Request<Q>) -> F,
+    ) -> Result<R, Error>
+    where
+        Q: Clone,
+        F: Future<Output = Result<Response<R>, Status>>,
+    {
+        let send = move |line, request| send(rpc(line), request).map_err(explain_unimplemented);
+        self.call_over(kind, message, send).await
+    }
+}
+
+/// Checks the name of a new version: 1 to 64 of `A-Z a-z 0-9 . _ -`, the first alphanumeric.
+///
+/// # Errors
+/// [`Error::Invalid`] states the rule.
+pub fn check_version_name(name: &str) -> Result<(), Error> {
+    let is_valid = name.len() <= VERSION_NAME_BYTES_MAX
+        && name.starts_with(|letter: char| letter.is_ascii_alphanumeric())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+    is_valid.then_some(()).ok_or_else(|| Error::Invalid {
+        message: format!(
+            "a version name has 1 to {VERSION_NAME_BYTES_MAX} ASCII letters, digits, `.`, `_` or \
+             `-`, and starts with a letter or digit"
+        ),
+    })
+}
+
+/// Checks the name of a new LoRA: 1 to 128 bytes, without control characters or any of `<>:`.
+///
+/// # Errors
+/// [`Error::Invalid`] states the rule.
+pub fn check_lora_name(name: &str) -> Result<(), Error> {
+    let is_valid = (1..=LORA_NAME_BYTES_MAX).contains(&name.len())
+        && !name.contains(|letter: char| letter.is_control() || "<>:".contains(letter));
+    is_valid.then_some(()).ok_or_else(|| Error::Invalid {
+        message: format!(
+            "a LoRA name has 1 to {LORA_NAME_BYTES_MAX} bytes, without control characters, `<`, \
+             `>` or `:`"
+        ),
+    })
+}
+
+/// Refuses a cluster that is below the registry's feature level.
+pub(crate) fn check_level(features: u32) -> Result<(), Error> {
+    (features >= MODEL_REGISTRY_LEVEL).then_some(()).ok_or_else(|| Error::Conflict {
+        message: format!(
+            "the model registry needs feature level {MODEL_REGISTRY_LEVEL}, but the cluster is at \
+             level {features}; upgrade every node"
+        ),
+        leader: None,
+    })
+}
+
+pub(crate) fn rpc(line: Line) -> ModelsRpc {
+    ModelsClient::new(line).max_decoding_message_size(MESSAGE_BYTES_MAX)
+}
+
+/// Turns the response of a node without the `Models` service into a refusal with a remedy.
+pub(crate) fn explain_unimplemented(status: Status) -> Status {
+    match status.code() {
+        Code::Unimplemented => Status::failed_precondition(
+            "the node runs an older atelierd, which has no model registry; upgrade every node",
+        ),
+        _ => status,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_checked_as_the_cluster_checks_them() {
+        for name in ["v2", "2026.1_rc-1", &"a".repeat(64)] {
+            assert!(check_version_name(name).is_ok(), "{name}");
+        }
+        for name in ["", "-v", ".v", "a b", "a/b", "é", &"a".repeat(65)] {
+            assert!(check_version_name(name).is_err(), "{name}");
+        }
+        assert!(check_lora_name("styles/水墨 v2").is_ok());
+        for name in ["", "ink:1", "<ink>", "a\n", &"a".repeat(129)] {
+            assert!(check_lora_name(name).is_err(), "{name}");
+        }
+    }
+}
