@@ -9,6 +9,7 @@ import type {
   Cluster, Config, ConfigVersion, Detail, Findings, Job, JobList, Member, Order, Phase, PngInfo, Queue, SettingValue,
   TrailRecord, Uploaded,
 } from "./wire";
+import type { Models, RolloutPlan } from "./wire-models";
 
 /** For a read; a peer that is silent for longer is told as silent. */
 const READ_MS_MAX = 8_000;
@@ -191,6 +192,7 @@ export const getQueue = () => call<Queue>("/api/v1/queue?stale=1");
 export const getConfig = () => call<Config>("/api/v1/config?stale=1");
 export const getHistory = () => call<{ versions: ConfigVersion[] }>("/api/v1/config/history?stale=1");
 export const getTrail = (limit: number) => call<{ records: TrailRecord[] }>(`/api/v1/trail?limit=${limit}&stale=1`);
+export const getModels = () => call<Models>("/api/v1/models");
 export const getFindings = () => call<Findings>("/api/v1/findings");
 
 export function setConfig(set: Record<string, SettingValue | null>, version: number, why: string): Promise<Config> {
@@ -208,4 +210,16 @@ export function drainMember(node: number, drains: boolean, why: string): Promise
 /** 0: to whoever has come furthest. */
 export function transferLeader(to: number): Promise<{ leader: number }> {
   return send("POST", "/api/v1/cluster/transfer-leader", { to });
+}
+
+export function startRollout(name: string, plan: RolloutPlan, why: string): Promise<Models> {
+  return send("POST", "/api/v1/models/rollout", { name, ...plan, why });
+}
+
+export function promoteRollout(rollout: number, why: string): Promise<Models> {
+  return send("POST", "/api/v1/models/promote", { rollout, why });
+}
+
+export function rollBack(rollout: number, why: string): Promise<Models> {
+  return send("POST", "/api/v1/models/rollback", { rollout, why });
 }

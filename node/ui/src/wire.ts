@@ -121,6 +121,8 @@ export interface Takes {
   width?: number | null;
   height?: number | null;
   steps?: number | null;
+  /** The names of the available LoRAs. */
+  loras?: string[];
 }
 
 export interface Member {

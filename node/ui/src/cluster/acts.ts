@@ -1,6 +1,7 @@
 /** What a person can do to the cluster: each act with its effect, its command line and its call. */
 
 import { signal } from "@preact/signals";
+import type { ComponentChildren } from "preact";
 import * as api from "../api";
 import { count } from "../format";
 import { locale, t } from "../texts";
@@ -20,6 +21,8 @@ export interface Act {
   reason: string;
   /** Of a setting: what is chosen here; null is its default. */
   setting?: Setting;
+  /** Further inputs, whose values `cli` and `run` read. */
+  fields?: ComponentChildren;
   cli: (why: string, chosen: SettingValue | null) => string;
   run: (why: string, chosen: SettingValue | null) => Promise<void>;
 }
@@ -27,7 +30,7 @@ export interface Act {
 /** The act that a person is asked to confirm. */
 export const asked = signal<Act | null>(null);
 
-const plain = { effects: [], warnings: [], takesReason: true, reason: "" };
+export const plain = { effects: [], warnings: [], takesReason: true, reason: "" };
 
 function votes(members: Member[]): string {
   const { alive, voters, needed, margin } = quorumOf(members);

@@ -2,11 +2,11 @@
 
 import { locale, t } from "../texts";
 import { attention } from "./attention";
-import { cluster, findings, queue } from "./state";
+import { cluster, findings, models, queue } from "./state";
 
 export function AttentionPanel() {
   const [members, counts, found] = [cluster.seen.value.data, queue.seen.value.data, findings.seen.value.data];
-  const callouts = attention(members, counts, found, t.value, locale.value);
+  const callouts = attention(members, counts, found, t.value, locale.value, models.seen.value.data);
   const isKnown = members !== null;
   const lacksFindings = findings.seen.value.problem?.refusal === "missing";
   return (

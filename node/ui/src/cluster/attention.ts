@@ -1,9 +1,11 @@
 /** What needs a person, out of everything that the page knows. Pure. */
 
-import { count, model } from "../format";
+import { count } from "../format";
 import type { Texts } from "../texts/en";
 import type { Cluster, Findings, Level, Queue } from "../wire";
-import { quorumOf, usualModel } from "./quorum";
+import type { Models } from "../wire-models";
+import { hasWrongVersion } from "./models";
+import { quorumOf } from "./quorum";
 
 export interface Callout {
   level: Exclude<Level, "ok">;
@@ -19,9 +21,10 @@ const VOTERS_MIN = 3;
 /** Failures first. */
 export function attention(
   cluster: Cluster | null, queue: Queue | null, findings: Findings | null, t: Texts, language: string,
+  models: Models | null = null,
 ): Callout[] {
   const found = [
-    ...(cluster ? [...ofVotes(cluster, t), ...ofMembers(cluster, t)] : []),
+    ...(cluster ? [...ofVotes(cluster, t), ...ofMembers(cluster, models, t)] : []),
     ...(queue ? ofQueue(queue, t, language) : []),
     ...(findings ? ofFindings(findings, cluster, t) : []),
   ];
@@ -39,15 +42,15 @@ function ofVotes({ leader, members }: Cluster, t: Texts): Callout[] {
   return found;
 }
 
-function ofMembers({ leader, members }: Cluster, t: Texts): Callout[] {
-  const usual = usualModel(members);
+function ofMembers({ leader, members }: Cluster, models: Models | null, t: Texts): Callout[] {
   return members.flatMap((member) => {
     const found: Callout[] = [];
     if (leader !== 0 && !member.alive) {
       const level = member.role === "voter" ? "fail" : "warn";
       found.push({ level, what: t.notAlive(member.node, member.address), fix: t.notAliveFix });
     }
-    if (member.model !== "" && model(member.model).hash !== model(usual).hash) {
+    // With a registry, the findings name the node and the file that differs.
+    if (!models?.active && hasWrongVersion(member, members, null)) {
       found.push({ level: "warn", what: t.modelDiffers(member.node), fix: t.modelDiffersFix });
     }
     return found;

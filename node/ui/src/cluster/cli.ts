@@ -1,6 +1,7 @@
 /** The command line that does the same as a button. Pure. */
 
 import type { SettingValue } from "../wire";
+import type { RolloutPlan } from "../wire-models";
 
 /** A word of a POSIX shell. */
 export function quoted(word: string): string {
@@ -37,4 +38,17 @@ export function setConfig(set: Record<string, SettingValue | null>, version: num
 
 export function undoConfig(version: number, why: string): string {
   return line("config", "undo", "--expect-version", String(version), ...reason(why));
+}
+
+export function startRollout(name: string, plan: RolloutPlan, why: string): string {
+  const end = plan.manual ? ["--manual"] : ["--soak", `${plan.soak_s}s`];
+  return line("model", "rollout", quoted(name), "--share", String(plan.share_percent), ...end, ...reason(why));
+}
+
+export function promoteRollout(why: string): string {
+  return line("model", "promote", ...reason(why));
+}
+
+export function rollBack(why: string): string {
+  return line("model", "rollback", ...reason(why));
 }

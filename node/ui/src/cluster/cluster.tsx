@@ -1,4 +1,4 @@
-/** The page of the cluster: what needs a person on top, then members, queue, plots, configuration, event log. */
+/** The page of the cluster: what needs a person on top, then members, models, queue, plots, configuration, event log. */
 
 import { useEffect } from "preact/hooks";
 import { whileVisible } from "../parts/visible";
@@ -7,6 +7,7 @@ import { AttentionPanel } from "./attention-panel";
 import { ConfigPanel, HistoryPanel } from "./config-panel";
 import { Confirmation } from "./confirm";
 import { MembersPanel } from "./members-panel";
+import { ModelsPanel } from "./models-panel";
 import { PlotsPanel } from "./plots-panel";
 import { QueuePanel } from "./queue-panel";
 import { everyMs, tick } from "./state";
@@ -21,6 +22,7 @@ export function ClusterPage() {
       <Summary />
       <AttentionPanel />
       <MembersPanel />
+      <ModelsPanel />
       <div class="halves">
         <QueuePanel />
         <PlotsPanel />

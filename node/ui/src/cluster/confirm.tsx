@@ -48,6 +48,7 @@ function Asking({ act }: { act: Act }) {
         )}
         {act.warnings.map((one) => <p key={one} class="problem">{one}</p>)}
         {act.setting && <SettingField setting={act.setting} chosen={chosen} choose={setChosen} />}
+        {act.fields}
         {act.takesReason && (
           <div class="field">
             <label for="why">{t.value.reason}</label>

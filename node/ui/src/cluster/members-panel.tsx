@@ -4,9 +4,10 @@ import { bytes, count, engineName, model } from "../format";
 import { locale, t } from "../texts";
 import type { Cluster, Member } from "../wire";
 import { askDrain, askTransfer } from "./acts";
+import { hasWrongVersion } from "./models";
 import { Panel, Table } from "./panel";
-import { lagOf, lastIndex, usualModel } from "./quorum";
-import { cluster, findings, running } from "./state";
+import { lagOf, lastIndex } from "./quorum";
+import { cluster, findings, models, running } from "./state";
 
 /** Entries; a follower in step is behind by what is on its way. */
 const LAG_WORTH_MARKING = 1_000;
@@ -71,7 +72,7 @@ function Row({ told, member, placed }: { told: Cluster; member: Member; placed: 
       <td class="draws" data-name={t.value.draws}><Draws member={member} /></td>
       {placed && <td data-name={t.value.place}>{placeOf(member) || t.value.none}</td>}
       <td class="fixed" data-name={t.value.model}>
-        <Model member={member} usual={usualModel(told.members)} />
+        <Model member={member} differs={hasWrongVersion(member, told.members, models.seen.value.data)} />
         {examined !== undefined && examined.model_files > 0 && (
           <span class="vitals" title={t.value.filesWholeHint}>{t.value.filesWhole(examined.model_files)}</span>
         )}
@@ -145,10 +146,9 @@ function Engine({ member }: { member: Member }) {
   );
 }
 
-function Model({ member, usual }: { member: Member; usual: string }) {
+function Model({ member, differs }: { member: Member; differs: boolean }) {
   if (member.model === "") return <>{t.value.none}</>;
   const { name, hash } = model(member.model);
-  const differs = member.model !== usual;
   return (
     <span title={member.model}>
       {name} <span class="code">{hash}</span>

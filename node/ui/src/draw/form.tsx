@@ -9,6 +9,7 @@ import { t } from "../texts";
 import { Icon } from "../parts/icon";
 import { change, filledBy, fillings, form, seedByChance } from "./form-state";
 import { draw, rows } from "./jobs";
+import { LoraField } from "./lora-field";
 import { orderOf, PRESETS, presetOf, type Faults, type Form } from "./order";
 import {
   COUNT_MAX, GUIDANCE_MAX, PRIORITY_DEFAULT, PRIORITY_MAX, SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE, STEPS_MAX,
@@ -70,6 +71,7 @@ export function OrderForm() {
           }}
         />
       </Field>
+      <LoraField fault={faults.loras} />
       {takes.value.guidance && <GuidanceFields faults={faults} />}
       {(takes.value.image || source.value !== null) && <SourceField fault={source.value ? faults.source : undefined} />}
       <SizeFields faults={faults} />

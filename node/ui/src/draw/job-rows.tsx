@@ -95,6 +95,7 @@ function JobRow({ one }: { one: Tracked }) {
         <p class="visually-hidden" aria-live="polite">{words({ ...one, progress: null }, t.value)}</p>
         {nodes.length > 1 && <p class="hint">{t.value.path(nodes.join(" → "))}</p>}
         {hasFailedByAttempts(job) && <p class="hint">{t.value.failedHint}</p>}
+        {job?.phase === "cancelled" && job.error && <p class="hint">{t.value.failureText(job.error)}</p>}
         {!over && (
           <progress max={1} value={share(one)} aria-label={t.value.progressLabel(prompt)} />
         )}

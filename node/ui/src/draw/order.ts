@@ -2,6 +2,7 @@
 
 import type { Texts } from "../texts/en";
 import type { Order } from "../wire";
+import { loraFault, withoutLoras } from "./loras";
 import {
   COUNT_MAX, GUIDANCE_MAX, nearestSide, NEGATIVE_BYTES_MAX, PRIORITY_DEFAULT, PRIORITY_MAX, PROMPT_BYTES_MAX, SIDE_MAX,
   SIDE_MIN, SIDE_MULTIPLE, STEPS_MAX, STRENGTH_DEFAULT, STRENGTH_MIN, type Parameters,
@@ -48,7 +49,7 @@ export function presetOf(sides: { width: string; height: string }): string {
 }
 
 /** What is wrong with a field, by its name. */
-export type Faults = Partial<Record<keyof Form | "source", string>>;
+export type Faults = Partial<Record<keyof Form | "source" | "loras", string>>;
 
 /** What an order may have beside the fields that it always has. */
 export interface Besides {
@@ -67,8 +68,11 @@ export function orderOf(form: Form, t: Texts, besides: Besides): { order: Order;
     const bytes = new TextEncoder().encode(text).length;
     return bytes > most ? t.faultPromptLong(name, String(bytes), String(most)) : undefined;
   };
-  const fault = order.prompt === "" ? t.faultPrompt : long(order.prompt, t.prompt, PROMPT_BYTES_MAX);
+  const text = withoutLoras(order.prompt);
+  const fault = text === "" ? t.faultPrompt : long(text, t.prompt, PROMPT_BYTES_MAX);
   if (fault) faults.prompt = fault;
+  const loras = loraFault(order.prompt, t);
+  if (loras) faults.loras = loras;
   if (form.custom || form.width !== "" || form.height !== "") {
     for (const name of ["width", "height"] as const) {
       const side = whole(form[name]);

@@ -2,8 +2,11 @@
 
 import { ordinal } from "../format";
 import type { Detail } from "../wire";
+import { modelsEn } from "./models-en";
 
 export const en = {
+  ...modelsEn,
+
   // The frame of the page.
   skip: "Skip to content",
   tabs: "Pages",

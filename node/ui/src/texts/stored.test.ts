@@ -13,7 +13,14 @@ function acts(path: string): string[] {
   const noted = [
     ...text.matchAll(/(?:\bact =|\.recorded\(|\.act = Some\()\s*format!\(\s*"([^"]*)"/g),
   ].map(([, act = ""]) => act);
-  return [...noted, ...literals(bodyOf("act_of", text))];
+  // The registry's changes return their action, and a rollout's start has one of several verbs.
+  const verbs = literals(/let verb =[^;]*;/.exec(text)?.[0] ?? "");
+  const returned = [...text.matchAll(/Ok\((?:Some\(|\w+\.then\(\|\| )format!\(\s*"([^"]*)"/g)]
+    .map(([, act = ""]) => act)
+    .flatMap((act) =>
+      act.includes("{verb}") ? verbs.map((verb) => act.replace("{verb}", verb)) : act,
+    );
+  return [...noted, ...returned, ...literals(bodyOf("act_of", text))];
 }
 
 it("every action of the audit log has a template", () => {
@@ -29,6 +36,9 @@ it("every action of the audit log has a template", () => {
 it("every template of a failure is in the server's source", () => {
   const all = [
     "state/src/apply.rs",
+    "state/src/apply/rollout.rs",
+    "state/src/cancel.rs",
+    "cluster/src/leader/rollout.rs",
     "cluster/src/leader/deadlines.rs",
     "cluster/src/worker/attempt.rs",
     "engine/src/port.rs",

@@ -2,6 +2,7 @@
 
 import type { Texts } from "./en";
 import { findingInChinese, refusalInChinese } from "./messages";
+import { modelsZh } from "./models-zh";
 import { actionInChinese, failureInChinese } from "./stored";
 
 /** What the settings are; the peers say it in English, also of one that is too new to stand here. */
@@ -11,6 +12,9 @@ const settings: Record<string, string> = {
   "jobs.backoff_ms_max": "失败后最长的等待时间，另加至多五分之一的随机时间",
   "jobs.deadline_s": "任务未指明期限时，自接受起多久未完成即算失败；0：不限",
   "jobs.max_runtime_s": "任务未指明时限时，一次尝试最长的时间；0：不限",
+  "models.allow_mixed": "允许每个节点使用自己配置的模型；相同的请求可能因此得到不同的图片",
+  "models.slowdown_percent_max": "候选版本的试生成比稳定版本慢出此比例时回滚；0：从不",
+  "models.transfer_mb_per_s": "每个节点获取模型文件的最高速率；0：不限",
   "queue.ageing_jobs": "每派发多少次，等待中的任务升高一级优先级；0：从不",
   "queue.jobs_max": "最多可等待的任务数；超出的会被拒绝，并告知何时重试",
   "queue.paused": "不再派发任务；新任务仍被接受，进行中的继续",
@@ -21,6 +25,8 @@ const settings: Record<string, string> = {
 };
 
 export const zh: Texts = {
+  ...modelsZh,
+
   skip: "跳到内容",
   tabs: "页面",
   tabDraw: "生成",

@@ -26,6 +26,8 @@ export const http: Record<string, string> = {
   // Jobs and models.
   job_still_running: "任务 {job} 在 {seconds} 秒内没有结束，仍在继续",
   job_cancelled: "任务 {job} 已取消（{reason}）；如需重新运行，请换一个幂等键",
+  job_version_retired:
+    "任务 {job} 已取消：它指定的模型版本在运行前已被 {active} 取代；请提交新任务，指定该版本或不指定版本",
   job_failed: "任务 {job} 失败（{reason}）",
   key_cancelled_too_often:
     "使用此幂等键的 {count} 个任务都因客户端断开而取消；请换一个键并延长超时",

@@ -1,0 +1,52 @@
+/**
+ * Reads and edits the `<lora:NAME:WEIGHT>` tags of a prompt. Pure.
+ *
+ * The prompt is the only place where the form keeps LoRAs, because images store them there too.
+ */
+
+import type { Texts } from "../texts/en";
+
+export const LORAS_MAX = 4;
+export const WEIGHT_MAX = 10;
+
+const TAG = / ?<lora:([^:>]*)(?::([^>]*))?>/g;
+
+export interface LoraTag {
+  name: string;
+  /** As typed. */
+  weight: string;
+}
+
+export function lorasOf(prompt: string): LoraTag[] {
+  return [...prompt.matchAll(TAG)].map(([, name = "", weights = "1"]) => ({
+    name: name.trim(),
+    // Of several weights, the server uses the last.
+    weight: weights.split(/[:=]/).at(-1)?.trim() ?? "",
+  }));
+}
+
+export function addLora(prompt: string, name: string): string {
+  return `${prompt} <lora:${name}:1>`;
+}
+
+/** Changes the weight of the tag with this index; null removes the tag. */
+export function changeLora(prompt: string, index: number, weight: string | null): string {
+  let seen = 0;
+  return prompt.replace(TAG, (tag, name: string) => {
+    if (seen++ !== index) return tag;
+    return weight === null ? "" : `${tag.startsWith(" ") ? " " : ""}<lora:${name}:${weight}>`;
+  });
+}
+
+export function withoutLoras(prompt: string): string {
+  return prompt.replace(TAG, "").trim();
+}
+
+/** Returns why the server would reject a prompt's tags. It ignores a tag of weight 0. */
+export function loraFault(prompt: string, t: Texts): string | undefined {
+  const tags = lorasOf(prompt);
+  const bad = tags.find(({ weight }) => weight === "" || !(Math.abs(Number(weight)) <= WEIGHT_MAX));
+  if (bad) return t.faultNumber(t.loraWeight(bad.name), -WEIGHT_MAX, WEIGHT_MAX);
+  const used = tags.filter(({ weight }) => Number(weight) !== 0);
+  return used.length > LORAS_MAX ? t.faultLoraCount(LORAS_MAX) : undefined;
+}
