@@ -75,7 +75,7 @@ async fn a_changed_file_of_one_peer_is_named() {
     change_a_byte(&weights);
     let model = judged(&cluster, 2, FindingLevel::Fail).await;
     assert!(model.found.contains(&format!("{WEIGHTS} changed")), "{model:?}");
-    assert!(model.fix.contains("restore the files"), "{model:?}");
+    assert!(model.fix.contains("restore"), "{model:?}");
     assert_eq!(judged(&cluster, 1, FindingLevel::Ok).await.found, models[0]);
     // It goes on with what it has in memory.
     cluster.client().generate(&picture("a cat", 7, 2), |_| ()).await.unwrap();

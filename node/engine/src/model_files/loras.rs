@@ -42,11 +42,6 @@ impl UnknownLora {
     }
 }
 
-/// Whether a path, relative to the model's directory, is in the folder of LoRAs.
-pub fn is_in_library(path: &Path) -> bool {
-    path.starts_with(FOLDER)
-}
-
 impl ModelFiles {
     /// The LoRAs by name, in order. A name is the path below `loras/` without its extension; if two
     /// files would share it, only `NAME.safetensors` gets it and the other keeps its whole path.
