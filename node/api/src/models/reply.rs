@@ -69,10 +69,12 @@ fn node(state: &State, id: NodeId, models: &NodeModels, alive: bool) -> wire::No
     let compared = loaded_own(state, id).zip(state.registry().active_version());
     let differing = compared.into_iter().flat_map(|(own, it)| own.differences(&it.manifest));
     let target = state.target_version(id).map(|version| version.manifest.label().to_string());
+    // A node keeps the name of its last model while its engines load or are unfit.
+    let ready = state.node(id).filter(|node| node.slots > 0);
     wire::NodeModel {
         node: id.0,
         alive,
-        loaded: state.node(id).map(|node| node.model.to_string()).unwrap_or_default(),
+        loaded: ready.map(|node| node.model.to_string()).unwrap_or_default(),
         target: target.unwrap_or_default(),
         eligible: state.has_eligible_version(id),
         stored: models.stored.iter().map(VersionId::to_string).collect(),
