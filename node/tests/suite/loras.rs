@@ -1,11 +1,15 @@
-//! LoRAs of the model's directory, on real processes: for their own job alone, and the same bytes whoever draws.
+//! LoRAs on real processes: each affects only its own job, and gives the same bytes on every worker.
 
-use crate::support::{Cluster, Setup, denoising, picture, risen, slow, until};
+use crate::support::models::{copy_toy, find, is_served_by};
+use crate::support::{Cluster, Setup, denoising, picture, slow, until};
 use atelier_client::{Client, Error, JobId, Lora, Submission};
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use tempfile::TempDir;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 const CAT: &str = "a cat on a blue background";
 const STEPS: u32 = 8;
@@ -69,7 +73,7 @@ async fn a_lora_changes_the_pictures_of_its_own_job_whoever_draws_them() {
     let (_folder, model) = model();
     let mut cluster = Cluster::start(Setup { model, ..Setup::default() });
     let client = cluster.client();
-    risen(&client, 5).await;
+    cluster.await_registry().await;
     let plain = draw(&client, cat(&[], STEPS)).await;
     let inked = draw(&client, cat(&[("ink", 0.8)], STEPS)).await;
     assert_ne!(inked, plain);
@@ -98,4 +102,73 @@ async fn a_lora_changes_the_pictures_of_its_own_job_whoever_draws_them() {
     cluster.kill(event.job.node.expect("somebody draws it"));
     let finished = client.finish(accepted.job, |_| ()).await.unwrap();
     assert_eq!(client.fetch(&finished).await.unwrap().remove(0).bytes, undisturbed);
+}
+
+/// Generates with a LoRA until each node has been the worker, and returns the one image they gave.
+async fn on_every_worker(cluster: &Cluster, name: &str) -> Vec<u8> {
+    let (client, start) = (cluster.client(), std::time::Instant::now());
+    let (mut workers, mut images) = (BTreeSet::new(), BTreeSet::new());
+    while workers.len() < cluster.peers.len() {
+        assert!(start.elapsed() < crate::support::PATIENCE, "only {workers:?} get jobs");
+        let generate = |_| async { client.generate(&cat(&[(name, 0.8)], 2), |_| ()).await };
+        for generated in futures_util::future::join_all((0..6).map(generate)).await {
+            let mut generated = generated.unwrap();
+            assert_eq!(generated.job.failed_attempts, []);
+            workers.insert(generated.job.node);
+            images.insert(generated.images.remove(0).bytes);
+        }
+    }
+    assert_eq!(images.len(), 1, "the workers' images differ");
+    images.pop_first().unwrap()
+}
+
+async fn refresh_loras(cluster: &Cluster, id: u64) {
+    let mut socket = TcpStream::connect(cluster.http(id)).await.unwrap();
+    let request = "POST /sdapi/v1/refresh-loras HTTP/1.0\r\nHost: localhost\r\n\r\n";
+    socket.write_all(request.as_bytes()).await.unwrap();
+    let mut response = String::new();
+    socket.read_to_string(&mut response).await.unwrap();
+    assert_eq!(response.split(' ').nth(1), Some("200"), "{response}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lora_is_added_and_replaced_without_a_restart() {
+    let folder = tempfile::tempdir().unwrap();
+    let own = ["1", "2", "3"].map(|name| copy_toy(folder.path(), name));
+    let cluster = Cluster::start_with_models(Setup::default(), &own).await;
+    cluster.await_models("all nodes serve", |models| is_served_by(models, 3));
+    let engines = || cluster.ids().into_iter().map(|id| cluster.engines(id)).collect::<Vec<_>>();
+    let (client, engines_before) = (cluster.client(), engines());
+    let add_ink = |value| {
+        let file = folder.path().join("upload.safetensors");
+        fs::write(&file, lora("layers", value)).unwrap();
+        cluster.cli(&["lora", "add", "ink", file.to_str().unwrap()]);
+    };
+
+    add_ink(0.1);
+    let first = on_every_worker(&cluster, "ink").await;
+    assert!(first != draw(&client, cat(&[], 2)).await);
+
+    fs::create_dir(own[2].join("loras")).unwrap();
+    fs::write(own[2].join("loras/wash.safetensors"), lora("layers", 0.3)).unwrap();
+    refresh_loras(&cluster, 1).await;
+    assert!(cluster.get(1, "/sdapi/v1/loras").await.1.contains("wash"));
+    let listed = cluster.cli(&["lora", "list"]);
+    assert_eq!(find(&listed["loras"], "name", "ink")["registered"], true, "{listed}");
+    let wash = on_every_worker(&cluster, "wash").await;
+    assert!(wash != first);
+
+    cluster.cli(&["queue", "pause"]);
+    let before = client.submit(&cat(&[("ink", 0.8)], 2)).await.unwrap();
+    add_ink(0.3);
+    let after = client.submit(&cat(&[("ink", 0.8)], 2)).await.unwrap();
+    cluster.cli(&["lora", "remove", "ink"]);
+    let refused = client.submit(&cat(&[("ink", 0.8)], 2)).await.expect_err("refused");
+    assert!(matches!(refused, Error::Invalid { .. }), "{refused}");
+    cluster.cli(&["queue", "resume"]);
+    for (accepted, image) in [(before, first), (after, wash)] {
+        let job = client.finish(accepted.job, |_| ()).await.unwrap();
+        assert!(client.fetch(&job).await.unwrap()[0].bytes == image);
+    }
+    assert_eq!(engines(), engines_before);
 }

@@ -31,6 +31,7 @@ mod preview;
 mod queue;
 mod released;
 mod resume;
+mod rollout;
 mod single_node;
 mod steady;
 #[path = "../support/mod.rs"]
@@ -39,3 +40,4 @@ mod tls;
 mod traces;
 mod upgrade;
 mod vanished;
+mod versions;

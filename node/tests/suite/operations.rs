@@ -67,7 +67,7 @@ impl Load {
     }
 }
 
-async fn until<T, F: Future<Output = Option<T>>>(what: &str, look: impl Fn() -> F) -> T {
+pub(crate) async fn until<T, F: Future<Output = Option<T>>>(what: &str, look: impl Fn() -> F) -> T {
     let start = Instant::now();
     loop {
         if let Some(found) = look().await {
@@ -224,15 +224,15 @@ async fn a_survey_tells_the_quorum_as_it_is_after_waiting_for_the_silent() {
 }
 
 /// A process beside the cluster's own, with its own configuration.
-struct Newcomer {
+pub(crate) struct Newcomer {
     directory: TempDir,
     grpc: u16,
-    http: u16,
+    pub(crate) http: u16,
     child: Option<Child>,
 }
 
 impl Newcomer {
-    fn new() -> Newcomer {
+    pub(crate) fn new() -> Newcomer {
         let ports = free_ports(2);
         let directory = tempfile::tempdir().unwrap();
         Newcomer { directory, grpc: ports[0], http: ports[1], child: None }
@@ -244,16 +244,18 @@ impl Newcomer {
 
     /// Starts it with these words besides.
     fn start(&mut self, words: &[&str]) {
-        let log = fs::File::options().append(true).create(true).open(self.log()).unwrap();
         let model = Setup::default().model;
+        self.start_without_model(&[&["--model", model.to_str().unwrap()], words].concat());
+    }
+
+    pub(crate) fn start_without_model(&mut self, words: &[&str]) {
+        let log = fs::File::options().append(true).create(true).open(self.log()).unwrap();
         let child = Command::new(crate::support::today())
             .args(["start", "--backend", "cpu", "--set", "jobs.lease_ms=2000"])
             .args(["--grpc", &format!("127.0.0.1:{}", self.grpc)])
             .args(["--http", &format!("127.0.0.1:{}", self.http)])
             .arg("--data")
-            .arg(self.directory.path().join("data"))
-            .arg("--model")
-            .arg(model)
+            .arg(self.data())
             .args(words)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -261,6 +263,16 @@ impl Newcomer {
             .spawn()
             .unwrap();
         self.child = Some(child);
+    }
+
+    pub(crate) fn kill(&mut self) {
+        let mut child = self.child.take().unwrap();
+        child.kill().unwrap();
+        child.wait().unwrap();
+    }
+
+    pub(crate) fn data(&self) -> PathBuf {
+        self.directory.path().join("data")
     }
 
     fn log(&self) -> PathBuf {
@@ -317,9 +329,7 @@ async fn a_peer_joins_by_the_token_and_gets_a_vote() {
         member(&client, &newcomer.address()).await.filter(|one| one.slots > 0)
     })
     .await;
-    let mut child = newcomer.child.take().unwrap();
-    child.kill().unwrap();
-    child.wait().unwrap();
+    newcomer.kill();
     newcomer.start(&words);
     until("it answers again", || async {
         let options = Options { learn_members: false, ..patient() };

@@ -7,6 +7,7 @@
 
 pub mod disk;
 pub mod hub;
+pub mod models;
 pub mod network;
 pub mod writers;
 
@@ -115,6 +116,13 @@ pub struct Peer {
 impl Cluster {
     /// Starts the peers and returns when each is ready.
     pub fn start(setup: Setup) -> Self {
+        let mut cluster = Self::prepare(setup);
+        cluster.start_all();
+        cluster
+    }
+
+    /// Writes the nodes' configurations, and starts nothing.
+    pub fn prepare(setup: Setup) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let mut peers = BTreeMap::new();
         let ports = free_ports(2 * setup.peers as usize);
@@ -130,12 +138,11 @@ impl Cluster {
             let peer = Peer { id, host, http, grpc, config, log, program, network, child };
             peers.insert(id, peer);
         }
-        let mut cluster = Self { setup, peers, directory };
+        let cluster = Self { setup, peers, directory };
         for id in cluster.ids() {
             let text = cluster.config_of(id);
             fs::write(&cluster.peers[&id].config, text).expect("write a configuration");
         }
-        cluster.start_all();
         cluster
     }
 
