@@ -40,7 +40,7 @@ SUITE = cargo test --locked --workspace --test suite
 # The benchmarks start the release programs.
 BENCH = $(BUILD) --release && cargo bench --locked --workspace --bench
 
-.PHONY: help tools demo package page page-test setup test test-full test-crate check simulate reproduce mutants coverage parity card bench bench-failover bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-queue storage upgrade bench-storage bench-endurance bench-doors bench-http bench-log
+.PHONY: help tools demo package page page-test setup test test-full test-crate check simulate reproduce mutants coverage parity card bench bench-failover bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-queue storage upgrade bench-storage bench-endurance bench-doors bench-http bench-log bench-models
 
 help: ## List the targets.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -160,6 +160,9 @@ bench-doors: bench-http
 
 bench-log: tools ## Entries a second of one log beside a plain file, and of three Raft nodes.
 	@$(BENCH) log
+
+bench-models: tools ## Move a model version to two nodes, beside a plain copy; needs 4 x GB of disk: make bench-models GB=5
+	@export GB="$(GB)"; $(BENCH) models
 
 bench-http: tools ## HTTP beside nginx and the engine alone, and what three peers draw beside one.
 	@$(BENCH) http
