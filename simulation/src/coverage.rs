@@ -25,7 +25,7 @@ pub const CORE: [&str; 45] = [
 
 /// What the cluster rig must reach.
 #[rustfmt::skip]
-pub const CLUSTER: [&str; 54] = [
+pub const CLUSTER: [&str; 71] = [
     "fault bridge", "fault clock skew", "fault crash", "fault disk failure", "fault isolated peer",
     "fault corrupted write", "fault lost write", "fault misdirected write", "fault torn write",
     "fault one-way partition", "fault pause", "fault power cut", "fault slow disk", "fault slow links",
@@ -39,6 +39,11 @@ pub const CLUSTER: [&str; 54] = [
     "a submission is repeated", "an entry is replaced", "an outcome is unknown", "another leader comes",
     "a damaged entry is found out", "a damaged snapshot is found out", "a damaged vote is found out",
     "an older copy is found out", "two lead at once",
+    "operator add model", "operator start rollout", "operator promote rollout", "operator roll back",
+    "a rollout succeeds", "a rollout is reverted", "a canary is replaced", "a candidate gets a lease",
+    "a candidate fails a job", "a node has an odd model", "the active version follows the nodes",
+    "rollback requested", "rollback disk_full", "rollback load_failed", "rollback probe_failed",
+    "rollback slower", "rollback jobs_failed",
 ];
 
 /// What the wire rig must reach.
@@ -92,6 +97,7 @@ fn count_cluster(run: &Run, counts: &mut BTreeMap<String, u64>) {
     };
     run.faults.iter().for_each(|(kind, count)| add(format!("fault {kind}"), *count));
     run.acts.iter().for_each(|(kind, count)| add(format!("operator {kind}"), *count));
+    run.models.iter().for_each(|(name, count)| add(name.clone(), *count));
     let told = |is_one: &dyn Fn(&Operation) -> bool| {
         run.operations.iter().filter(|operation| is_one(operation)).count() as u64
     };

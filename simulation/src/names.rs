@@ -94,6 +94,7 @@ impl Names {
             | Command::ForgetKeys(_)
             | Command::NoteAct(_)
             | Command::SetNode(_)
+            | Command::ChangeRegistry(_)
             | Command::Mark => Asked::Other(format!("{command:?}")),
         }
     }

@@ -32,6 +32,7 @@
 //! | sessions | one process of a peer never answers the past after the present | I7 | `sessions` |
 //! | identity | a new job has the id that it was submitted under | I9 | `identity` |
 //! | watches | a watch is in order, over any number of peers, and ends with the job's end | I8 | `watches` |
+//! | versions | a lease goes to the stable version or a tested candidate, whose failure is no attempt | I22, I23 | `versions` |
 //!
 //! Ids such as I1 are defined in docs/simulation.md.
 
@@ -53,6 +54,7 @@ mod paused;
 pub mod raft;
 mod result;
 pub mod sessions;
+pub mod versions;
 pub mod watches;
 
 use crate::history::{Fact, Record};

@@ -3,8 +3,8 @@
 //! Every kind of fault is in or out, so that some runs see one kind alone and some see many together. Each purpose
 //! draws from numbers of its own: what one draws more disturbs no other.
 
-use super::deeds;
 use super::plan::{Act, ActKind, Fault, FaultKind, Plan, Shape, Wish};
+use super::{deeds, versions};
 use crate::world::{Damage, Rng, Trouble};
 use atelier_state::limits::{FEATURES, FEATURES_FIRST};
 
@@ -27,9 +27,17 @@ impl Plan {
         draw(seed, Rng::of(seed, "cluster length").between(15_000..=45_000))
     }
 
+    /// Removes the model versions and their rollouts.
+    #[must_use]
+    pub fn without_versions(mut self) -> Plan {
+        self.shape = Shape { versioned: false, odd_node: 0, ..self.shape };
+        self.acts.retain(|act| !act.kind.is_about_models());
+        self
+    }
+
     /// The brief plan of a seed for a rig whose operator starts no machines, and that has not every kind of fault.
     pub fn limited_to(seed: u64, can_be: impl Fn(&FaultKind) -> bool) -> Plan {
-        let mut plan = Plan::brief(seed);
+        let mut plan = Plan::brief(seed).without_versions();
         let peers = plan.shape.peers;
         plan.acts.retain(|act| {
             act.kind.is_a_call() && act.kind.machines().iter().all(|it| *it <= peers)
@@ -63,6 +71,8 @@ fn draw(seed: u64, heal_ms: u64) -> Plan {
         heartbeat_ms: if rng.chance(50) { rng.between(50..=160) } else { 0 },
         level: 0,
         classes: if rng.chance(30) { 2 } else { 1 },
+        versioned: false,
+        odd_node: 0,
         heal_ms,
         settle_ms: 120_000,
     };
@@ -84,6 +94,7 @@ fn draw(seed: u64, heal_ms: u64) -> Plan {
     let mut plan = Plan { shape, wishes, deeds, faults, acts };
     upgrade(&mut Rng::of(seed, "cluster upgrade"), &mut plan);
     exchange_disk(&mut Rng::of(seed, "cluster old disk"), &mut plan);
+    versions::draw(&mut Rng::of(seed, "cluster versions"), &mut plan);
     plan
 }
 

@@ -1,14 +1,18 @@
-//! An engine in virtual time: what it draws follows from the parameters, through any number of
-//! attempts and from any checkpoint.
+//! An engine in virtual time: its image follows from the parameters and the model version, through
+//! any number of attempts and from any checkpoint.
 
+use super::loaded::Loaded;
+use super::model_store::MemoryModels;
+use super::versions::Defect;
 use crate::world::Trouble;
 use atelier_peer::ports::engine::{
-    DrawRequest, Engine, EngineCheckpoint, EngineError, EngineEvent, EngineInfo, EngineState,
-    EngineStep, Picture, Point, StageTimes,
+    DrawRequest, Engine, EngineCheckpoint, EngineError, EngineEvent, EngineState, EngineStep,
+    Picture, Point, StageTimes, StoredVersion,
 };
 use atelier_peer::tasks;
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, ready};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -24,6 +28,10 @@ pub(crate) const MADE: &str = "simulated";
 const SILENCE: Duration = Duration::from_secs(10);
 /// For an engine that was killed to be there again.
 const LOADING: Duration = Duration::from_secs(1);
+/// The time to load a stored version.
+const SWITCHING: Duration = Duration::from_millis(1_500);
+/// The first work number of a rollout's probes.
+const PROBES: u64 = 1 << 63;
 
 /// The device of a machine, which outlives its processes: whether it can draw, and what is wrong with it.
 #[derive(Clone)]
@@ -31,16 +39,23 @@ pub(crate) struct Device {
     class: u64,
     state: watch::Sender<EngineState>,
     trouble: watch::Sender<Option<Trouble>>,
-    // The parameters of whatever was begun.
+    /// What each new process loads.
+    configured: Loaded,
+    model: watch::Sender<Loaded>,
+    is_healed: Arc<AtomicBool>,
+    // The parameters of each job that was begun.
     begun: Arc<Mutex<Vec<Bytes>>>,
 }
 
 impl Device {
-    pub(crate) fn new(class: u64) -> Device {
+    pub(crate) fn new(class: u64, configured: Loaded) -> Device {
         let device = Device {
             class,
             state: watch::Sender::new(loading()),
             trouble: watch::Sender::new(None),
+            model: watch::Sender::new(configured.clone()),
+            configured,
+            is_healed: Arc::default(),
             begun: Arc::default(),
         };
         device.load();
@@ -57,7 +72,17 @@ impl Device {
         }
     }
 
-    /// The parameters of everything that it ever began to draw, in order.
+    /// Ends the defects that only jobs show, because a version that has them may be active by now.
+    pub(crate) fn heal(&self) {
+        self.is_healed.store(true, Ordering::SeqCst);
+    }
+
+    /// Returns the label of the model that is loaded.
+    pub(crate) fn model(&self) -> Option<String> {
+        self.model.borrow().label().map(str::to_owned)
+    }
+
+    /// The parameters of every job that it ever began, in order.
     pub(crate) fn begun(&self) -> Vec<Bytes> {
         self.begun.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -67,15 +92,28 @@ impl Device {
     }
 
     fn load(&self) {
-        self.state.send_replace(EngineState::Ready(EngineInfo {
-            class: name_of(self.class),
-            model: "none".to_owned(),
-            default_width: 64,
-            default_height: 64,
-            default_steps: STEPS,
-            guided: false,
-            files: Arc::default(),
-        }));
+        let state = self.model.borrow().state(name_of(self.class));
+        self.state.send_replace(state);
+    }
+
+    /// Replaces the model. Work in progress stops after its step.
+    fn switch(&self, model: Loaded) {
+        self.model.send_replace(model);
+        if *self.trouble.borrow() != Some(Trouble::Crash) {
+            self.load();
+        }
+    }
+
+    /// Applies the model's defect to a piece of work: returns the time of its steps, or its error.
+    fn pace(&self, step: Duration, is_probe: bool) -> Result<Duration, EngineError> {
+        let is_healed = self.is_healed.load(Ordering::SeqCst);
+        let failed = Err(EngineError::Failed(format!("{MADE}: the image is not a number")));
+        match self.model.borrow().defect() {
+            Some(Defect::FailsProbes) if is_probe => failed,
+            Some(Defect::FailsJobs) if !is_probe && !is_healed => failed,
+            Some(Defect::Slow) if !is_healed => Ok(4 * step),
+            _ => Ok(step),
+        }
     }
 
     /// Takes the time of one step.
@@ -117,16 +155,28 @@ pub(crate) struct HostEngine {
     step: Duration,
     is_forgetful: bool,
     device: Device,
+    store: Option<MemoryModels>,
 }
 
 impl HostEngine {
     /// Starts the engine of a new process.
-    pub(crate) fn new(step: Duration, device: Device, is_forgetful: bool) -> HostEngine {
-        // The process before may have ended while its engine was starting.
-        if *device.trouble.borrow() != Some(Trouble::Crash) {
-            device.load();
-        }
-        HostEngine { step, is_forgetful, device }
+    pub(crate) fn new(
+        step: Duration,
+        device: Device,
+        store: Option<MemoryModels>,
+        is_forgetful: bool,
+    ) -> HostEngine {
+        device.switch(device.configured.clone());
+        HostEngine { step, is_forgetful, device, store }
+    }
+
+    /// Waits for a model. Returns its label, and a receiver that changes when it is replaced.
+    async fn model(&self) -> Result<(String, watch::Receiver<Loaded>), EngineError> {
+        let mut changes = self.device.model.subscribe();
+        let loaded = changes.wait_for(|model| !matches!(model, Loaded::Nothing)).await;
+        let label = loaded.ok().and_then(|model| model.label().map(str::to_owned));
+        let label = label.ok_or_else(|| EngineError::Unfit(format!("{MADE}: no model")))?;
+        Ok((label, changes))
     }
 }
 
@@ -141,9 +191,13 @@ fn denoised(class: u64, latents: &[u8]) -> Bytes {
     Bytes::copy_from_slice(hasher.finalize().as_bytes())
 }
 
-/// The picture of parameters: noise, and all steps on one class of engines.
-pub(crate) fn picture(class: u64, parameters: &[u8]) -> Bytes {
-    (0..STEPS).fold(denoised(class, parameters), |latents, _| denoised(class, &latents))
+fn noise(class: u64, model: &str, parameters: &[u8]) -> Bytes {
+    denoised(class, &[model.as_bytes(), parameters].concat())
+}
+
+/// The image of parameters: noise, and all steps on one class of engines and one model.
+pub(crate) fn picture(class: u64, model: &str, parameters: &[u8]) -> Bytes {
+    (0..STEPS).fold(noise(class, model, parameters), |latents, _| denoised(class, &latents))
 }
 
 impl Engine for HostEngine {
@@ -153,18 +207,27 @@ impl Engine for HostEngine {
         events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
     ) -> BoxFuture<'_, Result<Vec<Picture>, EngineError>> {
-        let (pace, class, is_forgetful) = (self.step, self.device.class, self.is_forgetful);
+        let (class, is_forgetful) = (self.device.class, self.is_forgetful);
         Box::pin(async move {
-            self.device.begin(request.parameters.clone());
-            let resumed =
-                request.resume.filter(|it| it.class == name_of(class) && it.point.step > 0);
+            let is_probe = request.work >= PROBES;
+            if !is_probe {
+                self.device.begin(request.parameters.clone());
+            }
+            let (model, replaced) = self.model().await?;
+            let pace = self.device.pace(self.step, is_probe)?;
+            let resumed = request
+                .resume
+                .filter(|it| it.class == name_of(class) && it.model == model && it.point.step > 0);
             let (first, mut latents) = match resumed {
                 Some(resume) if is_forgetful => (resume.point.step - 1, resume.point.latents),
                 Some(resume) => (resume.point.step, resume.point.latents),
-                None => (0, denoised(class, &request.parameters)),
+                None => (0, noise(class, &model, &request.parameters)),
             };
             for step in first + 1..=STEPS {
                 self.device.step(pace).await?;
+                if replaced.has_changed().unwrap_or(true) {
+                    return Err(EngineError::Stopped);
+                }
                 latents = denoised(class, &latents);
                 let told = EngineStep {
                     stage: "denoise".to_owned(),
@@ -181,7 +244,7 @@ impl Engine for HostEngine {
                 let _ = events.try_send(EngineEvent::Step(told));
                 if is_due || stop.is_cancelled() {
                     let point = Point { image: 0, step, latents: latents.clone() };
-                    let (class, model) = (name_of(class), "none".to_owned());
+                    let (class, model) = (name_of(class), model.clone());
                     let told = EngineCheckpoint { class, model, point, pictures: Vec::new() };
                     let _ = events.try_send(EngineEvent::Checkpoint(told));
                 }
@@ -195,5 +258,30 @@ impl Engine for HostEngine {
 
     fn ready(&self) -> watch::Receiver<EngineState> {
         self.device.state.subscribe()
+    }
+
+    fn load(&self, StoredVersion { manifest, .. }: StoredVersion) -> BoxFuture<'_, ()> {
+        let (device, store) = (self.device.clone(), self.store.clone());
+        device.switch(Loaded::Nothing);
+        let superseded = device.model.subscribe();
+        tasks::spawn(async move {
+            sleep(SWITCHING).await;
+            if superseded.has_changed().unwrap_or(true) {
+                return;
+            }
+            let files = manifest.blobs();
+            device.switch(if !store.is_some_and(|store| store.has(&files)) {
+                Loaded::Failed("a file is missing")
+            } else if Defect::of(files) == Some(Defect::DoesNotLoad) {
+                Loaded::Failed("a tensor is missing")
+            } else {
+                Loaded::Stored(manifest)
+            });
+        });
+        Box::pin(ready(()))
+    }
+
+    fn has_configured_model(&self) -> bool {
+        !matches!(self.device.configured, Loaded::Nothing)
     }
 }

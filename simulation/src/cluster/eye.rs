@@ -145,7 +145,7 @@ impl Onlooker {
         known.find(|(_, id)| **id == node).map_or(node, |(machine, _)| *machine)
     }
 
-    fn node_of(&self, machine: u64) -> u64 {
+    pub(super) fn node_of(&self, machine: u64) -> u64 {
         self.looking().nodes.get(&machine).copied().unwrap_or(machine)
     }
 
@@ -282,7 +282,7 @@ impl Onlooker {
         &self,
         peer: &Peer,
         begun: impl Iterator<Item = (u64, Bytes)>,
-    ) -> Result<(), Broken> {
+    ) -> Result<BTreeMap<String, u64>, Broken> {
         let view = peer.raft().view().borrow().clone();
         let at = |(machine, parameters)| log::Begun { node: self.node_of(machine), parameters };
         let begun: Vec<_> = begun.map(at).collect();

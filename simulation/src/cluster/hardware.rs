@@ -3,10 +3,14 @@
 use super::Plant;
 use super::clock::HostClock;
 use super::engine::{Device, HostEngine};
+use super::loaded::Loaded;
+use super::model_store::MemoryModels;
 use super::plan::Shape;
-use crate::world::{Failure, SimulatedDisk, SimulatedEntropy};
+use super::versions;
+use crate::world::{Failure, Rng, SimulatedDisk, SimulatedEntropy};
 use atelier_peer::config::{Config, EngineSettings, Jobs, Listen, Member, RaftTimers};
 use atelier_peer::peer::{Instruments, Outside};
+use atelier_peer::ports::model_store::ModelStore;
 use atelier_peer::ports::shelf::{MemoryShelf, Shelf};
 use atelier_peer::ports::{Dial, Tree};
 use atelier_peer::tasks::Group;
@@ -31,6 +35,8 @@ pub(crate) struct Hardware {
     plant: Option<Plant>,
     shape: Shape,
     shelf: MemoryShelf,
+    /// `None` in a plan without model versions.
+    models: Option<MemoryModels>,
 }
 
 /// The address that a peer is called by.
@@ -40,12 +46,20 @@ pub(crate) fn address(id: u64) -> String {
 
 impl Hardware {
     pub(crate) fn new(id: u64, shape: &Shape, plant: Option<Plant>, clock: HostClock) -> Hardware {
+        let configured = versions::configured(id, shape);
+        let rng = Rng::of(shape.seed, &format!("model store {id}"));
+        let models = shape.versioned.then(|| MemoryModels::new(rng, configured.as_ref()));
+        let model = match shape.versioned {
+            true => configured.map_or(Loaded::Nothing, Loaded::Configured),
+            false => Loaded::Unversioned,
+        };
         Hardware {
             id,
+            models,
             disk: timed_disk(shape.seed ^ (id << 32)),
             shelf: MemoryShelf::new(Arc::new(clock.clone())),
             clock,
-            device: Device::new(id % shape.classes.max(1)),
+            device: Device::new(id % shape.classes.max(1), model),
             // Whoever joins later is new.
             level: AtomicU32::new(if id <= shape.peers { shape.level } else { 0 }),
             plant,
@@ -122,7 +136,7 @@ impl Hardware {
     pub(crate) fn outside(&self, life: u64, dial: Arc<dyn Dial>) -> Outside {
         let is_forgetful = self.plant == Some(Plant::ForgetfulEngine);
         let step = Duration::from_millis(self.shape.step_ms);
-        let engine = HostEngine::new(step, self.device.clone(), is_forgetful);
+        let engine = HostEngine::new(step, self.device.clone(), self.models.clone(), is_forgetful);
         self.disk.lie(self.plant == Some(Plant::LyingDisks));
         if self.plant == Some(Plant::LostVotes) {
             self.disk.forget(b"hvote");
@@ -136,6 +150,7 @@ impl Hardware {
             shelf: Arc::new(self.shelf.clone()),
             engine: Some(Arc::new(engine)),
             files: None,
+            models: self.models.clone().map(|models| Arc::new(models) as Arc<dyn ModelStore>),
             features: self.level(),
             instruments: Instruments::default(),
         }

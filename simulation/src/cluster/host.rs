@@ -59,6 +59,10 @@ impl Machine for Host {
         self.hardware.level()
     }
 
+    fn model(&self) -> Option<String> {
+        self.hardware.device.model()
+    }
+
     fn begun(&self) -> Vec<Bytes> {
         self.hardware.device.begun()
     }

@@ -6,10 +6,11 @@
 
 use super::diary::number_in_state;
 use super::rest::Broken;
+use super::served::Served;
 use crate::applied;
 use crate::checkers::Panel;
 use crate::checkers::raft::LeaderId;
-use crate::history::{Fact, Record};
+use crate::history::{Asked, Fact, Record};
 use crate::names::Names;
 use atelier_state::{Command, JobId, LogIndex, Reply, State};
 use bytes::Bytes;
@@ -37,11 +38,16 @@ pub(crate) struct Begun {
     pub(crate) parameters: Bytes,
 }
 
-/// Judges a log, and the state that peers have behind it, by its digest.
+/// Judges a log, and the state that peers have behind it, by its digest. Returns what the log shows
+/// of model versions.
 ///
 /// # Errors
 /// The first property that is broken, and how.
-pub(crate) fn judge(log: &[Entry], begun: &[Begun], digest: &str) -> Result<(), Broken> {
+pub(crate) fn judge(
+    log: &[Entry],
+    begun: &[Begun],
+    digest: &str,
+) -> Result<BTreeMap<String, u64>, Broken> {
     let mut replay = Replay::new(log);
     for (index, entry) in (1..).zip(log) {
         replay.apply(LogIndex(index), entry)?;
@@ -53,7 +59,8 @@ pub(crate) fn judge(log: &[Entry], begun: &[Begun], digest: &str) -> Result<(), 
         return Err(("replay", detail));
     }
     let finals = applied::finals(&replay.names, &replay.state);
-    finals.into_iter().chain([Fact::Over]).try_for_each(|fact| replay.note(fact))
+    finals.into_iter().chain([Fact::Over]).try_for_each(|fact| replay.note(fact))?;
+    Ok(replay.served.counts)
 }
 
 struct Replay {
@@ -62,6 +69,7 @@ struct Replay {
     panel: Panel,
     records: usize,
     waiting: Waiting,
+    served: Served,
     jobs: BTreeMap<Bytes, JobId>,
     // How many were granted and not begun, by job and node.
     leases: BTreeMap<(JobId, u64), u64>,
@@ -80,6 +88,7 @@ impl Replay {
             panel: Panel::without(&LEFT_OUT),
             records: 0,
             waiting: Waiting::default(),
+            served: Served::default(),
             jobs: BTreeMap::new(),
             leases: BTreeMap::new(),
         }
@@ -101,11 +110,21 @@ impl Replay {
                 _ => {}
             }
             let around = (&before, &self.state);
-            let facts = applied::facts(&self.names, index.0, (command, &reply), around);
+            let served = self.served.see(&self.names, (command, &reply), around);
+            let is_forgiven = served.map_err(|detail| ("versions", detail))?;
+            let mut facts = applied::facts(&self.names, index.0, (command, &reply), around);
+            // A failure on a candidate acts as a revocation: no attempt and no back-off.
+            if let Some(Fact::Applied { command, .. }) = facts.first_mut().filter(|_| is_forgiven)
+                && let Asked::Fail { job, token, .. } = *command
+            {
+                *command = Asked::Revoke { job, token };
+            }
             facts.into_iter().try_for_each(|fact| self.note(fact))?;
         }
         self.state.mark_applied(index);
-        let passed = self.waiting.see(entry, &given, &self.state);
+        let mut passed = self.waiting.see(entry, &given, &self.state);
+        // A job that failed on a candidate waits for a stable node, while later ones run on the canary.
+        passed.retain(|job| !self.served.forgiven.contains(job));
         if given.is_empty() || passed.is_empty() {
             return Ok(());
         }
@@ -232,7 +251,7 @@ mod tests {
         }
         let begun =
             begun.iter().map(|job| Begun { node: 1, parameters: format!("picture {job}").into() });
-        judge(&log, &begun.collect::<Vec<_>>(), &state.digest().to_string())
+        judge(&log, &begun.collect::<Vec<_>>(), &state.digest().to_string()).map(drop)
     }
 
     #[test]

@@ -26,18 +26,24 @@ pub(crate) mod eye;
 pub(crate) mod hardware;
 mod harm;
 mod host;
+mod loaded;
 pub(crate) mod log;
+mod model_store;
 mod network;
 pub(crate) mod operator;
 mod plan;
 pub(crate) mod rest;
 mod rig;
+mod rollouts;
+mod served;
+mod versions;
 mod words;
 
 pub use chronicle::Event;
 pub use deeds::{Deed, DeedKind};
 pub use plan::{Act, ActKind, Fault, FaultKind, Plan, Shape, Wish};
 pub(crate) use rig::links;
+pub use versions::Defect;
 
 use crate::checkers::linear::Tally;
 use crate::checkers::raft::Glance;
@@ -73,6 +79,8 @@ pub struct Run {
     pub failed: Failed,
     /// What the operator has done, by kind of act.
     pub acts: BTreeMap<&'static str, u64>,
+    /// What the log shows of model versions, by the names of the coverage report.
+    pub models: BTreeMap<String, u64>,
     /// Calls over the network.
     pub calls: u64,
     /// Jobs that a client was told of as accepted.

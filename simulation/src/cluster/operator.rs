@@ -9,6 +9,7 @@ use super::clients::{self, Reach};
 use super::host::Host;
 use super::plan::{Act, ActKind, Plan};
 use super::rest::Machine;
+use super::rollouts;
 use atelier_client::{Client, Error, Member, MemberChange, MemberUpdate, Replacement};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -65,6 +66,7 @@ impl Desk {
 struct Tools<R> {
     reach: R,
     client: Client,
+    peers: u64,
     hosts: Vec<Arc<Host>>,
 }
 
@@ -78,7 +80,8 @@ pub(crate) fn play(
 ) {
     let peers: Vec<u64> = (1..=plan.shape.peers).collect();
     let client = clients::operator(reach, plan.shape.seed, &peers);
-    let tools = Tools { reach: reach.clone(), client, hosts: hosts.to_vec() };
+    let tools =
+        Tools { reach: reach.clone(), client, peers: plan.shape.peers, hosts: hosts.to_vec() };
     let (desk, chronicle, acts) = (desk.clone(), chronicle.clone(), plan.acts.clone());
     let machines = 1..=plan.shape.peers + plan.shape.spares;
     let first = machines.map(|machine| (machine, peers.contains(&machine))).collect();
@@ -91,10 +94,14 @@ pub(crate) fn play(
             desk.change(|progress| {
                 progress.belongs.retain(|machine, _| !act.kind.moves(*machine));
             });
-            let done = timeout(ACT_MAX, tools.perform(&act)).await.is_ok();
-            let told = if done { "done" } else { "given up" };
+            let done = timeout(ACT_MAX, tools.perform(&act)).await;
+            let told = match done {
+                Ok(true) => "done",
+                Ok(false) => "refused",
+                Err(_) => "given up",
+            };
             chronicle.note(Event::ActEnds { text: format!("{}: {told}", act.kind) });
-            if !done {
+            if done != Ok(true) {
                 continue;
             }
             desk.change(|progress| {
@@ -108,17 +115,22 @@ pub(crate) fn play(
 }
 
 impl<R: Reach> Tools<R> {
-    /// Tries an act until it is done.
-    async fn perform(&self, act: &Act) {
+    /// Tries an act until it is done. Returns false for an act on models that was refused.
+    async fn perform(&self, act: &Act) -> bool {
+        if act.kind.is_about_models() {
+            return rollouts::perform(&self.reach, self.peers, act).await;
+        }
         if let Some(machine) = act.kind.comes() {
             tokio::spawn(keep_up(self.host(machine)));
         }
         if let ActKind::Upgrade { peer } = act.kind {
-            return upgrade(&self.host(peer)).await;
+            upgrade(&self.host(peer)).await;
+            return true;
         }
         while self.attempt(&act.kind).await.is_err() {
             sleep(PAUSE).await;
         }
+        true
     }
 
     async fn attempt(&self, act: &ActKind) -> Result<(), Error> {
@@ -156,8 +168,11 @@ impl<R: Reach> Tools<R> {
                 client.promote_member(node, HOW).await.map(drop)
             }
             ActKind::Snapshot => client.take_snapshot().await.map(drop),
-            // Nobody is asked.
-            ActKind::Upgrade { .. } => Ok(()),
+            ActKind::Upgrade { .. }
+            | ActKind::AddModel { .. }
+            | ActKind::StartRollout { .. }
+            | ActKind::PromoteRollout
+            | ActKind::RollBack => unreachable!("{} does not use this client", act.name()),
             ActKind::Drain { peer, draining } => {
                 let Some(node) = node(peer) else { return missing() };
                 let update = MemberUpdate { draining: Some(draining), ..MemberUpdate::default() };

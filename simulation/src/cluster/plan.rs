@@ -3,6 +3,7 @@
 //! As in the core rig a run takes the plan and nothing else; its seed decides latencies alone.
 
 use super::deeds::{Deed, TWINS};
+use super::versions::Defect;
 use crate::plan::{TIME_MS_MAX, within};
 use crate::world::{Damage, Trouble};
 use atelier_state::limits::FEATURES;
@@ -57,6 +58,12 @@ pub struct Shape {
     /// Classes of engines, by turns over the machines: each computes otherwise. 0 and 1: all are the same.
     #[serde(default)]
     pub classes: u64,
+    /// Whether engines have model versions and nodes have a model store.
+    #[serde(default)]
+    pub versioned: bool,
+    /// The machine that is configured with another model than the rest; 0: none.
+    #[serde(default)]
+    pub odd_node: u64,
     /// When all faults are over.
     pub heal_ms: u64,
     /// Time from then on, after which everything must have come to rest.
@@ -137,6 +144,29 @@ pub enum ActKind {
     },
     /// Has the leader take a snapshot, and purge what is in it.
     Snapshot,
+    /// Registers a model version.
+    AddModel {
+        /// Its number, from 1.
+        version: u64,
+        /// What is wrong with it.
+        #[serde(default)]
+        defect: Option<Defect>,
+    },
+    /// Starts a rollout.
+    StartRollout {
+        /// The candidate's number.
+        version: u64,
+        /// The canary's share of the leases.
+        share_percent: u32,
+        /// How long the canary phase lasts.
+        soak_s: u32,
+        /// Whether the canary phase lasts until a promotion.
+        manual: bool,
+    },
+    /// Promotes the candidate.
+    PromoteRollout,
+    /// Aborts the rollout in progress, or reverts the last one.
+    RollBack,
 }
 
 /// Peers that a plan may begin with, and as many machines that stand by.
@@ -170,6 +200,7 @@ impl Plan {
         within("level", self.shape.level.into(), 0, FEATURES.into())?;
         within("snapshot_entries", self.shape.snapshot_entries, 1, SNAPSHOT_ENTRIES_MAX)?;
         self.check_times()?;
+        self.check_versions()?;
         let befallen = self.faults.iter().flat_map(|fault| fault.kind.machines());
         for machine in befallen.chain(self.acts.iter().flat_map(|act| act.kind.machines())) {
             within("the machine of a fault or an act", machine, 1, peers + spares)?;
@@ -198,6 +229,21 @@ impl Plan {
         let asking = self.wishes.iter().map(|wish| wish.client);
         for client in asking.chain(self.deeds.iter().map(|deed| deed.client)) {
             within("the client of a wish or a deed", client, 0, clients - 1)?;
+        }
+        Ok(())
+    }
+
+    fn check_versions(&self) -> Result<(), String> {
+        let Shape { versioned, odd_node, peers, settle_ms, .. } = self.shape;
+        within("odd_node", odd_node, 0, peers)?;
+        if !versioned && (odd_node > 0 || self.acts.iter().any(|act| act.kind.is_about_models())) {
+            return Err("odd_node and acts on models need \"versioned\": true".to_owned());
+        }
+        for act in &self.acts {
+            if let ActKind::StartRollout { share_percent, soak_s, .. } = act.kind {
+                within("share_percent", share_percent.into(), 0, 100)?;
+                within("soak_s, at most half of settle_ms,", soak_s.into(), 0, settle_ms / 2_000)?;
+            }
         }
         Ok(())
     }
@@ -242,6 +288,9 @@ impl Plan {
         if self.shape.spares > 0 {
             return Err("this rig has no spares; the cluster rig does".to_owned());
         }
+        if self.shape.versioned {
+            return Err("this rig has no model versions; the cluster rig does".to_owned());
+        }
         if let Some(act) = self.acts.iter().find(|act| !act.kind.is_a_call()) {
             let name = act.kind.name();
             return Err(format!("the operator of this rig has no {name}; the cluster rig's does"));
@@ -268,7 +317,9 @@ impl ActKind {
             | Promote { peer: machine }
             | Drain { peer: machine, .. }
             | Upgrade { peer: machine } => vec![machine],
-            Snapshot => Vec::new(),
+            Snapshot | AddModel { .. } | StartRollout { .. } | PromoteRollout | RollBack => {
+                Vec::new()
+            }
         }
     }
 
@@ -285,7 +336,17 @@ impl ActKind {
             ActKind::Drain { draining: false, .. } => "resume",
             ActKind::Upgrade { .. } => "upgrade",
             ActKind::Snapshot => "snapshot",
+            ActKind::AddModel { .. } => "add model",
+            ActKind::StartRollout { .. } => "start rollout",
+            ActKind::PromoteRollout => "promote rollout",
+            ActKind::RollBack => "roll back",
         }
+    }
+
+    /// Whether it is a request to the `Models` service.
+    pub fn is_about_models(&self) -> bool {
+        use ActKind::*;
+        matches!(self, AddModel { .. } | StartRollout { .. } | PromoteRollout | RollBack)
     }
 
     /// Whether it is done by asking the cluster alone, which keeps its machines by it.
@@ -295,6 +356,10 @@ impl ActKind {
             | ActKind::Demote { .. }
             | ActKind::Promote { .. }
             | ActKind::Drain { .. }
+            | ActKind::AddModel { .. }
+            | ActKind::StartRollout { .. }
+            | ActKind::PromoteRollout
+            | ActKind::RollBack
             | ActKind::Snapshot => true,
             ActKind::Replace { .. }
             | ActKind::Add { .. }

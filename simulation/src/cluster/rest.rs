@@ -8,11 +8,12 @@ use super::clients::{self, Answers, Reach, Told};
 use super::engine::{MADE, picture};
 use super::eye::Onlooker;
 use super::hardware::address;
-use super::{Event, Plan};
+use super::loaded::UNVERSIONED;
+use super::{Event, Plan, served, versions};
 use atelier_client::Phase as Ended;
 use atelier_peer::peer::Peer;
 use atelier_peer::ports::Log;
-use atelier_state::{ArtifactRef, Digest, JobId, Phase};
+use atelier_state::{ArtifactRef, Digest, Job, JobId, Phase};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,6 +39,9 @@ pub(crate) trait Machine {
 
     /// The feature level that its version understands.
     fn level(&self) -> u32;
+
+    /// The label of the model that its engine has loaded.
+    fn model(&self) -> Option<String>;
 
     /// The parameters of everything that its engine ever began to draw.
     fn begun(&self) -> Vec<Bytes>;
@@ -99,7 +103,16 @@ impl<'a, M: Machine> Rest<'a, M> {
                 return Err(format!("peer {} knows {known:?}, another {agreed:?}", host.id()));
             }
         }
-        Ok(())
+        self.versions_rest(&members)
+    }
+
+    /// Says why the members' model versions have not converged.
+    fn versions_rest(&self, members: &[&Arc<M>]) -> Result<(), String> {
+        let peer = members.first().and_then(|host| host.peer());
+        let Some(peer) = peer.filter(|_| self.plan.shape.versioned) else { return Ok(()) };
+        let loaded = members.iter().map(|host| (self.onlooker.node_of(host.id()), host.model()));
+        let view = peer.raft().view().borrow().clone();
+        served::check_converged(&view.state, &loaded.collect())
     }
 
     /// Who was said to have come or left has.
@@ -129,7 +142,8 @@ impl<'a, M: Machine> Rest<'a, M> {
     }
 
     /// The log did what it may, and the peers have the state that it makes.
-    pub(crate) fn judge_log(&self) -> Result<(), Broken> {
+    /// Returns what it shows of model versions.
+    pub(crate) fn judge_log(&self) -> Result<BTreeMap<String, u64>, Broken> {
         let members = self.members().map_err(|why| ("liveness", why))?;
         let begun = self.machines.iter().flat_map(|machine| {
             let all = machine.begun().into_iter();
@@ -178,14 +192,31 @@ impl<'a, M: Machine> Rest<'a, M> {
         if job.phase != Phase::Succeeded {
             return Ok(());
         }
-        let drawn = |class| *blake3::hash(&picture(class, &job.submit.parameters)).as_bytes();
-        let mut expected = (0..self.plan.shape.classes.max(1)).map(drawn);
+        let models = self.models_of(job);
+        let classes = 0..self.plan.shape.classes.max(1);
+        let images = classes.flat_map(|class| {
+            models.iter().map(move |model| picture(class, model, &job.submit.parameters))
+        });
+        let mut expected = images.map(|image| *blake3::hash(&image).as_bytes());
         let found: Vec<_> = job.artifacts.iter().map(|artifact| artifact.digest.0).collect();
         if !expected.any(|digest| found == [digest]) {
             let detail = format!("job {number} has another picture than an undisturbed run gives");
             return Err(("artifact", detail));
         }
         self.judge_copies(number, &job.artifacts)
+    }
+
+    /// Lists the models that a job's image may be from. Below feature level 6 a job records none.
+    fn models_of(&self, job: &Job) -> Vec<String> {
+        let shape = &self.plan.shape;
+        match &job.model {
+            Some(model) => vec![model.to_string()],
+            None if !shape.versioned => vec![UNVERSIONED.to_owned()],
+            None => {
+                let configured = (1..=shape.peers).filter_map(|id| versions::configured(id, shape));
+                configured.map(|manifest| manifest.label().to_string()).collect()
+            }
+        }
     }
 
     /// Who is named as a holder of a result holds it: the log said so when the job was completed.

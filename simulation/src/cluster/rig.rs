@@ -18,6 +18,7 @@ use crate::checkers;
 use crate::checkers::linear::{Sight, Tally};
 use crate::checkers::raft::Glance;
 use crate::world::Failure;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -36,6 +37,7 @@ pub(crate) struct Rig {
     onlooker: Onlooker,
     chronicle: Chronicle,
     tally: Tally,
+    models: BTreeMap<String, u64>,
     origin: Instant,
 }
 
@@ -62,6 +64,7 @@ impl Rig {
             onlooker,
             chronicle,
             tally: Tally::default(),
+            models: BTreeMap::new(),
             origin,
         }
     }
@@ -87,6 +90,7 @@ impl Rig {
             faults: self.plan.faults_by_kind(),
             failed: self.hosts.iter().map(|host| host.hardware.disk.failed()).sum(),
             acts: self.desk.done(),
+            models: self.models,
             calls,
             accepted: u64::try_from(accepted).expect("a usize fits"),
             entries: self.onlooker.committed(),
@@ -117,6 +121,7 @@ impl Rig {
             self.look()?;
             sleep(LOOK).await;
         }
+        self.hosts.iter().for_each(|host| host.hardware.device.heal());
         let rest_by = Instant::now() + Duration::from_millis(self.plan.shape.settle_ms);
         loop {
             self.look()?;
@@ -132,7 +137,7 @@ impl Rig {
         let members: Vec<u64> = members.iter().map(|host| host.id).collect();
         draw_fresh(&self.network, self.plan.shape.seed, &members, &self.onlooker).await?;
         self.onlooker.verdict()?;
-        self.rest().judge_log()?;
+        self.models = self.rest().judge_log()?;
         self.tally = checkers::judge_operations(&self.diary.operations(), Sight::Clients)
             .map_err(|violation| (violation.property, violation.detail))?;
         Ok(())

@@ -38,7 +38,17 @@ impl fmt::Display for ActKind {
             | ActKind::Promote { peer }
             | ActKind::Drain { peer, .. }
             | ActKind::Upgrade { peer } => write!(f, "{name} {peer}"),
-            ActKind::Snapshot => f.write_str(name),
+            ActKind::AddModel { version, defect: None } => write!(f, "{name} v{version}"),
+            ActKind::AddModel { version, defect: Some(defect) } => {
+                write!(f, "{name} v{version} ({defect:?})")
+            }
+            ActKind::StartRollout { version, share_percent, manual: true, .. } => {
+                write!(f, "{name} of v{version}, {share_percent} % until promoted")
+            }
+            ActKind::StartRollout { version, share_percent, soak_s, .. } => {
+                write!(f, "{name} of v{version}, {share_percent} % for {soak_s} s")
+            }
+            ActKind::Snapshot | ActKind::PromoteRollout | ActKind::RollBack => f.write_str(name),
         }
     }
 }

@@ -32,7 +32,7 @@ const fn row(name: &'static str, world: World, bug: Bug, models: &'static str) -
 
 /// The catalogue.
 #[rustfmt::skip]
-pub const CATALOGUE: [Entry; 39] = [
+pub const CATALOGUE: [Entry; 41] = [
     row("lease-without-fencing", World::Core, Bug::Product(Mutant::LeaseWithoutFencing),
         "any token of a job is listened to, so a worker that was given up still decides"),
     row("late-completion-accepted", World::Core, Bug::Product(Mutant::LateCompletionAccepted),
@@ -107,6 +107,10 @@ pub const CATALOGUE: [Entry; 39] = [
         "settings are changed and answered by a view that lacks the change"),
     row("let-in-twice", World::Cluster, Bug::Product(Mutant::LetInTwice),
         "a newcomer that asks a peer which lags is given a second id, and its first one holds upgrades up"),
+    row("lease-to-any-version", World::Cluster, Bug::Product(Mutant::LeaseToAnyVersion),
+        "a node gets jobs whichever model version it has loaded"),
+    row("candidate-failure-counts", World::Cluster, Bug::Product(Mutant::CandidateFailureCounts),
+        "a failure on a rollout's candidate uses up one of the job's attempts"),
     row("retry-with-new-id", World::Cluster, Bug::Client(Clients::RetryWithNewId),
         "a submission that is tried again is another job"),
     row("unknown-told-as-failed", World::Cluster, Bug::Client(Clients::UnknownToldAsFailed),

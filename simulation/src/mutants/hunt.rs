@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// Bugs that few seeds lead to, each with the plan that showed it: a path in this repository, and what is there. Another bug
 /// may break such a plan as well, and would then hide whether the seeds find it.
-const KEPT: [(Mutant, &str, &str); 4] = [
+const KEPT: [(Mutant, &str, &str); 6] = [
     (
         Mutant::OwnClockCounts,
         "simulation/tests/seeds/a-leader-with-a-wrong-clock.json",
@@ -29,6 +29,16 @@ const KEPT: [(Mutant, &str, &str); 4] = [
         Mutant::LeaseBelieved,
         "simulation/tests/seeds/a-firewall-that-refuses.json",
         include_str!("../../tests/seeds/a-firewall-that-refuses.json"),
+    ),
+    (
+        Mutant::LeaseToAnyVersion,
+        "simulation/tests/seeds/a-node-with-another-model.json",
+        include_str!("../../tests/seeds/a-node-with-another-model.json"),
+    ),
+    (
+        Mutant::CandidateFailureCounts,
+        "simulation/tests/seeds/a-candidate-that-fails-jobs.json",
+        include_str!("../../tests/seeds/a-candidate-that-fails-jobs.json"),
     ),
 ];
 

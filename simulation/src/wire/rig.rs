@@ -151,6 +151,7 @@ impl Rig {
             faults: self.plan.faults_by_kind(),
             failed: self.hosts.iter().map(|host| host.hardware.disk.failed()).sum(),
             acts: self.desk.done(),
+            models: BTreeMap::new(),
             calls,
             accepted: u64::try_from(accepted).expect("a usize fits"),
             entries: self.onlooker.committed(),

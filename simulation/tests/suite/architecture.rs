@@ -30,7 +30,8 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("node", "diffusion peer", "client proto testing"),
     ("client", "proto", ""),
     // `clock` has unsafe code, which the simulation forbids: libraries read the system's clock without a port.
-    ("simulation", "client clock peer state", "testing"),
+    // `proto`: the operator registers model versions that have no files to upload.
+    ("simulation", "client clock peer proto state", "testing"),
     ("clock", "", ""),
     ("card", "", ""),
     ("bench", "", "client diffusion net peer ports raft state storage testing"),

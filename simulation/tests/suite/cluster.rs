@@ -68,7 +68,8 @@ fn found(plant: Plant, among: std::ops::RangeInclusive<u64>) -> &'static str {
 
 /// A plan without faults but for this one, under a load that makes entries all the while.
 fn calm(seed: u64, fault: Fault) -> Plan {
-    let mut plan = Plan { faults: vec![fault], acts: Vec::new(), ..Plan::brief(seed) };
+    let brief = Plan::brief(seed).without_versions();
+    let mut plan = Plan { faults: vec![fault], acts: Vec::new(), ..brief };
     plan.shape.snapshot_entries = 10_000;
     plan
 }

@@ -11,6 +11,7 @@ mod operations;
 mod ports;
 mod process;
 mod raft;
+mod rollouts;
 mod sameness;
 mod seeds;
 mod shrink;

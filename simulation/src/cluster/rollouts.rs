@@ -1,0 +1,91 @@
+//! The operator's requests to the `Models` service.
+//!
+//! They use the generated gRPC client, because the client library adds a version by uploading
+//! files and simulated versions have none.
+
+use super::clients::Reach;
+use super::plan::{Act, ActKind};
+use super::versions;
+use atelier_client::Line;
+use atelier_proto::client::v1 as wire;
+use atelier_proto::client::v1::models_client::ModelsClient;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+use tonic::{Code, Status};
+
+/// The timeout of one attempt.
+const ATTEMPT: Duration = Duration::from_secs(4);
+/// The time between two attempts.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// Sends an act to one node after another, until one accepts or refuses it. Returns whether it was
+/// accepted.
+pub(super) async fn perform(reach: &impl Reach, peers: u64, act: &Act) -> bool {
+    // Read once, so that a retried rollback does not revert the revert that it started.
+    let mut rollout = None;
+    let mut peer = act.at_ms % peers;
+    loop {
+        peer = 1 + peer % peers;
+        let line = reach.line("operator", &reach.address(peer)).expect("the address is valid");
+        match timeout(ATTEMPT, attempt(ModelsClient::new(line), act, &mut rollout)).await {
+            Ok(Ok(())) => return true,
+            Ok(Err(status)) if is_refusal(&status) => return false,
+            Ok(Err(_)) | Err(_) => sleep(PAUSE).await,
+        }
+    }
+}
+
+fn is_refusal(status: &Status) -> bool {
+    matches!(status.code(), Code::FailedPrecondition | Code::NotFound | Code::AlreadyExists)
+}
+
+async fn attempt(
+    mut client: ModelsClient<Line>,
+    act: &Act,
+    rollout: &mut Option<u64>,
+) -> Result<(), Status> {
+    let author = Some(wire::Author { who: "operator".to_owned(), ..wire::Author::default() });
+    let name = |version: u64| format!("v{version}");
+    let reply = match act.kind {
+        ActKind::AddModel { version, defect } => {
+            let manifest = versions::manifest(version, defect);
+            let files = manifest.files().iter().map(|(path, blob)| wire::VersionFile {
+                path: path.clone(),
+                content: Some(wire::Blob { digest: blob.digest.to_string(), bytes: blob.bytes }),
+            });
+            let (name, family, files) = (name(version), manifest.family().into(), files.collect());
+            client.add_model(wire::AddModelRequest { name, family, files, author }).await
+        }
+        ActKind::StartRollout { version, share_percent, soak_s, manual } => {
+            let request = wire::StartRolloutRequest {
+                name: name(version),
+                share_percent: Some(share_percent),
+                soak_s: Some(soak_s),
+                manual,
+                dry_run: false,
+                request_id: 2 * act.at_ms + 1,
+                author,
+            };
+            client.start_rollout(request).await
+        }
+        ActKind::PromoteRollout => {
+            let rollout = number(&mut client, rollout).await?;
+            client.promote_rollout(wire::PromoteRolloutRequest { rollout, author }).await
+        }
+        ActKind::RollBack => {
+            let (rollout, request_id) = (number(&mut client, rollout).await?, 2 * act.at_ms + 2);
+            client.roll_back(wire::RollBackRequest { rollout, request_id, author }).await
+        }
+        other => unreachable!("{} is not about models", other.name()),
+    };
+    reply.map(drop)
+}
+
+/// Returns the number of the current or last rollout, and remembers it.
+async fn number(client: &mut ModelsClient<Line>, known: &mut Option<u64>) -> Result<u64, Status> {
+    if known.is_none() {
+        let models = client.get_models(wire::GetModelsRequest {}).await?.into_inner();
+        *known = models.rollout.map(|rollout| rollout.number);
+    }
+    known.ok_or_else(|| Status::not_found("there is no rollout"))
+}

@@ -1,0 +1,134 @@
+//! Checks which model versions served: during the replay of the log, and after healing.
+
+use crate::checkers::versions::{InService, Versions};
+use crate::names::Names;
+use atelier_state::registry::{Registry, RegistryChange, RolloutPhase, RolloutStep};
+use atelier_state::{Command, JobId, NodeId, Phase, Reply, State};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Feeds the log to the checker of versions, and counts what the coverage report lists.
+#[derive(Default)]
+pub(super) struct Served {
+    checker: Versions,
+    /// The jobs that have failed on a candidate.
+    pub(super) forgiven: BTreeSet<JobId>,
+    pub(super) counts: BTreeMap<String, u64>,
+}
+
+impl Served {
+    /// Checks one applied command, and returns whether it is a failure on a candidate.
+    pub(super) fn see(
+        &mut self,
+        names: &Names,
+        (command, reply): (&Command, &Reply),
+        (before, after): (&State, &State),
+    ) -> Result<bool, String> {
+        let now = in_service(before.registry());
+        let mut is_forgiven = false;
+        match (command, reply) {
+            (Command::RegisterNode(register), Reply::Done) => {
+                self.checker.registered(register.node.0, &register.model);
+            }
+            (Command::Assign(assign), Reply::Assigned { .. }) => {
+                let is_candidate =
+                    self.checker.leased(names.number(assign.job), assign.node.0, now)?;
+                self.count("a candidate gets a lease", is_candidate);
+            }
+            (Command::Fail(fail), Reply::Done) => {
+                // A retried `Fail` finds no lease.
+                let leased = before.job(fail.job).filter(|job| job.lease().is_some());
+                if let Some((was, is)) = leased.zip(after.job(fail.job)) {
+                    let counted =
+                        is.attempts.len() > was.attempts.len() || is.phase != Phase::Queued;
+                    is_forgiven = self.checker.failed(names.number(fail.job), counted, now)?;
+                    self.forgiven.extend(is_forgiven.then_some(fail.job));
+                    self.count("a candidate fails a job", is_forgiven);
+                }
+            }
+            (Command::ChangeRegistry(it), Reply::Done) => {
+                self.see_change(&it.change, before.registry());
+            }
+            _ => {}
+        }
+        self.count_rollout(before.registry(), after.registry());
+        Ok(is_forgiven)
+    }
+
+    fn see_change(&mut self, change: &RegistryChange, before: &Registry) {
+        match change {
+            RegistryChange::Advance(_, RolloutStep::Probed(_, version, _)) => {
+                before.version(*version).inspect(|it| self.checker.tested(it.manifest.label()));
+            }
+            RegistryChange::Start(_) => {
+                before.active_version().inspect(|it| self.checker.tested(it.manifest.label()));
+            }
+            RegistryChange::Report(_, Some(models)) => {
+                let own = models.own.as_ref().zip(before.active);
+                self.count("a node has an odd model", own.is_some_and(|(it, id)| it.id() != id));
+            }
+            RegistryChange::Follow(version) => {
+                self.count("the active version follows the nodes", before.active != Some(*version));
+            }
+            _ => {}
+        }
+    }
+
+    fn count_rollout(&mut self, before: &Registry, after: &Registry) {
+        let Some((was, is)) = before.rollout_in_progress().zip(after.rollout.as_ref()) else {
+            return;
+        };
+        let succeeds = is.phase == RolloutPhase::Succeeded;
+        self.count("a rollout succeeds", succeeds && !is.plan.reverts);
+        self.count("a rollout is reverted", succeeds && is.plan.reverts);
+        self.count("a canary is replaced", was.canaries > 0 && is.canaries > was.canaries);
+        if let Some(rollback) = &is.rollback {
+            self.count(&format!("rollback {}", rollback.cause.code()), true);
+        }
+    }
+
+    fn count(&mut self, name: &str, happened: bool) {
+        if happened {
+            *self.counts.entry(name.to_owned()).or_default() += 1;
+        }
+    }
+}
+
+fn in_service(registry: &Registry) -> InService<'_> {
+    InService {
+        stable: registry.active_version().map(|version| &**version.manifest.label()),
+        candidate: registry.rollout_in_progress().map(|rollout| &*rollout.candidate),
+    }
+}
+
+/// Checks that no rollout has anything left to do, and that the members run what they should.
+/// `loaded` has the model of each member's engine.
+///
+/// # Errors
+/// Says what has not converged.
+pub(super) fn check_converged(
+    state: &State,
+    loaded: &BTreeMap<u64, Option<String>>,
+) -> Result<(), String> {
+    let registry = state.registry();
+    let rollout = registry.rollout_in_progress();
+    if let Some(rollout) = rollout.filter(|it| !it.plan.manual || it.phase != RolloutPhase::Canary)
+    {
+        return Err(format!("rollout {} is still in phase {:?}", rollout.number.0, rollout.phase));
+    }
+    let InService { stable, candidate } = in_service(registry);
+    let stable = stable.ok_or("no model version is active")?;
+    let running = |label: &str| loaded.values().flatten().filter(|it| *it == label).count();
+    for (node, model) in loaded {
+        let model = model.as_deref().ok_or_else(|| format!("node {node} has no model"))?;
+        let is_canary = rollout.is_some_and(|it| it.canary == Some(NodeId(*node)));
+        let expected = candidate.filter(|_| is_canary).unwrap_or(stable);
+        let is_allowed = !registry.pinned && running(model) <= running(stable);
+        if model != expected && !is_allowed {
+            return Err(format!("node {node} runs {model}, expected {expected}"));
+        }
+        if state.node(NodeId(*node)).is_none_or(|it| *it.model != *model) {
+            return Err(format!("node {node} runs {model}, but is not registered with it"));
+        }
+    }
+    Ok(())
+}
