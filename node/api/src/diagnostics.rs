@@ -457,7 +457,6 @@ fn differences(model: &str, files: &[(PathBuf, Difference)]) -> Vec<Message> {
         Difference::Changed => text::file_changed(path.display()),
         Difference::Unreadable => text::file_unreadable(path.display()),
         Difference::Missing => text::file_missing(path.display()),
-        Difference::Added => text::file_added(path.display()),
     }));
     if files.len() > NAMED_MAX {
         found.push(text::more_files(files.len() - NAMED_MAX));

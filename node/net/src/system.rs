@@ -23,6 +23,8 @@ const KEEP_ALIVE_TIMEOUT_MS: u64 = 2_000;
 const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 /// Bytes that may be under way on one connection. Larger than a stream's, so a stream that stalls stops no other.
 const CONNECTION_WINDOW_BYTES: u32 = 32 * 1024 * 1024;
+/// The largest HTTP/2 frame that is accepted. The default of 16 KiB costs a model file one system call each.
+const FRAME_BYTES: u32 = 256 * 1024;
 
 /// The system's clock. Its origin is its making.
 #[derive(Clone, Copy, Debug)]
@@ -120,6 +122,7 @@ fn endpoint(address: &str) -> Result<Endpoint, DialError> {
         .http2_keep_alive_interval(Duration::from_millis(alive_ms))
         .keep_alive_timeout(Duration::from_millis(KEEP_ALIVE_TIMEOUT_MS))
         .keep_alive_while_idle(true)
+        .max_frame_size(FRAME_BYTES)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES))
 }

@@ -20,7 +20,9 @@ pub mod ports {
         Purpose, RaftStatus, Store, StoreError, Tree,
     };
     pub use atelier_ports::{blob_store as shelf, maintenance as upkeep};
-    pub use atelier_ports::{clock, contract, dial, entropy, log, members, store, traces};
+    pub use atelier_ports::{
+        clock, contract, dial, entropy, log, members, model_store, store, traces,
+    };
 }
 
 /// The pipe between a node and its engine process.

@@ -89,7 +89,11 @@ impl Follower {
     fn settle(&self, models: &Models) -> Step {
         let id = self.final_version();
         let live = || models.nodes.iter().filter(|node| node.alive);
-        let late: Vec<&NodeModel> = live().filter(|node| !serves_target(node)).collect();
+        // An engine that is down for another reason may never come back.
+        let is_affected =
+            |node: &&NodeModel| node.loaded.is_some() || self.rollout.switched.contains(&node.node);
+        let late: Vec<&NodeModel> =
+            live().filter(is_affected).filter(|node| !serves_target(node)).collect();
         // A new leader may not have heard from any node yet.
         if late.is_empty() && (live().next().is_some() || models.nodes.is_empty()) {
             return Step::Done;
@@ -145,6 +149,7 @@ mod tests {
             assert!(matches!(follower.observe(&lagging), (None, Step::Wait(_))));
         }
         models.nodes[1].loaded = Some(V1.to_owned());
+        models.nodes[0].loaded = None;
         assert_eq!(follower.observe(&models), (None, Step::Done));
         assert_eq!(follower.final_version(), "111");
     }

@@ -124,7 +124,6 @@ crate::message_catalog! {
     pub(crate) file_changed(path) = "{path} changed";
     pub(crate) file_unreadable(path) = "{path} cannot be read";
     pub(crate) file_missing(path) = "{path} is missing";
-    pub(crate) file_added(path) = "{path} was added";
     pub(crate) more_files(count) = "and {count} more";
     pub(crate) fix_check_later() = "check again in a minute";
     pub(crate) fix_model_files() =

@@ -52,8 +52,6 @@ pub enum Difference {
     Unreadable,
     /// It was deleted.
     Missing,
-    /// It is new.
-    Added,
 }
 
 /// Compares a model's files with what was loaded.

@@ -516,7 +516,15 @@ mod tests {
             stamp: most,
             retry_at_ms: most,
         };
-        let smallest = Job {
+        for job in [emptied(&largest), largest] {
+            let record = message::encoded_len(JOBS_TAG, &job_to_proto(&job, true)) as u64;
+            assert!(record <= job.bytes(), "{record} bytes, counted as {}", job.bytes());
+        }
+    }
+
+    /// Returns the job without any of its texts and lists.
+    fn emptied(largest: &Job) -> Job {
+        Job {
             submit: Submit {
                 idempotency_key: None,
                 parameters: Bytes::new(),
@@ -532,10 +540,6 @@ mod tests {
             artifacts: Vec::new(),
             cancel_reason: String::new(),
             ..largest.clone()
-        };
-        for job in [largest, smallest] {
-            let record = message::encoded_len(JOBS_TAG, &job_to_proto(&job, true)) as u64;
-            assert!(record <= job.bytes(), "{record} bytes, counted as {}", job.bytes());
         }
     }
 }

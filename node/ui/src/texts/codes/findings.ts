@@ -94,7 +94,6 @@ export const findings: Record<string, string> = {
   file_changed: "{path} 已改变",
   file_unreadable: "{path} 无法读取",
   file_missing: "{path} 已缺失",
-  file_added: "{path} 是新增的",
   more_files: "另有 {count} 个",
   fix_check_later: "请一分钟后再查看",
   fix_model_files:
