@@ -2,15 +2,17 @@
 
 use prost::Message;
 
-const FILES: [&str; 9] = [
+const FILES: [&str; 11] = [
     "client/v1/client.proto",
     "client/v1/models.proto",
+    "client/v1/regions.proto",
     "engine/v1/engine.proto",
     "inference/v2/inference.proto",
     "peer/v1/entry.proto",
     "peer/v1/files.proto",
     "peer/v1/peer.proto",
     "peer/v1/raft.proto",
+    "peer/v1/regions.proto",
     "peer/v1/registry.proto",
 ];
 

@@ -8,6 +8,7 @@
 //!   what is due ┘                 ├─ Janitor    ─► Forget, ForgetKeys │
 //!                                 ├─ sweeper    ─► RemoveNode         │
 //!                                 ├─ Rollouts   ─► ChangeRegistry     │
+//!                                 ├─ Failover   ─► ChangeRegions      │
 //!                                 └─ upgrader   ─► RaiseFeatures      ┘
 //! ```
 //!
@@ -20,6 +21,7 @@
 
 mod backoff;
 mod deadlines;
+pub mod failover;
 mod node_gc;
 mod reaper;
 mod retention;
@@ -44,6 +46,7 @@ use atelier_state::command::{Cancel, Command};
 use atelier_state::limits::{ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, RELEASE_JOBS_MAX};
 use atelier_state::reply::Reply;
 use atelier_state::{CancelCause, Job, JobId, NodeId};
+use failover::Failover;
 use node_gc::Sweeper;
 use rollout::Rollouts;
 use std::collections::BTreeSet;
@@ -62,15 +65,19 @@ const ASSIGN_BYTES: usize = 64;
 const END_BYTES: usize = 192;
 const RELEASED_BYTES: usize = 32;
 const REGISTRY_BYTES: usize = 1_280;
+const REGIONS_BYTES: usize = 512;
 
-const _: () =
-    assert!(ROUND_ASSIGNS_MAX + ROUND_ENDS_MAX + node_gc::ROUND_MAX + 5 <= ENTRY_COMMANDS_MAX);
+const _: () = assert!(
+    ROUND_ASSIGNS_MAX + ROUND_ENDS_MAX + node_gc::ROUND_MAX + failover::CHANGES_MAX + 5
+        <= ENTRY_COMMANDS_MAX
+);
 const _: () = assert!(
     ASSIGN_BYTES * ROUND_ASSIGNS_MAX
         + END_BYTES * ROUND_ENDS_MAX
         + RELEASED_BYTES * RELEASE_JOBS_MAX
         + retention::SLICE_BYTES
         + REGISTRY_BYTES
+        + REGIONS_BYTES
         + 256
         <= ENTRY_BYTES_MAX
 );
@@ -108,6 +115,7 @@ pub struct Deciders {
     sweeper: Sweeper,
     janitor: Janitor,
     rollouts: Rollouts,
+    failover: Failover,
 }
 
 impl Deciders {
@@ -135,6 +143,8 @@ impl Deciders {
         commands.extend(assigns.into_iter().filter(is_new));
         let change = self.rollouts.decide(at, &view.state, liveness);
         commands.extend(change.map(|change| Command::registry(change, at.wall_ms)));
+        let changes = self.failover.decide(at.now, &view.state, liveness).into_iter();
+        commands.extend(changes.map(|change| Command::regions(change, at.wall_ms)));
         commands.extend(self.janitor.decide(at, view));
         assert!(commands.len() <= ENTRY_COMMANDS_MAX);
         commands
@@ -473,6 +483,9 @@ fn log_decisions(commands: &[Command], replies: &[Reply]) {
             }
             Command::ChangeRegistry(command) => {
                 tracing::info!(change = ?command.change, "changes the model registry");
+            }
+            Command::ChangeRegions(command) => {
+                tracing::info!(change = ?command.change, "acts on its health checks");
             }
             other => tracing::debug!(?other, "proposes"),
         }

@@ -196,7 +196,10 @@ impl Peer for PeerService {
         let (clock, liveness) = (&self.parts.clock, &self.parts.liveness);
         liveness.beat(clock.now(), read_beat(request)?);
         let knows = liveness.time().is_agreed();
-        Ok(Response::new(BeatReply { wall_ms: if knows { clock.wall_ms() } else { 0 } }))
+        Ok(Response::new(BeatReply {
+            wall_ms: if knows { clock.wall_ms() } else { 0 },
+            unresponsive: Vec::new(),
+        }))
     }
 
     type WatchProgressStream = BoxStream<'static, Result<ProgressReply, Status>>;
@@ -351,6 +354,7 @@ impl Peer for PeerService {
             last_log_index: status.last_log.0,
             led: status.is_led(),
             drawer,
+            shared_config: Default::default(),
             removed,
             wants_vote: self.parts.promote && is_newcomer,
             cluster: self.parts.cluster.clone(),

@@ -4,14 +4,14 @@
 //! keeps its bytes and its format, so that both can run in one cluster.
 
 use super::records::{author_from_proto, author_to_proto, change_from_proto, change_to_proto};
-use super::{COMMAND_FORMAT, DecodeError, array, check_format, registry};
+use super::{COMMAND_FORMAT, DecodeError, array, check_format, regions, registry};
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::command::Command as Kind;
 use atelier_state::{
-    AllocateNode, ArtifactRef, Assign, Author, Cancel, ChangeRegistry, Command, Complete, Digest,
-    Expire, Fail, FencingToken, Forget, ForgetKeys, JobId, NodeId, NoteAct, RaiseFeatures,
-    RegisterNode, Release, RemoveNode, Revoke, RevokeReason, SetNode, SetSettings, Submit,
-    TenantKey, limits,
+    AllocateNode, ArtifactRef, Assign, Author, Cancel, ChangeRegions, ChangeRegistry, Command,
+    Complete, Digest, Expire, Fail, FencingToken, Forget, ForgetKeys, JobId, NodeId, NoteAct,
+    RaiseFeatures, RegisterNode, Release, RemoveNode, Revoke, RevokeReason, SetNode, SetSettings,
+    Submit, TenantKey, limits,
 };
 use bytes::Bytes;
 
@@ -97,6 +97,10 @@ fn later_to_proto(command: &Command) -> Kind {
         }),
         Command::ChangeRegistry(command) => Kind::ChangeRegistry(pb::ChangeRegistry {
             change: Some(registry::change_to_proto(&command.change)),
+            author: Some(author_to_proto(&command.author)),
+        }),
+        Command::ChangeRegions(command) => Kind::ChangeRegions(pb::ChangeRegions {
+            change: Some(regions::change_to_proto(&command.change)),
             author: Some(author_to_proto(&command.author)),
         }),
         // Named, so that the compiler asks for one that is new.
@@ -217,6 +221,10 @@ fn later_from_proto(kind: Kind) -> Result<Command, DecodeError> {
             change: registry::change_from_proto(command.change)?,
             author: author_from_proto(command.author),
         })),
+        Kind::ChangeRegions(command) => Command::ChangeRegions(ChangeRegions {
+            change: regions::change_from_proto(command.change)?,
+            author: author_from_proto(command.author),
+        }),
         _ => return Err(DecodeError::missing("command").newer()),
     })
 }

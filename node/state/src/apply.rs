@@ -24,6 +24,7 @@
 
 mod nodes;
 mod records;
+mod regions;
 mod registry;
 mod rollout;
 mod submit;
@@ -72,6 +73,7 @@ impl State {
             Command::Mark => Ok(self.mark(index)),
             Command::NoteAct(note) => Ok(self.note(index, note)),
             Command::ChangeRegistry(change) => self.change_registry(index, change),
+            Command::ChangeRegions(change) => self.change_regions(index, change),
         });
         outcome.unwrap_or_else(Reply::Refused)
     }

@@ -4,6 +4,7 @@ use crate::features;
 use crate::job::{ArtifactRef, JobId};
 use crate::lease::{FencingToken, RevokeReason};
 use crate::limits::PRIORITY_DEFAULT;
+use crate::regions::RegionsChange;
 use crate::registry::RegistryChange;
 use crate::roster::NodeId;
 use crate::settings::{self, SettingChange};
@@ -53,6 +54,8 @@ pub enum Command {
     NoteAct(NoteAct),
     /// Changes the model registry. Needs feature level 8.
     ChangeRegistry(Box<ChangeRegistry>),
+    /// Changes the regions or a worker's health. Needs feature level 9.
+    ChangeRegions(ChangeRegions),
 }
 
 /// Accepts a job.
@@ -276,7 +279,22 @@ pub struct ChangeRegistry {
     pub author: Author,
 }
 
+/// Changes the regions or a worker's health.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ChangeRegions {
+    /// The change.
+    pub change: RegionsChange,
+    /// Who asked; a node's own changes set only the time.
+    pub author: Author,
+}
+
 impl Command {
+    /// Creates a change of the regions that a node makes by itself, at a wall clock time.
+    pub fn regions(change: RegionsChange, at_ms: u64) -> Command {
+        let author = Author { at_ms, ..Author::default() };
+        Command::ChangeRegions(ChangeRegions { change, author })
+    }
+
     /// Creates a change of the registry that a node makes by itself, at a wall clock time.
     pub fn registry(change: RegistryChange, at_ms: u64) -> Command {
         let author = Author { at_ms, ..Author::default() };
@@ -290,6 +308,7 @@ impl Command {
         match self {
             Command::Submit(submit) if submit.model.is_some() => features::MODEL_REGISTRY,
             Command::ChangeRegistry(_) => features::MODEL_REGISTRY,
+            Command::ChangeRegions(_) => features::REGIONS,
             Command::SetSettings(set) => {
                 let levels = set.changes.iter().map(|change| settings::level_of(&change.key));
                 levels.max().unwrap_or(features::SETTINGS)

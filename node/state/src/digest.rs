@@ -2,9 +2,10 @@
 //!
 //! Canonical: records in ascending order of their keys, integers as 8 bytes little-endian, texts
 //! and lists behind their length, one number before each alternative. Indexes follow from the
-//! records and are left out. A change of this encoding raises `DOMAIN` and belongs to a feature
-//! level, since peers of two builds compare digests.
+//! records and are left out. A change of this encoding belongs to a feature level, since nodes of two
+//! builds compare digests.
 
+mod regions;
 mod registry;
 
 use crate::command::{Submit, TenantKey};
@@ -55,6 +56,9 @@ impl State {
         }
         if level >= features::MODEL_REGISTRY {
             encoder.registry(&self.registry);
+        }
+        if level >= features::REGIONS {
+            encoder.regions(&self.regions);
         }
         Digest(*encoder.hasher.finalize().as_bytes())
     }

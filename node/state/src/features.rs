@@ -23,5 +23,7 @@ pub const JOB_MODEL: u32 = 6;
 pub const CANCEL_CODES: u32 = 7;
 /// Model versions, rollouts, and jobs that carry their LoRAs' digests.
 pub const MODEL_REGISTRY: u32 = 8;
+/// The active region, worker health and drills.
+pub const REGIONS: u32 = 9;
 /// The highest level that this version supports; `RaiseFeatures` beyond it stops a node.
-pub const LATEST: u32 = MODEL_REGISTRY;
+pub const LATEST: u32 = REGIONS;

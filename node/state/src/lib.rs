@@ -41,6 +41,7 @@ pub mod limits;
 pub mod mutants;
 pub mod placement;
 mod queue;
+pub mod regions;
 pub mod registry;
 pub mod reply;
 pub mod roster;
@@ -53,8 +54,8 @@ pub mod validate;
 pub use audit::{Invariant, Violation};
 pub use cancel::{CancelCause, PartialResult};
 pub use command::{
-    AllocateNode, Assign, Cancel, ChangeRegistry, Command, Complete, Expire, Fail, Forget,
-    ForgetKeys, NoteAct, RaiseFeatures, RegisterNode, Release, RemoveNode, Revoke, SetNode,
+    AllocateNode, Assign, Cancel, ChangeRegions, ChangeRegistry, Command, Complete, Expire, Fail,
+    Forget, ForgetKeys, NoteAct, RaiseFeatures, RegisterNode, Release, RemoveNode, Revoke, SetNode,
     SetSettings, Submit, TenantKey,
 };
 pub use job::{ArtifactRef, Attempt, Digest, DigestError, Job, JobId, JobIdError, Phase};

@@ -52,6 +52,8 @@ pub enum Mutant {
     LetInTwice,
     LeaseToAnyVersion,
     CandidateFailureCounts,
+    CopyInSameRegion,
+    VoteMovedAcrossRegions,
 }
 
 #[cfg(feature = "mutants")]

@@ -6,6 +6,7 @@ use crate::job::{Job, JobId};
 use crate::registry::RolloutPhase;
 use crate::roster::{Node, NodeId};
 use crate::state::State;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Jobs that one call passes over because no free node has a version that may run them.
@@ -13,15 +14,18 @@ const SKIPPED_MAX: usize = 512;
 
 /// Suggests leases for the jobs at the head of the queue, at most `limit` of them.
 ///
-/// Jobs go in serving order. Each goes to the alive, registered node with the most free slots, the
-/// least id among equals. One that was drawn before goes to a node of the same class and model, if
-/// such a one is free: there it goes on from its checkpoint, elsewhere it would begin anew. One whose
-/// attempt failed goes where none of its has, if such a one is free: it may have been the machine. No
-/// node gets more than its free slots, and none that drains or is a witness gets any. While the queue
-/// is paused there are none.
+/// Jobs go in serving order, to live nodes that have a free slot and an eligible model version, and
+/// that do not drain. Nodes out of rotation get none, unless all are. A canary gets its share of the
+/// leases and no more, unless no other node can serve. A paused queue gives no leases.
 ///
-/// A node needs an eligible model version. A canary gets its share of the leases and no more, unless
-/// no other node can serve.
+/// Among those, a job prefers a node in this order:
+/// 1. It has not failed there: the machine may have been the cause.
+/// 2. It can resume from its checkpoint there, because class and model are the same.
+/// 3. The node is a canary below its share.
+/// 4. The node is not several times slower than its class.
+/// 5. The node is in the active region.
+/// 6. The node is the fastest within a factor of two, then has the most free slots, then is the fastest.
+/// 7. The node has the lowest id.
 pub fn place(state: &State, alive: &BTreeSet<NodeId>, limit: usize) -> Vec<Assign> {
     let mut slots = Slots::new(state, alive, &BTreeMap::new());
     let limit = limit.min(slots.count());
@@ -61,6 +65,10 @@ struct Free<'a> {
     id: NodeId,
     node: &'a Node,
     slots: usize,
+    /// Whether it is as fast as its class, and whether it is in the active region.
+    preference: (bool, bool),
+    /// 0 until it is measured, so that every node gets a first job.
+    cost_ns: u64,
 }
 
 /// The leases of a rollout's canary phase, those of this call included.
@@ -78,9 +86,15 @@ impl<'a> Slots<'a> {
             let taken = state.leased_count_of(*id) + taken.get(id).copied().unwrap_or(0);
             let slots = usize::try_from(node.slots).expect("a u32 fits").saturating_sub(taken);
             let may_serve = !state.paused() && state.has_eligible_version(*id);
-            may_serve.then_some(Free { id: *id, node, slots })
+            let preference = (!state.is_slow_worker(*id), state.is_in_active_region(*id));
+            let cost_ns = state.regions().worker(*id).cost_ns;
+            may_serve.then_some(Free { id: *id, node, slots, preference, cost_ns })
         };
-        let nodes: Vec<Free> = alive.iter().filter_map(free).collect();
+        let mut nodes: Vec<Free> = alive.iter().filter_map(free).collect();
+        let is_in_rotation = |free: &Free| state.regions().is_in_rotation(free.id);
+        if nodes.iter().any(is_in_rotation) {
+            nodes.retain(is_in_rotation);
+        }
         let rollout = state.registry().rollout.as_ref();
         let share = rollout.filter(|it| it.phase == RolloutPhase::Canary).and_then(|rollout| {
             let canary = rollout.canary.filter(|it| nodes.iter().any(|free| free.id != *it))?;
@@ -94,7 +108,7 @@ impl<'a> Slots<'a> {
         self.nodes.iter().map(|free| free.slots).sum()
     }
 
-    /// Takes a slot where the job has not failed, then where it can go on, else where most are free.
+    /// Takes the slot that the job prefers.
     fn give(&mut self, id: JobId, job: Option<&Job>) -> Option<Assign> {
         let state = self.state;
         let before = job.and_then(|job| state.node(job.last_node?));
@@ -105,13 +119,18 @@ impl<'a> Slots<'a> {
         let is_new = |free: &Free| attempts.iter().all(|attempt| attempt.node != free.id);
         let is_canary = |free: &Free| self.share.as_ref().is_some_and(|it| it.canary == free.id);
         let is_due = self.share.as_ref().is_some_and(Share::is_due);
+        let fastest = self.nodes.iter().map(|free| free.cost_ns).filter(|cost| *cost > 0).min();
+        let tier = |free: &Free| (free.cost_ns / fastest.unwrap_or(1)).checked_ilog2().unwrap_or(0);
         // The last of equals wins: from the back, that is the least id.
         let open = self.nodes.iter_mut().rev().filter(|free| {
             free.slots > 0
                 && (is_due || !is_canary(free))
                 && job.is_none_or(|job| state.accepts_model(job, &free.node.model))
         });
-        let free = open.max_by_key(|it| (is_new(it), goes_on(it), is_canary(it), it.slots))?;
+        let free = open.max_by_key(|it| {
+            let speed = (Reverse(tier(it)), it.slots, Reverse(it.cost_ns));
+            (is_new(it), goes_on(it), is_canary(it), it.preference, speed)
+        })?;
         free.slots -= 1;
         if let Some(share) = &mut self.share {
             share.leases += 1;

@@ -4,6 +4,8 @@
 //! its default is not stored. They must not name what differs between peers: that is each peer's
 //! configuration.
 
+mod health;
+
 use crate::features;
 use crate::limits;
 use crate::trail::Author;
@@ -192,7 +194,7 @@ const WEIGHT: Field = number(
 );
 
 /// The table, without the weights of tenants.
-pub const FIELDS: [Field; 14] = [
+pub const FIELDS: [Field; 24] = [
     JOBS_MAX,
     TENANT_JOBS_MAX,
     PAUSED,
@@ -207,6 +209,16 @@ pub const FIELDS: [Field; 14] = [
     ALLOW_MIXED,
     TRANSFER_MB_PER_S,
     SLOWDOWN_PERCENT_MAX,
+    health::CHECK_INTERVAL_MS,
+    health::FAILED_CHECKS,
+    health::RESPONSE_MS_MAX,
+    health::RESPONSE_WINDOW_S,
+    health::BREAKER_FAILURES,
+    health::BREAKER_SUCCESSES,
+    health::BREAKER_OPEN_S,
+    health::SLOW_FACTOR,
+    health::FAILBACK_S,
+    health::VOTE_MOVE_S,
 ];
 
 static WEIGHT_FIELD: Field = WEIGHT;
@@ -216,6 +228,9 @@ static FIELDS_TABLE: [Field; FIELDS.len()] = FIELDS;
 pub fn level_of(key: &str) -> u32 {
     match field(key) {
         Some(field) if field.key.starts_with("models.") => features::MODEL_REGISTRY,
+        Some(field) if ["health.", "regions."].iter().any(|it| field.key.starts_with(it)) => {
+            features::REGIONS
+        }
         _ => features::SETTINGS,
     }
 }

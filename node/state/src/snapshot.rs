@@ -6,6 +6,7 @@ use crate::job::{Job, JobId, Phase};
 use crate::keys::KeyRecord;
 use crate::limits::{FEATURES, FEATURES_FIRST, PRIORITY_MAX};
 use crate::mutants::{self, Mutant};
+use crate::regions::Regions;
 use crate::registry::Registry;
 use crate::reply::LogIndex;
 use crate::roster::{Node, NodeId};
@@ -51,6 +52,8 @@ pub struct Snapshot {
     pub trail: Vec<TrailRecord>,
     /// Empty below feature level 8.
     pub registry: Arc<Registry>,
+    /// Empty below feature level 9.
+    pub regions: Arc<Regions>,
 }
 
 /// Why data is not a state. Nothing is repaired: fetch the snapshot anew from another peer.
@@ -105,6 +108,7 @@ impl State {
             marked: self.marked,
             trail: self.trail().cloned().collect(),
             registry: Arc::clone(&self.registry),
+            regions: Arc::clone(&self.regions),
         }
     }
 
@@ -133,6 +137,7 @@ impl State {
             settings: settings_of(&snapshot)?,
             trail: snapshot.trail.into_iter().map(Arc::new).collect(),
             registry: snapshot.registry,
+            regions: snapshot.regions,
             nodes: snapshot.nodes.into_iter().collect(),
             ..State::default()
         };

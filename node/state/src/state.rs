@@ -12,6 +12,7 @@ use crate::keys::{KeyRecord, Keys};
 use crate::lease::Lease;
 use crate::limits;
 use crate::queue::{Ageing, Queue};
+use crate::regions::Regions;
 use crate::registry::Registry;
 use crate::reply::LogIndex;
 use crate::roster::{Node, NodeId};
@@ -39,6 +40,7 @@ pub struct State {
     pub(crate) marked: LogIndex,
     pub(crate) trail: Vector<Arc<TrailRecord>>,
     pub(crate) registry: Arc<Registry>,
+    pub(crate) regions: Arc<Regions>,
     // Derived.
     pub(crate) queue: Queue,
     pub(crate) leases: OrdSet<(NodeId, JobId)>,

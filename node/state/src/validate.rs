@@ -15,6 +15,7 @@ use crate::limits::{
     LABELS_MAX, NAME_BYTES_MAX, PARAMETERS_BYTES_MAX, PRIORITY_MAX, RELEASE_JOBS_MAX,
     SETTINGS_CHANGES_MAX, SLOTS_MAX, TEXT_BYTES_MAX,
 };
+use crate::regions::RegionsChange;
 use crate::reply::Refusal;
 use crate::roster::NodeId;
 use crate::settings;
@@ -56,6 +57,10 @@ pub fn check(command: &Command) -> Result<(), Refusal> {
         Command::NoteAct(note) => {
             length("act", note.act.len(), 1..=TEXT_BYTES_MAX)?;
             check_author(&note.author)
+        }
+        Command::ChangeRegions(command) => {
+            check_regions(&command.change)?;
+            check_author(&command.author)
         }
         Command::ChangeRegistry(command) => {
             registry::check(&command.change)?;
@@ -142,6 +147,21 @@ fn check_set_node(set: &SetNode) -> Result<(), Refusal> {
         length("label's value", value.len(), 0..=NAME_BYTES_MAX)?;
     }
     check_author(&set.author)
+}
+
+fn check_regions(change: &RegionsChange) -> Result<(), Refusal> {
+    match change {
+        RegionsChange::SetPrimary(region) => length("region", region.len(), 0..=NAME_BYTES_MAX),
+        RegionsChange::InitPrimary(region) | RegionsChange::Switch(region, _) => {
+            length("region", region.len(), 1..=NAME_BYTES_MAX)
+        }
+        RegionsChange::RecordDrill(drill) => {
+            length("target", drill.target.len(), 1..=2 * NAME_BYTES_MAX)
+        }
+        RegionsChange::Report(node, _) | RegionsChange::SetUnresponsive(node, _) => {
+            check_node("node", *node)
+        }
+    }
 }
 
 fn check_author(author: &Author) -> Result<(), Refusal> {

@@ -39,12 +39,12 @@ struct Round<'a> {
     alive: BTreeSet<NodeId>,
 }
 
-/// Chooses the node that tries a candidate first: the last one that is serving, else any.
+/// Chooses the node that tries a candidate first: the last one that is serving in the active region.
 ///
 /// Placement prefers low ids, so the last node is the least likely to be busy.
 pub fn choose_canary(state: &State, alive: &BTreeSet<NodeId>) -> Option<NodeId> {
     let able = alive.iter().copied().filter(|node| takes_part(state, *node));
-    able.max_by_key(|node| is_serving(state, *node))
+    able.max_by_key(|node| (is_serving(state, *node), state.is_in_active_region(*node)))
 }
 
 impl Rollouts {
@@ -137,7 +137,11 @@ impl Round<'_> {
         }
         let is_able = |node: &NodeId| self.alive.contains(node) && self.stores(*node);
         let next = match self.stable_nodes().next() {
-            Some(_) => self.stable_nodes().find(is_able),
+            // The standby switches last.
+            Some(_) => self
+                .stable_nodes()
+                .filter(is_able)
+                .min_by_key(|node| !self.state.is_in_active_region(*node)),
             None if switched.is_empty() => self.present.iter().copied().find(is_able),
             // A node that is not serving loads the active version by itself.
             None => return Some(RolloutStep::Finish),

@@ -12,6 +12,7 @@ use atelier_codec::records::{
     author_from_proto, author_to_proto, change_from_proto, change_to_proto, value_from_proto,
     value_to_proto,
 };
+use atelier_codec::regions::{regions_from_proto, regions_to_proto};
 use atelier_codec::registry::{registry_from_proto, registry_to_proto};
 use atelier_codec::{DecodeError, array, check_format, parse};
 use atelier_proto::client::v1::Phase as PhaseNumber;
@@ -203,6 +204,8 @@ fn tail_to_proto(snapshot: &Snapshot, whole: bool) -> pb::StateSnapshot {
         features: snapshot.features,
         marked: snapshot.marked.0,
         trail: snapshot.trail.iter().map(act_to_proto).collect(),
+        regions: (snapshot.features >= features::REGIONS)
+            .then(|| regions_to_proto(&snapshot.regions)),
         registry: (snapshot.features >= features::MODEL_REGISTRY)
             .then(|| registry_to_proto(&snapshot.registry)),
         ..first
@@ -248,6 +251,7 @@ fn state_from_proto(
             .collect::<Result<_, _>>()?,
         marked: LogIndex(snapshot.marked),
         trail: snapshot.trail.into_iter().map(act_from_proto).collect(),
+        regions: Arc::new(regions_from_proto(snapshot.regions.unwrap_or_default())?),
         registry: Arc::new(registry_from_proto(snapshot.registry.unwrap_or_default())?),
         ..first
     })

@@ -77,6 +77,7 @@ impl State {
         self.revoke_leases_of(remove.node);
         self.nodes.remove(&remove.node);
         self.remove_node_models(remove.node);
+        self.remove_node_health(remove.node);
         if self.has_level_2() {
             let act = format!("remove node {}", remove.node);
             self.note_act(TrailRecord { index, act, author: remove.author.clone() });

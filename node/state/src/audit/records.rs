@@ -5,6 +5,7 @@ use crate::features;
 use crate::job::{JobId, Phase};
 use crate::keys::keys_max;
 use crate::limits;
+use crate::regions::{RELAPSES_MAX, Regions};
 use crate::roster::Node;
 use crate::settings::{self, SettingChange};
 use crate::state::State;
@@ -18,6 +19,7 @@ pub(super) fn check(state: &State) -> Result<(), Violation> {
     check_keys(state)?;
     check_settings(state)?;
     check_trail(state)?;
+    check_regions(state)?;
     let unfinished = state.jobs.iter().filter(|(_, job)| !job.phase.is_terminal());
     let timed = unfinished.filter(|(_, job)| job.submit.deadline_ms > 0);
     let deadlines: OrdSet<_> = timed.map(|(id, job)| (job.submit.deadline_ms, *id)).collect();
@@ -43,6 +45,15 @@ fn check_level(state: &State) -> Result<(), Violation> {
         && state.marked.0 == 0
         && state.trail.is_empty();
     ensure(is_plain, Invariant::S7, || "records of feature level 2 at level 1".to_owned())
+}
+
+fn check_regions(state: &State) -> Result<(), Violation> {
+    let regions = state.regions();
+    let is_sound = (state.features.0 >= features::REGIONS || *regions == Regions::default())
+        && regions.primary.is_empty() == regions.active.is_empty()
+        && regions.relapses <= RELAPSES_MAX
+        && regions.workers.keys().chain(&regions.unresponsive).all(|it| state.node(*it).is_some());
+    ensure(is_sound, Invariant::S6, || format!("the regions are {regions:?}"))
 }
 
 fn check_tenants(state: &State) -> Result<(), Violation> {

@@ -93,7 +93,11 @@ impl Encoder {
     }
 
     /// Encodes 1 before each item and 0 after the last.
-    fn list<I: IntoIterator>(&mut self, items: I, mut each: impl FnMut(&mut Self, I::Item)) {
+    pub(super) fn list<I: IntoIterator>(
+        &mut self,
+        items: I,
+        mut each: impl FnMut(&mut Self, I::Item),
+    ) {
         for item in items {
             self.number(1);
             each(self, item);

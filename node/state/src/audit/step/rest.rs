@@ -24,6 +24,7 @@ pub(super) fn is_same(before: &State, after: &State) -> bool {
         && before.marked == after.marked
         && before.trail == after.trail
         && before.registry == after.registry
+        && before.regions == after.regions
 }
 
 /// Finds the tenants whose finish tags changed: before and after, zeros for one that is not there.
@@ -189,7 +190,12 @@ impl Step<'_> {
         ensure(may_register || before.registry == after.registry, Invariant::S10, || {
             format!("the registry changed by {:?}", self.command)
         })?;
+        let may_switch = matches!(self.command, Command::ChangeRegions(_) | Command::RemoveNode(_));
+        ensure(may_switch || before.regions == after.regions, Invariant::S8, || {
+            format!("the regions changed by {:?}", self.command)
+        })?;
         let may_act = may_set
+            || may_switch
             || may_register
             || is_risen
             || matches!(
@@ -246,7 +252,7 @@ impl Step<'_> {
                 is_noted && last.is_some_and(|it| it.act == note.act && it.author == note.author)
             }
             // `audit::check` covers what it leaves behind.
-            Command::ChangeRegistry(_) => true,
+            Command::ChangeRegistry(_) | Command::ChangeRegions(_) => true,
             _ => false,
         }
     }
