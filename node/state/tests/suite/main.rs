@@ -3,6 +3,7 @@
 mod level;
 mod order;
 mod properties;
+mod regions;
 mod registry;
 mod scripts;
 mod snapshots;

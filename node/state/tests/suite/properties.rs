@@ -1,5 +1,6 @@
 //! Random commands, sensible and absurd: every step is audited, and what must be equal is.
 
+mod regions;
 mod registry;
 
 use crate::story::apply_audited;
@@ -296,7 +297,7 @@ fn incarnation(state: &State, node: NodeId) -> u64 {
 }
 
 fn any_steps() -> impl Strategy<Value = Vec<Step>> {
-    prop_oneof![steps(), registry::steps()]
+    prop_oneof![steps(), registry::steps(), regions::steps()]
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
