@@ -1,6 +1,7 @@
 //! The gRPC service `atelier.client.v1.Atelier`: translates each request to an operation.
 
 mod models;
+mod regions;
 
 use crate::limits::guarded_body::kept;
 use crate::{Gateway, JobEvents, Listed, Principal, RequestContext, Trace, WatchUntil};

@@ -41,9 +41,11 @@ pub mod metered;
 pub mod metrics;
 mod model_info;
 mod models;
+pub mod mute;
 mod operations;
 pub mod png_header;
 mod queue;
+mod regions;
 mod remote_waiters;
 mod settings;
 mod status;
@@ -57,7 +59,7 @@ mod watch;
 
 pub use context::{Principal, RequestContext, Trace};
 pub use convert::{TENANT_DEFAULT, or_default};
-pub use diagnostics::Examined;
+pub use diagnostics::{Examined, SharedConfig};
 pub use job_notifier::Lookout;
 pub use join_auth::TokenDoor;
 pub use leader::Leader;
@@ -178,12 +180,15 @@ pub struct Gateway {
     stamps: Stamps,
     /// The newest entry that this gateway told a client of: whoever asks for it here waits until it is in the view.
     acknowledged: AtomicU64,
+    mute: mute::Mute,
 }
 
 impl Gateway {
     /// Creates the gateway of a node.
     pub fn new(parts: GatewayParts) -> Gateway {
+        parts.metrics.observe_artifacts(&parts.artifacts);
         Gateway {
+            mute: mute::Mute::new(parts.clock.clone()),
             log: parts.log,
             proposer: parts.proposer,
             lookout: parts.lookout,

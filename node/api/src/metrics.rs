@@ -7,8 +7,10 @@
 mod attempts;
 mod gpu;
 mod outputs;
+mod regions;
 mod versions;
 
+use atelier_artifacts::Artifacts;
 use atelier_cluster::worker::Assignment;
 use atelier_engine::gpu::{Card, Cards};
 use atelier_engine::port::{EngineState, Picture};
@@ -24,7 +26,7 @@ use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 /// Metrics of one peer.
@@ -40,6 +42,8 @@ pub struct Metrics {
     stage_duration: Family<Stage, Histogram, fn() -> Histogram>,
     leader_changes: Counter,
     corrupt: Counter,
+    /// Weak, because the artifacts report to these metrics.
+    artifacts: OnceLock<Weak<Artifacts>>,
     engine_restarts: Counter,
     job_duration: Family<Outcome, Histogram, fn() -> Histogram>,
     log_writes: Histogram,
@@ -79,6 +83,7 @@ struct Scraped {
     keys: Gauge,
     artifacts: Gauge,
     artifact_bytes: Gauge,
+    artifacts_in_one_region: Gauge,
     ready: Gauge,
     engine_state: Family<Engine, Gauge>,
     model: Family<Model, Gauge>,
@@ -93,6 +98,7 @@ struct Scraped {
     follower_lag: Family<Peer, Gauge>,
     cards: gpu::Cards,
     versions: versions::Versions,
+    regions: regions::Regions,
     members: Family<Role, Gauge>,
 }
 
@@ -200,6 +206,7 @@ impl Metrics {
             stage_duration: Family::new_with_constructor(seconds),
             leader_changes: Counter::default(),
             corrupt: Counter::default(),
+            artifacts: OnceLock::new(),
             engine_restarts: Counter::default(),
             job_duration: Family::new_with_constructor(seconds),
             // From 0.1 ms, which is memory, to 0.8 s, which is a disk in need.
@@ -282,6 +289,8 @@ impl Metrics {
         registry.register("artifacts", help, scraped.artifacts.clone());
         let help = "Size of the result images whose jobs list this node as a holder";
         registry.register_with_unit("artifact", help, Unit::Bytes, scraped.artifact_bytes.clone());
+        let help = "Images that lack a copy in a second region, and that this node will copy there";
+        registry.register("artifacts_in_one_region", help, scraped.artifacts_in_one_region.clone());
         registry.register("ready", "1 while this node is ready", scraped.ready.clone());
         let help = "Engines on this node, by state; none is 1 on a node without an engine";
         registry.register("engine_state", help, scraped.engine_state.clone());
@@ -301,6 +310,7 @@ impl Metrics {
         registry.register_with_unit("last_backup_timestamp", help, unit, last_backup);
         scraped.cards.register(registry);
         scraped.versions.register(registry);
+        scraped.regions.register(registry);
     }
 
     fn register_raft(&mut self) {
@@ -431,6 +441,7 @@ impl Metrics {
         self.scrape_jobs(observed);
         self.scrape_peer(observed);
         self.scraped.versions.scrape(observed);
+        self.scraped.regions.scrape(observed);
         let mut text = String::new();
         text::encode(&mut text, &self.registry).expect("a String takes every write");
         text
@@ -497,6 +508,14 @@ impl Metrics {
         }
         self.scraped.artifacts.set(count);
         self.scraped.artifact_bytes.set(bytes);
+        let artifacts = self.artifacts.get().and_then(Weak::upgrade);
+        let in_one_region = artifacts.map_or(0, |artifacts| artifacts.in_one_region());
+        self.scraped.artifacts_in_one_region.set(in_one_region as i64);
+    }
+
+    /// Sets the artifacts that scrapes report on.
+    pub(crate) fn observe_artifacts(&self, artifacts: &Arc<Artifacts>) {
+        self.artifacts.get_or_init(|| Arc::downgrade(artifacts));
     }
 
     fn scrape_engines(&self) {

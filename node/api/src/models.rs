@@ -152,7 +152,8 @@ impl Gateway {
         level_needed(&self.view().state, features::MODEL_REGISTRY, errors::registry_needs_level)
     }
 
-    async fn wait_for_startup(&self, is_done: impl Fn(&State) -> bool) {
+    /// Waits briefly for something that a new cluster reaches within a second.
+    pub(crate) async fn wait_for_startup(&self, is_done: impl Fn(&State) -> bool) {
         let mut view = self.log.view();
         let done = async { drop(view.wait_for(|view| is_done(&view.state)).await) };
         tokio::select! {
@@ -171,7 +172,7 @@ impl Gateway {
     }
 
     /// Returns the live nodes; only this one if no leader responds.
-    async fn presumed_alive(&self) -> BTreeSet<NodeId> {
+    pub(crate) async fn presumed_alive(&self) -> BTreeSet<NodeId> {
         let opinions = self.opinions().await;
         opinions.into_iter().filter_map(|(node, it)| it.alive.then_some(node)).collect()
     }

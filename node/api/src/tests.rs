@@ -4,6 +4,7 @@ mod loras;
 pub(crate) mod models;
 mod operate;
 mod preview;
+pub(crate) mod regions;
 mod wait;
 
 use super::*;

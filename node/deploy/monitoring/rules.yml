@@ -188,6 +188,82 @@ groups:
           summary: 'Node {{ $labels.instance }} cannot store or fetch a model version'
           action: '`atelier doctor` gives the cause. Free disk space, or start a node that has the files.'
 
+      - alert: AtelierOnStandby
+        expr: max by (job, region) (atelier_region_active{role="standby"}) > 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'The cluster serves from its standby region, {{ $labels.region }}'
+          action: '`atelier region status` shows the cause. Restore the primary; `atelier region failback` returns to it at once.'
+
+      - alert: AtelierRegionFlaps
+        # The count stays after the last failback, so only a rise alerts.
+        expr: max by (job) (atelier_region_relapses >= 2 and delta(atelier_region_relapses[1h]) > 0)
+        labels: {severity: ticket}
+        annotations:
+          summary: 'The primary region failed again after each of {{ $value }} failbacks'
+          action: 'Hold the standby with `atelier region switch NAME` until the primary is repaired.'
+
+      - alert: AtelierStandbySmall
+        # A node that loads a model has no ready slots for a few minutes.
+        expr: max by (job) (atelier_standby_capacity_ratio) < 0.5
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'The standby has {{ $value | humanizePercentage }} of the capacity of the primary region'
+          action: 'Start, resume or add standby workers. `atelier region status` shows the ready slots.'
+
+      - alert: AtelierStandbyModelDiffers
+        expr: max by (job) (atelier_standby_model_mismatch) > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'The standby has another model version than the primary region'
+          action: '`atelier doctor` names the versions. After `atelier model adopt NAME`, the nodes fetch the active one.'
+
+      - alert: AtelierImagesInOneRegion
+        expr: max by (job) (atelier_artifacts_in_one_region) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'At least {{ $value }} images have copies in only one region'
+          action: 'They are copied once another region responds and has disk space. Check both with `atelier doctor`.'
+
+      - alert: AtelierWorkerOutOfRotation
+        expr: atelier_worker_in_rotation == 0 unless atelier_worker_breaker_open > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'Node {{ $labels.instance }} is out of rotation'
+          action: '`atelier doctor` names the rule. Check the disk, the CPU load and the network of the node.'
+
+      - alert: AtelierBreakerOpen
+        expr: atelier_worker_breaker_open > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'The circuit breaker of {{ $labels.instance }} is open, so it gets no jobs'
+          action: 'Its log shows why its attempts fail. It returns when its probe images succeed.'
+
+      - alert: AtelierWorkerSlow
+        expr: atelier_worker_slow > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'Node {{ $labels.instance }} is several times slower than the others of its class'
+          action: 'Check its GPU for throttling and for other processes. `atelier region status` compares the workers.'
+
+      - alert: AtelierDrillOverdue
+        # Only with a primary region. 0 means never.
+        expr: |
+          time() - max by (job) (atelier_last_drill_timestamp_seconds) > 90 * 86400
+            and on (job) atelier_region_active
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: 'There has been no drill for 90 days'
+          action: 'Run `atelier drill region NAME --report drill.html` with the name of the primary region.'
+
       - alert: AtelierPicturesDiffer
         # Every node compares the results of all nodes.
         expr: max by (job) (increase(atelier_output_hash_mismatch_total[1h])) > 0

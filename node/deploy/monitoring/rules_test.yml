@@ -269,3 +269,48 @@ tests:
           - {labels: '{alertname="AtelierModelMismatch", instance="a"}', value: 1}
           - {labels: '{alertname="AtelierModelStorageFault", instance="b"}', value: 1}
           - {labels: '{alertname="AtelierRolloutRolledBack", cause="slower"}', value: 1}
+
+  - name: a weak or active standby and unhealthy workers alert, but a healthy layout does not
+    interval: 1m
+    input_series:
+      - {series: 'atelier_region_active{job="atelier", instance="a", region="south", role="standby"}', values: '1x20'}
+      - {series: 'atelier_region_active{job="well", instance="a", region="north", role="primary"}', values: '1x20'}
+      - {series: 'atelier_region_relapses{job="atelier", instance="a"}', values: '0x4 1x4 2x10'}
+      - {series: 'atelier_region_relapses{job="well", instance="a"}', values: '2x20'}
+      - {series: 'atelier_standby_capacity_ratio{job="atelier", instance="a"}', values: '0.25x20'}
+      - {series: 'atelier_standby_capacity_ratio{job="well", instance="a"}', values: '0.5x20'}
+      - {series: 'atelier_standby_model_mismatch{job="atelier", instance="a"}', values: '1x20'}
+      - {series: 'atelier_standby_model_mismatch{job="well", instance="a"}', values: '1x3 0x17'}
+      - {series: 'atelier_artifacts_in_one_region{job="atelier", instance="a"}', values: '7x20'}
+      - {series: 'atelier_artifacts_in_one_region{job="well", instance="a"}', values: '7x3 0x17'}
+      - {series: 'atelier_worker_in_rotation{job="atelier", instance="a"}', values: '0x20'}
+      - {series: 'atelier_worker_in_rotation{job="well", instance="a"}', values: '1x20'}
+      - {series: 'atelier_worker_slow{job="atelier", instance="a"}', values: '1x20'}
+      - {series: 'atelier_worker_slow{job="well", instance="a"}', values: '0x20'}
+      - {series: 'atelier_worker_in_rotation{job="atelier", instance="b"}', values: '0x20'}
+      - {series: 'atelier_worker_breaker_open{job="atelier", instance="b"}', values: '1x20'}
+    promql_expr_test:
+      - expr: 'count by (alertname, job, instance) (ALERTS{alertname=~"Atelier(.*Standby.*|.*Region.*|Worker.*|Breaker.*)", alertstate="firing"})'
+        eval_time: 18m
+        exp_samples:
+          - {labels: '{alertname="AtelierOnStandby", job="atelier"}', value: 1}
+          - {labels: '{alertname="AtelierRegionFlaps", job="atelier"}', value: 1}
+          - {labels: '{alertname="AtelierStandbySmall", job="atelier"}', value: 1}
+          - {labels: '{alertname="AtelierStandbyModelDiffers", job="atelier"}', value: 1}
+          - {labels: '{alertname="AtelierImagesInOneRegion", job="atelier"}', value: 1}
+          - {labels: '{alertname="AtelierWorkerOutOfRotation", job="atelier", instance="a"}', value: 1}
+          - {labels: '{alertname="AtelierWorkerSlow", job="atelier", instance="a"}', value: 1}
+          - {labels: '{alertname="AtelierBreakerOpen", job="atelier", instance="b"}', value: 1}
+
+  - name: a drill is overdue after 90 days, and only with a primary region
+    interval: 1m
+    input_series:
+      - {series: 'atelier_last_drill_timestamp_seconds{job="atelier", instance="a"}', values: '-7776000x70'}
+      - {series: 'atelier_region_active{job="atelier", instance="a", region="north", role="primary"}', values: '1x70'}
+      - {series: 'atelier_last_drill_timestamp_seconds{job="recent", instance="a"}', values: '-7000000x70'}
+      - {series: 'atelier_region_active{job="recent", instance="a", region="north", role="primary"}', values: '1x70'}
+      - {series: 'atelier_last_drill_timestamp_seconds{job="single", instance="a"}', values: '-7776000x70'}
+    promql_expr_test:
+      - expr: 'count by (job) (ALERTS{alertname="AtelierDrillOverdue", alertstate="firing"})'
+        eval_time: 65m
+        exp_samples: [{labels: '{job="atelier"}', value: 1}]

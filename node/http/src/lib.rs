@@ -36,6 +36,7 @@ mod openai;
 mod openapi;
 mod probes;
 mod query;
+mod regions;
 mod request;
 mod request_budget;
 mod sdapi;
@@ -96,6 +97,7 @@ const FOLLOWED_WITHIN: Duration = Duration::from_secs(3);
 pub struct Front {
     gateway: Arc<Gateway>,
     probes: Probes,
+    confirmed: probes::entrance::Confirmed,
     open: Arc<Shares>,
     /// For bodies and messages that are not small.
     pub bodies: Intake,
@@ -123,7 +125,8 @@ impl Front {
         let open = Arc::new(Shares::new(CALLS_MAX, CALLS_OF_ONE));
         let bodies = Intake::new(Senders::Clients, gateway.clock().clone());
         let slow = Pace::new(request::BYTES_A_SECOND);
-        Front { gateway, probes, open, bodies, slow, linked_until: Arc::default() }
+        let confirmed = probes::entrance::Confirmed::default();
+        Front { gateway, probes, confirmed, open, bodies, slow, linked_until: Arc::default() }
     }
 
     /// Calls whose answers have not been read yet.
@@ -265,11 +268,12 @@ impl Open {
 
 /// Makes the router of all paths.
 pub fn router(front: Front) -> Router {
-    let probes = probes::router(front.probes.clone());
+    let probes = probes::router(front.probes.clone()).merge(probes::entrance::router(front.clone()));
     let dialects = Router::new()
         .merge(native::router())
         .merge(admin::router())
         .merge(models::router())
+        .merge(regions::router())
         .merge(sdapi::router())
         .merge(openai::router())
         .merge(kserve::router())

@@ -110,6 +110,7 @@ pub(super) const ROUTES: &[Route] = &[
         "Bytes",
     ),
     ("get", "/api/v1/cluster", "cluster", "The members and this node's Raft status", "", "Cluster"),
+    ("get", "/api/v1/regions", "cluster", "Regions, worker health, the last drill", "", "Regions"),
     ("get", "/api/v1/queue", "cluster", "Queue statistics by priority and tenant", "", "Queue"),
     ("post", "/api/v1/queue/pause", "cluster", "Pauses the queue", "Act", "Queue"),
     ("post", "/api/v1/queue/resume", "cluster", "Resumes the queue", "Act", "Queue"),
@@ -324,6 +325,8 @@ pub(super) const ROUTES: &[Route] = &[
         "",
         "Started",
     ),
+    ("get", "/entrancez", "probes", "Whether a load balancer should use this node", "", "Ready"),
+    ("get", "/entrancez/active", "probes", "The same, in the active region only", "", "Ready"),
     ("get", "/health", "probes", "Readiness as healthy or unhealthy", "", "Healthy"),
     ("get", "/metrics", "probes", "OpenMetrics", "", "Text"),
 ];

@@ -10,6 +10,7 @@ mod loras;
 mod models;
 mod native;
 mod openai;
+mod regions;
 mod remote_waiters;
 mod sdapi;
 mod traces;
@@ -77,7 +78,7 @@ fn door() -> Door {
 fn door_of(world: World) -> Door {
     let World { log, board, leaving, gateway } = world;
     let gateway = Arc::new(gateway);
-    let health = Health { raft: log.status(), engine: None, draining: leaving.subscribe() };
+    let health = Health { raft: log.status(), engine: None, draining: leaving.subscribe(), forming: None };
     let probes = Probes {
         health,
         view: log.view(),

@@ -50,6 +50,22 @@ crate::message_catalog! {
          cluster, retry in a few seconds; otherwise start, upgrade or remove the remaining \
          members";
 
+    // Drills.
+    pub(crate) node_muted() = "this node is muted for a drill; use another node";
+    pub(crate) mute_out_of_range(duration_s, delay_ms, duration_max, delay_max) =
+        "a mute of {duration_s} s after {delay_ms} ms: expected 1 to {duration_max} s, after at \
+         most {delay_max} ms";
+    pub(crate) mute_wrong_node(node) =
+        "node {node} received the mute but is not a target; send it to each target's own address";
+    pub(crate) mute_unknown_node(node) = "node {node} is not a member, so it cannot be muted";
+    pub(crate) mute_without_quorum(voters, quorum) =
+        "the drill would leave no quorum: it needs {quorum} live voters and would have {voters}; \
+         start the missing voters, or place them so that no site has a majority";
+    pub(crate) mute_without_engine() =
+        "the drill would leave no ready engine; start or undrain a worker outside the target";
+    pub(crate) mute_during_rollout() =
+        "a drill cannot start during a rollout; wait until the rollout ends";
+
     // Capacity.
     pub(crate) queue_full(limit) = "the queue is full: its limit is {limit} jobs; retry later";
     pub(crate) queue_bytes_full(bytes, limit) =
@@ -115,7 +131,7 @@ crate::message_catalog! {
     pub(crate) job_ended() = "the job has ended";
     pub(crate) job_not_queued() = "the job is not waiting in the queue";
     pub(crate) job_not_failed(job, phase) =
-        "job {job} is {phase}, and only a failed job can be retried";
+        "job {job} is {phase}, and only a failed job, or one whose image is lost, can be retried";
     pub(crate) retry_purged(job, retry) =
         "job {job} was already retried as {retry}, which has ended and was purged; submit a new \
          job";
@@ -127,6 +143,8 @@ crate::message_catalog! {
 
     // Images and artifacts.
     pub(crate) artifact_not_found(digest) = "no node has the artifact {digest}";
+    pub(crate) image_lost(digest) =
+        "the image {digest} is lost: no node has a copy; retry its job to generate it again";
     pub(crate) artifact_unavailable(digest, unresponsive) =
         "no reachable node has the artifact {digest}; unresponsive nodes: {unresponsive}";
     pub(crate) input_image_not_found(field, digest) =
@@ -253,6 +271,23 @@ crate::message_catalog! {
     pub(crate) too_many_registered_loras(limit) =
         "the registry has {limit} LoRAs, which is the limit; remove one with `atelier lora \
          remove`";
+
+    // Regions.
+    pub(crate) regions_need_level(needed, level) =
+        "managing regions needs a cluster of feature level {needed}, and this one is at {level}";
+    pub(crate) region_unknown(region, known) =
+        "no member is in region \"{region}\"; the regions are: {known}";
+    pub(crate) region_none_labelled(region) =
+        "no member is in region \"{region}\" or in any other; set each member's region with \
+         `atelier member label ID region=NAME`";
+    pub(crate) region_no_primary() =
+        "no region is primary; choose one with `atelier region set-primary NAME`";
+    pub(crate) region_unhealthy(region) =
+        "region {region} is not healthy: it has no live worker in rotation with a ready engine";
+    pub(crate) region_slow(region) =
+        "region {region} is not healthy: all its workers take too long to accept requests";
+    pub(crate) region_wait_hint() = "start or resume its workers, then retry";
+    pub(crate) region_force_hint() = "start or resume its workers, or add --force";
 
     // Settings.
     pub(crate) settings_version_conflict(version) =

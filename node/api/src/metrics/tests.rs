@@ -41,7 +41,8 @@ fn rendered_with(metrics: &Metrics, engine: &EngineState) -> String {
     let matched = BTreeMap::from([(NodeId(2), LogIndex(0))]);
     let (node, is_leader, quorum_acked) = (NodeId(1), true, true);
     let raft = RaftStatus { node, is_leader, quorum_acked, matched, ..Default::default() };
-    let state = crate::tests::models::cluster_state();
+    let mut state = crate::tests::models::cluster_state();
+    crate::tests::regions::make_primary(&mut state);
     metrics.engines_are(vec![engine.clone()]);
     metrics.render(&Observed { state: &state, raft: &raft, ready: false, now_ms: 9 })
 }
@@ -79,6 +80,7 @@ fn every_name_has_help_and_a_type() {
         ("atelier_artifact_bytes", "gauge"),
         ("atelier_artifacts", "gauge"),
         ("atelier_artifacts_corrupt", "counter"),
+        ("atelier_artifacts_in_one_region", "gauge"),
         ("atelier_batch_size", "histogram"),
         ("atelier_build", "info"),
         ("atelier_certificate_expiry_timestamp_seconds", "gauge"),
@@ -100,6 +102,7 @@ fn every_name_has_help_and_a_type() {
         ("atelier_jobs_remembered", "gauge"),
         ("atelier_jobs_running", "gauge"),
         ("atelier_last_backup_timestamp_seconds", "gauge"),
+        ("atelier_last_drill_timestamp_seconds", "gauge"),
         ("atelier_last_failover_seconds", "gauge"),
         ("atelier_model_active_info", "gauge"),
         ("atelier_model_info", "gauge"),
@@ -123,11 +126,18 @@ fn every_name_has_help_and_a_type() {
         ("atelier_raft_snapshot_index", "gauge"),
         ("atelier_raft_term", "gauge"),
         ("atelier_ready", "gauge"),
+        ("atelier_region_active", "gauge"),
+        ("atelier_region_relapses", "gauge"),
         ("atelier_request_duration_seconds", "histogram"),
         ("atelier_stage_duration_seconds", "histogram"),
+        ("atelier_standby_capacity_ratio", "gauge"),
+        ("atelier_standby_model_mismatch", "gauge"),
         ("atelier_step_duration_seconds", "histogram"),
         ("atelier_steps", "counter"),
         ("atelier_submissions", "counter"),
+        ("atelier_worker_breaker_open", "gauge"),
+        ("atelier_worker_in_rotation", "gauge"),
+        ("atelier_worker_slow", "gauge"),
     ];
     let told: Vec<(&str, &str)> =
         families.iter().map(|(name, kind)| (name.as_str(), kind.as_str())).collect();

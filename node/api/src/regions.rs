@@ -1,0 +1,138 @@
+//! Operations on the primary and the active region, and the record of drills.
+//!
+//! Every change first catches up with the leader, and returns once the local view shows it.
+
+mod reply;
+pub(crate) mod standby;
+
+use crate::messages::{Message, errors};
+use crate::models::excerpt;
+use crate::submit::level_needed;
+use crate::{Gateway, RequestContext};
+use atelier_cluster::leader::failover::region_fault;
+use atelier_proto::client::v1 as wire;
+use atelier_state::regions::{Drill, RegionsChange, SwitchCause};
+use atelier_state::{Author, ChangeRegions, Command, NodeId, State, features};
+use std::collections::BTreeSet;
+use tonic::{Code, Status};
+
+impl Gateway {
+    /// Reads the regions, the workers' health and the last drill; needs no leader.
+    pub async fn read_regions(
+        &self,
+        context: &RequestContext,
+    ) -> Result<wire::RegionsReply, Status> {
+        self.measured(context, "GetRegions", async {
+            let (alive, ()) = tokio::join!(self.presumed_alive(), self.catch_up_briefly());
+            Ok(reply::of(&self.view().state, &self.raft_status(), &alive))
+        })
+        .await
+    }
+
+    /// Makes a healthy region primary and active, or turns the preference off.
+    pub(crate) async fn set_primary(
+        &self,
+        context: &RequestContext,
+        request: wire::SetPrimaryRegionRequest,
+    ) -> Result<wire::RegionsReply, Status> {
+        let wire::SetPrimaryRegionRequest { region, author } = request;
+        let change = self.change_regions(
+            context,
+            author,
+            "setting the primary region",
+            |state, alive, _| {
+                if !region.is_empty() {
+                    check_target(state, alive, &region, false, errors::region_wait_hint)?;
+                }
+                Ok(RegionsChange::SetPrimary(region))
+            },
+        );
+        self.measured(context, "SetPrimaryRegion", change).await
+    }
+
+    /// Makes a region active; the primary if the request names none.
+    pub(crate) async fn switch_active_region(
+        &self,
+        context: &RequestContext,
+        request: wire::SwitchRegionRequest,
+    ) -> Result<wire::RegionsReply, Status> {
+        let wire::SwitchRegionRequest { region, force, author } = request;
+        let change =
+            self.change_regions(context, author, "switching the region", |state, alive, _| {
+                let primary = &state.regions().primary;
+                if primary.is_empty() {
+                    return Err(errors::region_no_primary().status(Code::FailedPrecondition));
+                }
+                let region = if region.is_empty() { primary.clone() } else { region };
+                check_target(state, alive, &region, force, errors::region_force_hint)?;
+                Ok(RegionsChange::Switch(region, SwitchCause::Requested))
+            });
+        self.measured(context, "SwitchRegion", change).await
+    }
+
+    /// Records the result of a drill, at this node's time.
+    pub(crate) async fn record_drill_result(
+        &self,
+        context: &RequestContext,
+        request: wire::RecordDrillRequest,
+    ) -> Result<wire::RegionsReply, Status> {
+        let wire::Drill { target, passed, rto_ms, at_ms: _ } = request.drill.unwrap_or_default();
+        let change =
+            self.change_regions(context, request.author, "recording the drill", |_, _, author| {
+                Ok(RegionsChange::RecordDrill(Drill {
+                    target,
+                    passed,
+                    rto_ms,
+                    at_ms: author.at_ms,
+                }))
+            });
+        self.measured(context, "RecordDrill", change).await
+    }
+
+    /// Proposes the change that `decide` derives from the newest state and the live nodes.
+    async fn change_regions(
+        &self,
+        context: &RequestContext,
+        author: Option<wire::Author>,
+        what: &str,
+        decide: impl FnOnce(&State, &BTreeSet<NodeId>, &Author) -> Result<RegionsChange, Status>,
+    ) -> Result<wire::RegionsReply, Status> {
+        let author = self.author(context, author)?;
+        self.know_the_newest(context.deadline).await?;
+        self.wait_for_startup(|state| state.features() >= features::REGIONS).await;
+        level_needed(&self.view().state, features::REGIONS, errors::regions_need_level)?;
+        let opinions = self.leader.opinions(context.deadline).await?;
+        let alive =
+            opinions.into_iter().filter_map(|(node, it)| it.alive.then_some(node)).collect();
+        let change = decide(&self.view().state, &alive, &author)?;
+        let command = Command::ChangeRegions(ChangeRegions { change, author });
+        let (index, _) = self.propose(command, context.deadline, what).await?;
+        self.show(index, what).await?;
+        Ok(reply::of(&self.view().state, &self.raft_status(), &alive))
+    }
+}
+
+/// Refuses a region that no member is in, or that would become active while it is unhealthy.
+fn check_target(
+    state: &State,
+    alive: &BTreeSet<NodeId>,
+    region: &str,
+    force: bool,
+    remedy: fn() -> Message,
+) -> Result<(), Status> {
+    let known: BTreeSet<&str> = state.nodes().filter_map(|(_, node)| node.region()).collect();
+    if !known.contains(region) {
+        let message = match known.is_empty() {
+            true => errors::region_none_labelled(excerpt(region)),
+            false => errors::region_unknown(excerpt(region), Vec::from_iter(known).join(", ")),
+        };
+        return Err(message.status(Code::NotFound));
+    }
+    let cause = match region_fault(state, alive, region) {
+        _ if force || state.regions().active == region => return Ok(()),
+        None => return Ok(()),
+        Some(SwitchCause::Slow) => errors::region_slow(region),
+        Some(_) => errors::region_unhealthy(region),
+    };
+    Err(crate::error::status(Code::FailedPrecondition, vec![cause, remedy()], None, None))
+}
