@@ -6,6 +6,7 @@
 mod models;
 pub(crate) mod operations;
 mod queue;
+mod regions;
 mod settings;
 
 use std::time::Duration;
@@ -22,6 +23,7 @@ use crate::types::{
 
 pub(crate) use models::{loras, models};
 pub(crate) use queue::{batch_outcomes, purged, queue_stats};
+pub(crate) use regions::regions;
 pub(crate) use settings::{author_to_wire, change_to_wire, history, settings, trail};
 
 fn malformed(what: String) -> Error {

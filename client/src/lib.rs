@@ -45,10 +45,12 @@ mod leader_check;
 mod members;
 mod models;
 pub mod mutants;
+mod mute;
 mod operations;
 mod options;
 mod pool;
 mod queue;
+mod regions;
 mod retry;
 mod settings;
 mod survey;
@@ -62,8 +64,10 @@ pub use client::Client;
 pub use error::{ArtifactError, ConnectError, Error, GenerateError, Tried};
 pub use generate::{Generated, Image};
 pub use models::{MODEL_REGISTRY_LEVEL, check_lora_name, check_version_name};
+pub use mute::MutePlan;
 pub use options::{Entropy, Options, Tls};
 pub use queue::BATCH_JOBS_MAX;
+pub use regions::REGIONS_LEVEL;
 pub use retry::{OnRepeat, Repeat};
 pub use survey::{Answer, Survey};
 pub use types::{
@@ -74,6 +78,7 @@ pub use types::{
     Settings, SettingsVersion, Snapshot, Source, Stage, Status, Submission, TenantStats,
     TextToImage, TrailRecord,
 };
+pub use types::{Drill, Region, RegionSwitch, RegionsStatus, SwitchCause, Worker};
 pub use types::{
     LoraEntry, ModelVersion, Models, NodeModel, Probe, ProbeImage, Rollback, RollbackCause,
     Rollout, RolloutPhase, RolloutRequest, StorageFault, StorageFaultKind, VersionFile,

@@ -6,6 +6,7 @@
 mod models;
 mod operations;
 mod queue;
+mod regions;
 mod settings;
 
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ pub use queue::{
     BatchOutcome, BatchRefusal, FailedAttempt, PriorityStats, Purged, QueueStats, RefusalKind,
     TenantStats,
 };
+pub use regions::{Drill, Region, RegionSwitch, RegionsStatus, SwitchCause, Worker};
 pub use settings::{
     Author, Setting, SettingChange, SettingValue, Settings, SettingsVersion, TrailRecord,
 };

@@ -12,7 +12,9 @@ use crate::cli::config::args::ConfigArgs;
 use crate::cli::connection::args::Connection;
 use crate::cli::contexts::args::ContextArgs;
 use crate::cli::demo::args::DemoArgs;
+use crate::cli::deploy::args::DeployArgs;
 use crate::cli::doctor::args::DoctorArgs;
+use crate::cli::drill::args::DrillArgs;
 use crate::cli::job::args::{GenerateArgs, JobArgs, JobCommand};
 use crate::cli::lora::args::LoraArgs;
 use crate::cli::manual::{CompletionsArgs, ManArgs};
@@ -20,6 +22,7 @@ use crate::cli::member::args::{MemberArgs, MemberCommand};
 use crate::cli::model::args::{ModelArgs, ModelCommand};
 use crate::cli::output::format::{Format, OutputArgs};
 use crate::cli::queue::args::{QueueArgs, QueueCommand};
+use crate::cli::region::args::{RegionArgs, RegionCommand};
 use crate::cli::top::args::TopArgs;
 
 const EXIT_CODES: &str = "\
@@ -91,7 +94,7 @@ impl Args {
         }
         if args.connection.watch && !args.command.can_be_watched() {
             let what = "--watch works only with status, job list, job show, member list, model \
-                 status and queue stats";
+                 status, region status and queue stats";
             return Err(command.error(ErrorKind::ArgumentConflict, what));
         }
         Ok(args)
@@ -103,6 +106,7 @@ impl Args {
             Command::Job(args) => args.output.output,
             Command::Member(args) => args.output.output,
             Command::Model(args) => args.output.output,
+            Command::Region(args) => args.output.output,
             Command::Lora(args) => args.output.output,
             Command::Queue(args) => args.output.output,
             Command::Config(args) => args.output.output,
@@ -111,8 +115,9 @@ impl Args {
             Command::Bench(args) => args.output.output,
             Command::Cluster(args) => args.output.output,
             Command::Doctor(args) => args.output.output,
+            Command::Drill(args) => args.output.output,
             Command::Context(args) => args.output.output,
-            Command::Generate(_) | Command::Demo(_) => None,
+            Command::Generate(_) | Command::Demo(_) | Command::Deploy(_) => None,
             Command::Completions(_) | Command::Man(_) => None,
         };
         alias.unwrap_or(self.connection.format)
@@ -148,12 +153,18 @@ pub(crate) enum Command {
     Cluster(ClusterArgs),
     /// List, add, promote, replace, drain, label and remove members
     Member(MemberArgs),
+    /// Show the regions and worker health, set the primary region, switch or fail back
+    Region(RegionArgs),
     /// List, add, roll out and roll back model versions
     Model(ModelArgs),
     /// Add, list and remove LoRAs
     Lora(LoraArgs),
+    /// Print a configuration for nginx, HAProxy, keepalived or gdnsd
+    Deploy(DeployArgs),
     /// Diagnose problems and suggest remedies; exit code 0 healthy, 1 warnings, 2 failures
     Doctor(DoctorArgs),
+    /// Rehearse the loss of a node or a region, and report recovery time and data loss
+    Drill(Box<DrillArgs>),
     /// Save and select named connection settings
     Context(ContextArgs),
     /// Print a shell completion script
@@ -181,6 +192,7 @@ impl Command {
             }
             Self::Member(args) => matches!(args.command, MemberCommand::List { .. }),
             Self::Model(args) => matches!(args.command, ModelCommand::Status(_)),
+            Self::Region(args) => matches!(args.command, RegionCommand::Status(_)),
             Self::Queue(args) => matches!(args.command, QueueCommand::Stats { .. }),
             _ => false,
         }

@@ -9,9 +9,11 @@ mod connection;
 mod contexts;
 mod daemon;
 mod demo;
+mod deploy;
 #[cfg(test)]
 mod docs;
 mod doctor;
+mod drill;
 mod failure;
 #[cfg(test)]
 mod fixtures;
@@ -25,6 +27,7 @@ mod output;
 mod parse;
 mod queue;
 mod quorum;
+mod region;
 mod top;
 
 use std::process::ExitCode;
@@ -86,6 +89,10 @@ async fn dispatch(context: &Context, command: Command) -> Result<Exit, Failure> 
     if let Command::Top(args) = command {
         return top::run(context, args).await;
     }
+    // A drill unmutes its targets first.
+    if let Command::Drill(args) = command {
+        return drill::run(context, *args).await;
+    }
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     let work = async {
@@ -127,8 +134,10 @@ async fn once(context: &Context, command: Command) -> Result<Exit, Failure> {
         Command::Man(args) => manual::manual(context, &args, Args::command()),
         Command::Member(args) => member::run(context, args.command).await,
         Command::Model(args) => model::run(context, args.command).await,
+        Command::Region(args) => region::run(context, args.command).await,
         Command::Lora(args) => lora::run(context, args.command).await,
+        Command::Deploy(args) => deploy::run(context, args.command).await,
         Command::Bench(args) => bench::run(context, args).await,
-        Command::Demo(_) | Command::Top(_) => Ok(Exit::Ok),
+        Command::Demo(_) | Command::Top(_) | Command::Drill(_) => Ok(Exit::Ok),
     }
 }

@@ -8,7 +8,7 @@ use crate::types::{
     Rollout, RolloutPhase, StorageFault, StorageFaultKind, VersionFile,
 };
 
-fn filled(text: String) -> Option<String> {
+pub(super) fn filled(text: String) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }
 

@@ -12,6 +12,7 @@ use crate::cli::output::json::member::{Counts, MemberView, PeerView, StatusView,
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{dash, note, wrapped};
 use crate::cli::quorum::{Voters, zone_warning};
+use crate::cli::region;
 
 /// The columns in a pipe. A terminal gets the narrower `status_table`.
 const HEADER: [&str; 13] = [
@@ -26,7 +27,11 @@ pub(crate) async fn run(context: &Context, stale: bool) -> Result<Exit, Failure>
         return Err(no_response(context, &survey).await);
     }
     let mut view = view(&survey);
-    let models = model::details(context, &survey).await.unwrap_or_default();
+    let (models, regions) =
+        tokio::join!(model::details(context, &survey), region::details(context, &survey));
+    let (models, regions) = (models.unwrap_or_default(), regions.filter(|it| it.primary.is_some()));
+    let region_line = regions.as_ref().and_then(region::describe::summary);
+    view.regions = regions.map(|regions| Box::new(regions.into()));
     let rollout = models.rollout_in_progress();
     view.warnings.extend(describe::excluded_nodes(&models));
     view.rollout = rollout.map(|rollout| Box::new(rollout.clone().into()));
@@ -39,7 +44,7 @@ pub(crate) async fn run(context: &Context, stale: bool) -> Result<Exit, Failure>
     } else {
         let silent: Vec<String> = view.peers.iter().filter_map(silence).collect();
         let rollout = rollout.map(|rollout| describe::rollout(&models, rollout));
-        print(context, &view, &silent, rollout)?;
+        print(context, &view, &silent, region_line.into_iter().chain(rollout))?;
     }
     Ok(exit)
 }
@@ -60,6 +65,7 @@ pub(crate) fn view(survey: &Survey) -> StatusView {
             .chain(Unformed::of(survey).map(|unformed| unformed.words()))
             .collect(),
         rollout: None,
+        regions: None,
     }
 }
 
@@ -137,7 +143,7 @@ fn print(
     context: &Context,
     view: &StatusView,
     silent: &[String],
-    rollout: Option<String>,
+    details: impl Iterator<Item = String>,
 ) -> Result<(), Failure> {
     let is_terminal = context.output.is_terminal();
     if is_terminal {
@@ -153,9 +159,7 @@ fn print(
         note(&format!("jobs: {queued} queued, {leased} running, {terminal} finished"));
     }
     note(&arithmetic(view));
-    if let Some(rollout) = rollout {
-        note(&rollout);
-    }
+    details.for_each(|line| note(&line));
     for warning in &view.warnings {
         note(&format!("warning: {warning}"));
     }

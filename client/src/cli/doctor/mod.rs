@@ -7,14 +7,17 @@ pub(crate) mod args;
 mod bundle;
 mod check;
 mod clocks;
+mod layout;
 mod models;
 mod quorum;
+mod regions;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use atelier_client::{
-    Answer, Client, Error, Examination, FindingLevel, Member, Models, NodeId, Status, Survey,
+    Answer, Client, Error, Examination, FindingLevel, Member, Models, NodeId, RegionsStatus,
+    Status, Survey,
 };
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -30,6 +33,7 @@ use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{dash, named};
 use crate::cli::queue::pause;
 use crate::cli::quorum::zone_warning;
+use crate::cli::region;
 use args::DoctorArgs;
 use bundle::{Bundle, records};
 use check::{Visit, check};
@@ -53,7 +57,8 @@ pub(crate) async fn run(context: &Context, args: DoctorArgs) -> Result<Exit, Fai
     };
     let client = context.client_of(address, PATIENCE_ASK)?;
     // Right after the survey, so that both show the same moment of a rollout.
-    let registry = model::details(context, &survey).await;
+    let (registry, regions) =
+        tokio::join!(model::details(context, &survey), region::details(context, &survey));
     let mut places: Vec<(NodeId, &str)> =
         survey.members.iter().map(|member| (member.node, member.address.as_str())).collect();
     if places.is_empty() {
@@ -67,7 +72,7 @@ pub(crate) async fn run(context: &Context, args: DoctorArgs) -> Result<Exit, Fai
     let visits = places.into_iter().map(|(node, address)| visit(context, node, address));
     let visits = join_all(visits).await;
     let paused = paused(context, &client, &survey).await;
-    let checks = judge(&survey, registry.as_ref(), paused, &visits);
+    let checks = judge(&survey, registry.as_ref(), regions.as_ref(), paused, &visits);
     let level = checks.iter().map(|check| check.level).max_by_key(|word| severity(word));
     let view = DoctorView { level: level.unwrap_or(FindingLevel::Ok.word()), checks };
     let exit = match severity(view.level) {
@@ -153,12 +158,22 @@ fn now_ms() -> u64 {
 fn judge(
     survey: &Survey,
     registry: Option<&Models>,
+    regions: Option<&RegionsStatus>,
     paused: Option<CheckView>,
     visits: &[Visit],
 ) -> Vec<CheckView> {
     let electorate = Electorate::of(survey, visits);
     let mut checks = vec![electorate.quorum(survey)];
     checks.extend(of_the_cluster(survey, registry));
+    checks.extend(layout::survival(&survey.members));
+    if let Some(regions) = regions {
+        let at = regions::Circumstances {
+            has_leader: survey.leader().is_some(),
+            is_rolling_out: registry.is_some_and(|it| it.rollout_in_progress().is_some()),
+            now_ms: now_ms(),
+        };
+        checks.extend(regions::of_the_cluster(regions, at));
+    }
     checks.extend(of_silent_endpoints(survey));
     checks.extend(paused);
     checks.extend(drained(&survey.members));
@@ -171,6 +186,7 @@ fn judge(
     for visit in visits {
         of_a_peer(visit, &survey.members, &clocks, &mut checks);
     }
+    checks.extend(regions.iter().flat_map(|it| regions::of_the_workers(it, &survey.members)));
     electorate.correct(&mut checks);
     checks
 }

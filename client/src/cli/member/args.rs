@@ -100,9 +100,9 @@ pub(crate) enum MemberCommand {
         /// Member id
         #[arg(value_parser = node)]
         node: NodeId,
-        /// KEY=VALUE sets a label and KEY- removes it. Clients started with --region prefer nodes
-        /// with that `region`; `zone` is used to warn when losing one zone would lose the quorum.
-        /// Neither affects where jobs run or images are stored
+        /// KEY=VALUE sets a label and KEY- removes it. `region` affects where jobs run and images
+        /// are copied, and clients started with --region prefer its nodes; `zone` is used to warn
+        /// when losing one zone would lose the quorum
         #[arg(required = true, value_name = "LABEL", value_parser = label)]
         labels: Vec<Label>,
         /// Show the resulting labels, without changing them

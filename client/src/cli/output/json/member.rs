@@ -6,6 +6,7 @@ use atelier_client::{Member, Status};
 use serde::Serialize;
 
 use super::model::RolloutView;
+use super::region::RegionsView;
 use crate::cli::output::text::{dash, filled};
 use crate::cli::quorum::Voters;
 
@@ -26,6 +27,9 @@ pub(crate) struct StatusView {
     /// The model rollout in progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) rollout: Option<Box<RolloutView>>,
+    /// The regions, if one is primary.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) regions: Option<Box<RegionsView>>,
 }
 
 #[derive(Debug, Serialize)]

@@ -8,6 +8,7 @@ pub(crate) mod job;
 pub(crate) mod member;
 pub(crate) mod model;
 pub(crate) mod queue;
+pub(crate) mod region;
 pub(crate) mod stale;
 pub(crate) mod top;
 
@@ -17,6 +18,7 @@ use atelier_client::Event;
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::cli::drill::report as drill;
 use crate::cli::failure::Failure;
 use crate::cli::quorum::Change;
 use cluster::{
@@ -26,6 +28,7 @@ use job::{JobView, ProgressView, Seconds};
 use member::{MemberView, StatusView, VotersView};
 use model::{LoraView, ModelsView};
 use queue::{NotPurgedView, QueueView, SettingDifference, SettingView, TrailView, VersionView};
+use region::RegionsView;
 use stale::StaleView;
 use top::TopView;
 
@@ -96,10 +99,13 @@ pub(crate) enum Body {
     },
     MemberChange(ChangeView),
     Models(Box<ModelsView>),
+    Regions(Box<RegionsView>),
     Loras {
         loras: Vec<LoraView>,
     },
     Bench(BenchView),
+    Drill(Box<drill::Report>),
+    DrillPlan(drill::Setup),
     Verify(VerifyView),
     Transfer(TransferView),
     Snapshots {
@@ -246,10 +252,10 @@ pub(crate) fn value(document: &Document) -> Value {
 }
 
 /// What the things that a document is about are called by other commands: ids of jobs and members, keys of settings,
-/// names of contexts, model versions and LoRAs.
+/// names of contexts, model versions, LoRAs and regions.
 /// None where it is about none, as a measurement is.
 pub(crate) fn names(document: &Document) -> Vec<String> {
-    const LISTS: [&str; 10] = [
+    const LISTS: [&str; 11] = [
         "jobs",
         "members",
         "peers",
@@ -260,6 +266,7 @@ pub(crate) fn names(document: &Document) -> Vec<String> {
         "backups",
         "versions",
         "loras",
+        "regions",
     ];
     let document = value(document);
     let list = LISTS.iter().find_map(|list| document[*list].as_array());

@@ -1,0 +1,142 @@
+//! Requests about regions, worker health and the record of drills.
+
+use std::future::Future;
+use std::time::Duration;
+
+use atelier_proto::client::v1 as wire;
+use atelier_proto::client::v1::regions_client::RegionsClient;
+use atelier_proto::line::Line;
+use futures_util::TryFutureExt;
+use tonic::{Code, Request, Response, Status};
+
+use crate::budget::Kind;
+use crate::client::Client;
+use crate::convert;
+use crate::error::Error;
+use crate::types::{Author, RegionsStatus};
+
+/// The generated stub of the `Regions` service.
+pub(crate) type RegionsRpc = RegionsClient<Line>;
+
+/// The feature level from which a cluster has an active region and worker health.
+pub const REGIONS_LEVEL: u32 = 9;
+
+impl Client {
+    /// Reads the regions, the health of the workers and the last drill.
+    ///
+    /// Needs no leader. Without one, only the node that responds counts as alive.
+    ///
+    /// # Errors
+    /// - [`Error::Conflict`]: the node is too old to know regions; upgrade it.
+    /// - [`Error::Unavailable`] and [`Error::Deadline`]: no node responds.
+    ///
+    /// # Cancel safety
+    /// Changes nothing.
+    pub async fn regions(&self) -> Result<RegionsStatus, Error> {
+        let send = |mut rpc: RegionsRpc, request| async move { rpc.get_regions(request).await };
+        self.call_regions(Kind::Read, wire::GetRegionsRequest {}, send).await.map(convert::regions)
+    }
+
+    /// Makes a region the primary and the active one; with `None`, no region is preferred.
+    ///
+    /// # Errors
+    /// - [`Error::NotFound`]: no member is in that region.
+    /// - [`Error::Conflict`]: it is not healthy, or the cluster is below [`REGIONS_LEVEL`].
+    /// - [`Error::UnknownChange`]: repeat it.
+    ///
+    /// # Cancel safety
+    /// When dropped the outcome is unknown: repeat it.
+    pub async fn set_primary_region(
+        &self,
+        region: Option<&str>,
+        author: &Author,
+    ) -> Result<RegionsStatus, Error> {
+        let request = wire::SetPrimaryRegionRequest {
+            region: region.unwrap_or_default().to_owned(),
+            author: Some(convert::author_to_wire(author)),
+        };
+        let send =
+            |mut rpc: RegionsRpc, request| async move { rpc.set_primary_region(request).await };
+        let kind = Kind::Repeatable("set the primary region");
+        self.call_regions(kind, request, send).await.map(convert::regions)
+    }
+
+    /// Makes a region the active one; with `None`, the primary.
+    ///
+    /// A standby that was chosen this way still fails over, but does not fail back by itself.
+    ///
+    /// # Errors
+    /// - [`Error::NotFound`]: no member is in that region.
+    /// - [`Error::Conflict`]: no region is primary, or this one is unhealthy and `force` is false.
+    /// - [`Error::UnknownChange`]: repeat it.
+    ///
+    /// # Cancel safety
+    /// When dropped the outcome is unknown: repeat it.
+    pub async fn switch_region(
+        &self,
+        region: Option<&str>,
+        force: bool,
+        author: &Author,
+    ) -> Result<RegionsStatus, Error> {
+        let request = wire::SwitchRegionRequest {
+            region: region.unwrap_or_default().to_owned(),
+            force,
+            author: Some(convert::author_to_wire(author)),
+        };
+        let send = |mut rpc: RegionsRpc, request| async move { rpc.switch_region(request).await };
+        let kind = Kind::Repeatable("switch the region");
+        self.call_regions(kind, request, send).await.map(convert::regions)
+    }
+
+    /// Records the result of a drill as the cluster's last one.
+    ///
+    /// # Errors
+    /// - [`Error::Invalid`]: the target is empty or too long.
+    /// - [`Error::Conflict`]: the cluster is below [`REGIONS_LEVEL`].
+    /// - [`Error::UnknownChange`]: repeat it.
+    ///
+    /// # Cancel safety
+    /// When dropped the outcome is unknown: repeat it.
+    pub async fn record_drill(
+        &self,
+        target: &str,
+        passed: bool,
+        rto: Duration,
+        author: &Author,
+    ) -> Result<RegionsStatus, Error> {
+        let rto_ms = u64::try_from(rto.as_millis()).unwrap_or(u64::MAX);
+        let request = wire::RecordDrillRequest {
+            drill: Some(wire::Drill { target: target.to_owned(), passed, rto_ms, at_ms: 0 }),
+            author: Some(convert::author_to_wire(author)),
+        };
+        let send = |mut rpc: RegionsRpc, request| async move { rpc.record_drill(request).await };
+        let kind = Kind::Repeatable("record the drill");
+        self.call_regions(kind, request, send).await.map(convert::regions)
+    }
+
+    pub(crate) async fn call_regions<Q, R, F>(
+        &self,
+        kind: Kind,
+        message: Q,
+        send: impl Fn(RegionsRpc, Request<Q>) -> F,
+    ) -> Result<R, Error>
+    where
+        Q: Clone,
+        F: Future<Output = Result<Response<R>, Status>>,
+    {
+        let send = move |line, request| {
+            send(RegionsRpc::new(line), request).map_err(explain_unimplemented)
+        };
+        self.call_over(kind, message, send).await
+    }
+}
+
+fn explain_unimplemented(status: Status) -> Status {
+    match status.code() {
+        Code::Unimplemented => Status::failed_precondition(format!(
+            "this node does not support regions, which need feature level {REGIONS_LEVEL}; \
+             upgrade every node"
+        )),
+        _ => status,
+    }
+}
