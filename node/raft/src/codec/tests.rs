@@ -18,6 +18,7 @@ use std::convert::Infallible;
 use std::fmt::Write as _;
 
 mod level;
+mod regions;
 mod registry;
 
 /// The bytes of format 1, which the version before wrote. They never change.
