@@ -17,6 +17,7 @@ mod wire;
 pub use atelier_net::channel_pool::MESSAGE_BYTES_MAX;
 pub use wire::CheckpointError;
 
+use super::peers::{Candidate, PeerHealth};
 use atelier_engine::port::Point;
 use atelier_net::channel_pool::Lines;
 use atelier_ports::view::View;
@@ -27,7 +28,7 @@ use atelier_state::mutants::{self, Mutant};
 use atelier_state::roster::NodeId;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use held::Held;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -79,7 +80,8 @@ pub struct CheckpointSettings {
     pub bytes_per_second: u64,
     /// For all peers to answer who is asked for a checkpoint. Default 2 s.
     pub ask: Duration,
-    /// For the others, once one has answered with a checkpoint. Default 0.3 s.
+    /// For the others, once one has answered with a checkpoint or only unresponsive ones are left.
+    /// Default 0.3 s.
     pub grace: Duration,
     /// A peer that failed is sent to last for this long. Default 10 s.
     pub shy: Duration,
@@ -123,14 +125,19 @@ pub struct Checkpoints {
     parts: CheckpointParts,
     settings: CheckpointSettings,
     held: Mutex<Held>,
-    // Who failed when; bounded by the members, since others are dropped at each look.
-    failures: Mutex<BTreeMap<NodeId, Duration>>,
+    peers: PeerHealth,
 }
 
 impl Checkpoints {
     /// Makes the checkpoints of one peer, of which there are none yet.
     pub fn new(parts: CheckpointParts, settings: CheckpointSettings) -> Checkpoints {
-        Checkpoints { parts, settings, held: Mutex::default(), failures: Mutex::default() }
+        let peers = PeerHealth::new(settings.shy);
+        Checkpoints { parts, settings, held: Mutex::default(), peers }
+    }
+
+    /// Records which members the leader does not hear from. They are not waited for.
+    pub fn set_unresponsive(&self, nodes: &BTreeSet<NodeId>) {
+        self.peers.report(self.parts.clock.now(), nodes);
     }
 
     /// Holds a checkpoint here, unless a newer one of the job is held or the job has ended.
@@ -150,34 +157,38 @@ impl Checkpoints {
     /// lost: the next one is sent all the same.
     pub async fn send(&self, checkpoint: &Checkpoint) -> Option<NodeId> {
         let message = self.message(checkpoint).await;
-        for (node, address) in self.candidates().into_iter().take(OFFERS_MAX) {
+        let mut candidates = self.candidates();
+        // The leader's report may be out of date, so it never leaves a checkpoint without a target.
+        if candidates.iter().any(|it| !it.is_unresponsive) {
+            candidates.retain(|it| !it.is_unresponsive);
+        }
+        if candidates.iter().any(|it| !it.is_witness) {
+            candidates.retain(|it| !it.is_witness);
+        }
+        for Candidate { node, address, .. } in candidates.into_iter().take(OFFERS_MAX) {
             match self.offer(&address, message.clone()).await {
                 Ok(()) => return Some(node),
                 Err(error) => {
                     tracing::debug!(peer = %node, %error, "a checkpoint was not taken");
-                    self.failures().insert(node, self.parts.clock.now());
+                    self.peers.note_failure(self.parts.clock.now(), node);
                 }
             }
         }
         None
     }
 
-    /// Lists the other members: voters before learners, each from this node's successor on, so that
-    /// every worker has another one, and last those that failed a short time ago.
-    fn candidates(&self) -> Vec<(NodeId, String)> {
+    /// Lists the other members: this region's first, then voters before learners, each from this
+    /// node's successor on, so that every worker has another one. Those that may not respond are last.
+    fn candidates(&self) -> Vec<Candidate> {
         let status = self.parts.status.borrow().clone();
-        let mut candidates = Vec::new();
+        let state = self.parts.view.borrow().state.clone();
+        let mut nodes: Vec<NodeId> = Vec::new();
         for group in [&status.voters, &status.learners] {
-            let after = group.iter().filter(|node| **node > status.node);
-            let before = group.iter().filter(|node| **node < status.node);
-            let with_address = |node: &NodeId| Some((*node, status.addresses.get(node)?.clone()));
-            candidates.extend(after.chain(before).filter_map(with_address));
+            nodes.extend(group.iter().filter(|node| **node > status.node));
+            nodes.extend(group.iter().filter(|node| **node < status.node));
         }
-        let now = self.parts.clock.now();
-        let mut failures = self.failures();
-        failures.retain(|_, at| now.saturating_sub(*at) < self.settings.shy);
-        candidates.sort_by_key(|(node, _)| failures.contains_key(node));
-        candidates
+        nodes.sort_by_key(|node| state.region_of(*node) != state.region_of(status.node));
+        self.peers.rank(self.parts.clock.now(), (&status, &state), nodes)
     }
 
     /// Returns the newest checkpoint of a job from which an engine of a class may go on with an
@@ -189,30 +200,38 @@ impl Checkpoints {
             |found: &Checkpoint| found.job == job && of_class(found) && found.order == order;
         let mut newest = self.here(job).filter(usable);
         let peers = self.candidates();
-        let mut answers: FuturesUnordered<_> =
-            peers.iter().map(|(node, address)| self.ask(*node, address, job)).collect();
-        let mut late = self.parts.clock.sleep(self.settings.ask);
+        let mut answers: FuturesUnordered<_> = peers
+            .iter()
+            .map(|peer| async move { (peer, self.ask(peer.node, &peer.address, job).await) })
+            .collect();
+        let mut awaited = peers.iter().filter(|peer| !peer.is_unresponsive).count();
+        let wait = if awaited == 0 { self.settings.grace } else { self.settings.ask };
+        let mut late = self.parts.clock.sleep(wait);
         loop {
             let answer = tokio::select! {
                 biased;
                 answer = answers.next() => answer,
                 () = &mut late => return newest,
             };
-            let Some(answer) = answer else { return newest };
-            let Some(found) = answer.filter(usable) else { continue };
-            if newest.as_ref().is_none_or(|newest| newest.progress() < found.progress()) {
-                newest = Some(found);
+            let Some((peer, found)) = answer else { return newest };
+            let found = found.filter(usable);
+            awaited -= usize::from(!peer.is_unresponsive);
+            if found.is_some() || awaited == 0 {
+                // Those who are slower than this may be gone for good.
+                late = self.parts.clock.sleep(self.settings.grace);
             }
-            // Those who are slower than this may be gone for good.
-            late = self.parts.clock.sleep(self.settings.grace);
+            if found.as_ref().map(Checkpoint::progress) > newest.as_ref().map(Checkpoint::progress)
+            {
+                newest = found;
+            }
         }
     }
 
     /// Returns the pictures that the worker of a running job has finished; none where it does not answer in time.
     pub async fn finished(&self, job: JobId, worker: NodeId) -> Vec<ArtifactRef> {
         let peers = self.candidates();
-        let found = match peers.iter().find(|(node, _)| *node == worker) {
-            Some((node, address)) => tokio::select! {
+        let found = match peers.iter().find(|peer| peer.node == worker) {
+            Some(Candidate { node, address, .. }) => tokio::select! {
                 biased;
                 found = self.ask(*node, address, job) => found,
                 () = self.parts.clock.sleep(self.settings.ask) => None,
@@ -258,10 +277,6 @@ impl Checkpoints {
 
     fn held(&self) -> MutexGuard<'_, Held> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn failures(&self) -> MutexGuard<'_, BTreeMap<NodeId, Duration>> {
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

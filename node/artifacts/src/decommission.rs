@@ -1,6 +1,7 @@
 //! Copies the artifacts that only this node holds to other nodes before it is decommissioned.
 
 use super::Artifacts;
+use super::copies::Goal;
 use atelier_engine::text_to_image::pictures_of;
 use atelier_ports::blob_store::ShelfError;
 use atelier_ports::tasks;
@@ -22,6 +23,7 @@ impl Artifacts {
     pub async fn entrust(&self, staying: &BTreeSet<NodeId>) -> Result<usize, ShelfError> {
         let status = self.parts.status.borrow().clone();
         let begun_from = self.begun_from().await;
+        let goal = Goal { copies: COPIES, ..Goal::default() };
         let mut alone = 0;
         for (digest, _) in self.parts.shelf.list().await? {
             let holders = match self.holders(digest, &status) {
@@ -42,7 +44,7 @@ impl Artifacts {
                 }
             };
             let mut holders = vec![status.node];
-            self.copy(digest, &bytes, &status, COPIES, &mut holders).await;
+            self.copy(digest, &bytes, &status, &goal, &mut holders).await;
             alone += usize::from(holders.len() < COPIES);
             self.replaced().entry(digest).or_default().extend(&holders[1..]);
         }

@@ -9,9 +9,13 @@
 #![forbid(unsafe_code)]
 
 pub mod checkpoints;
+mod copies;
 mod decommission;
 mod directory;
+mod fetch;
 pub mod models;
+mod peers;
+mod repair;
 mod wire;
 
 pub use directory::DirectoryShelf;
@@ -28,9 +32,10 @@ use atelier_state::limits::HOLDERS_MAX;
 use atelier_state::mutants::{self, Mutant};
 use atelier_state::roster::NodeId;
 use bytes::Bytes;
+use peers::PeerHealth;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -44,13 +49,16 @@ pub struct ArtifactSettings {
     /// Name of the cluster; peers of another one refuse.
     pub cluster: String,
     /// Peers that shall have an artifact before it is named in the log, this one included; never
-    /// more than there are voters. Default 2: any one machine may be lost.
+    /// more than there are voters. Default 2: any one machine may be lost. If labels name two regions,
+    /// one copy is in another region, even where that exceeds this number.
     pub copies: usize,
     /// For all copies together. Then the job completes with those there are. Default 20 s.
     pub copy_deadline: Duration,
     /// For one call to one peer, beside the time that its bytes take at `bytes_per_second`. Default
     /// 3 s.
     pub call: Duration,
+    /// After this, plus the time that the bytes take, the next peer is asked as well. Default 0.5 s.
+    pub hedge: Duration,
     /// The slowest link that is waited for. Default 2 MiB a second.
     pub bytes_per_second: u64,
     /// A peer that failed is asked last for this long. Default 10 s.
@@ -69,6 +77,7 @@ impl ArtifactSettings {
             copies: 2,
             copy_deadline: Duration::from_secs(20),
             call: Duration::from_secs(3),
+            hedge: Duration::from_millis(500),
             bytes_per_second: 2 * 1024 * 1024,
             shy: Duration::from_secs(10),
             unnamed_kept: Duration::from_secs(600),
@@ -142,25 +151,25 @@ pub struct Artifacts {
     settings: ArtifactSettings,
     // Where the next copies begin, so that they spread.
     rotation: AtomicUsize,
-    // Who failed when; bounded by the members, since others are dropped at each look.
-    failures: Mutex<BTreeMap<NodeId, Duration>>,
+    peers: PeerHealth,
     // Who was sent a copy in a lost one's place; bounded by what lies here, since the rest is dropped at each look.
     replaced: Mutex<BTreeMap<Digest, BTreeSet<NodeId>>>,
-}
-
-/// A peer that may be called.
-struct Candidate {
-    node: NodeId,
-    address: String,
+    // The holders of each artifact that is in one region only; bounded in the same way.
+    exposed: Mutex<BTreeMap<Digest, Vec<NodeId>>>,
 }
 
 impl Artifacts {
     /// Makes the artifacts of one peer.
     pub fn new(parts: ArtifactParts, settings: ArtifactSettings) -> Artifacts {
         assert!(settings.copies > 0);
-        let (rotation, failures, replaced) =
-            (AtomicUsize::new(0), Mutex::default(), Mutex::default());
-        Artifacts { parts, settings, rotation, failures, replaced }
+        let (rotation, peers) = (AtomicUsize::new(0), PeerHealth::new(settings.shy));
+        let (replaced, exposed) = (Mutex::default(), Mutex::default());
+        Artifacts { parts, settings, rotation, peers, replaced, exposed }
+    }
+
+    /// Records which members the leader does not hear from. They are asked last.
+    pub fn set_unresponsive(&self, nodes: &BTreeSet<NodeId>) {
+        self.peers.report(self.parts.clock.now(), nodes);
     }
 
     /// Keeps bytes on this machine, flushed.
@@ -195,7 +204,8 @@ impl Artifacts {
         let digest = name_of(&bytes).await?;
         let kept_here = self.parts.shelf.put(digest, bytes.clone()).await;
         let status = self.parts.status.borrow().clone();
-        let wanted = self.wanted(&status);
+        let goal = self.goal(&status);
+        let wanted = goal.copies;
         let mut holders = Vec::new();
         match &kept_here {
             Ok(()) => holders.push(status.node),
@@ -210,7 +220,7 @@ impl Artifacts {
         let late = self.parts.clock.sleep(self.settings.copy_deadline);
         tokio::select! {
             biased;
-            () = self.copy(digest, &bytes, &status, wanted, &mut holders) => {}
+            () = self.copy(digest, &bytes, &status, &goal, &mut holders) => {}
             () = late => {}
         }
         if holders.len() < wanted {
@@ -220,90 +230,15 @@ impl Artifacts {
             );
         }
         match kept_here {
-            Err(error) if holders.is_empty() => Err(error.into()),
-            _ => Ok(Kept { digest, holders }),
+            Ok(()) => self.note_regions(digest, &goal, &holders),
+            Err(error) if holders.is_empty() => return Err(error.into()),
+            Err(_) => {}
         }
-    }
-
-    fn wanted(&self, status: &RaftStatus) -> usize {
-        self.settings.copies.min(status.voters.len().max(1)).min(HOLDERS_MAX)
-    }
-
-    async fn copy(
-        &self,
-        digest: Digest,
-        bytes: &Bytes,
-        status: &RaftStatus,
-        wanted: usize,
-        holders: &mut Vec<NodeId>,
-    ) {
-        for candidate in self.candidates_for_copies(status) {
-            if holders.len() >= wanted {
-                return;
-            }
-            if holders.contains(&candidate.node) {
-                continue;
-            }
-            match self.send(&candidate, digest, bytes).await {
-                Ok(()) => holders.push(candidate.node),
-                Err(error) => self.note_failure(candidate.node, "copy", &error),
-            }
+        // A late copy in another region may exceed the limit. It is the last one, and must stay.
+        while holders.len() > HOLDERS_MAX {
+            holders.remove(1);
         }
-    }
-
-    /// Lists the other members: voters before learners, each turn from another one on, and last
-    /// those that failed a short time ago.
-    fn candidates_for_copies(&self, status: &RaftStatus) -> Vec<Candidate> {
-        let turn = self.rotation.fetch_add(1, Ordering::Relaxed);
-        let mut candidates = Vec::new();
-        for group in [&status.voters, &status.learners] {
-            let others: Vec<_> = group.iter().filter(|node| **node != status.node).collect();
-            for place in 0..others.len() {
-                let node = *others[(place + turn) % others.len()];
-                if let Some(address) = status.addresses.get(&node) {
-                    candidates.push(Candidate { node, address: address.clone() });
-                }
-            }
-        }
-        self.shy_last(&mut candidates);
-        candidates
-    }
-
-    /// Returns an artifact's bytes: from here, else from those who held it, else from anybody. What
-    /// was corrupt here is mended.
-    ///
-    /// # Errors
-    /// As [`FetchError`] tells.
-    pub async fn fetch(&self, digest: Digest) -> Result<Bytes, FetchError> {
-        let mut mend = false;
-        match self.parts.shelf.get(digest).await {
-            Ok(Some(bytes)) => return Ok(bytes),
-            Ok(None) => {}
-            Err(error) => {
-                tracing::warn!(%digest, %error, "artifact cannot be read here, asks others");
-                mend = matches!(error, ShelfError::Corrupt(_));
-            }
-        }
-        let mut silent = 0;
-        for candidate in self.candidates_for_fetch(digest) {
-            match self.receive(&candidate, digest).await {
-                Ok(Some(bytes)) => {
-                    if mend && let Err(error) = self.parts.shelf.put(digest, bytes.clone()).await {
-                        tracing::warn!(%digest, %error, "artifact cannot be mended here");
-                    }
-                    return Ok(bytes);
-                }
-                Ok(None) => {}
-                Err(error) => {
-                    silent += 1;
-                    self.note_failure(candidate.node, "fetch", &error);
-                }
-            }
-        }
-        match silent {
-            0 => Err(FetchError::NotFound(digest)),
-            silent => Err(FetchError::Unavailable { digest, silent }),
-        }
+        Ok(Kept { digest, holders })
     }
 
     /// Says how many bytes an artifact has: by its jobs, else as it lies here; none where neither is.
@@ -323,37 +258,14 @@ impl Artifacts {
         self.parts.shelf.get(digest).await
     }
 
-    /// Lists the holders that jobs name, then every other peer that is known; those that failed
-    /// last.
-    fn candidates_for_fetch(&self, digest: Digest) -> Vec<Candidate> {
-        let status = self.parts.status.borrow().clone();
-        let state = self.parts.view.borrow().state.clone();
-        let holders = state.artifact_refs(&digest).take(HOLDERS_MAX).flat_map(|a| &a.holders);
-        let members = status.addresses.keys();
-        let roster: Vec<NodeId> = state.nodes().map(|(node, _)| node).collect();
-        let mut seen = BTreeSet::from([status.node]);
-        let mut candidates = Vec::new();
-        for node in holders.chain(members).chain(&roster) {
-            let address = status.addresses.get(node);
-            let address = address.or_else(|| state.node(*node).map(|node| &node.address));
-            let Some(address) = address.filter(|_| seen.insert(*node)) else { continue };
-            candidates.push(Candidate { node: *node, address: address.clone() });
-        }
-        self.shy_last(&mut candidates);
-        candidates
-    }
-
-    fn shy_last(&self, candidates: &mut [Candidate]) {
-        let now = self.parts.clock.now();
-        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
-        failures.retain(|_, at| now.saturating_sub(*at) < self.settings.shy);
-        candidates.sort_by_key(|candidate| failures.contains_key(&candidate.node));
+    fn hedge_delay(&self, bytes: u64) -> Duration {
+        let transfer_ms = bytes.saturating_mul(1_000) / self.settings.bytes_per_second;
+        self.settings.hedge + Duration::from_millis(transfer_ms)
     }
 
     fn note_failure(&self, node: NodeId, what: &str, error: &wire::CallError) {
         tracing::warn!(peer = %node, %error, "cannot {what} an artifact");
-        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
-        failures.insert(node, self.parts.clock.now());
+        self.peers.note_failure(self.parts.clock.now(), node);
     }
 
     /// Drops what no job names and is old enough; returns how many. It does nothing while this
@@ -399,103 +311,36 @@ impl Artifacts {
         Ok(dropped)
     }
 
-    /// Sends copies to other members in the place of those whose holder is no member any more, or that were never made;
-    /// returns how many. Of the members that hold an artifact the first one sees to it.
-    ///
-    /// The log goes on naming the holders of the first day: whoever fetches asks them first, and then everybody.
-    ///
-    /// # Errors
-    /// When the shelf fails.
-    pub async fn replace_lost(&self) -> Result<usize, ShelfError> {
-        let status = self.parts.status.borrow().clone();
-        if !status.follows_closely() {
-            return Ok(0);
-        }
-        let (wanted, here) = (self.wanted(&status), self.parts.shelf.list().await?);
-        let here: BTreeSet<Digest> = here.into_iter().map(|(digest, _)| digest).collect();
-        self.replaced().retain(|digest, _| here.contains(digest));
-        let mut sent = 0;
-        for digest in here {
-            let Some(mut holders) = self.holders(digest, &status) else { continue };
-            if holders.is_empty() {
-                // Whoever the log names has left; who was sent a copy does not know of others.
-                holders.push(status.node);
-            }
-            if holders.len() >= wanted || holders.first() != Some(&status.node) {
-                continue;
-            }
-            let Some(bytes) = self.parts.shelf.get(digest).await? else { continue };
-            let before = holders.len();
-            self.copy(digest, &bytes, &status, wanted, &mut holders).await;
-            let new = &holders[before..];
-            sent += new.len();
-            self.replaced().entry(digest).or_default().extend(new);
-            if holders.len() < wanted {
-                // Somebody does not answer; the rest waits for the next time.
-                break;
-            }
-        }
-        Ok(sent)
-    }
-
-    /// The members that hold an artifact, in the order in which its jobs name them; none where no job does.
-    fn holders(&self, digest: Digest, status: &RaftStatus) -> Option<Vec<NodeId>> {
-        let state = self.parts.view.borrow().state.clone();
-        state.artifact_holders(&digest)?;
-        let named = state.artifact_refs(&digest).take(HOLDERS_MAX).flat_map(|a| &a.holders);
-        let replaced = self.replaced().get(&digest).cloned().unwrap_or_default();
-        let mut holders = Vec::new();
-        for node in named.chain(&replaced) {
-            if status.addresses.contains_key(node) && !holders.contains(node) {
-                holders.push(*node);
-            }
-        }
-        Some(holders)
-    }
-
-    fn replaced(&self) -> MutexGuard<'_, BTreeMap<Digest, BTreeSet<NodeId>>> {
-        self.replaced.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Collects and replaces lost copies now and then until `shutdown`, each time after a leader was known throughout:
-    /// where there was none, a result that is old by now may still be on its way into the log. Copies are replaced at once
-    /// when the members change: the next one to leave may have the last.
+    /// Deletes unused artifacts and replaces missing copies until `shutdown`.
     pub async fn run_collector(self: Arc<Self>, shutdown: CancellationToken) {
-        let (mut status, mut members) = (self.parts.status.clone(), self.parts.status.clone());
-        let mut known = members.borrow().clone();
+        tokio::select! {
+            biased;
+            () = shutdown.cancelled() => {}
+            () = self.run_collections() => {}
+            () = self.run_repairs() => {}
+        }
+    }
+
+    /// Collects after each interval in which a leader was known throughout. Without one, a result
+    /// that is old by now may still be on its way into the log.
+    async fn run_collections(&self) {
+        let mut status = self.parts.status.clone();
         loop {
-            let is_time = tokio::select! {
+            tokio::select! {
                 biased;
-                () = shutdown.cancelled() => return,
                 () = until(&mut status, |status| status.leader.is_none()) => {
-                    tokio::select! {
-                        biased;
-                        () = shutdown.cancelled() => return,
-                        () = until(&mut status, |status| status.leader.is_some()) => continue,
-                    }
+                    until(&mut status, |status| status.leader.is_some()).await;
+                    continue;
                 }
-                () = until(&mut members, |status| has_other_members(status, &known)) => false,
-                () = self.parts.clock.sleep(self.settings.collect_every) => true,
-            };
-            // Whoever comes or goes from here on is seen in the next turn.
-            known = members.borrow().clone();
-            match if is_time { self.collect().await } else { Ok(0) } {
+                () = self.parts.clock.sleep(self.settings.collect_every) => {}
+            }
+            match self.collect().await {
                 Ok(0) => {}
                 Ok(dropped) => tracing::info!(dropped, "artifacts were collected"),
                 Err(error) => tracing::warn!(%error, "artifacts were not collected"),
             }
-            match self.replace_lost().await {
-                Ok(0) => {}
-                Ok(sent) => tracing::info!(sent, "lost copies of artifacts were replaced"),
-                Err(error) => tracing::warn!(%error, "lost copies of artifacts were not replaced"),
-            }
         }
     }
-}
-
-/// Votes count as well: there are no more copies than voters.
-fn has_other_members(now: &RaftStatus, before: &RaftStatus) -> bool {
-    now.addresses != before.addresses || now.voters != before.voters
 }
 
 /// Waits for a status; for ever once nobody tells it any more.

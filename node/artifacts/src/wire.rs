@@ -1,6 +1,7 @@
 //! Transfers artifacts between nodes as a stream of chunks, which the receiver hashes.
 
-use super::{ARTIFACT_BYTES_MAX, Artifacts, Candidate, digest_of};
+use super::peers::Candidate;
+use super::{ARTIFACT_BYTES_MAX, Artifacts, digest_of};
 use atelier_ports::{DialError, Purpose};
 use atelier_proto::peer::v1::{FetchArtifactRequest, PutArtifactChunk};
 use atelier_state::job::Digest;

@@ -7,10 +7,11 @@
 //!
 //! A new leader has heard of nobody and cannot blame anybody: it gives everybody a full lease time
 //! from the moment its leadership began (as etcd does with its leases). For assignments it waits
-//! until it hears.
+//! until it hears. A region from which it hears nobody gets half that time.
 
 use crate::cluster_time::{ClusterTime, millis, signed};
 use atelier_engine::port::Vitals;
+use atelier_ports::RaftStatus;
 use atelier_state::LogIndex;
 use atelier_state::job::{JobId, Phase};
 use atelier_state::lease::FencingToken;
@@ -156,6 +157,25 @@ impl Liveness {
         if self.refusing.contains(&node) { self.lease / 4 } else { self.lease }
     }
 
+    /// Whether this leadership has heard from no node in the region of `node`, although every live
+    /// node sends a heartbeat as soon as it learns of a new leader.
+    pub(crate) fn is_region_silent(&self, state: &State, node: NodeId) -> bool {
+        let region = state.region_of(node);
+        region.is_some() && self.heard.keys().all(|other| state.region_of(*other) != region)
+    }
+
+    /// Lists the members that transfers should not wait for.
+    ///
+    /// Half the lease time of silence is enough, so that workers know before they take over its jobs.
+    pub(crate) fn unresponsive(&self, now: Duration, status: &RaftStatus) -> BTreeSet<NodeId> {
+        let responds = |node: &NodeId| match self.heard.get(node) {
+            Some(heard) => now.saturating_sub(heard.at) <= self.patience(*node).min(self.lease / 2),
+            None => status.matched.get(node).is_some_and(|at| self.answers(now, *node, *at)),
+        };
+        let others = status.addresses.keys().filter(|node| **node != status.node);
+        others.filter(|node| self.leads() && !responds(node)).copied().collect()
+    }
+
     /// Says whether a node was heard of late, whichever its process.
     pub fn is_alive(&self, now: Duration, node: NodeId) -> bool {
         let patience = self.patience(node);
@@ -272,6 +292,11 @@ impl LivenessTable {
     /// Wakes at arrivals.
     pub(crate) fn arrivals(&self) -> watch::Receiver<u64> {
         self.arrivals.subscribe()
+    }
+
+    /// See [`Liveness::unresponsive`].
+    pub(crate) fn unresponsive(&self, now: Duration, status: &RaftStatus) -> BTreeSet<NodeId> {
+        self.lock().unresponsive(now, status)
     }
 
     /// Copies the opinion out.

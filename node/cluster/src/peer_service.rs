@@ -34,6 +34,7 @@ use atelier_state::roster::NodeId;
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
@@ -100,6 +101,7 @@ pub struct PeerService {
     proposals: Semaphore,
     arrivals: Semaphore,
     departures: Arc<Semaphore>,
+    shared_config: BTreeMap<String, String>,
 }
 
 impl PeerService {
@@ -110,7 +112,14 @@ impl PeerService {
             proposals: Semaphore::new(PROPOSALS_IN_FLIGHT_MAX),
             arrivals: Semaphore::new(ARRIVALS_MAX),
             departures: Arc::new(Semaphore::new(DEPARTURES_MAX)),
+            shared_config: BTreeMap::new(),
         }
+    }
+
+    /// Sets the configuration values that `Greet` reports, on which all nodes must agree.
+    #[must_use]
+    pub fn with_shared_config(self, shared_config: BTreeMap<String, String>) -> PeerService {
+        PeerService { shared_config, ..self }
     }
 
     /// Makes the service ready to be mounted, for messages of the size that peers send.
@@ -196,9 +205,11 @@ impl Peer for PeerService {
         let (clock, liveness) = (&self.parts.clock, &self.parts.liveness);
         liveness.beat(clock.now(), read_beat(request)?);
         let knows = liveness.time().is_agreed();
+        let status = self.parts.log.status().borrow().clone();
+        let unresponsive = liveness.unresponsive(clock.now(), &status);
         Ok(Response::new(BeatReply {
             wall_ms: if knows { clock.wall_ms() } else { 0 },
-            unresponsive: Vec::new(),
+            unresponsive: unresponsive.iter().map(|node| node.0).collect(),
         }))
     }
 
@@ -354,7 +365,7 @@ impl Peer for PeerService {
             last_log_index: status.last_log.0,
             led: status.is_led(),
             drawer,
-            shared_config: Default::default(),
+            shared_config: self.shared_config.clone().into_iter().collect(),
             removed,
             wants_vote: self.parts.promote && is_newcomer,
             cluster: self.parts.cluster.clone(),

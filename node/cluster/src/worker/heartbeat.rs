@@ -10,6 +10,7 @@ use crate::peer_service::vitals_to_wire;
 use atelier_ports::Purpose;
 use atelier_proto::peer::v1::{BeatRequest, RunningLease};
 use atelier_state::roster::NodeId;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -45,6 +46,8 @@ pub(super) async fn run(
             biased;
             () = end.cancelled() => return,
             is_heard = beat(&parts, &settings, said) => is_heard,
+            // The old leader may never respond, and the new one is waiting for a heartbeat.
+            Ok(_) = status.wait_for(|it| it.leader.is_some() && it.leader != leader) => false,
             () = parts.clock.sleep(settings.lease / 4) => false,
         };
         if let Some(leader) =
@@ -77,6 +80,8 @@ async fn beat(parts: &SupervisorParts, settings: &SupervisorSettings, signs: Sig
         let features = parts.liveness.own_features();
         let beat = Beat { node, incarnation, running, features, wall_ms, vitals };
         parts.liveness.beat(parts.clock.now(), beat);
+        let status = parts.log.status().borrow().clone();
+        report_unresponsive(parts, &parts.liveness.unresponsive(parts.clock.now(), &status));
         return true;
     };
     let Some(Ok(mut peer)) = address.map(|address| parts.lines.peer(&address, Purpose::Control))
@@ -98,7 +103,9 @@ async fn beat(parts: &SupervisorParts, settings: &SupervisorSettings, signs: Sig
     let asked = parts.clock.now();
     match peer.beat(request).await {
         Ok(reply) => {
-            learn_time(parts, asked, reply.get_ref().wall_ms);
+            let reply = reply.into_inner();
+            learn_time(parts, asked, reply.wall_ms);
+            report_unresponsive(parts, &reply.unresponsive.into_iter().map(NodeId).collect());
             true
         }
         Err(error) => {
@@ -106,6 +113,11 @@ async fn beat(parts: &SupervisorParts, settings: &SupervisorSettings, signs: Sig
             false
         }
     }
+}
+
+fn report_unresponsive(parts: &SupervisorParts, nodes: &BTreeSet<NodeId>) {
+    parts.artifacts.set_unresponsive(nodes);
+    parts.checkpoints.set_unresponsive(nodes);
 }
 
 /// Takes the time from the leader's answer, which is half a round trip old.

@@ -1,0 +1,80 @@
+//! Fetches an artifact from this node or from a peer, with hedged requests.
+
+use super::peers::Candidate;
+use super::{Artifacts, FetchError};
+use atelier_ports::blob_store::ShelfError;
+use atelier_state::job::Digest;
+use atelier_state::limits::HOLDERS_MAX;
+use atelier_state::roster::NodeId;
+use bytes::Bytes;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+
+impl Artifacts {
+    /// Returns an artifact's bytes: from this node, else from its holders, else from any peer.
+    ///
+    /// A corrupt local copy is replaced.
+    ///
+    /// # Errors
+    /// See [`FetchError`].
+    pub async fn fetch(&self, digest: Digest) -> Result<Bytes, FetchError> {
+        let is_corrupt = match self.parts.shelf.get(digest).await {
+            Ok(Some(bytes)) => return Ok(bytes),
+            Ok(None) => false,
+            Err(error) => {
+                tracing::warn!(%digest, %error, "artifact cannot be read here, asks others");
+                matches!(error, ShelfError::Corrupt(_))
+            }
+        };
+        let bytes = self.fetch_from_peers(digest).await?;
+        if is_corrupt && let Err(error) = self.parts.shelf.put(digest, bytes.clone()).await {
+            tracing::warn!(%digest, %error, "cannot replace a corrupt artifact");
+        }
+        Ok(bytes)
+    }
+
+    /// Whether every node has responded that it does not have an artifact.
+    pub async fn is_lost(&self, digest: Digest) -> bool {
+        matches!(self.fetch(digest).await, Err(FetchError::NotFound(_)))
+    }
+
+    async fn fetch_from_peers(&self, digest: Digest) -> Result<Bytes, FetchError> {
+        let length = self.parts.view.borrow().state.artifact_holders(&digest).map(|it| it.bytes);
+        let hedge_delay = self.hedge_delay(length.unwrap_or(0));
+        let mut candidates = self.candidates_for_fetch(digest).into_iter();
+        let mut requests = FuturesUnordered::new();
+        let mut silent = 0;
+        loop {
+            if let Some(from) = candidates.next() {
+                requests.push(async move { (from.node, self.receive(&from, digest).await) });
+            }
+            let response = tokio::select! {
+                biased;
+                response = requests.next() => response,
+                () = self.parts.clock.sleep(hedge_delay), if candidates.len() > 0 => continue,
+            };
+            match response {
+                Some((_, Ok(Some(bytes)))) => return Ok(bytes),
+                Some((_, Ok(None))) => {}
+                Some((node, Err(error))) => {
+                    silent += 1;
+                    self.note_failure(node, "fetch", &error);
+                }
+                None if silent == 0 => return Err(FetchError::NotFound(digest)),
+                None => return Err(FetchError::Unavailable { digest, silent }),
+            }
+        }
+    }
+
+    /// Lists the holders that jobs name, this region's first, and then every other known peer.
+    /// Those that may not respond come last.
+    fn candidates_for_fetch(&self, digest: Digest) -> Vec<Candidate> {
+        let status = self.parts.status.borrow().clone();
+        let state = self.parts.view.borrow().state.clone();
+        let holders = state.artifact_refs(&digest).take(HOLDERS_MAX).flat_map(|it| &it.holders);
+        let mut nodes: Vec<NodeId> = holders.copied().collect();
+        nodes.sort_by_key(|node| state.region_of(*node) != state.region_of(status.node));
+        nodes.extend(status.addresses.keys());
+        nodes.extend(state.nodes().map(|(node, _)| node));
+        self.peers.rank(self.parts.clock.now(), (&status, &state), nodes)
+    }
+}
