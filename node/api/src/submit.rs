@@ -20,6 +20,8 @@ impl Gateway {
         let begun = self.clock.now();
         self.catch_up_with_registry(context, std::slice::from_ref(&request)).await;
         self.resolve_submission(context, &mut request).await?;
+        // The time before this depends on the request's input image and LoRAs, not on the node.
+        let resolved = self.clock.now();
         let deadline = self.settle(self.time_left(context, begun)).await;
         let state = self.view().state;
         let submit = self.submit_command(request, context, &state)?;
@@ -33,7 +35,9 @@ impl Gateway {
             agreement.say("atelier.log_index", index);
             agreement.end(proposed.as_ref().err().map(|status| status.message().to_owned()));
         }
-        self.submitted(proposed?.1)
+        let (_, reply) = proposed?;
+        self.proposer.accept_times().record(self.clock.now().saturating_sub(resolved));
+        self.submitted(reply)
     }
 
     /// Catches up with the leader if a request names a version or a LoRA, which another node may

@@ -15,6 +15,7 @@
 mod batcher;
 mod forwarder;
 
+use crate::worker::AcceptTimes;
 use atelier_net::channel_pool::Lines;
 use atelier_ports::tasks;
 use atelier_ports::{Clock, Entropy, Log};
@@ -108,6 +109,7 @@ pub struct Proposer {
     together: Arc<Semaphore>,
     clock: Arc<dyn Clock>,
     deadline: Duration,
+    accept_times: Arc<AcceptTimes>,
 }
 
 impl Proposer {
@@ -139,7 +141,12 @@ impl Proposer {
             running.await;
         });
         let together = Arc::new(Semaphore::new(TOGETHER_MAX));
-        (Proposer { asks, together, clock, deadline }, task)
+        (Proposer { asks, together, clock, deadline, accept_times: Arc::default() }, task)
+    }
+
+    /// Returns the times that this node took to accept requests. Clones share them.
+    pub fn accept_times(&self) -> &AcceptTimes {
+        &self.accept_times
     }
 
     /// Proposes a command within the default deadline; see [`Proposer::propose_within`].

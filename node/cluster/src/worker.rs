@@ -18,10 +18,12 @@
 
 mod attempt;
 mod checkpointer;
+mod health;
 mod heartbeat;
 mod reconcile;
 mod registration;
 
+pub use health::AcceptTimes;
 pub use reconcile::{Assignment, Duties, Duty};
 pub use registration::BETWEEN_CLASSES;
 
@@ -45,6 +47,7 @@ use atelier_state::mutants::{self, Mutant};
 use atelier_state::roster::NodeId;
 use attempt::{AttemptParts, Orders};
 use futures_util::future::join_all;
+use health::Health;
 use heartbeat::Signs;
 use registration::{Registered, Registration};
 use std::collections::BTreeMap;
@@ -143,6 +146,7 @@ pub struct Supervisor {
     registration: Registration,
     registering: JoinSet<Registered>,
     duties: Duties,
+    health: Arc<Health>,
     attempts: JoinSet<()>,
     running: BTreeMap<LeaseKey, Running>,
     works: u64,
@@ -182,6 +186,7 @@ impl Supervisor {
         Supervisor {
             registration: Registration::new(&settings, incarnation),
             duties: Duties::new(settings.node),
+            health: Health::new(settings.node, parts.clone()),
             parts,
             settings,
             view,
@@ -212,7 +217,12 @@ impl Supervisor {
             beats_end.clone(),
         );
         let beater = tasks::spawn(beats);
-        self.work(&shutdown).await;
+        let health = self.health.clone().run(self.signs.subscribe());
+        tokio::select! {
+            biased;
+            () = self.work(&shutdown) => {}
+            never = health => match never {},
+        }
         self.drain().await;
         beats_end.cancel();
         if let Err(error) = beater.await {
@@ -312,6 +322,7 @@ impl Supervisor {
             board: self.parts.board.clone(),
             clock: self.parts.clock.clone(),
             tracer: self.parts.tracer.clone(),
+            health: self.health.clone(),
             models: self.models.clone(),
             model: self.view.borrow().state.job(job).and_then(|job| job.model.clone()),
             work: self.works,

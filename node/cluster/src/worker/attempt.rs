@@ -6,6 +6,7 @@
 
 use super::Assignment;
 use super::checkpointer::Courier;
+use super::health::{Health, Stopwatch};
 use crate::progress::{ProgressBoard, ProgressWriter};
 use crate::proposer::{ProposeFailure, Proposer};
 use crate::traces::{Attempt, Tracer};
@@ -46,6 +47,7 @@ pub(super) struct AttemptParts {
     pub(super) board: Arc<ProgressBoard>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) tracer: Tracer,
+    pub(super) health: Arc<Health>,
     pub(super) models: Option<Arc<dyn ModelStore>>,
     /// The model that the lease was granted for.
     pub(super) model: Option<Arc<str>>,
@@ -160,6 +162,7 @@ async fn draw(
         resume,
         lora_paths,
     };
+    let mut stopwatch = Stopwatch::new(&request);
     let halt = orders.stop.child_token();
     let mut drawn = parts.engine.draw(request, events, halt.clone());
     let mut carrying = pin!(courier.carry());
@@ -174,6 +177,7 @@ async fn draw(
             biased;
             Some(event) = told.recv() => {
                 has_begun = true;
+                stopwatch.observe(parts.clock.now(), &event);
                 take(event, &progress, &teller, trace);
             }
             result = &mut drawn => break result,
@@ -184,8 +188,10 @@ async fn draw(
     };
     // The last step and the result may have come together.
     while let Ok(event) = told.try_recv() {
+        stopwatch.observe(parts.clock.now(), &event);
         take(event, &progress, &teller, trace);
     }
+    parts.health.record_attempt(assignment.job, parts.model.as_deref(), &result, stopwatch);
     result
 }
 

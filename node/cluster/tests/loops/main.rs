@@ -6,6 +6,7 @@ mod artifacts;
 mod engine_link;
 mod fake_engine;
 mod fleet;
+mod health;
 mod progress;
 mod proposer;
 mod resume;

@@ -1,0 +1,59 @@
+//! Generates the image that tests and times an engine in place of a user's job.
+
+use super::Stopwatch;
+use atelier_engine::port::{
+    DrawRequest, ENGINE_EVENTS_MAX, Engine, EngineError, EngineInfo, Pictures,
+};
+use atelier_engine::text_to_image::{SIDE_MIN, TextToImage};
+use atelier_ports::Clock;
+use atelier_state::registry::PROBE_PROMPTS;
+use std::collections::BTreeMap;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+/// Work numbers of health probes follow this. Jobs count from 1, a rollout's probes from 1 << 63.
+pub(super) const FIRST_WORK: u64 = 1 << 62;
+/// The longest side of a probe image: large enough to keep a GPU busy.
+const SIDE_MAX: u32 = 512;
+const STEPS: u32 = 9;
+
+/// Returns the width and height of a model's probe image.
+pub(super) fn side(info: &EngineInfo) -> u32 {
+    info.default_width.min(info.default_height).clamp(SIDE_MIN, SIDE_MAX)
+}
+
+/// Generates one image, discards it and returns its timing.
+pub(super) async fn run(
+    engine: &dyn Engine,
+    clock: &dyn Clock,
+    info: &EngineInfo,
+    work: u64,
+) -> Result<Stopwatch, EngineError> {
+    let parameters = TextToImage {
+        prompt: PROBE_PROMPTS[0].to_owned(),
+        width: side(info),
+        height: side(info),
+        steps: STEPS,
+        images: 1,
+        ..TextToImage::default()
+    };
+    let request = DrawRequest {
+        work,
+        kind: parameters.kind().to_owned(),
+        parameters: parameters.encode(),
+        pictures: Pictures::default(),
+        checkpoint_steps: 0,
+        resume: None,
+        lora_paths: BTreeMap::new(),
+    };
+    let mut stopwatch = Stopwatch::new(&request);
+    let (sender, mut events) = mpsc::channel(ENGINE_EVENTS_MAX);
+    let mut generated = engine.draw(request, sender, CancellationToken::new());
+    loop {
+        tokio::select! {
+            biased;
+            Some(event) = events.recv() => stopwatch.observe(clock.now(), &event),
+            result = &mut generated => return result.map(|_| stopwatch),
+        }
+    }
+}
