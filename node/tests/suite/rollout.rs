@@ -140,6 +140,7 @@ async fn a_bad_candidate_and_conflicting_commands_leave_the_stable_version_servi
     let models = cluster.cli(&["model", "rollback", "--wait"]);
     assert_eq!(models["rollout"]["rollback"]["cause"], "requested", "{models:#}");
     cluster.await_models("the canary returns", |models| is_served_by(models, 3));
+    cluster.cli_refuses(&["model", "rollback"], "already rolled back");
     let models = cluster.cli(&["model", "remove", "nan"]);
     assert_eq!(list(&models["versions"]).len(), 3);
     assert_eq!(load.end().await, BTreeSet::from([stable]));

@@ -31,14 +31,18 @@ pub(super) async fn start(context: &Context, args: RolloutArgs) -> Result<Exit, 
 
 pub(super) async fn promote(context: &Context, args: StepArgs) -> Result<Exit, Failure> {
     let client = context.client(PATIENCE_CHANGE)?;
-    let number = last_rollout(&client, "promote").await?;
+    let number = last_rollout(&client, "promote").await?.number;
     let models = client.promote_rollout(number, &args.audit.author()).await.map_err(refused)?;
     conclude(context, &client, models, args.wait, RolloutPhase::Succeeded).await
 }
 
 pub(super) async fn roll_back(context: &Context, args: StepArgs) -> Result<Exit, Failure> {
     let client = context.client(PATIENCE_CHANGE)?;
-    let number = last_rollout(&client, "roll back").await?;
+    let Rollout { number, phase, .. } = last_rollout(&client, "roll back").await?;
+    if phase == RolloutPhase::RolledBack {
+        return Err(Failure::new(Exit::Conflict, "the last rollout was already rolled back")
+            .hint("to return to an earlier version, run `atelier model rollout NAME`"));
+    }
     let models = client.roll_back(number, &args.audit.author()).await.map_err(refused)?;
     // A rollout that had succeeded is reverted by a new one, which has to succeed.
     let is_aborted = rollout_of(&models)?.number == number;
@@ -46,9 +50,9 @@ pub(super) async fn roll_back(context: &Context, args: StepArgs) -> Result<Exit,
     conclude(context, &client, models, args.wait, goal).await
 }
 
-async fn last_rollout(client: &Client, verb: &str) -> Result<u64, Failure> {
+async fn last_rollout(client: &Client, verb: &str) -> Result<Rollout, Failure> {
     let rollout = client.models().await.map_err(refused)?.rollout;
-    rollout.map(|rollout| rollout.number).ok_or_else(|| {
+    rollout.ok_or_else(|| {
         Failure::new(Exit::Conflict, format!("there is no rollout to {verb}"))
             .hint("start one with `atelier model rollout NAME`")
     })

@@ -107,11 +107,12 @@ impl Gateway {
     }
 }
 
-/// Returns why the last rollout was rolled back, if that was within the past day.
+/// Returns why the last rollout was rolled back, if that was within the past day and its candidate
+/// is still registered.
 pub(crate) fn recent_rollback(registry: &Registry, now_ms: u64) -> Option<&Rollback> {
     let rollout = registry.rollout.as_ref()?;
     let is_recent = now_ms.saturating_sub(rollout.phase_ms) < ROLLBACK_REPORTED_MS;
-    rollout.rollback.as_ref().filter(|_| is_recent)
+    rollout.rollback.as_ref().filter(|_| is_recent && registry.version(rollout.plan.to).is_some())
 }
 
 fn is_started_by(state: &State, request_id: u64) -> bool {
