@@ -103,7 +103,7 @@ impl Succession {
         let (status, view) = (self.status.borrow(), self.view.borrow());
         let order = |node: &NodeId| {
             let unfit = view.state.node(*node).is_some_and(|it| it.witness || it.draining);
-            (unfit, *node)
+            (unfit, !view.state.is_in_active_region(*node), *node)
         };
         let others = status.voters.iter().filter(|node| **node != leader);
         let before = others.filter(|node| order(node) < order(&status.node)).count() as u32;

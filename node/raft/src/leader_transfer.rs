@@ -96,8 +96,8 @@ impl RaftNode {
         }
     }
 
-    /// Hands the lead to the voter that has come furthest, and says who that is. One of `avoided` is asked only where
-    /// there is nobody else.
+    /// Transfers leadership to the most up-to-date voter, of the active region if possible, and returns
+    /// it. One of `avoided` is chosen only if there is no other.
     ///
     /// # Errors
     /// As the variants of [`TransferError`] say.
@@ -109,8 +109,11 @@ impl RaftNode {
         if !status.is_leader {
             return Err(TransferError::NotLeader);
         }
-        let avoided = avoided.union(&self.silent()).copied().collect();
-        let heir = heir(&status, &avoided).ok_or(TransferError::NoHeir)?;
+        let (silent, state) = (self.silent(), self.inner.view.borrow().state.clone());
+        let merit = |node| {
+            (!silent.contains(&node), !avoided.contains(&node), state.is_in_active_region(node))
+        };
+        let heir = heir(&status, merit).ok_or(TransferError::NoHeir)?;
         self.transfer_leader(heir).await.map(|()| heir)
     }
 
@@ -126,7 +129,7 @@ impl RaftNode {
     }
 
     /// The members that have not answered a heartbeat of this leader within the longest election timeout.
-    pub(super) fn silent(&self) -> BTreeSet<NodeId> {
+    pub fn silent(&self) -> BTreeSet<NodeId> {
         let patience = Duration::from_millis(self.inner.options.election_ms_max);
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
         let acked = metrics.heartbeat.iter().flatten();
@@ -174,12 +177,12 @@ impl RaftNode {
     }
 }
 
-/// The voter beside the leader that has come furthest: one of those who are not avoided, if there is any.
-fn heir(status: &RaftStatus, avoided: &BTreeSet<NodeId>) -> Option<NodeId> {
+/// Returns the most up-to-date of the other voters with the highest merit.
+fn heir<M: Ord>(status: &RaftStatus, merit: impl Fn(NodeId) -> M) -> Option<NodeId> {
     let others = status.matched.iter().filter(|(node, matched)| {
         **node != status.node && status.voters.contains(node) && matched.0 > 0
     });
-    others.max_by_key(|(node, matched)| (!avoided.contains(node), **matched)).map(|(node, _)| *node)
+    others.max_by_key(|(node, matched)| (merit(**node), **matched)).map(|(node, _)| *node)
 }
 
 #[cfg(test)]
@@ -196,10 +199,10 @@ mod tests {
             matched: matched.map(|(node, index)| (NodeId(node), LogIndex(index))).into(),
             ..RaftStatus::default()
         };
-        let avoiding = |nodes: &[u64]| heir(&status, &nodes.iter().copied().map(NodeId).collect());
+        let avoiding = |nodes: &[u64]| heir(&status, |node| !nodes.contains(&node.0));
         assert_eq!(avoiding(&[]), Some(NodeId(2)));
         assert_eq!(avoiding(&[2]), Some(NodeId(3)));
         assert_eq!(avoiding(&[2, 3]), Some(NodeId(2)));
-        assert_eq!(heir(&RaftStatus { matched: [].into(), ..status }, &BTreeSet::new()), None);
+        assert_eq!(heir(&RaftStatus { matched: [].into(), ..status }, |_| true), None);
     }
 }

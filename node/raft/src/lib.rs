@@ -31,6 +31,7 @@ mod disk_identity;
 mod eager_assign;
 mod fast_failover;
 mod force_new_cluster;
+mod heartbeats;
 mod invariants;
 mod leader_transfer;
 #[cfg(test)]
@@ -52,6 +53,7 @@ mod status;
 #[cfg(test)]
 mod suite;
 mod types;
+mod vote_move;
 
 pub use atelier_ports::lineage::{base_of, generation_of};
 pub use invariants::BROKEN as INVARIANT_BROKEN;

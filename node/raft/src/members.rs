@@ -244,7 +244,7 @@ impl RaftNode {
 
     /// Asks a learner for its disk, and gives the change by which the membership names it. Another node than the
     /// leader has nothing to ask: its change is refused, and the refusal names the leader.
-    async fn member_with_disk(
+    pub(super) async fn member_with_disk(
         &self,
         members: &RaftStatus,
         node: NodeId,
@@ -374,7 +374,7 @@ impl RaftNode {
 
     /// Makes sure that a learner has nearly all that was written. A leader that has no word from it yet, as just after
     /// an election or a snapshot, is given the time for a heartbeat. Who does not lead does not know.
-    async fn check_caught_up(&self, node: NodeId) -> Result<(), ChangeMembersError> {
+    pub(super) async fn check_caught_up(&self, node: NodeId) -> Result<(), ChangeMembersError> {
         let patience = Duration::from_millis(self.inner.options.election_ms_max);
         let begun = tokio::time::Instant::now();
         loop {
@@ -462,7 +462,10 @@ impl RaftNode {
 
     /// Changes the membership. Who loses a vote stays a learner until it is removed by name: openraft would otherwise
     /// drop whoever loses one by the next change, be it of an earlier one that only took a vote and was not finished.
-    async fn change(&self, change: ChangeMembers<u64, String>) -> Result<(), ChangeMembersError> {
+    pub(super) async fn change(
+        &self,
+        change: ChangeMembers<u64, String>,
+    ) -> Result<(), ChangeMembersError> {
         let mut attempts = 1;
         loop {
             let changed = self.inner.raft.change_membership(change.clone(), true).await;

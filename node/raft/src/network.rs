@@ -275,11 +275,11 @@ async fn reply_overdue(sent: &mut watch::Receiver<u64>, received: u64) {
     tokio::time::sleep(Duration::from_millis(APPEND_REPLY_MS)).await;
 }
 
-/// Returns the timeout of a heartbeat.
+/// Returns the timeout of a heartbeat, a vote or a leadership transfer.
 ///
-/// Other RPCs use `soft_ttl`, as openraft asks. A heartbeat's limit is only the heartbeat interval, and three quarters
-/// of that would fail every heartbeat on links whose round trip is just below `raft.heartbeat_ms`.
-fn heartbeat_timeout(option: &RPCOption) -> Duration {
+/// openraft suggests `soft_ttl`, three quarters of this. Between regions that is too short: a first
+/// vote request must also open its connection, which takes a second round trip.
+fn control_timeout(option: &RPCOption) -> Duration {
     option.hard_ttl()
 }
 
@@ -291,7 +291,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let result = self.heartbeat(&request, heartbeat_timeout(&option)).await?;
+        let result = self.heartbeat(&request, control_timeout(&option)).await?;
         Ok(match result {
             Ok(matched) => AppendEntriesResponse::PartialSuccess(matched),
             Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
@@ -317,7 +317,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
                 let none: BoxStream<'s, AppendItem> = Box::pin(stream::empty());
                 return Ok(none);
             };
-            let reply = self.heartbeat(&request, heartbeat_timeout(&option)).await?;
+            let reply = self.heartbeat(&request, control_timeout(&option)).await?;
             let one: BoxStream<'s, AppendItem> = Box::pin(stream::iter([Ok(reply)]));
             Ok(one)
         })
@@ -328,7 +328,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.vote_call(&request, option.soft_ttl(), false).await
+        self.vote_call(&request, control_timeout(&option), false).await
     }
 
     // A failure must stay one: openraft counts only what the peer itself grants, and the default of this method
@@ -338,7 +338,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.vote_call(&request, option.soft_ttl(), true).await
+        self.vote_call(&request, control_timeout(&option), true).await
     }
 
     async fn full_snapshot(
@@ -372,8 +372,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let mut client = reachable(&self.election)?;
         let request = codec::transfer_request_to_proto(&self.target, &request);
-        within(option.soft_ttl(), |deadline| client.transfer_leader(self.timed(request, deadline)))
-            .await?;
+        let call = |deadline| client.transfer_leader(self.timed(request, deadline));
+        within(control_timeout(&option), call).await?;
         Ok(Ok(()))
     }
 }

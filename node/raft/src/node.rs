@@ -49,7 +49,7 @@ pub(super) struct Inner {
     pub(super) heard: Heard,
     doubts: Doubts,
     read_index: ReadIndex,
-    view: watch::Receiver<View>,
+    pub(super) view: watch::Receiver<View>,
     marks: Marks,
     // Whom this node would give work to while it leads.
     trusted: watch::Sender<BTreeSet<NodeId>>,
@@ -133,6 +133,7 @@ impl RaftNode {
             doubts: doubts.clone(),
         };
         home.spawn(succession.watch());
+        home.spawn(super::heartbeats::send(raft.clone(), options.heartbeat_ms));
         let read_index = ReadIndex::new(raft.clone(), asking);
         let trusted = watch::Sender::default();
         let at_once = AtOnce::new(view.clone(), trusted.subscribe());

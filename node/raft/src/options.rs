@@ -53,6 +53,11 @@ impl RaftOptions {
         }
     }
 
+    /// Returns the timeout of a heartbeat, and thus the longest usable round trip, in milliseconds.
+    pub fn heartbeat_timeout_ms(&self) -> u64 {
+        self.heartbeat_ms.max(self.election_ms_min * 2 / 3)
+    }
+
     /// Gives openraft's configuration, every option that matters said out loud.
     ///
     /// # Errors
@@ -64,11 +69,19 @@ impl RaftOptions {
         if self.snapshot_entries == 0 || self.heartbeat_ms == 0 {
             return Err("snapshot_entries and heartbeat_ms must be above 0".to_owned());
         }
+        // openraft checks its timers at ticks of 13/64 of its heartbeat interval, which is our timeout
+        // (see `heartbeats`). The shortest election timeout makes up for the longer tick, so that an
+        // election starts no later on average.
+        let tick_added_ms = (self.heartbeat_timeout_ms() - self.heartbeat_ms) * 13 / 64;
+        if self.election_ms_min >= self.election_ms_max {
+            return Err("election_ms_max must be above election_ms_min".to_owned());
+        }
         openraft::Config {
             cluster_name: self.cluster.clone(),
-            heartbeat_interval: self.heartbeat_ms,
+            heartbeat_interval: self.heartbeat_timeout_ms(),
+            enable_heartbeat: false,
             heartbeat_min_interval: Some(0),
-            election_timeout_min: self.election_ms_min,
+            election_timeout_min: self.election_ms_min - tick_added_ms,
             election_timeout_max: self.election_ms_max,
             enable_pre_vote: Some(true),
             // Followers get an entry while the leader's own disk still writes it; it counts when both have it.
