@@ -5,7 +5,10 @@
 //!
 //! Every text comes from the catalog in `messages/findings.rs`.
 
+mod shared_config;
 mod versions;
+
+pub use shared_config::SharedConfig;
 
 use super::Gateway;
 use crate::messages::{Message, Messages, findings as text};
@@ -56,7 +59,7 @@ const CERTIFICATE_WARN_S: i64 = 14 * 86_400;
 const CERTIFICATE_FAIL_S: i64 = 2 * 86_400;
 
 /// What the checks look at beside the gateway's own parts.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Examined {
     /// Where log, state and results lie; none in a world without files.
     pub data: Option<PathBuf>,
@@ -66,6 +69,8 @@ pub struct Examined {
     pub engine: Option<Arc<dyn Engine>>,
     /// Knows which of the model's files were read already.
     pub model: Arc<ModelCheck>,
+    /// Is compared with that of the other members.
+    pub shared_config: SharedConfig,
 }
 
 impl Gateway {
@@ -134,7 +139,8 @@ impl Gateway {
         findings.extend(versions::check(&self.view().state, &status, self.clock.wall_ms()));
         let others = status.addresses.iter().filter(|(node, _)| **node != status.node);
         let greetings = others.map(|(node, address)| self.way_to(&status, *node, address));
-        findings.extend(join_all(greetings).await);
+        let (ways, config) = tokio::join!(join_all(greetings), self.check_shared_config(&status));
+        findings.extend(ways.into_iter().chain(config));
         let (wall_ms, version) = (self.clock.own_wall_ms(), env!("CARGO_PKG_VERSION").to_owned());
         wire::ExamineReply { node: status.node.0, findings, wall_ms, version, model_files }
     }

@@ -19,13 +19,19 @@ pub struct Health {
     pub engine: Option<watch::Receiver<EngineState>>,
     /// True once the peer leaves.
     pub draining: watch::Receiver<bool>,
+    /// True while a new cluster does not accept every command yet; `None` if it is not new.
+    pub forming: Option<watch::Receiver<bool>>,
 }
 
 impl Health {
     /// Every reason why this peer is not ready; none when it is.
     pub fn reasons(&self) -> Vec<String> {
         let engine = self.engine.as_ref().map(|engine| engine.borrow().clone());
-        reasons(&self.raft.borrow(), engine.as_ref(), *self.draining.borrow())
+        let mut reasons = reasons(&self.raft.borrow(), engine.as_ref(), *self.draining.borrow());
+        if reasons.is_empty() && self.forming.as_ref().is_some_and(|forming| *forming.borrow()) {
+            reasons.push("the cluster is new, and its members are still registering".to_owned());
+        }
+        reasons
     }
 
     /// Returns at the next change of anything that the judgement looks at.
@@ -40,7 +46,14 @@ impl Health {
                 _ => std::future::pending().await,
             }
         };
+        let forming = async {
+            match &mut self.forming {
+                Some(forming) if forming.has_changed().is_ok() => forming.changed().await.ok(),
+                _ => std::future::pending().await,
+            }
+        };
         tokio::select! {
+            _ = forming => {}
             changed = self.raft.changed() => if changed.is_err() { std::future::pending().await },
             _ = engine => {}
             changed = self.draining.changed() => {

@@ -62,7 +62,7 @@ impl Leader {
     ///
     /// # Errors
     /// UNAVAILABLE when no leader answers in time.
-    pub(crate) async fn last_index(&self, within: Duration) -> Result<LogIndex, Status> {
+    pub async fn last_index(&self, within: Duration) -> Result<LogIndex, Status> {
         if mutants::is(Mutant::FollowerReadWithoutIndex) {
             return Ok(LogIndex(0));
         }

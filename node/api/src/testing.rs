@@ -187,7 +187,7 @@ pub fn world_of(log: Arc<MemoryLog>, dial: Arc<dyn Dial>) -> World {
         metrics: Arc::new(Metrics::new(std::path::Path::new("/"), None)),
         tracer: Tracer::default(),
         upkeep: Arc::new(NoUpkeep),
-        examined: Examined { data: None, tls: None, engine: None, model: Arc::default() },
+        examined: Examined::default(),
         backups: None,
         leaving: leaving_seen.clone(),
         closing: leaving_seen,

@@ -78,7 +78,8 @@ fn door() -> Door {
 fn door_of(world: World) -> Door {
     let World { log, board, leaving, gateway } = world;
     let gateway = Arc::new(gateway);
-    let health = Health { raft: log.status(), engine: None, draining: leaving.subscribe(), forming: None };
+    let health =
+        Health { raft: log.status(), engine: None, draining: leaving.subscribe(), forming: None };
     let probes = Probes {
         health,
         view: log.view(),

@@ -16,10 +16,19 @@ pub use hub_id::HubId;
 pub use sources::{Fault, Faults, Setting, Sources};
 
 use fields::FIELDS;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+
+/// The keys that must have the same value on every node.
+const SHARED_KEYS: [&str; 5] = [
+    "raft.heartbeat_ms",
+    "raft.election_ms_min",
+    "raft.election_ms_max",
+    "jobs.lease_ms",
+    "jobs.artifact_copies",
+];
 
 /// Everything that one peer is told from outside. Each field's unit, range and reason to change it
 /// stand in `config/fields.rs`, from where `atelierd start --print-config` prints them.
@@ -43,6 +52,10 @@ pub struct Config {
     pub promote: bool,
     /// Vote and never draw, and lead no longer than needed.
     pub witness: bool,
+    /// The node's label `region`, unless it has one; empty for none.
+    pub region: String,
+    /// The cluster's primary region, unless one was ever set; empty for none.
+    pub primary_region: String,
     /// Filter of the log, in the syntax of `tracing-subscriber`.
     pub log: String,
     /// How it is written.
@@ -261,6 +274,8 @@ impl Default for Config {
             cluster_token: String::new(),
             promote: false,
             witness: false,
+            region: String::new(),
+            primary_region: String::new(),
             log: "info".to_owned(),
             log_format: LogFormat::Text,
             log_directory: PathBuf::new(),
@@ -392,6 +407,12 @@ impl Config {
         };
         let settings = FIELDS.iter().map(|field| format!("{}={}", field.key, value(field)));
         settings.collect::<Vec<_>>().join(" ")
+    }
+
+    /// Returns the values of the keys that must be the same on every node.
+    pub(crate) fn shared_values(&self) -> BTreeMap<String, String> {
+        let shared = FIELDS.iter().filter(|field| SHARED_KEYS.contains(&field.key));
+        shared.map(|field| (field.key.to_owned(), (field.get)(self))).collect()
     }
 
     /// A commented TOML file of this configuration.

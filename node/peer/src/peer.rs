@@ -16,6 +16,7 @@ mod auditor;
 mod bootstrap;
 mod certificates;
 mod environment;
+mod first_start;
 mod grpc_health;
 mod liveness_probe;
 mod models;
@@ -27,6 +28,7 @@ mod self_check;
 mod serve;
 mod shutdown;
 mod succession;
+mod votes;
 
 pub use atelier_net::grpc_server::grpc_server;
 pub use bootstrap::OriginError;
@@ -45,7 +47,7 @@ use atelier_artifacts::checkpoints::{CheckpointParts, CheckpointSettings, Checkp
 use atelier_artifacts::models::Models;
 use atelier_artifacts::{ArtifactParts, ArtifactSettings, Artifacts};
 use atelier_backup::{BackupParts, Backups, RestoreError};
-use atelier_cluster::cluster_time::{ClusterClock, ClusterTime};
+use atelier_cluster::cluster_time::ClusterTime;
 use atelier_cluster::leader::Leader;
 use atelier_cluster::liveness::LivenessTable;
 use atelier_cluster::peer_service::{Door, PeerService, PeerServiceParts};
@@ -182,8 +184,7 @@ impl Peer {
         mut outside: Outside,
         listeners: Option<Listeners>,
     ) -> Result<Peer, StartError> {
-        let time = Arc::<ClusterTime>::default();
-        outside.clock = Arc::new(ClusterClock { own: outside.clock, time: time.clone() });
+        let (time, mute) = outside.wrap_ports();
         let config = &bootstrap::settle(config, &outside).await?;
         let options = match &listeners {
             Some(_) => raft_options(config),
@@ -192,20 +193,19 @@ impl Peer {
         let metrics = Arc::new(Metrics::new(&config.data, outside.instruments.cards.clone()));
         let raft = start_raft(config, &outside, options, metrics.clone()).await?;
         let [draining, leaving, closing] = [false; 3].map(watch::Sender::new);
-        let health = Health {
-            raft: raft.status(),
-            engine: outside.engine.as_ref().map(|engine| engine.ready()),
-            draining: draining.subscribe(),
-        };
+        let (health, forming) = first_start::health(&raft, &outside, &draining).await;
         let shared = Shared::new(config, &outside, &raft, time, metrics);
         let (proposer, proposer_task) = shared.start_proposer(config, &outside);
         let supervisor = shared.start_supervisor(config, &outside, proposer.clone());
         let mut loops = shared.start_loops(&outside);
         loops.extend(shared.start_model_loops(config, &outside, proposer.clone()));
+        loops.push(shared.start_first_start(config, &outside, proposer.clone(), forming));
+        loops.push(shared.start_vote_keeper(config, &outside, &raft, proposer.clone()));
         let (given_up, given_up_seen) = watch::channel(None);
         loops.push(shared.start_standing(config, &outside, &raft, given_up));
         let (upkeep, leaves) = (Arc::new(raft.clone()), [&leaving, &closing]);
-        let gateway = Arc::new(shared.gateway(config, &outside, proposer, leaves, upkeep));
+        let gateway = shared.gateway(config, &outside, proposer, leaves, upkeep);
+        let gateway = Arc::new(gateway.with_mute(mute));
         let started = Arc::<AtomicBool>::default();
         let services = Services {
             raft: raft.service(),
@@ -486,6 +486,7 @@ impl Shared {
             clock: outside.clock.clone(),
             engine: outside.engine.as_ref().map(|engine| engine.ready()),
         })
+        .with_shared_config(config.shared_values())
     }
 
     fn way_to_leader(&self, config: &Config, outside: &Outside) -> WayToLeader {
@@ -513,7 +514,6 @@ impl Shared {
             clock: outside.clock.clone(),
             cluster: config.cluster.clone(),
             others: bootstrap::others_of(config),
-            witness: config.witness,
             promote: config.promote,
             store: outside.store.clone(),
             admitted: self.admitted.clone(),
@@ -558,6 +558,7 @@ impl Shared {
                 tls: outside.tls.clone(),
                 engine: outside.engine.clone(),
                 model: Arc::default(),
+                shared_config: shared_config(config),
             },
             backups: self.backups.clone().map(|backups| backups as _),
             leaving: leaving.subscribe(),
@@ -606,6 +607,11 @@ fn raft_options(config: &Config) -> RaftOptions {
         entries_kept: config.raft.entries_kept,
         ..RaftOptions::new(node, cluster, config.advertised())
     }
+}
+
+fn shared_config(config: &Config) -> atelier_api::SharedConfig {
+    let heartbeat_timeout = Duration::from_millis(raft_options(config).heartbeat_timeout_ms());
+    atelier_api::SharedConfig { values: config.shared_values(), heartbeat_timeout }
 }
 
 fn lease(config: &Config) -> Duration {

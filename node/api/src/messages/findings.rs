@@ -7,6 +7,8 @@ crate::message_catalog! {
     pub(crate) check_raft() = "raft";
     pub(crate) check_connection(node) = "to node {node}";
     pub(crate) check_responds() = "answers";
+    pub(crate) check_timing() = "timing";
+    pub(crate) check_configuration() = "configuration";
     pub(crate) check_fsync() = "fsync";
     pub(crate) check_disk() = "disk";
     pub(crate) check_certificate() = "certificate";
@@ -28,6 +30,19 @@ crate::message_catalog! {
         "check that the other voters are running, and that the network lets this node reach them";
     pub(crate) fix_raft_stopped() =
         "follow the remedy in the message; if it has none, repair the disk and restart the node";
+
+    // The configuration that all nodes share.
+    pub(crate) round_trip_too_long(node, round_trip_ms, timeout_ms) =
+        "the round trip to node {node} takes {round_trip_ms} ms, and heartbeats time out after \
+         {timeout_ms} ms";
+    pub(crate) fix_raft_timing(heartbeat_ms, election_ms_min, election_ms_max, lease_ms) =
+        "on every node, set raft.heartbeat_ms = {heartbeat_ms}, raft.election_ms_min = \
+         {election_ms_min}, raft.election_ms_max = {election_ms_max} and jobs.lease_ms to at \
+         least {lease_ms}; then restart the nodes one at a time";
+    pub(crate) config_differs(key, value, other_value, node) =
+        "{key} is {value} here, but {other_value} on node {node}";
+    pub(crate) fix_config_differs(key) =
+        "give {key} the same value on every node, and restart the nodes that you change";
 
     // Connections to other nodes.
     pub(crate) peer_latency(round_trip_ms, skew_ms) =

@@ -144,6 +144,24 @@ pub(super) const FIELDS: &[Field] = &[
          false. A witness transfers leadership to another voter when it can."
     ),
     text!(
+        "region",
+        "1 to 64 letters, digits, `-` or `_`, or nothing",
+        name_or_nothing,
+        String::clone,
+        region,
+        "This node's site. At start it becomes the node's label `region`, unless the node has\n\
+         one. Change the label later with `atelier member label`."
+    ),
+    text!(
+        "primary_region",
+        "1 to 64 letters, digits, `-` or `_`, or nothing",
+        name_or_nothing,
+        String::clone,
+        primary_region,
+        "The region that leadership and jobs prefer. Used only if the cluster has never had a\n\
+         primary region; change it later with `atelier region set-primary`."
+    ),
+    text!(
         "log",
         "a filter such as `info` or `info,atelier_peer=debug`",
         filled,
@@ -278,8 +296,7 @@ pub(super) const FIELDS: &[Field] = &[
         10..=5_000,
         " ms",
         raft.heartbeat_ms,
-        "The interval between the leader's heartbeats. Keep it above the round-trip time between\n\
-         nodes."
+        "The interval between the leader's heartbeats."
     ),
     number!(
         "raft.election_ms_min",
@@ -287,7 +304,8 @@ pub(super) const FIELDS: &[Field] = &[
         " ms",
         raft.election_ms_min,
         "The minimum election timeout; at least three heartbeats. A shorter one detects a failed\n\
-         leader sooner, but a slow disk can then cause elections."
+         leader sooner, but a slow disk can then cause elections. Heartbeats time out after two\n\
+         thirds of it, so keep it at 2.5 times the round trip between nodes, or more."
     ),
     number!(
         "raft.election_ms_max",
@@ -613,6 +631,10 @@ fn hosts(text: &str) -> Option<Vec<String>> {
 fn name(text: &str) -> Option<String> {
     let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
     ((1..=64).contains(&text.len()) && text.chars().all(plain)).then(|| text.to_owned())
+}
+
+fn name_or_nothing(text: &str) -> Option<String> {
+    if text.is_empty() { Some(String::new()) } else { name(text) }
 }
 
 fn filled(text: &str) -> Option<String> {

@@ -1,5 +1,4 @@
-//! A member's periodic checks: a witness transfers leadership, a learner requests promotion, and a
-//! removed node stops.
+//! A member's periodic checks: a learner requests promotion, and a removed node stops.
 
 use super::Task;
 use super::bootstrap::{goes_on, greet, remember};
@@ -31,8 +30,6 @@ pub(super) struct Standing {
     pub(super) cluster: String,
     /// Where the others of its configuration are dialled.
     pub(super) others: Vec<String>,
-    /// It should not lead for long.
-    pub(super) witness: bool,
     /// It asks for a vote, unless it had one: an operator who took it must not find it back after a restart.
     pub(super) promote: bool,
     /// Cancelled once each member was asked, and none has said that this peer must end. Nothing is proposed before.
@@ -55,7 +52,6 @@ impl Standing {
             }
             loop {
                 self.clock.sleep(PAUSE).await;
-                self.give_the_lead_away().await;
                 if asks {
                     asks = !self.has_a_vote(&mut told).await;
                 }
@@ -68,27 +64,6 @@ impl Standing {
         tokio::select! {
             () = stop.cancelled() => {}
             () = watch => {}
-        }
-    }
-
-    /// A witness leads no longer than it must, and neither does a member that drains.
-    async fn give_the_lead_away(&self) {
-        let status = self.raft.status().borrow().clone();
-        if !status.is_leader || !status.quorum_acked {
-            return;
-        }
-        let unfit = self.raft.view().borrow().unfit_to_lead();
-        if !self.witness && !unfit.contains(&status.node) {
-            return;
-        }
-        // Where all the others are unfit as well, the lead would only go round.
-        let fit = status.voters.iter().any(|node| *node != status.node && !unfit.contains(node));
-        if !fit {
-            return;
-        }
-        match self.raft.hand_over(&unfit).await {
-            Ok(leader) => tracing::info!(leader = leader.0, "gave the lead away"),
-            Err(error) => tracing::debug!(%error, "keeps the lead for now"),
         }
     }
 

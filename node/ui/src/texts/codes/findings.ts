@@ -5,6 +5,8 @@ export const findings: Record<string, string> = {
   check_raft: "Raft 共识",
   check_connection: "到节点 {node} 的连接",
   check_responds: "响应",
+  check_timing: "超时设置",
+  check_configuration: "配置",
   check_fsync: "写盘（fsync）",
   check_disk: "磁盘空间",
   check_certificate: "证书",
@@ -26,6 +28,11 @@ export const findings: Record<string, string> = {
   fix_raft_stopped: "请按消息中的办法处理；若未说明，请修复磁盘并重启该节点",
 
   // Connections to other nodes.
+  round_trip_too_long: "到节点 {node} 的往返需要 {round_trip_ms} 毫秒，而心跳在 {timeout_ms} 毫秒后超时",
+  fix_raft_timing:
+    "请在每个节点上设置 raft.heartbeat_ms = {heartbeat_ms}、raft.election_ms_min = {election_ms_min}、raft.election_ms_max = {election_ms_max}，并将 jobs.lease_ms 设为至少 {lease_ms}，然后逐个重启节点",
+  config_differs: "{key} 在本节点为 {value}，但在节点 {node} 为 {other_value}",
+  fix_config_differs: "请在所有节点上为 {key} 设置相同的值，并重启修改过的节点",
   peer_latency: "往返 {round_trip_ms} 毫秒，时钟相差 {skew_ms} 毫秒",
   peer_clock_ignored: "修复之前以多数投票成员的时钟为准",
   peer_unreachable: "无法访问 {address}：{reason}",

@@ -1,0 +1,187 @@
+//! Applies the keys `region` and `primary_region`, and holds back the readiness of a new node until
+//! its cluster accepts every command.
+
+use super::{Outside, Shared, Task};
+use crate::config::Config;
+use atelier_api::Leader as WayToLeader;
+use atelier_api::health::Health;
+use atelier_cluster::proposer::Proposer;
+use atelier_ports::Log;
+use atelier_raft::RaftNode;
+use atelier_state::regions::{REGION_LABEL, RegionsChange};
+use atelier_state::{
+    Author, ChangeRegions, Command, Node, NodeId, Reply, SetNode, State, features,
+};
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// How long a new node that has a leader stays unready at most. A member that is down, or too old
+/// to raise the feature level, must not keep the others out of service.
+const FORMING_MAX: Duration = Duration::from_secs(15);
+/// The timeout of a request to the leader.
+const REQUEST_MAX: Duration = Duration::from_secs(5);
+/// The pause after a failed request.
+const RETRY: Duration = Duration::from_millis(500);
+
+/// What a node's configuration asks of the replicated state.
+struct Wanted {
+    node: NodeId,
+    region: String,
+    primary: String,
+    has_engine: bool,
+    /// The highest feature level that this process supports.
+    features: u32,
+}
+
+struct FirstStart {
+    wanted: Wanted,
+    leader: WayToLeader,
+    proposer: Proposer,
+}
+
+/// Creates a node's readiness, and the flag that holds it back if the node's log is empty.
+///
+/// Call it before the node serves Raft requests. A restart, as in a rolling upgrade, never waits.
+pub(super) async fn health(
+    raft: &RaftNode,
+    outside: &Outside,
+    draining: &watch::Sender<bool>,
+) -> (Health, watch::Sender<bool>) {
+    let forming = watch::Sender::new(!raft.is_initialized().await);
+    let health = Health {
+        raft: raft.status(),
+        engine: outside.engine.as_ref().map(|engine| engine.ready()),
+        draining: draining.subscribe(),
+        forming: Some(forming.subscribe()),
+    };
+    (health, forming)
+}
+
+impl Shared {
+    pub(super) fn start_first_start(
+        &self,
+        config: &Config,
+        outside: &Outside,
+        proposer: Proposer,
+        forming: watch::Sender<bool>,
+    ) -> Task {
+        let wanted = Wanted {
+            node: NodeId(config.node),
+            region: config.region.clone(),
+            primary: config.primary_region.clone(),
+            has_engine: outside.engine.is_some(),
+            features: outside.features,
+        };
+        let start = FirstStart { wanted, leader: self.way_to_leader(config, outside), proposer };
+        Task::spawn("first start", |stop| async move {
+            let run = async { tokio::join!(start.end_forming(&forming), start.apply_keys()) };
+            stop.run_until_cancelled(run).await;
+            // Readiness can miss the last change of a flag whose sender is dropped.
+            stop.cancelled().await;
+        })
+    }
+}
+
+impl FirstStart {
+    async fn end_forming(&self, forming: &watch::Sender<bool>) {
+        if !*forming.borrow() {
+            return;
+        }
+        drop(self.leader.log.status().wait_for(|status| status.is_led()).await);
+        tokio::select! {
+            () = self.until(|state| self.wanted.is_formed(state)) => {}
+            () = self.leader.clock.sleep(FORMING_MAX) => {}
+        }
+        forming.send_replace(false);
+    }
+
+    async fn apply_keys(&self) {
+        let wanted = &self.wanted;
+        if !wanted.region.is_empty() {
+            self.until(|state| state.features() >= features::SETTINGS && wanted.is_known(state))
+                .await;
+            self.propose(|state, author| wanted.label(state, author)).await;
+        }
+        if !wanted.primary.is_empty() {
+            self.until(|state| state.regions().is_configured || wanted.is_primary_up(state)).await;
+            self.propose(|state, author| wanted.init_primary(state, author)).await;
+        }
+    }
+
+    async fn until(&self, is_reached: impl Fn(&State) -> bool) {
+        drop(self.leader.log.view().wait_for(|view| is_reached(&view.state)).await);
+    }
+
+    /// Proposes the command that the current state calls for, if any, until it is applied.
+    async fn propose(&self, command: impl Fn(&State, Author) -> Option<Command>) {
+        loop {
+            // A node that is replaying its log has yet to see the label that an operator gave it.
+            if let Some(state) = self.current_state().await {
+                let (who, at_ms) =
+                    (format!("node {}", self.wanted.node), self.leader.clock.wall_ms());
+                let author = Author { who, why: "node configuration".to_owned(), at_ms };
+                let Some(command) = command(&state, author) else { return };
+                match self.proposer.propose_within(command, REQUEST_MAX).await {
+                    Ok((_, Reply::Refused(refusal))) => {
+                        return tracing::warn!(%refusal, "the configured region was refused");
+                    }
+                    Ok(_) => return,
+                    Err(error) => tracing::debug!(%error, "the configured region is not set yet"),
+                }
+            }
+            self.leader.clock.sleep(RETRY).await;
+        }
+    }
+
+    async fn current_state(&self) -> Option<State> {
+        let index = self.leader.last_index(REQUEST_MAX).await.ok()?;
+        let mut view = self.leader.log.view();
+        let view = view.wait_for(|view| view.applied >= index).await.ok()?;
+        Some(view.state.clone())
+    }
+}
+
+impl Wanted {
+    fn is_known(&self, state: &State) -> bool {
+        state.node(self.node).is_some_and(Node::is_registered)
+    }
+
+    /// Whether the feature level was raised, and this node's registration and keys are applied.
+    fn is_formed(&self, state: &State) -> bool {
+        if self.features == features::FIRST {
+            return true;
+        }
+        let lacks_label = !self.region.is_empty() && state.region_of(self.node).is_none();
+        let lacks_primary = !self.primary.is_empty()
+            && self.primary == self.region
+            && state.features() >= features::REGIONS
+            && !state.regions().is_configured;
+        state.features() > features::FIRST && self.is_known(state) && !lacks_label && !lacks_primary
+    }
+
+    /// Whether the primary region can be named. If it were named while it still loads its model, a
+    /// standby that loads faster would cause a failover in a new cluster.
+    fn is_primary_up(&self, state: &State) -> bool {
+        let generates = |node: &Node| node.region() == Some(&self.primary) && node.slots > 0;
+        let has_nothing_to_load = self.region == self.primary && !self.has_engine;
+        state.features() >= features::REGIONS
+            && (has_nothing_to_load || state.nodes().any(|(_, node)| generates(node)))
+    }
+
+    fn label(&self, state: &State, author: Author) -> Option<Command> {
+        let set = SetNode {
+            node: self.node,
+            draining: None,
+            labels_set: [(REGION_LABEL.to_owned(), self.region.clone())].into(),
+            labels_removed: Vec::new(),
+            author,
+        };
+        state.region_of(self.node).is_none().then_some(Command::SetNode(set))
+    }
+
+    fn init_primary(&self, state: &State, author: Author) -> Option<Command> {
+        let change = RegionsChange::InitPrimary(self.primary.clone());
+        let command = Command::ChangeRegions(ChangeRegions { change, author });
+        (!state.regions().is_configured).then_some(command)
+    }
+}
