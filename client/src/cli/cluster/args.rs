@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use atelier_client::NodeId;
 use clap::Subcommand;
 
+use super::init::layout::{self, Site};
 use crate::cli::address;
 use crate::cli::connection::args::StaleArgs;
 use crate::cli::output::format::OutputArgs;
@@ -21,19 +22,7 @@ pub(crate) struct ClusterArgs {
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
     /// Generate a join token and a configuration file for each node of a new cluster
-    Init {
-        /// Cluster name
-        name: String,
-        /// Each node's advertised gRPC address, http://host:port
-        #[arg(required = true, value_name = "URL", value_parser = address::address)]
-        peers: Vec<String>,
-        /// Directory for peer-1.toml, peer-2.toml …
-        #[arg(long, default_value = ".", value_name = "DIR")]
-        directory: PathBuf,
-        /// Allow exactly two voters, although the failure of either one then stops the cluster
-        #[arg(long)]
-        accept_two_voters: bool,
-    },
+    Init(InitArgs),
     /// Show the status of every node, like `atelier status`
     Status {
         #[command(flatten)]
@@ -63,6 +52,38 @@ pub(crate) enum ClusterCommand {
     Backup,
     /// Make a surviving node the only voter, after a majority of voters is permanently lost
     Recover(RecoverArgs),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct InitArgs {
+    /// Cluster name
+    pub(crate) name: String,
+    /// Each node's advertised gRPC address, http://host:port
+    #[arg(
+        required_unless_present = "sites",
+        conflicts_with_all = ["sites", "manual_failover"],
+        value_name = "URL",
+        value_parser = address::address
+    )]
+    pub(crate) peers: Vec<String>,
+    /// A region and its nodes: the first votes, the others are learners. Repeatable; the first site is the primary
+    #[arg(long = "site", value_name = "NAME=URL,…", value_parser = layout::site)]
+    pub(crate) sites: Vec<Site>,
+    /// A voter without an engine, at a site of its own
+    #[arg(long, value_name = "URL", value_parser = address::address)]
+    pub(crate) witness: Option<String>,
+    /// Give only the primary site a vote; after its loss, run `atelier cluster recover` at another
+    #[arg(long, conflicts_with_all = ["witness", "accept_two_voters"])]
+    pub(crate) manual_failover: bool,
+    /// The longest round trip between two nodes; above 100, longer timeouts are written
+    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(..=1_000))]
+    pub(crate) round_trip_ms: Option<u64>,
+    /// Directory for peer-1.toml, peer-2.toml …
+    #[arg(long, default_value = ".", value_name = "DIR")]
+    pub(crate) directory: PathBuf,
+    /// Allow exactly two voters, although the failure of either one then stops the cluster
+    #[arg(long)]
+    pub(crate) accept_two_voters: bool,
 }
 
 #[derive(Debug, clap::Args)]

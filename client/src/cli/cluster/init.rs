@@ -1,41 +1,36 @@
 //! `atelier cluster init`: generates a join token and a configuration file for each node.
 
+mod file;
+pub(super) mod layout;
+
 use std::fs::OpenOptions;
 use std::io::{Read, Write};
-use std::net::IpAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use super::args::InitArgs;
 use crate::cli::address::Place;
 use crate::cli::connection::context::Context;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::cluster::InitView;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::note;
+use file::{configuration, listener};
+use layout::{Layout, Role, is_name};
 
 /// Bytes of chance in a token; printed as twice as many hexadecimal digits.
 const TOKEN_BYTES: usize = 32;
 
-pub(super) fn run(
-    context: &Context,
-    name: &str,
-    peers: &[String],
-    directory: &Path,
-    accept_two_voters: bool,
-) -> Result<Exit, Failure> {
-    let plain = |letter: char| letter.is_ascii_alphanumeric() || letter == '-' || letter == '_';
-    if name.is_empty() || name.len() > 64 || !name.chars().all(plain) {
+pub(super) fn run(context: &Context, args: &InitArgs) -> Result<Exit, Failure> {
+    let InitArgs { name, directory, .. } = args;
+    if !is_name(name) {
         let what = format!("{name:?} is not a valid cluster name");
         return Err(
             Failure::new(Exit::Usage, what).hint("expected 1 to 64 letters, digits, `-` or `_`")
         );
     }
-    if peers.len() == 2 && !accept_two_voters {
-        return Err(Failure::new(Exit::Conflict, "there would be two voters")
-            .why(["both are needed for a quorum, so the failure of either one stops the cluster"
-                .to_owned()])
-            .hint("use one or three nodes, or add --accept-two-voters"));
-    }
+    let layout = Layout::of(args)?;
+    let peers: &[String] = &Vec::from_iter(layout.nodes.iter().map(|node| node.address.clone()));
     check_places(peers)?;
     let token = token()?;
     std::fs::create_dir_all(directory).map_err(|error| {
@@ -50,7 +45,7 @@ pub(super) fn run(
     }
     let mut files = Vec::new();
     for (node, path) in (1..).zip(&paths) {
-        let text = configuration(name, &token, node, peers);
+        let text = configuration(args, &token, &layout, node);
         // The token lets whoever reads it into the cluster.
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
         let mut file = file.map_err(|error| not_written(path, &error))?;
@@ -58,6 +53,7 @@ pub(super) fn run(
         files.push(path.display().to_string());
     }
     warn_if_exposed(peers);
+    layout.warning().into_iter().for_each(note);
     if context.output.is_json() {
         let view = InitView { cluster: name.to_owned(), token, files };
         context.output.document(&Document::from(Body::Init(view)))?;
@@ -65,12 +61,35 @@ pub(super) fn run(
     }
     context.output.line(&token)?;
     note(&format!("wrote {}", files.join(", ")));
-    note("set engine.model in each, then on each machine: atelierd start --config peer-N.toml");
+    describe(&layout);
     note(&format!(
         "to add a node later: atelierd start --join {} --token TOKEN --data DIR --model DIR …",
         peers[0]
     ));
     Ok(Exit::Ok)
+}
+
+/// Prints which file belongs on which machine, and what to do next.
+fn describe(layout: &Layout) {
+    if layout.nodes.iter().all(|node| node.role == Role::Voter && node.region.is_empty()) {
+        return note(
+            "set engine.model in each, then on each machine: atelierd start --config peer-N.toml",
+        );
+    }
+    for (number, node) in (1..).zip(&layout.nodes) {
+        let role = match node.role {
+            Role::Voter => "voter",
+            Role::Witness => "witness",
+            Role::Learner { .. } => "learner",
+        };
+        note(
+            format!("  peer-{number}.toml  {role:7}  {}  {}", node.address, node.region).trim_end(),
+        );
+    }
+    note(
+        "set engine.model in each file that has it, then on each machine, the learners last: \
+         atelierd start --config peer-N.toml",
+    );
 }
 
 /// Warns that the generated files, unlike the server's defaults, listen beyond loopback.
@@ -131,74 +150,15 @@ fn token() -> Result<String, Failure> {
     Ok(chance.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-fn configuration(name: &str, token: &str, node: usize, peers: &[String]) -> String {
-    let own = &peers[node - 1];
-    let members = (1..).zip(peers);
-    let members = members.map(|(id, address)| format!("  {{ id = {id}, address = {address:?} }},"));
-    let Place { host, port } = Place::of(own).expect("addresses were checked when they were read");
-    let host = listener(&host);
-    let http = http_port(port);
-    let two = if peers.len() == 2 { "accept_two_voters = true\n" } else { "" };
-    format!(
-        "# `atelierd start --print-config` explains every key.\n\
-         node = {node}\ncluster = {name:?}\n\
-         # Allows a node to join the cluster. Keep it secret, and identical on all nodes.\n\
-         cluster_token = {token:?}\n\
-         data = \"atelier-data-{node}\"\n\
-         {two}\
-         peers = [\n{}\n]\n\n\
-         [listen]\ngrpc = \"{host}:{port}\"\nhttp = \"{host}:{http}\"\nadvertise = {own:?}\n\n\
-         [engine]\n# A model directory in the diffusers layout; enabled = false for a node that only votes.\n\
-         model = \"\"\n",
-        members.collect::<Vec<_>>().join("\n"),
-    )
-}
-
-/// Where a peer listens that is dialled at a host: on loopback there alone, else everywhere in its family.
-fn listener(host: &str) -> &str {
-    match host.parse() {
-        Ok(IpAddr::V4(address)) if address.is_loopback() => host,
-        Ok(IpAddr::V6(address)) if address.is_loopback() => "[::1]",
-        Ok(IpAddr::V6(_)) => "[::]",
-        _ if host == "localhost" => "127.0.0.1",
-        _ => "0.0.0.0",
-    }
-}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_peer_listens_where_it_is_dialled() {
-        for (host, listens) in
-            [("127.0.0.2", "127.0.0.2"), ("[::1]", "[::1]"), ("[fd00::7]", "[::]")]
-        {
-            let text = configuration("c", "t", 1, &[format!("http://{host}:7861")]);
-            assert!(text.contains(&format!("grpc = \"{listens}:7861\"")), "{text}");
-        }
-    }
-
-    #[test]
     fn tokens_differ_and_are_long() {
         let (one, other) = (token().unwrap(), token().unwrap());
         assert_eq!((one.len(), other.len()), (64, 64));
         assert_ne!(one, other);
-    }
-
-    #[test]
-    fn a_configuration_names_every_peer_and_listens_on_its_own_port() {
-        let peers = ["http://127.0.0.1:7861".to_owned(), "http://peer-2:7871".to_owned()];
-        let first = configuration("c", "t", 1, &peers);
-        assert!(first.contains("grpc = \"127.0.0.1:7861\"\nhttp = \"127.0.0.1:7860\""), "{first}");
-        let second = configuration("c", "t", 2, &peers);
-        assert!(second.contains("grpc = \"0.0.0.0:7871\""), "{second}");
-        for address in &peers {
-            assert!(first.contains(address) && second.contains(address));
-        }
-        let parsed: toml::Table = second.parse().unwrap();
-        assert_eq!(parsed["node"].as_integer(), Some(2));
-        assert_eq!(parsed["accept_two_voters"].as_bool(), Some(true));
     }
 }

@@ -17,9 +17,7 @@ use args::ClusterCommand;
 
 pub(crate) async fn run(context: &Context, command: ClusterCommand) -> Result<Exit, Failure> {
     match command {
-        ClusterCommand::Init { name, peers, directory, accept_two_voters } => {
-            init::run(context, &name, &peers, &directory, accept_two_voters)
-        }
+        ClusterCommand::Init(args) => init::run(context, &args),
         ClusterCommand::Status { stale } => status::run(context, stale.stale).await,
         ClusterCommand::Verify => verify::run(context).await,
         ClusterCommand::TransferLeader { to, dry_run } => transfer::run(context, to, dry_run).await,
