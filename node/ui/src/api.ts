@@ -10,6 +10,7 @@ import type {
   TrailRecord, Uploaded,
 } from "./wire";
 import type { Models, RolloutPlan } from "./wire-models";
+import type { Regions } from "./wire-regions";
 
 /** For a read; a peer that is silent for longer is told as silent. */
 const READ_MS_MAX = 8_000;
@@ -193,6 +194,7 @@ export const getConfig = () => call<Config>("/api/v1/config?stale=1");
 export const getHistory = () => call<{ versions: ConfigVersion[] }>("/api/v1/config/history?stale=1");
 export const getTrail = (limit: number) => call<{ records: TrailRecord[] }>(`/api/v1/trail?limit=${limit}&stale=1`);
 export const getModels = () => call<Models>("/api/v1/models");
+export const getRegions = () => call<Regions>("/api/v1/regions");
 export const getFindings = () => call<Findings>("/api/v1/findings");
 
 export function setConfig(set: Record<string, SettingValue | null>, version: number, why: string): Promise<Config> {

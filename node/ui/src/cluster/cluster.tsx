@@ -1,4 +1,4 @@
-/** The page of the cluster: what needs a person on top, then members, models, queue, plots, configuration, event log. */
+/** The cluster page: problems, members, regions, models, queue, plots, settings and audit log. */
 
 import { useEffect } from "preact/hooks";
 import { whileVisible } from "../parts/visible";
@@ -10,6 +10,7 @@ import { MembersPanel } from "./members-panel";
 import { ModelsPanel } from "./models-panel";
 import { PlotsPanel } from "./plots-panel";
 import { QueuePanel } from "./queue-panel";
+import { RegionsPanel } from "./regions-panel";
 import { everyMs, tick } from "./state";
 import { Summary } from "./summary";
 import { TrailPanel } from "./trail-panel";
@@ -22,6 +23,7 @@ export function ClusterPage() {
       <Summary />
       <AttentionPanel />
       <MembersPanel />
+      <RegionsPanel />
       <ModelsPanel />
       <div class="halves">
         <QueuePanel />

@@ -2,7 +2,8 @@
 
 import { effect, signal, untracked, type Signal } from "@preact/signals";
 import {
-  ApiError, getCluster, getConfig, getFindings, getHistory, getModels, getQueue, getTrail, listJobs,
+  ApiError, getCluster, getConfig, getFindings, getHistory, getModels, getQueue, getRegions, getTrail,
+  listJobs,
 } from "../api";
 import { earlier, pointOf, withPoint, type Look, type Point } from "./rates";
 
@@ -76,6 +77,7 @@ export class Source<T> {
 
 export const cluster = new Source(getCluster, TICK_MS);
 export const models = new Source(getModels, TICK_MS);
+export const regions = new Source(getRegions, TICK_MS);
 export const queue = new Source(getQueue, TICK_MS);
 /** Nobody draws more jobs at a time than there are slots; a look at these many tells what each member does. */
 export const running = new Source(() => listJobs(["running"], RUNNING_JOBS), TICK_MS);
@@ -86,7 +88,7 @@ export const history = new Source(getHistory, 4_000);
 /** Each look makes every peer sync its disk and hash what changed, so it is not asked for all the time. */
 export const findings = new Source(getFindings, 20_000);
 
-const all = [cluster, models, queue, running, ended, trail, config, history, findings];
+const all = [cluster, models, regions, queue, running, ended, trail, config, history, findings];
 
 /** Now, for ages; moves with each tick. */
 export const nowMs = signal(Date.now());
@@ -100,7 +102,7 @@ export const everyMs = TICK_MS;
 
 /** After an act its effect is to be seen at once. */
 export function refreshAll(): void {
-  for (const source of [cluster, models, queue, trail, config, history]) source.renew();
+  for (const source of [cluster, models, regions, queue, trail, config, history]) source.renew();
 }
 
 export const points = signal<Point[]>([]);

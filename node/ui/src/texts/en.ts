@@ -3,9 +3,11 @@
 import { ordinal } from "../format";
 import type { Detail } from "../wire";
 import { modelsEn } from "./models-en";
+import { regionsEn } from "./regions-en";
 
 export const en = {
   ...modelsEn,
+  ...regionsEn,
 
   // The frame of the page.
   skip: "Skip to content",

@@ -20,13 +20,17 @@ function acts(path: string): string[] {
     .flatMap((act) =>
       act.includes("{verb}") ? verbs.map((verb) => act.replace("{verb}", verb)) : act,
     );
-  return [...noted, ...returned, ...literals(bodyOf("act_of", text))];
+  // Every sentence in `impl Regions` is an action.
+  const regions = literals(/^impl Regions \{.*?^}/ms.exec(text)?.[0] ?? "");
+  const sentences = regions.filter((literal) => literal.includes(" "));
+  return [...noted, ...returned, ...sentences, ...literals(bodyOf("act_of", text))];
 }
 
 it("every action of the audit log has a template", () => {
   const stored = [
     ...[...filesOf(GATEWAY), ...filesOf(join(NODE, "state/src/apply"))].flatMap(acts),
     ...acts(join(NODE, "peer/src/peer/succession.rs")),
+    ...acts(join(NODE, "peer/src/peer/votes.rs")),
   ];
   const hasWords = (text: string) => /\p{L}/u.test(text.replace(/\{[^}]*\}/g, ""));
   const translated = actions.map(([english]) => english).filter(hasWords);
@@ -82,6 +86,8 @@ it("acts are told with the words of whoever acted", () => {
     "设置 queue.paused=true，queue.jobs_max=默认",
   );
   check("add node 4 at http://peer-4:7861", "添加节点 4，地址 http://peer-4:7861");
+  check("switch from region a to b (slow)", "从区域 a 切换到 b（接受请求太慢）");
+  check("drill of region north: passed", "演练 区域 north：通过");
   check("an act of tomorrow", "an act of tomorrow");
 });
 

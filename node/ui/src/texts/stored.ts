@@ -36,6 +36,16 @@ export const actions: Templates = [
   ["roll back {} ({})", "回滚 $1（$2）"],
   ["add LoRA {name} ({:.12})", "添加 LoRA $$1（$2）"],
   ["remove LoRA {name}", "移除 LoRA $1"],
+  ["prefer no region", "不再优先使用任何区域"],
+  ["make {region} the primary region", "把 $1 设为主区域"],
+  ["switch from region {from} to {to} ({})", "从区域 $1 切换到 $2（$$3）"],
+  ["drill of {}: {verdict}", "演练 $$1：$$2"],
+  [
+    "move the vote of node {from} to node {to} in region {region}",
+    "把节点 $1 的投票权移给节点 $2（区域 $3）",
+  ],
+  ["mute node {} for {duration_s} s", "静默节点 $1，持续 $2 秒"],
+  ["unmute node {}", "解除节点 $1 的静默"],
   ["node {}: {}", "节点 $1：$$2"],
   ["drain", "排空"],
   ["resume", "恢复"],
@@ -44,6 +54,19 @@ export const actions: Templates = [
   ["set {}", "设置 $$1"],
   ["{}=default", "$1=默认"],
   ["{}={value}", "$1=$2"],
+];
+
+/** The values inside the actions about regions. */
+const regionWords: Templates = [
+  ["unhealthy", "健康检查失败"],
+  ["slow", "接受请求太慢"],
+  ["requested", "管理员操作"],
+  ["failback", "主区域已恢复"],
+  ["passed", "通过"],
+  ["failed", "未通过"],
+  ["leader", "领导者"],
+  ["node {node}", "节点 $1"],
+  ["region {region}", "区域 $1"],
 ];
 
 export const failures: Templates = [
@@ -131,12 +154,18 @@ function patternOf(english: string, chinese: string): RegExp {
   );
 }
 
-const action = speaker(actions);
+const action = speaker([...actions, ...regionWords]);
+const regionWord = speaker(regionWords);
 const failure = speaker(failures);
 
 /** Translates an action of the audit log; an unknown one stays in English. */
 export function actionInChinese(text: string): string {
   return action(text) ?? text;
+}
+
+/** Translates the cause of a region switch or the target of a drill. */
+export function regionWordInChinese(text: string): string {
+  return regionWord(text) ?? text;
 }
 
 /** Translates the error of an attempt; an unknown one, such as a system error, stays in English. */

@@ -3,10 +3,19 @@
 import type { Texts } from "./en";
 import { findingInChinese, refusalInChinese } from "./messages";
 import { modelsZh } from "./models-zh";
+import { regionsZh } from "./regions-zh";
 import { actionInChinese, failureInChinese } from "./stored";
 
 /** What the settings are; the peers say it in English, also of one that is too new to stand here. */
 const settings: Record<string, string> = {
+  "health.breaker_failures": "连续失败多少次尝试后打开工作节点的熔断器；0：从不",
+  "health.breaker_open_s": "退出调度或过慢的工作节点等待多久后接受探测",
+  "health.breaker_successes": "连续多少次探测或检查成功后节点恢复调度",
+  "health.check_interval_ms": "领导者检查节点和区域健康状况的间隔",
+  "health.failed_checks": "连续多少次检查失败后节点退出调度，或区域发生故障切换",
+  "health.response_ms_max": "接受请求的平均用时超过此值时节点退出调度；0：不限",
+  "health.response_window_s": "平均用时须持续超过 health.response_ms_max 多久",
+  "health.slow_factor": "比同类节点慢此倍数的工作节点，仅在其他节点繁忙时获得任务；0：关闭",
   "jobs.attempts_max": "失败多少次之后任务算作失败",
   "jobs.backoff_ms_base": "第一次失败后的等待时间，此后每次加倍；0：不等待",
   "jobs.backoff_ms_max": "失败后最长的等待时间，另加至多五分之一的随机时间",
@@ -20,12 +29,27 @@ const settings: Record<string, string> = {
   "queue.paused": "不再派发任务；新任务仍被接受，进行中的继续",
   "queue.tenant_jobs_max": "一个租户最多可有的未完成任务数；0：不另设上限",
   "queue.weight": "与同一优先级的其他租户相比，该租户所占的槽位份额",
+  "regions.failback_s": "主区域须持续健康多久才自动切回；每次再度故障后加倍",
+  "regions.vote_move_s": "投票成员失去响应多久后，把投票权移给同区域的学习者；0：从不",
   "retention.age_s": "任务结束后保留记录的时间",
   "retention.jobs": "保留多少个已结束的任务；超出此数或超过 1 GiB 时，最旧的会被清除",
 };
 
+const units: Record<string, string> = {
+  attempts: "次",
+  checks: "次检查",
+  jobs: "个任务",
+  leases: "次派发",
+  ms: "毫秒",
+  probes: "次探测",
+  s: "秒",
+  shares: "份",
+  times: "倍",
+};
+
 export const zh: Texts = {
   ...modelsZh,
+  ...regionsZh,
 
   skip: "跳到内容",
   tabs: "页面",
@@ -302,7 +326,7 @@ export const zh: Texts = {
   defaultValue: "默认",
   range: "范围",
   about: "说明",
-  unit: (unit) => ({ attempts: "次", jobs: "个任务", leases: "次派发", shares: "份", s: "秒", ms: "毫秒" })[unit] ?? unit,
+  unit: (unit) => units[unit] ?? unit,
   settingAbout: (key) => settings[key.startsWith("queue.weight.") ? "queue.weight" : key],
   isDefault: "默认",
   isChanged: "已更改",

@@ -69,7 +69,7 @@ export const errors: Record<string, string> = {
   job_lookup_lagging: "此节点落后于领导者，尚没有任务 {job}；请换一个节点",
   job_ended: "该任务已结束",
   job_not_queued: "该任务不在队列中等待",
-  job_not_failed: "任务 {job} 的状态是 {phase}，只有失败的任务才能重试",
+  job_not_failed: "任务 {job} 的状态是 {phase}，只有失败或图片已丢失的任务才能重试",
   retry_purged: "任务 {job} 已重试为 {retry}，后者已结束并被清除；请提交新任务",
   idempotency_conflict:
     "此幂等键或任务 ID 已用于另一个请求（任务 {job}）；请原样重复该请求，或使用新的标识",
@@ -78,6 +78,7 @@ export const errors: Record<string, string> = {
 
   // Images and artifacts.
   artifact_not_found: "没有节点存有 {digest}",
+  image_lost: "图片 {digest} 已丢失：没有节点存有副本；请重试其任务以重新生成",
   artifact_unavailable: "可访问的节点都没有 {digest}；有 {unresponsive} 个节点没有响应",
   input_image_not_found: "{field}：没有节点存有 {digest}；请先上传图片",
   image_empty: "图片为空；应为 PNG、JPEG 或 WebP",
@@ -149,6 +150,15 @@ export const errors: Record<string, string> = {
     "已注册 {limit} 个 LoRA，达到上限；请用 `atelier lora remove` 移除一个",
 
   // Settings.
+  regions_need_level: "管理区域需要功能级别为 {needed} 的集群，而此集群为 {level}",
+  region_unknown: "没有成员位于区域“{region}”；现有区域：{known}",
+  region_none_labelled:
+    "没有成员位于区域“{region}”或其他区域；请用 atelier member label ID region=NAME 设置每个成员的区域",
+  region_no_primary: "尚未设置主区域；请用 atelier region set-primary NAME 选择一个",
+  region_unhealthy: "区域 {region} 不健康：没有存活、参与调度且引擎就绪的工作节点",
+  region_slow: "区域 {region} 不健康：所有工作节点接受请求都太慢",
+  region_wait_hint: "请启动或恢复其工作节点，然后重试",
+  region_force_hint: "请启动或恢复其工作节点，或加上 --force",
   settings_version_conflict: "设置此后已被更改，现为版本 {version}；请查看后重试",
   settings_contended: "其他客户端在不断更改设置；请指定预期的版本后重试",
 
@@ -175,6 +185,15 @@ export const errors: Record<string, string> = {
   images_only_on_node:
     "有 {count} 张图片只存于节点 {node}，其他成员都未能接收；请检查它们的磁盘空间，或强制移除并丢失这些图片",
   images_not_listed: "节点 {node} 无法报告哪些图片只存于该节点（{reason}）；请重试",
+  node_muted: "此节点因演练而静默；请使用其他节点",
+  mute_out_of_range:
+    "静默 {duration_s} 秒、延迟 {delay_ms} 毫秒：时长应为 1 到 {duration_max} 秒，延迟最多 {delay_max} 毫秒",
+  mute_wrong_node: "节点 {node} 收到了静默请求，但它不是目标；请发送到每个目标自己的地址",
+  mute_unknown_node: "节点 {node} 不是成员，无法静默",
+  mute_without_quorum:
+    "演练会使集群失去法定人数：需要 {quorum} 个在线投票成员，届时只有 {voters} 个；请启动缺少的投票成员，或调整布局使任何站点都不占多数",
+  mute_without_engine: "演练后将没有就绪的引擎；请在目标之外启动工作节点或取消其排空",
+  mute_during_rollout: "模型发布期间不能开始演练；请等待发布结束",
   snapshot_failed: "快照失败（{reason}）",
   backup_failed: "备份失败（{reason}）",
   mark_not_kept: "此节点已不再保留日志条目 {index} 处的状态；请重新放置标记",
