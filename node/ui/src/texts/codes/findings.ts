@@ -28,7 +28,8 @@ export const findings: Record<string, string> = {
   fix_raft_stopped: "请按消息中的办法处理；若未说明，请修复磁盘并重启该节点",
 
   // Connections to other nodes.
-  round_trip_too_long: "到节点 {node} 的往返需要 {round_trip_ms} 毫秒，而心跳在 {timeout_ms} 毫秒后超时",
+  round_trip_too_long:
+    "到节点 {node} 的往返需要 {round_trip_ms} 毫秒，而心跳在 {timeout_ms} 毫秒后超时",
   fix_raft_timing:
     "请在每个节点上设置 raft.heartbeat_ms = {heartbeat_ms}、raft.election_ms_min = {election_ms_min}、raft.election_ms_max = {election_ms_max}，并将 jobs.lease_ms 设为至少 {lease_ms}，然后逐个重启节点",
   config_differs: "{key} 在本节点为 {value}，但在节点 {node} 为 {other_value}",
