@@ -130,3 +130,6 @@ impl Streak {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;
