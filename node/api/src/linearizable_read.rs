@@ -56,6 +56,14 @@ impl Gateway {
         self.reach(index.map_err(|_| self.may_be_stale())?).await
     }
 
+    /// Returns whether a leader confirms that it has a quorum.
+    ///
+    /// # Cancel safety
+    /// Changes nothing.
+    pub async fn confirms_quorum(&self) -> bool {
+        self.leader.last_index(CATCH_UP_MAX).await.is_ok()
+    }
+
     fn may_be_stale(&self) -> Status {
         let (raft, applied) = (self.raft_status(), self.view().applied.0);
         let cause = match raft.leader {

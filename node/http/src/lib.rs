@@ -268,7 +268,8 @@ impl Open {
 
 /// Makes the router of all paths.
 pub fn router(front: Front) -> Router {
-    let probes = probes::router(front.probes.clone()).merge(probes::entrance::router(front.clone()));
+    let entrance = probes::entrance::router(front.clone());
+    let probes = probes::router(front.probes.clone()).merge(entrance);
     let dialects = Router::new()
         .merge(native::router())
         .merge(admin::router())

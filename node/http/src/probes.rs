@@ -3,6 +3,8 @@
 //! A probe answers from what this process knows already; none asks a peer, draws a picture, or can
 //! be made slow by load.
 
+pub(crate) mod entrance;
+
 use atelier_api::exposition;
 use atelier_api::health::Health;
 use atelier_api::metrics::{Metrics, Observed};
@@ -131,7 +133,8 @@ mod tests {
         let (raft, raft_seen) = watch::channel(status);
         let (draining, draining_seen) = watch::channel(false);
         let (view, view_seen) = watch::channel(View::default());
-        let health = Health { raft: raft_seen, engine: None, draining: draining_seen };
+        let health =
+            Health { raft: raft_seen, engine: None, draining: draining_seen, forming: None };
         let probes = Probes {
             health,
             view: view_seen,

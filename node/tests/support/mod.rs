@@ -6,6 +6,7 @@
 #![allow(dead_code, clippy::unwrap_used, missing_docs, unreachable_pub)]
 
 pub mod disk;
+pub mod entrance;
 pub mod hub;
 pub mod models;
 pub mod network;

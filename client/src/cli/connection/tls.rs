@@ -53,6 +53,11 @@ impl TlsFiles {
         *self == Self::default()
     }
 
+    /// Returns the CA certificate's file.
+    pub(crate) fn ca(&self) -> Option<&std::path::Path> {
+        self.ca.as_deref()
+    }
+
     /// What to do where peers ask for a certificate and none was named.
     pub(crate) fn lacks_certificate(&self) -> Option<String> {
         let hint =

@@ -10,6 +10,7 @@ use super::{StartError, Task};
 use crate::config::Config;
 use atelier_api::Gateway;
 use atelier_api::limits::guarded_body::kept_while_read;
+use atelier_api::mute::{Mute, drop_grpc_while_muted, drop_http_while_muted};
 use atelier_api::traced::traced;
 use atelier_artifacts::models::Models;
 use atelier_cluster::peer_service::PeerService;
@@ -20,6 +21,7 @@ use atelier_net::tls::Tls;
 use atelier_proto::DESCRIPTORS;
 use atelier_proto::client::v1::atelier_server::AtelierServer;
 use atelier_proto::client::v1::models_server::ModelsServer;
+use atelier_proto::client::v1::regions_server::RegionsServer;
 use atelier_proto::peer::v1::raft_server::RaftServer;
 use atelier_raft::RaftService;
 use atelier_state::limits::{PARAMETERS_BYTES_MAX, TEXT_BYTES_MAX};
@@ -116,8 +118,9 @@ pub(super) fn start(
         peers = peers.add_service(models.server());
     }
     let front = Front::new(gateway.clone(), probes);
+    let mute = gateway.mute_state();
     let (routes, reporter) = routes(peers, gateway, front.clone())?;
-    let open = listeners.map(|listeners| open(listeners, tls, routes.clone(), front.clone()));
+    let open = listeners.map(|listeners| open(listeners, tls, routes.clone(), front.clone(), mute));
     Ok((Servers { routes, front, sockets: open.transpose()? }, reporter))
 }
 
@@ -126,6 +129,7 @@ fn open(
     tls: Option<Arc<Tls>>,
     routes: Routes,
     front: Front,
+    mute: Mute,
 ) -> Result<Sockets, StartError> {
     let Listeners { grpc, http } = listeners;
     let local = |key, listener: &TcpListener| {
@@ -137,7 +141,14 @@ fn open(
     let router = grpc_server().add_routes(routes);
     let shown = tls.clone();
     let grpc = Task::spawn("gRPC server", |stop| serve_grpc(router, grpc, shown, stop));
-    let http = Task::spawn("HTTP server", |stop| serve_http(front, http, tls, stop));
+    let pages = atelier_http::router(front.clone());
+    let pages = pages.layer(from_fn_with_state(mute, drop_http_while_muted));
+    let http = Task::spawn("HTTP server", |stop| async move {
+        tokio::select! {
+            () = serve_http(pages, http, tls, stop) => {}
+            () = front.confirm_quorum() => {}
+        }
+    });
     Ok(Sockets { grpc_address, http_address, grpc, http })
 }
 
@@ -158,14 +169,18 @@ fn routes(
     front: Front,
 ) -> Result<(Routes, HealthReporter), StartError> {
     let (reporter, health) = health();
+    let muted = from_fn_with_state(gateway.mute_state(), drop_grpc_while_muted);
     let (tracer, clock) = (gateway.tracer().clone(), gateway.clock().clone());
     let models =
         ModelsServer::from_arc(gateway.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
+    let regions =
+        RegionsServer::from_arc(gateway.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
     let clients = AtelierServer::from_arc(gateway).max_decoding_message_size(REQUEST_BYTES_MAX);
     let inference =
         Routes::new(Inference::server(front.clone())).into_axum_router().reset_fallback();
     // What is added later is not traced: peers speak with one another a thousand times a second.
-    let clients = Routes::new(clients).add_service(models).into_axum_router().merge(inference);
+    let clients = Routes::new(clients).add_service(models).add_service(regions);
+    let clients = clients.into_axum_router().merge(inference);
     let clients = clients.layer(from_fn(kept_while_read));
     let clients = clients.layer(from_fn_with_state(tracer, traced));
     let reflection = REFLECTION.clone().map_err(StartError::Reflection)?;
@@ -176,7 +191,7 @@ fn routes(
     };
     let peers = apart(peers, Senders::Peers);
     let probes = apart(Routes::new(health), Senders::Probes);
-    Ok((Routes::from(clients.merge(peers).merge(probes)).prepare(), reporter))
+    Ok((Routes::from(clients.merge(peers).merge(probes).layer(muted)).prepare(), reporter))
 }
 
 /// What tells generic clients which calls there are. It is read out of all descriptors, which takes milliseconds, so it
@@ -223,18 +238,12 @@ async fn serve_grpc(
 }
 
 async fn serve_http(
-    front: Front,
+    router: axum::Router,
     listener: TcpListener,
     tls: Option<Arc<Tls>>,
     stop: CancellationToken,
 ) {
-    let served = atelier_http::serve(
-        atelier_http::router(front),
-        listener,
-        tls,
-        stop.clone(),
-        Bounds::default(),
-    );
+    let served = atelier_http::serve(router, listener, tls, stop.clone(), Bounds::default());
     let graceful = async {
         stop.cancelled().await;
         tokio::time::sleep(GRACE).await;

@@ -1,0 +1,104 @@
+//! The generated text. `node/tests/suite/entrance.rs` runs the real programs with it.
+
+#![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use atelier_client::Member;
+
+use super::args::KeepalivedArgs;
+use super::{backend, gdnsd, keepalived, proxy};
+use crate::cli::fixtures;
+
+const LISTEN: SocketAddr =
+    SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 7800);
+
+fn member(node: u64, labels: &[(&str, &str)]) -> Member {
+    let labels =
+        labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+    Member { address: format!("http://10.0.0.{node}:7861"), labels, ..fixtures::member(node, "") }
+}
+
+fn vip(node: u64, nodes: &[u64]) -> KeepalivedArgs {
+    let (address, interface) = ([10, 0, 0, 100].into(), "eth0".to_owned());
+    KeepalivedArgs { node, address, interface, nodes: nodes.to_vec(), router_id: 78 }
+}
+
+#[test]
+fn the_shipped_nginx_configuration_is_the_one_generated_for_the_demo() {
+    let demo = [1, 2, 3].map(|node| Member {
+        address: format!("http://127.0.0.1:{}", 7851 + 10 * node),
+        ..member(node, &[])
+    });
+    let generated = proxy::nginx(&backend::of(&demo, None).unwrap(), LISTEN, false).unwrap();
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/deploy/nginx.conf");
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
+        std::fs::write(&path, &generated).unwrap();
+    }
+    assert_eq!(std::fs::read_to_string(path).unwrap(), generated, "UPDATE_GOLDEN=1 rewrites it");
+}
+
+#[test]
+fn standby_nodes_are_backups_and_witnesses_get_no_clients() {
+    let members = [
+        member(1, &[("region", "south"), ("http", "[fd00::1]:80")]),
+        member(2, &[("region", "north")]),
+        Member { witness: true, ..member(3, &[]) },
+    ];
+    let servers = |primary| {
+        let text = proxy::haproxy(&backend::of(&members, primary).unwrap(), LISTEN, None).unwrap();
+        let lines = text.lines().filter_map(|line| line.strip_prefix("    server "));
+        lines.map(|line| line.split("  #").next().unwrap().to_owned()).collect::<Vec<_>>()
+    };
+    assert_eq!(servers(Some("north")), ["node2 10.0.0.2:7860", "node1 [fd00::1]:80 backup"]);
+    for primary in [None, Some("empty")] {
+        assert_eq!(servers(primary), ["node1 [fd00::1]:80", "node2 10.0.0.2:7860"]);
+    }
+}
+
+#[tokio::test]
+async fn a_region_name_stays_in_its_comment() {
+    let region = "北\n}; $x \"{{nodes}}\"\\";
+    let members = [1, 2].map(|node| member(node, &[("region", region)]));
+    let backends = backend::of(&members, Some(region)).unwrap();
+    for text in [
+        proxy::nginx(&backends, LISTEN, false),
+        proxy::haproxy(&backends, LISTEN, None),
+        keepalived::render(&backends, &vip(1, &[]), false).await,
+        gdnsd::render(&backends, None, false).await,
+    ] {
+        let text = text.unwrap();
+        assert!(text.contains("# node 2, region 北_____x____nodes____\n"), "{text}");
+        assert!(!text.contains("{{"), "{text}");
+    }
+}
+
+#[test]
+fn an_invalid_address_or_path_is_rejected() {
+    for label in ["a", "a:0", "a:80; b", "a b:80", "http://a:80", ""] {
+        let failure = backend::of(&[member(1, &[("http", label)])], None).unwrap_err();
+        assert!(failure.what.contains("expected HOST:PORT"), "{label}");
+    }
+    let backends = backend::of(&[member(1, &[])], None).unwrap();
+    assert!(proxy::haproxy(&backends, LISTEN, Some(Path::new("/a b"))).is_err());
+    assert!(proxy::nginx(&backends, LISTEN, true).is_err());
+}
+
+#[tokio::test]
+async fn a_shared_address_needs_two_nodes_with_one_port() {
+    let members = [
+        member(1, &[("region", "north")]),
+        member(2, &[("region", "south")]),
+        member(3, &[("region", "south"), ("http", "10.0.0.3:80")]),
+    ];
+    let backends = backend::of(&members, Some("north")).unwrap();
+    for (args, what) in
+        [(vip(1, &[]), "no other node"), (vip(2, &[]), "same port"), (vip(1, &[9]), "not a member")]
+    {
+        let failure = keepalived::render(&backends, &args, false).await.unwrap_err();
+        assert!(failure.what.contains(what), "{}", failure.what);
+    }
+    assert!(keepalived::render(&backends, &vip(1, &[2]), false).await.is_ok());
+    assert!(gdnsd::render(&backends, None, false).await.unwrap_err().what.contains("same port"));
+}
