@@ -4,7 +4,7 @@ use atelier_proto::client::v1 as wire;
 use bytes::Bytes;
 use futures_util::stream;
 use tokio::time::{Instant, timeout};
-use tonic::{Request, Status};
+use tonic::{Code, Request, Status};
 
 use crate::balancer::Wish;
 use crate::budget::{Budget, Class, Failure, Kind};
@@ -61,6 +61,20 @@ impl Client {
                 None => return Err(refusal),
             }
         }
+    }
+
+    /// Returns whether the cluster confirms that no node has an artifact, without downloading it.
+    ///
+    /// It makes one attempt, and returns `false` if the node or one of its peers does not respond.
+    /// A job whose image is lost can be retried.
+    ///
+    /// # Cancel safety
+    /// Changes nothing.
+    pub async fn is_artifact_lost(&self, artifact: &Artifact) -> bool {
+        let mut rpc = Self::rpc(&self.pool().choose(Wish::Any, Instant::now()));
+        let request = wire::GetArtifactRequest { digest: artifact.digest.clone() };
+        let opened = timeout(self.options().attempt_timeout, rpc.get_artifact(request)).await;
+        matches!(opened, Ok(Err(status)) if status.code() == Code::NotFound)
     }
 
     /// Sends a picture that jobs may begin from, and names it: a PNG, JPEG or WebP of at most 64 MiB and 4,096 pixels a

@@ -5,11 +5,13 @@ use super::limits::fair_semaphore::{Share, caller};
 use super::limits::response_budget::{self, ANSWERS_KIB_MAX, UNKNOWN_BYTES};
 use super::{Gateway, convert};
 use crate::messages::errors;
+use atelier_artifacts::FetchError;
 use atelier_proto::client::v1 as wire;
+use atelier_state::Job;
 use bytes::Bytes;
 use futures_util::stream;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use tonic::Status;
+use tonic::{Code, Status};
 
 /// Bytes of one chunk of an artifact: small enough that other streams of the connection get a turn.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -59,7 +61,23 @@ impl Gateway {
     /// Fetches an artifact by digest, from this node or a peer.
     pub(super) async fn artifact(&self, digest: &str) -> Result<Bytes, Status> {
         let digest = convert::digest(digest)?;
-        self.artifacts.fetch(digest).await.map_err(not_fetched)
+        let is_result = || self.view().state.artifact_holders(&digest).is_some();
+        self.artifacts.fetch(digest).await.map_err(|error| match error {
+            FetchError::NotFound(_) if is_result() => {
+                errors::image_lost(digest).status(Code::NotFound)
+            }
+            error => not_fetched(error),
+        })
+    }
+
+    /// Whether a job has an image of which no node has a copy.
+    pub(super) async fn has_lost_image(&self, job: &Job) -> bool {
+        for image in job.artifacts.iter() {
+            if self.artifacts.is_lost(image.digest).await {
+                return true;
+            }
+        }
+        false
     }
 }
 

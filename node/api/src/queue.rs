@@ -102,14 +102,14 @@ impl Gateway {
             view = self.view();
         }
         let job = view.state.job(failed).ok_or_else(|| not_found(failed))?;
-        if job.phase != Phase::Failed {
-            let phase = job.phase.name();
-            return Err(errors::job_not_failed(failed, phase).status(Code::FailedPrecondition));
-        }
         // Told without a proposal: whoever retries all that failed names most of them again.
         if let Some(first) = convert::retried(&view.state, job) {
             let (job_id, log_index) = (first.id().to_string(), first.accepted.0);
             return Ok(wire::SubmitReply { job_id, duplicate: true, log_index });
+        }
+        if job.phase != Phase::Failed && !self.has_lost_image(job).await {
+            let phase = job.phase.name();
+            return Err(errors::job_not_failed(failed, phase).status(Code::FailedPrecondition));
         }
         if let Some(label) = &job.submit.model {
             check_served(&view.state, label)?;

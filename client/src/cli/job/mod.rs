@@ -32,10 +32,11 @@ pub(crate) async fn run(context: &Context, command: JobCommand) -> Result<Exit, 
             let job = reader.client.job(id).await?;
             if context.output.is_json() {
                 reader.document(context, Body::Job { job: (&job).into() })?;
-                return Ok(Exit::Ok);
+            } else {
+                show(context, &job)?;
+                reader.told();
             }
-            show(context, &job)?;
-            reader.told();
+            show::warn_if_lost(&reader.client, &job).await;
             Ok(Exit::Ok)
         }
         JobCommand::Watch { id } => watch::watch(context, id).await,

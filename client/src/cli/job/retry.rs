@@ -6,11 +6,14 @@ use atelier_client::{Client, Error, Job, JobId, Phase};
 
 use super::args::RetryArgs;
 use super::list::every;
+use super::show::lost_images;
 use crate::cli::connection::context::{Context, PATIENCE_CHANGE};
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::job::JobView;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::note;
+
+const RETRYABLE: &str = "only a failed job, or one whose image is lost, can be retried";
 
 pub(crate) async fn retry(context: &Context, args: RetryArgs) -> Result<Exit, Failure> {
     let client = context.client(PATIENCE_CHANGE)?;
@@ -80,9 +83,8 @@ async fn try_out(context: &Context, client: &Client, args: RetryArgs) -> Result<
             let mut jobs = Vec::new();
             for id in args.ids {
                 let job = client.job(id).await?;
-                if job.phase != Phase::Failed {
-                    let what =
-                        format!("job {id} is {}, and only a failed job can be retried", job.phase);
+                if job.phase != Phase::Failed && lost_images(client, &job).await.is_empty() {
+                    let what = format!("job {id} is {}, and {RETRYABLE}", job.phase);
                     return Err(Failure::new(Exit::Conflict, what));
                 }
                 jobs.push(job);
@@ -112,7 +114,7 @@ fn broken_off(id: JobId, error: Error, tally: Tally) -> Failure {
     let is_conflict = matches!(error, Error::Conflict { .. });
     let mut failure = Failure::from(error);
     if is_conflict {
-        let hint = format!("only a failed job can be retried: atelier job show {id}");
+        let hint = format!("{RETRYABLE}: atelier job show {id}");
         failure = failure.hinted([hint]);
     }
     let Tally { retried, left, all } = tally;

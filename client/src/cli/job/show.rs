@@ -1,11 +1,37 @@
 //! Prints the details of one job.
 
-use atelier_client::Job;
+use std::time::Duration;
+
+use atelier_client::{Artifact, Client, Job};
+use futures_util::future::join_all;
+use tokio::time::timeout;
 
 use crate::cli::connection::context::Context;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::{Body, Document};
-use crate::cli::output::text::dash;
+use crate::cli::output::text::{dash, note};
+
+/// How long the cluster may take to confirm that an image is lost.
+const LOST_CHECK_MAX: Duration = Duration::from_secs(2);
+
+/// Returns the images of a job that no node has.
+pub(super) async fn lost_images<'a>(client: &Client, job: &'a Job) -> Vec<&'a Artifact> {
+    let check = |image| async move {
+        let is_lost = timeout(LOST_CHECK_MAX, client.is_artifact_lost(image)).await;
+        is_lost.unwrap_or(false).then_some(image)
+    };
+    join_all(job.artifacts.iter().map(check)).await.into_iter().flatten().collect()
+}
+
+/// Warns about each lost image of a job.
+pub(super) async fn warn_if_lost(client: &Client, job: &Job) {
+    for Artifact { digest, .. } in lost_images(client, job).await {
+        let id = job.job;
+        note(&format!(
+            "warning: the image {digest} is lost; regenerate it: atelier job retry {id}"
+        ));
+    }
+}
 
 pub(super) fn show(context: &Context, job: &Job) -> Result<Exit, Failure> {
     if context.output.is_json() {
