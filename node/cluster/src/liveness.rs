@@ -7,7 +7,7 @@
 //!
 //! A new leader has heard of nobody and cannot blame anybody: it gives everybody a full lease time
 //! from the moment its leadership began (as etcd does with its leases). For assignments it waits
-//! until it hears. A region from which it hears nobody gets half that time.
+//! until it hears. A region from which it hears nobody gets a third of that time.
 
 use crate::cluster_time::{ClusterTime, millis, signed};
 use atelier_engine::port::Vitals;

@@ -8,7 +8,7 @@
 //! drawing; its token is old and its answer is refused.
 //!
 //! When a leader is lost with its region, the election has already used up part of the lease time.
-//! So a holder gets only half of it if the new leader has heard from nobody in the holder's region.
+//! So a holder gets a third of it if the new leader has heard from nobody in the holder's region.
 //!
 //! A holder that speaks and yet does not list its lease is shunned for a while: it would be given
 //! the same job again at once, and again, for it has the most free slots of all.
@@ -59,7 +59,7 @@ impl Reaper {
             let leases = view.state.job(job).map_or(0, |job| job.leases);
             let mut timeout = liveness.patience(lease.node);
             if liveness.is_region_silent(&view.state, lease.node) {
-                timeout = timeout.min(liveness.lease() / 2);
+                timeout = timeout.min(liveness.lease() / 3);
             }
             let is_silent = now.saturating_sub(last) > timeout;
             if leases > LEASES_MAX || (is_silent && leases > LEASES_MANY) {

@@ -190,6 +190,37 @@ impl World {
     }
 }
 
+#[test]
+fn a_new_leader_gives_a_silent_region_a_third_of_the_lease_time() {
+    for (neighbour_beats, leases_left) in [(false, 0), (true, 1)] {
+        let mut world = World::new();
+        let level = atelier_state::features::SETTINGS;
+        world.apply(&[Command::RaiseFeatures(atelier_state::command::RaiseFeatures { level })]);
+        for node in [1, 2] {
+            let set = atelier_state::SetNode {
+                node: NodeId(node),
+                draining: None,
+                labels_set: [("region".to_owned(), "north".to_owned())].into(),
+                labels_removed: Vec::new(),
+                author: Default::default(),
+            };
+            world.apply(&[register(node, 1, u32::from(node == 1)), Command::SetNode(set)]);
+        }
+        let assign = Assign { job: JobId(1), node: NodeId(1), incarnation: 1 };
+        world.apply(&[Command::Submit(submit(1)), Command::Assign(assign)]);
+        if neighbour_beats {
+            world.beat(NodeId(2), 1, true);
+        }
+        let view = View { state: world.state.clone(), applied: world.state.applied() };
+        let mut reaper = super::Reaper::default();
+        assert_eq!(reaper.decide(world.at(), &view, &world.liveness), []);
+
+        world.now += LEASE / 3 + Duration::from_millis(1);
+        world.apply(&reaper.decide(world.at(), &view, &world.liveness));
+        assert_eq!(world.state.leased_count(), leases_left);
+    }
+}
+
 fn submit(job: u128) -> Submit {
     Submit { priority: 0, ..Submit::new(JobId(job), "k", bytes::Bytes::new()) }
 }

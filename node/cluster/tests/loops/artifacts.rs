@@ -12,7 +12,7 @@ use atelier_ports::Log;
 use atelier_ports::blob_store::{MemoryShelf, Shelf, ShelfError};
 use atelier_state::{
     ArtifactRef, Assign, Cancel, Command, Complete, Digest, FencingToken, JobId, NodeId,
-    RegisterNode, Reply, Submit,
+    RegisterNode, Reply, SetNode, Submit,
 };
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
@@ -377,6 +377,59 @@ async fn a_copy_whose_holder_is_gone_is_replaced_once() {
     assert_eq!((copies(), disks[0].peer.artifacts.replace_lost().await), (1, Ok(1)));
     assert_eq!(copies(), 2);
     assert_eq!((disks[0].peer.artifacts.replace_lost().await, copies()), (Ok(0), 2));
+    end(disks).await;
+}
+
+/// Nodes 1 and 2 are in the north, 3 is in the south, and 4 is a witness.
+fn label_regions(cluster: &PerfectCluster, disks: &[Disk]) {
+    cluster.apply(Command::RaiseFeatures(atelier_state::command::RaiseFeatures {
+        level: atelier_state::features::SETTINGS,
+    }));
+    for (disk, region) in disks.iter().zip(["north", "north", "south", "witness"]) {
+        let node = disk.peer.node;
+        cluster.apply(Command::RegisterNode(RegisterNode {
+            node,
+            address: disk.peer.log_address(),
+            incarnation: 1,
+            slots: 0,
+            class: String::new(),
+            model: String::new(),
+            witness: region == "witness",
+        }));
+        let labels_set = [("region".to_owned(), region.to_owned())].into();
+        let (labels_removed, author) = (Vec::new(), Default::default());
+        let set = SetNode { node, draining: None, labels_set, labels_removed, author };
+        assert_eq!(cluster.apply(Command::SetNode(set)), Reply::Done);
+    }
+}
+
+#[tokio::test]
+async fn a_copy_goes_to_another_region_and_to_the_witness_only_if_none_responds() {
+    let (cluster, disks) = disks(4, &[]).await;
+    label_regions(&cluster, &disks);
+    let artifacts = &disks[0].peer.artifacts;
+    for seed in 0..3 {
+        assert_eq!(artifacts.keep(picture(seed, 100)).await.unwrap().holders, [1, 3].map(NodeId));
+    }
+    artifacts.set_unresponsive(&[NodeId(3)].into());
+    assert_eq!(artifacts.keep(picture(9, 100)).await.unwrap().holders, [1, 4].map(NodeId));
+    assert_eq!(artifacts.in_one_region(), 0);
+    end(disks).await;
+}
+
+#[tokio::test]
+async fn what_is_in_one_region_is_counted_and_copied_when_the_other_is_back() {
+    let (cluster, disks) = disks(3, &[]).await;
+    label_regions(&cluster, &disks);
+    let artifacts = &disks[0].peer.artifacts;
+    std::fs::remove_dir(disks[2].directory.path()).unwrap();
+    let kept = artifacts.keep(picture(1, 100)).await.unwrap();
+    assert_eq!((kept.holders, artifacts.in_one_region()), ([1, 2].map(NodeId).into(), 1));
+    assert_eq!((artifacts.replace_lost().await, artifacts.in_one_region()), (Ok(0), 1));
+
+    std::fs::create_dir(disks[2].directory.path()).unwrap();
+    assert_eq!((artifacts.replace_lost().await, artifacts.in_one_region()), (Ok(1), 0));
+    assert!(disks[2].has(kept.digest));
     end(disks).await;
 }
 

@@ -479,6 +479,7 @@ impl TestPeer {
         let mut settings = ArtifactSettings::new(CLUSTER);
         settings.copy_deadline = ms(3000);
         settings.call = ms(1000);
+        settings.hedge = settings.call;
         Arc::new(TestPeer {
             node: log.node,
             log,
