@@ -40,7 +40,7 @@ SUITE = cargo test --locked --workspace --test suite
 # The benchmarks start the release programs.
 BENCH = $(BUILD) --release && cargo bench --locked --workspace --bench
 
-.PHONY: help tools demo package page page-test setup test test-full test-crate check simulate reproduce mutants coverage parity card bench bench-failover bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-queue storage upgrade bench-storage bench-endurance bench-doors bench-http bench-log bench-models
+.PHONY: help tools demo drill package page page-test setup test test-full test-crate check simulate reproduce mutants coverage parity card bench bench-failover bench-region bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-queue storage upgrade bench-storage bench-endurance bench-doors bench-http bench-log bench-models
 
 help: ## List the targets.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -54,6 +54,10 @@ demo: tools $(PAGE) ## Build, start three peers, draw a picture: make demo PROMP
 	@$(BUILD) $(if $(CUDA),--release)
 	@"$(TARGET)/$(if $(CUDA),release,debug)/atelier" demo --model "$$MODEL" --prompt "$$PROMPT" --seed "$$SEED" --directory demo \
 		$${SIZE:+--size "$$SIZE"} $${STEPS:+--steps "$$STEPS"} $${PRECISION:+--precision "$$PRECISION"} $${PEERS:+--peers "$$PEERS"}
+
+drill: tools $(PAGE) ## Start two regions and a witness, and rehearse the loss of the primary: make drill FOR=20s
+	@$(BUILD) $(if $(CUDA),--release)
+	@.ci/drill "$(TARGET)/$(if $(CUDA),release,debug)" "$$MODEL" demo/drill.html --for "$${FOR:-20s}"
 
 package: tools $(PAGE) ## Build a tarball and a Debian package in target/package/.
 	@$(BUILD) --release
@@ -137,6 +141,10 @@ bench: tools ## Measure; writes docs/benchmarks.md beside the machine's own limi
 
 bench-failover: tools ## Lose the leader 60 times in three ways: make bench-failover RUNS=20
 	@$(BENCH) failover
+
+bench-region: tools ## Lose the primary region at 30 ms round trip, then through each load balancer: make bench-region RUNS=20
+	@$(BENCH) region
+	@$(BENCH) entrance
 
 bench-engine: tools ## Each stage beside PyTorch, on the CPU and on a GPU if there is one: make bench-engine PYTHON=python3 ONLY=full LAYERS=4
 ifeq ($(ONLY),full)

@@ -2,8 +2,10 @@
 
 use super::StartError;
 use crate::config::Config;
+use atelier_api::mute::{Mute, MutedDial};
 use atelier_artifacts::DirectoryShelf;
 use atelier_backup::check_whole;
+use atelier_cluster::cluster_time::{ClusterClock, ClusterTime};
 use atelier_engine::gpu::Cards;
 use atelier_engine::port::Engine;
 use atelier_net::system::{SystemClock, SystemEntropy, TonicDial};
@@ -64,6 +66,14 @@ pub struct Instruments {
 }
 
 impl Outside {
+    /// Makes the clock follow the cluster's time, and connections to peers obey a drill's mute.
+    pub(super) fn wrap_ports(&mut self) -> (Arc<ClusterTime>, Mute) {
+        let (time, mute) = (Arc::<ClusterTime>::default(), Mute::new(self.clock.clone()));
+        self.clock = Arc::new(ClusterClock { own: self.clock.clone(), time: time.clone() });
+        self.dial = Arc::new(MutedDial { inner: self.dial.clone(), mute: mute.clone() });
+        (time, mute)
+    }
+
     /// Opens the real world: sled and files below the data directory, the system's clock, TCP, with TLS
     /// where it is configured.
     ///
