@@ -25,7 +25,7 @@ pub const CORE: [&str; 45] = [
 
 /// What the cluster rig must reach.
 #[rustfmt::skip]
-pub const CLUSTER: [&str; 71] = [
+pub const CLUSTER: [&str; 80] = [
     "fault bridge", "fault clock skew", "fault crash", "fault disk failure", "fault isolated peer",
     "fault corrupted write", "fault lost write", "fault misdirected write", "fault torn write",
     "fault one-way partition", "fault pause", "fault power cut", "fault slow disk", "fault slow links",
@@ -44,6 +44,9 @@ pub const CLUSTER: [&str; 71] = [
     "a candidate fails a job", "a node has an odd model", "the active version follows the nodes",
     "rollback requested", "rollback disk_full", "rollback load_failed", "rollback probe_failed",
     "rollback slower", "rollback jobs_failed",
+    "fault lost site", "fault isolated site", "fault frozen site", "a vote moves",
+    "the primary fails over", "the primary fails back", "the primary relapses",
+    "an image is in two sites", "an image is copied to the witness",
 ];
 
 /// What the wire rig must reach.
@@ -97,7 +100,7 @@ fn count_cluster(run: &Run, counts: &mut BTreeMap<String, u64>) {
     };
     run.faults.iter().for_each(|(kind, count)| add(format!("fault {kind}"), *count));
     run.acts.iter().for_each(|(kind, count)| add(format!("operator {kind}"), *count));
-    run.models.iter().for_each(|(name, count)| add(name.clone(), *count));
+    run.reached.iter().for_each(|(name, count)| add(name.clone(), *count));
     let told = |is_one: &dyn Fn(&Operation) -> bool| {
         run.operations.iter().filter(|operation| is_one(operation)).count() as u64
     };

@@ -95,6 +95,7 @@ impl Names {
             | Command::NoteAct(_)
             | Command::SetNode(_)
             | Command::ChangeRegistry(_)
+            | Command::ChangeRegions(_)
             | Command::Mark => Asked::Other(format!("{command:?}")),
         }
     }

@@ -33,6 +33,9 @@
 //! | identity | a new job has the id that it was submitted under | I9 | `identity` |
 //! | watches | a watch is in order, over any number of peers, and ends with the job's end | I8 | `watches` |
 //! | versions | a lease goes to the stable version or a tested candidate, whose failure is no attempt | I22, I23 | `versions` |
+//! | regions | an image that was completed while another site was reachable is stored in two sites | I25 | `sites` |
+//! | votes | no site ever has two votes | I26 | `sites` |
+//! | switches | each failback waits twice as long as the one before | I27 | `sites` |
 //!
 //! Ids such as I1 are defined in docs/simulation.md.
 
@@ -54,6 +57,7 @@ mod paused;
 pub mod raft;
 mod result;
 pub mod sessions;
+pub mod sites;
 pub mod versions;
 pub mod watches;
 

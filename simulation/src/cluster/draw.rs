@@ -4,7 +4,7 @@
 //! draws from numbers of its own: what one draws more disturbs no other.
 
 use super::plan::{Act, ActKind, Fault, FaultKind, Plan, Shape, Wish};
-use super::{deeds, versions};
+use super::{deeds, sites, versions};
 use crate::world::{Damage, Rng, Trouble};
 use atelier_state::limits::{FEATURES, FEATURES_FIRST};
 
@@ -19,10 +19,10 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 impl Plan {
     /// Draws the plan of a seed: five minutes of faults.
     pub fn of(seed: u64) -> Plan {
-        draw(seed, LONG_MS)
+        sites::draw(&mut Rng::of(seed, "cluster sites"), draw(seed, LONG_MS))
     }
 
-    /// Draws a plan of less than a minute, for whoever has many or little time.
+    /// Draws a plan of less than a minute, for whoever has many or little time. It has no sites.
     pub fn brief(seed: u64) -> Plan {
         draw(seed, Rng::of(seed, "cluster length").between(15_000..=45_000))
     }
@@ -73,6 +73,7 @@ fn draw(seed: u64, heal_ms: u64) -> Plan {
         classes: if rng.chance(30) { 2 } else { 1 },
         versioned: false,
         odd_node: 0,
+        sites: None,
         heal_ms,
         settle_ms: 120_000,
     };

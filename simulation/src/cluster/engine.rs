@@ -30,8 +30,8 @@ const SILENCE: Duration = Duration::from_secs(10);
 const LOADING: Duration = Duration::from_secs(1);
 /// The time to load a stored version.
 const SWITCHING: Duration = Duration::from_millis(1_500);
-/// The first work number of a rollout's probes.
-const PROBES: u64 = 1 << 63;
+/// The first work number of the probes of health checks and rollouts.
+const PROBES: u64 = 1 << 62;
 
 /// The device of a machine, which outlives its processes: whether it can draw, and what is wrong with it.
 #[derive(Clone)]

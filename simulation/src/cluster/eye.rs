@@ -7,7 +7,7 @@
 use super::chronicle::{Chronicle, Event};
 use super::rest::Broken;
 use super::{decode, log};
-use crate::checkers::raft::{Eye, Glance, LogId};
+use crate::checkers::raft::{Change, Eye, Glance, LogId};
 use crate::differences;
 use crate::world::SimulatedDisk;
 use atelier_peer::peer::{Peer, StartError};
@@ -17,7 +17,7 @@ use atelier_peer::raft::codec::entry_commands;
 use atelier_peer::view::View;
 use atelier_state::{LogIndex, State, audit};
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// What a peer says of a value that nobody can have written so (`LoadError::Corrupt`).
@@ -41,6 +41,8 @@ struct Looking {
     nodes: BTreeMap<u64, u64>,
     /// Why the last process of a machine did not start, where it did not.
     refusals: BTreeMap<u64, String>,
+    /// Every set of voters that reached a disk. A joint membership has two.
+    voter_sets: BTreeSet<BTreeSet<u64>>,
     glances: Vec<Glance>,
     broken: Option<(&'static str, String)>,
 }
@@ -119,6 +121,11 @@ impl Onlooker {
                 Tree::Log => batches.iter().flat_map(decode::changes).collect(),
                 Tree::State => Vec::new(),
             };
+            for change in &changes {
+                if let Change::Entry(entry) = change {
+                    onlooker.looking().voter_sets.extend(entry.members.iter().flatten().cloned());
+                }
+            }
             if !changes.is_empty() {
                 // A newcomer writes its first entry after it was given its id.
                 let peer = onlooker.node_of(machine);
@@ -263,8 +270,13 @@ impl Onlooker {
         self.looking().eye.committed()
     }
 
+    /// Returns every set of voters that reached a disk, committed or not.
+    pub(super) fn voter_sets(&self) -> BTreeSet<BTreeSet<u64>> {
+        self.looking().voter_sets.clone()
+    }
+
     /// The committed entries up to an index.
-    fn log(&self, last: LogIndex) -> Vec<log::Entry> {
+    pub(super) fn log(&self, last: LogIndex) -> Vec<log::Entry> {
         let looking = self.looking();
         let entries = looking.eye.log().take_while(|(id, _)| id.index <= last.0);
         let read = |(id, body): (LogId, &Bytes)| log::Entry {

@@ -6,6 +6,7 @@ use super::engine::{Device, HostEngine};
 use super::loaded::Loaded;
 use super::model_store::MemoryModels;
 use super::plan::Shape;
+use super::sites::Site;
 use super::versions;
 use crate::world::{Failure, Rng, SimulatedDisk, SimulatedEntropy};
 use atelier_peer::config::{Config, EngineSettings, Jobs, Listen, Member, RaftTimers};
@@ -96,6 +97,10 @@ impl Hardware {
         matches!(held, Some(Ok(Some(_))))
     }
 
+    fn site(&self) -> Option<Site> {
+        self.shape.sites.map(|_| Site::of(self.id))
+    }
+
     /// What a process is told.
     pub(crate) fn config(&self, life: u64) -> Config {
         let Config { listen, raft, jobs, engine, .. } = Config::default();
@@ -111,6 +116,9 @@ impl Hardware {
             node: if is_spare { 0 } else { self.id },
             cluster: CLUSTER.to_owned(),
             join_through: if is_spare { address(through) } else { String::new() },
+            witness: self.site() == Some(Site::Witness),
+            region: self.site().map_or("", Site::name).to_owned(),
+            primary_region: self.site().map_or("", |_| Site::North.name()).to_owned(),
             cluster_token: "a-token-of-the-simulation".to_owned(),
             listen: Listen { advertise: address(self.id), ..listen },
             peers: if is_spare { Vec::new() } else { (1..=self.shape.peers).map(member).collect() },
@@ -148,7 +156,7 @@ impl Hardware {
             tls: None,
             store: Arc::new(self.disk.open()),
             shelf: Arc::new(self.shelf.clone()),
-            engine: Some(Arc::new(engine)),
+            engine: (self.site() != Some(Site::Witness)).then(|| Arc::new(engine) as _),
             files: None,
             models: self.models.clone().map(|models| Arc::new(models) as Arc<dyn ModelStore>),
             features: self.level(),

@@ -36,6 +36,8 @@ pub(crate) mod rest;
 mod rig;
 mod rollouts;
 mod served;
+mod site_monitor;
+mod sites;
 mod versions;
 mod words;
 
@@ -43,6 +45,7 @@ pub use chronicle::Event;
 pub use deeds::{Deed, DeedKind};
 pub use plan::{Act, ActKind, Fault, FaultKind, Plan, Shape, Wish};
 pub(crate) use rig::links;
+pub use sites::{Outage, Site, Sites};
 pub use versions::Defect;
 
 use crate::checkers::linear::Tally;
@@ -79,8 +82,8 @@ pub struct Run {
     pub failed: Failed,
     /// What the operator has done, by kind of act.
     pub acts: BTreeMap<&'static str, u64>,
-    /// What the log shows of model versions, by the names of the coverage report.
-    pub models: BTreeMap<String, u64>,
+    /// What happened to model versions and sites, by the names of the coverage report.
+    pub reached: BTreeMap<String, u64>,
     /// Calls over the network.
     pub calls: u64,
     /// Jobs that a client was told of as accepted.

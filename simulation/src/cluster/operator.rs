@@ -10,6 +10,8 @@ use super::host::Host;
 use super::plan::{Act, ActKind, Plan};
 use super::rest::Machine;
 use super::rollouts;
+use super::sites::{LEARNER, Sites};
+use atelier_client::{Author, SettingChange, SettingValue};
 use atelier_client::{Client, Error, Member, MemberChange, MemberUpdate, Replacement};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -86,6 +88,11 @@ pub(crate) fn play(
     let machines = 1..=plan.shape.peers + plan.shape.spares;
     let first = machines.map(|machine| (machine, peers.contains(&machine))).collect();
     desk.change(|progress| progress.belongs = first);
+    if let Some(sites) = plan.shape.sites {
+        desk.change(|progress| progress.belongs.extend([(LEARNER, true)]));
+        tokio::spawn(keep_up(tools.host(LEARNER)));
+        tokio::spawn(configure(tools.client.clone(), sites));
+    }
     tokio::spawn(async move {
         for act in acts {
             sleep_until(origin + Duration::from_millis(act.at_ms)).await;
@@ -183,6 +190,18 @@ impl<R: Reach> Tools<R> {
 
     fn host(&self, machine: u64) -> Arc<Host> {
         self.hosts[usize::try_from(machine - 1).expect("a machine of the plan")].clone()
+    }
+}
+
+/// Applies the settings of a plan with sites, and retries until that succeeds.
+async fn configure(client: Client, Sites { failback_s, vote_move_s }: Sites) {
+    let changes = [("regions.failback_s", failback_s), ("regions.vote_move_s", vote_move_s)];
+    let changes = changes.map(|(key, seconds)| SettingChange {
+        key: key.to_owned(),
+        value: Some(SettingValue::Number(seconds)),
+    });
+    while client.set_settings(None, &changes, &Author::default()).await.is_err() {
+        sleep(PAUSE).await;
     }
 }
 

@@ -3,6 +3,7 @@
 //! As in the core rig a run takes the plan and nothing else; its seed decides latencies alone.
 
 use super::deeds::{Deed, TWINS};
+use super::sites::{Outage, Site, Sites};
 use super::versions::Defect;
 use crate::plan::{TIME_MS_MAX, within};
 use crate::world::{Damage, Trouble};
@@ -64,6 +65,9 @@ pub struct Shape {
     /// The machine that is configured with another model than the rest; 0: none.
     #[serde(default)]
     pub odd_node: u64,
+    /// The settings of a cluster that is spread over sites; `None` for one without regions.
+    #[serde(default)]
+    pub sites: Option<Sites>,
     /// When all faults are over.
     pub heal_ms: u64,
     /// Time from then on, after which everything must have come to rest.
@@ -201,6 +205,7 @@ impl Plan {
         within("snapshot_entries", self.shape.snapshot_entries, 1, SNAPSHOT_ENTRIES_MAX)?;
         self.check_times()?;
         self.check_versions()?;
+        self.check_sites()?;
         let befallen = self.faults.iter().flat_map(|fault| fault.kind.machines());
         for machine in befallen.chain(self.acts.iter().flat_map(|act| act.kind.machines())) {
             within("the machine of a fault or an act", machine, 1, peers + spares)?;
@@ -525,12 +530,20 @@ pub enum FaultKind {
         /// By how much.
         by_ms: i64,
     },
+    /// A whole site fails. Several in quick succession make it flap.
+    Outage {
+        /// Which.
+        site: Site,
+        /// How.
+        how: Outage,
+    },
 }
 
 impl FaultKind {
     /// The machines that it names.
-    fn machines(&self) -> Vec<u64> {
+    pub(super) fn machines(&self) -> Vec<u64> {
         match *self {
+            FaultKind::Outage { site, .. } => site.machines().to_vec(),
             FaultKind::OneWay { from: one, to: other }
             | FaultKind::Split { first: one, second: other } => vec![one, other],
             FaultKind::Isolate { peer }
@@ -546,6 +559,7 @@ impl FaultKind {
         use FaultKind::*;
         match *self {
             Pause { peer } => Some(("pause", peer)),
+            Outage { site, how: self::Outage::Frozen } => Some(("pause", site.machines()[0])),
             Engine { peer, .. } => Some(("engine", peer)),
             SlowDisk { peer, .. } => Some(("sync", peer)),
             DiskFailure { peer } | FullDisk { peer } | Unreadable { peer } => Some(("disk", peer)),
@@ -562,6 +576,7 @@ impl FaultKind {
             | OneWay { .. }
             | Bridge { .. }
             | Damage { .. }
+            | Outage { .. }
             | OldDisk { .. } => None,
         }
     }
@@ -594,6 +609,7 @@ impl FaultKind {
             | Bridge { .. }
             | SlowLinks { .. }
             | Resets { .. }
+            | Outage { .. }
             | CheckpointLoss => None,
         }
     }
@@ -621,6 +637,7 @@ impl FaultKind {
             FaultKind::Damage { how, .. } => how.name(),
             FaultKind::OldDisk { .. } => "older copy of a disk",
             FaultKind::Skew { .. } => "clock skew",
+            FaultKind::Outage { how, .. } => how.name(),
         }
     }
 }

@@ -13,6 +13,7 @@ use super::network::{Cut, Network};
 use super::operator::{self, Desk};
 use super::plan::{Fault, FaultKind, Plan};
 use super::rest::{Broken, Rest, draw_fresh};
+use super::site_monitor::SiteMonitor;
 use super::{Plant, Run, Since};
 use crate::checkers;
 use crate::checkers::linear::{Sight, Tally};
@@ -37,7 +38,8 @@ pub(crate) struct Rig {
     onlooker: Onlooker,
     chronicle: Chronicle,
     tally: Tally,
-    models: BTreeMap<String, u64>,
+    sites: Option<SiteMonitor>,
+    reached: BTreeMap<String, u64>,
     origin: Instant,
 }
 
@@ -51,8 +53,10 @@ impl Rig {
         let around = (&network, &onlooker);
         let clock = || HostClock::new(since.clone());
         let host = |id| Arc::new(Host::new(id, &plan.shape, plant, around, clock()));
+        let hosts: Vec<_> = (1..=plan.shape.peers + plan.shape.spares).map(host).collect();
         Rig {
-            hosts: (1..=plan.shape.peers + plan.shape.spares).map(host).collect(),
+            sites: SiteMonitor::new(plan, &hosts, &onlooker),
+            hosts,
             plan: plan.clone(),
             network,
             told: Told::default(),
@@ -64,7 +68,7 @@ impl Rig {
             onlooker,
             chronicle,
             tally: Tally::default(),
-            models: BTreeMap::new(),
+            reached: BTreeMap::new(),
             origin,
         }
     }
@@ -90,7 +94,7 @@ impl Rig {
             faults: self.plan.faults_by_kind(),
             failed: self.hosts.iter().map(|host| host.hardware.disk.failed()).sum(),
             acts: self.desk.done(),
-            models: self.models,
+            reached: self.reached,
             calls,
             accepted: u64::try_from(accepted).expect("a usize fits"),
             entries: self.onlooker.committed(),
@@ -125,7 +129,8 @@ impl Rig {
         let rest_by = Instant::now() + Duration::from_millis(self.plan.shape.settle_ms);
         loop {
             self.look()?;
-            let Err(why) = self.rest().rests() else { break };
+            let sites_rest = |()| self.sites.as_ref().map_or(Ok(()), SiteMonitor::rests);
+            let Err(why) = self.rest().rests().and_then(sites_rest) else { break };
             if Instant::now() >= rest_by {
                 return Err(("liveness", self.onlooker.explained(why)));
             }
@@ -137,7 +142,10 @@ impl Rig {
         let members: Vec<u64> = members.iter().map(|host| host.id).collect();
         draw_fresh(&self.network, self.plan.shape.seed, &members, &self.onlooker).await?;
         self.onlooker.verdict()?;
-        self.models = self.rest().judge_log()?;
+        self.reached = self.rest().judge_log()?;
+        if let Some(sites) = self.sites.take() {
+            self.reached.extend(sites.finish()?);
+        }
         self.tally = checkers::judge_operations(&self.diary.operations(), Sight::Clients)
             .map_err(|violation| (violation.property, violation.detail))?;
         Ok(())
@@ -145,6 +153,10 @@ impl Rig {
 
     fn look(&mut self) -> Result<(), Broken> {
         self.hosts.iter().for_each(|host| host.reap());
+        let now_ms = u64::try_from(self.origin.elapsed().as_millis()).expect("a run is short");
+        if let Some(Err((property, detail))) = self.sites.as_mut().map(|it| it.check(now_ms)) {
+            self.onlooker.accuse(property, detail);
+        }
         self.onlooker.verdict()
     }
 
@@ -167,19 +179,33 @@ async fn befall(
     sleep_until(at).await;
     network.note(&format!("{} begins", fault.kind.name()));
     network.tell(Event::Fault { text: fault.kind.to_string(), for_ms: fault.for_ms });
-    match fault.kind.peer() {
+    let parts = match fault.kind {
+        FaultKind::Outage { site, how } => how.parts(site),
+        kind => vec![kind],
+    };
+    let inject = |kind| inject(kind, &hosts, until, (&network, &onlooker));
+    futures_util::future::join_all(parts.into_iter().map(inject)).await;
+    network.note(&format!("{} ends", fault.kind.name()));
+}
+
+async fn inject(
+    kind: FaultKind,
+    hosts: &[Arc<Host>],
+    until: Instant,
+    (network, onlooker): (&Network, &Onlooker),
+) {
+    match kind.peer() {
         Some(peer) => {
             let host = &hosts[usize::try_from(peer - 1).expect("a peer of the plan")];
-            befall_machine(fault.kind, host, until, &onlooker).await;
+            befall_machine(kind, host, until, onlooker).await;
         }
-        None if fault.kind == FaultKind::PowerCut => {
+        None if kind == FaultKind::PowerCut => {
             hosts.iter().for_each(|host| host.hold());
             sleep_until(until).await;
             futures_util::future::join_all(hosts.iter().map(|host| host.release())).await;
         }
-        None => befall_network(fault.kind, hosts.len() as u64, until, &network).await,
+        None => befall_network(kind, hosts.len() as u64, until, network).await,
     }
-    network.note(&format!("{} ends", fault.kind.name()));
 }
 
 async fn befall_machine(kind: FaultKind, host: &Host, until: Instant, onlooker: &Onlooker) {

@@ -18,6 +18,7 @@ impl fmt::Display for FaultKind {
             FaultKind::Resets { percent } => write!(f, "{name}, {percent} in a hundred"),
             FaultKind::SlowDisk { peer, by_ms } => write!(f, "{name} of {peer}, by {by_ms} ms"),
             FaultKind::Skew { peer, by_ms } => write!(f, "{name} of {peer}, by {by_ms} ms"),
+            FaultKind::Outage { site, .. } => write!(f, "{name} {}", site.name()),
             _ => match self.peer() {
                 Some(peer) => write!(f, "{name} of {peer}"),
                 None => f.write_str(name),

@@ -32,7 +32,7 @@ const fn row(name: &'static str, world: World, bug: Bug, models: &'static str) -
 
 /// The catalogue.
 #[rustfmt::skip]
-pub const CATALOGUE: [Entry; 41] = [
+pub const CATALOGUE: [Entry; 43] = [
     row("lease-without-fencing", World::Core, Bug::Product(Mutant::LeaseWithoutFencing),
         "any token of a job is listened to, so a worker that was given up still decides"),
     row("late-completion-accepted", World::Core, Bug::Product(Mutant::LateCompletionAccepted),
@@ -111,6 +111,10 @@ pub const CATALOGUE: [Entry; 41] = [
         "a node gets jobs whichever model version it has loaded"),
     row("candidate-failure-counts", World::Cluster, Bug::Product(Mutant::CandidateFailureCounts),
         "a failure on a rollout's candidate uses up one of the job's attempts"),
+    row("copy-in-same-region", World::Cluster, Bug::Product(Mutant::CopyInSameRegion),
+        "the second copy of an image may be in the region of the first"),
+    row("vote-moved-across-regions", World::Cluster, Bug::Product(Mutant::VoteMovedAcrossRegions),
+        "the vote of an unresponsive voter moves to a learner of another region"),
     row("retry-with-new-id", World::Cluster, Bug::Client(Clients::RetryWithNewId),
         "a submission that is tried again is another job"),
     row("unknown-told-as-failed", World::Cluster, Bug::Client(Clients::UnknownToldAsFailed),

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// Bugs that few seeds lead to, each with the plan that showed it: a path in this repository, and what is there. Another bug
 /// may break such a plan as well, and would then hide whether the seeds find it.
-const KEPT: [(Mutant, &str, &str); 6] = [
+const KEPT: [(Mutant, &str, &str); 8] = [
     (
         Mutant::OwnClockCounts,
         "simulation/tests/seeds/a-leader-with-a-wrong-clock.json",
@@ -39,6 +39,16 @@ const KEPT: [(Mutant, &str, &str); 6] = [
         Mutant::CandidateFailureCounts,
         "simulation/tests/seeds/a-candidate-that-fails-jobs.json",
         include_str!("../../tests/seeds/a-candidate-that-fails-jobs.json"),
+    ),
+    (
+        Mutant::CopyInSameRegion,
+        "simulation/tests/seeds/two-workers-in-the-primary.json",
+        include_str!("../../tests/seeds/two-workers-in-the-primary.json"),
+    ),
+    (
+        Mutant::VoteMovedAcrossRegions,
+        "simulation/tests/seeds/a-standby-that-is-lost.json",
+        include_str!("../../tests/seeds/a-standby-that-is-lost.json"),
     ),
 ];
 

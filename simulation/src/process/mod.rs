@@ -95,6 +95,7 @@ fn can_be(kind: &FaultKind) -> bool {
         | FaultKind::CheckpointLoss
         | FaultKind::Engine { .. }
         | FaultKind::Unreadable { .. }
+        | FaultKind::Outage { .. }
         | FaultKind::OldDisk { .. } => false,
     }
 }

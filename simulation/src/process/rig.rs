@@ -126,7 +126,7 @@ impl Rig {
             faults: self.plan.faults_by_kind(),
             failed: Failed::default(),
             acts: self.desk.done(),
-            models: BTreeMap::new(),
+            reached: BTreeMap::new(),
             calls: 0,
             accepted: u64::try_from(accepted).expect("a usize fits"),
             entries: self.entries,

@@ -125,6 +125,10 @@ fn befallen(fault: &cluster::Fault, workers: u64) -> Vec<Fault> {
             Trouble::Hang => vec![FaultKind::EngineHang { node: peer }],
             Trouble::Slow => Vec::new(),
         },
+        Of::Outage { site, how } => {
+            let part = |kind| befallen(&cluster::Fault { kind, ..*fault }, workers);
+            return how.parts(site).into_iter().flat_map(part).collect();
+        }
         Of::CheckpointLoss | Of::Skew { .. } => Vec::new(),
     };
     let (at_ms, for_ms) = (fault.at_ms, fault.for_ms);

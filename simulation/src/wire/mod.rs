@@ -60,7 +60,7 @@ fn can_be(kind: &FaultKind) -> bool {
         | FaultKind::Resets { .. }
         | FaultKind::CheckpointLoss
         | FaultKind::Skew { .. } => true,
-        FaultKind::Damage { .. } | FaultKind::OldDisk { .. } => false,
+        FaultKind::Damage { .. } | FaultKind::OldDisk { .. } | FaultKind::Outage { .. } => false,
     }
 }
 

@@ -151,7 +151,7 @@ impl Rig {
             faults: self.plan.faults_by_kind(),
             failed: self.hosts.iter().map(|host| host.hardware.disk.failed()).sum(),
             acts: self.desk.done(),
-            models: BTreeMap::new(),
+            reached: BTreeMap::new(),
             calls,
             accepted: u64::try_from(accepted).expect("a usize fits"),
             entries: self.onlooker.committed(),
@@ -299,7 +299,7 @@ impl Rig {
                 self.sockets.troubles.break_off(if begins { percent } else { 0 });
             }
             FaultKind::CheckpointLoss => self.sockets.troubles.lose_checkpoints(begins),
-            FaultKind::Damage { .. } | FaultKind::OldDisk { .. } => {
+            FaultKind::Damage { .. } | FaultKind::OldDisk { .. } | FaultKind::Outage { .. } => {
                 panic!("the wire rig has no {}; the cluster rig does", fault.kind.name())
             }
         }

@@ -15,5 +15,6 @@ mod rollouts;
 mod sameness;
 mod seeds;
 mod shrink;
+mod sites;
 mod tidy;
 mod wire;

@@ -17,7 +17,7 @@ fn counts(plan: &Plan) -> BTreeMap<String, u64> {
     assert_eq!(plan.check(), Ok(()));
     let run = run(plan);
     assert_eq!(run.violation, None, "{:?}", plan.acts);
-    run.models
+    run.reached
 }
 
 #[test]

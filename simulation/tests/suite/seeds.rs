@@ -12,6 +12,8 @@
 //! | two-that-ask-the-same | a bug of the product: of two calls that change a setting alike at the same time, both are told that they made the version |
 //! | a-node-with-another-model | written for the planted bug `lease-to-any-version`: jobs wait while a node with another model is idle |
 //! | a-candidate-that-fails-jobs | written for the planted bug `candidate-failure-counts`: a canary that passed its probes fails every job |
+//! | two-workers-in-the-primary | written for the planted bug `copy-in-same-region`: both nodes of the primary generate images |
+//! | a-standby-that-is-lost | written for the planted bug `vote-moved-across-regions`: the standby's voter is lost, and the only learner is in the primary |
 
 use atelier_simulation::history::Fact;
 use atelier_simulation::scenario::{Played, Scenario, World};
