@@ -16,7 +16,7 @@ const SAMPLE_TIME: Duration = Duration::from_secs(1);
 const SAMPLE_PASSES: u64 = 32;
 /// A pass at the model's default size counts as at least this long. Shorter times mostly measure the
 /// operating system's scheduler.
-const PASS_NS_MIN: u64 = 75_000_000;
+const PASS_NS_MIN: u64 = 60_000_000;
 /// Images above this multiple of the default pixels are not measured: attention is quadratic.
 const PIXELS_FACTOR_MAX: u64 = 4;
 /// Denoising time of images that cannot be measured, after which a probe is wanted instead.

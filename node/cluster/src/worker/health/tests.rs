@@ -153,11 +153,11 @@ fn warm_up_and_stalls_do_not_change_the_cost_but_a_lasting_slowdown_does() {
 
 #[test]
 fn costs_below_the_floor_are_equal_and_reported_only_for_comparison() {
-    for ms in [1, 70] {
+    for ms in [1, 55] {
         let mut monitor = Monitor::default();
         generate(&mut monitor, SIDE, &[ms; 3]);
         assert_eq!(monitor.report(s(0), WorkerHealth::default(), Peers::Unmeasured), None);
-        assert_eq!(health(&mut monitor).cost_ns, 75);
+        assert_eq!(health(&mut monitor).cost_ns, 60);
     }
 }
 
