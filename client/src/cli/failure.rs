@@ -89,8 +89,7 @@ fn look(change: &str) -> &'static str {
 }
 
 /// What to do about a picture that is lost.
-const NO_COPY: &str =
-    "no node has an intact copy; generate it again with the same seed, or run `atelier job retry ID`";
+const NO_COPY: &str = "no node has an intact copy; generate it again with the same seed, or run `atelier job retry ID`";
 
 fn lines(tried: Vec<Tried>) -> impl Iterator<Item = String> {
     tried.into_iter().map(|tried| tried.to_string())
