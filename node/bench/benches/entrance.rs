@@ -45,11 +45,10 @@ async fn measure() {
             let own = measured.iter().filter(|(through, _)| *through == entrance);
             let mut times: Vec<_> = own.map(|(_, time)| *time).collect();
             let (max, target) = (longest(&times), target(entrance));
-            let verdict = if max < target { "met" } else { "missed" };
             report.row(
                 &format!("{name}, through {}", entrance.name()),
                 format!("median {}, max {}", seconds(median(&mut times)), seconds(max)),
-                format!("{runs} runs; target < {} s: {verdict}", target.as_secs()),
+                format!("{runs} runs; target: < {} s", target.as_secs()),
             );
         }
     }
