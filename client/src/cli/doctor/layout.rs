@@ -37,6 +37,9 @@ pub(super) fn survival(members: &[Member]) -> Vec<CheckView> {
     }
     let mut checks = vec![node_loss(members, !regions.is_empty())];
     checks.extend(regions.into_iter().map(|region| region_loss(members, region)));
+    if members.iter().any(|member| !member.alive) {
+        checks.iter_mut().for_each(|it| it.found.insert_str(0, "with every member up, it "));
+    }
     checks
 }
 
@@ -138,6 +141,12 @@ mod tests {
                 "ok: survives the loss of region w: 2 of 3 votes and 3 slots remain",
             ]
         );
+    }
+
+    #[test]
+    fn during_an_outage_the_findings_say_what_they_assume() {
+        let members = [member(1, "toy@a"), Member { alive: false, ..member(2, "toy@a") }];
+        assert!(survival(&members)[0].found.starts_with("with every member up, it "));
     }
 
     #[test]
