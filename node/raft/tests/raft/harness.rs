@@ -204,6 +204,12 @@ pub(crate) fn open_with(path: &Path, bounds: RewriteBounds) -> SledStore {
         match SledStore::open_with(path, bounds) {
             Ok(store) => return store,
             Err(OpenError::Busy(_)) if started.elapsed() < PATIENCE => std::thread::yield_now(),
+            // sled's threads release its own lock after the store is dropped. Its error has no code.
+            Err(OpenError::Io { reason, .. })
+                if reason.contains("could not acquire lock") && started.elapsed() < PATIENCE =>
+            {
+                std::thread::yield_now();
+            }
             Err(error) => panic!("{error}"),
         }
     }
