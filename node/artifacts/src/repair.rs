@@ -60,8 +60,8 @@ impl Artifacts {
         Ok(sent)
     }
 
-    /// Lists the artifacts that this node must repair, with their holders, and counts those in one
-    /// region anew.
+    /// Lists the artifacts that this node must repair, with their holders, and recounts those in one
+    /// region.
     async fn find_short(
         &self,
         status: &RaftStatus,

@@ -22,7 +22,7 @@ impl Plan {
         sites::draw(&mut Rng::of(seed, "cluster sites"), draw(seed, LONG_MS))
     }
 
-    /// Draws a plan of less than a minute, for whoever has many or little time. It has no sites.
+    /// Generates a plan of less than a minute, for quick runs. It has no sites.
     pub fn brief(seed: u64) -> Plan {
         draw(seed, Rng::of(seed, "cluster length").between(15_000..=45_000))
     }

@@ -122,8 +122,8 @@ impl Keeper {
                         false => backoff.min(self.settings.backoff_max),
                     };
                     self.state.send_replace(LOADING);
-                    // The child is gone by now, and whoever hears of the crash sees that. The asker
-                    // may be gone as well.
+                    // Report the crash only now that the child has exited. The caller may be
+                    // gone.
                     if let Some(answer) = owed {
                         let _ = answer.send(Err(EngineError::Crashed(crash.to_string())));
                     }
@@ -265,7 +265,7 @@ impl Keeper {
     }
 }
 
-/// Asks an idle child for a sign of life; one that hangs would be found by the next job alone.
+/// Pings an idle child; otherwise only the next job would reveal a hang.
 async fn answers(process: &mut Process, silence: Duration) -> Result<(), Crash> {
     process.send(EngineRequest { request: Some(Request::Ping(wire::Ping {})) }, silence).await?;
     match process.next_within(silence).await? {

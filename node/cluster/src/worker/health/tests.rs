@@ -148,7 +148,7 @@ fn warm_up_and_stalls_do_not_change_the_cost_but_a_lasting_slowdown_does() {
 
     let timing = Timing { pixels: SIDE * SIDE, passes: 8, elapsed: s(8) };
     monitor.speed.record(s(0), &EngineInfo { model: "second".to_owned(), ..model() }, timing);
-    assert_eq!(monitor.speed.cost_ns(), 0, "another model is measured anew");
+    assert_eq!(monitor.speed.cost_ns(), 0, "another model is measured again");
 }
 
 #[test]
