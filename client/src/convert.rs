@@ -51,6 +51,7 @@ pub(crate) fn submit_request(submission: &Submission, model_version: &str) -> wi
         deadline_s: submission.deadline_s.unwrap_or(0),
         max_runtime_s: submission.max_runtime_s.unwrap_or(0),
         model_version: model_version.to_owned(),
+        warnings: Vec::new(),
         parameters: Some(wire::submit_request::Parameters::TextToImage(text_to_image)),
     }
 }

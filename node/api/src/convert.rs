@@ -243,6 +243,7 @@ pub(crate) fn job(job: &Job, position: u64) -> wire::Job {
         retry_of: job.submit.retry_of.map_or_else(String::new, |job| job.to_string()),
         parameters: parameters(job).map(wire::job::Parameters::TextToImage),
         model: job.model.as_deref().unwrap_or_default().to_owned(),
+        warnings: Vec::new(),
     }
 }
 

@@ -63,6 +63,7 @@ pub use diagnostics::{Examined, SharedConfig};
 pub use job_notifier::Lookout;
 pub use join_auth::TokenDoor;
 pub use leader::Leader;
+pub use messages::warning;
 pub use operations::{JobEvents, Listed, WatchUntil, beside};
 
 use atelier_artifacts::Artifacts;

@@ -60,6 +60,11 @@ impl Message {
     }
 }
 
+/// Returns a job's warning about a request field, with the code and text of a message.
+pub fn warning(field: &str, message: Message) -> wire::Warning {
+    wire::Warning { code: message.coded.code, field: field.to_owned(), message: message.text }
+}
+
 impl fmt::Display for Message {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(&self.text)

@@ -70,6 +70,8 @@ pub(super) struct Order {
     pub(super) loras: Vec<wire::Lora>,
     /// The only model version that may run it; empty: any.
     pub(super) model_version: String,
+    /// What the API could not apply as sent.
+    pub(super) warnings: Vec<wire::Warning>,
 }
 
 impl Order {
@@ -192,6 +194,7 @@ impl Front {
             deadline_s: order.deadline_s,
             max_runtime_s: order.max_runtime_s,
             model_version: order.model_version,
+            warnings: order.warnings,
             parameters: Some(wire::submit_request::Parameters::TextToImage(picture)),
             ..wire::SubmitRequest::default()
         };
