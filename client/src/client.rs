@@ -21,7 +21,7 @@ use crate::models::check_level;
 use crate::mutants::{self, Mutant};
 use crate::options::Options;
 use crate::pool::{self, Dial, Endpoint, Pool, Scheme};
-use crate::types::{Accepted, Job, JobId, JobPage, Member, Phase, Status, Submission};
+use crate::types::{Accepted, Job, JobId, JobPage, Member, Phase, Status, Submission, Warning};
 use crate::wait::Waiter;
 
 /// The generated stub that a call is made on.
@@ -174,11 +174,23 @@ impl Client {
     /// # Cancel safety
     /// Changes nothing.
     pub async fn job(&self, job: JobId) -> Result<Job, Error> {
+        Ok(self.job_with_warnings(job).await?.0)
+    }
+
+    /// Reads one job and its warnings. The engine's are added when the job succeeds.
+    ///
+    /// # Errors
+    /// As [`Client::job`].
+    ///
+    /// # Cancel safety
+    /// Changes nothing.
+    pub async fn job_with_warnings(&self, job: JobId) -> Result<(Job, Vec<Warning>), Error> {
         let request = wire::GetJobRequest { job_id: job.to_string() };
         let reply = self
             .call(Kind::Read, request, |mut rpc, request| async move { rpc.get_job(request).await })
             .await?;
-        convert::job(reply)
+        let warnings = convert::warnings(&reply);
+        Ok((convert::job(reply)?, warnings))
     }
 
     /// Lists jobs of these phases, of all when none is named, newest first. A limit of 0 is 100;

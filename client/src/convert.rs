@@ -18,7 +18,7 @@ use tonic::metadata::MetadataValue;
 use crate::error::Error;
 use crate::types::{
     Accepted, Artifact, Event, Guidance, Job, JobId, JobPage, Lora, Member, Phase, Preview,
-    Progress, Role, Source, Stage, Status, Submission, TextToImage,
+    Progress, Role, Source, Stage, Status, Submission, TextToImage, Warning,
 };
 
 pub(crate) use models::{loras, models};
@@ -168,6 +168,11 @@ pub(crate) fn job(job: wire::Job) -> Result<Job, Error> {
         retry_of: retry_of.map(|text| job_id(&text)).transpose()?,
         parameters,
     })
+}
+
+pub(crate) fn warnings(job: &wire::Job) -> Vec<Warning> {
+    let warning = |wire::Warning { code, field, message }| Warning { code, field, message };
+    job.warnings.iter().cloned().map(warning).collect()
 }
 
 pub(crate) fn job_page(reply: wire::ListJobsReply) -> Result<JobPage, Error> {

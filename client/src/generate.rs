@@ -2,7 +2,7 @@
 
 use crate::client::Client;
 use crate::error::{Error, GenerateError};
-use crate::types::{Accepted, Artifact, Event, Job, JobId, Phase, Submission};
+use crate::types::{Accepted, Artifact, Event, Job, JobId, Phase, Submission, Warning};
 
 /// A job that succeeded, with its bytes.
 #[derive(Clone, Debug, PartialEq)]
@@ -58,15 +58,30 @@ impl Client {
     pub async fn finish(
         &self,
         job: JobId,
-        mut on_event: impl FnMut(&Event),
+        on_event: impl FnMut(&Event),
     ) -> Result<Job, GenerateError> {
+        Ok(self.finish_with_warnings(job, on_event).await?.0)
+    }
+
+    /// Like [`Client::finish`], and also returns the job's warnings.
+    ///
+    /// # Errors
+    /// As [`Client::finish`].
+    ///
+    /// # Cancel safety
+    /// Changes nothing.
+    pub async fn finish_with_warnings(
+        &self,
+        job: JobId,
+        mut on_event: impl FnMut(&Event),
+    ) -> Result<(Job, Vec<Warning>), GenerateError> {
         let mut watch = self.watch(job).known();
         while let Some(event) = watch.next().await {
             let event = event.map_err(|source| GenerateError::Watch { job, source })?;
             on_event(&event);
             match event.job.phase {
                 Phase::Queued | Phase::Leased => {}
-                Phase::Succeeded => return Ok(event.job),
+                Phase::Succeeded => return Ok((event.job, watch.warnings().to_vec())),
                 Phase::Failed => return Err(GenerateError::Failed(Box::new(event.job))),
                 Phase::Cancelled => return Err(GenerateError::Cancelled(Box::new(event.job))),
             }

@@ -76,7 +76,7 @@ pub use types::{
     MemberChange, MemberUpdate, NodeId, ParseJobIdError, Phase, Preview, PriorityStats, Progress,
     Purged, QueueStats, RefusalKind, Replacement, Role, Setting, SettingChange, SettingValue,
     Settings, SettingsVersion, Snapshot, Source, Stage, Status, Submission, TenantStats,
-    TextToImage, TrailRecord,
+    TextToImage, TrailRecord, Warning,
 };
 pub use types::{Drill, Region, RegionSwitch, RegionsStatus, SwitchCause, Worker};
 pub use types::{

@@ -8,6 +8,7 @@ mod operations;
 mod queue;
 mod regions;
 mod settings;
+mod warning;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -32,6 +33,7 @@ pub use regions::{Drill, Region, RegionSwitch, RegionsStatus, SwitchCause, Worke
 pub use settings::{
     Author, Setting, SettingChange, SettingValue, Settings, SettingsVersion, TrailRecord,
 };
+pub use warning::Warning;
 
 /// Names one peer of the cluster; never 0.
 pub type NodeId = u64;

@@ -18,7 +18,7 @@ use crate::client::Client;
 use crate::convert;
 use crate::error::{Error, Tried};
 use crate::pool::Endpoint;
-use crate::types::{Event, JobId, Progress};
+use crate::types::{Event, JobId, Progress, Warning};
 
 /// A job that was seen is looked for this often where a peer does not know it: that peer lags.
 const REFUSALS_MAX: u32 = 20;
@@ -41,6 +41,7 @@ pub struct Watch {
     refusals_left: u32,
     tried: Vec<Tried>,
     seen: Seen,
+    warnings: Vec<Warning>,
     over: bool,
 }
 
@@ -64,6 +65,7 @@ impl Client {
             refusals_left: others,
             tried: Vec::new(),
             seen: Seen::default(),
+            warnings: Vec::new(),
             over: false,
         }
     }
@@ -102,6 +104,12 @@ impl Watch {
         None
     }
 
+    /// Returns the job's warnings as of the last event; all of them once that is terminal.
+    #[must_use]
+    pub fn warnings(&self) -> &[Warning] {
+        &self.warnings
+    }
+
     /// The same as a stream.
     pub fn into_stream(self) -> impl Stream<Item = Result<Event, Error>> + Send {
         futures_util::stream::unfold(self, |mut watch| async move {
@@ -119,11 +127,13 @@ impl Watch {
         let until = self.deadline.map_or(self.silent_at, |end| end.min(self.silent_at));
         match timeout_at(until, stream.message()).await {
             Ok(Ok(Some(message))) => {
+                let warnings = message.job.as_ref().map(convert::warnings).unwrap_or_default();
                 let event = convert::event(message)?;
                 self.client.pool().answered(&self.endpoint.address, Instant::now());
                 self.refusals_left = REFUSALS_MAX;
                 let told = self.seen.admit(event);
                 if told.is_some() {
+                    self.warnings = warnings;
                     // Only news end the back-off: a peer may repeat itself and hang up for ever.
                     self.failures = 0;
                     self.tried.clear();

@@ -8,11 +8,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use atelier_diffusion::tokenizer::Tokenizer;
 use atelier_diffusion::{
     AnyPipeline, AnyRun, GuidanceRequest, Image, LoadSettings, Mask, Request, RequestError, Source,
     StepError,
 };
-use atelier_peer::engine_link::{DrawFailure, DrawOrder, DrawSource, EngineServer, Teller, Told};
+use atelier_peer::engine_link::{
+    DrawFailure, DrawOrder, DrawSource, EngineServer, Teller, Told, Warning,
+};
 use atelier_peer::ports::engine::{EngineInfo, EngineStep, Picture, Point, Preview, StageTimes};
 use bytes::Bytes;
 
@@ -72,9 +75,29 @@ fn draw(model: &mut Adapted, order: &DrawOrder, tell: &mut Teller<'_>) -> Result
     let pipeline = model.with(&order.loras, &order.lora_paths)?;
     // LoRAs are read before the prompt is.
     let spent = StageTimes { encode_us: micros(begun), ..StageTimes::default() };
-    let mut drawing = Drawing { pipeline, order, request, spent, tell };
+    let warnings = truncations(pipeline.tokenizer(), &request);
+    let mut drawing = Drawing { pipeline, order, request, warnings, spent, tell };
     let first = order.resume.as_ref().map_or(0, |point| point.image);
     (first..order.images).try_for_each(|image| drawing.draw_one(image))
+}
+
+/// Returns a warning for each prompt that the model reads only in part.
+fn truncations(tokenizer: &Tokenizer, request: &Request) -> Vec<Warning> {
+    let guidance = request.guidance.as_ref().filter(|guidance| guidance.scale > 0.0);
+    let negative = guidance.map(|guidance| ("negative_prompt", &guidance.negative_prompt));
+    let truncation = |(field, text): (&str, &String)| {
+        let tokens = tokenizer.encode(text);
+        let (read, total) = (tokens.ids.len(), tokens.ids.len() + tokens.cut);
+        (total > read).then(|| Warning {
+            code: "prompt_truncated".to_owned(),
+            field: field.to_owned(),
+            message: format!(
+                "{field} was truncated: it has {total} tokens and the model reads only the first \
+                 {read}; shorten it, or put what matters first"
+            ),
+        })
+    };
+    [("prompt", &request.prompt)].into_iter().chain(negative).filter_map(truncation).collect()
 }
 
 /// The request for the first image of an order.
@@ -103,6 +126,7 @@ struct Drawing<'a, 'b> {
     pipeline: &'a AnyPipeline,
     order: &'a DrawOrder,
     request: Request,
+    warnings: Vec<Warning>,
     spent: StageTimes,
     tell: &'a mut Teller<'b>,
 }
@@ -141,7 +165,8 @@ impl Drawing<'_, '_> {
         let data = pixels.to_png().into();
         self.spent.decode_us += micros(start);
         self.step("decode", image, (2, 2), None);
-        let picture = Picture { image, media_type: MEDIA_TYPE.to_owned(), data };
+        let warnings = self.warnings.clone();
+        let picture = Picture { image, media_type: MEDIA_TYPE.to_owned(), data, warnings };
         let mut goes_on = (self.tell)(Told::Picture(picture));
         let next = Point { image: image + 1, step: 0, latents: Bytes::new() };
         if next.image == order.images {

@@ -20,7 +20,8 @@ use atelier_ports::traces::{Context, STATE_BYTES_MAX};
 use atelier_proto::client::v1 as wire;
 use atelier_state::limits::{NAME_BYTES_MAX, PRIORITY_DEFAULT, PRIORITY_MAX, TEXT_BYTES_MAX};
 use atelier_state::{
-    ArtifactRef, Attempt, CancelCause, Digest, Job, JobId, NodeId, Phase, State, Submit,
+    ArtifactRef, Attempt, CancelCause, Digest, Job, JobId, NodeId, Phase, State, Submit, Warning,
+    warning,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,6 +65,8 @@ pub(crate) struct Stamp {
     pub(crate) has_costs: bool,
     /// Jobs have a `tracestate`; not so before feature level 5.
     pub(crate) has_tracestates: bool,
+    /// Jobs have warnings; not so before feature level 10.
+    pub(crate) has_warnings: bool,
 }
 
 /// Checks a submission whose LoRAs and model version are resolved, and makes its command.
@@ -132,8 +135,19 @@ pub(crate) fn submit(
         max_runtime_s: or_default(request.max_runtime_s, stamp.max_runtime_s),
         cost: if stamp.has_costs { cost } else { 1 },
         model: (!request.model_version.is_empty()).then(|| request.model_version.into()),
+        warnings: if stamp.has_warnings { stored_warnings(request.warnings) } else { Vec::new() },
         ..Submit::new(job, parameters.kind(), parameters.encode())
     })
+}
+
+fn stored_warnings(warnings: Vec<wire::Warning>) -> Vec<Warning> {
+    let decode = |wire::Warning { code, field, message }| Warning { code, field, message };
+    warning::bounded(warnings.into_iter().map(decode))
+}
+
+fn warning_to_wire(warning: &Warning) -> wire::Warning {
+    let Warning { code, field, message } = warning.clone();
+    wire::Warning { code, field, message }
 }
 
 /// The job's place in its trace: the call that brought it, where that is of the same trace; a call may bring jobs of
@@ -243,7 +257,7 @@ pub(crate) fn job(job: &Job, position: u64) -> wire::Job {
         retry_of: job.submit.retry_of.map_or_else(String::new, |job| job.to_string()),
         parameters: parameters(job).map(wire::job::Parameters::TextToImage),
         model: job.model.as_deref().unwrap_or_default().to_owned(),
-        warnings: Vec::new(),
+        warnings: job.warnings().map(warning_to_wire).collect(),
     }
 }
 

@@ -78,7 +78,8 @@ async fn a_watch_tells_each_phase_and_step_to_the_end() {
         media_type: "image/png".to_owned(),
         holders: vec![NodeId(1)],
     };
-    let complete = Complete { job, token, artifacts: vec![artifact], finished_ms: 11 };
+    let complete =
+        Complete { job, token, artifacts: vec![artifact], finished_ms: 11, warnings: Vec::new() };
     let index = world.log.apply(&[Command::Complete(complete)]).log_index;
     let done = next(&mut events).await.expect("an event");
     assert_eq!(done.log_index, index.0);

@@ -65,7 +65,8 @@ impl World {
         let media_type = "image/png".to_owned();
         let result = ArtifactRef { digest, bytes: 1, media_type, holders: vec![NodeId(1)] };
         let job = JobId(job);
-        let done = Complete { job, token, artifacts: vec![result], finished_ms: 1 };
+        let done =
+            Complete { job, token, artifacts: vec![result], finished_ms: 1, warnings: Vec::new() };
         assert_eq!(self.log.apply(&[Command::Complete(done)]).replies, [Reply::Done]);
         digest
     }

@@ -102,7 +102,13 @@ async fn live(node: &RaftNode, worker: NodeId, first: u64, incarnation: u64) {
             media_type: "image/png".to_owned(),
             holders: vec![worker],
         };
-        Command::Complete(Complete { job, token, artifacts: vec![artifact], finished_ms })
+        Command::Complete(Complete {
+            job,
+            token,
+            artifacts: vec![artifact],
+            finished_ms,
+            warnings: Vec::new(),
+        })
     };
     let mut commands: Vec<Command> = jobs().map(complete).collect();
     let view = node.view().borrow().clone();

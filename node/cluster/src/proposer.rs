@@ -360,7 +360,7 @@ fn bytes_of(command: &Command) -> usize {
         Command::Complete(complete) => {
             let artifacts = complete.artifacts.iter();
             let bytes = artifacts.map(|a| ARTIFACT + a.media_type.len() + HOLDER * a.holders.len());
-            bytes.sum()
+            bytes.sum::<usize>() + atelier_state::warning::encoded_bytes(&complete.warnings)
         }
         Command::Fail(fail) => fail.error.len(),
         Command::Cancel(cancel) => cancel.reason.len(),
@@ -435,6 +435,7 @@ mod tests {
                 token,
                 artifacts: vec![artifact; 16],
                 finished_ms: u64::MAX,
+                warnings: Vec::new(),
             }),
             Command::Fail(Fail {
                 job,

@@ -325,6 +325,7 @@ impl Supervisor {
             health: self.health.clone(),
             models: self.models.clone(),
             model: self.view.borrow().state.job(job).and_then(|job| job.model.clone()),
+            view: self.view.clone(),
             work: self.works,
             checkpoint_steps: self.settings.checkpoint_steps,
         };

@@ -11,7 +11,7 @@ use atelier_state::{
     AllocateNode, ArtifactRef, Assign, Author, Cancel, ChangeRegions, ChangeRegistry, Command,
     Complete, Digest, Expire, Fail, FencingToken, Forget, ForgetKeys, JobId, NodeId, NoteAct,
     RaiseFeatures, RegisterNode, Release, RemoveNode, Revoke, RevokeReason, SetNode, SetSettings,
-    Submit, TenantKey, limits,
+    Submit, TenantKey, Warning, limits,
 };
 use bytes::Bytes;
 
@@ -28,6 +28,7 @@ pub fn command_to_proto(command: &Command) -> pb::Command {
             job: job_bytes(complete.job),
             token: complete.token.0,
             artifacts: complete.artifacts.iter().map(artifact_to_proto).collect(),
+            warnings: warnings_to_proto(&complete.warnings),
             finished_ms: complete.finished_ms,
         }),
         Command::Fail(fail) => Kind::Fail(pb::Fail {
@@ -146,6 +147,7 @@ fn command_of(kind: Kind) -> Result<Command, DecodeError> {
             job: job("complete.job", &complete.job)?,
             token: FencingToken(complete.token),
             artifacts: artifacts_from_proto("complete.artifacts", complete.artifacts)?,
+            warnings: warnings_from_proto(complete.warnings),
             finished_ms: complete.finished_ms,
         }),
         Kind::Fail(fail) => Command::Fail(Fail {
@@ -280,6 +282,7 @@ pub fn submit_to_proto(submit: &Submit) -> pb::Submit {
         cost: if submit.cost == 1 { 0 } else { submit.cost },
         retry_of: submit.retry_of.map(job_bytes),
         model: submit.model.as_deref().map(str::to_owned),
+        warnings: warnings_to_proto(&submit.warnings),
     }
 }
 
@@ -305,7 +308,20 @@ pub fn submit_from_proto(submit: pb::Submit) -> Result<Submit, DecodeError> {
         cost: submit.cost.max(1),
         retry_of: submit.retry_of.map(|id| job("submit.retry_of", &id)).transpose()?,
         model: submit.model.map(Into::into),
+        warnings: warnings_from_proto(submit.warnings),
     })
+}
+
+/// Encodes a job's warnings.
+pub fn warnings_to_proto(warnings: &[Warning]) -> Vec<pb::JobWarning> {
+    let encode = |Warning { code, field, message }| pb::JobWarning { code, field, message };
+    warnings.iter().cloned().map(encode).collect()
+}
+
+/// Decodes a job's warnings.
+pub fn warnings_from_proto(warnings: Vec<pb::JobWarning>) -> Vec<Warning> {
+    let decode = |pb::JobWarning { code, field, message }| Warning { code, field, message };
+    kept(warnings.into_iter().map(decode).collect())
 }
 
 /// Encodes a reference to an artifact.

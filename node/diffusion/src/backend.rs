@@ -32,6 +32,7 @@ use crate::setup::Setup;
 use crate::source::ModelSource;
 use crate::storage::{Storage, WeightPrecision};
 use crate::tap::values;
+use crate::tokenizer::Tokenizer;
 use crate::weights::{LoadProgress, LoadedFile, Watch};
 
 /// Which device to draw on.
@@ -119,6 +120,7 @@ impl<B: Kernels> AnyRun for Run<'_, B> {
 /// What a loaded model does, on whichever backend.
 trait AnyModel: Send + Sync {
     fn config(&self) -> &PipelineConfig;
+    fn tokenizer(&self) -> &Tokenizer;
     fn plan(&self) -> &MemoryPlan;
     fn files(&self) -> &[LoadedFile];
     fn validate(&self, request: &Request) -> Result<(), RequestError>;
@@ -129,6 +131,10 @@ trait AnyModel: Send + Sync {
 impl<B: Kernels> AnyModel for Pipeline<B> {
     fn config(&self) -> &PipelineConfig {
         &self.config
+    }
+
+    fn tokenizer(&self) -> &Tokenizer {
+        &self.tokenizer
     }
 
     fn plan(&self) -> &MemoryPlan {
@@ -393,6 +399,12 @@ impl AnyPipeline {
     #[must_use]
     pub fn config(&self) -> &PipelineConfig {
         self.model.config()
+    }
+
+    /// Returns the model's tokenizer.
+    #[must_use]
+    pub fn tokenizer(&self) -> &Tokenizer {
+        self.model.tokenizer()
     }
 
     /// What lies where, in bytes.

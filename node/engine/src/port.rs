@@ -10,8 +10,8 @@
 //! - events are told with `try_send`: a listener that is slow loses steps, never delays them.
 
 use crate::model_files::ModelFiles;
-use atelier_state::Digest;
 use atelier_state::registry::Manifest;
+use atelier_state::{Digest, Warning};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
@@ -243,6 +243,9 @@ pub struct Picture {
     pub media_type: String,
     /// The encoded picture.
     pub data: Bytes,
+    /// What the engine did not apply as sent. Every image of a request has the same, so that a
+    /// resumed request reports them too; an event could be dropped.
+    pub warnings: Vec<Warning>,
 }
 
 /// Whether an engine can draw.

@@ -1,5 +1,6 @@
 //! The JSON of jobs, the cluster, the queue and the settings in `/api/v1`.
 
+use crate::forwarded::public_path;
 use super::infotext::as_written;
 use super::loras;
 use atelier_engine::text_to_image::STRENGTH_DEFAULT;
@@ -43,8 +44,8 @@ pub(super) fn job(job: &wire::Job) -> Value {
             "bytes": artifact.bytes,
             "media_type": artifact.media_type,
             "seed": asked.seed.saturating_add(at as u64),
-            "url": format!("/api/v1/jobs/{}/images/{at}", job.job_id),
-            "artifact_url": format!("/api/v1/artifacts/{}", artifact.digest),
+            "url": public_path(&format!("/api/v1/jobs/{}/images/{at}", job.job_id)),
+            "artifact_url": public_path(&format!("/api/v1/artifacts/{}", artifact.digest)),
         })
     };
     let failed = |attempt: &wire::FailedAttempt| {
@@ -81,6 +82,7 @@ pub(super) fn job(job: &wire::Job) -> Value {
         "error": job.error,
         "images": job.artifacts.iter().enumerate().map(image).collect::<Vec<_>>(),
         "failed_attempts": job.failed_attempts.iter().map(failed).collect::<Vec<_>>(),
+        "warnings": warnings(job),
     });
     if let Some(guidance) = &asked.guidance {
         told["guidance"] = json!(as_written(guidance.scale));
@@ -95,6 +97,12 @@ pub(super) fn job(job: &wire::Job) -> Value {
         told["mask"] = json!(Some(&source.mask).filter(|mask| !mask.is_empty()));
     }
     told
+}
+
+/// Returns a job's warnings as a JSON array.
+pub(super) fn warnings(job: &wire::Job) -> Value {
+    let warning = |wire::Warning { code, field, message }: &wire::Warning| json!({ "code": code, "field": field, "message": message });
+    job.warnings.iter().map(warning).collect()
 }
 
 /// How much of a picture is drawn anew.

@@ -326,6 +326,11 @@ fn seeds_of(job: &wire::Job, count: usize) -> Vec<u64> {
     (0..count as u64).map(|at| first.saturating_add(at)).collect()
 }
 
+/// Returns a job's warnings, if it has any, as JSON text: the protocol's parameters are scalars.
+fn warnings_parameter(job: &wire::Job) -> Option<String> {
+    (!job.warnings.is_empty()).then(|| crate::job::warnings(job).to_string())
+}
+
 fn answer(mut head: Value, job: &wire::Job, pictures: &[Bytes], wanted: &Wanted) -> Response {
     let (count, seeds) = (pictures.len(), seeds_of(job, pictures.len()));
     let mut behind = Vec::new();
@@ -353,6 +358,9 @@ fn answer(mut head: Value, job: &wire::Job, pictures: &[Bytes], wanted: &Wanted)
         }
         seed
     });
+    if let Some(warnings) = warnings_parameter(job) {
+        head["parameters"] = json!({ "warnings": warnings });
+    }
     head["outputs"] = image.into_iter().chain(seed).collect();
     if ![wanted.image, wanted.seed].contains(&Some(Form::Binary)) {
         return ok(&head);

@@ -29,6 +29,7 @@ pub mod ports {
 pub mod engine_link {
     pub use atelier_engine::process::pool as fleet;
     pub use atelier_engine::process::*;
+    pub use atelier_state::Warning;
 }
 
 /// Backup and restore.

@@ -143,7 +143,13 @@ fn complete(state: &mut State, number: u128, token: u64) {
     let job = JobId(number);
     apply(
         state,
-        &Command::Complete(Complete { job, token, artifacts: vec![artifact], finished_ms }),
+        &Command::Complete(Complete {
+            job,
+            token,
+            artifacts: vec![artifact],
+            finished_ms,
+            warnings: Vec::new(),
+        }),
     );
 }
 

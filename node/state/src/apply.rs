@@ -156,6 +156,7 @@ impl State {
         self.count_rollout_success(index, complete.job, complete.finished_ms);
         self.change(complete.job, |job| {
             job.artifacts = complete.artifacts.clone();
+            job.engine_warnings = complete.warnings.clone();
             job.artifacts.iter_mut().for_each(|it| mutants::in_map_order(&mut it.holders));
             job.finish(Phase::Succeeded, index, mutants::clock_ms(complete.finished_ms));
         });

@@ -9,6 +9,7 @@ use crate::registry::RegistryChange;
 use crate::roster::NodeId;
 use crate::settings::{self, SettingChange};
 use crate::trail::Author;
+use crate::warning::{self, Warning};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -91,6 +92,8 @@ pub struct Submit {
     pub retry_of: Option<JobId>,
     /// The label of the only model version that may run it.
     pub model: Option<Arc<str>>,
+    /// What the client or the gateway did not apply as sent. Not compared with a repeat's.
+    pub warnings: Vec<Warning>,
 }
 
 /// Leases a queued job to a node.
@@ -113,6 +116,8 @@ pub struct Complete {
     pub token: FencingToken,
     /// The pictures, in order of image index.
     pub artifacts: Vec<ArtifactRef>,
+    /// What the engine did not apply as sent.
+    pub warnings: Vec<Warning>,
     /// Wall clock in milliseconds, for display only.
     pub finished_ms: u64,
 }
@@ -306,6 +311,8 @@ impl Command {
     pub fn features(&self) -> u32 {
         let level = |is_first| if is_first { features::FIRST } else { features::SETTINGS };
         match self {
+            Command::Submit(submit) if !submit.warnings.is_empty() => features::WARNINGS,
+            Command::Complete(complete) if !complete.warnings.is_empty() => features::WARNINGS,
             Command::Submit(submit) if submit.model.is_some() => features::MODEL_REGISTRY,
             Command::ChangeRegistry(_) => features::MODEL_REGISTRY,
             Command::ChangeRegions(_) => features::REGIONS,
@@ -355,6 +362,7 @@ impl Submit {
             cost: 1,
             retry_of: None,
             model: None,
+            warnings: Vec::new(),
         }
     }
 
@@ -363,7 +371,8 @@ impl Submit {
         let key = self.idempotency_key.as_ref().map_or(0, |key| key.len());
         let trace = self.traceparent.len() + self.tracestate.len();
         let model = self.model.as_ref().map_or(0, |model| model.len());
-        self.tenant.len() + key + model + self.kind.len() + trace + self.parameters.len()
+        let warnings = warning::encoded_bytes(&self.warnings);
+        self.tenant.len() + key + model + self.kind.len() + trace + self.parameters.len() + warnings
     }
 
     fn is_of_first_level(&self) -> bool {

@@ -17,6 +17,7 @@ use crate::roster::{Node, NodeId};
 use crate::settings::{SettingChange, SettingValue, SettingsRecord};
 use crate::state::State;
 use crate::trail::{Author, TrailRecord};
+use crate::warning::Warning;
 
 /// At feature level 1: the encoding of the version before, with which such a cluster is shared.
 const DOMAIN_FIRST: &[u8] = b"atelier-state 1";
@@ -112,6 +113,7 @@ impl Encoder {
             leases,
             attempts,
             artifacts,
+            engine_warnings,
             finished_ms,
             finished,
             cancel_reason,
@@ -142,6 +144,19 @@ impl Encoder {
         if self.level >= features::JOB_MODEL {
             self.text(model.as_deref().unwrap_or_default());
         }
+        self.warnings(engine_warnings);
+    }
+
+    fn warnings(&mut self, warnings: &[Warning]) {
+        if self.level < features::WARNINGS {
+            return;
+        }
+        self.length(warnings.len());
+        for Warning { code, field, message } in warnings {
+            self.text(code);
+            self.text(field);
+            self.text(message);
+        }
     }
 
     fn attempt(&mut self, attempt: &Attempt) {
@@ -171,6 +186,7 @@ impl Encoder {
             cost,
             retry_of,
             model,
+            warnings,
         } = submit;
         self.hasher.update(&job.to_bytes());
         self.text(tenant);
@@ -195,6 +211,7 @@ impl Encoder {
         if self.level >= features::MODEL_REGISTRY {
             self.text(model.as_deref().unwrap_or_default());
         }
+        self.warnings(warnings);
     }
 
     fn phase(&mut self, phase: &Phase) {

@@ -25,5 +25,7 @@ pub const CANCEL_CODES: u32 = 7;
 pub const MODEL_REGISTRY: u32 = 8;
 /// The active region, worker health and drills.
 pub const REGIONS: u32 = 9;
+/// Jobs with warnings.
+pub const WARNINGS: u32 = 10;
 /// The highest level that this version supports; `RaiseFeatures` beyond it stops a node.
-pub const LATEST: u32 = REGIONS;
+pub const LATEST: u32 = WARNINGS;

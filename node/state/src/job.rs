@@ -4,6 +4,7 @@ use crate::command::Submit;
 use crate::lease::{FencingToken, Lease};
 use crate::reply::LogIndex;
 use crate::roster::NodeId;
+use crate::warning::{self, Warning};
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -116,6 +117,8 @@ pub struct Job {
     pub attempts: Vec<Attempt>,
     /// In order of image index; empty unless Succeeded.
     pub artifacts: Vec<ArtifactRef>,
+    /// What the engine did not apply as sent; empty unless Succeeded.
+    pub engine_warnings: Vec<Warning>,
     /// Wall clock in milliseconds, for display only; 0 until terminal.
     pub finished_ms: u64,
     /// Where it became terminal; 0 until then.
@@ -231,6 +234,11 @@ impl Job {
         self.attempts.last().map(|attempt| attempt.error.as_str())
     }
 
+    /// Returns the warnings of the request, then those of the engine.
+    pub fn warnings(&self) -> impl Iterator<Item = &Warning> {
+        self.submit.warnings.iter().chain(&self.engine_warnings)
+    }
+
     /// Bytes that the job takes in a snapshot, at most: its texts, and a fixed number for all else.
     pub fn bytes(&self) -> u64 {
         const JOB: usize = 256;
@@ -242,7 +250,8 @@ impl Job {
             |it: &ArtifactRef| ARTIFACT + it.media_type.len() + HOLDER * it.holders.len();
         let artifacts = self.artifacts.iter().map(artifact);
         let model = self.model.as_ref().map_or(0, |model| model.len());
-        let texts = self.submit.text_bytes() + self.cancel_reason.len() + model;
+        let warnings = warning::encoded_bytes(&self.engine_warnings);
+        let texts = self.submit.text_bytes() + self.cancel_reason.len() + model + warnings;
         let bytes = JOB + texts + attempts.sum::<usize>() + artifacts.sum::<usize>();
         u64::try_from(bytes).expect("a usize fits")
     }
@@ -266,6 +275,7 @@ impl Job {
             leases: 0,
             attempts: Vec::new(),
             artifacts: Vec::new(),
+            engine_warnings: Vec::new(),
             finished_ms: 0,
             finished: LogIndex(0),
             cancel_reason: String::new(),

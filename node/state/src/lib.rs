@@ -50,6 +50,7 @@ pub mod snapshot;
 pub mod state;
 pub mod trail;
 pub mod validate;
+pub mod warning;
 
 pub use audit::{Invariant, Violation};
 pub use cancel::{CancelCause, PartialResult};
@@ -68,3 +69,4 @@ pub use settings::{Setting, SettingChange, SettingValue, Settings, SettingsRecor
 pub use snapshot::{Snapshot, SnapshotError};
 pub use state::{PriorityStats, State, TenantStats};
 pub use trail::{Author, TrailRecord};
+pub use warning::Warning;

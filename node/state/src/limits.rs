@@ -56,6 +56,8 @@ pub const ERROR_BYTES_MAX: usize = 1024;
 pub const ATTEMPTS_MAX: u32 = 10;
 /// Artifacts of one job; more in `Complete` is refused.
 pub const ARTIFACTS_MAX: usize = 16;
+/// Warnings of one `Submit`, and of one `Complete`. Gateways and workers summarise the rest.
+pub const WARNINGS_MAX: usize = 16;
 /// Holders of one artifact; more in `Complete` is refused.
 pub const HOLDERS_MAX: usize = 8;
 /// Jobs named by one `Forget`; more is refused.
@@ -93,8 +95,9 @@ const _: () = assert!(PRIORITY_DEFAULT <= PRIORITY_MAX);
 const _: () = assert!(JOBS_KEPT_MAX + QUEUE_JOBS_MAX + NODES_MAX * SLOTS_MAX as usize <= JOBS_MAX);
 // A full batch of keys, each with its two texts and their frames, fits into an entry.
 const _: () = assert!(FORGET_KEYS_MAX * (2 * NAME_BYTES_MAX + 16) <= ENTRY_BYTES_MAX);
-// The largest Submit fits into an entry with room for its names.
-const _: () = assert!(PARAMETERS_BYTES_MAX + 8 * TEXT_BYTES_MAX <= ENTRY_BYTES_MAX);
+// The largest Submit fits into an entry with room for its names and warnings.
+const _: () =
+    assert!(PARAMETERS_BYTES_MAX + (8 + 2 * WARNINGS_MAX) * TEXT_BYTES_MAX <= ENTRY_BYTES_MAX);
 // The largest manifest fits into an entry, beside the rest of a node's report.
 const _: () =
     assert!(MANIFEST_FILES_MAX * (MANIFEST_PATH_BYTES_MAX + 64) + 8_192 <= ENTRY_BYTES_MAX);

@@ -13,13 +13,14 @@ use crate::lease::FencingToken;
 use crate::limits::{
     ARTIFACTS_MAX, ATTEMPTS_MAX, COST_MAX, FORGET_JOBS_MAX, FORGET_KEYS_MAX, HOLDERS_MAX,
     LABELS_MAX, NAME_BYTES_MAX, PARAMETERS_BYTES_MAX, PRIORITY_MAX, RELEASE_JOBS_MAX,
-    SETTINGS_CHANGES_MAX, SLOTS_MAX, TEXT_BYTES_MAX,
+    SETTINGS_CHANGES_MAX, SLOTS_MAX, TEXT_BYTES_MAX, WARNINGS_MAX,
 };
 use crate::regions::RegionsChange;
 use crate::reply::Refusal;
 use crate::roster::NodeId;
 use crate::settings;
 use crate::trail::Author;
+use crate::warning::Warning;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
@@ -92,13 +93,24 @@ fn check_submit(submit: &Submit) -> Result<(), Refusal> {
     if let Some(model) = &submit.model {
         length("model", model.len(), 1..=TEXT_BYTES_MAX)?;
     }
+    check_warnings(&submit.warnings)?;
     submit.retry_of.map_or(Ok(()), check_job)
 }
 
 fn check_complete(complete: &Complete) -> Result<(), Refusal> {
     check_holder(complete.job, complete.token)?;
     count("artifacts", complete.artifacts.len(), 1..=ARTIFACTS_MAX)?;
+    check_warnings(&complete.warnings)?;
     complete.artifacts.iter().try_for_each(check_artifact)
+}
+
+pub(crate) fn check_warnings(warnings: &[Warning]) -> Result<(), Refusal> {
+    count("warnings", warnings.len(), 0..=WARNINGS_MAX)?;
+    warnings.iter().try_for_each(|Warning { code, field, message }| {
+        length("warning.code", code.len(), 0..=NAME_BYTES_MAX)?;
+        length("warning.field", field.len(), 0..=NAME_BYTES_MAX)?;
+        length("warning.message", message.len(), 0..=TEXT_BYTES_MAX)
+    })
 }
 
 fn check_artifact(artifact: &ArtifactRef) -> Result<(), Refusal> {

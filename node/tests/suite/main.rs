@@ -47,3 +47,4 @@ mod traces;
 mod upgrade;
 mod vanished;
 mod versions;
+mod warnings;

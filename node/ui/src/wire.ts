@@ -41,6 +41,13 @@ export interface Lora {
   weight: number;
 }
 
+/** A part of a request that was not applied as sent. */
+export interface Warning {
+  code: string;
+  field: string;
+  message: string;
+}
+
 export interface Job extends Begun {
   id: string;
   phase: Phase;
@@ -67,6 +74,8 @@ export interface Job extends Begun {
   error: string;
   images: Picture[];
   failed_attempts: FailedAttempt[];
+  /** Older nodes omit it. */
+  warnings?: Warning[];
   /** As the job names them; some peers have them beside the prompt. */
   parameters?: Begun;
 }

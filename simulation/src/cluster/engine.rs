@@ -252,7 +252,12 @@ impl Engine for HostEngine {
                     return Err(EngineError::Stopped);
                 }
             }
-            Ok(vec![Picture { image: 0, media_type: "image/png".to_owned(), data: latents }])
+            Ok(vec![Picture {
+                image: 0,
+                media_type: "image/png".to_owned(),
+                data: latents,
+                warnings: Vec::new(),
+            }])
         })
     }
 

@@ -262,7 +262,13 @@ impl Worker {
             holders: vec![NodeId(self.process.node)],
         };
         let finished_ms = scene.agenda.wall_ms();
-        Command::Complete(Complete { job, token, artifacts: vec![artifact], finished_ms })
+        Command::Complete(Complete {
+            job,
+            token,
+            artifacts: vec![artifact],
+            finished_ms,
+            warnings: Vec::new(),
+        })
     }
 
     fn give_back(&mut self, scene: &mut Scene, (job, token): Attempt) {

@@ -23,7 +23,7 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     let client = context.client(PATIENCE_CHANGE)?;
     if let [id] = ids[..] {
-        return show(context, &cancelled(&client, id, dry_run).await?);
+        return show(context, &cancelled(&client, id, dry_run).await?, &[]);
     }
     let ids: BTreeSet<JobId> = ids.into_iter().collect();
     let cancel = |id: JobId| cancelled(&client, id, dry_run);

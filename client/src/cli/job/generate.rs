@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use atelier_client::{
-    Artifact, Client, Generated, Guidance, Job, Preview, Source, Submission, TextToImage,
+    Artifact, Client, Generated, Guidance, Job, Preview, Source, Submission, TextToImage, Warning,
 };
 use tokio::time::Instant;
 
@@ -56,7 +56,7 @@ pub(crate) async fn run(context: &Context, args: GenerateArgs) -> Result<Exit, F
     });
     let say = |words: &str| progress.remark(words);
     let ended = told_while(context, &client, &waiting, say, finish).await.map_err(Failure::from);
-    let job =
+    let (job, warnings) =
         ended.map_err(|failure| match accepted.duplicate && failure.exit == Exit::NotFound {
             // A key outlives its job.
             true => failure.hint(
@@ -68,7 +68,7 @@ pub(crate) async fn run(context: &Context, args: GenerateArgs) -> Result<Exit, F
     let images = client.fetch(&job).await?;
     drop(progress);
     let timeline = timeline.finish(Instant::now());
-    deliver(context, args.output, &Generated { accepted, job, images }, Some(&timeline))
+    deliver(context, args.output, &Generated { accepted, job, images }, &warnings, Some(&timeline))
 }
 
 /// The file that shows what the picture will be.
@@ -102,12 +102,16 @@ pub(crate) fn deliver(
     context: &Context,
     output: Option<PathBuf>,
     generated: &Generated,
+    warnings: &[Warning],
     timeline: Option<&Timeline>,
 ) -> Result<Exit, Failure> {
     let Generated { accepted, job, images } = generated;
     if images.is_empty() {
         let what = format!("job {} succeeded but has no images", job.job);
         return Err(Failure::new(Exit::Failed, what));
+    }
+    for warning in warnings {
+        note(&format!("warning: {warning}"));
     }
     let not_lost = |failure: Failure| {
         failure.hint(format!(
@@ -127,7 +131,7 @@ pub(crate) fn deliver(
     if context.output.is_json() {
         let seconds = timeline
             .map_or_else(|| Timeline::new(Instant::now()).seconds(), |timeline| timeline.seconds());
-        let (job, duplicate) = (JobView::from(job), accepted.duplicate);
+        let (job, duplicate) = (JobView::with_warnings(job, warnings), accepted.duplicate);
         let body = Body::Generated { job, duplicate, files, seconds };
         context.output.document(&Document::from(body))?;
         return Ok(Exit::Ok);

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use atelier_client::{Artifact, Client, Job};
+use atelier_client::{Artifact, Client, Job, Warning};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use crate::cli::connection::context::Context;
 use crate::cli::failure::{Exit, Failure};
+use crate::cli::output::json::job::JobView;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{dash, note};
 
@@ -33,9 +34,10 @@ pub(super) async fn warn_if_lost(client: &Client, job: &Job) {
     }
 }
 
-pub(super) fn show(context: &Context, job: &Job) -> Result<Exit, Failure> {
+pub(super) fn show(context: &Context, job: &Job, warnings: &[Warning]) -> Result<Exit, Failure> {
     if context.output.is_json() {
-        context.output.document(&Document::from(Body::Job { job: job.into() }))?;
+        let job = JobView::with_warnings(job, warnings);
+        context.output.document(&Document::from(Body::Job { job }))?;
         return Ok(Exit::Ok);
     }
     let mut rows = vec![
@@ -70,7 +72,10 @@ pub(super) fn show(context: &Context, job: &Job) -> Result<Exit, Failure> {
         rows.push(("steps", or_model(parameters.steps)));
         rows.push(("seed", parameters.seed.to_string()));
         rows.push(("images", parameters.images.to_string()));
+        let loras = parameters.loras.iter();
+        rows.extend(loras.map(|lora| ("lora", format!("{}:{}", lora.name, lora.weight))));
     }
+    rows.extend(warnings.iter().map(|warning| ("warning", warning.to_string())));
     for artifact in &job.artifacts {
         let text =
             format!("{} ({}, {} bytes)", artifact.digest, artifact.media_type, artifact.bytes);

@@ -3,21 +3,22 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use atelier_client::{Client, Error, Event, GenerateError, Job, JobId, Phase, Tried};
+use atelier_client::{Client, Error, Event, GenerateError, Job, JobId, Phase, Tried, Warning};
 use tokio::time::{Instant, sleep_until};
 
 use crate::cli::connection::context::{Context, PATIENCE_DRAW};
 
-/// Like [`Client::finish`]. Without `--timeout`, it gives up only on a job that has not changed for
-/// [`PATIENCE_DRAW`] and is not running. The worker's watchdog ends a running job that hangs.
+/// Like [`Client::finish_with_warnings`]. Without `--timeout`, it gives up only on a job that has
+/// not changed for [`PATIENCE_DRAW`] and is not running. The worker's watchdog ends a running
+/// job that hangs.
 pub(crate) async fn finish(
     context: &Context,
     client: &Client,
     job: JobId,
     mut on_event: impl FnMut(&Event),
-) -> Result<Job, GenerateError> {
+) -> Result<(Job, Vec<Warning>), GenerateError> {
     let changed = Cell::new(Instant::now());
-    let finished = client.finish(job, |event| {
+    let finished = client.finish_with_warnings(job, |event| {
         changed.set(Instant::now());
         on_event(event);
     });

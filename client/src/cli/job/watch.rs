@@ -28,16 +28,16 @@ pub(super) async fn watch(context: &Context, id: JobId) -> Result<Exit, Failure>
             } else {
                 progress.tell(&event);
             }
-            last = Some(event.job);
+            last = Some((event.job, watch.warnings().to_vec()));
         }
         Ok::<_, Failure>(last)
     };
     let say = |words: &str| progress.remark(words);
     let last = told_while(context, &client, &waiting, say, follow).await?;
     drop(progress);
-    let Some(job) = last else { return Ok(Exit::Failed) };
+    let Some((job, warnings)) = last else { return Ok(Exit::Failed) };
     if !context.output.is_json() {
-        show(context, &job)?;
+        show(context, &job, &warnings)?;
     }
     match job.phase {
         Phase::Succeeded => Ok(Exit::Ok),
@@ -64,9 +64,9 @@ pub(super) async fn fetch(
     }
     let client = context.patient_client()?;
     // Asked first, so that an unknown id fails at once rather than being waited for.
-    let known = client.job(id).await?;
-    let job = if known.phase == Phase::Succeeded {
-        known
+    let (known, warnings) = client.job_with_warnings(id).await?;
+    let (job, warnings) = if known.phase == Phase::Succeeded {
+        (known, warnings)
     } else {
         let (progress, waiting) = (Progress::new(&context.line), Waiting::default());
         let finish = stall::finish(context, &client, id, |event| {
@@ -78,5 +78,5 @@ pub(super) async fn fetch(
     };
     let images = client.fetch(&job).await?;
     let accepted = Accepted { job: id, duplicate: true, log_index: job.log_index };
-    deliver(context, to, &Generated { accepted, job, images }, None)
+    deliver(context, to, &Generated { accepted, job, images }, &warnings, None)
 }

@@ -24,6 +24,7 @@ fn stamp() -> Stamp {
         max_runtime_s: 0,
         has_costs: false,
         has_tracestates: true,
+        has_warnings: true,
     }
 }
 
@@ -313,4 +314,23 @@ proptest! {
             prop_assert!(accepted, "{:?}", reply);
         }
     }
+}
+
+#[test]
+fn warnings_are_stored_from_their_level_on_and_kept_by_a_retry() {
+    let numbered = |at: usize| wire::Warning { message: at.to_string(), ..Default::default() };
+    let asked = wire::SubmitRequest { warnings: (0..40).map(numbered).collect(), ..request(cat()) };
+    let context = context(&MetadataMap::new());
+    let early = submit(asked.clone(), &context, Stamp { has_warnings: false, ..stamp() }).unwrap();
+    assert_eq!(early.warnings, []);
+
+    let accepted = submit(asked, &context, stamp()).unwrap();
+    let mut state = State::default();
+    let raise = atelier_state::RaiseFeatures { level: atelier_state::features::WARNINGS };
+    state.apply(atelier_state::LogIndex(1), &atelier_state::Command::RaiseFeatures(raise));
+    state.apply(atelier_state::LogIndex(2), &atelier_state::Command::Submit(accepted.clone()));
+    let stored = state.job(accepted.job).expect("too many warnings are no refusal");
+    let shown = job(stored, 1).warnings;
+    assert_eq!((shown.len(), &shown[0], &*shown[15].code), (16, &numbered(0), "warnings_omitted"));
+    assert_eq!(retry(stored, stamp()).warnings, accepted.warnings);
 }

@@ -122,7 +122,13 @@ mod tests {
                 media_type: "image/png".to_owned(),
                 holders: vec![NodeId(node)],
             }];
-            self.apply(Command::Complete(Complete { job, token, artifacts, finished_ms: 100 }));
+            self.apply(Command::Complete(Complete {
+                job,
+                token,
+                artifacts,
+                finished_ms: 100,
+                warnings: Vec::new(),
+            }));
             self.outputs.compare(&self.state, job, self.state.job(job).expect("it was submitted"));
             self.outputs.mismatches.get()
         }

@@ -46,7 +46,12 @@ impl Engine for InstantEngine {
             Err(EngineError::Failed("as its prompt says".to_owned()))
         } else {
             let data = if asked(OWN) { request.parameters.clone() } else { PICTURE.into() };
-            Ok(vec![Picture { image: 0, media_type: "image/png".to_owned(), data }])
+            Ok(vec![Picture {
+                image: 0,
+                media_type: "image/png".to_owned(),
+                data,
+                warnings: Vec::new(),
+            }])
         };
         let pace = if asked(SLEEPS) { PACE } else { Duration::ZERO };
         Box::pin(async move {

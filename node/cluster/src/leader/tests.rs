@@ -132,6 +132,7 @@ impl World {
             token,
             artifacts,
             finished_ms: self.at().wall_ms,
+            warnings: Vec::new(),
         })]);
     }
 

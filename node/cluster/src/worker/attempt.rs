@@ -19,10 +19,12 @@ use atelier_engine::port::{
 use atelier_engine::text_to_image::{loras_of, pictures_of};
 use atelier_ports::Clock;
 use atelier_ports::model_store::ModelStore;
+use atelier_ports::view::View;
 use atelier_state::command::{Command, Complete, Fail, Revoke};
 use atelier_state::job::{ArtifactRef, Digest};
 use atelier_state::lease::RevokeReason;
 use atelier_state::reply::{Refusal, Reply};
+use atelier_state::{Warning, features, warning};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::pin::pin;
@@ -51,6 +53,7 @@ pub(super) struct AttemptParts {
     pub(super) models: Option<Arc<dyn ModelStore>>,
     /// The model that the lease was granted for.
     pub(super) model: Option<Arc<str>>,
+    pub(super) view: watch::Receiver<View>,
     /// The supervisor's name for the work.
     pub(super) work: u64,
     pub(super) checkpoint_steps: u32,
@@ -296,12 +299,13 @@ async fn answer_to(
 ) -> Option<Command> {
     let error = match drawn {
         Ok(pictures) => {
+            let warnings = engine_warnings(parts, &pictures);
             let kept = tokio::select! {
                 biased;
                 () = orders.stop.cancelled() => return None,
                 kept = courier.finish(pictures) => kept,
             };
-            return Some(answer_with(parts, assignment, kept));
+            return Some(answer_with(parts, assignment, kept, warnings));
         }
         Err(error) => error,
     };
@@ -335,13 +339,22 @@ async fn answer_to(
     }
 }
 
+/// Returns the engine's warnings, or none while some node could not store them.
+fn engine_warnings(parts: &AttemptParts, images: &[Picture]) -> Vec<Warning> {
+    if parts.view.borrow().state.features() < features::WARNINGS {
+        return Vec::new();
+    }
+    warning::bounded(images.iter().flat_map(|image| image.warnings.iter().cloned()))
+}
+
 fn answer_with(
     parts: &AttemptParts,
     assignment: &Assignment,
     kept: Result<Vec<ArtifactRef>, KeepError>,
+    warnings: Vec<Warning>,
 ) -> Command {
     match kept {
-        Ok(artifacts) => complete(parts, assignment, artifacts),
+        Ok(artifacts) => complete(parts, assignment, artifacts, warnings),
         Err(error) => {
             tracing::warn!(%error, "pictures were not kept");
             let permanent = matches!(error, KeepError::TooLarge(_));
@@ -380,12 +393,18 @@ fn revoke(assignment: &Assignment) -> Command {
     Command::Revoke(Revoke { job, token, reason: RevokeReason::Drained })
 }
 
-fn complete(parts: &AttemptParts, assignment: &Assignment, artifacts: Vec<ArtifactRef>) -> Command {
+fn complete(
+    parts: &AttemptParts,
+    assignment: &Assignment,
+    artifacts: Vec<ArtifactRef>,
+    warnings: Vec<Warning>,
+) -> Command {
     Command::Complete(Complete {
         job: assignment.job,
         token: assignment.token,
         artifacts,
         finished_ms: parts.clock.wall_ms(),
+        warnings,
     })
 }
 

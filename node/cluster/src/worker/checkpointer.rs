@@ -61,7 +61,8 @@ impl<'a> Courier<'a> {
                 }
             };
             let (media_type, data) = (picture.media_type.clone(), bytes);
-            let picture = Picture { image: self.kept_count(), media_type, data };
+            let picture =
+                Picture { image: self.kept_count(), media_type, data, warnings: Vec::new() };
             if let Err(error) = self.keep(picture).await {
                 tracing::warn!(%error, "a finished picture is not kept, begins anew");
                 self.kept.clear();
@@ -144,7 +145,7 @@ impl<'a> Courier<'a> {
     }
 
     async fn keep(&mut self, picture: Picture) -> Result<(), KeepError> {
-        let Picture { image: _, media_type, data } = picture;
+        let Picture { media_type, data, .. } = picture;
         let bytes = u64::try_from(data.len()).expect("a usize fits");
         let kept = self.parts.artifacts.keep(data).await?;
         let (digest, holders) = (kept.digest, kept.holders);

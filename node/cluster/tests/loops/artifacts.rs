@@ -542,6 +542,7 @@ fn name_all(cluster: &PerfectCluster, held: Vec<(Digest, Vec<NodeId>)>) {
         token: FencingToken(token),
         artifacts: held.into_iter().map(artifact).collect(),
         finished_ms: 1,
+        warnings: Vec::new(),
     };
     assert_eq!(cluster.apply(Command::Complete(complete)), Reply::Done);
 }

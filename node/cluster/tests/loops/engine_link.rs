@@ -101,7 +101,12 @@ fn draw(
             "nan" => return Err(DrawFailure::Numeric("no number".to_owned())),
             "huge" => {
                 let data = vec![0; 65 * 1024 * 1024].into();
-                told(Told::Picture(Picture { image: 0, media_type: "image/png".to_owned(), data }));
+                told(Told::Picture(Picture {
+                    image: 0,
+                    media_type: "image/png".to_owned(),
+                    data,
+                    warnings: Vec::new(),
+                }));
                 return Ok(());
             }
             _ => {}
@@ -126,7 +131,7 @@ fn draw(
             }
         }
         let (media_type, data) = ("image/png".to_owned(), text.into_bytes().into());
-        told(Told::Picture(Picture { image, media_type, data }));
+        told(Told::Picture(Picture { image, media_type, data, warnings: Vec::new() }));
     }
     Ok(())
 }

@@ -129,7 +129,8 @@ impl FakeEngine {
             }
             let data = [b"picture of ", &request.parameters[..], &b"+".repeat(image as usize)];
             let (media_type, data) = ("image/png".to_owned(), data.concat().into());
-            pictures.push(Picture { image, media_type, data });
+            let warnings = (asked.prompt == LONG_PROMPT).then(truncated).into_iter().collect();
+            pictures.push(Picture { image, media_type, data, warnings });
         }
         Ok(pictures)
     }
@@ -157,4 +158,12 @@ impl Engine for FakeEngine {
     fn ready(&self) -> watch::Receiver<EngineState> {
         self.state.subscribe()
     }
+}
+
+/// The prompt for which the engine reports [`truncated`].
+pub const LONG_PROMPT: &str = "a long prompt";
+
+pub fn truncated() -> atelier_state::Warning {
+    let [code, field, message] = ["prompt_truncated", "prompt", "too long"].map(str::to_owned);
+    atelier_state::Warning { code, field, message }
 }

@@ -240,3 +240,22 @@ fn an_order_is_named_by_each_of_its_parts() {
     .into();
     assert_eq!(orders.len(), 4);
 }
+
+#[tokio::test(start_paused = true)]
+async fn resumed_job_has_the_engine_warnings_once_from_their_level_on() {
+    use crate::fake_engine::{LONG_PROMPT, truncated};
+    use atelier_state::{RaiseFeatures, features};
+
+    for level in [features::WARNINGS - 1, features::WARNINGS] {
+        let (cluster, peer) = alone();
+        cluster.apply(Command::RaiseFeatures(RaiseFeatures { level }));
+        let engine = FakeEngine::failing([EngineError::Crashed("fault".to_owned())]);
+        let _worker = peer.work_as(Some(engine.clone()), |settings| settings.checkpoint_steps = 1);
+        let asked = TextToImage { prompt: LONG_PROMPT.to_owned(), images: 2, ..Default::default() };
+        cluster.apply(Command::Submit(Submit { parameters: asked.encode(), ..submit(1) }));
+        let job = cluster.phase(JOB, "succeeded").await;
+        assert_eq!(engine.first_steps(), [(0, 1), (0, 2)]);
+        let expected = Vec::from_iter((level == features::WARNINGS).then(truncated));
+        assert_eq!(job.engine_warnings, expected, "at level {level}");
+    }
+}

@@ -120,7 +120,13 @@ async fn a_silent_worker_is_replaced_and_its_late_answer_is_refused() {
     sleep(ms(15_000)).await;
     assert!(cluster.entries.load(Ordering::SeqCst) > before, "it said something");
     assert_eq!(cluster.job(JOB), job, "and nothing came of it");
-    let late = Complete { job: JOB, token: old, artifacts: job.artifacts, finished_ms: 1 };
+    let late = Complete {
+        job: JOB,
+        token: old,
+        artifacts: job.artifacts,
+        finished_ms: 1,
+        warnings: Vec::new(),
+    };
     let reply = cluster.apply(Command::Complete(late));
     assert_eq!(reply, Reply::Refused(Refusal::StaleToken(job.last_token.unwrap())));
 }

@@ -10,7 +10,7 @@ use crate::text_to_image::{Guidance, Lora};
 use atelier_proto::engine::v1::{
     self as wire, EngineReply, EngineRequest, engine_reply::Reply, engine_request::Request,
 };
-use atelier_state::Digest;
+use atelier_state::{Digest, Warning};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -359,8 +359,10 @@ fn told_to_wire(work: u64, told: Told) -> Reply {
             let point = Some(wire::Point { image, step, latents });
             Reply::Checkpoint(wire::Checkpoint { work, point })
         }
-        Told::Picture(Picture { image, media_type, data }) => {
-            Reply::Picture(wire::Picture { work, image, media_type, data })
+        Told::Picture(Picture { image, media_type, data, warnings }) => {
+            let encode = |Warning { code, field, message }| wire::Warning { code, field, message };
+            let warnings = warnings.into_iter().map(encode).collect();
+            Reply::Picture(wire::Picture { work, image, media_type, data, warnings })
         }
     }
 }

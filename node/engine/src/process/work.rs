@@ -12,6 +12,7 @@ use crate::text_to_image::{Guidance, ParametersError, Source, TextToImage};
 use atelier_proto::engine::v1::{
     self as wire, EngineRequest, engine_reply::Reply, engine_request::Request,
 };
+use atelier_state::Warning;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -202,7 +203,7 @@ impl Drawing {
     }
 
     fn keep(&mut self, picture: wire::Picture) -> Result<(), Crash> {
-        let wire::Picture { work: _, image, media_type, data } = picture;
+        let wire::Picture { work: _, image, media_type, data, warnings } = picture;
         if image != self.next || image >= self.images {
             return Err(Crash::new(format!(
                 "picture {image} came, but {} of {} was expected",
@@ -210,7 +211,9 @@ impl Drawing {
             )));
         }
         self.next += 1;
-        self.pictures.push(Picture { image, media_type, data });
+        let decode = |wire::Warning { code, field, message }| Warning { code, field, message };
+        let warnings = warnings.into_iter().map(decode).collect();
+        self.pictures.push(Picture { image, media_type, data, warnings });
         Ok(())
     }
 }

@@ -5,7 +5,7 @@
 use super::tensors::{Tensors, bytes_tensor};
 use super::{
     Drawn, EXTENSIONS, Form, INPUTS, OUTPUTS, SERVER, Wanted, check, drawn, order, seeds_of,
-    version_of, versions_of,
+    version_of, versions_of, warnings_parameter,
 };
 use crate::Front;
 use crate::error::Problem;
@@ -118,13 +118,17 @@ fn answer(
         let seeds: Vec<u8> = seeds.iter().flat_map(|seed| seed.to_le_bytes()).collect();
         raw = chosen([bytes_tensor(&pictures).into(), seeds.into()], wanted);
     }
+    let warnings = warnings_parameter(job).map(|text| {
+        let parameter_choice = Some(wire::infer_parameter::ParameterChoice::StringParam(text));
+        ("warnings".to_owned(), wire::InferParameter { parameter_choice })
+    });
     wire::ModelInferResponse {
         model_name: request.model_name.clone(),
         model_version: version_of(&front.model_of(job)),
         id: request.id.clone(),
         outputs: chosen([image, seed], wanted),
         raw_output_contents: raw,
-        ..wire::ModelInferResponse::default()
+        parameters: warnings.into_iter().collect(),
     }
 }
 

@@ -6,7 +6,7 @@ use super::entry::{log_id_from_proto, log_id_to_proto, membership_to_proto, stor
 use crate::types::SnapshotMeta;
 use atelier_codec::command::{
     artifact_to_proto, artifacts_from_proto, job, job_bytes, kept, submit_from_proto,
-    submit_to_proto,
+    submit_to_proto, warnings_from_proto, warnings_to_proto,
 };
 use atelier_codec::records::{
     author_from_proto, author_to_proto, change_from_proto, change_to_proto, value_from_proto,
@@ -360,6 +360,7 @@ fn job_to_proto(job: &Job, whole: bool) -> pb::JobRecord {
         leases: job.leases,
         errors: errors.collect(),
         artifacts: job.artifacts.iter().map(artifact_to_proto).collect(),
+        engine_warnings: warnings_to_proto(&job.engine_warnings),
         finished_ms: job.finished_ms,
         finished_index: job.finished.0,
         cancel_reason: job.cancel_reason.clone(),
@@ -426,6 +427,7 @@ fn job_from_proto(job: pb::JobRecord) -> Result<Job, DecodeError> {
         leases: job.leases,
         attempts: kept(errors.chain(attempts).collect()),
         artifacts: artifacts_from_proto("job.artifacts", job.artifacts)?,
+        engine_warnings: warnings_from_proto(job.engine_warnings),
         finished_ms: job.finished_ms,
         finished: LogIndex(job.finished_index),
         cancel_reason: job.cancel_reason,
@@ -485,6 +487,8 @@ mod tests {
             error: text(limits::ERROR_BYTES_MAX),
             failed_ms: most,
         };
+        let (code, field) = (text(limits::NAME_BYTES_MAX), text(limits::NAME_BYTES_MAX));
+        let warning = atelier_state::Warning { code, field, message: text(limits::TEXT_BYTES_MAX) };
         let lease = Lease { token: FencingToken(most), node: NodeId(most), incarnation: most };
         let largest = Job {
             submit: Submit {
@@ -503,6 +507,7 @@ mod tests {
                 cost: u32::MAX,
                 retry_of: Some(JobId(u128::MAX)),
                 model: Some(text(limits::TEXT_BYTES_MAX).into()),
+                warnings: vec![warning.clone(); limits::WARNINGS_MAX],
             },
             accepted: LogIndex(most),
             sequence: most,
@@ -513,6 +518,7 @@ mod tests {
             leases: u32::MAX,
             attempts: vec![attempt; limits::ATTEMPTS_MAX as usize],
             artifacts: vec![artifact; limits::ARTIFACTS_MAX],
+            engine_warnings: vec![warning; limits::WARNINGS_MAX],
             finished_ms: most,
             finished: LogIndex(most),
             cancel_reason: text(limits::ERROR_BYTES_MAX),
@@ -537,11 +543,13 @@ mod tests {
                 traceparent: String::new(),
                 tracestate: String::new(),
                 model: None,
+                warnings: Vec::new(),
                 ..largest.submit.clone()
             },
             model: None,
             attempts: Vec::new(),
             artifacts: Vec::new(),
+            engine_warnings: Vec::new(),
             cancel_reason: String::new(),
             ..largest.clone()
         }

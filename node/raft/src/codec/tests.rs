@@ -20,6 +20,7 @@ use std::fmt::Write as _;
 mod level;
 mod regions;
 mod registry;
+mod warnings;
 
 /// The bytes of format 1, which the version before wrote. They never change.
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/entry.txt");
@@ -60,7 +61,16 @@ fn commands() -> Vec<(&'static str, Command)> {
         ("submit", Command::Submit(submit(0x1234_5678))),
         ("submit without key", Command::Submit(Submit { idempotency_key: None, ..submit(1) })),
         ("assign", Command::Assign(Assign { job, node: NodeId(2), incarnation: 9 })),
-        ("complete", Command::Complete(Complete { job, token, artifacts, finished_ms })),
+        (
+            "complete",
+            Command::Complete(Complete {
+                job,
+                token,
+                artifacts,
+                finished_ms,
+                warnings: Vec::new(),
+            }),
+        ),
         ("fail", Command::Fail(Fail { job, token, error, permanent: true, finished_ms })),
         ("revoke silent", revoke(RevokeReason::Silent)),
         ("revoke drained", revoke(RevokeReason::Drained)),

@@ -9,10 +9,12 @@ use crate::queue::{Place, Waiting};
 use crate::reply::LogIndex;
 use crate::roster::NodeId;
 use crate::state::State;
+use crate::validate::check_warnings;
 
 pub(super) fn check(state: &State, job: &Job) -> Result<(), Violation> {
     check_limits(job)?;
     check_level(state, job)?;
+    check_job_warnings(state, job)?;
     check_life(state, job)?;
     check_phase(job)
 }
@@ -47,6 +49,14 @@ fn check_limits(job: &Job) -> Result<(), Violation> {
     let is_named = job.id().0 > 0 && !submit.kind.is_empty() && key != Some("");
     let is_named = is_named && submit.cost > 0;
     ensure(is_named, Invariant::S6, || format!("job {} lacks its id, kind or key", job.id()))
+}
+
+fn check_job_warnings(state: &State, job: &Job) -> Result<(), Violation> {
+    let id = job.id();
+    let fit = check_warnings(&job.submit.warnings).and(check_warnings(&job.engine_warnings));
+    ensure(fit.is_ok(), Invariant::S6, || format!("job {id} has warnings beyond the limits"))?;
+    let is_allowed = state.features.0 >= features::WARNINGS || job.warnings().next().is_none();
+    ensure(is_allowed, Invariant::S7, || format!("job {id} has warnings below their level"))
 }
 
 /// Checks the numbers that a job collects over its life.

@@ -145,5 +145,11 @@ fn complete(id: u128, token: u64) -> Command {
         holders: vec![NodeId(1)],
     };
     let token = FencingToken(token);
-    Command::Complete(Complete { job: JobId(id), token, artifacts: vec![artifact], finished_ms: 0 })
+    Command::Complete(Complete {
+        job: JobId(id),
+        token,
+        artifacts: vec![artifact],
+        finished_ms: 0,
+        warnings: Vec::new(),
+    })
 }

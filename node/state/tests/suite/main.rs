@@ -9,3 +9,4 @@ mod scripts;
 mod snapshots;
 mod steps;
 mod story;
+mod warnings;

@@ -253,7 +253,13 @@ impl Op {
             }
             Op::Complete(job, token, artifacts) => {
                 let token = token.of(state, job);
-                Command::Complete(Complete { job, token, artifacts, finished_ms: 7 })
+                Command::Complete(Complete {
+                    job,
+                    token,
+                    artifacts,
+                    finished_ms: 7,
+                    warnings: Vec::new(),
+                })
             }
             Op::Fail(job, token, error, permanent) => {
                 let token = token.of(state, job);
@@ -440,6 +446,7 @@ fn submits() -> BoxedStrategy<Command> {
                 cost,
                 retry_of: None,
                 model: None,
+                warnings: Vec::new(),
             })
         })
         .boxed()

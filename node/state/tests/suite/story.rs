@@ -247,7 +247,17 @@ impl<'a> Line<'a> {
             cost: u32::try_from(self.number("cost", 1)).expect("a small number"),
             retry_of: self.option("retry").map(job_id),
             model: None,
+            warnings: self.warnings(),
         }
+    }
+
+    fn warnings(&self) -> Vec<atelier_state::Warning> {
+        let warning = |code: &str| atelier_state::Warning {
+            code: code.to_owned(),
+            field: "prompt".to_owned(),
+            message: "not applied".to_owned(),
+        };
+        self.option("warnings").into_iter().flat_map(|it| it.split(',')).map(warning).collect()
     }
 
     fn complete(&self) -> Complete {
@@ -268,6 +278,7 @@ impl<'a> Line<'a> {
             token: self.token(),
             artifacts: artifacts.collect(),
             finished_ms: 2_000,
+            warnings: self.warnings(),
         }
     }
 

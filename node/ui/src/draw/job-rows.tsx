@@ -16,6 +16,7 @@ import { begunOf } from "./parameters";
 import { PictureButton, SourcePicture } from "./picture";
 import { restoreSource } from "./source";
 import { hasFailedByAttempts, isOver, share, words, type Tracked } from "./tracked";
+import { Warnings } from "./warnings";
 
 export function JobRows() {
   const isEmpty = rows.value.length === 0 && sending.value.length === 0;
@@ -96,6 +97,7 @@ function JobRow({ one }: { one: Tracked }) {
         {nodes.length > 1 && <p class="hint">{t.value.path(nodes.join(" → "))}</p>}
         {hasFailedByAttempts(job) && <p class="hint">{t.value.failedHint}</p>}
         {job?.phase === "cancelled" && job.error && <p class="hint">{t.value.failureText(job.error)}</p>}
+        {job && <Warnings job={job} />}
         {!over && (
           <progress max={1} value={share(one)} aria-label={t.value.progressLabel(prompt)} />
         )}

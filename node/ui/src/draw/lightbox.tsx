@@ -14,6 +14,7 @@ import { begunOf, fromJob, infotext, modelOf } from "./parameters";
 import { opened, SourcePicture } from "./picture";
 import { beginFromPicture, beginLike } from "./source";
 import { members, takes } from "./takes";
+import { Warnings } from "./warnings";
 
 export function Lightbox() {
   const tile = opened.value;
@@ -79,6 +80,7 @@ function Open({ tile }: { tile: Tile }) {
           copy={() => copyText(infotext(job, index, sides.width, sides.height, modelOf(job, members.value)))}
         />
       </div>
+      <Warnings job={job} />
       <dl class="facts">
         {begun.image && (
           <>

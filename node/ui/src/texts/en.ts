@@ -150,6 +150,7 @@ export const en = {
   waitsAgain: (node: number | null, position: number) =>
     `${node === null ? "Its node" : `Node ${node}`} failed or released the job; requeued` +
     (position > 0 ? ` (${ordinal(position)})` : ""),
+  jobWarning: (_code: string, message: string) => `Warning: ${message}`,
   attemptFailed: (attempt: number, why: string) => `Attempt ${attempt} failed: ${why}. Retrying.`,
   begins: (node: number) => `Starting on node ${node}`,
   movedTo: (node: number) => `Moved to node ${node}`,

@@ -5,6 +5,7 @@ import { findingInChinese, refusalInChinese } from "./messages";
 import { modelsZh } from "./models-zh";
 import { regionsZh } from "./regions-zh";
 import { actionInChinese, failureInChinese } from "./stored";
+import { warningInChinese } from "./warnings";
 
 /** What the settings are; the peers say it in English, also of one that is too new to stand here. */
 const settings: Record<string, string> = {
@@ -180,6 +181,7 @@ export const zh: Texts = {
   waitsAgain: (node, position) =>
     `${node === null ? "所在节点" : `节点 ${node}`} 丢失或交还了任务，正在等待另一个节点` +
     (position > 0 ? `（第 ${position} 位）` : ""),
+  jobWarning: (code, message) => `警告：${warningInChinese(code, message)}`,
   attemptFailed: (attempt, why) => `第 ${attempt} 次尝试失败：${failureInChinese(why)}。将再次尝试。`,
   begins: (node) => `节点 ${node} 开始生成`,
   movedTo: (node) => `已转到节点 ${node}`,

@@ -1,6 +1,6 @@
 //! JSON output for jobs.
 
-use atelier_client::{Artifact, FailedAttempt, Job, Lora, Progress, TextToImage};
+use atelier_client::{Artifact, FailedAttempt, Job, Lora, Progress, TextToImage, Warning};
 use serde::Serialize;
 
 use crate::cli::output::text::{filled, rfc3339};
@@ -39,6 +39,15 @@ pub(crate) struct JobView {
     max_runtime_s: Option<u32>,
     retry_of: Option<String>,
     parameters: Option<ParametersView>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<WarningView>,
+}
+
+#[derive(Debug, Serialize)]
+struct WarningView {
+    code: String,
+    field: String,
+    message: String,
 }
 
 #[derive(Debug, Serialize)]
@@ -95,6 +104,13 @@ pub(crate) struct ProgressView {
     image: u32,
 }
 
+impl JobView {
+    pub(crate) fn with_warnings(job: &Job, warnings: &[Warning]) -> Self {
+        let view = |Warning { code, field, message, .. }| WarningView { code, field, message };
+        Self { warnings: warnings.iter().cloned().map(view).collect(), ..job.into() }
+    }
+}
+
 impl From<&Job> for JobView {
     fn from(job: &Job) -> Self {
         Self {
@@ -119,6 +135,7 @@ impl From<&Job> for JobView {
             max_runtime_s: job.max_runtime_s,
             retry_of: job.retry_of.map(|job| job.to_string()),
             parameters: job.parameters.as_ref().map(ParametersView::from),
+            warnings: Vec::new(),
         }
     }
 }

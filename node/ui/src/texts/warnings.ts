@@ -1,0 +1,17 @@
+/** Translates a job's warnings. They have a code but no arguments, so numbers stay in the English. */
+
+import { templates } from "./messages";
+
+const summaries = new Map(
+  Object.entries({
+    prompt_truncated: "提示词过长，模型只读取了开头部分",
+    warnings_omitted: "其余警告已省略",
+  }),
+);
+
+/** Returns the catalog's text if it needs no arguments, or else a summary with the English. */
+export function warningInChinese(code: string, message: string): string {
+  const template = templates.get(code);
+  if (template && !/\{\w+\}/.test(template)) return template;
+  return `${summaries.get(code) ?? "部分请求未按原样执行"}（${message}）`;
+}
