@@ -100,6 +100,8 @@ spec:
               value: /models
             # With a GPU: fail instead of falling back to the CPU.
             # - {name: ATELIER_ENGINE_BACKEND, value: cuda}
+            # Behind an ingress controller, the network of its pods:
+            # - {name: ATELIER_LISTEN_TRUSTED_PROXIES, value: 10.244.0.0/16}
             # Lets the Service remove the pod before it stops accepting requests.
             - name: ATELIER_SHUTDOWN_PAUSE_MS
               value: "5000"

@@ -19,7 +19,6 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use hyper::Request;
 use hyper::body::Incoming;
-use hyper::header::HeaderValue;
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -305,9 +304,7 @@ impl Answer {
         request.extensions_mut().insert(ConnectInfo(self.address));
         request.extensions_mut().insert(Leave(seat.leave.clone()));
         if self.secure {
-            // As a proxy in front would say it: the addresses in answers begin with it.
-            let scheme = request.headers_mut().entry("x-forwarded-proto");
-            scheme.or_insert(HeaderValue::from_static("https"));
+            request.extensions_mut().insert(crate::forwarded::OverTls);
         }
         let answered = self.router.clone().oneshot(request);
         async move { Ok(answered.await?.map(|body| Held::body(body, call))) }.boxed()

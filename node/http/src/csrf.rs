@@ -4,7 +4,7 @@
 
 use super::Front;
 use super::error::Problem;
-use crate::messages;
+use crate::{cors, messages};
 use axum::extract::Request;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, StatusCode, header};
@@ -14,7 +14,7 @@ const FETCH_SITE: &str = "sec-fetch-site";
 /// Endings of names for private networks: no site can have one of these (RFC 6761, 6762 and 8375, and ICANN's).
 const PRIVATE: [&str; 4] = [".localhost", ".local", ".home.arpa", ".internal"];
 
-/// Whether a page elsewhere has its visitor's browser act.
+/// Returns whether a page of an origin that is not allowed is trying to change something.
 pub(super) fn is_of_another(request: &Request) -> bool {
     let headers = request.headers();
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
@@ -27,7 +27,13 @@ pub(super) fn is_of_another(request: &Request) -> bool {
         }
         (None, None) => false,
     };
-    !request.method().is_safe() && is_elsewhere
+    let is_allowed = request.extensions().get::<cors::Allowed>().is_some();
+    !request.method().is_safe() && is_elsewhere && !is_allowed
+}
+
+/// Returns the error for an origin that is not allowed.
+pub(super) fn rejection() -> Problem {
+    Problem::new(StatusCode::FORBIDDEN, "cross_site", messages::cross_site())
 }
 
 /// Lets a browser act for an operator where its page has a name that only this cluster can have.

@@ -22,6 +22,17 @@ pub(super) fn put(headers: &mut HeaderMap, name: &'static str, value: impl AsRef
     }
 }
 
+/// Returns whether text is a host name or IP address with an optional port, and nothing else.
+pub(super) fn is_host(text: &str) -> bool {
+    let with_port = text.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
+    let host = with_port.map_or(text, |(host, _)| host);
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+    match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+        Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),
+        None => !host.is_empty() && host.chars().all(is_plain),
+    }
+}
+
 /// Says that a call was a repeat, whose job there was already.
 pub(super) fn tell_replayed(accepted: &wire::SubmitReply, headers: &mut HeaderMap) {
     if accepted.duplicate {

@@ -16,10 +16,12 @@
 mod admin;
 mod artifact;
 mod connections;
+mod cors;
 mod csrf;
 mod error;
 mod fields;
 mod format;
+mod forwarded;
 mod generate;
 mod headers;
 mod infotext;
@@ -34,6 +36,7 @@ mod multipart;
 mod native;
 mod openai;
 mod openapi;
+mod options;
 mod probes;
 mod query;
 mod regions;
@@ -45,6 +48,8 @@ mod sse;
 mod web_ui;
 
 pub use connections::{Bounds, Quiet, Seat, serve};
+pub use cors::AllowedOrigins;
+pub use forwarded::TrustedProxies;
 pub use kserve::grpc::Inference;
 pub use probes::Probes;
 use request::caller_of;
@@ -66,6 +71,7 @@ use axum::response::{IntoResponse, Response};
 use axum::{RequestExt, Router};
 use connections::Leave;
 use error::{Fault, Problem};
+use forwarded::Forwarded;
 use serde_json::Value;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -105,6 +111,7 @@ pub struct Front {
     slow: Pace,
     /// Until when addresses that were given out may be followed, by the peer's clock.
     linked_until: Arc<Mutex<Duration>>,
+    origins: AllowedOrigins,
 }
 
 /// One open call; it counts until the last copy is dropped.
@@ -126,7 +133,16 @@ impl Front {
         let bodies = Intake::new(Senders::Clients, gateway.clock().clone());
         let slow = Pace::new(request::BYTES_A_SECOND);
         let confirmed = probes::entrance::Confirmed::default();
-        Front { gateway, probes, confirmed, open, bodies, slow, linked_until: Arc::default() }
+        let (linked_until, origins) = (Arc::default(), AllowedOrigins::default());
+        Front { gateway, probes, confirmed, open, bodies, slow, linked_until, origins }
+    }
+
+    /// Sets the origins that browsers may call from, and the proxies that are trusted.
+    #[must_use]
+    pub fn with_access(mut self, origins: AllowedOrigins, proxies: TrustedProxies) -> Front {
+        self.origins = origins;
+        self.bodies.proxies = proxies;
+        self
     }
 
     /// Calls whose answers have not been read yet.
@@ -268,6 +284,7 @@ impl Open {
 
 /// Makes the router of all paths.
 pub fn router(front: Front) -> Router {
+    let (origins, proxies) = (front.origins.clone(), front.bodies.proxies.clone());
     let entrance = probes::entrance::router(front.clone());
     let probes = probes::router(front.probes.clone()).merge(entrance);
     let dialects = Router::new()
@@ -284,7 +301,13 @@ pub fn router(front: Front) -> Router {
         .layer(from_fn_with_state(front.gateway.tracer().clone(), traced))
         .layer(from_fn_with_state(front.clone(), bounded))
         .with_state(front);
-    probes.merge(dialects).fallback(unknown_path).layer(from_fn(short_head))
+    // Layers of the inner router would run before it sets `Allow`.
+    Router::new()
+        .fallback_service(probes.merge(dialects).fallback(unknown_path))
+        .layer(from_fn(options::apply))
+        .layer(from_fn_with_state(proxies, forwarded::apply))
+        .layer(from_fn(short_head))
+        .layer(from_fn_with_state(origins, cors::apply))
 }
 
 /// Refuses a head that no client of ours has.
@@ -310,7 +333,8 @@ async fn bounded(State(front): State<Front>, mut request: Request, next: Next) -
     let leave = request.extensions().get::<Leave>().map(|leave| leave.0.clone());
     let leave = leave.unwrap_or_default();
     let address = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|info| info.0);
-    let caller = caller_of(request.headers(), address);
+    let client = request.extensions().get::<Forwarded>().and_then(|forwarded| forwarded.client);
+    let caller = caller_of(request.headers(), client.or(address.map(|address| address.ip())));
     let entered = match is_look {
         true => front.enter_now(caller, leave),
         false => front.enter(caller, leave).await,
@@ -335,8 +359,7 @@ async fn bounded(State(front): State<Front>, mut request: Request, next: Next) -
 /// Why no handler is asked.
 async fn unfit(request: &mut Request) -> Option<Problem> {
     if csrf::is_of_another(request) {
-        let text = messages::cross_site();
-        return Some(Problem::new(StatusCode::FORBIDDEN, "cross_site", text));
+        return Some(csrf::rejection());
     }
     match request.extract_parts::<RawPathParams>().await {
         Err(RawPathParamsRejection::InvalidUtf8InPathParam(_)) => {
@@ -363,6 +386,9 @@ async fn unknown_path(uri: Uri) -> Response {
 }
 
 async fn wrong_method(request: Request) -> Response {
+    if request.method() == Method::OPTIONS {
+        return StatusCode::NO_CONTENT.into_response();
+    }
     let text = messages::method_not_allowed(request.method());
     let status = StatusCode::METHOD_NOT_ALLOWED;
     Problem::new(status, "method_not_allowed", text).at(request.uri().path())

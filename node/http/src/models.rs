@@ -177,7 +177,7 @@ fn rollout(rollout: &wire::Rollout) -> Value {
 
 fn probe(probe: &wire::Probe) -> Value {
     let image = |image: &wire::ProbeImage| {
-        let url = format!("/api/v1/artifacts/{}", image.digest);
+        let url = crate::forwarded::public_path(&format!("/api/v1/artifacts/{}", image.digest));
         json!({ "digest": image.digest, "elapsed_ms": image.elapsed_ms, "url": url })
     };
     json!({

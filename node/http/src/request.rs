@@ -2,6 +2,7 @@
 
 use super::error::{Fault, Problem};
 use super::fields::Fields;
+use super::forwarded::Forwarded;
 use super::query::Query;
 use super::{Front, Open};
 use crate::messages;
@@ -17,7 +18,7 @@ use axum::http::{Extensions, HeaderMap, StatusCode};
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
 use std::convert::Infallible;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 /// Bytes of a body that describes a picture. A longer one is refused with 413: the longest prompt is
@@ -48,6 +49,7 @@ pub(super) struct Call {
     pub(super) caller: String,
     /// The address of the connection's other end.
     address: Option<SocketAddr>,
+    forwarded: Forwarded,
     /// Keeps the call counted; a stream takes it along.
     pub(super) open: Option<Open>,
     /// What its body takes; to be given back with it.
@@ -76,6 +78,7 @@ impl Call {
             headers,
             caller: open.caller.to_string(),
             address: None,
+            forwarded: Forwarded::default(),
             open: Some(open),
             taken: None,
         }
@@ -90,17 +93,19 @@ impl Call {
     fn of_parts(headers: HeaderMap, extensions: &Extensions) -> Call {
         let address = extensions.get::<ConnectInfo<SocketAddr>>().map(|info| info.0);
         let open = extensions.get::<Open>().cloned();
+        let forwarded = extensions.get::<Forwarded>().cloned().unwrap_or_default();
         // Whoever was let in is known by now.
         let caller = match &open {
             Some(open) => open.caller.to_string(),
-            None => caller_of(&headers, address),
+            None => caller_of(&headers, forwarded.client.or(address.map(|address| address.ip()))),
         };
-        Call { headers, caller, address, open, taken: None }
+        Call { headers, caller, address, forwarded, open, taken: None }
     }
 
     /// Builds the context for the gateway's operations.
     pub(super) fn context(&self) -> RequestContext {
-        let address = forwarded_for(&self.headers).or(self.address.map(|it| it.to_string()));
+        let client = self.forwarded.client.map(|client| client.to_string());
+        let address = client.or(self.address.map(|it| it.to_string()));
         RequestContext {
             tenant: Some(self.tenant().to_owned()),
             trace: Trace { parent: self.traceparent(), state: self.tracestate() },
@@ -243,16 +248,7 @@ impl Call {
 
     /// Where the client believes this peer to be, for addresses that it follows.
     pub(super) fn base(&self) -> String {
-        // Of several proxies the first one heard it from the client.
-        let first = |name: &str| self.header(name)?.split(',').next().map(str::trim);
-        let host = first("x-forwarded-host").or_else(|| self.header("host"));
-        let is_https =
-            first("x-forwarded-proto").is_some_and(|it| it.eq_ignore_ascii_case("https"));
-        let plain = |host: &&str| host.bytes().all(|b| b.is_ascii_graphic() && b != b'"');
-        match host.filter(plain) {
-            Some(host) => format!("{}://{host}", if is_https { "https" } else { "http" }),
-            None => String::new(),
-        }
+        self.forwarded.base()
     }
 }
 
@@ -316,24 +312,15 @@ fn late(text: Message) -> Problem {
     Problem::new(StatusCode::REQUEST_TIMEOUT, "timeout", text)
 }
 
-/// The client's address as the nearest proxy saw it, without the port, which is another one for each connection.
-fn forwarded_for(headers: &HeaderMap) -> Option<String> {
-    let list = headers.get("x-forwarded-for").and_then(|value| value.to_str().ok())?;
-    // The last one; the others are hearsay.
-    let at = list.rsplit(',').next().map(str::trim).filter(|at| !at.is_empty())?;
-    Some(at.parse::<SocketAddr>().map_or_else(|_| at.to_owned(), |at| at.ip().to_string()))
-}
-
-/// Who calls: by the key that he shows, else by his address.
-pub(super) fn caller_of(headers: &HeaderMap, address: Option<SocketAddr>) -> String {
+/// Identifies a client by its key, or else by its address.
+pub(super) fn caller_of(headers: &HeaderMap, client: Option<IpAddr>) -> String {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-    // Some clients send an empty one; that is nobody's key.
+    // Some clients send an empty header, which is not a key.
     let key = text("authorization").map(str::trim).filter(|key| !key.is_empty());
-    let who = match (key, forwarded_for(headers), address) {
-        (Some(key), _, _) => format!("key {key}"),
-        (None, Some(forwarded), _) => format!("at {forwarded}"),
-        (None, None, Some(address)) => format!("at {}", address.ip()),
-        (None, None, None) => "somebody".to_owned(),
+    let who = match (key, client) {
+        (Some(key), _) => format!("key {key}"),
+        (None, Some(client)) => format!("at {client}"),
+        (None, None) => "somebody".to_owned(),
     };
     digits(who.as_bytes())
 }
@@ -359,24 +346,22 @@ mod tests {
             headers: headers(pairs),
             caller: String::new(),
             address: None,
+            forwarded: Forwarded::default(),
             open: None,
             taken: None,
         }
     }
 
     #[test]
-    fn callers_differ_by_key_then_by_the_address_that_the_nearest_proxy_saw() {
+    fn callers_differ_by_key_then_by_address() {
         let of = |pairs: &[(&'static str, &'static str)]| {
-            caller_of(&headers(pairs), Some(([10, 0, 0, 1], 999).into()))
+            caller_of(&headers(pairs), Some([10, 0, 0, 1].into()))
         };
         let direct = of(&[]);
         assert_eq!(of(&[("authorization", "")]), direct, "an empty key is none");
         assert_ne!(of(&[("authorization", "Bearer a")]), direct);
         assert_ne!(of(&[("authorization", "Bearer a")]), of(&[("authorization", "Bearer b")]));
-        let behind = of(&[("x-forwarded-for", "1.1.1.1, 10.0.0.7")]);
-        assert_eq!(behind, of(&[("x-forwarded-for", "2.2.2.2,10.0.0.7")]));
-        assert_ne!(behind, direct);
-        assert_eq!(behind, of(&[("x-forwarded-for", "10.0.0.7:50123")]), "with a port");
+        assert_ne!(caller_of(&headers(&[]), Some([10, 0, 0, 7].into())), direct);
     }
 
     #[test]
@@ -384,17 +369,5 @@ mod tests {
         let good = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
         assert_eq!(call(&[("traceparent", good)]).traceparent(), good);
         assert_eq!(call(&[("traceparent", "00-1-2-3")]).traceparent(), "");
-    }
-
-    #[test]
-    fn addresses_are_those_that_the_client_used() {
-        assert_eq!(call(&[("host", "a:7860")]).base(), "http://a:7860");
-        let behind =
-            [("host", "a:7860"), ("x-forwarded-host", "draw.lan"), ("x-forwarded-proto", "https")];
-        assert_eq!(call(&behind).base(), "https://draw.lan");
-        let twice =
-            [("x-forwarded-host", "draw.lan, inner.lan"), ("x-forwarded-proto", "HTTPS, http")];
-        assert_eq!(call(&twice).base(), "https://draw.lan");
-        assert_eq!(call(&[("host", "a\"b")]).base(), "");
     }
 }

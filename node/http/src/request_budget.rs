@@ -41,6 +41,7 @@ pub struct Intake {
     /// Those who hold some.
     pub(super) pace: Pace,
     clock: Arc<dyn Clock>,
+    pub(super) proxies: crate::TrustedProxies,
 }
 
 /// Who shares some room. Each kind has its own: no load keeps the log from its followers, or has a peer taken for ill.
@@ -207,12 +208,16 @@ impl Intake {
         let all = BODIES_MIB_MAX * (1 << 20) / SMALL_BYTES;
         let pieces = Arc::new(Shares::new(all, all / 4 * 3));
         let calls = Arc::new(Shares::new(CALLS_MAX, CALLS_OF_ONE));
-        Intake { senders, calls, pieces, pace: Pace::new(BYTES_A_SECOND), clock }
+        let proxies = crate::TrustedProxies::default();
+        Intake { senders, calls, pieces, pace: Pace::new(BYTES_A_SECOND), clock, proxies }
     }
 
     fn caller(&self, headers: &HeaderMap, address: Option<SocketAddr>) -> String {
         match self.senders {
-            Senders::Clients => caller_of(headers, address),
+            Senders::Clients => {
+                let client = self.proxies.client(headers, address);
+                caller_of(headers, client.or(address.map(|address| address.ip())))
+            }
             // No proxy stands before these, and by headers one machine could pose as many.
             Senders::Peers | Senders::Probes => {
                 address.map_or_else(String::new, |address| address.ip().to_string())

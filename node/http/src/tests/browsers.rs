@@ -1,0 +1,93 @@
+//! CORS, `OPTIONS` and path prefixes, through the whole router.
+
+use super::*;
+use crate::{AllowedOrigins, TrustedProxies};
+
+const JOBS: &str = "/api/v1/jobs";
+
+fn allowing(origins: &str) -> Door {
+    let door = door();
+    let origins = AllowedOrigins::parse(origins).expect("valid origins");
+    let front = door.front.clone().with_access(origins, TrustedProxies::default());
+    Door { router: router(front), ..door }
+}
+
+fn options(path: &str) -> Call<Body> {
+    Call::options(path).body(Body::empty()).expect("a request")
+}
+
+fn preflight(origin: &str) -> Call<Body> {
+    let request = with(options(JOBS), "access-control-request-method", "POST");
+    let request = with(request, "access-control-request-headers", "authorization,content-type");
+    with(request, "origin", origin)
+}
+
+fn submit(origin: &str) -> Call<Body> {
+    let request = with(post(JOBS, &json!({ "prompt": "a cat" })), "origin", origin);
+    with(request, "sec-fetch-site", "cross-site")
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unlisted_origin_is_rejected_with_the_name_of_the_setting() {
+    for door in [door(), allowing("https://app.example")] {
+        for request in [preflight, submit].map(|request| request("https://app.example.org")) {
+            let reply = door.send(request).await;
+            assert_eq!(reply.status, StatusCode::FORBIDDEN);
+            assert!(reply.json().to_string().contains("listen.cors_origins"));
+            assert_eq!(reply.header("access-control-allow-origin"), "");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_listed_origin_submits_jobs_and_reads_the_response_headers() {
+    let door = allowing("https://app.example,app://.,tauri://localhost,moz-extension://*");
+    for origin in ["https://app.example", "app://.", "tauri://localhost", "moz-extension://1-a"] {
+        let reply = door.send(preflight(origin)).await;
+        assert_eq!(reply.status, StatusCode::NO_CONTENT, "{origin}");
+        assert_eq!(reply.header("access-control-allow-origin"), origin);
+        assert_eq!(reply.header("access-control-allow-headers"), "authorization,content-type");
+        let reply = door.send(submit(origin)).await;
+        assert_eq!(reply.status, StatusCode::ACCEPTED, "{origin}");
+        assert_eq!(reply.header("access-control-allow-origin"), origin);
+        assert_eq!(reply.header("vary"), "origin");
+        let exposed = reply.header("access-control-expose-headers");
+        assert!(exposed.contains("x-job-id") && exposed.contains("location"), "{exposed}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn options_lists_the_methods_and_fails_with_a_probe() {
+    let door = door();
+    for (path, allow) in [
+        ("/v1/images/generations", "POST,OPTIONS"),
+        (JOBS, "GET,HEAD,POST,OPTIONS"),
+        ("/livez", "GET,HEAD,OPTIONS"),
+        ("/metrics", "GET,HEAD,OPTIONS"),
+    ] {
+        let reply = door.send(options(path)).await;
+        assert_eq!((reply.status, reply.header("allow")), (StatusCode::NO_CONTENT, allow));
+    }
+    assert_eq!(door.send(options("/missing")).await.status, StatusCode::NOT_FOUND);
+    door.leaving.send_replace(true);
+    assert_eq!(door.send(options("/readyz")).await.status, StatusCode::SERVICE_UNAVAILABLE);
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_generated_url_has_the_path_prefix() {
+    let door = door();
+    let proxied = |request| with(with(request, "host", "a.lan"), "x-forwarded-prefix", "/draw");
+    let body = json!({ "prompt": "a cat", "wait": true });
+    let reply = door.drawn(proxied(post(JOBS, &body))).await;
+    let job = format!("{JOBS}/{}", reply.header("x-job-id"));
+    assert_eq!(reply.header("location"), format!("/draw{job}"));
+    let events = Call::get(format!("{job}/events")).body(Body::empty()).expect("a request");
+    for reply in [reply, door.send(proxied(events)).await] {
+        let text = String::from_utf8_lossy(&reply.body);
+        assert!(text.contains(&format!("\"/draw{job}/images/0\"")), "{text}");
+    }
+    let body = json!({ "prompt": "a cat", "response_format": "url" });
+    let reply = door.drawn(proxied(post("/v1/images/generations", &body))).await.json();
+    let url = reply["data"][0]["url"].as_str().expect("a URL");
+    assert!(url.starts_with("http://a.lan/draw/api/v1/"), "{url}");
+}
