@@ -3,7 +3,7 @@
 
 use anyhow::{Context, Result};
 use atelier_diffusion::{BackendChoice, ModelPaths, Placement, WeightPrecision};
-use atelier_peer::config::{HubId, Setting, Sources};
+use atelier_peer::config::{HubId, Setting, Sources, read_text_file};
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 use std::path::{Path, PathBuf};
@@ -331,7 +331,7 @@ pub(crate) fn sources_of(config: &Path) -> Result<Sources> {
 
 fn sources(file: Option<&Path>, flags: Vec<Setting>) -> Result<Sources> {
     let file = file.map(|path| {
-        let text = std::fs::read_to_string(path);
+        let text = read_text_file(path);
         let text = text.with_context(|| format!("cannot read {}", path.display()))?;
         Ok::<_, anyhow::Error>((path.display().to_string(), text))
     });
@@ -386,6 +386,14 @@ mod tests {
             panic!("it was told to start")
         };
         assert_eq!(start.config, Some(PathBuf::from("/etc/atelier/peer.toml")));
+    }
+
+    #[test]
+    fn the_service_does_not_delay_boot_and_stops_at_shutdown() {
+        let unit = include_str!("../deploy/atelierd.service");
+        for setting in ["DefaultDependencies=no", "Conflicts=shutdown.target"] {
+            assert!(unit.lines().any(|line| line == setting), "{setting}");
+        }
     }
 
     #[test]

@@ -164,7 +164,8 @@ impl Hub {
     fn token(&self) -> Option<String> {
         let stored = || {
             let default = || Some(self.home.as_ref()?.join("token"));
-            std::fs::read_to_string(path(&variable, "HF_TOKEN_PATH").or_else(default)?).ok()
+            let file = path(&variable, "HF_TOKEN_PATH").or_else(default)?;
+            atelier_peer::config::read_text_file(&file).ok()
         };
         let token = text("HF_TOKEN").or_else(|| text("HUGGING_FACE_HUB_TOKEN")).or_else(stored)?;
         Some(token.trim().to_owned()).filter(|token| !token.is_empty())

@@ -26,7 +26,7 @@ mod traces;
 
 use anyhow::{Context, Result};
 use atelier_diffusion::LoadSettings;
-use atelier_peer::config::{Config, Faults};
+use atelier_peer::config::{Config, Faults, Sources};
 use atelier_peer::peer::{Instruments, RunError, Signals, run};
 use clap::Parser;
 use cli::{Cli, Command, Engine, Start};
@@ -66,8 +66,7 @@ fn main() -> ExitCode {
 fn start(arguments: &Start) -> Result<ExitCode> {
     let sources = arguments.sources()?;
     if arguments.print_config {
-        print!("{}", Config::read(&sources).0.to_commented_toml());
-        return Ok(ExitCode::SUCCESS);
+        return Ok(print_config(&sources));
     }
     let config = match Config::load_for_start(&sources) {
         Ok(config) => config,
@@ -98,6 +97,20 @@ fn start(arguments: &Start) -> Result<ExitCode> {
     runtime.shutdown_background();
     drop(log);
     ended
+}
+
+fn print_config(sources: &Sources) -> ExitCode {
+    match Config::load_for_printing(sources) {
+        Ok((config, missing)) => {
+            print!("{}", config.to_commented_toml());
+            // Without a file, the output is a template in which these keys are yet to be set.
+            for fault in missing.iter().filter(|_| sources.file.is_some()) {
+                eprintln!("warning: {fault}");
+            }
+            ExitCode::SUCCESS
+        }
+        Err(faults) => misconfigured(&faults),
+    }
 }
 
 /// Takes as many open files as the system allows. The usual 1,024 are for programs that use `select`; each client's

@@ -8,14 +8,16 @@ mod devices;
 mod fields;
 mod hub_id;
 mod sources;
+mod text_file;
 
 pub use atelier_backup::{BackupSettings, CACHE_FOLDER};
 pub use atelier_net::tls::TlsFiles;
 pub use devices::{Devices, ENGINES_MAX};
 pub use hub_id::HubId;
 pub use sources::{Fault, Faults, Setting, Sources};
+pub use text_file::read_text_file;
 
-use fields::FIELDS;
+use atelier_http::{AllowedOrigins, TrustedProxies};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -31,7 +33,7 @@ const SHARED_KEYS: [&str; 5] = [
 ];
 
 /// Everything that one peer is told from outside. Each field's unit, range and reason to change it
-/// stand in `config/fields.rs`, from where `atelierd start --print-config` prints them.
+/// stand in `config/fields/`, from where `atelierd start --print-config` prints them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// This peer's id; never reused for another machine or an emptied disk.
@@ -66,7 +68,7 @@ pub struct Config {
     pub log_file_mib: usize,
     /// Such files that are kept.
     pub log_files: usize,
-    /// Who collects traces, `http://host:port`; empty for nobody.
+    /// The trace collector, `[http[s]://]host[:port]`; empty for none.
     pub otlp_endpoint: String,
     /// Where this peer listens.
     pub listen: Listen,
@@ -119,6 +121,10 @@ pub struct Listen {
     pub advertise: String,
     /// Names by which people open the page, besides those that are known anyway.
     pub hosts: Vec<String>,
+    /// Origins that browsers may call the HTTP APIs from.
+    pub cors_origins: AllowedOrigins,
+    /// Proxies whose forwarding headers are used.
+    pub trusted_proxies: TrustedProxies,
 }
 
 /// One initial member of the cluster.
@@ -287,6 +293,8 @@ impl Default for Config {
                 grpc: SocketAddr::from(([127, 0, 0, 1], 7861)),
                 advertise: String::new(),
                 hosts: Vec::new(),
+                cors_origins: AllowedOrigins::default(),
+                trusted_proxies: TrustedProxies::default(),
             },
             tls: TlsFiles::default(),
             peers: Vec::new(),
@@ -350,6 +358,20 @@ impl Config {
         if faults.is_empty() { Ok(config) } else { Err(Faults(faults)) }
     }
 
+    /// Like [`Config::load_for_start`], but returns a missing `node` or `engine.model` beside the
+    /// configuration, so that the defaults and partial files can be printed.
+    ///
+    /// # Errors
+    /// [`Faults`] with all other faults.
+    pub fn load_for_printing(sources: &Sources) -> Result<(Self, Vec<Fault>), Faults> {
+        let (config, faults) = Self::read(sources);
+        let (mut missing, faults): (Vec<_>, Vec<_>) = faults.into_iter().partition(|fault| {
+            fault.origin.is_empty() && ["node", "engine.model"].contains(&fault.key.as_str())
+        });
+        missing.retain(|fault| fault.key != "node" || !config.is_single_node());
+        if faults.is_empty() { Ok((config, missing)) } else { Err(Faults(faults)) }
+    }
+
     /// Returns whether no key suggests that there are other nodes, whose ids a default could repeat.
     pub(crate) fn is_single_node(&self) -> bool {
         let texts = [&self.join_through, &self.cluster_token, &self.listen.advertise];
@@ -405,13 +427,13 @@ impl Config {
             sources::SECRET if !self.cluster_token.is_empty() => "(secret)".to_owned(),
             _ => (field.get)(self),
         };
-        let settings = FIELDS.iter().map(|field| format!("{}={}", field.key, value(field)));
+        let settings = fields::all().map(|field| format!("{}={}", field.key, value(field)));
         settings.collect::<Vec<_>>().join(" ")
     }
 
     /// Returns the values of the keys that must be the same on every node.
     pub(crate) fn shared_values(&self) -> BTreeMap<String, String> {
-        let shared = FIELDS.iter().filter(|field| SHARED_KEYS.contains(&field.key));
+        let shared = fields::all().filter(|field| SHARED_KEYS.contains(&field.key));
         shared.map(|field| (field.key.to_owned(), (field.get)(self))).collect()
     }
 
@@ -423,7 +445,7 @@ impl Config {
              # raft.heartbeat_ms, and so on) override this file, and flags override both.\n",
         );
         let mut table = "";
-        for field in FIELDS {
+        for field in fields::all() {
             let (parent, name) = field.key.rsplit_once('.').unwrap_or(("", field.key));
             if parent != table {
                 let _ = writeln!(text, "\n[{parent}]");

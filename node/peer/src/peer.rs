@@ -213,6 +213,7 @@ impl Peer {
             models: shared.models.clone(),
             gateway,
             tls: outside.tls.clone(),
+            listen: config.listen.clone(),
             probes: Probes {
                 health: health.clone(),
                 view: raft.view(),

@@ -1,6 +1,7 @@
 //! `atelier context`: named connection settings in `~/.config/atelier/contexts.toml`.
 
 pub(crate) mod args;
+mod text;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -164,17 +165,17 @@ fn file() -> Option<PathBuf> {
 }
 
 fn load(path: &Path) -> Result<Contexts, Failure> {
-    let text = match std::fs::read_to_string(path) {
-        Ok(text) => text,
+    let text = match std::fs::read(path) {
+        Ok(bytes) => text::decode(&bytes),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
         Err(error) => {
             let what = format!("cannot read {}: {error}", path.display());
             return Err(Failure::new(Exit::Failed, what));
         }
     };
-    toml::from_str(&text).map_err(|error| {
+    text::parse(&text).map_err(|reason| {
         Failure::new(Exit::Failed, format!("cannot read {}", path.display()))
-            .why(error.to_string().lines().map(str::to_owned))
+            .why(reason.lines().map(str::to_owned))
             .hint("fix or delete the file")
     })
 }

@@ -1,14 +1,14 @@
 //! Generates `docs/configuration-reference.md`, and checks that the stored page is current.
 
 use super::Config;
-use super::fields::FIELDS;
+use super::fields;
 use atelier_state::settings::{self, SettingValue, WEIGHT_PREFIX};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration-reference.md");
 
 const INTRODUCTION: &str = "# Configuration reference
 
-<!-- Generated from node/peer/src/config/fields.rs and node/state/src/settings.rs.
+<!-- Generated from node/peer/src/config/fields/ and node/state/src/settings.rs.
      UPDATE_GOLDEN=1 rewrites it in the tests. -->
 
 [Configuration](configuration.md) explains how to set these.
@@ -25,7 +25,7 @@ fn node_keys() -> String {
     let defaults = Config::default();
     let mut text = format!("\n## Node configuration\n\n{TABLE}");
     let mut current = "";
-    for field in FIELDS {
+    for field in fields::all() {
         let table = field.key.rsplit_once('.').map_or("", |(table, _)| table);
         if table != current {
             text += &format!("\n### [{table}]\n\n{TABLE}");

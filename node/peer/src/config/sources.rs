@@ -1,7 +1,7 @@
 //! The three sources of settings, and what is told of those that do not fit.
 
-use super::Config;
-use super::fields::{FIELDS, Field, Kind};
+use super::fields::{self, Field, Kind};
+use super::{Config, text_file};
 use std::fmt;
 use toml::Value;
 
@@ -88,6 +88,13 @@ impl Fault {
         Self { key: key.to_owned(), text, origin: String::new() }
     }
 
+    fn syntax(file: &str, content: &str, error: &toml::de::Error) -> Self {
+        let hint = error.span().and_then(|span| text_file::syntax_hint(content, span.start));
+        let hint = hint.map(|hint| format!("\nhint: {hint}")).unwrap_or_default();
+        let text = format!("invalid TOML: {}{hint}", error.to_string().trim_end());
+        Self { key: file.to_owned(), text, origin: String::new() }
+    }
+
     fn value(field: &Field, got: &str, origin: &str) -> Self {
         let got = if field.key == SECRET { "an invalid value (not shown)" } else { got };
         let text = format!("expected {}, got {got}", field.expected);
@@ -101,11 +108,7 @@ pub(super) fn apply_all(config: &mut Config, sources: &Sources) -> Vec<Fault> {
     if let Some((name, text)) = &sources.file {
         match text.parse::<toml::Table>() {
             Ok(table) => apply_table(config, "", &table, name, &mut faults),
-            Err(error) => faults.push(Fault {
-                key: name.clone(),
-                text: format!("invalid TOML: {}", error.to_string().trim_end()),
-                origin: String::new(),
-            }),
+            Err(error) => faults.push(Fault::syntax(name, text, &error)),
         }
     }
     let own_name_is_set = sources.environment.iter().any(|(name, _)| name == MODEL_ALIAS.1);
@@ -116,16 +119,16 @@ pub(super) fn apply_all(config: &mut Config, sources: &Sources) -> Vec<Fault> {
             continue;
         }
         let name = if is_alias { MODEL_ALIAS.1 } else { variable };
-        match FIELDS.iter().find(|field| variable_of(field.key) == name) {
+        match fields::all().find(|field| variable_of(field.key) == name) {
             Some(field) => apply_text(config, field, value, variable, &mut faults),
             None => {
-                let known = FIELDS.iter().map(|field| variable_of(field.key));
+                let known = fields::all().map(|field| variable_of(field.key));
                 faults.push(unknown(variable, "variable", known, ""));
             }
         }
     }
     for Setting { flag, key, value } in &sources.flags {
-        match FIELDS.iter().find(|field| field.key == *key) {
+        match fields::all().find(|field| field.key == *key) {
             Some(field) => apply_text(config, field, value, flag, &mut faults),
             None => faults.push(unknown(key, "key", keys(), flag)),
         }
@@ -145,7 +148,12 @@ fn apply_text(
     origin: &str,
     faults: &mut Vec<Fault>,
 ) {
-    if !(field.set)(config, text) {
+    if text.ends_with('\r') {
+        let text = "the value ends with a carriage return; save the script or environment file \
+                    with LF line endings"
+            .to_owned();
+        faults.push(Fault { key: field.key.to_owned(), text, origin: origin.to_owned() });
+    } else if !(field.set)(config, text) {
         faults.push(Fault::value(field, &format!("`{text}`"), origin));
     }
 }
@@ -159,8 +167,12 @@ fn apply_table(
 ) {
     for (name, value) in table {
         let key = if parent.is_empty() { name.clone() } else { format!("{parent}.{name}") };
-        let field = FIELDS.iter().find(|field| field.key == key);
-        let is_table = FIELDS.iter().any(|field| field.key.starts_with(&format!("{key}.")));
+        let field = fields::all().find(|field| field.key == key);
+        let is_table = fields::all().any(|field| field.key.starts_with(&format!("{key}.")));
+        if let Some(text) = field.and(value.as_str()).and_then(text_file::value_hint) {
+            faults.push(Fault { key, text, origin: origin.to_owned() });
+            continue;
+        }
         match (field, value) {
             (Some(field), value) => match text_of(field.kind, value) {
                 Some(text) if (field.set)(config, &text) => {}
@@ -185,7 +197,11 @@ fn text_of(kind: Kind, value: &Value) -> Option<String> {
     match (kind, value) {
         (Kind::Number, Value::Integer(number)) => Some(number.to_string()),
         (Kind::Switch, Value::Boolean(switch)) => Some(switch.to_string()),
-        (Kind::Text, Value::String(text)) => Some(text.clone()),
+        (Kind::Text | Kind::List, Value::String(text)) => Some(text.clone()),
+        (Kind::List, Value::Array(entries)) => {
+            let entries: Option<Vec<&str>> = entries.iter().map(Value::as_str).collect();
+            Some(entries?.join(","))
+        }
         (Kind::Peers, Value::Array(peers)) => {
             let peers: Option<Vec<String>> = peers.iter().map(peer_text).collect();
             Some(peers?.join(","))
@@ -210,7 +226,7 @@ fn shown(value: &Value) -> String {
 }
 
 fn keys() -> impl Iterator<Item = String> {
-    FIELDS.iter().map(|field| field.key.to_owned())
+    fields::all().map(|field| field.key.to_owned())
 }
 
 fn tables() -> impl Iterator<Item = String> {

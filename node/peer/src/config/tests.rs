@@ -403,3 +403,41 @@ fn addresses_are_host_and_port() {
         assert!(!address(unfit), "{unfit}");
     }
 }
+
+#[test]
+fn printing_tolerates_missing_keys_but_no_other_fault() {
+    let missing = |file: &str| {
+        let loaded = Config::load_for_printing(&sources(file, &[], &[]));
+        loaded.ok().map(|(_, missing)| missing.iter().map(Fault::to_string).collect::<Vec<_>>())
+    };
+    assert_eq!(missing(""), Some(vec![NO_MODEL.to_owned()]));
+    for broken in ["cluster = \"studio", "jobs.lease_sm = 5000", "node = 0", "jobs.lease_ms = 400"]
+    {
+        assert_eq!(missing(broken), None, "{broken}");
+    }
+}
+
+#[test]
+fn lists_are_arrays_or_comma_separated() {
+    let load = |line: &str| Config::load(&sources(&with_required(line), &[], &[]));
+    let array = load("listen.trusted_proxies = ['10.0.0.0/24', '::1']").expect("valid");
+    assert_eq!(array.listen.trusted_proxies.to_string(), "10.0.0.0/24,::1/128");
+    assert_eq!(load("listen.trusted_proxies = '10.0.0.0/24, ::1'"), Ok(array));
+    assert!(load("listen.trusted_proxies = 'proxy.lan'").is_err());
+}
+
+#[test]
+fn a_collector_needs_no_scheme_or_port() {
+    let is_valid = |endpoint| {
+        Config::load(&sources(&with_required(""), &[], &[("otlp_endpoint", endpoint)])).is_ok()
+    };
+    assert!(["", "http://a:4317", "https://a/", "a:4317"].into_iter().all(is_valid));
+    assert!(!["ftp://a:1", "https://a/v1/traces", "https://", "a b"].into_iter().any(is_valid));
+}
+
+#[test]
+fn a_variable_from_a_file_with_crlf_line_endings_is_rejected() {
+    let fault = "data: the value ends with a carriage return; save the script or environment file \
+                 with LF line endings (from ATELIER_DATA)";
+    check(&with_required(""), &[("ATELIER_DATA", "images\r")], &[], &[fault]);
+}

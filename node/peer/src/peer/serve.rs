@@ -7,7 +7,7 @@ mod grpc_connections;
 
 use super::grpc_health::health;
 use super::{StartError, Task};
-use crate::config::Config;
+use crate::config::{Config, Listen};
 use atelier_api::Gateway;
 use atelier_api::limits::guarded_body::kept_while_read;
 use atelier_api::mute::{Mute, drop_grpc_while_muted, drop_http_while_muted};
@@ -64,6 +64,7 @@ pub(super) struct Services {
     pub(super) models: Option<Arc<Models>>,
     pub(super) gateway: Arc<Gateway>,
     pub(super) probes: Probes,
+    pub(super) listen: Listen,
     /// None where both listeners speak plain.
     pub(super) tls: Option<Arc<Tls>>,
 }
@@ -112,12 +113,13 @@ pub(super) fn start(
     listeners: Option<Listeners>,
     services: Services,
 ) -> Result<(Servers, HealthReporter), StartError> {
-    let Services { raft, peer, models, gateway, probes, tls } = services;
+    let Services { raft, peer, models, gateway, probes, listen, tls } = services;
     let mut peers = Routes::new(raft).add_service(peer.server());
     if let Some(models) = models {
         peers = peers.add_service(models.server());
     }
     let front = Front::new(gateway.clone(), probes);
+    let front = front.with_access(listen.cors_origins, listen.trusted_proxies);
     let mute = gateway.mute_state();
     let (routes, reporter) = routes(peers, gateway, front.clone())?;
     let open = listeners.map(|listeners| open(listeners, tls, routes.clone(), front.clone(), mute));
