@@ -1,23 +1,26 @@
 //! Sends spans to a collector by OTLP, over gRPC.
 //!
-//! Opt-in: by `otlp_endpoint`, or by the variables that OpenTelemetry has for it (`OTEL_EXPORTER_OTLP_ENDPOINT`,
-//! `OTEL_SERVICE_NAME`, `OTEL_RESOURCE_ATTRIBUTES`, `OTEL_SDK_DISABLED`). Whatever becomes of the collector, no job
-//! waits for it: spans that it does not take are dropped, and the log says so once.
+//! Opt-in, by `otlp_endpoint` or OpenTelemetry's environment variables. No job waits for the
+//! collector: spans that it does not accept are dropped, which is logged once.
 
-use std::env;
+mod sampler;
+mod settings;
+
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 use atelier_peer::config::Config;
 use atelier_peer::ports::traces::{Attribute, Context, Side, Span, Traces};
 use opentelemetry::trace::{
     Link, SpanContext, SpanId, SpanKind, Status, TraceFlags, TraceId, TraceState,
 };
 use opentelemetry::{InstrumentationScope, KeyValue};
-use opentelemetry_otlp::{SpanExporter, WithExportConfig};
+use opentelemetry_otlp::{SpanExporter, WithExportConfig, WithTonicConfig};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::{SpanData, SpanExporter as _, SpanLinks};
+use sampler::Sampler;
+use settings::{Settings, Variables};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -35,7 +38,10 @@ const FAREWELL_MAX: Duration = Duration::from_secs(1);
 const SERVICE: &str = "atelier";
 
 /// Hands spans over to the task that sends them.
-struct Queue(mpsc::Sender<Span>);
+struct Queue {
+    sender: mpsc::Sender<Span>,
+    sampler: Sampler,
+}
 
 /// The task that sends spans.
 pub(crate) struct Collector {
@@ -46,27 +52,43 @@ pub(crate) struct Collector {
 
 impl Traces for Queue {
     fn tell(&self, span: Span) {
-        // A full queue is what an absent collector looks like, which the task tells.
-        let _ = self.0.try_send(span);
+        if self.sampler.keeps(span.context.trace) {
+            // The queue fills up when the collector is unavailable, which the task logs.
+            let _ = self.sender.try_send(span);
+        }
+    }
+
+    fn samples(&self, trace: [u8; 16], parent_sampled: Option<bool>) -> bool {
+        self.sampler.samples(trace, parent_sampled)
     }
 }
 
-/// Begins to send spans where a collector is named; a name that is of no use is told, and no spans are sent.
+/// Starts exporting spans if a collector is configured. Unusable settings are logged.
 pub(crate) fn start(config: &Config) -> Option<Collector> {
-    let endpoint = endpoint(config, |name| env::var(name).ok())?;
-    match exporter(config, &endpoint) {
-        Ok(exporter) => {
-            tracing::info!(endpoint, "exporting traces");
-            let (sender, spans) = mpsc::channel(SPANS_WAITING_MAX);
-            let stop = CancellationToken::new();
-            let task = tokio::spawn(send_all(spans, exporter, endpoint, stop.clone()));
-            Some(Collector { queue: Arc::new(Queue(sender)), stop, task })
-        }
-        Err(error) => {
-            tracing::warn!("cannot export traces: {error:#}");
-            None
-        }
+    try_start(config).unwrap_or_else(|error| {
+        tracing::warn!("cannot export traces: {error:#}");
+        None
+    })
+}
+
+fn try_start(config: &Config) -> Result<Option<Collector>> {
+    let Some(settings) = Settings::read(config, &Variables::of_process())? else { return Ok(None) };
+    let Settings { endpoint, tls, sampler, resource, warnings } = settings;
+    for warning in warnings {
+        tracing::warn!("{warning}");
     }
+    let mut builder = SpanExporter::builder().with_tonic().with_endpoint(&endpoint);
+    if let Some(tls) = tls {
+        builder = builder.with_tls_config(tls);
+    }
+    let mut exporter = builder.build().with_context(|| format!("collector {endpoint}"))?;
+    let attributes = resource.into_iter().map(|(key, value)| KeyValue::new(key, value));
+    exporter.set_resource(&Resource::builder().with_attributes(attributes).build());
+    tracing::info!(endpoint, "exporting traces");
+    let (sender, spans) = mpsc::channel(SPANS_WAITING_MAX);
+    let stop = CancellationToken::new();
+    let task = tokio::spawn(send_all(spans, exporter, endpoint, stop.clone()));
+    Ok(Some(Collector { queue: Arc::new(Queue { sender, sampler }), stop, task }))
 }
 
 impl Collector {
@@ -81,42 +103,6 @@ impl Collector {
             tracing::debug!("timed out exporting the last spans");
         }
     }
-}
-
-/// Where the collector is: by the configuration, else by the environment.
-fn endpoint(config: &Config, variable: impl Fn(&str) -> Option<String>) -> Option<String> {
-    let named = |name: &str| variable(name).filter(|value| !value.is_empty());
-    let is_off = named("OTEL_SDK_DISABLED").is_some_and(|value| value == "true")
-        || named("OTEL_TRACES_EXPORTER").is_some_and(|value| value == "none");
-    let own = Some(config.otlp_endpoint.clone()).filter(|endpoint| !endpoint.is_empty());
-    let standard = || named("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT");
-    let general = || named("OTEL_EXPORTER_OTLP_ENDPOINT");
-    own.or_else(|| if is_off { None } else { standard().or_else(general) })
-}
-
-fn exporter(config: &Config, endpoint: &str) -> Result<SpanExporter> {
-    let protocol = env::var("OTEL_EXPORTER_OTLP_PROTOCOL").unwrap_or_default();
-    if !protocol.is_empty() && protocol != "grpc" && config.otlp_endpoint.is_empty() {
-        bail!(
-            "OTEL_EXPORTER_OTLP_PROTOCOL: expected grpc, got {protocol}; name the collector's gRPC port"
-        );
-    }
-    let builder = SpanExporter::builder().with_tonic().with_endpoint(endpoint);
-    let mut exporter = builder.build().with_context(|| format!("collector {endpoint}"))?;
-    let mut attributes = vec![
-        KeyValue::new("service.version", env!("CARGO_PKG_VERSION")),
-        KeyValue::new("service.instance.id", config.advertised()),
-        KeyValue::new("atelier.cluster", config.cluster.clone()),
-    ];
-    let resource = Resource::builder();
-    // The environment outranks our own name.
-    let is_named = env::var("OTEL_SERVICE_NAME").is_ok_and(|name| !name.is_empty())
-        || env::var("OTEL_RESOURCE_ATTRIBUTES").is_ok_and(|all| all.contains("service.name="));
-    if !is_named {
-        attributes.push(KeyValue::new("service.name", SERVICE));
-    }
-    exporter.set_resource(&resource.with_attributes(attributes).build());
-    Ok(exporter)
 }
 
 async fn send_all(
@@ -207,28 +193,4 @@ fn named(context: &Context) -> SpanContext {
     let flags = if context.sampled { TraceFlags::SAMPLED } else { TraceFlags::default() };
     let state = context.state.parse::<TraceState>().unwrap_or_default();
     SpanContext::new(trace, span, flags, false, state)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_configuration_names_the_collector_before_the_environment() {
-        let with = |own: &str, variables: &[(&str, &str)]| {
-            let config = Config { otlp_endpoint: own.to_owned(), ..Config::default() };
-            let find = |name: &str| {
-                let found = variables.iter().find(|(known, _)| *known == name);
-                found.map(|(_, value)| (*value).to_owned())
-            };
-            endpoint(&config, find)
-        };
-        let general = ("OTEL_EXPORTER_OTLP_ENDPOINT", "http://general:4317");
-        let traces = ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "http://traces:4317");
-        assert_eq!(with("", &[]), None, "nobody asked for traces");
-        assert_eq!(with("", &[general]).as_deref(), Some("http://general:4317"));
-        assert_eq!(with("", &[general, traces]).as_deref(), Some("http://traces:4317"));
-        assert_eq!(with("http://own:4317", &[general]).as_deref(), Some("http://own:4317"));
-        assert_eq!(with("", &[general, ("OTEL_SDK_DISABLED", "true")]), None);
-    }
 }

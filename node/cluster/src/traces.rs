@@ -75,12 +75,15 @@ impl Tracer {
         name: String,
     ) -> Option<Begun> {
         let parts = self.0.as_ref()?;
+        let parent_sampled = client.as_ref().map(|context| context.sampled);
         let (trace, parent, state) = match client {
-            Some(Context { sampled: false, .. }) => return None,
             Some(context) => (context.trace, Some(context.span), context.state),
             None if is_worth_a_trace => (parts.chance(), None, String::new()),
             None => return None,
         };
+        if !parts.sink.samples(trace, parent_sampled) {
+            return None;
+        }
         let context = Context { trace, span: parts.chance(), sampled: true, state };
         Some(parts.begin(context, parent, name, Side::Server))
     }

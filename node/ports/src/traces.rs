@@ -11,6 +11,12 @@ use std::time::Duration;
 pub trait Traces: Send + Sync + 'static {
     /// Takes a finished span.
     fn tell(&self, span: Span);
+
+    /// Decides whether a request is traced. `parent_sampled` is the flag of the client's
+    /// `traceparent`, if it sent one.
+    fn samples(&self, _trace: [u8; 16], parent_sampled: Option<bool>) -> bool {
+        parent_sampled.unwrap_or(true)
+    }
 }
 
 /// Bytes of a `tracestate`, and entries in it: what W3C asks for. Of a longer one entries are left out.

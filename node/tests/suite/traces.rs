@@ -18,6 +18,7 @@ use opentelemetry_proto::tonic::trace::v1::Span;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_stream::wrappers::TcpListenerStream;
+use tonic::transport::{Identity, Server, ServerTlsConfig};
 use tonic::{Request, Response, Status};
 
 const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
@@ -78,7 +79,7 @@ async fn collector() -> (Collected, u16) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let service = TraceServiceServer::new(collected.clone());
-    let server = tonic::transport::Server::builder().add_service(service);
+    let server = Server::builder().add_service(service);
     tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
     (collected, port)
 }
@@ -197,4 +198,36 @@ async fn a_collector_that_is_away_stops_nothing_and_is_told_of_once() {
         drawn += 1;
     }
     assert_eq!(complaints(), 1, "{}", cluster.log_of(1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_standard_variables_configure_a_tls_collector_with_an_api_key() {
+    let issued = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let ca = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(ca.path(), issued.cert.pem()).unwrap();
+    let identity = Identity::from_pem(issued.cert.pem(), issued.signing_key.serialize_pem());
+    let collected = Collected::default();
+    let service = TraceServiceServer::with_interceptor(collected.clone(), |request: Request<()>| {
+        let is_known = request.metadata().get("authorization").is_some_and(|it| it == "Bearer k");
+        if is_known { Ok(request) } else { Err(Status::unauthenticated("no key")) }
+    });
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let environment = vec![
+        ("OTEL_EXPORTER_OTLP_ENDPOINT", listener.local_addr().unwrap().to_string()),
+        ("OTEL_EXPORTER_OTLP_CERTIFICATE", ca.path().display().to_string()),
+        ("OTEL_EXPORTER_OTLP_HEADERS", "Authorization=Bearer%20k".to_owned()),
+        ("OTEL_TRACES_SAMPLER", "parentbased_always_off".to_owned()),
+    ];
+    let mut server =
+        Server::builder().tls_config(ServerTlsConfig::new().identity(identity)).unwrap();
+    tokio::spawn(server.add_service(service).serve_with_incoming(TcpListenerStream::new(listener)));
+    let cluster = Cluster::start(Setup { environment, peers: 1, ..Setup::default() });
+
+    let (client, unsampled) = (cluster.client(), picture("a dog on a red background", 1, 1));
+    client.submit(&unsampled).await.unwrap();
+    client.finish(unsampled.job, |_| ()).await.unwrap();
+    submit(cluster.peers[&1].http, "a cat on a blue background", 1).await;
+    collected.has(TRACE, "the request", |all| named(all, "POST /api/v1/jobs")).await;
+    let all = collected.0.lock().unwrap();
+    assert!(all.iter().all(|(_, span)| hex(&span.trace_id) == TRACE), "only the client's trace");
 }

@@ -60,6 +60,8 @@ pub struct Setup {
     pub more: String,
     /// What is started; takes the arguments of `atelierd`.
     pub program: PathBuf,
+    /// Additional environment variables of each node.
+    pub environment: Vec<(&'static str, String)>,
 }
 
 impl Default for Setup {
@@ -73,6 +75,7 @@ impl Default for Setup {
             model,
             slots: 1,
             program: today(),
+            environment: Vec::new(),
             network: None,
             data: None,
             more: String::new(),
@@ -157,7 +160,7 @@ impl Cluster {
             .peers
             .values_mut()
             .filter(|peer| peer.child.is_none())
-            .map(|peer| (peer.id, peer.spawn()))
+            .map(|peer| (peer.id, peer.spawn(&self.setup)))
             .collect();
         for (id, ready) in waiting {
             if ready.recv_timeout(READY).is_err() {
@@ -168,7 +171,7 @@ impl Cluster {
 
     /// Starts these peers alone, and waits until they are ready.
     pub fn start_these(&mut self, ids: &[u64]) {
-        let start = |id: &u64| (*id, self.peers.get_mut(id).unwrap().spawn());
+        let start = |id: &u64| (*id, self.peers.get_mut(id).unwrap().spawn(&self.setup));
         let waiting: Vec<_> = ids.iter().map(start).collect();
         for (id, ready) in waiting {
             if ready.recv_timeout(READY).is_err() {
@@ -180,7 +183,7 @@ impl Cluster {
     /// Starts a peer that must not run, waits until it has ended, and returns its code and what it logged.
     pub fn start_until_it_ends(&mut self, id: u64) -> (Option<i32>, String) {
         let before = self.log_of(id).len();
-        drop(self.peers.get_mut(&id).unwrap().spawn());
+        drop(self.peers.get_mut(&id).unwrap().spawn(&self.setup));
         let mut child = self.peers.get_mut(&id).unwrap().child.take().expect("it was started");
         let start = Instant::now();
         let ended = loop {
@@ -225,7 +228,7 @@ impl Cluster {
 
     /// Starts one peer again without waiting.
     pub fn start_one(&mut self, id: u64) {
-        drop(self.peers.get_mut(&id).unwrap().spawn());
+        drop(self.peers.get_mut(&id).unwrap().spawn(&self.setup));
     }
 
     /// Ends a peer as a power switch would end its process.
@@ -464,7 +467,7 @@ impl Drop for Cluster {
 
 impl Peer {
     /// Starts the process; the receiver hears when it is ready.
-    fn spawn(&mut self) -> mpsc::Receiver<()> {
+    fn spawn(&mut self, setup: &Setup) -> mpsc::Receiver<()> {
         let log = File::options().append(true).create(true).open(&self.log).expect("a log file");
         let mut command = match &self.network {
             Some(network) => network.command(self.id, &self.program),
@@ -473,6 +476,7 @@ impl Peer {
         let mut child = command
             // Earlier releases reject this variable as an unknown key.
             .env_remove("ATELIER_PROGRAMS")
+            .envs(setup.environment.iter().cloned())
             .args(["start", "--config"])
             .arg(&self.config)
             .stdin(Stdio::null())
