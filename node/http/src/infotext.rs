@@ -46,7 +46,20 @@ pub(super) fn hash_of(model: &str) -> String {
 
 /// The text for picture `index` of a job that a model drew, which is called `name@digest`.
 pub(super) fn infotext(asked: &wire::TextToImage, index: u32, png: &[u8], model: &str) -> String {
-    let (width, height) = size_of(png).unwrap_or((asked.width, asked.height));
+    let size = size_of(png).unwrap_or((asked.width, asked.height));
+    let strength =
+        asked.source.iter().map(|it| ("Denoising strength", strength_of(it).to_string()));
+    with_extras(asked, index, size, model, strength)
+}
+
+/// As [`infotext`], for a given size, and with `extras` as the last pairs.
+pub(super) fn with_extras(
+    asked: &wire::TextToImage,
+    index: u32,
+    (width, height): (u32, u32),
+    model: &str,
+    extras: impl Iterator<Item = (&'static str, String)>,
+) -> String {
     let mut pairs = Vec::new();
     if asked.steps > 0 {
         pairs.push(("Steps", asked.steps.to_string()));
@@ -60,9 +73,7 @@ pub(super) fn infotext(asked: &wire::TextToImage, index: u32, png: &[u8], model:
             pairs.push((key, value));
         }
     }
-    if let Some(source) = &asked.source {
-        pairs.push(("Denoising strength", strength_of(source).to_string()));
-    }
+    pairs.extend(extras);
     let pairs: Vec<String> = pairs.iter().map(|(k, v)| format!("{k}: {}", quoted(v))).collect();
     let negative = asked.guidance.as_ref().map(|guidance| guidance.negative_prompt.as_str());
     let negative = negative.filter(|negative| !negative.is_empty());
@@ -215,8 +226,8 @@ pub(crate) mod tests {
             assert_eq!(decode(&plain), decode(&told));
             let picture = atelier_api::input_images::read(&plain).expect("a picture");
             let exif = Some(exif_of(&text));
-            let jpeg = atelier_api::input_images::to_jpeg(&picture, 90, exif.clone());
-            let webp = atelier_api::input_images::to_webp(&picture, exif);
+            let jpeg = atelier_imaging::to_jpeg(&picture, 90, exif.clone());
+            let webp = atelier_imaging::to_webp(&picture, exif);
             assert_eq!([jpeg, webp].map(|told| text_of(&told)), [Some(text.clone()), Some(text)]);
         }
     }

@@ -6,6 +6,7 @@
 
 use super::keys_of;
 use super::progress::{JOBS_MAX, look, unfinished};
+use super::results::{BETWEEN_JOBS_MS, between_jobs};
 use crate::error::Problem;
 use crate::job::picture_of;
 use crate::key_lookup::{key_of, lately};
@@ -28,8 +29,8 @@ use std::time::Duration;
 const REST_MS: u64 = 1_000;
 /// Before the next look for it.
 pub(super) const REST_PAUSE: Duration = Duration::from_millis(100);
-/// Looks for it; a caller that skips all the while interrupts what there is by the last one.
-pub(super) const RESTS_MAX: u32 = 12;
+/// Checks for a request's next job. They outlast the pause between the passes of a hires fix.
+pub(super) const RESTS_MAX: u32 = (BETWEEN_JOBS_MS / REST_PAUSE.as_millis() as u64) as u32 + 2;
 
 /// What a job has left that its caller ended early.
 pub(super) struct Left {
@@ -54,7 +55,7 @@ async fn interrupt(State(front): State<Front>, request: Request) -> Response {
             // Also those that another peer accepted a moment ago.
             let state = front.newest_state().await;
             let mut jobs = unfinished(state.clone(), &call).await?;
-            let rests = skipped_lately(&front, keys_of(&call)).await?;
+            let mut rests = continuing(&front, keys_of(&call)).await?;
             let call_of = |job: &JobId| state.job(*job).and_then(key_of).map(str::to_owned);
             // What is behind a skipped picture belongs to them; a call that comes from now on does not.
             let meant = || {
@@ -69,6 +70,7 @@ async fn interrupt(State(front): State<Front>, request: Request) -> Response {
             };
             let calls = interrupted.get_or_insert_with(meant);
             jobs.retain(|job| call_of(job).is_some_and(|call| calls.contains(&call)));
+            rests.retain(|rest| calls.contains(rest));
             // Looked for once more also behind the last of them, which a skip may have ended a moment before.
             if jobs.is_empty() && rests.is_empty() {
                 break;
@@ -84,8 +86,9 @@ async fn interrupt(State(front): State<Front>, request: Request) -> Response {
     result.await.unwrap_or_else(|problem| problem.sdapi())
 }
 
-/// The calls with such keys that may be about to submit what is behind a skipped picture.
-pub(super) async fn skipped_lately(front: &Front, keys: String) -> Result<Vec<String>, Problem> {
+/// Returns the requests with such keys that may be about to submit another job: after a skip, or
+/// for the next pass.
+pub(super) async fn continuing(front: &Front, keys: String) -> Result<Vec<String>, Problem> {
     let state = front.gateway.view().state;
     let now_ms = front.gateway.clock().wall_ms();
     let is_new = move |job: &Job| {
@@ -94,7 +97,8 @@ pub(super) async fn skipped_lately(front: &Front, keys: String) -> Result<Vec<St
     };
     let calls = move || {
         let skipped = lately(state.cancelled(), &keys, now_ms).filter(|job| is_new(job));
-        skipped.filter_map(key_of).take(JOBS_MAX).map(str::to_owned).collect()
+        let jobs = skipped.chain(between_jobs(&state, &keys, now_ms));
+        jobs.filter_map(key_of).take(JOBS_MAX).map(str::to_owned).collect()
     };
     Ok(beside(calls).await?)
 }
@@ -109,7 +113,7 @@ async fn skip(State(front): State<Front>, request: Request) -> Response {
         let goes_on = |skipped: &String| {
             jobs.iter().any(|job| state.job(*job).and_then(key_of) == Some(skipped))
         };
-        let rests = skipped_lately(&front, keys_of(&call)).await?;
+        let rests = continuing(&front, keys_of(&call)).await?;
         if let Some(job) = jobs.first().filter(|_| rests.iter().all(goes_on)) {
             skip_one(&front, &call, *job).await?;
         }

@@ -1,11 +1,14 @@
 //! Metadata routes: the model, samplers, options, and lists that are always empty here.
 
+use super::ignored_params;
+use super::response::warnings_json;
 use crate::error::Problem;
 use crate::fields::Fields;
 use crate::infotext::{SAMPLER, hash_of};
 use crate::loras;
 use crate::request::Call;
-use crate::{Front, ok};
+use crate::{Front, messages, ok};
+use atelier_api::warning;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::Response;
@@ -83,7 +86,7 @@ pub(super) fn checkpoint(fields: &Fields) -> &str {
     settings.and_then(|settings| settings["sd_model_checkpoint"].as_str()).unwrap_or_default()
 }
 
-/// Takes what is so already.
+/// Changes nothing: refuses another model, and warns about other settings that differ.
 async fn set_options(State(front): State<Front>, request: Request) -> Response {
     let result = async {
         let (_, mut fields, _) = Call::fields(&front, request).await?;
@@ -95,8 +98,14 @@ async fn set_options(State(front): State<Front>, request: Request) -> Response {
             );
             fields.fault("sd_model_checkpoint", message, "value_error");
         }
+        let sent = fields.echo();
         fields.end()?;
-        Ok::<_, Problem>(ok(&Value::Null))
+        let ignored =
+            sent.as_object().into_iter().flat_map(|it| ignored_params::settings(&front, it));
+        let warnings: Vec<_> =
+            ignored.map(|name| warning(name, messages::settings_ignored(name))).collect();
+        let body = (!warnings.is_empty()).then(|| json!({ "warnings": warnings_json(&warnings) }));
+        Ok::<_, Problem>(ok(&json!(body)))
     };
     result.await.unwrap_or_else(|problem| problem.sdapi())
 }

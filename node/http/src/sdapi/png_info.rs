@@ -3,6 +3,9 @@
 //! Pictures of any webui come here, so a text may name what this model has not, or have no parameters at all.
 
 use crate::fields::Fields;
+use crate::messages;
+use atelier_api::warning;
+use atelier_proto::client::v1 as wire;
 use serde_json::{Map, Number, Value, json};
 
 /// Pairs of the last line; one with fewer belongs to the prompt.
@@ -10,7 +13,7 @@ const PAIRS_MIN: usize = 3;
 /// Before the negative prompt.
 const NEGATIVE: &str = "\nNegative prompt:";
 /// What the text calls the fields of a call, but for the prompts.
-const NAMES: [(&str, &str); 8] = [
+const NAMES: [(&str, &str); 12] = [
     ("width", "Size-1"),
     ("height", "Size-2"),
     ("steps", "Steps"),
@@ -19,6 +22,10 @@ const NAMES: [(&str, &str); 8] = [
     ("seed", "Seed"),
     ("batch_size", "Batch size"),
     ("denoising_strength", "Denoising strength"),
+    ("hr_scale", "Hires upscale"),
+    ("hr_resize_x", "Hires resize-1"),
+    ("hr_resize_y", "Hires resize-2"),
+    ("hr_second_pass_steps", "Hires steps"),
 ];
 
 /// What a text says, by the webui's names: the prompts, and the pairs of its last line; a size is there as a whole, and
@@ -67,9 +74,8 @@ fn pairs_of(line: &str) -> Vec<(String, String)> {
     pairs
 }
 
-/// Fills what a call leaves open from its `infotext`, as the webui does, and notes where another model drew that.
-pub(super) fn fill(fields: &mut Fields, own: &str) -> Map<String, Value> {
-    let mut notes = Map::new();
+/// Fills what a call leaves open from its `infotext`, as the webui does, and warns if it names another model.
+pub(super) fn fill(fields: &mut Fields, own: &str) -> Option<wire::Warning> {
     let text = fields.text("infotext").unwrap_or_default();
     let said = parameters_of(&text);
     let word = |name: &str| said.get(name).and_then(Value::as_str);
@@ -83,12 +89,12 @@ pub(super) fn fill(fields: &mut Fields, own: &str) -> Map<String, Value> {
             fields.fill(field, value_of(text));
         }
     }
-    let is_other = |model: &&str| !own.is_empty() && !model.eq_ignore_ascii_case(own);
-    if let Some(model) = word("Model").filter(is_other) {
-        let note = format!("the infotext is of {model}; {own} used, which the cluster serves");
-        notes.insert("model".to_owned(), json!(note));
+    if word("Hires upscale").or(word("Hires resize")).is_some() {
+        fields.fill("enable_hr", json!(true));
     }
-    notes
+    let is_other = |model: &&str| !own.is_empty() && !model.eq_ignore_ascii_case(own);
+    let model = word("Model").filter(is_other)?;
+    Some(warning("model", messages::checkpoint_replaced(model, own)))
 }
 
 /// A number where the text is one.
@@ -131,8 +137,8 @@ mod tests {
                     Size: 64x48, Model: sdxl";
         let call = json!({ "infotext": text, "steps": 5, "width": null });
         let mut fields = Fields::read(call.to_string().as_bytes()).expect("an object");
-        let notes = fill(&mut fields, "z-image-turbo");
-        assert!(notes["model"].as_str().is_some_and(|note| note.contains("sdxl")), "{notes:?}");
+        let warning = fill(&mut fields, "z-image-turbo").expect("another model");
+        assert!(warning.message.contains("sdxl"), "{warning:?}");
         let expect = json!({
             "infotext": text, "prompt": "a cat", "negative_prompt": "dogs", "steps": 5, "cfg_scale": 4.5,
             "seed": u64::MAX, "width": 64, "height": 48,

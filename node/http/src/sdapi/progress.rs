@@ -1,6 +1,7 @@
 //! Reports the progress of a client's own jobs.
 
-use super::interrupt::{REST_PAUSE, RESTS_MAX, skipped_lately};
+use super::interrupt::{REST_PAUSE, RESTS_MAX, continuing};
+use super::results::end_and_total;
 use super::{keys_of, keys_of_task};
 use crate::error::Problem;
 use crate::job::{is_terminal, picture_of};
@@ -78,7 +79,7 @@ async fn newest(front: &Front, keys: String) -> Result<Option<JobId>, Problem> {
 }
 
 /// The newest step of the caller's first job, or of that of a task. Whoever is told of none that goes on takes the call for
-/// ended, so one whose picture was skipped a moment ago is waited for.
+/// ended, so a request that is between two jobs is waited for.
 async fn seen(
     front: &Front,
     call: &Call,
@@ -97,7 +98,7 @@ async fn seen(
             None => wire::JobEvent::default(),
         };
         let goes_on = event.job.as_ref().is_some_and(|job| !is_terminal(job.phase()));
-        if goes_on || rests == RESTS_MAX || skipped_lately(front, keys.clone()).await?.is_empty() {
+        if goes_on || rests == RESTS_MAX || continuing(front, keys.clone()).await?.is_empty() {
             return Ok(event);
         }
         rests += 1;
@@ -144,31 +145,43 @@ async fn progress(State(front): State<Front>, request: Request) -> Response {
         let (call, _) = Call::split(request);
         let previews = !query.says("skip_current_image");
         let event = seen(&front, &call, query.get("task_id"), previews).await?;
-        Ok::<_, Problem>(ok(&told(&event, begun(&front, &event))))
+        Ok::<_, Problem>(ok(&told(&event, position(&front, &event))))
     };
     result.await.unwrap_or_else(|problem| problem.sdapi())
 }
 
-/// How many pictures of its call come before a job.
-fn begun(front: &Front, event: &wire::JobEvent) -> u32 {
-    let job = event.job.as_ref().and_then(|job| job.job_id.parse().ok());
-    let state = front.gateway.view().state;
-    job.and_then(|job| state.job(job)).map_or(0, key_lookup::begins_at)
+/// Where a job stands in its request. Each pass of a hires fix counts as an image, as in the webui.
+#[derive(Clone, Copy, Default)]
+struct Position {
+    /// Images before the job's first.
+    begun: u32,
+    /// All images, if the job's key says.
+    total: Option<u32>,
 }
 
-/// The pictures of a call up to the end of its job, which are drawn one after another.
-fn images_of(event: &wire::JobEvent, begun: u32) -> u32 {
-    begun + event.job.as_ref().map_or(1, |job| picture_of(job).images.max(1))
+fn position(front: &Front, event: &wire::JobEvent) -> Position {
+    let job = event.job.as_ref().and_then(|job| job.job_id.parse().ok());
+    let state = front.gateway.view().state;
+    job.and_then(|job| state.job(job)).map_or_else(Position::default, |job| Position {
+        begun: key_lookup::begins_at(job),
+        total: end_and_total(job).map(|(_, total)| total.max(1)),
+    })
+}
+
+/// Returns the images of a request: all of them if known, else those up to the end of its job.
+fn images_of(event: &wire::JobEvent, position: Position) -> u32 {
+    let own = event.job.as_ref().map_or(1, |job| picture_of(job).images.max(1));
+    position.total.unwrap_or(position.begun + own)
 }
 
 /// How much of a call is done, from 0 to 1.
-fn share(event: &wire::JobEvent, begun: u32) -> f64 {
+fn share(event: &wire::JobEvent, position: Position) -> f64 {
     let phase = event.job.as_ref().map_or(wire::Phase::Unspecified, wire::Job::phase);
     if is_terminal(phase) {
         return 1.0;
     }
-    let images = images_of(event, begun);
-    let before = f64::from(begun) / f64::from(images);
+    let images = images_of(event, position);
+    let before = f64::from(position.begun) / f64::from(images);
     let Some(step) = event.progress.as_ref().filter(|step| step.steps > 0) else { return before };
     let of_image = match step.stage.as_str() {
         "denoise" => f64::from(step.step) / f64::from(step.steps),
@@ -181,7 +194,7 @@ fn share(event: &wire::JobEvent, begun: u32) -> f64 {
 
 /// What is left, by what the steps so far have taken.
 fn seconds_left(event: &wire::JobEvent) -> f64 {
-    let share = share(event, 0);
+    let share = share(event, Position::default());
     let spent_us = event.progress.as_ref().map_or(0, |p| p.encode_us + p.denoise_us + p.decode_us);
     if share <= 0.0 || share >= 1.0 { 0.0 } else { spent_us as f64 / 1e6 * (1.0 / share - 1.0) }
 }
@@ -206,7 +219,7 @@ fn words(event: &wire::JobEvent) -> Value {
     }
 }
 
-fn told(event: &wire::JobEvent, begun: u32) -> Value {
+fn told(event: &wire::JobEvent, position: Position) -> Value {
     let job = event.job.as_ref();
     let is_open = job.is_some_and(|job| !is_terminal(job.phase()));
     let step = event.progress.as_ref();
@@ -214,7 +227,7 @@ fn told(event: &wire::JobEvent, begun: u32) -> Value {
     let image = (!event.preview.is_empty()).then(|| STANDARD.encode(&event.preview));
     json!({
         // Clients wait for exactly 0 and no job.
-        "progress": if is_open { share(event, begun) } else { 0.0 },
+        "progress": if is_open { share(event, position) } else { 0.0 },
         "eta_relative": seconds_left(event),
         "state": {
             "skipped": false,
@@ -222,9 +235,9 @@ fn told(event: &wire::JobEvent, begun: u32) -> Value {
             "stopping_generation": false,
             "job": job.map_or("", |job| job.job_id.as_str()),
             // The webui's jobs are the pictures of one call; clients wait for none here too.
-            "job_count": if is_open { images_of(event, begun) } else { 0 },
+            "job_count": if is_open { images_of(event, position) } else { 0 },
             "job_timestamp": "0",
-            "job_no": begun + step.map_or(0, |step| step.image),
+            "job_no": position.begun + step.map_or(0, |step| step.image),
             "sampling_step": sampled,
             "sampling_steps": steps,
         },
@@ -240,12 +253,12 @@ async fn task_progress(State(front): State<Front>, request: Request) -> Response
         let previews = fields.flag("live_preview").unwrap_or(true);
         fields.end()?;
         let event = seen(&front, &call, Some(&task), previews).await?;
-        Ok::<_, Problem>(ok(&told_of_task(&event, begun(&front, &event))))
+        Ok::<_, Problem>(ok(&told_of_task(&event, position(&front, &event))))
     };
     result.await.unwrap_or_else(|problem| problem.sdapi())
 }
 
-fn told_of_task(event: &wire::JobEvent, begun: u32) -> Value {
+fn told_of_task(event: &wire::JobEvent, position: Position) -> Value {
     let phase = event.job.as_ref().map_or(wire::Phase::Unspecified, wire::Job::phase);
     let preview = |png: &Bytes| format!("data:image/png;base64,{}", STANDARD.encode(png));
     let step = event.progress.as_ref();
@@ -253,7 +266,7 @@ fn told_of_task(event: &wire::JobEvent, begun: u32) -> Value {
         "active": phase == wire::Phase::Leased,
         "queued": phase == wire::Phase::Queued,
         "completed": is_terminal(phase),
-        "progress": share(event, begun),
+        "progress": share(event, position),
         "eta": seconds_left(event),
         "live_preview": (!event.preview.is_empty()).then(|| preview(&event.preview)),
         "id_live_preview": step.map_or(-1, |step| i64::from(step.step)),
@@ -288,7 +301,7 @@ mod tests {
             };
             let progress = Some(wire::Progress { image, ..Default::default() });
             let event = wire::JobEvent { job: Some(job), progress, ..Default::default() };
-            let told = told(&event, begun);
+            let told = told(&event, Position { begun, total: None });
             (told["state"]["job_no"].clone(), told["state"]["job_count"].clone())
         };
         assert_eq!(state(wire::Phase::Leased, 0, 0), (json!(0), json!(3)));

@@ -12,10 +12,11 @@ use crate::Front;
 use crate::error::Problem;
 use crate::generate::{Order, succeeded};
 use crate::job::picture_of;
-use crate::key_lookup::PART;
+use crate::key_lookup::{ANEW, PART, key_of, lately, unfinished};
 use crate::request::Call;
 use atelier_proto::client::v1 as wire;
 use atelier_state::limits::PRIORITY_MAX;
+use atelier_state::{Job, State};
 use bytes::Bytes;
 use std::ops::Range;
 use std::time::Duration;
@@ -24,6 +25,39 @@ use std::time::Duration;
 const PLACE_PAUSE: Duration = Duration::from_secs(1);
 /// How often it is; then the call ends with what there is.
 const PLACES_MAX: u32 = 600;
+
+/// The longest that a request is expected to take from one pass's job to the next, in milliseconds.
+pub(super) const BETWEEN_JOBS_MS: u64 = 10_000;
+
+/// Where the images of an order stand in a request with two passes, counting each pass of each image.
+#[derive(Clone, Copy)]
+pub(super) struct Place {
+    pub(super) offset: u32,
+    pub(super) total: u32,
+}
+
+/// Reads the end of a job's part and [`Place::total`] from its key, `KEY+START-END/TOTAL`.
+pub(super) fn end_and_total(job: &Job) -> Option<(u32, u32)> {
+    let (_, part) = job.submit.idempotency_key.as_deref()?.split_once(PART)?;
+    let (end, total) = part.split_once('-')?.1.split_once('/')?;
+    Some((end.parse().ok()?, total.split(ANEW).next()?.parse().ok()?))
+}
+
+/// Returns the last job of each request with such keys that is about to submit its next pass.
+pub(super) fn between_jobs<'a>(state: &'a State, keys: &'a str, now_ms: u64) -> Vec<&'a Job> {
+    let succeeded = || lately(state.succeeded(), keys, now_ms);
+    let is_last = |job: &&Job| {
+        let ended =
+            lately(state.failed(), keys, now_ms).chain(lately(state.cancelled(), keys, now_ms));
+        let mut others = unfinished(state, keys).into_iter().chain(succeeded()).chain(ended);
+        !others.any(|other| other.sequence > job.sequence && key_of(other) == key_of(job))
+    };
+    succeeded()
+        .take_while(|job| job.finished_ms + BETWEEN_JOBS_MS > now_ms)
+        .filter(|job| end_and_total(job).is_some_and(|(end, total)| end < total))
+        .filter(is_last)
+        .collect()
+}
 
 /// What came of a call.
 pub(super) struct Drawn {
@@ -37,6 +71,11 @@ pub(super) struct Drawn {
     /// was ended early, if anything: clients expect a picture.
     pub(super) pictures: Vec<(u32, Bytes)>,
     preview: Option<(u32, Bytes)>,
+    /// Whether `pictures` holds only that preview.
+    pub(super) is_preview: bool,
+    /// Those of all its jobs.
+    pub(super) warnings: Vec<wire::Warning>,
+    place: Option<Place>,
     pub(super) interrupted: bool,
     /// Numbers of the pictures that were skipped.
     pub(super) skipped: Vec<u32>,
@@ -50,8 +89,18 @@ impl Drawn {
     /// # Errors
     /// As [`Front::draw`], and where a job ended otherwise than well or by its caller; but what there is by then is not thrown
     /// away for what is not.
-    pub(super) async fn of(front: &Front, call: &Call, order: &Order) -> Result<Drawn, Problem> {
-        let (accepted, job) = front.draw(call, order).await?;
+    pub(super) async fn of(
+        front: &Front,
+        call: &Call,
+        order: &Order,
+        place: Option<Place>,
+    ) -> Result<Drawn, Problem> {
+        let key = place.map_or(order.key.clone(), |_| part_key(order, place, &(0..order.images)));
+        let first = Order { key, ..order.clone() };
+        let (accepted, job) = match place {
+            Some(Place { offset: 1.., .. }) => draw_later_part(front, call, &first).await?,
+            _ => front.draw(call, &first).await?,
+        };
         let asked = picture_of(&job);
         let all = 0..asked.images.max(1);
         let mut drawn = Drawn {
@@ -60,6 +109,9 @@ impl Drawn {
             asked,
             pictures: Vec::new(),
             preview: None,
+            is_preview: false,
+            warnings: Vec::new(),
+            place,
             interrupted: false,
             skipped: Vec::new(),
             broken: None,
@@ -80,12 +132,13 @@ impl Drawn {
             }
         }
         if drawn.pictures.is_empty() {
+            drawn.is_preview = true;
             drawn.pictures.extend(drawn.preview.take());
         }
         Ok(drawn)
     }
 
-    /// Has a part drawn. The skipped one may have left its place to another job, so the call waits for the next free one.
+    /// Generates a part that a skip left over.
     async fn go_on(
         &mut self,
         front: &Front,
@@ -93,16 +146,7 @@ impl Drawn {
         order: &Order,
         part: Range<u32>,
     ) -> Result<Vec<Range<u32>>, Problem> {
-        let (order, mut left) = (self.order_of(order, &part), PLACES_MAX);
-        self.job = loop {
-            match front.draw(call, &order).await {
-                Err(problem) if problem.bound.is_some() && left > 0 => {
-                    left -= 1;
-                    front.gateway.clock().sleep(PLACE_PAUSE).await;
-                }
-                drawn => break drawn?.1,
-            }
-        };
+        self.job = draw_later_part(front, call, &self.order_of(order, &part)).await?.1;
         self.take(front, call, part).await
     }
 
@@ -113,6 +157,7 @@ impl Drawn {
         call: &Call,
         part: Range<u32>,
     ) -> Result<Vec<Range<u32>>, Problem> {
+        self.warnings.extend(self.job.warnings.iter().cloned());
         let Some(Left { pictures, preview, skipped }) = left_of(front, call, &self.job).await
         else {
             let job = succeeded(front, self.job.clone())?;
@@ -136,7 +181,7 @@ impl Drawn {
 
     fn order_of(&self, order: &Order, part: &Range<u32>) -> Order {
         let (start, end) = (part.start, part.end);
-        let key = order.key.as_ref().map(|key| format!("{key}{PART}{start}-{end}"));
+        let key = part_key(order, self.place, part);
         // The picture that it begins from is the one that was made fit: the one that was sent is not kept for long.
         let wire::TextToImage { width, height, steps, seed, source, .. } = self.asked.clone();
         let seed = Some(seed.wrapping_add(start.into()));
@@ -144,5 +189,33 @@ impl Drawn {
         let priority = Some(PRIORITY_MAX.into());
         let images = end - start;
         Order { key, width, height, steps, seed, source, priority, images, ..order.clone() }
+    }
+}
+
+fn part_key(order: &Order, place: Option<Place>, part: &Range<u32>) -> Option<String> {
+    let (key, Range { start, end }) = (order.key.as_ref()?, part);
+    Some(match place {
+        None => format!("{key}{PART}{start}-{end}"),
+        Some(Place { offset, total }) => {
+            format!("{key}{PART}{}-{}/{total}", offset + start, offset + end)
+        }
+    })
+}
+
+/// Runs a later job of a request. If another job took its place in the queue, waits for a free one.
+async fn draw_later_part(
+    front: &Front,
+    call: &Call,
+    order: &Order,
+) -> Result<(wire::SubmitReply, wire::Job), Problem> {
+    let mut left = PLACES_MAX;
+    loop {
+        match front.draw(call, order).await {
+            Err(problem) if problem.bound.is_some() && left > 0 => {
+                left -= 1;
+                front.gateway.clock().sleep(PLACE_PAUSE).await;
+            }
+            drawn => return drawn,
+        }
     }
 }

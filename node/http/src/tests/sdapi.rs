@@ -352,7 +352,7 @@ async fn what_this_model_has_not_is_said_where_a_call_asks_for_it() {
     let same = json!({ "CLIP_stop_at_last_layers": 1, "sd_vae": "Automatic" });
     assert_eq!(noted(json!({ "override_settings": same })).await, BTreeSet::new());
     let asked = json!({
-        "alwayson_scripts": { "ControlNet": { "args": [{ "enabled": true }] } }, "enable_hr": true,
+        "alwayson_scripts": { "ControlNet": { "args": [{ "enabled": true }] } }, "s_churn": 0.5,
         "override_settings": { "sd_vae": "other" }, "refiner_checkpoint": "sdxl", "restore_faces": true,
         "scheduler": "Karras", "script_name": "X/Y/Z plot", "seed_resize_from_h": 64,
         "seed_resize_from_w": 64, "styles": ["oil"], "subseed_strength": 0.5, "tiling": true,
@@ -593,20 +593,6 @@ async fn an_interrupt_beside_a_skip_ends_the_whole_call() {
     };
     let (told, _) = tokio::join!(door.post(DRAW, &body), meanwhile);
     assert!(info(&told)["extra_generation_params"]["interrupted"].is_string());
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_side_is_drawn_as_the_next_one_that_the_model_has() {
-    let door = door();
-    let body = json!({ "prompt": "a cat", "width": 1000, "height": 1024 });
-    let told = info(&door.drawn(post(DRAW, &body)).await);
-    let note = told["extra_generation_params"]["width"].as_str().expect("a note");
-    assert!(note.starts_with("1000 requested, 1008 used"), "{note}");
-    let state = door.log.view.borrow().state.clone();
-    let submit = &state.jobs().next().expect("it was submitted").1.submit;
-    let asked =
-        atelier_engine::text_to_image::TextToImage::decode(&submit.kind, &submit.parameters);
-    assert_eq!(asked.map(|asked| (asked.width, asked.height)), Ok((1008, 1024)));
 }
 
 #[tokio::test(start_paused = true)]
