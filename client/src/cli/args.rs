@@ -103,7 +103,7 @@ impl Args {
     /// The format asked for, by `--format` or by a command's `-o`.
     pub(crate) fn format(&self) -> Format {
         let alias = match &self.command {
-            Command::Job(args) => args.output.output,
+            Command::Job(args) => args.format(),
             Command::Member(args) => args.output.output,
             Command::Model(args) => args.output.output,
             Command::Region(args) => args.output.output,
@@ -129,7 +129,7 @@ fn with_output_tip(mut error: clap::Error) -> clap::Error {
     let argument = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
     if error.kind() == ErrorKind::InvalidValue && argument == "--output <FORMAT>" {
         let tip =
-            "-o selects the output format here; `atelier job fetch` takes a file as --to FILE";
+            "-o selects the output format here; only `generate` and `job fetch` take a file";
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
     }
     error

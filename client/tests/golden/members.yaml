@@ -4,7 +4,7 @@ members:
   - address: http://peer-1
     alive: true
     draining: false
-    engine: "flex cpu"
+    engine: flex cpu
     features: null
     labels: {}
     leader: true
@@ -18,7 +18,7 @@ members:
   - address: http://peer-2
     alive: true
     draining: false
-    engine: "flex cpu"
+    engine: flex cpu
     features: null
     labels: {}
     leader: false

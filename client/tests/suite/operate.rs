@@ -261,7 +261,7 @@ fn a_line_may_begin_from_a_picture_of_its_own() {
             r#"{"prompt": "a", "negative_prompt": "b"}"#,
             "line 1: negative_prompt: expected guidance",
         ),
-        (r#"{"prompt": "a", "loras": ["ink:much"]}"#, "line 1: expected NAME or NAME:WEIGHT"),
+        (r#"{"prompt": "a", "loras": ["ink:much"]}"#, "line 1: loras: expected NAME"),
     ] {
         let output = fed(&peers[0], &["job", "submit", "--file", "-"], line);
         assert!(code(&output) == 2 && stderr(&output).contains(says), "{}", stderr(&output));
@@ -332,13 +332,6 @@ fn a_job_is_submitted_from_flags() {
     for wrong in [&["job", "submit"] as &[&str], &["job", "submit", "a", "--file", "b"]] {
         assert_eq!(code(&run(&peers[0], wrong)), 2);
     }
-}
-
-#[test]
-fn a_file_given_to_fetch_with_o_is_pointed_to_the_right_flag() {
-    let output = atelier(&["job", "fetch", JOB, "-o", "cat.png"]).output().unwrap();
-    assert_eq!(code(&output), 2);
-    assert!(stderr(&output).contains("takes a file as --to FILE"), "{}", stderr(&output));
 }
 
 #[test]

@@ -3,11 +3,16 @@
 use std::path::PathBuf;
 
 use atelier_client::{JobId, Phase};
+use clap::builder::{EnumValueParser, TypedValueParser};
 use clap::{Subcommand, ValueEnum};
+use encoding_rs::Encoding;
 
 use super::options::JobOptions;
+use super::submit::file::{FileFormat, encoding};
 use crate::cli::connection::args::StaleArgs;
-use crate::cli::output::format::OutputArgs;
+use crate::cli::failure::{Exit, Failure};
+use crate::cli::output::files::STDOUT;
+use crate::cli::output::format::{Format, HEADING};
 use crate::cli::parse::{prompt, whole};
 
 #[derive(Debug, clap::Args)]
@@ -31,10 +36,44 @@ pub(crate) struct GenerateArgs {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct JobArgs {
-    #[command(flatten)]
-    pub(crate) output: OutputArgs,
+    /// Same as --format
+    #[arg(
+        short = 'o',
+        long,
+        global = true,
+        help_heading = HEADING,
+        value_name = "FORMAT",
+        value_parser = EnumValueParser::<Format>::new().map(OutputValue::Format)
+    )]
+    output: Option<OutputValue>,
     #[command(subcommand)]
     pub(crate) command: JobCommand,
+}
+
+impl JobArgs {
+    /// The format that `-o` selects.
+    pub(crate) const fn format(&self) -> Option<Format> {
+        match self.output {
+            Some(OutputValue::Format(format)) => Some(format),
+            _ => None,
+        }
+    }
+}
+
+/// The value of `-o`. `job fetch` redefines the global flag, and clap needs one type for both.
+#[derive(Clone, Debug)]
+enum OutputValue {
+    Format(Format),
+    File(PathBuf),
+}
+
+/// Parses `-o` of `job fetch`. Any other bare word is more likely a mistyped format than a file.
+fn format_or_file(text: &str) -> Result<OutputValue, String> {
+    match Format::from_str(text, false) {
+        Ok(format) => Ok(OutputValue::Format(format)),
+        Err(_) if text == STDOUT || text.contains(['.', '/']) => Ok(OutputValue::File(text.into())),
+        Err(_) => Err(format!("expected text, json, yaml, name, or a file such as {text}.png")),
+    }
 }
 
 #[derive(Debug, Subcommand)]
@@ -58,13 +97,7 @@ pub(crate) enum JobCommand {
         id: JobId,
     },
     /// Wait for a job and download its images
-    Fetch {
-        /// Job id
-        id: JobId,
-        /// Output file, like -o of `atelier generate` [default: JOB_ID.png]
-        #[arg(long, value_name = "FILE")]
-        to: Option<PathBuf>,
-    },
+    Fetch(FetchArgs),
     /// Cancel jobs
     Cancel {
         /// Job ids
@@ -78,6 +111,32 @@ pub(crate) enum JobCommand {
     Retry(RetryArgs),
     /// Delete finished jobs; asks for confirmation unless --yes is given
     Purge(PurgeArgs),
+}
+
+/// Arguments of `job fetch`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct FetchArgs {
+    /// Job id
+    pub(crate) id: JobId,
+    /// Output file, like -o of `atelier generate` [default: JOB_ID.png]
+    #[arg(long, value_name = "FILE")]
+    to: Option<PathBuf>,
+    /// Same as --to; text, json, yaml and name are the same as --format
+    #[arg(short = 'o', long, value_name = "FILE", value_parser = format_or_file)]
+    output: Option<OutputValue>,
+}
+
+impl FetchArgs {
+    /// The file that `--to` or `-o` names.
+    pub(crate) fn file(self) -> Result<Option<PathBuf>, Failure> {
+        match (self.to, self.output) {
+            (Some(_), Some(OutputValue::File(_))) => {
+                Err(Failure::new(Exit::Usage, "--to and -o both name a file; use only one"))
+            }
+            (None, Some(OutputValue::File(file))) => Ok(Some(file)),
+            (to, _) => Ok(to),
+        }
+    }
 }
 
 /// Arguments of `job list`.
@@ -132,12 +191,32 @@ pub(crate) struct SubmitArgs {
     /// Text that describes the image
     #[arg(required_unless_present = "file", conflicts_with = "file", value_parser = prompt)]
     pub(crate) prompt: Option<String>,
-    /// Submit one job per line of a JSON Lines file; - for standard input. Keys: prompt, width,
-    /// height, steps, seed, images, image, mask, strength, guidance, negative_prompt, loras,
-    /// priority, tenant, idempotency_key, job_id, deadline_s, max_runtime_s. Flags supply the keys
-    /// that a line omits
+    /// Submit the jobs of a file: CSV with a header, JSON Lines, a JSON array, or one prompt per
+    /// line; - for standard input. Fields: prompt, width, height, steps, seed, images, image, mask,
+    /// strength, guidance, negative_prompt, loras, priority, tenant, idempotency_key, job_id,
+    /// deadline_s, max_runtime_s. Flags supply the fields that a row omits
     #[arg(long, value_name = "FILE", conflicts_with_all = ["job_id", "idempotency_key"])]
     pub(crate) file: Option<PathBuf>,
+    /// Format of the file [default: detected]
+    #[arg(long, value_enum, value_name = "FORMAT", conflicts_with = "prompt")]
+    pub(crate) file_format: Option<FileFormat>,
+    /// Encoding of the file, such as windows-1252 or gbk [default: UTF-8 or UTF-16, detected]
+    #[arg(long, value_name = "NAME", value_parser = encoding, conflicts_with = "prompt")]
+    pub(crate) file_encoding: Option<&'static Encoding>,
+    /// Skip the jobs before this line of the file, or this item of a JSON array
+    #[arg(
+        long,
+        value_name = "N",
+        value_parser = |text: &str| whole::<u64>(text, 1, u64::MAX),
+        conflicts_with = "prompt"
+    )]
+    pub(crate) start_at: Option<u64>,
+    /// Wait for the jobs of the file and download their images; needs --to
+    #[arg(long, requires = "to", conflicts_with = "prompt")]
+    wait: bool,
+    /// Directory for the images and index.csv; implies --wait
+    #[arg(long, value_name = "DIR", conflicts_with = "prompt")]
+    pub(crate) to: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) wanted: JobOptions,
 }

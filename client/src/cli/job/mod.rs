@@ -18,6 +18,7 @@ use crate::cli::connection::context::Context;
 use crate::cli::connection::reader::Reader;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::Body;
+use crate::cli::output::json::job::JobView;
 use args::JobCommand;
 use show::show;
 
@@ -29,18 +30,19 @@ pub(crate) async fn run(context: &Context, command: JobCommand) -> Result<Exit, 
         JobCommand::List(args) => list::run(context, args).await,
         JobCommand::Show { id, stale } => {
             let reader = Reader::new(context, stale).await?;
-            let job = reader.client.job(id).await?;
+            let (job, warnings) = reader.client.job_with_warnings(id).await?;
             if context.output.is_json() {
-                reader.document(context, Body::Job { job: (&job).into() })?;
+                let job = JobView::with_warnings(&job, &warnings);
+                reader.document(context, Body::Job { job })?;
             } else {
-                show(context, &job)?;
+                show(context, &job, &warnings)?;
                 reader.told();
             }
             show::warn_if_lost(&reader.client, &job).await;
             Ok(Exit::Ok)
         }
         JobCommand::Watch { id } => watch::watch(context, id).await,
-        JobCommand::Fetch { id, to } => watch::fetch(context, id, to).await,
+        JobCommand::Fetch(args) => watch::fetch(context, args.id, args.file()?).await,
         JobCommand::Cancel { ids, dry_run } => cancel::run(context, ids, dry_run).await,
     }
 }

@@ -20,6 +20,11 @@ const BETWEEN_LOOKS: Duration = Duration::from_secs(5);
 pub(crate) struct Waiting(Cell<bool>);
 
 impl Waiting {
+    /// For a batch, in which some job is assumed to be queued.
+    pub(crate) const fn always() -> Self {
+        Self(Cell::new(true))
+    }
+
     pub(crate) fn observe(&self, event: &Event) {
         self.0.set(event.job.phase == Phase::Queued);
     }

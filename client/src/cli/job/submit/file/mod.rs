@@ -1,0 +1,171 @@
+//! Reads a batch file as a stream of rows, whatever its format and encoding.
+
+mod decode;
+mod detect;
+mod json;
+mod record;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::fs::File;
+use std::io::{self, BufRead, Read};
+use std::path::{Path, PathBuf};
+
+use atelier_client::BATCH_JOBS_MAX;
+use encoding_rs::Encoding;
+use tokio::sync::mpsc;
+
+use crate::cli::failure::{Exit, Failure};
+use crate::cli::job::args::SubmitArgs;
+use crate::cli::job::options::JobOptions;
+use crate::cli::output::text::note;
+use decode::Decoded;
+pub(crate) use decode::encoding;
+pub(crate) use detect::FileFormat;
+use record::Record;
+
+/// The path that stands for standard input.
+const STDIN: &str = "-";
+/// Rows that were read and wait for their batch. At the limit, reading pauses.
+const ROWS_WAITING_MAX: usize = 2 * BATCH_JOBS_MAX;
+
+/// One job of the file.
+pub(super) struct Row {
+    /// The line on which it starts, or its position in a JSON array; from 1.
+    pub(super) number: u64,
+    pub(super) prompt: String,
+    pub(super) options: JobOptions,
+}
+
+/// The rows of a file. A failure is the last item.
+pub(super) type Rows = mpsc::Receiver<Result<Row, Failure>>;
+
+/// What messages need to know about the file.
+#[derive(Clone, Copy)]
+pub(super) struct Layout {
+    pub(super) format: FileFormat,
+    /// Whether the output of `tail` is a valid file.
+    pub(super) can_be_cut: bool,
+}
+
+/// Receives each record with its number. An error stops the reading.
+type Sink<'a> = &'a mut dyn FnMut(u64, Record) -> Result<(), String>;
+
+/// Starts reading on another thread, because standard input may block.
+///
+/// A regular file is checked completely first, so that a mistake in it submits nothing. JSON Lines
+/// is the exception: programs rely on the lines before a mistake being submitted.
+pub(super) async fn read(path: &Path, args: &SubmitArgs) -> Result<(Layout, Rows), Failure> {
+    let source = Source {
+        path: path.to_owned(),
+        format: args.file_format,
+        encoding: args.file_encoding,
+        defaults: args.wanted.clone(),
+        start_at: args.start_at.unwrap_or(1),
+    };
+    let opened = tokio::task::spawn_blocking(move || source.check().map(|text| (source, text)));
+    let (source, text) = opened.await.map_err(io::Error::other)??;
+    let layout = text.layout;
+    if let (FileFormat::Csv, Some(line)) = (layout.format, detect::titled_header(&text.head)) {
+        note(&format!("warning: the text above the header on line {line} is ignored"));
+    }
+    let (sender, rows) = mpsc::channel(ROWS_WAITING_MAX);
+    std::thread::spawn(move || {
+        let read = source.rows(text, |row| sender.blocking_send(Ok(row)).is_ok());
+        if let Err(failure) = read {
+            // The receiver is gone if the command has already ended.
+            let _ = sender.blocking_send(Err(failure));
+        }
+    });
+    Ok((layout, rows))
+}
+
+/// A file and the flags that say how to read it.
+struct Source {
+    path: PathBuf,
+    format: Option<FileFormat>,
+    encoding: Option<&'static Encoding>,
+    defaults: JobOptions,
+    start_at: u64,
+}
+
+/// An open file whose format is known.
+struct Text {
+    layout: Layout,
+    /// The first lines, which `reader` returns too.
+    head: String,
+    reader: Box<dyn BufRead + Send>,
+}
+
+impl Source {
+    fn check(&self) -> Result<Text, Failure> {
+        let text = self.open()?;
+        let can_be_reread = self.path != Path::new(STDIN) && self.path.is_file();
+        if !can_be_reread || text.layout.format == FileFormat::Jsonl {
+            return Ok(text);
+        }
+        self.rows(text, |_| true).map_err(|failure| failure.hint("nothing was submitted"))?;
+        self.open()
+    }
+
+    fn open(&self) -> Result<Text, Failure> {
+        let unreadable = |error: io::Error| {
+            Failure::new(Exit::Usage, format!("cannot read {}: {error}", self.path.display()))
+        };
+        let bytes: Box<dyn Read + Send> = if self.path == Path::new(STDIN) {
+            Box::new(io::stdin())
+        } else {
+            let file = File::open(&self.path).map_err(unreadable);
+            Box::new(file.map_err(|failure| failure.hint("use - for standard input"))?)
+        };
+        let mut decoded = Decoded::new(bytes, self.encoding).map_err(unreadable)?;
+        let head = decoded.head().map_err(unreadable)?;
+        let format = self.format.unwrap_or_else(|| detect::format(&self.path, &head));
+        let can_be_cut = format == FileFormat::Jsonl && decoded.is_utf8();
+        let reader = Box::new(io::BufReader::new(decoded));
+        Ok(Text { layout: Layout { format, can_be_cut }, head, reader })
+    }
+
+    /// Passes each row to `take`, for as long as it returns true.
+    fn rows(&self, text: Text, mut take: impl FnMut(Row) -> bool) -> Result<(), Failure> {
+        let Text { layout: Layout { format, .. }, head, reader } = text;
+        let sink: Sink = &mut |number, record| {
+            if number < self.start_at {
+                return Ok(());
+            }
+            let (prompt, options) = record.job(&self.defaults)?;
+            take(Row { number, prompt, options }).then_some(()).ok_or_else(String::new)
+        };
+        let read = match format {
+            FileFormat::Jsonl => each_line(reader, sink, json::line),
+            FileFormat::Json => json::array(reader, sink),
+            FileFormat::Csv => table::read(reader, &head, sink),
+            FileFormat::Text if self.format.is_some() => {
+                each_line(reader, sink, |line| Ok(Record::of_prompt(line.trim())))
+            }
+            FileFormat::Text => each_line(reader, sink, detect::prompt),
+        };
+        read.map_err(|why| {
+            Failure::new(Exit::Usage, format!("{why} (read as {format})"))
+                .hint(format.example())
+                .hint("--file-format selects another format; see atelier job submit --help")
+        })
+    }
+}
+
+/// Reads a format that has one record on each line that is not blank.
+fn each_line(
+    reader: impl BufRead,
+    sink: Sink,
+    parse: impl Fn(&str) -> Result<Record, String>,
+) -> Result<(), String> {
+    for (number, line) in (1_u64..).zip(reader.lines()) {
+        let line = line.map_err(|error| error.to_string())?;
+        if !detect::is_blank(&line) {
+            let taken = parse(&line).and_then(|record| sink(number, record));
+            taken.map_err(|why| format!("line {number}: {why}"))?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,180 @@
+//! Turns the fields of one row into a job's options.
+//!
+//! Numbers follow the rules of the HTTP API: `7`, `7.0` and `"7"` are equal, `null` and `""` leave
+//! a field unset, and the seed -1 is random. Cells of a table may also have a decimal comma.
+
+use std::path::PathBuf;
+
+use atelier_client::{JobId, Lora};
+use serde_json::{Map, Value};
+
+use crate::cli::job::options::{JobOptions, strength};
+
+/// The fields that a row may have.
+pub(super) const FIELDS: &[&str] = &[
+    "prompt",
+    "width",
+    "height",
+    "steps",
+    "seed",
+    "images",
+    "image",
+    "mask",
+    "strength",
+    "guidance",
+    "negative_prompt",
+    "loras",
+    "priority",
+    "tenant",
+    "idempotency_key",
+    "job_id",
+    "deadline_s",
+    "max_runtime_s",
+];
+/// Above 2^53, a float stands for several integers.
+const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
+
+/// The fields of one row, before they are checked.
+pub(super) struct Record {
+    pub(super) fields: Map<String, Value>,
+    /// Whether the values are cells of a spreadsheet.
+    pub(super) is_table: bool,
+}
+
+impl Record {
+    pub(super) fn of_prompt(prompt: &str) -> Self {
+        Self { fields: Map::from_iter([("prompt".to_owned(), prompt.into())]), is_table: false }
+    }
+
+    /// Returns the prompt and the options. `flags` supply the fields that are unset.
+    pub(super) fn job(&self, flags: &JobOptions) -> Result<(String, JobOptions), String> {
+        let mut job = flags.clone();
+        job.width = self.whole("width", u32::MAX)?.unwrap_or(job.width);
+        job.height = self.whole("height", u32::MAX)?.unwrap_or(job.height);
+        job.steps = self.whole("steps", u32::MAX)?.unwrap_or(job.steps);
+        job.seed = self.seed(job.seed)?;
+        job.images = self.whole("images", u32::MAX)?.unwrap_or(job.images);
+        job.image = self.text("image")?.map(PathBuf::from).or(job.image);
+        job.mask = self.text("mask")?.map(PathBuf::from).or(job.mask);
+        let own = self.float("strength")?.map(strength).transpose();
+        job.strength = own.map_err(|why| format!("strength: {why}"))?.or(job.strength);
+        job.guidance = self.float("guidance")?.map(|scale| scale as f32).or(job.guidance);
+        job.negative_prompt = self.text("negative_prompt")?.unwrap_or(job.negative_prompt);
+        job.loras = self.loras().map_err(|why| format!("loras: {why}"))?.unwrap_or(job.loras);
+        job.priority = self.whole("priority", 9)?.or(job.priority);
+        job.tenant = self.text("tenant")?.unwrap_or(job.tenant);
+        job.idempotency_key = self.text("idempotency_key")?.unwrap_or_default();
+        let id = self.text("job_id")?.map(|text| text.parse::<JobId>()).transpose();
+        job.job_id = id.map_err(|why| format!("job_id: {why}"))?;
+        job.deadline = self.whole("deadline_s", u32::MAX)?.or(job.deadline);
+        job.max_runtime = self.whole("max_runtime_s", u32::MAX)?.or(job.max_runtime);
+        if job.image.is_none() && (job.mask.is_some() || job.strength.is_some()) {
+            return Err("mask and strength: expected an image as well".to_owned());
+        }
+        if job.guidance.is_none_or(|scale| scale == 0.0) && !job.negative_prompt.is_empty() {
+            return Err("negative_prompt: expected guidance as well".to_owned());
+        }
+        Ok((self.text("prompt")?.unwrap_or_default(), job))
+    }
+
+    fn text(&self, name: &str) -> Result<Option<String>, String> {
+        match self.fields.get(name) {
+            None | Some(Value::Null) => Ok(None),
+            Some(Value::String(text)) => Ok(Some(text.clone())),
+            Some(other) => Err(format!("{name}: expected a string, got {other}")),
+        }
+    }
+
+    fn filled(&self, name: &str) -> Option<&Value> {
+        self.fields.get(name).filter(|value| !value.is_null() && value.as_str() != Some(""))
+    }
+
+    fn float(&self, name: &str) -> Result<Option<f64>, String> {
+        let Some(value) = self.filled(name) else { return Ok(None) };
+        let number = self.as_float(value);
+        number.map(Some).ok_or_else(|| format!("{name}: expected a number, got {value}"))
+    }
+
+    fn as_float(&self, value: &Value) -> Option<f64> {
+        let number = match value {
+            Value::String(text) if self.is_table => text.replace(',', ".").parse().ok(),
+            Value::String(text) => text.trim().parse().ok(),
+            other => other.as_f64(),
+        };
+        number.filter(|number| number.is_finite())
+    }
+
+    fn whole<N>(&self, name: &str, most: N) -> Result<Option<N>, String>
+    where
+        N: TryFrom<u64> + Into<u64>,
+    {
+        let Some(value) = self.filled(name) else { return Ok(None) };
+        let most: u64 = most.into();
+        let number = self.as_whole(value).filter(|number| *number <= most);
+        let number = number.and_then(|number| N::try_from(number).ok());
+        let why = || format!("{name}: expected 0 to {most} as a whole number, got {value}");
+        number.map(Some).ok_or_else(why)
+    }
+
+    fn as_whole(&self, value: &Value) -> Option<u64> {
+        let Value::String(text) = value else {
+            let is_whole = |float: &f64| float.fract() == 0.0 && (0.0..=EXACT_MAX).contains(float);
+            return value.as_u64().or_else(|| value.as_f64().filter(is_whole).map(|it| it as u64));
+        };
+        match text.split_once(['.', ',']) {
+            // Three zeros may be a group of thousands.
+            Some((whole, "0" | "00")) if self.is_table => whole.parse().ok(),
+            // An apostrophe keeps a long number as text in a spreadsheet.
+            _ if self.is_table => text.trim_start_matches('\'').parse().ok(),
+            _ => text.trim().parse().ok(),
+        }
+    }
+
+    fn seed(&self, default: Option<u64>) -> Result<Option<u64>, String> {
+        let Some(value) = self.filled("seed") else { return Ok(default) };
+        if let Some(seed) = self.as_whole(value) {
+            return Ok(Some(seed));
+        }
+        let Some(float) = self.as_float(value) else { return Err(not_a_seed(value)) };
+        if float == -1.0 {
+            return Ok(None);
+        }
+        if float > 0.0 && value.to_string().contains(['e', 'E']) {
+            return Err(format!(
+                "seed: {value} has been rounded, probably by a spreadsheet; format the column as \
+                 text and enter all digits again"
+            ));
+        }
+        Err(not_a_seed(value))
+    }
+
+    /// Reads a list of `NAME:WEIGHT`, or one text in which semicolons or commas separate them.
+    fn loras(&self) -> Result<Option<Vec<Lora>>, String> {
+        let one = |value: &Value| match value {
+            Value::String(text) => text.parse(),
+            other => Err(format!("expected NAME or NAME:WEIGHT, got {other}")),
+        };
+        let loras: Result<Vec<Lora>, String> = match self.filled("loras") {
+            None => return Ok(None),
+            Some(Value::Array(list)) => list.iter().map(one).collect(),
+            Some(Value::String(text)) => {
+                let text = with_decimal_points(text);
+                let parts = text.split([';', ',']).map(str::trim);
+                parts.filter(|part| !part.is_empty()).map(str::parse).collect()
+            }
+            Some(other) => Err(format!("expected a list, got {other}")),
+        };
+        loras.map(Some)
+    }
+}
+
+fn not_a_seed(value: &Value) -> String {
+    format!("seed: expected a non-negative integer, or -1 for random, got {value}")
+}
+
+/// Replaces each comma between two digits by a point.
+fn with_decimal_points(text: &str) -> String {
+    let is_digit = |at: usize| text.as_bytes().get(at).is_some_and(u8::is_ascii_digit);
+    let is_decimal = |at: usize| at > 0 && is_digit(at - 1) && is_digit(at + 1);
+    text.char_indices().map(|(at, c)| if c == ',' && is_decimal(at) { '.' } else { c }).collect()
+}

@@ -1,0 +1,86 @@
+//! `atelier job submit`: one job from flags, or a batch from a file.
+//!
+//! ```text
+//!   file ─► inputs ─► send ─► download ─► index
+//! ```
+//!
+//! Bounded channels connect the stages, so memory does not grow with the file.
+
+mod download;
+pub(super) mod file;
+mod index;
+mod inputs;
+mod send;
+mod tally;
+
+use atelier_client::{BATCH_JOBS_MAX, Client};
+use tokio::sync::mpsc;
+
+use super::args::SubmitArgs;
+use super::generate::{source, submission, submit};
+use crate::cli::connection::context::{Context, PATIENCE_CHANGE};
+use crate::cli::failure::{Exit, Failure};
+use download::Downloads;
+use file::Rows;
+use inputs::InputImages;
+use tally::{Answered, Tally};
+
+/// Submitted jobs that wait for their download. At the limit, submission pauses.
+const DOWNLOADS_WAITING_MAX: usize = 2 * BATCH_JOBS_MAX;
+
+pub(crate) async fn run(context: &Context, args: SubmitArgs) -> Result<Exit, Failure> {
+    let client = args.wanted.pin(&context.client(PATIENCE_CHANGE)?);
+    let Some(path) = &args.file else {
+        let mut wanted = submission(&args.prompt.unwrap_or_default(), &args.wanted);
+        wanted.parameters.source = source(&client, &args.wanted).await?;
+        context.say_on_interrupt(format!("submit it again with --job-id {}", wanted.job));
+        return submit(context, &client, &wanted).await;
+    };
+    let (layout, rows) = file::read(path, &args).await?;
+    let Some(directory) = &args.to else {
+        return submit_rows(context, &client, rows, Tally::new(layout, false), None).await;
+    };
+    let downloads = Downloads::new(context, directory)?;
+    let (sender, receiver) = mpsc::channel(DOWNLOADS_WAITING_MAX);
+    let tally = Tally::new(layout, downloads.is_live() && context.output.is_terminal());
+    let (submitted, downloaded) = tokio::join!(
+        submit_rows(context, &client, rows, tally, Some(sender)),
+        downloads.run(context, &client, receiver),
+    );
+    match (submitted, downloaded) {
+        (Err(first), Err(second)) => Err(second.why([first.what]).hints(first.hints)),
+        (submitted, downloaded) => downloaded.and(submitted),
+    }
+}
+
+/// Submits the rows in batches, and passes each outcome on to `downloads`.
+async fn submit_rows(
+    context: &Context,
+    client: &Client,
+    mut rows: Rows,
+    mut tally: Tally,
+    downloads: Option<mpsc::Sender<Answered>>,
+) -> Result<Exit, Failure> {
+    loop {
+        let mut read = Vec::new();
+        if rows.recv_many(&mut read, BATCH_JOBS_MAX).await == 0 {
+            return tally.finish(context);
+        }
+        let (batch, unreadable) = InputImages::default().attach_all(client, read).await;
+        context.say_on_interrupt(tally.resume_hint());
+        let sent = send::send(context, client, &batch, &mut tally).await;
+        context.say_on_interrupt(tally.resume_hint());
+        for answered in tally.take_answered() {
+            if let Some(downloads) = &downloads
+                && downloads.send(answered).await.is_err()
+            {
+                return Err(tally.so_far(Failure::new(Exit::Failed, "submission has stopped")));
+            }
+        }
+        sent?;
+        if let Some(failure) = unreadable {
+            let exit = if tally.accepted > 0 { Exit::Partial } else { failure.exit };
+            return Err(tally.so_far(Failure { exit, ..failure }));
+        }
+    }
+}
