@@ -74,7 +74,7 @@ pub(super) fn of_hires(fields: &mut Fields) -> Vec<wire::Warning> {
     warnings
 }
 
-/// Returns the names of the settings that ask for something other than what this node does.
+/// Returns the names of the settings that differ from what this node does.
 pub(super) fn settings<'a>(
     front: &Front,
     requested: &'a Map<String, Value>,

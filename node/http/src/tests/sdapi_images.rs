@@ -148,7 +148,8 @@ async fn strength_zero_returns_the_input_resized_by_resize_mode() {
     let mut input = png((70, 50), 9, GREEN, BLUE).to_vec();
     input.resize(input.len().next_multiple_of(3) + 1, 0);
     let body = json!({
-        "init_images": STANDARD_NO_PAD.encode(&input), "denoising_strength": 0, "send_images": "true",
+        "init_images": STANDARD_NO_PAD.encode(&input), "denoising_strength": 0,
+        "send_images": "true",
     });
     assert!(images(&door.post(IMG2IMG, &body).await.json()) == [pixels(&input)]);
     assert_eq!(door.jobs(), 0);

@@ -35,7 +35,7 @@ impl Region {
         Some(Region { x: left, y: top, size: (right - left + 1, bottom - top + 1) })
     }
 
-    /// Adds padding, then extends one side to the aspect ratio of `shape`, as far as `limit` allows.
+    /// Adds padding, then extends one side towards the aspect ratio of `shape`, within `limit`.
     pub(super) fn grown(self, padding: u32, shape: Size, limit: Size) -> Region {
         let padded = |start: u32, length: u32, limit: u32| {
             let first = start.saturating_sub(padding);

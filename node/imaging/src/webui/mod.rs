@@ -119,7 +119,7 @@ impl Frame {
             }
             None => {
                 let (base, soft) = (self.resize(image, mode), resized(&weights, self.size, mode));
-                // Doubled, so that the whole painted area is replaced and the blend lies outside it.
+                // Doubled, so that the painted area is replaced and the blend lies outside it.
                 let mut weights = soft.clone();
                 weights.iter_mut().for_each(|weight| *weight = weight.saturating_mul(2));
                 let region = Region { x: 0, y: 0, size: self.size };
