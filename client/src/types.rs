@@ -163,7 +163,7 @@ pub struct Guidance {
 /// A picture to begin from. [`Client::put_artifact`](crate::Client::put_artifact) makes the digests.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Source {
-    /// Digest of the picture; it is scaled to the size that is drawn.
+    /// Digest of the image. It is cropped to the output's aspect ratio and scaled to its size.
     pub image: String,
     /// How much is drawn anew, 0.001 to 1; `None` for 0.6.
     pub strength: Option<f64>,

@@ -71,7 +71,8 @@ impl Gateway {
         let Some(Parameters::TextToImage(asked)) = &mut request.parameters else { return Ok(()) };
         self.resolve_loras(&state, &mut asked.loras, first).await?;
         drop(state);
-        self.fit(asked).await
+        request.warnings.extend(self.fit(asked).await?);
+        Ok(())
     }
 
     /// Returns what remains of the deadline of a request that began at `begun`.
@@ -119,6 +120,7 @@ impl Gateway {
             max_runtime_s: if has_settings { settings.jobs_max_runtime_s() } else { 0 },
             has_costs: has_settings,
             has_tracestates: state.features() >= features::TRACESTATE,
+            has_warnings: state.features() >= features::WARNINGS,
         }
     }
 

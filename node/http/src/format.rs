@@ -98,8 +98,8 @@ impl Format {
         let written = front.gateway.rewritten(move || {
             let picture = input_images::read(&png)?;
             Ok(match self {
-                Format::Jpeg(quality) => input_images::to_jpeg(&picture, quality, exif),
-                Format::Png | Format::Webp => input_images::to_webp(&picture, exif),
+                Format::Jpeg(quality) => atelier_imaging::to_jpeg(&picture, quality, exif),
+                Format::Png | Format::Webp => atelier_imaging::to_webp(&picture, exif),
             })
         });
         Ok(written.await?)

@@ -31,19 +31,86 @@ atelier_api::message_catalog! {
         "Content-Type: expected application/json, got {content_type}; send a JSON body, even if \
          it is an empty object";
     pub(crate) multipart_required(content_type) =
-        "content-type: expected multipart/form-data, got \"{content_type}\"";
+        "content-type: expected multipart/form-data or application/json, got \"{content_type}\"";
+    pub(crate) edit_image_missing(field) =
+        "{field}: expected an input image, got none; send it as a file, or in JSON as \
+         images[0].image_url";
+    pub(crate) edit_images_several(field, count) =
+        "{field}: expected one image, got {count}; send one";
+    pub(crate) data_url_required(field) =
+        "{field}: expected image_url with a data: URL in base64; this server fetches no URLs and \
+         has no file ids";
+    pub(crate) edit_field_ignored(field) =
+        "{field} was ignored; send requests with an input image to /v1/images/edits";
+    pub(crate) size_field_ignored(field) =
+        "{field} was ignored: another field sets a different size, or its value is not supported; \
+         send only size, such as 1024x768";
+    pub(crate) openai_option_ignored(field) = "{field} was ignored: this model has no such option";
+    pub(crate) guidance_scale_ignored() =
+        "guidance_scale was ignored: it must be positive, and needs a model that uses guidance";
+    pub(crate) negative_prompt_unguided() =
+        "negative_prompt was ignored: it needs guidance, which is off or which this model does \
+         not use";
     pub(crate) range_not_satisfiable(bytes, range) =
         "Range: expected a part of {bytes} bytes, got \"{range}\"";
     pub(crate) path_not_found(path) = "no path {path}; GET /openapi.json lists the API's paths";
     pub(crate) method_not_allowed(method) =
         "{method} is not allowed for this path; GET /openapi.json lists the methods";
     pub(crate) cross_site() =
-        "cross-site requests from browsers are rejected; use this node's own web UI, or a client \
-         that is not a browser";
+        "cross-site requests from browsers are rejected; to allow this page, add its origin to \
+         listen.cors_origins in the configuration of each node";
     pub(crate) unknown_host(host) =
         "the web UI was opened with the host name {host}, which is not trusted because of DNS \
          rebinding; add it to listen.hosts in the configuration of each node, or use a node's IP \
          address";
+
+    // stable-diffusion-webui. Most are warnings about one field.
+    pub(crate) scripts_ignored() = "not used: there are no scripts, such as ControlNet";
+    pub(crate) styles_ignored() = "not used: no styles are stored; put them in the prompt";
+    pub(crate) feature_ignored() = "not used: this feature is not supported";
+    pub(crate) schedule_ignored() = "not used: the model has its own noise schedule";
+    pub(crate) noise_option_ignored() = "not used: the noise depends only on the seed and the size";
+    pub(crate) settings_ignored(names) = "not used: {names} cannot be changed";
+    pub(crate) sampler_replaced(requested, used) =
+        "{requested} requested, {used} used, the model's own";
+    pub(crate) checkpoint_replaced(requested, used) =
+        "{requested} requested, {used} used, which the cluster serves";
+    pub(crate) upscaler_replaced(requested) =
+        "{requested} requested, Lanczos used, the only upscaler";
+    pub(crate) steps_reduced(requested, max) =
+        "{requested} requested, {max} used, which is the limit";
+    pub(crate) cfg_scale_ignored(scale) = "{scale} requested, not used: the model has no guidance";
+    pub(crate) negative_prompt_ignored() = "not used: guidance is off, or the model has none";
+    pub(crate) prompt_weights_ignored() =
+        "emphasis by (...) or [...] has no effect: the model has no token weights";
+    pub(crate) prompt_schedule_ignored() =
+        "[a:b:step] and [a|b] were replaced by one of their texts: all steps use one prompt";
+    pub(crate) prompt_break_ignored() =
+        "BREAK was replaced by a comma: the prompt is encoded as a whole";
+    pub(crate) prompt_and_ignored() = "AND is read as a word: prompts cannot be combined";
+    pub(crate) prompt_hypernetwork_ignored() =
+        "<hypernet:...> was removed: hypernetworks are not supported";
+    pub(crate) first_init_image_used(count) = "the first of {count} used";
+    pub(crate) init_image_profile_ignored() =
+        "its ICC profile could not be applied; colours are read as sRGB";
+    pub(crate) init_image_scaled_down(width, height) =
+        "scaled down to {width}x{height}, which is the size of the result";
+    pub(crate) latent_resize_replaced() = "3 requested, 0 used: pixels are resized, not latents";
+    pub(crate) latent_fill_replaced(requested) =
+        "{requested} requested, 0 used: the area is filled with the colours around it; set \
+         denoising_strength to 1 to start from noise";
+    pub(crate) empty_mask_ignored() =
+        "the mask selects nothing, so the whole image was regenerated; paint the area white on \
+         black";
+    pub(crate) empty_mask_changes_nothing() =
+        "the mask selects nothing, so the input image is returned; paint the area white on black";
+    pub(crate) hires_pass_missing(image) = "image {image} was scaled up without a second pass";
+    pub(crate) request_interrupted() =
+        "by the client: these are the finished images, or a preview if there are none";
+    pub(crate) images_skipped(images) =
+        "by the client: image {images}; a preview is returned if no image is left";
+    pub(crate) images_unfinished(reason) = "some images are missing: {reason}";
+    pub(crate) generated_image_unreadable(reason) = "a generated image could not be read: {reason}";
 
     // Jobs and models.
     pub(crate) job_still_running(job, seconds) =

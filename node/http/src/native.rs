@@ -44,14 +44,13 @@ pub(super) fn router() -> Router<Front> {
 
 async fn submit(State(front): State<Front>, request: Request) -> Answer {
     let (mut call, mut fields, body) = Call::fields_with_pictures(&front, request).await?;
-    let mut given = Given::read(&mut fields);
+    let given = Given::read(&mut fields);
     let mut order = order(&mut fields, call.key(&body)?);
     order.model_version = front.pin(&fields.text("model_version").unwrap_or_default());
     let waits = fields.flag("wait").unwrap_or(false);
     fields.only(&openapi::fields_of("Order"));
     fields.end()?;
     drop(body);
-    given.mask = front.painted(given.mask, false).await?;
     order.source = front.source(&mut call, "image", given).await?;
     let accepted = front.submit(&call, order).await?;
     front.gateway.asked_alone(&accepted);

@@ -5,22 +5,23 @@
 //! that is no other call's, and waits for that one instead of drawing twice. Equal calls that are repeated together have
 //! a job each, as long as they come to one peer: see [`Front::take_over`].
 
+mod edit;
+mod ignored;
+mod size;
 mod stream;
 
+use self::edit::Edit;
 use super::error::Problem;
 use super::fields::Fields;
 use super::format::Format;
 use super::generate::{Holder, Order, guidance, succeeded};
-use super::job::picture_of;
+use super::job::{self, picture_of};
 use super::key_lookup::{lately, unfinished};
-use super::multipart::Parts;
 use super::request::{Call, digits};
-use super::source::{Given, Picture};
 use super::{Front, headers, loras, ok, reply};
 use crate::messages;
 use atelier_api::beside;
 use atelier_api::png_header;
-use atelier_engine::text_to_image::check_side;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1::Drawer;
 use atelier_state::Job;
@@ -56,8 +57,7 @@ pub(super) fn router() -> Router<Front> {
 /// A call, read.
 struct Asked {
     order: Order,
-    /// Addresses instead of bytes.
-    urls: bool,
+    delivery: Delivery,
     format: Format,
     is_async: bool,
     streams: bool,
@@ -66,10 +66,20 @@ struct Asked {
     events: &'static str,
 }
 
+/// How a response carries its images.
+#[derive(Clone, Copy, PartialEq)]
+enum Delivery {
+    Base64,
+    Url,
+    /// The default for DALL-E names: OpenAI's default for them is `url`, and other clients read
+    /// `b64_json`.
+    Both,
+}
+
 /// What a call's pictures are sent as.
 #[derive(Clone)]
 struct Form {
-    urls: bool,
+    delivery: Delivery,
     format: Format,
     /// Where the client believes this peer to be.
     base: String,
@@ -88,7 +98,8 @@ async fn generations(State(front): State<Front>, request: Request) -> Response {
 async fn draw(front: &Front, request: Request) -> Result<Response, Problem> {
     let begun = front.gateway.clock().now();
     let (call, mut fields, body) = Call::fields(front, request).await?;
-    let asked = asked(front, &front.gateway.model_defaults().await, &mut fields, &call)?;
+    let mut asked = asked(front, &front.gateway.model_defaults().await, &mut fields, &call)?;
+    asked.order.warnings.extend(ignored::edit_fields(&fields));
     fields.end()?;
     run(front, call, asked, body, begun).await
 }
@@ -103,25 +114,13 @@ async fn edits(State(front): State<Front>, request: Request) -> Response {
 /// Draws a picture anew, all of it, or where its mask is transparent.
 async fn edit(front: &Front, request: Request) -> Result<Response, Problem> {
     let begun = front.gateway.clock().now();
-    let (mut call, mut parts) = Parts::read(front, request).await?;
-    let (image, mask) = (parts.picture("image")?, parts.picture("mask")?);
-    let Parts { mut fields, name, .. } = parts;
+    let (mut call, edit, mut fields, identity) = Edit::read(front, request).await?;
     let mut asked = asked(front, &front.gateway.model_defaults().await, &mut fields, &call)?;
-    if image.is_none() {
-        let message = "image: expected an input image, got none; send it as a file";
-        fields.fault("image", message.to_owned(), "missing");
-    }
-    // The parts of a picture that are drawn anew are drawn whole: their mask says where.
-    let strength = fields.float("strength").unwrap_or(if mask.is_some() { 1.0 } else { 0.0 });
     fields.end()?;
-    let mask = match mask {
-        Some(mask) => Some(front.mask_of("mask", mask).await?),
-        None => None,
-    };
-    let given = Given { image: image.map(Picture::Sent), mask, strength };
+    let given = edit.given(front).await?;
     asked.order.source = front.source(&mut call, "image", given).await?;
     asked.events = EDIT;
-    run(front, call, asked, name.into(), begun).await
+    run(front, call, asked, identity, begun).await
 }
 
 /// How the job of a call comes about.
@@ -183,7 +182,7 @@ async fn run(
     body: Bytes,
     begun: std::time::Duration,
 ) -> Result<Response, Problem> {
-    let Asked { order, urls, format, is_async, streams, partials, events } = asked;
+    let Asked { order, delivery, format, is_async, streams, partials, events } = asked;
     let retries = call.header("x-stainless-retry-count").and_then(|count| count.parse().ok());
     let submitting = Submitting {
         // One proxy may speak for several tenants.
@@ -215,7 +214,7 @@ async fn run(
         front.gateway.asked_alone(&held.0);
         return Ok(accepted_only(front, &call, &held.0));
     }
-    let form = Form { urls, format, base: call.base(), begun, events };
+    let form = Form { delivery, format, base: call.base(), begun, events };
     if streams {
         return stream::answer(front, call, held, form, partials, submitting).await;
     }
@@ -243,13 +242,16 @@ fn asked(
         let message = format!("partial_images {partials}: expected 0 to {PARTIALS_MAX}");
         fields.fault("partial_images", message, "value_error");
     }
-    let (width, height) = size(fields);
+    let ((width, height), mut warnings) = size::read(fields, drawer);
     one_of(fields, "response_format", &["b64_json", "url"]);
     let format = Format::read(fields);
     one_of(fields, "background", &["auto", "opaque"]);
     let steps = fields.small("num_inference_steps").or_else(|| fields.small("steps"));
     let scale = fields.float("guidance_scale");
     let negative_prompt = fields.text("negative_prompt").unwrap_or_default();
+    let guidance = guidance(drawer, scale, &negative_prompt);
+    warnings.extend(ignored::guidance(scale, &negative_prompt, guidance.as_ref()));
+    warnings.extend(ignored::options(fields));
     let model = fields.value("model").and_then(Value::as_str).unwrap_or_default();
     let order = Order {
         model_version: front.pin_if_version(model),
@@ -262,13 +264,14 @@ fn asked(
         key: call.idempotency_key()?,
         priority: fields.priority(),
         deadline_s: fields.small("deadline_s").unwrap_or(0),
-        guidance: guidance(drawer, scale, &negative_prompt),
+        guidance,
+        warnings,
         loras: [loras::read(fields), tagged].concat(),
         ..Order::default()
     };
     Ok(Asked {
         order,
-        urls: fields.text("response_format").as_deref() == Some("url"),
+        delivery: delivery(fields),
         format,
         is_async: fields.flag("async").unwrap_or(false),
         streams: fields.flag("stream").unwrap_or(false),
@@ -285,22 +288,13 @@ fn one_of(fields: &mut Fields, name: &str, known: &[&str]) {
     }
 }
 
-fn size(fields: &mut Fields) -> (u32, u32) {
-    let text = fields.text("size").unwrap_or_default();
-    if text.is_empty() || text == "auto" {
-        return (0, 0);
+fn delivery(fields: &Fields) -> Delivery {
+    let text = |name| fields.value(name).and_then(Value::as_str);
+    match text("response_format") {
+        Some("url") => Delivery::Url,
+        None if text("model").is_some_and(|model| model.starts_with("dall-e-")) => Delivery::Both,
+        _ => Delivery::Base64,
     }
-    let sides = text.split_once('x').and_then(|(w, h)| Some((w.parse().ok()?, h.parse().ok()?)));
-    let Some((width, height)) = sides else {
-        let message =
-            format!("size: expected \"auto\" or a size such as \"512x512\", got {text:?}");
-        fields.fault("size", message, "value_error");
-        return (0, 0);
-    };
-    if let Err(error) = check_side("width", width).and(check_side("height", height)) {
-        fields.out_of_range("size", error);
-    }
-    (width, height)
 }
 
 /// The jobs of calls that are equal to one that is repeated: those that go on, and behind them those that have just ended
@@ -336,27 +330,32 @@ async fn finished(
     job: &wire::Job,
     form: &Form,
 ) -> Result<Response, Problem> {
-    let (mut data, mut size) = (Vec::new(), None);
-    if form.urls {
+    let mut data = vec![json!({}); job.artifacts.len()];
+    let asked = picture_of(job);
+    let mut size = (asked.width > 0).then(|| format!("{}x{}", asked.width, asked.height));
+    if form.delivery != Delivery::Base64 {
         front.note_link();
-        let (images, query) =
-            (format!("{}/api/v1/jobs/{}/images", form.base, job.job_id), form.format.query());
-        data.extend(
-            (0..job.artifacts.len()).map(|at| json!({ "url": format!("{images}/{at}{query}") })),
-        );
-        let drawn = picture_of(job);
-        size = (drawn.width > 0).then(|| format!("{}x{}", drawn.width, drawn.height));
-    } else {
-        for (at, png) in (0..).zip(front.pictures(call, job).await?) {
-            size = size.or_else(|| size_of(&png));
-            let text = front.infotext_of(job, at, &png);
-            let sent = form.format.of(front, png, Some(&text)).await?;
-            data.push(json!({ "b64_json": STANDARD.encode(&sent) }));
+        let images = format!("{}/api/v1/jobs/{}/images", form.base, job.job_id);
+        for (at, item) in data.iter_mut().enumerate() {
+            item["url"] = json!(format!("{images}/{at}{}", form.format.query()));
         }
     }
-    let created = job.submitted_ms / 1_000;
-    let format = form.format.name();
-    let body = json!({ "created": created, "data": data, "output_format": format, "size": size });
+    if form.delivery != Delivery::Url {
+        let images = front.pictures(call, job).await?;
+        size = images.first().and_then(size_of);
+        for ((at, png), item) in (0..).zip(images).zip(&mut data) {
+            let text = front.infotext_of(job, at, &png);
+            let sent = form.format.of(front, png, Some(&text)).await?;
+            item["b64_json"] = json!(STANDARD.encode(&sent));
+        }
+    }
+    let body = json!({
+        "created": job.submitted_ms / 1_000,
+        "data": data,
+        "output_format": form.format.name(),
+        "size": size,
+        "warnings": job::warnings(job),
+    });
     let mut response = ok(&body);
     tell(front, job, form, &mut response);
     Ok(response)

@@ -230,7 +230,7 @@ pub(super) const ROUTES: &[Route] = &[
         "sdapi",
         "Accepts options; cannot change the model",
         "WebuiOptions",
-        "Nothing",
+        "WebuiIgnoredOptions",
     ),
     ("get", "/sdapi/v1/sd-models", "sdapi", "The model", "", "WebuiModels"),
     ("get", "/sdapi/v1/samplers", "sdapi", "The sampler", "", "WebuiNames"),
@@ -383,7 +383,7 @@ fn kinds_of(schema: &str) -> &'static [&'static str] {
         "Events" | "PictureEvents" => &[EVENTS],
         "Bytes" => &["image/png", "image/jpeg", "image/webp"],
         "Text" => &["text/plain", "application/openmetrics-text"],
-        "Edit" => &["multipart/form-data"],
+        "Edit" => &["multipart/form-data", "application/json"],
         _ => &["application/json"],
     }
 }

@@ -4,7 +4,6 @@ use super::Front;
 use super::error::{Fault, Problem};
 use super::fields::Fields;
 use super::request::Call;
-use atelier_api::input_images::{self, Unreadable};
 use atelier_engine::text_to_image::check_strength;
 use atelier_proto::client::v1 as wire;
 use atelier_state::Digest;
@@ -24,7 +23,7 @@ pub(super) enum Picture {
 #[derive(Default)]
 pub(super) struct Given {
     pub(super) image: Option<Picture>,
-    /// What is light is drawn anew.
+    /// As [`atelier_imaging::mask`] reads it.
     pub(super) mask: Option<Picture>,
     /// 0: the default.
     pub(super) strength: f64,
@@ -127,35 +126,17 @@ impl Front {
         kept.map(|(artifact, _)| artifact.digest).map_err(|status| of_field(name, status))
     }
 
-    /// A mask as [`input_images::mask`] reads it; one that was sent before stays as it is.
+    /// Converts the file of a field on a blocking thread.
     ///
     /// # Errors
-    /// For what is no picture, and where others take long.
-    pub(super) async fn painted(
-        &self,
-        mask: Option<Picture>,
-        is_inverted: bool,
-    ) -> Result<Option<Picture>, Problem> {
-        let Some(Picture::Sent(sent)) = mask else { return Ok(mask) };
-        let mask = self.changed("mask", sent, move |sent| input_images::mask(sent, is_inverted));
-        Ok(Some(Picture::Sent(mask.await?)))
-    }
-
-    /// The mask that a picture's transparent part is, as [`input_images::mask_of_alpha`].
-    ///
-    /// # Errors
-    /// As [`Front::painted`].
-    pub(super) async fn mask_of(&self, name: &str, sent: Bytes) -> Result<Picture, Problem> {
-        self.changed(name, sent, input_images::mask_of_alpha).await.map(Picture::Sent)
-    }
-
-    async fn changed<T: Send + 'static>(
+    /// For an unreadable file, and when the node is busy with other images.
+    pub(super) async fn converted<T: Send + 'static>(
         &self,
         name: &str,
-        sent: Bytes,
-        change: impl FnOnce(&[u8]) -> Result<T, Unreadable> + Send + 'static,
+        file: Bytes,
+        convert: impl FnOnce(&[u8]) -> Result<T, atelier_imaging::Error> + Send + 'static,
     ) -> Result<T, Problem> {
-        let done = self.gateway.beside(move || change(&sent)).await;
+        let done = self.gateway.beside(move || Ok(convert(&file)?)).await;
         done.map_err(|status| of_field(name, status))
     }
 }

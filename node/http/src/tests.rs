@@ -1,18 +1,22 @@
 //! The HTTP dialects over the same log; a worker that draws at once where a test lets it.
 
 mod admin;
+mod browsers;
 mod callers;
 mod contract;
 mod guidance;
 mod input_images;
 mod kserve;
 mod loras;
+mod masks;
 mod models;
 mod native;
 mod openai;
+mod openai_fields;
 mod regions;
 mod remote_waiters;
 mod sdapi;
+mod sdapi_images;
 mod traces;
 
 use crate::{Front, Probes, router};
@@ -154,7 +158,7 @@ impl Door {
             artifacts.push(ArtifactRef { digest, bytes, media_type, holders: vec![NodeId(1)] });
         }
         let finished_ms = self.gateway.clock().wall_ms();
-        let complete = Complete { job, token, artifacts, finished_ms };
+        let complete = Complete { job, token, artifacts, finished_ms, warnings: Vec::new() };
         self.log.apply(&[Command::Complete(complete)]);
     }
 

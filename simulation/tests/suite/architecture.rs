@@ -11,6 +11,7 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("proto", "", ""),
     ("state", "", ""),
     ("diffusion", "", ""),
+    ("imaging", "", ""),
     ("ports", "proto state", ""),
     ("codec", "proto state", ""),
     ("engine", "proto state", ""),
@@ -20,8 +21,8 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("artifacts", "engine net ports proto state", ""),
     ("backup", "artifacts engine ports proto raft state storage", "net"),
     ("cluster", "artifacts codec engine net ports proto state", ""),
-    ("api", "artifacts cluster engine net ports proto state", "backup"),
-    ("http", "api engine net ports proto state", "artifacts cluster"),
+    ("api", "artifacts cluster engine imaging net ports proto state", "backup"),
+    ("http", "api engine imaging net ports proto state", "artifacts cluster"),
     (
         "peer",
         "api artifacts backup cluster engine http net ports proto raft state storage",

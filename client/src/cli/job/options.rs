@@ -51,7 +51,7 @@ pub(crate) struct JobOptions {
     /// Input image for img2img (PNG, JPEG or WebP); its size is the default output size
     #[arg(long, value_name = "FILE")]
     pub(crate) image: Option<PathBuf>,
-    /// Inpainting mask: only its light areas are regenerated
+    /// Inpainting mask: its light areas, or the paint on a transparent layer, are regenerated
     #[arg(long, value_name = "FILE", requires = "image")]
     pub(crate) mask: Option<PathBuf>,
     /// Denoising strength: how much the input image changes, 0.001 to 1 [default: 0.6]

@@ -158,12 +158,30 @@ crate::message_catalog! {
     pub(crate) image_corrupt(reason) = "image: the file cannot be read: {reason}";
     pub(crate) image_size_out_of_range(width, height, min, max) =
         "image: {width}x{height} pixels, expected {min} to {max} a side; resize it first";
+    pub(crate) image_too_many_pixels(width, height, megapixels) =
+        "image: {width}x{height} pixels, expected at most {megapixels} megapixels, or half as many \
+         with 16 bits a channel; resize it first";
     pub(crate) image_too_large(max) =
         "image: expected at most {max} bytes, got more; send a smaller one";
     pub(crate) image_not_stored(reason) =
         "the image could not be stored: {reason}; send it to another node";
     pub(crate) image_upload_timeout(seconds, bytes) =
         "image: no data arrived for {seconds} s after {bytes} bytes; send it again";
+    pub(crate) image_cropped(from, to, percent) =
+        "the input image of {from} was cropped at its centre to fit {to}, which cuts off \
+         {percent}%; omit the size to keep all of it";
+    pub(crate) color_profile_ignored() =
+        "the input image's colour profile is CMYK or damaged and was not applied, so colours may \
+         differ; convert the image to sRGB first";
+    pub(crate) mask_stretched(mask, image) =
+        "the mask of {mask} was stretched over the input image of {image}; send a mask with the \
+         image's aspect ratio";
+    pub(crate) mask_empty() =
+        "the mask selects nothing within the output, so nothing is regenerated; paint the area \
+         to regenerate white on black";
+    pub(crate) strength_below_one_step(strength, steps, needed) =
+        "strength {strength} is less than one of {steps} steps, and one whole step runs, so the \
+         image changes more than requested; this strength needs {needed} steps";
     pub(crate) mask_not_transparent() =
         "expected transparent pixels in the area to repaint, got none; make that area \
          transparent, or leave the mask out";

@@ -8,7 +8,7 @@ use crate::Front;
 use crate::error::Problem;
 use crate::format::Format;
 use crate::generate::{AGAIN, Holder, succeeded};
-use crate::job::is_terminal;
+use crate::job::{self, is_terminal};
 use crate::request::Call;
 use crate::{headers, sse};
 use atelier_api::limits::fair_semaphore::{CALLER, caller};
@@ -177,6 +177,7 @@ impl Streaming {
             let sent = format.of(&self.front, png, Some(&infotext)).await?;
             let mut data = common(&name, &job, size, &sent, format);
             data["usage"] = usage();
+            data["warnings"] = job::warnings(&job);
             text += &sse::event(&name, &data);
         }
         self.reader = self.call.open.as_ref().and_then(|open| self.front.reader(open, false));

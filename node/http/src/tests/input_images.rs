@@ -16,13 +16,13 @@ fn grey(width: u32, height: u32) -> Bytes {
     crate::png_of_tests(width, height)
 }
 
-fn put(bytes: &Bytes) -> Call<Body> {
+pub(super) fn put(bytes: &Bytes) -> Call<Body> {
     Call::post(PUT).body(Body::from(bytes.clone())).expect("a call")
 }
 
 impl Door {
     /// What the newest job begins from, with its own size.
-    fn source(&self) -> (TextToImage, Source) {
+    pub(super) fn source(&self) -> (TextToImage, Source) {
         let state = self.log.view.borrow().state.clone();
         let (_, job) = state.jobs().max_by_key(|(_, job)| job.sequence).expect("a job");
         let asked = TextToImage::decode(&job.submit.kind, &job.submit.parameters);
@@ -126,7 +126,7 @@ async fn webui_draws_a_picture_anew() {
     let info: Value = serde_json::from_str(answer["info"].as_str().expect("text")).expect("JSON");
     assert_eq!(info["denoising_strength"], json!(0.3));
     let notes = info["extra_generation_params"].as_object().expect("notes");
-    assert!(notes.contains_key("resize_mode") && notes.contains_key("init_images"), "{notes:?}");
+    assert!(notes.contains_key("init_images"), "{notes:?}");
     let text = info["infotexts"][0].as_str().expect("text");
     assert!(text.contains("Model: z-image-turbo, Denoising strength: 0.3"), "{text}");
     let (asked, source) = door.source();
@@ -134,7 +134,7 @@ async fn webui_draws_a_picture_anew() {
     let mask =
         door.gateway.artifact_store().fetch(source.mask.expect("a mask")).await.expect("kept");
     let inverted = input_images::read(&mask).expect("a picture");
-    assert_eq!(inverted.get_pixel(3, 3).0, [248; 3], "7 of 255, inverted");
+    assert_eq!(inverted.get_pixel(3, 3).0, [255; 3], "a dark mask, inverted");
     let told = door.post(REDRAW, &json!({ "prompt": "a cat", "init_images": [] })).await;
     assert_eq!(told.status, StatusCode::NOT_FOUND);
     assert_eq!(told.json()["detail"], "Init image not found");
@@ -143,7 +143,7 @@ async fn webui_draws_a_picture_anew() {
     assert_eq!(told.json()["detail"][0]["loc"], json!(["body", "init_images"]));
 }
 
-fn edit(parts: &[(&str, &[u8])], boundary: &str) -> Call<Body> {
+pub(super) fn edit(parts: &[(&str, &[u8])], boundary: &str) -> Call<Body> {
     let mut body = Vec::new();
     for (name, value) in parts {
         let head =
@@ -185,7 +185,7 @@ async fn openai_edits_a_picture_and_a_repeat_is_the_same_job() {
     check(&[("image", &picture), ("image", &picture), ("prompt", b"a cat")], "image").await;
     check(&[("image", b"a cat"), ("prompt", b"a cat")], "image").await;
     check(&[("image", &picture), ("mask", b"a cat"), ("prompt", b"a cat")], "mask").await;
-    let wrong = door.post(EDIT, &json!({ "prompt": "a cat" })).await;
+    let wrong = door.send(with(post(EDIT, &json!({})), "content-type", "text/plain")).await;
     assert_eq!(wrong.status, StatusCode::UNSUPPORTED_MEDIA_TYPE);
     assert_eq!(door.jobs(), 1);
 }

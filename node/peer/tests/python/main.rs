@@ -1,7 +1,7 @@
 //! A Python client, generated from the contracts by grpcio-tools, against a real peer; and the tools
 //! that people have ([`tools`]), also while a leader is killed ([`failover`]).
 //!
-//! `.ci/setup` installs the packages of `grpc.txt` and `tools.txt` before any test starts.
+//! `.ci/setup` installs the packages of the `.txt` files here before any test starts.
 
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 #![forbid(unsafe_code)]
@@ -34,7 +34,7 @@ impl Engine for Instant {
         _stop: CancellationToken,
     ) -> BoxFuture<'_, Result<Vec<Picture>, EngineError>> {
         let (media_type, data) = ("image/png".to_owned(), b"a picture".as_slice().into());
-        Box::pin(async { Ok(vec![Picture { image: 0, media_type, data }]) })
+        Box::pin(async { Ok(vec![Picture { image: 0, media_type, data, warnings: Vec::new() }]) })
     }
 
     fn ready(&self) -> watch::Receiver<EngineState> {

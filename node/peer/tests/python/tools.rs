@@ -52,7 +52,12 @@ impl Engine for Painter {
                     let _ = events.try_send(EngineEvent::Step(step));
                 }
                 let media_type = "image/png".to_owned();
-                pictures.push(Picture { image, media_type, data: data.into() });
+                pictures.push(Picture {
+                    image,
+                    media_type,
+                    data: data.into(),
+                    warnings: Vec::new(),
+                });
             }
             Ok(pictures)
         })
@@ -103,4 +108,17 @@ async fn webuiapi_openai_tritonclient_and_curl_work_unmodified() {
         (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{told}{errors}");
     assert!(told.ends_with("done\n"), "{told}{errors}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn langchains_dall_e_wrapper_works_unmodified() {
+    let Some(python) = python_with("langchain") else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let (peer, _) = start(directory.path(), painter()).await;
+    let address = peer.http_address().unwrap().to_string();
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/python/dall_e_wrapper.py");
+    let run = move || Command::new(python).arg(script).arg(address).output().unwrap();
+    let output = tokio::task::spawn_blocking(run).await.unwrap();
+    peer.stop().await;
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }

@@ -1,0 +1,159 @@
+//! Fits a job's input image and mask to its output size, and reports what that changes.
+
+use super::Unreadable;
+use crate::error::not_fetched;
+use crate::messages::errors;
+use crate::submit::level_needed;
+use crate::{Gateway, convert, guidance, warning};
+use atelier_artifacts::FetchError;
+use atelier_engine::text_to_image::{SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE, STRENGTH_MIN};
+use atelier_imaging::{self as imaging, Crop};
+use atelier_proto::client::v1 as wire;
+use atelier_state::features;
+use bytes::Bytes;
+use tonic::{Code, Status};
+
+/// Width and height.
+type Size = (u32, u32);
+
+/// The PNGs that an engine receives.
+struct Fitted {
+    size: Size,
+    image: Bytes,
+    mask: Option<Bytes>,
+    warnings: Vec<wire::Warning>,
+}
+
+impl Gateway {
+    /// Replaces a request's input image and mask by RGB PNGs of the output size, and fills in the
+    /// sides that the request leaves open. Every API's images pass through here.
+    ///
+    /// # Errors
+    /// FAILED_PRECONDITION in a cluster that is not upgraded yet, NOT_FOUND for an unknown digest.
+    pub(crate) async fn fit(
+        &self,
+        asked: &mut wire::TextToImage,
+    ) -> Result<Vec<wire::Warning>, Status> {
+        if asked.guidance.as_ref().is_none_or(guidance::is_off) && asked.source.is_none() {
+            return Ok(Vec::new());
+        }
+        level_needed(&self.view().state, features::INPUT_IMAGES, errors::input_images_need_level)?;
+        let Some(source) = &mut asked.source else { return Ok(Vec::new()) };
+        let steps = match asked.steps {
+            0 => self.model_defaults().await.steps,
+            steps => steps,
+        };
+        let _turn = self.turn().await?;
+        let image = self.fetch_input("source.image", &source.image).await?;
+        let mask = match source.mask.as_str() {
+            "" => None,
+            mask => Some(self.fetch_input("source.mask", mask).await?),
+        };
+        let size = (asked.width, asked.height);
+        let mut fitted = self.beside(move || fitted(image, mask, size)).await?;
+        (asked.width, asked.height) = fitted.size;
+        // Storing an unchanged image again keeps it from being collected before the log names it.
+        source.image = self.keep(fitted.image).await?.digest;
+        if let Some(mask) = fitted.mask {
+            source.mask = self.keep(mask).await?.digest;
+        }
+        if steps > 0 && (STRENGTH_MIN..1.0 / f64::from(steps)).contains(&source.strength) {
+            let needed = (1.0 / source.strength).ceil();
+            let message = errors::strength_below_one_step(source.strength, steps, needed);
+            fitted.warnings.push(warning("strength", message));
+        }
+        Ok(fitted.warnings)
+    }
+
+    async fn fetch_input(&self, field: &str, digest: &str) -> Result<Bytes, Status> {
+        let digest = convert::digest(digest)?;
+        self.artifacts.fetch(digest).await.map_err(|error| match error {
+            FetchError::NotFound(_) => {
+                errors::input_image_not_found(field, digest).status(Code::NotFound)
+            }
+            FetchError::Unavailable { .. } => not_fetched(error),
+        })
+    }
+}
+
+fn fitted(image: Bytes, mask: Option<Bytes>, asked: Size) -> Result<Fitted, Unreadable> {
+    let header = imaging::header(&image)?;
+    let (own, size) = (header.size, output_size(asked, header.size));
+    let mut fitted = Fitted { size, image, mask, warnings: Vec::new() };
+    if [size.0, size.1].iter().any(|side| !(SIDE_MIN..=SIDE_MAX).contains(side)) {
+        // Validation refuses this size next.
+        return Ok(fitted);
+    }
+    if header.is_profile_ignored {
+        fitted.warnings.push(warning("image", errors::color_profile_ignored()));
+    }
+    // Where both sides are open, both are rounded.
+    let rounding = if asked == (0, 0) { SIDE_MULTIPLE } else { SIDE_MULTIPLE / 2 };
+    if shape_difference(own, size) > f64::from(rounding) {
+        let percent = (Crop::new(own, size).lost() * 100.0).ceil();
+        let message = errors::image_cropped(text(own), text(size), percent);
+        fitted.warnings.push(warning("image", message));
+    }
+    if own != size || !header.is_rgb {
+        let opaque = super::read(&fitted.image)?;
+        fitted.image = imaging::to_png(&imaging::cover(&opaque, size));
+    }
+    let Some(mask) = &fitted.mask else { return Ok(fitted) };
+    let mask = imaging::mask(&imaging::decode(mask)?);
+    if shape_difference(own, mask.dimensions()) > f64::from(SIDE_MULTIPLE / 2) {
+        let message = errors::mask_stretched(text(mask.dimensions()), text(own));
+        fitted.warnings.push(warning("mask", message));
+    }
+    let mask = imaging::cover_mask(&mask, own, size);
+    if imaging::selects_nothing(&mask) {
+        fitted.warnings.push(warning("mask", errors::mask_empty()));
+    }
+    fitted.mask = Some(imaging::mask_to_png(&mask));
+    Ok(fitted)
+}
+
+/// Returns the fewest pixels by which a side of `size` must change to have the shape of `own`.
+fn shape_difference(own: Size, size: Size) -> f64 {
+    let ratio = f64::from(own.0) / f64::from(own.1);
+    let (width, height) = (f64::from(size.0), f64::from(size.1));
+    (height * ratio - width).abs().min((width / ratio - height).abs())
+}
+
+fn text((width, height): Size) -> String {
+    format!("{width}x{height}")
+}
+
+/// Fills in open sides: near the image's own size, or so that its aspect ratio is kept.
+fn output_size(asked: Size, own: Size) -> Size {
+    let near = |side: f64| {
+        let multiple = f64::from(SIDE_MULTIPLE);
+        let side = ((side / multiple).round() * multiple) as u32;
+        side.clamp(SIDE_MIN, SIDE_MAX)
+    };
+    let (width, height) = (f64::from(own.0), f64::from(own.1));
+    match asked {
+        (0, 0) => {
+            let shrunk = (f64::from(SIDE_MAX) / width.max(height)).min(1.0);
+            (near(width * shrunk), near(height * shrunk))
+        }
+        (w, 0) => (w, near(f64::from(w) * height / width)),
+        (0, h) => (near(f64::from(h) * width / height), h),
+        both => both,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_open_size_is_near_that_of_the_image() {
+        assert_eq!(output_size((0, 0), (512, 384)), (512, 384));
+        assert_eq!(output_size((0, 0), (500, 380)), (496, 384));
+        assert_eq!(output_size((0, 0), (4096, 2048)), (2048, 1024));
+        assert_eq!(output_size((0, 0), (16, 16)), (64, 64));
+        assert_eq!(output_size((256, 0), (512, 384)), (256, 192));
+        assert_eq!(output_size((0, 192), (512, 384)), (256, 192));
+        assert_eq!(output_size((128, 128), (512, 384)), (128, 128));
+    }
+}

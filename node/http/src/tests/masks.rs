@@ -1,0 +1,135 @@
+//! The pixels and warnings that input images and masks lead to.
+
+use super::input_images::{edit, put};
+use super::*;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use image::{ImageFormat, RgbImage, Rgba, RgbaImage};
+
+const BLACK: [u8; 4] = [0, 0, 0, 255];
+const WHITE: [u8; 4] = [255; 4];
+const CLEAR: [u8; 4] = [0; 4];
+const EDITS: &str = "/v1/images/edits";
+
+/// A PNG, 64 pixels high, whose first 32 columns have the colour `left`.
+fn png(width: u32, left: [u8; 4], right: [u8; 4]) -> Bytes {
+    let image = RgbaImage::from_fn(width, 64, |x, _| Rgba(if x < 32 { left } else { right }));
+    let mut bytes = std::io::Cursor::new(Vec::new());
+    image.write_to(&mut bytes, ImageFormat::Png).expect("writes to memory");
+    bytes.into_inner().into()
+}
+
+fn left_half() -> RgbImage {
+    atelier_api::input_images::read(&png(64, WHITE, BLACK)).expect("present")
+}
+
+impl Door {
+    /// Returns the input image and the mask that the engine of the newest job receives.
+    async fn inputs(&self) -> (RgbImage, Option<RgbImage>) {
+        let read = async |digest| {
+            let png = self.gateway.artifact_store().fetch(digest).await.expect("present");
+            assert!(atelier_imaging::header(&png).expect("present").is_rgb);
+            atelier_api::input_images::read(&png).expect("present")
+        };
+        let (_, source) = self.source();
+        let mask = match source.mask {
+            Some(mask) => Some(read(mask).await),
+            None => None,
+        };
+        (read(source.image).await, mask)
+    }
+
+    /// Submits a job on an image and returns the codes of its warnings.
+    async fn warnings_for(&self, image: &Bytes, mut body: Value) -> Vec<String> {
+        body["prompt"] = json!("a cat");
+        body["image"] = json!(STANDARD.encode(image));
+        let response = self.post("/api/v1/jobs", &body).await;
+        assert_eq!(response.status, StatusCode::ACCEPTED, "{:?}", response.body);
+        let warnings = response.json()["warnings"].as_array().expect("present").clone();
+        warnings
+            .iter()
+            .map(|warning| warning["code"].as_str().expect("present").to_owned())
+            .collect()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_mask_means_the_same_in_base64_and_by_digest() {
+    let door = door().risen();
+    let image = png(64, BLACK, CLEAR);
+    let brushes =
+        [(WHITE, CLEAR), (BLACK, CLEAR), ([9, 9, 9, 90], CLEAR), ([255, 0, 0, 255], BLACK)];
+    for (stroke, background) in brushes {
+        let mask = png(64, stroke, background);
+        let digest = door.send(put(&mask)).await.json()["digest"].clone();
+        for mask in [json!(STANDARD.encode(&mask)), digest] {
+            assert!(door.warnings_for(&image, json!({ "mask": mask })).await.is_empty());
+            assert_eq!(door.inputs().await.1, Some(left_half()), "{stroke:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_aspect_ratio_crops_the_image_and_the_mask_with_a_warning() {
+    let door = door().risen();
+    let wide = png(128, WHITE, BLACK);
+    let square = json!({ "width": 64, "height": 64, "mask": STANDARD.encode(&wide) });
+    assert_eq!(door.warnings_for(&wide, square).await, ["image_cropped", "mask_empty"]);
+    let black = RgbImage::new(64, 64);
+    assert_eq!(door.inputs().await, (black.clone(), Some(black)));
+
+    assert!(door.warnings_for(&png(135, WHITE, BLACK), json!({})).await.is_empty(), "rounding");
+    let other_shape = json!({ "mask": STANDARD.encode(png(64, WHITE, BLACK)) });
+    assert_eq!(door.warnings_for(&wide, other_shape).await, ["mask_stretched"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_strength_below_one_step_is_reported() {
+    let (door, image) = (door().risen(), png(64, WHITE, BLACK));
+    let of = async |strength: f64| {
+        door.warnings_for(&image, json!({ "steps": 8, "strength": strength })).await
+    };
+    assert_eq!(of(0.1).await, ["strength_below_one_step"]);
+    assert!(of(0.125).await.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_dall_e_2_takes_the_transparency_of_the_image_as_the_mask() {
+    let door = door().risen();
+    let mask_for = async |model: &str, image: Bytes| {
+        let parts = [("prompt", &b"a cat"[..]), ("model", model.as_bytes()), ("image", &image)];
+        assert_eq!(door.drawn(edit(&parts, "b")).await.status, StatusCode::OK);
+        door.inputs().await.1
+    };
+    assert_eq!(mask_for("dall-e-2", png(64, CLEAR, BLACK)).await, Some(left_half()));
+    assert_eq!(door.source().1.strength, 1.0);
+    assert_eq!(mask_for("dall-e-2", png(64, WHITE, BLACK)).await, None);
+    assert_eq!(mask_for("gpt-image-1", png(64, CLEAR, BLACK)).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_json_edit_takes_data_urls_and_nothing_else() {
+    let door = door().risen();
+    let inline =
+        |png| json!({ "image_url": format!("data:image/png;base64,{}", STANDARD.encode(png)) });
+    let (image, mask) = (inline(png(64, WHITE, BLACK)), inline(png(64, CLEAR, BLACK)));
+    let body = json!({ "prompt": "a cat", "images": [image], "mask": mask });
+    let response = door.drawn(post(EDITS, &body)).await;
+    assert_eq!(response.status, StatusCode::OK, "{:?}", response.body);
+    assert_eq!(door.inputs().await, (left_half(), Some(left_half())));
+
+    for (field, value, reason) in [
+        ("images", json!([{ "image_url": "https://example.invalid/a.png" }]), "fetches no URLs"),
+        ("images", json!([image, image]), "expected one image, got 2"),
+        ("images", json!([]), "got none"),
+        ("mask", json!({ "file_id": "file-1" }), "no file ids"),
+        ("strength", json!(0), "expected 0.001 to 1"),
+    ] {
+        let mut body = body.clone();
+        body[field] = value;
+        let error = door.post(EDITS, &body).await.json()["error"].clone();
+        assert_eq!(error["param"], field, "{error}");
+        assert!(error["message"].as_str().expect("present").contains(reason), "{error}");
+    }
+    assert_eq!(door.jobs(), 1);
+}

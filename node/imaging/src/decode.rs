@@ -1,0 +1,77 @@
+//! Decodes a file under limits on pixels and memory.
+
+use crate::{Error, color, format};
+use image::metadata::Orientation;
+use image::{DynamicImage, ImageDecoder, ImageReader, Limits};
+use std::io::Cursor;
+use std::sync::{Mutex, PoisonError};
+
+/// An image with a shorter side is refused.
+pub const INPUT_SIDE_MIN: u32 = 16;
+/// An image with a longer side is refused.
+pub const INPUT_SIDE_MAX: u32 = 16_384;
+/// An image with more pixels is refused. Sensors sold as 50 megapixels have up to 50.4 million.
+pub const INPUT_PIXELS_MAX: u64 = 51_000_000;
+/// An image with a longer side is scaled down.
+const DECODED_SIDE_MAX: u32 = 4096;
+/// An image whose samples take more bytes is refused: 8-bit RGBA fits at every size.
+const SAMPLE_BYTES_MAX: u64 = INPUT_PIXELS_MAX * 4;
+
+/// Held while an image that needs scaling down is in memory, so that a process has one at a time.
+static LARGE_IMAGE: Mutex<()> = Mutex::new(());
+
+/// Decodes a PNG, JPEG or WebP to upright 8-bit sRGB, with its alpha channel if it has one.
+///
+/// An image with a side above 4,096 pixels is divided by the smallest integer that makes it fit.
+///
+/// # Errors
+/// For another format, a damaged file, or a size out of range. The size is read from the header,
+/// before any pixel is decoded.
+pub fn decode(bytes: &[u8]) -> Result<DynamicImage, Error> {
+    decode_checked(bytes).map(|decoded| decoded.image)
+}
+
+pub(crate) struct Decoded {
+    pub(crate) image: DynamicImage,
+    /// The file has an ICC profile that could not be applied.
+    pub(crate) is_profile_ignored: bool,
+}
+
+pub(crate) fn decode_checked(bytes: &[u8]) -> Result<Decoded, Error> {
+    let reader = ImageReader::with_format(Cursor::new(bytes), format::detect(bytes)?);
+    let mut decoder = reader.into_decoder().map_err(Error::corrupt)?;
+    let (width, height) = decoder.dimensions();
+    if u64::from(width) * u64::from(height) > INPUT_PIXELS_MAX
+        || decoder.total_bytes() > SAMPLE_BYTES_MAX
+    {
+        return Err(Error::TooManyPixels(width, height));
+    }
+    if width.min(height) < INPUT_SIDE_MIN || width.max(height) > INPUT_SIDE_MAX {
+        return Err(Error::SideOutOfRange(width, height));
+    }
+    let mut limits = Limits::default();
+    limits.max_alloc = Some(SAMPLE_BYTES_MAX);
+    decoder.set_limits(limits).map_err(Error::corrupt)?;
+    let orientation = decoder.orientation().unwrap_or(Orientation::NoTransforms);
+    let profile = decoder.icc_profile().ok().flatten();
+
+    let divisor = width.max(height).div_ceil(DECODED_SIDE_MAX);
+    let _alone = (divisor > 1).then(|| LARGE_IMAGE.lock().unwrap_or_else(PoisonError::into_inner));
+    let mut image = DynamicImage::from_decoder(decoder).map_err(Error::corrupt)?;
+    if divisor > 1 {
+        image = divided(&image, divisor);
+    }
+    image = match image.color().has_alpha() {
+        true => image.into_rgba8().into(),
+        false => image.into_rgb8().into(),
+    };
+    image.apply_orientation(orientation);
+    let is_profile_ignored = profile.is_some_and(|icc| color::to_srgb(&mut image, &icc).is_none());
+    Ok(Decoded { image, is_profile_ignored })
+}
+
+/// Averages blocks of pixels. Unlike a Lanczos filter, this needs no floating-point copy.
+pub(crate) fn divided(image: &DynamicImage, divisor: u32) -> DynamicImage {
+    let side = |side: u32| (side / divisor).max(INPUT_SIDE_MIN);
+    image.thumbnail_exact(side(image.width()), side(image.height()))
+}

@@ -1,0 +1,29 @@
+//! Decodes, converts, resizes and encodes images and masks.
+//!
+//! ```text
+//! file ─ decode ─► upright sRGB with alpha ─┬─ flatten ─┬─ cover ─ to_png ─► engine
+//!                      (what is stored)     └─ mask ────┘
+//! ```
+//!
+//! Every function is synchronous and deterministic. The crate knows nothing of requests or of
+//! storage. Files come from clients, so decoding has limits on pixels and memory.
+
+mod color;
+mod decode;
+mod encode;
+mod error;
+mod format;
+mod mask;
+mod resize;
+#[cfg(test)]
+mod tests;
+mod upload;
+pub mod webui;
+
+pub use color::flatten;
+pub use decode::{INPUT_PIXELS_MAX, INPUT_SIDE_MAX, INPUT_SIDE_MIN, decode};
+pub use encode::{mask_to_png, to_jpeg, to_png, to_webp};
+pub use error::Error;
+pub use mask::{mask, mask_of_transparency, selects_nothing};
+pub use resize::{Crop, cover, cover_mask};
+pub use upload::{Header, header, normalize};

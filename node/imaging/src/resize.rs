@@ -1,0 +1,60 @@
+//! Fits an image to another size without stretching it.
+
+use image::imageops::{self, FilterType};
+use image::{GrayImage, RgbImage};
+
+/// The centred part of an image that has the aspect ratio of a target size.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Crop {
+    from: (u32, u32),
+    width: u32,
+    height: u32,
+}
+
+impl Crop {
+    /// Returns the largest such part. Sizes are width and height, and not zero.
+    pub fn new(from: (u32, u32), to: (u32, u32)) -> Crop {
+        let side = |other: u32, along: u32, across: u32| {
+            (f64::from(other) * f64::from(along) / f64::from(across)).round() as u32
+        };
+        let width = side(from.1, to.0, to.1).clamp(1, from.0);
+        let height = side(from.0, to.1, to.0).clamp(1, from.1);
+        Crop { from, width, height }
+    }
+
+    /// Returns the share of the image that is cut off, from 0 to 1.
+    pub fn lost(&self) -> f64 {
+        let area = |width: u32, height: u32| f64::from(width) * f64::from(height);
+        1.0 - area(self.width, self.height) / area(self.from.0, self.from.1)
+    }
+
+    fn corner(&self) -> (u32, u32) {
+        ((self.from.0 - self.width) / 2, (self.from.1 - self.height) / 2)
+    }
+}
+
+/// Crops an image at its centre to the aspect ratio of `size`, then scales it to `size`.
+pub fn cover(image: &RgbImage, size: (u32, u32)) -> RgbImage {
+    let crop = Crop::new(image.dimensions(), size);
+    let (x, y) = crop.corner();
+    let part = imageops::crop_imm(image, x, y, crop.width, crop.height).to_image();
+    imageops::resize(&part, size.0, size.1, FilterType::Lanczos3)
+}
+
+/// Does to a mask what [`cover`] does to its image, which has `image_size`.
+///
+/// A mask of another size spans the whole image. No new grey levels appear.
+pub fn cover_mask(mask: &GrayImage, image_size: (u32, u32), size: (u32, u32)) -> GrayImage {
+    let crop = Crop::new(image_size, size);
+    let (left, top) = crop.corner();
+    let nearest = |at: u32, target: u32, start: u32, kept: u32, image: u32, mask: u32| {
+        let in_image =
+            f64::from(start) + (f64::from(at) + 0.5) * f64::from(kept) / f64::from(target);
+        ((in_image * f64::from(mask) / f64::from(image)) as u32).min(mask - 1)
+    };
+    GrayImage::from_fn(size.0, size.1, |x, y| {
+        let x = nearest(x, size.0, left, crop.width, image_size.0, mask.width());
+        let y = nearest(y, size.1, top, crop.height, image_size.1, mask.height());
+        *mask.get_pixel(x, y)
+    })
+}
