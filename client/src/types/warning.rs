@@ -16,6 +16,9 @@ pub struct Warning {
 
 impl fmt::Display for Warning {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&self.message)
+        match self.field.as_str() {
+            "" => out.write_str(&self.message),
+            field => write!(out, "{} (field: {field})", self.message),
+        }
     }
 }

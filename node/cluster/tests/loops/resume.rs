@@ -247,7 +247,12 @@ async fn resumed_job_has_the_engine_warnings_once_from_their_level_on() {
     use atelier_state::{RaiseFeatures, features};
 
     for level in [features::WARNINGS - 1, features::WARNINGS] {
-        let (cluster, peer) = alone();
+        let (cluster, clock) = (PerfectCluster::new(Leads::Everyone), TestClock::new(WALL_MS));
+        // The node reports this level as its highest, so the leader raises no further.
+        let liveness = Arc::new(LivenessTable::telling(LEASE, Arc::default(), level));
+        let shelf = Arc::new(MemoryShelf::new(clock.clone()));
+        let peer = TestPeer::sharing(cluster.log(1), clock, shelf, liveness);
+        peer.lead();
         cluster.apply(Command::RaiseFeatures(RaiseFeatures { level }));
         let engine = FakeEngine::failing([EngineError::Crashed("fault".to_owned())]);
         let _worker = peer.work_as(Some(engine.clone()), |settings| settings.checkpoint_steps = 1);
