@@ -72,7 +72,8 @@ fn text_to_image_to_wire(parameters: TextToImage) -> wire::TextToImage {
         .map(|Guidance { scale, negative_prompt }| wire::Guidance { scale, negative_prompt });
     let source = source.map(|Source { image, strength, mask }| wire::Source {
         image,
-        strength: strength.unwrap_or(0.0),
+        // 0 means the default on the wire, so an explicit 0 is sent as a value that nodes refuse.
+        strength: strength.map_or(0.0, |it| if it == 0.0 { 1e-6 } else { it }),
         mask: mask.unwrap_or_default(),
     });
     let loras =

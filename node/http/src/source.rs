@@ -8,7 +8,7 @@ use atelier_engine::text_to_image::check_strength;
 use atelier_proto::client::v1 as wire;
 use atelier_state::Digest;
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::STANDARD_PAD_INDIFFERENT as BASE64;
 use bytes::Bytes;
 
 /// One picture.
@@ -70,11 +70,11 @@ pub(super) fn in_base64(text: &str) -> Option<Picture> {
     Some(Picture::Sent(bytes_of(base64)?))
 }
 
-/// Reads base64 of something, also in lines, as `base64` and Python's `encodebytes` write it; none where it is none.
+/// Decodes base64, with or without padding and line breaks; `None` if it is invalid or empty.
 pub(super) fn bytes_of(base64: &str) -> Option<Bytes> {
     let bytes = match base64.contains(|c: char| c.is_ascii_whitespace()) {
-        true => STANDARD.decode(base64.split_ascii_whitespace().collect::<String>()),
-        false => STANDARD.decode(base64),
+        true => BASE64.decode(base64.split_ascii_whitespace().collect::<String>()),
+        false => BASE64.decode(base64),
     };
     bytes.ok().filter(|bytes| !bytes.is_empty()).map(Bytes::from)
 }

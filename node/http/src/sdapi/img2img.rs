@@ -47,9 +47,6 @@ pub(super) async fn handle(front: &Front, request: Request) -> Result<Response, 
     drop(body);
     let mut warnings = Vec::from_iter(png_info::fill(&mut fields, &front.model_name()));
     let image = init_image(&mut fields, &mut warnings)?;
-    if let Some(mask) = fields.take_text("mask") {
-        fields.fill("mask", padded(mask).into());
-    }
     let mask = source::picture(&mut fields, "mask");
     let options = Options::read(&mut fields, mask.is_some(), &mut warnings);
     let mut params = Params::read(front, &front.gateway.model_defaults().await, &mut fields);
@@ -102,7 +99,7 @@ fn init_image(
         .next()
         .ok_or_else(|| Problem::not_found(messages::init_image_missing()))?;
     let image = match first {
-        Value::String(text) => source::in_base64(&padded(text)),
+        Value::String(text) => source::in_base64(&text),
         _ => None,
     };
     if image.is_none() {
@@ -110,14 +107,6 @@ fn init_image(
         fields.fault("init_images", message, "value_error");
     }
     Ok(image)
-}
-
-/// Restores the padding that some clients strip from base64. A digest needs none.
-fn padded(mut text: String) -> String {
-    let base64 = text.split_once("base64,").map_or(text.as_str(), |(_, base64)| base64);
-    let length = base64.bytes().filter(|byte| !byte.is_ascii_whitespace()).count();
-    text.push_str(&"==="[..length.next_multiple_of(4) - length]);
-    text
 }
 
 async fn bytes_of(
