@@ -2,12 +2,14 @@
 
 use prost::Message;
 
-const FILES: [&str; 11] = [
+const FILES: &[&str] = &[
+    "client/v1/auth.proto",
     "client/v1/client.proto",
     "client/v1/models.proto",
     "client/v1/regions.proto",
     "engine/v1/engine.proto",
     "inference/v2/inference.proto",
+    "peer/v1/auth.proto",
     "peer/v1/entry.proto",
     "peer/v1/files.proto",
     "peer/v1/peer.proto",

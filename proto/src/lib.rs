@@ -17,6 +17,7 @@
 /// The contracts themselves, an encoded `FileDescriptorSet`, for gRPC reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
+pub mod credentials;
 pub mod line;
 pub mod metadata;
 pub mod pieces;

@@ -383,7 +383,7 @@ fn bytes_of(command: &Command) -> usize {
             texts.sum::<usize>() + bytes_of_author(&set.author)
         }
         Command::NoteAct(note) => note.act.len() + bytes_of_author(&note.author),
-        Command::ChangeRegistry(_) | Command::ChangeRegions(_) => {
+        Command::ChangeRegistry(_) | Command::ChangeRegions(_) | Command::ChangeAuth(_) => {
             prost::Message::encoded_len(&atelier_codec::command_to_proto(command))
         }
         Command::Assign(_)

@@ -4,14 +4,14 @@
 //! keeps its bytes and its format, so that both can run in one cluster.
 
 use super::records::{author_from_proto, author_to_proto, change_from_proto, change_to_proto};
-use super::{COMMAND_FORMAT, DecodeError, array, check_format, regions, registry};
+use super::{COMMAND_FORMAT, DecodeError, array, auth, check_format, regions, registry};
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::command::Command as Kind;
 use atelier_state::{
-    AllocateNode, ArtifactRef, Assign, Author, Cancel, ChangeRegions, ChangeRegistry, Command,
-    Complete, Digest, Expire, Fail, FencingToken, Forget, ForgetKeys, JobId, NodeId, NoteAct,
-    RaiseFeatures, RegisterNode, Release, RemoveNode, Revoke, RevokeReason, SetNode, SetSettings,
-    Submit, TenantKey, Warning, limits,
+    AllocateNode, ArtifactRef, Assign, Author, Cancel, ChangeAuth, ChangeRegions, ChangeRegistry,
+    Command, Complete, Digest, Expire, Fail, FencingToken, Forget, ForgetKeys, JobId, NodeId,
+    NoteAct, RaiseFeatures, RegisterNode, Release, RemoveNode, Revoke, RevokeReason, SetNode,
+    SetSettings, Submit, TenantKey, Warning, limits,
 };
 use bytes::Bytes;
 
@@ -102,6 +102,10 @@ fn later_to_proto(command: &Command) -> Kind {
         }),
         Command::ChangeRegions(command) => Kind::ChangeRegions(pb::ChangeRegions {
             change: Some(regions::change_to_proto(&command.change)),
+            author: Some(author_to_proto(&command.author)),
+        }),
+        Command::ChangeAuth(command) => Kind::ChangeAuth(pb::ChangeAuth {
+            change: Some(auth::change_to_proto(&command.change)),
             author: Some(author_to_proto(&command.author)),
         }),
         // Named, so that the compiler asks for one that is new.
@@ -227,6 +231,10 @@ fn later_from_proto(kind: Kind) -> Result<Command, DecodeError> {
             change: regions::change_from_proto(command.change)?,
             author: author_from_proto(command.author),
         }),
+        Kind::ChangeAuth(command) => Command::ChangeAuth(Box::new(ChangeAuth {
+            change: auth::change_from_proto(command.change)?,
+            author: author_from_proto(command.author),
+        })),
         _ => return Err(DecodeError::missing("command").newer()),
     })
 }

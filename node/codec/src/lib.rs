@@ -9,6 +9,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod auth;
 pub mod command;
 pub mod records;
 pub mod regions;
@@ -19,7 +20,7 @@ pub use command::{command_from_proto, command_to_proto};
 pub use reply::{reply_from_proto, reply_to_proto};
 
 /// The latest format of a command that this version reads. It writes each in the format that it needs.
-pub const COMMAND_FORMAT: u32 = atelier_state::features::WARNINGS;
+pub const COMMAND_FORMAT: u32 = atelier_state::features::API_KEYS;
 
 /// Why bytes or messages mean nothing here.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

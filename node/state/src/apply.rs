@@ -22,6 +22,7 @@
 //! Below feature level 2 everything is as the version before did it, byte by byte in a snapshot:
 //! both may run in one cluster. `check_features` holds back what that one would not understand.
 
+mod auth;
 mod nodes;
 mod records;
 mod regions;
@@ -73,6 +74,7 @@ impl State {
             Command::Mark => Ok(self.mark(index)),
             Command::NoteAct(note) => Ok(self.note(index, note)),
             Command::ChangeRegistry(change) => self.change_registry(index, change),
+            Command::ChangeAuth(change) => self.change_auth(index, change),
             Command::ChangeRegions(change) => self.change_regions(index, change),
         });
         outcome.unwrap_or_else(Reply::Refused)

@@ -1,5 +1,6 @@
 //! What may be asked of the state: the closed list of commands.
 
+use crate::auth::AuthChange;
 use crate::features;
 use crate::job::{ArtifactRef, JobId};
 use crate::lease::{FencingToken, RevokeReason};
@@ -57,6 +58,8 @@ pub enum Command {
     ChangeRegistry(Box<ChangeRegistry>),
     /// Changes the regions or a worker's health. Needs feature level 9.
     ChangeRegions(ChangeRegions),
+    /// Changes the access policy. Needs feature level 11.
+    ChangeAuth(Box<ChangeAuth>),
 }
 
 /// Accepts a job.
@@ -293,6 +296,15 @@ pub struct ChangeRegions {
     pub author: Author,
 }
 
+/// Changes the access policy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ChangeAuth {
+    /// What changes.
+    pub change: AuthChange,
+    /// Who asked for it.
+    pub author: Author,
+}
+
 impl Command {
     /// Creates a change of the regions that a node makes by itself, at a wall clock time.
     pub fn regions(change: RegionsChange, at_ms: u64) -> Command {
@@ -315,6 +327,7 @@ impl Command {
             Command::Complete(complete) if !complete.warnings.is_empty() => features::WARNINGS,
             Command::Submit(submit) if submit.model.is_some() => features::MODEL_REGISTRY,
             Command::ChangeRegistry(_) => features::MODEL_REGISTRY,
+            Command::ChangeAuth(_) => features::API_KEYS,
             Command::ChangeRegions(_) => features::REGIONS,
             Command::SetSettings(set) => {
                 let levels = set.changes.iter().map(|change| settings::level_of(&change.key));

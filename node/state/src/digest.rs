@@ -5,6 +5,7 @@
 //! records and are left out. A change of this encoding belongs to a feature level, since nodes of two
 //! builds compare digests.
 
+mod auth;
 mod regions;
 mod registry;
 
@@ -60,6 +61,9 @@ impl State {
         }
         if level >= features::REGIONS {
             encoder.regions(&self.regions);
+        }
+        if level >= features::API_KEYS {
+            encoder.auth(&self.auth);
         }
         Digest(*encoder.hasher.finalize().as_bytes())
     }

@@ -27,5 +27,7 @@ pub const MODEL_REGISTRY: u32 = 8;
 pub const REGIONS: u32 = 9;
 /// Jobs with warnings.
 pub const WARNINGS: u32 = 10;
+/// API keys and restricted anonymous access.
+pub const API_KEYS: u32 = 11;
 /// The highest level that this version supports; `RaiseFeatures` beyond it stops a node.
-pub const LATEST: u32 = WARNINGS;
+pub const LATEST: u32 = API_KEYS;

@@ -29,6 +29,7 @@
 
 pub mod apply;
 pub mod audit;
+pub mod auth;
 pub mod cancel;
 pub mod command;
 pub mod digest;
@@ -55,9 +56,9 @@ pub mod warning;
 pub use audit::{Invariant, Violation};
 pub use cancel::{CancelCause, PartialResult};
 pub use command::{
-    AllocateNode, Assign, Cancel, ChangeRegions, ChangeRegistry, Command, Complete, Expire, Fail,
-    Forget, ForgetKeys, NoteAct, RaiseFeatures, RegisterNode, Release, RemoveNode, Revoke, SetNode,
-    SetSettings, Submit, TenantKey,
+    AllocateNode, Assign, Cancel, ChangeAuth, ChangeRegions, ChangeRegistry, Command, Complete,
+    Expire, Fail, Forget, ForgetKeys, NoteAct, RaiseFeatures, RegisterNode, Release, RemoveNode,
+    Revoke, SetNode, SetSettings, Submit, TenantKey,
 };
 pub use job::{ArtifactRef, Attempt, Digest, DigestError, Job, JobId, JobIdError, Phase};
 pub use keys::KeyRecord;

@@ -1,6 +1,7 @@
 //! The state as plain data: what a snapshot must hold, and nothing that follows from it.
 
 use crate::audit::{self, Invariant, Violation};
+use crate::auth::Auth;
 use crate::fair::{PRIORITIES, Tenant};
 use crate::job::{Job, JobId, Phase};
 use crate::keys::KeyRecord;
@@ -54,6 +55,8 @@ pub struct Snapshot {
     pub registry: Arc<Registry>,
     /// Empty below feature level 9.
     pub regions: Arc<Regions>,
+    /// The access policy.
+    pub auth: Arc<Auth>,
 }
 
 /// Why data is not a state. Nothing is repaired: fetch the snapshot anew from another peer.
@@ -109,6 +112,7 @@ impl State {
             trail: self.trail().cloned().collect(),
             registry: Arc::clone(&self.registry),
             regions: Arc::clone(&self.regions),
+            auth: Arc::clone(&self.auth),
         }
     }
 
@@ -138,6 +142,7 @@ impl State {
             trail: snapshot.trail.into_iter().map(Arc::new).collect(),
             registry: snapshot.registry,
             regions: snapshot.regions,
+            auth: snapshot.auth,
             nodes: snapshot.nodes.into_iter().collect(),
             ..State::default()
         };

@@ -4,6 +4,7 @@
 //! follow from them and are rebuilt from a snapshot. Jobs are written by `insert`, `change` and
 //! `remove` alone, so no command can forget an index.
 
+use crate::auth::Auth;
 use crate::command::{Submit, TenantKey};
 use crate::fair::Fair;
 use crate::features;
@@ -41,6 +42,7 @@ pub struct State {
     pub(crate) trail: Vector<Arc<TrailRecord>>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) regions: Arc<Regions>,
+    pub(crate) auth: Arc<Auth>,
     // Derived.
     pub(crate) queue: Queue,
     pub(crate) leases: OrdSet<(NodeId, JobId)>,

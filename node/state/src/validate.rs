@@ -5,6 +5,7 @@
 
 mod registry;
 
+use crate::auth::{AuthChange, KEY_NAME_BYTES_MAX, Role, is_key_name};
 use crate::command::{
     Command, Complete, Fail, RegisterNode, RemoveNode, Revoke, SetNode, SetSettings, Submit,
 };
@@ -58,6 +59,10 @@ pub fn check(command: &Command) -> Result<(), Refusal> {
         Command::NoteAct(note) => {
             length("act", note.act.len(), 1..=TEXT_BYTES_MAX)?;
             check_author(&note.author)
+        }
+        Command::ChangeAuth(command) => {
+            check_auth(&command.change)?;
+            check_author(&command.author)
         }
         Command::ChangeRegions(command) => {
             check_regions(&command.change)?;
@@ -159,6 +164,15 @@ fn check_set_node(set: &SetNode) -> Result<(), Refusal> {
         length("label's value", value.len(), 0..=NAME_BYTES_MAX)?;
     }
     check_author(&set.author)
+}
+
+fn check_auth(change: &AuthChange) -> Result<(), Refusal> {
+    let (AuthChange::Create(key) | AuthChange::Init(key)) = change else { return Ok(()) };
+    length("name", key.name.len(), 1..=KEY_NAME_BYTES_MAX)?;
+    if !is_key_name(&key.name) {
+        return Err(invalid("name", "letters, digits and .-_@", format!("{:?}", key.name)));
+    }
+    length("tenant", key.tenant.len(), usize::from(key.role == Role::Generate)..=NAME_BYTES_MAX)
 }
 
 fn check_regions(change: &RegionsChange) -> Result<(), Refusal> {

@@ -4,6 +4,7 @@ use super::SNAPSHOT_FORMAT;
 use super::chunks::Chunks;
 use super::entry::{log_id_from_proto, log_id_to_proto, membership_to_proto, stored_membership};
 use crate::types::SnapshotMeta;
+use atelier_codec::auth::{auth_from_proto, auth_to_proto};
 use atelier_codec::command::{
     artifact_to_proto, artifacts_from_proto, job, job_bytes, kept, submit_from_proto,
     submit_to_proto, warnings_from_proto, warnings_to_proto,
@@ -204,6 +205,7 @@ fn tail_to_proto(snapshot: &Snapshot, whole: bool) -> pb::StateSnapshot {
         features: snapshot.features,
         marked: snapshot.marked.0,
         trail: snapshot.trail.iter().map(act_to_proto).collect(),
+        auth: (snapshot.features >= features::API_KEYS).then(|| auth_to_proto(&snapshot.auth)),
         regions: (snapshot.features >= features::REGIONS)
             .then(|| regions_to_proto(&snapshot.regions)),
         registry: (snapshot.features >= features::MODEL_REGISTRY)
@@ -251,6 +253,7 @@ fn state_from_proto(
             .collect::<Result<_, _>>()?,
         marked: LogIndex(snapshot.marked),
         trail: snapshot.trail.into_iter().map(act_from_proto).collect(),
+        auth: Arc::new(auth_from_proto(snapshot.auth.unwrap_or_default())?),
         regions: Arc::new(regions_from_proto(snapshot.regions.unwrap_or_default())?),
         registry: Arc::new(registry_from_proto(snapshot.registry.unwrap_or_default())?),
         ..first

@@ -1,6 +1,7 @@
 //! What is kept beside jobs: tenants, keys, settings, the trail.
 
 use super::{Invariant, Violation, ensure, violation};
+use crate::auth::{API_KEYS_MAX, Auth};
 use crate::features;
 use crate::job::{JobId, Phase};
 use crate::keys::keys_max;
@@ -20,6 +21,7 @@ pub(super) fn check(state: &State) -> Result<(), Violation> {
     check_settings(state)?;
     check_trail(state)?;
     check_regions(state)?;
+    check_auth(state)?;
     let unfinished = state.jobs.iter().filter(|(_, job)| !job.phase.is_terminal());
     let timed = unfinished.filter(|(_, job)| job.submit.deadline_ms > 0);
     let deadlines: OrdSet<_> = timed.map(|(id, job)| (job.submit.deadline_ms, *id)).collect();
@@ -45,6 +47,14 @@ fn check_level(state: &State) -> Result<(), Violation> {
         && state.marked.0 == 0
         && state.trail.is_empty();
     ensure(is_plain, Invariant::S7, || "records of feature level 2 at level 1".to_owned())
+}
+
+fn check_auth(state: &State) -> Result<(), Violation> {
+    let auth = &**state.auth();
+    let is_sound = (state.features.0 >= features::API_KEYS || *auth == Auth::default())
+        && auth.keys.len() <= API_KEYS_MAX
+        && (!auth.is_closed() || auth.check_admin_besides(None).is_ok());
+    ensure(is_sound, Invariant::S6, || "the access policy is inconsistent".to_owned())
 }
 
 fn check_regions(state: &State) -> Result<(), Violation> {

@@ -25,6 +25,7 @@ pub(super) fn is_same(before: &State, after: &State) -> bool {
         && before.trail == after.trail
         && before.registry == after.registry
         && before.regions == after.regions
+        && before.auth == after.auth
 }
 
 /// Finds the tenants whose finish tags changed: before and after, zeros for one that is not there.
@@ -194,7 +195,12 @@ impl Step<'_> {
         ensure(may_switch || before.regions == after.regions, Invariant::S8, || {
             format!("the regions changed by {:?}", self.command)
         })?;
+        let may_authorize = matches!(self.command, Command::ChangeAuth(_));
+        ensure(may_authorize || before.auth == after.auth, Invariant::S8, || {
+            format!("the access policy changed by {:?}", self.command)
+        })?;
         let may_act = may_set
+            || may_authorize
             || may_switch
             || may_register
             || is_risen
@@ -252,7 +258,7 @@ impl Step<'_> {
                 is_noted && last.is_some_and(|it| it.act == note.act && it.author == note.author)
             }
             // `audit::check` covers what it leaves behind.
-            Command::ChangeRegistry(_) | Command::ChangeRegions(_) => true,
+            Command::ChangeRegistry(_) | Command::ChangeRegions(_) | Command::ChangeAuth(_) => true,
             _ => false,
         }
     }
