@@ -105,3 +105,12 @@ fn fetch_takes_a_file_or_a_format_after_o() {
     }
     assert_eq!(code(&run(&peers[0], &["job", "list", "-o", file])), 2);
 }
+
+#[test]
+fn a_missing_input_image_is_found_before_anything_is_submitted() {
+    let (world, peers) = cluster(1);
+    let directory = tempfile::tempdir().unwrap();
+    let output = download(&peers[0], directory.path(), "prompt,image\ncat,\ndog,nope.png\n", &[]);
+    assert!(stderr(&output).contains("line 3: cannot read"), "{}", stderr(&output));
+    assert_eq!((code(&output), lock(&world).jobs.len()), (2, 0));
+}

@@ -72,7 +72,9 @@ fn format_or_file(text: &str) -> Result<OutputValue, String> {
     match Format::from_str(text, false) {
         Ok(format) => Ok(OutputValue::Format(format)),
         Err(_) if text == STDOUT || text.contains(['.', '/']) => Ok(OutputValue::File(text.into())),
-        Err(_) => Err(format!("expected text, json, yaml, name, or a file such as {text}.png")),
+        Err(_) => Err(format!(
+            "expected text, json, yaml, name, or a file such as {text}.png or {text}/image.png"
+        )),
     }
 }
 

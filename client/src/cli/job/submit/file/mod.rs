@@ -38,6 +38,17 @@ pub(super) struct Row {
     pub(super) options: JobOptions,
 }
 
+impl Row {
+    /// Reports an input image or a mask that does not exist.
+    fn unreadable_input(&self) -> Option<Failure> {
+        self.options.image.iter().chain(&self.options.mask).find_map(|path| {
+            let error = std::fs::metadata(path).err()?;
+            let failure = format!("cannot read {}: {error}", path.display());
+            Some(Failure::new(Exit::Usage, failure).of_line(self.number))
+        })
+    }
+}
+
 /// The rows of a file. A failure is the last item.
 pub(super) type Rows = mpsc::Receiver<Result<Row, Failure>>;
 
@@ -105,7 +116,12 @@ impl Source {
         if !can_be_reread || text.layout.format == FileFormat::Jsonl {
             return Ok(text);
         }
-        self.rows(text, |_| true).map_err(|failure| failure.hint("nothing was submitted"))?;
+        let mut unreadable = None;
+        let read = self.rows(text, |row| {
+            unreadable = row.unreadable_input();
+            unreadable.is_none()
+        });
+        unreadable.map_or(read, Err).map_err(|failure| failure.hint("nothing was submitted"))?;
         self.open()
     }
 
