@@ -15,11 +15,12 @@ use axum::response::Response;
 use futures_util::{StreamExt, stream};
 use ipnet::IpNet;
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Once};
 
 const FOR: &str = "x-forwarded-for";
 const PATH_PREFIX: &str = "x-forwarded-prefix";
+const PRIVATE_NETWORKS: &str = "127.0.0.0/8,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,::1,fc00::/7";
 const PREFIX_BYTES_MAX: usize = 256;
 
 tokio::task_local! {
@@ -27,7 +28,8 @@ tokio::task_local! {
     static PREFIX: Arc<str>;
 }
 
-/// The networks of the proxies whose forwarding headers are believed. The default is loopback.
+/// The networks of the proxies whose forwarding headers are believed. The default is loopback and
+/// the private networks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TrustedProxies(Arc<[IpNet]>);
 
@@ -48,8 +50,7 @@ pub(super) struct Forwarded {
 
 impl Default for TrustedProxies {
     fn default() -> Self {
-        let v4 = IpNet::new_assert(Ipv4Addr::LOCALHOST.into(), 8).trunc();
-        Self(Arc::new([v4, IpAddr::from(Ipv6Addr::LOCALHOST).into()]))
+        Self::parse(PRIVATE_NETWORKS).expect("the networks are valid")
     }
 }
 

@@ -55,3 +55,9 @@ fn the_client_is_the_last_address_that_is_not_a_trusted_proxy() {
     check(PROXY, &[(FOR, "192.0.2.5, unknown")], None);
     check(PROXY, &[("forwarded", r#"for=192.0.2.5, x=", for=192.0.2.9"#)], None);
 }
+
+#[test]
+fn by_default_a_load_balancer_on_a_private_network_is_trusted() {
+    let trusts = |sender: &str| TrustedProxies::default().trusts(sender.parse().ok());
+    assert_eq!([PROXY, "[::1]:999", STRANGER].map(trusts), [true, true, false]);
+}
