@@ -53,6 +53,7 @@ pub(super) struct Sources {
     certificate: Source,
     key: Source,
     ca: Option<Source>,
+    client_certificate_optional: bool,
 }
 
 /// What handshakes are made with.
@@ -72,6 +73,7 @@ impl Sources {
             certificate: Source::read("tls.certificate", &files.certificate)?,
             key: Source::read("tls.key", &files.key)?,
             ca: has_ca.then(|| Source::read("tls.ca", &files.ca)).transpose()?,
+            client_certificate_optional: files.client_certificate_optional,
         })
     }
 }
@@ -79,7 +81,7 @@ impl Sources {
 impl Credentials {
     /// Checks the files one by one, and whether key and certificate belong together.
     pub(super) fn of(sources: Sources) -> Result<Credentials, TlsError> {
-        let Sources { certificate, key, ca } = &sources;
+        let Sources { certificate, key, ca, client_certificate_optional } = &sources;
         let (chain, ending) = certificate.certificates()?;
         let secret = key.private_key()?;
         let (mut roots, mut endings) = (RootCertStore::empty(), vec![ending]);
@@ -95,6 +97,10 @@ impl Credentials {
             Some(ca) => {
                 let roots = Arc::new(roots.clone());
                 let clients = WebPkiClientVerifier::builder_with_provider(roots, provider.clone());
+                let clients = match client_certificate_optional {
+                    true => clients.allow_unauthenticated(),
+                    false => clients,
+                };
                 clients.build().map_err(|error| ca.fault(error))?
             }
             None => WebPkiClientVerifier::no_client_auth(),

@@ -11,6 +11,8 @@ pub struct TlsFiles {
     pub key: PathBuf,
     /// The authority that peers and their clients prove themselves by.
     pub ca: PathBuf,
+    /// Whether gRPC accepts clients without a certificate although `ca` is set.
+    pub client_certificate_optional: bool,
 }
 
 impl TlsFiles {

@@ -32,6 +32,7 @@ fn write(directory: &Path, authority: &Authority) -> TlsFiles {
         certificate: file("certificate.pem", certificate.pem()),
         key: file("key.pem", key.serialize_pem()),
         ca: file("ca.pem", authority.pem()),
+        client_certificate_optional: false,
     }
 }
 
@@ -74,6 +75,30 @@ async fn peers_of_one_authority_speak_and_no_others() {
     assert!(refused.contains("the same tls.ca?"), "{refused}");
     let plain = ask(&crate::system::TonicDial, &address).await.expect_err("it speaks plain");
     assert!(plain.contains("this port speaks TLS") && plain.contains("tls.certificate"), "{plain}");
+}
+
+#[tokio::test]
+async fn grpc_accepts_a_client_without_a_certificate_only_if_configured() {
+    use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto::ring};
+
+    let (directory, authority) = (tempfile::tempdir().expect("a directory"), authority());
+    let files = write(directory.path(), &authority);
+    let mut roots = RootCertStore::empty();
+    roots.add(authority.der().clone()).expect("a CA");
+    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let config = config.with_safe_default_protocol_versions().expect("supported");
+    let config = Arc::new(config.with_root_certificates(roots).with_no_client_auth());
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("it is bound");
+    for is_optional in [false, true] {
+        let tls = open(&TlsFiles { client_certificate_optional: is_optional, ..files.clone() });
+        let socket = TcpStream::connect(address).await.expect("it listens");
+        let connector = tokio_rustls::TlsConnector::from(config.clone());
+        let client = connector.connect(address.ip().into(), socket);
+        let (socket, _) = listener.accept().await.expect("a connection");
+        let (_client, accepted) = tokio::join!(client, tls.accept(Port::Grpc, socket));
+        assert_eq!(accepted.is_ok(), is_optional);
+    }
 }
 
 #[tokio::test]

@@ -30,4 +30,10 @@ pub(super) const FIELDS: &[Field] = &[
         "The CA that signs node and client certificates. gRPC then requires a client\n\
          certificate; HTTP does not. Required for TLS with more than one node."
     ),
+    switch!(
+        "tls.client_certificate_optional",
+        tls.client_certificate_optional,
+        "Accept gRPC clients without a certificate, so that an API key is enough. Set it only\n\
+         in a closed cluster: in an open one, anyone who can connect has full access."
+    ),
 ];
