@@ -6,6 +6,7 @@ use atelier_client::NodeId;
 use clap::Subcommand;
 
 use super::init::layout::{self, Site};
+use super::init::secure::SecureArgs;
 use crate::cli::address;
 use crate::cli::connection::args::StaleArgs;
 use crate::cli::output::format::OutputArgs;
@@ -84,6 +85,8 @@ pub(crate) struct InitArgs {
     /// Allow exactly two voters, although the failure of either one then stops the cluster
     #[arg(long)]
     pub(crate) accept_two_voters: bool,
+    #[command(flatten)]
+    pub(crate) security: SecureArgs,
 }
 
 #[derive(Debug, clap::Args)]

@@ -2,21 +2,21 @@
 
 mod file;
 pub(super) mod layout;
+pub(super) mod secure;
 
-use std::fs::OpenOptions;
-use std::io::{Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
+use std::io::Read;
 
 use super::args::InitArgs;
 use crate::cli::address::Place;
 use crate::cli::connection::context::Context;
+use crate::cli::deploy::new_files::{NewFile, write_all};
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::cluster::InitView;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::note;
 use file::{configuration, listener};
 use layout::{Layout, Role, is_name};
+use secure::Credentials;
 
 /// Bytes of chance in a token; printed as twice as many hexadecimal digits.
 const TOKEN_BYTES: usize = 32;
@@ -33,30 +33,23 @@ pub(super) fn run(context: &Context, args: &InitArgs) -> Result<Exit, Failure> {
     let peers: &[String] = &Vec::from_iter(layout.nodes.iter().map(|node| node.address.clone()));
     check_places(peers)?;
     let token = token()?;
-    std::fs::create_dir_all(directory).map_err(|error| {
-        let what = format!("cannot create the directory {}: {error}", directory.display());
-        Failure::new(Exit::Failed, what).hint("choose another --directory")
-    })?;
-    let paths: Vec<_> =
-        (1..=peers.len()).map(|node| directory.join(format!("peer-{node}.toml"))).collect();
-    // Before the first is written, since half a cluster's files are of no use.
-    if let Some(path) = paths.iter().find(|path| path.symlink_metadata().is_ok()) {
-        return Err(not_written(path, &"it already exists"));
+    let generate = || Credentials::generate(&args.security, &layout);
+    let mut credentials = args.security.secure.then(generate).transpose()?;
+    let files = write(args, &token, &layout, credentials.as_mut())?;
+    if credentials.is_none() {
+        warn_if_exposed(peers);
     }
-    let mut files = Vec::new();
-    for (node, path) in (1..).zip(&paths) {
-        let text = configuration(args, &token, &layout, node);
-        // The token lets whoever reads it into the cluster.
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-        let mut file = file.map_err(|error| not_written(path, &error))?;
-        file.write_all(text.as_bytes()).map_err(|error| not_written(path, &error))?;
-        files.push(path.display().to_string());
-    }
-    warn_if_exposed(peers);
     layout.warning().into_iter().for_each(note);
     if context.output.is_json() {
         let view = InitView { cluster: name.to_owned(), token, files };
         context.output.document(&Document::from(Body::Init(view)))?;
+        return Ok(Exit::Ok);
+    }
+    if let Some(credentials) = credentials {
+        note(&format!("wrote {} files to {}", files.len(), directory.display()));
+        credentials.describe_files(&layout);
+        describe(&layout);
+        secure::describe_commands(directory, &peers[0]);
         return Ok(Exit::Ok);
     }
     context.output.line(&token)?;
@@ -67,6 +60,25 @@ pub(super) fn run(context: &Context, args: &InitArgs) -> Result<Exit, Failure> {
         peers[0]
     ));
     Ok(Exit::Ok)
+}
+
+/// Writes the configurations, then the files that it takes from `credentials`. Returns all paths.
+fn write(
+    args: &InitArgs,
+    token: &str,
+    layout: &Layout,
+    credentials: Option<&mut Credentials>,
+) -> Result<Vec<String>, Failure> {
+    let file = |number| {
+        let security = credentials.as_ref().map(|it| it.sections(number)).unwrap_or_default();
+        let text = configuration(args, token, layout, number, &security);
+        NewFile::secret(&format!("peer-{number}.toml"), text)
+    };
+    let mut files: Vec<_> = (1..=layout.nodes.len()).map(file).collect();
+    if let Some(credentials) = credentials {
+        files.append(&mut credentials.files);
+    }
+    write_all(&args.directory, &files)
 }
 
 /// Prints which file belongs on which machine, and what to do next.
@@ -98,14 +110,10 @@ fn warn_if_exposed(peers: &[String]) {
     if places.any(|place| matches!(listener(&place.host), "0.0.0.0" | "[::]")) {
         note(
             "warning: these files serve HTTP and gRPC on all interfaces, without authentication or \
-             encryption; restrict the ports with a firewall, or configure [tls] and `listen.http`",
+             encryption; the API is unauthenticated, so anyone who can connect is an \
+             administrator; use --secure, or restrict the ports with a firewall",
         );
     }
-}
-
-fn not_written(path: &Path, why: &dyn std::fmt::Display) -> Failure {
-    Failure::new(Exit::Conflict, format!("{} was not written: {why}", path.display()))
-        .hint("choose another --directory; existing files are never overwritten")
 }
 
 /// Refuses peers that would be one, or would take one another's port: each serves HTTP beside gRPC.
@@ -145,9 +153,13 @@ const fn http_port(grpc: u16) -> u16 {
 }
 
 fn token() -> Result<String, Failure> {
-    let mut chance = [0; TOKEN_BYTES];
-    std::fs::File::open("/dev/urandom")?.read_exact(&mut chance)?;
-    Ok(chance.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(random::<TOKEN_BYTES>()?.iter().map(|byte| format!("{byte:02x}")).collect())
+}
+
+fn random<const BYTES: usize>() -> Result<[u8; BYTES], Failure> {
+    let mut bytes = [0; BYTES];
+    std::fs::File::open("/dev/urandom")?.read_exact(&mut bytes)?;
+    Ok(bytes)
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Arguments of `atelier deploy`.
 
 use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 
 use clap::Subcommand;
 
@@ -16,6 +17,14 @@ pub(crate) struct DeployArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DeployCommand {
+    #[command(flatten)]
+    Balancer(Balancer),
+    /// Issue a certificate for a node or a proxy, from the CA of `cluster init --secure`
+    Certificate(CertificateArgs),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Balancer {
     /// Print an nginx configuration
     Nginx(ProxyArgs),
     /// Print an HAProxy configuration
@@ -35,6 +44,22 @@ pub(crate) struct ProxyArgs {
     /// Address on which the proxy listens
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7800")]
     pub(crate) listen: SocketAddr,
+    /// Serve HTTPS with this PEM file, which holds a certificate and its private key
+    #[arg(long, value_name = "FILE")]
+    pub(crate) listen_pem: Option<PathBuf>,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct CertificateArgs {
+    /// Writes NAME.pem and NAME.key
+    #[arg(value_parser = file_stem)]
+    pub(crate) name: String,
+    /// The host names and IP addresses that nodes and clients connect to
+    #[arg(required = true, value_name = "HOST", value_parser = super::ca::host)]
+    pub(crate) hosts: Vec<String>,
+    /// Directory that holds ca.pem and ca.key, and gets the new files
+    #[arg(long, default_value = ".", value_name = "DIR")]
+    pub(crate) directory: PathBuf,
 }
 
 #[derive(Debug, clap::Args)]
@@ -55,6 +80,14 @@ pub(crate) struct KeepalivedArgs {
     #[arg(long, value_name = "N", default_value_t = 78)]
     #[arg(value_parser = clap::value_parser!(u8).range(1..))]
     pub(crate) router_id: u8,
+}
+
+fn file_stem(text: &str) -> Result<String, String> {
+    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+    if is_plain && (1..=64).contains(&text.len()) {
+        return Ok(text.to_owned());
+    }
+    Err("expected 1 to 64 letters, digits, `-`, `.` or `_`".to_owned())
 }
 
 fn interface(text: &str) -> Result<String, String> {

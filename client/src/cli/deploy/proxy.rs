@@ -1,29 +1,41 @@
 //! The configurations of nginx and HAProxy.
 
-use std::net::SocketAddr;
 use std::path::Path;
 
+use super::args::ProxyArgs;
 use super::backend::Backend;
+use super::ca::SHARED_NAME;
 use crate::cli::failure::{Exit, Failure};
+use crate::cli::output::text::note;
 
+/// `ca` verifies the nodes' certificates; `None` if they serve plain HTTP.
 pub(super) fn nginx(
     backends: &[Backend],
-    listen: SocketAddr,
-    tls: bool,
+    args: &ProxyArgs,
+    ca: Option<&Path>,
 ) -> Result<String, Failure> {
-    if tls {
-        return Err(Failure::new(
-            Exit::Conflict,
-            "the nginx configuration needs nodes without TLS",
+    let listen = match args.listen_pem.as_deref().map(plain_path).transpose()? {
+        None => args.listen.to_string(),
+        Some(pem) => format!(
+            "{} ssl;\n        ssl_certificate {pem};\n        ssl_certificate_key {pem};\n        \
+             ssl_protocols TLSv1.2 TLSv1.3",
+            args.listen
+        ),
+    };
+    let verify = ca.map(plain_path).transpose()?.map(|ca| {
+        format!(
+            "        # nginx expects one name in the certificates of all nodes.\n        \
+             proxy_ssl_name {SHARED_NAME};\n        proxy_ssl_verify on;\n        \
+             proxy_ssl_trusted_certificate {ca};\n        proxy_ssl_protocols TLSv1.2 TLSv1.3;\n"
         )
-        .why(["nginx expects the same certificate name from all nodes of an upstream".to_owned()])
-        .hint("use `atelier deploy haproxy`"));
-    }
+    });
     let servers = |options: &str| {
         lines(backends, |it| format!("        server {} {options}{};", it.address(), backup(it)))
     };
     Ok(include_str!("nginx.conf")
-        .replace("{{listen}}", &listen.to_string())
+        .replace("{{listen}}", &listen)
+        .replace("{{scheme}}", if ca.is_some() { "https" } else { "http" })
+        .replace("{{verify}}", &verify.unwrap_or_default())
         .replace("{{entrances}}", &servers("fail_timeout=5s"))
         .replace("{{nodes}}", &servers("max_fails=0")))
 }
@@ -31,21 +43,30 @@ pub(super) fn nginx(
 /// `ca` verifies the nodes' certificates; `None` if they serve plain HTTP.
 pub(super) fn haproxy(
     backends: &[Backend],
-    listen: SocketAddr,
+    args: &ProxyArgs,
     ca: Option<&Path>,
 ) -> Result<String, Failure> {
+    let pem = args.listen_pem.as_deref().map(plain_path).transpose()?;
+    let https = pem.map(|pem| format!(" ssl crt {pem}")).unwrap_or_default();
     let ca = ca.map(plain_path).transpose()?;
     let servers = lines(backends, |it| {
         // HAProxy checks certificates against host names only.
         let is_name = !it.host.starts_with('[') && it.host.parse::<std::net::IpAddr>().is_err();
         let name = if is_name { format!(" verifyhost {}", it.host) } else { String::new() };
-        let tls = ca.map(|ca| format!(" ssl verify required ca-file {ca}{name}"));
+        let tls = ca.as_ref().map(|ca| format!(" ssl verify required ca-file {ca}{name}"));
         let (address, tls) = (it.address(), tls.unwrap_or_default());
         format!("    server node{} {address}{tls}{}", it.node, backup(it))
     });
     Ok(include_str!("haproxy.cfg")
-        .replace("{{listen}}", &listen.to_string())
+        .replace("{{listen}}", &format!("{}{https}", args.listen))
         .replace("{{servers}}", &servers))
+}
+
+/// Warns if clients would send their API keys over the network without TLS.
+pub(super) fn warn_if_unencrypted(args: &ProxyArgs) {
+    if args.listen_pem.is_none() && !args.listen.ip().is_loopback() {
+        note("warning: clients reach this proxy without encryption; add --listen-pem FILE");
+    }
 }
 
 fn lines(backends: &[Backend], line: impl Fn(&Backend) -> String) -> String {
@@ -58,10 +79,11 @@ fn backup(backend: &Backend) -> &'static str {
     if backend.is_standby { " backup" } else { "" }
 }
 
-fn plain_path(path: &Path) -> Result<&str, Failure> {
+fn plain_path(path: &Path) -> Result<String, Failure> {
+    let path = std::path::absolute(path)?;
     let is_plain = |text: &&str| text.chars().all(|c| c.is_alphanumeric() || "/-._".contains(c));
-    path.to_str().filter(is_plain).ok_or_else(|| {
-        let what = format!("the path of --ca cannot be written into a configuration: {path:?}");
+    path.to_str().filter(is_plain).map(str::to_owned).ok_or_else(|| {
+        let what = format!("this path cannot be written into a configuration: {path:?}");
         Failure::new(Exit::Usage, what).hint("use a path of letters, digits, `/`, `-`, `.` and `_`")
     })
 }

@@ -7,12 +7,14 @@ use std::path::Path;
 
 use atelier_client::Member;
 
-use super::args::KeepalivedArgs;
+use super::args::{KeepalivedArgs, ProxyArgs};
 use super::{backend, gdnsd, keepalived, proxy};
 use crate::cli::fixtures;
 
-const LISTEN: SocketAddr =
-    SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 7800);
+const LISTEN: &ProxyArgs = &ProxyArgs {
+    listen: SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 7800),
+    listen_pem: None,
+};
 
 fn member(node: u64, labels: &[(&str, &str)]) -> Member {
     let labels =
@@ -31,7 +33,7 @@ fn the_shipped_nginx_configuration_is_the_one_generated_for_the_demo() {
         address: format!("http://127.0.0.1:{}", 7851 + 10 * node),
         ..member(node, &[])
     });
-    let generated = proxy::nginx(&backend::of(&demo, None).unwrap(), LISTEN, false).unwrap();
+    let generated = proxy::nginx(&backend::of(&demo, None).unwrap(), LISTEN, None).unwrap();
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/deploy/nginx.conf");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(&path, &generated).unwrap();
@@ -63,7 +65,7 @@ async fn a_region_name_stays_in_its_comment() {
     let members = [1, 2].map(|node| member(node, &[("region", region)]));
     let backends = backend::of(&members, Some(region)).unwrap();
     for text in [
-        proxy::nginx(&backends, LISTEN, false),
+        proxy::nginx(&backends, LISTEN, None),
         proxy::haproxy(&backends, LISTEN, None),
         keepalived::render(&backends, &vip(1, &[]), false).await,
         gdnsd::render(&backends, None, false).await,
@@ -82,7 +84,22 @@ fn an_invalid_address_or_path_is_rejected() {
     }
     let backends = backend::of(&[member(1, &[])], None).unwrap();
     assert!(proxy::haproxy(&backends, LISTEN, Some(Path::new("/a b"))).is_err());
-    assert!(proxy::nginx(&backends, LISTEN, true).is_err());
+    assert!(proxy::nginx(&backends, LISTEN, Some(Path::new("/a;b"))).is_err());
+}
+
+#[test]
+fn proxies_verify_tls_nodes_and_can_serve_https() {
+    let backends = backend::of(&[member(1, &[])], None).unwrap();
+    let args = ProxyArgs { listen: LISTEN.listen, listen_pem: Some("/proxy.pem".into()) };
+    let ca = Some(Path::new("/ca.pem"));
+    let nginx = proxy::nginx(&backends, &args, ca).unwrap();
+    for line in ["7800 ssl;", "proxy_ssl_verify on;", "proxy_ssl_trusted_certificate /ca.pem;"] {
+        assert!(nginx.contains(line), "{line}");
+    }
+    assert!(!nginx.contains("http://"), "{nginx}");
+    let haproxy = proxy::haproxy(&backends, &args, ca).unwrap();
+    assert!(haproxy.contains("7800 ssl crt /proxy.pem"), "{haproxy}");
+    assert!(haproxy.contains("verify required ca-file /ca.pem"), "{haproxy}");
 }
 
 #[tokio::test]

@@ -13,12 +13,14 @@ const ROUND_TRIP_MS_DEFAULT: u64 = 100;
 const ENGINE: &str = "# A model directory in the diffusers layout; enabled = false for a node that \
                       only votes.\nmodel = \"\"\n";
 
-/// Returns the file of the node at a position of the layout, counted from 1.
+/// Returns the file of the node at a position of the layout, counted from 1. `security` holds
+/// further sections.
 pub(super) fn configuration(
     args: &InitArgs,
     token: &str,
     layout: &Layout,
     number: usize,
+    security: &str,
 ) -> String {
     let (name, node) = (&args.name, &layout.nodes[number - 1]);
     let own = &node.address;
@@ -48,7 +50,7 @@ pub(super) fn configuration(
          data = \"atelier-data-{number}\"\n\
          {regions}{witness}{membership}\n\
          [listen]\ngrpc = \"{host}:{port}\"\nhttp = \"{host}:{http}\"\nadvertise = {own:?}\n\n\
-         {timing}[engine]\n{engine}"
+         {security}{timing}[engine]\n{engine}"
     )
 }
 
@@ -105,7 +107,7 @@ mod tests {
         let words = ["init", "c"].into_iter().chain(line.split(' '));
         let args = Line::try_parse_from(words).ok()?.args;
         let layout = Layout::of(&args).ok()?;
-        let file = |number| configuration(&args, "t", &layout, number).parse().unwrap();
+        let file = |number| configuration(&args, "t", &layout, number, "").parse().unwrap();
         Some((1..=layout.nodes.len()).map(file).collect())
     }
 
