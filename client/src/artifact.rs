@@ -45,6 +45,9 @@ impl Client {
             let refusal = match self.fetch_once(&budget, &endpoint, wanted).await {
                 Got::Bytes(bytes) => return Ok(bytes),
                 Got::Unsound(error) => error,
+                Got::Failure(failure) if failure.is_denial() => {
+                    return Err(failure.into_error().into());
+                }
                 Got::Failure(failure) if failure.class == Class::Final => {
                     ArtifactError::Call(failure.into_error())
                 }

@@ -101,6 +101,11 @@ impl Failure {
         Self::new(address, &status)
     }
 
+    /// Whether the node refused the caller's key or role, as every other node would.
+    pub(crate) fn is_denial(&self) -> bool {
+        matches!(self.code, Code::Unauthenticated | Code::PermissionDenied)
+    }
+
     fn tried(&self) -> Tried {
         Tried { address: self.address.clone(), why: self.message.clone() }
     }

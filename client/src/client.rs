@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response};
 
+use crate::api_key::ApiKey;
 use crate::balancer::Wish;
 use crate::batcher::{Gatherer, Unsettled};
 use crate::budget::{Budget, Failure, Kind, Next};
@@ -35,6 +36,8 @@ const STALE_KEY: &str = atelier_proto::metadata::STALE;
 const LEARN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Who leads is asked again so often; at once where an endpoint falls silent.
 const LEARN_EVERY: Duration = Duration::from_secs(10);
+/// A caller that may not list the members asks again this rarely, in case the policy has changed.
+const LEARN_EVERY_DENIED: Duration = Duration::from_secs(600);
 
 /// Speaks with a cluster through any of its peers.
 ///
@@ -53,6 +56,8 @@ struct Shared {
     gatherer: Gatherer,
     waiter: Waiter,
     learned: AtomicBool,
+    /// Whether the last request for the members was denied.
+    members_denied: AtomicBool,
     /// Whether the cluster is known to have the model registry.
     has_registry: AtomicBool,
     /// When the members are asked for again.
@@ -71,6 +76,22 @@ impl Client {
     ) -> Result<Self, ConnectError> {
         let dial = pool::dial(&options);
         Self::with_dial(endpoints, options, dial)
+    }
+
+    /// As [`Client::connect`], and sends an API key with every request.
+    ///
+    /// The key goes to the endpoints and to the members that they name. Without [`Options::tls`]
+    /// it is not encrypted.
+    ///
+    /// # Errors
+    /// As [`Client::connect`]. The cluster checks the key later: see [`Error::denial`].
+    pub fn connect_with_key(
+        endpoints: impl IntoIterator<Item = impl AsRef<str>>,
+        options: Options,
+        key: &ApiKey,
+    ) -> Result<Self, ConnectError> {
+        let (dial, key) = (pool::dial(&options), key.clone());
+        Self::with_dialer(endpoints, options, move |address| Ok(key.authorize(dial(address)?)))
     }
 
     /// The same over lines that the caller makes, as a simulated network does.
@@ -95,8 +116,17 @@ impl Client {
         let learned = AtomicBool::new(!options.learn_members);
         let learn_at = Mutex::new(Instant::now());
         let (gatherer, waiter) = (Gatherer::default(), Waiter::default());
-        let has_registry = AtomicBool::new(false);
-        let shared = Shared { options, pool, gatherer, waiter, learned, has_registry, learn_at };
+        let (has_registry, members_denied) = Default::default();
+        let shared = Shared {
+            options,
+            pool,
+            gatherer,
+            waiter,
+            learned,
+            members_denied,
+            has_registry,
+            learn_at,
+        };
         Ok(Self { shared: Arc::new(shared), model_version: Arc::default() })
     }
 
@@ -113,7 +143,11 @@ impl Client {
     /// feature level is checked once.
     pub(crate) async fn model_version(&self) -> Result<&str, Error> {
         if !self.model_version.is_empty() && !self.shared.has_registry.load(Ordering::Relaxed) {
-            check_level(self.status().await?.features)?;
+            match self.status().await {
+                // A node that checks API keys is newer than the registry.
+                Err(error) if error.denial().is_some() => {}
+                status => check_level(status?.features)?,
+            }
             self.shared.has_registry.store(true, Ordering::Relaxed);
         }
         Ok(&self.model_version)
@@ -419,7 +453,8 @@ impl Client {
         self.book(&failure);
         let random = self.options().entropy.draw();
         let last = failure.clone();
-        if self.options().learn_members && budget.asks_around(&failure) {
+        let may_learn = self.options().learn_members && !self.are_members_denied();
+        if may_learn && budget.asks_around(&failure) {
             let patience = LEARN_TIMEOUT.min(budget.left(Instant::now()));
             // Best effort: a failure only means that fewer endpoints are known.
             drop(self.members_of(&endpoint, patience).await);
@@ -450,7 +485,7 @@ impl Client {
     /// Learns once where the other members are, so that a long call outlives its endpoints.
     /// Best effort: a failure only means that fewer endpoints are known.
     pub(crate) async fn learn_members(&self) {
-        if !self.shared.learned.load(Ordering::Relaxed) {
+        if !self.shared.learned.load(Ordering::Relaxed) && !self.are_members_denied() {
             self.ask_for_members().await;
         }
     }
@@ -472,9 +507,24 @@ impl Client {
 
     async fn ask_for_members(&self) {
         let members = self.members_as(Kind::Local);
-        let Ok(Ok(members)) = timeout(LEARN_TIMEOUT, members).await else { return };
-        self.shared.learned.store(true, Ordering::Relaxed);
-        self.meet(&members);
+        match timeout(LEARN_TIMEOUT, members).await {
+            Ok(Ok(members)) => {
+                self.shared.learned.store(true, Ordering::Relaxed);
+                self.shared.members_denied.store(false, Ordering::Relaxed);
+                self.meet(&members);
+            }
+            Ok(Err(error)) if error.denial().is_some() => self.note_members_denied(),
+            Ok(Err(_)) | Err(_) => {}
+        }
+    }
+
+    pub(crate) fn are_members_denied(&self) -> bool {
+        self.shared.members_denied.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_members_denied(&self) {
+        self.shared.members_denied.store(true, Ordering::Relaxed);
+        *self.learn_at() = Instant::now() + LEARN_EVERY_DENIED;
     }
 
     /// Learns who is there, and knocks at those that nobody has seen yet.

@@ -3,6 +3,7 @@
 //! Checks what it reads: an answer that breaks the contract is [`Error::Malformed`], not a
 //! default value.
 
+pub(crate) mod auth;
 mod models;
 pub(crate) mod operations;
 mod queue;

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use tonic::Code;
+
 use crate::types::{Job, JobId};
 
 /// A client could not be made: an address cannot be dialled.
@@ -157,8 +159,8 @@ pub enum Error {
         /// Expected and got.
         what: String,
     },
-    /// The peer failed inside.
-    #[error("the node at {address} failed; see its log ({code}): {message}")]
+    /// The node failed, or it denied the request: see [`Error::denial`].
+    #[error("{}: {message}", internal(.address, .code))]
     Internal {
         /// Who.
         address: String,
@@ -169,7 +171,43 @@ pub enum Error {
     },
 }
 
+/// Why a node refused the caller. Such a request is never retried.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Denial {
+    /// The API key is missing, wrong, revoked or expired.
+    Unauthenticated,
+    /// The caller's role does not allow the request.
+    PermissionDenied,
+}
+
+impl Denial {
+    /// Reads the `code` of [`Error::Internal`].
+    fn of(code: &str) -> Option<Self> {
+        if code == Code::Unauthenticated.description() {
+            return Some(Self::Unauthenticated);
+        }
+        (code == Code::PermissionDenied.description()).then_some(Self::PermissionDenied)
+    }
+}
+
+fn internal(address: &str, code: &str) -> String {
+    match Denial::of(code) {
+        Some(Denial::Unauthenticated) => "not authenticated".to_owned(),
+        Some(Denial::PermissionDenied) => "permission denied".to_owned(),
+        None => format!("the node at {address} failed; see its log ({code})"),
+    }
+}
+
 impl Error {
+    /// Returns why the caller was refused, if the cause is its API key or the lack of one.
+    pub fn denial(&self) -> Option<Denial> {
+        match self {
+            Self::Internal { code, .. } => Denial::of(code),
+            _ => None,
+        }
+    }
+
     /// The leader's address, where the cluster named it.
     pub fn leader(&self) -> Option<&str> {
         match self {

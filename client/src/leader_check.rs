@@ -41,7 +41,14 @@ impl Client {
     }
 
     async fn standing(&self, endpoint: &Endpoint, allowed: Duration) -> Result<(), Failure> {
-        let members = self.members_of(endpoint, allowed).await?;
+        // A caller that may not list the members relies on the node's own check for a leader.
+        if self.are_members_denied() {
+            return Ok(());
+        }
+        let members = match self.members_of(endpoint, allowed).await {
+            Err(failure) if failure.is_denial() => return Ok(()),
+            listed => listed?,
+        };
         let Some(why) = unconfirmed(&members) else { return Ok(()) };
         let leader = members.iter().find(|member| member.leader && !member.alive);
         Err(Failure::unled(&endpoint.address, why, leader.map(|leader| leader.address.clone())))
@@ -67,6 +74,9 @@ impl Client {
             Ok(Err(status)) => Failure::new(address, &status),
             Err(_) => Failure::timeout(address, allowed),
         };
+        if failed.is_denial() {
+            self.note_members_denied();
+        }
         Err(failed.of_a_question())
     }
 }

@@ -32,7 +32,9 @@
 #![forbid(unsafe_code)]
 #![deny(missing_docs)]
 
+mod api_key;
 mod artifact;
+mod auth;
 mod balancer;
 mod batcher;
 mod breaker;
@@ -59,9 +61,11 @@ mod upload;
 mod wait;
 mod watch;
 
+pub use api_key::{ApiKey, ParseApiKeyError};
 pub use atelier_proto::line::{Line, LineError};
+pub use auth::API_KEYS_LEVEL;
 pub use client::Client;
-pub use error::{ArtifactError, ConnectError, Error, GenerateError, Tried};
+pub use error::{ArtifactError, ConnectError, Denial, Error, GenerateError, Tried};
 pub use generate::{Generated, Image};
 pub use models::{MODEL_REGISTRY_LEVEL, check_lora_name, check_version_name};
 pub use mute::MutePlan;
@@ -77,6 +81,9 @@ pub use types::{
     Purged, QueueStats, RefusalKind, Replacement, Role, Setting, SettingChange, SettingValue,
     Settings, SettingsVersion, Snapshot, Source, Stage, Status, Submission, TenantStats,
     TextToImage, TrailRecord, Warning,
+};
+pub use types::{
+    AnonymousAccess, AnonymousCaller, AnonymousChange, KeyInfo, KeyList, KeyRole, NewKey, WhoAmI,
 };
 pub use types::{Drill, Region, RegionSwitch, RegionsStatus, SwitchCause, Worker};
 pub use types::{

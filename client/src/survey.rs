@@ -130,6 +130,9 @@ impl Client {
             Ok(Err(status)) => Failure::new(&address, &status),
             Err(_) => Failure::timeout(&address, patience),
         };
+        if failure.is_denial() {
+            return Answer { address, status: Err(failure.into_error()) };
+        }
         self.book(&failure);
         let tried = vec![Tried { address: address.clone(), why: failure.message }];
         Answer { address, status: Err(Error::Unavailable { tried, leader: failure.leader }) }

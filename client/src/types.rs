@@ -3,6 +3,7 @@
 //! These types are a promise apart from the wire: a field may come to the protocol without
 //! changing them. `convert` alone knows both.
 
+mod auth;
 mod models;
 mod operations;
 mod queue;
@@ -17,6 +18,9 @@ use std::time::Duration;
 
 use ulid::Ulid;
 
+pub use auth::{
+    AnonymousAccess, AnonymousCaller, AnonymousChange, KeyInfo, KeyList, KeyRole, NewKey, WhoAmI,
+};
 pub use models::{
     LoraEntry, ModelVersion, Models, NodeModel, Probe, ProbeImage, Rollback, RollbackCause,
     Rollout, RolloutPhase, RolloutRequest, StorageFault, StorageFaultKind, VersionFile,

@@ -148,6 +148,15 @@ impl Waiter {
         }
     }
 
+    /// Fails every wait, and lets the pump go.
+    fn deny(&self, failure: &Failure) {
+        let waits = std::mem::take(&mut *self.waits());
+        for answer in waits.waiting.into_values().flat_map(|wait| wait.answers) {
+            // The caller may have given up.
+            let _ = answer.send(Err(failure.clone().into_error()));
+        }
+    }
+
     /// What is to be named next: after a new stream was opened everything, else what is new.
     fn name(&self, all: bool) -> Vec<wire::AwaitRequest> {
         let mut waits = self.waits();
@@ -211,6 +220,7 @@ impl Pump {
             match failure {
                 None if self.waiter.retire() => return,
                 None => {}
+                Some(failure) if failure.is_denial() => return self.waiter.deny(&failure),
                 Some(failure) => self.leave(failure).await,
             }
         }

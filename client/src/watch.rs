@@ -195,7 +195,8 @@ impl Watch {
         let (address, why) = (failure.address.clone(), failure.message.clone());
         self.tried.push(Tried { address, why });
         if failure.class == Class::Final {
-            if self.refusals_left == 0 || failure.code == Code::InvalidArgument {
+            let is_certain = failure.code == Code::InvalidArgument || failure.is_denial();
+            if self.refusals_left == 0 || is_certain {
                 return Err(failure.into_error());
             }
             self.refusals_left -= 1;

@@ -6,6 +6,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{ColorChoice, CommandFactory, FromArgMatches, Parser, Subcommand};
 
+use crate::cli::auth::args::{AuthArgs, KeyArgs};
 use crate::cli::bench::BenchArgs;
 use crate::cli::cluster::args::{ClusterArgs, ClusterCommand};
 use crate::cli::config::args::ConfigArgs;
@@ -108,6 +109,8 @@ impl Args {
             Command::Model(args) => args.output.output,
             Command::Region(args) => args.output.output,
             Command::Lora(args) => args.output.output,
+            Command::Key(args) => args.output.output,
+            Command::Auth(args) => args.output.output,
             Command::Queue(args) => args.output.output,
             Command::Config(args) => args.output.output,
             Command::Status(args) => args.output,
@@ -128,8 +131,7 @@ impl Args {
 fn with_output_tip(mut error: clap::Error) -> clap::Error {
     let argument = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
     if error.kind() == ErrorKind::InvalidValue && argument == "--output <FORMAT>" {
-        let tip =
-            "-o selects the output format here; only `generate` and `job fetch` take a file";
+        let tip = "-o selects the output format here; only `generate` and `job fetch` take a file";
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
     }
     error
@@ -159,6 +161,10 @@ pub(crate) enum Command {
     Model(ModelArgs),
     /// Add, list and remove LoRAs
     Lora(LoraArgs),
+    /// Create, list and revoke API keys
+    Key(KeyArgs),
+    /// Show who you are, set anonymous access, or recover from a lost admin key
+    Auth(AuthArgs),
     /// Print a configuration for nginx, HAProxy, keepalived or gdnsd
     Deploy(DeployArgs),
     /// Diagnose problems and suggest remedies; exit code 0 healthy, 1 warnings, 2 failures

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use atelier_client::{ArtifactError, ConnectError, Error, GenerateError, Tried};
+use atelier_client::{ArtifactError, ConnectError, Denial, Error, GenerateError, Tried};
 
 /// How a command ended. The numbers are a promise; `atelier --help` lists them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +41,17 @@ impl Failure {
     pub(crate) fn new(exit: Exit, what: impl Into<String>) -> Self {
         let (why, hints) = (Vec::new(), Vec::new());
         Self { exit, what: what.into(), why, hints, leader: None, unserved: false }
+    }
+
+    /// A refusal of the caller's key or role, with the remedy.
+    pub(crate) fn denied(denial: Denial, what: String) -> Self {
+        Self::new(Exit::Failed, what).hint(match denial {
+            Denial::Unauthenticated => {
+                "give a valid key in ATELIER_API_KEY, --api-key-file or the context; an admin \
+                 creates one with `atelier key create`"
+            }
+            _ => "`atelier auth whoami` shows your role; use a key whose role allows this",
+        })
     }
 
     pub(crate) fn why(mut self, why: impl IntoIterator<Item = String>) -> Self {
@@ -99,6 +110,9 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let leader = error.leader().map(str::to_owned);
         let what = error.to_string();
+        if let Some(denial) = error.denial() {
+            return Self::denied(denial, what);
+        }
         let failure = match error {
             Error::Invalid { .. } => Self::new(Exit::Usage, what),
             Error::NotFound { .. } => {
@@ -192,6 +206,9 @@ impl From<GenerateError> for Failure {
             GenerateError::Watch { job, source: error @ Error::NotFound { .. } } => {
                 let failure = Self::from(error);
                 Self { what: format!("{}: {job}", failure.what), ..failure }
+            }
+            GenerateError::Watch { job, source } if source.denial().is_some() => {
+                Self::from(source).hint(format!("then fetch the job: atelier job fetch {job}"))
             }
             GenerateError::Watch { job, source } => {
                 let failure = Self::from(source);

@@ -2,6 +2,7 @@
 
 mod address;
 mod args;
+mod auth;
 mod bench;
 mod cluster;
 mod config;
@@ -136,6 +137,8 @@ async fn once(context: &Context, command: Command) -> Result<Exit, Failure> {
         Command::Model(args) => model::run(context, args.command).await,
         Command::Region(args) => region::run(context, args.command).await,
         Command::Lora(args) => lora::run(context, args.command).await,
+        Command::Key(args) => auth::keys::run(context, args.command).await,
+        Command::Auth(args) => auth::run(context, args.command).await,
         Command::Deploy(args) => deploy::run(context, args.command).await,
         Command::Bench(args) => bench::run(context, args).await,
         Command::Demo(_) | Command::Top(_) | Command::Drill(_) => Ok(Exit::Ok),

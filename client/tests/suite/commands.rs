@@ -30,6 +30,8 @@ pub(crate) fn atelier(args: &[&str]) -> Command {
         "ATELIER_CA",
         "ATELIER_CERTIFICATE",
         "ATELIER_KEY",
+        "ATELIER_API_KEY",
+        "ATELIER_CLUSTER_TOKEN",
         "USER",
     ] {
         command.env_remove(name);

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 #![forbid(unsafe_code)]
 
+mod auth;
 mod batch;
 mod commands;
 mod demo;

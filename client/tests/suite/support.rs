@@ -4,6 +4,7 @@
 //! its own, so that killing it closes its connections at once.
 
 mod accept;
+pub(crate) mod auth;
 mod operate;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -14,6 +15,7 @@ use std::time::Duration;
 
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::atelier_server::{Atelier, AtelierServer};
+use atelier_proto::client::v1::auth_server::AuthServer;
 use futures_util::{Stream, StreamExt, stream};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::Runtime;
@@ -48,6 +50,8 @@ pub(crate) fn unavailable() -> Act {
 /// What the peers of one cluster share.
 #[derive(Default)]
 pub(crate) struct World {
+    /// `None` for nodes that do not support API keys.
+    pub(crate) access: Option<auth::Access>,
     /// The finding about an engine that is loading or unfit.
     pub(crate) engine: Option<String>,
     pub(crate) jobs: BTreeMap<String, wire::Job>,
@@ -145,7 +149,8 @@ impl Peer {
             server = server.tls_config(tls).expect("sound certificates");
         }
         let server = server
-            .add_service(AtelierServer::new(service.clone()))
+            .add_service(AtelierServer::with_interceptor(service.clone(), service.clone()))
+            .add_service(AuthServer::with_interceptor(service.clone(), service.clone()))
             .serve_with_incoming(TcpIncoming::from(listener).with_nodelay(Some(true)));
         runtime.spawn(server);
         Self { address, service, runtime: Some(runtime) }

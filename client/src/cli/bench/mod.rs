@@ -165,7 +165,7 @@ fn client(context: &Context, turn: usize) -> Result<Client, Failure> {
         tls: context.connection.tls.read()?,
         ..Options::default()
     };
-    Ok(Client::connect(endpoints, options)?)
+    context.connect(endpoints, options)
 }
 
 /// Appends and syncs of one small record after another to a plain file.

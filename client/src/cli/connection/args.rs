@@ -1,7 +1,8 @@
-//! Global arguments: endpoints, TLS, timeout and output format.
+//! Global arguments: endpoints, API key, TLS, timeout and output format.
 
 use std::time::Duration;
 
+use super::credential::Credential;
 use super::tls::TlsFiles;
 use crate::cli::output::format::{Format, HEADING};
 use crate::cli::parse::duration;
@@ -41,6 +42,8 @@ pub(crate) struct Connection {
         hide_env_values = true
     )]
     pub(crate) region: Option<String>,
+    #[command(flatten)]
+    pub(crate) credential: Credential,
     #[command(flatten)]
     pub(crate) tls: TlsFiles,
     /// Time limit, such as 90, 90s, 10m or 2h; diagnosing a failure may add 2s [default: 5s for

@@ -88,14 +88,26 @@ impl Context {
             tls: self.connection.tls.read()?,
             ..Options::default()
         };
-        Ok(Client::connect([address], options)?)
+        self.connect([address], options)
     }
 
     pub(crate) fn client_with(&self, options: Options) -> Result<Client, Failure> {
         let (region, tls) = (self.connection.region.clone(), self.connection.tls.read()?);
         let (who, on_repeat) = (operator::who(), retry_notice::told(self.line.clone()));
         let options = Options { region, who, tls, on_repeat, ..options };
-        Ok(Client::connect(&self.connection.endpoints, options)?)
+        self.connect(&self.connection.endpoints, options)
+    }
+
+    /// Makes a client of these nodes that sends the API key, if there is one.
+    pub(crate) fn connect(
+        &self,
+        endpoints: impl IntoIterator<Item = impl AsRef<str>>,
+        options: Options,
+    ) -> Result<Client, Failure> {
+        Ok(match self.connection.credential.read()? {
+            Some(key) => Client::connect_with_key(endpoints, options, key)?,
+            None => Client::connect(endpoints, options)?,
+        })
     }
 
     pub(crate) fn say_on_interrupt(&self, hint: String) {

@@ -20,10 +20,22 @@ pub(crate) async fn explain(context: &Context, failure: Failure) -> Failure {
     if survey.statuses().next().is_some() {
         return explained(failure, &survey);
     }
+    if denied(&survey).is_some() {
+        return failure.hint(
+            "a node responds, but you may not read the cluster's status; retry, or ask an \
+             operator to run `atelier doctor`",
+        );
+    }
     failure
         .hints(where_to_look(context).await)
         // Who is refused for that hears of a broken line at most.
         .hints(context.connection.tls.lacks_certificate())
+}
+
+/// Returns the first node's refusal of the caller's key or role.
+pub(crate) fn denied(survey: &Survey) -> Option<Failure> {
+    let mut errors = survey.answers.iter().filter_map(|one| one.status.as_ref().err());
+    errors.find_map(|error| Some(Failure::denied(error.denial()?, error.to_string())))
 }
 
 /// Where nobody answers: what to look at.
@@ -169,6 +181,9 @@ fn arithmetic(survey: &Survey) -> (String, Option<&Member>) {
 
 /// Nobody answered: where was looked, and where else to look.
 pub(crate) async fn no_response(context: &Context, survey: &Survey) -> Failure {
+    if let Some(denied) = denied(survey) {
+        return denied;
+    }
     let why = survey.answers.iter().filter_map(|one| one.status.as_ref().err());
     Failure::new(Exit::Unavailable, "no node responds")
         .why(why.map(ToString::to_string).collect::<Vec<_>>())

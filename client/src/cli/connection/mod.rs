@@ -2,6 +2,7 @@
 
 pub(crate) mod args;
 pub(crate) mod context;
+pub(crate) mod credential;
 pub(crate) mod explain;
 pub(crate) mod reader;
 mod retry_notice;

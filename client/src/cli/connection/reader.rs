@@ -27,8 +27,13 @@ impl Reader {
 
     /// Takes the word of the peer that has come furthest, whether or not a leader confirms it.
     pub(crate) async fn unconfirmed(context: &Context) -> Result<Self, Failure> {
-        let survey = context.any_client(PATIENCE_ASK)?.survey().await;
+        let client = context.any_client(PATIENCE_ASK)?;
+        let survey = client.survey().await;
         let Some((address, status)) = furthest(&survey) else {
+            // Without the status any node will do; the read itself may still be allowed.
+            if explain::denied(&survey).is_some() {
+                return Ok(Self { client, stale: None });
+            }
             return Err(explain::no_response(context, &survey).await);
         };
         let client = context.client_of(address, PATIENCE_ASK)?;

@@ -27,7 +27,7 @@ pub(crate) struct ContextArgs {
 pub(crate) enum ContextCommand {
     /// List saved contexts
     List,
-    /// Save or replace a context, including --region and the TLS flags
+    /// Save or replace a context, including the API key, --region and the TLS flags
     Add {
         /// Context name
         #[arg(value_parser = context_name)]

@@ -1,7 +1,7 @@
 //! `atelier context`: named connection settings in `~/.config/atelier/contexts.toml`.
 
 pub(crate) mod args;
-mod text;
+pub(crate) mod text;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::cli::address::address;
 use crate::cli::connection::args::{Connection, ENDPOINT_DEFAULT};
 use crate::cli::connection::context::Context;
+use crate::cli::connection::credential::{SavedKey, redact};
 use crate::cli::connection::tls::TlsFiles;
 use crate::cli::failure::{Exit, Failure, wants_tls};
 use crate::cli::output::json::cluster::ContextView;
@@ -36,6 +37,8 @@ struct Named {
     /// Where this machine stands.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     region: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    api_key: Option<SavedKey>,
     #[serde(default, skip_serializing_if = "TlsFiles::are_none")]
     tls: TlsFiles,
 }
@@ -62,6 +65,7 @@ pub(crate) fn resolve(connection: &mut Connection) -> Result<(), Failure> {
     let named = known.contexts.get(&name).ok_or_else(|| unknown(&name))?;
     connection.endpoints.clone_from(&named.endpoints);
     connection.region = connection.region.take().or_else(|| named.region.clone());
+    connection.credential.of_context.clone_from(&named.api_key);
     if connection.tls.are_none() {
         connection.tls = named.tls.clone();
     }
@@ -81,7 +85,10 @@ pub(crate) fn run(context: &Context, command: ContextCommand) -> Result<Exit, Fa
             let speaks_tls = context.connection.tls.read()?.is_some();
             check_endpoints(&endpoints, speaks_tls)?;
             let region = context.connection.region.clone();
-            let named = Named { endpoints, region, tls: context.connection.tls.absolute()? };
+            let api_key = context.connection.credential.read()?.map(SavedKey::from);
+            let tls = context.connection.tls.absolute()?;
+            let named = Named { endpoints, region, api_key, tls };
+            note_key(&name, &named, known.contexts.get(&name));
             let told = named.endpoints.join(",");
             if let Some(before) = known.contexts.insert(name.clone(), named) {
                 let before = before.endpoints.join(",");
@@ -115,6 +122,15 @@ pub(crate) fn run(context: &Context, command: ContextCommand) -> Result<Exit, Fa
         ));
     }
     Ok(Exit::Ok)
+}
+
+/// The key may come from the environment, so saving or dropping one is never silent.
+fn note_key(name: &str, named: &Named, before: Option<&Named>) {
+    if named.api_key.is_some() {
+        note(&format!("context {name} includes the API key"));
+    } else if before.is_some_and(|before| before.api_key.is_some()) {
+        note(&format!("context {name} no longer has an API key; --api-key-file saves one"));
+    }
 }
 
 fn list(context: &Context, known: &Contexts) -> Result<Exit, Failure> {
@@ -175,12 +191,13 @@ fn load(path: &Path) -> Result<Contexts, Failure> {
     };
     text::parse(&text).map_err(|reason| {
         Failure::new(Exit::Failed, format!("cannot read {}", path.display()))
-            .why(reason.lines().map(str::to_owned))
+            .why(reason.lines().map(redact))
             .hint("fix or delete the file")
     })
 }
 
-/// Writes beside and renames, so that the file is whole at every moment.
+/// Writes beside and renames, so that the file is whole at every moment. Like every temporary
+/// file it has mode 0600, which protects the API keys.
 fn save(path: &Path, contexts: &Contexts) -> Result<(), Failure> {
     let directory = path.parent().unwrap_or(Path::new("."));
     std::fs::create_dir_all(directory)?;
@@ -204,7 +221,12 @@ mod tests {
         let path = directory.path().join("deep/contexts.toml");
         assert_eq!(load(&path).unwrap(), Contexts::default());
         let endpoints = vec!["http://a:1".into(), "http://b:1".into()];
-        let named = Named { endpoints, region: Some("north".into()), tls: TlsFiles::default() };
+        let named = Named {
+            endpoints,
+            region: Some("north".into()),
+            api_key: None,
+            tls: TlsFiles::default(),
+        };
         let contexts =
             Contexts { current: Some("home".into()), contexts: [("home".into(), named)].into() };
         save(&path, &contexts).unwrap();

@@ -8,7 +8,7 @@ const BACKSLASH: &str = "a backslash in double quotes starts an escape such as \
                          with forward slashes or in single quotes";
 
 /// Decodes UTF-8 or UTF-16, with or without a byte order mark. Other bytes become U+FFFD.
-pub(super) fn decode(bytes: &[u8]) -> String {
+pub(crate) fn decode(bytes: &[u8]) -> String {
     let encoding = match bytes {
         [0, _, ..] => UTF_16BE,
         [_, 0, ..] => UTF_16LE,

@@ -3,6 +3,7 @@
 //! Two accounts are put side by side: what each peer finds out about itself and its way to the
 //! others, and what is seen from here: round trips, clocks, versions, models, the arithmetic.
 
+mod access;
 pub(crate) mod args;
 mod bundle;
 mod check;
@@ -24,7 +25,7 @@ use tokio::time::Instant;
 
 use crate::cli::address::same;
 use crate::cli::connection::context::{Context, PATIENCE_ASK};
-use crate::cli::connection::explain::where_to_look;
+use crate::cli::connection::explain::{denied, where_to_look};
 use crate::cli::connection::reader::furthest;
 use crate::cli::failure::{Exit, Failure, reason};
 use crate::cli::model;
@@ -50,12 +51,17 @@ pub(crate) async fn run(context: &Context, args: DoctorArgs) -> Result<Exit, Fai
     let bundle = args.bundle.as_deref().map(Bundle::begin).transpose()?;
     let survey = context.any_client(PATIENCE_ASK)?.survey().await;
     let Some((address, _)) = furthest(&survey) else {
+        // Exit code 1 would mean warnings.
+        if let Some(denied) = denied(&survey) {
+            return Err(Failure { exit: Exit::Usage, ..denied });
+        }
         let why = survey.answers.iter().filter_map(|one| one.status.as_ref().err());
         return Err(Failure::new(Exit::Usage, "no node responds, so there is nothing to diagnose")
             .why(why.map(ToString::to_string).collect::<Vec<_>>())
             .hints(where_to_look(context).await));
     };
     let client = context.client_of(address, PATIENCE_ASK)?;
+    access::require_view(&client).await?;
     // Right after the survey, so that both show the same moment of a rollout.
     let (registry, regions) =
         tokio::join!(model::details(context, &survey), region::details(context, &survey));
@@ -72,7 +78,9 @@ pub(crate) async fn run(context: &Context, args: DoctorArgs) -> Result<Exit, Fai
     let visits = places.into_iter().map(|(node, address)| visit(context, node, address));
     let visits = join_all(visits).await;
     let paused = paused(context, &client, &survey).await;
-    let checks = judge(&survey, registry.as_ref(), regions.as_ref(), paused, &visits);
+    let mut checks = judge(&survey, registry.as_ref(), regions.as_ref(), paused, &visits);
+    let of_nodes = checks.iter().position(|check| check.node.is_some()).unwrap_or(checks.len());
+    checks.splice(of_nodes..of_nodes, access::diagnose(context, &client, &survey, now_ms()).await);
     let level = checks.iter().map(|check| check.level).max_by_key(|word| severity(word));
     let view = DoctorView { level: level.unwrap_or(FindingLevel::Ok.word()), checks };
     let exit = match severity(view.level) {

@@ -148,10 +148,10 @@ impl Drill {
         let targets = Targets(lost.iter().map(direct).collect::<Result<_, Failure>>()?);
         let alive = || status.members.iter().filter(|member| member.alive);
         let options = Options { tls: context.connection.tls.read()?, ..Options::default() };
-        let everyone = Client::connect(alive().map(|it| &it.address), options.clone())?;
+        let everyone = context.connect(alive().map(|it| &it.address), options.clone())?;
         let survivors = alive().filter(|member| !plan.targets.contains(&member.node));
         let options = Options { learn_members: false, stale_reads: true, ..options };
-        let survivors = Client::connect(survivors.map(|member| &member.address), options)?;
+        let survivors = context.connect(survivors.map(|member| &member.address), options)?;
         let setup = Setup {
             cluster: status.cluster.clone(),
             target: args.target.to_string(),

@@ -71,7 +71,14 @@ pub(crate) async fn told_while<T>(
 /// Says that the queue is paused, and why as far as the history goes back; `None` where it is not,
 /// or where nobody says so.
 async fn words(client: &Client) -> Option<String> {
-    let settings = client.settings().await.ok()?;
+    let settings = match client.settings().await {
+        // The role `generate` may not read the settings, and so not the reason.
+        Err(error) if error.denial().is_some() => {
+            let words = "the queue is paused; an operator must resume it";
+            return client.status().await.ok()?.paused.then(|| words.to_owned());
+        }
+        settings => settings.ok()?,
+    };
     let is_paused = find(&settings, PAUSED).map(|setting| setting.value);
     if is_paused != Some(SettingValue::Flag(true)) {
         return None;

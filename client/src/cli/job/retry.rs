@@ -24,7 +24,11 @@ pub(crate) async fn retry(context: &Context, args: RetryArgs) -> Result<Exit, Fa
     // and a repeat then tells the same new job.
     let (ids, begun) = match args.all {
         true => {
-            let begun = client.status().await?.last_log_index;
+            let begun = match client.status().await {
+                // Without the status, every duplicate counts as earlier.
+                Err(error) if error.denial().is_some() => u64::MAX,
+                status => status?.last_log_index,
+            };
             let failed = every(&client, &[Phase::Failed], "").await?;
             (failed.jobs.iter().map(|job| job.job).collect(), Some(begun))
         }

@@ -69,12 +69,12 @@ fn client(context: &Context) -> Result<Client, Failure> {
 /// Reads twice, an interval apart, and prints what the second reading shows.
 async fn once(context: &Context, args: &TopArgs) -> Result<Exit, Failure> {
     let mut view = View::new(client(context)?);
-    view.read().await;
+    view.read().await?;
     if let Some(reading) = view.newest.as_ref().filter(|reading| !reading.is_answered()) {
         return Err(explain::no_response(context, &reading.survey).await);
     }
     sleep(args.interval).await;
-    view.read().await;
+    view.read().await?;
     let Some(snapshot) = view.snapshot() else { return Ok(Exit::Unavailable) };
     let document = snapshot.view();
     let exit = status::exit(&document.status);
@@ -92,7 +92,7 @@ async fn live(context: &Context, args: &TopArgs, screen: &Screen) -> Result<Exit
     screen.draw(&[format!("connecting to {} …", context.connection.endpoints.join(", "))])?;
     loop {
         let next = Instant::now() + args.interval;
-        view.read().await;
+        view.read().await?;
         if let Some(snapshot) = view.snapshot() {
             screen.draw(&frame::fitted(&snapshot, screen.lines()))?;
         }
@@ -128,15 +128,19 @@ impl View {
     }
 
     /// Takes another reading; where nobody answers, the last one that was answered is kept.
-    async fn read(&mut self) {
+    async fn read(&mut self) -> Result<(), Failure> {
         let reading = Reading::take(&self.client).await;
+        if let Some(denied) = explain::denied(&reading.survey).filter(|_| !reading.is_answered()) {
+            return Err(denied);
+        }
         if let (false, Some(last)) = (reading.is_answered(), &self.newest) {
             self.silence = Some(reading.at.saturating_duration_since(last.at));
-            return;
+            return Ok(());
         }
         self.steps.follow(&reading.running.jobs);
         self.silence = None;
         self.before = self.newest.replace(reading);
+        Ok(())
     }
 
     /// What there is to show; `None` before the first reading.

@@ -3,6 +3,7 @@
 //! Every document has `version` and `kind`. Within a version fields are only added. Times are
 //! RFC 3339 in UTC, ids of jobs are strings, what is not known is null.
 
+pub(crate) mod auth;
 pub(crate) mod cluster;
 pub(crate) mod job;
 pub(crate) mod member;
@@ -21,6 +22,7 @@ use serde_json::Value;
 use crate::cli::drill::report as drill;
 use crate::cli::failure::Failure;
 use crate::cli::quorum::Change;
+use auth::{AnonymousView, KeyView, WhoamiView};
 use cluster::{
     BackupView, ContextView, DoctorView, InitView, SnapshotView, TransferView, VerifyView,
 };
@@ -103,6 +105,19 @@ pub(crate) enum Body {
     Loras {
         loras: Vec<LoraView>,
     },
+    Keys {
+        keys: Vec<KeyView>,
+        anonymous: &'static str,
+    },
+    KeyCreated {
+        /// The secret.
+        key: String,
+        #[serde(flatten)]
+        info: KeyView,
+    },
+    KeyRevoked(KeyView),
+    Whoami(WhoamiView),
+    AnonymousChange(AnonymousView),
     Bench(BenchView),
     Drill(Box<drill::Report>),
     DrillPlan(drill::Setup),
@@ -252,10 +267,10 @@ pub(crate) fn value(document: &Document) -> Value {
 }
 
 /// What the things that a document is about are called by other commands: ids of jobs and members, keys of settings,
-/// names of contexts, model versions, LoRAs and regions.
+/// names of contexts, model versions, LoRAs, regions and API keys.
 /// None where it is about none, as a measurement is.
 pub(crate) fn names(document: &Document) -> Vec<String> {
-    const LISTS: [&str; 11] = [
+    const LISTS: [&str; 12] = [
         "jobs",
         "members",
         "peers",
@@ -267,6 +282,7 @@ pub(crate) fn names(document: &Document) -> Vec<String> {
         "versions",
         "loras",
         "regions",
+        "keys",
     ];
     let document = value(document);
     let list = LISTS.iter().find_map(|list| document[*list].as_array());

@@ -1,0 +1,105 @@
+//! Arguments of `atelier key` and `atelier auth`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use atelier_client::{AnonymousAccess, KeyRole};
+use clap::Subcommand;
+use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
+
+use crate::cli::connection::args::StaleArgs;
+use crate::cli::model::args::AuditArgs;
+use crate::cli::output::format::OutputArgs;
+use crate::cli::parse::duration;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct KeyArgs {
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+    #[command(subcommand)]
+    pub(crate) command: KeyCommand,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum KeyCommand {
+    /// Create an API key and print it, once
+    Create(CreateArgs),
+    /// List the API keys, without their secrets
+    List(StaleArgs),
+    /// Revoke an API key, and end its requests in progress
+    Revoke {
+        /// Key name
+        name: String,
+        #[command(flatten)]
+        audit: AuditArgs,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct CreateArgs {
+    /// A unique name of letters, digits and .-_@
+    pub(crate) name: String,
+    /// What the key may do
+    #[arg(
+        long,
+        value_parser = PossibleValuesParser::new(["generate", "view", "operate", "admin"])
+            .try_map(|role| role.parse::<KeyRole>())
+    )]
+    pub(crate) role: KeyRole,
+    /// Tenant of the key's jobs [default: NAME for the role generate, otherwise none]
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) tenant: Option<String>,
+    /// How long the key is valid, such as 12h or 90d; at most 366d [default: no limit]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub(crate) expires: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) audit: AuditArgs,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct AuthArgs {
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+    #[command(subcommand)]
+    pub(crate) command: AuthCommand,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum AuthCommand {
+    /// Show your key, role and tenant
+    Whoami,
+    /// Set what callers without an API key may do
+    Anonymous(AnonymousArgs),
+    /// Create an admin key with the cluster token, after every admin key was lost
+    Recover(RecoverArgs),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct AnonymousArgs {
+    /// admin opens the cluster; generate and none close it
+    #[arg(
+        value_parser = PossibleValuesParser::new(["admin", "generate", "none"])
+            .try_map(|level| level.parse::<AnonymousAccess>())
+    )]
+    pub(crate) level: AnonymousAccess,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    pub(crate) yes: bool,
+    /// Show who calls without a key and what prevents the change; change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) audit: AuditArgs,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct RecoverArgs {
+    /// A node's configuration, for its cluster_token; ATELIER_CLUSTER_TOKEN overrides it
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// Name of the new key [default: recovered-ID]
+    #[arg(long)]
+    pub(crate) name: Option<String>,
+    #[command(flatten)]
+    pub(crate) audit: AuditArgs,
+}

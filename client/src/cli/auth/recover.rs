@@ -1,0 +1,62 @@
+//! `atelier auth recover`: creates an admin key with the cluster token.
+
+use std::path::Path;
+
+use atelier_client::{ApiKey, Client, Options};
+
+use super::args::RecoverArgs;
+use super::keys::{check_name, not_created, print_new};
+use crate::cli::connection::context::{Context, PATIENCE_CHANGE};
+use crate::cli::contexts::text::decode;
+use crate::cli::failure::{Exit, Failure};
+
+/// Overrides the configuration file, as it does for a node.
+const VARIABLE: &str = "ATELIER_CLUSTER_TOKEN";
+
+pub(super) async fn run(context: &Context, args: RecoverArgs) -> Result<Exit, Failure> {
+    let token = cluster_token(args.config.as_deref())?;
+    let key = ApiKey::generate()?;
+    let name = args.name.unwrap_or_else(|| format!("recovered-{}", key.id()));
+    check_name(&name)?;
+    // No API key is sent: the saved one may be revoked, which would fail the request.
+    let options = Options {
+        deadline: context.connection.timeout.unwrap_or(PATIENCE_CHANGE),
+        learn_members: false,
+        tls: context.connection.tls.read()?,
+        ..Options::default()
+    };
+    let client = Client::connect(&context.connection.endpoints, options)?;
+    match client.recover_admin(&token, &key, &name, &args.audit.author()).await {
+        Ok(info) => print_new(context, &key, info),
+        Err(error) if error.denial().is_some() => {
+            Err(Failure::new(Exit::Failed, "the cluster token was not accepted")
+                .why([error.to_string()])
+                .hint("use the configuration of a node of the cluster that --endpoints selects"))
+        }
+        Err(error) => Err(not_created(&name, error)),
+    }
+}
+
+fn cluster_token(config: Option<&Path>) -> Result<String, Failure> {
+    let of_file = config.map(read_token).transpose()?.flatten();
+    let of_environment = std::env::var(VARIABLE).ok().map(|token| token.trim().to_owned());
+    of_environment.into_iter().chain(of_file).find(|token| !token.is_empty()).ok_or_else(|| {
+        let what = match config {
+            Some(path) => format!("{} has no cluster_token", path.display()),
+            None => "the cluster token is missing".to_owned(),
+        };
+        Failure::new(Exit::Usage, what)
+            .hint(format!("name a node's configuration with --config FILE, or set {VARIABLE}"))
+    })
+}
+
+fn read_token(path: &Path) -> Result<Option<String>, Failure> {
+    let unreadable = |why: String| {
+        Failure::new(Exit::Usage, format!("cannot read {}: {why}", path.display()))
+            .hint("--config takes the TOML file of a node; run this as a user who may read it")
+    };
+    let text = decode(&std::fs::read(path).map_err(|error| unreadable(error.to_string()))?);
+    // The whole error would quote the line, which may be the token's.
+    let table = text.parse::<toml::Table>().map_err(|error| unreadable(error.message().into()))?;
+    Ok(table.get("cluster_token").and_then(toml::Value::as_str).map(str::to_owned))
+}

@@ -1,0 +1,95 @@
+//! JSON views of API keys and anonymous access.
+
+use atelier_client::{AnonymousCaller, AnonymousChange, KeyInfo, KeyRole, WhoAmI};
+use serde::Serialize;
+
+use crate::cli::output::text::rfc3339;
+
+#[derive(Debug, Serialize)]
+pub(crate) struct KeyView {
+    id: String,
+    name: String,
+    role: &'static str,
+    tenant: Option<String>,
+    created: String,
+    expires: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct WhoamiView {
+    key: Option<KeyView>,
+    role: Option<&'static str>,
+    tenant: Option<String>,
+    anonymous: &'static str,
+    tls: bool,
+    exposed: bool,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct AnonymousView {
+    before: &'static str,
+    anonymous: &'static str,
+    dry_run: bool,
+    callers: Vec<CallerView>,
+    obstacles: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct CallerView {
+    node: u64,
+    address: String,
+    user_agent: String,
+    permission: String,
+    route: String,
+    requests: u64,
+    last: String,
+    refused: bool,
+}
+
+impl From<KeyInfo> for KeyView {
+    fn from(key: KeyInfo) -> Self {
+        Self {
+            id: key.id,
+            name: key.name,
+            role: key.role.as_str(),
+            tenant: key.tenant,
+            created: rfc3339(key.created_ms),
+            expires: key.expires_ms.map(rfc3339),
+        }
+    }
+}
+
+impl From<WhoAmI> for WhoamiView {
+    fn from(caller: WhoAmI) -> Self {
+        Self {
+            key: caller.key.map(KeyView::from),
+            role: caller.role.map(KeyRole::as_str),
+            tenant: caller.tenant,
+            anonymous: caller.anonymous.as_str(),
+            tls: caller.tls,
+            exposed: caller.exposed,
+        }
+    }
+}
+
+impl AnonymousView {
+    pub(crate) fn new(change: AnonymousChange, dry_run: bool) -> Self {
+        let caller = |caller: AnonymousCaller| CallerView {
+            node: caller.node,
+            address: caller.address,
+            user_agent: caller.user_agent,
+            permission: caller.permission,
+            route: caller.route,
+            requests: caller.requests,
+            last: rfc3339(caller.last_ms),
+            refused: caller.refused,
+        };
+        Self {
+            before: change.before.as_str(),
+            anonymous: change.after.as_str(),
+            dry_run,
+            callers: change.callers.into_iter().map(caller).collect(),
+            obstacles: change.obstacles,
+        }
+    }
+}
