@@ -33,6 +33,7 @@ pub(crate) fn run(arguments: &Restore) -> Result<ExitCode> {
     let now_ms = SystemClock::new().wall_ms();
     let backup = Backup::open(&arguments.from, &config.cluster)?;
     tell(&backup, now_ms);
+    tell_access(&backup, &config, now_ms);
     let runtime = Runtime::new().context("cannot start threads")?;
     let fits = || {
         check_empty(&config.data)?;
@@ -113,6 +114,32 @@ fn tell(backup: &Backup, now_ms: u64) {
         head.pictures.len(),
         state.settings_version(),
     );
+}
+
+/// Lists the API keys that a restore brings back.
+fn tell_access(backup: &Backup, config: &Config, now_ms: u64) {
+    let auth = backup.state.auth();
+    let mut keys: Vec<_> = auth.keys.values().collect();
+    keys.sort_unstable_by_key(|key| &key.name);
+    if !keys.is_empty() {
+        println!("API keys (revoke again any that were revoked after the backup):");
+    }
+    for key in keys {
+        let expired = if key.is_expired(now_ms) { ", expired" } else { "" };
+        println!("  {} ({}{expired})", key.name, key.role.code());
+    }
+    if auth.is_closed() {
+        let lacking = if config.cluster_token.is_empty() { ", and none is set" } else { "" };
+        println!(
+            "the cluster is closed (anonymous access: {}): every node needs the same \
+             cluster_token{lacking}",
+            auth.anonymous.code()
+        );
+    } else if !auth.is_configured && config.auth.admin_key.is_some() {
+        println!("the cluster was open; auth.admin_key closes it at the first start");
+    } else {
+        println!("the cluster is open: requests need no API key");
+    }
 }
 
 fn tell_pictures(pictures: &Pictures) {

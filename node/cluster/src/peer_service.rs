@@ -382,8 +382,10 @@ impl Peer for PeerService {
                 "this cluster has no token; set cluster_token on its nodes, or use `atelier member add`",
             ));
         };
-        let level = self.parts.log.view().borrow().state.features();
-        if (1..level).contains(&features) {
+        let state = self.parts.log.view().borrow().state.clone();
+        let level = state.features();
+        // The oldest releases report no level, and send no node credential.
+        if features < level && (features > 0 || state.auth().is_closed()) {
             // It would stop at the first entry that it does not know.
             return Err(Status::failed_precondition(format!(
                 "this cluster is at feature level {level} and the new node supports {features}; install the version \

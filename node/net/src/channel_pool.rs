@@ -5,6 +5,7 @@
 
 use atelier_ports::{Dial, DialError, Line, Purpose};
 use atelier_proto::client::v1::atelier_client::AtelierClient;
+use atelier_proto::peer::v1::credentials_client::CredentialsClient;
 use atelier_proto::peer::v1::files_client::FilesClient;
 use atelier_proto::peer::v1::peer_client::PeerClient;
 use atelier_state::limits::NODES_MAX;
@@ -54,6 +55,14 @@ impl Lines {
     pub fn files(&self, address: &str) -> Result<FilesClient<Line>, DialError> {
         let line = self.line(address, Purpose::Model)?;
         Ok(FilesClient::new(line).max_decoding_message_size(MESSAGE_BYTES_MAX))
+    }
+
+    /// Returns a client that asks a peer about its cluster token and its anonymous callers.
+    ///
+    /// # Errors
+    /// The address is invalid.
+    pub fn credentials(&self, address: &str) -> Result<CredentialsClient<Line>, DialError> {
+        Ok(CredentialsClient::new(self.line(address, Purpose::Control)?))
     }
 
     fn line(&self, address: &str, purpose: Purpose) -> Result<Line, DialError> {

@@ -18,8 +18,9 @@ pub use sources::{Fault, Faults, Setting, Sources};
 pub use text_file::read_text_file;
 
 use atelier_http::{AllowedOrigins, TrustedProxies};
+use atelier_proto::credentials::Fingerprint;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
+use std::fmt::{self, Write as _};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -34,7 +35,7 @@ const SHARED_KEYS: [&str; 5] = [
 
 /// Everything that one peer is told from outside. Each field's unit, range and reason to change it
 /// stand in `config/fields/`, from where `atelierd start --print-config` prints them.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Config {
     /// This peer's id; never reused for another machine or an emptied disk.
     pub node: u64,
@@ -74,6 +75,8 @@ pub struct Config {
     pub listen: Listen,
     /// What it proves itself with there.
     pub tls: TlsFiles,
+    /// The access policy of a new cluster.
+    pub auth: AuthSettings,
     /// The initial members; empty means this peer alone.
     pub peers: Vec<Member>,
     /// Timers and bounds of Raft.
@@ -86,6 +89,13 @@ pub struct Config {
     pub shutdown: Shutdown,
     /// Copies that outlive this peer's machine.
     pub backup: BackupSettings,
+}
+
+/// The access policy of a new cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AuthSettings {
+    /// The first admin key. It closes a cluster whose policy was never changed.
+    pub admin_key: Option<Fingerprint>,
 }
 
 /// How the log is written.
@@ -297,6 +307,7 @@ impl Default for Config {
                 trusted_proxies: TrustedProxies::default(),
             },
             tls: TlsFiles::default(),
+            auth: AuthSettings::default(),
             peers: Vec::new(),
             raft: RaftTimers {
                 heartbeat_ms: 75,
@@ -330,6 +341,13 @@ impl Default for Config {
             shutdown: Shutdown { pause_ms: 0, hold_ms: 20_000 },
             backup: BackupSettings { directory: PathBuf::new(), every_s: 86_400, keep: 7 },
         }
+    }
+}
+
+impl fmt::Debug for Config {
+    /// Omits the cluster token.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Config {{ {} }}", self.effective())
     }
 }
 
@@ -410,6 +428,11 @@ impl Config {
             || self.listen.grpc != Config::default().listen.grpc
     }
 
+    /// Whether either port listens beyond loopback.
+    pub(crate) fn is_exposed(&self) -> bool {
+        [self.listen.http, self.listen.grpc].iter().any(|at| !at.ip().to_canonical().is_loopback())
+    }
+
     /// The initial members: `peers`, or this peer alone.
     #[must_use]
     pub fn initial_members(&self) -> Vec<Member> {
@@ -437,7 +460,7 @@ impl Config {
         shared.map(|field| (field.key.to_owned(), (field.get)(self))).collect()
     }
 
-    /// A commented TOML file of this configuration.
+    /// Returns a commented TOML file of this configuration, without the cluster token.
     #[must_use]
     pub fn to_commented_toml(&self) -> String {
         let mut text = String::from(
@@ -454,9 +477,14 @@ impl Config {
             for line in field.doc.lines() {
                 let _ = write!(text, "\n# {}", line.trim());
             }
-            let value = (field.get)(self);
-            // A peer that joins has no id before the cluster gives it one.
-            let unset = if field.key == "node" && self.node == 0 { "# " } else { "" };
+            let (unset, value) = match field.key {
+                // A node that joins has no id before the cluster gives it one.
+                "node" if self.node == 0 => ("# ", (field.get)(self)),
+                sources::SECRET if !self.cluster_token.is_empty() => {
+                    ("# ", "(set, but not shown)".to_owned())
+                }
+                _ => ("", (field.get)(self)),
+            };
             let _ = writeln!(text, "\n# Expected: {}.\n{unset}{name} = {value}", field.expected);
         }
         text
@@ -517,12 +545,20 @@ impl Config {
             let expected = format!("a URL that peers and clients can connect to, {why}");
             fault("listen.advertise", &expected, got.to_owned());
         }
+        self.check_token(&mut fault);
         self.check_tls(&mut fault);
         self.check_peers(&mut fault);
     }
 
+    fn check_token(&self, fault: &mut impl FnMut(&str, &str, String)) {
+        if self.auth.admin_key.is_some() && self.cluster_token.is_empty() {
+            let expected = "the cluster's token (--token), because auth.admin_key is set";
+            fault("cluster_token", expected, "nothing".to_owned());
+        }
+    }
+
     fn check_tls(&self, fault: &mut impl FnMut(&str, &str, String)) {
-        let TlsFiles { certificate, key, ca } = &self.tls;
+        let TlsFiles { certificate, key, ca, .. } = &self.tls;
         let [certificate, key, ca] = [certificate, key, ca].map(|it| !it.as_os_str().is_empty());
         let mut missing = |setting, expected| fault(setting, expected, "nothing".to_owned());
         if !certificate && (key || ca) {

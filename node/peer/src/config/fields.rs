@@ -81,6 +81,7 @@ macro_rules! list {
 }
 
 // Declared after the macros, which they use.
+mod auth;
 mod backup;
 mod engine;
 mod general;
@@ -95,6 +96,7 @@ const SECTIONS: &[&[Field]] = &[
     general::FIELDS,
     listen::FIELDS,
     tls::FIELDS,
+    auth::FIELDS,
     raft::FIELDS,
     jobs::FIELDS,
     engine::FIELDS,

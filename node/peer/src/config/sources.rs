@@ -12,6 +12,7 @@ const PREFIX: &str = "ATELIER_";
 /// read, and what the command line client and the build scripts read in the same shell.
 const FOREIGN: &[&str] = &[
     "ATELIER_CONFIG",
+    "ATELIER_API_KEY",
     "ATELIER_CA",
     "ATELIER_CERTIFICATE",
     "ATELIER_CONTEXT",
@@ -30,7 +31,7 @@ pub(super) const SECRET: &str = "cluster_token";
 const MODEL_ALIAS: (&str, &str) = ("ATELIER_MODEL", "ATELIER_ENGINE_MODEL");
 
 /// Where settings come from, in rising rank.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct Sources {
     /// Name and text of the TOML file.
     pub file: Option<(String, String)>,
@@ -41,7 +42,7 @@ pub struct Sources {
 }
 
 /// One setting from the command line.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Setting {
     /// How the user wrote it, for example `--http`.
     pub flag: String,
@@ -65,6 +66,24 @@ pub struct Fault {
 /// Every fault of a configuration, one a line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct Faults(pub Vec<Fault>);
+
+impl fmt::Debug for Sources {
+    /// Omits the values, which may include the cluster token.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let file = self.file.as_ref().map(|(name, _)| name);
+        f.debug_struct("Sources")
+            .field("file", &file)
+            .field("flags", &self.flags)
+            .finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for Setting {
+    /// Omits the value, which may be the cluster token.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Setting").field("key", &self.key).finish_non_exhaustive()
+    }
+}
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -96,7 +115,9 @@ impl Fault {
     }
 
     fn value(field: &Field, got: &str, origin: &str) -> Self {
-        let got = if field.key == SECRET { "an invalid value (not shown)" } else { got };
+        // An invalid fingerprint may be the key itself.
+        let is_secret = [SECRET, "auth.admin_key"].contains(&field.key);
+        let got = if is_secret { "an invalid value (not shown)" } else { got };
         let text = format!("expected {}, got {got}", field.expected);
         Self { key: field.key.to_owned(), text, origin: origin.to_owned() }
     }

@@ -375,6 +375,26 @@ fn the_printed_file_reads_back_as_the_same_configuration() {
 }
 
 #[test]
+fn the_cluster_token_is_never_printed() {
+    let sources = sources(&with_required(""), &[], &[("cluster_token", "0123456789abcdef")]);
+    let config = Config::load(&sources).expect("fine");
+    let printed = format!("{config:?} {sources:?} {}", config.to_commented_toml());
+    assert!(!printed.contains("0123456789abcdef"), "{printed}");
+}
+
+#[test]
+fn an_admin_key_is_a_fingerprint_and_needs_the_token() {
+    let load = |key: &str| {
+        let loaded = Config::load(&sources(&with_required(""), &[], &[("auth.admin_key", key)]));
+        loaded.expect_err("there is no token").to_string()
+    };
+    let key = atelier_proto::credentials::new_key(&[7; 40]);
+    assert!(load(&key).contains("not the key itself") && !load(&key).contains(&key));
+    let fingerprint = Fingerprint::of_key(&key).expect("a key").to_string();
+    assert!(load(&fingerprint).contains("because auth.admin_key is set"));
+}
+
+#[test]
 fn every_default_is_within_its_own_range() {
     let defaults = Config::default().to_commented_toml().replacen("# node = 0", "node = 1", 1);
     let printed = defaults.replacen("enabled = true", "enabled = false", 1);

@@ -1,6 +1,7 @@
 //! The ports that a node runs on, real or simulated.
 
 use super::StartError;
+use super::credential_dial::CredentialDial;
 use crate::config::Config;
 use atelier_api::mute::{Mute, MutedDial};
 use atelier_artifacts::DirectoryShelf;
@@ -66,11 +67,14 @@ pub struct Instruments {
 }
 
 impl Outside {
-    /// Makes the clock follow the cluster's time, and connections to peers obey a drill's mute.
-    pub(super) fn wrap_ports(&mut self) -> (Arc<ClusterTime>, Mute) {
+    /// Makes the clock follow the cluster's time, and connections to peers present the node
+    /// credential and obey a drill's mute.
+    pub(super) fn wrap_ports(&mut self, config: &Config) -> (Arc<ClusterTime>, Mute) {
         let (time, mute) = (Arc::<ClusterTime>::default(), Mute::new(self.clock.clone()));
         self.clock = Arc::new(ClusterClock { own: self.clock.clone(), time: time.clone() });
-        self.dial = Arc::new(MutedDial { inner: self.dial.clone(), mute: mute.clone() });
+        let (dial, clock) = (self.dial.clone(), self.clock.clone());
+        let inner = Arc::new(CredentialDial::new(dial, &config.cluster_token, clock));
+        self.dial = Arc::new(MutedDial { inner, mute: mute.clone() });
         (time, mute)
     }
 

@@ -1,5 +1,7 @@
-//! Applies the keys `region` and `primary_region`, and holds back the readiness of a new node until
-//! its cluster accepts every command.
+//! Applies the keys `region`, `primary_region` and `auth.admin_key`, and holds back the readiness
+//! of a new node until its cluster accepts every command.
+
+mod auth;
 
 use super::{Outside, Shared, Task};
 use crate::config::Config;
@@ -7,6 +9,7 @@ use atelier_api::Leader as WayToLeader;
 use atelier_api::health::Health;
 use atelier_cluster::proposer::Proposer;
 use atelier_ports::Log;
+use atelier_proto::credentials::Fingerprint;
 use atelier_raft::RaftNode;
 use atelier_state::regions::{REGION_LABEL, RegionsChange};
 use atelier_state::{
@@ -28,6 +31,10 @@ struct Wanted {
     node: NodeId,
     region: String,
     primary: String,
+    admin_key: Option<Fingerprint>,
+    has_token: bool,
+    /// Whether it listens beyond loopback. A simulated node has no sockets.
+    is_exposed: bool,
     has_engine: bool,
     /// The highest feature level that this process supports.
     features: u32,
@@ -69,12 +76,17 @@ impl Shared {
             node: NodeId(config.node),
             region: config.region.clone(),
             primary: config.primary_region.clone(),
+            admin_key: config.auth.admin_key,
+            has_token: !config.cluster_token.is_empty(),
+            is_exposed: config.is_exposed() && outside.files.is_some(),
             has_engine: outside.engine.is_some(),
             features: outside.features,
         };
         let start = FirstStart { wanted, leader: self.way_to_leader(config, outside), proposer };
         Task::spawn("first start", |stop| async move {
-            let run = async { tokio::join!(start.end_forming(&forming), start.apply_keys()) };
+            let run = async {
+                tokio::join!(start.end_forming(&forming), start.apply_keys(), start.apply_auth())
+            };
             stop.run_until_cancelled(run).await;
             // Readiness can miss the last change of a flag whose sender is dropped.
             stop.cancelled().await;
@@ -123,10 +135,10 @@ impl FirstStart {
                 let Some(command) = command(&state, author) else { return };
                 match self.proposer.propose_within(command, REQUEST_MAX).await {
                     Ok((_, Reply::Refused(refusal))) => {
-                        return tracing::warn!(%refusal, "the configured region was refused");
+                        return tracing::warn!(%refusal, "a configured value was refused");
                     }
                     Ok(_) => return,
-                    Err(error) => tracing::debug!(%error, "the configured region is not set yet"),
+                    Err(error) => tracing::debug!(%error, "a configured value is not set yet"),
                 }
             }
             self.leader.clock.sleep(RETRY).await;
@@ -156,7 +168,8 @@ impl Wanted {
             && self.primary == self.region
             && state.features() >= features::REGIONS
             && !state.regions().is_configured;
-        state.features() > features::FIRST && self.is_known(state) && !lacks_label && !lacks_primary
+        let lacks_key = lacks_label || lacks_primary || self.lacks_admin_key(state);
+        state.features() > features::FIRST && self.is_known(state) && !lacks_key
     }
 
     /// Whether the primary region can be named. If it were named while it still loads its model, a

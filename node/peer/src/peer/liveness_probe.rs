@@ -3,15 +3,18 @@
 
 use super::StartError;
 use super::bootstrap::greet;
+use super::credential_dial::CredentialDial;
 use super::environment::dial_by;
 use crate::config::Config;
 use atelier_backup::Backup;
 use atelier_net::channel_pool::Lines;
+use atelier_net::system::SystemClock;
 use atelier_net::tls::Tls;
 use atelier_proto::peer::v1::GreetReply;
 use atelier_raft::{Recovered, base_of, generation_of};
 use atelier_state::NodeId;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Who of its cluster a survivor would meet.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,7 +47,8 @@ pub enum Others {
 /// Asks the members that a survivor would give up.
 ///
 /// # Errors
-/// [`StartError::Tls`] when this peer's certificates cannot be read.
+/// [`StartError::Tls`] when this peer's certificates cannot be read, and
+/// [`StartError::CredentialRefused`] when a member runs with another cluster token.
 pub async fn others_of_survivor(config: &Config, seen: &Recovered) -> Result<Others, StartError> {
     let living = living(config, &seen.lineage_before, &seen.members).await?;
     let generation = generation_of(&seen.lineage_before);
@@ -97,14 +101,20 @@ fn members_of(living: Vec<GreetReply>, members: &BTreeMap<NodeId, String>) -> Ve
 }
 
 /// The answers from the addresses of some members by whoever takes part in a cluster, whatever its lineage.
-async fn living(
+pub(super) async fn living(
     config: &Config,
     cluster: &str,
     members: &BTreeMap<NodeId, String>,
 ) -> Result<Vec<GreetReply>, StartError> {
-    let lines = Lines::new(dial_by(Tls::open(&config.tls)?.as_ref()));
+    let dial = dial_by(Tls::open(&config.tls)?.as_ref());
+    let clock = Arc::new(SystemClock::new());
+    let dial = Arc::new(CredentialDial::new(dial, &config.cluster_token, clock));
+    let lines = Lines::new(dial.clone());
     let addresses: Vec<String> = members.values().cloned().collect();
     let mut living = greet(&lines, cluster, config.node, &addresses).await;
+    if let Some(address) = dial.refused_by() {
+        return Err(StartError::CredentialRefused(address));
+    }
     living.retain(|reply| base_of(&reply.cluster) == base_of(cluster) && !reply.stopped);
     Ok(living)
 }

@@ -58,8 +58,9 @@ pub(super) const FIELDS: &[Field] = &[
         token,
         String::clone,
         cluster_token,
-        "The secret that lets new nodes join; the same on every node. `atelier cluster init`\n\
-         generates one. If empty, only `atelier member add` adds members."
+        "The secret that lets new nodes join, and that authenticates the nodes of a closed\n\
+         cluster; the same on every node. `atelier cluster init` generates one. If empty, only\n\
+         `atelier member add` adds members, and the cluster cannot be closed."
     ),
     switch!(
         "promote",

@@ -1,0 +1,73 @@
+//! The gRPC services `atelier.client.v1.Auth` and `atelier.peer.v1.Credentials`.
+
+use super::context_of;
+use crate::Gateway;
+use atelier_proto::client::v1 as wire;
+use atelier_proto::client::v1::auth_server::Auth;
+use atelier_proto::credentials::NODE_CREDENTIAL;
+use atelier_proto::peer::v1::credentials_server::Credentials;
+use atelier_proto::peer::v1::{InspectReply, InspectRequest};
+use tonic::{Request, Response, Status};
+
+#[tonic::async_trait]
+impl Auth for Gateway {
+    async fn who_am_i(
+        &self,
+        request: Request<wire::WhoAmIRequest>,
+    ) -> Result<Response<wire::WhoAmIReply>, Status> {
+        Ok(Response::new(self.read_identity(&context_of(&request))))
+    }
+
+    async fn list_keys(
+        &self,
+        request: Request<wire::ListKeysRequest>,
+    ) -> Result<Response<wire::ListKeysReply>, Status> {
+        self.read_keys(&context_of(&request)).await.map(Response::new)
+    }
+
+    async fn create_key(
+        &self,
+        request: Request<wire::CreateKeyRequest>,
+    ) -> Result<Response<wire::Key>, Status> {
+        self.add_key(&context_of(&request), request.into_inner()).await.map(Response::new)
+    }
+
+    async fn revoke_key(
+        &self,
+        request: Request<wire::RevokeKeyRequest>,
+    ) -> Result<Response<wire::Key>, Status> {
+        self.remove_key(&context_of(&request), request.into_inner()).await.map(Response::new)
+    }
+
+    async fn set_anonymous(
+        &self,
+        request: Request<wire::SetAnonymousRequest>,
+    ) -> Result<Response<wire::SetAnonymousReply>, Status> {
+        self.change_anonymous(&context_of(&request), request.into_inner()).await.map(Response::new)
+    }
+
+    async fn recover_admin(
+        &self,
+        request: Request<wire::CreateKeyRequest>,
+    ) -> Result<Response<wire::Key>, Status> {
+        let (context, credential) = (context_of(&request), credential_of(&request).to_owned());
+        self.recover_admin_key(&context, &credential, request.into_inner()).await.map(Response::new)
+    }
+}
+
+#[tonic::async_trait]
+impl Credentials for Gateway {
+    async fn inspect(
+        &self,
+        request: Request<InspectRequest>,
+    ) -> Result<Response<InspectReply>, Status> {
+        let same_token = self.authenticator().is_node_credential(credential_of(&request));
+        Ok(Response::new(self.inspection(same_token)))
+    }
+}
+
+/// Returns the node credential of a request; empty if it has none.
+fn credential_of<T>(request: &Request<T>) -> &str {
+    let credential = request.metadata().get(NODE_CREDENTIAL);
+    credential.and_then(|value| value.to_str().ok()).unwrap_or_default()
+}
