@@ -1,6 +1,7 @@
 //! The caller and the options of one request, independent of its transport.
 
 use crate::limits::fair_semaphore::{CALLER, caller};
+use atelier_auth::Identity;
 use std::time::Duration;
 
 /// How long a request waits for a leader if its client sets no timeout.
@@ -27,13 +28,15 @@ pub struct RequestContext {
     pub idempotency_key: String,
 }
 
-/// The sender of a request. It is not authenticated.
+/// The sender of a request.
 #[derive(Clone, Debug, Default)]
 pub struct Principal {
     /// The name that per-client limits are counted under; empty for the node itself.
     pub client: String,
     /// The client's address, which the audit log records if the request names no author.
     pub address: Option<String>,
+    /// Who the transport authenticated; by default the node itself.
+    pub identity: Identity,
 }
 
 /// W3C trace context headers; empty if absent.
@@ -47,8 +50,8 @@ pub struct Trace {
 
 impl Principal {
     /// Returns the client that the current task serves, as the transport's middleware named it.
-    pub fn current(address: Option<String>) -> Principal {
-        Principal { client: caller(), address }
+    pub fn current(address: Option<String>, identity: Identity) -> Principal {
+        Principal { client: caller(), address, identity }
     }
 }
 

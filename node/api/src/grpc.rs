@@ -1,10 +1,12 @@
 //! The gRPC service `atelier.client.v1.Atelier`: translates each request to an operation.
 
+mod auth;
 mod models;
 mod regions;
 
 use crate::limits::guarded_body::kept;
 use crate::{Gateway, JobEvents, Listed, Principal, RequestContext, Trace, WatchUntil};
+use atelier_auth::{Identity, Permission};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::atelier_server::Atelier;
 use atelier_proto::metadata::STALE;
@@ -13,6 +15,9 @@ use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use std::time::Duration;
 use tonic::{Request, Response, Status, Streaming};
+
+/// The only setting that the role `operate` may change.
+const QUEUE_PAUSED: &str = "queue.paused";
 
 #[tonic::async_trait]
 impl Atelier for Gateway {
@@ -160,7 +165,11 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::SetSettingsRequest>,
     ) -> Result<Response<wire::SettingsReply>, Status> {
-        self.change_settings(&context_of(&request), request.into_inner()).await.map(Response::new)
+        let context = context_of(&request);
+        if request.get_ref().changes.iter().any(|change| change.key != QUEUE_PAUSED) {
+            context.require(Permission::Admin)?;
+        }
+        self.change_settings(&context, request.into_inner()).await.map(Response::new)
     }
 
     async fn settings_history(
@@ -188,7 +197,11 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::SetMemberRequest>,
     ) -> Result<Response<wire::Member>, Status> {
-        self.change_member(&context_of(&request), request.into_inner()).await.map(Response::new)
+        let (context, request) = (context_of(&request), request.into_inner());
+        if !request.labels_set.is_empty() || !request.labels_removed.is_empty() {
+            context.require(Permission::Admin)?;
+        }
+        self.change_member(&context, request).await.map(Response::new)
     }
 
     async fn transfer_leader(
@@ -260,11 +273,12 @@ pub(crate) fn context_of<T>(request: &Request<T>) -> RequestContext {
     let unquoted = |key: &str| text(key).unwrap_or_default().trim_matches('"').to_owned();
     let address = request.remote_addr().map(|address| address.to_string());
     let state = text("tracestate").unwrap_or_default().to_owned();
+    let identity = request.extensions().get::<Identity>().cloned().unwrap_or_default();
     let context = RequestContext {
         trace: Trace { parent: unquoted("traceparent"), state },
         allows_stale: metadata.contains_key(STALE),
         idempotency_key: unquoted("idempotency-key"),
-        ..RequestContext::new(Principal::current(address))
+        ..RequestContext::new(Principal::current(address, identity))
     };
     match text("grpc-timeout").and_then(timeout_of) {
         Some(timeout) => context.with_timeout(timeout),

@@ -16,9 +16,11 @@
 
 #![forbid(unsafe_code)]
 
+mod access;
 mod admin;
 mod artifacts;
 mod audit_log;
+mod auth;
 mod context;
 mod convert;
 mod diagnostics;
@@ -50,6 +52,7 @@ mod remote_waiters;
 mod settings;
 mod status;
 mod submit;
+mod tenancy;
 #[cfg(any(test, feature = "testing"))]
 #[allow(missing_docs)]
 pub mod testing;
@@ -57,6 +60,7 @@ pub mod traced;
 mod wait;
 mod watch;
 
+pub use access::denied;
 pub use context::{Principal, RequestContext, Trace};
 pub use convert::{TENANT_DEFAULT, or_default};
 pub use diagnostics::{Examined, SharedConfig};
@@ -65,10 +69,12 @@ pub use join_auth::TokenDoor;
 pub use leader::Leader;
 pub use messages::warning;
 pub use operations::{JobEvents, Listed, WatchUntil, beside};
+pub use tenancy::{tenant_for, visible_job};
 
 use atelier_artifacts::Artifacts;
 use atelier_artifacts::checkpoints::Checkpoints;
 use atelier_artifacts::models::Models;
+use atelier_auth::Authenticator;
 use atelier_cluster::progress::ProgressFollower;
 use atelier_cluster::proposer::Proposer;
 use atelier_cluster::traces::Tracer;
@@ -103,6 +109,8 @@ const OPINIONS_MAX: Duration = Duration::from_millis(500);
 pub struct GatewayParts {
     /// The replicated log.
     pub log: Arc<dyn Log>,
+    /// Checks credentials and permissions.
+    pub authenticator: Authenticator,
     /// Proposes commands.
     pub proposer: Proposer,
     /// Notifies the watchers of jobs.
@@ -148,6 +156,7 @@ pub struct GatewayParts {
 /// The client operations of one node.
 pub struct Gateway {
     log: Arc<dyn Log>,
+    authenticator: Authenticator,
     proposer: Proposer,
     lookout: Arc<Lookout>,
     progress: ProgressFollower,
@@ -191,6 +200,7 @@ impl Gateway {
         Gateway {
             mute: mute::Mute::new(parts.clock.clone()),
             log: parts.log,
+            authenticator: parts.authenticator,
             proposer: parts.proposer,
             lookout: parts.lookout,
             progress: parts.progress,

@@ -33,6 +33,7 @@ use std::time::Duration;
 pub struct Metrics {
     registry: Registry,
     submissions: Family<Outcome, Counter>,
+    auth_requests: Family<Outcome, Counter>,
     requests: Family<Call, Histogram, fn() -> Histogram>,
     answers: Family<Answer, Histogram, fn() -> Histogram>,
     finished: Family<Outcome, Counter>,
@@ -197,6 +198,7 @@ impl Metrics {
         let mut metrics = Self {
             registry: Registry::with_prefix("atelier"),
             submissions: Family::default(),
+            auth_requests: Family::default(),
             requests: Family::new_with_constructor(seconds),
             answers: Family::new_with_constructor(seconds),
             finished: Family::default(),
@@ -237,6 +239,8 @@ impl Metrics {
 
     fn register_events(&mut self) {
         let registry = &mut self.registry;
+        let help = "Access checks on this node, by outcome: ok, anonymous, unauthenticated, denied or unavailable";
+        registry.register("auth_requests", help, self.auth_requests.clone());
         registry.register(
             "submissions",
             "Job submissions on this node, by outcome: accepted, duplicate, refused, unavailable or unknown",
@@ -358,6 +362,11 @@ impl Metrics {
     /// Notes how long an HTTP call took.
     pub fn answered(&self, answer: &Answer, took: Duration) {
         self.answers.get_or_create(answer).observe(took.as_secs_f64());
+    }
+
+    /// Counts the outcome of an access check.
+    pub fn authenticated(&self, outcome: &'static str) {
+        self.auth_requests.get_or_create(&Outcome { outcome }).inc();
     }
 
     /// Notes one denoise step.

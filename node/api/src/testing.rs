@@ -8,6 +8,7 @@ use crate::{Gateway, GatewayParts};
 use atelier_artifacts::checkpoints::{CheckpointParts, CheckpointSettings, Checkpoints};
 use atelier_artifacts::models::{ModelParts, Models};
 use atelier_artifacts::{ArtifactParts, ArtifactSettings, Artifacts};
+use atelier_auth::{Authenticator, AuthenticatorParts};
 use atelier_cluster::liveness::LivenessTable;
 use atelier_cluster::peer_service::PeerServiceParts;
 use atelier_cluster::progress::{ProgressBoard, ProgressFollower};
@@ -173,6 +174,7 @@ pub fn world_of(log: Arc<MemoryLog>, dial: Arc<dyn Dial>) -> World {
     let lookout = Arc::<Lookout>::default();
     tokio::spawn(lookout.clone().run(log.view(), CancellationToken::new()));
     let gateway = Gateway::new(GatewayParts {
+        authenticator: authenticator(&log, &clock),
         log: log.clone(),
         proposer,
         lookout,
@@ -196,6 +198,17 @@ pub fn world_of(log: Arc<MemoryLog>, dial: Arc<dyn Dial>) -> World {
         unfinished_bytes_max: UNFINISHED_BYTES_MAX,
     });
     World { log, board, leaving, gateway }
+}
+
+/// The cluster token of a [`World`].
+pub const CLUSTER_TOKEN: &str = "a token for tests";
+
+fn authenticator(log: &MemoryLog, clock: &Arc<dyn Clock>) -> Authenticator {
+    let (view, clock) = (log.view(), clock.clone());
+    let parts = AuthenticatorParts { view, clock, cluster_token: CLUSTER_TOKEN, admin_key: None };
+    let authenticator = Authenticator::new(parts);
+    authenticator.note_caught_up();
+    authenticator
 }
 
 fn follower(

@@ -7,9 +7,10 @@ use std::sync::Arc;
 const ANONYMOUS_TENANT: &str = "default";
 
 /// The authenticated sender of a request. The transports put it in the request's extensions.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Identity {
     /// This node itself, or a caller that knows the cluster token.
+    #[default]
     Node,
     /// A caller without a key, with the role that the cluster gives to such callers.
     Anonymous(Option<Role>),
@@ -37,6 +38,19 @@ pub enum Permission {
 }
 
 impl Permission {
+    /// Returns the name that messages use; from `Generate` to `Admin`, the lowest role that has it.
+    pub fn code(self) -> &'static str {
+        match self {
+            Permission::Open => "open",
+            Permission::Any => "any",
+            Permission::Generate => "generate",
+            Permission::View => "view",
+            Permission::Operate => "operate",
+            Permission::Admin => "admin",
+            Permission::Node => "node",
+        }
+    }
+
     /// Whether a role has this permission.
     pub fn is_granted_to(self, role: Role) -> bool {
         match self {

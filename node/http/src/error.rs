@@ -3,6 +3,8 @@
 //! | gRPC | HTTP | what a client may do |
 //! |---|---|---|
 //! | INVALID_ARGUMENT | 400 | mend the request |
+//! | UNAUTHENTICATED | 401 | send a valid API key |
+//! | PERMISSION_DENIED | 403 | use a key with another role |
 //! | NOT_FOUND | 404 | look for the id |
 //! | FAILED_PRECONDITION | 409 | look at the state; a repeat is refused again |
 //! | ALREADY_EXISTS | 422 | the idempotency key belongs to another body: use a new one |
@@ -222,6 +224,8 @@ impl Problem {
     pub(super) fn grpc(&self) -> Status {
         let code = match self.code {
             "invalid_argument" | "too_large" => Code::InvalidArgument,
+            "unauthenticated" => Code::Unauthenticated,
+            "permission_denied" => Code::PermissionDenied,
             "not_found" => Code::NotFound,
             "failed_precondition" => Code::FailedPrecondition,
             "idempotency_conflict" => Code::AlreadyExists,
@@ -243,6 +247,9 @@ impl Problem {
     fn answer(&self, body: &Value) -> Response {
         let mut response = super::reply(self.status, body);
         let headers = response.headers_mut();
+        if self.status == StatusCode::UNAUTHORIZED {
+            headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        }
         if let Some(seconds) = self.retry_after_s {
             headers.insert(header::RETRY_AFTER, HeaderValue::from(seconds));
             if let Some(bound) = self.bound {
@@ -277,6 +284,8 @@ impl From<Status> for Problem {
         };
         let (http, code) = match status.code() {
             Code::InvalidArgument => (StatusCode::BAD_REQUEST, "invalid_argument"),
+            Code::Unauthenticated => (StatusCode::UNAUTHORIZED, "unauthenticated"),
+            Code::PermissionDenied => (StatusCode::FORBIDDEN, "permission_denied"),
             Code::NotFound => (StatusCode::NOT_FOUND, "not_found"),
             Code::FailedPrecondition => (StatusCode::CONFLICT, "failed_precondition"),
             Code::AlreadyExists => (StatusCode::UNPROCESSABLE_ENTITY, "idempotency_conflict"),

@@ -13,6 +13,7 @@
 
 #![forbid(unsafe_code)]
 
+mod access;
 mod admin;
 mod artifact;
 mod connections;
@@ -27,7 +28,9 @@ mod headers;
 mod infotext;
 mod job;
 mod key_lookup;
+mod keys;
 mod kserve;
+mod links;
 mod loras;
 mod messages;
 mod model_versions;
@@ -47,12 +50,13 @@ mod source;
 mod sse;
 mod web_ui;
 
+pub use access::authorize_grpc;
 pub use connections::{Bounds, Quiet, Seat, serve};
 pub use cors::AllowedOrigins;
 pub use forwarded::TrustedProxies;
 pub use kserve::grpc::Inference;
 pub use probes::Probes;
-use request::caller_of;
+use request::client_name;
 pub use request_budget::{Intake, Senders, arriving};
 
 use atelier_api::Gateway;
@@ -118,7 +122,7 @@ pub struct Front {
 #[derive(Clone)]
 struct Open {
     place: Arc<Share>,
-    /// As [`caller_of`] names him.
+    /// As [`client_name`] names it.
     caller: Arc<str>,
     /// What its answer may take.
     room: Arc<Mutex<Option<Share>>>,
@@ -286,12 +290,14 @@ impl Open {
 pub fn router(front: Front) -> Router {
     let (origins, proxies) = (front.origins.clone(), front.bodies.proxies.clone());
     let entrance = probes::entrance::router(front.clone());
-    let probes = probes::router(front.probes.clone()).merge(entrance);
+    let authorize = from_fn_with_state(front.clone(), access::authorize_http);
+    let probes = probes::router(front.probes.clone()).merge(entrance).layer(authorize.clone());
     let dialects = Router::new()
         .merge(native::router())
         .merge(admin::router())
         .merge(models::router())
         .merge(regions::router())
+        .merge(keys::router())
         .merge(sdapi::router())
         .merge(openai::router())
         .merge(kserve::router())
@@ -300,6 +306,8 @@ pub fn router(front: Front) -> Router {
         .method_not_allowed_fallback(wrong_method)
         .layer(from_fn_with_state(front.gateway.tracer().clone(), traced))
         .layer(from_fn_with_state(front.clone(), bounded))
+        .layer(authorize)
+        .layer(from_fn_with_state(front.clone(), measured))
         .with_state(front);
     // Layers of the inner router would run before it sets `Allow`.
     Router::new()
@@ -323,23 +331,35 @@ async fn short_head(request: Request, next: Next) -> Response {
     Problem::new(status, "headers_too_large", text).at(request.uri().path())
 }
 
-/// Lets a call in where there is room, and says which peer answered it.
-async fn bounded(State(front): State<Front>, mut request: Request, next: Next) -> Response {
-    let (path, begun) = (request.uri().path().to_owned(), front.gateway.clock().now());
+/// Records a request's latency, and names this node in the response.
+async fn measured(State(front): State<Front>, request: Request, next: Next) -> Response {
+    let (method, begun) = (method_name(request.method()), front.gateway.clock().now());
     let api = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str).to_owned();
-    let method = method_name(request.method());
+    let mut response = next.run(request).await;
+    let answer = Answer { method, api, status: response.status().as_u16() };
+    front.gateway.metrics().answered(&answer, front.gateway.clock().now().saturating_sub(begun));
+    let node = front.gateway.raft_status().node.0;
+    response.headers_mut().insert(HeaderName::from_static("x-served-by"), HeaderValue::from(node));
+    response
+}
+
+/// Limits the number of open requests, in total and per client.
+async fn bounded(State(front): State<Front>, mut request: Request, next: Next) -> Response {
+    let path = request.uri().path().to_owned();
+    let api = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str);
     let asks = [Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method());
-    let is_look = asks && LOOKS.contains(&api.as_str());
+    let is_look = asks && LOOKS.contains(&api);
     let leave = request.extensions().get::<Leave>().map(|leave| leave.0.clone());
     let leave = leave.unwrap_or_default();
     let address = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|info| info.0);
     let client = request.extensions().get::<Forwarded>().and_then(|forwarded| forwarded.client);
-    let caller = caller_of(request.headers(), client.or(address.map(|address| address.ip())));
+    let client = client.or(address.map(|address| address.ip()));
+    let caller = client_name(request.headers(), request.extensions(), client);
     let entered = match is_look {
         true => front.enter_now(caller, leave),
         false => front.enter(caller, leave).await,
     };
-    let mut response = match (entered, unfit(&mut request).await) {
+    match (entered, unfit(&mut request).await) {
         // Load alone is no reason to take a peer for ill.
         (Err(_), None) if is_look => next.run(request).await,
         (Err(problem), _) | (_, Some(problem)) => problem.at(&path),
@@ -348,12 +368,7 @@ async fn bounded(State(front): State<Front>, mut request: Request, next: Next) -
             let response = CALLER.scope(open.caller.to_string(), next.run(request)).await;
             front.hold(response, open).unwrap_or_else(|problem| problem.at(&path))
         }
-    };
-    let answer = Answer { method, api, status: response.status().as_u16() };
-    front.gateway.metrics().answered(&answer, front.gateway.clock().now().saturating_sub(begun));
-    let node = front.gateway.raft_status().node.0;
-    response.headers_mut().insert(HeaderName::from_static("x-served-by"), HeaderValue::from(node));
-    response
+    }
 }
 
 /// Why no handler is asked.
@@ -417,7 +432,7 @@ pub fn paths_of_tests() -> Vec<(&'static str, &'static str)> {
 impl Front {
     /// An open call; none where every one that may be open is.
     pub(crate) async fn enter_of_tests(&self) -> Option<impl Sized + use<>> {
-        self.enter(caller_of(&axum::http::HeaderMap::new(), None), CancellationToken::new())
+        self.enter(request::caller_of(&axum::http::HeaderMap::new(), None), CancellationToken::new())
             .await
             .ok()
     }

@@ -4,6 +4,7 @@
 //! document with its golden file, so that a change of the contract is seen, and hold every answer that they get against it.
 
 use super::{Front, ok};
+use atelier_auth::{Permission, Rule};
 use axum::Router;
 use axum::response::Response;
 use axum::routing::get;
@@ -48,6 +49,7 @@ const QUERIES: &[(&str, &[Parameter])] = &[
     ("/api/v1/events", &[("jobs", "string", "1 to 64 comma-separated job ids"), PREVIEWS]),
     ("/api/v1/artifacts/{digest}", &[FORMAT, QUALITY]),
     ("/api/v1/queue", &[STALE]),
+    ("/api/v1/keys", &[STALE]),
     ("/api/v1/config", &[STALE]),
     ("/api/v1/config/history", &[STALE]),
     ("/api/v1/trail", &[("limit", "integer", "Number of records; 0 returns all"), STALE]),
@@ -164,6 +166,10 @@ pub(super) const ROUTES: &[Route] = &[
         "Transfer",
         "Leader",
     ),
+    ("get", "/api/v1/auth/whoami", "keys", "The caller's key and role", "", "Caller"),
+    ("get", "/api/v1/keys", "keys", "Lists API keys by name", "", "Keys"),
+    ("post", "/api/v1/keys", "keys", "Creates a key and returns it once", "KeyRequest", "NewKey"),
+    ("delete", "/api/v1/keys/{name}", "keys", "Revokes a key", "", "Key"),
     ("get", "/api/v1/models", "models", "Model versions and the rollout", "", "Registry"),
     ("post", "/api/v1/models/rollout", "models", "Starts a rollout", "RolloutPlan", "Registry"),
     (
@@ -373,7 +379,17 @@ pub(super) fn document() -> Value {
             "license": { "name": "Apache-2.0", "identifier": "Apache-2.0" },
         },
         "paths": paths,
-        "components": { "schemas": *SCHEMAS },
+        "components": {
+            "schemas": *SCHEMAS,
+            "securitySchemes": {
+                "bearer": { "type": "http", "scheme": "bearer", "description": "An API key" },
+                "basic": {
+                    "type": "http",
+                    "scheme": "basic",
+                    "description": "Any user name, and an API key as the password",
+                },
+            },
+        },
     })
 }
 
@@ -420,6 +436,14 @@ fn operation(route: &Route) -> Value {
             "default": { "description": "An error, in this API's format", "content": refused },
         },
     });
+    let rule = Rule::of_http(&route.0.to_uppercase(), route.1);
+    if let Some(rule) = rule.filter(|rule| !rule.ignores_keys()) {
+        // The empty requirement stands for clusters that admit anonymous callers.
+        operation["security"] = json!([{ "bearer": [] }, { "basic": [] }, {}]);
+        if rule.permission != Permission::Open {
+            operation["x-permission"] = json!(rule.permission.code());
+        }
+    }
     if *answer == "Events" {
         let ended = "The client has received the last event; browsers stop reconnecting";
         operation["responses"]["204"] = json!({ "description": ended });

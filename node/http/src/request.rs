@@ -9,7 +9,8 @@ use crate::messages;
 use atelier_api::input_images::Turn;
 use atelier_api::limits::fair_semaphore::Share;
 use atelier_api::messages::Message;
-use atelier_api::{Principal, RequestContext, TENANT_DEFAULT, Trace};
+use atelier_api::{Principal, RequestContext, Trace, tenant_for};
+use atelier_auth::Identity;
 use atelier_ports::traces::Context;
 use axum::body::{Body, HttpBody};
 use axum::extract::{ConnectInfo, FromRequestParts, Request};
@@ -47,6 +48,8 @@ pub(super) struct Call {
     pub(super) headers: HeaderMap,
     /// Who calls, as digits of a hash: by the key that it shows, else by its address.
     pub(super) caller: String,
+    /// Who the access layer authenticated.
+    pub(super) identity: Identity,
     /// The address of the connection's other end.
     address: Option<SocketAddr>,
     forwarded: Forwarded,
@@ -73,10 +76,11 @@ impl<S: Sync> FromRequestParts<S> for Call {
 
 impl Call {
     /// A call that came by another way than HTTP.
-    pub(super) fn of(headers: HeaderMap, open: Open) -> Call {
+    pub(super) fn of(headers: HeaderMap, extensions: &Extensions, open: Open) -> Call {
         Call {
             headers,
             caller: open.caller.to_string(),
+            identity: extensions.get().cloned().unwrap_or_default(),
             address: None,
             forwarded: Forwarded::default(),
             open: Some(open),
@@ -97,19 +101,23 @@ impl Call {
         // Whoever was let in is known by now.
         let caller = match &open {
             Some(open) => open.caller.to_string(),
-            None => caller_of(&headers, forwarded.client.or(address.map(|address| address.ip()))),
+            None => {
+                client_name(&headers, extensions, forwarded.client.or(address.map(|it| it.ip())))
+            }
         };
-        Call { headers, caller, address, forwarded, open, taken: None }
+        let identity = extensions.get().cloned().unwrap_or_default();
+        Call { headers, caller, identity, address, forwarded, open, taken: None }
     }
 
     /// Builds the context for the gateway's operations.
     pub(super) fn context(&self) -> RequestContext {
         let client = self.forwarded.client.map(|client| client.to_string());
         let address = client.or(self.address.map(|it| it.to_string()));
+        let (client, identity) = (self.caller.clone(), self.identity.clone());
         RequestContext {
             tenant: Some(self.tenant().to_owned()),
             trace: Trace { parent: self.traceparent(), state: self.tracestate() },
-            ..RequestContext::new(Principal { client: self.caller.clone(), address })
+            ..RequestContext::new(Principal { client, address, identity })
         }
     }
 
@@ -210,9 +218,9 @@ impl Call {
     }
 
     /// Whose fair share and bound the call counts to: the header `X-Tenant`, for clients and proxies of dialects that have
-    /// no field for it.
+    /// no field for it. An API key may override it, or give a default.
     pub(super) fn tenant(&self) -> &str {
-        self.header("x-tenant").filter(|name| !name.is_empty()).unwrap_or(TENANT_DEFAULT)
+        tenant_for(&self.identity, self.header("x-tenant").unwrap_or_default())
     }
 
     /// A name for this call: by the id that a proxy gave it, which is the same at each peer that the proxy
@@ -312,7 +320,20 @@ fn late(text: Message) -> Problem {
     Problem::new(StatusCode::REQUEST_TIMEOUT, "timeout", text)
 }
 
-/// Identifies a client by its key, or else by its address.
+/// Returns the name that a client's limits are counted under. An API key has one name, whether it
+/// is sent as Bearer, as Basic or as a signed URL.
+pub(super) fn client_name(
+    headers: &HeaderMap,
+    extensions: &Extensions,
+    client: Option<IpAddr>,
+) -> String {
+    match extensions.get().and_then(Identity::key) {
+        Some(key) => digits(format!("api key {}", key.id).as_bytes()),
+        None => caller_of(headers, client),
+    }
+}
+
+/// Identifies an anonymous client by its `Authorization` header, or else by its address.
 pub(super) fn caller_of(headers: &HeaderMap, client: Option<IpAddr>) -> String {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     // Some clients send an empty header, which is not a key.
@@ -345,6 +366,7 @@ mod tests {
         Call {
             headers: headers(pairs),
             caller: String::new(),
+            identity: Identity::Node,
             address: None,
             forwarded: Forwarded::default(),
             open: None,

@@ -1,14 +1,14 @@
 //! Limits the memory of gRPC requests while they arrive, before a handler runs.
 
 use super::error::Problem;
-use super::request::{BODIES_MIB_MAX, BYTES_A_SECOND, SMALL_BYTES, caller_of};
+use super::request::{BODIES_MIB_MAX, BYTES_A_SECOND, SMALL_BYTES, client_name};
 use atelier_api::limits::fair_semaphore::{CALLER, Caller, Share, Shares};
 use atelier_api::limits::guarded_body::Held;
 use atelier_api::limits::slow_client::{Pace, Paced};
 use atelier_ports::Clock;
 use axum::body::{Body, HttpBody};
 use axum::extract::{Request, State};
-use axum::http::HeaderMap;
+use axum::http::{Extensions, HeaderMap};
 use axum::middleware::Next;
 use axum::response::Response;
 use bytes::Bytes;
@@ -90,10 +90,7 @@ struct Place {
 /// Bounds what is sent by gRPC.
 pub async fn arriving(State(intake): State<Intake>, request: Request, next: Next) -> Response {
     let is_stream = STREAMS.iter().any(|call| request.uri().path().ends_with(call));
-    let tcp = request.extensions().get::<TcpConnectInfo>();
-    let tls = request.extensions().get::<TlsConnectInfo<TcpConnectInfo>>();
-    let address = tcp.or(tls.map(TlsConnectInfo::get_ref)).and_then(TcpConnectInfo::remote_addr);
-    let caller = intake.caller(request.headers(), address);
+    let caller = intake.caller(request.headers(), request.extensions());
     let open = match intake.enter(&caller) {
         Ok(open) => open,
         Err(busy) => return busy.grpc().into_http(),
@@ -121,6 +118,13 @@ pub async fn arriving(State(intake): State<Intake>, request: Request, next: Next
         Some(open) => response.map(|body| Held::body(body, open)),
         None => response,
     }
+}
+
+/// Returns the address of the other end of a gRPC connection.
+pub(super) fn remote_address(extensions: &Extensions) -> Option<SocketAddr> {
+    let tcp = extensions.get::<TcpConnectInfo>();
+    let tls = extensions.get::<TlsConnectInfo<TcpConnectInfo>>();
+    tcp.or(tls.map(TlsConnectInfo::get_ref)).and_then(TcpConnectInfo::remote_addr)
 }
 
 impl Place {
@@ -212,11 +216,12 @@ impl Intake {
         Intake { senders, calls, pieces, pace: Pace::new(BYTES_A_SECOND), clock, proxies }
     }
 
-    fn caller(&self, headers: &HeaderMap, address: Option<SocketAddr>) -> String {
+    fn caller(&self, headers: &HeaderMap, extensions: &Extensions) -> String {
+        let address = remote_address(extensions);
         match self.senders {
             Senders::Clients => {
                 let client = self.proxies.client(headers, address);
-                caller_of(headers, client.or(address.map(|address| address.ip())))
+                client_name(headers, extensions, client.or(address.map(|address| address.ip())))
             }
             // No proxy stands before these, and by headers one machine could pose as many.
             Senders::Peers | Senders::Probes => {

@@ -31,6 +31,11 @@ fn files() -> &'static [(&'static str, &'static [u8])] {
     if BUILT.is_empty() { PLAIN } else { BUILT }
 }
 
+/// Whether a route serves one of the UI's static files.
+pub(super) fn is_file(route: &str) -> bool {
+    files().iter().any(|(path, _)| *path == route)
+}
+
 pub(super) fn router() -> Router<Front> {
     let routes = Router::new().route("/", get(page).options(look));
     files().iter().fold(routes, |routes, (path, _)| routes.route(path, get(file)))

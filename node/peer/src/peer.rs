@@ -15,6 +15,7 @@
 mod auditor;
 mod bootstrap;
 mod certificates;
+mod credential_dial;
 mod environment;
 mod first_start;
 mod grpc_health;
@@ -46,6 +47,7 @@ use atelier_api::{Examined, Gateway, GatewayParts, Leader as WayToLeader, Lookou
 use atelier_artifacts::checkpoints::{CheckpointParts, CheckpointSettings, Checkpoints};
 use atelier_artifacts::models::Models;
 use atelier_artifacts::{ArtifactParts, ArtifactSettings, Artifacts};
+use atelier_auth::{Authenticator, AuthenticatorParts};
 use atelier_backup::{BackupParts, Backups, RestoreError};
 use atelier_cluster::cluster_time::ClusterTime;
 use atelier_cluster::leader::Leader;
@@ -118,6 +120,12 @@ pub enum StartError {
     /// This peer must not take part, or was not let in.
     #[error(transparent)]
     Origin(#[from] OriginError),
+    /// A running node refused the credential, so it is unknown whether its cluster is lost.
+    #[error(
+        "the node at {0} is running and refused this node's credential; set cluster_token to \
+         the token of its cluster, or stop that node"
+    )]
+    CredentialRefused(String),
     /// What was compiled in cannot be read; this is a bug.
     #[error("gRPC reflection: {0}")]
     Reflection(String),
@@ -184,7 +192,7 @@ impl Peer {
         mut outside: Outside,
         listeners: Option<Listeners>,
     ) -> Result<Peer, StartError> {
-        let (time, mute) = outside.wrap_ports();
+        let (time, mute) = outside.wrap_ports(config);
         let config = &bootstrap::settle(config, &outside).await?;
         let options = match &listeners {
             Some(_) => raft_options(config),
@@ -539,7 +547,14 @@ impl Shared {
             view: self.log.view(),
             clock: outside.clock.clone(),
         };
+        let authenticator = Authenticator::new(AuthenticatorParts {
+            view: self.log.view(),
+            clock: outside.clock.clone(),
+            cluster_token: &config.cluster_token,
+            admin_key: config.auth.admin_key,
+        });
         Gateway::new(GatewayParts {
+            authenticator,
             log: self.log.clone(),
             proposer,
             lookout: self.lookout.clone(),
@@ -560,6 +575,7 @@ impl Shared {
                 engine: outside.engine.clone(),
                 model: Arc::default(),
                 shared_config: shared_config(config),
+                is_exposed: config.is_exposed(),
             },
             backups: self.backups.clone().map(|backups| backups as _),
             leaving: leaving.subscribe(),

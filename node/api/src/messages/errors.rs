@@ -3,6 +3,24 @@
 //! Codes and argument names are stable. `node/ui/src/texts/codes/` translates each code.
 
 crate::message_catalog! {
+    // Authentication and permissions.
+    pub(crate) api_key_required() =
+        "this request needs an API key; send it as \"Authorization: Bearer KEY\", or set \
+         ATELIER_API_KEY for the CLI";
+    pub(crate) api_key_invalid() =
+        "the API key is wrong or was revoked; check it, or ask an administrator for a new one";
+    pub(crate) api_key_expired() = "the API key has expired; ask an administrator for a new one";
+    pub(crate) signature_invalid() =
+        "the URL's signature is wrong or has expired; read the job again for a new URL";
+    pub(crate) node_credential_invalid() =
+        "this request needs the cluster's token, and an API key does not replace it; set the same \
+         cluster_token on every node";
+    pub(crate) role_forbids(role, needed) =
+        "the API key has the role {role}, and this request needs {needed}; use another key";
+    pub(crate) policy_unconfirmed() =
+        "this node cannot check access because it has no leader or has not caught up with it; \
+         retry, or use another node";
+
     // Requests and job parameters.
     pub invalid_request(reason) = "{reason}";
     pub(crate) prompt_too_long(bytes, max) =
@@ -306,6 +324,44 @@ crate::message_catalog! {
         "region {region} is not healthy: all its workers take too long to accept requests";
     pub(crate) region_wait_hint() = "start or resume its workers, then retry";
     pub(crate) region_force_hint() = "start or resume its workers, or add --force";
+
+    // API keys and anonymous access.
+    pub(crate) keys_need_level(needed, level) =
+        "API keys need a cluster of feature level {needed}, and this one is at {level}";
+    pub(crate) admin_key_pending(needed) =
+        "the key in auth.admin_key is not stored yet, which needs feature level {needed}; start \
+         every member with the current version, then retry";
+    pub(crate) key_name_invalid(name, max) =
+        "name \"{name}\": expected 1 to {max} letters, digits or .-_@, beginning with a letter or \
+         a digit";
+    pub(crate) key_role_unknown(role) =
+        "role \"{role}\": expected generate, view, operate or admin";
+    pub(crate) key_fingerprint_invalid() =
+        "fingerprint: expected ID:HASH, of 16 and 64 hexadecimal digits; never send the key itself";
+    pub(crate) key_expiry_too_late(value, max) =
+        "expires_in_s {value}: expected at most {max}, or 0 for a key that never expires";
+    pub(crate) key_name_taken(name) =
+        "a key named {name} exists already; choose another name, or revoke it first";
+    pub(crate) key_not_found(name) =
+        "no key is named \"{name}\"; `atelier key list` shows the keys";
+    pub(crate) too_many_keys(limit) =
+        "the cluster has {limit} keys, which is the limit; revoke unused ones";
+    pub(crate) permanent_admin_needed() =
+        "a closed cluster needs an admin key that does not expire; create one with `atelier key \
+         create NAME --role admin`";
+    pub(crate) anonymous_level_unknown(level) =
+        "anonymous access \"{level}\": expected admin, generate or none";
+    pub(crate) closing_needs_admin_key() =
+        "this request has no admin key, so the change would lock you out; set ATELIER_API_KEY to \
+         an admin key";
+    pub(crate) member_without_token(node) =
+        "node {node} has no cluster_token; set the same one on every node and restart it";
+    pub(crate) member_token_differs(node) =
+        "node {node} has another cluster_token than the node that handles this request; set the \
+         same one on every node";
+    pub(crate) member_token_unchecked(node, reason) =
+        "the cluster_token of node {node} could not be checked ({reason}); start, upgrade or \
+         remove that node";
 
     // Settings.
     pub(crate) settings_version_conflict(version) =

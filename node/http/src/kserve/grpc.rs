@@ -55,8 +55,8 @@ impl Inference {
     ) -> Result<Response<wire::ModelInferResponse>, Problem> {
         let front = &self.front;
         let open = front.enter(caller(), CancellationToken::new()).await?;
-        let (metadata, _, request) = request.into_parts();
-        let call = Call::of(metadata.into_headers(), open);
+        let (metadata, extensions, request) = request.into_parts();
+        let call = Call::of(metadata.into_headers(), &extensions, open);
         let model_version = check(front, &request.model_name, named(&request.model_version))?;
         let key = call.key(&request.encode_to_vec())?;
         let named = request.outputs.iter().map(|output| (output.name.as_str(), Form::Plain));

@@ -15,13 +15,15 @@ use atelier_api::traced::traced;
 use atelier_artifacts::models::Models;
 use atelier_cluster::peer_service::PeerService;
 use atelier_cluster::proposer::COMMANDS_TOGETHER_MAX;
-use atelier_http::{Bounds, Front, Inference, Intake, Probes, Senders, arriving};
+use atelier_http::{Bounds, Front, Inference, Intake, Probes, Senders, arriving, authorize_grpc};
 use atelier_net::grpc_server::grpc_server;
 use atelier_net::tls::Tls;
 use atelier_proto::DESCRIPTORS;
 use atelier_proto::client::v1::atelier_server::AtelierServer;
+use atelier_proto::client::v1::auth_server::AuthServer;
 use atelier_proto::client::v1::models_server::ModelsServer;
 use atelier_proto::client::v1::regions_server::RegionsServer;
+use atelier_proto::peer::v1::credentials_server::CredentialsServer;
 use atelier_proto::peer::v1::raft_server::RaftServer;
 use atelier_raft::RaftService;
 use atelier_state::limits::{PARAMETERS_BYTES_MAX, TEXT_BYTES_MAX};
@@ -74,6 +76,8 @@ pub(super) struct Servers {
     pub(super) routes: Routes,
     pub(super) front: Front,
     pub(super) sockets: Option<Sockets>,
+    /// `None` without a cluster token, since such a node cannot be in a closed cluster.
+    policy: Option<Task>,
 }
 
 /// Where something listens, and what.
@@ -114,16 +118,25 @@ pub(super) fn start(
     services: Services,
 ) -> Result<(Servers, HealthReporter), StartError> {
     let Services { raft, peer, models, gateway, probes, listen, tls } = services;
-    let mut peers = Routes::new(raft).add_service(peer.server());
+    let credentials = CredentialsServer::from_arc(gateway.clone());
+    let mut peers = Routes::new(raft).add_service(peer.server()).add_service(credentials);
     if let Some(models) = models {
         peers = peers.add_service(models.server());
     }
     let front = Front::new(gateway.clone(), probes);
     let front = front.with_access(listen.cors_origins, listen.trusted_proxies);
     let mute = gateway.mute_state();
-    let (routes, reporter) = routes(peers, gateway, front.clone())?;
+    let (routes, reporter) = routes(peers, gateway.clone(), front.clone())?;
     let open = listeners.map(|listeners| open(listeners, tls, routes.clone(), front.clone(), mute));
-    Ok((Servers { routes, front, sockets: open.transpose()? }, reporter))
+    let sockets = open.transpose()?;
+    let policy = gateway.authenticator().has_token().then(|| keep_policy_current(gateway));
+    Ok((Servers { routes, front, sockets, policy }, reporter))
+}
+
+fn keep_policy_current(gateway: Arc<Gateway>) -> Task {
+    Task::spawn("access policy", |stop| async move {
+        stop.run_until_cancelled(gateway.keep_policy_current()).await;
+    })
 }
 
 fn open(
@@ -157,6 +170,9 @@ fn open(
 impl Servers {
     /// Lets nobody in any more, and waits for those within, not for long.
     pub(super) async fn end(self) {
+        if let Some(policy) = self.policy {
+            policy.end().await;
+        }
         let Some(Sockets { grpc, http, .. }) = self.sockets else { return };
         grpc.stop.cancel();
         http.stop.cancel();
@@ -172,16 +188,18 @@ fn routes(
 ) -> Result<(Routes, HealthReporter), StartError> {
     let (reporter, health) = health();
     let muted = from_fn_with_state(gateway.mute_state(), drop_grpc_while_muted);
+    let authorize = from_fn_with_state(front.clone(), authorize_grpc);
     let (tracer, clock) = (gateway.tracer().clone(), gateway.clock().clone());
     let models =
         ModelsServer::from_arc(gateway.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
     let regions =
         RegionsServer::from_arc(gateway.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
+    let auth = AuthServer::from_arc(gateway.clone());
     let clients = AtelierServer::from_arc(gateway).max_decoding_message_size(REQUEST_BYTES_MAX);
     let inference =
         Routes::new(Inference::server(front.clone())).into_axum_router().reset_fallback();
     // What is added later is not traced: peers speak with one another a thousand times a second.
-    let clients = Routes::new(clients).add_service(models).add_service(regions);
+    let clients = Routes::new(clients).add_service(models).add_service(regions).add_service(auth);
     let clients = clients.into_axum_router().merge(inference);
     let clients = clients.layer(from_fn(kept_while_read));
     let clients = clients.layer(from_fn_with_state(tracer, traced));
@@ -193,7 +211,8 @@ fn routes(
     };
     let peers = apart(peers, Senders::Peers);
     let probes = apart(Routes::new(health), Senders::Probes);
-    Ok((Routes::from(clients.merge(peers).merge(probes).layer(muted)).prepare(), reporter))
+    let all = clients.merge(peers).merge(probes).layer(authorize).layer(muted);
+    Ok((Routes::from(all).prepare(), reporter))
 }
 
 /// What tells generic clients which calls there are. It is read out of all descriptors, which takes milliseconds, so it

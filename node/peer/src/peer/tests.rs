@@ -1,7 +1,9 @@
 //! Whole peers in one process, over real sockets and sled, with an engine that needs no device.
 
+mod access;
 mod deploy;
 mod doors;
+mod keys;
 
 use super::*;
 use crate::config::Member;

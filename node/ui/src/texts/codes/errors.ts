@@ -1,6 +1,15 @@
 /** Chinese for the codes in `node/api/src/messages/errors.rs`. */
 
 export const errors: Record<string, string> = {
+  // Authentication and permissions.
+  api_key_required: "此请求需要 API 密钥；请提供密钥",
+  api_key_invalid: "API 密钥错误或已被吊销；请检查密钥，或向管理员申请新密钥",
+  api_key_expired: "API 密钥已过期；请向管理员申请新密钥",
+  signature_invalid: "链接的签名错误或已过期；请重新读取任务以获取新链接",
+  node_credential_invalid: "此请求需要集群令牌；请在每个节点上设置相同的 cluster_token",
+  role_forbids: "此 API 密钥的角色是 {role}，而此请求需要 {needed}；请使用其他密钥",
+  policy_unconfirmed: "此节点没有领导者或尚未与其同步，无法检查访问权限；请重试或使用其他节点",
+
   // Requests and job parameters.
   invalid_request: "请求有误（{reason}）",
   prompt_too_long: "提示词有 {bytes} 字节，最多允许 {max} 字节；请缩短",
@@ -200,6 +209,26 @@ export const errors: Record<string, string> = {
     "演练会使集群失去法定人数：需要 {quorum} 个在线投票成员，届时只有 {voters} 个；请启动缺少的投票成员，或调整布局使任何站点都不占多数",
   mute_without_engine: "演练后将没有就绪的引擎；请在目标之外启动工作节点或取消其排空",
   mute_during_rollout: "模型发布期间不能开始演练；请等待发布结束",
+  keys_need_level: "API 密钥需要功能级别为 {needed} 的集群，而此集群为 {level}",
+  admin_key_pending:
+    "auth.admin_key 中的密钥尚未保存，这需要功能级别 {needed}；请用当前版本启动所有成员后重试",
+  key_name_invalid: "名称“{name}”：应为 1 到 {max} 个字母、数字或 .-_@，并以字母或数字开头",
+  key_role_unknown: "角色“{role}”：应为 generate、view、operate 或 admin",
+  key_fingerprint_invalid: "指纹应为 ID:HASH，分别是 16 位和 64 位十六进制数字；切勿发送密钥本身",
+  key_expiry_too_late: "expires_in_s {value}：最大为 {max}，0 表示永不过期",
+  key_name_taken: "已存在名为 {name} 的密钥；请换一个名称，或先吊销它",
+  key_not_found: "没有名为“{name}”的密钥；可用 `atelier key list` 查看密钥",
+  too_many_keys: "集群已有 {limit} 个密钥，达到上限；请吊销不再使用的密钥",
+  permanent_admin_needed:
+    "限制匿名访问的集群需要一个永不过期的管理员密钥；请用 `atelier key create NAME --role admin` 创建",
+  anonymous_level_unknown: "匿名访问级别“{level}”：应为 admin、generate 或 none",
+  closing_needs_admin_key:
+    "此请求没有管理员密钥，更改后你将无法访问；请将 ATELIER_API_KEY 设为管理员密钥",
+  member_without_token: "节点 {node} 没有 cluster_token；请在所有节点上设置相同的值并重启该节点",
+  member_token_differs:
+    "节点 {node} 的 cluster_token 与处理此请求的节点不同；请在所有节点上设置相同的值",
+  member_token_unchecked:
+    "无法检查节点 {node} 的 cluster_token（{reason}）；请启动、升级或移除该节点",
   snapshot_failed: "快照失败（{reason}）",
   backup_failed: "备份失败（{reason}）",
   mark_not_kept: "此节点已不再保留日志条目 {index} 处的状态；请重新放置标记",

@@ -1,0 +1,267 @@
+//! Verifies credentials against the access policy.
+
+use crate::anonymous::Tally;
+use crate::signed_url::Signer;
+use crate::{Credential, Identity, Permission, Rule};
+use atelier_ports::Clock;
+use atelier_ports::view::View;
+use atelier_proto::credentials::{Fingerprint, node_credential};
+use atelier_proto::peer::v1::AnonymousUse;
+use atelier_state::Digest;
+use atelier_state::auth::{ApiKey, Auth, Role};
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// How long a node of a closed cluster serves jobs and images without hearing of revocations.
+const CUT_OFF_AFTER: Duration = Duration::from_secs(60);
+/// How often a request in progress is checked again. Waking every stream for every log entry
+/// would cost more.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// What an [`Authenticator`] is built from.
+pub struct AuthenticatorParts<'a> {
+    /// The applied state.
+    pub view: watch::Receiver<View>,
+    /// The node's clock.
+    pub clock: Arc<dyn Clock>,
+    /// Empty if the node has none.
+    pub cluster_token: &'a str,
+    /// The key that closes the cluster until its policy is configured.
+    pub admin_key: Option<Fingerprint>,
+}
+
+/// Checks the requests of one node. Clones share their state.
+#[derive(Clone)]
+pub struct Authenticator(Arc<Shared>);
+
+struct Shared {
+    view: watch::Receiver<View>,
+    clock: Arc<dyn Clock>,
+    /// The policy from the node's configuration.
+    initial: Option<Arc<Auth>>,
+    /// Compares in constant time.
+    node_credential: Option<blake3::Hash>,
+    signer: Signer,
+    has_caught_up: AtomicBool,
+    /// When the state was last known to be current, or else when the node started.
+    caught_up_at: Mutex<Duration>,
+    anonymous: Mutex<Tally>,
+}
+
+/// What is known of a request before its body is read.
+pub struct Attempt<'a> {
+    /// What its route requires.
+    pub rule: Rule,
+    /// What the client presents.
+    pub credential: Credential,
+    /// The metadata `atelier-node-credential`; empty if absent.
+    pub node_credential: &'a str,
+    /// The path that a signature must cover.
+    pub path: &'a str,
+    /// The client's address.
+    pub address: Option<IpAddr>,
+    /// The `User-Agent` header; empty if absent.
+    pub user_agent: &'a str,
+}
+
+/// Why a request is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Denial {
+    /// The request needs an API key and has none.
+    KeyRequired,
+    /// The key is malformed, or its secret is wrong.
+    WrongKey,
+    /// This node does not know the key: it was revoked, never existed, or is very new.
+    UnknownKey,
+    /// The key has expired.
+    ExpiredKey,
+    /// The URL's signature is wrong or has expired.
+    BadSignature,
+    /// The request needs the node credential.
+    NotANode,
+    /// The key's role lacks a permission.
+    Forbidden(Role, Permission),
+    /// The node has not caught up since its start, so the cluster may be closed by now.
+    NotCaughtUp,
+    /// The node has had no leader for too long, so the key may be revoked by now.
+    CutOff,
+}
+
+impl Attempt<'_> {
+    /// Creates an attempt without credentials.
+    pub fn new(rule: Rule) -> Self {
+        let credential = Credential::None;
+        Attempt { rule, credential, node_credential: "", path: "", address: None, user_agent: "" }
+    }
+}
+
+impl Authenticator {
+    /// Creates the authenticator of a node that has not caught up yet.
+    pub fn new(parts: AuthenticatorParts<'_>) -> Authenticator {
+        let AuthenticatorParts { view, clock, cluster_token, admin_key } = parts;
+        let credential = (!cluster_token.is_empty()).then(|| node_credential(cluster_token));
+        Authenticator(Arc::new(Shared {
+            initial: admin_key.map(|key| Arc::new(Auth::closed_with(first_admin(key)))),
+            node_credential: credential.and_then(|hex| blake3::Hash::from_hex(hex).ok()),
+            signer: Signer::new(cluster_token),
+            // Every member of a closed cluster has the token, so a node without one need not wait.
+            has_caught_up: AtomicBool::new(cluster_token.is_empty()),
+            caught_up_at: Mutex::new(clock.now()),
+            anonymous: Mutex::default(),
+            view,
+            clock,
+        }))
+    }
+
+    /// Returns the policy in effect: the replicated one, or until then the configured one.
+    pub fn policy(&self) -> Arc<Auth> {
+        let view = self.0.view.borrow();
+        let replicated = view.state.auth();
+        self.0.initial.as_ref().filter(|_| !replicated.is_configured).unwrap_or(replicated).clone()
+    }
+
+    /// Identifies the sender of a request and checks its permission.
+    ///
+    /// # Errors
+    /// After `UnknownKey`, `NotCaughtUp` and `CutOff`, catch up with the leader and check again.
+    pub fn check(&self, attempt: &Attempt<'_>) -> Result<Identity, Denial> {
+        if self.is_node_credential(attempt.node_credential) {
+            return Ok(Identity::Node);
+        }
+        let (policy, permission) = (self.policy(), attempt.rule.permission);
+        let anonymous = Identity::Anonymous(policy.anonymous.role());
+        if permission == Permission::Node {
+            let is_allowed = !policy.is_closed() && !attempt.rule.is_recovery();
+            return if is_allowed { Ok(anonymous) } else { Err(Denial::NotANode) };
+        }
+        if attempt.rule.ignores_keys() {
+            return Ok(anonymous);
+        }
+        let identity = self.key_of(attempt, &policy)?.map_or(anonymous, Identity::Key);
+        match &identity {
+            Identity::Key(key) if !identity.may(permission) => {
+                return Err(Denial::Forbidden(key.role, permission));
+            }
+            _ if !identity.may(permission) => return Err(Denial::KeyRequired),
+            _ => {}
+        }
+        if permission == Permission::Generate && policy.is_closed() && self.is_cut_off() {
+            return Err(Denial::CutOff);
+        }
+        if identity.key().is_none() && permission != Permission::Open {
+            if !permission.is_granted_to(Role::View) && !self.has_caught_up() {
+                return Err(Denial::NotCaughtUp);
+            }
+            let now_ms = self.0.clock.wall_ms();
+            lock(&self.0.anonymous).record(attempt, now_ms);
+        }
+        Ok(identity)
+    }
+
+    fn key_of(&self, attempt: &Attempt<'_>, policy: &Auth) -> Result<Option<Arc<ApiKey>>, Denial> {
+        let id = match &attempt.credential {
+            Credential::None => return Ok(None),
+            Credential::Malformed => return Err(Denial::WrongKey),
+            Credential::Key(fingerprint) => fingerprint.id,
+            Credential::Signed(signature) => signature.key,
+        };
+        let key = policy.keys.get(&id).ok_or(Denial::UnknownKey)?;
+        let now_ms = self.0.clock.wall_ms();
+        match &attempt.credential {
+            Credential::Key(fingerprint) if fingerprint.hash != key.hash.0 => Err(Denial::WrongKey),
+            Credential::Signed(signature)
+                if !attempt.rule.accepts_signature()
+                    || !self.0.signer.verify(signature, key, attempt.path, now_ms) =>
+            {
+                Err(Denial::BadSignature)
+            }
+            _ if key.is_expired(now_ms) => Err(Denial::ExpiredKey),
+            _ => Ok(Some(key.clone())),
+        }
+    }
+
+    /// Resolves once an identity loses access: by revocation, expiry, or a lower anonymous level.
+    ///
+    /// # Cancel safety
+    /// Changes nothing.
+    pub async fn until_revoked(self, identity: Identity) -> Denial {
+        loop {
+            self.0.clock.sleep(RECHECK_INTERVAL).await;
+            if let Err(denial) = self.recheck(&identity) {
+                return denial;
+            }
+        }
+    }
+
+    fn recheck(&self, identity: &Identity) -> Result<(), Denial> {
+        let policy = self.policy();
+        match identity {
+            Identity::Anonymous(role) if policy.is_closed() && policy.anonymous.role() != *role => {
+                Err(Denial::KeyRequired)
+            }
+            Identity::Key(key) if key.is_expired(self.0.clock.wall_ms()) => Err(Denial::ExpiredKey),
+            Identity::Key(key) => {
+                let is_same = |now: &Arc<ApiKey>| now.hash == key.hash && now.role == key.role;
+                policy
+                    .keys
+                    .get(&key.id)
+                    .is_some_and(is_same)
+                    .then_some(())
+                    .ok_or(Denial::UnknownKey)
+            }
+            Identity::Anonymous(_) | Identity::Node => Ok(()),
+        }
+    }
+
+    /// Returns the query string, with its `?`, that signs a path; empty for callers without a key.
+    pub fn sign(&self, identity: &Identity, path: &str) -> String {
+        let sign = |key: &Arc<ApiKey>| self.0.signer.sign(key, path, self.0.clock.wall_ms());
+        identity.key().map(sign).unwrap_or_default()
+    }
+
+    /// Returns the callers that were admitted without a key, most recent first.
+    pub fn anonymous_uses(&self) -> Vec<AnonymousUse> {
+        lock(&self.0.anonymous).entries()
+    }
+
+    /// Whether this node has a cluster token.
+    pub fn has_token(&self) -> bool {
+        self.0.node_credential.is_some()
+    }
+
+    /// Whether a text is the credential derived from this node's cluster token.
+    pub fn is_node_credential(&self, text: &str) -> bool {
+        let matches = |own| blake3::Hash::from_hex(text).is_ok_and(|given| given == own);
+        self.0.node_credential.is_some_and(matches)
+    }
+
+    /// Records that the applied state has reached the leader's read index.
+    pub fn note_caught_up(&self) {
+        *lock(&self.0.caught_up_at) = self.0.clock.now();
+        self.0.has_caught_up.store(true, Ordering::Release);
+    }
+
+    /// Whether the node can trust an open policy in its state.
+    pub fn has_caught_up(&self) -> bool {
+        self.0.has_caught_up.load(Ordering::Acquire)
+    }
+
+    fn is_cut_off(&self) -> bool {
+        self.0.clock.now().saturating_sub(*lock(&self.0.caught_up_at)) > CUT_OFF_AFTER
+    }
+}
+
+fn first_admin(Fingerprint { id, hash }: Fingerprint) -> ApiKey {
+    let (name, tenant, hash) = ("admin".to_owned(), String::new(), Digest(*hash.as_bytes()));
+    ApiKey { id, name, role: Role::Admin, tenant, created_ms: 0, expires_ms: 0, hash }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests;

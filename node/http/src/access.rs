@@ -1,0 +1,158 @@
+//! The layers that authenticate and authorize HTTP requests and RPCs before their body is read.
+//!
+//! They put the caller's [`Identity`] into the request's extensions, and end the request or its
+//! response stream when that identity loses access.
+
+use crate::error::Problem;
+use crate::forwarded::Forwarded;
+use crate::request_budget::remote_address;
+use crate::{Front, web_ui, wrong_method};
+use atelier_api::denied;
+use atelier_auth::{Attempt, Credential, Denial, Identity, Permission, Rule, Signature};
+use atelier_proto::credentials::NODE_CREDENTIAL;
+use axum::body::{Body, HttpBody};
+use axum::extract::{ConnectInfo, MatchedPath, Request, State};
+use axum::http::{HeaderMap, Uri, header};
+use axum::middleware::Next;
+use axum::response::Response;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use http_body::Frame;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use tonic::Status;
+
+#[derive(Clone, Copy)]
+enum Protocol {
+    Http,
+    Grpc,
+}
+
+/// Admits an HTTP request. A method that has no rule on its route gets 405.
+pub(super) async fn authorize_http(
+    State(front): State<Front>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let route = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str);
+    let route = if web_ui::is_file(route) { "/" } else { route };
+    let Some(rule) = Rule::of_http(request.method().as_str(), route) else {
+        return wrong_method(request).await;
+    };
+    let signature = rule.accepts_signature().then(|| take_signature(request.uri_mut())).flatten();
+    let uri = request.uri().clone();
+    let connection = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|info| info.0.ip());
+    let client = request.extensions().get::<Forwarded>().and_then(|forwarded| forwarded.client);
+    let mut attempt = attempt_of(rule, request.headers());
+    (attempt.path, attempt.address) = (uri.path(), client.or(connection));
+    if let (Credential::None, Some(signature)) = (attempt.credential, signature) {
+        attempt.credential = Credential::Signed(signature);
+    }
+    let response = match front.gateway.admit(&attempt, None).await {
+        Ok(identity) => run_as(&front, identity, rule, Protocol::Http, request, next).await,
+        Err(status) => Err(status),
+    };
+    response.unwrap_or_else(|status| Problem::from(status).at(uri.path()))
+}
+
+/// Admits an RPC of any service. One that has no rule gets UNIMPLEMENTED.
+pub async fn authorize_grpc(State(front): State<Front>, request: Request, next: Next) -> Response {
+    let Some(rule) = Rule::of_rpc(request.uri().path()) else {
+        return Status::unimplemented("").into_http();
+    };
+    let (headers, connection) = (request.headers(), remote_address(request.extensions()));
+    let client = front.bodies.proxies.client(headers, connection);
+    let attempt = Attempt {
+        node_credential: text(headers, NODE_CREDENTIAL).unwrap_or_default(),
+        address: client.or(connection.map(|address| address.ip())),
+        ..attempt_of(rule, headers)
+    };
+    let response = match front.gateway.admit(&attempt, text(headers, "grpc-timeout")).await {
+        Ok(identity) => run_as(&front, identity, rule, Protocol::Grpc, request, next).await,
+        Err(status) => Err(status),
+    };
+    response.unwrap_or_else(Status::into_http)
+}
+
+fn attempt_of(rule: Rule, headers: &HeaderMap) -> Attempt<'_> {
+    let header = headers.get(header::AUTHORIZATION);
+    Attempt {
+        credential: header.map_or(Credential::None, |it| Credential::of_header(it.as_bytes())),
+        user_agent: text(headers, "user-agent").unwrap_or_default(),
+        ..Attempt::new(rule)
+    }
+}
+
+fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    headers.get(name)?.to_str().ok()
+}
+
+/// Removes the signature from a URI, so that no handler can log or echo it.
+fn take_signature(uri: &mut Uri) -> Option<Signature> {
+    let (signature, rest) = Signature::split_from(uri.query()?)?;
+    let separator = if rest.is_empty() { "" } else { "?" };
+    let mut parts = uri.clone().into_parts();
+    parts.path_and_query = Some(format!("{}{separator}{rest}", uri.path()).parse().ok()?);
+    *uri = Uri::from_parts(parts).ok()?;
+    Some(signature)
+}
+
+/// Runs the handler, and streams its response, for as long as the identity has access.
+async fn run_as(
+    front: &Front,
+    identity: Identity,
+    rule: Rule,
+    protocol: Protocol,
+    mut request: Request,
+    next: Next,
+) -> Result<Response, Status> {
+    request.extensions_mut().insert(identity.clone());
+    if identity == Identity::Node || rule.permission == Permission::Open {
+        return Ok(next.run(request).await);
+    }
+    let mut revoked = Box::pin(front.gateway.authenticator().clone().until_revoked(identity));
+    let response = tokio::select! {
+        biased;
+        response = next.run(request) => response,
+        denial = &mut revoked => return Err(denied(denial)),
+    };
+    // A body of known length is complete, and was produced while the caller had access.
+    if response.body().size_hint().exact().is_some() {
+        return Ok(response);
+    }
+    Ok(response.map(|body| Body::new(Revocable { open: Some((body, revoked)), protocol })))
+}
+
+/// A response stream that fails when its caller loses access.
+struct Revocable {
+    open: Option<(Body, BoxFuture<'static, Denial>)>,
+    protocol: Protocol,
+}
+
+impl HttpBody for Revocable {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let Some((body, revoked)) = &mut self.open else { return Poll::Ready(None) };
+        let Poll::Ready(denial) = revoked.as_mut().poll(context) else {
+            return Pin::new(body).poll_frame(context);
+        };
+        self.open = None;
+        let (status, mut trailers) = (denied(denial), HeaderMap::new());
+        let last = match self.protocol {
+            Protocol::Grpc => status.add_header(&mut trailers).map(|()| Frame::trailers(trailers)),
+            // An orderly end would look like a complete response.
+            Protocol::Http => Err(status),
+        };
+        Poll::Ready(Some(last.map_err(axum::Error::new)))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.open.as_ref().is_none_or(|(body, _)| body.is_end_stream())
+    }
+}
