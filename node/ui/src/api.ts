@@ -5,6 +5,7 @@
  */
 
 import { signal } from "@preact/signals";
+import { authorization, noticeStatus, type Caller } from "./access";
 import type {
   Cluster, Config, ConfigVersion, Detail, Findings, Job, JobList, Member, Order, Phase, PngInfo, Queue, SettingValue,
   TrailRecord, Uploaded,
@@ -89,16 +90,21 @@ export function retryAfter(header: string | null): number | null {
   return Number.isFinite(seconds) && seconds >= 0 ? Math.ceil(seconds) : null;
 }
 
-async function call<T>(path: string, options: RequestInit = {}, within = READ_MS_MAX): Promise<T> {
+type Options = RequestInit & { headers?: Record<string, string> };
+
+async function call<T>(path: string, options: Options = {}, within = READ_MS_MAX): Promise<T> {
   let response: Response;
   let text: string;
   try {
-    response = await fetch(path, { ...options, signal: AbortSignal.timeout(within) });
+    const headers = { ...authorization(), ...options.headers };
+    response = await fetch(path, { ...options, headers, signal: AbortSignal.timeout(within) });
     text = await response.text();
   } catch (error) {
     reachable.value = false;
     throw new ApiError("unreachable", String(error), 0, 2);
   }
+  // A key that is only being tried says nothing about the current one.
+  if (!options.headers?.["authorization"]) noticeStatus(response.status);
   const served = response.headers.get("x-served-by");
   if (served) servedBy.value = Number(served);
   const date = Date.parse(response.headers.get("date") ?? "");
@@ -154,15 +160,23 @@ export function artifactUrl(digest: string): string {
 
 /** The bytes of a picture of this peer's. */
 export async function getPicture(url: string): Promise<Blob> {
+  // The key replaces a signature, which may have expired.
+  const unsigned = url.replace(/\?.*\bsignature=.*/, "");
   let response: Response;
   try {
-    response = await fetch(url, { signal: AbortSignal.timeout(PICTURE_MS_MAX) });
+    response = await fetch(unsigned, { headers: authorization(), signal: AbortSignal.timeout(PICTURE_MS_MAX) });
+    noticeStatus(response.status);
     if (response.ok) return await response.blob();
   } catch (error) {
     throw new ApiError("unreachable", String(error), 0, 2);
   }
   const body: unknown = await response.json().catch(() => null);
   throw new ApiError("refused", messageOf(body, response.status), response.status, null, codeOf(body), detailsOf(body));
+}
+
+/** Asks who the caller is, with the current key or with the given one. */
+export function whoAmI(key = ""): Promise<Caller> {
+  return call("/api/v1/auth/whoami", { headers: authorization(key) });
 }
 
 export function getJob(id: string): Promise<Job> {
@@ -194,6 +208,7 @@ export const getConfig = () => call<Config>("/api/v1/config?stale=1");
 export const getHistory = () => call<{ versions: ConfigVersion[] }>("/api/v1/config/history?stale=1");
 export const getTrail = (limit: number) => call<{ records: TrailRecord[] }>(`/api/v1/trail?limit=${limit}&stale=1`);
 export const getModels = () => call<Models>("/api/v1/models");
+export const getLoras = () => call<{ loras: { name: string }[] }>("/api/v1/loras");
 export const getRegions = () => call<Regions>("/api/v1/regions");
 export const getFindings = () => call<Findings>("/api/v1/findings");
 

@@ -1,18 +1,33 @@
 /** The frame: the name, the tabs, the language, and the page that the address names. */
 
-import { effect } from "@preact/signals";
+import { computed, effect, untracked } from "@preact/signals";
+import { caller, may } from "./access";
 import { reachable, servedBy } from "./api";
 import { ClusterPage } from "./cluster/cluster";
 import { DrawPage } from "./draw/draw";
 import { rows, startJobs } from "./draw/jobs";
 import { isOver } from "./draw/tracked";
 import { route, type Route } from "./route";
+import { startSession } from "./session";
+import { Account, SignIn, wantsSignIn } from "./sign-in";
 import { language, t } from "./texts";
 
-startJobs();
+/** The page that the address names, unless the role allows only the other one. */
+const page = computed<Route>(() => {
+  if (may("generate") === may("view")) return route.value;
+  return may("generate") ? "draw" : "cluster";
+});
+
+void startSession();
+let followsJobs = false;
+effect(() => {
+  if (followsJobs || !may("generate")) return;
+  followsJobs = true;
+  untracked(startJobs);
+});
 effect(() => {
   const open = rows.value.filter((row) => !isOver(row)).length;
-  document.title = `${open > 0 ? `(${open}) ` : ""}${route.value === "draw" ? t.value.tabDraw : t.value.tabCluster} – Atelier`;
+  document.title = `${open > 0 ? `(${open}) ` : ""}${page.value === "draw" ? t.value.tabDraw : t.value.tabCluster} – Atelier`;
 });
 
 export function App() {
@@ -22,10 +37,11 @@ export function App() {
       <header class="top">
         <span class="name">Atelier</span>
         <nav aria-label={t.value.tabs}>
-          <Tab to="draw" href="#/" text={t.value.tabDraw} />
-          <Tab to="cluster" href="#/cluster" text={t.value.tabCluster} />
+          {may("generate") && <Tab to="draw" href="#/" text={t.value.tabDraw} />}
+          {may("view") && <Tab to="cluster" href="#/cluster" text={t.value.tabCluster} />}
         </nav>
         <span class="served">{servedBy.value > 0 ? t.value.answeredBy(servedBy.value) : ""}</span>
+        <Account />
         <button
           type="button"
           class="quiet"
@@ -37,9 +53,15 @@ export function App() {
         </button>
       </header>
       <div role="status">{!reachable.value && <p class="banner">{t.value.unreachable}</p>}</div>
-      <main id="main" tabIndex={-1}>{route.value === "draw" ? <DrawPage /> : <ClusterPage />}</main>
+      <main id="main" tabIndex={-1}><Content /></main>
     </>
   );
+}
+
+function Content() {
+  if (caller.value === null) return <p class="empty">{t.value.loading}</p>;
+  if (!caller.value.role || wantsSignIn.value) return <SignIn />;
+  return page.value === "draw" ? <DrawPage /> : <ClusterPage />;
 }
 
 /** The hash names the tab, so that the link's own would leave it. */
@@ -50,6 +72,6 @@ function skip(event: Event): void {
 
 function Tab({ to, href, text }: { to: Route; href: string; text: string }) {
   return (
-    <a href={href} aria-current={route.value === to ? "page" : undefined}>{text}</a>
+    <a href={href} aria-current={page.value === to ? "page" : undefined}>{text}</a>
   );
 }

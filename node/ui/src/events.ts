@@ -7,8 +7,10 @@
  * A hidden tab has none, and asks now and then: six streams would take every connection that a browser opens to a host.
  */
 
+import { apiKey } from "./access";
 import { eventsUrl, parse } from "./api";
 import { EVENT_NAMES, indexOf, type Told } from "./draw/tracked";
+import { KeyedEvents } from "./keyed-events";
 
 /** Jobs that a peer tells in one stream; later ones follow when earlier ones have ended. */
 export const FOLLOWED_MAX = 64;
@@ -32,7 +34,7 @@ export function backoffMs(failures: number): number {
 }
 
 export class JobEvents {
-  private source: EventSource | null = null;
+  private source: EventSource | KeyedEvents | null = null;
   private ids: string[] = [];
   private following = "";
   private timer: ReturnType<typeof setTimeout> | undefined;
@@ -63,21 +65,24 @@ export class JobEvents {
     const ids = this.ids;
     if (ids.length === 0) return this.listener.connected(true);
     if (document.hidden) return this.askLater(ids);
-    const source = new EventSource(eventsUrl(ids));
+    const source = apiKey.peek() ? new KeyedEvents(eventsUrl(ids)) : new EventSource(eventsUrl(ids));
     this.source = source;
     source.onopen = () => {
       this.failures = 0;
       this.listener.connected(true);
     };
     for (const name of EVENT_NAMES) {
-      source.addEventListener(name, (event) => {
-        const told = parse<Told>(event.data);
-        this.listener.told(told.job.id, told, indexOf(event.lastEventId));
+      source.addEventListener(name, (event: Event) => {
+        const { data, lastEventId } = event as MessageEvent<string>;
+        const told = parse<Told>(data);
+        this.listener.told(told.job.id, told, indexOf(lastEventId));
       });
     }
     // One job's part of the stream ended without its job; only a new stream brings it back.
     source.addEventListener("lost", () => this.again());
     source.onerror = () => {
+      // A stream ends with its last job, and its replacement is already scheduled.
+      if (ids.join(",") !== this.following) return;
       this.listener.connected(false);
       if (source.readyState === EventSource.CLOSED && source === this.source) void this.refused(ids);
     };

@@ -1,6 +1,7 @@
 /** The cluster page: problems, members, regions, models, queue, plots, settings and audit log. */
 
 import { useEffect } from "preact/hooks";
+import { may } from "../access";
 import { whileVisible } from "../parts/visible";
 import { t } from "../texts";
 import { AttentionPanel } from "./attention-panel";
@@ -27,7 +28,7 @@ export function ClusterPage() {
       <ModelsPanel />
       <div class="halves">
         <QueuePanel />
-        <PlotsPanel />
+        {may("generate") && <PlotsPanel />}
       </div>
       <ConfigPanel />
       <div class="halves">

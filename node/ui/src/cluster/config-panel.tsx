@@ -1,6 +1,7 @@
 /** The settings of the cluster with their defaults, and the history of their changes. */
 
 import { useState } from "preact/hooks";
+import { may } from "../access";
 import { clusterNow } from "../api";
 import { count, moment } from "../format";
 import { locale, t } from "../texts";
@@ -63,10 +64,12 @@ function Row({ told, setting }: { told: Config; setting: Setting }) {
       <td class="fixed spare">{isFlag ? t.value.none : `${shown(setting.least)} … ${shown(setting.most)}`}</td>
       <td class="about" data-name={t.value.about}>{t.value.settingAbout(setting.key) ?? setting.about}</td>
       <td class="acts">
-        <button type="button" class="quiet" aria-label={`${t.value.change}: ${setting.key}`}
-          onClick={() => askSetting(told, setting)}>
-          {t.value.change}
-        </button>
+        {may("admin") && (
+          <button type="button" class="quiet" aria-label={`${t.value.change}: ${setting.key}`}
+            onClick={() => askSetting(told, setting)}>
+            {t.value.change}
+          </button>
+        )}
       </td>
     </tr>
   );
@@ -98,7 +101,7 @@ function Version({ one }: { one: ConfigVersion }) {
       <div class="section-head">
         <strong>{t.value.configVersion(one.version)}</strong>
         <span class="hint">{moment(one.at_ms, clusterNow(), locale.value)} {one.who}</span>
-        {told && isLast && (
+        {may("admin") && told && isLast && (
           <button type="button" class="quiet" onClick={() => askUndo(told, one)}>{t.value.undo}</button>
         )}
       </div>

@@ -1,5 +1,6 @@
 /** Who belongs to the cluster, and how each of them is. */
 
+import { may } from "../access";
 import { bytes, count, engineName, model } from "../format";
 import { locale, t } from "../texts";
 import type { Cluster, Member } from "../wire";
@@ -16,7 +17,7 @@ const CELSIUS_WORTH_MARKING = 85;
 
 export function MembersPanel() {
   const told = cluster.seen.value.data;
-  const aside = told && told.leader > 0 && (
+  const aside = told && may("operate") && told.leader > 0 && (
     <button type="button" onClick={() => askTransfer(told, 0)}>{t.value.transferAny}</button>
   );
   return (
@@ -88,11 +89,13 @@ function Row({ told, member, placed }: { told: Cluster; member: Member; placed: 
         </span>
       </td>
       <td class="acts">
-        <button type="button" class="quiet" onClick={() => askDrain(told, member)}
-          aria-label={`${member.draining ? t.value.resume : t.value.drain}: ${t.value.nodeName(member.node)}`}>
-          {member.draining ? t.value.resume : t.value.drain}
-        </button>
-        {isVoter && !member.leader && !member.witness && member.alive && told.leader > 0 && (
+        {may("operate") && (
+          <button type="button" class="quiet" onClick={() => askDrain(told, member)}
+            aria-label={`${member.draining ? t.value.resume : t.value.drain}: ${t.value.nodeName(member.node)}`}>
+            {member.draining ? t.value.resume : t.value.drain}
+          </button>
+        )}
+        {may("operate") && isVoter && !member.leader && !member.witness && member.alive && told.leader > 0 && (
           <button type="button" class="quiet" onClick={() => askTransfer(told, member.node)}
             aria-label={`${t.value.makeLeader}: ${t.value.nodeName(member.node)}`}>
             {t.value.makeLeader}

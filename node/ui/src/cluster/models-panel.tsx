@@ -1,5 +1,6 @@
 /** The model versions, each node's version, and the rollout. */
 
+import { may } from "../access";
 import { clusterNow } from "../api";
 import { bytes, moment } from "../format";
 import { locale, t } from "../texts";
@@ -97,7 +98,7 @@ function VersionRow({ current, version }: { current: Models; version: ModelVersi
       </td>
       <td data-name={t.value.added}>{moment(version.added_ms, clusterNow(), locale.value)}</td>
       <td class="acts">
-        {id !== current.active && !rollout && !current.mixed && (
+        {may("admin") && id !== current.active && !rollout && !current.mixed && (
           <button
             type="button"
             class="quiet"

@@ -1,5 +1,6 @@
 /** How full the queue is, who fills it, and how long the oldest waits. */
 
+import { may } from "../access";
 import { clusterNow } from "../api";
 import { age, count } from "../format";
 import { locale, t } from "../texts";
@@ -10,7 +11,7 @@ import { nowMs, queue } from "./state";
 
 export function QueuePanel() {
   const told = queue.seen.value.data;
-  const aside = told && (
+  const aside = told && may("operate") && (
     <button type="button" class={told.paused ? "main" : ""} onClick={() => askPause(told)}>
       {told.paused ? t.value.resumeQueue : t.value.pauseQueue}
     </button>

@@ -1,8 +1,9 @@
 /** The current or last rollout, with the probe images of both versions. */
 
-import { useState } from "preact/hooks";
+import { may } from "../access";
 import { clockAheadMs, clusterNow } from "../api";
 import { moment, span } from "../format";
+import { useImageUrl } from "../parts/image-url";
 import { locale, t } from "../texts";
 import type { Models, ProbeImage, Rollout } from "../wire-models";
 import { askPromote, askRollBack } from "./model-actions";
@@ -33,12 +34,12 @@ export function RolloutSection({ current, rollout }: Props) {
         <span class="hint">
           {t.value.startedAt(moment(rollout.started_ms, clusterNow(), locale.value))}
         </span>
-        {rollout.phase === "canary" && (
+        {may("admin") && rollout.phase === "canary" && (
           <button type="button" onClick={() => askPromote(current, rollout)}>
             {t.value.promote}
           </button>
         )}
-        {canRollBack(current) && (
+        {may("admin") && canRollBack(current) && (
           <button type="button" onClick={() => askRollBack(current, rollout)}>
             {t.value.rollBack}
           </button>
@@ -96,16 +97,12 @@ interface FigureProps {
 }
 
 function ProbeFigure({ image, prompt, version }: FigureProps) {
-  const [lostUrl, setLostUrl] = useState("");
+  const { src, isLost, onError } = useImageUrl(image?.url ?? "");
   return (
     <figure>
-      {image && image.url !== lostUrl ? (
-        <a href={image.url} target="_blank" rel="noopener">
-          <img
-            src={image.url}
-            alt={t.value.probeAlt(prompt, version)}
-            onError={() => setLostUrl(image.url)}
-          />
+      {image && !isLost ? (
+        <a href={src ?? image.url} target="_blank" rel="noopener">
+          <img src={src} alt={t.value.probeAlt(prompt, version)} onError={onError} />
         </a>
       ) : (
         <span class="hint">{image ? t.value.pictureGone : t.value.probeNotRun}</span>

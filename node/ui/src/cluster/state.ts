@@ -1,6 +1,7 @@
 /** What the cluster page knows, asked for again while somebody looks at it. */
 
 import { effect, signal, untracked, type Signal } from "@preact/signals";
+import { may } from "../access";
 import {
   ApiError, getCluster, getConfig, getFindings, getHistory, getModels, getQueue, getRegions, getTrail,
   listJobs,
@@ -88,7 +89,7 @@ export const history = new Source(getHistory, 4_000);
 /** Each look makes every peer sync its disk and hash what changed, so it is not asked for all the time. */
 export const findings = new Source(getFindings, 20_000);
 
-const all = [cluster, models, regions, queue, running, ended, trail, config, history, findings];
+const all = [cluster, models, regions, queue, trail, config, history, findings];
 
 /** Now, for ages; moves with each tick. */
 export const nowMs = signal(Date.now());
@@ -96,6 +97,7 @@ export const nowMs = signal(Date.now());
 export function tick(): void {
   nowMs.value = Date.now();
   for (const source of all) source.tick();
+  if (may("generate")) for (const source of [running, ended]) source.tick();
 }
 
 export const everyMs = TICK_MS;

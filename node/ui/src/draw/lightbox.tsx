@@ -5,6 +5,7 @@ import { clusterNow } from "../api";
 import { bytes, moment, span } from "../format";
 import { canCopyPictures, CopyButton, copyPicture, copyText } from "../parts/copy";
 import { Dialog } from "../parts/dialog";
+import { useImageUrl } from "../parts/image-url";
 import { Icon } from "../parts/icon";
 import { locale, t } from "../texts";
 import { fill } from "./form-state";
@@ -32,6 +33,7 @@ function Open({ tile }: { tile: Tile }) {
   const [previous, next] = [beside(tile, -1), beside(tile, 1)];
   // A job of the model's default size does not name it; the picture does, once it is there.
   const [seen, setSeen] = useState({ url: "", width: 0, height: 0 });
+  const { src, onError } = useImageUrl(picture.url);
   const sides = seen.url === picture.url ? seen : job;
   useEffect(() => {
     const turn = (event: KeyboardEvent) => {
@@ -59,9 +61,10 @@ function Open({ tile }: { tile: Tile }) {
     <Dialog title={job.prompt} wide onClose={() => (opened.value = null)}>
       <div class="large">
         <Turn to={previous} name="previous" label={t.value.previous} />
-        <a href={picture.url} target="_blank" rel="noopener" title={t.value.pixels}>
+        <a href={src ?? "#/"} target="_blank" rel="noopener" title={t.value.pixels}>
           <img
-            src={picture.url}
+            src={src}
+            onError={onError}
             alt={job.prompt}
             onLoad={({ currentTarget: { naturalWidth: width, naturalHeight: height } }) =>
               setSeen({ url: picture.url, width, height })
@@ -73,7 +76,7 @@ function Open({ tile }: { tile: Tile }) {
       <div class="buttons" role="group" aria-label={t.value.pictureActions}>
         <button type="button" class="main" onClick={again}>{t.value.again}</button>
         {takes.value.image && <button type="button" onClick={() => void begin()}>{t.value.beginFromThis}</button>}
-        <a class="button" href={picture.url} download={`${job.id}-${index}.png`}>{t.value.download}</a>
+        <a class="button" href={src ?? "#/"} download={`${job.id}-${index}.png`}>{t.value.download}</a>
         {canCopyPictures && <CopyButton label={t.value.copyPicture} copy={() => copyPicture(picture.url)} />}
         <CopyButton
           label={t.value.copyParameters}

@@ -3,6 +3,7 @@
 import { signal } from "@preact/signals";
 import { useState } from "preact/hooks";
 import { artifactUrl } from "../api";
+import { useImageUrl } from "../parts/image-url";
 import { t } from "../texts";
 import type { Tile } from "./gallery-state";
 
@@ -13,8 +14,8 @@ const SHAPE_MIN = 0.4;
 export const opened = signal<Tile | null>(null);
 
 export function PictureButton({ tile }: { tile: Tile }) {
-  const [isLost, setLost] = useState(false);
   const { job, picture } = tile;
+  const { src, isLost, onError } = useImageUrl(picture.url);
   // A job of the model's default size does not name it; the picture does, once it is there.
   const [shape, setShape] = useState(job.width > 0 && job.height > 0 ? job.width / job.height : 1);
   const ratio = Math.min(Math.max(shape, SHAPE_MIN), 1 / SHAPE_MIN);
@@ -24,7 +25,7 @@ export function PictureButton({ tile }: { tile: Tile }) {
       {isLost ? (
         <span class="hint">{t.value.pictureGone}</span>
       ) : (
-        <img src={picture.url} alt="" loading="lazy" decoding="async" onError={() => setLost(true)}
+        <img src={src} alt="" loading="lazy" decoding="async" onError={onError}
           onLoad={({ currentTarget: { naturalWidth, naturalHeight } }) => setShape(naturalWidth / naturalHeight)} />
       )}
     </button>
@@ -40,12 +41,12 @@ interface SourceProps {
 
 /** What a job began from, small; nothing where it is not kept any more. */
 export function SourcePicture({ digest, prompt, mask }: SourceProps) {
-  const [lost, setLost] = useState("");
-  if (lost === digest) return null;
+  const { src, isLost, onError } = useImageUrl(artifactUrl(digest));
+  if (isLost) return null;
   const label = mask ? t.value.maskAlt(prompt) : t.value.begunAlt(prompt);
   return (
-    <a class="begun" href={artifactUrl(digest)} target="_blank" rel="noopener" title={mask ? t.value.mask : t.value.begun}>
-      <img src={artifactUrl(digest)} alt={label} loading="lazy" decoding="async" onError={() => setLost(digest)} />
+    <a class="begun" href={src ?? "#/"} target="_blank" rel="noopener" title={mask ? t.value.mask : t.value.begun}>
+      <img src={src} alt={label} loading="lazy" decoding="async" onError={onError} />
     </a>
   );
 }

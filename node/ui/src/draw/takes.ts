@@ -1,7 +1,8 @@
 /** What orders may have beside a prompt, as the peer says: by the model, and by whether an upgrade goes on. */
 
 import { signal } from "@preact/signals";
-import { getCluster } from "../api";
+import { may } from "../access";
+import { getCluster, getLoras } from "../api";
 import type { Member, Takes } from "../wire";
 
 /** Neither, until a peer says so. */
@@ -13,6 +14,12 @@ export const takesKnown = signal(false);
 
 export async function lookWhatIsTaken(): Promise<void> {
   try {
+    if (!may("view")) {
+      // This role cannot read the cluster's status, so every field is offered and the node decides.
+      takes.value = { image: true, guidance: true, loras: (await getLoras()).loras.map(({ name }) => name) };
+      takesKnown.value = true;
+      return;
+    }
     const cluster = await getCluster();
     const said = cluster.takes;
     members.value = cluster.members;

@@ -1,6 +1,7 @@
 /** Copying to the clipboard, also where the browser has no clipboard: on plain HTTP to another machine. */
 
 import { useEffect, useState } from "preact/hooks";
+import { getPicture } from "../api";
 import { t } from "../texts";
 
 /** Whether pictures can be copied here; texts always can. */
@@ -21,10 +22,7 @@ export async function copyText(text: string): Promise<void> {
 }
 
 export async function copyPicture(url: string): Promise<void> {
-  const png = fetch(url).then((response) => {
-    if (!response.ok) throw new Error(`HTTP ${response.status}`);
-    return response.blob();
-  });
+  const png = getPicture(url);
   await navigator.clipboard.write([new ClipboardItem({ "image/png": png })]);
 }
 

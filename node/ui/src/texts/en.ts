@@ -4,10 +4,12 @@ import { ordinal } from "../format";
 import type { Detail } from "../wire";
 import { modelsEn } from "./models-en";
 import { regionsEn } from "./regions-en";
+import { signInEn } from "./sign-in-en";
 
 export const en = {
   ...modelsEn,
   ...regionsEn,
+  ...signInEn,
 
   // The frame of the page.
   skip: "Skip to content",

@@ -12,6 +12,8 @@ export const templates = new Map(Object.entries({ ...errors, ...findings, ...htt
 export const kinds: Record<string, string> = {
   invalid_argument: "请求有误",
   not_found: "找不到所指的对象",
+  unauthenticated: "需要有效的 API 密钥",
+  permission_denied: "你的角色没有此权限",
   failed_precondition: "目前的状态不允许",
   idempotency_conflict: "此标识已用于另一个请求",
   tenant_full: "该租户的任务数已达上限",

@@ -20,8 +20,8 @@ function acts(path: string): string[] {
     .flatMap((act) =>
       act.includes("{verb}") ? verbs.map((verb) => act.replace("{verb}", verb)) : act,
     );
-  // Every sentence in `impl Regions` is an action.
-  const regions = literals(/^impl Regions \{.*?^}/ms.exec(text)?.[0] ?? "");
+  // Every sentence in `impl Regions` and `impl Auth` is an action.
+  const regions = literals(/^impl (?:Regions|Auth) \{.*?^}/ms.exec(text)?.[0] ?? "");
   const sentences = regions.filter((literal) => literal.includes(" "));
   return [...noted, ...returned, ...sentences, ...literals(bodyOf("act_of", text))];
 }
@@ -88,6 +88,7 @@ it("acts are told with the words of whoever acted", () => {
   check("add node 4 at http://peer-4:7861", "添加节点 4，地址 http://peer-4:7861");
   check("switch from region a to b (slow)", "从区域 a 切换到 b（接受请求太慢）");
   check("drill of region north: passed", "演练 区域 north：通过");
+  check("set anonymous access to none", "把匿名访问权限设为 none");
   check("an act of tomorrow", "an act of tomorrow");
 });
 

@@ -4,6 +4,7 @@ import type { Texts } from "./en";
 import { findingInChinese, refusalInChinese } from "./messages";
 import { modelsZh } from "./models-zh";
 import { regionsZh } from "./regions-zh";
+import { signInZh } from "./sign-in-zh";
 import { actionInChinese, failureInChinese } from "./stored";
 import { warningInChinese } from "./warnings";
 
@@ -51,6 +52,7 @@ const units: Record<string, string> = {
 export const zh: Texts = {
   ...modelsZh,
   ...regionsZh,
+  ...signInZh,
 
   skip: "跳到内容",
   tabs: "页面",
