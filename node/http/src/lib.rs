@@ -432,9 +432,12 @@ pub fn paths_of_tests() -> Vec<(&'static str, &'static str)> {
 impl Front {
     /// An open call; none where every one that may be open is.
     pub(crate) async fn enter_of_tests(&self) -> Option<impl Sized + use<>> {
-        self.enter(request::caller_of(&axum::http::HeaderMap::new(), None), CancellationToken::new())
-            .await
-            .ok()
+        self.enter(
+            request::caller_of(&axum::http::HeaderMap::new(), None),
+            CancellationToken::new(),
+        )
+        .await
+        .ok()
     }
 
     /// Pieces that bodies may still take.
