@@ -3,7 +3,8 @@
 use super::error::{not_fetched, unavailable};
 use super::limits::fair_semaphore::{Share, caller};
 use super::limits::response_budget::{self, ANSWERS_KIB_MAX, UNKNOWN_BYTES};
-use super::{Gateway, convert};
+use super::tenancy::is_visible_result;
+use super::{Gateway, RequestContext, convert};
 use crate::messages::errors;
 use atelier_artifacts::FetchError;
 use atelier_proto::client::v1 as wire;
@@ -58,11 +59,16 @@ impl Gateway {
         })
     }
 
-    /// Fetches an artifact by digest, from this node or a peer.
-    pub(super) async fn artifact(&self, digest: &str) -> Result<Bytes, Status> {
+    /// Fetches an artifact that the caller may see, from this node or a peer.
+    pub(super) async fn artifact(
+        &self,
+        context: &RequestContext,
+        digest: &str,
+    ) -> Result<Bytes, Status> {
         let digest = convert::digest(digest)?;
-        let is_result = || self.view().state.artifact_holders(&digest).is_some();
-        self.artifacts.fetch(digest).await.map_err(|error| match error {
+        let is_result =
+            || is_visible_result(&self.view().state, &context.principal.identity, digest);
+        self.fetch_visible(context, digest).await?.map_err(|error| match error {
             FetchError::NotFound(_) if is_result() => {
                 errors::image_lost(digest).status(Code::NotFound)
             }

@@ -13,6 +13,7 @@ pub(super) use settings::{labels, setting_changes, settings, settings_history, t
 
 use crate::messages::{Message, describe_fault, invalid_request};
 use crate::{RequestContext, Trace};
+use atelier_auth::Identity;
 use atelier_engine::port::Vitals;
 use atelier_engine::text_to_image::TextToImage;
 use atelier_ports::RaftStatus;
@@ -294,13 +295,14 @@ fn phase(phase: &Phase) -> wire::Phase {
     }
 }
 
-/// Lists jobs, newest first. Of terminal phases alone those come first that ended last, and nothing
-/// else is walked.
+/// Lists the jobs that a caller may see, newest first. Of terminal phases alone those come first that
+/// ended last, and nothing else is walked.
 ///
 /// # Errors
 /// [`Invalid`] for a limit or a phase that does not exist, and for a place that no reply named.
 pub(crate) fn list_jobs(
     state: &State,
+    identity: &Identity,
     request: &wire::ListJobsRequest,
 ) -> Result<wire::ListJobsReply, Invalid> {
     let mut faults = Vec::new();
@@ -334,14 +336,15 @@ pub(crate) fn list_jobs(
         return Err(Invalid::of(faults));
     }
     Ok(match queue::ended_alone(&asked) {
-        true => queue::list_ended(state, &asked, limit, after),
-        false => list_arrived(state, &asked, limit, after),
+        true => queue::list_ended(state, identity, &asked, limit, after),
+        false => list_arrived(state, identity, &asked, limit, after),
     })
 }
 
 /// Lists jobs of any phases, newest first, from behind a place on.
 fn list_arrived(
     state: &State,
+    identity: &Identity,
     asked: &BTreeSet<i32>,
     limit: usize,
     after: Option<queue::After>,
@@ -354,7 +357,9 @@ fn list_arrived(
     // Only the newest `limit` are kept while walking, so that the answer's cost has a bound.
     let mut newest = BTreeMap::new();
     let (mut total, mut more) = (0, false);
-    for (_, found) in state.jobs().filter(|(_, job)| matches(job)) {
+    for (_, found) in
+        state.jobs().filter(|(_, job)| matches(job) && identity.sees(&job.submit.tenant))
+    {
         total += 1;
         if found.sequence >= before {
             continue;

@@ -5,9 +5,9 @@
 
 mod fit;
 
-use super::Gateway;
 use super::error::{internal, unavailable};
 use super::limits::fair_semaphore::{Share, Shares, caller};
+use super::{Gateway, RequestContext};
 use crate::messages::{Message, errors};
 use atelier_artifacts::{ARTIFACT_BYTES_MAX, KeepError};
 use atelier_imaging::{self as imaging, INPUT_PIXELS_MAX, INPUT_SIDE_MAX, INPUT_SIDE_MIN};
@@ -139,6 +139,7 @@ impl Gateway {
     /// As [`Gateway::put_picture`], and for one that is too long.
     pub(super) async fn do_put_artifact(
         &self,
+        context: &RequestContext,
         mut chunks: impl Stream<Item = Result<wire::ArtifactChunk, Status>> + Unpin,
     ) -> Result<wire::Artifact, Status> {
         let mut bytes = BytesMut::new();
@@ -162,7 +163,7 @@ impl Gateway {
         drop(chunks);
         // Only now: who sends slowly must not hold up others who begin from a picture.
         let _turn = self.turn().await?;
-        Ok(self.put_picture(bytes.freeze()).await?.0)
+        Ok(self.put_picture(context, bytes.freeze()).await?.0)
     }
 
     /// Keeps a picture, as a PNG, here and on as many other peers as a result is kept; its width and height besides.
@@ -171,10 +172,12 @@ impl Gateway {
     /// INVALID_ARGUMENT for what is no picture; UNAVAILABLE where this machine cannot keep it.
     pub(super) async fn put_picture(
         &self,
+        context: &RequestContext,
         bytes: Bytes,
     ) -> Result<(wire::Artifact, (u32, u32)), Status> {
+        let tenant = context.principal.identity.confined_to().map(str::to_owned);
         let normalized = move || {
-            let png = imaging::normalize(&bytes, ARTIFACT_BYTES_MAX)?;
+            let png = imaging::normalize(&bytes, ARTIFACT_BYTES_MAX, tenant.as_deref())?;
             Ok((imaging::header(&png)?.size, png))
         };
         let (size, png) = self.beside(normalized).await?;

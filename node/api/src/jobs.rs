@@ -4,13 +4,12 @@ use super::error::refused;
 use super::limits::fair_semaphore::caller;
 use super::wait::Waits;
 use super::watch::Watch;
-use super::{CATCH_UP_MAX, Gateway, JobEvents, WatchUntil, convert};
+use super::{CATCH_UP_MAX, Gateway, JobEvents, RequestContext, WatchUntil, convert};
 use atelier_proto::client::v1 as wire;
 use atelier_state::{Cancel, CancelCause, Command, Digest, JobId, LogIndex, Phase, Refusal};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use std::sync::Arc;
-use std::time::Duration;
 use tonic::Status;
 
 impl Gateway {
@@ -51,6 +50,7 @@ impl Gateway {
 
     pub(super) async fn do_watch(
         &self,
+        context: &RequestContext,
         request: &wire::WatchRequest,
         until: WatchUntil,
     ) -> Result<JobEvents, Status> {
@@ -61,9 +61,10 @@ impl Gateway {
         let wire::WatchRequest { job_id, after_index, previews } = request;
         let job = convert::job_id(job_id)?;
         self.reach(LogIndex(*after_index)).await?;
-        let found = self.find(job).await?;
+        let found = self.find_visible(context, job).await?;
         let watch = Watch {
             job,
+            identity: context.principal.identity.clone(),
             sight: self.lookout.watch(job, &found),
             previews: *previews,
             view: self.log.view(),
@@ -78,10 +79,12 @@ impl Gateway {
     /// Waits for the jobs that a stream names.
     pub(super) fn waits(
         &self,
+        context: &RequestContext,
         requests: BoxStream<'static, Result<wire::AwaitRequest, Status>>,
     ) -> Waits {
         Waits {
             requests,
+            identity: context.principal.identity.clone(),
             caller: self.lookout.waits.of(&caller()),
             lookout: self.lookout.clone(),
             view: self.log.view(),
@@ -92,9 +95,13 @@ impl Gateway {
     }
 
     /// A job as this peer knows it; one that it does not know is looked for.
-    pub(super) async fn job(&self, id: &str) -> Result<wire::Job, Status> {
+    pub(super) async fn job(
+        &self,
+        context: &RequestContext,
+        id: &str,
+    ) -> Result<wire::Job, Status> {
         let job = convert::job_id(id)?;
-        let view = self.find(job).await?;
+        let view = self.find_visible(context, job).await?;
         let found = view.state.job(job).ok_or_else(|| super::not_found(job))?;
         Ok(convert::job(found, convert::position(&view.state, job)))
     }
@@ -102,18 +109,18 @@ impl Gateway {
     /// Cancels a job; one that was cancelled already answers as the first time.
     pub(super) async fn do_cancel(
         &self,
+        context: &RequestContext,
         id: &str,
         cause: CancelCause,
-        deadline: Duration,
     ) -> Result<wire::Job, Status> {
         let job = convert::job_id(id)?;
-        let view = self.find(job).await?;
+        let view = self.find_visible(context, job).await?;
         let phase = view.state.job(job).map(|job| &job.phase);
         if phase != Some(&Phase::Cancelled) {
             if phase.is_some_and(Phase::is_terminal) {
                 return Err(refused(&Refusal::Terminal));
             }
-            let deadline = self.settle(deadline).await;
+            let deadline = self.settle(context.deadline).await;
             let finished_ms = self.clock.wall_ms();
             let reason = cause.to_stored(view.state.features());
             let cancel = Command::Cancel(Cancel { job, reason, finished_ms });
@@ -126,7 +133,7 @@ impl Gateway {
             }
             tracing::info!(%job, "job cancelled");
         }
-        self.job(id).await
+        self.job(context, id).await
     }
 
     /// Says whether a job is cancelled, as the leader knows it; no where none answers.

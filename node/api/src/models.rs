@@ -15,7 +15,7 @@ pub(crate) use uploads::not_stored;
 use crate::error::refused;
 use crate::messages::{describe_fault, errors};
 use crate::submit::level_needed;
-use crate::{Gateway, OPINIONS_MAX, RequestContext};
+use crate::{Gateway, OPINIONS_MAX, RequestContext, tenancy};
 use atelier_engine::text_to_image::{Fault, ParametersError, blob_from_wire};
 use atelier_ports::model_store::ModelStore;
 use atelier_proto::client::v1 as wire;
@@ -34,7 +34,11 @@ impl Gateway {
     pub async fn read_models(&self, context: &RequestContext) -> Result<wire::ModelsReply, Status> {
         self.measured(context, "GetModels", async {
             let (alive, ()) = tokio::join!(self.presumed_alive(), self.catch_up_briefly());
-            Ok(self.models_reply(&alive).await)
+            let mut reply = self.models_reply(&alive).await;
+            if !tenancy::sees_everything(&context.principal.identity) {
+                reply.rollout.iter_mut().for_each(|rollout| rollout.probes.clear());
+            }
+            Ok(reply)
         })
         .await
     }

@@ -3,7 +3,7 @@
 use super::convert;
 use super::error::{internal, not_proposed, refused};
 use super::submit::Room;
-use super::{Gateway, RequestContext, not_found};
+use super::{Gateway, RequestContext, not_found, visible_job};
 use crate::messages::errors;
 use crate::models::check_served;
 use atelier_cluster::proposer::ProposeFailure;
@@ -89,19 +89,20 @@ impl Gateway {
     /// Submits a failed job again. A key of its own makes a repeat the same new job.
     pub(super) async fn do_retry_job(
         &self,
+        context: &RequestContext,
         id: &str,
-        deadline: Duration,
     ) -> Result<wire::SubmitReply, Status> {
         self.check_stays()?;
-        let deadline = self.settle(deadline).await;
+        let deadline = self.settle(context.deadline).await;
         let failed = convert::job_id(id)?;
-        let mut view = self.find(failed).await?;
+        let mut view = self.find_visible(context, failed).await?;
         if view.state.job(failed).is_some_and(|job| !job.phase.is_terminal()) {
             // Others may know of its end already.
             self.know_the_newest(deadline).await?;
             view = self.view();
         }
-        let job = view.state.job(failed).ok_or_else(|| not_found(failed))?;
+        let job = visible_job(&view.state, &context.principal.identity, failed)
+            .ok_or_else(|| not_found(failed))?;
         // Told without a proposal: whoever retries all that failed names most of them again.
         if let Some(first) = convert::retried(&view.state, job) {
             let (job_id, log_index) = (first.id().to_string(), first.accepted.0);
@@ -182,9 +183,9 @@ impl Gateway {
         Ok(u32::try_from(gone).expect("a slice is small"))
     }
 
-    pub(super) async fn do_queue_stats(&self) -> wire::QueueStatsReply {
+    pub(super) async fn do_queue_stats(&self, context: &RequestContext) -> wire::QueueStatsReply {
         self.catch_up_with_own_writes().await;
-        convert::queue_stats(&self.view().state)
+        convert::queue_stats(&self.view().state, context.principal.identity.confined_to())
     }
 }
 

@@ -115,8 +115,8 @@ impl Gateway {
         convert::trail(&self.view().state, limit)
     }
 
-    /// Returns the author for the audit log: the one that the request names, or else the principal's
-    /// address, with this node's time.
+    /// Returns the author for the audit log: the caller's key, else the one that the request names,
+    /// else the principal's address; with this node's time.
     ///
     /// # Errors
     /// INVALID_ARGUMENT for what the trail would refuse: told before anything is done.
@@ -127,7 +127,11 @@ impl Gateway {
     ) -> Result<Author, Status> {
         let wire::Author { who, why, at_ms: _ } = named.unwrap_or_default();
         let address = || context.principal.address.clone().unwrap_or_default();
-        let who = if who.is_empty() { address() } else { who };
+        let who = match context.principal.identity.key() {
+            Some(key) => format!("key {}", key.name),
+            None if who.is_empty() => address(),
+            None => who,
+        };
         let author = Author { who, why, at_ms: self.stamps.next(self.clock.wall_ms()) };
         let record = NoteAct { act: "act".to_owned(), author: author.clone() };
         validate::check(&Command::NoteAct(record)).map_err(|refusal| refused(&refusal))?;

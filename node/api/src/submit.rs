@@ -1,12 +1,12 @@
 //! Accepts one job. Batches and retries share this code.
 
-use super::convert::{Stamp, TENANT_DEFAULT, or_default};
-use super::error::{bytes_full, internal, status, unavailable};
-use super::{Gateway, RequestContext};
+use super::convert::{Stamp, or_default};
+use super::error::{bytes_full, internal, refused, status, unavailable};
+use super::{Gateway, RequestContext, tenant_for};
 use crate::messages::{Message, errors};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::submit_request::Parameters;
-use atelier_state::{Command, Job, Reply, State, Submit, features};
+use atelier_state::{Command, Job, Refusal, Reply, State, Submit, features};
 use std::time::Duration;
 use tonic::{Code, Status};
 
@@ -56,7 +56,7 @@ impl Gateway {
         }
     }
 
-    /// Resolves a submission's model version and LoRAs, and fits its input image.
+    /// Resolves a submission's tenant, model version and LoRAs, and fits its input image.
     ///
     /// # Errors
     /// As [`Gateway::pin`], [`Gateway::resolve_loras`] and [`Gateway::fit`].
@@ -66,12 +66,19 @@ impl Gateway {
         request: &mut wire::SubmitRequest,
     ) -> Result<(), Status> {
         let state = self.view().state;
+        let identity = &context.principal.identity;
+        let named = or_default(&*request.tenant, context.tenant.as_deref().unwrap_or_default());
+        request.tenant = tenant_for(identity, named).to_owned();
         let first = first_job(&state, context, request);
+        // Job ids are global. Refusing here keeps the other job's parameters out of later errors.
+        if let Some(other) = first.filter(|job| !identity.sees(&job.submit.tenant)) {
+            return Err(refused(&Refusal::IdempotencyConflict(other.id())));
+        }
         request.model_version = self.pin(&state, &request.model_version, first)?;
         let Some(Parameters::TextToImage(asked)) = &mut request.parameters else { return Ok(()) };
         self.resolve_loras(&state, &mut asked.loras, first).await?;
         drop(state);
-        request.warnings.extend(self.fit(asked).await?);
+        request.warnings.extend(self.fit(context, asked).await?);
         Ok(())
     }
 
@@ -148,8 +155,7 @@ fn first_job<'a>(
     request: &wire::SubmitRequest,
 ) -> Option<&'a Job> {
     let key = or_default(&*request.idempotency_key, &context.idempotency_key);
-    let tenant = or_default(&*request.tenant, context.tenant.as_deref().unwrap_or_default());
-    let by_key = || state.job(state.key_owner(or_default(tenant, TENANT_DEFAULT), key)?);
+    let by_key = || state.job(state.key_owner(&request.tenant, key)?);
     request.job_id.parse().ok().and_then(|id| state.job(id)).or_else(by_key)
 }
 

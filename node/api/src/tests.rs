@@ -5,6 +5,7 @@ pub(crate) mod models;
 mod operate;
 mod preview;
 pub(crate) mod regions;
+mod tenants;
 mod wait;
 
 use super::*;
@@ -308,7 +309,8 @@ async fn an_artifact_waits_for_room_and_who_reads_nothing_gives_way() {
 #[tokio::test(start_paused = true)]
 async fn uploads_that_never_come_hold_up_no_other_picture() {
     let world = world();
-    let upload = || Box::pin(world.gateway.do_put_artifact(futures_util::stream::pending()));
+    let context = models::context();
+    let upload = || Box::pin(world.gateway.do_put_artifact(&context, futures_util::stream::pending()));
     let mut uploads: Vec<_> = (0..8).map(|_| upload()).collect();
     assert!(uploads.iter_mut().all(|upload| upload.now_or_never().is_none()));
     assert!(world.gateway.turn().now_or_never().is_some_and(|turn| turn.is_ok()));

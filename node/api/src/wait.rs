@@ -3,11 +3,12 @@
 //! A wait is what a watch is without steps and places: it looks at its job when that has changed,
 //! and says so once it has ended. It owns no task; all waits of a stream end with it.
 
-use super::convert;
 use super::error::unavailable;
 use super::job_notifier::{Lookout, Sight, WAITS_MAX};
 use super::limits::fair_semaphore::Caller;
+use super::{convert, visible_job};
 use crate::messages::errors;
+use atelier_auth::Identity;
 use atelier_ports::view::View;
 use atelier_ports::{Clock, RaftStatus};
 use atelier_proto::client::v1 as wire;
@@ -34,6 +35,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// The waits of one stream.
 pub(super) struct Waits {
     pub(super) requests: BoxStream<'static, Result<wire::AwaitRequest, Status>>,
+    pub(super) identity: Identity,
     pub(super) caller: Caller,
     pub(super) lookout: Arc<Lookout>,
     pub(super) view: watch::Receiver<View>,
@@ -135,7 +137,8 @@ impl Waiting {
                 errors::too_many_awaited_jobs(WAITS_MAX).status(Code::ResourceExhausted)
             })?;
             let sight = self.waits.lookout.watch(job, &self.waits.view.borrow());
-            let end = end_of(job, after, sight, self.waits.view.clone(), self.early.clone());
+            let (identity, view) = (self.waits.identity.clone(), self.waits.view.clone());
+            let end = end_of(job, identity, after, sight, view, self.early.clone());
             self.open.push(end.inspect(|_| drop(share)).boxed());
         }
         Ok(())
@@ -169,6 +172,7 @@ impl Waiting {
 /// Waits for the end of a job, once the view has come as far as its acceptance.
 async fn end_of(
     job: JobId,
+    identity: Identity,
     after: LogIndex,
     mut sight: Sight,
     mut view: watch::Receiver<View>,
@@ -182,7 +186,7 @@ async fn end_of(
         }
     }
     loop {
-        match view.borrow().state.job(job) {
+        match visible_job(&view.borrow().state, &identity, job) {
             None => return End::Unknown(job),
             Some(job) if job.phase.is_terminal() => {
                 return End::Ended(Box::new(convert::job(job, 0)));

@@ -7,8 +7,9 @@
 
 use super::error::unavailable;
 use super::job_notifier::Sight;
-use super::{convert, not_found};
+use super::{convert, not_found, visible_job};
 use crate::messages::errors;
+use atelier_auth::Identity;
 use atelier_cluster::progress::ProgressFollower;
 use atelier_engine::port::{EngineStep, Preview};
 use atelier_ports::view::View;
@@ -34,6 +35,7 @@ const REOPEN_PAUSE: Duration = Duration::from_millis(500);
 /// A watch of one job.
 pub(super) struct Watch {
     pub(super) job: JobId,
+    pub(super) identity: Identity,
     pub(super) sight: Sight,
     pub(super) previews: bool,
     pub(super) view: watch::Receiver<View>,
@@ -142,7 +144,9 @@ impl Following {
     fn look(&mut self) -> Result<wire::JobEvent, Status> {
         let view = self.watch.view.borrow().clone();
         self.seen = view.applied;
-        let job = view.state.job(self.watch.job).ok_or_else(|| not_found(self.watch.job))?;
+        // Checked each time: after a purge, another tenant may use the id.
+        let job = visible_job(&view.state, &self.watch.identity, self.watch.job)
+            .ok_or_else(|| not_found(self.watch.job))?;
         let lease = job.lease().map(|lease| (lease.node, lease.token));
         if job.phase.is_terminal() {
             self.last_steps();

@@ -9,7 +9,7 @@ use super::error::Problem;
 use super::key_lookup::ANEW;
 use super::request::Call;
 use crate::messages;
-use atelier_api::{Gateway, Principal, RequestContext, WatchUntil, or_default};
+use atelier_api::{Gateway, Principal, RequestContext, WatchUntil, or_default, tenant_for};
 use atelier_engine::text_to_image::{GUIDANCE_DEFAULT, TextToImage};
 use atelier_ports::tasks;
 use atelier_proto::client::v1 as wire;
@@ -175,8 +175,8 @@ impl Front {
     }
 
     async fn submit_once(&self, call: &Call, order: Order) -> Result<wire::SubmitReply, Problem> {
-        let tenant = Some(&order.tenant).filter(|tenant| !tenant.is_empty());
-        let tenant = tenant.map_or_else(|| call.tenant().to_owned(), Clone::clone);
+        let named = or_default(order.tenant.as_str(), call.tenant());
+        let tenant = tenant_for(&call.identity, named).to_owned();
         let order = self.filled_in(order, &tenant).await;
         let images = order.images.max(1);
         let seed = order.seed.unwrap_or_else(|| self.seed(&order));
@@ -211,6 +211,7 @@ impl Front {
             let state = self.gateway.view().state;
             let by_key = order.key.as_deref().and_then(|key| state.key_owner(tenant, key));
             let job = by_key.or_else(|| order.job_id.parse().ok()).and_then(|id| state.job(id));
+            let job = job.filter(|job| *job.submit.tenant == *tenant);
             job.and_then(|job| TextToImage::decode(&job.submit.kind, &job.submit.parameters).ok())
         };
         let (width, height, steps) = match first {

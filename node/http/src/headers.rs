@@ -64,7 +64,9 @@ pub(super) fn tell_accepted(
     put(headers, "x-request-id", &accepted.job_id);
     put(headers, "x-model-version", front.model());
     tell_replayed(accepted, headers);
-    if let Some(job) = front.gateway.job_in_view(&accepted.job_id) {
+    if let Some(job) =
+        front.gateway.job_in_view(&accepted.job_id).filter(|job| job.tenant == tenant)
+    {
         tell_job(front, &job, headers);
     }
     tell_openai(front, tenant, headers);

@@ -1,7 +1,7 @@
 //! The JSON of jobs, the cluster, the queue and the settings in `/api/v1`.
 
-use crate::forwarded::public_path;
 use super::infotext::as_written;
+use super::links::Links;
 use super::loras;
 use atelier_engine::text_to_image::STRENGTH_DEFAULT;
 use atelier_proto::client::v1 as wire;
@@ -36,7 +36,14 @@ pub(super) fn picture_of(job: &wire::Job) -> wire::TextToImage {
     }
 }
 
-pub(super) fn job(job: &wire::Job) -> Value {
+pub(super) fn job(job: &wire::Job, links: &Links) -> Value {
+    let mut json = job_in_event(job, links);
+    json["events_url"] = json!(links.public(&format!("/api/v1/jobs/{}/events", job.job_id)));
+    json
+}
+
+/// Returns a job without `events_url`, with which a signed URL could renew itself forever.
+pub(super) fn job_in_event(job: &wire::Job, links: &Links) -> Value {
     let asked = picture_of(job);
     let image = |(at, artifact): (usize, &wire::Artifact)| {
         json!({
@@ -44,8 +51,8 @@ pub(super) fn job(job: &wire::Job) -> Value {
             "bytes": artifact.bytes,
             "media_type": artifact.media_type,
             "seed": asked.seed.saturating_add(at as u64),
-            "url": public_path(&format!("/api/v1/jobs/{}/images/{at}", job.job_id)),
-            "artifact_url": public_path(&format!("/api/v1/artifacts/{}", artifact.digest)),
+            "url": links.public(&format!("/api/v1/jobs/{}/images/{at}", job.job_id)),
+            "artifact_url": links.public(&format!("/api/v1/artifacts/{}", artifact.digest)),
         })
     };
     let failed = |attempt: &wire::FailedAttempt| {

@@ -5,6 +5,7 @@
 use super::admin::act;
 use super::error::Problem;
 use super::fields::Fields;
+use super::links::Links;
 use super::query::Query;
 use super::request::Call;
 use super::{Front, ok};
@@ -32,7 +33,10 @@ pub(super) fn router() -> Router<Front> {
 }
 
 async fn list(State(front): State<Front>, call: Call) -> Answer {
-    Ok(ok(&models(&front.gateway.read_models(&call.context()).await?)))
+    Ok(ok(&models(
+        &front.gateway.read_models(&call.context()).await?,
+        &front.links(&call.identity),
+    )))
 }
 
 async fn start(State(front): State<Front>, request: Request) -> Answer {
@@ -53,20 +57,29 @@ async fn start(State(front): State<Front>, request: Request) -> Answer {
     };
     fields.only(&ROLLOUT_FIELDS);
     fields.end()?;
-    Ok(ok(&models(&front.gateway.start_rollout(&context, request).await?)))
+    Ok(ok(&models(
+        &front.gateway.start_rollout(&context, request).await?,
+        &front.links(&context.principal.identity),
+    )))
 }
 
 async fn promote(State(front): State<Front>, request: Request) -> Answer {
     let (fields, context, author) = act(&front, request).await?;
     let request = wire::PromoteRolloutRequest { rollout: rollout_number(fields)?, author };
-    Ok(ok(&models(&front.gateway.promote_rollout(&context, request).await?)))
+    Ok(ok(&models(
+        &front.gateway.promote_rollout(&context, request).await?,
+        &front.links(&context.principal.identity),
+    )))
 }
 
 async fn roll_back(State(front): State<Front>, request: Request) -> Answer {
     let (fields, context, author) = act(&front, request).await?;
     let rollout = rollout_number(fields)?;
     let request = wire::RollBackRequest { rollout, request_id: request_id(&front), author };
-    Ok(ok(&models(&front.gateway.roll_back(&context, request).await?)))
+    Ok(ok(&models(
+        &front.gateway.roll_back(&context, request).await?,
+        &front.links(&context.principal.identity),
+    )))
 }
 
 async fn loras(State(front): State<Front>, call: Call, uri: Uri) -> Answer {
@@ -102,7 +115,7 @@ fn request_id(front: &Front) -> u64 {
     u64::from_le_bytes(bytes)
 }
 
-fn models(reply: &wire::ModelsReply) -> Value {
+fn models(reply: &wire::ModelsReply, links: &Links) -> Value {
     json!({
         "active": reply.active,
         "pinned": reply.pinned,
@@ -110,7 +123,7 @@ fn models(reply: &wire::ModelsReply) -> Value {
         "previous": reply.previous,
         "versions": reply.versions.iter().map(version).collect::<Value>(),
         "nodes": reply.nodes.iter().map(node).collect::<Value>(),
-        "rollout": reply.rollout.as_ref().map(rollout),
+        "rollout": reply.rollout.as_ref().map(|it| rollout(it, links)),
         "features": reply.features,
     })
 }
@@ -149,7 +162,7 @@ fn node(node: &wire::NodeModel) -> Value {
     })
 }
 
-fn rollout(rollout: &wire::Rollout) -> Value {
+fn rollout(rollout: &wire::Rollout, links: &Links) -> Value {
     let rollback = |rollback: &wire::Rollback| {
         let cause = word(rollback.cause().as_str_name());
         json!({ "cause": cause, "node": rollback.node, "detail": rollback.detail })
@@ -170,14 +183,14 @@ fn rollout(rollout: &wire::Rollout) -> Value {
         "candidate_succeeded": rollout.candidate_succeeded,
         "candidate_failed": rollout.candidate_failed,
         "strikes": rollout.strikes,
-        "probes": rollout.probes.iter().map(probe).collect::<Value>(),
+        "probes": rollout.probes.iter().map(|it| probe(it, links)).collect::<Value>(),
         "rollback": rollout.rollback.as_ref().map(rollback),
     })
 }
 
-fn probe(probe: &wire::Probe) -> Value {
+fn probe(probe: &wire::Probe, links: &Links) -> Value {
     let image = |image: &wire::ProbeImage| {
-        let url = crate::forwarded::public_path(&format!("/api/v1/artifacts/{}", image.digest));
+        let url = links.public(&format!("/api/v1/artifacts/{}", image.digest));
         json!({ "digest": image.digest, "elapsed_ms": image.elapsed_ms, "url": url })
     };
     json!({

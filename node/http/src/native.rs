@@ -73,7 +73,7 @@ async fn submit(State(front): State<Front>, request: Request) -> Answer {
         };
         (StatusCode::ACCEPTED, job.unwrap_or_else(|_| unseen()))
     };
-    let mut response = reply(status, &job::job(&told));
+    let mut response = reply(status, &job::job(&told, &front.links(&call.identity)));
     tell_job(&front, &told, response.headers_mut());
     let headers = response.headers_mut();
     let location = HeaderValue::try_from(format!("/api/v1/jobs/{id}")).ok();
@@ -149,7 +149,8 @@ async fn list(State(front): State<Front>, call: Call, uri: Uri) -> Answer {
     let after = query.get("after").unwrap_or_default().to_owned();
     let request = wire::ListJobsRequest { phases, limit, after };
     let listed = front.gateway.read_jobs(&call.read_context(&query), request).await?.into_inner();
-    let jobs: Vec<_> = listed.jobs.iter().map(job::job).collect();
+    let links = front.links(&call.identity);
+    let jobs: Vec<_> = listed.jobs.iter().map(|found| job::job(found, &links)).collect();
     let next = Some(listed.next).filter(|next| !next.is_empty());
     Ok(ok(&json!({ "jobs": jobs, "total": listed.total, "next": next })))
 }
@@ -161,14 +162,14 @@ async fn one(
     uri: Uri,
 ) -> Answer {
     let found = front.gateway.read_job(&call.read_context(&Query::of(&uri)?), &job_id).await?;
-    let mut response = ok(&job::job(&found));
+    let mut response = ok(&job::job(&found, &front.links(&call.identity)));
     tell_job(&front, &found, response.headers_mut());
     Ok(response)
 }
 
 async fn cancel(State(front): State<Front>, Path(job_id): Path<String>, call: Call) -> Answer {
     let cancelled = front.gateway.cancel(&call.context(), &job_id, CancelCause::Requested).await?;
-    Ok(ok(&job::job(&cancelled)))
+    Ok(ok(&job::job(&cancelled, &front.links(&call.identity))))
 }
 
 async fn retry(State(front): State<Front>, Path(job_id): Path<String>, call: Call) -> Answer {
@@ -211,7 +212,8 @@ async fn all_events(State(front): State<Front>, request: Request) -> Answer {
 async fn put(State(front): State<Front>, request: Request) -> Answer {
     let (call, body) = Call::read(&front, request, PICTURE_BODY_BYTES_MAX).await?;
     let (kept, (width, height)) = front.gateway.store_image(&call.context(), body).await?;
-    let location = format!("/api/v1/artifacts/{}", kept.digest);
+    let location =
+        front.links(&call.identity).signed(&format!("/api/v1/artifacts/{}", kept.digest), "");
     let body = json!({
         "digest": kept.digest,
         "bytes": kept.bytes,

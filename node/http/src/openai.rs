@@ -16,7 +16,7 @@ use super::fields::Fields;
 use super::format::Format;
 use super::generate::{Holder, Order, guidance, succeeded};
 use super::job::{self, picture_of};
-use super::key_lookup::{lately, unfinished};
+use super::key_lookup::{Keys, lately, unfinished};
 use super::request::{Call, digits};
 use super::{Front, headers, loras, ok, reply};
 use crate::messages;
@@ -203,7 +203,10 @@ async fn run(
     let Submitting { tries, cancels, .. } = submitting;
     let known = match tries {
         0 => None,
-        _ => front.take_over(equal(front, submitting.keys.clone()).await?, tries, cancels),
+        _ => {
+            let keys = Keys::new(&call, submitting.keys.clone());
+            front.take_over(equal(front, keys).await?, tries, cancels)
+        }
     };
     let mut held = match known {
         Some(known) => known,
@@ -299,7 +302,7 @@ fn delivery(fields: &Fields) -> Delivery {
 
 /// The jobs of calls that are equal to one that is repeated: those that go on, and behind them those that have just ended
 /// well, the newest first. Of the latter some had their answer heard, which nobody here can know.
-async fn equal(front: &Front, keys: String) -> Result<Vec<wire::SubmitReply>, Problem> {
+async fn equal(front: &Front, keys: Keys) -> Result<Vec<wire::SubmitReply>, Problem> {
     let (state, now_ms) = (front.newest_state().await, front.gateway.clock().wall_ms());
     Ok(beside(move || {
         let mut jobs = unfinished(&state, &keys);
@@ -335,9 +338,10 @@ async fn finished(
     let mut size = (asked.width > 0).then(|| format!("{}x{}", asked.width, asked.height));
     if form.delivery != Delivery::Base64 {
         front.note_link();
-        let images = format!("{}/api/v1/jobs/{}/images", form.base, job.job_id);
+        let links = front.links(&call.identity);
         for (at, item) in data.iter_mut().enumerate() {
-            item["url"] = json!(format!("{images}/{at}{}", form.format.query()));
+            let path = format!("/api/v1/jobs/{}/images/{at}", job.job_id);
+            item["url"] = json!(form.base.clone() + &links.signed(&path, &form.format.query()));
         }
     }
     if form.delivery != Delivery::Url {

@@ -19,7 +19,7 @@ mod txt2img;
 
 use super::error::Problem;
 use super::fields::Fields;
-use super::key_lookup::{key_of, lately, unfinished};
+use super::key_lookup::{Keys, key_of, lately, unfinished};
 use super::request::{Call, PICTURE_BODY_BYTES_MAX, digits};
 use super::{Front, infotext, ok, source};
 use crate::messages;
@@ -49,23 +49,23 @@ pub(super) fn router() -> Router<Front> {
 }
 
 /// The calls of one caller.
-fn keys_of(call: &Call) -> String {
-    format!("{KEY}{}:", call.caller)
+fn keys_of(call: &Call) -> Keys {
+    Keys::new(call, format!("{KEY}{}:", call.caller))
 }
 
 /// The calls of a task that the client named.
-fn keys_of_task(call: &Call, task: &str) -> String {
-    format!("{}task-{}:", keys_of(call), digits(task.as_bytes()))
+fn keys_of_task(call: &Call, task: &str) -> Keys {
+    Keys::new(call, format!("{}task-{}:", keys_of(call).prefix(), digits(task.as_bytes())))
 }
 
 /// What the key of a call is made of.
 struct Name {
-    keys: String,
+    keys: Keys,
     unique: String,
     /// Equal calls of the task are the same one while it goes on.
     is_task: bool,
     /// The keys among which a call is looked for that its client named by a key of its own.
-    among: Option<String>,
+    among: Option<Keys>,
 }
 
 impl Name {
@@ -77,12 +77,14 @@ impl Name {
         let own = call.idempotency_key()?.map(|key| format!("key-{}", digits(key.as_bytes())));
         let of_task = |task: &String| match own {
             Some(_) => keys_of_task(call, task),
-            None => format!("{}{}:", keys_of_task(call, task), digits(body)),
+            None => {
+                Keys::new(call, format!("{}{}:", keys_of_task(call, task).prefix(), digits(body)))
+            }
         };
         // A client that does not show who it is may have another address at another peer, of which the keys are made; and any
         // may name another task when it tries again. Else the key is known, and the queue need not be searched.
         let among = match call.header("authorization").is_some_and(|shown| !shown.is_empty()) {
-            false => Some(KEY.to_owned()),
+            false => Some(Keys::new(call, KEY.to_owned())),
             true => task.is_some().then(|| keys_of(call)),
         };
         Ok(Name {
@@ -101,7 +103,7 @@ impl Name {
     async fn key(self, front: &Front, call: &Call) -> Result<String, Problem> {
         let Name { keys, unique, is_task, among } = self;
         if !is_task && among.is_none() {
-            return Ok(keys + &unique);
+            return Ok(format!("{}{unique}", keys.prefix()));
         }
         let (state, now_ms) = (front.newest_state().await, front.gateway.clock().wall_ms());
         let tenant = call.tenant().to_owned();
@@ -125,7 +127,7 @@ impl Name {
                         .find(|key| key.ends_with(&unique))
                 }
             };
-            known.map_or_else(|| format!("{keys}{unique}"), str::to_owned)
+            known.map_or_else(|| format!("{}{unique}", keys.prefix()), str::to_owned)
         };
         Ok(beside(known).await?)
     }

@@ -10,9 +10,10 @@
 
 use super::error::Problem;
 use super::job::{self, is_terminal};
+use super::links::Links;
 use super::request::Call;
 use super::{Front, Open};
-use atelier_api::WatchUntil;
+use atelier_api::{WatchUntil, visible_job};
 use atelier_proto::client::v1 as wire;
 use axum::body::Body;
 use axum::http::{HeaderName, StatusCode, header};
@@ -52,6 +53,7 @@ struct Teller {
     /// The log index up to which a client that comes back has heard all of the job.
     heard: u64,
     together: Arc<Together>,
+    links: Links,
 }
 
 /// Where a client stood: the log index of the last event that it has seen.
@@ -90,7 +92,10 @@ impl Front {
             let request = wire::WatchRequest { job_id, after_index, previews };
             let events =
                 self.gateway.watch_job(&call.context(), &request, WatchUntil::Leaving).await?;
-            streams.push(told(events, Teller::new(together.clone(), heard)));
+            streams.push(told(
+                events,
+                Teller::new(together.clone(), heard, self.links(&call.identity)),
+            ));
         }
         let first = stream::iter([format!("retry: {RETRY_MS}\n\n")]);
         Ok(answer(first.chain(stream::select_all(streams)), call.open))
@@ -101,7 +106,7 @@ impl Front {
     fn has_told_all(&self, call: &Call, job_ids: &[String]) -> bool {
         let state = self.gateway.view().state;
         let has_ended = |id: &String| {
-            let job = id.parse().ok().and_then(|id| state.job(id));
+            let job = id.parse().ok().and_then(|id| visible_job(&state, &call.identity, id));
             job.is_some_and(|job| job.phase.is_terminal())
         };
         let number = call.header("last-event-id").and_then(|id| id.rsplit('-').next());
@@ -161,9 +166,9 @@ impl Together {
 }
 
 impl Teller {
-    fn new(together: Arc<Together>, heard: u64) -> Teller {
+    fn new(together: Arc<Together>, heard: u64, links: Links) -> Teller {
         let phase = wire::Phase::Unspecified;
-        Teller { phase, token: 0, position: 0, step: None, heard, together }
+        Teller { phase, token: 0, position: 0, step: None, heard, together, links }
     }
 
     fn tell(&mut self, happened: wire::JobEvent) -> String {
@@ -185,7 +190,7 @@ impl Teller {
         for name in names {
             let number = 1 + self.together.told.fetch_add(1, Ordering::Relaxed);
             let number = if is_last { END.to_owned() } else { number.to_string() };
-            let mut data = json!({ "job": job::job(&job) });
+            let mut data = json!({ "job": job::job_in_event(&job, &self.links) });
             data["progress"] = progress.as_ref().map_or(Value::Null, job::progress);
             if name == "step" && !preview.is_empty() {
                 let png = STANDARD.encode(&preview);
@@ -233,7 +238,7 @@ mod tests {
     }
 
     fn teller() -> Teller {
-        Teller::new(Together::of(1, 0), 0)
+        Teller::new(Together::of(1, 0), 0, Links::default())
     }
 
     fn happened(job: wire::Job, step: Option<u32>) -> wire::JobEvent {
@@ -273,7 +278,7 @@ mod tests {
     fn a_client_that_comes_back_is_not_told_again_that_its_job_has_started() {
         use wire::Phase::Leased;
         let told = |token| {
-            let mut teller = Teller::new(Together::of(1, 1), 7);
+            let mut teller = Teller::new(Together::of(1, 1), 7, Links::default());
             heads(&teller.tell(happened(job(Leased, 1, token), Some(2))))
         };
         assert_eq!(told(5), ["id: 9-2", "event: step"]);
@@ -283,8 +288,12 @@ mod tests {
     #[test]
     fn the_end_of_one_job_is_not_that_of_a_stream_of_two() {
         let both = Together::of(2, 6);
-        let end =
-            |phase| heads(&Teller::new(both.clone(), 0).tell(happened(job(phase, 1, 5), None)));
+        let end = |phase| {
+            heads(
+                &Teller::new(both.clone(), 0, Links::default())
+                    .tell(happened(job(phase, 1, 5), None)),
+            )
+        };
         assert_eq!(end(wire::Phase::Failed), ["id: 9-7", "event: failed"]);
         assert_eq!(end(wire::Phase::Cancelled), ["id: 9-end", "event: cancelled"]);
     }

@@ -26,4 +26,4 @@ pub use encode::{mask_to_png, to_jpeg, to_png, to_webp};
 pub use error::Error;
 pub use mask::{mask, mask_of_transparency, selects_nothing};
 pub use resize::{Crop, cover, cover_mask};
-pub use upload::{Header, header, normalize};
+pub use upload::{Header, header, normalize, tenant_of};

@@ -53,20 +53,23 @@ fn the_exif_orientation_is_applied() {
 #[test]
 fn an_upload_keeps_its_transparency_which_flattens_to_white() {
     let layer = painted([10, 20, 30, 255], [0; 4]);
-    let stored =
-        normalize(&file(layer.clone(), ImageFormat::WebP), usize::MAX).expect("valid test data");
+    let stored = normalize(&file(layer.clone(), ImageFormat::WebP), usize::MAX, None)
+        .expect("valid test data");
     assert_eq!(mask(&decode(&stored).expect("valid test data")), mask(&layer));
     let opaque = read(&stored);
     assert_eq!((opaque[(0, 0)].0, opaque[(1, 0)].0), ([10, 20, 30], [255; 3]));
     assert!(!header(&stored).expect("valid test data").is_rgb);
 
     let solid = file(painted([9, 9, 9, 255], [255; 4]), ImageFormat::Png);
-    assert_eq!(normalize(&solid, usize::MAX).expect("valid test data"), to_png(&read(&solid)));
+    assert_eq!(
+        normalize(&solid, usize::MAX, None).expect("valid test data"),
+        to_png(&read(&solid))
+    );
 }
 
 #[test]
 fn an_upload_that_would_not_fit_in_storage_is_halved() {
-    let stored = normalize(&to_png(&gradient(64, 48)), 10).expect("valid test data");
+    let stored = normalize(&to_png(&gradient(64, 48)), 10, None).expect("valid test data");
     assert_eq!(header(&stored).expect("valid test data").size, (32, 24));
 }
 
@@ -120,7 +123,7 @@ fn an_unusable_profile_is_recorded_with_the_upload() {
     let mut cmyk = ColorProfile::new_srgb().encode().expect("valid test data");
     cmyk[16..20].copy_from_slice(b"CMYK");
     for icc in [cmyk, vec![7; 200]] {
-        let stored = normalize(&with_profile(gradient(16, 16).into(), icc), usize::MAX)
+        let stored = normalize(&with_profile(gradient(16, 16).into(), icc), usize::MAX, None)
             .expect("valid test data");
         assert!(header(&stored).expect("valid test data").is_profile_ignored);
         assert_eq!(read(&stored), gradient(16, 16));
@@ -188,4 +191,13 @@ fn an_image_and_its_mask_are_cropped_alike() {
     let mask = image::GrayImage::from_fn(32, 16, |x, _| Luma([255 * u8::from(x < 12)]));
     let expected = image::GrayImage::from_fn(32, 32, |x, _| Luma([255 * u8::from(x < 8)]));
     assert_eq!(cover_mask(&mask, (64, 32), (32, 32)), expected);
+}
+
+#[test]
+fn an_upload_names_the_tenant_of_its_sender_and_not_that_of_its_file() {
+    let stored = |file: &[u8], tenant| normalize(file, usize::MAX, tenant).expect("valid");
+    let first = stored(&to_png(&gradient(16, 16)), Some("工作室"));
+    assert_eq!(crate::tenant_of(&first).as_deref(), Some("工作室"));
+    assert_eq!(crate::tenant_of(&stored(&first, Some("shop"))).as_deref(), Some("shop"));
+    assert_eq!(crate::tenant_of(&stored(&first, None)), None);
 }

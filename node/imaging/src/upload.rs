@@ -11,6 +11,8 @@ use std::io::Cursor;
 
 /// The keyword of a text chunk that marks an upload whose ICC profile could not be applied.
 const PROFILE_IGNORED: &str = "atelier:profile-ignored";
+/// The keyword of a text chunk that names the tenant who uploaded the image.
+const TENANT: &str = "atelier:tenant";
 
 /// What the header of a stored PNG says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,11 +27,12 @@ pub struct Header {
 
 /// Converts a file to an upright sRGB PNG without the file's metadata.
 ///
-/// The image is halved if its PNG would be longer than `bytes_max`.
+/// The image is halved if its PNG would be longer than `bytes_max`. A `tenant` is recorded in the
+/// PNG, where [`tenant_of`] reads it.
 ///
 /// # Errors
 /// As [`crate::decode`].
-pub fn normalize(bytes: &[u8], bytes_max: usize) -> Result<Bytes, Error> {
+pub fn normalize(bytes: &[u8], bytes_max: usize, tenant: Option<&str>) -> Result<Bytes, Error> {
     let decoded = decode_checked(bytes)?;
     let image = match decoded.image {
         DynamicImage::ImageRgba8(image) if image.pixels().all(|pixel| pixel[3] == 255) => {
@@ -37,7 +40,7 @@ pub fn normalize(bytes: &[u8], bytes_max: usize) -> Result<Bytes, Error> {
         }
         image => image,
     };
-    let encoded = |image| encode(image, decoded.is_profile_ignored).map_err(Error::corrupt);
+    let encoded = |image| encode(image, decoded.is_profile_ignored, tenant).map_err(Error::corrupt);
     let png = encoded(&image)?;
     if png.len() <= bytes_max { Ok(png) } else { encoded(&divided(&image, 2)) }
 }
@@ -57,7 +60,17 @@ pub fn header(png: &[u8]) -> Result<Header, Error> {
     })
 }
 
-fn encode(image: &DynamicImage, is_profile_ignored: bool) -> Result<Bytes, png::EncodingError> {
+/// Returns the tenant that a stored PNG names. Only [`normalize`] writes one.
+pub fn tenant_of(png: &[u8]) -> Option<String> {
+    let reader = png::Decoder::new(Cursor::new(png)).read_info().ok()?;
+    reader.info().utf8_text.iter().find(|text| text.keyword == TENANT)?.get_text().ok()
+}
+
+fn encode(
+    image: &DynamicImage,
+    is_profile_ignored: bool,
+    tenant: Option<&str>,
+) -> Result<Bytes, png::EncodingError> {
     let mut bytes = Vec::new();
     let mut encoder = png::Encoder::new(&mut bytes, image.width(), image.height());
     encoder.set_color(if image.color().has_alpha() { ColorType::Rgba } else { ColorType::Rgb });
@@ -65,6 +78,9 @@ fn encode(image: &DynamicImage, is_profile_ignored: bool) -> Result<Bytes, png::
     encoder.set_filter(Filter::Paeth);
     if is_profile_ignored {
         encoder.add_text_chunk(PROFILE_IGNORED.to_owned(), String::new())?;
+    }
+    if let Some(tenant) = tenant {
+        encoder.add_itxt_chunk(TENANT.to_owned(), tenant.to_owned())?;
     }
     let mut writer = encoder.write_header()?;
     writer.write_image_data(image.as_bytes())?;

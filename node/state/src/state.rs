@@ -397,12 +397,17 @@ impl State {
     /// several jobs, and the holders may differ. A rollout's probe images come last.
     pub fn artifact_refs(&self, digest: &Digest) -> impl Iterator<Item = &ArtifactRef> {
         let digest = *digest;
-        let jobs = self.artifacts.range((digest, JOB_LEAST)..=(digest, JOB_MOST)).rev();
-        let of_jobs = jobs.map(move |(_, job)| {
-            let mut artifacts = self.indexed(job).artifacts.iter();
+        let of_jobs = self.artifact_jobs(digest).map(move |job| {
+            let mut artifacts = job.artifacts.iter();
             artifacts.find(|artifact| artifact.digest == digest).expect("the index names its job")
         });
         of_jobs.chain(self.registry.probe_images().filter(move |image| image.digest == digest))
+    }
+
+    /// Walks the jobs that have an artifact as a result, largest job id first.
+    pub fn artifact_jobs(&self, digest: Digest) -> impl Iterator<Item = &Job> {
+        let jobs = self.artifacts.range((digest, JOB_LEAST)..=(digest, JOB_MOST)).rev();
+        jobs.map(|(_, job)| self.indexed(job))
     }
 
     /// Walks the digests of all artifacts that a job refers to, in order, without repeats.

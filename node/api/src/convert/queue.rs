@@ -1,6 +1,8 @@
 //! Converts batches, retries, purges and queue statistics.
 
 use super::{Invalid, Stamp, TENANT_DEFAULT, job_id};
+use crate::tenancy::sees_everything;
+use atelier_auth::Identity;
 use atelier_cluster::proposer::COMMANDS_TOGETHER_MAX;
 use atelier_proto::client::v1 as wire;
 use atelier_state::{Job, JobId, LogIndex, PriorityStats, State, Submit, TenantStats};
@@ -206,6 +208,7 @@ pub(super) fn ended_alone(asked: &BTreeSet<i32>) -> bool {
 /// Lists jobs of terminal phases, those first that ended last, from behind a place on.
 pub(super) fn list_ended(
     state: &State,
+    identity: &Identity,
     asked: &BTreeSet<i32>,
     limit: usize,
     after: Option<After>,
@@ -218,8 +221,10 @@ pub(super) fn list_ended(
         Some(After::Ended(after)) => place(ended) < after,
         Some(After::Sequence(_)) | None => true,
     };
+    let visible =
+        |phase| ended_in(state, phase).filter(|(_, job)| identity.sees(&job.submit.tenant));
     let newest = phases().flat_map(|phase| {
-        let behind = ended_in(state, phase).rev().skip_while(|(_, ended)| !is_behind(ended));
+        let behind = visible(phase).rev().skip_while(|(_, ended)| !is_behind(ended));
         // One more than is told says whether there are more.
         behind.take(limit + 1).map(|(_, ended)| ended)
     });
@@ -229,7 +234,11 @@ pub(super) fn list_ended(
     newest.truncate(limit);
     let last = newest.last().filter(|_| more);
     let next = last.map_or_else(String::new, |last| After::Ended(place(last)).to_string());
-    let total = phases().map(|phase| ended_count(state, phase) as u64).sum();
+    let count = |phase| match sees_everything(identity) {
+        true => ended_count(state, phase),
+        false => visible(phase).count(),
+    };
+    let total = phases().map(|phase| count(phase) as u64).sum();
     let jobs = newest.into_iter().map(|ended| super::job(ended, 0)).collect();
     wire::ListJobsReply { jobs, total, next }
 }
@@ -256,9 +265,10 @@ pub(super) fn ended_count(state: &State, phase: wire::Phase) -> usize {
     }
 }
 
-/// How full the queue is, and who fills it.
-pub(crate) fn queue_stats(state: &State) -> wire::QueueStatsReply {
+/// How full the queue is, and who fills it: every tenant, or `only` one.
+pub(crate) fn queue_stats(state: &State, only: Option<&str>) -> wire::QueueStatsReply {
     let mut tenants: Vec<_> = state.tenants().map(tenant_stats).collect();
+    tenants.retain(|stats| only.is_none_or(|only| stats.tenant == only));
     // A stable order among equals: the state walks them by name.
     tenants.sort_by_key(|tenant| Reverse(tenant.queued));
     tenants.truncate(TENANTS_TOLD_MAX);

@@ -194,7 +194,7 @@ fn jobs_are_listed_newest_first_within_the_limit() {
         limit: 2,
         after: String::new(),
     };
-    let listed = list_jobs(&state, &request).expect("valid");
+    let listed = list_jobs(&state, &Identity::Node, &request).expect("valid");
     let ids: Vec<String> = listed.jobs.iter().map(|job| job.job_id.clone()).collect();
     assert_eq!(ids, [JobId(5).to_string(), JobId(4).to_string()]);
     assert_eq!(listed.total, 5);
@@ -204,10 +204,10 @@ fn jobs_are_listed_newest_first_within_the_limit() {
         limit: 0,
         after: String::new(),
     };
-    assert_eq!(list_jobs(&state, &none).expect("valid").total, 0);
+    assert_eq!(list_jobs(&state, &Identity::Node, &none).expect("valid").total, 0);
     let wrong = wire::ListJobsRequest { phases: vec![9], limit: 1001, after: "x".to_owned() };
     assert_eq!(
-        list_jobs(&state, &wrong).expect_err("refused").texts(),
+        list_jobs(&state, &Identity::Node, &wrong).expect_err("refused").texts(),
         [
             "limit 1001: expected 1 to 1000, or 0 for 100",
             "phase 9: expected queued, leased, succeeded, failed or cancelled (1 to 5)",
@@ -222,7 +222,7 @@ fn walked(state: &State, phases: &[wire::Phase], limit: u32) -> (Vec<String>, us
     loop {
         let phases = phases.iter().map(|phase| i32::from(*phase)).collect();
         let request = wire::ListJobsRequest { phases, limit, after };
-        let page = list_jobs(state, &request).expect("valid");
+        let page = list_jobs(state, &Identity::Node, &request).expect("valid");
         assert!(page.jobs.len() <= limit as usize);
         told.extend(page.jobs.into_iter().map(|job| job.job_id));
         pages += 1;
@@ -266,7 +266,7 @@ fn a_list_goes_on_page_by_page_until_every_job_is_told_once() {
         [(vec![], "7-00000000000000000000000001"), (vec![4], "7"), (vec![4], "7-")]
     {
         let request = wire::ListJobsRequest { phases, limit: 1, after: after.to_owned() };
-        assert!(list_jobs(&state, &request).is_err(), "{after}");
+        assert!(list_jobs(&state, &Identity::Node, &request).is_err(), "{after}");
     }
 }
 
@@ -321,10 +321,11 @@ fn warnings_are_stored_from_their_level_on_and_kept_by_a_retry() {
     let numbered = |at: usize| wire::Warning { message: at.to_string(), ..Default::default() };
     let asked = wire::SubmitRequest { warnings: (0..40).map(numbered).collect(), ..request(cat()) };
     let context = context(&MetadataMap::new());
-    let early = submit(asked.clone(), &context, Stamp { has_warnings: false, ..stamp() }).unwrap();
+    let early =
+        submit(asked.clone(), &context, Stamp { has_warnings: false, ..stamp() }).expect("valid");
     assert_eq!(early.warnings, []);
 
-    let accepted = submit(asked, &context, stamp()).unwrap();
+    let accepted = submit(asked, &context, stamp()).expect("valid");
     let mut state = State::default();
     let raise = atelier_state::RaiseFeatures { level: atelier_state::features::WARNINGS };
     state.apply(atelier_state::LogIndex(1), &atelier_state::Command::RaiseFeatures(raise));

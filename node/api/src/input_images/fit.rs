@@ -4,7 +4,7 @@ use super::Unreadable;
 use crate::error::not_fetched;
 use crate::messages::errors;
 use crate::submit::level_needed;
-use crate::{Gateway, convert, guidance, warning};
+use crate::{Gateway, RequestContext, convert, guidance, warning};
 use atelier_artifacts::FetchError;
 use atelier_engine::text_to_image::{SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE, STRENGTH_MIN};
 use atelier_imaging::{self as imaging, Crop};
@@ -32,6 +32,7 @@ impl Gateway {
     /// FAILED_PRECONDITION in a cluster that is not upgraded yet, NOT_FOUND for an unknown digest.
     pub(crate) async fn fit(
         &self,
+        context: &RequestContext,
         asked: &mut wire::TextToImage,
     ) -> Result<Vec<wire::Warning>, Status> {
         if asked.guidance.as_ref().is_none_or(guidance::is_off) && asked.source.is_none() {
@@ -44,10 +45,10 @@ impl Gateway {
             steps => steps,
         };
         let _turn = self.turn().await?;
-        let image = self.fetch_input("source.image", &source.image).await?;
+        let image = self.fetch_input(context, "source.image", &source.image).await?;
         let mask = match source.mask.as_str() {
             "" => None,
-            mask => Some(self.fetch_input("source.mask", mask).await?),
+            mask => Some(self.fetch_input(context, "source.mask", mask).await?),
         };
         let size = (asked.width, asked.height);
         let mut fitted = self.beside(move || fitted(image, mask, size)).await?;
@@ -65,9 +66,14 @@ impl Gateway {
         Ok(fitted.warnings)
     }
 
-    async fn fetch_input(&self, field: &str, digest: &str) -> Result<Bytes, Status> {
+    async fn fetch_input(
+        &self,
+        context: &RequestContext,
+        field: &str,
+        digest: &str,
+    ) -> Result<Bytes, Status> {
         let digest = convert::digest(digest)?;
-        self.artifacts.fetch(digest).await.map_err(|error| match error {
+        self.fetch_visible(context, digest).await?.map_err(|error| match error {
             FetchError::NotFound(_) => {
                 errors::input_image_not_found(field, digest).status(Code::NotFound)
             }

@@ -38,7 +38,7 @@ impl Gateway {
         request: &wire::WatchRequest,
         until: WatchUntil,
     ) -> Result<JobEvents, Status> {
-        self.measured(context, "Watch", self.do_watch(request, until)).await
+        self.measured(context, "Watch", self.do_watch(context, request, until)).await
     }
 
     /// Streams the outcomes of the jobs that a stream names.
@@ -47,14 +47,17 @@ impl Gateway {
         context: &RequestContext,
         requests: BoxStream<'static, Result<wire::AwaitRequest, Status>>,
     ) -> Result<BoxStream<'static, Result<wire::AwaitReply, Status>>, Status> {
-        self.measured(context, "Await", async { Ok(self.waits(requests).answers().boxed()) }).await
+        self.measured(context, "Await", async {
+            Ok(self.waits(context, requests).answers().boxed())
+        })
+        .await
     }
 
     /// Reads a job.
     pub async fn read_job(&self, context: &RequestContext, id: &str) -> Result<wire::Job, Status> {
         self.measured(context, "GetJob", async {
             self.freshen(context).await?;
-            self.job(id).await
+            self.job(context, id).await
         })
         .await
     }
@@ -65,18 +68,20 @@ impl Gateway {
         context: &RequestContext,
         id: &str,
     ) -> Result<wire::Job, Status> {
-        context.run(self.job(id)).await
+        context.run(self.job(context, id)).await
     }
 
-    /// Lists jobs, newest first.
+    /// Lists the jobs that the caller may see, newest first.
     pub async fn read_jobs(
         &self,
         context: &RequestContext,
         request: wire::ListJobsRequest,
     ) -> Result<Listed<wire::ListJobsReply>, Status> {
         let list = async {
-            let state = self.view().state;
-            beside(move || convert::list_jobs(&state, &request)).await?.map_err(Status::from)
+            let (state, identity) = (self.view().state, context.principal.identity.clone());
+            beside(move || convert::list_jobs(&state, &identity, &request))
+                .await?
+                .map_err(Status::from)
         };
         self.listed(context, "ListJobs", list).await
     }
@@ -88,7 +93,7 @@ impl Gateway {
         id: &str,
         cause: CancelCause,
     ) -> Result<wire::Job, Status> {
-        self.measured(context, "CancelJob", self.do_cancel(id, cause, context.deadline)).await
+        self.measured(context, "CancelJob", self.do_cancel(context, id, cause)).await
     }
 
     /// Submits a failed job again.
@@ -97,7 +102,7 @@ impl Gateway {
         context: &RequestContext,
         id: &str,
     ) -> Result<wire::SubmitReply, Status> {
-        self.measured(context, "RetryJob", self.do_retry_job(id, context.deadline)).await
+        self.measured(context, "RetryJob", self.do_retry_job(context, id)).await
     }
 
     /// Deletes finished jobs.
@@ -116,7 +121,7 @@ impl Gateway {
     ) -> Result<wire::QueueStatsReply, Status> {
         self.measured(context, "QueueStats", async {
             self.freshen(context).await?;
-            Ok(self.do_queue_stats().await)
+            Ok(self.do_queue_stats(context).await)
         })
         .await
     }
@@ -130,7 +135,7 @@ impl Gateway {
         self.measured(context, "GetArtifact", async {
             let length = self.artifact_bytes(digest).await;
             let mut share = self.room_for(length).await?;
-            let bytes = self.artifact(digest).await?;
+            let bytes = self.artifact(context, digest).await?;
             response_budget::fit(&mut share, bytes.len() as u64);
             Ok(self.chunks(bytes, share).boxed())
         })
@@ -143,7 +148,7 @@ impl Gateway {
         context: &RequestContext,
         digest: &str,
     ) -> Result<Bytes, Status> {
-        context.run(self.artifact(digest)).await
+        context.run(self.artifact(context, digest)).await
     }
 
     /// Stores an input image that arrives in chunks.
@@ -152,7 +157,7 @@ impl Gateway {
         context: &RequestContext,
         chunks: impl Stream<Item = Result<wire::ArtifactChunk, Status>> + Unpin,
     ) -> Result<wire::Artifact, Status> {
-        self.measured(context, "PutArtifact", self.do_put_artifact(chunks)).await
+        self.measured(context, "PutArtifact", self.do_put_artifact(context, chunks)).await
     }
 
     /// Stores an input image, and returns it with its width and height. The transport records the
@@ -162,6 +167,6 @@ impl Gateway {
         context: &RequestContext,
         bytes: Bytes,
     ) -> Result<(wire::Artifact, (u32, u32)), Status> {
-        context.run(self.put_picture(bytes)).await
+        context.run(self.put_picture(context, bytes)).await
     }
 }

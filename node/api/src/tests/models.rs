@@ -301,3 +301,14 @@ async fn an_old_cluster_accepts_a_version_only_if_every_engine_has_it() {
     world.register(2);
     assert_eq!(refusal(world.submit_to(digits, "").await), conflict("pin_needs_level"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn probes_are_shown_only_to_callers_who_see_all_images() {
+    use atelier_state::auth::Role;
+    let world = two_versions().await;
+    world.probe(world.start(rollout_of("v2")).await.expect("started").number);
+    for (role, is_hidden) in [(Role::Operate, false), (Role::View, true), (Role::Generate, true)] {
+        let reply = world.gateway.read_models(&tenants::keyed(role, "shop")).await.expect("read");
+        assert_eq!(reply.rollout.expect("it exists").probes.is_empty(), is_hidden, "{role:?}");
+    }
+}

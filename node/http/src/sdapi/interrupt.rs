@@ -9,7 +9,7 @@ use super::progress::{JOBS_MAX, look, unfinished};
 use super::results::{BETWEEN_JOBS_MS, between_jobs};
 use crate::error::Problem;
 use crate::job::picture_of;
-use crate::key_lookup::{key_of, lately};
+use crate::key_lookup::{Keys, key_of, lately};
 use crate::request::Call;
 use crate::{Front, ok};
 use atelier_api::beside;
@@ -88,7 +88,7 @@ async fn interrupt(State(front): State<Front>, request: Request) -> Response {
 
 /// Returns the requests with such keys that may be about to submit another job: after a skip, or
 /// for the next pass.
-pub(super) async fn continuing(front: &Front, keys: String) -> Result<Vec<String>, Problem> {
+pub(super) async fn continuing(front: &Front, keys: Keys) -> Result<Vec<String>, Problem> {
     let state = front.gateway.view().state;
     let now_ms = front.gateway.clock().wall_ms();
     let is_new = move |job: &Job| {

@@ -5,7 +5,7 @@ use super::results::end_and_total;
 use super::{keys_of, keys_of_task};
 use crate::error::Problem;
 use crate::job::{is_terminal, picture_of};
-use crate::key_lookup::{self, key_of, lately};
+use crate::key_lookup::{self, Keys, key_of, lately};
 use crate::query::Query;
 use crate::request::Call;
 use crate::{Front, ok};
@@ -54,16 +54,16 @@ pub(super) async fn unfinished(
 }
 
 /// What the keys of a task's jobs begin with.
-fn keys_of_named(front: &Front, call: &Call, task: &str) -> String {
+fn keys_of_named(front: &Front, call: &Call, task: &str) -> Keys {
     // The list of pending tasks names jobs by their ids.
     let state = front.gateway.view().state;
-    let listed = task.parse().ok().and_then(|id| state.job(id)).and_then(key_of);
-    let own = listed.filter(|key| key.starts_with(&keys_of(call)));
-    own.map_or_else(|| keys_of_task(call, task), str::to_owned)
+    let listed = task.parse().ok().and_then(|id| state.job(id));
+    let own = listed.filter(|job| keys_of(call).selects(job)).and_then(key_of);
+    own.map_or_else(|| keys_of_task(call, task), |key| Keys::new(call, key.to_owned()))
 }
 
 /// The newest job with such keys; one that has ended is known for a while.
-async fn newest(front: &Front, keys: String) -> Result<Option<JobId>, Problem> {
+async fn newest(front: &Front, keys: Keys) -> Result<Option<JobId>, Problem> {
     let (state, now_ms) = (front.gateway.view().state, front.gateway.clock().wall_ms());
     let newest = move || {
         let ended = || {

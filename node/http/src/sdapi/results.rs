@@ -12,7 +12,7 @@ use crate::Front;
 use crate::error::Problem;
 use crate::generate::{Order, succeeded};
 use crate::job::picture_of;
-use crate::key_lookup::{ANEW, PART, key_of, lately, unfinished};
+use crate::key_lookup::{ANEW, Keys, PART, key_of, lately, unfinished};
 use crate::request::Call;
 use atelier_proto::client::v1 as wire;
 use atelier_state::limits::PRIORITY_MAX;
@@ -44,7 +44,7 @@ pub(super) fn end_and_total(job: &Job) -> Option<(u32, u32)> {
 }
 
 /// Returns the last job of each request with such keys that is about to submit its next pass.
-pub(super) fn between_jobs<'a>(state: &'a State, keys: &'a str, now_ms: u64) -> Vec<&'a Job> {
+pub(super) fn between_jobs<'a>(state: &'a State, keys: &'a Keys, now_ms: u64) -> Vec<&'a Job> {
     let succeeded = || lately(state.succeeded(), keys, now_ms);
     let is_last = |job: &&Job| {
         let ended =
