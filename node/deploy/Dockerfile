@@ -29,6 +29,7 @@ ENV HF_HOME=/var/cache/atelier/huggingface
 USER 1000:1000
 WORKDIR /var/lib/atelier
 EXPOSE 7860 7861
-HEALTHCHECK --interval=10s --start-period=1h CMD ["curl", "-fsS", "http://127.0.0.1:7860/readyz"]
+HEALTHCHECK --interval=10s --start-period=1h \
+    CMD curl -fs http://127.0.0.1:7860/readyz || curl -fsSk https://127.0.0.1:7860/readyz
 CMD ["atelierd", "start", "--data", "/var/lib/atelier", "--http", "0.0.0.0:7860", \
      "--model", "/usr/share/atelier/toy/model"]

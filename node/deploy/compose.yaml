@@ -22,7 +22,8 @@ x-environment: &environment
   # A path in the container, or a Hugging Face id. Each node loads its own copy into memory.
   ATELIER_ENGINE_MODEL: ${ATELIER_MODEL:-/usr/share/atelier/toy/model}
 
-# HTTP is unauthenticated, so it is published on loopback only.
+# This cluster is open, so HTTP is published on loopback only. For any other address, use the files
+# of `atelier cluster init --secure`.
 services:
   peer-1:
     <<: *node

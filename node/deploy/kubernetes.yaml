@@ -53,7 +53,7 @@ metadata:
 spec:
   serviceName: peers
   replicas: 3
-  # peer-1 to peer-3, matching the files of `atelier cluster init`.
+  # peer-1 to peer-3, matching the files of `atelier cluster init --secure`.
   ordinals:
     start: 1
   # An ordered start would deadlock: the first pod cannot become ready alone.
@@ -100,8 +100,6 @@ spec:
               value: /models
             # With a GPU: fail instead of falling back to the CPU.
             # - {name: ATELIER_ENGINE_BACKEND, value: cuda}
-            # Behind an ingress controller, the network of its pods:
-            # - {name: ATELIER_LISTEN_TRUSTED_PROXIES, value: 10.244.0.0/16}
             # Lets the Service remove the pod before it stops accepting requests.
             - name: ATELIER_SHUTDOWN_PAUSE_MS
               value: "5000"
@@ -115,6 +113,7 @@ spec:
             httpGet:
               path: /startupz
               port: http
+              scheme: HTTPS
             periodSeconds: 5
             failureThreshold: 720
           # Never depends on other nodes.
@@ -122,12 +121,14 @@ spec:
             httpGet:
               path: /livez
               port: http
+              scheme: HTTPS
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
             httpGet:
               path: /readyz
               port: http
+              scheme: HTTPS
             periodSeconds: 5
             timeoutSeconds: 5
           resources:

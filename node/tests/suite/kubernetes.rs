@@ -4,22 +4,22 @@
 //! There is no container engine here, so the test does what a kubelet does: it starts the command of each pod, with the
 //! pod's environment, volumes, name and address, and asks its probes.
 //!
-//! Needs `etcd`, `kube-apiserver`, `kube-controller-manager`, `kubectl` and `openssl`; without them it says so and passes.
+//! Needs `etcd`, `kube-apiserver`, `kube-controller-manager`, `kubectl`, `curl` and `openssl`; without them it says so and passes.
 
 use std::fs::{self, File};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::support::network::{self, Network};
-use crate::support::{PATIENCE, Setup, command_line, get, picture, today};
-use atelier_client::{Client, Options};
+use crate::support::{PATIENCE, Setup, command_line, picture, today};
+use atelier_client::{Client, Options, Tls};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::time::sleep;
 
 const MANIFEST: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/kubernetes.yaml");
-const PROGRAMS: [&str; 5] =
-    ["etcd", "kube-apiserver", "kube-controller-manager", "kubectl", "openssl"];
+const PROGRAMS: [&str; 6] =
+    ["etcd", "kube-apiserver", "kube-controller-manager", "kubectl", "curl", "openssl"];
 const ETCD: &str = "http://127.0.0.1:2379";
 const SERVER: &str = "https://127.0.0.1:6443";
 const TOKEN: &str = "only-in-this-network";
@@ -194,9 +194,34 @@ fn run(program: &str, arguments: &[&str]) {
     assert!(output.status.success(), "{program} {arguments:?}: {error}");
 }
 
+/// Writes the nodes' files to the directory that stands in for `/etc/atelier`.
+fn init(directory: &str) {
+    let peers = [1, 2, 3].map(|id| format!("http://peer-{id}.peers:7861"));
+    let mut init = vec!["cluster", "init", "studio", "--secure", "--directory", directory];
+    init.extend(["--tls-directory", directory]);
+    init.extend(peers.iter().map(String::as_str));
+    run(command_line().to_str().unwrap(), &init);
+}
+
+fn admin_client(directory: &str) -> Client {
+    let read = |name| fs::read_to_string(format!("{directory}/{name}")).unwrap();
+    let tls = Tls { ca: read("ca.pem").into(), identity: None, domain: Some("localhost".into()) };
+    let options = Options { learn_members: false, tls: Some(tls), ..Options::default() };
+    let address = format!("https://{}:7861", Network::host(2));
+    Client::connect_with_key([address], options, &read("admin.key").parse().unwrap()).unwrap()
+}
+
+/// Like a kubelet, it does not verify the certificate.
+fn probe_once(host: &str, port: u16, path: &str) -> std::process::Output {
+    let url = format!("https://{host}:{port}{path}");
+    let arguments = ["-qfksS", "--noproxy", "*", "--max-time", "5", &url];
+    Command::new("curl").args(arguments).output().unwrap()
+}
+
 /// The address that a probe of a container asks.
 fn asked_by<'a>(container: &'a Value, probe: &str) -> (u16, &'a str) {
     let probe = &container[probe]["httpGet"];
+    assert_eq!(probe["scheme"], "HTTPS");
     let ports = container["ports"].as_array().unwrap();
     let port = ports.iter().find(|port| port["name"] == probe["port"]).unwrap();
     (
@@ -229,10 +254,7 @@ fn kubernetes_makes_three_peers_of_the_manifest() {
         let mut cluster = Cluster::start().await;
         // As docs/deployment.md says.
         let studio = cluster.file("studio");
-        let peers = [1, 2, 3].map(|id| format!("http://peer-{id}.peers:7861"));
-        let mut init = vec!["cluster", "init", "studio", "--directory", &studio];
-        init.extend(peers.iter().map(String::as_str));
-        run(command_line().to_str().unwrap(), &init);
+        init(&studio);
         cluster.told(&["create", "secret", "generic", "atelier", &format!("--from-file={studio}")]);
         println!("{}", cluster.told(&["apply", "--validate=strict", "--filename", MANIFEST]));
 
@@ -249,8 +271,8 @@ fn kubernetes_makes_three_peers_of_the_manifest() {
                 let (port, path) = asked_by(&pod["spec"]["containers"][0], probe);
                 let begun = Instant::now();
                 loop {
-                    let answer = get(&Network::host(id), port, path).await;
-                    if answer.as_ref().is_some_and(|(status, _)| *status == 200) {
+                    let answer = probe_once(&Network::host(id), port, path);
+                    if answer.status.success() {
                         break;
                     }
                     let log = || cluster.log(&format!("peer-{id}"));
@@ -259,9 +281,7 @@ fn kubernetes_makes_three_peers_of_the_manifest() {
                 }
             }
         }
-        let address = format!("http://{}:7861", Network::host(2));
-        let options = Options { learn_members: false, ..Options::default() };
-        let client = Client::connect([address], options).unwrap();
+        let client = admin_client(&studio);
         let accepted = client.submit(&picture("a red circle", 1, 2)).await.unwrap();
         let job = client.finish(accepted.job, |_| ()).await.unwrap();
         assert_eq!(job.artifacts.len(), 1, "{job:?}");
