@@ -71,6 +71,8 @@ pub struct Examined {
     pub model: Arc<ModelCheck>,
     /// Is compared with that of the other members.
     pub shared_config: SharedConfig,
+    /// Whether a port listens beyond loopback.
+    pub is_exposed: bool,
 }
 
 impl Gateway {

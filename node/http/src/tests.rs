@@ -6,6 +6,7 @@ mod callers;
 mod contract;
 mod guidance;
 mod input_images;
+mod keys;
 mod kserve;
 mod loras;
 mod masks;
@@ -17,6 +18,7 @@ mod regions;
 mod remote_waiters;
 mod sdapi;
 mod sdapi_images;
+mod tenants;
 mod traces;
 
 use crate::{Front, Probes, router};
