@@ -84,7 +84,7 @@ pub enum Denial {
     NotANode,
     /// The key's role lacks a permission.
     Forbidden(Role, Permission),
-    /// The node has not caught up since its start, so the cluster may be closed by now.
+    /// The node started empty and has not caught up, so the cluster may be closed.
     NotCaughtUp,
     /// The node has had no leader for too long, so the key may be revoked by now.
     CutOff,
@@ -99,16 +99,18 @@ impl Attempt<'_> {
 }
 
 impl Authenticator {
-    /// Creates the authenticator of a node that has not caught up yet.
+    /// Creates the authenticator of a node that is starting.
     pub fn new(parts: AuthenticatorParts<'_>) -> Authenticator {
         let AuthenticatorParts { view, clock, cluster_token, admin_key } = parts;
         let credential = (!cluster_token.is_empty()).then(|| node_credential(cluster_token));
+        // Every member of a closed cluster has the token and answered when it was closed. So only
+        // a node with a token that starts from an empty state can take a closed cluster for open.
+        let has_caught_up = cluster_token.is_empty() || view.borrow().state.applied().0 > 0;
         Authenticator(Arc::new(Shared {
             initial: admin_key.map(|key| Arc::new(Auth::closed_with(first_admin(key)))),
             node_credential: credential.and_then(|hex| blake3::Hash::from_hex(hex).ok()),
             signer: Signer::new(cluster_token),
-            // Every member of a closed cluster has the token, so a node without one need not wait.
-            has_caught_up: AtomicBool::new(cluster_token.is_empty()),
+            has_caught_up: AtomicBool::new(has_caught_up),
             caught_up_at: Mutex::new(clock.now()),
             anonymous: Mutex::default(),
             view,

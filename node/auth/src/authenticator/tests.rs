@@ -19,9 +19,10 @@ fn fingerprint(seed: u8) -> Fingerprint {
 
 fn node(admin_key: Option<Fingerprint>) -> (MemoryLog, Authenticator) {
     let (log, clock) = (MemoryLog::led_by_itself(), Arc::new(TokioClock(Instant::now())));
-    log.apply(&[Command::RaiseFeatures(RaiseFeatures { level: features::API_KEYS })]);
     let parts = AuthenticatorParts { view: log.view(), clock, cluster_token: "token", admin_key };
-    (log, Authenticator::new(parts))
+    let authenticator = Authenticator::new(parts);
+    log.apply(&[Command::RaiseFeatures(RaiseFeatures { level: features::API_KEYS })]);
+    (log, authenticator)
 }
 
 fn change(log: &MemoryLog, change: AuthChange) {
@@ -79,4 +80,12 @@ async fn closing_and_expiry_end_requests_within_a_second() {
     assert!(ended(Identity::Key(Arc::new(admin.clone()))).await.is_err());
     let expired = Identity::Key(Arc::new(ApiKey { expires_ms: 1, ..admin }));
     assert_eq!(ended(expired).await, Ok(Denial::ExpiredKey));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_node_of_an_open_cluster_serves_jobs_without_a_leader() {
+    let (log, _) = node(None);
+    let (view, clock) = (log.view(), Arc::new(TokioClock(Instant::now())));
+    let parts = AuthenticatorParts { view, clock, cluster_token: "token", admin_key: None };
+    assert!(check(&Authenticator::new(parts), JOBS, None).is_ok());
 }
