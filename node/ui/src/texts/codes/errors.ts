@@ -98,12 +98,17 @@ export const errors: Record<string, string> = {
   image_too_large: "图片最多允许 {max} 字节；请使用较小的图片",
   image_not_stored: "无法保存图片（{reason}）；请换一个节点",
   image_upload_timeout: "收到 {bytes} 字节后 {seconds} 秒没有数据；请重新上传",
-  image_too_many_pixels: "图片为 {width}x{height} 像素，最多允许 {megapixels} 百万像素（每通道 16 位时减半）；请先缩放",
-  image_cropped: "{from} 的输入图片已居中裁剪以适应 {to}，裁掉了 {percent}%；不指定尺寸即可保留全图",
-  color_profile_ignored: "输入图片的色彩配置文件是 CMYK 或已损坏，未被应用，颜色可能有偏差；请先转换为 sRGB",
+  image_too_many_pixels:
+    "图片为 {width}x{height} 像素，最多允许 {megapixels} 百万像素（每通道 16 位时减半）；请先缩放",
+  image_cropped:
+    "{from} 的输入图片已居中裁剪以适应 {to}，裁掉了 {percent}%；不指定尺寸即可保留全图",
+  color_profile_ignored:
+    "输入图片的色彩配置文件是 CMYK 或已损坏，未被应用，颜色可能有偏差；请先转换为 sRGB",
   mask_stretched: "{mask} 的蒙版已拉伸到 {image} 的输入图片上；请使用宽高比与图片相同的蒙版",
-  mask_empty: "蒙版在输出范围内没有选中任何区域，因此不会重绘；请在黑色背景上把要重绘的区域涂成白色",
-  strength_below_one_step: "强度 {strength} 不足 {steps} 步中的一步，而至少会执行一整步，图片的变化会大于所请求的；此强度需要 {needed} 步",
+  mask_empty:
+    "蒙版在输出范围内没有选中任何区域，因此不会重绘；请在黑色背景上把要重绘的区域涂成白色",
+  strength_below_one_step:
+    "强度 {strength} 不足 {steps} 步中的一步，而至少会执行一整步，图片的变化会大于所请求的；此强度需要 {needed} 步",
   mask_not_transparent: "蒙版中没有透明像素；请把要重绘的区域设为透明，或不使用蒙版",
 
   // Model versions.

@@ -15,12 +15,16 @@ export const http: Record<string, string> = {
   body_incomplete: "连接在 {bytes} 字节后中断（{reason}）；请重新发送",
   body_compressed: "不支持 Content-Encoding {encoding}；请勿压缩请求内容",
   json_required: "Content-Type 应为 application/json，收到的是 {content_type}",
-  multipart_required: "Content-Type 应为 multipart/form-data 或 application/json，收到的是“{content_type}”",
-  edit_image_missing: "{field}：缺少输入图片；请以文件形式发送，或在 JSON 中使用 images[0].image_url",
+  multipart_required:
+    "Content-Type 应为 multipart/form-data 或 application/json，收到的是“{content_type}”",
+  edit_image_missing:
+    "{field}：缺少输入图片；请以文件形式发送，或在 JSON 中使用 images[0].image_url",
   edit_images_several: "{field}：应为一张图片，收到了 {count} 张",
-  data_url_required: "{field}：image_url 应为 base64 编码的 data: URL；此服务器不会下载 URL，也不支持文件 ID",
+  data_url_required:
+    "{field}：image_url 应为 base64 编码的 data: URL；此服务器不会下载 URL，也不支持文件 ID",
   edit_field_ignored: "已忽略 {field}；带输入图片的请求请发送到 /v1/images/edits",
-  size_field_ignored: "已忽略 {field}：其他字段指定了不同的尺寸，或其值不受支持；请只发送 size，例如 1024x768",
+  size_field_ignored:
+    "已忽略 {field}：其他字段指定了不同的尺寸，或其值不受支持；请只发送 size，例如 1024x768",
   openai_option_ignored: "已忽略 {field}：此模型没有该选项",
   guidance_scale_ignored: "已忽略 guidance_scale：它必须为正数，且模型须使用引导",
   negative_prompt_unguided: "已忽略 negative_prompt：它需要引导，而引导已关闭或此模型不使用引导",
