@@ -18,6 +18,7 @@ mod end_to_end;
 mod engines;
 mod entrance;
 mod hub;
+mod keys;
 mod kills;
 mod kubernetes;
 mod limits;

@@ -21,7 +21,7 @@ const SHIPPED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/monitoring");
 const PROGRAMS: [&str; 3] = ["prometheus", "prometheus-alertmanager", "promtool"];
 
 /// A program that ends with the test.
-struct Program(Child);
+pub(crate) struct Program(Child);
 
 impl Drop for Program {
     fn drop(&mut self) {
@@ -30,14 +30,14 @@ impl Drop for Program {
     }
 }
 
-fn start(name: &str, arguments: &[String]) -> Program {
+pub(crate) fn start(name: &str, arguments: &[String]) -> Program {
     let mut command = Command::new(name);
     command.args(arguments).stdout(Stdio::null()).stderr(Stdio::null());
     Program(command.spawn().unwrap_or_else(|error| panic!("{name}: {error}")))
 }
 
 /// Names the first program that is not here.
-fn missing() -> Option<&'static str> {
+pub(crate) fn missing() -> Option<&'static str> {
     let is_here = |name: &&str| {
         let mut command = Command::new(name);
         command.arg("--version").stdout(Stdio::null()).stderr(Stdio::null());
@@ -110,7 +110,7 @@ async fn webhook() -> (u16, mpsc::UnboundedReceiver<Value>) {
 }
 
 /// Waits until Prometheus finds a value.
-async fn finds(port: u16, query: &str, value: &str) {
+pub(crate) async fn finds(port: u16, query: &str, value: &str) {
     let start = Instant::now();
     let path = format!("/api/v1/query?query={query}");
     loop {
