@@ -40,7 +40,7 @@ SUITE = cargo test --locked --workspace --test suite
 # The benchmarks start the release programs.
 BENCH = $(BUILD) --release && cargo bench --locked --workspace --bench
 
-.PHONY: help tools demo drill package page page-test setup test test-full test-crate check simulate reproduce mutants coverage parity card bench bench-failover bench-region bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-queue storage upgrade bench-storage bench-endurance bench-doors bench-http bench-log bench-models
+.PHONY: help tools demo drill package page page-test setup test test-full test-crate check simulate reproduce mutants coverage parity card bench bench-failover bench-region bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-queue storage upgrade bench-storage bench-endurance bench-doors bench-http bench-keys bench-log bench-models
 
 help: ## List the targets.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -163,6 +163,9 @@ endif
 
 bench-queue: tools ## The queue beside etcd, RabbitMQ and NATS; adds its section to docs/benchmarks.md.
 	@$(BENCH) queue
+
+bench-keys: tools ## The queue with API keys beside an open cluster, and the time that a revocation takes: make bench-keys PAIRS=11
+	@export PAIRS="$(PAIRS)"; $(BENCH) keys
 
 bench-doors: bench-http
 
