@@ -13,6 +13,7 @@
 
 pub mod backups;
 pub mod blob_store;
+pub mod blobs;
 pub mod clock;
 pub mod contract;
 pub mod dial;

@@ -1,0 +1,114 @@
+//! The port to storage outside the cluster: a bucket or a directory.
+//!
+//! It has no conditional writes, so that every S3-compatible service fits. Each name therefore has one
+//! writer, or is derived from its content. Objects are small enough to hold in memory.
+
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, ready};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Large files are stored in pieces of this size.
+pub const BLOB_PIECE_BYTES: usize = 16 * 1024 * 1024;
+
+/// Stores objects by name. A name is segments of printable ASCII, separated by `/`.
+///
+/// Every call ends within a bounded time, with a [`BlobError`] if the service fails.
+pub trait BlobStore: Send + Sync + 'static {
+    /// Stores an object durably, completely or not at all, and replaces an earlier one.
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<(), BlobError>>;
+
+    /// Reads an object; `None` if it does not exist.
+    fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Bytes>, BlobError>>;
+
+    /// Lists the objects at any depth below `directory`, which consists of whole segments, by name.
+    fn list<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<Listed>, BlobError>>;
+
+    /// Deletes an object. A missing one is no error.
+    fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), BlobError>>;
+
+    /// Returns the store's URL, without credentials, for messages.
+    fn location(&self) -> &str;
+}
+
+/// An object in a listing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listed {
+    /// Its whole name.
+    pub name: String,
+    /// Its size.
+    pub bytes: u64,
+}
+
+/// A call that failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{object}: {cause} ({detail})")]
+pub struct BlobError {
+    /// The URL of the object or directory.
+    pub object: String,
+    /// The kind of failure.
+    pub cause: BlobFault,
+    /// What the service or the system reported.
+    pub detail: String,
+}
+
+/// Why a call failed, with the remedy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BlobFault {
+    /// No connection, or no response in time.
+    #[error("the storage does not respond; check storage.endpoint and the network")]
+    Unreachable,
+    /// The credentials are wrong or lack a permission.
+    #[error("access is denied; check the storage credentials and their permissions")]
+    Denied,
+    /// The bucket or the directory is missing.
+    #[error("the bucket or directory does not exist; create it, or correct storage.url")]
+    Missing,
+    /// A quota or the disk is exhausted.
+    #[error("the storage is full; free space or raise its quota")]
+    Full,
+    /// Anything else.
+    #[error("the storage failed")]
+    Other,
+}
+
+/// A store in memory, for unit tests and the simulation. Clones share their objects.
+#[derive(Clone, Debug, Default)]
+pub struct MemoryBlobs {
+    objects: Arc<Mutex<BTreeMap<String, Bytes>>>,
+}
+
+impl MemoryBlobs {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Bytes>> {
+        self.objects.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl BlobStore for MemoryBlobs {
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<(), BlobError>> {
+        self.lock().insert(name.to_owned(), bytes);
+        Box::pin(ready(Ok(())))
+    }
+
+    fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Bytes>, BlobError>> {
+        Box::pin(ready(Ok(self.lock().get(name).cloned())))
+    }
+
+    fn list<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<Listed>, BlobError>> {
+        let prefix = if directory.is_empty() { String::new() } else { format!("{directory}/") };
+        let objects = self.lock();
+        let below = objects.iter().filter(|(name, _)| name.starts_with(&prefix));
+        let listed =
+            below.map(|(name, bytes)| Listed { name: name.clone(), bytes: bytes.len() as u64 });
+        Box::pin(ready(Ok(listed.collect())))
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), BlobError>> {
+        self.lock().remove(name);
+        Box::pin(ready(Ok(())))
+    }
+
+    fn location(&self) -> &str {
+        "memory:"
+    }
+}
