@@ -7,6 +7,7 @@ use atelier_client::{ApiKey, Client, Options};
 use super::args::RecoverArgs;
 use super::keys::{check_name, not_created, print_new};
 use crate::cli::connection::context::{Context, PATIENCE_CHANGE};
+use crate::cli::connection::tls::TlsFiles;
 use crate::cli::contexts::text::decode;
 use crate::cli::failure::{Exit, Failure};
 
@@ -14,7 +15,9 @@ use crate::cli::failure::{Exit, Failure};
 const VARIABLE: &str = "ATELIER_CLUSTER_TOKEN";
 
 pub(super) async fn run(context: &Context, args: RecoverArgs) -> Result<Exit, Failure> {
-    let token = cluster_token(args.config.as_deref())?;
+    let node = args.config.as_deref().map(read_config).transpose()?.unwrap_or_default();
+    let token = cluster_token(&node, args.config.as_deref())?;
+    let (given, of_node) = (&context.connection.tls, TlsFiles::of_node(&node));
     let key = ApiKey::generate()?;
     let name = args.name.unwrap_or_else(|| format!("recovered-{}", key.id()));
     check_name(&name)?;
@@ -22,7 +25,7 @@ pub(super) async fn run(context: &Context, args: RecoverArgs) -> Result<Exit, Fa
     let options = Options {
         deadline: context.connection.timeout.unwrap_or(PATIENCE_CHANGE),
         learn_members: false,
-        tls: context.connection.tls.read()?,
+        tls: if given.are_none() { of_node.read()? } else { given.read()? },
         ..Options::default()
     };
     let client = Client::connect(&context.connection.endpoints, options)?;
@@ -37,8 +40,8 @@ pub(super) async fn run(context: &Context, args: RecoverArgs) -> Result<Exit, Fa
     }
 }
 
-fn cluster_token(config: Option<&Path>) -> Result<String, Failure> {
-    let of_file = config.map(read_token).transpose()?.flatten();
+fn cluster_token(node: &toml::Table, config: Option<&Path>) -> Result<String, Failure> {
+    let of_file = node.get("cluster_token").and_then(toml::Value::as_str).map(str::to_owned);
     let of_environment = std::env::var(VARIABLE).ok().map(|token| token.trim().to_owned());
     of_environment.into_iter().chain(of_file).find(|token| !token.is_empty()).ok_or_else(|| {
         let what = match config {
@@ -50,13 +53,12 @@ fn cluster_token(config: Option<&Path>) -> Result<String, Failure> {
     })
 }
 
-fn read_token(path: &Path) -> Result<Option<String>, Failure> {
+fn read_config(path: &Path) -> Result<toml::Table, Failure> {
     let unreadable = |why: String| {
         Failure::new(Exit::Usage, format!("cannot read {}: {why}", path.display()))
             .hint("--config takes the TOML file of a node; run this as a user who may read it")
     };
     let text = decode(&std::fs::read(path).map_err(|error| unreadable(error.to_string()))?);
     // The whole error would quote the line, which may be the token's.
-    let table = text.parse::<toml::Table>().map_err(|error| unreadable(error.message().into()))?;
-    Ok(table.get("cluster_token").and_then(toml::Value::as_str).map(str::to_owned))
+    text.parse::<toml::Table>().map_err(|error| unreadable(error.message().into()))
 }

@@ -48,6 +48,15 @@ pub(crate) struct TlsFiles {
 }
 
 impl TlsFiles {
+    /// Returns the files of a node's `[tls]` table, with which it calls other nodes.
+    pub(crate) fn of_node(config: &toml::Table) -> Self {
+        let path = |key: &str| Some(PathBuf::from(config.get("tls")?.get(key)?.as_str()?));
+        match path("ca") {
+            Some(ca) => Self { ca: Some(ca), certificate: path("certificate"), key: path("key") },
+            None => Self::default(),
+        }
+    }
+
     /// Whether none is named.
     pub(crate) fn are_none(&self) -> bool {
         *self == Self::default()

@@ -10,6 +10,8 @@ use tokio::time::timeout;
 
 /// A web server answers at once; whoever does not is none.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+/// Enough for the head and an error.
+const RESPONSE_BYTES_MAX: u64 = 512;
 
 /// Which port is meant, where a web server answers at one of the endpoints.
 pub(crate) async fn hint(endpoints: &[String]) -> Option<String> {
@@ -27,7 +29,9 @@ async fn is_web(endpoint: &str) -> io::Result<bool> {
     let place = endpoint.split_once("://").map_or(endpoint, |(_, place)| place);
     let mut stream = TcpStream::connect(place.trim_end_matches('/')).await?;
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await?;
-    let mut head = [0; 5];
-    stream.read_exact(&mut head).await?;
-    Ok(&head == b"HTTP/")
+    let mut response = Vec::new();
+    stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).await?;
+    let response = String::from_utf8_lossy(&response);
+    // A port with TLS, whether for gRPC or HTTP, refuses plain requests with this code.
+    Ok(response.starts_with("HTTP/") && !response.contains(r#""code":"tls""#))
 }

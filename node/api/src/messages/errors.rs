@@ -5,8 +5,8 @@
 crate::message_catalog! {
     // Authentication and permissions.
     pub(crate) api_key_required() =
-        "this request needs an API key; send it as \"Authorization: Bearer KEY\", or set \
-         ATELIER_API_KEY for the CLI";
+        "this request needs an API key, which begins with atk_; send it as \
+         \"Authorization: Bearer KEY\", or set ATELIER_API_KEY for the CLI";
     pub(crate) api_key_invalid() =
         "the API key is wrong or was revoked; check it, or ask an administrator for a new one";
     pub(crate) api_key_expired() = "the API key has expired; ask an administrator for a new one";

@@ -49,6 +49,7 @@ async fn a_secure_cluster_is_closed_from_the_start_and_stores_no_secret() {
     assert!(generated.images[0].bytes.starts_with(b"\x89PNG"));
 
     let mut recover = secure.cli(None);
+    recover.env_remove("ATELIER_CA");
     recover.args(["auth", "recover", "--config"]).arg(secure.cluster.config(1));
     let recovered: ApiKey = succeeds(&mut recover).parse().unwrap();
     succeeds(secure.cli(Some(&recovered)).args(["key", "revoke", "admin"]));
