@@ -26,6 +26,9 @@ impl Artifacts {
         let goal = Goal { copies: COPIES, ..Goal::default() };
         let mut alone = 0;
         for (digest, _) in self.parts.shelf.list().await? {
+            if self.is_archived(digest) && !begun_from.contains(&digest) {
+                continue;
+            }
             let holders = match self.holders(digest, &status) {
                 Some(holders) => holders,
                 None if begun_from.contains(&digest) => self.sent(digest),

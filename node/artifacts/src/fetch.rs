@@ -10,7 +10,8 @@ use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
 impl Artifacts {
-    /// Returns an artifact's bytes: from this node, else from its holders, else from any peer.
+    /// Returns an artifact's bytes: from this node, else from its holders, else from any peer, else
+    /// from the bucket if it is archived.
     ///
     /// A corrupt local copy is replaced.
     ///
@@ -25,16 +26,22 @@ impl Artifacts {
                 matches!(error, ShelfError::Corrupt(_))
             }
         };
-        let bytes = self.fetch_from_peers(digest).await?;
+        let bytes = match self.fetch_from_peers(digest).await {
+            Err(_) if self.bucket.is_some() && self.is_archived(digest) => {
+                self.fetch_archived(digest).await?.bytes
+            }
+            fetched => fetched?,
+        };
         if is_corrupt && let Err(error) = self.parts.shelf.put(digest, bytes.clone()).await {
             tracing::warn!(%digest, %error, "cannot replace a corrupt artifact");
         }
         Ok(bytes)
     }
 
-    /// Whether every node has responded that it does not have an artifact.
+    /// Whether every node has responded that it does not have an artifact, and it is not archived.
     pub async fn is_lost(&self, digest: Digest) -> bool {
-        matches!(self.fetch(digest).await, Err(FetchError::NotFound(_)))
+        !self.is_archived(digest)
+            && matches!(self.fetch(digest).await, Err(FetchError::NotFound(_)))
     }
 
     async fn fetch_from_peers(&self, digest: Digest) -> Result<Bytes, FetchError> {

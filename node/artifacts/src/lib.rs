@@ -8,6 +8,8 @@
 
 #![forbid(unsafe_code)]
 
+mod archive;
+mod cache;
 pub mod checkpoints;
 mod copies;
 mod decommission;
@@ -18,12 +20,15 @@ mod peers;
 mod repair;
 mod wire;
 
+pub use archive::ArchivedImage;
+pub use cache::CacheUsage;
 pub use directory::DirectoryShelf;
 pub use wire::chunks_of;
 
 use atelier_engine::text_to_image::pictures_of;
 use atelier_net::channel_pool::Lines;
 use atelier_ports::blob_store::{Shelf, ShelfError};
+use atelier_ports::blobs::BlobStore;
 use atelier_ports::tasks;
 use atelier_ports::view::View;
 use atelier_ports::{Clock, RaftStatus};
@@ -32,9 +37,10 @@ use atelier_state::limits::HOLDERS_MAX;
 use atelier_state::mutants::{self, Mutant};
 use atelier_state::roster::NodeId;
 use bytes::Bytes;
+use cache::Cache;
 use peers::PeerHealth;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -67,6 +73,8 @@ pub struct ArtifactSettings {
     pub unnamed_kept: Duration,
     /// Between two collections, and before the first. Default 5 min.
     pub collect_every: Duration,
+    /// The size limit of the local store. Default none.
+    pub bytes_max: Option<u64>,
 }
 
 impl ArtifactSettings {
@@ -82,6 +90,7 @@ impl ArtifactSettings {
             shy: Duration::from_secs(10),
             unnamed_kept: Duration::from_secs(600),
             collect_every: Duration::from_secs(300),
+            bytes_max: None,
         }
     }
 }
@@ -134,6 +143,14 @@ pub enum FetchError {
         /// How many did not answer.
         silent: usize,
     },
+    /// The image is archived, and the bucket does not provide it.
+    #[error("cannot read the archived image {digest}: {detail}")]
+    Archive {
+        /// What was asked for.
+        digest: Digest,
+        /// The cause and the remedy.
+        detail: String,
+    },
 }
 
 /// An artifact on its peers.
@@ -149,6 +166,11 @@ pub struct Kept {
 pub struct Artifacts {
     parts: ArtifactParts,
     settings: ArtifactSettings,
+    bucket: Option<Arc<dyn BlobStore>>,
+    // The same object as `parts.shelf`, if the store has a size limit.
+    cache: Option<Arc<Cache>>,
+    // A leader has been known for at least one collection interval.
+    has_stable_leader: AtomicBool,
     // Where the next copies begin, so that they spread.
     rotation: AtomicUsize,
     peers: PeerHealth,
@@ -160,11 +182,26 @@ pub struct Artifacts {
 
 impl Artifacts {
     /// Makes the artifacts of one peer.
-    pub fn new(parts: ArtifactParts, settings: ArtifactSettings) -> Artifacts {
+    pub fn new(mut parts: ArtifactParts, settings: ArtifactSettings) -> Artifacts {
         assert!(settings.copies > 0);
         let (rotation, peers) = (AtomicUsize::new(0), PeerHealth::new(settings.shy));
         let (replaced, exposed) = (Mutex::default(), Mutex::default());
-        Artifacts { parts, settings, rotation, peers, replaced, exposed }
+        let cache = settings.bytes_max.map(|max| Arc::new(Cache::new(parts.shelf.clone(), max)));
+        if let Some(cache) = &cache {
+            parts.shelf = cache.clone();
+        }
+        let (bucket, has_stable_leader) = (None, AtomicBool::new(false));
+        Artifacts {
+            parts,
+            settings,
+            bucket,
+            cache,
+            has_stable_leader,
+            rotation,
+            peers,
+            replaced,
+            exposed,
+        }
     }
 
     /// Records which members the leader does not hear from. They are asked last.
@@ -285,16 +322,7 @@ impl Artifacts {
         if unnamed.is_empty() {
             return Ok(0);
         }
-        // Beside the runtime: a walk over a million jobs takes a while.
-        let walk = move || {
-            for (_, job) in state.jobs() {
-                for picture in pictures_of(&job.submit.kind, &job.submit.parameters) {
-                    unnamed.remove(&picture);
-                }
-            }
-            unnamed
-        };
-        let unnamed = tasks::blocking(walk).await.expect("a walk does not panic");
+        let unnamed = self.without_inputs(unnamed).await;
         // A job that has been accepted since names only what was put since, which is young again.
         let again: BTreeMap<Digest, Duration> =
             self.parts.shelf.list().await?.into_iter().collect();
@@ -311,13 +339,36 @@ impl Artifacts {
         Ok(dropped)
     }
 
-    /// Deletes unused artifacts and replaces missing copies until `shutdown`.
+    /// Removes the input images of all jobs from a set.
+    async fn without_inputs(&self, mut digests: BTreeSet<Digest>) -> BTreeSet<Digest> {
+        let state = self.parts.view.borrow().state.clone();
+        // Off the runtime: a walk over a million jobs takes a while.
+        let walk = move || {
+            for (_, job) in state.jobs() {
+                if digests.is_empty() {
+                    break;
+                }
+                for picture in pictures_of(&job.submit.kind, &job.submit.parameters) {
+                    digests.remove(&picture);
+                }
+            }
+            digests
+        };
+        tasks::blocking(walk).await.expect("a walk does not panic")
+    }
+
+    fn has_stable_leader(&self) -> bool {
+        self.has_stable_leader.load(Ordering::Relaxed)
+    }
+
+    /// Deletes unused artifacts, enforces the size limit and replaces missing copies until `shutdown`.
     pub async fn run_collector(self: Arc<Self>, shutdown: CancellationToken) {
         tokio::select! {
             biased;
             () = shutdown.cancelled() => {}
             () = self.run_collections() => {}
             () = self.run_repairs() => {}
+            () = self.run_evictions() => {}
         }
     }
 
@@ -329,11 +380,13 @@ impl Artifacts {
             tokio::select! {
                 biased;
                 () = until(&mut status, |status| status.leader.is_none()) => {
+                    self.has_stable_leader.store(false, Ordering::Relaxed);
                     until(&mut status, |status| status.leader.is_some()).await;
                     continue;
                 }
                 () = self.parts.clock.sleep(self.settings.collect_every) => {}
             }
+            self.has_stable_leader.store(true, Ordering::Relaxed);
             match self.collect().await {
                 Ok(0) => {}
                 Ok(dropped) => tracing::info!(dropped, "artifacts were collected"),

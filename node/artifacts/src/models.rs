@@ -12,6 +12,7 @@
 //! `blobs/` only after all of it has been hashed. Nothing outside the store is written or deleted.
 
 mod blobs;
+pub mod bucket;
 mod collect;
 mod fetch;
 mod hashing;

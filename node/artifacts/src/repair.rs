@@ -75,7 +75,7 @@ impl Artifacts {
         self.exposed().retain(|digest, _| !exposed.contains_key(digest));
         let unresponsive = self.unresponsive();
         let mut short = Vec::new();
-        for digest in here {
+        for digest in here.into_iter().filter(|digest| !self.is_archived(*digest)) {
             // The log does not name the holders of an input image.
             let holders = self.holders(digest, status).or_else(|| exposed.get(&digest).cloned());
             let Some(mut holders) = holders else { continue };

@@ -1,0 +1,64 @@
+//! Copies model files and LoRAs to object storage, checks them there, and downloads them.
+//!
+//! ```text
+//!   models/blobs/DIGEST/N       16 MiB of a file, counted from 0
+//!   models/blobs/DIGEST/done    the file's length and outline; written after its pieces
+//!   models/versions/ID.json     a version's name and manifest; written after its files
+//! ```
+//!
+//! Pieces are named by content, so any node may write or resume a file. Nothing is deleted: an
+//! older backup may need a version that has since been removed.
+
+mod download;
+mod layout;
+mod upload;
+mod verify;
+
+pub use download::{download, download_version, find_version};
+pub use upload::{Uploaded, repair, upload};
+pub use verify::verify;
+
+use atelier_ports::blobs::BlobError;
+use atelier_ports::model_store::ModelStoreError;
+use atelier_state::State;
+use atelier_state::registry::Blob;
+use std::collections::BTreeSet;
+
+/// Pieces that are transferred at once. Each takes 16 MiB of memory.
+const PIECES_IN_FLIGHT: usize = 3;
+
+/// Why model files were not copied or confirmed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BucketError {
+    /// The storage failed.
+    #[error(transparent)]
+    Storage(#[from] BlobError),
+    /// The object with this URL does not exist.
+    #[error("{0} is missing; a backup by a cluster that has the model uploads it again")]
+    Missing(String),
+    /// The object with this URL has the wrong content.
+    #[error("{0} is damaged; a full backup by a cluster that has the model replaces it")]
+    Damaged(String),
+    /// No version, or more than one, has the requested name.
+    #[error("{0}")]
+    UnknownVersion(String),
+    /// This machine cannot provide or store a file.
+    #[error("{0}")]
+    Local(String),
+}
+
+impl From<ModelStoreError> for BucketError {
+    fn from(error: ModelStoreError) -> BucketError {
+        BucketError::Local(error.detail)
+    }
+}
+
+/// Returns the files that a restore needs: those of the active version and of the LoRAs.
+fn files_in_use(state: &State) -> BTreeSet<Blob> {
+    let active = state.registry().active_version().into_iter().flat_map(|it| it.manifest.blobs());
+    active.chain(lora_files(state)).collect()
+}
+
+fn lora_files(state: &State) -> impl Iterator<Item = Blob> {
+    state.registry().loras.values().flat_map(|files| files.blobs())
+}

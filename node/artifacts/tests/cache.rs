@@ -1,0 +1,199 @@
+//! The local store as a cache in front of the bucket.
+
+#![allow(clippy::unwrap_used)]
+
+use atelier_artifacts::{ArtifactParts, ArtifactSettings, Artifacts, CacheUsage, FetchError};
+use atelier_net::channel_pool::Lines;
+use atelier_net::system::{SystemClock, TonicDial};
+use atelier_ports::blob_store::MemoryShelf;
+use atelier_ports::blobs::{BlobStore, MemoryBlobs};
+use atelier_ports::view::View;
+use atelier_ports::{Clock, RaftStatus};
+use atelier_state::command::{Assign, Complete, RaiseFeatures, RegisterNode, SetArchive, Submit};
+use atelier_state::job::ArtifactRef;
+use atelier_state::{Archive, Command, Digest, JobId, LogIndex, NodeId, Reply, features};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+const NODE: NodeId = NodeId(1);
+
+/// Advances whenever it is read, so that no two images have the same age.
+#[derive(Default)]
+struct Ticking(AtomicU64);
+
+impl Clock for Ticking {
+    fn now(&self) -> Duration {
+        Duration::from_millis(self.0.fetch_add(1, Ordering::Relaxed))
+    }
+
+    fn wall_ms(&self) -> u64 {
+        0
+    }
+
+    fn sleep(&self, _: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::pending())
+    }
+}
+
+/// One node whose store is full with three images.
+struct Node {
+    artifacts: Arc<Artifacts>,
+    parts: ArtifactParts,
+    blobs: MemoryBlobs,
+    view: watch::Sender<View>,
+}
+
+impl Node {
+    fn new() -> Node {
+        let (view, blobs) = (watch::Sender::new(View::default()), MemoryBlobs::default());
+        let parts = ArtifactParts {
+            shelf: Arc::new(MemoryShelf::new(Arc::new(Ticking::default()))),
+            lines: Arc::new(Lines::new(Arc::new(TonicDial))),
+            status: watch::channel(RaftStatus { node: NODE, ..RaftStatus::default() }).1,
+            view: view.subscribe(),
+            clock: Arc::new(SystemClock::default()),
+        };
+        let artifacts = Arc::new(open(&parts).with_bucket(Some(Arc::new(blobs.clone()))));
+        let node = Node { artifacts, parts, blobs, view };
+        node.apply(&Command::RaiseFeatures(RaiseFeatures { level: features::ARCHIVE }));
+        node.apply(&Command::RegisterNode(RegisterNode {
+            node: NODE,
+            address: "http://127.0.0.1:1".to_owned(),
+            incarnation: 1,
+            slots: 1,
+            class: String::new(),
+            model: String::new(),
+            witness: false,
+        }));
+        node
+    }
+
+    fn apply(&self, command: &Command) -> Reply {
+        let mut view = self.view.borrow().clone();
+        let reply = view.state.apply(LogIndex(view.state.applied().0 + 1), command);
+        assert!(!matches!(reply, Reply::Refused(_)), "{reply:?}");
+        self.view.send_replace(view);
+        reply
+    }
+
+    /// Runs a kept job, and returns its image's digest.
+    async fn generate(&self, number: u8) -> Digest {
+        let (job, digest) =
+            (JobId(number.into()), self.artifacts.put(image(number)).await.unwrap());
+        self.apply(&Command::Submit(submit(job)));
+        let assigned = self.apply(&Command::Assign(Assign { job, node: NODE, incarnation: 1 }));
+        let Reply::Assigned { token } = assigned else { panic!("{assigned:?}") };
+        let (media_type, warnings) = ("image/png".to_owned(), Vec::new());
+        let artifacts = vec![ArtifactRef { digest, bytes: 100, media_type, holders: vec![NODE] }];
+        self.apply(&Command::Complete(Complete {
+            job,
+            token,
+            artifacts,
+            warnings,
+            finished_ms: 2,
+        }));
+        digest
+    }
+
+    async fn archive(&self, number: u8, digest: Digest) {
+        let (job, object) = (JobId(number.into()), format!("results/a/{number}/0.png"));
+        self.blobs.put(&object, image(number)).await.unwrap();
+        let entry = json!({ "object": object, "job": job.to_string(), "tenant": "a" }).to_string();
+        self.blobs.put(&format!("index/images/{digest}"), entry.into()).await.unwrap();
+        self.apply(&Command::SetArchive(SetArchive { job, archive: Archive::Archived }));
+    }
+}
+
+fn open(parts: &ArtifactParts) -> Artifacts {
+    let settings = ArtifactSettings { bytes_max: Some(300), ..ArtifactSettings::new("test") };
+    Artifacts::new(parts.clone(), settings)
+}
+
+fn image(number: u8) -> Bytes {
+    vec![number; 100].into()
+}
+
+fn submit(job: JobId) -> Submit {
+    Submit {
+        job,
+        tenant: "a".into(),
+        idempotency_key: None,
+        priority: 1,
+        kind: "test".into(),
+        parameters: Bytes::new(),
+        traceparent: String::new(),
+        tracestate: String::new(),
+        submitted_ms: 1,
+        attempts_max: 1,
+        deadline_ms: 0,
+        max_runtime_s: 0,
+        cost: 1,
+        retry_of: None,
+        model: None,
+        warnings: Vec::new(),
+        keep: true,
+    }
+}
+
+fn usage(bytes: u64, is_full: bool) -> Option<CacheUsage> {
+    Some(CacheUsage { bytes, bytes_max: 300, is_full })
+}
+
+#[tokio::test]
+async fn a_full_store_evicts_only_archived_images_oldest_first() {
+    let node = Node::new();
+    let mut digests = Vec::new();
+    for number in 1..=3 {
+        digests.push(node.generate(number).await);
+    }
+    assert_eq!((node.artifacts.evict().await, node.artifacts.usage()), (Ok(0), usage(300, true)));
+    node.archive(3, digests[2]).await;
+    node.archive(2, digests[1]).await;
+
+    let without_bucket = open(&node.parts);
+    assert_eq!((without_bucket.evict().await, without_bucket.usage()), (Ok(0), usage(300, true)));
+    assert_eq!((node.artifacts.evict().await, node.artifacts.usage()), (Ok(1), usage(200, false)));
+    assert_eq!(node.artifacts.here(digests[1]).await, Ok(None));
+    assert_eq!(node.artifacts.fetch(digests[1]).await, Ok(image(2)));
+    assert_eq!(node.artifacts.entrust(&BTreeSet::new()).await, Ok(1), "only job 1 needs a copy");
+}
+
+#[tokio::test]
+async fn reaching_the_limit_starts_an_eviction_that_spares_fresh_uploads() {
+    let (node, stop) = (Node::new(), CancellationToken::new());
+    let collector = tokio::spawn(node.artifacts.clone().run_collector(stop.clone()));
+    let upload = node.artifacts.put(image(9)).await.unwrap();
+    let archived = node.generate(1).await;
+    node.archive(1, archived).await;
+    tokio::task::yield_now().await;
+    node.generate(2).await;
+    let evicted = async {
+        while node.artifacts.usage() != usage(200, false) {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), evicted).await.unwrap();
+    assert_eq!(node.artifacts.here(archived).await, Ok(None));
+    assert_eq!(node.artifacts.here(upload).await, Ok(Some(image(9))));
+    stop.cancel();
+    collector.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_damaged_archived_image_is_named_and_never_served() {
+    let node = Node::new();
+    let digest = node.generate(1).await;
+    assert_eq!(node.artifacts.fetch_archived(digest).await, Err(FetchError::NotFound(digest)));
+    node.archive(1, digest).await;
+    assert_eq!(node.artifacts.fetch_archived(digest).await.unwrap().tenant, "a");
+    node.blobs.put("results/a/1/0.png", image(2)).await.unwrap();
+    let error = node.artifacts.fetch_archived(digest).await.unwrap_err().to_string();
+    assert!(error.contains("results/a/1/0.png is damaged"), "{error}");
+}
