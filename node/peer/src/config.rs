@@ -11,6 +11,7 @@ mod sources;
 mod text_file;
 
 pub use atelier_backup::{BackupSettings, CACHE_FOLDER};
+pub use atelier_blobs::StorageSettings;
 pub use atelier_net::tls::TlsFiles;
 pub use devices::{Devices, ENGINES_MAX};
 pub use hub_id::HubId;
@@ -87,6 +88,8 @@ pub struct Config {
     pub engine: EngineSettings,
     /// How the peer leaves.
     pub shutdown: Shutdown,
+    /// The object storage; `None` if no key of `[storage]` is set.
+    pub storage: Option<StorageSettings>,
     /// Copies that outlive this peer's machine.
     pub backup: BackupSettings,
 }
@@ -170,6 +173,8 @@ pub struct Jobs {
     pub attempts_max: u32,
     /// Peers that hold each result.
     pub artifact_copies: usize,
+    /// The size limit of the local image store; 0 for none.
+    pub image_store_mb_max: u64,
     /// Steps between checkpoints of a running job; 0 leaves it to what a step costs.
     pub checkpoint_steps: u32,
 }
@@ -320,6 +325,7 @@ impl Default for Config {
                 lease_ms: 3_000,
                 attempts_max: 3,
                 artifact_copies: 2,
+                image_store_mb_max: 0,
                 checkpoint_steps: 0,
             },
             engine: EngineSettings {
@@ -339,7 +345,8 @@ impl Default for Config {
                 start_retries: 5,
             },
             shutdown: Shutdown { pause_ms: 0, hold_ms: 20_000 },
-            backup: BackupSettings { directory: PathBuf::new(), every_s: 86_400, keep: 7 },
+            storage: None,
+            backup: BackupSettings::default(),
         }
     }
 }
@@ -480,6 +487,8 @@ impl Config {
             let (unset, value) = match field.key {
                 // A node that joins has no id before the cluster gives it one.
                 "node" if self.node == 0 => ("# ", (field.get)(self)),
+                // Its default depends on other keys, which the reader may still set.
+                "backup.storage" if self.backup.storage.is_none() => ("# ", (field.get)(self)),
                 sources::SECRET if !self.cluster_token.is_empty() => {
                     ("# ", "(set, but not shown)".to_owned())
                 }
@@ -545,9 +554,28 @@ impl Config {
             let expected = format!("a URL that peers and clients can connect to, {why}");
             fault("listen.advertise", &expected, got.to_owned());
         }
+        self.check_backup(&mut fault);
         self.check_token(&mut fault);
         self.check_tls(&mut fault);
         self.check_peers(&mut fault);
+    }
+
+    /// Whether this node backs up to object storage.
+    #[must_use]
+    pub fn backs_up_to_storage(&self) -> bool {
+        self.storage.is_some() && self.backup.storage.unwrap_or(!self.backup.has_directory())
+    }
+
+    fn check_backup(&self, fault: &mut impl FnMut(&str, &str, String)) {
+        if self.backup.storage == Some(true) && self.storage.is_none() {
+            fault("backup.storage", "false unless storage.url is set", "true".to_owned());
+        }
+        let keys = self.backup.recipients.keys();
+        if !keys.is_empty() && self.backup.has_directory() && !self.backs_up_to_storage() {
+            let expected = "nothing unless backup.storage is true: backups in backup.directory \
+                 are not encrypted";
+            fault("backup.recipients", expected, keys.join(","));
+        }
     }
 
     fn check_token(&self, fault: &mut impl FnMut(&str, &str, String)) {

@@ -12,12 +12,15 @@
 //! Owns every task: it starts them in order of need and ends them in the opposite order. It must
 //! not decide anything; whoever wants to know why a job moved will not find it here.
 
+mod archive;
 mod auditor;
+mod backups;
 mod bootstrap;
 mod certificates;
 mod credential_dial;
 mod environment;
 mod first_start;
+mod gateway;
 mod grpc_health;
 mod liveness_probe;
 mod models;
@@ -28,6 +31,7 @@ mod run;
 mod self_check;
 mod serve;
 mod shutdown;
+mod storage;
 mod succession;
 mod votes;
 
@@ -43,17 +47,16 @@ use crate::config::{Config, Shutdown};
 use atelier_api::health::Health;
 use atelier_api::metered::{MeteredEngine, MeteredShelf, MeteredStore};
 use atelier_api::metrics::Metrics;
-use atelier_api::{Examined, Gateway, GatewayParts, Leader as WayToLeader, Lookout, TokenDoor};
+use atelier_api::{Leader as WayToLeader, Lookout};
 use atelier_artifacts::checkpoints::{CheckpointParts, CheckpointSettings, Checkpoints};
 use atelier_artifacts::models::Models;
 use atelier_artifacts::{ArtifactParts, ArtifactSettings, Artifacts};
-use atelier_auth::{Authenticator, AuthenticatorParts};
-use atelier_backup::{BackupParts, Backups, RestoreError};
+use atelier_backup::RestoreError;
 use atelier_cluster::cluster_time::ClusterTime;
 use atelier_cluster::leader::Leader;
 use atelier_cluster::liveness::LivenessTable;
 use atelier_cluster::peer_service::{Door, PeerService, PeerServiceParts};
-use atelier_cluster::progress::{ProgressBoard, ProgressFollower};
+use atelier_cluster::progress::ProgressBoard;
 use atelier_cluster::proposer::{Proposer, ProposerParts, ProposerSettings};
 use atelier_cluster::traces::{self, Tracer};
 use atelier_cluster::waiters::AwaitedJobs;
@@ -63,13 +66,11 @@ use atelier_http::Probes;
 use atelier_net::channel_pool::Lines;
 use atelier_net::tls::TlsError;
 use atelier_ports::blob_store::ShelfError;
-use atelier_ports::maintenance::Upkeep;
 use atelier_ports::members::Members;
 use atelier_ports::tasks;
 use atelier_ports::{Clock, Log};
 use atelier_raft::{RaftNode, RaftOptions};
 use atelier_state::NodeId;
-use atelier_state::limits::UNFINISHED_BYTES_MAX;
 use atelier_storage::OpenError;
 use serve::{Servers, Services};
 use std::collections::BTreeMap;
@@ -114,6 +115,9 @@ pub enum StartError {
     /// The files of TLS cannot be used. Correct the setting that the text names.
     #[error(transparent)]
     Tls(#[from] TlsError),
+    /// The `[storage]` section cannot be used. Correct the setting that the text names.
+    #[error(transparent)]
+    Storage(#[from] atelier_blobs::ConfigError),
     /// The node's part in Raft did not start.
     #[error(transparent)]
     Raft(#[from] atelier_raft::StartError),
@@ -174,7 +178,7 @@ struct Shared {
     awaited: Arc<AwaitedJobs>,
     lookout: Arc<Lookout>,
     metrics: Arc<Metrics>,
-    backups: Option<Arc<Backups>>,
+    backups: backups::Destinations,
     /// As [`self_check::Standing::admitted`].
     admitted: CancellationToken,
     tracer: Tracer,
@@ -211,13 +215,15 @@ impl Peer {
         loops.push(shared.start_vote_keeper(config, &outside, &raft, proposer.clone()));
         let (given_up, given_up_seen) = watch::channel(None);
         loops.push(shared.start_standing(config, &outside, &raft, given_up));
+        let archiver = shared.archiver(&outside, proposer.clone());
+        loops.extend(archiver.clone().map(|it| Task::spawn("archiver", |stop| it.run(stop))));
         let (upkeep, leaves) = (Arc::new(raft.clone()), [&leaving, &closing]);
-        let gateway = shared.gateway(config, &outside, proposer, leaves, upkeep);
+        let gateway = shared.gateway(config, &outside, proposer, leaves, upkeep, archiver);
         let gateway = Arc::new(gateway.with_mute(mute));
         let started = Arc::<AtomicBool>::default();
         let services = Services {
             raft: raft.service(),
-            peer: shared.peer_service(config, &outside, door(config, &gateway)),
+            peer: shared.peer_service(config, &outside, gateway::door(config, &gateway)),
             models: shared.models.clone(),
             gateway,
             tls: outside.tls.clone(),
@@ -369,12 +375,16 @@ impl Shared {
         let checkpoints = Checkpoints::new(checkpoints, settings);
         let settings = ArtifactSettings {
             copies: config.jobs.artifact_copies,
+            bytes_max: Some(config.jobs.image_store_mb_max * 1_000_000).filter(|max| *max > 0),
             ..ArtifactSettings::new(config.cluster.clone())
         };
-        let artifacts = Arc::new(Artifacts::new(parts, settings));
+        let artifacts =
+            Arc::new(Artifacts::new(parts, settings).with_bucket(outside.blobs.clone()));
+        let models = models::open(config, outside, raft, &lines);
+        let stores = (&artifacts, &models);
         Shared {
-            backups: backups(config, outside, raft, &artifacts, &metrics),
-            models: models::open(config, outside, raft, &lines),
+            backups: backups::Destinations::new(config, outside, raft, stores, &metrics),
+            models,
             log: Arc::new(raft.clone()),
             members: Arc::new(raft.clone()),
             lines,
@@ -469,9 +479,7 @@ impl Shared {
         if let Some(tls) = outside.tls.clone() {
             loops.push(certificates::start(tls, self.metrics.clone(), outside.clock.clone()));
         }
-        if let Some(backups) = self.backups.clone() {
-            loops.push(Task::spawn("backups", |stop| backups.run(stop)));
-        }
+        loops.extend(self.backups.start());
         loops
     }
 
@@ -529,83 +537,6 @@ impl Shared {
             given_up,
         })
     }
-
-    fn gateway(
-        &self,
-        config: &Config,
-        outside: &Outside,
-        proposer: Proposer,
-        [leaving, closing]: [&watch::Sender<bool>; 2],
-        upkeep: Arc<dyn Upkeep>,
-    ) -> Gateway {
-        let leader = self.way_to_leader(config, outside);
-        let progress = ProgressFollower {
-            cluster: config.cluster.clone(),
-            board: self.board.clone(),
-            lines: self.lines.clone(),
-            status: self.log.status(),
-            view: self.log.view(),
-            clock: outside.clock.clone(),
-        };
-        let authenticator = Authenticator::new(AuthenticatorParts {
-            view: self.log.view(),
-            clock: outside.clock.clone(),
-            cluster_token: &config.cluster_token,
-            admin_key: config.auth.admin_key,
-        });
-        Gateway::new(GatewayParts {
-            authenticator,
-            log: self.log.clone(),
-            proposer,
-            lookout: self.lookout.clone(),
-            progress,
-            artifacts: self.artifacts.clone(),
-            checkpoints: self.checkpoints.clone(),
-            models: self.models.clone(),
-            awaited: self.awaited.clone(),
-            leader,
-            clock: outside.clock.clone(),
-            entropy: outside.entropy.clone(),
-            metrics: self.metrics.clone(),
-            tracer: self.tracer.clone(),
-            upkeep,
-            examined: Examined {
-                data: outside.files.clone(),
-                tls: outside.tls.clone(),
-                engine: outside.engine.clone(),
-                model: Arc::default(),
-                shared_config: shared_config(config),
-                is_exposed: config.is_exposed(),
-            },
-            backups: self.backups.clone().map(|backups| backups as _),
-            leaving: leaving.subscribe(),
-            closing: closing.subscribe(),
-            attempts_max: config.jobs.attempts_max,
-            unfinished_bytes_max: UNFINISHED_BYTES_MAX,
-            hosts: config.listen.hosts.clone(),
-        })
-    }
-}
-
-/// None where the configuration names no directory for them.
-fn backups(
-    config: &Config,
-    outside: &Outside,
-    raft: &RaftNode,
-    artifacts: &Arc<Artifacts>,
-    metrics: &Arc<Metrics>,
-) -> Option<Arc<Backups>> {
-    let settings = config.backup.clone();
-    let (metrics, directory) = (metrics.clone(), settings.directory.clone());
-    let parts = BackupParts {
-        artifacts: artifacts.clone(),
-        status: raft.status(),
-        view: raft.view(),
-        clock: outside.clock.clone(),
-        told: Arc::new(move |newest_ms| metrics.backed_up(&directory, newest_ms)),
-    };
-    let has_directory = !settings.directory.as_os_str().is_empty();
-    has_directory.then(|| Arc::new(Backups::new(parts, settings, config.cluster.clone())))
 }
 
 fn tracer(config: &Config, outside: &Outside) -> Tracer {
@@ -626,11 +557,6 @@ fn raft_options(config: &Config) -> RaftOptions {
     }
 }
 
-fn shared_config(config: &Config) -> atelier_api::SharedConfig {
-    let heartbeat_timeout = Duration::from_millis(raft_options(config).heartbeat_timeout_ms());
-    atelier_api::SharedConfig { values: config.shared_values(), heartbeat_timeout }
-}
-
 fn lease(config: &Config) -> Duration {
     Duration::from_millis(config.jobs.lease_ms)
 }
@@ -647,13 +573,6 @@ fn formation(raft: RaftNode, config: &Config) -> Task {
                 tracing::error!(%error, "the cluster was not formed");
             }
         }
-    })
-}
-
-fn door(config: &Config, gateway: &Arc<Gateway>) -> Option<Arc<dyn Door>> {
-    let has_token = !config.cluster_token.is_empty();
-    has_token.then(|| -> Arc<dyn Door> {
-        Arc::new(TokenDoor::new(&config.cluster_token, gateway.clone()))
     })
 }
 

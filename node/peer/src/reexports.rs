@@ -2,6 +2,7 @@
 
 pub use atelier_artifacts as artifacts;
 pub use atelier_artifacts::checkpoints;
+pub use atelier_blobs as blobs;
 pub use atelier_cluster::{
     cluster_time, leader, liveness, peer_service, progress, proposer, traces, waiters as awaited,
     worker as supervisor,

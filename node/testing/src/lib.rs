@@ -1,7 +1,11 @@
-//! What tests and benchmarks of real processes share: the built programs, free ports, and what
-//! happens when a prerequisite is missing.
+//! What tests and benchmarks of real processes share: the built programs, free ports, an S3 server,
+//! and what happens when a prerequisite is missing.
 
 #![forbid(unsafe_code)]
+
+mod minio;
+
+pub use minio::Minio;
 
 use std::env;
 use std::fs::{File, OpenOptions};

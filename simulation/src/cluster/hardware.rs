@@ -158,6 +158,7 @@ impl Hardware {
             shelf: Arc::new(self.shelf.clone()),
             engine: (self.site() != Some(Site::Witness)).then(|| Arc::new(engine) as _),
             files: None,
+            blobs: None,
             models: self.models.clone().map(|models| Arc::new(models) as Arc<dyn ModelStore>),
             features: self.level(),
             instruments: Instruments::default(),

@@ -89,6 +89,7 @@ mod jobs;
 mod listen;
 mod raft;
 mod shutdown;
+mod storage;
 mod tls;
 
 /// The sections, in the order of the printed file.
@@ -101,6 +102,7 @@ const SECTIONS: &[&[Field]] = &[
     jobs::FIELDS,
     engine::FIELDS,
     shutdown::FIELDS,
+    storage::FIELDS,
     backup::FIELDS,
 ];
 

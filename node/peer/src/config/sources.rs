@@ -115,8 +115,11 @@ impl Fault {
     }
 
     fn value(field: &Field, got: &str, origin: &str) -> Self {
-        // An invalid fingerprint may be the key itself.
-        let is_secret = [SECRET, "auth.admin_key"].contains(&field.key);
+        // An invalid fingerprint may be the key itself, and a URL may have keys before an `@`.
+        let is_secret = [SECRET, "auth.admin_key", "storage.credentials"].contains(&field.key)
+            || got.to_ascii_uppercase().contains("AGE-SECRET-KEY-")
+            || ["storage.url", "storage.endpoint"].contains(&field.key)
+                && got.contains(['@', '?', '…']);
         let got = if is_secret { "an invalid value (not shown)" } else { got };
         let text = format!("expected {}, got {got}", field.expected);
         Self { key: field.key.to_owned(), text, origin: origin.to_owned() }

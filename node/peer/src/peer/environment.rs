@@ -12,6 +12,7 @@ use atelier_engine::port::Engine;
 use atelier_net::system::{SystemClock, SystemEntropy, TonicDial};
 use atelier_net::tls::{Tls, TlsDial};
 use atelier_ports::blob_store::Shelf;
+use atelier_ports::blobs::BlobStore;
 use atelier_ports::model_store::ModelStore;
 use atelier_ports::tasks;
 use atelier_ports::traces::Traces;
@@ -34,6 +35,8 @@ pub struct Outside {
     pub store: Arc<dyn Store>,
     /// Where results lie.
     pub shelf: Arc<dyn Shelf>,
+    /// The object storage, if one is configured.
+    pub blobs: Option<Arc<dyn BlobStore>>,
     /// Replaces the model files below [`Outside::files`], in a world without files.
     pub models: Option<Arc<dyn ModelStore>>,
     /// What its listeners prove themselves with; none where they speak plain.
@@ -88,14 +91,16 @@ impl Outside {
         engine: Option<Arc<dyn Engine>>,
     ) -> Result<Outside, StartError> {
         let (data, files) = (config.data.clone(), config.tls.clone());
+        let storage = config.storage.clone();
         let opened = tasks::blocking(move || {
+            let blobs = super::storage::open(storage.as_ref())?;
             let tls = Tls::open(&files)?;
             check_whole(&data)?;
             let store = SledStore::open(&data)?;
             let shelf = DirectoryShelf::open(data.join("artifacts"))?;
-            Ok::<_, StartError>((tls, store, shelf))
+            Ok::<_, StartError>((tls, store, shelf, blobs))
         });
-        let (tls, store, shelf) = opened.await??;
+        let (tls, store, shelf, blobs) = opened.await??;
         Ok(Outside {
             clock: Arc::new(SystemClock::new()),
             entropy: Arc::new(SystemEntropy::open().map_err(StartError::Entropy)?),
@@ -103,6 +108,7 @@ impl Outside {
             tls,
             store: Arc::new(store),
             shelf: Arc::new(shelf),
+            blobs,
             models: None,
             engine,
             files: Some(config.data.clone()),

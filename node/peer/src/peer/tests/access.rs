@@ -1,6 +1,7 @@
 //! Who may call each route and each RPC of a closed node, and what revocation does to open requests.
 
 use super::*;
+use atelier_auth::{Authenticator, AuthenticatorParts};
 use atelier_auth::{Identity, Permission, Rule};
 use atelier_net::system::SystemClock;
 use atelier_proto::credentials::{Fingerprint, NODE_CREDENTIAL, new_key, node_credential};

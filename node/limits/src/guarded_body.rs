@@ -1,9 +1,6 @@
 //! Response bodies that hold a resource until the client has read them.
 
-use crate::limits::fair_semaphore::Share;
-use crate::limits::response_budget::{Reading, too_slow};
-use crate::limits::slow_client::Paced;
-use atelier_ports::Clock;
+use crate::slow_client::Paced;
 use axum::body::{Body, HttpBody};
 use axum::extract::Request;
 use axum::http::HeaderMap;
@@ -14,6 +11,7 @@ use http_body::{Frame, SizeHint};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, ready};
+use tonic::Status;
 
 /// Bytes that are handed to a connection at a time. A whole picture at once would count as read as soon as the
 /// connection has it.
@@ -51,26 +49,7 @@ impl Holding {
     }
 }
 
-/// Has an answer by gRPC keep its room until it was read, or its client has had to give way.
-pub(crate) fn kept<T>(
-    answer: T,
-    room: Share,
-    reading: Arc<Reading>,
-    clock: Arc<dyn Clock>,
-) -> tonic::Response<T> {
-    let room = Arc::new(room);
-    let hold = move |body| {
-        revocable(|message| {
-            let reader = reading.begins(&clock, &room, true, move || message.take());
-            Held::read(body, reader.into_iter().collect(), room.clone())
-        })
-    };
-    let mut response = tonic::Response::new(answer);
-    response.extensions_mut().insert(Holding::new(hold));
-    response
-}
-
-/// Keeps it. A message goes to its connection as a whole, so its handler cannot.
+/// Middleware that applies a response's [`Holding`]. A gRPC handler has no access to its body.
 pub async fn kept_while_read(request: Request, next: Next) -> Response {
     let mut response = next.run(request).await;
     match response.extensions_mut().remove::<Holding>() {
@@ -85,6 +64,7 @@ pub async fn kept_while_read(request: Request, next: Next) -> Response {
 /// Its pieces are copies: the last one that was asked for stays with the connection, and a slice would keep the whole message.
 struct Revocable {
     body: Arc<Mutex<Option<Body>>>,
+    aborted: fn() -> Status,
     is_told: bool,
 }
 
@@ -100,12 +80,12 @@ impl Message {
     }
 }
 
-/// Makes one; `made` is given what takes it away.
-pub fn revocable(made: impl FnOnce(Message) -> Body) -> Body {
+/// Builds a gRPC body that ends with the status `aborted` once its [`Message`] is taken.
+pub fn revocable_with(aborted: fn() -> Status, made: impl FnOnce(Message) -> Body) -> Body {
     let body = Arc::new(Mutex::new(None));
     let made = made(Message(Arc::downgrade(&body)));
     *lock(&body) = Some(made);
-    Body::new(Revocable { body, is_told: false })
+    Body::new(Revocable { body, aborted, is_told: false })
 }
 
 fn lock(body: &Mutex<Option<Body>>) -> MutexGuard<'_, Option<Body>> {
@@ -128,7 +108,7 @@ impl HttpBody for Revocable {
             return Poll::Ready(None);
         }
         let mut trailers = HeaderMap::new();
-        let told = too_slow().add_header(&mut trailers);
+        let told = (self.aborted)().add_header(&mut trailers);
         Poll::Ready(Some(told.map(|()| Frame::trailers(trailers)).map_err(axum::Error::new)))
     }
 }
@@ -216,10 +196,13 @@ mod tests {
     async fn a_message_is_taken_from_a_client_that_does_not_read_it() {
         let message = Arc::new(vec![7; 3 * PIECE_BYTES]);
         let (sent, mut to_take) = (Bytes::from_owner(Picture(message.clone())), None);
-        let mut body = revocable(|message| {
-            to_take = Some(message);
-            Held::body(Body::from(sent), ())
-        });
+        let mut body = revocable_with(
+            || Status::unavailable("too slow"),
+            |message| {
+                to_take = Some(message);
+                Held::body(Body::from(sent), ())
+            },
+        );
         let first = next(&mut body).await.expect("a piece").into_data().expect("data");
         assert_eq!((first.len(), Arc::strong_count(&message)), (PIECE_BYTES, 2));
         to_take.expect("made").take();

@@ -71,7 +71,7 @@ impl Caller {
     }
 
     /// Waits for one piece. No more of his calls stand in the common line than he may have pieces, so callers take turns.
-    pub(crate) async fn wait(self) -> Share {
+    pub async fn wait(self) -> Share {
         let own = self.own.acquire_owned().await.expect("it is never closed");
         Share { own, all: self.all.acquire_owned().await.expect("it is never closed") }
     }

@@ -4,7 +4,7 @@
 //! who was fast and stands still is as late as who was slow. Whoever is late is let be while there is enough for all, and
 //! gives way as soon as others wait: nobody keeps others out by being slow.
 
-use crate::limits::fair_semaphore::Caller;
+use crate::fair_semaphore::Caller;
 use atelier_ports::Clock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -116,7 +116,7 @@ impl Drop for Paced {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::fair_semaphore::Shares;
+    use crate::fair_semaphore::Shares;
     use atelier_ports::testing::TokioClock;
     use std::sync::atomic::{AtomicU64, Ordering};
     use tokio::time::{Instant, advance};

@@ -2,16 +2,12 @@
 //!
 //! Where clients read as much as they may, a further answer waits for room, and those who are late with theirs give way.
 
-use crate::error::unavailable;
-use crate::limits::fair_semaphore::{Caller, Share, Shares};
-use crate::limits::slow_client::{Pace, Paced};
-use crate::messages::errors;
-use atelier_artifacts::ARTIFACT_BYTES_MAX;
+use crate::fair_semaphore::{Caller, Share, Shares};
+use crate::slow_client::{Pace, Paced};
 use atelier_ports::Clock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tonic::Status;
 
 /// KiB of answers that clients are reading, all calls together. Filled by those who read large pictures slowly; a further
 /// answer waits, and after [`LOOKS_MAX`] looks it is replaced by a refusal that says when to ask again. Its pictures are kept, so
@@ -34,8 +30,6 @@ const LOOKS_MAX: u32 = 400;
 /// An answer is served as if so many others had come before it for each that its caller waits for already: who asks for many
 /// does not have the others wait for them all, and is served all the same.
 const BEHIND: u64 = 64;
-/// Taken for an artifact whose size nobody here knows yet, until it is here: the largest there is.
-pub(crate) const UNKNOWN_BYTES: u64 = ARTIFACT_BYTES_MAX as u64;
 
 /// Lists that are made, or wait for room, at a time; half as many of one caller. Further calls wait.
 const LISTS_MAX: usize = 8;
@@ -44,7 +38,7 @@ const LISTS_MAX: usize = 8;
 pub struct Reading {
     room: Shares,
     /// For answers whose size is known only once they are in memory.
-    pub(crate) lists: Shares,
+    pub lists: Shares,
     readers: Pace,
     waiters: Mutex<Waiters>,
 }
@@ -81,11 +75,6 @@ impl Default for Reading {
 /// What an answer takes.
 fn kib_of(bytes: u64) -> usize {
     if bytes <= SMALL_BYTES { 0 } else { bytes.div_ceil(1024) as usize }
-}
-
-/// What a client is told by gRPC that has had to give way.
-pub(crate) fn too_slow() -> Status {
-    unavailable(errors::response_too_slow(), None)
 }
 
 /// Gives back what was taken beyond an answer, now that its size is known.
@@ -135,7 +124,6 @@ impl Reading {
     }
 
     /// Returns the unused budget in KiB.
-    #[cfg(any(test, feature = "testing"))]
     pub fn kib_left(&self) -> usize {
         self.room.left()
     }

@@ -1,0 +1,201 @@
+//! Objects as files below a directory.
+
+use crate::names::{Failure, PARTIAL, check_directory, check_name, join};
+use crate::{TIMEOUT, transfer_time};
+use atelier_ports::blobs::{BLOB_PIECE_BYTES, BlobError, BlobFault, BlobStore, Listed};
+use atelier_ports::tasks;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use std::fs::{self, File, Permissions};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// The age at which a partial file is taken to be left by a crash.
+const PARTIAL_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// How often a put creates its folders, which concurrent deletes remove while they are empty.
+const RENAME_ATTEMPTS_MAX: u32 = 16;
+
+/// A store in a directory, which several nodes may share.
+///
+/// The directory is never created, so nothing is written while its file system is unmounted.
+/// A name cannot be both an object and the folder of another.
+#[derive(Clone, Debug)]
+pub struct DirectoryBlobs {
+    root: PathBuf,
+    location: String,
+}
+
+impl DirectoryBlobs {
+    /// Creates the store without accessing the directory.
+    pub fn new(root: impl Into<PathBuf>) -> DirectoryBlobs {
+        let root: PathBuf = root.into().components().collect();
+        DirectoryBlobs { location: format!("file://{}", root.display()), root }
+    }
+
+    /// Runs `work` on the root and the name, on a thread that may block.
+    fn call<'a, T: Send + 'static>(
+        &'a self,
+        name: &'a str,
+        check: fn(&str) -> Result<(), Failure>,
+        work: impl FnOnce(&Path, &str) -> io::Result<T> + Send + 'static,
+    ) -> BoxFuture<'a, Result<T, BlobError>> {
+        let (root, owned) = (self.root.clone(), name.to_owned());
+        let work = move || {
+            check(&owned)?;
+            let result = work(&root, &owned);
+            // Checked afterwards: without the root, every object would only seem to be missing.
+            match fs::metadata(&root) {
+                Ok(found) if found.is_dir() => result.map_err(failure),
+                Ok(_) => Err((BlobFault::Missing, "not a directory".to_owned())),
+                Err(error) if is_absent(&error) => Err((BlobFault::Missing, error.to_string())),
+                Err(error) => Err(failure(error)),
+            }
+        };
+        Box::pin(async move {
+            let limit = TIMEOUT + transfer_time(BLOB_PIECE_BYTES as u64);
+            let result = match tokio::time::timeout(limit, tasks::blocking(work)).await {
+                Ok(Ok(result)) => result,
+                Ok(Err(error)) => Err((BlobFault::Other, error.to_string())),
+                Err(_) => Err((BlobFault::Unreachable, "the file system timed out".to_owned())),
+            };
+            let object = join(&self.location, name);
+            result.map_err(|(cause, detail)| BlobError { object, cause, detail })
+        })
+    }
+}
+
+impl BlobStore for DirectoryBlobs {
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<(), BlobError>> {
+        self.call(name, check_name, move |root, name| put(root, name, &bytes))
+    }
+
+    fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Bytes>, BlobError>> {
+        self.call(name, check_name, |root, name| {
+            Ok(if_present(fs::read(root.join(name)))?.map(Bytes::from))
+        })
+    }
+
+    fn list<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<Listed>, BlobError>> {
+        self.call(directory, check_directory, list)
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), BlobError>> {
+        self.call(name, check_name, delete)
+    }
+
+    fn location(&self) -> &str {
+        &self.location
+    }
+}
+
+fn put(root: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+    let partial = root.join(PARTIAL);
+    create_folder(&partial)?;
+    remove_abandoned(&partial)?;
+    let permissions = Permissions::from_mode(0o660);
+    let mut file = tempfile::Builder::new().permissions(permissions).tempfile_in(&partial)?;
+    file.write_all(bytes)?;
+    file.as_file().sync_all()?;
+    let folders = folders_of(root, name);
+    let mut attempts = 1;
+    while let Err(error) = folders
+        .iter()
+        .rev()
+        .try_for_each(|folder| create_folder(folder))
+        .and_then(|()| fs::rename(file.path(), root.join(name)))
+    {
+        if error.kind() != ErrorKind::NotFound || attempts == RENAME_ATTEMPTS_MAX {
+            return Err(error);
+        }
+        attempts += 1;
+    }
+    file.disable_cleanup(true);
+    // All of them: another writer may have created a folder and not yet synced its parent.
+    sync_folders(root, &folders)
+}
+
+fn delete(root: &Path, name: &str) -> io::Result<()> {
+    if if_present(fs::remove_file(root.join(name)))?.is_none() {
+        return Ok(());
+    }
+    let folders = folders_of(root, name);
+    // Only an empty folder can be removed.
+    let _ = folders.iter().try_for_each(fs::remove_dir);
+    sync_folders(root, &folders)
+}
+
+fn list(root: &Path, directory: &str) -> io::Result<Vec<Listed>> {
+    let (mut listed, mut pending) = (Vec::new(), vec![directory.to_owned()]);
+    while let Some(folder) = pending.pop() {
+        for entry in if_present(fs::read_dir(root.join(&folder)))?.into_iter().flatten() {
+            let Some(entry) = if_present(entry)? else { break };
+            let Ok(name) = entry.file_name().into_string() else { continue };
+            // An ext4 volume has this folder at its top, and only root may read it.
+            if check_name(&name).is_err() || folder.is_empty() && name == "lost+found" {
+                continue;
+            }
+            let name = join(&folder, &name);
+            match if_present(fs::metadata(entry.path()))? {
+                Some(found) if found.is_file() => listed.push(Listed { name, bytes: found.len() }),
+                Some(found) if found.is_dir() => pending.push(name),
+                _ => {}
+            }
+        }
+    }
+    listed.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(listed)
+}
+
+/// Returns the folders between an object and the root, innermost first.
+fn folders_of(root: &Path, name: &str) -> Vec<PathBuf> {
+    name.rmatch_indices('/').map(|(end, _)| root.join(&name[..end])).collect()
+}
+
+fn create_folder(path: &Path) -> io::Result<()> {
+    match fs::create_dir(path) {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+        result => result,
+    }
+}
+
+fn sync_folders(root: &Path, folders: &[PathBuf]) -> io::Result<()> {
+    for folder in folders.iter().map(PathBuf::as_path).chain([root]) {
+        if_present(File::open(folder).and_then(|folder| folder.sync_all()))?;
+    }
+    Ok(())
+}
+
+fn remove_abandoned(partial: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(partial)?.flatten() {
+        let modified = entry.metadata().and_then(|metadata| metadata.modified());
+        if modified.is_ok_and(|at| at.elapsed().is_ok_and(|age| age > PARTIAL_AGE_MAX)) {
+            // Another writer may remove it first.
+            let _ = fs::remove_file(entry.path());
+        }
+    }
+    Ok(())
+}
+
+fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if is_absent(&error) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+fn is_absent(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::IsADirectory)
+}
+
+fn failure(error: io::Error) -> Failure {
+    let cause = match error.kind() {
+        ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => BlobFault::Denied,
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => BlobFault::Full,
+        ErrorKind::TimedOut | ErrorKind::StaleNetworkFileHandle => BlobFault::Unreachable,
+        _ => BlobFault::Other,
+    };
+    (cause, error.to_string())
+}

@@ -1,0 +1,223 @@
+//! The contract of every store, and how each reports failures.
+
+mod configuration;
+
+use super::*;
+use atelier_ports::blobs::{BLOB_PIECE_BYTES, BlobError, BlobFault, MemoryBlobs};
+use atelier_testing::Minio;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use std::fs;
+use std::path::Path;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpListener;
+
+async fn names(store: &dyn BlobStore, directory: &str) -> Vec<String> {
+    let listed = store.list(directory).await.expect("listed");
+    listed.into_iter().map(|object| object.name).collect()
+}
+
+async fn check_contract(store: &dyn BlobStore) {
+    assert_eq!(store.list("").await, Ok(vec![]));
+    assert_eq!(store.get("a/missing").await, Ok(None));
+    assert_eq!(store.delete("a/missing").await, Ok(()));
+
+    let all = ["a-b", "a/1", "a/10/x", "a/2", "ab/c", "c@1/%2F %E4+&=?#*~<'\\\"/0.png"];
+    for name in all.into_iter().rev() {
+        store.put(name, "earlier".into()).await.expect(name);
+        store.put(name, name.into()).await.expect(name);
+        assert_eq!(store.get(name).await, Ok(Some(name.into())));
+    }
+    assert_eq!(names(store, "").await, all);
+    assert_eq!(names(store, "a").await, all[1..4], "only whole segments match");
+    assert_eq!(names(store, "c@1/%2F %E4+&=?#*~<'\\\"").await, all[5..]);
+    assert_eq!(store.list("a/1").await, Ok(vec![]), "an object is not a directory");
+    assert_eq!(store.get("a").await, Ok(None), "a directory is not an object");
+    assert_eq!(store.delete("a").await, Ok(()));
+
+    let piece = Bytes::from((0..251).collect::<Vec<u8>>().repeat(BLOB_PIECE_BYTES / 251));
+    for bytes in [Bytes::new(), piece] {
+        store.put("size/0", bytes.clone()).await.expect("stored");
+        assert!(store.get("size/0").await == Ok(Some(bytes.clone())));
+        assert_eq!(store.list("size").await.expect("listed")[0].bytes, bytes.len() as u64);
+    }
+
+    let writers = (0..8).map(|writer| async move {
+        let name = format!("shared/folder/{writer}");
+        for _ in 0..5 {
+            store.put(&name, "x".into()).await.expect("stored beside deletes");
+            store.delete(&name).await.expect("deleted beside puts");
+        }
+    });
+    join_all(writers).await;
+
+    for name in all.into_iter().chain(["size/0"]) {
+        store.delete(name).await.expect(name);
+        assert_eq!(store.get(name).await, Ok(None));
+    }
+    assert_eq!(store.list("").await, Ok(vec![]));
+}
+
+/// Asserts that all four calls fail for one cause.
+async fn check_fails(store: &dyn BlobStore, cause: BlobFault) -> BlobError {
+    let (put, get, list, delete) = tokio::join!(
+        store.put("a/b", "x".into()),
+        store.get("a/b"),
+        store.list("a"),
+        store.delete("a/b")
+    );
+    for error in [put.err(), get.clone().err(), list.err(), delete.err()] {
+        assert_eq!(error.as_ref().map(|error| error.cause), Some(cause), "{error:?}");
+    }
+    get.expect_err("checked above")
+}
+
+fn settings_of(minio: &Minio) -> StorageSettings {
+    StorageSettings {
+        url: format!("{}/team/one/", minio.url()),
+        endpoint: minio.endpoint(),
+        credentials_file: minio.credentials_file(),
+        ..StorageSettings::default()
+    }
+}
+
+#[tokio::test]
+async fn memory_keeps_the_contract() {
+    check_contract(&MemoryBlobs::default()).await;
+}
+
+#[tokio::test]
+async fn a_directory_keeps_the_contract() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let url = format!("file://{}", root.path().display());
+    let store = open(&StorageSettings::default().with_url(&url)).expect("opened");
+    assert_eq!(store.location(), url);
+    check_contract(&*store).await;
+    assert!(!root.path().join("a").exists(), "empty folders are removed");
+}
+
+#[tokio::test]
+async fn minio_keeps_the_contract_within_its_prefix() {
+    let Some(minio) = Minio::start() else { return };
+    let whole = open(&settings_of(&minio).with_url(minio.url())).expect("opened");
+    whole.put("team/one-more/x", "x".into()).await.expect("stored");
+    let store = open(&settings_of(&minio)).expect("opened");
+    assert_eq!(store.location(), "s3://atelier/team/one");
+    check_contract(&*store).await;
+    store.put("tenant%2F/0.png", "x".into()).await.expect("stored");
+    assert_eq!(names(&*whole, "").await, ["team/one-more/x", "team/one/tenant%2F/0.png"]);
+    assert!(minio.data_directory().join("atelier/team/one/tenant%2F/0.png").exists());
+}
+
+#[tokio::test]
+async fn a_missing_directory_is_reported_and_not_created() {
+    let parent = tempfile::tempdir().expect("a temporary directory");
+    let root = parent.path().join("unmounted");
+    check_fails(&DirectoryBlobs::new(&root), BlobFault::Missing).await;
+    assert!(!root.exists());
+}
+
+#[tokio::test]
+async fn a_directory_rejects_invalid_names() {
+    let parent = tempfile::tempdir().expect("a temporary directory");
+    let root = parent.path().join("root");
+    fs::create_dir(&root).expect("created");
+    let absolute = parent.path().join("x").display().to_string();
+    for name in ["", "../x", &absolute, "a//b", "a/", ".partial/x", "a\n"] {
+        let error = DirectoryBlobs::new(&root).put(name, "x".into()).await.expect_err(name);
+        assert!(error.detail.starts_with("invalid name"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn files_left_by_a_crash_are_hidden_and_later_removed() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let [old, new] = ["old", "new"].map(|name| root.path().join(".partial").join(name));
+    fs::create_dir(root.path().join(".partial")).expect("created");
+    fs::write(&new, "x").expect("written");
+    fs::File::create(&old).and_then(|file| file.set_modified(std::time::UNIX_EPOCH)).expect("aged");
+    let store = DirectoryBlobs::new(root.path());
+    store.put("a", "x".into()).await.expect("stored");
+    assert_eq!(names(&store, "").await, ["a"]);
+    assert_eq!((old.exists(), new.exists()), (false, true));
+}
+
+#[tokio::test]
+async fn minio_failures_have_their_causes_and_the_store_recovers() {
+    let Some(mut minio) = Minio::start() else { return };
+    let settings = settings_of(&minio);
+    check_fails(&*open(&settings.with_url("s3://other")).expect("opened"), BlobFault::Missing)
+        .await;
+
+    let store = open(&settings).expect("opened");
+    minio.write_credentials("hunter2");
+    let error = check_fails(&*store, BlobFault::Denied).await;
+    assert_eq!(error.object, "s3://atelier/team/one/a/b");
+    assert!(!format!("{error:?}").contains("hunter2"));
+    let large = store.put("large", vec![0; BLOB_PIECE_BYTES].into()).await;
+    assert_eq!(large.clone().map_err(|error| error.cause), Err(BlobFault::Denied), "{large:?}");
+    minio.write_credentials(Minio::SECRET);
+    store.put("kept", "x".into()).await.expect("the new keys are used");
+
+    let Ok(Location::Bucket(bucket)) = Location::parse(&settings.url) else { panic!("a bucket") };
+    let keys = Credentials::resolve(&settings, |_| None).expect("keys");
+    let impatient = S3Blobs::open(&settings, bucket, keys, Duration::from_millis(200));
+    minio.pause();
+    check_fails(&impatient.expect("opened"), BlobFault::Unreachable).await;
+    minio.resume();
+
+    minio.kill();
+    check_fails(&*store, BlobFault::Unreachable).await;
+    minio.restart();
+    assert_eq!(store.get("kept").await, Ok(Some("x".into())));
+}
+
+/// Opens a store on a server that responds with a status and a body, in which `REQUEST` stands for
+/// the request's headers.
+async fn mock_store(directory: &Path, status: u16, body: &'static str) -> Arc<dyn BlobStore> {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let endpoint = format!("http://{}", listener.local_addr().expect("an address"));
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let (mut stream, mut request) = (BufReader::new(stream), String::new());
+            while stream.read_line(&mut request).await.expect("a request") > 2 {}
+            let body = body.replace("REQUEST", &request);
+            let head = format!("connection: close\r\ncontent-length: {}", body.len());
+            let response = format!("HTTP/1.1 {status} X\r\n{head}\r\n\r\n{body}");
+            stream.write_all(response.as_bytes()).await.expect("sent");
+            let _ = tokio::io::copy(&mut stream, &mut tokio::io::sink()).await;
+        }
+    });
+    let credentials_file = directory.join("credentials");
+    let keys = "[default]\naws_access_key_id=a\naws_secret_access_key=b\naws_session_token=hunter2";
+    fs::write(&credentials_file, keys).expect("written");
+    let url = "s3://bucket".to_owned();
+    open(&StorageSettings { url, endpoint, credentials_file, ..Default::default() })
+        .expect("opened")
+}
+
+#[tokio::test]
+async fn error_responses_are_classified_without_repeating_the_request() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    for (status, body, cause) in [
+        (507, "<Error><Code>XMinioStorageFull</Code></Error>", BlobFault::Full),
+        (400, "<Error><Code>ExpiredToken</Code><Token>REQUEST</Token></Error>", BlobFault::Denied),
+        (403, "<Error><Code>RequestTimeTooSkewed</Code></Error>", BlobFault::Other),
+        (500, "<html>REQUEST</html>", BlobFault::Other),
+    ] {
+        let error = check_fails(&*mock_store(directory.path(), status, body).await, cause).await;
+        assert!(!format!("{error:?}").contains("hunter2"), "{error}");
+    }
+    let web_server = mock_store(directory.path(), 404, "not found").await;
+    assert_eq!(web_server.get("a").await.map_err(|error| error.cause), Err(BlobFault::Missing));
+}
+
+#[tokio::test]
+async fn requests_carry_the_session_token() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let echo = mock_store(directory.path(), 200, "REQUEST").await;
+    let request = echo.get("a").await.expect("a response").expect("a body");
+    let request = String::from_utf8_lossy(&request);
+    assert!(request.starts_with("GET /bucket/a "), "{request}");
+    assert!(request.contains("x-amz-security-token: hunter2"), "{request}");
+}

@@ -1,0 +1,87 @@
+//! Composes the gateway, which serves clients and admits new members.
+
+use super::{Outside, Shared, raft_options};
+use crate::config::Config;
+use atelier_api::{Examined, Gateway, GatewayParts, TokenDoor};
+use atelier_auth::{Authenticator, AuthenticatorParts};
+use atelier_cluster::peer_service::Door;
+use atelier_cluster::progress::ProgressFollower;
+use atelier_cluster::proposer::Proposer;
+use atelier_ports::maintenance::Upkeep;
+use atelier_state::limits::UNFINISHED_BYTES_MAX;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+impl Shared {
+    pub(super) fn gateway(
+        &self,
+        config: &Config,
+        outside: &Outside,
+        proposer: Proposer,
+        [leaving, closing]: [&watch::Sender<bool>; 2],
+        upkeep: Arc<dyn Upkeep>,
+        archiver: Option<Arc<atelier_backup::archive::Archiver>>,
+    ) -> Gateway {
+        let leader = self.way_to_leader(config, outside);
+        let progress = ProgressFollower {
+            cluster: config.cluster.clone(),
+            board: self.board.clone(),
+            lines: self.lines.clone(),
+            status: self.log.status(),
+            view: self.log.view(),
+            clock: outside.clock.clone(),
+        };
+        let authenticator = Authenticator::new(AuthenticatorParts {
+            view: self.log.view(),
+            clock: outside.clock.clone(),
+            cluster_token: &config.cluster_token,
+            admin_key: config.auth.admin_key,
+        });
+        Gateway::new(GatewayParts {
+            authenticator,
+            log: self.log.clone(),
+            proposer,
+            lookout: self.lookout.clone(),
+            progress,
+            artifacts: self.artifacts.clone(),
+            checkpoints: self.checkpoints.clone(),
+            models: self.models.clone(),
+            awaited: self.awaited.clone(),
+            leader,
+            clock: outside.clock.clone(),
+            entropy: outside.entropy.clone(),
+            metrics: self.metrics.clone(),
+            tracer: self.tracer.clone(),
+            upkeep,
+            archive: archiver.map(|archiver| archiver as _),
+            examined: Examined {
+                data: outside.files.clone(),
+                tls: outside.tls.clone(),
+                engine: outside.engine.clone(),
+                model: Arc::default(),
+                shared_config: shared_config(config),
+                is_exposed: config.is_exposed(),
+            },
+            backups: self.backups.directory.clone().map(|backups| backups as _),
+            bucket_backups: self.backups.bucket.clone().map(|backups| backups as _),
+            leaving: leaving.subscribe(),
+            closing: closing.subscribe(),
+            attempts_max: config.jobs.attempts_max,
+            unfinished_bytes_max: UNFINISHED_BYTES_MAX,
+            hosts: config.listen.hosts.clone(),
+        })
+    }
+}
+
+pub(super) fn door(config: &Config, gateway: &Arc<Gateway>) -> Option<Arc<dyn Door>> {
+    let has_token = !config.cluster_token.is_empty();
+    has_token.then(|| -> Arc<dyn Door> {
+        Arc::new(TokenDoor::new(&config.cluster_token, gateway.clone()))
+    })
+}
+
+fn shared_config(config: &Config) -> atelier_api::SharedConfig {
+    let heartbeat_timeout = Duration::from_millis(raft_options(config).heartbeat_timeout_ms());
+    atelier_api::SharedConfig { values: config.shared_values(), heartbeat_timeout }
+}
