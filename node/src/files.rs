@@ -4,11 +4,11 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use atelier_diffusion::ModelPaths;
 use serde::Serialize;
 
-use crate::locate;
+use crate::cli::Files;
 use crate::model::{self, ManifestBuilder};
+use crate::{bucket, locate};
 
 #[derive(Serialize)]
 struct Report<'a> {
@@ -29,11 +29,25 @@ struct File<'a> {
 /// # Errors
 /// A download fails, or the files are not a usable model. Memory is not checked: the model may be
 /// meant for other machines.
-pub(crate) fn run(paths: &ModelPaths) -> Result<ExitCode> {
-    let source = locate::in_foreground(paths)?;
+pub(crate) fn run(arguments: &Files) -> Result<ExitCode> {
+    let mut paths = arguments.model.paths();
+    let url = paths.model.as_deref().and_then(bucket::url_of);
+    let is_version = url.and_then(bucket::split_version).is_some();
+    let overrides =
+        [&mut paths.tokenizer, &mut paths.vae, &mut paths.text_encoder, &mut paths.transformer];
+    let is_whole_version = is_version && overrides.iter().all(|path| path.is_none());
+    for path in overrides.into_iter().chain([&mut paths.model]).flatten() {
+        if let Some(url) = bucket::url_of(path) {
+            *path = bucket::download(url, &arguments.sources()?)?;
+        }
+    }
+    let source = locate::in_foreground(&paths)?;
     source.check()?;
     let family = model::family(&source);
-    let manifest = ManifestBuilder::new(family, source.root(), source.portable_files())?;
+    // An uploaded version keeps exactly its files, and so its id.
+    let stored = paths.model.as_deref().filter(|_| is_whole_version).map(model::stored_files);
+    let files = stored.as_deref().unwrap_or(source.portable_files());
+    let manifest = ManifestBuilder::new(family, source.root(), files)?;
     let mut files: Vec<_> = manifest.paths().map(|(path, source)| File { path, source }).collect();
     files.sort_by_key(|file| file.path);
     println!("{}", serde_json::to_string(&Report { family, files })?);

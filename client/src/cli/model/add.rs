@@ -60,7 +60,7 @@ pub(super) async fn run(context: &Context, args: AddArgs) -> Result<Exit, Failur
     report(context, models, &text)
 }
 
-/// Runs `atelierd files`, which knows the layouts of models and downloads Hugging Face ids.
+/// Runs `atelierd files`, which knows the layouts of models and downloads remote ones.
 async fn list_files(args: &AddArgs) -> Result<Listing, Failure> {
     let daemon = match &args.atelierd {
         Some(path) => path.clone(),
@@ -74,6 +74,7 @@ async fn list_files(args: &AddArgs) -> Result<Listing, Failure> {
         ("--text-encoder-file", &args.text_encoder_file),
         ("--vae", &args.vae),
         ("--tokenizer", &args.tokenizer),
+        ("--config", &args.storage_config),
     ] {
         if let Some(value) = value {
             command.arg(flag).arg(value);

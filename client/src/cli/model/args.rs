@@ -56,7 +56,7 @@ pub(crate) struct AddArgs {
     /// Name for the version
     #[arg(value_parser = new_name)]
     pub(crate) name: String,
-    /// A model directory, a single file, or a Hugging Face id, as for `atelierd --model`
+    /// A model directory, a single file, a Hugging Face id, or s3://BUCKET/PREFIX
     #[arg(required_unless_present = "transformer")]
     pub(crate) source: Option<PathBuf>,
     /// Transformer weights, instead of the model's
@@ -71,6 +71,9 @@ pub(crate) struct AddArgs {
     /// Tokenizer, instead of the model's
     #[arg(long, value_name = "PATH|ID")]
     pub(crate) tokenizer: Option<PathBuf>,
+    /// A node's configuration file, for the endpoint and keys of s3:// sources [default: the AWS_* variables]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) storage_config: Option<PathBuf>,
     /// Return once the version is registered, without waiting until two nodes store it
     #[arg(long)]
     pub(crate) no_wait: bool,

@@ -29,6 +29,14 @@ pub(super) const FIELDS: &[Field] = &[
          cluster. 2 survives the loss of any one machine."
     ),
     number!(
+        "jobs.image_store_mb_max",
+        0..=1000000000,
+        " MB",
+        jobs.image_store_mb_max,
+        "The size limit of this node's image store; 0 for none. At the limit, the node evicts\n\
+         archived and expired images. If it has none, it refuses new jobs."
+    ),
+    number!(
         "jobs.checkpoint_steps",
         0..=100,
         " steps",
