@@ -4,6 +4,7 @@ use prost::Message;
 
 const FILES: &[&str] = &[
     "client/v1/auth.proto",
+    "client/v1/backups.proto",
     "client/v1/client.proto",
     "client/v1/models.proto",
     "client/v1/regions.proto",

@@ -24,12 +24,14 @@ pub(crate) enum Command {
     Recover(Recover),
     /// Restore a backup into an empty data directory. The node becomes the only voter.
     Restore(Restore),
+    /// Restore a backup into a temporary directory, and compare its state digest.
+    Verify(Verify),
     /// Show what an engine would load and whether it fits. Downloads what is missing; loads no weights.
     Plan(Box<Plan>),
     /// Download a model into the Hugging Face cache, or update it, and print its path.
     Download(Download),
     /// List the files of a model that an engine would use, as JSON. Downloads what is missing.
-    Files(Box<PathFlags>),
+    Files(Box<Files>),
     /// Run an inference engine over standard input and output. Nodes start this themselves.
     Engine(Box<Engine>),
     /// Print a shell completion script.
@@ -170,15 +172,39 @@ pub(crate) struct Recover {
 
 #[derive(Debug, Args)]
 pub(crate) struct Restore {
-    /// The node's configuration file. Its data directory must be empty.
+    /// The node's configuration file; ATELIER_* variables override it. Its data directory must be empty.
     #[arg(long, value_name = "FILE", value_parser = existing)]
-    pub(crate) config: PathBuf,
-    /// A backup file, or a node's backup directory to use its newest backup.
+    #[arg(env = "ATELIER_CONFIG", hide_env_values = true)]
+    pub(crate) config: Option<PathBuf>,
+    /// A backup's s3:// or file:// URL, or its file. The storage's URL, or a node's backup
+    /// directory, selects the newest backup.
     #[arg(long, value_name = "BACKUP")]
     pub(crate) from: PathBuf,
+    /// The age identity file for an encrypted backup.
+    #[arg(long, value_name = "FILE", value_parser = existing)]
+    pub(crate) identity: Option<PathBuf>,
+    /// Restore from object storage even if images or model files are damaged or missing.
+    #[arg(long)]
+    pub(crate) allow_missing: bool,
     /// Verify the backup and show its contents, and change nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Verify {
+    /// A backup's name, URL or path. The default is the newest that the configuration leads to.
+    pub(crate) backup: Option<String>,
+    /// A node's configuration file; ATELIER_* variables override it. Its data directory is not used.
+    #[arg(long, value_name = "FILE", value_parser = existing)]
+    #[arg(env = "ATELIER_CONFIG", hide_env_values = true)]
+    pub(crate) config: Option<PathBuf>,
+    /// The age identity file for an encrypted backup.
+    #[arg(long, value_name = "FILE", value_parser = existing)]
+    pub(crate) identity: Option<PathBuf>,
+    /// Print JSON.
+    #[arg(long)]
+    pub(crate) json: bool,
 }
 
 /// The flags that `files` and `engine` share. Neither reads a configuration.
@@ -199,6 +225,15 @@ pub(crate) struct PathFlags {
     /// A tokenizer.json, instead of the model's.
     #[arg(long, value_name = "PATH|ID")]
     tokenizer: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Files {
+    /// TOML configuration file whose storage section gives the endpoint and keys for s3:// paths.
+    #[arg(long, value_name = "FILE", env = "ATELIER_CONFIG", hide_env_values = true)]
+    config: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) model: PathFlags,
 }
 
 #[derive(Debug, Args)]
@@ -291,6 +326,13 @@ impl Plan {
     }
 }
 
+impl Files {
+    /// Returns the sources of the storage settings.
+    pub(crate) fn sources(&self) -> Result<Sources> {
+        sources(self.config.as_deref(), Vec::new())
+    }
+}
+
 impl PathFlags {
     /// The model and its overrides, as given: each may still be a hub id.
     pub(crate) fn paths(&self) -> ModelPaths {
@@ -329,7 +371,8 @@ pub(crate) fn sources_of(config: &Path) -> Result<Sources> {
     sources(Some(config), Vec::new())
 }
 
-fn sources(file: Option<&Path>, flags: Vec<Setting>) -> Result<Sources> {
+/// Reads the optional configuration file and the environment.
+pub(crate) fn sources(file: Option<&Path>, flags: Vec<Setting>) -> Result<Sources> {
     let file = file.map(|path| {
         let text = read_text_file(path);
         let text = text.with_context(|| format!("cannot read {}", path.display()))?;

@@ -1,22 +1,26 @@
 //! `atelierd restore`: says what is in a backup and how old it is, and fills an empty data directory from it.
 
 use std::net::{TcpStream, ToSocketAddrs};
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use atelier_peer::backup::{Backup, Pictures, Restored, age, check_empty, restore};
+use atelier_peer::backup::{
+    Backup, Contents, Identities, Pictures, Restored, Selection, age, check_empty, restore,
+};
+use atelier_peer::blobs;
 use atelier_peer::config::Config;
 use atelier_peer::peer::majority_beside;
 use atelier_peer::ports::{Clock, Entropy};
 use atelier_peer::real::{SystemClock, SystemEntropy};
 use tokio::runtime::Runtime;
 
-use crate::cli::{Restore, sources_of};
+use crate::cli::{Restore, sources};
 use crate::misconfigured;
 use crate::recover::named;
 
-/// Pictures of the backup are lost.
+/// The backup lacks images or model files.
 const PARTIAL: u8 = 7;
 /// For whoever listens at an address to take a connection.
 const LISTENS_MAX: Duration = Duration::from_secs(1);
@@ -26,37 +30,46 @@ const LISTENS_MAX: Duration = Duration::from_secs(1);
 /// # Errors
 /// When the backup cannot be used, or the directory not be filled; the text says what to do.
 pub(crate) fn run(arguments: &Restore) -> Result<ExitCode> {
-    let config = match Config::load(&sources_of(&arguments.config)?) {
-        Ok(config) => config,
+    let config = match Config::load_for_printing(&sources(arguments.config.as_deref(), Vec::new())?)
+    {
+        // A restore needs neither a node id nor a model.
+        Ok((config, _)) => config,
         Err(faults) => return Ok(misconfigured(&faults)),
     };
     let now_ms = SystemClock::new().wall_ms();
-    let backup = Backup::open(&arguments.from, &config.cluster)?;
+    let runtime = Runtime::new().context("cannot start threads")?;
+    let backup = match url_of(&arguments.from) {
+        Some(url) => {
+            let identities = identities(arguments.identity.as_deref())?;
+            let allows_missing = arguments.allow_missing;
+            let selection = Selection { url, identities, allows_missing, ..Selection::default() };
+            fetch(&runtime, &config, selection)?.of_cluster(&config.cluster)?
+        }
+        None => Backup::open(&arguments.from, &config.cluster)?,
+    };
     tell(&backup, now_ms);
     tell_access(&backup, &config, now_ms);
-    let runtime = Runtime::new().context("cannot start threads")?;
     let fits = || {
         check_empty(&config.data)?;
         check_address(&config.advertised())?;
         check_lost(&runtime, &config, &backup)
     };
     if arguments.dry_run {
-        let pictures = runtime.block_on(backup.check_pictures());
-        tell_pictures(&pictures);
+        let contents = runtime.block_on(backup.check())?;
+        tell_contents(&contents);
         // A drill beside the living cluster is none the worse for it.
         if let Err(why) = fits() {
             println!("a restore with this configuration would fail: {why:#}");
         }
         println!("dry run: nothing was changed");
-        let is_whole = pictures.damaged.is_empty() && pictures.missing.is_empty();
-        return Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::from(PARTIAL) });
+        return Ok(exit_of(&contents));
     }
     fits()?;
     let mut chance = [0; 4];
     SystemEntropy::open().context("cannot open /dev/urandom")?.fill(&mut chance);
-    let Restored { cluster, pictures } =
+    let Restored { cluster, contents } =
         runtime.block_on(restore(&backup, &config, now_ms, chance))?;
-    tell_pictures(&pictures);
+    tell_contents(&contents);
     println!(
         "restored into {} as cluster {cluster}\n\
          start this node: atelierd start --config FILE\n\
@@ -64,6 +77,34 @@ pub(crate) fn run(arguments: &Restore) -> Result<ExitCode> {
         config.data.display()
     );
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the argument if it is a URL, not a path.
+pub(crate) fn url_of(from: &Path) -> Option<&str> {
+    from.to_str().filter(|text| text.contains("://"))
+}
+
+pub(crate) fn identities(file: Option<&Path>) -> Result<Option<Identities>> {
+    let read = |file: &Path| {
+        let failed = || format!("{} is not an identity file from age-keygen", file.display());
+        Identities::read(file).with_context(failed)
+    };
+    file.map(read).transpose()
+}
+
+/// Reads a backup from object storage, with the endpoint and credentials of `[storage]`.
+pub(crate) fn fetch(
+    runtime: &Runtime,
+    config: &Config,
+    selection: Selection<'_>,
+) -> Result<Backup> {
+    let storage = config.storage.clone().unwrap_or_default();
+    let open = |url: &str| blobs::open(&storage.with_url(url)).map_err(|error| error.to_string());
+    Ok(runtime.block_on(Backup::fetch(selection, open))?)
+}
+
+pub(crate) fn exit_of(contents: &Contents) -> ExitCode {
+    if contents.is_complete() { ExitCode::SUCCESS } else { ExitCode::from(PARTIAL) }
 }
 
 /// Refuses an address at which somebody listens: the restored peer would send its clients there, and with them the
@@ -96,13 +137,14 @@ fn check_lost(runtime: &Runtime, config: &Config, backup: &Backup) -> Result<()>
     Ok(())
 }
 
-fn tell(backup: &Backup, now_ms: u64) {
+pub(crate) fn tell(backup: &Backup, now_ms: u64) {
     let (head, state) = (&backup.head, &backup.state);
     println!(
         "{}\n\
          backup of cluster {}, made {} by node {}, up to log entry {}\n\
          jobs: {} queued, {} running (to be queued again), {} finished; {} images\n\
-         settings version {}",
+         settings version {}\n\
+         state digest {}",
         backup.path.display(),
         head.cluster,
         age(head.made_ms, now_ms),
@@ -113,6 +155,7 @@ fn tell(backup: &Backup, now_ms: u64) {
         state.terminal_count(),
         head.pictures.len(),
         state.settings_version(),
+        state.digest(),
     );
 }
 
@@ -142,8 +185,11 @@ fn tell_access(backup: &Backup, config: &Config, now_ms: u64) {
     }
 }
 
-fn tell_pictures(pictures: &Pictures) {
-    let Pictures { whole, damaged, missing } = pictures;
+pub(crate) fn tell_contents(contents: &Contents) {
+    let Pictures { whole, damaged, missing } = &contents.pictures;
+    if let Some(error) = &contents.model_error {
+        println!("MISSING: model files, which must be added again: {error}");
+    }
     println!("{whole} images verified");
     for (what, lacking) in [("DAMAGED", damaged), ("MISSING", missing)] {
         if let Some(first) = lacking.first() {

@@ -7,6 +7,7 @@ use clap::parser::ValueSource;
 use clap::{ColorChoice, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::cli::auth::args::{AuthArgs, KeyArgs};
+use crate::cli::backup::args::BackupArgs;
 use crate::cli::bench::BenchArgs;
 use crate::cli::cluster::args::{ClusterArgs, ClusterCommand};
 use crate::cli::config::args::ConfigArgs;
@@ -117,6 +118,7 @@ impl Args {
             Command::Top(args) => args.output.output,
             Command::Bench(args) => args.output.output,
             Command::Cluster(args) => args.output.output,
+            Command::Backup(args) => args.output.output,
             Command::Doctor(args) => args.output.output,
             Command::Drill(args) => args.output.output,
             Command::Context(args) => args.output.output,
@@ -153,6 +155,8 @@ pub(crate) enum Command {
     Top(TopArgs),
     /// Initialise, verify, back up or recover a cluster, or transfer leadership
     Cluster(ClusterArgs),
+    /// List and verify backups
+    Backup(BackupArgs),
     /// List, add, promote, replace, drain, label and remove members
     Member(MemberArgs),
     /// Show the regions and worker health, set the primary region, switch or fail back

@@ -3,6 +3,7 @@
 mod address;
 mod args;
 mod auth;
+mod backup;
 mod bench;
 mod cluster;
 mod config;
@@ -129,6 +130,7 @@ async fn once(context: &Context, command: Command) -> Result<Exit, Failure> {
         Command::Config(args) => config::run(context, args.command).await,
         Command::Status(_) => status::run(context, false).await,
         Command::Cluster(args) => cluster::run(context, args.command).await,
+        Command::Backup(args) => backup::run(context, args.command).await,
         Command::Doctor(args) => doctor::run(context, args).await,
         Command::Context(args) => contexts::run(context, args.command),
         Command::Completions(args) => manual::completions(context, args, Args::command()),

@@ -15,7 +15,7 @@ use tonic::{Code, Status};
 /// Between two questions whether a newcomer has caught up.
 const CATCH_UP_POLL: Duration = Duration::from_millis(200);
 /// For the trail's record of what needs no leader, and is wanted most where there is none.
-const RECORD_MAX: Duration = Duration::from_secs(2);
+pub(crate) const RECORD_MAX: Duration = Duration::from_secs(2);
 
 impl Gateway {
     /// Takes a voter's vote away.

@@ -3,6 +3,7 @@
 //! Each operation fails with the status codes that `client.proto` lists for the RPC that its metrics
 //! label names.
 
+mod backups;
 mod cluster;
 mod jobs;
 

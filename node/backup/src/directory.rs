@@ -2,10 +2,12 @@
 //!
 //! Owns the names. Pictures lie there as on the shelf of a peer, each once, however many backups name it.
 
-use super::blocking;
 use super::file::{Head, UNFINISHED};
+use super::{RestoreError, blocking};
 use atelier_artifacts::DirectoryShelf;
+use atelier_ports::backups::StoredBackup;
 use atelier_ports::blob_store::Shelf;
+use atelier_raft::base_of;
 use atelier_state::{Digest, LogIndex, NodeId};
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -34,7 +36,7 @@ impl Place {
             let why = "there is no such directory; create it, or mount its storage";
             return Err(io::Error::new(ErrorKind::NotFound, why));
         }
-        let directory = above.join(format!("{cluster}-node-{node}"));
+        let directory = of_node(above, cluster, node);
         let shelf = DirectoryShelf::open(directory.join(PICTURES)).map_err(io::Error::other)?;
         files(&directory, UNFINISHED)?.iter().try_for_each(fs::remove_file)?;
         Ok(Place { directory, shelf })
@@ -86,6 +88,62 @@ impl Place {
         }
         Ok(())
     }
+}
+
+fn of_node(above: &Path, cluster: &str, node: NodeId) -> PathBuf {
+    above.join(format!("{cluster}-node-{node}"))
+}
+
+/// Lists a node's backups, oldest first, without disturbing one that is being written. Blocks.
+///
+/// # Errors
+/// When the directory cannot be read.
+pub(super) fn list(above: &Path, cluster: &str, node: NodeId) -> io::Result<Vec<StoredBackup>> {
+    let directory = of_node(above, cluster, node);
+    if above.is_dir() && !directory.exists() {
+        return Ok(Vec::new());
+    }
+    let described = |path: PathBuf| {
+        let damaged =
+            |why: io::Error| StoredBackup { damage: why.to_string(), ..Default::default() };
+        StoredBackup {
+            place: path.display().to_string(),
+            ..describe(&path).unwrap_or_else(damaged)
+        }
+    };
+    Ok(files(&directory, BACKUP)?.into_iter().map(described).collect())
+}
+
+fn describe(backup: &Path) -> io::Result<StoredBackup> {
+    let mut file = File::open(backup)?;
+    let (head, images) = (Head::read(&mut file)?, pictures_of(backup));
+    let missing = head.pictures.iter().filter(|image| !images.join(image.to_string()).exists());
+    Ok(StoredBackup {
+        is_full: true,
+        node: head.node.0,
+        made_ms: head.made_ms,
+        log_index: backup.file_stem().and_then(|stem| stem.to_str()?.parse().ok()).unwrap_or(0),
+        bytes: file.metadata()?.len(),
+        images: head.pictures.len() as u64,
+        missing_images: missing.count() as u64,
+        ..StoredBackup::default()
+    })
+}
+
+/// Finds a cluster's newest backup in `backup.directory`, or the newest with a file name. Blocks.
+///
+/// # Errors
+/// [`RestoreError::Missing`].
+pub fn find_in(above: &Path, cluster: &str, name: Option<&str>) -> Result<PathBuf, RestoreError> {
+    let is_own = |entry: &fs::DirEntry| {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        name.rsplit_once("-node-").is_some_and(|(of, _)| base_of(of) == base_of(cluster))
+    };
+    let nodes = fs::read_dir(above).into_iter().flatten().flatten().filter(is_own);
+    let backups = nodes.flat_map(|node| files(&node.path(), BACKUP).unwrap_or_default());
+    let named = backups.filter(|backup| name.is_none_or(|name| backup.ends_with(name)));
+    let newest = named.max_by_key(|backup| backup.metadata().and_then(|it| it.modified()).ok());
+    newest.ok_or_else(|| RestoreError::Missing(above.join(name.unwrap_or_default())))
 }
 
 /// The newest backup in a node's directory, if there is one. Blocks.

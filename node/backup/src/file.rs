@@ -8,6 +8,7 @@ use atelier_proto::peer::v1 as pb;
 use atelier_raft::{decode_state, encode_state};
 use atelier_state::{Digest, NodeId, State};
 use atelier_storage::frame;
+use bytes::Bytes;
 use prost::Message;
 use rustix::fs::{Advice, fadvise};
 use std::collections::BTreeSet;
@@ -41,14 +42,10 @@ pub(super) fn write(path: &Path, head: &Head, state: &State) -> io::Result<u64> 
     let unfinished = path.with_extension(UNFINISHED);
     let file = File::create(&unfinished)?;
     let (mut writer, mut written) = (BufWriter::new(&file), blake3::Hasher::new());
-    let mut put = |bytes: &[u8]| {
+    encode(head, state, |bytes| {
         written.update(bytes);
         writer.write_all(bytes)
-    };
-    let head = frame::seal(HEAD, &head.encode());
-    put(&u32::try_from(head.len()).map_err(io::Error::other)?.to_be_bytes())?;
-    put(&head)?;
-    encode_state(state, &mut put)?;
+    })?;
     writer.flush()?;
     file.sync_all()?;
     // Else the system would read from its memory. A file system that takes no advice is no failure.
@@ -61,6 +58,31 @@ pub(super) fn write(path: &Path, head: &Head, state: &State) -> io::Result<u64> 
     fs::rename(&unfinished, path)?;
     File::open(path.parent().unwrap_or(path))?.sync_all()?;
     Ok(found.count())
+}
+
+/// Encodes a backup, and passes it to `put` in parts. Blocks.
+///
+/// # Errors
+/// As `put`.
+pub(super) fn encode(
+    head: &Head,
+    state: &State,
+    mut put: impl FnMut(&[u8]) -> io::Result<()>,
+) -> io::Result<()> {
+    let head = frame::seal(HEAD, &head.encode());
+    put(&u32::try_from(head.len()).map_err(io::Error::other)?.to_be_bytes())?;
+    put(&head)?;
+    encode_state(state, put)
+}
+
+/// Decodes a backup that is in memory.
+///
+/// # Errors
+/// When it is damaged, or is of a later version.
+pub(super) fn decode(bytes: &Bytes) -> io::Result<(Head, State)> {
+    let mut rest = &bytes[..];
+    let head = Head::read(&mut rest)?;
+    Ok((head, decode_state(&bytes.slice_ref(rest)).map_err(invalid)?))
 }
 
 /// Reads a backup and checks all of it. Blocks.
@@ -80,7 +102,7 @@ impl Head {
     ///
     /// # Errors
     /// As [`read`].
-    pub(super) fn read(file: &mut File) -> io::Result<Head> {
+    pub(super) fn read(file: &mut impl Read) -> io::Result<Head> {
         let mut length = [0; 4];
         file.read_exact(&mut length)?;
         let mut head = Vec::new();

@@ -1,14 +1,15 @@
 //! Restores a backup into an empty data directory, as the only voter of a new lineage.
 
+use super::bucket::{BucketError, Source};
 use super::directory::{newest, pictures_of};
 use super::file::{self, Head};
 use atelier_artifacts::{DirectoryShelf, digest_of};
 use atelier_ports::blob_store::{Shelf, ShelfError};
-use atelier_raft::{RecoverError, base_of, next_lineage, put_log, put_state};
+use atelier_raft::{RecoverError, base_of, decode_state, next_lineage, put_log, put_state};
 use atelier_state::{Author, Digest, NodeId, SnapshotError, State};
+use atelier_storage::snapshots::Snapshots;
 use atelier_storage::{Identity, LoadError, OpenError, SledStore};
 use bytes::Bytes;
-use std::convert::Infallible;
 use std::fs::{self, DirEntry, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -25,12 +26,19 @@ const BEING_FILLED: &str = "restore-under-way";
 
 /// A backup that was read and found whole, but for its pictures.
 pub struct Backup {
-    /// The file.
+    /// Its path or URL.
     pub path: PathBuf,
     /// What it says of itself.
     pub head: Head,
     /// The state.
     pub state: State,
+    pub(crate) origin: Origin,
+}
+
+/// Where a backup's images and models are stored.
+pub(crate) enum Origin {
+    Directory,
+    Bucket(Box<Source>),
 }
 
 /// The node that a backup is restored to.
@@ -49,8 +57,26 @@ pub struct RestoreTarget {
 pub struct Restored {
     /// The cluster's name with its new lineage.
     pub cluster: String,
-    /// What came of its pictures; only the whole ones are restored.
+    /// What was found besides the state; only intact images are restored.
+    pub contents: Contents,
+}
+
+/// The condition of a backup's images and model files.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Contents {
+    /// Its images.
     pub pictures: Pictures,
+    /// Why the active model or a LoRA is incomplete; `None` also for a backup in a directory.
+    pub model_error: Option<String>,
+}
+
+impl Contents {
+    /// Whether nothing is damaged or missing.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        let Pictures { damaged, missing, .. } = &self.pictures;
+        damaged.is_empty() && missing.is_empty() && self.model_error.is_none()
+    }
 }
 
 /// What lies where the pictures of a backup should.
@@ -81,6 +107,23 @@ pub enum RestoreError {
         /// What was found.
         error: io::Error,
     },
+    /// The backup cannot be found in the bucket, or read from it.
+    #[error(transparent)]
+    Bucket(#[from] BucketError),
+    /// An object of the backup is damaged.
+    #[error("{error}\n{}", previous.as_ref().map_or_else(
+        || "there is no earlier backup without this object".to_owned(),
+        |previous| format!("use the previous backup: --from {previous}"),
+    ))]
+    Fallback {
+        /// Names the object.
+        error: BucketError,
+        /// The URL of the newest earlier backup that does not need it.
+        previous: Option<String>,
+    },
+    /// The data directory does not return the state that was written to it.
+    #[error("the state in {} differs from the backup's; check the disk", .0.display())]
+    Mismatch(PathBuf),
     /// It is another cluster's.
     #[error("{} is a backup of cluster `{found}`, but the configuration is for `{expected}`", path.display())]
     OtherCluster {
@@ -110,13 +153,13 @@ pub enum RestoreError {
     /// The data directory cannot be made or used.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// The state cannot be written. Empty the directory, and try again.
+    /// The state cannot be written.
     #[error(transparent)]
     State(#[from] LoadError),
-    /// A picture cannot be written. Empty the directory, and try again.
+    /// A picture cannot be written.
     #[error(transparent)]
     Shelf(#[from] ShelfError),
-    /// The log cannot be begun. Empty the directory, and try again.
+    /// The log cannot be begun.
     #[error(transparent)]
     Log(#[from] RecoverError),
     /// The state cannot be changed to its new place; this is a bug.
@@ -130,6 +173,14 @@ impl Backup {
     /// # Errors
     /// [`RestoreError::Missing`], [`RestoreError::Backup`] and [`RestoreError::OtherCluster`].
     pub fn open(path: &Path, cluster: &str) -> Result<Backup, RestoreError> {
+        Backup::read(path)?.of_cluster(cluster)
+    }
+
+    /// As [`Backup::open`], for any cluster.
+    ///
+    /// # Errors
+    /// [`RestoreError::Missing`] and [`RestoreError::Backup`].
+    pub fn read(path: &Path) -> Result<Backup, RestoreError> {
         let path = match newest(path) {
             Ok(Some(newest)) => newest,
             Err(_) if path.exists() => path.to_owned(),
@@ -139,20 +190,46 @@ impl Backup {
             Ok(read) => read,
             Err(error) => return Err(RestoreError::Backup { path, error }),
         };
-        if base_of(&head.cluster) != base_of(cluster) {
-            let (found, expected) = (head.cluster, cluster.to_owned());
-            return Err(RestoreError::OtherCluster { path, found, expected });
+        Ok(Backup { path, head, state, origin: Origin::Directory })
+    }
+
+    /// Returns the backup if it belongs to any lineage of a cluster.
+    ///
+    /// # Errors
+    /// [`RestoreError::OtherCluster`].
+    pub fn of_cluster(self, cluster: &str) -> Result<Backup, RestoreError> {
+        if base_of(&self.head.cluster) == base_of(cluster) {
+            return Ok(self);
         }
-        Ok(Backup { path, head, state })
+        let (found, expected) = (self.head.cluster, cluster.to_owned());
+        Err(RestoreError::OtherCluster { path: self.path, found, expected })
     }
 
-    /// Reads every picture as [`restore_to`] does, and keeps none.
-    pub async fn check_pictures(&self) -> Pictures {
-        let Ok(found) = self.read_pictures(async |_, _| Ok::<_, Infallible>(())).await;
-        found
+    /// Reads the images and model files as [`restore_to`] does, and keeps none.
+    ///
+    /// # Errors
+    /// [`RestoreError::Bucket`] and [`RestoreError::Fallback`], for a backup in a bucket.
+    pub async fn check(&self) -> Result<Contents, RestoreError> {
+        self.read_contents(async |_, _| Ok(()), None).await
     }
 
-    /// Reads every picture, and hands out the whole ones. Nothing is changed where the backup lies.
+    async fn read_contents(
+        &self,
+        put: impl AsyncFn(Digest, Bytes) -> Result<(), RestoreError>,
+        models: Option<&Path>,
+    ) -> Result<Contents, RestoreError> {
+        Ok(match &self.origin {
+            Origin::Directory => {
+                Contents { pictures: self.read_pictures(put).await?, model_error: None }
+            }
+            Origin::Bucket(source) => Contents {
+                pictures: source.read_images(&self.head.pictures, put).await?,
+                model_error: source.read_models(&self.state, models).await?,
+            },
+        })
+    }
+
+    /// Reads every image in a directory, and passes the intact ones to `put`.
     async fn read_pictures<E>(
         &self,
         put: impl AsyncFn(Digest, Bytes) -> Result<(), E>,
@@ -224,7 +301,8 @@ fn mark(data: &Path, is_whole: bool) -> Result<(), RestoreError> {
 /// backup.
 ///
 /// # Errors
-/// As the variants of [`RestoreError`] say. No peer starts from a directory that was filled in part.
+/// As the variants of [`RestoreError`] say. The directory is then emptied again; if the process is
+/// killed first, no node starts from it.
 pub async fn restore_to(
     backup: &Backup,
     target: &RestoreTarget,
@@ -233,18 +311,50 @@ pub async fn restore_to(
 ) -> Result<Restored, RestoreError> {
     check_empty(&target.data)?;
     mark(&target.data, false)?;
+    let restored = fill(backup, target, now_ms, chance).await;
+    if restored.is_ok() || empty(&target.data).is_ok() {
+        mark(&target.data, true)?;
+    }
+    restored
+}
+
+async fn fill(
+    backup: &Backup,
+    target: &RestoreTarget,
+    now_ms: u64,
+    chance: [u8; 4],
+) -> Result<Restored, RestoreError> {
+    let shelf = DirectoryShelf::open(target.data.join("artifacts"))?;
+    let put = async |name, bytes| Ok(shelf.put(name, bytes).await?);
+    let contents = backup.read_contents(put, Some(&target.data.join("models"))).await?;
     let node = target.node.unwrap_or(backup.head.node);
     let identity = Identity { node, cluster: next_lineage(&backup.head.cluster, chance) };
     let state = held_by(node, &backup.state)?;
     let store = SledStore::open(&target.data)?;
     put_state(&store, &state, &identity)?;
-    let shelf = DirectoryShelf::open(target.data.join("artifacts"))?;
-    let pictures = backup.read_pictures(async |name, bytes| shelf.put(name, bytes).await).await?;
+    let written = Snapshots::load(&store)?.1.and_then(|bytes| decode_state(&bytes).ok());
+    if written.is_none_or(|written| written.digest() != state.digest()) {
+        return Err(RestoreError::Mismatch(target.data.clone()));
+    }
     let why = format!("from {}", backup.path.display());
     let author = Author { who: "restore".to_owned(), why, at_ms: now_ms };
     put_log(&store, &state, &identity, &target.address, author)?;
-    mark(&target.data, true)?;
-    Ok(Restored { cluster: identity.cluster, pictures })
+    Ok(Restored { cluster: identity.cluster, contents })
+}
+
+/// Removes what a failed restore has written, except its marker.
+fn empty(data: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(data)? {
+        let entry = entry?;
+        if [LOST_AND_FOUND, CACHE_FOLDER, BEING_FILLED].iter().any(|it| entry.file_name() == *it) {
+            continue;
+        }
+        match entry.file_type()?.is_dir() {
+            true => fs::remove_dir_all(entry.path())?,
+            false => fs::remove_file(entry.path())?,
+        }
+    }
+    Ok(())
 }
 
 /// The state with every result held by the node that restores it: those who held them are gone.

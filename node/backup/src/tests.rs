@@ -16,15 +16,15 @@ use atelier_storage::SledStore;
 use std::fs;
 use tempfile::TempDir;
 
-struct World {
-    log: Arc<MemoryLog>,
-    shelf: MemoryShelf,
-    backups: Arc<Backups>,
+pub(crate) struct World {
+    pub(crate) log: Arc<MemoryLog>,
+    pub(crate) shelf: MemoryShelf,
+    pub(crate) backups: Arc<Backups>,
     directory: TempDir,
 }
 
 /// A peer that keeps two backups.
-fn world() -> World {
+pub(crate) fn world() -> World {
     let (log, clock) = (Arc::new(MemoryLog::led_by_itself()), Arc::new(StillClock));
     let shelf = MemoryShelf::new(clock.clone());
     let parts = ArtifactParts {
@@ -42,7 +42,12 @@ fn world() -> World {
         told: Arc::new(|_| ()),
     };
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let settings = BackupSettings { directory: directory.path().into(), every_s: 60, keep: 2 };
+    let settings = BackupSettings {
+        directory: directory.path().into(),
+        every_s: 60,
+        keep: 2,
+        ..Default::default()
+    };
     let backups = Arc::new(Backups::new(parts, settings, "test".to_owned()));
     log.apply(&[Command::RegisterNode(RegisterNode {
         node: NodeId(1),
@@ -58,7 +63,7 @@ fn world() -> World {
 
 impl World {
     /// Has a job drawn, whose result is some text.
-    async fn draw(&self, job: u128, text: &'static str) -> Digest {
+    pub(crate) async fn draw(&self, job: u128, text: &'static str) -> Digest {
         let digest = Digest(*blake3::hash(text.as_bytes()).as_bytes());
         self.shelf.put(digest, text.into()).await.expect("memory takes it");
         let token = self.lease(job);
@@ -150,7 +155,8 @@ async fn pictures_that_are_damaged_and_that_are_missing_are_told_before_they_are
     let pictures = path.with_file_name("pictures");
     fs::write(pictures.join(damaged.to_string()), "tow").expect("written");
     fs::remove_file(pictures.join(missing.to_string())).expect("removed");
-    let found = Backup::open(&path, "test").expect("the rest is whole").check_pictures().await;
+    let found = Backup::open(&path, "test").expect("the rest is whole").check().await;
+    let found = found.expect("a directory tolerates damage").pictures;
     assert_eq!(found, Pictures { whole: 1, damaged: vec![damaged], missing: vec![missing] });
     assert!(pictures.join(whole.to_string()).exists());
 }
@@ -201,7 +207,7 @@ async fn a_node_goes_on_alone_from_a_backup_and_draws_what_was_being_drawn() {
     fs::create_dir_all(data.path().join("cache/driver")).expect("an engine's, which may stay");
     let restored = restore_to(&backup, &target, 1, [0, 0, 0, 9]).await.expect("restored");
     assert_eq!(restored.cluster, "test@1-00000009");
-    assert_eq!(restored.pictures, Pictures { whole: 1, ..Pictures::default() });
+    assert_eq!(restored.contents.pictures, Pictures { whole: 1, ..Pictures::default() });
     check_whole(&target.data).expect("nothing of the restoration is left");
     let again = restore_to(&backup, &target, 1, [0; 4]).await.expect_err("it is full").to_string();
     assert!(again.contains("is not empty"), "{again}");

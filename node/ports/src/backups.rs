@@ -19,6 +19,68 @@ pub trait BackupService: Send + Sync + 'static {
     /// # Cancel safety
     /// Dropping the future does not withdraw the request.
     fn back_up(&self) -> BoxFuture<'_, Result<Made, String>>;
+
+    /// Lists this node's backups, oldest first.
+    ///
+    /// # Errors
+    /// The reason why the directory cannot be read.
+    fn list(&self) -> BoxFuture<'_, Result<Vec<StoredBackup>, String>>;
+}
+
+/// The cluster's backups in object storage, as one node makes and sees them.
+pub trait BucketBackupService: Send + Sync + 'static {
+    /// Returns the URL of the storage.
+    fn location(&self) -> &str;
+
+    /// Returns the status, and whether the next backup is overdue by a whole interval.
+    fn standing(&self) -> (Standing, bool);
+
+    /// Queues a backup, and returns its ticket, which is never 0.
+    ///
+    /// # Errors
+    /// When too many are pending.
+    fn start(&self, is_full: bool) -> Result<u64, String>;
+
+    /// Waits a few seconds for the backup of a ticket; `None` while it is in progress.
+    ///
+    /// # Errors
+    /// The reason why no backup was made.
+    fn wait(&self, ticket: u64) -> BoxFuture<'_, Result<Option<StoredBackup>, String>>;
+
+    /// Lists the complete backups, oldest first.
+    ///
+    /// # Errors
+    /// The reason why the storage cannot be read.
+    fn list(&self) -> BoxFuture<'_, Result<Vec<StoredBackup>, String>>;
+}
+
+/// A complete backup in a directory or in object storage.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StoredBackup {
+    /// Its URL or path.
+    pub place: String,
+    /// False if it shares images with earlier backups of its week.
+    pub is_full: bool,
+    /// The node that made it.
+    pub node: u64,
+    /// When it was made, in milliseconds since the Unix epoch.
+    pub made_ms: u64,
+    /// The last log entry in its state.
+    pub log_index: u64,
+    /// The size of the state, without images.
+    pub bytes: u64,
+    /// The images that its state references.
+    pub images: u64,
+    /// Of these, the images that it lacks.
+    pub missing_images: u64,
+    /// The files of registered versions and LoRAs that it lacks; 0 in a directory.
+    pub missing_model_files: u64,
+    /// Whether it needs an `age` identity.
+    pub is_encrypted: bool,
+    /// The digest of its state; empty in a directory.
+    pub state_digest: String,
+    /// Why its description cannot be read. If not empty, only `place` is set.
+    pub damage: String,
 }
 
 /// A backup that was made.
@@ -45,6 +107,8 @@ pub struct Standing {
     pub newest_ms: u64,
     /// Pictures that it lacks, since no peer gave them; 0 also where an earlier process made it.
     pub missing: usize,
+    /// Model files that it lacks; 0 in a directory, which holds no models.
+    pub missing_model_files: usize,
     /// Why there is no newer one; none where the last attempt succeeded.
     pub failed: Option<String>,
 }

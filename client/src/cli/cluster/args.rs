@@ -49,8 +49,12 @@ pub(crate) enum ClusterCommand {
         #[arg(long)]
         dry_run: bool,
     },
-    /// Back up now on every node that sets backup.directory; restore with `atelierd restore`
-    Backup,
+    /// Back up now to object storage and to every backup.directory; restore with `atelierd restore`
+    Backup {
+        /// Make a full backup in object storage, even if none is due
+        #[arg(long)]
+        full: bool,
+    },
     /// Make a surviving node the only voter, after a majority of voters is permanently lost
     Recover(RecoverArgs),
 }

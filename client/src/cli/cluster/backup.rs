@@ -1,35 +1,45 @@
-//! `atelier cluster backup`: starts a backup on every node that has a backup directory.
+//! `atelier cluster backup`: backs up to object storage, and on every node that has a backup directory.
 
 use std::time::Duration;
 
 use atelier_client::Member;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 
 use super::outcome::exit_of;
+use crate::cli::backup::not_configured;
 use crate::cli::connection::context::Context;
 use crate::cli::connection::reader::Reader;
 use crate::cli::failure::{Exit, Failure, reason};
+use crate::cli::output::json::backup::kind_of;
 use crate::cli::output::json::cluster::BackupView;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{dash, note};
 
 /// The first backup copies every picture; a peer holds no call for longer.
 const PATIENCE_BACKUP: Duration = Duration::from_secs(600);
+/// For each poll of a backup to object storage; the upload itself has no limit.
+const POLL_TIMEOUT: Duration = Duration::from_secs(30);
 /// What to do about pictures that a backup lacks.
 const LACKING_FIX: &str = "hint: start the nodes that are down and retry; to recreate a \
      permanently lost image, submit the same parameters and seed";
 
-pub(super) async fn run(context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn run(context: &Context, is_full: bool) -> Result<Exit, Failure> {
     // Each peer's own business: no leader is needed to know whom to ask.
     let members = Reader::unconfirmed(context).await?.client.members().await?;
-    let asked = join_all(members.iter().map(|member| back_up(context, member))).await;
-    let backups: Vec<BackupView> = asked.into_iter().flatten().collect();
+    let directories = join_all(members.iter().map(|member| back_up(context, member)));
+    let (directories, mut storage) =
+        join(directories, back_up_to_storage(context, &members, is_full)).await;
+    let mut backups: Vec<BackupView> = directories.into_iter().flatten().collect();
+    // A node that does not respond fails both requests, and is shown once.
+    storage.retain(|view| {
+        view.why.is_none() || !backups.iter().any(|it| it.node == view.node && it.why.is_some())
+    });
+    backups.extend(storage);
     if backups.is_empty() {
-        let what = "backups are not configured on any node";
-        return Err(Failure::new(Exit::Usage, what)
-            .hint("set `backup.directory` on at least one node, and restart that node"));
+        return Err(not_configured());
     }
-    let lacking: Vec<String> = backups.iter().filter_map(lacks).collect();
+    let lacking: Vec<String> =
+        backups.iter().flat_map(|it| [lacks(it), lacks_model_files(it)]).flatten().collect();
     let exit = match exit_of(backups.iter().map(|one| one.why.is_some())) {
         Exit::Ok if !lacking.is_empty() => Exit::Partial,
         exit => exit,
@@ -52,6 +62,14 @@ fn lacks(backup: &BackupView) -> Option<String> {
         "warning: the backup of node {node} lacks {missing} of its {pictures} images, which no \
          node could supply: a cluster restored from it lists their jobs but cannot serve those \
          images"
+    ))
+}
+
+fn lacks_model_files(backup: &BackupView) -> Option<String> {
+    let missing = backup.missing_model_files.filter(|missing| *missing > 0)?;
+    Some(format!(
+        "warning: the backup lacks {missing} model files, which no node could supply: after a \
+         restore, their versions or LoRAs must be added again"
     ))
 }
 
@@ -87,5 +105,46 @@ async fn back_up(context: &Context, member: &Member) -> Option<BackupView> {
         missing: made.as_ref().map(|made| made.missing),
         place: made.map(|made| made.place),
         why,
+        ..BackupView::default()
     })
+}
+
+/// Makes one backup in object storage, on the leader if it can, else on the first other member that
+/// can. Returns that backup and the failures before it.
+async fn back_up_to_storage(context: &Context, members: &[Member], full: bool) -> Vec<BackupView> {
+    let mut members: Vec<&Member> = members.iter().collect();
+    members.sort_by_key(|member| (!member.leader, !member.alive));
+    let mut views = Vec::new();
+    for member in members {
+        let made = async {
+            let client = context.client_of(&member.address, POLL_TIMEOUT)?;
+            Ok::<_, Failure>(client.back_up_to_storage(full).await?)
+        };
+        let view = BackupView { node: member.node, ..BackupView::default() };
+        match made.await {
+            Ok(None) => {}
+            Ok(Some(made)) => {
+                views.push(BackupView {
+                    log_index: Some(made.log_index),
+                    bytes: Some(made.bytes),
+                    pictures: Some(made.images),
+                    missing: Some(made.missing_images),
+                    kind: Some(kind_of(&made)),
+                    missing_model_files: Some(made.missing_model_files),
+                    state_digest: made.state_digest,
+                    place: Some(made.place),
+                    ..view
+                });
+                break;
+            }
+            Err(failure) => {
+                views.push(BackupView { why: Some(reason(&failure)), ..view });
+                // The node responded, so its storage failed; the others would repeat that.
+                if failure.exit == Exit::Conflict {
+                    break;
+                }
+            }
+        }
+    }
+    views
 }

@@ -22,7 +22,7 @@ pub(crate) async fn run(context: &Context, command: ClusterCommand) -> Result<Ex
         ClusterCommand::Verify => verify::run(context).await,
         ClusterCommand::TransferLeader { to, dry_run } => transfer::run(context, to, dry_run).await,
         ClusterCommand::Snapshot { node, dry_run } => snapshot::run(context, node, dry_run).await,
-        ClusterCommand::Backup => backup::run(context).await,
+        ClusterCommand::Backup { full } => backup::run(context, full).await,
         ClusterCommand::Recover(args) => recover::run(context, &args).await,
     }
 }

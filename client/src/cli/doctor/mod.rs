@@ -217,7 +217,7 @@ fn unbacked(visits: &[Visit]) -> Option<CheckView> {
             (FindingLevel::Warn, found)
         }
     };
-    let fix = "to enable backups, set `backup.directory` on a node and restart it";
+    let fix = "to enable backups, set `storage.url` or `backup.directory` on a node and restart it";
     Some(check(None, "backup", level, found, fix))
 }
 

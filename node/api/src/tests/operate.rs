@@ -366,7 +366,7 @@ impl World {
             clock: self.gateway.clock.clone(),
             told: Arc::new(|_| ()),
         };
-        let settings = BackupSettings { directory: directory.into(), every_s: 3_600, keep: 2 };
+        let settings = BackupSettings { directory: directory.into(), ..Default::default() };
         Arc::new(Backups::new(parts, settings, "test".to_owned()))
     }
 }

@@ -37,7 +37,7 @@ pub(crate) struct SnapshotView {
     pub(crate) why: Option<String>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub(crate) struct BackupView {
     pub(crate) node: u64,
     /// The file, as the peer sees it.
@@ -48,6 +48,13 @@ pub(crate) struct BackupView {
     pub(crate) pictures: Option<u64>,
     /// Of these, pictures that no peer could give.
     pub(crate) missing: Option<u64>,
+    /// `full` or `incremental`; only for a backup in object storage.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) kind: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) missing_model_files: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) state_digest: Option<String>,
     pub(crate) why: Option<String>,
 }
 

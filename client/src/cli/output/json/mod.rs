@@ -4,6 +4,7 @@
 //! RFC 3339 in UTC, ids of jobs are strings, what is not known is null.
 
 pub(crate) mod auth;
+pub(crate) mod backup;
 pub(crate) mod cluster;
 pub(crate) mod job;
 pub(crate) mod member;
@@ -128,6 +129,9 @@ pub(crate) enum Body {
     },
     Backups {
         backups: Vec<BackupView>,
+    },
+    BackupList {
+        backups: Vec<backup::StoredBackupView>,
     },
     Init(InitView),
     Doctor(DoctorView),

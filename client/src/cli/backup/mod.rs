@@ -1,0 +1,22 @@
+//! `atelier backup`: lists and verifies backups.
+
+pub(crate) mod args;
+mod list;
+mod verify;
+
+use crate::cli::connection::context::Context;
+use crate::cli::failure::{Exit, Failure};
+use args::BackupCommand;
+
+pub(crate) async fn run(context: &Context, command: BackupCommand) -> Result<Exit, Failure> {
+    match command {
+        BackupCommand::List => list::run(context).await,
+        BackupCommand::Verify(args) => verify::run(context, &args).await,
+    }
+}
+
+/// The failure of a command that needs a backup destination.
+pub(crate) fn not_configured() -> Failure {
+    Failure::new(Exit::Usage, "backups are not configured on any node")
+        .hint("set `backup.directory` or `storage.url` on at least one node, and restart that node")
+}

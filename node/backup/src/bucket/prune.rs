@@ -1,0 +1,65 @@
+//! Deletes the weeks that are not kept, and the remains of unfinished backups.
+
+use super::layout::{Catalog, Done, IN_FLIGHT, Name, Week, url};
+use super::read::get_piece;
+use super::{BucketBackups, BucketError};
+use atelier_ports::blobs::BlobStore;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use std::collections::BTreeSet;
+
+/// Another node's unfinished backup may still be in progress until it is this old.
+const ABANDONED_MS: u64 = 86_400_000;
+
+impl BucketBackups {
+    /// Does nothing without a complete backup.
+    pub(super) async fn prune(&self, catalog: &Catalog) -> Result<(), BucketError> {
+        let Some((newest, done)) = catalog.newest() else { return Ok(()) };
+        let store = &*self.store;
+        for name in &catalog.unfinished {
+            let is_abandoned = name.made_ms.saturating_add(ABANDONED_MS) <= done.made_ms;
+            if name.node == self.node().0 || is_abandoned {
+                delete_below(store, &name.directory()).await?;
+            }
+        }
+        let complete: BTreeSet<&Week> = catalog.complete().map(|(name, _)| &name.week).collect();
+        let oldest_kept = complete.iter().rev().nth(self.settings.keep_full.saturating_sub(1));
+        let is_unwanted = |week: &&Week| {
+            let is_finished = catalog.finished.keys().any(|name| name.week == **week);
+            oldest_kept.is_some_and(|kept| week.number < kept.number)
+                || !is_finished && week.number < newest.week.number
+        };
+        let unwanted: Vec<&Week> = catalog.weeks.iter().filter(is_unwanted).collect();
+        if !unwanted.is_empty() {
+            read_back(store, newest, done).await?;
+        }
+        for week in unwanted {
+            // `done` first, so that an interruption leaves nothing that looks complete.
+            let names = catalog.finished.keys().filter(|name| name.week == *week);
+            for done in names.map(Name::done).collect::<Vec<_>>() {
+                store.delete(&done).await?;
+            }
+            delete_below(store, &week.directory()).await?;
+            tracing::info!(week = week.directory(), "old backups deleted");
+        }
+        Ok(())
+    }
+}
+
+/// Checks that a backup's state is intact and that its week still has enough images. Their content
+/// was read back when they were stored.
+async fn read_back(store: &dyn BlobStore, name: &Name, done: &Done) -> Result<(), BucketError> {
+    for (number, piece) in done.state.iter().enumerate() {
+        get_piece(store, &name.piece(number), piece).await?;
+    }
+    let images = format!("{}/images", name.week.directory());
+    if store.list(&images).await?.len() + done.missing_images.len() < done.images as usize {
+        return Err(BucketError::damaged(url(store, &images), "images have disappeared from it"));
+    }
+    Ok(())
+}
+
+async fn delete_below(store: &dyn BlobStore, directory: &str) -> Result<(), BucketError> {
+    let objects = stream::iter(store.list(directory).await?);
+    let deletes = objects.map(|object| async move { store.delete(&object.name).await });
+    Ok(deletes.buffer_unordered(IN_FLIGHT).try_collect().await?)
+}

@@ -1,0 +1,241 @@
+//! Finds a backup in a bucket, and reads its state, images and models.
+
+use super::BucketError;
+use super::encryption::{DecryptError, Identities};
+use super::layout::{BACKUPS, Catalog, Done, IN_FLIGHT, Name, Piece, url};
+use crate::file;
+use crate::restore::{Backup, Origin, Pictures, RestoreError};
+use atelier_artifacts::digest_of;
+use atelier_artifacts::models::bucket as models;
+use atelier_ports::blobs::{BlobFault, BlobStore};
+use atelier_raft::base_of;
+use atelier_state::{Digest, State};
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+
+/// Selects a backup in a bucket.
+#[derive(Default)]
+pub struct Selection<'a> {
+    /// The storage's URL, or that of a cluster, a week or a backup in it.
+    pub url: &'a str,
+    /// The last segment of a backup's URL.
+    pub name: Option<&'a str>,
+    /// Takes the newest backup of any lineage of this cluster, where several share the storage.
+    pub cluster: Option<&'a str>,
+    /// The keys for an encrypted backup.
+    pub identities: Option<Identities>,
+    /// Tolerates images and model files that were damaged or deleted after the backup.
+    pub allows_missing: bool,
+}
+
+/// A backup in a bucket.
+pub(crate) struct Source {
+    store: Arc<dyn BlobStore>,
+    catalog: Catalog,
+    name: Name,
+    identities: Option<Identities>,
+    allows_missing: bool,
+}
+
+impl Backup {
+    /// Reads the state of the newest selected backup. `open` returns the store at a URL.
+    ///
+    /// # Errors
+    /// [`RestoreError::Bucket`] and [`RestoreError::Fallback`]; the text names the remedy.
+    pub async fn fetch(
+        selection: Selection<'_>,
+        open: impl Fn(&str) -> Result<Arc<dyn BlobStore>, String>,
+    ) -> Result<Backup, RestoreError> {
+        let (store, catalog, below) = locate(selection.url.trim_end_matches('/'), open).await?;
+        let name = choose(&*store, &catalog, &below, &selection)?;
+        let Selection { identities, allows_missing, .. } = selection;
+        let source = Source { store, catalog, name, identities, allows_missing };
+        let read = source.read_state().await;
+        let (head, state) = read.map_err(|error| source.offer(error, |_| true))?;
+        let path = url(&*source.store, &source.name.directory()).into();
+        Ok(Backup { path, head, state, origin: Origin::Bucket(Box::new(source)) })
+    }
+}
+
+/// Splits a URL into the storage's root and a directory below it. The prefix itself may have a
+/// segment `backups`, so each possible split is tried.
+async fn locate(
+    from: &str,
+    open: impl Fn(&str) -> Result<Arc<dyn BlobStore>, String>,
+) -> Result<(Arc<dyn BlobStore>, Catalog, String), BucketError> {
+    let whole = format!("{from}/");
+    let splits = whole.rmatch_indices('/').map(|(at, _)| (&whole[..at], &whole[at + 1..]));
+    let splits = splits.filter(|(root, below)| {
+        (below.is_empty() || below.split('/').next() == Some(BACKUPS)) && !root.ends_with('/')
+    });
+    let mut failure = BucketError::NoBackup(from.to_owned());
+    for (root, below) in splits {
+        let store = open(root).map_err(BucketError::Settings)?;
+        match Catalog::read(&*store, BACKUPS).await {
+            Ok(catalog) if catalog.finished.is_empty() => {
+                failure = BucketError::NoBackup(from.to_owned());
+            }
+            Ok(catalog) => return Ok((store, catalog, below.to_owned())),
+            Err(BucketError::Store(error)) if error.cause != BlobFault::Unreachable => {
+                failure = error.into();
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Err(failure)
+}
+
+fn choose(
+    store: &dyn BlobStore,
+    catalog: &Catalog,
+    below: &str,
+    selection: &Selection<'_>,
+) -> Result<Name, BucketError> {
+    let is_selected = |name: &&Name| {
+        let directory = name.directory();
+        format!("{directory}/").starts_with(below)
+            && selection.name.is_none_or(|last| directory.rsplit('/').next() == Some(last))
+    };
+    let selected: Vec<&Name> = catalog.finished.keys().filter(is_selected).collect();
+    let clusters: BTreeSet<&str> = selected.iter().map(|name| &*name.week.cluster).collect();
+    let newest_of =
+        |cluster: &&str| selected.iter().copied().rfind(|name| name.week.cluster == *cluster);
+    let newest: Vec<&Name> = clusters.iter().filter_map(newest_of).collect();
+    let is_own =
+        |name: &&&Name| selection.cluster.map(base_of) == Some(base_of(&name.week.cluster));
+    match (&newest[..], newest.iter().filter(is_own).max_by_key(|name| name.made_ms)) {
+        ([], _) => {
+            let name = selection.name.map(|name| format!(" named {name}")).unwrap_or_default();
+            Err(BucketError::NoBackup(format!("{}{name}", selection.url)))
+        }
+        ([name], _) | (_, Some(name)) => Ok((*name).clone()),
+        _ => {
+            let directories = clusters.iter().map(|cluster| format!("{BACKUPS}/{cluster}"));
+            Err(BucketError::SeveralClusters(directories.map(|it| url(store, &it)).collect()))
+        }
+    }
+}
+
+impl Source {
+    fn done(&self) -> Result<&Done, BucketError> {
+        let damaged = |why| BucketError::damaged(url(&*self.store, &self.name.done()), why);
+        self.catalog.finished[&self.name].as_ref().map_err(damaged)
+    }
+
+    async fn read_state(&self) -> Result<(file::Head, State), BucketError> {
+        let (done, mut stored) = (self.done()?, Vec::new());
+        if !done.recipients.is_empty() && self.identities.is_none() {
+            return Err(BucketError::Encrypted(done.recipients.clone()));
+        }
+        for (number, piece) in done.state.iter().enumerate() {
+            stored.extend(get_piece(&*self.store, &self.name.piece(number), piece).await?);
+        }
+        let damaged = |why| BucketError::damaged(url(&*self.store, &self.name.done()), why);
+        let plain = self.decrypt(done, stored.into()).map_err(|error| match error {
+            DecryptError::NoMatchingKey => BucketError::Encrypted(done.recipients.clone()),
+            DecryptError::Damaged(why) => damaged(why),
+        })?;
+        let (head, state) = file::decode(&plain).map_err(|error| damaged(error.to_string()))?;
+        let (found, expected) = (state.digest().to_string(), &done.state_digest);
+        if found != *expected {
+            return Err(damaged(format!("it records the state digest {expected}, not {found}")));
+        }
+        Ok((head, state))
+    }
+
+    fn decrypt(&self, done: &Done, stored: Bytes) -> Result<Bytes, DecryptError> {
+        match &self.identities {
+            Some(identities) if !done.recipients.is_empty() => identities.decrypt(&stored),
+            _ => Ok(stored),
+        }
+    }
+
+    /// Adds to an error about damage the newest earlier backup that `may_be_intact`.
+    fn offer(&self, error: BucketError, may_be_intact: impl Fn(&Name) -> bool) -> RestoreError {
+        let mut earlier = self.catalog.complete().rev().map(|(name, _)| name).filter(|name| {
+            name.week.cluster == self.name.week.cluster && **name < self.name && may_be_intact(name)
+        });
+        match error {
+            BucketError::Damaged { .. } => {
+                let previous = earlier.next().map(|name| url(&*self.store, &name.directory()));
+                RestoreError::Fallback { error, previous }
+            }
+            _ => error.into(),
+        }
+    }
+
+    /// Reads every image, and passes the intact ones to `put`.
+    pub(crate) async fn read_images(
+        &self,
+        images: &BTreeSet<Digest>,
+        put: impl AsyncFn(Digest, Bytes) -> Result<(), RestoreError>,
+    ) -> Result<Pictures, RestoreError> {
+        let (done, mut found) = (self.done()?, Pictures::default());
+        let reads = stream::iter(images.iter().copied()).map(|image| async move {
+            (image, self.store.get(&self.name.week.image(image)).await)
+        });
+        let mut reads = std::pin::pin!(reads.buffered(IN_FLIGHT));
+        while let Some((image, stored)) = reads.next().await {
+            let stored = stored.map_err(BucketError::from)?;
+            let (lacking, why) = match stored.map(|stored| self.decrypt(done, stored)) {
+                Some(Ok(plain)) if digest_of(&plain).await == image => {
+                    found.whole += 1;
+                    put(image, plain).await?;
+                    continue;
+                }
+                Some(_) => (&mut found.damaged, "its content does not match its digest"),
+                None => (&mut found.missing, "it is missing"),
+            };
+            if !self.allows_missing && !done.missing_images.contains(&image.to_string()) {
+                let object = url(&*self.store, &self.name.week.image(image));
+                let why = format!("{why}; --allow-missing restores without it");
+                let error = BucketError::damaged(object, why);
+                // The backups of a week share their images.
+                return Err(self.offer(error, |name| name.week != self.name.week));
+            }
+            lacking.push(image);
+        }
+        Ok(found)
+    }
+
+    /// Downloads the active model and the LoRAs into a directory, or without one only reads them.
+    /// Returns why they are incomplete, where that is tolerated.
+    pub(crate) async fn read_models(
+        &self,
+        state: &State,
+        directory: Option<&Path>,
+    ) -> Result<Option<String>, BucketError> {
+        let read = match directory {
+            Some(directory) => models::download(&*self.store, state, directory).await.map(drop),
+            None => models::verify(&*self.store, state, true).await,
+        };
+        match read {
+            Ok(()) => Ok(None),
+            Err(models::BucketError::Storage(error)) => Err(error.into()),
+            Err(models::BucketError::Local(why)) => Err(BucketError::Model(why)),
+            Err(error) if self.allows_missing || self.done()?.missing_model_files > 0 => {
+                Ok(Some(error.to_string()))
+            }
+            Err(error) => {
+                Err(BucketError::Model(format!("{error}; --allow-missing restores without it")))
+            }
+        }
+    }
+}
+
+/// Reads a piece of a state and checks its digest.
+pub(super) async fn get_piece(
+    store: &dyn BlobStore,
+    name: &str,
+    piece: &Piece,
+) -> Result<Bytes, BucketError> {
+    let why = match store.get(name).await? {
+        Some(bytes) if digest_of(&bytes).await.to_string() == piece.digest => return Ok(bytes),
+        Some(_) => "its content does not match its digest",
+        None => "it is missing",
+    };
+    Err(BucketError::damaged(url(store, name), why))
+}

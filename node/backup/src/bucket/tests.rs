@@ -1,0 +1,249 @@
+//! The schedule, retention, failures and restores of backups in a bucket.
+
+mod restore;
+
+use super::*;
+use crate::tests::{World, world};
+use crate::{Backup, RestoreError};
+use atelier_ports::blobs::{BlobFault, Listed, MemoryBlobs};
+use atelier_ports::testing::{StillClock, TokioClock};
+use atelier_ports::{Clock, Log, RaftStatus};
+use bytes::Bytes;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
+
+const DAY_MS: i64 = 86_400_000;
+
+/// A bucket that accepts a number of puts and deletes, and records the puts.
+struct Bucket {
+    objects: MemoryBlobs,
+    writes_left: AtomicI64,
+    puts: Mutex<Vec<String>>,
+}
+
+impl Bucket {
+    fn admit(&self, name: &str) -> Result<(), BlobError> {
+        let full = || BlobError { object: name.into(), cause: BlobFault::Full, detail: "".into() };
+        (self.writes_left.fetch_sub(1, SeqCst) > 0).then_some(()).ok_or_else(full)
+    }
+}
+
+impl BlobStore for Bucket {
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<(), BlobError>> {
+        Box::pin(async move {
+            self.admit(name)?;
+            self.puts.lock().expect("unpoisoned").push(name.to_owned());
+            self.objects.put(name, bytes).await
+        })
+    }
+
+    fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Bytes>, BlobError>> {
+        self.objects.get(name)
+    }
+
+    fn list<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<Listed>, BlobError>> {
+        self.objects.list(directory)
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), BlobError>> {
+        Box::pin(async move {
+            self.admit(name)?;
+            self.objects.delete(name).await
+        })
+    }
+
+    fn location(&self) -> &str {
+        ROOT
+    }
+}
+
+/// The prefix contains `backups`, which must not confuse a restore.
+const ROOT: &str = "s3://bucket/backups/prod";
+
+/// Tokio's clock, with a wall clock that only the test moves.
+struct SteppedClock(TokioClock, AtomicI64);
+
+impl Clock for SteppedClock {
+    fn now(&self) -> Duration {
+        self.0.now()
+    }
+
+    fn wall_ms(&self) -> u64 {
+        StillClock.wall_ms().saturating_add_signed(self.1.load(SeqCst))
+    }
+
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        self.0.sleep(duration)
+    }
+}
+
+struct Site {
+    world: World,
+    bucket: Arc<Bucket>,
+    clock: Arc<SteppedClock>,
+    settings: BackupSettings,
+}
+
+impl Site {
+    fn new() -> Site {
+        let (objects, puts) = Default::default();
+        let bucket = Arc::new(Bucket { objects, writes_left: i64::MAX.into(), puts });
+        let clock = Arc::new(SteppedClock(TokioClock(tokio::time::Instant::now()), 0.into()));
+        Site { world: world(), bucket, clock, settings: BackupSettings::default() }
+    }
+
+    fn node(&self, cluster: &str, id: u64, leads: bool) -> Arc<BucketBackups> {
+        let (node, leader) = (NodeId(id), Some(NodeId(if leads { id } else { 9 })));
+        let status = RaftStatus {
+            node,
+            leader,
+            is_leader: leads,
+            quorum_acked: leads,
+            ..Default::default()
+        };
+        let parts = BackupParts {
+            artifacts: self.world.backups.parts.artifacts.clone(),
+            status: watch::channel(status).1,
+            view: self.world.log.view(),
+            clock: self.clock.clone(),
+            told: Arc::new(|_| ()),
+        };
+        let (store, report) = (self.bucket.clone(), Box::new(|_: &Standing| ()));
+        let bucket = BucketParts { store, models: None, report };
+        Arc::new(BucketBackups::new(parts, bucket, self.settings.clone(), cluster.to_owned()))
+    }
+
+    async fn back_up(&self, is_full: bool) -> Result<StoredBackup, BucketError> {
+        self.node("test", 1, true).make(&mut Catalog::default(), is_full).await
+    }
+
+    async fn list(&self) -> Vec<StoredBackup> {
+        self.node("test", 1, true).list().await.expect("listed")
+    }
+
+    async fn names(&self) -> Vec<String> {
+        self.bucket.list("").await.expect("listed").into_iter().map(|it| it.name).collect()
+    }
+
+    async fn fetch(&self, selection: Selection<'_>) -> Result<Backup, RestoreError> {
+        let open = |url: &str| -> Result<Arc<dyn BlobStore>, String> {
+            Ok(if url == ROOT { self.bucket.clone() } else { Arc::new(MemoryBlobs::default()) })
+        };
+        Backup::fetch(selection, open).await
+    }
+
+    fn image_puts(&self) -> usize {
+        let puts = self.bucket.puts.lock().expect("unpoisoned");
+        puts.iter().filter(|name| name.contains("/images/")).count()
+    }
+}
+
+/// Runs nodes for some seconds of the paused clock.
+async fn run(nodes: &[&Arc<BucketBackups>], seconds: u64) {
+    let all = futures_util::future::join_all(nodes.iter().map(|node| node.make_all()));
+    let _ = tokio::time::timeout(Duration::from_secs(seconds), all).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn fifteen_days_give_three_full_and_twelve_incremental_across_restarts_and_leaders() {
+    let site = Site::new();
+    site.world.draw(1, "one").await;
+    for day in 0..15 {
+        // A late backup must not delay the next one.
+        site.clock.1.store(day * DAY_MS + day % 2 * DAY_MS * 9 / 10, SeqCst);
+        let nodes = [1, 2].map(|id| site.node("test", id, id as i64 == day % 2 + 1));
+        run(&[&nodes[0], &nodes[1]], 900).await;
+        for node in nodes {
+            let (standing, is_late) = node.standing();
+            assert_eq!((standing.failed, is_late), (None, false));
+        }
+    }
+    let made: Vec<_> = site.list().await.iter().map(|it| (it.is_full, it.node)).collect();
+    assert_eq!(made, (0..15).map(|day| (day % 7 == 0, day % 2 + 1)).collect::<Vec<_>>());
+    assert_eq!(site.image_puts(), 3, "once a week");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_running_node_follows_steps_of_the_wall_clock_in_both_directions() {
+    let site = Site::new();
+    site.back_up(false).await.expect("made");
+    let running = tokio::spawn(site.node("test", 1, true).run(CancellationToken::new()));
+    for day in [0, 1, 1, 400, 2] {
+        site.clock.1.store(day * DAY_MS, SeqCst);
+        tokio::time::sleep(Duration::from_secs(3)).await;
+    }
+    running.abort();
+    let kinds: Vec<bool> = site.list().await.iter().map(|it| it.is_full).collect();
+    assert_eq!(kinds, [true, false, true, true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_backs_up_only_when_no_other_node_is_writing() {
+    let site = Site::new();
+    let (leader, follower) = (site.node("test", 1, true), site.node("test", 2, false));
+    leader.announced(run(&[&follower], 3_600)).await;
+    assert_eq!(site.list().await, []);
+    run(&[&follower], 3_600).await;
+    assert_eq!(site.list().await.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_request_is_reported_until_the_bucket_accepts_writes_again() {
+    let site = Site::new();
+    site.back_up(false).await.expect("made");
+    site.bucket.writes_left.store(0, SeqCst);
+    let node = site.node("test", 1, true);
+    let ticket = node.start(true).expect("queued");
+    assert_eq!(node.wait(ticket).await, Ok(None));
+    run(&[&node], 900).await;
+    assert!(node.wait(ticket).await.expect_err("failed").contains("the storage is full"));
+    assert!(node.standing().0.failed.expect("reported").contains("the storage is full"));
+    site.bucket.writes_left.store(i64::MAX, SeqCst);
+    run(&[&node], 900).await;
+    assert_eq!((node.standing().0.failed, site.list().await.len()), (None, 1));
+    assert!(node.wait(ticket + 1).await.expect_err("unknown").contains("restarted"));
+}
+
+#[tokio::test]
+async fn a_failure_at_any_write_leaves_only_restorable_backups_and_the_next_cleans_up() {
+    for writes in 0.. {
+        let mut site = Site::new();
+        site.settings.keep_full = 1;
+        site.world.draw(1, "one").await;
+        site.world.draw(2, "two").await;
+        site.back_up(true).await.expect("made");
+        site.bucket.writes_left.store(writes, SeqCst);
+        let is_made = site.back_up(true).await.is_ok();
+        let has_failed = site.bucket.writes_left.swap(i64::MAX, SeqCst) < 0;
+        let listed = site.list().await;
+        assert!(!listed.is_empty(), "after {writes} writes");
+        for backup in listed {
+            let selection = Selection { url: &backup.place, ..Selection::default() };
+            let contents = site.fetch(selection).await.expect("its state is intact").check().await;
+            assert_eq!(contents.expect("its images are intact").pictures.whole, 2);
+        }
+        site.back_up(true).await.expect("made");
+        assert_eq!(site.names().await.len(), 4, "two images, a state and its `done`");
+        assert_eq!(site.image_puts(), if is_made { 6 } else { 4 }, "a retry resumes");
+        if !has_failed {
+            assert_eq!(writes, 8, "four puts and four deletes");
+            break;
+        }
+    }
+}
+
+#[tokio::test]
+async fn retention_keeps_whole_weeks_and_deletes_nothing_if_the_newest_is_damaged() {
+    let mut site = Site::new();
+    site.settings.keep_full = 2;
+    let mut made = Vec::new();
+    for is_full in [true, false, true, false, true] {
+        made.push(site.back_up(is_full).await.expect("made"));
+    }
+    assert_eq!(site.list().await, made[2..]);
+    site.settings.keep_full = 1;
+    let (node, piece) = (site.node("test", 1, true), site.names().await.pop().expect("a piece"));
+    site.bucket.put(&piece, "damaged".into()).await.expect("replaced");
+    node.prune(&node.catalog().await.expect("listed")).await.expect_err("it is not read back");
+    assert_eq!(site.list().await, made[2..]);
+}

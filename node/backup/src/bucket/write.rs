@@ -1,0 +1,183 @@
+//! Writes one backup: images, models, state, and last `done`.
+
+use super::layout::{Catalog, Done, FORMAT, IN_FLIGHT, Kind, Name, Piece, Week, url};
+use super::schedule::Plan;
+use super::{BucketBackups, BucketError};
+use crate::file::{self, Head};
+use crate::{blocking, pictures_named_by};
+use atelier_artifacts::digest_of;
+use atelier_artifacts::models::bucket as models;
+use atelier_ports::blobs::{BLOB_PIECE_BYTES, BlobStore};
+use atelier_state::{Digest, State};
+use bytes::Bytes;
+use futures_util::future::try_join;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use std::collections::BTreeSet;
+use std::io::{self, Write};
+use tokio::sync::mpsc;
+
+impl BucketBackups {
+    pub(super) async fn write(
+        &self,
+        catalog: &Catalog,
+        plan: Plan,
+    ) -> Result<(Name, Done), BucketError> {
+        let state = self.parts.view.borrow().state.clone();
+        let (node, made_ms) = (self.node(), self.parts.clock.wall_ms());
+        let walk = move || Ok((pictures_named_by(&state), state.digest(), state));
+        let (images, state_digest, state) = blocking(walk).await?;
+        // Images first: their jobs may be purged during a long upload of models.
+        let missing_images = self.put_images(&plan.week, &images).await?;
+        let missing_model_files = self.put_models(&state, plan.kind).await?;
+        let log_index = state.applied().0;
+        let mut name = Name { week: plan.week, log_index, made_ms, node: node.0 };
+        while catalog.finished.contains_key(&name) || catalog.unfinished.contains(&name) {
+            name.made_ms += 1;
+        }
+        let count = images.len() as u64;
+        let head = Head { cluster: self.cluster.clone(), node, made_ms, pictures: images };
+        let done = Done {
+            format: FORMAT,
+            kind: plan.kind,
+            node: node.0,
+            made_ms,
+            scheduled_ms: plan.scheduled_ms,
+            log_index,
+            state_digest: state_digest.to_string(),
+            recipients: self.settings.recipients.keys(),
+            state: self.put_state(&name, head, state).await?,
+            images: count,
+            missing_images,
+            missing_model_files,
+        };
+        let json = serde_json::to_vec_pretty(&done).map_err(io::Error::other)?;
+        put_verified(&*self.store, &name.done(), json.into()).await?;
+        Ok((name, done))
+    }
+
+    /// Stores the images that the week lacks, and returns those that no node supplied.
+    async fn put_images(
+        &self,
+        week: &Week,
+        images: &BTreeSet<Digest>,
+    ) -> Result<BTreeSet<String>, BucketError> {
+        let listed = self.store.list(&format!("{}/images", week.directory())).await?;
+        let stored: BTreeSet<String> = listed.into_iter().map(|object| object.name).collect();
+        let new: Vec<Digest> =
+            images.iter().copied().filter(|image| !stored.contains(&week.image(*image))).collect();
+        let puts = stream::iter(new).map(|image| self.put_image(week, image));
+        let missing: Vec<_> = puts.buffer_unordered(IN_FLIGHT).try_collect().await?;
+        Ok(missing.into_iter().flatten().map(|image| image.to_string()).collect())
+    }
+
+    /// Returns the image if no node supplied it.
+    async fn put_image(&self, week: &Week, image: Digest) -> Result<Option<Digest>, BucketError> {
+        let plain = match self.parts.artifacts.fetch(image).await {
+            Ok(plain) => plain,
+            Err(error) => {
+                tracing::debug!(%error, "an image is missing from the backup");
+                return Ok(Some(image));
+            }
+        };
+        let recipients = self.settings.recipients.clone();
+        let encrypt = move || {
+            let mut stored = Vec::new();
+            recipients.encrypt(&mut stored, |output| output.write_all(&plain))?;
+            Ok(Bytes::from(stored))
+        };
+        put_verified(&*self.store, &week.image(image), blocking(encrypt).await?).await?;
+        Ok(None)
+    }
+
+    /// Stores the model files that the bucket lacks, and counts those that no node supplied. A full
+    /// backup also reads the others back, and replaces damaged ones.
+    async fn put_models(&self, state: &State, kind: Kind) -> Result<u64, BucketError> {
+        let Some(local) = &self.models else { return Ok(0) };
+        let uploaded = match kind {
+            Kind::Full => models::repair(local, &*self.store, state).await,
+            Kind::Incremental => models::upload(local, &*self.store, state).await,
+        };
+        match uploaded {
+            Ok(_) => return Ok(0),
+            Err(models::BucketError::Storage(error)) => return Err(error.into()),
+            Err(error) => tracing::warn!(%error, "a model file is missing from the backup"),
+        }
+        let (registry, listed) = (state.registry(), self.store.list("models/blobs").await?);
+        let versions = registry.versions.iter().flat_map(|version| version.manifest.blobs());
+        let files = versions.chain(registry.loras.values().flat_map(|lora| lora.blobs()));
+        let mut missing: BTreeSet<String> =
+            files.map(|file| format!("models/blobs/{}/done", file.digest)).collect();
+        for object in listed {
+            missing.remove(&object.name);
+        }
+        // A damaged file that could not be replaced is still listed.
+        Ok(missing.len().max(1) as u64)
+    }
+
+    /// Encodes, encrypts and stores the state a piece at a time.
+    async fn put_state(
+        &self,
+        name: &Name,
+        head: Head,
+        state: State,
+    ) -> Result<Vec<Piece>, BucketError> {
+        let (sender, mut pieces) = mpsc::channel(1);
+        let recipients = self.settings.recipients.clone();
+        let encode = move || {
+            let mut cutter = Cutter { piece: Vec::new(), sender };
+            recipients.encrypt(&mut cutter, |output| {
+                file::encode(&head, &state, |bytes| output.write_all(bytes))
+            })?;
+            cutter.send()
+        };
+        let put = async move {
+            let mut stored = Vec::new();
+            while let Some(piece) = pieces.recv().await {
+                let (bytes, digest) = (piece.len() as u64, digest_of(&piece).await.to_string());
+                put_verified(&*self.store, &name.piece(stored.len()), piece).await?;
+                stored.push(Piece { bytes, digest });
+            }
+            Ok::<_, BucketError>(stored)
+        };
+        // `put` comes first: when it fails, the encoder's failure is only a consequence.
+        Ok(try_join(put, async { Ok(blocking(encode).await?) }).await?.0)
+    }
+}
+
+/// Stores an object and reads it back. Nodes cannot decrypt, so only now can they check its content.
+async fn put_verified(store: &dyn BlobStore, name: &str, bytes: Bytes) -> Result<(), BucketError> {
+    store.put(name, bytes.clone()).await?;
+    if store.get(name).await? == Some(bytes) {
+        return Ok(());
+    }
+    store.delete(name).await?;
+    Err(BucketError::damaged(url(store, name), "it differs from what was just written"))
+}
+
+/// Cuts what is written into pieces. It blocks while the previous piece waits for its upload.
+struct Cutter {
+    piece: Vec<u8>,
+    sender: mpsc::Sender<Bytes>,
+}
+
+impl Cutter {
+    fn send(&mut self) -> io::Result<()> {
+        let piece = std::mem::take(&mut self.piece);
+        self.sender.blocking_send(piece.into()).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+}
+
+impl Write for Cutter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.piece.len() == BLOB_PIECE_BYTES {
+            self.send()?;
+        }
+        let taken = bytes.len().min(BLOB_PIECE_BYTES - self.piece.len());
+        self.piece.extend_from_slice(&bytes[..taken]);
+        Ok(taken)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

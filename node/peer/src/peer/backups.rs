@@ -1,0 +1,59 @@
+//! Composes a node's backups to a directory and to object storage.
+
+use super::{Outside, Task};
+use crate::config::Config;
+use atelier_api::metrics::Metrics;
+use atelier_artifacts::Artifacts;
+use atelier_artifacts::models::Models;
+use atelier_backup::{BackupParts, Backups, BucketBackups, BucketParts};
+use atelier_ports::Log;
+use atelier_raft::RaftNode;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// The destinations that the configuration enables.
+pub(super) struct Destinations {
+    pub(super) directory: Option<Arc<Backups>>,
+    pub(super) bucket: Option<Arc<BucketBackups>>,
+}
+
+impl Destinations {
+    pub(super) fn new(
+        config: &Config,
+        outside: &Outside,
+        raft: &RaftNode,
+        (artifacts, models): (&Arc<Artifacts>, &Option<Arc<Models>>),
+        metrics: &Arc<Metrics>,
+    ) -> Destinations {
+        let (settings, cluster) = (&config.backup, &config.cluster);
+        let parts = |place: PathBuf| {
+            let metrics = metrics.clone();
+            BackupParts {
+                artifacts: artifacts.clone(),
+                status: raft.status(),
+                view: raft.view(),
+                clock: outside.clock.clone(),
+                told: Arc::new(move |newest_ms| metrics.backed_up(&place, newest_ms)),
+            }
+        };
+        let directory = settings.has_directory().then(|| {
+            Backups::new(parts(settings.directory.clone()), settings.clone(), cluster.clone())
+        });
+        let store = outside.blobs.clone().filter(|_| config.backs_up_to_storage());
+        let bucket = store.map(|store| {
+            let (parts, metrics) = (parts(store.location().into()), metrics.clone());
+            let report = Box::new(move |standing: &_| metrics.backed_up_to_storage(standing));
+            let bucket = BucketParts { store, models: models.clone(), report };
+            BucketBackups::new(parts, bucket, settings.clone(), cluster.clone())
+        });
+        Destinations { directory: directory.map(Arc::new), bucket: bucket.map(Arc::new) }
+    }
+
+    pub(super) fn start(&self) -> impl Iterator<Item = Task> {
+        let directory =
+            self.directory.clone().map(|it| Task::spawn("backups", |stop| it.run(stop)));
+        let bucket =
+            self.bucket.clone().map(|it| Task::spawn("bucket backups", |stop| it.run(stop)));
+        directory.into_iter().chain(bucket)
+    }
+}
