@@ -53,6 +53,8 @@ pub(crate) struct Failure {
     pub(crate) silent: bool,
     /// The peer answered, and no leader answers the peer.
     unled: bool,
+    /// The node could not read its object storage.
+    is_of_storage: bool,
 }
 
 /// What a failed attempt says about the next one.
@@ -79,6 +81,7 @@ impl Failure {
             leader: text(status, LEADER_KEY),
             class: class_of(status),
             silent: expired || status.source().is_some() || status.code() == Code::DeadlineExceeded,
+            is_of_storage: status.metadata().contains_key(atelier_proto::metadata::STORAGE),
             unled: false,
         }
     }
@@ -279,7 +282,9 @@ impl Budget {
         let (Next::Elsewhere { pause, .. } | Next::Here { pause }) = next;
         let repeat_is_harmless = !(self.maybe_done && matches!(self.kind, Kind::Change(_)));
         let in_time = now + pause + REPEAT_MIN <= self.deadline;
-        if repeat_is_harmless && self.retries < self.retries_max && in_time {
+        // One more node is asked, because only the first may be cut off from the object storage.
+        let is_hopeless = failure.is_of_storage && self.retries as usize + 1 >= endpoints.min(2);
+        if repeat_is_harmless && self.retries < self.retries_max && in_time && !is_hopeless {
             self.retries += 1;
             return Ok(next);
         }

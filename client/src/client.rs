@@ -47,6 +47,8 @@ pub struct Client {
     shared: Arc<Shared>,
     /// The version that submitted jobs require; empty for any.
     model_version: Arc<str>,
+    /// Whether submitted jobs are kept.
+    pub(crate) keeps: bool,
 }
 
 #[derive(Debug)]
@@ -60,6 +62,8 @@ struct Shared {
     members_denied: AtomicBool,
     /// Whether the cluster is known to have the model registry.
     has_registry: AtomicBool,
+    /// Whether the cluster is known to keep results.
+    has_archive: AtomicBool,
     /// When the members are asked for again.
     learn_at: Mutex<Instant>,
 }
@@ -125,9 +129,10 @@ impl Client {
             learned,
             members_denied,
             has_registry,
+            has_archive: AtomicBool::new(false),
             learn_at,
         };
-        Ok(Self { shared: Arc::new(shared), model_version: Arc::default() })
+        Ok(Self { shared: Arc::new(shared), model_version: Arc::default(), keeps: false })
     }
 
     /// Returns a clone whose jobs run only on one model version; an empty `version` allows any.
@@ -136,7 +141,27 @@ impl Client {
     /// [`Client::submit_batch`] and [`Client::generate`]. A job is refused unless that version is
     /// active, and is cancelled if another one becomes active before it runs.
     pub fn with_model_version(&self, version: &str) -> Self {
-        Self { shared: Arc::clone(&self.shared), model_version: version.into() }
+        Self { model_version: version.into(), ..self.clone() }
+    }
+
+    /// Returns a clone whose jobs are kept, as by [`Client::keep`], or are not.
+    ///
+    /// It applies to [`Client::submit`], [`Client::submit_batch`] and [`Client::generate`].
+    pub fn with_keep(&self, keep: bool) -> Self {
+        Self { keeps: keep, ..self.clone() }
+    }
+
+    /// An older node would ignore `keep`, so the cluster's feature level is checked once.
+    pub(crate) async fn check_archive_level(&self) -> Result<(), Error> {
+        if !self.shared.has_archive.load(Ordering::Relaxed) {
+            match self.status().await {
+                // The key may not read the status; the node then checks the level.
+                Err(error) if error.denial().is_some() => {}
+                status => crate::archive::check_level(status?.features)?,
+            }
+            self.shared.has_archive.store(true, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     /// Returns the version that jobs require. An older node would ignore it, so the cluster's
@@ -172,7 +197,11 @@ impl Client {
     /// # Cancel safety
     /// When dropped the outcome is unknown: submit the same value again.
     pub async fn submit(&self, submission: &Submission) -> Result<Accepted, Error> {
+        if self.keeps {
+            self.check_archive_level().await?;
+        }
         let request = convert::submit_request(submission, self.model_version().await?);
+        let request = wire::SubmitRequest { keep: self.keeps, ..request };
         let mut budget = Budget::new(Kind::Submit(submission.job), self.options(), Instant::now());
         let send =
             |line, request| async move { stub(line).submit(convert::in_trace(request)).await };
@@ -219,12 +248,7 @@ impl Client {
     /// # Cancel safety
     /// Changes nothing.
     pub async fn job_with_warnings(&self, job: JobId) -> Result<(Job, Vec<Warning>), Error> {
-        let request = wire::GetJobRequest { job_id: job.to_string() };
-        let reply = self
-            .call(Kind::Read, request, |mut rpc, request| async move { rpc.get_job(request).await })
-            .await?;
-        let warnings = convert::warnings(&reply);
-        Ok((convert::job(reply)?, warnings))
+        self.job_details(job).await.map(|details| (details.job, details.warnings))
     }
 
     /// Lists jobs of these phases, of all when none is named, newest first. A limit of 0 is 100;

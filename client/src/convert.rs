@@ -53,6 +53,7 @@ pub(crate) fn submit_request(submission: &Submission, model_version: &str) -> wi
         max_runtime_s: submission.max_runtime_s.unwrap_or(0),
         model_version: model_version.to_owned(),
         warnings: Vec::new(),
+        keep: false,
         parameters: Some(wire::submit_request::Parameters::TextToImage(text_to_image)),
     }
 }

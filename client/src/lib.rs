@@ -33,6 +33,7 @@
 #![deny(missing_docs)]
 
 mod api_key;
+mod archive;
 mod artifact;
 mod auth;
 mod balancer;
@@ -62,6 +63,7 @@ mod wait;
 mod watch;
 
 pub use api_key::{ApiKey, ParseApiKeyError};
+pub use archive::{ARCHIVE_LEVEL, ArchiveState, JobDetails};
 pub use atelier_proto::line::{Line, LineError};
 pub use auth::API_KEYS_LEVEL;
 pub use client::Client;

@@ -28,6 +28,21 @@ impl Client {
         &self,
         submissions: &[Submission],
     ) -> Result<Vec<BatchOutcome>, Error> {
+        self.submit_batch_keeping(submissions, |_| self.keeps).await
+    }
+
+    /// Like [`Client::submit_batch`], and keeps exactly the jobs at whose index `keeps` is true.
+    ///
+    /// # Errors
+    /// As [`Client::submit_batch`]; [`Error::Conflict`] below [`crate::ARCHIVE_LEVEL`].
+    ///
+    /// # Cancel safety
+    /// As [`Client::submit_batch`].
+    pub async fn submit_batch_keeping(
+        &self,
+        submissions: &[Submission],
+        keeps: impl Fn(usize) -> bool,
+    ) -> Result<Vec<BatchOutcome>, Error> {
         let got = submissions.len();
         if got > BATCH_JOBS_MAX {
             let message =
@@ -35,7 +50,14 @@ impl Client {
             return Err(Error::Invalid { message });
         }
         let version = self.model_version().await?;
-        let jobs = submissions.iter().map(|job| convert::submit_request(job, version)).collect();
+        let mut jobs = Vec::with_capacity(got);
+        for (at, job) in submissions.iter().enumerate() {
+            let request = convert::submit_request(job, version);
+            jobs.push(wire::SubmitRequest { keep: keeps(at), ..request });
+        }
+        if jobs.iter().any(|job| job.keep) {
+            self.check_archive_level().await?;
+        }
         let request = wire::SubmitBatchRequest { jobs };
         let reply = self
             .call(Kind::Repeatable("submit the batch"), request, |mut rpc, request| async move {

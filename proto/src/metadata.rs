@@ -8,3 +8,5 @@ pub const RETRY_AFTER: &str = "retry-after";
 pub const BOUND: &str = "atelier-bound";
 /// On a read, with any value: the node may respond without contacting the leader.
 pub const STALE: &str = "atelier-stale";
+/// On UNAVAILABLE, with any value: object storage failed, so an election will not end the failure.
+pub const STORAGE: &str = "atelier-storage";

@@ -96,6 +96,8 @@ impl Names {
             | Command::SetNode(_)
             | Command::ChangeRegistry(_)
             | Command::ChangeRegions(_)
+            | Command::SetArchive(_)
+            | Command::ChangeAuth(_)
             | Command::Mark => Asked::Other(format!("{command:?}")),
         }
     }

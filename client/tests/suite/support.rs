@@ -494,6 +494,18 @@ impl Atelier for Service {
         Ok(Response::new(reply))
     }
 
+    async fn keep_job(
+        &self,
+        request: Request<wire::KeepJobRequest>,
+    ) -> Result<Response<wire::Job>, Status> {
+        let wire::KeepJobRequest { job_id, undo } = request.into_inner();
+        self.enter("keep_job", &job_id).await?;
+        let mut world = lock(&self.world);
+        let job = world.jobs.get_mut(&job_id).ok_or_else(|| Status::not_found("no such job"))?;
+        job.archive = if undo { 0 } else { wire::ArchiveState::Pending.into() };
+        Ok(Response::new(job.clone()))
+    }
+
     async fn retry_job(
         &self,
         request: Request<wire::RetryJobRequest>,

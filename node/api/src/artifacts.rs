@@ -59,7 +59,7 @@ impl Gateway {
         })
     }
 
-    /// Fetches an artifact that the caller may see, from this node or a peer.
+    /// Fetches an artifact that the caller may see, from this node, a peer or the archive.
     pub(super) async fn artifact(
         &self,
         context: &RequestContext,
@@ -68,7 +68,14 @@ impl Gateway {
         let digest = convert::digest(digest)?;
         let is_result =
             || is_visible_result(&self.view().state, &context.principal.identity, digest);
-        self.fetch_visible(context, digest).await?.map_err(|error| match error {
+        let fetched = self.fetch_visible(context, digest).await?;
+        if matches!(fetched, Err(FetchError::NotFound(_) | FetchError::Unavailable { .. }))
+            && !is_result()
+            && let Some(png) = self.archived_image(&context.principal.identity, digest).await?
+        {
+            return Ok(png);
+        }
+        fetched.map_err(|error| match error {
             FetchError::NotFound(_) if is_result() => {
                 errors::image_lost(digest).status(Code::NotFound)
             }

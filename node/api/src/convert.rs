@@ -21,8 +21,8 @@ use atelier_ports::traces::{Context, STATE_BYTES_MAX};
 use atelier_proto::client::v1 as wire;
 use atelier_state::limits::{NAME_BYTES_MAX, PRIORITY_DEFAULT, PRIORITY_MAX, TEXT_BYTES_MAX};
 use atelier_state::{
-    ArtifactRef, Attempt, CancelCause, Digest, Job, JobId, NodeId, Phase, State, Submit, Warning,
-    warning,
+    Archive, ArtifactRef, Attempt, CancelCause, Digest, Job, JobId, NodeId, Phase, State, Submit,
+    Warning, warning,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -137,6 +137,7 @@ pub(crate) fn submit(
         cost: if stamp.has_costs { cost } else { 1 },
         model: (!request.model_version.is_empty()).then(|| request.model_version.into()),
         warnings: if stamp.has_warnings { stored_warnings(request.warnings) } else { Vec::new() },
+        keep: request.keep,
         ..Submit::new(job, parameters.kind(), parameters.encode())
     })
 }
@@ -259,6 +260,11 @@ pub(crate) fn job(job: &Job, position: u64) -> wire::Job {
         parameters: parameters(job).map(wire::job::Parameters::TextToImage),
         model: job.model.as_deref().unwrap_or_default().to_owned(),
         warnings: job.warnings().map(warning_to_wire).collect(),
+        archive: i32::from(match job.archive {
+            Archive::NotKept => wire::ArchiveState::Unspecified,
+            Archive::Pending => wire::ArchiveState::Pending,
+            Archive::Archived => wire::ArchiveState::Archived,
+        }),
     }
 }
 

@@ -5,6 +5,7 @@
 //!
 //! Every text comes from the catalog in `messages/findings.rs`.
 
+mod archive;
 mod shared_config;
 mod versions;
 
@@ -121,8 +122,17 @@ impl Gateway {
             findings.extend(tls.endings().iter().map(|ending| certificate(ending, now_s)));
             findings.extend(tls.refused().as_deref().map(refused));
         }
-        let backups = self.backups.as_deref();
-        findings.extend(backups.map(|backups| backup(backups, self.clock.wall_ms())));
+        let now_ms = self.clock.wall_ms();
+        findings.extend(self.backups.as_ref().map(|to| {
+            backup(&to.directory().display(), to.standing(), text::fix_backup_directory(), now_ms)
+        }));
+        findings.extend(
+            (self.bucket_backups.as_ref()).map(|to| {
+                backup(&to.location(), to.standing(), text::fix_backup_storage(), now_ms)
+            }),
+        );
+        let (state, now_ms) = (self.view().state, self.clock.wall_ms());
+        findings.extend(archive::check(&state, self.archive.as_deref(), now_ms));
         let engine = self.examined.engine.as_ref();
         let engines = engine.map_or_else(Vec::new, |engine| engine.engines());
         findings.push(drawing(&engines));

@@ -9,7 +9,7 @@ use crate::messages::{Message, Messages, errors};
 use atelier_artifacts::FetchError;
 use atelier_cluster::proposer::ProposeFailure;
 use atelier_ports::members::MembersError;
-use atelier_proto::metadata::{BOUND, LEADER, RETRY_AFTER};
+use atelier_proto::metadata::{BOUND, LEADER, RETRY_AFTER, STORAGE};
 use atelier_state::Refusal;
 use atelier_state::limits::{NODES_MAX, REGISTERED_LORAS_MAX, VERSIONS_MAX};
 use atelier_state::registry::RegistryRefusal;
@@ -48,6 +48,13 @@ pub(crate) fn unavailable(text: impl Into<Messages>, leader: Option<&str>) -> St
     status(Code::Unavailable, text, leader, Some(RETRY_ELECTION_S))
 }
 
+/// The archive cannot be read. Clients report that soon, instead of retrying until their deadline.
+pub(crate) fn storage_unavailable(text: Message) -> Status {
+    let mut status = status(Code::Unavailable, text, None, Some(RETRY_FULL_S));
+    status.metadata_mut().insert(STORAGE, MetadataValue::from_static("1"));
+    status
+}
+
 impl From<Invalid> for Status {
     fn from(invalid: Invalid) -> Self {
         status(Code::InvalidArgument, invalid.0, None, None)
@@ -73,6 +80,8 @@ pub(crate) fn refused(refusal: &Refusal) -> Status {
         | Refusal::StaleVersion(_)
         | Refusal::Paused
         | Refusal::Draining
+        // Clients would wait for RESOURCE_EXHAUSTED to pass, but this needs an operator.
+        | Refusal::ArchiveFull(_)
         | Refusal::Unsupported(_) => (Code::FailedPrecondition, None),
     };
     let mut status = status(code, describe(refusal), None, retry_after_s);
@@ -91,6 +100,7 @@ fn describe(refusal: &Refusal) -> Messages {
         Refusal::QueueFull(limit) => errors::queue_full(limit),
         Refusal::TenantsFull(limit) => errors::too_many_tenants(limit),
         Refusal::TenantFull(limit) => errors::tenant_full(limit),
+        Refusal::ArchiveFull(limit) => errors::archive_backlog_full(limit),
         Refusal::RosterFull => errors::too_many_nodes(NODES_MAX),
         Refusal::IdempotencyConflict(job) => errors::idempotency_conflict(job),
         Refusal::UnknownJob => errors::job_unknown(),
@@ -142,6 +152,9 @@ pub(crate) fn not_fetched(error: FetchError) -> Status {
         FetchError::NotFound(digest) => errors::artifact_not_found(digest).status(Code::NotFound),
         FetchError::Unavailable { digest, silent } => {
             unavailable(errors::artifact_unavailable(digest, silent), None)
+        }
+        FetchError::Archive { digest, detail } => {
+            storage_unavailable(errors::archived_image_unreadable(digest, detail))
         }
     }
 }

@@ -140,6 +140,13 @@ impl Atelier for Gateway {
         self.retry(&context_of(&request), &request.get_ref().job_id).await.map(Response::new)
     }
 
+    async fn keep_job(
+        &self,
+        request: Request<wire::KeepJobRequest>,
+    ) -> Result<Response<wire::Job>, Status> {
+        self.set_keep(&context_of(&request), request.get_ref()).await.map(Response::new)
+    }
+
     async fn purge_jobs(
         &self,
         request: Request<wire::PurgeJobsRequest>,

@@ -10,7 +10,7 @@ use atelier_state::{Cancel, CancelCause, Command, Digest, JobId, LogIndex, Phase
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use std::sync::Arc;
-use tonic::Status;
+use tonic::{Code, Status};
 
 impl Gateway {
     /// Notes that a client was told of a job that it asked for alone. One that others had asked for before could end with
@@ -101,7 +101,12 @@ impl Gateway {
         id: &str,
     ) -> Result<wire::Job, Status> {
         let job = convert::job_id(id)?;
-        let view = self.find_visible(context, job).await?;
+        let view = match self.find_visible(context, job).await {
+            Err(status) if status.code() == Code::NotFound => {
+                return self.archived_job(&context.principal.identity, job).await;
+            }
+            found => found?,
+        };
         let found = view.state.job(job).ok_or_else(|| super::not_found(job))?;
         Ok(convert::job(found, convert::position(&view.state, job)))
     }

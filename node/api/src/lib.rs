@@ -18,6 +18,7 @@
 
 mod access;
 mod admin;
+mod archive;
 mod artifacts;
 mod audit_log;
 mod auth;
@@ -79,7 +80,8 @@ use atelier_cluster::progress::ProgressFollower;
 use atelier_cluster::proposer::Proposer;
 use atelier_cluster::traces::Tracer;
 use atelier_cluster::waiters::AwaitedJobs;
-use atelier_ports::backups::BackupService;
+use atelier_ports::archive::ArchiveService;
+use atelier_ports::backups::{BackupService, BucketBackupService};
 use atelier_ports::maintenance::Upkeep;
 use atelier_ports::view::View;
 use atelier_ports::{Clock, Entropy, Log};
@@ -137,6 +139,10 @@ pub struct GatewayParts {
     pub examined: Examined,
     /// None where the configuration names no directory for them.
     pub backups: Option<Arc<dyn BackupService>>,
+    /// `None` on a node that does not back up to object storage.
+    pub bucket_backups: Option<Arc<dyn BucketBackupService>>,
+    /// The archive of kept results; `None` on a node without object storage.
+    pub archive: Option<Arc<dyn ArchiveService>>,
     /// The node's metrics.
     pub metrics: Arc<Metrics>,
     /// Creates spans.
@@ -170,6 +176,8 @@ pub struct Gateway {
     upkeep: Arc<dyn Upkeep>,
     examined: Examined,
     backups: Option<Arc<dyn BackupService>>,
+    bucket_backups: Option<Arc<dyn BucketBackupService>>,
+    archive: Option<Arc<dyn ArchiveService>>,
     metrics: Arc<Metrics>,
     tracer: Tracer,
     leaving: channel::Receiver<bool>,
@@ -214,6 +222,8 @@ impl Gateway {
             upkeep: parts.upkeep,
             examined: parts.examined,
             backups: parts.backups,
+            bucket_backups: parts.bucket_backups,
+            archive: parts.archive,
             metrics: parts.metrics,
             tracer: parts.tracer,
             leaving: parts.leaving,

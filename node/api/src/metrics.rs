@@ -4,6 +4,7 @@
 //! the view and the Raft status know is read at each scrape; only events are counted as they
 //! happen.
 
+mod archive;
 mod attempts;
 mod gpu;
 mod outputs;
@@ -100,6 +101,7 @@ struct Scraped {
     cards: gpu::Cards,
     versions: versions::Versions,
     regions: regions::Regions,
+    archive: archive::Backlog,
     members: Family<Role, Gauge>,
 }
 
@@ -315,6 +317,7 @@ impl Metrics {
         scraped.cards.register(registry);
         scraped.versions.register(registry);
         scraped.regions.register(registry);
+        scraped.archive.register(registry);
     }
 
     fn register_raft(&mut self) {
@@ -451,6 +454,7 @@ impl Metrics {
         self.scrape_peer(observed);
         self.scraped.versions.scrape(observed);
         self.scraped.regions.scrape(observed);
+        self.scraped.archive.scrape(observed);
         let mut text = String::new();
         text::encode(&mut text, &self.registry).expect("a String takes every write");
         text

@@ -8,6 +8,7 @@ use crate::messages::errors;
 use crate::models::check_served;
 use atelier_cluster::proposer::ProposeFailure;
 use atelier_proto::client::v1 as wire;
+use atelier_proto::client::v1::batch_outcome::Outcome;
 use atelier_state::limits::FORGET_JOBS_MAX;
 use atelier_state::{Command, Forget, JobId, LogIndex, Phase, Reply, State};
 use std::sync::atomic::Ordering;
@@ -33,7 +34,7 @@ impl Gateway {
         }
         let deadline = self.settle(self.time_left(&context, begun)).await;
         let state = self.view().state;
-        let mut room = Room::beside(&state, self.unfinished_bytes_max);
+        let mut room = Room::beside(&state, self);
         let (mut commands, mut outcomes, mut places) = (Vec::new(), Vec::new(), Vec::new());
         for (place, (job, fits)) in jobs.into_iter().enumerate() {
             let submit = fits
@@ -41,7 +42,7 @@ impl Gateway {
             let submit = submit.and_then(|submit| room.take(&state, &submit).map(|()| submit));
             match submit {
                 Ok(submit) => {
-                    places.push((place, submit.job));
+                    places.push((place, submit.job, submit.keep));
                     commands.push(Command::Submit(submit));
                     outcomes.push(None);
                 }
@@ -54,8 +55,14 @@ impl Gateway {
         // Of a great queue a copy is cheap, and still it keeps what is dropped meanwhile.
         drop(state);
         let answers = self.proposer.propose_all(commands, deadline).await;
-        for ((place, job), answer) in places.into_iter().zip(answers) {
-            outcomes[place] = Some(self.outcome(job, answer));
+        for ((place, job, keep), answer) in places.into_iter().zip(answers) {
+            let mut outcome = self.outcome(job, answer);
+            if let (true, Some(Outcome::Accepted(reply))) = (keep, &outcome.outcome)
+                && let Err(status) = self.keep_repeated(&context, reply).await
+            {
+                outcome = convert::batch_refused(&status);
+            }
+            outcomes[place] = Some(outcome);
         }
         let outcomes = outcomes.into_iter().flatten().collect();
         Ok(wire::SubmitBatchReply { outcomes })
@@ -116,7 +123,7 @@ impl Gateway {
             check_served(&view.state, label)?;
         }
         let submit = convert::retry(job, self.stamp(&view.state));
-        Room::beside(&view.state, self.unfinished_bytes_max).take(&view.state, &submit)?;
+        Room::beside(&view.state, self).take(&view.state, &submit)?;
         drop(view);
         let what = format!("retrying job {failed}");
         let (_, reply) = self.propose(Command::Submit(submit), deadline, &what).await?;

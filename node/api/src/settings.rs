@@ -28,6 +28,11 @@ impl Stamps {
     }
 }
 
+fn starts_keeping(change: &atelier_state::SettingChange) -> bool {
+    change.key.starts_with(atelier_state::settings::KEEP_PREFIX)
+        && change.value == Some(atelier_state::SettingValue::Flag(true))
+}
+
 impl Gateway {
     pub(super) async fn do_get_settings(&self) -> wire::SettingsReply {
         self.catch_up_with_own_writes().await;
@@ -45,6 +50,9 @@ impl Gateway {
         let changes = convert::setting_changes(request.changes)?;
         if request.expected_version.is_none() && self.are_made(&changes).await {
             return Ok(convert::settings(&self.view().state));
+        }
+        if changes.iter().any(starts_keeping) {
+            self.check_can_keep(&self.view().state)?;
         }
         for _ in 0..TRIES_MAX {
             let expected = match request.expected_version {

@@ -27,7 +27,7 @@ impl Gateway {
         let submit = self.submit_command(request, context, &state)?;
         Room::beside(&state, self.unfinished_bytes_max).take(&state, &submit)?;
         drop(state);
-        let what = format!("job {}", submit.job);
+        let (what, keep) = (format!("job {}", submit.job), submit.keep);
         let agreement = self.tracer.part(&submit, "log");
         let proposed = self.propose(Command::Submit(submit), deadline, &what).await;
         if let Some(mut agreement) = agreement {
@@ -37,7 +37,11 @@ impl Gateway {
         }
         let (_, reply) = proposed?;
         self.proposer.accept_times().record(self.clock.now().saturating_sub(resolved));
-        self.submitted(reply)
+        let reply = self.submitted(reply)?;
+        if keep {
+            self.keep_repeated(context, &reply).await?;
+        }
+        Ok(reply)
     }
 
     /// Catches up with the leader if a request names a version or a LoRA, which another node may
@@ -69,6 +73,9 @@ impl Gateway {
         let identity = &context.principal.identity;
         let named = or_default(&*request.tenant, context.tenant.as_deref().unwrap_or_default());
         request.tenant = tenant_for(identity, named).to_owned();
+        if request.keep {
+            self.check_can_keep(&state)?;
+        }
         let first = first_job(&state, context, request);
         // Job ids are global. Refusing here keeps the other job's parameters out of later errors.
         if let Some(other) = first.filter(|job| !identity.sees(&job.submit.tenant)) {

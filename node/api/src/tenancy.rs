@@ -81,7 +81,7 @@ impl Gateway {
             Ok(png) => atelier_imaging::tenant_of(png).is_some_and(|tenant| identity.sees(&tenant)),
             // It may be the caller's upload, so the caller must be told to retry.
             Err(FetchError::Unavailable { .. }) => true,
-            Err(FetchError::NotFound(_)) => false,
+            Err(FetchError::NotFound(_) | FetchError::Archive { .. }) => false,
         };
         if is_visible || self.is_named_by_visible_job(context, digest).await? {
             return Ok(fetched);

@@ -191,6 +191,8 @@ pub fn world_of(log: Arc<MemoryLog>, dial: Arc<dyn Dial>) -> World {
         upkeep: Arc::new(NoUpkeep),
         examined: Examined::default(),
         backups: None,
+        bucket_backups: None,
+        archive: None,
         leaving: leaving_seen.clone(),
         closing: leaving_seen,
         attempts_max: 3,

@@ -1,5 +1,6 @@
 //! The gRPC front door over a log that works at once, or fails as it is told.
 
+mod archive;
 mod loras;
 pub(crate) mod models;
 mod operate;
@@ -310,7 +311,8 @@ async fn an_artifact_waits_for_room_and_who_reads_nothing_gives_way() {
 async fn uploads_that_never_come_hold_up_no_other_picture() {
     let world = world();
     let context = models::context();
-    let upload = || Box::pin(world.gateway.do_put_artifact(&context, futures_util::stream::pending()));
+    let upload =
+        || Box::pin(world.gateway.do_put_artifact(&context, futures_util::stream::pending()));
     let mut uploads: Vec<_> = (0..8).map(|_| upload()).collect();
     assert!(uploads.iter_mut().all(|upload| upload.now_or_never().is_none()));
     assert!(world.gateway.turn().now_or_never().is_some_and(|turn| turn.is_ok()));

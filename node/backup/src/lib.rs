@@ -13,6 +13,8 @@
 
 #![forbid(unsafe_code)]
 
+pub mod archive;
+mod bucket;
 mod directory;
 mod file;
 mod restore;
@@ -61,6 +63,36 @@ pub struct BackupSettings {
     pub every_s: u64,
     /// How many are kept.
     pub keep: usize,
+    /// Whether they go to object storage; `None` means yes unless there is a directory.
+    pub storage: Option<bool>,
+    /// The keys that backups in object storage are encrypted to.
+    pub recipients: Recipients,
+    /// Seconds between full backups in object storage.
+    pub full_every_s: u64,
+    /// How many full backups are kept there, each with its incremental ones.
+    pub keep_full: usize,
+}
+
+impl BackupSettings {
+    /// Whether backups go to a directory.
+    #[must_use]
+    pub fn has_directory(&self) -> bool {
+        !self.directory.as_os_str().is_empty()
+    }
+}
+
+impl Default for BackupSettings {
+    fn default() -> BackupSettings {
+        BackupSettings {
+            directory: PathBuf::new(),
+            every_s: 86_400,
+            keep: 7,
+            storage: None,
+            recipients: Recipients::default(),
+            full_every_s: 7 * 86_400,
+            keep_full: 4,
+        }
+    }
 }
 
 /// What backups are made of.

@@ -389,6 +389,7 @@ fn bytes_of(command: &Command) -> usize {
         Command::Assign(_)
         | Command::Revoke(_)
         | Command::Expire(_)
+        | Command::SetArchive(_)
         | Command::RaiseFeatures(_)
         | Command::Mark => 0,
     };

@@ -8,10 +8,10 @@ use super::{COMMAND_FORMAT, DecodeError, array, auth, check_format, regions, reg
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::command::Command as Kind;
 use atelier_state::{
-    AllocateNode, ArtifactRef, Assign, Author, Cancel, ChangeAuth, ChangeRegions, ChangeRegistry,
-    Command, Complete, Digest, Expire, Fail, FencingToken, Forget, ForgetKeys, JobId, NodeId,
-    NoteAct, RaiseFeatures, RegisterNode, Release, RemoveNode, Revoke, RevokeReason, SetNode,
-    SetSettings, Submit, TenantKey, Warning, limits,
+    AllocateNode, Archive, ArtifactRef, Assign, Author, Cancel, ChangeAuth, ChangeRegions,
+    ChangeRegistry, Command, Complete, Digest, Expire, Fail, FencingToken, Forget, ForgetKeys,
+    JobId, NodeId, NoteAct, RaiseFeatures, RegisterNode, Release, RemoveNode, Revoke, RevokeReason,
+    SetArchive, SetNode, SetSettings, Submit, TenantKey, Warning, limits,
 };
 use bytes::Bytes;
 
@@ -108,6 +108,9 @@ fn later_to_proto(command: &Command) -> Kind {
             change: Some(auth::change_to_proto(&command.change)),
             author: Some(author_to_proto(&command.author)),
         }),
+        Command::SetArchive(SetArchive { job, archive }) => {
+            Kind::SetArchive(pb::SetArchive { job: job_bytes(*job), archive: *archive as u32 })
+        }
         // Named, so that the compiler asks for one that is new.
         Command::Submit(_)
         | Command::Assign(_)
@@ -235,6 +238,10 @@ fn later_from_proto(kind: Kind) -> Result<Command, DecodeError> {
             change: auth::change_from_proto(command.change)?,
             author: author_from_proto(command.author),
         })),
+        Kind::SetArchive(set) => Command::SetArchive(SetArchive {
+            job: job("set_archive.job", &set.job)?,
+            archive: archive_from_proto(set.archive)?,
+        }),
         _ => return Err(DecodeError::missing("command").newer()),
     })
 }
@@ -291,6 +298,7 @@ pub fn submit_to_proto(submit: &Submit) -> pb::Submit {
         retry_of: submit.retry_of.map(job_bytes),
         model: submit.model.as_deref().map(str::to_owned),
         warnings: warnings_to_proto(&submit.warnings),
+        keep: submit.keep,
     }
 }
 
@@ -317,7 +325,14 @@ pub fn submit_from_proto(submit: pb::Submit) -> Result<Submit, DecodeError> {
         retry_of: submit.retry_of.map(|id| job("submit.retry_of", &id)).transpose()?,
         model: submit.model.map(Into::into),
         warnings: warnings_from_proto(submit.warnings),
+        keep: submit.keep,
     })
+}
+
+/// Decodes a job's archive state.
+pub fn archive_from_proto(number: u32) -> Result<Archive, DecodeError> {
+    let known = Archive::ALL.into_iter().find(|known| *known as u32 == number);
+    known.ok_or_else(|| DecodeError::missing("archive").newer())
 }
 
 /// Encodes a job's warnings.

@@ -70,6 +70,7 @@ fn refusal_to_proto(refusal: &Refusal) -> pb::Refused {
         Refusal::StaleVersion(version) => {
             pb::Refused { number: *version, ..plain(Kind::StaleVersion) }
         }
+        Refusal::ArchiveFull(limit) => pb::Refused { number: *limit, ..plain(Kind::ArchiveFull) },
         Refusal::Paused => plain(Kind::Paused),
         Refusal::Draining => plain(Kind::Draining),
         Refusal::Unsupported(level) => {
@@ -109,6 +110,7 @@ fn refusal_from_proto(refused: pb::Refused) -> Result<Refusal, DecodeError> {
         Kind::RosterFull => Refusal::RosterFull,
         Kind::TenantFull => Refusal::TenantFull(number),
         Kind::StaleVersion => Refusal::StaleVersion(number),
+        Kind::ArchiveFull => Refusal::ArchiveFull(number),
         Kind::Paused => Refusal::Paused,
         Kind::Draining => Refusal::Draining,
         Kind::Registry => Refusal::Registry(super::registry::refusal_from_proto(number)?),

@@ -319,6 +319,32 @@ groups:
           summary: 'There has been no backup for two days'
           action: '`atelier doctor` gives the cause. `atelier cluster backup` takes a backup now.'
 
+      - alert: AtelierArchiveStalled
+        # Every node reports the same backlog; one that is cut off reports an outdated one.
+        expr: min by (job) (atelier_archive_oldest_age_seconds) > 900
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'A kept job has awaited archiving for {{ $value | humanizeDuration }}'
+          action: '`atelier doctor` gives the cause. Repair the object storage; archiving then resumes by itself. At `archive.backlog_max`, new jobs to be kept are rejected.'
+
+      - alert: AtelierStorageBackupFails
+        # A follower reports 1 only if its own requests to the bucket fail.
+        expr: atelier_storage_backup_failing == 1
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: '{{ $labels.instance }} cannot back up to object storage'
+          action: 'Jobs are not affected. `atelier doctor` says whether the bucket is unreachable, full or denies access. After the fix, `atelier cluster backup` takes a backup now.'
+
+      - alert: AtelierStorageBackupIncomplete
+        expr: min by (job) (atelier_storage_backup_missing and on (job, instance) atelier_last_backup_timestamp_seconds{directory=~".+://.*"}) > 0
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: 'The newest backup in object storage lacks {{ $value }} images or model files'
+          action: 'No node could supply them. Start the nodes that are down, then run `atelier cluster backup`.'
+
       - alert: AtelierCardHot
         expr: atelier_gpu_temperature_celsius > 90
         for: 5m

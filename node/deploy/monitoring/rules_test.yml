@@ -250,6 +250,35 @@ tests:
         eval_time: 110m
         exp_samples: [{labels: '{job="atelier"}', value: 1}]
 
+  - name: a stalled archive alerts, but the outdated backlog of one node does not
+    interval: 1m
+    input_series:
+      - {series: 'atelier_archive_oldest_age_seconds{job="atelier", instance="a"}', values: '0+60x60'}
+      - {series: 'atelier_archive_oldest_age_seconds{job="other", instance="a"}', values: '0+60x60'}
+      - {series: 'atelier_archive_oldest_age_seconds{job="other", instance="b"}', values: '0x60'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertname="AtelierArchiveStalled"}', eval_time: 14m, exp_samples: []}
+      - expr: 'count by (job) (ALERTS{alertname="AtelierArchiveStalled", alertstate="firing"})'
+        eval_time: 35m
+        exp_samples: [{labels: '{job="atelier"}', value: 1}]
+
+  - name: a bucket that keeps failing and an incomplete backup alert, but a short outage and a follower do not
+    interval: 1m
+    input_series:
+      - {series: 'atelier_storage_backup_failing{job="atelier", instance="a"}', values: '1x70'}
+      - {series: 'atelier_storage_backup_failing{job="atelier", instance="b"}', values: '1x10 0x60'}
+      - {series: 'atelier_storage_backup_failing{job="atelier", instance="c"}', values: '0x70'}
+      - {series: 'atelier_storage_backup_missing{job="atelier", instance="a"}', values: '2x70'}
+      - {series: 'atelier_storage_backup_missing{job="atelier", instance="c"}', values: '0x70'}
+      - {series: 'atelier_last_backup_timestamp_seconds{job="atelier", instance="a", directory="s3://b"}', values: '1x70'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertname=~"AtelierStorageBackup.*", alertstate="firing"}', eval_time: 29m, exp_samples: []}
+      - expr: 'count by (alertname, instance) (ALERTS{alertname=~"AtelierStorageBackup.*", alertstate="firing"})'
+        eval_time: 65m
+        exp_samples:
+          - {labels: '{alertname="AtelierStorageBackupFails", instance="a"}', value: 1}
+          - {labels: '{alertname="AtelierStorageBackupIncomplete"}', value: 1}
+
   - name: a lasting mismatch, a storage fault and an automatic rollback alert, but a canary does not
     interval: 1m
     input_series:

@@ -13,6 +13,7 @@ use atelier_api::{Gateway, Principal, RequestContext, WatchUntil, or_default, te
 use atelier_engine::text_to_image::{GUIDANCE_DEFAULT, TextToImage};
 use atelier_ports::tasks;
 use atelier_proto::client::v1 as wire;
+use atelier_proto::metadata::STORAGE;
 use atelier_proto::peer::v1::Drawer;
 use atelier_state::limits::NAME_BYTES_MAX;
 use atelier_state::{CancelCause, Job, State};
@@ -72,6 +73,8 @@ pub(super) struct Order {
     pub(super) model_version: String,
     /// What the API could not apply as sent.
     pub(super) warnings: Vec<wire::Warning>,
+    /// Whether the results are archived in object storage.
+    pub(super) keep: bool,
 }
 
 impl Order {
@@ -195,6 +198,7 @@ impl Front {
             max_runtime_s: order.max_runtime_s,
             model_version: order.model_version,
             warnings: order.warnings,
+            keep: order.keep,
             parameters: Some(wire::submit_request::Parameters::TextToImage(picture)),
             ..wire::SubmitRequest::default()
         };
@@ -405,6 +409,7 @@ impl Front {
         loop {
             left -= 1;
             match self.gateway.read_artifact(&call.context(), digest).await {
+                Err(status) if status.metadata().contains_key(STORAGE) => return Err(status.into()),
                 Err(status) if status.code() == Code::Unavailable && left > 0 => {
                     self.gateway.clock().sleep(AGAIN).await;
                 }

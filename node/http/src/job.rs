@@ -90,6 +90,11 @@ pub(super) fn job_in_event(job: &wire::Job, links: &Links) -> Value {
         "images": job.artifacts.iter().enumerate().map(image).collect::<Vec<_>>(),
         "failed_attempts": job.failed_attempts.iter().map(failed).collect::<Vec<_>>(),
         "warnings": warnings(job),
+        "archive": match job.archive() {
+            wire::ArchiveState::Unspecified => "none",
+            wire::ArchiveState::Pending => "pending",
+            wire::ArchiveState::Archived => "archived",
+        },
     });
     if let Some(guidance) = &asked.guidance {
         told["guidance"] = json!(as_written(guidance.scale));

@@ -19,7 +19,7 @@ use atelier_api::png_header;
 use atelier_proto::client::v1 as wire;
 use atelier_state::{CancelCause, features};
 use axum::extract::{Path, Request, State};
-use axum::http::{HeaderValue, StatusCode, Uri, header};
+use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Router};
@@ -32,6 +32,7 @@ pub(super) fn router() -> Router<Front> {
         .route("/api/v1/jobs", get(list).post(submit))
         .route("/api/v1/jobs/{id}", get(one).delete(cancel))
         .route("/api/v1/jobs/{id}/cancel", post(cancel))
+        .route("/api/v1/jobs/{id}/keep", post(keep).delete(keep))
         .route("/api/v1/jobs/{id}/retry", post(retry))
         .route("/api/v1/jobs/{id}/events", get(events))
         .route("/api/v1/jobs/{id}/images/{index}", get(image))
@@ -102,6 +103,7 @@ fn order(fields: &mut Fields, key: Option<String>) -> Order {
         priority: fields.priority(),
         deadline_s: fields.small("deadline_s").unwrap_or(0),
         max_runtime_s: fields.small("max_runtime_s").unwrap_or(0),
+        keep: fields.flag("keep").unwrap_or(false),
         guidance: guidance(fields),
         loras: [loras::read(fields), tagged].concat(),
         ..Order::default()
@@ -170,6 +172,17 @@ async fn one(
 async fn cancel(State(front): State<Front>, Path(job_id): Path<String>, call: Call) -> Answer {
     let cancelled = front.gateway.cancel(&call.context(), &job_id, CancelCause::Requested).await?;
     Ok(ok(&job::job(&cancelled, &front.links(&call.identity))))
+}
+
+async fn keep(
+    State(front): State<Front>,
+    Path(job_id): Path<String>,
+    method: Method,
+    call: Call,
+) -> Answer {
+    let request = wire::KeepJobRequest { job_id, undo: method == Method::DELETE };
+    let kept = front.gateway.set_keep(&call.context(), &request).await?;
+    Ok(ok(&job::job(&kept, &front.links(&call.identity))))
 }
 
 async fn retry(State(front): State<Front>, Path(job_id): Path<String>, call: Call) -> Answer {
@@ -313,6 +326,7 @@ async fn cluster(State(front): State<Front>, call: Call) -> Answer {
         "height": known(drawer.height),
         "steps": known(drawer.steps),
         "loras": drawer.loras,
+        "keep": front.gateway.can_keep(),
     });
     Ok(ok(&told).into_response())
 }

@@ -267,6 +267,7 @@ fn asked(
         key: call.idempotency_key()?,
         priority: fields.priority(),
         deadline_s: fields.small("deadline_s").unwrap_or(0),
+        keep: fields.flag("keep").unwrap_or(false),
         guidance,
         warnings,
         loras: [loras::read(fields), tagged].concat(),

@@ -77,6 +77,8 @@ pub(super) const ROUTES: &[Route] = &[
     ("get", "/api/v1/jobs/{id}", "jobs", "Reads a job", "", "Job"),
     ("delete", "/api/v1/jobs/{id}", "jobs", "Cancels a job", "", "Job"),
     ("post", "/api/v1/jobs/{id}/cancel", "jobs", "Cancels a job", "", "Job"),
+    ("post", "/api/v1/jobs/{id}/keep", "jobs", "Archives a job's results", "", "Job"),
+    ("delete", "/api/v1/jobs/{id}/keep", "jobs", "Stops keeping an unarchived job", "", "Job"),
     ("post", "/api/v1/jobs/{id}/retry", "jobs", "Submits a failed job again", "", "Accepted"),
     (
         "get",

@@ -11,6 +11,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod archive;
 pub mod backups;
 pub mod blob_store;
 pub mod blobs;

@@ -18,6 +18,7 @@ pub use atelier_codec::{
     reply_to_proto,
 };
 pub use entry::entry_commands;
+pub use snapshot::{decode_job, encode_job};
 
 pub(crate) use entry::{
     decode_entry, decode_log_id, decode_vote, encode_commands, encode_entry, encode_log_id,

@@ -22,6 +22,7 @@
 //! Below feature level 2 everything is as the version before did it, byte by byte in a snapshot:
 //! both may run in one cluster. `check_features` holds back what that one would not understand.
 
+mod archive;
 mod auth;
 mod nodes;
 mod records;
@@ -75,6 +76,7 @@ impl State {
             Command::NoteAct(note) => Ok(self.note(index, note)),
             Command::ChangeRegistry(change) => self.change_registry(index, change),
             Command::ChangeAuth(change) => self.change_auth(index, change),
+            Command::SetArchive(set) => self.set_archive(*set),
             Command::ChangeRegions(change) => self.change_regions(index, change),
         });
         outcome.unwrap_or_else(Reply::Refused)
@@ -257,7 +259,7 @@ impl State {
     fn forget(&mut self, forget: &Forget) -> Reply {
         assert!(forget.jobs.len() <= limits::FORGET_JOBS_MAX);
         for job in &forget.jobs {
-            if self.job(*job).is_some_and(|job| job.phase.is_terminal()) {
+            if self.job(*job).is_some_and(Job::can_be_purged) {
                 let job = self.remove(*job);
                 if self.has_level_2() {
                     self.keys.remember(&job, self.features);

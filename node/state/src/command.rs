@@ -1,5 +1,6 @@
 //! What may be asked of the state: the closed list of commands.
 
+use crate::archive::Archive;
 use crate::auth::AuthChange;
 use crate::features;
 use crate::job::{ArtifactRef, JobId};
@@ -60,6 +61,8 @@ pub enum Command {
     ChangeRegions(ChangeRegions),
     /// Changes the access policy. Needs feature level 11.
     ChangeAuth(Box<ChangeAuth>),
+    /// Keeps a job, stops keeping it, or marks it as archived. Needs feature level 12.
+    SetArchive(SetArchive),
 }
 
 /// Accepts a job.
@@ -97,6 +100,8 @@ pub struct Submit {
     pub model: Option<Arc<str>>,
     /// What the client or the gateway did not apply as sent. Not compared with a repeat's.
     pub warnings: Vec<Warning>,
+    /// Whether the client asked to archive the results. Not compared with a repeat's.
+    pub keep: bool,
 }
 
 /// Leases a queued job to a node.
@@ -165,7 +170,7 @@ pub struct Cancel {
 /// Drops terminal jobs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forget {
-    /// At most `FORGET_JOBS_MAX`; those that are not terminal are left alone.
+    /// At most `FORGET_JOBS_MAX`; those that are not terminal or await archiving are left alone.
     pub jobs: Vec<JobId>,
 }
 
@@ -305,6 +310,15 @@ pub struct ChangeAuth {
     pub author: Author,
 }
 
+/// Sets a job's archive state. A job that is archived stays so.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SetArchive {
+    /// The job.
+    pub job: JobId,
+    /// Its new state.
+    pub archive: Archive,
+}
+
 impl Command {
     /// Creates a change of the regions that a node makes by itself, at a wall clock time.
     pub fn regions(change: RegionsChange, at_ms: u64) -> Command {
@@ -323,6 +337,8 @@ impl Command {
     pub fn features(&self) -> u32 {
         let level = |is_first| if is_first { features::FIRST } else { features::SETTINGS };
         match self {
+            Command::Submit(submit) if submit.keep => features::ARCHIVE,
+            Command::SetArchive(_) => features::ARCHIVE,
             Command::Submit(submit) if !submit.warnings.is_empty() => features::WARNINGS,
             Command::Complete(complete) if !complete.warnings.is_empty() => features::WARNINGS,
             Command::Submit(submit) if submit.model.is_some() => features::MODEL_REGISTRY,
@@ -376,6 +392,7 @@ impl Submit {
             retry_of: None,
             model: None,
             warnings: Vec::new(),
+            keep: false,
         }
     }
 

@@ -124,6 +124,7 @@ impl Encoder {
             tag,
             stamp,
             retry_at_ms,
+            archive,
         } = job;
         self.submit(submit);
         self.number(accepted.0);
@@ -149,6 +150,9 @@ impl Encoder {
             self.text(model.as_deref().unwrap_or_default());
         }
         self.warnings(engine_warnings);
+        if self.level >= features::ARCHIVE {
+            self.number(*archive as u64);
+        }
     }
 
     fn warnings(&mut self, warnings: &[Warning]) {
@@ -191,6 +195,7 @@ impl Encoder {
             retry_of,
             model,
             warnings,
+            keep,
         } = submit;
         self.hasher.update(&job.to_bytes());
         self.text(tenant);
@@ -216,6 +221,9 @@ impl Encoder {
             self.text(model.as_deref().unwrap_or_default());
         }
         self.warnings(warnings);
+        if self.level >= features::ARCHIVE {
+            self.number(u64::from(*keep));
+        }
     }
 
     fn phase(&mut self, phase: &Phase) {

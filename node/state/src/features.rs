@@ -29,5 +29,7 @@ pub const REGIONS: u32 = 9;
 pub const WARNINGS: u32 = 10;
 /// API keys and restricted anonymous access.
 pub const API_KEYS: u32 = 11;
+/// Kept results, which are archived in object storage.
+pub const ARCHIVE: u32 = 12;
 /// The highest level that this version supports; `RaiseFeatures` beyond it stops a node.
-pub const LATEST: u32 = API_KEYS;
+pub const LATEST: u32 = ARCHIVE;

@@ -1,5 +1,6 @@
 //! A request for images, its phases and its results.
 
+use crate::archive::Archive;
 use crate::command::Submit;
 use crate::lease::{FencingToken, Lease};
 use crate::reply::LogIndex;
@@ -131,6 +132,8 @@ pub struct Job {
     pub stamp: u64,
     /// Wall clock in milliseconds at which its back-off is over; 0 unless it waits for that.
     pub retry_at_ms: u64,
+    /// Whether its results are kept in object storage.
+    pub archive: Archive,
 }
 
 impl JobId {
@@ -282,6 +285,7 @@ impl Job {
             tag: 0,
             stamp: 0,
             retry_at_ms: 0,
+            archive: Archive::NotKept,
         }
     }
 
@@ -289,6 +293,9 @@ impl Job {
     pub(crate) fn finish(&mut self, phase: Phase, index: LogIndex, finished_ms: u64) {
         assert!(phase.is_terminal());
         assert!(!self.phase.is_terminal());
+        if phase != Phase::Succeeded {
+            self.archive = Archive::NotKept;
+        }
         self.phase = phase;
         self.retry_at_ms = 0;
         self.finished = index;

@@ -28,6 +28,7 @@
 #![deny(clippy::float_arithmetic)]
 
 pub mod apply;
+pub mod archive;
 pub mod audit;
 pub mod auth;
 pub mod cancel;
@@ -53,12 +54,13 @@ pub mod trail;
 pub mod validate;
 pub mod warning;
 
+pub use archive::Archive;
 pub use audit::{Invariant, Violation};
 pub use cancel::{CancelCause, PartialResult};
 pub use command::{
     AllocateNode, Assign, Cancel, ChangeAuth, ChangeRegions, ChangeRegistry, Command, Complete,
     Expire, Fail, Forget, ForgetKeys, NoteAct, RaiseFeatures, RegisterNode, Release, RemoveNode,
-    Revoke, SetNode, SetSettings, Submit, TenantKey,
+    Revoke, SetArchive, SetNode, SetSettings, Submit, TenantKey,
 };
 pub use job::{ArtifactRef, Attempt, Digest, DigestError, Job, JobId, JobIdError, Phase};
 pub use keys::KeyRecord;

@@ -96,6 +96,9 @@ pub enum Refusal {
     /// The cluster is at this feature level, and the command is of a later one.
     #[error("the cluster is at feature level {0}; upgrade every peer first")]
     Unsupported(u32),
+    /// As many succeeded jobs as this limit await archiving, so no further job is kept.
+    #[error("{0} jobs await archiving, which is the limit; repair the object storage")]
+    ArchiveFull(u64),
     /// The model registry does not allow it.
     #[error(transparent)]
     Registry(#[from] RegistryRefusal),

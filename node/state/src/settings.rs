@@ -4,7 +4,10 @@
 //! its default is not stored. They must not name what differs between peers: that is each peer's
 //! configuration.
 
+mod archive;
 mod health;
+
+pub use archive::KEEP_PREFIX;
 
 use crate::features;
 use crate::limits;
@@ -25,7 +28,7 @@ pub enum SettingValue {
 /// A change of one setting.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SettingChange {
-    /// Which one: a key of the table, or `queue.weight.<tenant>`.
+    /// Which one: a key of the table, `queue.weight.<tenant>` or `archive.keep.<tenant>`.
     pub key: String,
     /// The new value; none: back to the default.
     pub value: Option<SettingValue>,
@@ -193,8 +196,8 @@ const WEIGHT: Field = number(
     "the tenant's share of the slots, relative to other tenants at the same priority",
 );
 
-/// The table, without the weights of tenants.
-pub const FIELDS: [Field; 24] = [
+/// The table, without the settings of single tenants.
+pub const FIELDS: [Field; 25] = [
     JOBS_MAX,
     TENANT_JOBS_MAX,
     PAUSED,
@@ -219,6 +222,7 @@ pub const FIELDS: [Field; 24] = [
     health::SLOW_FACTOR,
     health::FAILBACK_S,
     health::VOTE_MOVE_S,
+    archive::BACKLOG_MAX,
 ];
 
 static WEIGHT_FIELD: Field = WEIGHT;
@@ -227,6 +231,7 @@ static FIELDS_TABLE: [Field; FIELDS.len()] = FIELDS;
 /// Returns the feature level that introduced a setting. An older node would refuse its key.
 pub fn level_of(key: &str) -> u32 {
     match field(key) {
+        Some(field) if field.key.starts_with("archive.") => features::ARCHIVE,
         Some(field) if field.key.starts_with("models.") => features::MODEL_REGISTRY,
         Some(field) if ["health.", "regions."].iter().any(|it| field.key.starts_with(it)) => {
             features::REGIONS
@@ -235,13 +240,14 @@ pub fn level_of(key: &str) -> u32 {
     }
 }
 
-/// Finds the row of a key; tenants' weights share one.
+/// Finds the row of a key; the tenants share one row for each of their settings.
 pub fn field(key: &str) -> Option<&'static Field> {
-    match key.strip_prefix(WEIGHT_PREFIX) {
-        Some(tenant) if (1..=limits::NAME_BYTES_MAX).contains(&tenant.len()) => Some(&WEIGHT_FIELD),
-        Some(_) => None,
-        None => FIELDS_TABLE.iter().find(|field| field.key == key),
+    for (prefix, field) in [(WEIGHT_PREFIX, &WEIGHT_FIELD), (KEEP_PREFIX, &archive::KEEP)] {
+        if let Some(tenant) = key.strip_prefix(prefix) {
+            return (1..=limits::NAME_BYTES_MAX).contains(&tenant.len()).then_some(field);
+        }
     }
+    FIELDS_TABLE.iter().find(|field| field.key == key)
 }
 
 /// Checks a change against the table.
@@ -444,6 +450,10 @@ impl Settings {
         if weights > limits::WEIGHTS_MAX {
             let most = limits::WEIGHTS_MAX;
             return Err(format!("changes: expected weights of at most {most} tenants in all"));
+        }
+        if values.keys().filter(|key| key.starts_with(KEEP_PREFIX)).count() > limits::TENANTS_MAX {
+            let most = limits::TENANTS_MAX;
+            return Err(format!("changes: expected at most {most} tenants whose jobs are kept"));
         }
         let (after, author) = (changes.to_vec(), author.clone());
         self.history.push_back(Arc::new(SettingsRecord { version, before, after, author }));

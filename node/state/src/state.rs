@@ -51,6 +51,8 @@ pub struct State {
     pub(crate) deadlines: OrdSet<(u64, JobId)>,
     // Unfinished jobs that name a model version.
     pub(crate) pinned: OrdSet<(Arc<str>, JobId)>,
+    // Succeeded jobs that await archiving.
+    pub(crate) backlog: OrdSet<(LogIndex, JobId)>,
     pub(crate) bytes: JobBytes,
 }
 
@@ -489,6 +491,7 @@ impl State {
             keys.extend(TenantKey::of(&job.submit).map(|key| (key, job.id())));
             if job.phase.is_terminal() {
                 self.bytes.ended += job.bytes();
+                self.backlog.extend(job.awaits_archiving().then(|| (job.finished, job.id())));
                 artifacts.extend(job.artifacts.iter().map(|it| (it.digest, job.id())));
             } else {
                 self.index(job);
@@ -536,7 +539,7 @@ impl State {
 
     pub(crate) fn remove(&mut self, id: JobId) -> Arc<Job> {
         let job = self.jobs.remove(&id).expect("a job that is removed exists");
-        assert!(job.phase.is_terminal());
+        assert!(job.can_be_purged());
         self.unindex(&job);
         if let Some(key) = TenantKey::of(&job.submit) {
             self.keys.disown(&key, id);
@@ -566,6 +569,7 @@ impl State {
             phase @ (Phase::Succeeded | Phase::Failed | Phase::Cancelled) => {
                 let ended = self.ended.of_mut(phase).expect("the phase is terminal");
                 ended.insert((job.finished, job.id()));
+                self.backlog.extend(job.awaits_archiving().then(|| (job.finished, job.id())));
                 for artifact in &job.artifacts {
                     self.artifacts.insert((artifact.digest, job.id()));
                 }
@@ -597,6 +601,9 @@ impl State {
                 let ended = self.ended.of_mut(phase).expect("the phase is terminal");
                 let entry = ended.remove(&(job.finished, job.id()));
                 assert!(entry.is_some(), "a terminal job is in the index of its phase");
+                if job.awaits_archiving() {
+                    self.backlog.remove(&(job.finished, job.id()));
+                }
                 for artifact in &job.artifacts {
                     // Absent for a digest that the job names twice.
                     self.artifacts.remove(&(artifact.digest, job.id()));

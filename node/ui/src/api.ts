@@ -187,6 +187,10 @@ export function cancelJob(id: string): Promise<Job> {
   return call(`/api/v1/jobs/${encodeURIComponent(id)}`, { method: "DELETE" }, WRITE_MS_MAX);
 }
 
+export function keepJob(id: string): Promise<Job> {
+  return call(`/api/v1/jobs/${encodeURIComponent(id)}/keep`, { method: "POST" }, WRITE_MS_MAX);
+}
+
 export function listJobs(phases: Phase[], limit: number, after: string | null = null): Promise<JobList> {
   const query = new URLSearchParams({ phase: phases.join(","), limit: String(limit), stale: "1" });
   if (after) query.set("after", after);

@@ -76,6 +76,8 @@ export interface Job extends Begun {
   failed_attempts: FailedAttempt[];
   /** Older nodes omit it. */
   warnings?: Warning[];
+  /** Whether the job is kept, and whether it is in object storage yet. Older nodes omit it. */
+  archive?: "none" | "pending" | "archived";
   /** As the job names them; some peers have them beside the prompt. */
   parameters?: Begun;
 }
@@ -132,6 +134,8 @@ export interface Takes {
   steps?: number | null;
   /** The names of the available LoRAs. */
   loras?: string[];
+  /** Whether the node accepts jobs to be kept. */
+  keep?: boolean;
 }
 
 export interface Member {

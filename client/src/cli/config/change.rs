@@ -14,6 +14,8 @@ use crate::cli::output::text::{dash, note};
 const DEFAULT_WORD: &str = "default";
 /// Settings of this prefix exist for every tenant, whether or not anybody has set them.
 const WEIGHT_PREFIX: &str = "queue.weight.";
+/// Likewise for the tenants whose jobs are all kept.
+const KEEP_PREFIX: &str = "archive.keep.";
 /// The greatest weight. The cluster tells the range only of those that are set, and a dry run does not ask it.
 const WEIGHT_MAX: u64 = 100;
 
@@ -115,8 +117,10 @@ pub(crate) fn table(context: &Context, differences: &[SettingDifference]) -> Res
 
 fn difference(settings: &Settings, change: &SettingChange) -> SettingDifference {
     let known = find(settings, &change.key);
-    let before = known.map_or(SettingValue::Number(1), |setting| setting.value);
-    let default = known.map_or(SettingValue::Number(1), |setting| setting.default);
+    let is_flag = change.key.starts_with(KEEP_PREFIX);
+    let unset = if is_flag { SettingValue::Flag(false) } else { SettingValue::Number(1) };
+    let before = known.map_or(unset, |setting| setting.value);
+    let default = known.map_or(unset, |setting| setting.default);
     SettingDifference::new(&change.key, before, change.value.unwrap_or(default))
 }
 
@@ -124,7 +128,7 @@ fn difference(settings: &Settings, change: &SettingChange) -> SettingDifference 
 fn read(settings: &Settings, assignment: &Assignment) -> Result<SettingChange, Failure> {
     let Assignment { key, value } = assignment;
     let known = find(settings, key);
-    if known.is_none() && !key.starts_with(WEIGHT_PREFIX) {
+    if known.is_none() && !key.starts_with(WEIGHT_PREFIX) && !key.starts_with(KEEP_PREFIX) {
         return Err(Failure::new(Exit::Usage, format!("there is no setting {key}"))
             .why(nearest(settings, key).map(|near| format!("did you mean {near}?")))
             .hint("`atelier config get` lists them"));
@@ -137,8 +141,10 @@ fn read(settings: &Settings, assignment: &Assignment) -> Result<SettingChange, F
         Failure::new(Exit::Usage, what)
             .hint(format!("`atelier config set {key}=default` restores the default"))
     };
+    let is_flag = key.starts_with(KEEP_PREFIX)
+        || matches!(known, Some(Setting { default: SettingValue::Flag(_), .. }));
     let value = match known {
-        Some(Setting { default: SettingValue::Flag(_), .. }) => {
+        _ if is_flag => {
             let flag = value.parse().map_err(|_| wrong("true or false".to_owned()))?;
             SettingValue::Flag(flag)
         }

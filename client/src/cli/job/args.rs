@@ -109,6 +109,15 @@ pub(crate) enum JobCommand {
         #[arg(long)]
         dry_run: bool,
     },
+    /// Archive the results of jobs in object storage, so that they outlast the retention
+    Keep {
+        /// Job ids
+        #[arg(required = true, value_name = "ID")]
+        ids: Vec<JobId>,
+        /// Stop keeping jobs that are not archived yet
+        #[arg(long)]
+        undo: bool,
+    },
     /// Resubmit failed jobs as new jobs, and print the new ids
     Retry(RetryArgs),
     /// Delete finished jobs; asks for confirmation unless --yes is given
@@ -196,7 +205,7 @@ pub(crate) struct SubmitArgs {
     /// Submit the jobs of a file: CSV with a header, JSON Lines, a JSON array, or one prompt per
     /// line; - for standard input. Fields: prompt, width, height, steps, seed, images, image, mask,
     /// strength, guidance, negative_prompt, loras, priority, tenant, idempotency_key, job_id,
-    /// deadline_s, max_runtime_s. Flags supply the fields that a row omits
+    /// deadline_s, max_runtime_s, keep. Flags supply the fields that a row omits
     #[arg(long, value_name = "FILE", conflicts_with_all = ["job_id", "idempotency_key"])]
     pub(crate) file: Option<PathBuf>,
     /// Format of the file [default: detected]

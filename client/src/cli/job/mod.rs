@@ -3,6 +3,7 @@
 pub(crate) mod args;
 mod cancel;
 pub(crate) mod generate;
+mod keep;
 mod list;
 mod options;
 mod pause_notice;
@@ -20,7 +21,6 @@ use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::Body;
 use crate::cli::output::json::job::JobView;
 use args::JobCommand;
-use show::show;
 
 pub(crate) async fn run(context: &Context, command: JobCommand) -> Result<Exit, Failure> {
     match command {
@@ -30,19 +30,19 @@ pub(crate) async fn run(context: &Context, command: JobCommand) -> Result<Exit, 
         JobCommand::List(args) => list::run(context, args).await,
         JobCommand::Show { id, stale } => {
             let reader = Reader::new(context, stale).await?;
-            let (job, warnings) = reader.client.job_with_warnings(id).await?;
+            let details = reader.client.job_details(id).await?;
             if context.output.is_json() {
-                let job = JobView::with_warnings(&job, &warnings);
-                reader.document(context, Body::Job { job })?;
+                reader.document(context, Body::Job { job: JobView::from(&details) })?;
             } else {
-                show(context, &job, &warnings)?;
+                show::table(context, &details.job, &details.warnings, details.archive)?;
                 reader.told();
             }
-            show::warn_if_lost(&reader.client, &job).await;
+            show::warn_if_lost(&reader.client, &details.job).await;
             Ok(Exit::Ok)
         }
         JobCommand::Watch { id } => watch::watch(context, id).await,
         JobCommand::Fetch(args) => watch::fetch(context, args.id, args.file()?).await,
+        JobCommand::Keep { ids, undo } => keep::run(context, ids, undo).await,
         JobCommand::Cancel { ids, dry_run } => cancel::run(context, ids, dry_run).await,
     }
 }

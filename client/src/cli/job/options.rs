@@ -80,6 +80,9 @@ pub(crate) struct JobOptions {
     /// Run only on this model version (name or id); the job is rejected unless it is active
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) model_version: Option<String>,
+    /// Archive the results in object storage, so that they outlast the retention
+    #[arg(long)]
+    pub(crate) keep: bool,
     /// Number of images
     #[arg(
         long,
@@ -115,9 +118,11 @@ pub(crate) struct JobOptions {
 }
 
 impl JobOptions {
-    /// Applies `--model-version` to every job that a client submits.
+    /// Applies `--model-version` and `--keep` to every job that a client submits.
     pub(crate) fn pin(&self, client: &Client) -> Client {
-        client.with_model_version(self.model_version.as_deref().unwrap_or_default())
+        client
+            .with_model_version(self.model_version.as_deref().unwrap_or_default())
+            .with_keep(self.keep)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use atelier_client::{Artifact, Client, Job, Warning};
+use atelier_client::{ArchiveState, Artifact, Client, Job, Warning};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
@@ -40,6 +40,16 @@ pub(super) fn show(context: &Context, job: &Job, warnings: &[Warning]) -> Result
         context.output.document(&Document::from(Body::Job { job }))?;
         return Ok(Exit::Ok);
     }
+    table(context, job, warnings, ArchiveState::NotKept)
+}
+
+/// Prints a job as text. The archive state is shown only for a kept job.
+pub(super) fn table(
+    context: &Context,
+    job: &Job,
+    warnings: &[Warning],
+    archive: ArchiveState,
+) -> Result<Exit, Failure> {
     let mut rows = vec![
         ("job", job.job.to_string()),
         ("phase", job.phase.to_string()),
@@ -55,6 +65,7 @@ pub(super) fn show(context: &Context, job: &Job, warnings: &[Warning]) -> Result
     ];
     let moment = |ms: u64| context.output.moment(ms);
     rows.extend((!job.model.is_empty()).then(|| ("model", job.model.clone())));
+    rows.extend((archive != ArchiveState::NotKept).then(|| ("archive", archive.to_string())));
     rows.extend(job.retry_at_ms.map(|ms| ("retry at", moment(ms))));
     rows.extend(job.deadline_ms.map(|ms| ("deadline", moment(ms))));
     rows.extend(job.max_runtime_s.map(|s| ("max runtime", format!("{s} s"))));

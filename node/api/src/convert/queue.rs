@@ -135,7 +135,8 @@ impl Purge {
             Purge::Phases(phases, limit) => {
                 let mut ended: Vec<(LogIndex, JobId)> = Vec::new();
                 for phase in phases {
-                    let of = ended_in(state, *phase).take(*limit);
+                    let of = ended_in(state, *phase).filter(|(_, job)| job.can_be_purged());
+                    let of = of.take(*limit);
                     ended.extend(of.map(|(id, job)| (job.finished, *id)));
                 }
                 ended.sort_unstable();

@@ -163,6 +163,12 @@ crate::message_catalog! {
     pub(crate) artifact_not_found(digest) = "no node has the artifact {digest}";
     pub(crate) image_lost(digest) =
         "the image {digest} is lost: no node has a copy; retry its job to generate it again";
+    pub(crate) archived_image_unreadable(digest, reason) =
+        "cannot read the archived image {digest}: {reason}";
+    pub(crate) image_store_full(used_mb, limit_mb) =
+        "this node's image store is full ({used_mb} of {limit_mb} MB) and has no archived or \
+         expired image to evict; raise jobs.image_store_mb_max, or wait until jobs are archived or \
+         purged";
     pub(crate) artifact_unavailable(digest, unresponsive) =
         "no reachable node has the artifact {digest}; unresponsive nodes: {unresponsive}";
     pub(crate) input_image_not_found(field, digest) =
@@ -405,6 +411,18 @@ crate::message_catalog! {
     pub(crate) images_not_listed(node, reason) =
         "node {node} could not report which images only it stores: {reason}; retry";
     pub(crate) snapshot_failed(reason) = "{reason}";
+    pub(crate) archive_backlog_full(limit) =
+        "{limit} kept jobs await archiving, which is the limit; repair the object storage (see \
+         `atelier doctor`), raise archive.backlog_max, or submit without keep";
+    pub(crate) keep_needs_level(needed, level) =
+        "keeping results needs feature level {needed}, but the cluster is at level {level}";
+    pub(crate) keep_needs_storage() =
+        "this node has no object storage to keep results in; set storage.url on every node";
+    pub(crate) keep_without_result(job, phase) =
+        "job {job} has no results to keep: its phase is {phase}";
+    pub(crate) archive_unavailable(reason) = "cannot read the archive of kept results: {reason}";
+    pub(crate) archive_damaged(object) =
+        "the archived object {object} is missing or damaged; restore it in the object storage";
     pub(crate) backup_failed(reason) = "{reason}";
     pub(crate) mark_not_kept(index) =
         "this node no longer keeps the state at log entry {index}; place another mark";

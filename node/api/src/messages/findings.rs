@@ -13,6 +13,7 @@ crate::message_catalog! {
     pub(crate) check_disk() = "disk";
     pub(crate) check_certificate() = "certificate";
     pub(crate) check_backup() = "backup";
+    pub(crate) check_archive() = "archive";
     pub(crate) check_engine() = "engine";
     pub(crate) check_device() = "device";
     pub(crate) check_model() = "model";
@@ -75,6 +76,11 @@ crate::message_catalog! {
     pub(crate) fsync_failed(path, reason) = "{path}: {reason}";
     pub(crate) disk_free(gib) = "{gib} GiB free";
     pub(crate) disk_unreadable(reason) = "free space is unknown: {reason}";
+    pub(crate) check_image_store() = "image store";
+    pub(crate) image_store_used(used_mb, limit_mb) = "{used_mb} of {limit_mb} MB used";
+    pub(crate) fix_image_store_full() =
+        "this node refuses new jobs: raise jobs.image_store_mb_max, shorten the retention of jobs, \
+         or check that kept results are being archived";
     pub(crate) fix_slow_disk() =
         "every write waits for fsync: use a faster disk, or one with less other load";
     pub(crate) fix_disk_error() =
@@ -90,6 +96,17 @@ crate::message_catalog! {
         "replace the file with a new certificate; the node reloads it within seconds";
     pub(crate) fix_certificate_files() =
         "correct the files; until then the node uses the previous certificates";
+
+    // Kept results.
+    pub(crate) archive_current() = "no kept job awaits archiving";
+    pub(crate) archive_backlog(count, minutes) =
+        "kept jobs that await archiving: {count}; the oldest succeeded {minutes} min ago";
+    pub(crate) archive_attempt_failed(reason) = "the last attempt failed: {reason}";
+    pub(crate) archive_at_limit() = "new jobs to be kept are rejected (archive.backlog_max)";
+    pub(crate) fix_archive() =
+        "repair the object storage, or start the nodes that hold the images; archiving resumes \
+         by itself. Release a job whose image is lost with `atelier job keep --undo ID`";
+    pub(crate) fix_archive_storage() = "set storage.url on every node, and restart them in turn";
 
     // Backups.
     pub(crate) backup_none(directory) = "none yet in {directory}";

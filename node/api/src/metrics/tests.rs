@@ -77,6 +77,8 @@ fn whoever_takes_no_part_counts_as_nobody() {
 fn every_name_has_help_and_a_type() {
     let families = families(&complete());
     let expected = [
+        ("atelier_archive_backlog_jobs", "gauge"),
+        ("atelier_archive_oldest_age_seconds", "gauge"),
         ("atelier_artifact_bytes", "gauge"),
         ("atelier_artifacts", "gauge"),
         ("atelier_artifacts_corrupt", "counter"),

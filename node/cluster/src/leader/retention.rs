@@ -2,6 +2,7 @@
 //!
 //! Where there are too many, the oldest go of those that ended as most did: a wave of cancelled jobs does not push out
 //! finished pictures, nor pictures the dead letters.
+//! Jobs that await archiving are skipped, and do not count towards `retention.jobs`.
 //!
 //! A slice at a time, with a pause after each: whoever writes meanwhile waits for one slice at
 //! most. Keys of forgotten jobs are kept until a day after their job's end, so that a client that
@@ -32,6 +33,8 @@ const KEY_AGE_MS: u64 = 24 * 60 * 60 * 1_000;
 const YOUNG: Duration = Duration::from_secs(60);
 /// Between two notes of how far the log was.
 const NOTE_EVERY: Duration = Duration::from_secs(5);
+/// Between two searches that find nothing while jobs await archiving: each search walks past them.
+const BACKLOG_PAUSE: Duration = Duration::from_secs(1);
 
 const _: () = assert!(SLICE_KEYS_MAX <= FORGET_KEYS_MAX);
 const _: () = assert!(32 * FORGET_JOBS_MAX <= SLICE_BYTES);
@@ -44,6 +47,8 @@ pub struct Janitor {
     bytes_kept: u64,
     young: Duration,
     sliced: Option<Duration>,
+    // When a search last walked past jobs that await archiving, and found nothing.
+    skipped: Option<Duration>,
     // How far the log was at which time, by this leader's own clock; a dozen notes.
     notes: VecDeque<(Duration, LogIndex)>,
 }
@@ -55,6 +60,7 @@ impl Default for Janitor {
             bytes_kept: ENDED_BYTES_MAX,
             young: YOUNG,
             sliced: None,
+            skipped: None,
             notes: VecDeque::new(),
         }
     }
@@ -74,7 +80,8 @@ impl Janitor {
     /// Returns one slice, of jobs or else of keys, where there is anything to forget.
     pub fn decide(&mut self, at: Moment, view: &View) -> Option<Command> {
         let old = self.note(at.now, view.state.applied());
-        if self.next(at.now) > Some(Duration::ZERO) {
+        let is_resting = self.skipped.is_some_and(|skipped| at.now < skipped + BACKLOG_PAUSE);
+        if is_resting || self.next(at.now) > Some(Duration::ZERO) {
             return None;
         }
         // Before any age, so that what is too much goes all the same.
@@ -83,6 +90,8 @@ impl Janitor {
             .or_else(|| forget(too_old(wall_ms, view)))
             .or_else(|| keys(wall_ms, view));
         self.sliced = slice.is_some().then_some(at.now);
+        self.skipped =
+            (slice.is_none() && view.state.archive_backlog_count() > 0).then_some(at.now);
         slice
     }
 
@@ -111,9 +120,11 @@ impl Janitor {
     fn too_many(&self, old: LogIndex, view: &View) -> Vec<JobId> {
         let (state, mut jobs) = (&view.state, Vec::new());
         let kept = self.jobs_kept.unwrap_or_else(|| state.settings().retention_jobs());
-        let (mut count, mut bytes) = (state.terminal_count(), state.ended_bytes());
+        let backlog = state.archive_backlog_count();
+        let (mut count, mut bytes) = (state.terminal_count() - backlog, state.ended_bytes());
+        let succeeded = state.succeeded().filter(|(_, job)| job.can_be_purged());
         let mut phases = [
-            Ended { left: state.succeeded_count(), oldest: Box::new(state.succeeded()) },
+            Ended { left: state.succeeded_count() - backlog, oldest: Box::new(succeeded) },
             Ended { left: state.failed_count(), oldest: Box::new(state.failed()) },
             Ended { left: state.cancelled_count(), oldest: Box::new(state.cancelled()) },
         ];
@@ -147,7 +158,8 @@ fn too_old(wall_ms: u64, view: &View) -> Vec<JobId> {
     let ended_by = wall_ms.saturating_sub(age_ms);
     // In the order of their ends, so behind the first young one all are young.
     let old = view.state.terminal_oldest().take_while(|(_, job)| job.finished_ms < ended_by);
-    old.take(FORGET_JOBS_MAX).map(|(job, _)| *job).collect()
+    let purgeable = old.filter(|(_, job)| job.can_be_purged());
+    purgeable.take(FORGET_JOBS_MAX).map(|(job, _)| *job).collect()
 }
 
 fn keys(wall_ms: u64, view: &View) -> Option<Command> {

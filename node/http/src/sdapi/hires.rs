@@ -136,6 +136,7 @@ impl Hires {
             priority: Some(PRIORITY_MAX.into()),
             source: Some(wire::Source { image, strength: self.strength, mask: String::new() }),
             warnings: params.order.warnings.clone(),
+            keep: params.order.keep,
             ..self.order.clone()
         }
     }

@@ -57,6 +57,7 @@ impl Params {
             guidance,
             loras,
             model_version: front.pin_if_version(metadata::checkpoint(fields)),
+            keep: flag(fields, "keep", false),
             warnings,
             ..Order::default()
         };

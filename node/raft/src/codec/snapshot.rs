@@ -6,8 +6,8 @@ use super::entry::{log_id_from_proto, log_id_to_proto, membership_to_proto, stor
 use crate::types::SnapshotMeta;
 use atelier_codec::auth::{auth_from_proto, auth_to_proto};
 use atelier_codec::command::{
-    artifact_to_proto, artifacts_from_proto, job, job_bytes, kept, submit_from_proto,
-    submit_to_proto, warnings_from_proto, warnings_to_proto,
+    archive_from_proto, artifact_to_proto, artifacts_from_proto, job, job_bytes, kept,
+    submit_from_proto, submit_to_proto, warnings_from_proto, warnings_to_proto,
 };
 use atelier_codec::records::{
     author_from_proto, author_to_proto, change_from_proto, change_to_proto, value_from_proto,
@@ -341,6 +341,19 @@ fn act_from_proto(record: pb::TrailRecord) -> TrailRecord {
     }
 }
 
+/// Encodes one job as a snapshot stores it.
+pub fn encode_job(job: &Job) -> Vec<u8> {
+    job_to_proto(job, true).encode_to_vec()
+}
+
+/// Decodes what [`encode_job`] returns.
+///
+/// # Errors
+/// If the bytes are no job.
+pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
+    parse("job", bytes).and_then(job_from_proto)
+}
+
 /// Encodes a job; whole, or as much of it as format 1 has.
 fn job_to_proto(job: &Job, whole: bool) -> pb::JobRecord {
     let errors = job.attempts.iter().filter(|_| !whole).map(|it| it.error.clone());
@@ -371,6 +384,7 @@ fn job_to_proto(job: &Job, whole: bool) -> pb::JobRecord {
         tag: job.tag,
         stamp: job.stamp,
         retry_at_ms: job.retry_at_ms,
+        archive: job.archive as u32,
         model: job.model.as_deref().unwrap_or_default().to_owned(),
     }
 }
@@ -437,6 +451,7 @@ fn job_from_proto(job: pb::JobRecord) -> Result<Job, DecodeError> {
         tag: job.tag,
         stamp: job.stamp,
         retry_at_ms: job.retry_at_ms,
+        archive: archive_from_proto(job.archive)?,
     })
 }
 
@@ -511,6 +526,7 @@ mod tests {
                 retry_of: Some(JobId(u128::MAX)),
                 model: Some(text(limits::TEXT_BYTES_MAX).into()),
                 warnings: vec![warning.clone(); limits::WARNINGS_MAX],
+                keep: true,
             },
             accepted: LogIndex(most),
             sequence: most,
@@ -528,6 +544,7 @@ mod tests {
             tag: most,
             stamp: most,
             retry_at_ms: most,
+            archive: atelier_state::Archive::Archived,
         };
         for job in [emptied(&largest), largest] {
             let record = message::encoded_len(JOBS_TAG, &job_to_proto(&job, true)) as u64;

@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::fmt::Write as _;
 
+mod archive;
 mod auth;
 mod level;
 mod regions;

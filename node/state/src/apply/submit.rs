@@ -27,9 +27,10 @@ impl State {
             }
         }
         self.check_room(submit)?;
+        let archive = self.archive_of(submit)?;
         self.submit_sequence += 1;
         let own = self.with_shared_texts(submit.clone());
-        let mut job = Job::accept(own, index, self.submit_sequence);
+        let mut job = Job { archive, ..Job::accept(own, index, self.submit_sequence) };
         if self.has_level_2() {
             let weight = self.settings.queue_weight(&submit.tenant);
             let (tenant, priority) = (&submit.tenant, submit.priority);

@@ -1,6 +1,7 @@
 //! What each job shows by itself, and whether every index finds it.
 
 use super::{Invariant, Violation, ensure, within};
+use crate::archive::Archive;
 use crate::features;
 use crate::job::{Attempt, Job, Phase};
 use crate::lease::{FencingToken, Lease};
@@ -15,6 +16,7 @@ pub(super) fn check(state: &State, job: &Job) -> Result<(), Violation> {
     check_limits(job)?;
     check_level(state, job)?;
     check_job_warnings(state, job)?;
+    check_archive(state, job)?;
     check_life(state, job)?;
     check_phase(job)
 }
@@ -57,6 +59,18 @@ fn check_job_warnings(state: &State, job: &Job) -> Result<(), Violation> {
     ensure(fit.is_ok(), Invariant::S6, || format!("job {id} has warnings beyond the limits"))?;
     let is_allowed = state.features.0 >= features::WARNINGS || job.warnings().next().is_none();
     ensure(is_allowed, Invariant::S7, || format!("job {id} has warnings below their level"))
+}
+
+fn check_archive(state: &State, job: &Job) -> Result<(), Violation> {
+    let is_plain = !job.submit.keep && job.archive == Archive::NotKept;
+    let fits_phase = match job.archive {
+        Archive::NotKept => true,
+        Archive::Pending => !matches!(job.phase, Phase::Failed | Phase::Cancelled),
+        Archive::Archived => job.phase == Phase::Succeeded,
+    };
+    ensure(fits_phase && (is_plain || state.features.0 >= features::ARCHIVE), Invariant::S7, || {
+        format!("job {} is {} and has archive state {:?}", job.id(), job.phase.name(), job.archive)
+    })
 }
 
 /// Checks the numbers that a job collects over its life.

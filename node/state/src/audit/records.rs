@@ -22,6 +22,7 @@ pub(super) fn check(state: &State) -> Result<(), Violation> {
     check_trail(state)?;
     check_regions(state)?;
     check_auth(state)?;
+    check_backlog(state)?;
     let unfinished = state.jobs.iter().filter(|(_, job)| !job.phase.is_terminal());
     let timed = unfinished.filter(|(_, job)| job.submit.deadline_ms > 0);
     let deadlines: OrdSet<_> = timed.map(|(id, job)| (job.submit.deadline_ms, *id)).collect();
@@ -47,6 +48,14 @@ fn check_level(state: &State) -> Result<(), Violation> {
         && state.marked.0 == 0
         && state.trail.is_empty();
     ensure(is_plain, Invariant::S7, || "records of feature level 2 at level 1".to_owned())
+}
+
+fn check_backlog(state: &State) -> Result<(), Violation> {
+    let waiting = state.jobs.values().filter(|job| job.awaits_archiving());
+    let backlog: OrdSet<_> = waiting.map(|job| (job.finished, job.id())).collect();
+    ensure(state.backlog == backlog, Invariant::S7, || {
+        format!("{} jobs await archiving, {} are indexed", backlog.len(), state.backlog.len())
+    })
 }
 
 fn check_auth(state: &State) -> Result<(), Violation> {

@@ -5,6 +5,7 @@
 mod rest;
 
 use super::{Invariant, Violation, ensure, registry, violation};
+use crate::archive::Archive;
 use crate::command::{Command, Submit};
 use crate::features;
 use crate::job::{Job, JobId, Phase};
@@ -133,6 +134,7 @@ impl Step<'_> {
             _ => false,
         };
         ensure(is_named, Invariant::S5, || format!("job {id} is gone without Forget"))?;
+        ensure(!job.awaits_archiving(), Invariant::S5, || format!("job {id} is gone unarchived"))?;
         ensure(job.phase.is_terminal(), Invariant::S5, || {
             format!("job {id} was forgotten while {}", job.phase.name())
         })
@@ -140,6 +142,16 @@ impl Step<'_> {
 
     fn check_changed(&self, old: &Job, new: &Job) -> Result<(), Violation> {
         let id = old.id();
+        if let Command::SetArchive(set) = self.command {
+            let is_as_asked = set.job == id
+                && old.archive != Archive::Archived
+                && *new == Job { archive: set.archive, ..old.clone() };
+            return ensure(is_as_asked, Invariant::S1, || format!("job {id} changed by {set:?}"));
+        }
+        let has_no_result = matches!(new.phase, Phase::Failed | Phase::Cancelled);
+        ensure(has_no_result || old.archive == new.archive, Invariant::S1, || {
+            format!("job {id} changed its archive state by {:?}", self.command)
+        })?;
         ensure(!old.phase.is_terminal(), Invariant::S1, || {
             format!("job {id} changed after it was {}", old.phase.name())
         })?;
@@ -295,10 +307,9 @@ impl Step<'_> {
             (Command::Cancel(cancel), _) => {
                 after.job(cancel.job).is_some_and(|job| job.phase == Phase::Cancelled)
             }
-            (Command::Forget(forget), _) => forget
-                .jobs
-                .iter()
-                .all(|job| after.job(*job).is_none_or(|job| !job.phase.is_terminal())),
+            (Command::Forget(forget), _) => {
+                forget.jobs.iter().all(|job| after.job(*job).is_none_or(|job| !job.can_be_purged()))
+            }
             (Command::AllocateNode(_), Reply::NodeAllocated { node }) => {
                 after.node(*node).is_some() && self.before.node(*node).is_none()
             }

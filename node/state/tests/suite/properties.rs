@@ -438,6 +438,7 @@ fn submits() -> BoxedStrategy<Command> {
                 kind: kind.into(),
                 parameters,
                 traceparent,
+                keep: false,
                 tracestate,
                 submitted_ms,
                 attempts_max,

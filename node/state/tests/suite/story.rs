@@ -183,6 +183,9 @@ impl<'a> Line<'a> {
                 finished_ms: 2_000,
             }),
             "forget" => Command::Forget(Forget { jobs: self.jobs() }),
+            "keep" => self.set_archive(atelier_state::Archive::Pending),
+            "unkeep" => self.set_archive(atelier_state::Archive::NotKept),
+            "archived" => self.set_archive(atelier_state::Archive::Archived),
             "allocate" => Command::AllocateNode(AllocateNode { address: self.text("address", "") }),
             "register" => Command::RegisterNode(self.register()),
             "remove" => {
@@ -190,6 +193,10 @@ impl<'a> Line<'a> {
             }
             _ => return None,
         })
+    }
+
+    fn set_archive(&self, archive: atelier_state::Archive) -> Command {
+        Command::SetArchive(atelier_state::SetArchive { job: self.job(1), archive })
     }
 
     fn jobs(&self) -> Vec<JobId> {
@@ -248,6 +255,7 @@ impl<'a> Line<'a> {
             retry_of: self.option("retry").map(job_id),
             model: None,
             warnings: self.warnings(),
+            keep: self.0.contains(&"keep"),
         }
     }
 

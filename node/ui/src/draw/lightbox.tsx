@@ -8,6 +8,7 @@ import { Dialog } from "../parts/dialog";
 import { useImageUrl } from "../parts/image-url";
 import { Icon } from "../parts/icon";
 import { locale, t } from "../texts";
+import { Keep } from "./archive";
 import { fill } from "./form-state";
 import { say } from "./received";
 import { tiles, type Tile } from "./gallery-state";
@@ -82,6 +83,7 @@ function Open({ tile }: { tile: Tile }) {
           label={t.value.copyParameters}
           copy={() => copyText(infotext(job, index, sides.width, sides.height, modelOf(job, members.value)))}
         />
+        <Keep key={job.id} job={job} />
       </div>
       <Warnings job={job} />
       <dl class="facts">

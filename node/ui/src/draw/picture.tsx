@@ -5,6 +5,7 @@ import { useState } from "preact/hooks";
 import { artifactUrl } from "../api";
 import { useImageUrl } from "../parts/image-url";
 import { t } from "../texts";
+import { ArchiveBadge } from "./archive";
 import type { Tile } from "./gallery-state";
 
 /** A banner, or a column, is cut where it would leave the others no room. */
@@ -28,6 +29,7 @@ export function PictureButton({ tile }: { tile: Tile }) {
         <img src={src} alt="" loading="lazy" decoding="async" onError={onError}
           onLoad={({ currentTarget: { naturalWidth, naturalHeight } }) => setShape(naturalWidth / naturalHeight)} />
       )}
+      <ArchiveBadge job={job} />
     </button>
   );
 }

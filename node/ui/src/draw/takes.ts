@@ -16,7 +16,7 @@ export async function lookWhatIsTaken(): Promise<void> {
   try {
     if (!may("view")) {
       // This role cannot read the cluster's status, so every field is offered and the node decides.
-      takes.value = { image: true, guidance: true, loras: (await getLoras()).loras.map(({ name }) => name) };
+      takes.value = { image: true, guidance: true, keep: true, loras: (await getLoras()).loras.map(({ name }) => name) };
       takesKnown.value = true;
       return;
     }

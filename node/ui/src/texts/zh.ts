@@ -10,6 +10,8 @@ import { warningInChinese } from "./warnings";
 
 /** What the settings are; the peers say it in English, also of one that is too new to stand here. */
 const settings: Record<string, string> = {
+  "archive.backlog_max": "最多可有多少个已成功的任务等待归档；达到后，新的保留请求会被拒绝",
+  "archive.keep": "把该租户每个新任务的结果归档到对象存储",
   "health.breaker_failures": "连续失败多少次尝试后打开工作节点的熔断器；0：从不",
   "health.breaker_open_s": "退出调度或过慢的工作节点等待多久后接受探测",
   "health.breaker_successes": "连续多少次探测或检查成功后节点恢复调度",
@@ -217,6 +219,11 @@ export const zh: Texts = {
   previous: "上一张",
   next: "下一张",
   download: "下载",
+  keep: "保留",
+  keepHint: "把此任务的图片归档到对象存储，保留期过后仍可读取",
+  archivePending: "待归档",
+  archived: "已归档",
+  notKept: (why) => `未能保留该任务：${why}`,
   copyPicture: "复制图片",
   copyParameters: "复制参数",
   again: "复用参数",
@@ -331,7 +338,7 @@ export const zh: Texts = {
   range: "范围",
   about: "说明",
   unit: (unit) => units[unit] ?? unit,
-  settingAbout: (key) => settings[key.startsWith("queue.weight.") ? "queue.weight" : key],
+  settingAbout: (key) => settings[["queue.weight", "archive.keep"].find((it) => key.startsWith(`${it}.`)) ?? key],
   isDefault: "默认",
   isChanged: "已更改",
   on: "true",

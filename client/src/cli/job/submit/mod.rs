@@ -66,9 +66,11 @@ async fn submit_rows(
         if rows.recv_many(&mut read, BATCH_JOBS_MAX).await == 0 {
             return tally.finish(context);
         }
+        let kept = read.iter().flatten().filter(|row| row.options.keep);
+        let kept = kept.map(|row| row.number).collect();
         let (batch, unreadable) = InputImages::default().attach_all(client, read).await;
         context.say_on_interrupt(tally.resume_hint());
-        let sent = send::send(context, client, &batch, &mut tally).await;
+        let sent = send::send(context, client, &batch, &kept, &mut tally).await;
         context.say_on_interrupt(tally.resume_hint());
         for answered in tally.take_answered() {
             if let Some(downloads) = &downloads

@@ -1,6 +1,6 @@
 //! Submits one batch, and reports its outcomes in the order of the file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use atelier_client::{BatchOutcome, BatchRefusal, Client, Error, RefusalKind, Submission};
@@ -17,11 +17,12 @@ const FULL_PAUSE: Duration = Duration::from_secs(1);
 pub(super) type Numbered = (u64, Submission);
 
 /// Submits a batch. Rows that find the queue full are retried until none is accepted within the
-/// timeout.
+/// timeout. `kept` has the numbers of the rows to keep.
 pub(super) async fn send(
     context: &Context,
     client: &Client,
     batch: &[Numbered],
+    kept: &BTreeSet<u64>,
     tally: &mut Tally,
 ) -> Result<(), Failure> {
     let patience = context.connection.timeout.unwrap_or(PATIENCE_CHANGE);
@@ -39,7 +40,8 @@ pub(super) async fn send(
     }
     let failure = loop {
         let wanted: Vec<Submission> = waiting.iter().map(|(_, wanted)| wanted.clone()).collect();
-        let outcomes = match client.submit_batch(&wanted).await {
+        let keeps = |at: usize| kept.contains(&waiting[at].0);
+        let outcomes = match client.submit_batch_keeping(&wanted, keeps).await {
             Ok(outcomes) => outcomes,
             Err(error) => {
                 doubt(&mut unreported, &error);

@@ -1,6 +1,8 @@
 //! JSON output for jobs.
 
-use atelier_client::{Artifact, FailedAttempt, Job, Lora, Progress, TextToImage, Warning};
+use atelier_client::{
+    ArchiveState, Artifact, FailedAttempt, Job, JobDetails, Lora, Progress, TextToImage, Warning,
+};
 use serde::Serialize;
 
 use crate::cli::output::text::{filled, rfc3339};
@@ -41,6 +43,8 @@ pub(crate) struct JobView {
     parameters: Option<ParametersView>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<WarningView>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    archive: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -111,6 +115,13 @@ impl JobView {
     }
 }
 
+impl From<&JobDetails> for JobView {
+    fn from(JobDetails { job, warnings, archive, .. }: &JobDetails) -> Self {
+        let archive = (*archive != ArchiveState::NotKept).then(|| archive.to_string());
+        Self { archive, ..Self::with_warnings(job, warnings) }
+    }
+}
+
 impl From<&Job> for JobView {
     fn from(job: &Job) -> Self {
         Self {
@@ -136,6 +147,7 @@ impl From<&Job> for JobView {
             retry_of: job.retry_of.map(|job| job.to_string()),
             parameters: job.parameters.as_ref().map(ParametersView::from),
             warnings: Vec::new(),
+            archive: None,
         }
     }
 }

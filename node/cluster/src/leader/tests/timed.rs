@@ -150,6 +150,28 @@ fn jobs_are_forgotten_by_age_and_their_keys_a_day_after_their_end() {
 }
 
 #[test]
+fn retention_passes_over_jobs_that_await_archiving() {
+    for (setting, value) in [("retention.jobs", 0), ("retention.age_s", 60)] {
+        let mut world = leveled();
+        let level = atelier_state::features::ARCHIVE;
+        world.apply(&[Command::RaiseFeatures(RaiseFeatures { level })]);
+        world.set(setting, SettingValue::Number(value));
+        // More kept jobs than one slice has.
+        for job in 1..=301 {
+            world.apply(&[Command::Submit(Submit { keep: job <= 300, ..submit(job) })]);
+            let assign = Assign { job: JobId(job), node: NodeId(1), incarnation: 1 };
+            world.apply(&[Command::Assign(assign)]);
+            world.complete(JobId(job));
+        }
+        world.live();
+        world.pass(60_001);
+        let forget = Command::Forget(Forget { jobs: vec![JobId(301)] });
+        assert!(world.live().contains(&forget), "{setting}");
+        assert_eq!(world.state.terminal_count(), 300);
+    }
+}
+
+#[test]
 fn retention_goes_in_slices_with_a_pause_between() {
     let mut world = leveled();
     world.set("retention.jobs", SettingValue::Number(10));

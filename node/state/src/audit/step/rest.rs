@@ -1,6 +1,7 @@
 //! What one command may have done beside jobs and nodes: the order, keys, settings, the trail.
 
 use super::Step;
+use crate::archive::Archive;
 use crate::audit::{Invariant, Violation, ensure};
 use crate::command::{Command, Submit, TenantKey};
 use crate::fair::{PRIORITIES, Tags};
@@ -252,6 +253,9 @@ impl Step<'_> {
                     && labels.all(|(it, value)| node.labels.get(it) == Some(value))
             }),
             Command::RaiseFeatures(raise) => after.features.0 >= raise.level,
+            Command::SetArchive(set) => after
+                .job(set.job)
+                .is_some_and(|job| [set.archive, Archive::Archived].contains(&job.archive)),
             Command::Mark => after.marked == after.applied,
             Command::NoteAct(note) => {
                 let last = after.trail().next_back();

@@ -88,6 +88,9 @@ export const errors: Record<string, string> = {
   // Images and artifacts.
   artifact_not_found: "没有节点存有 {digest}",
   image_lost: "图片 {digest} 已丢失：没有节点存有副本；请重试其任务以重新生成",
+  archived_image_unreadable: "无法读取已归档的图片 {digest}：{reason}",
+  image_store_full:
+    "此节点的图片存储已满（{used_mb} / {limit_mb} MB），且没有可清除的已归档或已过期图片；请调高 jobs.image_store_mb_max，或等待任务归档或清除",
   artifact_unavailable: "可访问的节点都没有 {digest}；有 {unresponsive} 个节点没有响应",
   input_image_not_found: "{field}：没有节点存有 {digest}；请先上传图片",
   image_empty: "图片为空；应为 PNG、JPEG 或 WebP",
@@ -235,6 +238,13 @@ export const errors: Record<string, string> = {
   member_token_unchecked:
     "无法检查节点 {node} 的 cluster_token（{reason}）；请启动、升级或移除该节点",
   snapshot_failed: "快照失败（{reason}）",
+  archive_backlog_full:
+    "已有 {limit} 个保留的任务等待归档，达到上限；请修复对象存储（见 `atelier doctor`）、调高 archive.backlog_max，或不带 keep 提交",
+  keep_needs_level: "保留结果需要功能级别 {needed}，而集群处于级别 {level}",
+  keep_needs_storage: "此节点没有用于保留结果的对象存储；请在每个节点上设置 storage.url",
+  keep_without_result: "任务 {job} 没有可保留的结果：其状态为 {phase}",
+  archive_unavailable: "无法读取已保留结果的归档（{reason}）",
+  archive_damaged: "归档对象 {object} 已丢失或损坏；请在对象存储中恢复它",
   backup_failed: "备份失败（{reason}）",
   mark_not_kept: "此节点已不再保留日志条目 {index} 处的状态；请重新放置标记",
 };

@@ -11,6 +11,7 @@ export const findings: Record<string, string> = {
   check_disk: "磁盘空间",
   check_certificate: "证书",
   check_backup: "备份",
+  check_archive: "归档",
   check_engine: "引擎",
   check_device: "设备",
   check_model: "模型",
@@ -65,6 +66,15 @@ export const findings: Record<string, string> = {
   certificate_reload_failed: "未能加载更改后的文件：{reason}",
   fix_renew_certificate: "请用新证书替换该文件；节点会在几秒内重新加载",
   fix_certificate_files: "请更正这些文件；在此之前节点仍使用原来的证书",
+
+  // Kept results.
+  archive_current: "没有等待归档的任务",
+  archive_backlog: "有 {count} 个保留的任务等待归档；最早的一个在 {minutes} 分钟前成功",
+  archive_attempt_failed: "最近一次归档失败：{reason}",
+  archive_at_limit: "新的保留请求会被拒绝（archive.backlog_max）",
+  fix_archive:
+    "请修复对象存储，或启动持有图片的节点；归档会自动继续。图片已丢失的任务可用 `atelier job keep --undo ID` 释放",
+  fix_archive_storage: "请在每个节点上设置 storage.url，并依次重启",
 
   // Backups.
   backup_none: "{directory} 中尚无备份",

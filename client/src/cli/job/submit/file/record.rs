@@ -30,6 +30,7 @@ pub(super) const FIELDS: &[&str] = &[
     "job_id",
     "deadline_s",
     "max_runtime_s",
+    "keep",
 ];
 /// Above 2^53, a float stands for several integers.
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
@@ -68,6 +69,7 @@ impl Record {
         job.job_id = id.map_err(|why| format!("job_id: {why}"))?;
         job.deadline = self.whole("deadline_s", u32::MAX)?.or(job.deadline);
         job.max_runtime = self.whole("max_runtime_s", u32::MAX)?.or(job.max_runtime);
+        job.keep = self.flag("keep")?.unwrap_or(job.keep);
         if job.image.is_none() && (job.mask.is_some() || job.strength.is_some()) {
             return Err("mask and strength: expected an image as well".to_owned());
         }
@@ -87,6 +89,16 @@ impl Record {
 
     fn filled(&self, name: &str) -> Option<&Value> {
         self.fields.get(name).filter(|value| !value.is_null() && value.as_str() != Some(""))
+    }
+
+    fn flag(&self, name: &str) -> Result<Option<bool>, String> {
+        let Some(value) = self.filled(name) else { return Ok(None) };
+        let text = value.as_str().map_or_else(|| value.to_string(), |it| it.trim().to_lowercase());
+        match text.as_str() {
+            "true" | "yes" | "1" => Ok(Some(true)),
+            "false" | "no" | "0" => Ok(Some(false)),
+            _ => Err(format!("{name}: expected true or false, got {value}")),
+        }
     }
 
     fn float(&self, name: &str) -> Result<Option<f64>, String> {

@@ -109,3 +109,14 @@ async fn errors_name_the_line_the_field_and_the_format() {
         assert!(error.contains(cause) && error.contains(format), "{cause}: {error}");
     }
 }
+
+#[tokio::test]
+async fn the_keep_column_overrides_the_flag() {
+    let table = b"prompt,keep\na,TRUE\nb,no\nc,\n";
+    for (flags, expected) in [(&[][..], [true, false, false]), (&["--keep"], [true, false, true])] {
+        let read = rows("jobs.csv", table, flags).await.unwrap();
+        assert_eq!(Vec::from_iter(read.iter().map(|row| row.options.keep)), expected);
+    }
+    let refused = rows("jobs.csv", b"prompt,keep\na,maybe\n", &[]).await.err().unwrap();
+    assert!(refused.contains("keep: expected true or false"), "{refused}");
+}

@@ -1,0 +1,119 @@
+//! Kept results, which the cluster archives in object storage.
+
+use std::fmt;
+
+use atelier_proto::client::v1 as wire;
+
+use crate::budget::Kind;
+use crate::client::Client;
+use crate::convert;
+use crate::error::Error;
+use crate::types::{Job, JobId, Warning};
+
+/// The feature level from which a cluster keeps results.
+pub const ARCHIVE_LEVEL: u32 = 12;
+
+/// Whether a job's results are kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ArchiveState {
+    /// Not kept: the job is purged after its retention.
+    NotKept,
+    /// Kept: once it has succeeded, the job is not purged before it is archived.
+    Pending,
+    /// In object storage, from where the cluster serves it after a purge.
+    Archived,
+}
+
+impl fmt::Display for ArchiveState {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            Self::NotKept => "none",
+            Self::Pending => "pending",
+            Self::Archived => "archived",
+        })
+    }
+}
+
+/// A job with everything else that the cluster reports about it.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct JobDetails {
+    /// The job.
+    pub job: Job,
+    /// Its warnings.
+    pub warnings: Vec<Warning>,
+    /// Whether it is kept.
+    pub archive: ArchiveState,
+}
+
+impl Client {
+    /// Reads one job with its warnings and its archive state.
+    ///
+    /// # Errors
+    /// As [`Client::job`].
+    ///
+    /// # Cancel safety
+    /// Changes nothing.
+    pub async fn job_details(&self, job: JobId) -> Result<JobDetails, Error> {
+        let request = wire::GetJobRequest { job_id: job.to_string() };
+        let reply = self
+            .call(Kind::Read, request, |mut rpc, request| async move { rpc.get_job(request).await })
+            .await?;
+        details(reply)
+    }
+
+    /// Has a job's results archived once it has succeeded. Repeating it is harmless.
+    ///
+    /// # Errors
+    /// - [`Error::NotFound`]: no such job.
+    /// - [`Error::Conflict`]: the job failed or was cancelled, the node has no object storage, too
+    ///   many jobs await archiving, or the cluster is below [`ARCHIVE_LEVEL`].
+    ///
+    /// # Cancel safety
+    /// When dropped the outcome is unknown: call it again.
+    pub async fn keep(&self, job: JobId) -> Result<JobDetails, Error> {
+        self.set_keep(job, false).await
+    }
+
+    /// Stops keeping a job. One that is already archived stays so.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] if there is no such job.
+    ///
+    /// # Cancel safety
+    /// When dropped the outcome is unknown: call it again.
+    pub async fn stop_keeping(&self, job: JobId) -> Result<JobDetails, Error> {
+        self.set_keep(job, true).await
+    }
+
+    async fn set_keep(&self, job: JobId, undo: bool) -> Result<JobDetails, Error> {
+        self.check_archive_level().await?;
+        let request = wire::KeepJobRequest { job_id: job.to_string(), undo };
+        let reply = self
+            .call(Kind::Repeatable("keep the job"), request, |mut rpc, request| async move {
+                rpc.keep_job(request).await
+            })
+            .await?;
+        details(reply)
+    }
+}
+
+pub(crate) fn check_level(features: u32) -> Result<(), Error> {
+    (features >= ARCHIVE_LEVEL).then_some(()).ok_or_else(|| Error::Conflict {
+        message: format!(
+            "keeping results needs feature level {ARCHIVE_LEVEL}, but the cluster is at level \
+             {features}; upgrade every node"
+        ),
+        leader: None,
+    })
+}
+
+fn details(job: wire::Job) -> Result<JobDetails, Error> {
+    let archive = match job.archive() {
+        wire::ArchiveState::Unspecified => ArchiveState::NotKept,
+        wire::ArchiveState::Pending => ArchiveState::Pending,
+        wire::ArchiveState::Archived => ArchiveState::Archived,
+    };
+    Ok(JobDetails { warnings: convert::warnings(&job), job: convert::job(job)?, archive })
+}

@@ -1,0 +1,35 @@
+//! The check of the jobs that await archiving.
+
+use super::{failure, passed, warning};
+use crate::archive::backlog_age_s;
+use crate::messages::findings as text;
+use atelier_ports::archive::ArchiveService;
+use atelier_proto::client::v1 as wire;
+use atelier_state::State;
+
+/// The wait for archiving above which the check warns, even if no attempt has failed.
+const LATE_S: u64 = 15 * 60;
+
+/// Returns nothing on a node without storage while no job waits.
+pub(super) fn check(
+    state: &State,
+    archive: Option<&dyn ArchiveService>,
+    now_ms: u64,
+) -> Option<wire::Finding> {
+    let (check, count) = (text::check_archive(), state.archive_backlog_count());
+    if count == 0 {
+        return archive.map(|_| passed(check, text::archive_current()));
+    }
+    let (age_s, failed) = (backlog_age_s(state, now_ms), archive.and_then(|it| it.failure()));
+    let mut found = vec![text::archive_backlog(count, age_s / 60)];
+    found.extend(failed.as_ref().map(text::archive_attempt_failed));
+    let fix = if archive.is_some() { text::fix_archive() } else { text::fix_archive_storage() };
+    Some(if count >= state.settings().archive_backlog_max() {
+        found.push(text::archive_at_limit());
+        failure(check, found, fix)
+    } else if failed.is_some() || age_s > LATE_S {
+        warning(check, found, fix)
+    } else {
+        passed(check, found)
+    })
+}

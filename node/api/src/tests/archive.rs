@@ -1,0 +1,107 @@
+//! Keeping jobs, and reading them after their purge.
+
+use super::models::context;
+use super::tenants::keyed;
+use super::*;
+use atelier_backup::archive::{Archiver, ArchiverParts};
+use atelier_ports::blobs::{BlobStore, MemoryBlobs};
+use atelier_state::auth::Role;
+use atelier_state::{Forget, features};
+use wire::ArchiveState::{Archived, Pending, Unspecified};
+
+fn kept_cat() -> wire::SubmitRequest {
+    wire::SubmitRequest { keep: true, ..cat() }
+}
+
+fn raise(world: &World) {
+    world.log.apply(&[Command::RaiseFeatures(RaiseFeatures { level: features::ARCHIVE })]);
+}
+
+/// Gives the node object storage, and replaces its artifact store with an empty one.
+fn add_storage(world: &mut World, blobs: &MemoryBlobs) -> Arc<Archiver> {
+    let empty = Arc::into_inner(self::world().gateway.artifacts).expect("nothing shares it");
+    world.gateway.artifacts = Arc::new(empty.with_bucket(Some(Arc::new(blobs.clone()))));
+    let log = world.log.clone();
+    let archiver = Arc::new(Archiver::new(ArchiverParts {
+        blobs: Arc::new(blobs.clone()),
+        artifacts: world.gateway.artifacts.clone(),
+        status: log.status(),
+        view: log.view(),
+        clock: world.gateway.clock.clone(),
+        propose: Arc::new(move |command| {
+            log.apply(&[command]);
+            std::future::ready(Ok(())).boxed()
+        }),
+    }));
+    world.gateway.archive = Some(archiver.clone());
+    archiver
+}
+
+#[tokio::test(start_paused = true)]
+async fn keep_is_refused_below_its_level_and_without_storage() {
+    let world = world();
+    let early = world.refused_submit(Request::new(kept_cat())).await;
+    assert!(early.message().contains("feature level 12"), "{early}");
+    raise(&world);
+    let request = wire::KeepJobRequest { job_id: world.submit().await.job_id, undo: false };
+    let later = world.gateway.set_keep(&context(), &request).await.expect_err("refused");
+    for refused in [later, world.refused_submit(Request::new(kept_cat())).await] {
+        assert_eq!(refused.code(), Code::FailedPrecondition);
+        assert!(refused.message().contains("storage.url"), "{refused}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repeat_adds_keep_and_only_the_owner_undoes_it() {
+    let (mut world, ada) = (world(), keyed(Role::Generate, "ada"));
+    raise(&world);
+    add_storage(&mut world, &MemoryBlobs::default());
+    let job_id = world.gateway.submit_job(&ada, cat()).await.expect("accepted").job_id;
+    let repeat = wire::SubmitRequest { job_id: job_id.clone(), ..kept_cat() };
+    assert!(world.gateway.submit_job(&ada, repeat).await.expect("accepted").duplicate);
+    let undo = wire::KeepJobRequest { job_id: job_id.clone(), undo: true };
+    let other = world.gateway.set_keep(&keyed(Role::Generate, "bob"), &undo).await;
+    assert_eq!(other.expect_err("not visible").code(), Code::NotFound);
+    assert_eq!(world.gateway.read_job(&ada, &job_id).await.expect("own").archive(), Pending);
+    assert_eq!(world.gateway.set_keep(&ada, &undo).await.expect("own").archive(), Unspecified);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_purged_job_and_its_image_are_served_to_its_tenant_from_the_archive() {
+    let (mut world, ada, blobs) = (world(), keyed(Role::Generate, "ada"), MemoryBlobs::default());
+    raise(&world);
+    world.register(1);
+    let archiver = add_storage(&mut world, &blobs);
+    let job = id(&world.gateway.submit_job(&ada, kept_cat()).await.expect("accepted"));
+    let digest = world.gateway.artifact_store().put("png".into()).await.expect("stored");
+    let media_type = "image/png".to_owned();
+    let artifacts = vec![ArtifactRef { digest, bytes: 3, media_type, holders: vec![NodeId(1)] }];
+    let token = world.assign(job, 1);
+    let complete = Complete { job, token, artifacts, warnings: Vec::new(), finished_ms: 1 };
+    world.log.apply(&[Command::Complete(complete)]);
+    let mut view = world.log.view();
+    tokio::select! {
+        () = archiver.run(CancellationToken::new()) => unreachable!("it is not shut down"),
+        _ = view.wait_for(|view| view.state.is_archived(&digest)) => {}
+    }
+    let (id, digest) = (job.to_string(), digest.to_string());
+    let before = world.gateway.read_job(&ada, &id).await.expect("own");
+    assert_eq!(before.archive(), Archived);
+
+    world.log.apply(&[Command::Forget(Forget { jobs: vec![job] })]);
+    add_storage(&mut world, &blobs);
+    for caller in [&ada, &keyed(Role::Operate, "")] {
+        assert_eq!(world.gateway.read_job(caller, &id).await.expect("archived"), before);
+        assert_eq!(world.gateway.read_artifact(caller, &digest).await.expect("archived"), "png");
+    }
+    for caller in [keyed(Role::Generate, "bob"), keyed(Role::View, "")] {
+        let job = world.gateway.read_job(&caller, &id).await.expect_err("not visible");
+        let image = world.gateway.read_artifact(&caller, &digest).await.expect_err("not visible");
+        assert_eq!([job.code(), image.code()], [Code::NotFound; 2]);
+    }
+
+    let name = format!("results/ada/{id}/0.png");
+    blobs.put(&name, "other".into()).await.expect("memory takes it");
+    let damaged = world.gateway.read_artifact(&ada, &digest).await.expect_err("damaged");
+    assert!(damaged.message().contains(&name), "{damaged}");
+}

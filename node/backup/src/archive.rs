@@ -1,0 +1,147 @@
+//! Archives kept results in object storage, and reads them after their purge.
+//!
+//! ```text
+//!   backlog ──► PNG files ──► job.json ──► index objects ──► SetArchive(Archived)
+//! ```
+//!
+//! Every object follows from its job, so repeating a step, on any node, is harmless. The leader
+//! archives at once. Other nodes take over jobs that have waited, which covers a leader that has no
+//! storage or cannot reach it. Nothing here runs on the path of a submission.
+
+mod document;
+mod layout;
+mod read;
+mod schedule;
+#[cfg(test)]
+mod tests;
+
+use atelier_artifacts::{Artifacts, FetchError};
+use atelier_ports::blobs::{BlobError, BlobStore};
+use atelier_ports::view::View;
+use atelier_ports::{Clock, RaftStatus};
+use atelier_state::{Archive, Command, Job, SetArchive};
+use futures_util::future::{BoxFuture, join_all};
+use layout::{Entry, Key};
+use schedule::Schedule;
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+/// Between two searches for a job that is due.
+const IDLE: Duration = Duration::from_millis(250);
+
+/// Commits a command, or returns why it may not have been committed.
+pub type Propose = Arc<dyn Fn(Command) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+
+/// What an [`Archiver`] is built from.
+pub struct ArchiverParts {
+    /// The object storage.
+    pub blobs: Arc<dyn BlobStore>,
+    /// The artifact store.
+    pub artifacts: Arc<Artifacts>,
+    /// Raft's status.
+    pub status: watch::Receiver<RaftStatus>,
+    /// The applied state.
+    pub view: watch::Receiver<View>,
+    /// The node's clock.
+    pub clock: Arc<dyn Clock>,
+    /// Marks jobs as archived.
+    pub propose: Propose,
+}
+
+/// One node's access to the archive of kept results.
+pub struct Archiver {
+    parts: ArchiverParts,
+    schedule: Mutex<Schedule>,
+}
+
+/// Why a job was not archived.
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error(transparent)]
+    Storage(#[from] BlobError),
+    #[error(transparent)]
+    Image(#[from] FetchError),
+    #[error("cannot mark it as archived: {0}")]
+    Mark(String),
+}
+
+impl Archiver {
+    /// Creates the archiver of a node that has object storage.
+    pub fn new(parts: ArchiverParts) -> Archiver {
+        Archiver { parts, schedule: Mutex::default() }
+    }
+
+    /// Archives the backlog until `shutdown`.
+    pub async fn run(self: Arc<Self>, shutdown: CancellationToken) {
+        tokio::select! {
+            biased;
+            () = shutdown.cancelled() => {}
+            never = self.archive_forever() => match never {},
+        }
+    }
+
+    async fn archive_forever(&self) -> Infallible {
+        loop {
+            if !self.archive_due().await {
+                self.parts.clock.sleep(IDLE).await;
+            }
+        }
+    }
+
+    /// Tries to archive a few jobs, and returns whether any was due.
+    async fn archive_due(&self) -> bool {
+        let (state, clock) = (self.parts.view.borrow().state.clone(), &self.parts.clock);
+        let status = self.parts.status.borrow().clone();
+        let jobs = self.schedule().due(&state, &status, clock.now());
+        drop(state);
+        let outcomes = join_all(jobs.iter().map(|job| self.archive(job))).await;
+        let mut schedule = self.schedule();
+        for (job, outcome) in jobs.iter().map(Job::id).zip(&outcomes) {
+            match outcome {
+                Ok(()) => tracing::debug!(%job, "job archived"),
+                Err(error) => tracing::warn!(%job, %error, "cannot archive a job; will retry"),
+            }
+            schedule.record(job, outcome.as_ref().err().map(Failure::to_string), clock.now());
+        }
+        if outcomes.iter().any(Result::is_ok) {
+            schedule.storage_works();
+        } else if outcomes.iter().any(|outcome| matches!(outcome, Err(Failure::Storage(_)))) {
+            schedule.storage_fails(clock.now());
+        }
+        !jobs.is_empty()
+    }
+
+    async fn archive(&self, job: &Job) -> Result<(), Failure> {
+        let (blobs, directory) = (&self.parts.blobs, layout::directory(job));
+        let (mut stored, mut entries) = (Vec::new(), Vec::new());
+        for image in document::images(job) {
+            let bytes = match self.parts.artifacts.fetch(image.digest).await {
+                // A lost input must not cost the results.
+                Err(FetchError::NotFound(_)) if image.seed.is_none() => continue,
+                fetched => fetched?,
+            };
+            let object = format!("{directory}/{}", image.file);
+            blobs.put(&object, bytes).await?;
+            entries.push((Key::Image(image.digest), Entry::new(job, object, image.digest)));
+            stored.push(image);
+        }
+        let (object, json) = (format!("{directory}/job.json"), document::encode(job, &stored));
+        let digest = atelier_artifacts::digest_of(&json).await;
+        blobs.put(&object, json).await?;
+        entries.push((Key::Job(job.id()), Entry::new(job, object, digest)));
+        for (key, entry) in entries {
+            for tenant in [Some(&*job.submit.tenant), None] {
+                blobs.put(&key.name(tenant), entry.encode()).await?;
+            }
+        }
+        let mark = SetArchive { job: job.id(), archive: Archive::Archived };
+        (self.parts.propose)(Command::SetArchive(mark)).await.map_err(Failure::Mark)
+    }
+
+    fn schedule(&self) -> MutexGuard<'_, Schedule> {
+        self.schedule.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

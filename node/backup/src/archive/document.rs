@@ -1,0 +1,90 @@
+//! `job.json`: how a job's images were made, readable without Atelier.
+
+use atelier_engine::text_to_image::TextToImage;
+use atelier_raft::codec::{decode_job, encode_job};
+use atelier_state::{Archive, Digest, Job, Warning};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+/// A file beside `job.json`.
+pub(super) struct Image {
+    pub(super) file: String,
+    pub(super) digest: Digest,
+    /// `None` for an input image or a mask.
+    pub(super) seed: Option<u64>,
+}
+
+/// Lists a job's results, then its input image and its mask.
+pub(super) fn images(job: &Job) -> Vec<Image> {
+    let parameters = parameters(job);
+    let first_seed = parameters.as_ref().map_or(0, |parameters| parameters.seed);
+    let results = job.artifacts.iter().zip(0..).map(|(artifact, at)| Image {
+        file: format!("{at}.png"),
+        digest: artifact.digest,
+        seed: Some(first_seed.saturating_add(at)),
+    });
+    let source = parameters.and_then(|parameters| parameters.source);
+    let inputs = source.into_iter().flat_map(|it| [("input", Some(it.image)), ("mask", it.mask)]);
+    let inputs = inputs.filter_map(|(name, digest)| {
+        Some(Image { file: format!("{name}.png"), digest: digest?, seed: None })
+    });
+    results.chain(inputs).collect()
+}
+
+/// Describes a job and its stored files. `record` is the job as the cluster serves it.
+pub(super) fn encode(job: &Job, stored: &[Image]) -> Bytes {
+    let file = |Image { file, digest, seed }: &Image| json!({ "file": file, "digest": digest.to_string(), "seed": seed });
+    let warning = |Warning { code, field, message }: &Warning| json!({ "code": code, "field": field, "message": message });
+    let (results, inputs): (Vec<&Image>, _) = stored.iter().partition(|it| it.seed.is_some());
+    let record = encode_job(&Job { archive: Archive::Archived, ..job.clone() });
+    let mut document = json!({
+        "id": job.id().to_string(),
+        "tenant": &*job.submit.tenant,
+        "model": job.model.as_deref(),
+        "submitted_ms": job.submit.submitted_ms,
+        "finished_ms": job.finished_ms,
+        "images": Vec::from_iter(results.into_iter().map(file)),
+        "inputs": Vec::from_iter(inputs.into_iter().map(file)),
+        "warnings": Vec::from_iter(job.warnings().map(warning)),
+        "record": STANDARD.encode(record),
+    });
+    if let Some(parameters) = parameters(job) {
+        add_parameters(&mut document, &parameters);
+    }
+    format!("{document:#}\n").into()
+}
+
+fn add_parameters(document: &mut Value, parameters: &TextToImage) {
+    document["prompt"] = json!(parameters.prompt);
+    document["width"] = json!(parameters.width);
+    document["height"] = json!(parameters.height);
+    document["steps"] = json!(parameters.steps);
+    document["seed"] = json!(parameters.seed);
+    if let Some(guidance) = &parameters.guidance {
+        // Through its text, so that 4.1 does not become 4.099999904632568.
+        document["guidance"] = json!(guidance.scale.to_string().parse::<f64>().ok());
+        document["negative_prompt"] = json!(guidance.negative_prompt);
+    }
+    if let Some(source) = &parameters.source {
+        document["strength"] = json!(source.strength);
+    }
+    let loras = parameters.to_wire().loras.into_iter().map(|lora| {
+        let digest = lora.files.and_then(|files| Some(files.weights?.digest));
+        json!({ "name": lora.name, "weight": lora.weight, "digest": digest })
+    });
+    document["loras"] = loras.collect();
+}
+
+/// Reads the job back; `None` if the bytes are not what [`encode`] returns.
+pub(super) fn decode(bytes: &[u8]) -> Option<Job> {
+    let document: Value = serde_json::from_slice(bytes).ok()?;
+    let record = STANDARD.decode(document.get("record")?.as_str()?).ok()?;
+    decode_job(record.into()).ok()
+}
+
+/// `None` for a kind that this version does not know.
+fn parameters(job: &Job) -> Option<TextToImage> {
+    TextToImage::decode(&job.submit.kind, &job.submit.parameters).ok()
+}

@@ -1,0 +1,87 @@
+//! Decides which jobs a node archives next, and how long it waits after a failure.
+
+use atelier_ports::RaftStatus;
+use atelier_state::{Job, JobId, LogIndex, State};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Jobs that are archived at a time. Each holds one image in memory.
+const JOBS_AT_ONCE: usize = 4;
+/// The oldest due jobs, over which the nodes spread so that they rarely upload the same one.
+const WINDOW_JOBS: usize = 256;
+/// A node that is not the leader takes over jobs that have waited for once or twice this time.
+pub(super) const TAKEOVER: Duration = Duration::from_secs(10);
+/// The wait after a first failure; it doubles with each further one.
+const BACKOFF_FIRST: Duration = Duration::from_secs(1);
+/// The longest wait after a failure.
+pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Default)]
+pub(super) struct Schedule {
+    /// Jobs of the backlog that were tried. One that succeeded stays until its mark is applied.
+    tried: BTreeMap<JobId, (Backoff, Option<String>)>,
+    /// Pauses all jobs while the storage fails.
+    storage: Backoff,
+    /// The applied index at a recent time.
+    noted: (Duration, LogIndex),
+    /// Jobs that succeeded up to this index have waited for at least [`TAKEOVER`].
+    overdue: LogIndex,
+}
+
+#[derive(Debug, Default)]
+struct Backoff {
+    wait: Duration,
+    until: Duration,
+}
+
+impl Backoff {
+    fn extend(&mut self, now: Duration) {
+        self.wait = (2 * self.wait).clamp(BACKOFF_FIRST, BACKOFF_MAX);
+        self.until = now + self.wait;
+    }
+}
+
+impl Schedule {
+    pub(super) fn due(&mut self, state: &State, raft: &RaftStatus, now: Duration) -> Vec<Job> {
+        self.tried.retain(|job, _| state.job(*job).is_some_and(Job::awaits_archiving));
+        if now >= self.noted.0 + TAKEOVER {
+            self.overdue = std::mem::replace(&mut self.noted, (now, state.applied())).1;
+        }
+        if now < self.storage.until || !raft.follows_closely() {
+            return Vec::new();
+        }
+        let is_due = |job: &&Job| self.tried.get(&job.id()).is_none_or(|(it, _)| now >= it.until);
+        let own = |job: &&Job| raft.is_leader || job.finished <= self.overdue;
+        let due = state.archive_backlog().take_while(own).filter(is_due);
+        let mut window: Vec<&Job> = due.take(WINDOW_JOBS).collect();
+        if !raft.is_leader {
+            let rank = state.nodes().take_while(|(node, _)| *node < raft.node).count();
+            let start = window.len() * (rank + 1) / (state.nodes().count() + 2);
+            window.rotate_left(start);
+        }
+        window.into_iter().take(JOBS_AT_ONCE).cloned().collect()
+    }
+
+    pub(super) fn record(&mut self, job: JobId, failure: Option<String>, now: Duration) {
+        let (backoff, last) = self.tried.entry(job).or_default();
+        backoff.extend(now);
+        *last = failure;
+    }
+
+    pub(super) fn storage_works(&mut self) {
+        self.storage = Backoff::default();
+    }
+
+    pub(super) fn storage_fails(&mut self, now: Duration) {
+        self.storage.extend(now);
+    }
+
+    /// Describes the failure of the job that is retried last.
+    pub(super) fn failure(&self) -> Option<String> {
+        let failed = self
+            .tried
+            .iter()
+            .filter_map(|(job, (backoff, failure))| Some((backoff.until, job, failure.as_ref()?)));
+        failed.max().map(|(_, job, failure)| format!("job {job}: {failure}"))
+    }
+}

@@ -1,0 +1,35 @@
+//! The port through which the API reads kept results from object storage.
+
+use atelier_state::{Digest, Job, JobId};
+use futures_util::future::BoxFuture;
+
+/// The archive of kept results, as one node reaches it. Every read ends within a few seconds.
+pub trait ArchiveService: Send + Sync + 'static {
+    /// Reads an archived job and verifies its digest. With a `tenant`, only its jobs are found.
+    fn job<'a>(
+        &'a self,
+        job: JobId,
+        tenant: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Option<Job>, ArchiveError>>;
+
+    /// Whether an archived job of a tenant has an image as a result or as an input.
+    fn has_image<'a>(
+        &'a self,
+        image: Digest,
+        tenant: &'a str,
+    ) -> BoxFuture<'a, Result<bool, ArchiveError>>;
+
+    /// Returns why this node last failed to archive a job that still awaits archiving.
+    fn failure(&self) -> Option<String>;
+}
+
+/// Why the archive could not be read or written.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ArchiveError {
+    /// The storage or a node failed; retry later.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The object with this name is missing, or does not have its digest.
+    #[error("the archived object {0} is missing or damaged")]
+    Damaged(String),
+}

@@ -1,0 +1,40 @@
+//! Keeps jobs, and marks them as archived.
+
+use crate::archive::Archive;
+use crate::command::{SetArchive, Submit};
+use crate::job::Phase;
+use crate::reply::{Refusal, Reply};
+use crate::state::State;
+
+impl State {
+    pub(super) fn set_archive(&mut self, set: SetArchive) -> Result<Reply, Refusal> {
+        let job = self.job(set.job).ok_or(Refusal::UnknownJob)?;
+        if job.archive == set.archive || job.archive == Archive::Archived {
+            return Ok(Reply::Done);
+        }
+        match (set.archive, &job.phase) {
+            (Archive::NotKept, _) | (Archive::Archived, Phase::Succeeded) => {}
+            (_, Phase::Failed | Phase::Cancelled) => return Err(Refusal::Terminal),
+            (Archive::Pending, _) => self.check_backlog()?,
+            (Archive::Archived, phase) => {
+                let got = phase.name();
+                return Err(Refusal::Invalid(format!("job: expected a succeeded one, got {got}")));
+            }
+        }
+        self.change(set.job, |job| job.archive = set.archive);
+        Ok(Reply::Done)
+    }
+
+    /// Decides whether a new job is kept, by its request or by its tenant's setting.
+    pub(super) fn archive_of(&self, submit: &Submit) -> Result<Archive, Refusal> {
+        if !submit.keep && !self.settings.archive_keeps(&submit.tenant) {
+            return Ok(Archive::NotKept);
+        }
+        self.check_backlog().map(|()| Archive::Pending)
+    }
+
+    fn check_backlog(&self) -> Result<(), Refusal> {
+        let limit = self.settings.archive_backlog_max();
+        if self.backlog.len() >= limit { Err(Refusal::ArchiveFull(limit as u64)) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,55 @@
+//! Kept results: which jobs are to be archived in object storage, and which are.
+//!
+//! A succeeded job that awaits archiving is never purged. Those jobs are the backlog.
+
+use crate::job::{Digest, Job, Phase};
+use crate::state::State;
+
+/// Whether a job's results are kept. The numbers are stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum Archive {
+    /// Not kept: retention alone decides. Every failed or cancelled job is in this state.
+    #[default]
+    NotKept = 0,
+    /// To be archived once it has succeeded.
+    Pending = 1,
+    /// In object storage. This state is final.
+    Archived = 2,
+}
+
+impl Archive {
+    /// Every state.
+    pub const ALL: [Archive; 3] = [Archive::NotKept, Archive::Pending, Archive::Archived];
+}
+
+impl Job {
+    /// Whether it has succeeded and is kept, but is not archived yet.
+    pub fn awaits_archiving(&self) -> bool {
+        self.archive == Archive::Pending && self.phase == Phase::Succeeded
+    }
+
+    /// Whether `Forget` drops it.
+    pub fn can_be_purged(&self) -> bool {
+        self.phase.is_terminal() && !self.awaits_archiving()
+    }
+}
+
+impl State {
+    /// Walks the jobs that await archiving, in the order in which they succeeded.
+    pub fn archive_backlog(&self) -> impl Iterator<Item = &Job> {
+        self.backlog.iter().map(|(_, job)| self.job(*job).expect("an index names jobs that exist"))
+    }
+
+    /// Counts the jobs that await archiving.
+    pub fn archive_backlog_count(&self) -> usize {
+        self.backlog.len()
+    }
+
+    /// Whether an image is a job's result, and every job that has it as a result is archived.
+    pub fn is_archived(&self, digest: &Digest) -> bool {
+        let mut jobs = self.artifact_jobs(*digest).peekable();
+        jobs.peek().is_some()
+            && jobs.all(|job| job.archive == Archive::Archived)
+            && self.registry.probe_images().all(|image| image.digest != *digest)
+    }
+}
