@@ -58,7 +58,7 @@ impl S3Blobs {
         let builder = AmazonS3Builder::new()
             .with_bucket_name(&bucket.name)
             .with_region(settings.signing_region()?)
-            // This option only means that the endpoint includes the bucket, as it does in any style.
+            // This only means that the endpoint includes the bucket, as it does in any style.
             .with_virtual_hosted_style_request(true)
             .with_endpoint(url.as_str().trim_end_matches('/'))
             .with_client_options(client_options(&url))
