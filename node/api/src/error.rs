@@ -167,6 +167,14 @@ pub(crate) fn bytes_full(bytes: u64, bytes_max: u64) -> Status {
     status
 }
 
+/// Refuses a job because this node's image store is at its limit.
+pub(crate) fn image_store_full(bytes: u64, bytes_max: u64) -> Status {
+    let text = errors::image_store_full(bytes / 1_000_000, bytes_max / 1_000_000);
+    let mut status = status(Code::ResourceExhausted, text, None, Some(RETRY_FULL_S));
+    status.metadata_mut().insert(BOUND, MetadataValue::from_static("queue"));
+    status
+}
+
 /// Why a command did not get into the log, as far as is known. `what` names the thing to ask for
 /// again where the outcome is unknown, for example `job 01ABC…`.
 pub(crate) fn not_proposed(failure: &ProposeFailure, what: &str, leader: Option<&str>) -> Status {

@@ -1,9 +1,10 @@
 //! Accepts one job. Batches and retries share this code.
 
 use super::convert::{Stamp, or_default};
-use super::error::{bytes_full, internal, refused, status, unavailable};
+use super::error::{bytes_full, image_store_full, internal, refused, status, unavailable};
 use super::{Gateway, RequestContext, tenant_for};
 use crate::messages::{Message, errors};
+use atelier_artifacts::CacheUsage;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::submit_request::Parameters;
 use atelier_state::{Command, Job, Refusal, Reply, State, Submit, features};
@@ -25,7 +26,7 @@ impl Gateway {
         let deadline = self.settle(self.time_left(context, begun)).await;
         let state = self.view().state;
         let submit = self.submit_command(request, context, &state)?;
-        Room::beside(&state, self.unfinished_bytes_max).take(&state, &submit)?;
+        Room::beside(&state, self).take(&state, &submit)?;
         drop(state);
         let (what, keep) = (format!("job {}", submit.job), submit.keep);
         let agreement = self.tracer.part(&submit, "log");
@@ -184,11 +185,13 @@ pub(super) fn level_needed(
 pub(super) struct Room {
     bytes: u64,
     bytes_max: u64,
+    images: Option<CacheUsage>,
 }
 
 impl Room {
-    pub(super) fn beside(state: &State, bytes_max: u64) -> Room {
-        Room { bytes: state.unfinished_bytes(), bytes_max }
+    pub(super) fn beside(state: &State, gateway: &Gateway) -> Room {
+        let (bytes_max, images) = (gateway.unfinished_bytes_max, gateway.artifacts.usage());
+        Room { bytes: state.unfinished_bytes(), bytes_max, images }
     }
 
     /// Takes what a job needs; a repeat of one that has room needs none. Jobs of calls side by side are not seen
@@ -202,6 +205,9 @@ impl Room {
         }
         if self.bytes >= self.bytes_max {
             return Err(bytes_full(self.bytes, self.bytes_max));
+        }
+        if let Some(CacheUsage { bytes, bytes_max, is_full: true }) = self.images {
+            return Err(image_store_full(bytes, bytes_max));
         }
         self.bytes += submit.text_bytes() as u64;
         Ok(())

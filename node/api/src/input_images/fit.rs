@@ -77,7 +77,7 @@ impl Gateway {
             FetchError::NotFound(_) => {
                 errors::input_image_not_found(field, digest).status(Code::NotFound)
             }
-            FetchError::Unavailable { .. } => not_fetched(error),
+            FetchError::Unavailable { .. } | FetchError::Archive { .. } => not_fetched(error),
         })
     }
 }
