@@ -532,7 +532,8 @@ impl Config {
             fault("engine.enabled", expected, "true".to_owned());
         }
         let joins = self.join || !self.join_through.is_empty();
-        let uses_active_version = joins && self.engine.paths().next().is_none();
+        let uses_active_version =
+            self.engine.paths().next().is_none() && (joins || self.has_stored_model());
         if self.engine.enabled && !self.engine.names_a_model() && !uses_active_version {
             let expected = "a directory, file or hub id (or all of engine.transformer, engine.text_encoder_file \
                             and engine.vae; or engine.enabled = false for a node that only votes)";
@@ -564,6 +565,12 @@ impl Config {
     #[must_use]
     pub fn backs_up_to_storage(&self) -> bool {
         self.storage.is_some() && self.backup.storage.unwrap_or(!self.backup.has_directory())
+    }
+
+    /// Whether the data directory holds a model version, as after a restore from object storage.
+    fn has_stored_model(&self) -> bool {
+        let versions = std::fs::read_dir(self.data.join("models/versions"));
+        versions.is_ok_and(|mut versions| versions.next().is_some())
     }
 
     fn check_backup(&self, fault: &mut impl FnMut(&str, &str, String)) {
