@@ -4,6 +4,7 @@
 
 #![forbid(unsafe_code)]
 
+mod bucket;
 mod cards;
 mod cli;
 mod devices;
@@ -23,6 +24,7 @@ mod restore;
 mod self_test;
 mod startup;
 mod traces;
+mod verify;
 
 use anyhow::{Context, Result};
 use atelier_diffusion::LoadSettings;
@@ -50,9 +52,10 @@ fn main() -> ExitCode {
         Command::Start(arguments) => start(&arguments),
         Command::Recover(arguments) => recover::run(&arguments),
         Command::Restore(arguments) => restore::run(&arguments),
+        Command::Verify(arguments) => verify::run(&arguments),
         Command::Plan(arguments) => plan::run(&arguments),
         Command::Download(arguments) => download::run(&arguments.id),
-        Command::Files(arguments) => files::run(&arguments.paths()),
+        Command::Files(arguments) => files::run(&arguments),
         Command::Engine(arguments) => serve_engine(&arguments),
         Command::Completions { shell } => manual::completions(shell),
         Command::Man { to } => manual::man(to.as_deref()),

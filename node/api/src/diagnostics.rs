@@ -13,11 +13,12 @@ pub use shared_config::SharedConfig;
 
 use super::Gateway;
 use crate::messages::{Message, Messages, findings as text};
+use atelier_artifacts::CacheUsage;
 use atelier_cluster::cluster_time::APART_MAX;
 use atelier_engine::model_files::check::{Difference, Look, ModelCheck};
 use atelier_engine::port::{Engine, EngineInfo, EngineState};
 use atelier_net::tls::{Ending, Tls};
-use atelier_ports::backups::{BackupService, Standing};
+use atelier_ports::backups::Standing;
 use atelier_ports::lineage::base_of;
 use atelier_ports::tasks;
 use atelier_ports::{Clock, Purpose, RaftStatus};
@@ -117,6 +118,7 @@ impl Gateway {
             let disk = tasks::blocking(move || [fsync(&data, clock.as_ref()), space(&data)]).await;
             findings.extend(disk.into_iter().flatten());
         }
+        findings.extend(self.artifacts.usage().map(image_store));
         if let Some(tls) = &self.examined.tls {
             let now_s = i64::try_from(self.clock.own_wall_ms() / 1_000).unwrap_or(i64::MAX);
             findings.extend(tls.endings().iter().map(|ending| certificate(ending, now_s)));
@@ -360,6 +362,14 @@ fn space(data: &Path) -> wire::Finding {
     }
 }
 
+fn image_store(usage: CacheUsage) -> wire::Finding {
+    let found = text::image_store_used(usage.bytes / 1_000_000, usage.bytes_max / 1_000_000);
+    match usage.is_full {
+        true => failure(text::check_image_store(), found, text::fix_image_store_full()),
+        false => passed(text::check_image_store(), found),
+    }
+}
+
 fn certificate(ending: &Ending, now_s: i64) -> wire::Finding {
     let left_s = ending.unix_s.saturating_sub(now_s);
     let found = match left_s {
@@ -380,19 +390,26 @@ fn refused(why: &str) -> wire::Finding {
 }
 
 /// How old the newest backup is, what it lacks, and why there is no newer one.
-fn backup(backups: &dyn BackupService, now_ms: u64) -> wire::Finding {
-    let (Standing { newest_ms, missing, failed }, is_late) = backups.standing();
-    let directory = backups.directory().display();
+fn backup(
+    directory: &dyn std::fmt::Display,
+    (Standing { newest_ms, missing, missing_model_files, failed }, is_late): (Standing, bool),
+    fix: Message,
+    now_ms: u64,
+) -> wire::Finding {
     let found = match now_ms.saturating_sub(newest_ms) / 60_000 {
         _ if newest_ms == 0 => text::backup_none(directory),
         minutes @ ..120 => text::backup_minutes_old(directory, minutes),
         minutes @ ..2_880 => text::backup_hours_old(directory, minutes / 60),
         minutes => text::backup_days_old(directory, minutes / 1_440),
     };
-    let (check, fix) = (text::check_backup(), text::fix_backup_directory());
+    let check = text::check_backup();
     match failed {
         Some(why) => warning(check, vec![found, text::backup_attempt_failed(why)], fix),
         None if is_late => warning(check, found, fix),
+        None if missing_model_files > 0 => {
+            let found = vec![found, text::backup_lacks_model_files(missing_model_files)];
+            warning(check, found, text::fix_backup_images())
+        }
         None if missing > 0 => {
             warning(check, vec![found, text::backup_incomplete(missing)], text::fix_backup_images())
         }

@@ -1,6 +1,7 @@
 //! The gRPC service `atelier.client.v1.Atelier`: translates each request to an operation.
 
 mod auth;
+mod backups;
 mod models;
 mod regions;
 

@@ -52,6 +52,8 @@ pub struct Metrics {
     certificates: Family<Setting, Gauge>,
     /// Without a sample where the peer makes no backups.
     last_backup: Family<Directory, Gauge>,
+    storage_backup_failing: Gauge,
+    storage_backup_missing: Gauge,
     /// Without a sample but on a leader that has taken over from somebody.
     last_failover: Family<Peer, Gauge<f64, AtomicU64>>,
     /// Whose disk is told of.
@@ -86,6 +88,8 @@ struct Scraped {
     artifacts: Gauge,
     artifact_bytes: Gauge,
     artifacts_in_one_region: Gauge,
+    image_store_used: Gauge,
+    image_store_limit: Gauge,
     ready: Gauge,
     engine_state: Family<Engine, Gauge>,
     model: Family<Model, Gauge>,
@@ -217,6 +221,8 @@ impl Metrics {
             log_writes: Histogram::new(exponential_buckets(0.000_1, 2.0, 14)),
             certificates: Family::default(),
             last_backup: Family::default(),
+            storage_backup_failing: Gauge::default(),
+            storage_backup_missing: Gauge::default(),
             last_failover: Family::default(),
             data: data.to_owned(),
             cards,
@@ -297,6 +303,10 @@ impl Metrics {
         registry.register_with_unit("artifact", help, Unit::Bytes, scraped.artifact_bytes.clone());
         let help = "Images that lack a copy in a second region, and that this node will copy there";
         registry.register("artifacts_in_one_region", help, scraped.artifacts_in_one_region.clone());
+        let help = "Size of this node's image store; 0 if it has no limit";
+        registry.register("image_store_used_bytes", help, scraped.image_store_used.clone());
+        let help = "Size limit of this node's image store; 0 if it has none";
+        registry.register("image_store_limit_bytes", help, scraped.image_store_limit.clone());
         registry.register("ready", "1 while this node is ready", scraped.ready.clone());
         let help = "Engines on this node, by state; none is 1 on a node without an engine";
         registry.register("engine_state", help, scraped.engine_state.clone());
@@ -314,6 +324,10 @@ impl Metrics {
         let help = "Time of this node's newest backup; 0 before the first";
         let (unit, last_backup) = (Unit::Seconds, self.last_backup.clone());
         registry.register_with_unit("last_backup_timestamp", help, unit, last_backup);
+        let help = "1 while this node cannot list or write the backups in object storage";
+        registry.register("storage_backup_failing", help, self.storage_backup_failing.clone());
+        let help = "Images and model files that the newest backup in object storage lacks";
+        registry.register("storage_backup_missing", help, self.storage_backup_missing.clone());
         scraped.cards.register(registry);
         scraped.versions.register(registry);
         scraped.regions.register(registry);
@@ -409,6 +423,12 @@ impl Metrics {
     pub fn backed_up(&self, directory: &Path, newest_ms: u64) {
         let directory = Directory { directory: directory.display().to_string() };
         self.last_backup.get_or_create(&directory).set((newest_ms / 1_000) as i64);
+    }
+
+    /// Records the status of the backups in object storage.
+    pub fn backed_up_to_storage(&self, standing: &atelier_ports::backups::Standing) {
+        self.storage_backup_failing.set(standing.failed.is_some().into());
+        self.storage_backup_missing.set((standing.missing + standing.missing_model_files) as i64);
     }
 
     /// Notes who leads; call it at each change of the Raft status.
@@ -522,6 +542,10 @@ impl Metrics {
         self.scraped.artifacts.set(count);
         self.scraped.artifact_bytes.set(bytes);
         let artifacts = self.artifacts.get().and_then(Weak::upgrade);
+        if let Some(usage) = artifacts.as_ref().and_then(|artifacts| artifacts.usage()) {
+            self.scraped.image_store_used.set(usage.bytes as i64);
+            self.scraped.image_store_limit.set(usage.bytes_max as i64);
+        }
         let in_one_region = artifacts.map_or(0, |artifacts| artifacts.in_one_region());
         self.scraped.artifacts_in_one_region.set(in_one_region as i64);
     }

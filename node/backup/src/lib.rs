@@ -1,4 +1,5 @@
-//! Backs up the state and the images that it references to a directory, and restores them.
+//! Backs up the state and the images that it references to a directory or to object storage
+//! ([`BucketBackups`]), and restores them.
 //!
 //! ```text
 //!   every backup.every_s, or asked ──► view ──► pictures that are not there yet ──► state ──► what is not kept goes
@@ -21,9 +22,11 @@ mod restore;
 #[cfg(test)]
 mod tests;
 
+pub use bucket::{BucketBackups, BucketError, BucketParts, Identities, Recipients, Selection};
+pub use directory::find_in;
 pub use file::Head;
 pub use restore::{
-    Backup, CACHE_FOLDER, Pictures, RestoreError, RestoreTarget, Restored, check_empty,
+    Backup, CACHE_FOLDER, Contents, Pictures, RestoreError, RestoreTarget, Restored, check_empty,
     check_whole, restore_to,
 };
 
@@ -31,7 +34,7 @@ pub use atelier_ports::backups::age;
 
 use atelier_artifacts::Artifacts;
 use atelier_engine::text_to_image::pictures_of;
-use atelier_ports::backups::{BackupService, Made, Standing};
+use atelier_ports::backups::{BackupService, Made, Standing, StoredBackup};
 use atelier_ports::tasks;
 use atelier_ports::view::View;
 use atelier_ports::{Clock, RaftStatus};
@@ -187,7 +190,9 @@ impl Backups {
     fn note(&self, newest: Result<(u64, usize), String>) {
         let mut standing = self.standing.lock().unwrap_or_else(PoisonError::into_inner);
         match newest {
-            Ok((newest_ms, missing)) => *standing = Standing { newest_ms, missing, failed: None },
+            Ok((newest_ms, missing)) => {
+                *standing = Standing { newest_ms, missing, ..Standing::default() };
+            }
             Err(error) => {
                 let directory = self.directory().display().to_string();
                 tracing::warn!(directory, error, "backup failed");
@@ -262,6 +267,15 @@ impl BackupService for Backups {
             let waiting = self.asks.try_send(ask);
             waiting.map_err(|_| format!("{ASKS_MAX} backups are already pending; retry later"))?;
             made.await.unwrap_or_else(|_| Err("the node is shutting down".to_owned()))
+        })
+    }
+
+    fn list(&self) -> BoxFuture<'_, Result<Vec<StoredBackup>, String>> {
+        let (above, node) = (self.settings.directory.clone(), self.parts.status.borrow().node);
+        let cluster = self.cluster.clone();
+        Box::pin(async move {
+            let listed = blocking(move || directory::list(&above, &cluster, node)).await;
+            listed.map_err(|error| format!("{}: {error}", self.settings.directory.display()))
         })
     }
 }

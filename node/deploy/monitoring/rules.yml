@@ -310,8 +310,7 @@ groups:
           action: 'Its Raft log keeps growing, which slows the next start. Check its log output and free disk space.'
 
       - alert: AtelierBackupOld
-        # Only nodes with `backup.directory` report this, and one recent backup is enough. 0 means
-        # never.
+        # Only nodes that back up report this, and one recent backup is enough. 0 means never.
         expr: time() - max by (job) (atelier_last_backup_timestamp_seconds) > 2 * 86400
         for: 1h
         labels: {severity: ticket}

@@ -118,6 +118,10 @@ crate::message_catalog! {
         "the newest in {directory} was made {days} days ago";
     pub(crate) backup_attempt_failed(reason) = "the last attempt failed: {reason}";
     pub(crate) backup_incomplete(count) = "it lacks {count} of its images";
+    pub(crate) backup_lacks_model_files(count) = "it lacks {count} of its model files";
+    pub(crate) fix_backup_storage() =
+        "check the bucket's endpoint, credentials and free space; the node retries by itself, and \
+         `atelier cluster backup` retries now";
     pub(crate) fix_backup_directory() =
         "check that the directory is mounted, writable and has free space; `atelier cluster \
          backup` retries now";

@@ -54,6 +54,10 @@ export const findings: Record<string, string> = {
   // The disk.
   fsync_latency: "{count} 次中最慢的一次：{latency_ms} 毫秒",
   fsync_failed: "无法写入 {path}：{reason}",
+  check_image_store: "图片存储",
+  image_store_used: "已用 {used_mb} MB，上限 {limit_mb} MB",
+  fix_image_store_full:
+    "此节点正在拒绝新任务：请调高 jobs.image_store_mb_max、缩短任务保留时间，或检查保留的结果是否正常归档",
   disk_free: "剩余 {gib} GiB",
   disk_unreadable: "无法获知剩余空间：{reason}",
   fix_slow_disk: "每次写入都要等待 fsync：请换用更快或负载更低的磁盘",
@@ -83,6 +87,9 @@ export const findings: Record<string, string> = {
   backup_days_old: "{directory} 中最新的备份制作于 {days} 天前",
   backup_attempt_failed: "最近一次备份失败：{reason}",
   backup_incomplete: "其中缺少 {count} 张图片",
+  backup_lacks_model_files: "其中缺少 {count} 个模型文件",
+  fix_backup_storage:
+    "请检查存储桶的端点、凭据和剩余空间；节点会自动重试，`atelier cluster backup` 可立即重试",
   fix_backup_directory:
     "请检查该目录是否已挂载、可写且有剩余空间；`atelier cluster backup` 可立即重试",
   fix_backup_images: "没有节点能提供它们：请启动已停止的节点，然后运行 `atelier cluster backup`",
