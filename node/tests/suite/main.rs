@@ -7,6 +7,7 @@
 mod allocator;
 mod backup;
 mod begin_from;
+mod bucket_models;
 mod cancel;
 mod cards;
 mod clock;
@@ -41,6 +42,7 @@ mod single_node;
 mod sites;
 mod slow_worker;
 mod steady;
+mod storage;
 #[path = "../support/mod.rs"]
 mod support;
 mod tls;

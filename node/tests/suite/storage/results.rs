@@ -1,0 +1,130 @@
+//! Kept results, while the bucket works and while it does not.
+
+use std::fs;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use atelier_client::{ArchiveState, Author, Client, Generated, Phase};
+use atelier_testing::Minio;
+use serde_json::Value;
+
+use super::backups::{archived, start_cluster};
+use super::{generate, names, open};
+use crate::support::models::{json_of, list, small_cat};
+use crate::support::{Cluster, PATIENCE, Setup};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_kept_result_is_served_from_the_bucket_after_its_purge() {
+    let Some(minio) = Minio::start() else { return };
+    let setup = Setup { settings: minio.settings_toml(), ..Setup::default() };
+    let mut cluster = start_cluster(setup).await;
+    let (client, bucket) = (cluster.client(), open(&minio));
+    let kept = [generate(&client.with_keep(true), 0).await, generate(&client, 1).await];
+    cluster.cli(&["job", "keep", &kept[1].job.job.to_string()]);
+    let other = generate(&client, 2).await;
+    for result in &kept {
+        archived(&client, result.job.job).await;
+    }
+    assert_eq!(purge(&client).await, 3);
+
+    cluster.terminate_all();
+    for id in cluster.ids() {
+        for result in &kept {
+            delete_files(&cluster.data_of(id), &result.job.artifacts[0].digest.to_string());
+        }
+    }
+    cluster.start_all();
+    for id in cluster.ids() {
+        let client = cluster.client_of(id);
+        for result in &kept {
+            let job = client.job(result.job.job).await.unwrap();
+            assert_eq!(client.fetch(&job).await.unwrap(), result.images);
+        }
+    }
+    assert!(cluster.client().job(other.job.job).await.is_err(), "it was not kept");
+
+    let objects = names(&*bucket, "results").await;
+    assert_eq!(objects.len(), 4, "{objects:#?}");
+    let read = async |file: &str| {
+        let end = format!("/{}/{file}", kept[0].job.job);
+        let name = objects.iter().find(|name| name.ends_with(&end)).expect(file);
+        bucket.get(name).await.unwrap().unwrap()
+    };
+    assert_eq!(read("0.png").await, kept[0].images[0].bytes);
+    let document: Value = serde_json::from_slice(&read("job.json").await).unwrap();
+    assert!(document.to_string().contains(&small_cat().parameters.prompt), "{document}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failing_bucket_delays_only_backups_and_archiving() {
+    let Some(mut minio) = Minio::start() else { return };
+    let setup = Setup { peers: 1, settings: minio.settings_toml(), ..Setup::default() };
+    let cluster = start_cluster(setup).await;
+    let client = cluster.client();
+
+    minio.write_credentials("a-wrong-secret");
+    let first = jobs_continue(&client, 0).await;
+    cluster.cli_refuses(&["cluster", "backup"], "access is denied");
+    doctor_reports(&cluster, "archive", "access is denied");
+    doctor_reports(&cluster, "backup", "access is denied");
+    minio.write_credentials(Minio::SECRET);
+    archived(&client, first.job.job).await;
+    assert_eq!(purge(&client).await, 1);
+
+    minio.pause();
+    let second = jobs_continue(&client, 2).await;
+    // This fails the hanging request, which would otherwise take 30 s to time out.
+    minio.kill();
+    doctor_reports(&cluster, "archive", "does not respond");
+    minio.restart();
+    archived(&client, second.job.job).await;
+    cluster.cli(&["cluster", "backup"]);
+    for check in ["archive", "backup"] {
+        assert_eq!(findings(&cluster, check)[0]["level"], "ok", "{check}");
+    }
+}
+
+/// Generates a kept and an ordinary result, and checks that a purge deletes only the latter.
+async fn jobs_continue(client: &Client, seed: u64) -> Generated {
+    let kept = generate(&client.with_keep(true), seed).await;
+    generate(client, seed + 1).await;
+    assert_eq!(purge(client).await, 1);
+    let details = client.job_details(kept.job.job).await.unwrap();
+    assert_eq!(details.archive, ArchiveState::Pending);
+    assert_eq!(client.fetch(&details.job).await.unwrap(), kept.images);
+    kept
+}
+
+async fn purge(client: &Client) -> u32 {
+    client.purge_phases(&[Phase::Succeeded], 0, &Author::default()).await.unwrap().purged
+}
+
+fn findings(cluster: &Cluster, check: &str) -> Vec<Value> {
+    let report = json_of(&cluster.run_cli(&["doctor"]));
+    list(&report["checks"]).iter().filter(|finding| finding["check"] == check).cloned().collect()
+}
+
+/// Waits until a check of `atelier doctor` fails with a cause.
+#[track_caller]
+fn doctor_reports(cluster: &Cluster, check: &str, cause: &str) {
+    let start = Instant::now();
+    loop {
+        let found = findings(cluster, check);
+        if found.iter().any(|it| it["level"] != "ok" && it.to_string().contains(cause)) {
+            return;
+        }
+        assert!(start.elapsed() < PATIENCE, "`{check}` does not report `{cause}`: {found:#?}");
+        std::thread::sleep(Duration::from_millis(200));
+    }
+}
+
+/// Deletes a node's copies of an image.
+fn delete_files(directory: &Path, digest: &str) {
+    for path in fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
+        if path.is_dir() {
+            delete_files(&path, digest);
+        } else if path.to_string_lossy().contains(&digest[digest.len() - 32..]) {
+            fs::remove_file(path).unwrap();
+        }
+    }
+}
