@@ -8,7 +8,7 @@ mod report;
 #[path = "../../tests/support/mod.rs"]
 mod support;
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,7 +19,7 @@ use report::{Report, seconds};
 use rustix::fs::{Advice, fadvise};
 use serde_json::Value;
 use support::models::{is_served_by, list};
-use support::{Cluster, Setup, resident_bytes, today};
+use support::{Cluster, Setup, peak_resident_bytes, resident_bytes, today};
 
 /// The default size. A smaller run leaves `docs/benchmarks.md` as it is.
 const GIGABYTES: f64 = 5.0;
@@ -155,10 +155,4 @@ async fn highest_term(cluster: &Cluster) -> u64 {
         term = term.max(cluster.client_of(id).status().await.expect("the node responds").term);
     }
     term
-}
-
-fn peak_resident_bytes(pid: u32) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("the node runs");
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("a peak");
-    line.trim_end_matches("kB").trim().parse::<u64>().expect("a number") * 1024
 }
