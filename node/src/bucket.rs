@@ -61,13 +61,17 @@ pub(crate) fn download(url: &str, sources: &Sources) -> Result<PathBuf> {
     downloaded.with_context(|| format!("cannot download {url}"))
 }
 
-/// Reads `[storage]`. Unless it names a bucket, the standard variables supply what it lacks.
+/// Reads `[storage]` and the standard variables.
 fn settings(sources: &Sources) -> Result<StorageSettings> {
     let (config, mut faults) = Config::read(sources);
     // Keys that a node would require, and the client's own variables, do not matter here.
     faults.retain(|fault| !fault.origin.is_empty());
     ensure!(faults.is_empty(), "{}", Faults(faults));
-    let mut settings = config.storage.unwrap_or_default();
+    Ok(with_standard_variables(config.storage.unwrap_or_default()))
+}
+
+/// Fills in the endpoint and the region from the environment, unless the settings name a bucket.
+pub(crate) fn with_standard_variables(mut settings: StorageSettings) -> StorageSettings {
     if !settings.url.starts_with(SCHEME) {
         for (field, names) in [
             (&mut settings.endpoint, ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]),
@@ -78,7 +82,7 @@ fn settings(sources: &Sources) -> Result<StorageSettings> {
             }
         }
     }
-    Ok(settings)
+    settings
 }
 
 fn cache_directory() -> Result<PathBuf> {

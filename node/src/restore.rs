@@ -16,6 +16,7 @@ use atelier_peer::ports::{Clock, Entropy};
 use atelier_peer::real::{SystemClock, SystemEntropy};
 use tokio::runtime::Runtime;
 
+use crate::bucket::with_standard_variables;
 use crate::cli::{Restore, sources};
 use crate::misconfigured;
 use crate::recover::named;
@@ -98,7 +99,7 @@ pub(crate) fn fetch(
     config: &Config,
     selection: Selection<'_>,
 ) -> Result<Backup> {
-    let storage = config.storage.clone().unwrap_or_default();
+    let storage = with_standard_variables(config.storage.clone().unwrap_or_default());
     let open = |url: &str| blobs::open(&storage.with_url(url)).map_err(|error| error.to_string());
     Ok(runtime.block_on(Backup::fetch(selection, open))?)
 }
@@ -157,6 +158,13 @@ pub(crate) fn tell(backup: &Backup, now_ms: u64) {
         state.settings_version(),
         state.digest(),
     );
+    if let Some(version) = state.registry().active_version() {
+        let files = match url_of(&backup.path) {
+            Some(_) => "its files are read from the bucket",
+            None => "a backup in a directory has no model files",
+        };
+        println!("active model {}; {files}", version.name);
+    }
 }
 
 /// Lists the API keys that a restore brings back.

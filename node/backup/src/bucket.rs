@@ -29,6 +29,7 @@ use crate::{BackupParts, BackupSettings};
 use atelier_artifacts::models::Models;
 use atelier_ports::backups::{BucketBackupService, Standing, StoredBackup};
 use atelier_ports::blobs::{BlobError, BlobStore};
+use atelier_ports::lineage::base_of;
 use atelier_state::NodeId;
 use futures_util::future::BoxFuture;
 use layout::{BACKUPS, Catalog, describe, url};
@@ -76,7 +77,9 @@ pub enum BucketError {
     SeveralClusters(Vec<String>),
     /// No identity matches these recipients.
     #[error(
-        "the backup is encrypted; give --identity FILE with the secret key of {}", .0.join(" or ")
+        "the backup is encrypted, and no given identity opens it; give --identity FILE with the \
+         secret key of {}",
+        .0.join(" or ")
     )]
     Encrypted(Vec<String>),
 }
@@ -214,10 +217,13 @@ impl BucketBackupService for BucketBackups {
 
     fn list(&self) -> BoxFuture<'_, Result<Vec<StoredBackup>, String>> {
         Box::pin(async {
-            let catalog = self.catalog().await.map_err(|error| error.to_string())?;
+            // Every lineage: after a restore, the earlier backups are the only ones.
+            let catalog = Catalog::read(&*self.store, BACKUPS).await;
+            let catalog = catalog.map_err(|error| error.to_string())?;
             let described = catalog
                 .finished
                 .iter()
+                .filter(|(name, _)| base_of(&name.week.cluster) == base_of(&self.cluster))
                 .map(|(name, done)| describe(url(&*self.store, &name.directory()), done.as_ref()));
             Ok(described.collect())
         })

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use atelier_client::{Author, Client, Error, JobId, Phase};
+use atelier_client::{ArchiveState, Author, Client, Error, JobId, Phase};
 use futures_util::stream::{self, StreamExt};
 
 use super::args::PurgeArgs;
@@ -55,6 +55,9 @@ pub(crate) async fn purge(context: &Context, args: PurgeArgs) -> Result<Exit, Fa
             break;
         }
     }
+    if purged < wanted && phases.contains(&Phase::Succeeded) {
+        note("kept jobs are not deleted before they are archived");
+    }
     report(context, purged, left, false)
 }
 
@@ -64,13 +67,16 @@ async fn sorted(
     ids: Vec<JobId>,
 ) -> Result<(Vec<JobId>, Vec<NotPurgedView>), Failure> {
     let ids: BTreeSet<JobId> = ids.into_iter().collect();
-    let look = |id: JobId| async move { (id, client.job(id).await) };
+    let look = |id: JobId| async move { (id, client.job_details(id).await) };
     let mut looks = stream::iter(ids.into_iter().map(look)).buffered(LOOKS_MAX);
     let (mut over, mut left) = (Vec::new(), Vec::new());
     while let Some((id, known)) = looks.next().await {
         match known {
-            Ok(job) if job.phase.is_terminal() => over.push(id),
-            Ok(job) => left.push(NotPurgedView::unfinished(id, job.phase)),
+            Ok(it) if it.job.phase == Phase::Succeeded && it.archive == ArchiveState::Pending => {
+                left.push(NotPurgedView::in_phase(id, Phase::Succeeded));
+            }
+            Ok(it) if it.job.phase.is_terminal() => over.push(id),
+            Ok(it) => left.push(NotPurgedView::in_phase(id, it.job.phase)),
             Err(Error::NotFound { .. }) => left.push(NotPurgedView::unknown(id)),
             Err(error) => return Err(error.into()),
         }
@@ -92,7 +98,7 @@ fn report(
         _ => Exit::Conflict,
     };
     let why: Vec<String> = left.iter().map(NotPurgedView::told).collect();
-    let running = left.iter().find(|one| one.phase.is_some()).map(|one| one.job.clone());
+    let running = left.iter().find(|one| one.is_unfinished()).map(|one| one.job.clone());
     let unknown = left.iter().any(|one| one.phase.is_none());
     if context.output.is_json() {
         let body = Body::Purged { jobs, dry_run, not_purged: left };

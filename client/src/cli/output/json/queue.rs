@@ -52,14 +52,22 @@ impl NotPurgedView {
         Self { job: job.to_string(), phase: None }
     }
 
-    pub(crate) fn unfinished(job: JobId, phase: Phase) -> Self {
+    pub(crate) fn in_phase(job: JobId, phase: Phase) -> Self {
         Self { job: job.to_string(), phase: Some(phase.word()) }
+    }
+
+    pub(crate) fn is_unfinished(&self) -> bool {
+        self.phase.is_some_and(|phase| phase != Phase::Succeeded.word())
     }
 
     /// The reason in words.
     pub(crate) fn told(&self) -> String {
         match self.phase {
             None => format!("{}: there is no such job", self.job),
+            Some(_) if !self.is_unfinished() => {
+                let job = &self.job;
+                format!("{job}: it is kept and not archived yet; wait, or `job keep --undo {job}`")
+            }
             Some(phase) => {
                 format!("{}: it is {phase}, and only finished jobs can be deleted", self.job)
             }
