@@ -17,6 +17,7 @@ const FILES: &[&str] = &[
     "peer/v1/raft.proto",
     "peer/v1/regions.proto",
     "peer/v1/registry.proto",
+    "peer/v1/relay.proto",
 ];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
