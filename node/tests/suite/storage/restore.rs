@@ -71,6 +71,10 @@ async fn an_empty_machine_restores_state_images_and_model_from_the_bucket() {
     }
     assert!(client.job(later.job.job).await.is_err(), "it was submitted after the backup");
     assert_eq!(generate(&client, 2).await.images, later.images);
+
+    minio.restart();
+    let listed = empty.cli(&["backup", "list"]).to_string();
+    assert!(listed.contains(&newest.place), "backups from before the restore are listed: {listed}");
 }
 
 /// Writes an identity file and returns its recipient; `None` if `age` is not installed.
