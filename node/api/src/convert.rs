@@ -41,7 +41,7 @@ pub(crate) struct Invalid(pub(crate) Vec<Message>);
 
 impl Invalid {
     /// Wraps faults that have no code of their own.
-    fn of(faults: Vec<String>) -> Invalid {
+    pub(crate) fn of(faults: Vec<String>) -> Invalid {
         Invalid(faults.into_iter().map(invalid_request).collect())
     }
 
@@ -214,7 +214,7 @@ pub fn or_default<T: Default + PartialEq>(asked: T, default: T) -> T {
     if asked == T::default() { default } else { asked }
 }
 
-fn check_name(name: &str, text: &str, faults: &mut Vec<String>) {
+pub(crate) fn check_name(name: &str, text: &str, faults: &mut Vec<String>) {
     if text.len() > NAME_BYTES_MAX {
         let bytes = text.len();
         faults.push(format!("{name} has {bytes} bytes, expected at most {NAME_BYTES_MAX}"));

@@ -50,6 +50,7 @@ pub mod png_header;
 mod queue;
 mod regions;
 mod remote_waiters;
+mod served;
 mod settings;
 mod status;
 mod submit;
@@ -70,6 +71,7 @@ pub use join_auth::TokenDoor;
 pub use leader::Leader;
 pub use messages::warning;
 pub use operations::{JobEvents, Listed, WatchUntil, beside};
+pub use served::{RelayOrder, RelayedJob};
 pub use tenancy::{tenant_for, visible_job};
 
 use atelier_artifacts::Artifacts;
@@ -83,6 +85,7 @@ use atelier_cluster::waiters::AwaitedJobs;
 use atelier_ports::archive::ArchiveService;
 use atelier_ports::backups::{BackupService, BucketBackupService};
 use atelier_ports::maintenance::Upkeep;
+use atelier_ports::relay::Relays;
 use atelier_ports::view::View;
 use atelier_ports::{Clock, Entropy, Log};
 use atelier_state::mutants::{self, Mutant};
@@ -127,6 +130,8 @@ pub struct GatewayParts {
     pub models: Option<Arc<Models>>,
     /// The jobs that clients of this node wait for.
     pub awaited: Arc<AwaitedJobs>,
+    /// The requests for served models whose clients are connected to this node.
+    pub relays: Arc<Relays>,
     /// Reaches the leader.
     pub leader: Leader,
     /// The node's clock.
@@ -170,6 +175,7 @@ pub struct Gateway {
     checkpoints: Arc<Checkpoints>,
     models: Option<Arc<Models>>,
     awaited: Arc<AwaitedJobs>,
+    relays: Arc<Relays>,
     leader: Leader,
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
@@ -216,6 +222,7 @@ impl Gateway {
             checkpoints: parts.checkpoints,
             models: parts.models,
             awaited: parts.awaited,
+            relays: parts.relays,
             leader: parts.leader,
             clock: parts.clock,
             entropy: parts.entropy,

@@ -28,7 +28,22 @@ impl Gateway {
         let submit = self.submit_command(request, context, &state)?;
         Room::beside(&state, self).take(&state, &submit)?;
         drop(state);
-        let (what, keep) = (format!("job {}", submit.job), submit.keep);
+        let keep = submit.keep;
+        let reply = self.propose_job(submit, deadline, resolved).await?;
+        if keep {
+            self.keep_repeated(context, &reply).await?;
+        }
+        Ok(reply)
+    }
+
+    /// Proposes a job, and records the time since `resolved` as the time to accept it.
+    pub(super) async fn propose_job(
+        &self,
+        submit: Submit,
+        deadline: Duration,
+        resolved: Duration,
+    ) -> Result<wire::SubmitReply, Status> {
+        let what = format!("job {}", submit.job);
         let agreement = self.tracer.part(&submit, "log");
         let proposed = self.propose(Command::Submit(submit), deadline, &what).await;
         if let Some(mut agreement) = agreement {
@@ -38,11 +53,7 @@ impl Gateway {
         }
         let (_, reply) = proposed?;
         self.proposer.accept_times().record(self.clock.now().saturating_sub(resolved));
-        let reply = self.submitted(reply)?;
-        if keep {
-            self.keep_repeated(context, &reply).await?;
-        }
-        Ok(reply)
+        self.submitted(reply)
     }
 
     /// Catches up with the leader if a request names a version or a LoRA, which another node may
@@ -192,6 +203,11 @@ impl Room {
     pub(super) fn beside(state: &State, gateway: &Gateway) -> Room {
         let (bytes_max, images) = (gateway.unfinished_bytes_max, gateway.artifacts.usage());
         Room { bytes: state.unfinished_bytes(), bytes_max, images }
+    }
+
+    /// For jobs that store no images, which a full image store does not stop.
+    pub(super) fn without_images(state: &State, gateway: &Gateway) -> Room {
+        Room { images: None, ..Room::beside(state, gateway) }
     }
 
     /// Takes what a job needs; a repeat of one that has room needs none. Jobs of calls side by side are not seen

@@ -183,6 +183,7 @@ pub fn world_of(log: Arc<MemoryLog>, dial: Arc<dyn Dial>) -> World {
         checkpoints,
         models: None,
         awaited: Arc::default(),
+        relays: Arc::default(),
         leader,
         clock,
         entropy,

@@ -45,7 +45,7 @@ pub(super) struct Waits {
 }
 
 /// How one wait comes out.
-enum End {
+pub(super) enum End {
     Ended(Box<wire::Job>),
     Unknown(JobId),
 }
@@ -170,7 +170,7 @@ impl Waiting {
 }
 
 /// Waits for the end of a job, once the view has come as far as its acceptance.
-async fn end_of(
+pub(super) async fn end_of(
     job: JobId,
     identity: Identity,
     after: LogIndex,

@@ -338,14 +338,17 @@ impl Front {
         }
     }
 
-    /// Cancels the job of a client that left, unless others wait for it. It may still be on its way into the log.
-    async fn call_off(&self, job_id: &str) {
+    /// Cancels the job of a client that left, unless it `is_shared` and others wait for it. It may
+    /// still be on its way into the log.
+    pub(super) async fn call_off(&self, job_id: &str, is_shared: bool) {
         let Ok(job) = job_id.parse() else { return };
         let has_ended =
             |state: State| state.job(job).is_some_and(|job: &Job| job.phase.is_terminal());
         for _ in 0..CANCELS_MAX {
             // Each time: somebody may have come back while nobody led.
-            if has_ended(self.gateway.view().state) || self.gateway.has_heirs(job).await {
+            if has_ended(self.gateway.view().state)
+                || (is_shared && self.gateway.has_heirs(job).await)
+            {
                 return;
             }
             // The client is gone, so the node cancels on its own behalf.
@@ -525,7 +528,7 @@ impl Drop for Holder {
             front.gateway.clock().sleep(pause).await;
             let is_over = front.gateway.awaited().lock().is_over(&job_id, leaving);
             if is_over && !front.is_leaving() {
-                front.call_off(&job_id).await;
+                front.call_off(&job_id, true).await;
             }
         });
     }

@@ -5,6 +5,7 @@
 //!        ├──► generate ──► Gateway                submits, waits, fetches the images
 //!        ├──► source ──► Gateway                  stores input images
 //!        └──► sse ──► Gateway                     streams a job's events
+//!   served ──► Gateway                            relays chat, embeddings and speech
 //!   probes · web_ui                               use only what this process knows
 //! ```
 //!
@@ -46,6 +47,7 @@ mod regions;
 mod request;
 mod request_budget;
 mod sdapi;
+mod served;
 mod source;
 mod sse;
 mod web_ui;
@@ -300,6 +302,7 @@ pub fn router(front: Front) -> Router {
         .merge(keys::router())
         .merge(sdapi::router())
         .merge(openai::router())
+        .merge(served::router())
         .merge(kserve::router())
         .merge(openapi::router())
         .merge(web_ui::router())

@@ -17,6 +17,21 @@ atelier_api::message_catalog! {
     pub(crate) body_stalled(seconds, bytes) =
         "no data arrived for {seconds} s after {bytes} bytes of the request body";
 
+    // Served models.
+    pub(crate) served_model_down(model, seconds) =
+        "no worker of \"{model}\" has been available for {seconds} s; check `atelier cluster \
+         status`, or retry later";
+    pub(crate) response_interrupted(reason) =
+        "the response was interrupted and cannot be continued: {reason}; send the request again";
+    pub(crate) response_incomplete(job) =
+        "job {job} ended before its response was complete; send the request again";
+    pub(crate) response_deadline_passed(job) =
+        "job {job} did not finish before its deadline; raise deadline_s, or retry later";
+    pub(crate) response_node_stopped() =
+        "this node shut down before the response was complete; send the request to another node";
+    pub(crate) response_too_large(max) =
+        "the response is longer than {max} bytes; split the input, or lower max_tokens";
+
     // The request's form.
     pub(crate) headers_too_large(max, bytes) =
         "headers: expected at most {max} bytes, got {bytes}; send fewer cookies, and put long \

@@ -380,14 +380,15 @@ fn tell(front: &Front, job: &wire::Job, form: &Form, response: &mut Response) {
     headers::put(headers, "openai-processing-ms", took.as_millis().to_string());
 }
 
-/// Lists the model's family, the labels of the served versions, and their registered names.
+/// Lists the image model's family, its versions' labels and registered names, and served models.
 fn names(front: &Front) -> Vec<String> {
     let (labels, state) = (front.served_versions(), front.gateway.view().state);
     let family = front.model_name();
     let versions = labels.iter().filter_map(|label| state.registry().find(label));
     let named: Vec<_> =
         versions.map(|version| version.name.clone()).filter(|name| *name != family).collect();
-    [vec![family], labels, named].concat().into_iter().filter(|name| !name.is_empty()).collect()
+    let names = [vec![family], labels, named, front.gateway.served_models()];
+    names.concat().into_iter().filter(|name| !name.is_empty()).collect()
 }
 
 fn told(name: &str) -> Value {

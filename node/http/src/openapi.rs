@@ -298,8 +298,11 @@ pub(super) const ROUTES: &[Route] = &[
         "Edit",
         "Pictures",
     ),
-    ("get", "/v1/models", "openai", "The model and its active version", "", "Models"),
-    ("get", "/v1/models/{model}", "openai", "The model", "", "Model"),
+    ("post", "/v1/chat/completions", "openai", "Completes a chat", "Relayed", "ChatCompletion"),
+    ("post", "/v1/embeddings", "openai", "Embeds text", "Relayed", "Embeddings"),
+    ("post", "/v1/audio/speech", "openai", "Synthesizes speech", "Relayed", "Audio"),
+    ("get", "/v1/models", "openai", "The image model and the served models", "", "Models"),
+    ("get", "/v1/models/{model}", "openai", "One model", "", "Model"),
     ("get", "/v2", "kserve", "The server", "", "InferenceServer"),
     ("get", "/v2/health/live", "kserve", "Alive", "", "Live"),
     ("get", "/v2/health/ready", "kserve", "Ready", "", "Ready"),
@@ -398,7 +401,8 @@ pub(super) fn document() -> Value {
 /// The media types of a body or an answer; a picture may have any of its.
 fn kinds_of(schema: &str) -> &'static [&'static str] {
     match schema {
-        "Events" | "PictureEvents" => &[EVENTS],
+        "Events" | "PictureEvents" | "ChatEvents" => &[EVENTS],
+        "Audio" => &["audio/*", EVENTS],
         "Bytes" => &["image/png", "image/jpeg", "image/webp"],
         "Text" => &["text/plain", "application/openmetrics-text"],
         "Edit" => &["multipart/form-data", "application/json"],
@@ -417,6 +421,9 @@ fn operation(route: &Route) -> Value {
     if matches!(*body, "Generation" | "Edit") {
         answers[EVENTS] = content("PictureEvents")[EVENTS].take();
     }
+    if *answer == "ChatCompletion" {
+        answers[EVENTS] = content("ChatEvents")[EVENTS].take();
+    }
     if *answer == "Inferred" {
         let about = "JSON, then tensors; Inference-Header-Content-Length says where they begin";
         answers["application/octet-stream"] =
@@ -424,6 +431,7 @@ fn operation(route: &Route) -> Value {
     }
     let refusal = match *tag {
         "sdapi" => "WebuiError",
+        "openai" if *body == "Relayed" => "RelayedError",
         "openai" => "OpenAiError",
         "kserve" => "InferenceError",
         _ => "Error",
@@ -488,7 +496,8 @@ fn parameters((method, path, tag, _, body, answer): &Route) -> Vec<Value> {
     let submits =
         *method == "post" && ["jobs", "openai", "kserve"].contains(tag) && *body != "Bytes";
     if draws || (submits && !body.is_empty()) {
-        for (name, about) in HEADERS {
+        let applies = |name: &str| *body != "Relayed" || name != "Idempotency-Key";
+        for (name, about) in HEADERS.iter().filter(|(name, _)| applies(name)) {
             let schema = json!({ "type": "string", "maxLength": 128 });
             let header =
                 json!({ "name": name, "in": "header", "description": about, "schema": schema });

@@ -63,7 +63,7 @@ pub(super) struct Call {
 pub(super) struct Taken {
     _room: Share,
     /// For one that is longer than a description.
-    _turn: Option<Turn>,
+    turn: Option<Turn>,
 }
 
 impl<S: Sync> FromRequestParts<S> for Call {
@@ -155,7 +155,7 @@ impl Call {
                 true => Some(front.gateway.turn().await?),
                 false => None,
             };
-            call.taken = Some(Taken { _room: room, _turn: turn });
+            call.taken = Some(Taken { _room: room, turn });
         }
         Ok((call, body))
     }
@@ -190,6 +190,11 @@ impl Call {
             front.gateway.beside(move || Ok(Fields::read(&long))).await??
         };
         Ok((call, fields, body))
+    }
+
+    /// Lets other long bodies be parsed; this one's memory stays counted.
+    pub(super) fn release_turn(&mut self) {
+        drop(self.taken.as_mut().and_then(|taken| taken.turn.take()));
     }
 
     pub(super) fn header(&self, name: &str) -> Option<&str> {

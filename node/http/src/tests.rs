@@ -18,6 +18,7 @@ mod regions;
 mod remote_waiters;
 mod sdapi;
 mod sdapi_images;
+mod served;
 mod tenants;
 mod traces;
 

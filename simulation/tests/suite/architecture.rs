@@ -12,6 +12,7 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("state", "", ""),
     ("diffusion", "", ""),
     ("imaging", "", ""),
+    ("openai", "", ""),
     ("ports", "proto state", ""),
     ("auth", "ports proto state", ""),
     ("blobs", "ports", "testing"),
@@ -25,7 +26,7 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("backup", "artifacts engine ports proto raft state storage", "net"),
     ("cluster", "artifacts codec engine net ports proto state", ""),
     ("api", "artifacts auth cluster engine imaging limits net ports proto state", "backup"),
-    ("http", "api auth engine imaging net ports proto state", "artifacts cluster"),
+    ("http", "api auth engine imaging net openai ports proto state", "artifacts cluster"),
     (
         "peer",
         "api artifacts auth backup blobs cluster engine http net ports proto raft state storage",

@@ -48,6 +48,7 @@ impl Shared {
             checkpoints: self.checkpoints.clone(),
             models: self.models.clone(),
             awaited: self.awaited.clone(),
+            relays: self.relays.clone(),
             leader,
             clock: outside.clock.clone(),
             entropy: outside.entropy.clone(),

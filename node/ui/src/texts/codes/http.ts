@@ -79,6 +79,13 @@ export const http: Record<string, string> = {
   image_index_not_found:
     "任务 {job} 的状态是 {phase}，有 {count} 张图片，没有序号为 {index} 的图片",
   init_image_missing: "缺少输入图片",
+  served_model_down:
+    "模型“{model}”已有 {seconds} 秒没有可用的工作节点；请查看 `atelier cluster status`，或稍后重试",
+  response_interrupted: "响应已中断且无法继续：{reason}；请重新发送请求",
+  response_incomplete: "任务 {job} 在响应完成之前已结束；请重新发送请求",
+  response_deadline_passed: "任务 {job} 未在截止时间前完成；请调大 deadline_s，或稍后重试",
+  response_node_stopped: "此节点在响应完成之前已关闭；请将请求发送到其他节点",
+  response_too_large: "响应超过 {max} 字节；请拆分输入，或调小 max_tokens",
   model_not_found: "没有模型“{model}”；可用的有：{available}",
   model_version_not_found: "模型“{model}”没有版本“{version}”；可用的有：{available}",
   not_implemented: "{path}：不支持放大和反推提示词；请使用 /sdapi/v1/txt2img 或 /sdapi/v1/img2img",

@@ -1,0 +1,20 @@
+//! Reads and rewrites OpenAI requests and streams, so that another server can continue a response.
+//!
+//! ```text
+//!   client's body ──► Request ──────────────► body for an attempt
+//!                        ▲ text sent so far
+//!   client's events ◄── Transcript ◄── sse ◄── upstream's bytes
+//! ```
+//!
+//! It does no I/O and knows nothing of jobs, workers or HTTP.
+
+#![forbid(unsafe_code)]
+
+mod object;
+mod request;
+mod sse;
+mod transcript;
+
+pub use object::with_model;
+pub use request::{InvalidRequest, Request};
+pub use transcript::{Next, StreamError, Transcript};

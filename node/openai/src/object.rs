@@ -1,0 +1,66 @@
+//! Edits the top level of a JSON object.
+//!
+//! Nested values keep their bytes: the order of a schema's properties affects what a model writes.
+
+use serde_json::value::{RawValue, to_raw_value};
+use serde_json::{Value, from_str};
+use std::collections::BTreeMap;
+
+/// Bytes of the longest field that is parsed; no option that matters here comes near it.
+const OPTION_BYTES_MAX: usize = 4 * 1024;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Object(BTreeMap<String, Box<RawValue>>);
+
+/// Replaces the `model` of a response; `None` if it is not a JSON object.
+pub fn with_model(response: &[u8], model: &str) -> Option<Vec<u8>> {
+    let mut object = Object::parse(response).ok()?;
+    object.set("model", model);
+    Some(object.to_bytes())
+}
+
+impl Object {
+    pub(crate) fn parse(json: &[u8]) -> serde_json::Result<Object> {
+        serde_json::from_slice(json).map(Object)
+    }
+
+    /// Returns a field's JSON unless it is absent or null.
+    pub(crate) fn raw(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(|raw| raw.get()).filter(|raw| *raw != "null")
+    }
+
+    /// Returns a short field; null if it is absent or long.
+    pub(crate) fn option(&self, name: &str) -> Value {
+        let short = self.raw(name).filter(|raw| raw.len() <= OPTION_BYTES_MAX);
+        short.and_then(|raw| from_str(raw).ok()).unwrap_or_default()
+    }
+
+    pub(crate) fn set(&mut self, name: &str, value: impl Into<Value>) {
+        self.set_raw(name, to_raw_value(&value.into()).expect("a value is JSON"));
+    }
+
+    pub(crate) fn set_raw(&mut self, name: &str, value: Box<RawValue>) {
+        self.0.insert(name.to_owned(), value);
+    }
+
+    pub(crate) fn remove(&mut self, name: &str) {
+        self.0.remove(name);
+    }
+
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
+        serde_json::to_vec(&self.0).expect("the keys are strings")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_model_of_a_response_changes() {
+        let response = br#"{"data":[{"z":0.10,"a":1e-7}],"model":"smol.gguf"}"#;
+        let renamed = with_model(response, "smol").expect("an object");
+        assert_eq!(renamed, br#"{"data":[{"z":0.10,"a":1e-7}],"model":"smol"}"#);
+        assert_eq!(with_model(br#"{"data":["#, "smol"), None);
+    }
+}
