@@ -88,6 +88,15 @@ pub(crate) struct Start {
     /// Devices, with one engine each: auto, cuda:0,cuda:2 or cpu,cpu (engine.devices).
     #[arg(long, value_name = "LIST")]
     device: Option<String>,
+    /// Run requests on this OpenAI-compatible server instead of generating images (engine.upstream).
+    #[arg(long, value_name = "URL")]
+    upstream: Option<String>,
+    /// The model name that clients request from the upstream (engine.serves).
+    #[arg(long, value_name = "NAME")]
+    serves: Option<String>,
+    /// Jobs at a time per engine, or on the upstream (engine.slots).
+    #[arg(long, value_name = "N")]
+    slots: Option<String>,
     /// Vote and serve requests without a model (engine.enabled = false).
     #[arg(long)]
     no_engine: bool,
@@ -288,6 +297,9 @@ impl Start {
             ("--grpc", "listen.grpc", &self.grpc),
             ("--advertise", "listen.advertise", &self.advertise),
             ("--device", "engine.devices", &self.device),
+            ("--upstream", "engine.upstream", &self.upstream),
+            ("--serves", "engine.serves", &self.serves),
+            ("--slots", "engine.slots", &self.slots),
             ("--no-engine", "engine.enabled", &no_engine),
             ("--log", "log", &self.log),
         ];

@@ -31,7 +31,7 @@ const VISIBLE: &str = "CUDA_VISIBLE_DEVICES";
 /// # Errors
 /// When the system does not tell which program this is.
 pub(crate) fn places(config: &Config) -> Result<Vec<Place>> {
-    if !config.engine.enabled {
+    if !config.engine.generates_images() {
         return Ok(Vec::new());
     }
     let program = std::env::current_exe().context("cannot find the path of atelierd")?;

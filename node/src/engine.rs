@@ -16,7 +16,9 @@ use atelier_diffusion::{
 use atelier_peer::engine_link::{
     DrawFailure, DrawOrder, DrawSource, EngineServer, Teller, Told, Warning,
 };
-use atelier_peer::ports::engine::{EngineInfo, EngineStep, Picture, Point, Preview, StageTimes};
+use atelier_peer::ports::engine::{
+    EngineInfo, EngineStep, ImageDefaults, Output, Point, Preview, StageTimes,
+};
 use bytes::Bytes;
 
 use crate::cli::Engine;
@@ -51,10 +53,13 @@ pub(crate) fn run(arguments: &Engine, settings: &LoadSettings, frames: impl Writ
     let info = EngineInfo {
         class: pipeline.class().to_owned(),
         model: label,
-        default_width: edge,
-        default_height: edge,
-        default_steps: if guided { STEPS_GUIDED } else { STEPS_DISTILLED },
-        guided,
+        serves: None,
+        images: Some(ImageDefaults {
+            width: edge,
+            height: edge,
+            steps: if guided { STEPS_GUIDED } else { STEPS_DISTILLED },
+            guided,
+        }),
         files: Arc::new(files),
     };
     if let Some(records) = &arguments.records {
@@ -166,7 +171,7 @@ impl Drawing<'_, '_> {
         self.spent.decode_us += micros(start);
         self.step("decode", image, (2, 2), None);
         let warnings = self.warnings.clone();
-        let picture = Picture { image, media_type: MEDIA_TYPE.to_owned(), data, warnings };
+        let picture = Output { image, media_type: MEDIA_TYPE.to_owned(), data, warnings };
         let mut goes_on = (self.tell)(Told::Picture(picture));
         let next = Point { image: image + 1, step: 0, latents: Bytes::new() };
         if next.image == order.images {

@@ -156,7 +156,7 @@ fn how_to_start(config: &Config, seen: &Recovered, was_told_its_id: bool) -> Str
     if config.cluster_token.is_empty() {
         command += " --token TOKEN";
     }
-    if config.engine.enabled && !config.engine.names_a_model() {
+    if config.engine.generates_images() && !config.engine.names_a_model() {
         command += " --model DIR";
     }
     if config.advertised() != seen.address {

@@ -55,7 +55,7 @@ impl Gateway {
     /// Whether the model uses guidance, according to this node's engine or else its label. Asks no
     /// other node, so it never delays a submission.
     pub(super) fn model_is_guided(&self) -> bool {
-        let own = self.serving_engine().map(|info| info.guided);
+        let own = self.serving_engine().map(|info| info.image_defaults().guided);
         own.unwrap_or_else(|| self.newest_model().starts_with(BASE_MODEL))
     }
 }

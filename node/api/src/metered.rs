@@ -2,8 +2,8 @@
 
 use super::metrics::Metrics;
 use atelier_engine::port::{
-    DrawRequest, ENGINE_EVENTS_MAX, Engine, EngineError, EngineEvent, EngineState, EngineStep,
-    Picture, Vitals,
+    ENGINE_EVENTS_MAX, Engine, EngineError, EngineEvent, EngineState, EngineStep, Output, Vitals,
+    Work,
 };
 use atelier_ports::blob_store::{Shelf, ShelfError};
 use atelier_ports::{Batch, Clock, Store, StoreError, Tree};
@@ -26,16 +26,16 @@ pub struct MeteredEngine {
 }
 
 impl Engine for MeteredEngine {
-    fn draw(
+    fn run(
         &self,
-        request: DrawRequest,
+        request: Work,
         events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
-    ) -> BoxFuture<'_, Result<Vec<Picture>, EngineError>> {
+    ) -> BoxFuture<'_, Result<Vec<Output>, EngineError>> {
         let (tap, mut tapped) = mpsc::channel(ENGINE_EVENTS_MAX);
         let resumed = request.resume.as_ref().map(|resume| (resume.point.image, resume.point.step));
         let mut stages = Stages::new(self.clock.now(), resumed);
-        let mut drawn = self.inner.draw(request, tap, stop);
+        let mut drawn = self.inner.run(request, tap, stop);
         Box::pin(async move {
             let mut pass_on = |event: EngineEvent| {
                 if let EngineEvent::Step(step) = &event {

@@ -266,6 +266,7 @@ const RPCS: &[(&str, Permission)] = &[
     ("/atelier.peer.v1.Files/ListLibrary", Node),
     ("/atelier.peer.v1.Files/ImportLora", Node),
     ("/atelier.peer.v1.Credentials/Inspect", Node),
+    ("/atelier.peer.v1.Relay/Attach", Node),
 ];
 
 #[cfg(test)]

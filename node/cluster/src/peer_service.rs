@@ -357,7 +357,7 @@ impl Peer for PeerService {
         let is_newcomer = status.learners.contains(&status.node) && !status.has_voted;
         let engine = self.parts.engine.as_ref().map(|engine| engine.borrow().clone());
         let drawer = match engine {
-            Some(EngineState::Ready(info)) => Some(drawer_to_wire(&info)),
+            Some(EngineState::Ready(info)) => info.images.map(|_| drawer_to_wire(&info)),
             _ => None,
         };
         Ok(Response::new(GreetReply {
@@ -433,10 +433,10 @@ impl Peer for PeerService {
 /// An engine, as peers tell one another of it.
 pub fn drawer_to_wire(info: &EngineInfo) -> Drawer {
     Drawer {
-        width: info.default_width,
-        height: info.default_height,
-        steps: info.default_steps,
-        guided: info.guided,
+        width: info.image_defaults().width,
+        height: info.image_defaults().height,
+        steps: info.image_defaults().steps,
+        guided: info.image_defaults().guided,
         loras: info.files.loras().map(|(name, _)| name.to_owned()).collect(),
     }
 }

@@ -105,6 +105,8 @@ pub struct SupervisorSettings {
     pub checkpoint_steps: u32,
     /// It votes, and never has an engine.
     pub witness: bool,
+    /// The served model of its engine, so that it is registered before the engine is ready.
+    pub serves: Option<Arc<str>>,
     /// Silence after which the leader takes leases back; a beat goes out eight times as often.
     /// Default 2 s, the same on all nodes.
     pub lease: Duration,
@@ -122,6 +124,7 @@ impl SupervisorSettings {
             slots: 1,
             checkpoint_steps: 0,
             witness: false,
+            serves: None,
             lease: Duration::from_secs(2),
             drain: Duration::from_secs(5),
         }

@@ -1,15 +1,16 @@
-//! The `Engine` trait: what a node requests from the process that owns a device.
+//! The `Engine` trait: what a node requests from whatever runs its jobs.
 //!
-//! Owns the port alone: a job's kind and parameters pass through it as bytes, because only whoever
-//! implements it understands them. It must not know jobs, leases, tokens or the log.
+//! A job's kind and parameters pass through as bytes, because only the implementation understands
+//! them. An engine must not know the queue or the log.
 //!
-//! The contract that the real engine and the simulated one both keep:
-//! - one answer a request; after `stop` is cancelled the answer comes at the next step boundary;
-//! - a drawing that is stopped after its first step tells a checkpoint before it answers;
-//! - pictures come in the order of their index, from the one on at which the work was resumed;
-//! - events are told with `try_send`: a listener that is slow loses steps, never delays them.
+//! Every engine keeps this contract:
+//! - each piece of work has one result, which comes at the next step boundary once `stop` is cancelled;
+//! - an engine with checkpoints reports one before it returns from work stopped after its first step;
+//! - outputs are in the order of their index, from the one at which the work was resumed;
+//! - events are sent with `try_send`: a slow listener loses steps, and never delays them.
 
 use crate::model_files::ModelFiles;
+use atelier_state::lease::FencingToken;
 use atelier_state::registry::Manifest;
 use atelier_state::{Digest, Warning};
 use bytes::Bytes;
@@ -29,26 +30,42 @@ pub const ENGINE_EVENTS_MAX: usize = 64;
 /// they show; a longer one is dropped where it enters, and its step is told without.
 pub const PREVIEW_BYTES_MAX: usize = 64 * 1024;
 
-/// Draws pictures, as many pieces of work at a time as it has engines that are ready; others wait.
+/// Runs jobs. Work beyond its capacity waits.
+///
+/// An implementation must define [`Engine::run`] or its former name, [`Engine::draw`]: by default
+/// each calls the other.
 pub trait Engine: Send + Sync + 'static {
-    /// Draws one piece of work.
+    /// Runs one piece of work.
     ///
     /// # Errors
     /// - [`EngineError::Refused`]: another attempt would fail in the same way.
-    /// - [`EngineError::Crashed`], [`EngineError::Failed`]: another attempt may succeed.
+    /// - [`EngineError::Crashed`], [`EngineError::Failed`], [`EngineError::Interrupted`]: another
+    ///   attempt may succeed.
     /// - [`EngineError::Stopped`]: `stop` was cancelled.
     /// - [`EngineError::Unfit`]: the work was never begun, and no engine here can start now.
     ///
     /// # Cancel safety
     /// A dropped future stops the work at the next step boundary, as `stop` does.
-    fn draw(
+    fn run(
         &self,
-        request: DrawRequest,
+        work: Work,
         events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
-    ) -> BoxFuture<'_, Result<Vec<Picture>, EngineError>>;
+    ) -> BoxFuture<'_, Result<Vec<Output>, EngineError>> {
+        self.draw(work, events, stop)
+    }
 
-    /// Tells whether it can draw, now and at each change, that of any one of its engines too.
+    /// The former name of [`Engine::run`].
+    fn draw(
+        &self,
+        work: Work,
+        events: mpsc::Sender<EngineEvent>,
+        stop: CancellationToken,
+    ) -> BoxFuture<'_, Result<Vec<Output>, EngineError>> {
+        self.run(work, events, stop)
+    }
+
+    /// Reports whether it can run work, now and whenever any of its engines changes.
     fn ready(&self) -> watch::Receiver<EngineState>;
 
     /// Tells how each of the engines stands that it is made of, always in the same order.
@@ -96,17 +113,26 @@ pub struct Vitals {
     pub celsius: Option<i32>,
 }
 
+/// The former name of [`Inputs`].
+pub use Inputs as Pictures;
+/// The former name of [`Output`].
+pub use Output as Picture;
+/// The former name of [`Work`].
+pub use Work as DrawRequest;
+
 /// One piece of work.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DrawRequest {
+pub struct Work {
     /// The caller's name for it, unique while its process lives.
     pub work: u64,
+    /// The lease's fencing token; `None` for work without a lease, such as a probe.
+    pub token: Option<FencingToken>,
     /// For example `text_to_image/v1`; says how to read the parameters.
     pub kind: String,
     /// As the job carries them.
     pub parameters: Bytes,
     /// What the parameters name by digest.
-    pub pictures: Pictures,
+    pub inputs: Inputs,
     /// Where each file of the job's LoRAs is. The engine verifies the digests.
     pub lora_paths: BTreeMap<Digest, PathBuf>,
     /// Steps between checkpoints; 0: after each step that costs more than a quarter of a second.
@@ -115,14 +141,14 @@ pub struct DrawRequest {
     pub resume: Option<Resume>,
 }
 
-/// Pictures that a piece of work begins from, by digest.
+/// The files that a piece of work begins from, by digest.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Pictures(pub BTreeMap<Digest, Bytes>);
+pub struct Inputs(pub BTreeMap<Digest, Bytes>);
 
-impl fmt::Debug for Pictures {
+impl fmt::Debug for Inputs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Pixels do not belong into logs.
-        write!(f, "{} pictures", self.0.len())
+        write!(f, "{} inputs", self.0.len())
     }
 }
 
@@ -158,7 +184,7 @@ impl fmt::Debug for Point {
     }
 }
 
-/// What an engine tells while it draws.
+/// What an engine reports while it works.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EngineEvent {
     /// A step was finished, or resumed at.
@@ -177,7 +203,7 @@ pub struct EngineCheckpoint {
     /// Where it stands.
     pub point: Point,
     /// The pictures that were finished since this drawing began.
-    pub pictures: Vec<Picture>,
+    pub pictures: Vec<Output>,
 }
 
 /// One finished step.
@@ -234,21 +260,21 @@ pub struct StageTimes {
     pub decode_us: u64,
 }
 
-/// A finished picture.
+/// A result that the cluster stores.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Picture {
-    /// Which one of the work.
+pub struct Output {
+    /// Its index among the work's outputs.
     pub image: u32,
     /// For example `image/png`.
     pub media_type: String,
-    /// The encoded picture.
+    /// The encoded file.
     pub data: Bytes,
     /// What the engine did not apply as sent. Every image of a request has the same, so that a
     /// resumed request reports them too; an event could be dropped.
     pub warnings: Vec<Warning>,
 }
 
-/// Whether an engine can draw.
+/// Whether an engine can run work.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EngineState {
     /// It starts, or starts again.
@@ -258,33 +284,50 @@ pub enum EngineState {
         /// To be read; 0 while not known.
         total: u64,
     },
-    /// It can draw.
+    /// It can run work.
     Ready(EngineInfo),
-    /// It failed to start repeatedly, or loaded the wrong files; the text is the last error. It is
-    /// retried with a back-off.
+    /// It cannot start, loaded the wrong files or fails its health check; the text is the last
+    /// error. It is retried.
     Unfit(String),
 }
 
-/// Who draws.
+/// Describes an engine that is ready.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EngineInfo {
     /// Determinism class: engine build, backend, device kind.
     pub class: String,
-    /// The label of the model's manifest.
+    /// The engine's own name for its model: the label of the manifest, if there is one.
     pub model: String,
-    /// Used where a job leaves the width open.
-    pub default_width: u32,
-    /// Used where a job leaves the height open.
-    pub default_height: u32,
-    /// Used where a job leaves the steps open.
-    pub default_steps: u32,
-    /// The model was not distilled: guidance means something to it.
-    pub guided: bool,
+    /// The served model whose jobs it runs; `None` for the image queue.
+    pub serves: Option<Arc<str>>,
+    /// `None` unless it generates images. Probes, checkpoints and speed comparisons require it.
+    pub images: Option<ImageDefaults>,
     /// What the model was loaded from; empty where there are no files.
     pub files: Arc<ModelFiles>,
 }
 
-/// Why nothing was drawn.
+impl EngineInfo {
+    /// Returns the image defaults; all zero if the engine generates no images.
+    #[must_use]
+    pub fn image_defaults(&self) -> ImageDefaults {
+        self.images.unwrap_or_default()
+    }
+}
+
+/// What an image model uses for the parameters that a job omits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ImageDefaults {
+    /// In pixels.
+    pub width: u32,
+    /// In pixels.
+    pub height: u32,
+    /// Denoising steps.
+    pub steps: u32,
+    /// The model is not distilled, so it uses guidance.
+    pub guided: bool,
+}
+
+/// Why work has no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EngineError {
     /// The request is at fault, so another attempt would fail in the same way.
@@ -296,6 +339,9 @@ pub enum EngineError {
     /// This attempt failed; the engine lives.
     #[error("{0}")]
     Failed(String),
+    /// Something outside the engine ended this attempt, so it does not count against the worker.
+    #[error("{0}")]
+    Interrupted(String),
     /// It was told to stop.
     #[error("stopped")]
     Stopped,

@@ -2,8 +2,8 @@
 
 use crate::model_files::ModelFiles;
 use crate::port::{
-    DrawRequest, Engine, EngineError, EngineEvent, EngineInfo, EngineState, EngineStep, Picture,
-    StageTimes,
+    Engine, EngineError, EngineEvent, EngineInfo, EngineState, EngineStep, ImageDefaults, Output,
+    StageTimes, Work,
 };
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
@@ -33,10 +33,13 @@ impl PaperEngine {
         let info = EngineInfo {
             class: "paper".to_owned(),
             model: "none".to_owned(),
-            default_width: 128,
-            default_height: 128,
-            default_steps: PAPER_STEPS,
-            guided: false,
+            serves: None,
+            images: Some(ImageDefaults {
+                width: 128,
+                height: 128,
+                steps: PAPER_STEPS,
+                guided: false,
+            }),
             files: Arc::new(files),
         };
         Self { state: watch::channel(EngineState::Ready(info)).1, pace }
@@ -44,12 +47,12 @@ impl PaperEngine {
 }
 
 impl Engine for PaperEngine {
-    fn draw(
+    fn run(
         &self,
-        request: DrawRequest,
+        request: Work,
         events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
-    ) -> BoxFuture<'_, Result<Vec<Picture>, EngineError>> {
+    ) -> BoxFuture<'_, Result<Vec<Output>, EngineError>> {
         let pace = self.pace;
         Box::pin(async move {
             for step in 1..=PAPER_STEPS {
@@ -71,7 +74,7 @@ impl Engine for PaperEngine {
             }
             let mut data = vec![0; PAPER_BYTES];
             blake3::Hasher::new().update(&request.parameters).finalize_xof().fill(&mut data);
-            Ok(vec![Picture {
+            Ok(vec![Output {
                 image: 0,
                 media_type: "image/png".to_owned(),
                 data: data.into(),

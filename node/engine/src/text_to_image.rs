@@ -237,9 +237,9 @@ impl TextToImage {
     pub fn resolve(self, engine: &EngineInfo) -> TextToImage {
         let or = |value, default| if value == 0 { default } else { value };
         TextToImage {
-            width: or(self.width, engine.default_width),
-            height: or(self.height, engine.default_height),
-            steps: or(self.steps, engine.default_steps),
+            width: or(self.width, engine.image_defaults().width),
+            height: or(self.height, engine.image_defaults().height),
+            steps: or(self.steps, engine.image_defaults().steps),
             images: or(self.images, 1),
             source: self.source.map(|source| Source {
                 strength: if source.strength == 0.0 { STRENGTH_DEFAULT } else { source.strength },
@@ -279,6 +279,7 @@ pub fn pictures_of(kind: &str, parameters: &[u8]) -> Vec<Digest> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::port::ImageDefaults;
     use proptest::collection::vec;
     use proptest::prelude::*;
 
@@ -304,10 +305,8 @@ mod tests {
         let engine = EngineInfo {
             class: String::new(),
             model: String::new(),
-            default_width: 1024,
-            default_height: 768,
-            default_steps: 8,
-            guided: false,
+            serves: None,
+            images: Some(ImageDefaults { width: 1024, height: 768, steps: 8, guided: false }),
             files: Default::default(),
         };
         let open = TextToImage { height: 0, ..cat() }.resolve(&engine);

@@ -425,7 +425,7 @@ impl Front {
     pub(super) fn engine(&self) -> Option<atelier_engine::port::EngineInfo> {
         let state = self.probes.health.engine.as_ref()?.borrow().clone();
         match state {
-            atelier_engine::port::EngineState::Ready(info) => Some(info),
+            atelier_engine::port::EngineState::Ready(info) => info.images.and(Some(info)),
             _ => None,
         }
     }

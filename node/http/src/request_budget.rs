@@ -22,7 +22,7 @@ use tonic::Status;
 use tonic::transport::server::{TcpConnectInfo, TlsConnectInfo};
 
 /// The calls whose messages are handled one by one; of any other all are in memory until it was handled.
-const STREAMS: [&str; 3] = ["/Await", "/Append", "/InstallSnapshot"];
+const STREAMS: [&str; 4] = ["/Await", "/Append", "/Attach", "/InstallSnapshot"];
 /// Calls of clients that are open at a time, until their answer was read. Filled by those who watch many jobs, or read
 /// nothing; further ones are refused with RESOURCE_EXHAUSTED and a time to retry.
 const CALLS_MAX: usize = 8_192;

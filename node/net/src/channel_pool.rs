@@ -8,6 +8,7 @@ use atelier_proto::client::v1::atelier_client::AtelierClient;
 use atelier_proto::peer::v1::credentials_client::CredentialsClient;
 use atelier_proto::peer::v1::files_client::FilesClient;
 use atelier_proto::peer::v1::peer_client::PeerClient;
+use atelier_proto::peer::v1::relay_client::RelayClient;
 use atelier_state::limits::NODES_MAX;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,9 +16,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// The largest message between nodes, in bytes: a checkpoint with 8 MiB of latents.
 pub const MESSAGE_BYTES_MAX: usize = (8 * 1024 + 64) * 1024;
 
-/// Lines that are kept: three purposes a node. Filled by addresses that came and went; at the brim
+/// Lines that are kept: four purposes a node. Filled by addresses that came and went; at the brim
 /// all are dropped and made anew as they are asked for.
-const LINES_MAX: usize = 3 * NODES_MAX;
+const LINES_MAX: usize = 4 * NODES_MAX;
 
 /// The connections of one peer. A line connects again by itself.
 pub struct Lines {
@@ -63,6 +64,14 @@ impl Lines {
     /// The address is invalid.
     pub fn credentials(&self, address: &str) -> Result<CredentialsClient<Line>, DialError> {
         Ok(CredentialsClient::new(self.line(address, Purpose::Control)?))
+    }
+
+    /// Returns a client for a peer's relays, on a connection that carries nothing else.
+    ///
+    /// # Errors
+    /// The address is invalid.
+    pub fn relay(&self, address: &str) -> Result<RelayClient<Line>, DialError> {
+        Ok(RelayClient::new(self.line(address, Purpose::Relay)?))
     }
 
     fn line(&self, address: &str, purpose: Purpose) -> Result<Line, DialError> {

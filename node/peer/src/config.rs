@@ -9,10 +9,12 @@ mod fields;
 mod hub_id;
 mod sources;
 mod text_file;
+mod upstream;
 
 pub use atelier_backup::{BackupSettings, CACHE_FOLDER};
 pub use atelier_blobs::StorageSettings;
 pub use atelier_net::tls::TlsFiles;
+pub use atelier_upstream::{Continuation, UpstreamSettings};
 pub use devices::{Devices, ENGINES_MAX};
 pub use hub_id::HubId;
 pub use sources::{Fault, Faults, Setting, Sources};
@@ -211,9 +213,17 @@ pub struct EngineSettings {
     pub silence_steps: u32,
     /// Starts in a row that may fail before the peer reports itself unfit.
     pub start_retries: u32,
+    /// The server that replaces the image engine, if one is set.
+    pub upstream: UpstreamSettings,
 }
 
 impl EngineSettings {
+    /// Returns whether the node runs image engines.
+    #[must_use]
+    pub fn generates_images(&self) -> bool {
+        self.enabled && !self.upstream.is_set() && self.upstream.serves.is_empty()
+    }
+
     /// Returns whether a model is named, as a whole or by its three components.
     #[must_use]
     pub fn names_a_model(&self) -> bool {
@@ -343,6 +353,7 @@ impl Default for Config {
                 silence_ms: 120_000,
                 silence_steps: 30,
                 start_retries: 5,
+                upstream: UpstreamSettings::default(),
             },
             shutdown: Shutdown { pause_ms: 0, hold_ms: 20_000 },
             storage: None,
@@ -455,6 +466,8 @@ impl Config {
         let value = |field: &fields::Field| match field.key {
             // Whoever reads the log must not be able to join.
             sources::SECRET if !self.cluster_token.is_empty() => "(secret)".to_owned(),
+            // Arguments may include the upstream's API key.
+            "engine.command" if !self.engine.upstream.command.is_empty() => "(set)".to_owned(),
             _ => (field.get)(self),
         };
         let settings = fields::all().map(|field| format!("{}={}", field.key, value(field)));
@@ -534,7 +547,7 @@ impl Config {
         let joins = self.join || !self.join_through.is_empty();
         let uses_active_version =
             self.engine.paths().next().is_none() && (joins || self.has_stored_model());
-        if self.engine.enabled && !self.engine.names_a_model() && !uses_active_version {
+        if self.engine.generates_images() && !self.engine.names_a_model() && !uses_active_version {
             let expected = "a directory, file or hub id (or all of engine.transformer, engine.text_encoder_file \
                             and engine.vae; or engine.enabled = false for a node that only votes)";
             fault("engine.model", expected, "nothing".to_owned());
@@ -555,6 +568,7 @@ impl Config {
             let expected = format!("a URL that peers and clients can connect to, {why}");
             fault("listen.advertise", &expected, got.to_owned());
         }
+        self.check_upstream(&mut fault);
         self.check_backup(&mut fault);
         self.check_token(&mut fault);
         self.check_tls(&mut fault);

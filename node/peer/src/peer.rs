@@ -33,6 +33,7 @@ mod serve;
 mod shutdown;
 mod storage;
 mod succession;
+mod upstream;
 mod votes;
 
 pub use atelier_net::grpc_server::grpc_server;
@@ -67,6 +68,7 @@ use atelier_net::channel_pool::Lines;
 use atelier_net::tls::TlsError;
 use atelier_ports::blob_store::ShelfError;
 use atelier_ports::members::Members;
+use atelier_ports::relay::Relays;
 use atelier_ports::tasks;
 use atelier_ports::{Clock, Log};
 use atelier_raft::{RaftNode, RaftOptions};
@@ -118,6 +120,9 @@ pub enum StartError {
     /// The `[storage]` section cannot be used. Correct the setting that the text names.
     #[error(transparent)]
     Storage(#[from] atelier_blobs::ConfigError),
+    /// The upstream's client cannot be created.
+    #[error(transparent)]
+    Upstream(#[from] atelier_upstream::OpenError),
     /// The node's part in Raft did not start.
     #[error(transparent)]
     Raft(#[from] atelier_raft::StartError),
@@ -176,6 +181,7 @@ struct Shared {
     /// None in a world without files.
     models: Option<Arc<Models>>,
     awaited: Arc<AwaitedJobs>,
+    relays: Arc<Relays>,
     lookout: Arc<Lookout>,
     metrics: Arc<Metrics>,
     backups: backups::Destinations,
@@ -198,18 +204,17 @@ impl Peer {
     ) -> Result<Peer, StartError> {
         let (time, mute) = outside.wrap_ports(config);
         let config = &bootstrap::settle(config, &outside).await?;
-        let options = match &listeners {
-            Some(_) => raft_options(config),
-            None => RaftOptions { threads: 0, ..raft_options(config) },
-        };
+        let upstream = upstream::open(config)?;
         let metrics = Arc::new(Metrics::new(&config.data, outside.instruments.cards.clone()));
-        let raft = start_raft(config, &outside, options, metrics.clone()).await?;
+        let raft = start_raft(config, &outside, listeners.is_some(), metrics.clone()).await?;
         let [draining, leaving, closing] = [false; 3].map(watch::Sender::new);
-        let (health, forming) = first_start::health(&raft, &outside, &draining).await;
         let shared = Shared::new(config, &outside, &raft, time, metrics);
+        let upstream = upstream.map(|it| shared.start_upstream(config, &mut outside, it));
+        let (health, forming) = first_start::health(&raft, &outside, &draining).await;
         let (proposer, proposer_task) = shared.start_proposer(config, &outside);
         let supervisor = shared.start_supervisor(config, &outside, proposer.clone());
         let mut loops = shared.start_loops(&outside);
+        loops.extend(upstream);
         loops.extend(shared.start_model_loops(config, &outside, proposer.clone()));
         loops.push(shared.start_first_start(config, &outside, proposer.clone(), forming));
         loops.push(shared.start_vote_keeper(config, &outside, &raft, proposer.clone()));
@@ -224,6 +229,7 @@ impl Peer {
         let services = Services {
             raft: raft.service(),
             peer: shared.peer_service(config, &outside, gateway::door(config, &gateway)),
+            relay: shared.relay_service(config),
             models: shared.models.clone(),
             gateway,
             tls: outside.tls.clone(),
@@ -393,6 +399,7 @@ impl Shared {
             artifacts,
             checkpoints: Arc::new(checkpoints),
             awaited: Arc::default(),
+            relays: Arc::default(),
             lookout: Arc::default(),
             admitted: CancellationToken::new(),
             metrics,
@@ -458,6 +465,9 @@ impl Shared {
             slots: config.engine.slots,
             checkpoint_steps: config.jobs.checkpoint_steps,
             witness: config.witness,
+            serves: Some(&*config.engine.upstream.serves)
+                .filter(|it| !it.is_empty())
+                .map(Arc::from),
             lease: lease(config),
             ..SupervisorSettings::new(cluster, node, config.advertised())
         };
@@ -583,9 +593,13 @@ fn formation(raft: RaftNode, config: &Config) -> Task {
 async fn start_raft(
     config: &Config,
     outside: &Outside,
-    options: RaftOptions,
+    has_own_threads: bool,
     metrics: Arc<Metrics>,
 ) -> Result<RaftNode, StartError> {
+    let options = match has_own_threads {
+        true => raft_options(config),
+        false => RaftOptions { threads: 0, ..raft_options(config) },
+    };
     let (clock, inner) = (outside.clock.clone(), outside.store.clone());
     let store = Arc::new(MeteredStore { inner, metrics, clock });
     let dial = outside.dial.clone();

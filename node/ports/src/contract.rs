@@ -50,6 +50,7 @@ pub fn dial(dial: &impl Dial) {
         Purpose::Control,
         Purpose::Artifact,
         Purpose::Model,
+        Purpose::Relay,
     ] {
         // A reserved address: nobody answers, and that is no error yet.
         dial.line("http://192.0.2.1:7861", purpose).expect("an address gives a line");

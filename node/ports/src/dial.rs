@@ -20,6 +20,8 @@ pub enum Purpose {
     Artifact,
     /// Bytes of model files and LoRAs.
     Model,
+    /// Requests and responses of served models.
+    Relay,
 }
 
 /// Opens connections to peers.
@@ -59,6 +61,7 @@ impl fmt::Display for Purpose {
             Purpose::Control => "control",
             Purpose::Artifact => "artifact",
             Purpose::Model => "model",
+            Purpose::Relay => "relay",
         })
     }
 }

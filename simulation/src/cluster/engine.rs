@@ -6,8 +6,8 @@ use super::model_store::MemoryModels;
 use super::versions::Defect;
 use crate::world::Trouble;
 use atelier_peer::ports::engine::{
-    DrawRequest, Engine, EngineCheckpoint, EngineError, EngineEvent, EngineState, EngineStep,
-    Picture, Point, StageTimes, StoredVersion,
+    Engine, EngineCheckpoint, EngineError, EngineEvent, EngineState, EngineStep, Output, Point,
+    StageTimes, StoredVersion, Work,
 };
 use atelier_peer::tasks;
 use bytes::Bytes;
@@ -201,12 +201,12 @@ pub(crate) fn picture(class: u64, model: &str, parameters: &[u8]) -> Bytes {
 }
 
 impl Engine for HostEngine {
-    fn draw(
+    fn run(
         &self,
-        request: DrawRequest,
+        request: Work,
         events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
-    ) -> BoxFuture<'_, Result<Vec<Picture>, EngineError>> {
+    ) -> BoxFuture<'_, Result<Vec<Output>, EngineError>> {
         let (class, is_forgetful) = (self.device.class, self.is_forgetful);
         Box::pin(async move {
             let is_probe = request.work >= PROBES;
@@ -252,7 +252,7 @@ impl Engine for HostEngine {
                     return Err(EngineError::Stopped);
                 }
             }
-            Ok(vec![Picture {
+            Ok(vec![Output {
                 image: 0,
                 media_type: "image/png".to_owned(),
                 data: latents,

@@ -3,7 +3,7 @@
 use super::engine::{MADE, STEPS};
 use super::versions::Defect;
 use atelier_peer::model_files::ModelFiles;
-use atelier_peer::ports::engine::{EngineInfo, EngineState};
+use atelier_peer::ports::engine::{EngineInfo, EngineState, ImageDefaults};
 use atelier_state::registry::Manifest;
 use std::sync::Arc;
 
@@ -49,10 +49,8 @@ impl Loaded {
         EngineState::Ready(EngineInfo {
             class,
             model: label.to_owned(),
-            default_width: 64,
-            default_height: 64,
-            default_steps: STEPS,
-            guided: false,
+            serves: None,
+            images: Some(ImageDefaults { width: 64, height: 64, steps: STEPS, guided: false }),
             files: Arc::new(ModelFiles { manifest, is_stored, ..ModelFiles::default() }),
         })
     }

@@ -22,6 +22,7 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("net", "ports proto state", ""),
     ("storage", "ports state", ""),
     ("raft", "codec ports proto state storage", "net testing"),
+    ("upstream", "engine net ports proto state", ""),
     ("artifacts", "engine net ports proto state", ""),
     ("backup", "artifacts engine ports proto raft state storage", "net"),
     ("cluster", "artifacts codec engine net ports proto state", ""),
@@ -29,10 +30,11 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("http", "api auth engine imaging net openai ports proto state", "artifacts cluster"),
     (
         "peer",
-        "api artifacts auth backup blobs cluster engine http net ports proto raft state storage",
+        "api artifacts auth backup blobs cluster engine http net ports proto raft state storage \
+         upstream",
         "testing",
     ),
-    ("node", "diffusion peer", "client proto testing"),
+    ("node", "diffusion peer", "client ports proto testing"),
     ("client", "proto", ""),
     // `clock` has unsafe code, which the simulation forbids: libraries read the system's clock without a port.
     // `proto`: the operator registers model versions that have no files to upload.

@@ -109,7 +109,7 @@ fn nothing_is_left_to_do_and_no_test_is_skipped() {
 }
 
 /// The library crates of a node, by directory below `node/`.
-const NODE_CRATES: [&str; 13] = [
+const NODE_CRATES: [&str; 14] = [
     "api",
     "artifacts",
     "backup",
@@ -123,6 +123,7 @@ const NODE_CRATES: [&str; 13] = [
     "raft",
     "state",
     "storage",
+    "upstream",
 ];
 /// A crate of a node that has more lines of source than this is split.
 const CRATE_LINES_MAX: usize = 12_000;

@@ -2,7 +2,7 @@
 
 use crate::png_header::size_of;
 use atelier_cluster::worker::Assignment;
-use atelier_engine::port::Picture;
+use atelier_engine::port::Output;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -71,7 +71,7 @@ impl Attempts {
         }
     }
 
-    pub(super) fn drew(&self, pictures: &[Picture]) {
+    pub(super) fn drew(&self, pictures: &[Output]) {
         self.images.inc_by(pictures.len() as u64);
         self.batch.observe(pictures.len() as f64);
         for (width, height) in pictures.iter().filter_map(|picture| size_of(&picture.data)) {

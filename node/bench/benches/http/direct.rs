@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use atelier_peer::ports::engine::{DrawRequest, Engine, Pictures};
+use atelier_peer::ports::engine::{Engine, Inputs, Work};
 use axum::extract::State;
 use axum::routing::post;
 use axum::{Json, Router};
@@ -105,17 +105,18 @@ pub(crate) fn serve(port: u16) {
 }
 
 async fn draw(State(engine): State<Arc<dyn Engine>>, parameters: Bytes) -> Json<Value> {
-    let request = DrawRequest {
+    let request = Work {
         work: 0,
+        token: None,
         kind: "text_to_image/v1".to_owned(),
         parameters,
-        pictures: Pictures::default(),
+        inputs: Inputs::default(),
         lora_paths: Default::default(),
         checkpoint_steps: 0,
         resume: None,
     };
     let (events, _) = tokio::sync::mpsc::channel(1);
-    let drawn = engine.draw(request, events, CancellationToken::new()).await.expect("a picture");
+    let drawn = engine.run(request, events, CancellationToken::new()).await.expect("a picture");
     let images: Vec<String> = drawn.iter().map(|picture| STANDARD.encode(&picture.data)).collect();
     Json(json!({ "images": images }))
 }

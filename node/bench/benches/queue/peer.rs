@@ -11,7 +11,7 @@ use std::time::Duration;
 use atelier_peer::config::{Config, Setting, Sources};
 use atelier_peer::peer::{Listeners, Outside, Peer, Signals};
 use atelier_peer::ports::engine::{
-    DrawRequest, Engine, EngineError, EngineEvent, EngineInfo, EngineState, Picture,
+    Engine, EngineError, EngineEvent, EngineInfo, EngineState, ImageDefaults, Output, Work,
 };
 use futures_util::future::BoxFuture;
 use rustix::process::{Signal, set_parent_process_death_signal};
@@ -33,12 +33,12 @@ struct InstantEngine {
 }
 
 impl Engine for InstantEngine {
-    fn draw(
+    fn run(
         &self,
-        request: DrawRequest,
+        request: Work,
         _events: mpsc::Sender<EngineEvent>,
         _stop: CancellationToken,
-    ) -> BoxFuture<'_, Result<Vec<Picture>, EngineError>> {
+    ) -> BoxFuture<'_, Result<Vec<Output>, EngineError>> {
         let asked = |word: &str| {
             request.parameters.windows(word.len()).any(|found| found == word.as_bytes())
         };
@@ -46,7 +46,7 @@ impl Engine for InstantEngine {
             Err(EngineError::Failed("as its prompt says".to_owned()))
         } else {
             let data = if asked(OWN) { request.parameters.clone() } else { PICTURE.into() };
-            Ok(vec![Picture {
+            Ok(vec![Output {
                 image: 0,
                 media_type: "image/png".to_owned(),
                 data,
@@ -72,10 +72,8 @@ pub(crate) fn engine() -> Arc<dyn Engine> {
     let info = EngineInfo {
         class: "instant".to_owned(),
         model: "none".to_owned(),
-        default_width: 64,
-        default_height: 64,
-        default_steps: 1,
-        guided: false,
+        serves: None,
+        images: Some(ImageDefaults { width: 64, height: 64, steps: 1, guided: false }),
         files: Arc::default(),
     };
     Arc::new(InstantEngine { state: watch::Sender::new(EngineState::Ready(info)) })

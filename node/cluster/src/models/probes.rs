@@ -1,7 +1,7 @@
 //! Generates and times a rollout's probe images.
 
 use super::Shared;
-use atelier_engine::port::{DrawRequest, Engine, EngineError, EngineInfo, Pictures};
+use atelier_engine::port::{Engine, EngineError, EngineInfo, ImageDefaults, Inputs, Work};
 use atelier_engine::text_to_image::{GUIDANCE_DEFAULT, Guidance, SIDE_MIN, TextToImage};
 use atelier_state::ArtifactRef;
 use atelier_state::registry::{PROBE_MEDIA_TYPE, PROBE_PROMPTS, ProbeRun};
@@ -20,7 +20,9 @@ pub(super) async fn run(
     engine: &dyn Engine,
     info: &EngineInfo,
 ) -> Result<ProbeRun, EngineError> {
-    let (clock, side) = (&shared.parts.clock, info.default_width.clamp(SIDE_MIN, SIDE_MAX));
+    let (clock, side) =
+        (&shared.parts.clock, info.image_defaults().width.clamp(SIDE_MIN, SIDE_MAX));
+    let ImageDefaults { steps, guided, .. } = info.image_defaults();
     let guidance = Guidance { scale: GUIDANCE_DEFAULT, negative_prompt: String::new() };
     let mut images = Vec::new();
     for (seed, prompt) in (0..).zip(PROBE_PROMPTS) {
@@ -30,20 +32,21 @@ pub(super) async fn run(
             height: side,
             seed,
             images: 1,
-            guidance: info.guided.then(|| guidance.clone()),
+            guidance: guided.then(|| guidance.clone()),
             ..TextToImage::default()
         };
-        let request = DrawRequest {
+        let request = Work {
             work: FIRST_WORK + seed,
+            token: None,
             kind: parameters.kind().to_owned(),
             parameters: parameters.encode(),
-            pictures: Pictures::default(),
+            inputs: Inputs::default(),
             checkpoint_steps: 0,
             resume: None,
             lora_paths: BTreeMap::new(),
         };
         let (begun, (events, _)) = (clock.now(), mpsc::channel(1));
-        let image = engine.draw(request, events, CancellationToken::new()).await?.pop();
+        let image = engine.run(request, events, CancellationToken::new()).await?.pop();
         let elapsed_ms = u64::try_from((clock.now() - begun).as_millis()).unwrap_or(u64::MAX);
         let data = image.ok_or_else(|| EngineError::Failed("no image".to_owned()))?.data;
         let bytes = data.len() as u64;
@@ -52,6 +55,6 @@ pub(super) async fn run(
         let (digest, media_type) = (kept.digest, PROBE_MEDIA_TYPE.to_owned());
         images.push((ArtifactRef { digest, bytes, media_type, holders: kept.holders }, elapsed_ms));
     }
-    let passes = u64::from(info.default_steps) * (1 + u64::from(info.guided));
+    let passes = u64::from(steps) * (1 + u64::from(guided));
     Ok(ProbeRun { work: u64::from(side).pow(2) * passes, images })
 }

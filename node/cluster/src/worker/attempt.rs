@@ -1,4 +1,4 @@
-//! Runs one attempt: generates the images, stores them and records the outcome in the log.
+//! Runs one attempt: runs the engine, stores its outputs and records the outcome in the log.
 //!
 //! Owns the way from a lease to its end. Whatever happens, the attempt ends in one of four ways:
 //! Complete, Fail, Revoke, or nothing, when the lease has ended by itself. It must not decide
@@ -13,8 +13,8 @@ use crate::traces::{Attempt, Tracer};
 use atelier_artifacts::checkpoints::Checkpoints;
 use atelier_artifacts::{Artifacts, KeepError};
 use atelier_engine::port::{
-    DrawRequest, ENGINE_EVENTS_MAX, Engine, EngineCheckpoint, EngineError, EngineEvent,
-    EngineState, Picture, Pictures,
+    ENGINE_EVENTS_MAX, Engine, EngineCheckpoint, EngineError, EngineEvent, EngineState, Inputs,
+    Output, Work,
 };
 use atelier_engine::text_to_image::{loras_of, pictures_of};
 use atelier_ports::Clock;
@@ -137,7 +137,7 @@ async fn draw(
     courier: &mut Courier<'_>,
     teller: watch::Sender<Option<EngineCheckpoint>>,
     trace: &mut Option<Attempt>,
-) -> Result<Vec<Picture>, EngineError> {
+) -> Result<Vec<Output>, EngineError> {
     let progress = parts.board.begin(assignment.job, assignment.token);
     let mut away = pin!(away(parts));
     let resume = tokio::select! {
@@ -156,18 +156,19 @@ async fn draw(
         inputs = inputs => inputs?,
     };
     let (events, mut told) = mpsc::channel(ENGINE_EVENTS_MAX);
-    let request = DrawRequest {
+    let request = Work {
         work: parts.work,
+        token: Some(assignment.token),
         kind: assignment.kind.clone(),
         parameters: assignment.parameters.clone(),
-        pictures,
+        inputs: pictures,
         checkpoint_steps: parts.checkpoint_steps,
         resume,
         lora_paths,
     };
     let mut stopwatch = Stopwatch::new(&request);
     let halt = orders.stop.child_token();
-    let mut drawn = parts.engine.draw(request, events, halt.clone());
+    let mut drawn = parts.engine.run(request, events, halt.clone());
     let mut carrying = pin!(courier.carry());
     let mut boundary_missed = pin!(async {
         orders.hand_over.cancelled().await;
@@ -258,8 +259,8 @@ async fn away(parts: &AttemptParts) {
 ///
 /// # Errors
 /// [`EngineError::Failed`] where nobody who answers has one: whoever has it may be back for the next attempt.
-async fn pictures(parts: &AttemptParts, assignment: &Assignment) -> Result<Pictures, EngineError> {
-    let mut pictures = Pictures::default();
+async fn pictures(parts: &AttemptParts, assignment: &Assignment) -> Result<Inputs, EngineError> {
+    let mut pictures = Inputs::default();
     for digest in pictures_of(&assignment.kind, &assignment.parameters) {
         let fetched = parts.artifacts.fetch(digest).await;
         let missing = |error| EngineError::Failed(format!("a picture to begin from: {error}"));
@@ -293,7 +294,7 @@ fn take(
 async fn answer_to(
     parts: &AttemptParts,
     assignment: &Assignment,
-    drawn: Result<Vec<Picture>, EngineError>,
+    drawn: Result<Vec<Output>, EngineError>,
     orders: &Orders,
     courier: &mut Courier<'_>,
 ) -> Option<Command> {
@@ -326,11 +327,11 @@ async fn answer_to(
             tracing::warn!(reason, "engine is unfit, the lease goes back");
             Some(revoke(assignment))
         }
-        error @ EngineError::Refused(_) => {
+        EngineError::Refused(_) => {
             tracing::warn!(%error, "attempt failed for good");
             Some(fail(parts, assignment, &error.to_string(), true))
         }
-        error @ (EngineError::Crashed(_) | EngineError::Failed(_)) => {
+        EngineError::Crashed(_) | EngineError::Failed(_) | EngineError::Interrupted(_) => {
             tracing::warn!(%error, "attempt failed");
             // For the next attempt, here or elsewhere.
             courier.settle().await;
@@ -340,7 +341,7 @@ async fn answer_to(
 }
 
 /// Returns the engine's warnings, or none while some node could not store them.
-fn engine_warnings(parts: &AttemptParts, images: &[Picture]) -> Vec<Warning> {
+fn engine_warnings(parts: &AttemptParts, images: &[Output]) -> Vec<Warning> {
     if parts.view.borrow().state.features() < features::WARNINGS {
         return Vec::new();
     }

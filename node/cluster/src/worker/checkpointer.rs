@@ -7,7 +7,7 @@ use super::Assignment;
 use super::attempt::AttemptParts;
 use atelier_artifacts::KeepError;
 use atelier_artifacts::checkpoints::{Checkpoint, order_digest};
-use atelier_engine::port::{EngineCheckpoint, EngineState, Picture, Resume};
+use atelier_engine::port::{EngineCheckpoint, EngineState, Output, Resume};
 use atelier_state::job::ArtifactRef;
 use atelier_state::mutants::{self, Mutant};
 use std::convert::Infallible;
@@ -43,6 +43,8 @@ impl<'a> Courier<'a> {
         let mut state = self.parts.engine.ready();
         let ready = state.wait_for(|state| !matches!(state, EngineState::Loading { .. })).await;
         let EngineState::Ready(info) = ready.ok()?.clone() else { return None };
+        // Only image engines make checkpoints.
+        info.images?;
         let Assignment { job, kind, parameters, .. } = self.assignment;
         let order = order_digest(kind, parameters, &info.model);
         let Some(found) = self.parts.checkpoints.newest(*job, &info.class, order).await else {
@@ -62,7 +64,7 @@ impl<'a> Courier<'a> {
             };
             let (media_type, data) = (picture.media_type.clone(), bytes);
             let picture =
-                Picture { image: self.kept_count(), media_type, data, warnings: Vec::new() };
+                Output { image: self.kept_count(), media_type, data, warnings: Vec::new() };
             if let Err(error) = self.keep(picture).await {
                 tracing::warn!(%error, "a finished picture is not kept, begins anew");
                 self.kept.clear();
@@ -122,14 +124,14 @@ impl<'a> Courier<'a> {
     /// Keeps the pictures of a finished drawing, and names those of the whole job.
     pub(super) async fn finish(
         &mut self,
-        pictures: Vec<Picture>,
+        pictures: Vec<Output>,
     ) -> Result<Vec<ArtifactRef>, KeepError> {
         self.keep_all(pictures).await?;
         Ok(std::mem::take(&mut self.kept))
     }
 
     /// Keeps those pictures, in order from the first one of this drawing, that are not kept yet.
-    async fn keep_all(&mut self, pictures: Vec<Picture>) -> Result<(), KeepError> {
+    async fn keep_all(&mut self, pictures: Vec<Output>) -> Result<(), KeepError> {
         let begun_at = pictures.first().map_or(self.first, |picture| picture.image);
         if begun_at < self.first {
             // The engine has become another one since it was asked, and did not go on.
@@ -144,8 +146,8 @@ impl<'a> Courier<'a> {
         Ok(())
     }
 
-    async fn keep(&mut self, picture: Picture) -> Result<(), KeepError> {
-        let Picture { media_type, data, .. } = picture;
+    async fn keep(&mut self, picture: Output) -> Result<(), KeepError> {
+        let Output { media_type, data, .. } = picture;
         let bytes = u64::try_from(data.len()).expect("a usize fits");
         let kept = self.parts.artifacts.keep(data).await?;
         let (digest, holders) = (kept.digest, kept.holders);

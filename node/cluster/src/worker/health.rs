@@ -20,7 +20,7 @@ pub(super) use speed::Stopwatch;
 
 use super::SupervisorParts;
 use super::heartbeat::Signs;
-use atelier_engine::port::{Engine, EngineError, EngineInfo, EngineState, Picture};
+use atelier_engine::port::{Engine, EngineError, EngineInfo, EngineState, Output};
 use atelier_state::job::JobId;
 use atelier_state::regions::{RegionsChange, WorkerHealth};
 use atelier_state::registry::RolloutPhase;
@@ -62,7 +62,7 @@ impl Health {
         &self,
         job: JobId,
         model: Option<&str>,
-        result: &Result<Vec<Picture>, EngineError>,
+        result: &Result<Vec<Output>, EngineError>,
         stopwatch: Stopwatch,
     ) {
         let (state, now) = (self.state(), self.parts.clock.now());
@@ -86,7 +86,7 @@ impl Health {
         let (now, info) = (self.parts.clock.now(), self.engine_info());
         let mut monitor = self.monitor();
         monitor.breaker.succeeded(now, rules);
-        if let Some(info) = info {
+        if let Some(info) = info.filter(|info| info.images.is_some()) {
             monitor.speed.record(now, &info, stopwatch.finish(&info));
         }
     }
@@ -162,6 +162,11 @@ impl Health {
     }
 
     async fn probe(&self, engine: &dyn Engine, info: &EngineInfo, work: u64) {
+        if info.images.is_none() {
+            // There is no probe to run, so being ready is what closes the breaker.
+            let rules = Rules::of(self.state().settings());
+            return self.monitor().breaker.succeeded(self.parts.clock.now(), &rules);
+        }
         let result = probe::run(engine, self.parts.clock.as_ref(), info, work).await;
         let rules = Rules::of(self.state().settings());
         match result {

@@ -32,6 +32,9 @@ pub(super) struct Registration {
     is_witness: bool,
     // Whether the cluster understands that yet.
     says_witness: bool,
+    serves: Option<Arc<str>>,
+    // Until the cluster has their queues, it would give this node image jobs.
+    knows_served_models: bool,
     incarnation: u64,
     // Of all engines that were ready in this process, since pictures of one that is lost may be compared yet.
     classes: BTreeSet<String>,
@@ -62,6 +65,8 @@ impl Registration {
             slots,
             is_witness,
             says_witness: false,
+            serves: settings.serves.clone(),
+            knows_served_models: false,
             incarnation,
             classes,
             model,
@@ -82,12 +87,16 @@ impl Registration {
         });
         if let Some(info) = ready.clone().next() {
             self.classes.extend(ready.clone().map(|info| info.class.clone()));
-            self.model = cut(&info.model);
+            self.serves.clone_from(&info.serves);
+            // The roster's model is an image model's label.
+            self.model = info.images.map(|_| cut(&info.model)).unwrap_or_default();
         }
         // Leases beyond it stay; an engine that is lost may come back and finish them.
         let slots = ready.map(|_| self.slots).sum::<u32>().min(SLOTS_MAX);
         self.says_witness = self.is_witness && view.state.features() >= features::SETTINGS;
-        let wanted = self.record(slots);
+        self.knows_served_models = view.state.features() >= features::SERVED_MODELS;
+        let has_queue = self.serves.is_none() || self.knows_served_models;
+        let wanted = self.record(if has_queue { slots } else { 0 });
         if let Some((last, index)) = &self.last
             && *last == wanted
             && view.applied < *index
@@ -102,6 +111,7 @@ impl Registration {
                 && known.class == wanted.class
                 && *known.model == *wanted.model
                 && known.witness == wanted.witness
+                && known.serves == wanted.serves
         });
         let later = known.is_some_and(|known| known.incarnation > self.incarnation);
         if later && self.last.is_some() && !self.superseded {
@@ -145,6 +155,7 @@ impl Registration {
             class: cut(&classes.join(BETWEEN_CLASSES)),
             model: self.model.clone(),
             witness: self.says_witness,
+            serves: self.serves.clone().filter(|_| self.knows_served_models),
         }
     }
 }
@@ -176,17 +187,15 @@ fn cut(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use atelier_engine::port::EngineInfo;
+    use atelier_engine::port::{EngineInfo, ImageDefaults};
     use atelier_state::state::State;
 
     fn ready() -> [EngineState; 1] {
         [EngineState::Ready(EngineInfo {
             class: "c".repeat(2 * TEXT_BYTES_MAX),
             model: "m".to_owned(),
-            default_width: 64,
-            default_height: 64,
-            default_steps: 4,
-            guided: false,
+            serves: None,
+            images: Some(ImageDefaults { width: 64, height: 64, steps: 4, guided: false }),
             files: Arc::default(),
         })]
     }
@@ -258,6 +267,15 @@ mod tests {
         assert_eq!(record.class, "a, b");
         let record = registration.wanted(&view(&[], 3), &engines[..1]).expect("it has fewer slots");
         assert_eq!(record.class, "a, b", "the one that is lost has drawn");
+    }
+
+    #[test]
+    fn a_served_model_has_no_slots_until_the_cluster_has_its_queue() {
+        let [EngineState::Ready(info)] = ready() else { unreachable!("it is ready") };
+        let serves = Some(Arc::from("chat"));
+        let engines = [EngineState::Ready(EngineInfo { serves, images: None, ..info })];
+        let record = registration().wanted(&view(&[], 3), &engines).expect("nothing is known");
+        assert_eq!((record.slots, record.serves, &*record.model), (0, None, ""));
     }
 
     #[test]

@@ -4,8 +4,8 @@
 
 use crate::support::{eventually, info, ms};
 use atelier_engine::port::{
-    DrawRequest, Engine, EngineCheckpoint, EngineError, EngineEvent, EngineInfo, EngineState,
-    EngineStep, Picture, Pictures, Point, Preview, Resume, StageTimes,
+    Engine, EngineCheckpoint, EngineError, EngineEvent, EngineInfo, EngineState, EngineStep,
+    Inputs, Output, Point, Preview, Resume, StageTimes, Work,
 };
 use atelier_engine::process::child::ChildCommand;
 use atelier_engine::process::{
@@ -101,7 +101,7 @@ fn draw(
             "nan" => return Err(DrawFailure::Numeric("no number".to_owned())),
             "huge" => {
                 let data = vec![0; 65 * 1024 * 1024].into();
-                told(Told::Picture(Picture {
+                told(Told::Picture(Output {
                     image: 0,
                     media_type: "image/png".to_owned(),
                     data,
@@ -131,7 +131,7 @@ fn draw(
             }
         }
         let (media_type, data) = ("image/png".to_owned(), text.into_bytes().into());
-        told(Told::Picture(Picture { image, media_type, data, warnings: Vec::new() }));
+        told(Told::Picture(Output { image, media_type, data, warnings: Vec::new() }));
     }
     Ok(())
 }
@@ -181,9 +181,9 @@ impl Link {
         self.ready().await.class.strip_prefix("pid ").expect("a pid").parse().expect("a number")
     }
 
-    async fn draw(&self, prompt: &str, steps: u32) -> Result<Vec<Picture>, EngineError> {
+    async fn draw(&self, prompt: &str, steps: u32) -> Result<Vec<Output>, EngineError> {
         let (events, _told) = mpsc::channel(64);
-        self.engine.draw(request(prompt, steps, 1), events, CancellationToken::new()).await
+        self.engine.run(request(prompt, steps, 1), events, CancellationToken::new()).await
     }
 
     async fn end(self) {
@@ -192,15 +192,16 @@ impl Link {
     }
 }
 
-fn request(prompt: &str, steps: u32, images: u32) -> DrawRequest {
+fn request(prompt: &str, steps: u32, images: u32) -> Work {
     static WORKS: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(1);
     let parameters =
         TextToImage { prompt: prompt.to_owned(), steps, images, seed: 7, ..Default::default() };
-    DrawRequest {
+    Work {
         work: WORKS.fetch_add(1, std::sync::atomic::Ordering::SeqCst),
+        token: None,
         kind: TEXT_TO_IMAGE_KIND.to_owned(),
         parameters: parameters.encode(),
-        pictures: Pictures::default(),
+        inputs: Inputs::default(),
         lora_paths: Default::default(),
         checkpoint_steps: 0,
         resume: None,
@@ -218,7 +219,7 @@ fn kill_9(pid: u32) {
     assert!(status.expect("kill is there").success());
 }
 
-fn crashed(result: Result<Vec<Picture>, EngineError>) -> String {
+fn crashed(result: Result<Vec<Output>, EngineError>) -> String {
     match result {
         Err(EngineError::Crashed(reason)) => reason,
         other => panic!("expected a crash, got {other:?}"),
@@ -229,7 +230,7 @@ fn crashed(result: Result<Vec<Picture>, EngineError>) -> String {
 async fn pictures_and_steps_come_from_the_child() {
     let link = link("draws");
     let (events, mut told) = mpsc::channel(64);
-    let pictures = link.engine.draw(request("a cat", 3, 2), events, CancellationToken::new()).await;
+    let pictures = link.engine.run(request("a cat", 3, 2), events, CancellationToken::new()).await;
     let texts: Vec<_> = pictures.unwrap().into_iter().map(|picture| picture.data).collect();
     assert_eq!(texts, ["a cat 64x64 3 seed 7", "a cat 64x64 3 seed 8"]);
     let mut steps = Vec::new();
@@ -261,20 +262,20 @@ async fn everything_that_a_job_asks_for_reaches_the_child() {
     };
     let (kind, parameters) = (asked.kind().to_owned(), asked.encode());
     let pictures =
-        Pictures([(cat, Bytes::from_static(&[7])), (mask, Bytes::from_static(&[8]))].into());
+        Inputs([(cat, Bytes::from_static(&[7])), (mask, Bytes::from_static(&[8]))].into());
     let lora_paths = [(files.weights.digest, "/ink".into())].into();
-    let wanted = DrawRequest { kind, parameters, pictures, lora_paths, ..request("", 1, 1) };
-    let draw = async |wanted: DrawRequest| {
+    let wanted = Work { kind, parameters, inputs: pictures, lora_paths, ..request("", 1, 1) };
+    let draw = async |wanted: Work| {
         let (events, _told) = mpsc::channel(64);
-        link.engine.draw(wanted, events, CancellationToken::new()).await
+        link.engine.run(wanted, events, CancellationToken::new()).await
     };
     let drawn = draw(wanted.clone()).await.unwrap().remove(0).data;
     let expected =
         "a dog 64x64 1 seed 0 not a cat by 2.5 from [7] Some([8]) by 0.6 with ink by 0.8 at /ink";
     assert_eq!(drawn, expected);
-    let pathless = draw(DrawRequest { lora_paths: Default::default(), ..wanted.clone() }).await;
+    let pathless = draw(Work { lora_paths: Default::default(), ..wanted.clone() }).await;
     assert!(matches!(pathless, Err(EngineError::Failed(_))), "{pathless:?}");
-    let bare = DrawRequest { pictures: Pictures::default(), ..wanted };
+    let bare = Work { inputs: Inputs::default(), ..wanted };
     match draw(bare).await {
         Err(EngineError::Failed(text)) => assert!(text.contains("is not there"), "{text}"),
         other => panic!("expected a failed attempt, got {other:?}"),
@@ -297,8 +298,8 @@ async fn work_goes_on_from_a_checkpoint_of_the_same_engine_alone() {
     let link = link("draws");
     let EngineInfo { class, model, .. } = link.ready().await;
     let (events, mut told) = mpsc::channel(64);
-    let wanted = DrawRequest { checkpoint_steps: 2, ..request("a cat", 5, 3) };
-    let drawn = link.engine.draw(wanted.clone(), events.clone(), CancellationToken::new()).await;
+    let wanted = Work { checkpoint_steps: 2, ..request("a cat", 5, 3) };
+    let drawn = link.engine.run(wanted.clone(), events.clone(), CancellationToken::new()).await;
     let whole = drawn.unwrap();
     let made = checkpoints(&mut told);
     let steps: Vec<_> = made.iter().map(|made| (made.point.image, made.point.step)).collect();
@@ -309,8 +310,8 @@ async fn work_goes_on_from_a_checkpoint_of_the_same_engine_alone() {
     let check = async |resume: Resume, images: &[u32], steps: &[(u32, u32)]| {
         let (events, mut told) = mpsc::channel(64);
         let work = wanted.work + 100;
-        let wanted = DrawRequest { work, resume: Some(resume), ..wanted.clone() };
-        let drawn = link.engine.draw(wanted, events, CancellationToken::new()).await.unwrap();
+        let wanted = Work { work, resume: Some(resume), ..wanted.clone() };
+        let drawn = link.engine.run(wanted, events, CancellationToken::new()).await.unwrap();
         assert_eq!(drawn.iter().map(|picture| picture.image).collect::<Vec<_>>(), images);
         assert_eq!(drawn, whole[whole.len() - drawn.len()..]);
         let mut seen = Vec::new();
@@ -418,11 +419,11 @@ async fn refusals_and_failures_leave_the_child_alive() {
     // What the parameters themselves forbid never reaches the child.
     let wide = TextToImage { width: 1000, ..TextToImage::default() };
     let (events, _told) = mpsc::channel(64);
-    let request = DrawRequest { parameters: wide.encode(), ..request("", 1, 1) };
-    let wide = link.engine.draw(request.clone(), events.clone(), CancellationToken::new()).await;
+    let request = Work { parameters: wide.encode(), ..request("", 1, 1) };
+    let wide = link.engine.run(request.clone(), events.clone(), CancellationToken::new()).await;
     assert_eq!(wide, refused("width 1000 is not a multiple of 16 from 64 to 2048; use 1008"));
-    let speech = DrawRequest { kind: "speech/v1".to_owned(), ..request };
-    let speech = link.engine.draw(speech, events, CancellationToken::new()).await;
+    let speech = Work { kind: "speech/v1".to_owned(), ..request };
+    let speech = link.engine.run(speech, events, CancellationToken::new()).await;
     assert!(matches!(speech, Err(EngineError::Refused(_))), "{speech:?}");
     assert_eq!(link.pid().await, first);
     link.end().await;
@@ -453,7 +454,7 @@ async fn a_stop_is_obeyed_at_the_next_step_and_the_child_lives_on() {
     let first = link.pid().await;
     let stop = CancellationToken::new();
     let (events, mut told) = mpsc::channel(64);
-    let drawn = link.engine.draw(request("slow", 45, 1), events, stop.clone());
+    let drawn = link.engine.run(request("slow", 45, 1), events, stop.clone());
     let (result, ()) = tokio::join!(drawn, async {
         told.recv().await.expect("a step comes");
         stop.cancel();
@@ -479,7 +480,7 @@ async fn works_wait_for_one_another_and_one_that_waits_stops_at_once() {
     let (events, _told) = mpsc::channel(64);
     let third = async {
         tokio::time::sleep(ms(50)).await;
-        let drawn = link.engine.draw(request("third", 30, 1), events, stop.clone());
+        let drawn = link.engine.run(request("third", 30, 1), events, stop.clone());
         let (result, ()) = tokio::join!(drawn, async {
             tokio::time::sleep(ms(50)).await;
             stop.cancel();
@@ -601,7 +602,7 @@ async fn shutdown_ends_the_child_even_while_it_draws_or_loads() {
     let draws = drawing.engine.clone();
     let (events, _told) = mpsc::channel(64);
     let drawn = tokio::spawn(async move {
-        draws.draw(request("slow", 45, 1), events, CancellationToken::new()).await
+        draws.run(request("slow", 45, 1), events, CancellationToken::new()).await
     });
     tokio::time::sleep(ms(50)).await;
     drawing.end().await;

@@ -3,8 +3,8 @@
 use crate::support::ms;
 use atelier_engine::model_files::{FileStamp, ModelFile, ModelFiles};
 use atelier_engine::port::{
-    DrawRequest, Engine, EngineCheckpoint, EngineError, EngineEvent, EngineInfo, EngineState,
-    EngineStep, Picture, Point, StageTimes,
+    Engine, EngineCheckpoint, EngineError, EngineEvent, EngineInfo, EngineState, EngineStep,
+    ImageDefaults, Output, Point, StageTimes, Work,
 };
 use atelier_engine::text_to_image::TextToImage;
 use bytes::Bytes;
@@ -31,10 +31,8 @@ pub fn info() -> EngineInfo {
     EngineInfo {
         class: "fake".to_owned(),
         model: "none".to_owned(),
-        default_width: 64,
-        default_height: 64,
-        default_steps: 4,
-        guided: false,
+        serves: None,
+        images: Some(ImageDefaults { width: 64, height: 64, steps: 4, guided: false }),
         files: Arc::new(ModelFiles {
             directory: "/models/none".into(),
             files: vec![ModelFile {
@@ -77,10 +75,10 @@ impl FakeEngine {
 
     async fn draw_all(
         &self,
-        request: DrawRequest,
+        request: Work,
         events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
-    ) -> Result<Vec<Picture>, EngineError> {
+    ) -> Result<Vec<Output>, EngineError> {
         self.begun.fetch_add(1, Ordering::SeqCst);
         let EngineState::Ready(EngineInfo { class, model, .. }) = self.state.borrow().clone()
         else {
@@ -130,7 +128,7 @@ impl FakeEngine {
             let data = [b"picture of ", &request.parameters[..], &b"+".repeat(image as usize)];
             let (media_type, data) = ("image/png".to_owned(), data.concat().into());
             let warnings = (asked.prompt == LONG_PROMPT).then(truncated).into_iter().collect();
-            pictures.push(Picture { image, media_type, data, warnings });
+            pictures.push(Output { image, media_type, data, warnings });
         }
         Ok(pictures)
     }
@@ -146,12 +144,12 @@ pub fn latents_of(parameters: &[u8], image: u32, step: u32) -> Bytes {
 }
 
 impl Engine for FakeEngine {
-    fn draw(
+    fn run(
         &self,
-        request: DrawRequest,
+        request: Work,
         events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
-    ) -> BoxFuture<'_, Result<Vec<Picture>, EngineError>> {
+    ) -> BoxFuture<'_, Result<Vec<Output>, EngineError>> {
         Box::pin(self.draw_all(request, events, stop))
     }
 

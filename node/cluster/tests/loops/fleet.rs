@@ -2,7 +2,7 @@
 
 use crate::support::*;
 use atelier_engine::port::{
-    DrawRequest, Engine, EngineError, EngineInfo, EngineState, Picture, Pictures, Point, Resume,
+    Engine, EngineError, EngineInfo, EngineState, Inputs, Output, Point, Resume, Work,
 };
 use atelier_engine::process::Fleet;
 use atelier_engine::text_to_image::TEXT_TO_IMAGE_KIND;
@@ -24,21 +24,22 @@ fn fleet<const N: usize>() -> ([Arc<FakeEngine>; N], Arc<Fleet>) {
     (engines, fleet)
 }
 
-fn request(work: u64) -> DrawRequest {
-    DrawRequest {
+fn request(work: u64) -> Work {
+    Work {
         work,
+        token: None,
         kind: TEXT_TO_IMAGE_KIND.to_owned(),
         parameters: submit(u128::from(work)).parameters,
-        pictures: Pictures::default(),
+        inputs: Inputs::default(),
         lora_paths: Default::default(),
         checkpoint_steps: 0,
         resume: None,
     }
 }
 
-async fn draw(fleet: &Fleet, request: DrawRequest) -> Result<Vec<Picture>, EngineError> {
+async fn draw(fleet: &Fleet, request: Work) -> Result<Vec<Output>, EngineError> {
     let (events, _told) = mpsc::channel(64);
-    fleet.draw(request, events, CancellationToken::new()).await
+    fleet.run(request, events, CancellationToken::new()).await
 }
 
 fn begun<const N: usize>(engines: &[Arc<FakeEngine>; N]) -> [usize; N] {
@@ -165,7 +166,7 @@ async fn work_waits_in_order_for_whichever_engine_is_free_first() {
     let stopped = async {
         sleep(ms(2)).await;
         let (events, _told) = mpsc::channel(64);
-        let (result, ()) = tokio::join!(fleet.draw(request(9), events, stop.clone()), async {
+        let (result, ()) = tokio::join!(fleet.run(request(9), events, stop.clone()), async {
             sleep(ms(100)).await;
             stop.cancel();
         });
@@ -188,7 +189,7 @@ async fn a_checkpoint_goes_to_an_engine_of_its_own_class() {
         let point = Point { image: 0, step: 1, latents };
         let resume = Resume { class: class.to_owned(), model: "none".to_owned(), point };
         let resume = (!class.is_empty()).then_some(resume);
-        draw(&fleet, DrawRequest { resume, ..request(1) }).await.expect("a picture");
+        draw(&fleet, Work { resume, ..request(1) }).await.expect("a picture");
         assert_eq!(begun(&engines), expected, "{class}");
     };
     check("", [1, 0]).await;

@@ -5,9 +5,9 @@
 
 use super::keeper::{Keeper, LOADING, Load};
 use super::resource_usage;
-use super::work::Work;
+use super::work::Queued;
 use crate::port::{
-    DrawRequest, Engine, EngineError, EngineEvent, EngineState, Picture, StoredVersion, Vitals,
+    Engine, EngineError, EngineEvent, EngineState, Output, StoredVersion, Vitals, Work,
 };
 use atelier_state::registry::Manifest;
 use futures_util::future::BoxFuture;
@@ -88,7 +88,7 @@ impl Default for ChildSettings {
 /// The engine in a process of its own.
 #[derive(Debug)]
 pub struct ChildEngine {
-    works: mpsc::Sender<Work>,
+    works: mpsc::Sender<Queued>,
     loads: mpsc::Sender<Load>,
     has_configured_model: bool,
     state: watch::Receiver<EngineState>,
@@ -117,15 +117,15 @@ impl ChildEngine {
 
     async fn draw_one(
         &self,
-        request: DrawRequest,
+        request: Work,
         events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
-    ) -> Result<Vec<Picture>, EngineError> {
+    ) -> Result<Vec<Output>, EngineError> {
         // A dropped future cancels the child token, and with it the work.
         let stop = stop.child_token();
         let _stop_when_dropped = stop.clone().drop_guard();
         let (answer, answered) = oneshot::channel();
-        let work = Work::new(request, events, stop.clone(), answer)?;
+        let work = Queued::new(request, events, stop.clone(), answer)?;
         let begun = work.begun.clone();
         let carried = async {
             if self.works.send(work).await.is_err() {
@@ -162,12 +162,12 @@ impl ChildEngine {
 }
 
 impl Engine for ChildEngine {
-    fn draw(
+    fn run(
         &self,
-        request: DrawRequest,
+        request: Work,
         events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
-    ) -> BoxFuture<'_, Result<Vec<Picture>, EngineError>> {
+    ) -> BoxFuture<'_, Result<Vec<Output>, EngineError>> {
         Box::pin(self.draw_one(request, events, stop))
     }
 

@@ -1,7 +1,7 @@
 //! Converts an engine's description and a job's LoRAs to and from engine.v1.
 
 use crate::model_files::{FileStamp, ModelFile, ModelFiles};
-use crate::port::{EngineError, EngineInfo};
+use crate::port::{EngineError, EngineInfo, ImageDefaults};
 use crate::text_to_image::Lora;
 use atelier_proto::engine::v1 as wire;
 use atelier_state::Digest;
@@ -20,10 +20,10 @@ pub(super) fn ready_to_wire(info: &EngineInfo, self_test: Duration) -> wire::Rea
     wire::Ready {
         class: info.class.clone(),
         model: info.model.clone(),
-        default_width: info.default_width,
-        default_height: info.default_height,
-        default_steps: info.default_steps,
-        guided: info.guided,
+        default_width: info.image_defaults().width,
+        default_height: info.image_defaults().height,
+        default_steps: info.image_defaults().steps,
+        guided: info.image_defaults().guided,
         directory: info.files.directory.to_string_lossy().into_owned(),
         files: info.files.files.iter().map(file_to_wire).collect(),
         self_test_us: u64::try_from(self_test.as_micros()).unwrap_or(u64::MAX),
@@ -43,7 +43,9 @@ pub(super) fn ready_from_wire(
     let manifest = (!family.is_empty()).then(|| Manifest::new(&family, entries)).transpose()?;
     let files = files.into_iter().filter_map(file_from_wire).collect();
     let files = Arc::new(ModelFiles { directory: directory.into(), files, manifest, is_stored });
-    Ok(EngineInfo { class, model, default_width, default_height, default_steps, guided, files })
+    let (width, height, steps) = (default_width, default_height, default_steps);
+    let images = Some(ImageDefaults { width, height, steps, guided });
+    Ok(EngineInfo { class, model, serves: None, images, files })
 }
 
 fn file_to_wire(file: &ModelFile) -> wire::ModelFile {

@@ -3,7 +3,7 @@
 use super::child::{ChildCommand, ChildSettings};
 use super::convert::ready_from_wire;
 use super::pipes::{Crash, Process};
-use super::work::{Answer, Work, carry};
+use super::work::{Answer, Queued, carry};
 use crate::port::{EngineError, EngineInfo, EngineState, StoredVersion};
 use atelier_proto::engine::v1::{
     self as wire, EngineRequest, engine_reply::Reply, engine_request::Request,
@@ -38,7 +38,7 @@ pub(super) struct Load {
 pub(super) struct Keeper {
     pub(super) command: ChildCommand,
     pub(super) settings: ChildSettings,
-    pub(super) waiting: mpsc::Receiver<Work>,
+    pub(super) waiting: mpsc::Receiver<Queued>,
     pub(super) state: watch::Sender<EngineState>,
     pub(super) pid: Arc<AtomicU32>,
     /// Replaces the configured model.

@@ -7,7 +7,7 @@
 use super::resource_usage;
 use crate::gpu::Cards;
 use crate::port::{
-    DrawRequest, Engine, EngineError, EngineEvent, EngineState, Picture, StoredVersion, Vitals,
+    Engine, EngineError, EngineEvent, EngineState, Output, StoredVersion, Vitals, Work,
 };
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, join_all};
@@ -69,17 +69,17 @@ impl Fleet {
 
     async fn draw_one(
         &self,
-        request: DrawRequest,
+        request: Work,
         events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
-    ) -> Result<Vec<Picture>, EngineError> {
+    ) -> Result<Vec<Output>, EngineError> {
         let class = request.resume.as_ref().map(|resume| resume.class.as_str());
         let claim = tokio::select! {
             biased;
             () = stop.cancelled() => return Err(EngineError::Stopped),
             claim = self.claim(class) => claim?,
         };
-        self.engines[claim.at].draw(request, events, stop).await
+        self.engines[claim.at].run(request, events, stop).await
     }
 
     /// Waits for an engine that is ready and free.
@@ -120,12 +120,12 @@ impl Fleet {
 }
 
 impl Engine for Fleet {
-    fn draw(
+    fn run(
         &self,
-        request: DrawRequest,
+        request: Work,
         events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
-    ) -> BoxFuture<'_, Result<Vec<Picture>, EngineError>> {
+    ) -> BoxFuture<'_, Result<Vec<Output>, EngineError>> {
         Box::pin(self.draw_one(request, events, stop))
     }
 

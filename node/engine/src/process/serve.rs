@@ -5,7 +5,7 @@
 
 use super::convert::{loras_from_wire, ready_to_wire};
 use super::frame::{FrameError, read_frame, write_frame};
-use crate::port::{EngineInfo, EngineStep, Picture, Point, Preview, StageTimes};
+use crate::port::{EngineInfo, EngineStep, Output, Point, Preview, StageTimes};
 use crate::text_to_image::{Guidance, Lora};
 use atelier_proto::engine::v1::{
     self as wire, EngineReply, EngineRequest, engine_reply::Reply, engine_request::Request,
@@ -84,7 +84,7 @@ pub enum Told {
     /// Where another engine could go on.
     Checkpoint(Point),
     /// A picture is finished; each is told once, in order.
-    Picture(Picture),
+    Picture(Output),
 }
 
 /// Takes what is told; false: stop, after a checkpoint if there is one to tell.
@@ -359,7 +359,7 @@ fn told_to_wire(work: u64, told: Told) -> Reply {
             let point = Some(wire::Point { image, step, latents });
             Reply::Checkpoint(wire::Checkpoint { work, point })
         }
-        Told::Picture(Picture { image, media_type, data, warnings }) => {
+        Told::Picture(Output { image, media_type, data, warnings }) => {
             let encode = |Warning { code, field, message }| wire::Warning { code, field, message };
             let warnings = warnings.into_iter().map(encode).collect();
             Reply::Picture(wire::Picture { work, image, media_type, data, warnings })

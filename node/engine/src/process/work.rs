@@ -5,8 +5,8 @@ use super::convert::lora_to_wire;
 use super::pipes::{Crash, Process};
 use super::watchdog::Patience;
 use crate::port::{
-    DrawRequest, EngineCheckpoint, EngineError, EngineEvent, EngineInfo, EngineStep, Picture,
-    Pictures, Point, Preview, Resume, StageTimes,
+    EngineCheckpoint, EngineError, EngineEvent, EngineInfo, EngineStep, Inputs, Output, Point,
+    Preview, Resume, StageTimes, Work,
 };
 use crate::text_to_image::{Guidance, ParametersError, Source, TextToImage};
 use atelier_proto::engine::v1::{
@@ -20,11 +20,11 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-pub(super) type Answer = oneshot::Sender<Result<Vec<Picture>, EngineError>>;
+pub(super) type Answer = oneshot::Sender<Result<Vec<Output>, EngineError>>;
 
 /// A validated request.
 #[derive(Debug)]
-pub(super) struct Work {
+pub(super) struct Queued {
     work: u64,
     parameters: TextToImage,
     source: Option<wire::Source>,
@@ -37,20 +37,20 @@ pub(super) struct Work {
     answer: Answer,
 }
 
-impl Work {
+impl Queued {
     /// Validates a request, and finds the files that its parameters name.
     pub(super) fn new(
-        request: DrawRequest,
+        request: Work,
         events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
         answer: Answer,
-    ) -> Result<Work, EngineError> {
+    ) -> Result<Queued, EngineError> {
         let refuse = |error: ParametersError| EngineError::Refused(error.to_string());
         let parameters = TextToImage::decode(&request.kind, &request.parameters).map_err(refuse)?;
         parameters.validate().map_err(refuse)?;
-        let source = parameters.source.as_ref().map(|source| begin_from(source, &request.pictures));
+        let source = parameters.source.as_ref().map(|source| begin_from(source, &request.inputs));
         let loras = parameters.loras.iter().map(|lora| lora_to_wire(lora, &request.lora_paths));
-        Ok(Work {
+        Ok(Queued {
             work: request.work,
             source: source.transpose()?,
             loras: loras.collect::<Result<_, _>>()?,
@@ -71,12 +71,12 @@ pub(super) async fn carry(
     process: &mut Process,
     info: &EngineInfo,
     self_test: Duration,
-    work: Work,
+    work: Queued,
     settings: &ChildSettings,
 ) -> Result<(), (Crash, Answer)> {
     work.begun.store(true, Ordering::SeqCst);
-    let Work { events, stop, answer, .. } = work;
-    let Work { work, parameters, source, loras, checkpoint_steps, resume, .. } = work;
+    let Queued { events, stop, answer, .. } = work;
+    let Queued { work, parameters, source, loras, checkpoint_steps, resume, .. } = work;
     let result = if stop.is_cancelled() {
         Err(EngineError::Stopped)
     } else {
@@ -119,7 +119,7 @@ struct Drawing {
     /// The image whose picture comes next.
     next: u32,
     images: u32,
-    pictures: Vec<Picture>,
+    pictures: Vec<Output>,
     events: mpsc::Sender<EngineEvent>,
     patience: Patience,
 }
@@ -130,7 +130,7 @@ impl Drawing {
         process: &mut Process,
         request: EngineRequest,
         stop: &CancellationToken,
-    ) -> Result<Result<Vec<Picture>, EngineError>, Crash> {
+    ) -> Result<Result<Vec<Output>, EngineError>, Crash> {
         process.send(request, self.patience.silence()).await?;
         let mut stop_sent = false;
         loop {
@@ -152,7 +152,7 @@ impl Drawing {
     }
 
     /// Takes one reply; the last one is an answer.
-    fn take(&mut self, reply: Reply) -> Result<Option<Result<Vec<Picture>, EngineError>>, Crash> {
+    fn take(&mut self, reply: Reply) -> Result<Option<Result<Vec<Output>, EngineError>>, Crash> {
         let result = match reply {
             Reply::Step(step) if step.work == self.work => {
                 self.patience.told(&step, Instant::now());
@@ -213,7 +213,7 @@ impl Drawing {
         self.next += 1;
         let decode = |wire::Warning { code, field, message }| Warning { code, field, message };
         let warnings = warnings.into_iter().map(decode).collect();
-        self.pictures.push(Picture { image, media_type, data, warnings });
+        self.pictures.push(Output { image, media_type, data, warnings });
         Ok(())
     }
 }
@@ -255,7 +255,7 @@ fn draw_request(
 ///
 /// # Errors
 /// [`EngineError::Failed`] where they did not come with the request.
-fn begin_from(source: &Source, pictures: &Pictures) -> Result<wire::Source, EngineError> {
+fn begin_from(source: &Source, pictures: &Inputs) -> Result<wire::Source, EngineError> {
     let bytes = |digest| {
         let missing = || EngineError::Failed(format!("the picture {digest} is not there"));
         pictures.0.get(digest).cloned().ok_or_else(missing)

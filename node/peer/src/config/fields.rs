@@ -14,6 +14,8 @@ pub(super) enum Kind {
     Text,
     /// Comma-separated text, or an array of strings.
     List,
+    /// An array of strings, in TOML syntax in every source.
+    Array,
     /// `[{ id = 1, address = "http://…" }]` in TOML; `1=http://…,2=http://…` elsewhere.
     Peers,
 }
@@ -91,6 +93,12 @@ mod raft;
 mod shutdown;
 mod storage;
 mod tls;
+mod upstream;
+
+/// The keys of `[engine]`, except those of an upstream.
+pub(super) const ENGINE: &[Field] = engine::FIELDS;
+/// The keys of an upstream.
+pub(super) const UPSTREAM: &[Field] = upstream::FIELDS;
 
 /// The sections, in the order of the printed file.
 const SECTIONS: &[&[Field]] = &[
@@ -100,7 +108,8 @@ const SECTIONS: &[&[Field]] = &[
     auth::FIELDS,
     raft::FIELDS,
     jobs::FIELDS,
-    engine::FIELDS,
+    ENGINE,
+    UPSTREAM,
     shutdown::FIELDS,
     storage::FIELDS,
     backup::FIELDS,

@@ -118,7 +118,7 @@ impl Fault {
         // An invalid fingerprint may be the key itself, and a URL may have keys before an `@`.
         let is_secret = [SECRET, "auth.admin_key", "storage.credentials"].contains(&field.key)
             || got.to_ascii_uppercase().contains("AGE-SECRET-KEY-")
-            || ["storage.url", "storage.endpoint"].contains(&field.key)
+            || ["storage.url", "storage.endpoint", "engine.upstream"].contains(&field.key)
                 && got.contains(['@', '?', '…']);
         let got = if is_secret { "an invalid value (not shown)" } else { got };
         let text = format!("expected {}, got {got}", field.expected);
@@ -226,6 +226,7 @@ fn text_of(kind: Kind, value: &Value) -> Option<String> {
             let entries: Option<Vec<&str>> = entries.iter().map(Value::as_str).collect();
             Some(entries?.join(","))
         }
+        (Kind::Array, Value::Array(_)) => Some(value.to_string()),
         (Kind::Peers, Value::Array(peers)) => {
             let peers: Option<Vec<String>> = peers.iter().map(peer_text).collect();
             Some(peers?.join(","))

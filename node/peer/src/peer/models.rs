@@ -48,7 +48,7 @@ impl Shared {
             node: NodeId(config.node),
             log: self.log.clone(),
             proposer,
-            engine: outside.engine.clone(),
+            engine: outside.engine.clone().filter(|_| !config.engine.upstream.is_set()),
             store: self.model_store(outside)?,
             artifacts: self.artifacts.clone(),
             clock: outside.clock.clone(),

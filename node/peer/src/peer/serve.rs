@@ -28,6 +28,7 @@ use atelier_proto::peer::v1::credentials_server::CredentialsServer;
 use atelier_proto::peer::v1::raft_server::RaftServer;
 use atelier_raft::RaftService;
 use atelier_state::limits::{PARAMETERS_BYTES_MAX, TEXT_BYTES_MAX};
+use atelier_upstream::RelayService;
 use axum::middleware::{from_fn, from_fn_with_state};
 use grpc_connections::guests;
 use std::io;
@@ -64,6 +65,7 @@ pub struct Listeners {
 pub(super) struct Services {
     pub(super) raft: RaftServer<RaftService>,
     pub(super) peer: PeerService,
+    pub(super) relay: RelayService,
     pub(super) models: Option<Arc<Models>>,
     pub(super) gateway: Arc<Gateway>,
     pub(super) probes: Probes,
@@ -118,7 +120,7 @@ pub(super) fn start(
     listeners: Option<Listeners>,
     services: Services,
 ) -> Result<(Servers, HealthReporter), StartError> {
-    let Services { raft, peer, models, gateway, probes, listen, tls } = services;
+    let Services { raft, peer, relay, models, gateway, probes, listen, tls } = services;
     let credentials = CredentialsServer::from_arc(gateway.clone());
     let mut peers = Routes::new(raft).add_service(peer.server()).add_service(credentials);
     if let Some(models) = models {
@@ -127,7 +129,7 @@ pub(super) fn start(
     let front = Front::new(gateway.clone(), probes);
     let front = front.with_access(listen.cors_origins, listen.trusted_proxies);
     let mute = gateway.mute_state();
-    let (routes, reporter) = routes(peers, gateway.clone(), front.clone())?;
+    let (routes, reporter) = routes(peers, relay, gateway.clone(), front.clone())?;
     let open = listeners.map(|listeners| open(listeners, tls, routes.clone(), front.clone(), mute));
     let sockets = open.transpose()?;
     let policy = gateway.authenticator().has_token().then(|| keep_policy_current(gateway));
@@ -184,6 +186,7 @@ impl Servers {
 
 fn routes(
     peers: Routes,
+    relay: RelayService,
     gateway: Arc<Gateway>,
     front: Front,
 ) -> Result<(Routes, HealthReporter), StartError> {
@@ -212,6 +215,8 @@ fn routes(
         routes.into_axum_router().reset_fallback().layer(from_fn_with_state(intake, arriving))
     };
     let peers = apart(peers, Senders::Peers);
+    // Relays have their own capacity, so that they never take it from Raft.
+    let peers = peers.merge(apart(Routes::new(relay.server()), Senders::Peers));
     let probes = apart(Routes::new(health), Senders::Probes);
     let all = clients.merge(peers).merge(probes).layer(authorize).layer(muted);
     Ok((Routes::from(all).prepare(), reporter))

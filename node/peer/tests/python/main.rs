@@ -16,7 +16,7 @@ use std::sync::Arc;
 use atelier_peer::config::{Config, Member};
 use atelier_peer::peer::{Listeners, Outside, Peer};
 use atelier_peer::ports::engine::{
-    DrawRequest, Engine, EngineError, EngineEvent, EngineInfo, EngineState, Picture,
+    self, Engine, EngineError, EngineEvent, EngineInfo, EngineState, ImageDefaults, Work,
 };
 use futures_util::future::BoxFuture;
 use tokio::net::TcpListener;
@@ -27,14 +27,16 @@ use tokio_util::sync::CancellationToken;
 struct Instant(watch::Sender<EngineState>);
 
 impl Engine for Instant {
-    fn draw(
+    fn run(
         &self,
-        _request: DrawRequest,
+        _request: Work,
         _events: mpsc::Sender<EngineEvent>,
         _stop: CancellationToken,
-    ) -> BoxFuture<'_, Result<Vec<Picture>, EngineError>> {
+    ) -> BoxFuture<'_, Result<Vec<engine::Output>, EngineError>> {
         let (media_type, data) = ("image/png".to_owned(), b"a picture".as_slice().into());
-        Box::pin(async { Ok(vec![Picture { image: 0, media_type, data, warnings: Vec::new() }]) })
+        Box::pin(async {
+            Ok(vec![engine::Output { image: 0, media_type, data, warnings: Vec::new() }])
+        })
     }
 
     fn ready(&self) -> watch::Receiver<EngineState> {
@@ -46,10 +48,8 @@ fn instant() -> Arc<dyn Engine> {
     let info = EngineInfo {
         class: "instant".to_owned(),
         model: "none".to_owned(),
-        default_width: 16,
-        default_height: 16,
-        default_steps: 1,
-        guided: false,
+        serves: None,
+        images: Some(ImageDefaults { width: 16, height: 16, steps: 1, guided: false }),
         files: Arc::default(),
     };
     Arc::new(Instant(watch::Sender::new(EngineState::Ready(info))))

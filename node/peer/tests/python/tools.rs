@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use atelier_peer::parameters::TextToImage;
 use atelier_peer::ports::engine::{
-    DrawRequest, Engine, EngineError, EngineEvent, EngineInfo, EngineState, EngineStep, Picture,
-    Preview, StageTimes,
+    Engine, EngineError, EngineEvent, EngineInfo, EngineState, EngineStep, ImageDefaults, Output,
+    Preview, StageTimes, Work,
 };
 use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
@@ -24,12 +24,12 @@ const SLOW: Duration = Duration::from_millis(500);
 struct Painter(watch::Sender<EngineState>);
 
 impl Engine for Painter {
-    fn draw(
+    fn run(
         &self,
-        request: DrawRequest,
+        request: Work,
         events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
-    ) -> BoxFuture<'_, Result<Vec<Picture>, EngineError>> {
+    ) -> BoxFuture<'_, Result<Vec<Output>, EngineError>> {
         Box::pin(async move {
             let asked = TextToImage::decode(&request.kind, &request.parameters).unwrap();
             let pace = if asked.prompt.contains("slow") { SLOW } else { Duration::ZERO };
@@ -37,7 +37,7 @@ impl Engine for Painter {
             let mut pictures = Vec::new();
             for image in 0..asked.images.max(1) {
                 // What begins from a picture is that picture, so that the client can see that it came.
-                let begun = asked.source.as_ref().map(|source| &request.pictures.0[&source.image]);
+                let begun = asked.source.as_ref().map(|source| &request.inputs.0[&source.image]);
                 let (width, height) = (side(asked.width), side(asked.height));
                 let plain = || png(width, height, asked.seed as u8 + image as u8);
                 let data = begun.map_or_else(plain, |begun| begun.to_vec());
@@ -52,7 +52,7 @@ impl Engine for Painter {
                     let _ = events.try_send(EngineEvent::Step(step));
                 }
                 let media_type = "image/png".to_owned();
-                pictures.push(Picture {
+                pictures.push(Output {
                     image,
                     media_type,
                     data: data.into(),
@@ -83,10 +83,8 @@ pub(crate) fn painter() -> Arc<dyn Engine> {
     let info = EngineInfo {
         class: "painter".to_owned(),
         model: "z-image-turbo@0123456789ab".to_owned(),
-        default_width: 64,
-        default_height: 64,
-        default_steps: STEPS,
-        guided: false,
+        serves: None,
+        images: Some(ImageDefaults { width: 64, height: 64, steps: STEPS, guided: false }),
         files: Arc::default(),
     };
     Arc::new(Painter(watch::Sender::new(EngineState::Ready(info))))

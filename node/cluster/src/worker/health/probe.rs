@@ -1,9 +1,7 @@
 //! Generates the image that tests and times an engine in place of a user's job.
 
 use super::Stopwatch;
-use atelier_engine::port::{
-    DrawRequest, ENGINE_EVENTS_MAX, Engine, EngineError, EngineInfo, Pictures,
-};
+use atelier_engine::port::{ENGINE_EVENTS_MAX, Engine, EngineError, EngineInfo, Inputs, Work};
 use atelier_engine::text_to_image::{SIDE_MIN, TextToImage};
 use atelier_ports::Clock;
 use atelier_state::registry::PROBE_PROMPTS;
@@ -19,7 +17,7 @@ const STEPS: u32 = 9;
 
 /// Returns the width and height of a model's probe image.
 pub(super) fn side(info: &EngineInfo) -> u32 {
-    info.default_width.min(info.default_height).clamp(SIDE_MIN, SIDE_MAX)
+    info.image_defaults().width.min(info.image_defaults().height).clamp(SIDE_MIN, SIDE_MAX)
 }
 
 /// Generates one image, discards it and returns its timing.
@@ -37,18 +35,19 @@ pub(super) async fn run(
         images: 1,
         ..TextToImage::default()
     };
-    let request = DrawRequest {
+    let request = Work {
         work,
+        token: None,
         kind: parameters.kind().to_owned(),
         parameters: parameters.encode(),
-        pictures: Pictures::default(),
+        inputs: Inputs::default(),
         checkpoint_steps: 0,
         resume: None,
         lora_paths: BTreeMap::new(),
     };
     let mut stopwatch = Stopwatch::new(&request);
     let (sender, mut events) = mpsc::channel(ENGINE_EVENTS_MAX);
-    let mut generated = engine.draw(request, sender, CancellationToken::new());
+    let mut generated = engine.run(request, sender, CancellationToken::new());
     loop {
         tokio::select! {
             biased;

@@ -4,7 +4,7 @@
 //! they count only if they affect every sample.
 
 use super::probe;
-use atelier_engine::port::{DrawRequest, EngineEvent, EngineInfo};
+use atelier_engine::port::{EngineEvent, EngineInfo, Work};
 use atelier_engine::text_to_image::TextToImage;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -48,7 +48,7 @@ pub(super) struct Timing {
 }
 
 impl Stopwatch {
-    pub(in crate::worker) fn new(request: &DrawRequest) -> Stopwatch {
+    pub(in crate::worker) fn new(request: &Work) -> Stopwatch {
         let parameters = TextToImage::decode(&request.kind, &request.parameters).ok();
         Stopwatch { parameters, last: None, steps: 0, elapsed: Duration::ZERO, engine_us: 0 }
     }
@@ -123,7 +123,8 @@ impl Speed {
     }
 
     pub(super) fn record(&mut self, now: Duration, info: &EngineInfo, timing: Timing) {
-        let default_pixels = u64::from(info.default_width) * u64::from(info.default_height);
+        let default_pixels =
+            u64::from(info.image_defaults().width) * u64::from(info.image_defaults().height);
         if self.model != info.model {
             let floor_ns = (PASS_NS_MIN / default_pixels.max(1)).max(1);
             *self = Speed { model: info.model.clone(), floor_ns, ..Speed::default() };

@@ -4,7 +4,7 @@ use super::monitor::{Monitor, Peers, Rules};
 use super::responses::Tally;
 use super::speed::{Stopwatch, Timing};
 use atelier_engine::port::{
-    DrawRequest, EngineEvent, EngineInfo, EngineStep, Pictures, StageTimes,
+    EngineEvent, EngineInfo, EngineStep, ImageDefaults, Inputs, StageTimes, Work,
 };
 use atelier_engine::text_to_image::TextToImage;
 use atelier_state::job::JobId;
@@ -28,10 +28,8 @@ fn model() -> EngineInfo {
     EngineInfo {
         class: "test".to_owned(),
         model: "first".to_owned(),
-        default_width: 1_000,
-        default_height: 1_000,
-        default_steps: 8,
-        guided: false,
+        serves: None,
+        images: Some(ImageDefaults { width: 1_000, height: 1_000, steps: 8, guided: false }),
         files: Default::default(),
     }
 }
@@ -205,11 +203,12 @@ fn slow_and_unmeasured_workers_probe_when_idle() {
 #[test]
 fn a_pause_between_steps_counts_and_skipped_steps_do_not() {
     let parameters = TextToImage::default();
-    let mut stopwatch = Stopwatch::new(&DrawRequest {
+    let mut stopwatch = Stopwatch::new(&Work {
         work: 1,
+        token: None,
         kind: parameters.kind().to_owned(),
         parameters: parameters.encode(),
-        pictures: Pictures::default(),
+        inputs: Inputs::default(),
         lora_paths: Default::default(),
         checkpoint_steps: 0,
         resume: None,

@@ -18,8 +18,9 @@ pub(super) const FIELDS: &[Field] = &[
         path_text,
         engine.model,
         "A diffusers or ComfyUI directory, a single file, or a Hugging Face id such as\n\
-         Tongyi-MAI/Z-Image-Turbo[@revision]. Required if engine.enabled is true, unless the next\n\
-         three keys are set or the node joins a cluster: it then fetches the active version."
+         Tongyi-MAI/Z-Image-Turbo[@revision]. Required if engine.enabled is true, unless\n\
+         engine.upstream or the next three keys are set, or the node joins a cluster: it then\n\
+         fetches the active version."
     ),
     text!(
         "engine.transformer",
@@ -98,7 +99,7 @@ pub(super) const FIELDS: &[Field] = &[
         "Jobs leased at a time per engine, at most 64 per node. 2 hides the few milliseconds\n\
          between jobs, which helps if images take under 0.1 s. A job that is leased ahead cannot\n\
          be overtaken by a more urgent one or moved to an idle node, and its max_runtime_s is\n\
-         already running."
+         already running. With engine.upstream, the requests that the upstream runs at a time."
     ),
     number!(
         "engine.silence_ms",

@@ -1,0 +1,28 @@
+//! An engine that forwards requests to an OpenAI-compatible server, the upstream.
+//!
+//! ```text
+//!   origin node                     worker node
+//!   Relays ◄── RelayService ◄─gRPC── Origins ◄── UpstreamEngine ──► Upstream ══ HTTP ══► server
+//!                                                                      └─► command: starts it
+//! ```
+//!
+//! The origin is the node that holds the client's connection. This crate never parses a request or
+//! a response: the origin decides how an attempt ended. The upstream's address comes from the
+//! configuration alone.
+
+#![forbid(unsafe_code)]
+
+mod command;
+mod engine;
+mod health;
+mod relay;
+mod settings;
+mod upstream;
+
+pub use engine::UpstreamEngine;
+pub use relay::{Origins, RelayService};
+pub use settings::{Continuation, UpstreamSettings, base_url};
+pub use upstream::{OpenError, Upstream};
+
+#[cfg(test)]
+mod tests;
