@@ -45,6 +45,8 @@ pub struct JobDetails {
     pub warnings: Vec<Warning>,
     /// Whether it is kept.
     pub archive: ArchiveState,
+    /// The endpoint of a request to a served model; `None` for an image job.
+    pub path: Option<String>,
 }
 
 impl Client {
@@ -115,5 +117,6 @@ fn details(job: wire::Job) -> Result<JobDetails, Error> {
         wire::ArchiveState::Pending => ArchiveState::Pending,
         wire::ArchiveState::Archived => ArchiveState::Archived,
     };
-    Ok(JobDetails { warnings: convert::warnings(&job), job: convert::job(job)?, archive })
+    let path = Some(job.path.clone()).filter(|path| !path.is_empty());
+    Ok(JobDetails { warnings: convert::warnings(&job), job: convert::job(job)?, archive, path })
 }

@@ -251,8 +251,8 @@ impl Client {
         self.job_details(job).await.map(|details| (details.job, details.warnings))
     }
 
-    /// Lists jobs of these phases, of all when none is named, newest first. A limit of 0 is 100;
-    /// the most is 1000.
+    /// Lists image jobs of these phases, of all when none is named, newest first. A limit of 0 is
+    /// 100; the most is 1000.
     ///
     /// # Errors
     /// [`Error::Unavailable`] and [`Error::Deadline`] when no peer answers.
@@ -280,14 +280,7 @@ impl Client {
         limit: u32,
         after: &str,
     ) -> Result<JobPage, Error> {
-        let phases = phases.iter().map(|phase| convert::phase_to_wire(*phase).into()).collect();
-        let request = wire::ListJobsRequest { phases, limit, after: after.to_owned() };
-        let reply =
-            self.call(Kind::Read, request, |mut rpc, request| async move {
-                rpc.list_jobs(request).await
-            })
-            .await?;
-        convert::job_page(reply)
+        self.served_jobs("", phases, limit, after).await
     }
 
     /// Cancels a job, and returns it as it is then. One that is cancelled already stays so: of

@@ -17,6 +17,7 @@ use tonic::Request;
 use tonic::metadata::MetadataValue;
 
 use crate::error::Error;
+use crate::served::model_label;
 use crate::types::{
     Accepted, Artifact, Event, Guidance, Job, JobId, JobPage, Lora, Member, Phase, Preview,
     Progress, Role, Source, Stage, Status, Submission, TextToImage, Warning,
@@ -159,7 +160,7 @@ pub(crate) fn job(job: wire::Job) -> Result<Job, Error> {
         attempts: job.attempts,
         leases: job.leases,
         node: some(job.node),
-        model: job.model,
+        model: model_label(job.model, &job.served_model),
         token: job.token,
         position: some(job.position),
         error: job.error,
@@ -248,7 +249,7 @@ pub(crate) fn member(member: wire::Member) -> Result<Member, Error> {
         slots: member.slots,
         leases: member.leases,
         engine: member.engine,
-        model: member.model,
+        model: model_label(member.model, &member.serves),
         matched_index: some(member.matched_index),
         witness: member.witness,
         draining: member.draining,

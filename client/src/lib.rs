@@ -56,6 +56,7 @@ mod pool;
 mod queue;
 mod regions;
 mod retry;
+mod served;
 mod settings;
 mod survey;
 mod types;
@@ -77,6 +78,7 @@ pub use options::{Entropy, Options, Tls};
 pub use queue::BATCH_JOBS_MAX;
 pub use regions::REGIONS_LEVEL;
 pub use retry::{OnRepeat, Repeat};
+pub use served::ServedQueue;
 pub use survey::{Answer, Survey};
 pub use types::{
     Accepted, Artifact, Author, Backup, BatchOutcome, BatchRefusal, Event, Examination,

@@ -4,11 +4,13 @@
 //! must not decide anything that needs a clock, a leader or a socket.
 
 mod queue;
+mod served;
 mod settings;
 
 pub(super) use queue::{
     batch_accepted, batch_refused, check_batch, purge, queue_stats, retried, retry,
 };
+pub(super) use served::served_queues;
 pub(super) use settings::{labels, setting_changes, settings, settings_history, trail};
 
 use crate::messages::{Message, describe_fault, invalid_request};
@@ -260,6 +262,8 @@ pub(crate) fn job(job: &Job, position: u64) -> wire::Job {
         parameters: parameters(job).map(wire::job::Parameters::TextToImage),
         model: job.model.as_deref().unwrap_or_default().to_owned(),
         warnings: job.warnings().map(warning_to_wire).collect(),
+        served_model: job.submit.queue.as_deref().unwrap_or_default().to_owned(),
+        path: served::path(job),
         archive: i32::from(match job.archive {
             Archive::NotKept => wire::ArchiveState::Unspecified,
             Archive::Pending => wire::ArchiveState::Pending,
@@ -341,9 +345,10 @@ pub(crate) fn list_jobs(
     if !faults.is_empty() {
         return Err(Invalid::of(faults));
     }
+    let served = Some(request.served_model.as_str()).filter(|model| !model.is_empty());
     Ok(match queue::ended_alone(&asked) {
-        true => queue::list_ended(state, identity, &asked, limit, after),
-        false => list_arrived(state, identity, &asked, limit, after),
+        true => queue::list_ended(state, identity, served, &asked, limit, after),
+        false => list_arrived(state, identity, served, &asked, limit, after),
     })
 }
 
@@ -351,6 +356,7 @@ pub(crate) fn list_jobs(
 fn list_arrived(
     state: &State,
     identity: &Identity,
+    served: Option<&str>,
     asked: &BTreeSet<i32>,
     limit: usize,
     after: Option<queue::After>,
@@ -359,7 +365,10 @@ fn list_arrived(
         Some(queue::After::Sequence(sequence)) => sequence,
         Some(queue::After::Ended(_)) | None => u64::MAX,
     };
-    let matches = |job: &Job| asked.is_empty() || asked.contains(&i32::from(phase(&job.phase)));
+    let matches = |job: &Job| {
+        job.submit.queue.as_deref() == served
+            && (asked.is_empty() || asked.contains(&i32::from(phase(&job.phase))))
+    };
     // Only the newest `limit` are kept while walking, so that the answer's cost has a bound.
     let mut newest = BTreeMap::new();
     let (mut total, mut more) = (0, false);
@@ -430,7 +439,9 @@ pub(crate) fn member(
         slots: known.map_or(0, |n| n.slots),
         leases: state.leases_of(node).count() as u32,
         engine: known.map_or_else(String::new, |n| n.class.clone()),
-        model: known.map_or_else(String::new, |n| n.model.to_string()),
+        model: known
+            .filter(|n| n.serves.is_none())
+            .map_or_else(String::new, |n| n.model.to_string()),
         matched_index: opinion.matched,
         witness: known.is_some_and(|n| n.witness),
         draining: known.is_some_and(|n| n.draining),
@@ -439,6 +450,7 @@ pub(crate) fn member(
         memory_bytes: opinion.vitals.memory,
         memory_total_bytes: opinion.vitals.memory_total,
         celsius: opinion.vitals.celsius,
+        serves: known.and_then(|n| n.serves.as_deref()).unwrap_or_default().to_owned(),
     }
 }
 

@@ -9,12 +9,13 @@ mod attempts;
 mod gpu;
 mod outputs;
 mod regions;
+mod served;
 mod versions;
 
 use atelier_artifacts::Artifacts;
 use atelier_cluster::worker::Assignment;
 use atelier_engine::gpu::{Card, Cards};
-use atelier_engine::port::{EngineState, Picture};
+use atelier_engine::port::{EngineState, Output};
 use atelier_net::tls::Ending;
 use atelier_ports::RaftStatus;
 use atelier_state::{Job, JobId, LogIndex, NodeId, State};
@@ -106,6 +107,7 @@ struct Scraped {
     versions: versions::Versions,
     regions: regions::Regions,
     archive: archive::Backlog,
+    served: served::Served,
     members: Family<Role, Gauge>,
 }
 
@@ -332,6 +334,7 @@ impl Metrics {
         scraped.versions.register(registry);
         scraped.regions.register(registry);
         scraped.archive.register(registry);
+        scraped.served.register(registry);
     }
 
     fn register_raft(&mut self) {
@@ -398,7 +401,7 @@ impl Metrics {
     }
 
     /// Counts the pictures that a job was drawn with.
-    pub(crate) fn drew(&self, pictures: &[Picture]) {
+    pub(crate) fn drew(&self, pictures: &[Output]) {
         self.attempts.drew(pictures);
     }
 
@@ -475,6 +478,7 @@ impl Metrics {
         self.scraped.versions.scrape(observed);
         self.scraped.regions.scrape(observed);
         self.scraped.archive.scrape(observed);
+        self.scraped.served.scrape(observed);
         let mut text = String::new();
         text::encode(&mut text, &self.registry).expect("a String takes every write");
         text
@@ -493,9 +497,10 @@ impl Metrics {
         let age = Duration::from_millis(observed.now_ms - oldest_ms);
         self.scraped.queue_oldest_age.set(age.as_secs_f64());
         self.scraped.queue_paused.set(i64::from(state.paused()));
+        let images = state.queue_counts(None);
         let phases = [
-            state.queued_count(),
-            state.leased_count(),
+            images.queued,
+            images.leased,
             state.succeeded_count(),
             state.failed_count(),
             state.cancelled_count(),
@@ -503,7 +508,7 @@ impl Metrics {
         for (phase, count) in PHASES.into_iter().zip(phases) {
             self.scraped.jobs.get_or_create(&JobPhase { phase }).set(count as i64);
         }
-        self.scraped.jobs_running.set(state.leased_count() as i64);
+        self.scraped.jobs_running.set(images.leased as i64);
         self.scraped.keys.set(state.forgotten_keys_count() as i64);
         self.count_finished(state);
         self.scrape_artifacts(observed);
@@ -514,6 +519,7 @@ impl Metrics {
         let mut cursor = self.cursor.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(counted) = cursor.finished else { return };
         cursor.finished = Some(state.applied());
+        self.scraped.served.count_finished(state, counted);
         // From the newest back, so that a million retained jobs cost no more than what is new of them.
         let is_new = |(_, job): &(&JobId, &Job)| job.finished > counted;
         let (succeeded, failed) = (state.succeeded().rev(), state.failed().rev());

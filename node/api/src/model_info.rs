@@ -70,6 +70,7 @@ impl Gateway {
         else {
             return None;
         };
+        info.images?;
         let state = self.view().state;
         let active = state.registry().active_version().filter(|_| !state.allows_mixed_versions());
         active.is_none_or(|active| **active.manifest.label() == *info.model).then_some(info)
@@ -78,7 +79,8 @@ impl Gateway {
     /// Returns the highest incarnation among the nodes with a model, and [`Gateway::newest_model`].
     fn newest(&self) -> (u64, String) {
         let state = self.view().state;
-        let loaded = state.nodes().map(|(_, node)| node).filter(|node| !node.model.is_empty());
+        let loaded =
+            state.nodes_of(None).map(|(_, node)| node).filter(|node| !node.model.is_empty());
         let newest = loaded.max_by_key(|node| node.incarnation);
         let active = state.registry().active_version().map(|version| version.manifest.label());
         let model = active.or(newest.map(|node| &node.model)).map(ToString::to_string);
@@ -88,7 +90,7 @@ impl Gateway {
     async fn asked_of_others(&self, model: &str) -> Option<Drawer> {
         let (state, status) = (self.view().state, self.raft_status());
         let draws = |node: &Node| !model.is_empty() && *node.model == *model;
-        let others = state.nodes().filter(|(id, node)| *id != status.node && draws(node));
+        let others = state.nodes_of(None).filter(|(id, node)| *id != status.node && draws(node));
         let addresses = others.filter_map(|(id, _)| status.addresses.get(&id)).take(ASKED_MAX);
         let cluster = self.cluster();
         let ask = |address: &String| {

@@ -176,11 +176,18 @@ impl Gateway {
             state.has_eligible_version(*id)
                 && state.node(*id).is_some_and(|node| node.slots > 0 && node.is_open())
         };
+        // Each queue that has a live worker must keep one.
+        let queues = |nodes: &mut dyn Iterator<Item = &NodeId>| -> BTreeSet<_> {
+            let ready = nodes.filter(|id| is_ready(id)).filter_map(|id| state.node(*id));
+            ready.map(|node| node.serves.clone()).collect()
+        };
+        let kept = queues(&mut survivors.iter());
+        let muted = queues(&mut targets.iter().filter(|node| opinions[*node].alive));
         let refusal = if votes < quorum {
             errors::mute_without_quorum(votes, quorum)
         } else if state.registry().rollout_in_progress().is_some() {
             errors::mute_during_rollout()
-        } else if !survivors.iter().any(is_ready) {
+        } else if kept.is_empty() || !muted.is_subset(&kept) {
             errors::mute_without_engine()
         } else {
             return Ok(());

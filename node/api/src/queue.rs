@@ -110,6 +110,9 @@ impl Gateway {
         }
         let job = visible_job(&view.state, &context.principal.identity, failed)
             .ok_or_else(|| not_found(failed))?;
+        if job.submit.queue.is_some() {
+            return Err(errors::served_not_retried(failed).status(Code::FailedPrecondition));
+        }
         // Told without a proposal: whoever retries all that failed names most of them again.
         if let Some(first) = convert::retried(&view.state, job) {
             let (job_id, log_index) = (first.id().to_string(), first.accepted.0);

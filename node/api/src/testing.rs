@@ -313,6 +313,7 @@ impl World {
             class: "flex".to_owned(),
             model: "toy".to_owned(),
             witness: false,
+            serves: None,
         })]);
     }
 

@@ -6,6 +6,7 @@ pub(crate) mod models;
 mod operate;
 mod preview;
 pub(crate) mod regions;
+mod served_queues;
 mod tenants;
 mod wait;
 

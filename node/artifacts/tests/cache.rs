@@ -71,6 +71,7 @@ impl Node {
             class: String::new(),
             model: String::new(),
             witness: false,
+            serves: None,
         }));
         node
     }
@@ -139,6 +140,7 @@ fn submit(job: JobId) -> Submit {
         model: None,
         warnings: Vec::new(),
         keep: true,
+        queue: None,
     }
 }
 

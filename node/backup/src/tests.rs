@@ -57,6 +57,7 @@ pub(crate) fn world() -> World {
         class: String::new(),
         model: String::new(),
         witness: false,
+        serves: None,
     })]);
     World { log, shelf, backups, directory }
 }

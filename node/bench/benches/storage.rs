@@ -83,6 +83,7 @@ async fn register(node: &RaftNode, worker: u64, incarnation: u64) -> NodeId {
         class: "bench".to_owned(),
         model: "bench".to_owned(),
         witness: false,
+        serves: None,
     };
     propose(node, vec![Command::RegisterNode(registration)]).await;
     NodeId(worker)

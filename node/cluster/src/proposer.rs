@@ -454,6 +454,7 @@ mod tests {
                 class: text(512),
                 model: text(512),
                 witness: false,
+                serves: None,
             }),
         ];
         for command in commands {

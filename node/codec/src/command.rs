@@ -254,6 +254,7 @@ fn register_to_proto(register: &RegisterNode) -> pb::RegisterNode {
         slots: register.slots,
         class: register.class.clone(),
         model: register.model.clone(),
+        serves: register.serves.as_deref().map(str::to_owned),
         witness: register.witness,
     }
 }
@@ -266,6 +267,7 @@ fn register_from_proto(register: pb::RegisterNode) -> RegisterNode {
         slots: register.slots,
         class: register.class,
         model: register.model,
+        serves: register.serves.map(Into::into),
         witness: register.witness,
     }
 }
@@ -297,6 +299,7 @@ pub fn submit_to_proto(submit: &Submit) -> pb::Submit {
         cost: if submit.cost == 1 { 0 } else { submit.cost },
         retry_of: submit.retry_of.map(job_bytes),
         model: submit.model.as_deref().map(str::to_owned),
+        queue: submit.queue.as_deref().map(str::to_owned),
         warnings: warnings_to_proto(&submit.warnings),
         keep: submit.keep,
     }
@@ -324,6 +327,7 @@ pub fn submit_from_proto(submit: pb::Submit) -> Result<Submit, DecodeError> {
         cost: submit.cost.max(1),
         retry_of: submit.retry_of.map(|id| job("submit.retry_of", &id)).transpose()?,
         model: submit.model.map(Into::into),
+        queue: submit.queue.map(Into::into),
         warnings: warnings_from_proto(submit.warnings),
         keep: submit.keep,
     })

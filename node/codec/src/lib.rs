@@ -20,7 +20,7 @@ pub use command::{command_from_proto, command_to_proto};
 pub use reply::{reply_from_proto, reply_to_proto};
 
 /// The latest format of a command that this version reads. It writes each in the format that it needs.
-pub const COMMAND_FORMAT: u32 = atelier_state::features::ARCHIVE;
+pub const COMMAND_FORMAT: u32 = atelier_state::features::SERVED_MODELS;
 
 /// Why bytes or messages mean nothing here.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

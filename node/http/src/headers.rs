@@ -87,6 +87,6 @@ fn rooms(state: &State, tenant: &str) -> Vec<Room> {
     let room = |name, bound: usize, taken| Room { name, bound, left: bound.saturating_sub(taken) };
     let own = settings.queue_tenant_jobs_max();
     let own = (own > 0).then(|| room("tenant", own, state.tenant_jobs_count(tenant)));
-    let all = room("queue", settings.queue_jobs_max(), state.queued_count());
+    let all = room("queue", settings.queue_jobs_max(), state.queue_counts(None).queued);
     own.into_iter().chain([all]).collect()
 }

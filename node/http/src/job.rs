@@ -55,14 +55,6 @@ pub(super) fn job_in_event(job: &wire::Job, links: &Links) -> Value {
             "artifact_url": links.public(&format!("/api/v1/artifacts/{}", artifact.digest)),
         })
     };
-    let failed = |attempt: &wire::FailedAttempt| {
-        json!({
-            "node": attempt.node,
-            "token": attempt.token,
-            "error": attempt.error,
-            "failed_ms": attempt.failed_ms,
-        })
-    };
     let mut told = json!({
         "id": job.job_id,
         "phase": phase_name(job.phase()),
@@ -88,7 +80,7 @@ pub(super) fn job_in_event(job: &wire::Job, links: &Links) -> Value {
         "retry_of": job.retry_of,
         "error": job.error,
         "images": job.artifacts.iter().enumerate().map(image).collect::<Vec<_>>(),
-        "failed_attempts": job.failed_attempts.iter().map(failed).collect::<Vec<_>>(),
+        "failed_attempts": job.failed_attempts.iter().map(failed_attempt).collect::<Vec<_>>(),
         "warnings": warnings(job),
         "archive": match job.archive() {
             wire::ArchiveState::Unspecified => "none",
@@ -96,6 +88,10 @@ pub(super) fn job_in_event(job: &wire::Job, links: &Links) -> Value {
             wire::ArchiveState::Archived => "archived",
         },
     });
+    if !job.served_model.is_empty() {
+        told["served_model"] = json!(job.served_model);
+        told["path"] = json!(job.path);
+    }
     if let Some(guidance) = &asked.guidance {
         told["guidance"] = json!(as_written(guidance.scale));
         told["negative_prompt"] = json!(guidance.negative_prompt);
@@ -111,9 +107,19 @@ pub(super) fn job_in_event(job: &wire::Job, links: &Links) -> Value {
     told
 }
 
+fn failed_attempt(attempt: &wire::FailedAttempt) -> Value {
+    json!({
+        "node": attempt.node,
+        "token": attempt.token,
+        "error": attempt.error,
+        "failed_ms": attempt.failed_ms,
+    })
+}
+
 /// Returns a job's warnings as a JSON array.
 pub(super) fn warnings(job: &wire::Job) -> Value {
-    let warning = |wire::Warning { code, field, message }: &wire::Warning| json!({ "code": code, "field": field, "message": message });
+    let warning =
+        |it: &wire::Warning| json!({ "code": it.code, "field": it.field, "message": it.message });
     job.warnings.iter().map(warning).collect()
 }
 
@@ -178,6 +184,7 @@ pub(super) fn member(member: &wire::Member) -> Value {
         "memory_bytes": member.memory_bytes,
         "memory_total_bytes": member.memory_total_bytes,
         "celsius": member.celsius,
+        "serves": Some(&member.serves).filter(|model| !model.is_empty()),
     })
 }
 
@@ -197,6 +204,18 @@ pub(super) fn queue(stats: &wire::QueueStatsReply) -> Value {
             "weight": t.weight,
         })
     };
+    let served = |queue: &wire::ServedQueue| {
+        json!({
+            "model": queue.model,
+            "queued": queue.queued,
+            "delayed": queue.delayed,
+            "running": queue.leased,
+            "oldest_ms": queue.oldest_ms,
+            "jobs_max": queue.jobs_max,
+            "slots": queue.slots,
+            "nodes": queue.nodes,
+        })
+    };
     json!({
         "queued": stats.queued,
         "delayed": stats.delayed,
@@ -208,6 +227,7 @@ pub(super) fn queue(stats: &wire::QueueStatsReply) -> Value {
         "paused": stats.paused,
         "jobs_max": stats.jobs_max,
         "tenant_jobs_max": stats.tenant_jobs_max,
+        "served": stats.served.iter().map(served).collect::<Vec<_>>(),
         "priorities": stats.priorities.iter().map(priority).collect::<Vec<_>>(),
         "tenants": stats.tenants.iter().map(tenant).collect::<Vec<_>>(),
     })

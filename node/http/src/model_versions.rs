@@ -43,7 +43,7 @@ impl Front {
         let mut labels = vec![self.model()];
         let state = self.gateway.view().state;
         if state.allows_mixed_versions() {
-            for (_, node) in state.nodes() {
+            for (_, node) in state.nodes_of(None) {
                 if !labels.iter().any(|label| **label == *node.model) {
                     labels.push(node.model.to_string());
                 }

@@ -149,7 +149,8 @@ async fn list(State(front): State<Front>, call: Call, uri: Uri) -> Answer {
         return Err(Problem::invalid(faults));
     }
     let after = query.get("after").unwrap_or_default().to_owned();
-    let request = wire::ListJobsRequest { phases, limit, after };
+    let served_model = query.get("served_model").unwrap_or_default().to_owned();
+    let request = wire::ListJobsRequest { phases, limit, after, served_model };
     let listed = front.gateway.read_jobs(&call.read_context(&query), request).await?.into_inner();
     let links = front.links(&call.identity);
     let jobs: Vec<_> = listed.jobs.iter().map(|found| job::job(found, &links)).collect();

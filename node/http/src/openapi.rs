@@ -40,6 +40,7 @@ const QUERIES: &[(&str, &[Parameter])] = &[
             ),
             ("limit", "integer", "1 to 1000 jobs"),
             ("after", "string", "The next cursor of the previous page"),
+            ("served_model", "string", "List the requests to this model instead of image jobs"),
             STALE,
         ],
     ),

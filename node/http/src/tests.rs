@@ -18,7 +18,6 @@ mod regions;
 mod remote_waiters;
 mod sdapi;
 mod sdapi_images;
-mod served;
 mod tenants;
 mod traces;
 
@@ -134,6 +133,7 @@ impl Door {
             class: "flex".to_owned(),
             model: model.to_owned(),
             witness: false,
+            serves: None,
         };
         self.log.apply(&[Command::RegisterNode(register)]);
         self

@@ -1,4 +1,4 @@
-//! Assigns a job in the same entry that accepts it, when no other job is queued before it.
+//! Assigns a job in the same entry that accepts it, when no other job waits in its queue.
 //!
 //! A job that meets a free worker would else cost three entries one after another: accepted, given, ended. The leader's
 //! loop says whom it trusts, `placement` picks, and `apply` judges the guess as any other: where it was wrong the job
@@ -7,8 +7,9 @@
 
 use super::types::Commands;
 use atelier_ports::view::View;
-use atelier_state::{Assign, Command, JobId, NodeId, place_at_once};
+use atelier_state::{Assign, Command, Fail, JobId, NodeId, Revoke, place_at_once};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// Bounds what one Assign takes in an entry.
@@ -26,9 +27,14 @@ pub(super) struct AtOnce {
 #[derive(Debug, Default)]
 struct Effect {
     given: BTreeMap<NodeId, usize>,
-    // Somebody may wait for a slot after it.
-    leaves_waiting: bool,
+    // The queues in which a job may wait for a slot after it.
+    leaves_waiting: BTreeSet<QueueName>,
+    // It may requeue a job that the view does not show yet, in any queue.
+    requeues_unknown: bool,
 }
+
+/// A served model, or `None` for the image queue.
+type QueueName = Option<Arc<str>>;
 
 /// What is left of an entry's bounds.
 #[derive(Clone, Copy, Debug)]
@@ -51,22 +57,30 @@ impl AtOnce {
         commands: impl Iterator<Item = &'a Commands>,
         room: Room,
     ) -> (u64, Option<Commands>) {
-        let (mut effect, mut jobs) = (Effect::default(), Vec::new());
+        let mut effect = Effect::default();
+        let mut queues = BTreeMap::<QueueName, Vec<JobId>>::new();
         for command in commands.flat_map(|commands| commands.iter()) {
             match command {
-                Command::Submit(submit) => jobs.push(submit.job),
+                Command::Submit(it) => queues.entry(it.queue.clone()).or_default().push(it.job),
                 Command::Assign(assign) => *effect.given.entry(assign.node).or_default() += 1,
-                Command::Fail(_) | Command::Revoke(_) | Command::Release(_) => {
-                    effect.leaves_waiting = true;
+                Command::Fail(Fail { job, .. }) | Command::Revoke(Revoke { job, .. }) => {
+                    self.note_requeued(&mut effect, *job);
+                }
+                Command::Release(release) => {
+                    release.jobs.iter().for_each(|job| self.note_requeued(&mut effect, *job));
                 }
                 _ => {}
             }
         }
-        let assigns = match jobs.len() <= room.commands.min(room.bytes / ASSIGN_BYTES) {
-            true => self.place(&effect, &jobs),
-            false => Vec::new(),
-        };
-        effect.leaves_waiting |= assigns.len() < jobs.len();
+        let (mut assigns, most) = (Vec::new(), room.commands.min(room.bytes / ASSIGN_BYTES));
+        for (queue, jobs) in queues {
+            let fits = assigns.len() + jobs.len() <= most;
+            let placed = if fits { self.place(&effect, &queue, &jobs) } else { Vec::new() };
+            if placed.is_empty() {
+                effect.leaves_waiting.insert(queue);
+            }
+            assigns.extend(placed);
+        }
         for assign in &assigns {
             *effect.given.entry(assign.node).or_default() += 1;
         }
@@ -86,10 +100,19 @@ impl AtOnce {
         self.under_way.clear();
     }
 
-    fn place(&self, effect: &Effect, jobs: &[JobId]) -> Vec<Assign> {
+    fn note_requeued(&self, effect: &mut Effect, job: JobId) {
+        match self.view.borrow().state.job(job) {
+            Some(job) => effect.leaves_waiting.extend([job.submit.queue.clone()]),
+            None => effect.requeues_unknown = true,
+        }
+    }
+
+    fn place(&self, effect: &Effect, queue: &QueueName, jobs: &[JobId]) -> Vec<Assign> {
         let mut before = self.under_way.values().chain([effect]);
         let trusted = self.trusted.borrow();
-        if jobs.is_empty() || trusted.is_empty() || before.any(|entry| entry.leaves_waiting) {
+        let blocks =
+            |entry: &Effect| entry.requeues_unknown || entry.leaves_waiting.contains(queue);
+        if trusted.is_empty() || before.any(blocks) {
             return Vec::new();
         }
         let mut taken = BTreeMap::new();
@@ -97,7 +120,7 @@ impl AtOnce {
         {
             *taken.entry(*node).or_default() += count;
         }
-        place_at_once(&self.view.borrow().state, &trusted, &taken, jobs)
+        place_at_once(&self.view.borrow().state, queue.as_deref(), &trusted, &taken, jobs)
     }
 }
 
@@ -155,6 +178,7 @@ mod tests {
             class: String::new(),
             model: String::new(),
             witness: false,
+            serves: None,
         })
     }
 
@@ -189,6 +213,25 @@ mod tests {
         world.at_once.ended(waits);
         world.at_once.all_ended();
         assert_eq!(world.begin(&[submit(7)], ROOM).1.len(), 1);
+    }
+
+    #[test]
+    fn a_request_gets_a_free_slot_whatever_waits_in_other_queues() {
+        let mut world = World::new();
+        let Command::RegisterNode(second) = worker(2) else { unreachable!("it registers") };
+        let level = atelier_state::features::SERVED_MODELS;
+        world.apply(&[
+            Command::RaiseFeatures(atelier_state::RaiseFeatures { level }),
+            Command::RegisterNode(RegisterNode { serves: Some("chat".into()), ..second }),
+            submit(1),
+        ]);
+        let request = |job| {
+            let submit = Submit::new(JobId(job), "k", bytes::Bytes::new());
+            Command::Submit(Submit { queue: Some("chat".into()), ..submit })
+        };
+        assert_eq!(world.begin(&[submit(2), request(3)], ROOM).1, [(3, 2)]);
+        assert_eq!(world.begin(&[request(4)], ROOM).1, [(4, 2)]);
+        assert_eq!(world.begin(&[request(5)], ROOM).1, []);
     }
 
     #[test]

@@ -106,6 +106,7 @@ fn raised() -> State {
         class: "flex cpu avx512".to_owned(),
         model: "toy".to_owned(),
         witness: false,
+        serves: None,
     };
     apply(&mut state, &Command::RegisterNode(register));
     state

@@ -109,14 +109,22 @@ impl State {
         }
         self.check_slot(assign)?;
         let (node, incarnation) = (assign.node, assign.incarnation);
-        let (priority, tag) = (job.submit.priority, job.tag);
+        let (priority, tag, queue) = (job.submit.priority, job.tag, job.submit.queue.clone());
+        let serves = self.node(node).and_then(|node| node.serves.as_deref());
+        if serves != queue.as_deref() {
+            let [expected, got] = [queue.as_deref(), serves].map(|name| name.unwrap_or("images"));
+            return Err(Refusal::Invalid(format!("node: expected one for {expected}, got {got}")));
+        }
         let node_model = self.node(node).map(|node| Arc::clone(&node.model));
         let is_accepted = node_model.as_ref().is_some_and(|model| self.accepts_model(job, model));
         if !is_accepted || !self.has_eligible_version(node) {
             return Err(RegistryRefusal::WrongVersion.into());
         }
-        self.count_rollout_lease(node);
-        let model = node_model.filter(|_| self.features.0 >= features::JOB_MODEL);
+        if queue.is_none() {
+            self.count_rollout_lease(node);
+        }
+        let model =
+            node_model.filter(|_| self.features.0 >= features::JOB_MODEL && queue.is_none());
         self.change(assign.job, |job| {
             job.phase = Phase::Leased(Lease { token, node, incarnation });
             job.last_token = Some(token);
@@ -125,8 +133,9 @@ impl State {
             job.leases = job.leases.saturating_add(1);
         });
         if self.has_level_2() {
-            self.assigned += 1;
-            self.fair.serve(priority, tag);
+            let own = self.queue_mut(queue.as_ref());
+            own.assigned += 1;
+            own.fair.serve(priority, tag);
         }
         Ok(Reply::Assigned { token })
     }
@@ -151,6 +160,12 @@ impl State {
     }
 
     fn complete(&mut self, index: LogIndex, complete: &Complete) -> Result<Reply, Refusal> {
+        // A job that was purged may have been of either kind.
+        let may_be_served =
+            self.features.0 >= features::SERVED_MODELS && complete.artifacts.is_empty();
+        let is_served =
+            self.job(complete.job).map_or(may_be_served, |it| it.submit.queue.is_some());
+        validate::check_artifact_count(complete, is_served)?;
         let job = self.job_of_token(complete.job, complete.token)?;
         let takes_late = job.phase == Phase::Queued && mutants::is(Mutant::LateCompletionAccepted);
         if job.lease().is_none() && !takes_late {

@@ -6,6 +6,7 @@
 //! indexes, so that one mistake cannot hide behind itself.
 
 mod jobs;
+mod queues;
 mod records;
 mod registry;
 mod step;
@@ -74,7 +75,8 @@ pub(crate) fn check_records(state: &State) -> Result<(), Violation> {
     for (id, job) in state.jobs.iter() {
         ensure(*id == job.submit.job, Invariant::S2, || format!("job {id} is kept as another"))?;
         jobs::check(state, job)?;
-        *bytes.of(&job.phase) += job.bytes();
+        queues::check_job(state, job)?;
+        *bytes.of(job) += job.bytes();
     }
     ensure(bytes == state.bytes, Invariant::S6, || {
         format!("the jobs take {bytes:?}, and {:?} were counted", state.bytes)
@@ -90,12 +92,13 @@ pub(crate) fn check_records(state: &State) -> Result<(), Violation> {
     records::check(state)?;
     registry::check(state)?;
     check_sequences(state)?;
-    check_index_sizes(state)
+    check_index_sizes(state)?;
+    queues::check(state)
 }
 
 fn check_counts(state: &State) -> Result<(), Violation> {
-    let (jobs, queued) = (state.jobs.len(), state.queue.len());
-    let (leased, terminal) = (state.leases.len(), state.ended.len());
+    let (jobs, queued) = (state.jobs.len(), state.queued_count());
+    let (leased, terminal) = (state.leases.len(), state.terminal_count());
     ensure(queued + leased + terminal == jobs, Invariant::S1, || {
         format!("{queued} queued + {leased} leased + {terminal} terminal jobs, of {jobs}")
     })?;
@@ -110,9 +113,11 @@ fn check_counts(state: &State) -> Result<(), Violation> {
     };
     ensure(jobs <= jobs_max, Invariant::S6, || format!("{jobs} jobs"))?;
     // Leased jobs may come back to a full queue; then no others are accepted.
-    ensure(queued + leased <= queue_max + LEASES_MAX, Invariant::S6, || {
-        format!("{queued} jobs wait")
-    })?;
+    ensure(
+        state.images.queue.len() + state.images.leased <= queue_max + LEASES_MAX,
+        Invariant::S6,
+        || format!("{queued} jobs wait"),
+    )?;
     ensure(state.nodes.len() <= limits::NODES_MAX, Invariant::S6, || {
         format!("{} nodes", state.nodes.len())
     })
@@ -138,10 +143,9 @@ fn check_sequences(state: &State) -> Result<(), Violation> {
 /// Checks that no index names more than the jobs do.
 fn check_index_sizes(state: &State) -> Result<(), Violation> {
     let queued = state.jobs.values().filter(|job| job.phase == Phase::Queued).count();
-    ensure(state.queue.len() == queued, Invariant::S1, || {
-        format!("the queue names {} jobs, {queued} are queued", state.queue.len())
+    ensure(state.queued_count() == queued, Invariant::S1, || {
+        format!("the queues name {} jobs, {queued} are queued", state.queued_count())
     })?;
-    ensure(state.queue.is_consistent(), Invariant::S7, || "the queue counts wrongly".to_owned())?;
     let leased = state.jobs.values().filter(|job| job.lease().is_some()).count();
     ensure(state.leases.len() == leased, Invariant::S3, || {
         format!("{} leases, {leased} leased jobs", state.leases.len())

@@ -102,6 +102,8 @@ pub struct Submit {
     pub warnings: Vec<Warning>,
     /// Whether the client asked to archive the results. Not compared with a repeat's.
     pub keep: bool,
+    /// The served model that the request is for; `None` for an image job.
+    pub queue: Option<Arc<str>>,
 }
 
 /// Leases a queued job to a node.
@@ -122,7 +124,7 @@ pub struct Complete {
     pub job: JobId,
     /// The lease's token.
     pub token: FencingToken,
-    /// The pictures, in order of image index.
+    /// The images, in order of their index; none for a request to a served model.
     pub artifacts: Vec<ArtifactRef>,
     /// What the engine did not apply as sent.
     pub warnings: Vec<Warning>,
@@ -198,6 +200,8 @@ pub struct RegisterNode {
     pub model: String,
     /// It votes, and never has an engine.
     pub witness: bool,
+    /// The model of its upstream. Needs feature level 13.
+    pub serves: Option<Arc<str>>,
 }
 
 /// Drops a node.
@@ -337,6 +341,10 @@ impl Command {
     pub fn features(&self) -> u32 {
         let level = |is_first| if is_first { features::FIRST } else { features::SETTINGS };
         match self {
+            Command::Submit(Submit { queue: Some(_), .. })
+            | Command::RegisterNode(RegisterNode { serves: Some(_), .. }) => {
+                features::SERVED_MODELS
+            }
             Command::Submit(submit) if submit.keep => features::ARCHIVE,
             Command::SetArchive(_) => features::ARCHIVE,
             Command::Submit(submit) if !submit.warnings.is_empty() => features::WARNINGS,
@@ -393,6 +401,7 @@ impl Submit {
             model: None,
             warnings: Vec::new(),
             keep: false,
+            queue: None,
         }
     }
 
@@ -400,7 +409,7 @@ impl Submit {
     pub fn text_bytes(&self) -> usize {
         let key = self.idempotency_key.as_ref().map_or(0, |key| key.len());
         let trace = self.traceparent.len() + self.tracestate.len();
-        let model = self.model.as_ref().map_or(0, |model| model.len());
+        let model: usize = self.model.iter().chain(&self.queue).map(|name| name.len()).sum();
         let warnings = warning::encoded_bytes(&self.warnings);
         self.tenant.len() + key + model + self.kind.len() + trace + self.parameters.len() + warnings
     }

@@ -14,6 +14,7 @@ use crate::features;
 use crate::job::{ArtifactRef, Attempt, Digest, Job, Phase};
 use crate::keys::KeyRecord;
 use crate::lease::Lease;
+use crate::queues::FairQueue;
 use crate::roster::{Node, NodeId};
 use crate::settings::{SettingChange, SettingValue, SettingsRecord};
 use crate::state::State;
@@ -65,20 +66,20 @@ impl State {
         if level >= features::API_KEYS {
             encoder.auth(&self.auth);
         }
+        if level >= features::SERVED_MODELS {
+            encoder.length(self.served.len());
+            for (name, queue) in self.served.iter() {
+                encoder.text(name);
+                encoder.queue(queue);
+            }
+        }
         Digest(*encoder.hasher.finalize().as_bytes())
     }
 
     /// Encodes what there is from feature level 2 on.
     fn encode_rest(&self, encoder: &mut Encoder) {
         encoder.number(u64::from(self.features.0));
-        encoder.number(self.assigned);
-        encoder.tags(&self.fair.virtual_times);
-        let tagged = || self.fair.tenants.iter().filter(|(_, it)| it.finish_tags != [0; 10]);
-        encoder.length(tagged().count());
-        for (tenant, record) in tagged() {
-            encoder.text(tenant);
-            encoder.tags(&record.finish_tags);
-        }
+        encoder.queue(&self.images);
         encoder.length(self.keys.forgotten.len());
         self.keys.forgotten.values().for_each(|record| encoder.key(record));
         encoder.number(self.settings.version());
@@ -196,6 +197,7 @@ impl Encoder {
             model,
             warnings,
             keep,
+            queue,
         } = submit;
         self.hasher.update(&job.to_bytes());
         self.text(tenant);
@@ -224,6 +226,24 @@ impl Encoder {
         if self.level >= features::ARCHIVE {
             self.number(u64::from(*keep));
         }
+        self.queue_name(queue.as_deref());
+    }
+
+    fn queue_name(&mut self, name: Option<&str>) {
+        if self.level >= features::SERVED_MODELS {
+            self.text(name.unwrap_or_default());
+        }
+    }
+
+    fn queue(&mut self, queue: &FairQueue) {
+        self.number(queue.assigned);
+        self.tags(&queue.fair.virtual_times);
+        let tagged = queue.finish_tags();
+        self.length(tagged.len());
+        for (tenant, tags) in tagged {
+            self.text(&tenant);
+            self.tags(&tags);
+        }
     }
 
     fn phase(&mut self, phase: &Phase) {
@@ -251,13 +271,15 @@ impl Encoder {
     }
 
     fn node(&mut self, id: NodeId, node: &Node) {
-        let Node { address, incarnation, slots, class, model, witness, draining, labels } = node;
+        let Node { address, incarnation, slots, class, model, witness, serves, draining, labels } =
+            node;
         self.number(id.0);
         self.text(address);
         self.number(*incarnation);
         self.number(u64::from(*slots));
         self.text(class);
         self.text(model);
+        self.queue_name(serves.as_deref());
         if self.is_whole {
             self.number(u64::from(*witness));
             self.number(u64::from(*draining));

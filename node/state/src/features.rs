@@ -31,5 +31,7 @@ pub const WARNINGS: u32 = 10;
 pub const API_KEYS: u32 = 11;
 /// Kept results, which are archived in object storage.
 pub const ARCHIVE: u32 = 12;
+/// A queue for each served model, and nodes with an upstream.
+pub const SERVED_MODELS: u32 = 13;
 /// The highest level that this version supports; `RaiseFeatures` beyond it stops a node.
-pub const LATEST: u32 = ARCHIVE;
+pub const LATEST: u32 = SERVED_MODELS;

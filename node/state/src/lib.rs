@@ -43,6 +43,7 @@ pub mod limits;
 pub mod mutants;
 pub mod placement;
 mod queue;
+pub mod queues;
 pub mod regions;
 pub mod registry;
 pub mod reply;
@@ -66,6 +67,7 @@ pub use job::{ArtifactRef, Attempt, Digest, DigestError, Job, JobId, JobIdError,
 pub use keys::KeyRecord;
 pub use lease::{FencingToken, Lease, RevokeReason};
 pub use placement::{place, place_at_once};
+pub use queues::{QueueCounts, QueueRecord};
 pub use reply::{LogIndex, Refusal, Reply};
 pub use roster::{Node, NodeId};
 pub use settings::{Setting, SettingChange, SettingValue, Settings, SettingsRecord};

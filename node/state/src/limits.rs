@@ -14,6 +14,13 @@ pub const QUEUE_JOBS_MAX: usize = 500_000;
 pub const JOBS_MAX: usize = 1_600_000;
 /// Terminal jobs that the janitor keeps at most, however young: the most that the setting `retention.jobs` may be.
 pub const JOBS_KEPT_MAX: usize = 1_000_000;
+/// Served models with unfinished jobs; at the limit a request for another one is refused.
+pub const SERVED_QUEUES_MAX: usize = NODES_MAX;
+/// Requests that wait for one served model, unless `queue.jobs_max` is lower. Each holds a client's
+/// connection. At the limit `Submit` is refused.
+pub const SERVED_QUEUE_JOBS_MAX: usize = 1_024;
+/// Finished requests for served models; the janitor purges the oldest above it, however young.
+pub const SERVED_KEPT_MAX: usize = 10_000;
 /// Bytes of the unfinished jobs, as `Job::bytes` counts them. Filled by clients; at the bound gateways refuse `Submit`
 /// with Retry-After. It is passed by what was under way at that moment, and by the errors of attempts that fail later.
 pub const UNFINISHED_BYTES_MAX: u64 = 512 * 1024 * 1024;
@@ -92,7 +99,10 @@ pub const ENTRY_COMMANDS_MAX: usize = 256;
 pub const ENTRY_BYTES_MAX: usize = 48 * 1024;
 
 const _: () = assert!(PRIORITY_DEFAULT <= PRIORITY_MAX);
-const _: () = assert!(JOBS_KEPT_MAX + QUEUE_JOBS_MAX + NODES_MAX * SLOTS_MAX as usize <= JOBS_MAX);
+const _: () = {
+    let served = SERVED_QUEUES_MAX * SERVED_QUEUE_JOBS_MAX + SERVED_KEPT_MAX;
+    assert!(JOBS_KEPT_MAX + QUEUE_JOBS_MAX + served + NODES_MAX * SLOTS_MAX as usize <= JOBS_MAX);
+};
 // A full batch of keys, each with its two texts and their frames, fits into an entry.
 const _: () = assert!(FORGET_KEYS_MAX * (2 * NAME_BYTES_MAX + 16) <= ENTRY_BYTES_MAX);
 // The largest Submit fits into an entry with room for its names and warnings.

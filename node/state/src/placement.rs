@@ -3,6 +3,7 @@
 
 use crate::command::Assign;
 use crate::job::{Job, JobId};
+use crate::queues::FairQueue;
 use crate::registry::RolloutPhase;
 use crate::roster::{Node, NodeId};
 use crate::state::State;
@@ -12,7 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Jobs that one call passes over because no free node has a version that may run them.
 const SKIPPED_MAX: usize = 512;
 
-/// Suggests leases for the jobs at the head of the queue, at most `limit` of them.
+/// Suggests leases for the jobs at the head of each queue, at most `limit` of them in all.
+///
+/// The queues take turns, and each considers only its own nodes.
 ///
 /// Jobs go in serving order, to live nodes that have a free slot and an eligible model version, and
 /// that do not drain. Nodes out of rotation get none, unless all are. A canary gets its share of the
@@ -27,33 +30,41 @@ const SKIPPED_MAX: usize = 512;
 /// 6. The node is the fastest within a factor of two, then has the most free slots, then is the fastest.
 /// 7. The node has the lowest id.
 pub fn place(state: &State, alive: &BTreeSet<NodeId>, limit: usize) -> Vec<Assign> {
-    let mut slots = Slots::new(state, alive, &BTreeMap::new());
-    let limit = limit.min(slots.count());
-    let jobs = state.queued().take(limit + SKIPPED_MAX);
-    jobs.filter_map(|(id, job)| slots.give(*id, Some(job))).take(limit).collect()
+    let of_queue = |queue: Option<&str>| {
+        let mut slots = Slots::new(state, queue, alive, &BTreeMap::new());
+        let limit = limit.min(slots.count());
+        let jobs = state.queued_in(queue).take(limit + SKIPPED_MAX);
+        Vec::from_iter(jobs.filter_map(|(id, job)| slots.give(*id, Some(job))).take(limit))
+    };
+    let waiting = state.queues().filter(|(_, queue)| queue.has_waiting());
+    let mut turns: Vec<_> =
+        waiting.flat_map(|(name, _)| of_queue(name).into_iter().enumerate()).collect();
+    turns.sort_by_key(|(turn, _)| *turn);
+    turns.into_iter().map(|(_, assign)| assign).take(limit).collect()
 }
 
-/// Suggests leases for jobs that are only being accepted: for all of them, or for none.
+/// Suggests leases for jobs that are being accepted into one queue: for all of them, or for none.
 ///
-/// There are none where a job waits, or where they do not all find a slot: who goes first is then
-/// the queue's to say. `taken` counts slots that were given away and are still free in the state.
-/// There are none during a rollout either, whose share must count every earlier lease.
+/// There are none if a job waits in that queue, or if they do not all find a slot: the queue then
+/// decides the order. `taken` counts slots that were given away and are still free in the state.
+/// There are none for images during a rollout, whose share must count every earlier lease.
 pub fn place_at_once(
     state: &State,
+    queue: Option<&str>,
     alive: &BTreeSet<NodeId>,
     taken: &BTreeMap<NodeId, usize>,
     jobs: &[JobId],
 ) -> Vec<Assign> {
-    let is_rolling_out = state.registry().rollout_in_progress().is_some();
-    if state.queued_count() > state.delayed_count() || is_rolling_out {
+    let is_rolling_out = queue.is_none() && state.registry().rollout_in_progress().is_some();
+    if state.queue_of(queue).is_some_and(FairQueue::has_waiting) || is_rolling_out {
         return Vec::new();
     }
-    let mut slots = Slots::new(state, alive, taken);
+    let mut slots = Slots::new(state, queue, alive, taken);
     let assigns = jobs.iter().map(|job| slots.give(*job, state.job(*job)));
     assigns.collect::<Option<_>>().unwrap_or_default()
 }
 
-/// The free slots of the nodes that may be given work.
+/// The free slots of the nodes that may be given the jobs of one queue.
 struct Slots<'a> {
     state: &'a State,
     /// In order of ids.
@@ -80,9 +91,15 @@ struct Share {
 }
 
 impl<'a> Slots<'a> {
-    fn new(state: &'a State, alive: &BTreeSet<NodeId>, taken: &BTreeMap<NodeId, usize>) -> Self {
+    fn new(
+        state: &'a State,
+        queue: Option<&str>,
+        alive: &BTreeSet<NodeId>,
+        taken: &BTreeMap<NodeId, usize>,
+    ) -> Self {
         let free = |id: &NodeId| {
-            let node = state.node(*id).filter(|node| node.is_open() && node.slots > 0)?;
+            let node = state.node(*id).filter(|node| node.serves.as_deref() == queue);
+            let node = node.filter(|node| node.is_open() && node.slots > 0)?;
             let taken = state.leased_count_of(*id) + taken.get(id).copied().unwrap_or(0);
             let slots = usize::try_from(node.slots).expect("a u32 fits").saturating_sub(taken);
             let may_serve = !state.paused() && state.has_eligible_version(*id);
@@ -95,7 +112,7 @@ impl<'a> Slots<'a> {
         if nodes.iter().any(is_in_rotation) {
             nodes.retain(is_in_rotation);
         }
-        let rollout = state.registry().rollout.as_ref();
+        let rollout = state.registry().rollout.as_ref().filter(|_| queue.is_none());
         let share = rollout.filter(|it| it.phase == RolloutPhase::Canary).and_then(|rollout| {
             let canary = rollout.canary.filter(|it| nodes.iter().any(|free| free.id != *it))?;
             let (percent, leases) = (u64::from(rollout.plan.share_percent), rollout.leases);

@@ -157,7 +157,10 @@ impl State {
         let (cost, factor) = (self.regions.worker(id).cost_ns, self.settings.health_slow_factor());
         let Some(node) = self.node(id).filter(|_| cost > 0 && factor > 0) else { return false };
         let is_peer = |other: NodeId| {
-            other != id && self.node(other).is_some_and(|it| it.class == node.class)
+            other != id
+                && self
+                    .node(other)
+                    .is_some_and(|it| it.class == node.class && it.serves == node.serves)
         };
         let peers =
             self.regions.workers.iter().filter(|(other, it)| it.cost_ns > 0 && is_peer(**other));

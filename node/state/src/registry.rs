@@ -136,6 +136,7 @@ impl State {
     /// Returns the version that a node must have loaded to get jobs; `None` if any will do.
     pub fn target_version(&self, node: NodeId) -> Option<&Version> {
         match self.registry.rollout_in_progress() {
+            _ if self.node(node).is_some_and(|node| node.serves.is_some()) => None,
             Some(rollout) if rollout.switched.contains(&node) => {
                 self.registry.version(rollout.plan.to)
             }
@@ -181,7 +182,7 @@ impl State {
         let is_active = |version: &Version| **version.manifest.label() == *label;
         match self.registry.active_version() {
             Some(active) if !self.allows_mixed_versions() => is_active(active),
-            _ => self.nodes().any(|(_, node)| *node.model == *label),
+            _ => self.nodes_of(None).any(|(_, node)| *node.model == *label),
         }
     }
 }

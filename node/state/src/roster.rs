@@ -31,6 +31,8 @@ pub struct Node {
     pub model: Arc<str>,
     /// It votes, and never has an engine.
     pub witness: bool,
+    /// The model of its upstream. Such a node gets requests for that model, and no image jobs.
+    pub serves: Option<Arc<str>>,
     /// It gets no new jobs.
     pub draining: bool,
     /// What operators say about it. `region` and `zone` have a meaning.

@@ -2,11 +2,12 @@
 
 use crate::audit::{self, Invariant, Violation};
 use crate::auth::Auth;
-use crate::fair::{PRIORITIES, Tenant};
+use crate::fair::PRIORITIES;
 use crate::job::{Job, JobId, Phase};
 use crate::keys::KeyRecord;
 use crate::limits::{FEATURES, FEATURES_FIRST, PRIORITY_MAX};
 use crate::mutants::{self, Mutant};
+use crate::queues::{FairQueue, QueueRecord};
 use crate::regions::Regions;
 use crate::registry::Registry;
 use crate::reply::LogIndex;
@@ -57,6 +58,8 @@ pub struct Snapshot {
     pub regions: Arc<Regions>,
     /// The access policy.
     pub auth: Arc<Auth>,
+    /// The queues of served models, by name, ascending.
+    pub served: Vec<QueueRecord>,
 }
 
 /// Why data is not a state. Nothing is repaired: fetch the snapshot anew from another peer.
@@ -89,7 +92,6 @@ impl State {
     /// Copies the state out; jobs are shared. Take a clone of the state first where `apply` must
     /// not wait: that costs O(1).
     pub fn to_snapshot(&self) -> Snapshot {
-        let tagged = self.fair.tenants.iter().filter(|(_, it)| it.finish_tags != [0; PRIORITIES]);
         Snapshot {
             applied: self.applied,
             jobs: self.jobs.values().map(Arc::clone).collect(),
@@ -97,9 +99,9 @@ impl State {
             submit_sequence: self.submit_sequence,
             forgotten: self.forgotten,
             features: self.features.0,
-            assigned: self.assigned,
-            virtual_times: self.fair.virtual_times,
-            finish_tags: tagged.map(|(name, it)| (Arc::clone(name), it.finish_tags)).collect(),
+            assigned: self.images.assigned,
+            virtual_times: self.images.fair.virtual_times,
+            finish_tags: self.images.finish_tags(),
             keys: self.keys.forgotten.values().map(Arc::clone).collect(),
             settings_version: self.settings.version(),
             settings: self
@@ -113,6 +115,7 @@ impl State {
             registry: Arc::clone(&self.registry),
             regions: Arc::clone(&self.regions),
             auth: Arc::clone(&self.auth),
+            served: self.queue_records(),
         }
     }
 
@@ -136,7 +139,6 @@ impl State {
             submit_sequence: snapshot.submit_sequence,
             forgotten: snapshot.forgotten,
             features: FeatureLevel(snapshot.features),
-            assigned: snapshot.assigned,
             marked: snapshot.marked,
             settings: settings_of(&snapshot)?,
             trail: snapshot.trail.into_iter().map(Arc::new).collect(),
@@ -146,25 +148,24 @@ impl State {
             nodes: snapshot.nodes.into_iter().collect(),
             ..State::default()
         };
-        state.restore_fair(snapshot.virtual_times, snapshot.finish_tags)?;
+        let images =
+            FairQueue::restore(snapshot.assigned, snapshot.virtual_times, snapshot.finish_tags);
+        state.images = images.ok_or(SnapshotError::RecordOrder("tenants"))?;
+        state.restore_served(snapshot.served)?;
         state.restore_keys(snapshot.keys)?;
         state.restore_jobs(snapshot.jobs)?;
         audit::check_records(&state)?;
         Ok(state)
     }
 
-    fn restore_fair(
-        &mut self,
-        virtual_times: [u64; PRIORITIES],
-        finish_tags: Vec<(Arc<str>, [u64; PRIORITIES])>,
-    ) -> Result<(), SnapshotError> {
-        if !finish_tags.is_sorted_by(|one, next| one.0 < next.0) {
-            return Err(SnapshotError::RecordOrder("tenants"));
+    fn restore_served(&mut self, records: Vec<QueueRecord>) -> Result<(), SnapshotError> {
+        if !records.is_sorted_by(|one, next| one.name < next.name) {
+            return Err(SnapshotError::RecordOrder("queues"));
         }
-        self.fair.virtual_times = virtual_times;
-        let tenant = |finish_tags| Tenant { finish_tags, ..Tenant::default() };
-        self.fair.tenants =
-            finish_tags.into_iter().map(|(name, tags)| (name, tenant(tags))).collect();
+        for QueueRecord { name, assigned, virtual_times, finish_tags } in records {
+            let queue = FairQueue::restore(assigned, virtual_times, finish_tags);
+            self.served.insert(name, queue.ok_or(SnapshotError::RecordOrder("tenants"))?);
+        }
         Ok(())
     }
 
@@ -178,7 +179,8 @@ impl State {
     }
 
     fn restore_jobs(&mut self, jobs: Vec<Arc<Job>>) -> Result<(), SnapshotError> {
-        let mut texts: BTreeSet<Arc<str>> = self.fair.tenants.keys().map(Arc::clone).collect();
+        let mut texts: BTreeSet<Arc<str>> =
+            self.images.fair.tenants.keys().map(Arc::clone).collect();
         let mut share = |text: &mut Arc<str>| match texts.get(text) {
             Some(known) => *text = Arc::clone(known),
             None => drop(texts.insert(Arc::clone(text))),
@@ -191,7 +193,7 @@ impl State {
                 return Err(Violation { invariant: Invariant::S6, detail }.into());
             }
             if mutants::is(Mutant::AgeingResetAtFailover) && job.phase == Phase::Queued {
-                Arc::make_mut(&mut job).stamp = self.assigned;
+                Arc::make_mut(&mut job).stamp = self.images.assigned;
             }
             if mutants::is(Mutant::SnapshotMissesField) {
                 Arc::make_mut(&mut job).retry_at_ms = 0;
@@ -201,6 +203,7 @@ impl State {
             let submit = &mut own_job.submit;
             share(&mut submit.tenant);
             share(&mut submit.kind);
+            submit.queue.iter_mut().for_each(&mut share);
             // Decoded parameters are a slice of the snapshot; without a copy they would keep all of
             // it.
             submit.parameters = Bytes::copy_from_slice(&submit.parameters);

@@ -6,13 +6,13 @@
 
 use crate::auth::Auth;
 use crate::command::{Submit, TenantKey};
-use crate::fair::Fair;
 use crate::features;
 use crate::job::{ArtifactRef, Digest, Job, JobId, Phase};
 use crate::keys::{KeyRecord, Keys};
 use crate::lease::Lease;
 use crate::limits;
-use crate::queue::{Ageing, Queue};
+use crate::queue::Ageing;
+use crate::queues::FairQueue;
 use crate::regions::Regions;
 use crate::registry::Registry;
 use crate::reply::LogIndex;
@@ -32,9 +32,8 @@ pub struct State {
     pub(crate) submit_sequence: u64,
     pub(crate) forgotten: u64,
     pub(crate) features: FeatureLevel,
-    pub(crate) assigned: u64,
-    // Its counts are derived.
-    pub(crate) fair: Fair,
+    pub(crate) images: FairQueue,
+    pub(crate) served: OrdMap<Arc<str>, FairQueue>,
     // Those of jobs that are remembered are derived.
     pub(crate) keys: Keys,
     pub(crate) settings: Settings,
@@ -44,9 +43,10 @@ pub struct State {
     pub(crate) regions: Arc<Regions>,
     pub(crate) auth: Arc<Auth>,
     // Derived.
-    pub(crate) queue: Queue,
     pub(crate) leases: OrdSet<(NodeId, JobId)>,
+    // Of image jobs only.
     pub(crate) ended: Ended,
+    pub(crate) served_ended: OrdSet<(LogIndex, JobId)>,
     pub(crate) artifacts: OrdSet<(Digest, JobId)>,
     pub(crate) deadlines: OrdSet<(u64, JobId)>,
     // Unfinished jobs that name a model version.
@@ -61,11 +61,17 @@ pub struct State {
 pub(crate) struct JobBytes {
     pub(crate) unfinished: u64,
     pub(crate) ended: u64,
+    // Of requests to served models, which the other two leave out.
+    pub(crate) served: u64,
 }
 
 impl JobBytes {
-    pub(crate) fn of(&mut self, phase: &Phase) -> &mut u64 {
-        if phase.is_terminal() { &mut self.ended } else { &mut self.unfinished }
+    pub(crate) fn of(&mut self, job: &Job) -> &mut u64 {
+        match (&job.submit.queue, job.phase.is_terminal()) {
+            (Some(_), _) => &mut self.served,
+            (None, true) => &mut self.ended,
+            (None, false) => &mut self.unfinished,
+        }
     }
 }
 
@@ -176,29 +182,34 @@ impl State {
         self.jobs.iter().map(|(id, job)| (id, job.as_ref()))
     }
 
-    /// Walks the jobs that wait for a slot, in serving order: as each would be served, if no other
-    /// came. Jobs in back-off are left out.
+    /// Walks the image jobs that wait for a slot, in serving order: as each would be served, if no
+    /// other came. Jobs in back-off are left out.
     pub fn queued(&self) -> impl Iterator<Item = (&JobId, &Job)> {
-        self.queue.serving(self.ageing()).map(|id| {
-            let (id, job) = self.jobs.get_key_value(&id).expect("an index names jobs that exist");
-            (id, job.as_ref())
-        })
+        self.queued_in(None)
     }
 
-    /// Counts the jobs that are served before this one, so 0 is next; `None` unless it waits for a
-    /// slot.
+    /// Counts the jobs of its queue that are served before this one, so 0 is next; `None` unless it
+    /// waits for a slot.
     ///
     /// Exact for the first of the queue and near enough beyond; its cost is some hundreds of steps
     /// at a full queue: see `Queue::rank`.
     pub fn position(&self, job: JobId) -> Option<usize> {
         let job = self.job(job)?;
         let waits = job.phase == Phase::Queued && !job.is_delayed();
-        waits.then(|| self.queue.rank(job, self.ageing()))
+        let own = self.queue_of(job.submit.queue.as_deref()).filter(|_| waits)?;
+        Some(own.queue.rank(job, self.ageing(own)))
     }
 
     /// Walks the jobs in back-off with the time of its end in milliseconds, the earliest first.
     pub fn delayed(&self) -> impl Iterator<Item = (JobId, u64)> {
-        self.queue.delayed()
+        let mut queues: Vec<_> =
+            self.queues().map(|(_, it)| it.queue.delayed().peekable()).collect();
+        std::iter::from_fn(move || {
+            let heads = queues.iter_mut().enumerate();
+            let heads = heads.filter_map(|(at, it)| it.peek().map(|(job, ms)| (*ms, *job, at)));
+            let (_, _, at) = heads.min()?;
+            queues[at].next()
+        })
     }
 
     /// Walks the unfinished jobs that have a deadline with that in milliseconds, the earliest
@@ -228,22 +239,22 @@ impl State {
         self.nodes.iter().map(|(id, node)| (*id, node))
     }
 
-    /// Walks the terminal jobs in the order in which they ended.
+    /// Walks the terminal image jobs in the order in which they ended.
     pub fn terminal_oldest(&self) -> impl Iterator<Item = (&JobId, &Job)> {
         self.ended.oldest().map(|id| (id, self.indexed(id)))
     }
 
-    /// Walks the succeeded jobs in the order in which they ended.
+    /// Walks the succeeded image jobs in the order in which they ended.
     pub fn succeeded(&self) -> impl DoubleEndedIterator<Item = (&JobId, &Job)> {
         self.ended.succeeded.iter().map(|(_, id)| (id, self.indexed(id)))
     }
 
-    /// Walks the failed jobs in the order in which they ended.
+    /// Walks the failed image jobs in the order in which they ended.
     pub fn failed(&self) -> impl DoubleEndedIterator<Item = (&JobId, &Job)> {
         self.ended.failed.iter().map(|(_, id)| (id, self.indexed(id)))
     }
 
-    /// Walks the cancelled jobs in the order in which they ended.
+    /// Walks the cancelled image jobs in the order in which they ended.
     pub fn cancelled(&self) -> impl DoubleEndedIterator<Item = (&JobId, &Job)> {
         self.ended.cancelled.iter().map(|(_, id)| (id, self.indexed(id)))
     }
@@ -283,9 +294,9 @@ impl State {
         self.marked
     }
 
-    /// Walks the tenants that have unfinished jobs, by name.
+    /// Walks the tenants that have unfinished image jobs, by name.
     pub fn tenants(&self) -> impl Iterator<Item = TenantStats<'_>> {
-        let active = self.fair.tenants.iter().filter(|(_, tenant)| !tenant.is_idle());
+        let active = self.images.fair.tenants.iter().filter(|(_, tenant)| !tenant.is_idle());
         active.map(|(name, tenant)| TenantStats {
             tenant: name,
             queued: tenant.queued,
@@ -294,17 +305,17 @@ impl State {
         })
     }
 
-    /// Counts the unfinished jobs of a tenant.
+    /// Counts the unfinished image jobs of a tenant.
     pub fn tenant_jobs_count(&self, tenant: &str) -> usize {
-        self.fair.tenants.get(tenant).map_or(0, |tenant| tenant.queued + tenant.leased)
+        self.images.jobs_of(tenant)
     }
 
-    /// Walks the priorities, highest first.
+    /// Walks the priorities of the image queue, highest first.
     pub fn priorities(&self) -> impl Iterator<Item = PriorityStats> {
         (0..=limits::PRIORITY_MAX).rev().map(|priority| {
-            let oldest = self.queue.oldest_of(priority).map(|job| self.indexed(&job));
+            let oldest = self.images.queue.oldest_of(priority).map(|job| self.indexed(&job));
             let oldest_ms = oldest.map_or(0, |job| job.submit.submitted_ms);
-            PriorityStats { priority, queued: self.queue.len_of(priority), oldest_ms }
+            PriorityStats { priority, queued: self.images.queue.len_of(priority), oldest_ms }
         })
     }
 
@@ -323,14 +334,14 @@ impl State {
         self.jobs.len()
     }
 
-    /// Counts the jobs that wait, those in back-off too.
+    /// Counts the jobs that wait in any queue, those in back-off too.
     pub fn queued_count(&self) -> usize {
-        self.queue.len()
+        self.queues().map(|(_, it)| it.queue.len()).sum()
     }
 
     /// Counts the jobs in back-off.
     pub fn delayed_count(&self) -> usize {
-        self.queue.delayed_len()
+        self.queues().map(|(_, it)| it.queue.delayed_len()).sum()
     }
 
     /// Counts the leases.
@@ -343,12 +354,12 @@ impl State {
         self.leases.range((node, JOB_LEAST)..=(node, JOB_MOST)).count()
     }
 
-    /// Bytes of the jobs that have not ended, as `Job::bytes` counts them.
+    /// Bytes of the image jobs that have not ended, as `Job::bytes` counts them.
     pub fn unfinished_bytes(&self) -> u64 {
         self.bytes.unfinished
     }
 
-    /// Bytes of the jobs that have ended, as `Job::bytes` counts them.
+    /// Bytes of the image jobs that have ended, as `Job::bytes` counts them.
     pub fn ended_bytes(&self) -> u64 {
         self.bytes.ended
     }
@@ -361,27 +372,27 @@ impl State {
 
     /// Counts the jobs that have ended.
     pub fn terminal_count(&self) -> usize {
-        self.ended.len()
+        self.ended.len() + self.served_ended.len()
     }
 
-    /// Counts the jobs that have succeeded.
+    /// Counts the image jobs that have succeeded.
     pub fn succeeded_count(&self) -> usize {
         self.ended.succeeded.len()
     }
 
-    /// Counts the jobs that have failed.
+    /// Counts the image jobs that have failed.
     pub fn failed_count(&self) -> usize {
         self.ended.failed.len()
     }
 
-    /// Counts the jobs that were cancelled.
+    /// Counts the image jobs that were cancelled.
     pub fn cancelled_count(&self) -> usize {
         self.ended.cancelled.len()
     }
 
-    /// Counts the leases that were granted, ever, from feature level 2 on.
+    /// Counts the leases of image jobs that were granted, ever, from feature level 2 on.
     pub fn assigned_count(&self) -> u64 {
-        self.assigned
+        self.images.assigned
     }
 
     /// Counts the jobs that were forgotten, ever.
@@ -435,7 +446,8 @@ impl State {
             let range = self.keys.owners.range(first..);
             range.take_while(move |(key, _)| key.tenant == *tenant && key.key.starts_with(begins))
         };
-        let jobs = self.fair.tenants.keys().flat_map(keyed).map(|(_, job)| self.indexed(job));
+        let jobs =
+            self.images.fair.tenants.keys().flat_map(keyed).map(|(_, job)| self.indexed(job));
         jobs.filter(|job| !job.phase.is_terminal())
     }
 
@@ -443,12 +455,12 @@ impl State {
         self.features.0 >= features::SETTINGS
     }
 
-    fn ageing(&self) -> Ageing {
+    pub(crate) fn ageing(&self, queue: &FairQueue) -> Ageing {
         let jobs = if self.has_level_2() { self.settings.queue_ageing_jobs() } else { 0 };
-        Ageing { assigned: self.assigned, jobs }
+        Ageing { assigned: queue.assigned, jobs }
     }
 
-    fn indexed(&self, job: &JobId) -> &Job {
+    pub(crate) fn indexed(&self, job: &JobId) -> &Job {
         self.job(*job).expect("an index names jobs that exist")
     }
 
@@ -489,7 +501,7 @@ impl State {
         let mut keys = Vec::new();
         for job in &jobs {
             keys.extend(TenantKey::of(&job.submit).map(|key| (key, job.id())));
-            if job.phase.is_terminal() {
+            if job.phase.is_terminal() && job.submit.queue.is_none() {
                 self.bytes.ended += job.bytes();
                 self.backlog.extend(job.awaits_archiving().then(|| (job.finished, job.id())));
                 artifacts.extend(job.artifacts.iter().map(|it| (it.digest, job.id())));
@@ -502,7 +514,8 @@ impl State {
         artifacts.sort_unstable();
         self.artifacts.extend(artifacts);
         for phase in [Phase::Succeeded, Phase::Failed, Phase::Cancelled] {
-            let of_phase = jobs.iter().filter(|job| job.phase == phase);
+            let of_phase =
+                jobs.iter().filter(|job| job.phase == phase && job.submit.queue.is_none());
             let mut places: Vec<_> = of_phase.map(|job| (job.finished, job.id())).collect();
             places.sort_unstable();
             self.ended.of_mut(&phase).expect("the phase is terminal").extend(places);
@@ -517,7 +530,7 @@ impl State {
         if let Some(newest) = newest.filter(|newest| newest.kind == submit.kind) {
             submit.kind = Arc::clone(&newest.kind);
         }
-        let known = self.fair.name(&submit.tenant);
+        let known = self.images.fair.name(&submit.tenant);
         let same = newest.filter(|newest| newest.tenant == submit.tenant);
         if let Some(tenant) = known.or_else(|| same.map(|newest| Arc::clone(&newest.tenant))) {
             submit.tenant = tenant;
@@ -530,7 +543,7 @@ impl State {
         change(Arc::make_mut(&mut job));
         assert_eq!(job.id(), id);
         self.index(&job);
-        self.fair.settle(&job.submit.tenant);
+        self.settle(&job);
         if job.phase.is_terminal() {
             self.untrack_in_rollout(id);
         }
@@ -555,16 +568,23 @@ impl State {
     }
 
     fn index(&mut self, job: &Job) {
-        *self.bytes.of(&job.phase) += job.bytes();
+        *self.bytes.of(job) += job.bytes();
         let tenant = &job.submit.tenant;
         match &job.phase {
             Phase::Queued => {
-                self.queue.insert(job);
-                self.fair.count(tenant, |tenant| tenant.queued += 1);
+                let own = self.queue_mut(job.submit.queue.as_ref());
+                own.queue.insert(job);
+                own.fair.count(tenant, |tenant| tenant.queued += 1);
             }
             Phase::Leased(lease) => {
                 self.leases.insert((lease.node, job.id()));
-                self.fair.count(tenant, |tenant| tenant.leased += 1);
+                let own = self.queue_mut(job.submit.queue.as_ref());
+                own.leased += 1;
+                own.fair.count(tenant, |tenant| tenant.leased += 1);
+            }
+            _ if job.submit.queue.is_some() => {
+                self.served_ended.insert((job.finished, job.id()));
+                return;
             }
             phase @ (Phase::Succeeded | Phase::Failed | Phase::Cancelled) => {
                 let ended = self.ended.of_mut(phase).expect("the phase is terminal");
@@ -585,17 +605,24 @@ impl State {
     }
 
     fn unindex(&mut self, job: &Job) {
-        *self.bytes.of(&job.phase) -= job.bytes();
+        *self.bytes.of(job) -= job.bytes();
         let tenant = &job.submit.tenant;
         match &job.phase {
             Phase::Queued => {
-                self.queue.remove(job);
-                self.fair.count(tenant, |tenant| tenant.queued -= 1);
+                let own = self.queue_mut(job.submit.queue.as_ref());
+                own.queue.remove(job);
+                own.fair.count(tenant, |tenant| tenant.queued -= 1);
             }
             Phase::Leased(lease) => {
                 let entry = self.leases.remove(&(lease.node, job.id()));
                 assert!(entry.is_some(), "a leased job is in the index of leases");
-                self.fair.count(tenant, |tenant| tenant.leased -= 1);
+                let own = self.queue_mut(job.submit.queue.as_ref());
+                own.leased -= 1;
+                own.fair.count(tenant, |tenant| tenant.leased -= 1);
+            }
+            _ if job.submit.queue.is_some() => {
+                let entry = self.served_ended.remove(&(job.finished, job.id()));
+                assert!(entry.is_some(), "a finished request is in its index");
             }
             phase @ (Phase::Succeeded | Phase::Failed | Phase::Cancelled) => {
                 let ended = self.ended.of_mut(phase).expect("the phase is terminal");

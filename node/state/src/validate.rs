@@ -99,15 +99,28 @@ fn check_submit(submit: &Submit) -> Result<(), Refusal> {
     if let Some(model) = &submit.model {
         length("model", model.len(), 1..=TEXT_BYTES_MAX)?;
     }
+    if let Some(queue) = &submit.queue {
+        length("queue", queue.len(), 1..=NAME_BYTES_MAX)?;
+        if submit.keep || submit.model.is_some() || submit.retry_of.is_some() {
+            return Err(invalid("queue", "none with keep, model or retry_of", "one"));
+        }
+    }
     check_warnings(&submit.warnings)?;
     submit.retry_of.map_or(Ok(()), check_job)
 }
 
 fn check_complete(complete: &Complete) -> Result<(), Refusal> {
     check_holder(complete.job, complete.token)?;
-    count("artifacts", complete.artifacts.len(), 1..=ARTIFACTS_MAX)?;
+    if !complete.artifacts.is_empty() {
+        check_artifact_count(complete, false)?;
+    }
     check_warnings(&complete.warnings)?;
     complete.artifacts.iter().try_for_each(check_artifact)
+}
+
+/// Checks that an image job has artifacts, and that a request to a served model has none.
+pub(crate) fn check_artifact_count(complete: &Complete, is_served: bool) -> Result<(), Refusal> {
+    count("artifacts", complete.artifacts.len(), if is_served { 0..=0 } else { 1..=ARTIFACTS_MAX })
 }
 
 pub(crate) fn check_warnings(warnings: &[Warning]) -> Result<(), Refusal> {
@@ -137,6 +150,9 @@ fn check_register(register: &RegisterNode) -> Result<(), Refusal> {
     }
     if register.witness && register.slots > 0 {
         return Err(invalid("slots", "0 of a witness", register.slots));
+    }
+    if let Some(serves) = &register.serves {
+        length("serves", serves.len(), 1..=NAME_BYTES_MAX)?;
     }
     length("class", register.class.len(), 0..=TEXT_BYTES_MAX)?;
     length("model", register.model.len(), 0..=TEXT_BYTES_MAX)

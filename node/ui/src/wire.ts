@@ -150,6 +150,8 @@ export interface Member {
   leases: number;
   engine: string;
   model: string;
+  /** The model of its upstream; its slots are then not for images. */
+  serves?: string | null;
   labels: Record<string, string>;
   matched_index: number;
   features: number;

@@ -230,6 +230,7 @@ mod tests {
             class: "simulated".to_owned(),
             model: "none".to_owned(),
             witness: false,
+            serves: None,
         })
     }
 

@@ -130,6 +130,7 @@ fn assign_anyway(state: &mut State, index: LogIndex, assign: &Assign) -> Reply {
             class: node.class.clone(),
             model: node.model.to_string(),
             witness: false,
+            serves: None,
         })
     };
     state.apply(index, &registered(SLOTS_MAX));

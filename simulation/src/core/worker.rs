@@ -306,6 +306,7 @@ impl Worker {
             class: "simulated".to_owned(),
             model: "none".to_owned(),
             witness: false,
+            serves: None,
         };
         self.propose(scene, Command::RegisterNode(register), None);
     }

@@ -70,7 +70,7 @@ fn node_loss(members: &[Member], warns: bool) -> CheckView {
 fn region_loss(members: &[Member], region: &str) -> CheckView {
     let is_lost = |member: &Member| region_of(member) == Some(region);
     let Voters { total, alive } = voters_without(members, is_lost);
-    let left = members.iter().filter(|member| !is_lost(member) && has_engine(member));
+    let left = members.iter().filter(|member| !is_lost(member) && has_engine(members, member));
     let slots: u32 = left.map(|member| member.slots).sum();
     let (verdict, level, effect, fix) = match outcome(members, is_lost) {
         Outcome::Serves => ("survives", FindingLevel::Ok, "", ""),
@@ -90,8 +90,8 @@ fn region_loss(members: &[Member], region: &str) -> CheckView {
 fn outcome(members: &[Member], is_lost: impl Fn(&Member) -> bool) -> Outcome {
     let mut left = members.iter().filter(|member| !is_lost(member));
     // While no engine is loaded anywhere, only the votes are judged.
-    let needs_engine = members.iter().any(has_engine);
-    if !left.any(|member| has_engine(member) || !needs_engine) {
+    let needs_engine = members.iter().any(|member| has_engine(members, member));
+    if !left.any(|member| has_engine(members, member) || !needs_engine) {
         Outcome::NoEngine
     } else if voters_without(members, &is_lost).decides() {
         Outcome::Serves
@@ -105,8 +105,10 @@ fn voters_without(members: &[Member], is_lost: impl Fn(&Member) -> bool) -> Vote
     Voters { total: voters.clone().count(), alive: voters.filter(|it| !is_lost(it)).count() }
 }
 
-fn has_engine(member: &Member) -> bool {
-    member.slots > 0 && !member.draining
+/// A node with an upstream counts only in a cluster without image workers.
+fn has_engine(members: &[Member], member: &Member) -> bool {
+    let generates = |it: &Member| it.slots > 0 && it.served_model().is_none();
+    member.slots > 0 && !member.draining && (generates(member) || !members.iter().any(generates))
 }
 
 fn region_of(member: &Member) -> Option<&str> {

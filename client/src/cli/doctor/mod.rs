@@ -185,6 +185,7 @@ fn judge(
     checks.extend(of_silent_endpoints(survey));
     checks.extend(paused);
     checks.extend(drained(&survey.members));
+    checks.extend(models::served(&survey.members));
     checks.extend(unbacked(visits));
     // Where a member was replaced at its address, the old one's is answered by the new one.
     let is_itself = |visit: &&Visit| visit.examined.as_ref().is_ok_and(|it| it.node == visit.node);
@@ -223,7 +224,8 @@ fn unbacked(visits: &[Visit]) -> Option<CheckView> {
 
 /// Says that nobody takes a job, where all who could are drained.
 fn drained(members: &[Member]) -> Option<CheckView> {
-    let mut workers = members.iter().filter(|member| member.slots > 0).peekable();
+    let mut workers =
+        members.iter().filter(|it| it.slots > 0 && it.served_model().is_none()).peekable();
     workers.peek()?;
     workers.all(|member| member.draining).then(|| {
         let found = "all workers are drained".to_owned();

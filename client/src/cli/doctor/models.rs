@@ -14,7 +14,9 @@ use crate::cli::output::json::cluster::CheckView;
 /// on an older cluster.
 pub(super) fn compare(members: &[Member], registry: Option<&Models>) -> CheckView {
     let mut nodes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for member in members.iter().filter(|member| member.slots > 0) {
+    for member in
+        members.iter().filter(|member| member.slots > 0 && member.served_model().is_none())
+    {
         nodes.entry(&member.model).or_default().push(member.node.to_string());
     }
     let each = nodes.iter().map(|(model, nodes)| format!("{model} on {}", nodes.join(", ")));
@@ -35,6 +37,22 @@ pub(super) fn compare(members: &[Member], registry: Option<&Models>) -> CheckVie
     let fix = "compare the model files on these nodes (for example with `sha256sum`), make them \
                identical, then restart the nodes whose files changed";
     check(None, "model", FindingLevel::Fail, found, fix)
+}
+
+/// Returns one finding for each served model.
+pub(super) fn served(members: &[Member]) -> Vec<CheckView> {
+    let finding = |model: &str| {
+        let is_ready = |it: &&Member| it.served_model() == Some(model) && it.alive && !it.draining;
+        let slots: u32 = members.iter().filter(is_ready).map(|member| member.slots).sum();
+        if slots > 0 {
+            let found = format!("{model} is served; slots: {slots}");
+            return check(None, "served model", FindingLevel::Ok, found, "");
+        }
+        let fix = "start or resume a node that serves it, and check its `engine.upstream`";
+        check(None, "served model", FindingLevel::Warn, format!("{model} has no ready node"), fix)
+    };
+    let models: BTreeSet<&str> = members.iter().filter_map(Member::served_model).collect();
+    models.into_iter().map(finding).collect()
 }
 
 /// Returns the finding if the registry explains the difference or names the files.

@@ -156,6 +156,9 @@ pub(crate) struct ListArgs {
     /// List only jobs in these phases, comma-separated
     #[arg(long, value_enum, value_delimiter = ',')]
     pub(crate) phase: Vec<PhaseArg>,
+    /// List the requests to this served model instead of image jobs
+    #[arg(long, value_name = "MODEL")]
+    pub(crate) served: Option<String>,
     /// Maximum number of jobs to list
     #[arg(
         long,

@@ -19,9 +19,10 @@ const LIST_MAX: u32 = 1_000;
 pub(super) async fn run(context: &Context, args: ListArgs) -> Result<Exit, Failure> {
     let reader = Reader::new(context, args.stale).await?;
     let phases: Vec<Phase> = args.phase.iter().copied().map(Phase::from).collect();
+    let served = args.served.as_deref().unwrap_or_default();
     let page = match args.all {
-        true => every(&reader.client, &phases, &args.after).await?,
-        false => reader.client.jobs_after(&phases, args.limit, &args.after).await?,
+        true => every(&reader.client, served, &phases, &args.after).await?,
+        false => reader.client.served_jobs(served, &phases, args.limit, &args.after).await?,
     };
     if context.output.is_json() {
         let jobs = page.jobs.iter().map(JobView::from).collect();
@@ -38,17 +39,19 @@ pub(super) async fn run(context: &Context, args: ListArgs) -> Result<Exit, Failu
     Ok(Exit::Ok)
 }
 
-/// Every job of these phases, from a place on, by as many calls as it takes.
+/// Every job of these phases, from a place on, by as many calls as it takes. `served` is
+/// a served model, or empty for image jobs.
 ///
 /// The pages are held together: a job is small, and the cluster itself remembers them in memory.
 pub(crate) async fn every(
     client: &Client,
+    served: &str,
     phases: &[Phase],
     after: &str,
 ) -> Result<JobPage, Failure> {
-    let mut page = client.jobs_after(phases, LIST_MAX, after).await?;
+    let mut page = client.served_jobs(served, phases, LIST_MAX, after).await?;
     while let Some(next) = page.next.take() {
-        let more = client.jobs_after(phases, LIST_MAX, &next).await?;
+        let more = client.served_jobs(served, phases, LIST_MAX, &next).await?;
         page.jobs.extend(more.jobs);
         page.total = more.total;
         // A peer that names the same place again would be asked for ever.

@@ -34,7 +34,13 @@ pub(crate) async fn run(context: &Context, command: JobCommand) -> Result<Exit, 
             if context.output.is_json() {
                 reader.document(context, Body::Job { job: JobView::from(&details) })?;
             } else {
-                show::table(context, &details.job, &details.warnings, details.archive)?;
+                show::table(
+                    context,
+                    &details.job,
+                    &details.warnings,
+                    details.archive,
+                    details.path.as_deref(),
+                )?;
                 reader.told();
             }
             show::warn_if_lost(&reader.client, &details.job).await;

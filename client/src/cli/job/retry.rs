@@ -29,7 +29,7 @@ pub(crate) async fn retry(context: &Context, args: RetryArgs) -> Result<Exit, Fa
                 Err(error) if error.denial().is_some() => u64::MAX,
                 status => status?.last_log_index,
             };
-            let failed = every(&client, &[Phase::Failed], "").await?;
+            let failed = every(&client, "", &[Phase::Failed], "").await?;
             (failed.jobs.iter().map(|job| job.job).collect(), Some(begun))
         }
         false => (args.ids, None),
@@ -78,7 +78,7 @@ pub(crate) async fn retry(context: &Context, args: RetryArgs) -> Result<Exit, Fa
 async fn try_out(context: &Context, client: &Client, args: RetryArgs) -> Result<Exit, Failure> {
     let jobs = match args.all {
         true => {
-            let all = every(client, &[], "").await?.jobs;
+            let all = every(client, "", &[], "").await?.jobs;
             let retried: BTreeSet<JobId> = all.iter().filter_map(|job| job.retry_of).collect();
             let is_left = |job: &Job| job.phase == Phase::Failed && !retried.contains(&job.job);
             all.into_iter().filter(is_left).collect()

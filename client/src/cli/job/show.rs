@@ -40,7 +40,7 @@ pub(super) fn show(context: &Context, job: &Job, warnings: &[Warning]) -> Result
         context.output.document(&Document::from(Body::Job { job }))?;
         return Ok(Exit::Ok);
     }
-    table(context, job, warnings, ArchiveState::NotKept)
+    table(context, job, warnings, ArchiveState::NotKept, None)
 }
 
 /// Prints a job as text. The archive state is shown only for a kept job.
@@ -49,6 +49,7 @@ pub(super) fn table(
     job: &Job,
     warnings: &[Warning],
     archive: ArchiveState,
+    path: Option<&str>,
 ) -> Result<Exit, Failure> {
     let mut rows = vec![
         ("job", job.job.to_string()),
@@ -65,6 +66,7 @@ pub(super) fn table(
     ];
     let moment = |ms: u64| context.output.moment(ms);
     rows.extend((!job.model.is_empty()).then(|| ("model", job.model.clone())));
+    rows.extend(path.map(|path| ("path", path.to_owned())));
     rows.extend((archive != ArchiveState::NotKept).then(|| ("archive", archive.to_string())));
     rows.extend(job.retry_at_ms.map(|ms| ("retry at", moment(ms))));
     rows.extend(job.deadline_ms.map(|ms| ("deadline", moment(ms))));

@@ -64,7 +64,9 @@ pub(crate) async fn drain(
 
 /// Says who draws once a member drains.
 pub(crate) fn who_draws(members: &[Member], drained: NodeId) -> String {
-    let others = members.iter().filter(|member| member.node != drained && draws(member));
+    let served = members.iter().find(|it| it.node == drained).and_then(Member::served_model);
+    let others =
+        members.iter().filter(|it| it.node != drained && it.served_model() == served && draws(it));
     let others: Vec<_> = others.map(|member| member.node.to_string()).collect();
     match others.len() {
         0 => format!(

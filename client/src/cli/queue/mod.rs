@@ -97,8 +97,9 @@ async fn limits(context: &Context, reader: &Reader) -> Result<Exit, Failure> {
 
 async fn stats(context: &Context, reader: &Reader) -> Result<Exit, Failure> {
     let stats = reader.client.queue_stats().await?;
+    let served = reader.client.served_queues().await?;
     if context.output.is_json() {
-        reader.document(context, Body::Queue(QueueView::from(&stats)))?;
+        reader.document(context, Body::Queue(QueueView::with_served(&stats, &served)))?;
         return Ok(Exit::Ok);
     }
     totals(context, &stats)?;
@@ -122,6 +123,17 @@ async fn stats(context: &Context, reader: &Reader) -> Result<Exit, Failure> {
     if !rows.is_empty() {
         context.output.line("")?;
         context.output.table(&["tenant", "queued", "leased", "weight"], &rows)?;
+    }
+    let rows = served.iter().map(|queue| {
+        let numbers = [queue.queued, queue.leased, queue.slots.into(), queue.jobs_max];
+        let oldest = dash(queue.oldest_ms.map(|ms| context.output.moment(ms)));
+        [vec![queue.model.clone()], numbers.map(|it| it.to_string()).to_vec(), vec![oldest]]
+            .concat()
+    });
+    if !served.is_empty() {
+        context.output.line("")?;
+        let header = ["served model", "queued", "leased", "slots", "limit", "oldest"];
+        context.output.table(&header, &rows.collect::<Vec<_>>())?;
     }
     reader.told();
     Ok(Exit::Ok)

@@ -221,7 +221,7 @@ impl World {
     }
 
     pub(super) fn list(&self, request: wire::ListJobsRequest) -> wire::ListJobsReply {
-        let wire::ListJobsRequest { phases, limit, after } = request;
+        let wire::ListJobsRequest { phases, limit, after, .. } = request;
         // The phase in which a job ends is told before it has ended, but for those that failed.
         let failed = i32::from(wire::Phase::Failed);
         let some_failed = self.jobs.values().any(|job| job.phase == failed);
@@ -270,6 +270,7 @@ impl World {
             tenants: vec![tenant("default", 4, 1), tenant("studio", 1, 10)],
             jobs_max: 100_000,
             tenant_jobs_max: 0,
+            served: Vec::new(),
         }
     }
 

@@ -210,6 +210,7 @@ pub(super) fn ended_alone(asked: &BTreeSet<i32>) -> bool {
 pub(super) fn list_ended(
     state: &State,
     identity: &Identity,
+    served: Option<&str>,
     asked: &BTreeSet<i32>,
     limit: usize,
     after: Option<After>,
@@ -222,8 +223,15 @@ pub(super) fn list_ended(
         Some(After::Ended(after)) => place(ended) < after,
         Some(After::Sequence(_)) | None => true,
     };
-    let visible =
-        |phase| ended_in(state, phase).filter(|(_, job)| identity.sees(&job.submit.tenant));
+    let visible = |phase| {
+        let ended: Box<dyn DoubleEndedIterator<Item = _>> = match served {
+            Some(_) => Box::new(state.served_ended().filter(move |(_, job)| {
+                job.submit.queue.as_deref() == served && super::phase(&job.phase) == phase
+            })),
+            None => ended_in(state, phase),
+        };
+        ended.filter(|(_, job)| identity.sees(&job.submit.tenant))
+    };
     let newest = phases().flat_map(|phase| {
         let behind = visible(phase).rev().skip_while(|(_, ended)| !is_behind(ended));
         // One more than is told says whether there are more.
@@ -235,7 +243,7 @@ pub(super) fn list_ended(
     newest.truncate(limit);
     let last = newest.last().filter(|_| more);
     let next = last.map_or_else(String::new, |last| After::Ended(place(last)).to_string());
-    let count = |phase| match sees_everything(identity) {
+    let count = |phase| match sees_everything(identity) && served.is_none() {
         true => ended_count(state, phase),
         false => visible(phase).count(),
     };
@@ -274,10 +282,12 @@ pub(crate) fn queue_stats(state: &State, only: Option<&str>) -> wire::QueueStats
     tenants.sort_by_key(|tenant| Reverse(tenant.queued));
     tenants.truncate(TENANTS_TOLD_MAX);
     let waiting = state.priorities().filter(|priority| priority.queued > 0);
+    let images = state.queue_counts(None);
     wire::QueueStatsReply {
-        queued: state.queued_count() as u64,
-        delayed: state.delayed_count() as u64,
-        leased: state.leased_count() as u64,
+        served: super::served_queues(state),
+        queued: images.queued as u64,
+        delayed: images.delayed as u64,
+        leased: images.leased as u64,
         succeeded: state.succeeded_count() as u64,
         failed: state.failed_count() as u64,
         cancelled: state.cancelled_count() as u64,

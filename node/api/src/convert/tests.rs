@@ -193,6 +193,7 @@ fn jobs_are_listed_newest_first_within_the_limit() {
         phases: vec![wire::Phase::Queued.into()],
         limit: 2,
         after: String::new(),
+        served_model: String::new(),
     };
     let listed = list_jobs(&state, &Identity::Node, &request).expect("valid");
     let ids: Vec<String> = listed.jobs.iter().map(|job| job.job_id.clone()).collect();
@@ -203,9 +204,15 @@ fn jobs_are_listed_newest_first_within_the_limit() {
         phases: vec![wire::Phase::Failed.into()],
         limit: 0,
         after: String::new(),
+        served_model: String::new(),
     };
     assert_eq!(list_jobs(&state, &Identity::Node, &none).expect("valid").total, 0);
-    let wrong = wire::ListJobsRequest { phases: vec![9], limit: 1001, after: "x".to_owned() };
+    let wrong = wire::ListJobsRequest {
+        phases: vec![9],
+        limit: 1001,
+        after: "x".to_owned(),
+        served_model: String::new(),
+    };
     assert_eq!(
         list_jobs(&state, &Identity::Node, &wrong).expect_err("refused").texts(),
         [
@@ -221,7 +228,7 @@ fn walked(state: &State, phases: &[wire::Phase], limit: u32) -> (Vec<String>, us
     let (mut told, mut pages, mut after) = (Vec::new(), 0, String::new());
     loop {
         let phases = phases.iter().map(|phase| i32::from(*phase)).collect();
-        let request = wire::ListJobsRequest { phases, limit, after };
+        let request = wire::ListJobsRequest { phases, limit, after, served_model: String::new() };
         let page = list_jobs(state, &Identity::Node, &request).expect("valid");
         assert!(page.jobs.len() <= limit as usize);
         told.extend(page.jobs.into_iter().map(|job| job.job_id));
@@ -265,7 +272,12 @@ fn a_list_goes_on_page_by_page_until_every_job_is_told_once() {
     for (phases, after) in
         [(vec![], "7-00000000000000000000000001"), (vec![4], "7"), (vec![4], "7-")]
     {
-        let request = wire::ListJobsRequest { phases, limit: 1, after: after.to_owned() };
+        let request = wire::ListJobsRequest {
+            phases,
+            limit: 1,
+            after: after.to_owned(),
+            served_model: String::new(),
+        };
         assert!(list_jobs(&state, &Identity::Node, &request).is_err(), "{after}");
     }
 }

@@ -150,6 +150,9 @@ crate::message_catalog! {
     pub(crate) job_not_queued() = "the job is not waiting in the queue";
     pub(crate) job_not_failed(job, phase) =
         "job {job} is {phase}, and only a failed job, or one whose image is lost, can be retried";
+    pub(crate) served_not_retried(job) =
+        "job {job} is a request to a served model, and its body is not stored; send the request \
+         again";
     pub(crate) retry_purged(job, retry) =
         "job {job} was already retried as {retry}, which has ended and was purged; submit a new \
          job";

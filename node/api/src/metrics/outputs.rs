@@ -103,6 +103,7 @@ mod tests {
                 class: class.to_owned(),
                 model: "m".to_owned(),
                 witness: false,
+                serves: None,
             }));
             assert_eq!(reply, Reply::Done);
         }

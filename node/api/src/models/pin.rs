@@ -85,7 +85,7 @@ fn label_of<'a>(state: &'a State, text: &str) -> Option<&'a str> {
 }
 
 fn loaded(state: &State) -> impl Iterator<Item = &str> {
-    state.nodes().map(|(_, node)| &*node.model).filter(|model| !model.is_empty())
+    state.nodes_of(None).map(|(_, node)| &*node.model).filter(|model| !model.is_empty())
 }
 
 fn describe<'a>(state: &'a State, label: &'a str) -> &'a str {

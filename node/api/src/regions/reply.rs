@@ -47,8 +47,12 @@ fn region(
     nodes: &[NodeId],
 ) -> wire::Region {
     let live = nodes.iter().filter(|node| alive.contains(node));
-    let loaded = nodes.iter().filter_map(|node| state.node(*node)).filter(|node| node.slots > 0);
-    let models: BTreeSet<String> = loaded.map(|node| node.model.to_string()).collect();
+    let loaded = nodes
+        .iter()
+        .filter_map(|node| state.node(*node))
+        .filter(|node| node.slots > 0 && state.counts_for_region(node));
+    let models: BTreeSet<String> =
+        loaded.map(|node| node.serves.as_ref().unwrap_or(&node.model).to_string()).collect();
     wire::Region {
         name: name.to_owned(),
         nodes: nodes.iter().map(|node| node.0).collect(),

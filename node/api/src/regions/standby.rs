@@ -6,7 +6,10 @@ use std::collections::BTreeSet;
 /// Returns the slots in which a node may get jobs, provided that it is alive.
 pub(crate) fn ready_slots(state: &State, id: NodeId) -> u32 {
     let may_serve = state.has_eligible_version(id) && state.regions().is_in_rotation(id);
-    state.node(id).filter(|node| node.is_open() && may_serve).map_or(0, |node| node.slots)
+    state
+        .node(id)
+        .filter(|node| node.is_open() && may_serve && state.counts_for_region(node))
+        .map_or(0, |node| node.slots)
 }
 
 /// Returns the standby's ready slots divided by the primary's; `None` if the primary has none.
@@ -22,7 +25,7 @@ pub(crate) fn capacity_ratio(state: &State, alive: impl Iterator<Item = NodeId>)
 /// Whether the standby has loaded a model that the primary has not, outside a rollout.
 pub(crate) fn has_other_model(state: &State) -> bool {
     let models = |in_primary: bool| -> BTreeSet<&str> {
-        let nodes = state.nodes().filter(|(id, _)| is_primary(state, *id) == in_primary);
+        let nodes = state.nodes_of(None).filter(|(id, _)| is_primary(state, *id) == in_primary);
         nodes.filter(|(_, node)| node.slots > 0).map(|(_, node)| &*node.model).collect()
     };
     let primary = models(true);

@@ -29,6 +29,7 @@ fn load(own: Manifest) -> [Command; 2] {
         class: "flex".to_owned(),
         model: own.label().to_string(),
         witness: false,
+        serves: None,
     };
     let models = NodeModels { own: Some(own), ..NodeModels::default() };
     [

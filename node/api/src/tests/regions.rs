@@ -16,6 +16,7 @@ fn worker(node: u64, region: &str, slots: u32, model: &str) -> [Command; 2] {
         class: "flex".to_owned(),
         model: model.to_owned(),
         witness: false,
+        serves: None,
     };
     let label = SetNode {
         node: NodeId(node),

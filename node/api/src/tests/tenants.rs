@@ -52,7 +52,12 @@ async fn lists_are_filtered_before_paging() {
         own.extend((job.tenant == "ada").then_some(job.job_id));
     }
     for phases in [Vec::new(), vec![wire::Phase::Cancelled.into()]] {
-        let mut request = wire::ListJobsRequest { phases, limit: 1, after: String::new() };
+        let mut request = wire::ListJobsRequest {
+            phases,
+            limit: 1,
+            after: String::new(),
+            served_model: String::new(),
+        };
         let viewed = world.gateway.read_jobs(&keyed(Role::View, ""), request.clone()).await;
         assert_eq!(viewed.expect("listed").into_inner(), wire::ListJobsReply::default());
         for expected in own.iter().rev() {

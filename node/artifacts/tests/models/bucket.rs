@@ -27,6 +27,7 @@ fn following(weights: &Content) -> State {
         class: String::new(),
         model: manifest.label().to_string(),
         witness: false,
+        serves: None,
     };
     let report = NodeModels { own: Some(manifest.clone()), ..NodeModels::default() };
     let mut state = State::new();

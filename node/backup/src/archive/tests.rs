@@ -93,6 +93,7 @@ fn world() -> World {
         class: String::new(),
         model: "z-image-turbo@0123456789ab".to_owned(),
         witness: false,
+        serves: None,
     };
     let raise = RaiseFeatures { level: features::ARCHIVE };
     log.apply(&[Command::RaiseFeatures(raise), Command::RegisterNode(register)]);

@@ -37,7 +37,10 @@ pub fn region_fault(state: &State, alive: &BTreeSet<NodeId>, region: &str) -> Op
         let is_switching = rollout.is_some_and(|rollout| rollout.switched.contains(id));
         state.node(**id).is_some_and(|node| {
             let is_ready = node.slots > 0 && state.has_eligible_version(**id);
-            node.region() == Some(region) && node.is_open() && (is_ready || is_switching)
+            node.region() == Some(region)
+                && state.counts_for_region(node)
+                && node.is_open()
+                && (is_ready || is_switching)
         })
     });
     let health = workers.map(|node| state.regions().worker(*node)).filter(|it| !it.breaker_open);

@@ -71,6 +71,7 @@ mod tests {
                 class: String::new(),
                 model: String::new(),
                 witness: false,
+                serves: None,
             })
         };
         let allocate = AllocateNode { address: "http://127.0.0.1:9".to_owned() };

@@ -3,6 +3,7 @@
 //! Where there are too many, the oldest go of those that ended as most did: a wave of cancelled jobs does not push out
 //! finished pictures, nor pictures the dead letters.
 //! Jobs that await archiving are skipped, and do not count towards `retention.jobs`.
+//! Requests to served models have no results, and have limits of their own.
 //!
 //! A slice at a time, with a pause after each: whoever writes meanwhile waits for one slice at
 //! most. Keys of forgotten jobs are kept until a day after their job's end, so that a client that
@@ -15,6 +16,7 @@ use atelier_state::command::{Command, Forget, ForgetKeys};
 use atelier_state::job::{Job, JobId};
 use atelier_state::limits::{
     ENDED_BYTES_MAX, FORGET_JOBS_MAX, FORGET_KEYS_MAX, JOBS_KEPT_MAX, NAME_BYTES_MAX,
+    SERVED_KEPT_MAX,
 };
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -28,6 +30,8 @@ const SLICE_KEYS_MAX: usize = 64;
 pub(super) const SLICE_BYTES: usize = SLICE_KEYS_MAX * (2 * NAME_BYTES_MAX + 16);
 /// For how long after its job's end an idempotency key is known, at least.
 const KEY_AGE_MS: u64 = 24 * 60 * 60 * 1_000;
+/// How long a finished request to a served model is kept, unless `retention.age_s` is shorter.
+const SERVED_AGE_S: u64 = 10 * 60;
 /// For how long an ended job is remembered at least, while there are no more than a peer can hold: a client that lost the
 /// answer asks again for half a minute, and a job that nobody knows any more would be drawn a second time.
 const YOUNG: Duration = Duration::from_secs(60);
@@ -88,6 +92,7 @@ impl Janitor {
         let wall_ms = if at.is_agreed { at.wall_ms } else { 0 };
         let slice = forget(self.too_many(old, view))
             .or_else(|| forget(too_old(wall_ms, view)))
+            .or_else(|| forget(served(wall_ms, view)))
             .or_else(|| keys(wall_ms, view));
         self.sliced = slice.is_some().then_some(at.now);
         self.skipped =
@@ -121,7 +126,8 @@ impl Janitor {
         let (state, mut jobs) = (&view.state, Vec::new());
         let kept = self.jobs_kept.unwrap_or_else(|| state.settings().retention_jobs());
         let backlog = state.archive_backlog_count();
-        let (mut count, mut bytes) = (state.terminal_count() - backlog, state.ended_bytes());
+        let images = state.terminal_count() - state.served_ended_count();
+        let (mut count, mut bytes) = (images - backlog, state.ended_bytes());
         let succeeded = state.succeeded().filter(|(_, job)| job.can_be_purged());
         let mut phases = [
             Ended { left: state.succeeded_count() - backlog, oldest: Box::new(succeeded) },
@@ -160,6 +166,18 @@ fn too_old(wall_ms: u64, view: &View) -> Vec<JobId> {
     let old = view.state.terminal_oldest().take_while(|(_, job)| job.finished_ms < ended_by);
     let purgeable = old.filter(|(_, job)| job.can_be_purged());
     purgeable.take(FORGET_JOBS_MAX).map(|(job, _)| *job).collect()
+}
+
+/// Picks the requests to served models that are too many or too old.
+///
+/// Above the limit a whole slice goes, so that heavy traffic does not add an entry for each request.
+fn served(wall_ms: u64, view: &View) -> Vec<JobId> {
+    let state = &view.state;
+    let age_ms = state.settings().retention_age_s().min(SERVED_AGE_S) * 1_000;
+    let is_full = state.served_ended_count() > SERVED_KEPT_MAX;
+    let is_due =
+        |(_, job): &(&JobId, &Job)| is_full || job.finished_ms < wall_ms.saturating_sub(age_ms);
+    state.served_ended().take_while(is_due).take(FORGET_JOBS_MAX).map(|(job, _)| *job).collect()
 }
 
 fn keys(wall_ms: u64, view: &View) -> Option<Command> {

@@ -235,6 +235,7 @@ fn register(node: u64, incarnation: u64, slots: u32) -> Command {
         class: String::new(),
         model: String::new(),
         witness: false,
+        serves: None,
     })
 }
 

@@ -72,7 +72,7 @@ proptest! {
                 slots: 4,
                 class: String::new(),
                 model: String::new(),
-                witness: false,
+                witness: false, serves: None
             };
             state.apply(LogIndex(node), &Command::RegisterNode(register));
         }

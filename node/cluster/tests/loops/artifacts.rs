@@ -395,6 +395,7 @@ fn label_regions(cluster: &PerfectCluster, disks: &[Disk]) {
             class: String::new(),
             model: String::new(),
             witness: region == "witness",
+            serves: None,
         }));
         let labels_set = [("region".to_owned(), region.to_owned())].into();
         let (labels_removed, author) = (Vec::new(), Default::default());
@@ -525,6 +526,7 @@ fn name_all(cluster: &PerfectCluster, held: Vec<(Digest, Vec<NodeId>)>) {
         class: String::new(),
         model: String::new(),
         witness: false,
+        serves: None,
     };
     cluster.apply(Command::RegisterNode(register));
     cluster.apply(Command::Submit(submit(1)));

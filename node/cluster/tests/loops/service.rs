@@ -61,6 +61,7 @@ async fn the_leader_tells_who_is_alive() {
         class: String::new(),
         model: String::new(),
         witness: false,
+        serves: None,
     };
     // A member, since others are taken out of the roster; and no longer one that may just have elected.
     let _member = cluster.log_at(9, "http://127.0.0.1:9");

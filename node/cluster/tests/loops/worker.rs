@@ -335,6 +335,7 @@ async fn a_clock_that_went_back_does_not_keep_a_node_out() {
         class: String::new(),
         model: String::new(),
         witness: false,
+        serves: None,
     };
     lone.cluster.apply(Command::RegisterNode(later));
     let _worker = lone.peer.work(Some(FakeEngine::new(1, ms(1))));

@@ -20,7 +20,8 @@ use atelier_proto::client::v1::Phase as PhaseNumber;
 use atelier_proto::peer::v1 as pb;
 use atelier_state::{
     Attempt, Digest, FencingToken, Job, KeyRecord, Lease, LogIndex, Node, NodeId, Phase,
-    SettingValue, SettingsRecord, Snapshot, State, TenantKey, TrailRecord, features, limits,
+    QueueRecord, SettingValue, SettingsRecord, Snapshot, State, TenantKey, TrailRecord, features,
+    limits,
 };
 use atelier_storage::frame::{self, FrameError, Sum};
 use bytes::{Buf, Bytes};
@@ -204,6 +205,7 @@ fn tail_to_proto(snapshot: &Snapshot, whole: bool) -> pb::StateSnapshot {
         settings_history: snapshot.settings_history.iter().map(version_to_proto).collect(),
         features: snapshot.features,
         marked: snapshot.marked.0,
+        served: snapshot.served.iter().map(queue_to_proto).collect(),
         trail: snapshot.trail.iter().map(act_to_proto).collect(),
         auth: (snapshot.features >= features::API_KEYS).then(|| auth_to_proto(&snapshot.auth)),
         regions: (snapshot.features >= features::REGIONS)
@@ -237,7 +239,7 @@ fn state_from_proto(
         finish_tags: snapshot
             .tenants
             .into_iter()
-            .map(|it| Ok((it.tenant.into(), tags("tenant.finish_tags", &it.finish_tags)?)))
+            .map(tenant_from_proto)
             .collect::<Result<_, _>>()?,
         keys: snapshot.keys.into_iter().map(key_from_proto).collect::<Result<_, _>>()?,
         settings_version: snapshot.settings_version,
@@ -251,6 +253,7 @@ fn state_from_proto(
             .into_iter()
             .map(version_from_proto)
             .collect::<Result<_, _>>()?,
+        served: snapshot.served.into_iter().map(queue_from_proto).collect::<Result<_, _>>()?,
         marked: LogIndex(snapshot.marked),
         trail: snapshot.trail.into_iter().map(act_from_proto).collect(),
         auth: Arc::new(auth_from_proto(snapshot.auth.unwrap_or_default())?),
@@ -267,6 +270,28 @@ fn tags<const N: usize>(what: &'static str, found: &[u64]) -> Result<[u64; N], D
 
 fn tenant_to_proto((tenant, finish_tags): &(Arc<str>, [u64; 10])) -> pb::TenantRecord {
     pb::TenantRecord { tenant: tenant.to_string(), finish_tags: finish_tags.to_vec() }
+}
+
+fn tenant_from_proto(record: pb::TenantRecord) -> Result<(Arc<str>, [u64; 10]), DecodeError> {
+    Ok((record.tenant.into(), tags("tenant.finish_tags", &record.finish_tags)?))
+}
+
+fn queue_to_proto(queue: &QueueRecord) -> pb::QueueRecord {
+    pb::QueueRecord {
+        name: queue.name.to_string(),
+        assigned: queue.assigned,
+        virtual_times: queue.virtual_times.to_vec(),
+        tenants: queue.finish_tags.iter().map(tenant_to_proto).collect(),
+    }
+}
+
+fn queue_from_proto(queue: pb::QueueRecord) -> Result<QueueRecord, DecodeError> {
+    Ok(QueueRecord {
+        name: queue.name.into(),
+        assigned: queue.assigned,
+        virtual_times: tags("queue.virtual_times", &queue.virtual_times)?,
+        finish_tags: queue.tenants.into_iter().map(tenant_from_proto).collect::<Result<_, _>>()?,
+    })
 }
 
 fn key_to_proto(record: &KeyRecord) -> pb::KeyRecord {
@@ -466,6 +491,7 @@ fn node_to_proto(id: NodeId, node: &Node) -> pb::NodeRecord {
         witness: node.witness,
         draining: node.draining,
         labels: node.labels.clone(),
+        serves: node.serves.as_deref().map(str::to_owned),
     }
 }
 
@@ -479,6 +505,7 @@ fn node_from_proto(node: pb::NodeRecord) -> (NodeId, Node) {
         witness: node.witness,
         draining: node.draining,
         labels: node.labels,
+        serves: node.serves.map(Into::into),
     };
     (NodeId(node.node), record)
 }
@@ -527,6 +554,7 @@ mod tests {
                 model: Some(text(limits::TEXT_BYTES_MAX).into()),
                 warnings: vec![warning.clone(); limits::WARNINGS_MAX],
                 keep: true,
+                queue: Some(text(limits::NAME_BYTES_MAX).into()),
             },
             accepted: LogIndex(most),
             sequence: most,
@@ -563,6 +591,7 @@ mod tests {
                 traceparent: String::new(),
                 tracestate: String::new(),
                 model: None,
+                queue: None,
                 warnings: Vec::new(),
                 ..largest.submit.clone()
             },

@@ -22,6 +22,7 @@ mod auth;
 mod level;
 mod regions;
 mod registry;
+mod served;
 mod warnings;
 
 /// The bytes of format 1, which the version before wrote. They never change.
@@ -90,6 +91,7 @@ fn commands() -> Vec<(&'static str, Command)> {
                 class: "h200/bf16/1".to_owned(),
                 model: "z-image-turbo@0a1b".to_owned(),
                 witness: false,
+                serves: None,
             }),
         ),
         (

@@ -12,6 +12,10 @@ impl State {
         if job.archive == set.archive || job.archive == Archive::Archived {
             return Ok(Reply::Done);
         }
+        if job.submit.queue.is_some() {
+            let text = "job: expected an image job, got a request to a served model, whose response is not stored";
+            return Err(Refusal::Invalid(text.to_owned()));
+        }
         match (set.archive, &job.phase) {
             (Archive::NotKept, _) | (Archive::Archived, Phase::Succeeded) => {}
             (_, Phase::Failed | Phase::Cancelled) => return Err(Refusal::Terminal),
@@ -27,7 +31,8 @@ impl State {
 
     /// Decides whether a new job is kept, by its request or by its tenant's setting.
     pub(super) fn archive_of(&self, submit: &Submit) -> Result<Archive, Refusal> {
-        if !submit.keep && !self.settings.archive_keeps(&submit.tenant) {
+        let is_kept = submit.keep || self.settings.archive_keeps(&submit.tenant);
+        if !is_kept || submit.queue.is_some() {
             return Ok(Archive::NotKept);
         }
         self.check_backlog().map(|()| Archive::Pending)

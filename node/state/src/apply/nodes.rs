@@ -46,6 +46,7 @@ impl State {
             Some(_) => {}
         }
         let is_restarted = known.is_some_and(|known| register.incarnation > known.incarnation);
+        let changes_queue = known.is_some_and(|known| register.serves != known.serves);
         // What operators said about it holds over its restarts.
         let node = Node {
             address: register.address.clone(),
@@ -54,12 +55,16 @@ impl State {
             class: register.class.clone(),
             model: register.model.as_str().into(),
             witness: register.witness,
+            serves: register.serves.clone(),
             draining: known.is_some_and(|known| known.draining),
             labels: known.map(|known| known.labels.clone()).unwrap_or_default(),
         };
         assert!(node.is_registered());
-        if is_restarted {
+        if is_restarted || changes_queue {
             self.revoke_leases_of(register.node);
+        }
+        if node.serves.is_some() {
+            self.remove_node_models(register.node);
         }
         self.nodes.insert(register.node, node);
         assert!(self.nodes.len() <= limits::NODES_MAX);

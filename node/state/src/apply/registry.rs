@@ -25,8 +25,8 @@ impl State {
         let mut registry = Registry::clone(&self.registry);
         let act = match &command.change {
             RegistryChange::Report(node, models) => {
-                self.node(*node).ok_or(Refusal::UnknownNode)?;
-                registry.report(*node, models.clone(), at_ms)
+                let known = self.node(*node).ok_or(Refusal::UnknownNode)?;
+                registry.report(*node, models.clone().filter(|_| known.serves.is_none()), at_ms)
             }
             RegistryChange::Follow(version) => registry.follow(*version, at_ms),
             RegistryChange::Add { name, manifest, activates } => {
@@ -47,7 +47,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Removes a node that leaves the roster from the registry.
+    /// Removes a node that leaves the roster, or has an upstream, from the registry.
     pub(super) fn remove_node_models(&mut self, node: NodeId) {
         if self.registry.nodes.contains_key(&node) {
             Arc::make_mut(&mut self.registry).nodes.remove(&node);

@@ -34,11 +34,12 @@ impl State {
         if self.has_level_2() {
             let weight = self.settings.queue_weight(&submit.tenant);
             let (tenant, priority) = (&submit.tenant, submit.priority);
-            job.tag = self.fair.accept(tenant, priority, submit.cost, weight);
-            job.stamp = self.assigned;
+            let own = self.queue_mut(submit.queue.as_ref());
+            job.tag = own.fair.accept(tenant, priority, submit.cost, weight);
+            job.stamp = own.assigned;
         }
         self.insert(job);
-        assert!(self.queued_count() <= limits::QUEUE_JOBS_MAX);
+        assert!(self.images.queue.len() <= limits::QUEUE_JOBS_MAX);
         assert!(self.jobs_count() <= limits::JOBS_MAX);
         Ok(Reply::Submitted { job: submit.job, duplicate: false, log_index: index })
     }
@@ -60,25 +61,28 @@ impl State {
     }
 
     fn check_room(&self, submit: &Submit) -> Result<(), Refusal> {
+        let name = submit.queue.as_deref();
+        let own = self.queue_of(name);
+        if own.is_none() && self.served.len() >= limits::SERVED_QUEUES_MAX {
+            return Err(Refusal::QueueFull(number(limits::SERVED_QUEUES_MAX)));
+        }
         let (queue_max, memory_max) = if self.has_level_2() {
-            (self.settings.queue_jobs_max(), limits::JOBS_MAX)
+            (self.queue_jobs_max(name), limits::JOBS_MAX)
         } else {
             (limits::QUEUE_JOBS_MAX_FIRST, limits::JOBS_MAX_FIRST)
         };
-        if self.queued_count() >= queue_max {
+        if own.is_some_and(|own| own.queue.len() >= queue_max) {
             return Err(Refusal::QueueFull(number(queue_max)));
         }
         if self.jobs_count() >= memory_max {
             return Err(Refusal::QueueFull(number(memory_max)));
         }
-        if !self.has_level_2() {
-            return Ok(());
-        }
+        let Some(own) = own.filter(|_| self.has_level_2()) else { return Ok(()) };
         let tenant_max = self.settings.queue_tenant_jobs_max();
-        if tenant_max > 0 && self.tenant_jobs_count(&submit.tenant) >= tenant_max {
+        if tenant_max > 0 && own.jobs_of(&submit.tenant) >= tenant_max {
             return Err(Refusal::TenantFull(number(tenant_max)));
         }
-        if !self.fair.has_room(&submit.tenant) {
+        if !own.fair.has_room(&submit.tenant) {
             return Err(Refusal::TenantsFull(number(limits::TENANTS_MAX)));
         }
         Ok(())
@@ -112,4 +116,5 @@ fn is_same_request(first: &Submit, second: &Submit) -> bool {
     first.kind == second.kind
         && first.parameters == second.parameters
         && first.model == second.model
+        && first.queue == second.queue
 }

@@ -94,8 +94,11 @@ fn check_life(state: &State, job: &Job) -> Result<(), Violation> {
     ensure(job.attempts.len() <= job.leases as usize + expired, Invariant::S4, || {
         format!("job {id} failed more often than it was leased")
     })?;
-    ensure(job.stamp <= state.assigned, Invariant::S9, || {
-        format!("job {id} came after {} leases, of {}", job.stamp, state.assigned)
+    let assigned = state.queue_of(job.submit.queue.as_deref()).map_or(0, |queue| queue.assigned);
+    // A served model's queue may have been dropped since the job ended.
+    let has_left = job.submit.queue.is_some() && job.phase.is_terminal();
+    ensure(job.stamp <= assigned || has_left, Invariant::S9, || {
+        format!("job {id} came after {} leases, of {assigned}", job.stamp)
     })?;
     let granted = job.accepted.0..=state.applied.0;
     ensure(!is_leased_once || (token.0 > 0 && granted.contains(&token.0)), Invariant::S4, || {
@@ -148,7 +151,8 @@ fn check_phase(job: &Job) -> Result<(), Violation> {
     ensure(!is_stamped || job.phase.is_terminal(), Invariant::S1, || {
         format!("job {} is {} and has a time of its end", job.id(), job.phase.name())
     })?;
-    ensure(job.artifacts.is_empty() != succeeded, Invariant::S1, || {
+    let has_images = succeeded && job.submit.queue.is_none();
+    ensure(job.artifacts.is_empty() != has_images, Invariant::S1, || {
         let count = job.artifacts.len();
         format!("job {} is {} and has {count} artifacts", job.id(), job.phase.name())
     })?;
@@ -181,13 +185,15 @@ fn check_level(state: &State, job: &Job) -> Result<(), Violation> {
 /// sizes.
 pub(super) fn check_indexed(state: &State, job: &Job) -> Result<(), Violation> {
     let id = job.id();
+    let queue = state.queue_of(job.submit.queue.as_deref()).map(|own| &own.queue);
     let is_indexed = match &job.phase {
-        Phase::Queued if job.is_delayed() => state.queue.is_delayed(job),
+        Phase::Queued if job.is_delayed() => queue.is_some_and(|it| it.is_delayed(job)),
         Phase::Queued => {
             let waiting = Waiting { job: id, stamp: job.stamp };
-            state.queue.at(Place::of(job)) == Some(waiting)
+            queue.and_then(|it| it.at(Place::of(job))) == Some(waiting)
         }
         Phase::Leased(lease) => state.leases.contains(&(lease.node, id)),
+        _ if job.submit.queue.is_some() => state.served_ended.contains(&(job.finished, id)),
         Phase::Succeeded | Phase::Failed | Phase::Cancelled => {
             state.ended.of(&job.phase).is_some_and(|set| set.contains(&(job.finished, id)))
         }

@@ -2,6 +2,7 @@
 
 use super::{Invariant, Violation, ensure, violation};
 use crate::auth::{API_KEYS_MAX, Auth};
+use crate::fair::Fair;
 use crate::features;
 use crate::job::{JobId, Phase};
 use crate::keys::keys_max;
@@ -16,7 +17,7 @@ use std::collections::BTreeMap;
 
 pub(super) fn check(state: &State) -> Result<(), Violation> {
     check_level(state)?;
-    check_tenants(state)?;
+    state.queues().try_for_each(|(name, queue)| check_tenants(state, name, &queue.fair))?;
     check_keys(state)?;
     check_settings(state)?;
     check_trail(state)?;
@@ -39,9 +40,9 @@ fn check_level(state: &State) -> Result<(), Violation> {
     if level >= features::SETTINGS {
         return Ok(());
     }
-    let tags = state.fair.tenants.values().map(|tenant| tenant.finish_tags);
-    let is_plain = state.assigned == 0
-        && state.fair.virtual_times.iter().all(|time| *time == 0)
+    let tags = state.images.fair.tenants.values().map(|tenant| tenant.finish_tags);
+    let is_plain = state.images.assigned == 0
+        && state.images.fair.virtual_times.iter().all(|time| *time == 0)
         && tags.flatten().all(|tag| tag == 0)
         && state.keys.forgotten.is_empty()
         && state.settings == settings::Settings::default()
@@ -75,9 +76,9 @@ fn check_regions(state: &State) -> Result<(), Violation> {
     ensure(is_sound, Invariant::S6, || format!("the regions are {regions:?}"))
 }
 
-fn check_tenants(state: &State) -> Result<(), Violation> {
+fn check_tenants(state: &State, queue: Option<&str>, fair: &Fair) -> Result<(), Violation> {
     let mut counts: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
-    for job in state.jobs.values() {
+    for job in state.jobs.values().filter(|job| job.submit.queue.as_deref() == queue) {
         let (queued, leased) = match job.phase {
             Phase::Queued => (1, 0),
             Phase::Leased(_) => (0, 1),
@@ -85,14 +86,14 @@ fn check_tenants(state: &State) -> Result<(), Violation> {
         };
         let count = counts.entry(&job.submit.tenant).or_default();
         *count = (count.0 + queued, count.1 + leased);
-        let tags = state.fair.tenants.get(&job.submit.tenant).map(|it| it.finish_tags);
+        let tags = fair.tenants.get(&job.submit.tenant).map(|it| it.finish_tags);
         let finish = tags.map(|tags| tags[usize::from(job.submit.priority)]);
         ensure(finish >= Some(job.tag), Invariant::S9, || {
             format!("job {} starts at {}, its tenant ends at {finish:?}", job.id(), job.tag)
         })?;
     }
     let mut idle = 0;
-    for (name, tenant) in state.fair.tenants.iter() {
+    for (name, tenant) in fair.tenants.iter() {
         let counted = counts.remove(name.as_ref()).unwrap_or_default();
         ensure(counted == (tenant.queued, tenant.leased), Invariant::S7, || {
             let (queued, leased) = (tenant.queued, tenant.leased);
@@ -104,8 +105,8 @@ fn check_tenants(state: &State) -> Result<(), Violation> {
     }
     ensure(counts.is_empty(), Invariant::S7, || format!("tenants {counts:?} are not counted"))?;
     // More than the bound were accepted at feature level 1 at most, and none of them is idle.
-    let fits = state.fair.tenants.len() <= limits::TENANTS_MAX || idle == 0;
-    ensure(fits, Invariant::S6, || format!("{} tenants", state.fair.tenants.len()))
+    let fits = fair.tenants.len() <= limits::TENANTS_MAX || idle == 0;
+    ensure(fits, Invariant::S6, || format!("{} tenants", fair.tenants.len()))
 }
 
 fn check_keys(state: &State) -> Result<(), Violation> {

@@ -116,13 +116,17 @@ impl Step<'_> {
     fn had_room(&self, submit: &Submit) -> bool {
         let before = self.before;
         if before.features.0 < features::SETTINGS {
-            return before.queue.len() < limits::QUEUE_JOBS_MAX_FIRST
+            return before.images.queue.len() < limits::QUEUE_JOBS_MAX_FIRST
                 && before.jobs.len() < limits::JOBS_MAX_FIRST;
         }
-        let unfinished =
-            |job: &&Arc<Job>| !job.phase.is_terminal() && job.submit.tenant == submit.tenant;
+        let unfinished = |job: &&Arc<Job>| {
+            !job.phase.is_terminal()
+                && job.submit.tenant == submit.tenant
+                && job.submit.queue == submit.queue
+        };
+        let queue = submit.queue.as_deref();
         let most = before.settings.queue_tenant_jobs_max();
-        before.queue.len() < before.settings.queue_jobs_max()
+        before.queue_counts(queue).queued < before.queue_jobs_max(queue)
             && before.jobs.len() < limits::JOBS_MAX
             && (most == 0 || before.jobs.values().filter(unfinished).count() < most)
     }
@@ -244,13 +248,16 @@ impl Step<'_> {
             Invariant::S4,
             || format!("job {id} has token {:?}, not the index of its Assign", new.last_token),
         )?;
-        let node = new.last_node.and_then(|node| self.after.node(node));
+        let is_image = new.submit.queue.is_none();
+        let node = new.last_node.and_then(|node| self.after.node(node)).filter(|_| is_image);
         let model =
             node.filter(|_| self.after.features.0 >= features::JOB_MODEL).map(|node| &node.model);
         ensure(new.model.as_ref() == model, Invariant::S4, || {
             format!("job {id} has the model {:?}, its node {model:?}", new.model)
         })?;
-        registry::check_lease(self.before, new)?;
+        if is_image {
+            registry::check_lease(self.before, new)?;
+        }
         ensure(new.leases == old.leases.saturating_add(1), Invariant::S4, || {
             format!("job {id} was leased {} times, then {}", old.leases, new.leases)
         })

@@ -8,6 +8,7 @@ mod properties;
 mod regions;
 mod registry;
 mod scripts;
+mod served;
 mod snapshots;
 mod steps;
 mod story;

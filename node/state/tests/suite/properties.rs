@@ -2,6 +2,7 @@
 
 mod regions;
 mod registry;
+mod served;
 
 use crate::story::apply_audited;
 use atelier_state::limits::FEATURES;
@@ -79,6 +80,16 @@ proptest! {
     }
 
     #[test]
+    fn placement_in_several_queues_is_accepted(steps in served::steps()) {
+        let mut state = play(&steps, |_, _| {});
+        let (index, alive) = (LogIndex(state.applied().0 + 1), (0..6).map(NodeId).collect());
+        for assign in place(&state, &alive, 9) {
+            let reply = apply_audited(&mut state, index, &Command::Assign(assign));
+            prop_assert_eq!(reply, Reply::Assigned { token: FencingToken(index.0) });
+        }
+    }
+
+    #[test]
     fn placement_at_once_is_accepted_and_overtakes_nobody(
         steps in steps(),
         alive in btree_set((0..6_u64).prop_map(NodeId), 0..6),
@@ -86,7 +97,7 @@ proptest! {
     ) {
         let mut state = play(&steps, |_, _| {});
         let jobs: Vec<JobId> = (0..jobs).map(|job| JobId(u128::MAX - job)).collect();
-        let assigns = place_at_once(&state, &alive, &BTreeMap::new(), &jobs);
+        let assigns = place_at_once(&state, None, &alive, &BTreeMap::new(), &jobs);
         prop_assert!(assigns.is_empty() || assigns.len() == jobs.len(), "all or none");
         prop_assert!(assigns.is_empty() || state.queued().next().is_none(), "somebody waits");
         let index = LogIndex(state.applied().0 + 1);
@@ -303,7 +314,7 @@ fn incarnation(state: &State, node: NodeId) -> u64 {
 }
 
 fn any_steps() -> impl Strategy<Value = Vec<Step>> {
-    prop_oneof![steps(), registry::steps(), regions::steps()]
+    prop_oneof![steps(), registry::steps(), regions::steps(), served::steps()]
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
@@ -448,6 +459,7 @@ fn submits() -> BoxedStrategy<Command> {
                 retry_of: None,
                 model: None,
                 warnings: Vec::new(),
+                queue: None,
             })
         })
         .boxed()
@@ -461,7 +473,16 @@ fn forgets() -> BoxedStrategy<Command> {
 fn registers() -> impl Strategy<Value = RegisterNode> {
     let slots = select(vec![0_u32, 1, 1, 2, 2, 2, 3, 3, 64, 65, u32::MAX]);
     (node(), text(), slots, text(), text()).prop_map(|(node, address, slots, class, model)| {
-        RegisterNode { node, address, incarnation: 0, slots, class, model, witness: false }
+        RegisterNode {
+            node,
+            address,
+            incarnation: 0,
+            slots,
+            class,
+            model,
+            witness: false,
+            serves: None,
+        }
     })
 }
 

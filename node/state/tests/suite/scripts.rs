@@ -607,5 +607,6 @@ fn register(node: u64) -> Command {
         class: "cpu".to_owned(),
         model: "small".to_owned(),
         witness: false,
+        serves: None,
     })
 }

@@ -60,7 +60,7 @@ impl Story {
     fn answer(&self, line: &Line<'_>) -> String {
         let state = &self.state;
         match line.verb() {
-            "queue" => join(state.queued().map(|(id, _)| job_text(*id))),
+            "queue" => join(state.queued_in(line.0.get(1).copied()).map(|(id, _)| job_text(*id))),
             "ended" => join(state.terminal_oldest().map(|(id, _)| job_text(*id))),
             "leases" => {
                 join(state.leases().map(|(id, it)| format!("{}@n{}", job_text(id), it.node)))
@@ -256,6 +256,7 @@ impl<'a> Line<'a> {
             model: None,
             warnings: self.warnings(),
             keep: self.0.contains(&"keep"),
+            queue: self.option("queue").map(Into::into),
         }
     }
 
@@ -299,6 +300,7 @@ impl<'a> Line<'a> {
             class: self.text("class", "cpu"),
             model: self.text("model", "small"),
             witness: self.0.contains(&"witness"),
+            serves: self.option("serves").map(Into::into),
         }
     }
 }

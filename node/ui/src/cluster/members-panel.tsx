@@ -150,6 +150,7 @@ function Engine({ member }: { member: Member }) {
 }
 
 function Model({ member, differs }: { member: Member; differs: boolean }) {
+  if (member.serves) return <>{member.serves}</>;
   if (member.model === "") return <>{t.value.none}</>;
   const { name, hash } = model(member.model);
   return (

@@ -27,8 +27,10 @@ function draws(member: Member): boolean {
   return member.alive && !member.draining && member.slots > 0;
 }
 
-/** Slots before and after a member is drained. */
-export function drained(members: Member[], node: number): { before: number; after: number } {
+/** Slots of a member's queue before and after it is drained. */
+export function drained(all: Member[], node: number): { before: number; after: number } {
+  const serves = all.find((member) => member.node === node)?.serves ?? null;
+  const members = all.filter((member) => (member.serves ?? null) === serves);
   const left = members.map((member) => (member.node === node ? { ...member, draining: true } : member));
   return { before: slotsThatDraw(members), after: slotsThatDraw(left) };
 }

@@ -45,6 +45,10 @@ pub(crate) struct JobView {
     warnings: Vec<WarningView>,
     #[serde(skip_serializing_if = "Option::is_none")]
     archive: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    served_model: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    path: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -116,9 +120,9 @@ impl JobView {
 }
 
 impl From<&JobDetails> for JobView {
-    fn from(JobDetails { job, warnings, archive, .. }: &JobDetails) -> Self {
+    fn from(JobDetails { job, warnings, archive, path, .. }: &JobDetails) -> Self {
         let archive = (*archive != ArchiveState::NotKept).then(|| archive.to_string());
-        Self { archive, ..Self::with_warnings(job, warnings) }
+        Self { archive, path: path.clone(), ..Self::with_warnings(job, warnings) }
     }
 }
 
@@ -148,6 +152,8 @@ impl From<&Job> for JobView {
             parameters: job.parameters.as_ref().map(ParametersView::from),
             warnings: Vec::new(),
             archive: None,
+            served_model: job.served_model().map(str::to_owned),
+            path: None,
         }
     }
 }

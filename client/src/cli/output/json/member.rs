@@ -70,6 +70,8 @@ pub(crate) struct MemberView {
     draining: Option<bool>,
     pub(crate) labels: BTreeMap<String, String>,
     features: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    serves: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -97,6 +99,7 @@ impl From<&Member> for MemberView {
             draining: Some(member.draining),
             labels: member.labels.clone(),
             features: (member.features > 0).then_some(member.features),
+            serves: member.served_model().map(str::to_owned),
         }
     }
 }
@@ -164,6 +167,7 @@ impl MemberView {
             draining: None,
             labels: BTreeMap::new(),
             features: None,
+            serves: None,
         }
     }
 }

@@ -1,8 +1,8 @@
 //! JSON output for the queue, the settings and the audit log.
 
 use atelier_client::{
-    Author, JobId, Phase, QueueStats, Setting, SettingChange, SettingValue, SettingsVersion,
-    TrailRecord,
+    Author, JobId, Phase, QueueStats, ServedQueue, Setting, SettingChange, SettingValue,
+    SettingsVersion, TrailRecord,
 };
 use serde::Serialize;
 
@@ -22,6 +22,36 @@ pub(crate) struct QueueView {
     tenant_jobs_max: Option<u64>,
     priorities: Vec<PriorityView>,
     tenants: Vec<TenantView>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    served: Vec<ServedView>,
+}
+
+#[derive(Debug, Serialize)]
+struct ServedView {
+    model: String,
+    queued: u64,
+    delayed: u64,
+    leased: u64,
+    oldest: Option<String>,
+    jobs_max: u64,
+    slots: u32,
+    nodes: Vec<u64>,
+}
+
+impl QueueView {
+    pub(crate) fn with_served(stats: &QueueStats, served: &[ServedQueue]) -> Self {
+        let view = |queue: &ServedQueue| ServedView {
+            model: queue.model.clone(),
+            queued: queue.queued,
+            delayed: queue.delayed,
+            leased: queue.leased,
+            oldest: queue.oldest_ms.map(rfc3339),
+            jobs_max: queue.jobs_max,
+            slots: queue.slots,
+            nodes: queue.nodes.clone(),
+        };
+        Self { served: served.iter().map(view).collect(), ..Self::from(stats) }
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -146,6 +176,7 @@ impl From<&QueueStats> for QueueView {
             weight: of.weight,
         });
         Self {
+            served: Vec::new(),
             queued: stats.queued,
             delayed: stats.delayed,
             leased: stats.leased,

@@ -33,6 +33,7 @@ impl Rig {
                 class: String::new(),
                 model: String::new(),
                 witness: id == WITNESS,
+                serves: None,
             }));
             rig.apply(&Command::SetNode(SetNode {
                 node: NodeId(id),
@@ -96,6 +97,28 @@ impl Rig {
     fn cause(&self) -> Option<SwitchCause> {
         self.state.regions().last_switch.as_ref().map(|switch| switch.cause)
     }
+}
+
+#[test]
+fn a_node_with_an_upstream_counts_only_where_no_node_generates_images() {
+    let mut rig = Rig::at_level(features::SERVED_MODELS);
+    rig.change(RegionsChange::SetPrimary("north".to_owned()));
+    let serve = |node| {
+        Command::RegisterNode(RegisterNode {
+            node: NodeId(node),
+            address: format!("http://node-{node}:7861"),
+            incarnation: 1,
+            slots: 1,
+            class: String::new(),
+            model: String::new(),
+            witness: false,
+            serves: Some("chat".into()),
+        })
+    };
+    rig.apply(&serve(NORTH));
+    assert_eq!(rig.run(3, ALL), "south");
+    rig.apply(&serve(SOUTH));
+    assert_eq!(rig.run(3, &[NORTH]), "north");
 }
 
 #[test]

@@ -172,6 +172,31 @@ fn retention_passes_over_jobs_that_await_archiving() {
 }
 
 #[test]
+fn requests_to_served_models_are_purged_early_and_displace_no_image_job() {
+    let mut world = leveled();
+    let level = atelier_state::features::SERVED_MODELS;
+    world.apply(&[Command::RaiseFeatures(RaiseFeatures { level })]);
+    world.set("retention.jobs", SettingValue::Number(1));
+    world.apply(&[Command::Submit(submit(1))]);
+    world.live();
+    world.complete(JobId(1));
+    let finished_ms = world.state.job(JobId(1)).expect("it is retained").finished_ms;
+    world.apply(&[
+        Command::Submit(Submit { queue: Some("chat".into()), ..submit(2) }),
+        Command::Cancel(atelier_state::Cancel {
+            job: JobId(2),
+            reason: String::new(),
+            finished_ms,
+        }),
+    ]);
+    world.live();
+    world.pass(120_000);
+    assert_eq!(world.live(), []);
+    world.pass(480_001);
+    assert_eq!(world.live(), [Command::Forget(Forget { jobs: vec![JobId(2)] })]);
+}
+
+#[test]
 fn retention_goes_in_slices_with_a_pause_between() {
     let mut world = leveled();
     world.set("retention.jobs", SettingValue::Number(10));

@@ -151,6 +151,7 @@ mod tests {
                 class: String::new(),
                 model: String::new(),
                 witness: region == "witness",
+                serves: None,
             }));
             commands.push(Command::SetNode(SetNode {
                 node,

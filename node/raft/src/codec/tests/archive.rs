@@ -17,6 +17,7 @@ fn bytes_of_format_12_are_those_of_the_golden_file() {
         class: String::new(),
         model: "z-image-turbo@0123456789ab".to_owned(),
         witness: false,
+        serves: None,
     };
     let media_type = "image/png".to_owned();
     let artifact =

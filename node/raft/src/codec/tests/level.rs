@@ -34,6 +34,7 @@ fn register(node: u64, slots: u32, witness: bool) -> Command {
         class,
         model,
         witness,
+        serves: None,
     })
 }
 

@@ -22,6 +22,7 @@ fn changes() -> Vec<(&'static str, Command)> {
         class: String::new(),
         model: String::new(),
         witness: false,
+        serves: None,
     };
     let (target, at_ms) = ("region north".to_owned(), 1_763_755_200_000);
     let drill = Drill { target, passed: true, rto_ms: 1_200, at_ms };

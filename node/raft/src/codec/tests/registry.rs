@@ -59,6 +59,7 @@ fn until_canary() -> Vec<(&'static str, Command)> {
         class: String::new(),
         model: manifest(2).label().to_string(),
         witness: false,
+        serves: None,
     };
     let (kind, detail) = (StorageFaultKind::Unavailable, "no node responds".to_owned());
     let fault = Some(StorageFault { version: manifest(2).id(), kind, detail });

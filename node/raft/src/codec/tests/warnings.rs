@@ -21,6 +21,7 @@ fn bytes_of_format_10_are_those_of_the_golden_file() {
         class: String::new(),
         model: "z-image-turbo@0123456789ab".to_owned(),
         witness: false,
+        serves: None,
     };
     let artifact = ArtifactRef {
         digest: Digest([0xab; 32]),

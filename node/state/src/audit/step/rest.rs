@@ -8,6 +8,7 @@ use crate::fair::{PRIORITIES, Tags};
 use crate::features;
 use crate::job::{Job, JobId, Phase};
 use crate::keys::{keys_max, request_digest};
+use crate::queues::FairQueue;
 use crate::reply::Reply;
 use crate::settings::SettingValue;
 use crate::state::State;
@@ -17,9 +18,10 @@ use std::collections::BTreeMap;
 /// Says whether nothing changed but jobs, nodes and what is derived from them.
 pub(super) fn is_same(before: &State, after: &State) -> bool {
     before.features == after.features
-        && before.assigned == after.assigned
-        && before.fair.virtual_times == after.fair.virtual_times
-        && tags_changed(before, after).is_empty()
+        && before.images.assigned == after.images.assigned
+        && before.images.fair.virtual_times == after.images.fair.virtual_times
+        && tags_changed(&before.images, &after.images).is_empty()
+        && before.served == after.served
         && before.keys.forgotten.diff(&after.keys.forgotten).next().is_none()
         && before.settings == after.settings
         && before.marked == after.marked
@@ -30,7 +32,7 @@ pub(super) fn is_same(before: &State, after: &State) -> bool {
 }
 
 /// Finds the tenants whose finish tags changed: before and after, zeros for one that is not there.
-fn tags_changed(before: &State, after: &State) -> BTreeMap<String, (Tags, Tags)> {
+fn tags_changed(before: &FairQueue, after: &FairQueue) -> BTreeMap<String, (Tags, Tags)> {
     let none = [0; PRIORITIES];
     let changes = before.fair.tenants.diff(&after.fair.tenants).map(|item| match item {
         DiffItem::Add(name, new) => (name.to_string(), (none, new.finish_tags)),
@@ -69,11 +71,22 @@ impl Step<'_> {
 
     /// Checks what moved in the order of serving.
     pub(super) fn check_order(&self) -> Result<(), Violation> {
-        let (before, after) = (self.before, self.after);
+        let empty = FairQueue::default();
+        self.after.queues().try_for_each(|(name, after)| {
+            self.check_order_of(name, self.before.queue_of(name).unwrap_or(&empty), after)
+        })
+    }
+
+    fn check_order_of(
+        &self,
+        name: Option<&str>,
+        before: &FairQueue,
+        after: &FairQueue,
+    ) -> Result<(), Violation> {
+        let counts = |submit: &Submit| self.before.has_level_2() && submit.queue.as_deref() == name;
         let (mut assigned, mut times) = (before.assigned, before.fair.virtual_times);
         if let (Command::Assign(assign), Reply::Assigned { .. }) = (self.command, self.reply)
-            && before.features.0 >= features::SETTINGS
-            && let Some(job) = before.job(assign.job)
+            && let Some(job) = self.before.job(assign.job).filter(|job| counts(&job.submit))
         {
             assigned += 1;
             let time = &mut times[usize::from(job.submit.priority)];
@@ -85,13 +98,13 @@ impl Step<'_> {
             format!("virtual times {found:?} after {leases} leases, expected {times:?}, {assigned}")
         })?;
         let mut changed = tags_changed(before, after);
-        if let Some(submit) = self.accepted().filter(|_| before.features.0 >= features::SETTINGS) {
+        if let Some(submit) = self.accepted().filter(|submit| counts(submit)) {
             let own = changed.remove(submit.tenant.as_ref()).map(|(_, new)| new);
-            self.check_tag(submit, own)?;
+            self.check_tag(submit, before, own)?;
         }
         // Others may be dropped alone, which forgives what they owe: when they have nothing left.
         let is_dropped = |(name, (_, new)): (&String, &(Tags, Tags))| {
-            *new == [0; PRIORITIES] && after.tenant_jobs_count(name) == 0
+            *new == [0; PRIORITIES] && after.jobs_of(name) == 0
         };
         ensure(changed.iter().all(is_dropped), Invariant::S9, || {
             format!("shares changed by {:?}: {changed:?}", self.command)
@@ -99,11 +112,16 @@ impl Step<'_> {
     }
 
     /// Computes an accepted job's place anew.
-    fn check_tag(&self, submit: &Submit, own: Option<Tags>) -> Result<(), Violation> {
+    fn check_tag(
+        &self,
+        submit: &Submit,
+        before: &FairQueue,
+        own: Option<Tags>,
+    ) -> Result<(), Violation> {
         let class = usize::from(submit.priority);
-        let known = self.before.fair.tenants.get(&submit.tenant);
+        let known = before.fair.tenants.get(&submit.tenant);
         let old = known.map_or([0; PRIORITIES], |tenant| tenant.finish_tags);
-        let start = old[class].max(self.before.fair.virtual_times[class]);
+        let start = old[class].max(before.fair.virtual_times[class]);
         let weight = match self.before.settings.get(&format!("queue.weight.{}", submit.tenant)) {
             Some(SettingValue::Number(weight)) => weight,
             _ => 1,
@@ -111,8 +129,7 @@ impl Step<'_> {
         let mut expected = old;
         expected[class] = start.saturating_add(u64::from(submit.cost) * 1_000_000 / weight);
         let job = self.after.job(submit.job);
-        let is_placed = job
-            .is_some_and(|job| job.tag == start && job.stamp == self.before.assigned)
+        let is_placed = job.is_some_and(|job| job.tag == start && job.stamp == before.assigned)
             && own == Some(expected);
         ensure(is_placed, Invariant::S9, || {
             format!("job {} starts at {:?}, expected {start}", submit.job, job.map(|job| job.tag))
@@ -188,6 +205,7 @@ impl Step<'_> {
         );
         let may_register =
             matches!(self.command, Command::ChangeRegistry(_) | Command::RemoveNode(_))
+                || matches!(self.command, Command::RegisterNode(it) if it.serves.is_some())
                 || counts && before.registry.rollout_in_progress().is_some();
         ensure(may_register || before.registry == after.registry, Invariant::S10, || {
             format!("the registry changed by {:?}", self.command)

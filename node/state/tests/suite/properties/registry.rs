@@ -76,8 +76,16 @@ fn change(change: RegistryChange) -> Op {
 fn load(node: NodeId, version: u8) -> Op {
     let (address, class) = ("x".to_owned(), "x".to_owned());
     let model = manifest(version).label().to_string();
-    let register =
-        RegisterNode { node, address, incarnation: 0, slots: 2, class, model, witness: false };
+    let register = RegisterNode {
+        node,
+        address,
+        incarnation: 0,
+        slots: 2,
+        class,
+        model,
+        witness: false,
+        serves: None,
+    };
     Op::Register(register, 0, 0)
 }
 

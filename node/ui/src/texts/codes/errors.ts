@@ -79,6 +79,7 @@ export const errors: Record<string, string> = {
   job_ended: "该任务已结束",
   job_not_queued: "该任务不在队列中等待",
   job_not_failed: "任务 {job} 的状态是 {phase}，只有失败或图片已丢失的任务才能重试",
+  served_not_retried: "任务 {job} 是发给上游模型的请求，其请求体不会保存；请重新发送请求",
   retry_purged: "任务 {job} 已重试为 {retry}，后者已结束并被清除；请提交新任务",
   idempotency_conflict:
     "此幂等键或任务 ID 已用于另一个请求（任务 {job}）；请原样重复该请求，或使用新的标识",

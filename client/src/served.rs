@@ -1,0 +1,104 @@
+//! Served models: language and speech models behind nodes that have an upstream.
+
+use atelier_proto::client::v1 as wire;
+
+use crate::budget::Kind;
+use crate::client::Client;
+use crate::convert;
+use crate::error::Error;
+use crate::types::{Job, JobPage, Member, NodeId, Phase};
+
+/// Precedes a served model's name in [`Member::model`] and [`Job::model`].
+const PREFIX: &str = "upstream:";
+
+/// The queue of a served model.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ServedQueue {
+    /// The model's name.
+    pub model: String,
+    /// Requests that wait, including those in back-off.
+    pub queued: u64,
+    /// Requests in back-off.
+    pub delayed: u64,
+    /// Requests that run.
+    pub leased: u64,
+    /// When the oldest waiting request was submitted.
+    pub oldest_ms: Option<u64>,
+    /// How many requests may wait.
+    pub jobs_max: u64,
+    /// The slots that its undrained nodes have registered.
+    pub slots: u32,
+    /// The nodes that serve it.
+    pub nodes: Vec<NodeId>,
+}
+
+impl Member {
+    /// Returns the model of its upstream. Such a node's slots are not for image jobs.
+    pub fn served_model(&self) -> Option<&str> {
+        self.model.strip_prefix(PREFIX)
+    }
+}
+
+impl Job {
+    /// Returns the served model that the request is for; `None` for an image job.
+    pub fn served_model(&self) -> Option<&str> {
+        self.model.strip_prefix(PREFIX)
+    }
+}
+
+impl Client {
+    /// Lists the queues of served models by name. [`Client::queue_stats`] covers image jobs.
+    ///
+    /// # Errors
+    /// As [`Client::queue_stats`].
+    ///
+    /// # Cancel safety
+    /// Changes nothing.
+    pub async fn served_queues(&self) -> Result<Vec<ServedQueue>, Error> {
+        let request = wire::QueueStatsRequest {};
+        let reply =
+            self.call(Kind::Read, request, |mut rpc, request| async move {
+                rpc.queue_stats(request).await
+            })
+            .await?;
+        Ok(reply.served.into_iter().map(queue).collect())
+    }
+
+    /// As [`Client::jobs_after`], for the requests to a served model; an empty `model` lists image jobs.
+    ///
+    /// # Errors
+    /// As [`Client::jobs_after`].
+    ///
+    /// # Cancel safety
+    /// Changes nothing.
+    pub async fn served_jobs(
+        &self,
+        model: &str,
+        phases: &[Phase],
+        limit: u32,
+        after: &str,
+    ) -> Result<JobPage, Error> {
+        let phases = phases.iter().map(|phase| convert::phase_to_wire(*phase).into()).collect();
+        let (after, served_model) = (after.to_owned(), model.to_owned());
+        let request = wire::ListJobsRequest { phases, limit, after, served_model };
+        let reply =
+            self.call(Kind::Read, request, |mut rpc, request| async move {
+                rpc.list_jobs(request).await
+            })
+            .await?;
+        convert::job_page(reply)
+    }
+}
+
+/// Returns the `model` of a member or a job.
+pub(crate) fn model_label(image_model: String, served: &str) -> String {
+    if served.is_empty() { image_model } else { format!("{PREFIX}{served}") }
+}
+
+fn queue(queue: wire::ServedQueue) -> ServedQueue {
+    let wire::ServedQueue { model, queued, delayed, leased, oldest_ms, jobs_max, slots, nodes } =
+        queue;
+    let oldest_ms = (oldest_ms > 0).then_some(oldest_ms);
+    ServedQueue { model, queued, delayed, leased, oldest_ms, jobs_max, slots, nodes }
+}

@@ -1,0 +1,42 @@
+//! The served models of feature level 13: golden bytes, round trips, and snapshots.
+
+use super::level::check_format;
+use super::*;
+use atelier_state::RaiseFeatures;
+
+const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/entry13.txt");
+
+#[test]
+fn bytes_of_format_13_are_those_of_the_golden_file() {
+    let (job, node) = (JobId(0x13), NodeId(6));
+    let register = RegisterNode {
+        node,
+        address: "http://10.0.0.6:7861".to_owned(),
+        incarnation: 3,
+        slots: 2,
+        class: String::new(),
+        model: String::new(),
+        witness: false,
+        serves: Some("chat".into()),
+    };
+    let complete = Complete {
+        job,
+        token: FencingToken(5),
+        artifacts: Vec::new(),
+        warnings: Vec::new(),
+        finished_ms: 1_763_755_260_000,
+    };
+    let request = |job| {
+        Command::Submit(Submit { idempotency_key: None, queue: Some("chat".into()), ..submit(job) })
+    };
+    let commands = [
+        ("raise to 13", Command::RaiseFeatures(RaiseFeatures { level: 13 })),
+        ("register", Command::RegisterNode(register)),
+        ("submit", request(job.0)),
+        ("submit another", request(job.0 + 1)),
+        ("assign", Command::Assign(Assign { job, node, incarnation: 3 })),
+        ("complete", Command::Complete(complete)),
+    ];
+    let state = check_format(GOLDEN, &[], &commands);
+    assert_eq!((state.served_ended_count(), state.queue_counts(Some("chat")).queued), (1, 1));
+}

@@ -1,0 +1,51 @@
+//! The invariants of the queues of served models.
+
+use super::{Invariant, LEASES_MAX, Violation, ensure};
+use crate::archive::Archive;
+use crate::features;
+use crate::job::Job;
+use crate::limits::{NAME_BYTES_MAX, SERVED_QUEUE_JOBS_MAX, SERVED_QUEUES_MAX};
+use crate::state::State;
+
+pub(super) fn check(state: &State) -> Result<(), Violation> {
+    let count = state.served.len();
+    ensure(count <= SERVED_QUEUES_MAX, Invariant::S6, || format!("{count} queues"))?;
+    for (name, queue) in state.served.iter() {
+        let jobs = queue.queue.len() + queue.leased;
+        ensure((1..=SERVED_QUEUE_JOBS_MAX + LEASES_MAX).contains(&jobs), Invariant::S6, || {
+            format!("queue {name} has {jobs} jobs")
+        })?;
+    }
+    for (name, queue) in state.queues() {
+        let leased: usize = queue.fair.tenants.values().map(|tenant| tenant.leased).sum();
+        ensure(queue.leased == leased && queue.queue.is_consistent(), Invariant::S7, || {
+            format!("queue {name:?} counts wrongly")
+        })?;
+    }
+    let mut names = state.served_models().into_iter();
+    ensure(names.all(|name| is_name(state, name)), Invariant::S6, || {
+        "a node serves a model with an invalid name, or below feature level 13".to_owned()
+    })?;
+    let has_upstream = |node| state.node(node).is_some_and(|node| node.serves.is_some());
+    ensure(!state.registry.nodes.keys().copied().any(has_upstream), Invariant::S10, || {
+        "a node with an upstream is in the model registry".to_owned()
+    })
+}
+
+/// Checks that a job runs in its own queue, and that a request has nothing of an image job.
+pub(super) fn check_job(state: &State, job: &Job) -> Result<(), Violation> {
+    let (id, submit) = (job.id(), &job.submit);
+    let node = job.lease().and_then(|lease| state.node(lease.node));
+    ensure(node.is_none_or(|node| node.serves == submit.queue), Invariant::S3, || {
+        format!("job {id} is leased to a node of another queue")
+    })?;
+    let Some(name) = &submit.queue else { return Ok(()) };
+    let is_plain = job.archive == Archive::NotKept && job.model.is_none() && submit.model.is_none();
+    ensure(is_plain && is_name(state, name), Invariant::S7, || {
+        format!("job {id} cannot be a request for the served model {name:?}")
+    })
+}
+
+fn is_name(state: &State, name: &str) -> bool {
+    state.features.0 >= features::SERVED_MODELS && (1..=NAME_BYTES_MAX).contains(&name.len())
+}
