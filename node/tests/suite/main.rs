@@ -38,6 +38,7 @@ mod region_loss;
 mod released;
 mod resume;
 mod rollout;
+mod served;
 mod single_node;
 mod sites;
 mod slow_worker;

@@ -1,7 +1,7 @@
 //! API keys on clusters of real processes: revocation, closing under load, and [`secure`] clusters.
 
 #[path = "../../support/keys.rs"]
-mod access;
+pub(crate) mod access;
 mod clients;
 mod secure;
 
