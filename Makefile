@@ -40,7 +40,7 @@ SUITE = cargo test --locked --workspace --test suite
 # The benchmarks start the release programs.
 BENCH = $(BUILD) --release && cargo bench --locked --workspace --bench
 
-.PHONY: help tools demo drill package page page-test setup test test-full test-crate check simulate reproduce mutants coverage parity card bench bench-failover bench-region bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-queue storage upgrade bench-storage bench-endurance bench-doors bench-http bench-keys bench-log bench-models bench-bucket
+.PHONY: help tools demo drill package page page-test setup test test-full test-crate check simulate reproduce mutants coverage parity card bench bench-failover bench-region bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-queue storage upgrade bench-storage bench-endurance bench-doors bench-http bench-keys bench-log bench-models bench-bucket bench-served
 
 help: ## List the targets.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -177,6 +177,9 @@ bench-models: tools ## Move a model version to two nodes, beside a plain copy; n
 
 bench-bucket: tools ## Memory of a large backup to MinIO, and submits while it hangs; needs 2 x GB of disk: make bench-bucket GB=5 PAIRS=15
 	@export GB="$(GB)" PAIRS="$(PAIRS)"; $(BENCH) bucket
+
+bench-served: tools ## Throughput and first token of llama.cpp through the cluster, beside the server alone: make bench-served STREAMS=8 PAIRS=5
+	@export STREAMS="$(STREAMS)" PAIRS="$(PAIRS)"; $(BENCH) served
 
 bench-http: tools ## HTTP beside nginx and the engine alone, and what three peers draw beside one.
 	@$(BENCH) http
