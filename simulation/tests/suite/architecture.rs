@@ -41,7 +41,7 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("simulation", "client clock peer proto state", "testing"),
     ("clock", "", ""),
     ("card", "", ""),
-    ("bench", "", "client diffusion net peer ports raft state storage testing"),
+    ("bench", "", "client diffusion net peer ports proto raft state storage testing"),
     ("testing", "", ""),
 ];
 
