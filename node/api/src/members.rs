@@ -116,7 +116,14 @@ impl Gateway {
     async fn allocate(&self, address: String, deadline: Duration) -> Result<NodeId, Status> {
         let what = format!("the id for {address}");
         let command = Command::AllocateNode(AllocateNode { address });
-        let (_, reply) = self.propose(command, deadline, &what).await?;
+        // An id is the index of its entry, so of the requests in one entry only the first gets one.
+        let mut attempts = 1..atelier_state::limits::NODES_MAX;
+        let (_, reply) = loop {
+            match self.propose(command.clone(), deadline, &what).await {
+                Err(it) if it.code() == Code::InvalidArgument && attempts.next().is_some() => {}
+                proposed => break proposed?,
+            }
+        };
         match reply {
             Reply::NodeAllocated { node } => Ok(node),
             other => Err(internal(format!("expected an allocated node, got {other:?}"))),

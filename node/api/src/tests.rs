@@ -373,6 +373,18 @@ async fn members_are_added_promoted_and_removed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn members_that_are_added_at_the_same_time_each_get_an_id() {
+    let world = world();
+    world.register(1);
+    let adds = (9001..9005).map(|port| {
+        let address = format!("http://127.0.0.1:{port}");
+        world.gateway.add_member(Request::new(wire::AddMemberRequest { address, author: None }))
+    });
+    futures_util::future::try_join_all(adds).await.expect("all are added");
+    assert_eq!(world.log.status.borrow().learners.len(), 4);
+}
+
+#[tokio::test(start_paused = true)]
 async fn members_are_replaced_drained_and_given_the_lead_and_the_trail_tells_of_it() {
     let world = world();
     world.register(1);

@@ -140,7 +140,7 @@ crate::message_catalog! {
     pub(crate) fix_engine_loading() = "wait; large models take minutes";
     pub(crate) fix_engine_unfit() =
         "see the engine's errors in the node's log, and check that the model directory is \
-         complete";
+         complete, or that the server at engine.upstream is running";
     pub(crate) device_gpu(kinds) = "{kinds}";
     pub(crate) device_cpu(kinds) = "CPU: {kinds}";
     pub(crate) device_gpus_unused(count) = "CPU, although this machine has GPUs ({count})";

@@ -137,7 +137,7 @@ impl Exchange {
             Event::Frame(Frame::Failure(reason)) => self.retry(&reason),
             Event::Frame(Frame::Head(head)) if self.head.is_none() => {
                 if !(200..300).contains(&head.status) && !is_rejection(&head) {
-                    return self.retry(&format!("the upstream returned status {}", head.status));
+                    return self.retry(&failure_of(&head));
                 }
                 self.head = Some(head);
                 Ok(())
@@ -311,6 +311,15 @@ impl Failure {
             }
         }
     }
+}
+
+/// Describes a failed attempt without its body, which may quote the request.
+fn failure_of(head: &RelayHead) -> String {
+    let remedy = match head.status {
+        501 => "; enable this endpoint on it, as llama-server's --embeddings does",
+        _ => "",
+    };
+    format!("the upstream returned status {}{remedy}", head.status)
 }
 
 /// Whether the upstream blames the request, so that no other worker would accept it either.

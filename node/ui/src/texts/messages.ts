@@ -30,6 +30,7 @@ export const kinds: Record<string, string> = {
   unsupported_media_type: "不接受此类内容",
   unsupported_encoding: "请求内容请勿压缩",
   method_not_allowed: "此地址不接受该操作",
+  model_not_found: "没有节点提供该模型",
   range_not_satisfiable: "所要的部分不存在",
   cancelled: "任务已取消",
   job_failed: "任务失败",

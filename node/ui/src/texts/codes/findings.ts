@@ -103,7 +103,8 @@ export const findings: Record<string, string> = {
   engines_affected: "{total} 个引擎中有 {count} 个处于此状态",
   fix_engine_starting: "若持续如此，说明引擎在反复崩溃：请在节点日志中查看其错误",
   fix_engine_loading: "请稍候；大模型需要几分钟",
-  fix_engine_unfit: "请在节点日志中查看引擎的错误，并检查模型目录是否完整",
+  fix_engine_unfit:
+    "请在节点日志中查看引擎的错误，并检查模型目录是否完整，或 engine.upstream 的服务是否在运行",
   device_gpu: "显卡：{kinds}",
   device_cpu: "处理器：{kinds}",
   device_gpus_unused: "使用处理器，尽管这台机器有 {count} 块显卡",
