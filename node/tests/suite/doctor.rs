@@ -59,12 +59,15 @@ fn each_fault_is_named_with_its_place() {
     let setup = Setup { engine: false, network: Some(network.clone()), ..Setup::default() };
     let mut cluster = Cluster::start(setup);
     let well = Diagnosis::of(&cluster);
-    assert_eq!(well.faults(), [], "{:#?}", well.checks);
+    // The cluster is open, and listens beyond loopback.
+    assert_eq!(well.faults(), [(None, "access")], "{:#?}", well.checks);
 
     // Peer 3 cannot come in at peer 2, and the other way is open.
     network.close(2, cluster.peers[&2].grpc, 3);
     let closed = Diagnosis::of(&cluster);
-    assert_eq!(closed.faults(), [(Some(3), "to node 2")], "{:#?}", closed.checks);
+    let mut faults = closed.faults();
+    faults.sort_unstable();
+    assert_eq!(faults, [(None, "access"), (Some(3), "to node 2")], "{:#?}", closed.checks);
     assert_eq!(closed.code, Some(2));
     let words = closed.words(Some(3), "to node 2");
     assert!(

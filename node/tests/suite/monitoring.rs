@@ -71,6 +71,10 @@ impl Files {
         let here = |port| format!("127.0.0.1:{port}");
         let changes = [
             ("['peer-1:7860', 'peer-2:7860', 'peer-3:7860']".to_owned(), targets),
+            // This cluster is open.
+            ("scheme: https".to_owned(), String::new()),
+            ("tls_config: {ca_file: ca.pem}".to_owned(), String::new()),
+            ("authorization: {credentials_file: prometheus.key}".to_owned(), String::new()),
             (here(9093), here(alertmanager)),
             (here(9094), here(webhook)),
         ];
@@ -83,7 +87,7 @@ impl Files {
             }
             fs::write(directory.path().join(name), text).unwrap();
         }
-        assert_eq!(made, changes.len(), "each address is there once");
+        assert_eq!(made, changes.len(), "each replaced text is there once");
         Files { directory }
     }
 

@@ -59,9 +59,9 @@ def webui(host, port):
     assert [one["name"] for one in api.get_samplers()] == ["Euler", "Euler a"]
     assert api.get_loras() == [] and api.get_hypernetworks() == []
     told = api.txt2img(prompt="a cat", width=72, height=64)
-    assert told.image.size == (80, 64) and "72 requested" in told.info["extra_generation_params"]["width"], told.info
+    assert told.image.size == (72, 64), told.info
     error = refused(lambda: api.txt2img(prompt="a cat", width=4000), RuntimeError)
-    assert error.args[0] == 422 and "use 2048" in error.args[1], error
+    assert error.args[0] == 422 and "64 to 2048" in error.args[1], error
     redrawn(api)
     interrupted(api)
 
@@ -76,7 +76,7 @@ def redrawn(api):
     """A picture to begin from arrives as it was sent, scaled to the size that is drawn."""
     source = gradient(64, 64)
     mask = Image.new("L", (64, 64), 255)
-    told = api.img2img(images=[source], prompt="a dog", seed=3, width=64, height=64, mask_image=mask)
+    told = api.img2img(images=[source], prompt="a dog", seed=3, width=64, height=64, mask_image=mask, inpainting_fill=1)
     assert told.image.convert("RGB").tobytes() == source.tobytes()
     assert "Denoising strength: 0.75" in told.image.info["parameters"], told.image.info
     told = api.img2img(images=[source], prompt="a dog", width=128, height=64, denoising_strength=0.4)
