@@ -89,3 +89,15 @@ async fn a_restarted_node_of_an_open_cluster_serves_jobs_without_a_leader() {
     let parts = AuthenticatorParts { view, clock, cluster_token: "token", admin_key: None };
     assert!(check(&Authenticator::new(parts), JOBS, None).is_ok());
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_expired_key_is_refused() {
+    let (log, node) = node(None);
+    let now_ms = node.0.clock.wall_ms();
+    for (seed, expires_ms) in [(1, now_ms + 1), (2, now_ms)] {
+        let key = ApiKey { name: seed.to_string(), expires_ms, ..first_admin(fingerprint(seed)) };
+        change(&log, AuthChange::Create(key));
+    }
+    assert!(check(&node, QUEUE, Some(1)).is_ok());
+    assert_eq!(check(&node, QUEUE, Some(2)), Err(Denial::ExpiredKey));
+}

@@ -181,3 +181,43 @@ impl Write for Cutter {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use atelier_ports::blobs::{BlobError, Listed, MemoryBlobs};
+    use futures_util::future::BoxFuture;
+
+    /// Drops the first byte of every object.
+    struct Lossy(MemoryBlobs);
+
+    impl BlobStore for Lossy {
+        fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<(), BlobError>> {
+            self.0.put(name, bytes.slice(1..))
+        }
+
+        fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Bytes>, BlobError>> {
+            self.0.get(name)
+        }
+
+        fn list<'a>(&'a self, below: &'a str) -> BoxFuture<'a, Result<Vec<Listed>, BlobError>> {
+            self.0.list(below)
+        }
+
+        fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), BlobError>> {
+            self.0.delete(name)
+        }
+
+        fn location(&self) -> &str {
+            self.0.location()
+        }
+    }
+
+    #[tokio::test]
+    async fn an_object_that_is_stored_wrongly_is_named_and_removed() {
+        let store = Lossy(MemoryBlobs::default());
+        let error = put_verified(&store, "week/image", "pixels".into()).await.expect_err("damaged");
+        assert!(error.to_string().contains("week/image"), "{error}");
+        assert_eq!(store.list("").await, Ok(Vec::new()));
+    }
+}
