@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use atelier_peer::backup::{
-    Backup, Contents, Identities, Pictures, Restored, Selection, age, check_empty, restore,
+    Backup, Contents, Identities, Pictures, Restoration, Selection, age, check_empty, restore_all,
 };
 use atelier_peer::blobs;
 use atelier_peer::config::Config;
@@ -68,8 +68,8 @@ pub(crate) fn run(arguments: &Restore) -> Result<ExitCode> {
     fits()?;
     let mut chance = [0; 4];
     SystemEntropy::open().context("cannot open /dev/urandom")?.fill(&mut chance);
-    let Restored { cluster, contents } =
-        runtime.block_on(restore(&backup, &config, now_ms, chance))?;
+    let Restoration { cluster, contents } =
+        runtime.block_on(restore_all(&backup, &config, now_ms, chance))?;
     tell_contents(&contents);
     println!(
         "restored into {} as cluster {cluster}\n\

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
-use atelier_peer::backup::{Backup, RestoreTarget, Restored, Selection, find_in, restore_to};
+use atelier_peer::backup::{Backup, Restoration, RestoreTarget, Selection, find_in, restore_to};
 use atelier_peer::config::Config;
 use atelier_peer::ports::Clock;
 use atelier_peer::real::SystemClock;
@@ -33,7 +33,7 @@ pub(crate) fn run(arguments: &Verify) -> Result<ExitCode> {
     let directory = directory.tempdir().context("cannot create a directory; set TMPDIR")?;
     let (data, now_ms) = (directory.path().to_owned(), SystemClock::new().wall_ms());
     let target = RestoreTarget { data, node: None, address: config.advertised() };
-    let Restored { contents, .. } =
+    let Restoration { contents, .. } =
         runtime.block_on(restore_to(&backup, &target, now_ms, [0; 4]))?;
     if arguments.json {
         let document = serde_json::json!({

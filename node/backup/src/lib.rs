@@ -26,8 +26,8 @@ pub use bucket::{BucketBackups, BucketError, BucketParts, Identities, Recipients
 pub use directory::find_in;
 pub use file::Head;
 pub use restore::{
-    Backup, CACHE_FOLDER, Contents, Pictures, RestoreError, RestoreTarget, Restored, check_empty,
-    check_whole, restore_to,
+    Backup, CACHE_FOLDER, Contents, Pictures, Restoration, RestoreError, RestoreTarget, Restored,
+    check_empty, check_whole, restore_to,
 };
 
 pub use atelier_ports::backups::age;

@@ -54,11 +54,20 @@ pub struct RestoreTarget {
 
 /// What came of a restoration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Restored {
+pub struct Restoration {
     /// The cluster's name with its new lineage.
     pub cluster: String,
     /// What was found besides the state; only intact images are restored.
     pub contents: Contents,
+}
+
+/// A [`Restoration`] without the condition of the model files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Restored {
+    /// The cluster's name with its new lineage.
+    pub cluster: String,
+    /// The condition of the images; only intact ones are restored.
+    pub pictures: Pictures,
 }
 
 /// The condition of a backup's images and model files.
@@ -213,6 +222,13 @@ impl Backup {
         self.read_contents(async |_, _| Ok(()), None).await
     }
 
+    /// Returns the images' part of [`Backup::check`]. Where that fails, all count as missing.
+    pub async fn check_pictures(&self) -> Pictures {
+        let missing = || self.head.pictures.iter().copied().collect();
+        let unread = |_| Pictures { missing: missing(), ..Pictures::default() };
+        self.check().await.map_or_else(unread, |contents| contents.pictures)
+    }
+
     async fn read_contents(
         &self,
         put: impl AsyncFn(Digest, Bytes) -> Result<(), RestoreError>,
@@ -308,7 +324,7 @@ pub async fn restore_to(
     target: &RestoreTarget,
     now_ms: u64,
     chance: [u8; 4],
-) -> Result<Restored, RestoreError> {
+) -> Result<Restoration, RestoreError> {
     check_empty(&target.data)?;
     mark(&target.data, false)?;
     let restored = fill(backup, target, now_ms, chance).await;
@@ -323,7 +339,7 @@ async fn fill(
     target: &RestoreTarget,
     now_ms: u64,
     chance: [u8; 4],
-) -> Result<Restored, RestoreError> {
+) -> Result<Restoration, RestoreError> {
     let shelf = DirectoryShelf::open(target.data.join("artifacts"))?;
     let put = async |name, bytes| Ok(shelf.put(name, bytes).await?);
     let contents = backup.read_contents(put, Some(&target.data.join("models"))).await?;
@@ -339,7 +355,7 @@ async fn fill(
     let why = format!("from {}", backup.path.display());
     let author = Author { who: "restore".to_owned(), why, at_ms: now_ms };
     put_log(&store, &state, &identity, &target.address, author)?;
-    Ok(Restored { cluster: identity.cluster, contents })
+    Ok(Restoration { cluster: identity.cluster, contents })
 }
 
 /// Removes what a failed restore has written, except its marker.

@@ -40,7 +40,7 @@ pub use atelier_net::grpc_server::grpc_server;
 pub use bootstrap::OriginError;
 pub use environment::{Instruments, Outside};
 pub use liveness_probe::{Others, majority_beside, others_of_survivor};
-pub use restore::restore;
+pub use restore::{restore, restore_all};
 pub use run::{Place, RunError, Signals, run};
 pub use serve::Listeners;
 

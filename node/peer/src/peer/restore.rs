@@ -1,10 +1,25 @@
 //! Restores a backup into the data directory that a configuration names.
 
 use crate::config::Config;
-use atelier_backup::{Backup, RestoreError, RestoreTarget, Restored, restore_to};
+use atelier_backup::{Backup, Restoration, RestoreError, RestoreTarget, Restored, restore_to};
 use atelier_state::NodeId;
 
 /// Calls [`restore_to`] for the node of a configuration. Node 0 stands for the backup's own node.
+///
+/// # Errors
+/// As [`restore_to`].
+pub async fn restore_all(
+    backup: &Backup,
+    config: &Config,
+    now_ms: u64,
+    chance: [u8; 4],
+) -> Result<Restoration, RestoreError> {
+    let node = (config.node != 0).then_some(NodeId(config.node));
+    let target = RestoreTarget { data: config.data.clone(), node, address: config.advertised() };
+    restore_to(backup, &target, now_ms, chance).await
+}
+
+/// Calls [`restore_all`], and reports only on the images.
 ///
 /// # Errors
 /// As [`restore_to`].
@@ -14,9 +29,8 @@ pub async fn restore(
     now_ms: u64,
     chance: [u8; 4],
 ) -> Result<Restored, RestoreError> {
-    let node = (config.node != 0).then_some(NodeId(config.node));
-    let target = RestoreTarget { data: config.data.clone(), node, address: config.advertised() };
-    restore_to(backup, &target, now_ms, chance).await
+    let Restoration { cluster, contents } = restore_all(backup, config, now_ms, chance).await?;
+    Ok(Restored { cluster, pictures: contents.pictures })
 }
 
 #[cfg(test)]

@@ -158,11 +158,12 @@ impl Tally {
                 "{refused} of {jobs} jobs were rejected, and the outcome of {unknown} is unknown"
             ),
         };
-        let mend = (refused > 0).then_some("correct the rejected lines and resubmit them");
+        let correct = (refused > 0).then_some("correct the rejected lines and resubmit them");
         let again = (unknown > 0).then_some(
             "resubmit lines with an unknown outcome with the job_id shown above, which prevents \
              duplicates",
         );
-        Err(Failure::new(exit, what).hints([mend, again].into_iter().flatten().map(str::to_owned)))
+        Err(Failure::new(exit, what)
+            .hints([correct, again].into_iter().flatten().map(str::to_owned)))
     }
 }

@@ -3,7 +3,7 @@
 #![expect(deprecated, reason = "X25519 is the key type that every `age` program supports")]
 
 use super::*;
-use crate::{RestoreTarget, Restored, restore_to};
+use crate::{Restoration, RestoreTarget, restore_to};
 use age::secrecy::ExposeSecret;
 use age::x25519::Identity;
 use atelier_ports::blob_store::Shelf;
@@ -19,7 +19,7 @@ fn with(identity: &Identity) -> Selection<'static> {
     Selection { identities: Some(Identities::read(file.path()).expect("valid")), ..at(ROOT) }
 }
 
-async fn restore(site: &Site, from: Selection<'_>, data: &Path) -> Result<Restored, String> {
+async fn restore(site: &Site, from: Selection<'_>, data: &Path) -> Result<Restoration, String> {
     let target = RestoreTarget { data: data.into(), node: None, address: "http://node:1".into() };
     let restored = async { restore_to(&site.fetch(from).await?, &target, 1, [0; 4]).await };
     restored.await.map_err(|error| error.to_string())
