@@ -40,7 +40,7 @@ SUITE = cargo test --locked --workspace --test suite
 # The benchmarks start the release programs.
 BENCH = $(BUILD) --release && cargo bench --locked --workspace --bench
 
-.PHONY: help tools demo drill package page page-test setup test test-full test-crate check simulate reproduce mutants coverage parity card bench bench-failover bench-region bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-queue storage upgrade bench-storage bench-endurance bench-doors bench-http bench-keys bench-log bench-models bench-bucket bench-served
+.PHONY: help tools demo drill disaster package page page-test setup test test-full test-crate check simulate reproduce mutants coverage parity card bench bench-failover bench-region bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-queue storage upgrade bench-storage bench-endurance bench-doors bench-http bench-keys bench-log bench-models bench-bucket bench-served
 
 help: ## List the targets.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -106,6 +106,13 @@ mutants: tools ## Plant bugs in the product, one at a time; each must be found: 
 
 coverage: tools ## Which faults and paths the seeds reach: make coverage RIG=cluster SEEDS=100
 	@$(SIMULATION) coverage --rig "$(RIG)" --seeds "$(SEEDS)"
+
+disaster: tools ## Lose a site and then every disk, with a generated full-size checkpoint; needs 40 GB of disk.
+	@.ci/setup
+	@cargo build --locked --workspace --bin checkpoint
+	@model=$$(mktemp -d); trap 'rm -rf "$$model"' EXIT; \
+		"$(TARGET)/debug/checkpoint" generate "$$model/z-image" --format gguf --quantization q4_k_m && \
+		CI=true FULL_SIZE_MODEL="$$model/z-image" $(SUITE) production::disaster:: -- --nocapture
 
 power-cut: tools ## Cut the power of three peers' disks again and again, as root: make power-cut CUTS=20
 	@POWER_CUTS="$(CUTS)" $(SUITE) power_cut:: -- --nocapture

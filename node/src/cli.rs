@@ -26,6 +26,8 @@ pub(crate) enum Command {
     Restore(Restore),
     /// Restore a backup into a temporary directory, and compare its state digest.
     Verify(Verify),
+    /// Verify a backup, start a private node from it, and generate an image. Changes nothing else.
+    Rehearse(Verify),
     /// Show what an engine would load and whether it fits. Downloads what is missing; loads no weights.
     Plan(Box<Plan>),
     /// Download a model into the Hugging Face cache, or update it, and print its path.
@@ -186,15 +188,18 @@ pub(crate) struct Restore {
     #[arg(env = "ATELIER_CONFIG", hide_env_values = true)]
     pub(crate) config: Option<PathBuf>,
     /// A backup's s3:// or file:// URL, or its file. The storage's URL, or a node's backup
-    /// directory, selects the newest backup.
+    /// directory, selects the newest complete backup.
     #[arg(long, value_name = "BACKUP")]
     pub(crate) from: PathBuf,
     /// The age identity file for an encrypted backup.
     #[arg(long, value_name = "FILE", value_parser = existing)]
     pub(crate) identity: Option<PathBuf>,
-    /// Restore from object storage even if images or model files are damaged or missing.
+    /// Take the newest backup, even if images or model files are damaged or missing.
     #[arg(long)]
     pub(crate) allow_missing: bool,
+    /// Leave out the backup's API keys, and print a new admin key.
+    #[arg(long)]
+    pub(crate) drop_keys: bool,
     /// Verify the backup and show its contents, and change nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,

@@ -20,6 +20,7 @@ mod manual;
 mod model;
 mod plan;
 mod recover;
+mod rehearsal;
 mod restore;
 mod self_test;
 mod startup;
@@ -52,7 +53,8 @@ fn main() -> ExitCode {
         Command::Start(arguments) => start(&arguments),
         Command::Recover(arguments) => recover::run(&arguments),
         Command::Restore(arguments) => restore::run(&arguments),
-        Command::Verify(arguments) => verify::run(&arguments),
+        Command::Verify(arguments) => verify::run(&arguments, false),
+        Command::Rehearse(arguments) => verify::run(&arguments, true),
         Command::Plan(arguments) => plan::run(&arguments),
         Command::Download(arguments) => download::run(&arguments.id),
         Command::Files(arguments) => files::run(&arguments),

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use atelier_peer::backup::{
-    Backup, Contents, Identities, Pictures, Restoration, Selection, age, check_empty, restore_all,
+    Backup, Contents, Identities, Pictures, Preference, Restoration, RestoreError, Selection, age,
+    check_empty, check_whole, replace_keys, restore_all,
 };
 use atelier_peer::blobs;
 use atelier_peer::config::Config;
@@ -39,19 +40,15 @@ pub(crate) fn run(arguments: &Restore) -> Result<ExitCode> {
     };
     let now_ms = SystemClock::new().wall_ms();
     let runtime = Runtime::new().context("cannot start threads")?;
-    let backup = match url_of(&arguments.from) {
-        Some(url) => {
-            let identities = identities(arguments.identity.as_deref())?;
-            let allows_missing = arguments.allow_missing;
-            let selection = Selection { url, identities, allows_missing, ..Selection::default() };
-            fetch(&runtime, &config, selection)?.of_cluster(&config.cluster)?
-        }
-        None => Backup::open(&arguments.from, &config.cluster)?,
-    };
+    let mut backup = open(&runtime, arguments, &config)?;
     tell(&backup, now_ms);
-    tell_access(&backup, &config, now_ms);
+    tell_changes(&backup);
+    tell_access(&backup, &config, arguments.drop_keys, now_ms);
     let fits = || {
-        check_empty(&config.data)?;
+        // An interrupted restore is resumed.
+        if check_whole(&config.data).is_ok() {
+            check_empty(&config.data)?;
+        }
         check_address(&config.advertised())?;
         check_lost(&runtime, &config, &backup)
     };
@@ -66,18 +63,47 @@ pub(crate) fn run(arguments: &Restore) -> Result<ExitCode> {
         return Ok(exit_of(&contents));
     }
     fits()?;
-    let mut chance = [0; 4];
-    SystemEntropy::open().context("cannot open /dev/urandom")?.fill(&mut chance);
-    let Restoration { cluster, contents } =
-        runtime.block_on(restore_all(&backup, &config, now_ms, chance))?;
+    let (entropy, mut chance) =
+        (SystemEntropy::open().context("cannot open /dev/urandom")?, [0; 4]);
+    entropy.fill(&mut chance);
+    let key = if arguments.drop_keys { replace_keys(&mut backup, &entropy, now_ms)? } else { None };
+    let restored = runtime.block_on(restore_all(&backup, &config, now_ms, chance));
+    let Restoration { cluster, contents } = restored.map_err(|error| explain(error, &config))?;
     tell_contents(&contents);
+    if let Some(key) = key {
+        println!("the only API key is now this admin key, which is not shown again:\n  {key}");
+    }
     println!(
         "restored into {} as cluster {cluster}\n\
          start this node: atelierd start --config FILE\n\
-         then add nodes: atelierd start --join URL --token TOKEN --promote --data EMPTY …",
-        config.data.display()
+         then start each other node with an empty data directory: atelierd start --config ITS_FILE \
+         --join {} --promote",
+        config.data.display(),
+        config.advertised(),
     );
-    Ok(ExitCode::SUCCESS)
+    Ok(if arguments.allow_missing { ExitCode::SUCCESS } else { exit_of(&contents) })
+}
+
+fn open(runtime: &Runtime, arguments: &Restore, config: &Config) -> Result<Backup> {
+    let mut wish = Preference::default();
+    wish.takes_incomplete = arguments.allow_missing;
+    let backup = match url_of(&arguments.from) {
+        Some(url) => {
+            let identities = identities(arguments.identity.as_deref())?;
+            let allows_missing = arguments.allow_missing;
+            let selection = Selection { url, identities, allows_missing, ..Selection::default() };
+            fetch(runtime, config, selection, &wish)?
+        }
+        None => Backup::read_preferred(&arguments.from, &wish)?,
+    };
+    Ok(backup.of_cluster(&config.cluster)?)
+}
+
+fn explain(error: RestoreError, config: &Config) -> anyhow::Error {
+    match check_whole(&config.data) {
+        Ok(()) => error.into(),
+        Err(_) => anyhow::anyhow!("{error}\nrepeat the command to resume the restore"),
+    }
 }
 
 /// Returns the argument if it is a URL, not a path.
@@ -98,10 +124,11 @@ pub(crate) fn fetch(
     runtime: &Runtime,
     config: &Config,
     selection: Selection<'_>,
+    wish: &Preference,
 ) -> Result<Backup> {
     let storage = with_standard_variables(config.storage.clone().unwrap_or_default());
     let open = |url: &str| blobs::open(&storage.with_url(url)).map_err(|error| error.to_string());
-    Ok(runtime.block_on(Backup::fetch(selection, open))?)
+    Ok(runtime.block_on(Backup::fetch_preferred(selection, wish, open))?)
 }
 
 pub(crate) fn exit_of(contents: &Contents) -> ExitCode {
@@ -117,9 +144,8 @@ fn check_address(address: &str) -> Result<()> {
     let is_taken = place.to_socket_addrs().is_ok_and(|mut places| places.any(listens));
     anyhow::ensure!(
         !is_taken,
-        "{address}, the address of the restored node, is in use; stop that process, or to \
-         rehearse a restore use other addresses (listen.http, listen.grpc, listen.advertise) \
-         and remove `peers`"
+        "{address}, the address of the restored node, is in use; stop that process. To \
+         rehearse a restore, run `atelier backup rehearse`"
     );
     Ok(())
 }
@@ -163,17 +189,38 @@ pub(crate) fn tell(backup: &Backup, now_ms: u64) {
             Some(_) => "its files are read from the bucket",
             None => "a backup in a directory has no model files",
         };
-        println!("active model {}; {files}", version.name);
+        let name = if version.name.is_empty() { version.manifest.label() } else { &*version.name };
+        println!("active model {name}; {files}");
+    }
+    if state.cluster().id != 0 {
+        println!("cluster id {:016x}", state.cluster().id);
+    }
+    for note in backup.notes() {
+        println!("note: {note}");
     }
 }
 
-/// Lists the API keys that a restore brings back.
-fn tell_access(backup: &Backup, config: &Config, now_ms: u64) {
+/// Says what a restore does not bring back as it was.
+fn tell_changes(backup: &Backup) {
+    if backup.state.registry().rollout_in_progress().is_some() {
+        println!("a rollout was in progress; it is rolled back, and the stable version serves");
+    }
+    if backup.state.paused() {
+        println!("the queue is paused; `atelier queue resume` resumes it");
+    }
+}
+
+/// Lists the API keys of a backup, and warns of protections that the configuration lacks.
+fn tell_access(backup: &Backup, config: &Config, drops_keys: bool, now_ms: u64) {
     let auth = backup.state.auth();
     let mut keys: Vec<_> = auth.keys.values().collect();
     keys.sort_unstable_by_key(|key| &key.name);
-    if !keys.is_empty() {
-        println!("API keys (revoke again any that were revoked after the backup):");
+    match (keys.is_empty(), drops_keys) {
+        (true, _) => {}
+        (false, true) => println!("API keys that are dropped:"),
+        (false, false) => println!(
+            "API keys (revoke again any that were revoked after the backup, or use --drop-keys):"
+        ),
     }
     for key in keys {
         let expired = if key.is_expired(now_ms) { ", expired" } else { "" };
@@ -191,6 +238,17 @@ fn tell_access(backup: &Backup, config: &Config, now_ms: u64) {
     } else {
         println!("the cluster is open: requests need no API key");
     }
+    if auth.is_closed() && !config.tls.are_named() {
+        println!("warning: the configuration has no [tls], so API keys would travel as plain text");
+    }
+    let mut reports = backup.state.cluster().storage.values();
+    let was_encrypted =
+        reports.any(|it| it.encryption.as_ref().is_some_and(|keys| !keys.is_empty()));
+    if was_encrypted && config.backs_up_to_storage() && config.backup.recipients.keys().is_empty() {
+        println!(
+            "warning: the configuration has no backup.recipients, so new backups are not encrypted"
+        );
+    }
 }
 
 pub(crate) fn tell_contents(contents: &Contents) {
@@ -198,7 +256,7 @@ pub(crate) fn tell_contents(contents: &Contents) {
     if let Some(error) = &contents.model_error {
         println!("MISSING: model files, which must be added again: {error}");
     }
-    println!("{whole} images verified");
+    println!("{whole} image{} verified", if *whole == 1 { "" } else { "s" });
     for (what, lacking) in [("DAMAGED", damaged), ("MISSING", missing)] {
         if let Some(first) = lacking.first() {
             println!("{what}: {} images of the backup; the first is {first}", lacking.len());

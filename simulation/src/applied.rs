@@ -32,7 +32,7 @@ pub(crate) fn facts(
 
 /// Finds the leases that a node's registration or removal ended.
 fn leases_lost(before: &State, after: &State, command: &Command) -> Vec<(JobId, FencingToken)> {
-    let node: NodeId = match command {
+    let node: NodeId = match command.action() {
         Command::RegisterNode(register) => register.node,
         Command::RemoveNode(remove) => remove.node,
         _ => return Vec::new(),

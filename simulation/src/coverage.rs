@@ -46,7 +46,7 @@ pub const CLUSTER: [&str; 80] = [
     "rollback slower", "rollback jobs_failed",
     "fault lost site", "fault isolated site", "fault frozen site", "a vote moves",
     "the primary fails over", "the primary fails back", "the primary relapses",
-    "an image is in two sites", "an image is copied to the witness",
+    "an image is in two sites", "an image is in one site",
 ];
 
 /// What the wire rig must reach.

@@ -53,7 +53,7 @@ impl Names {
 
     /// Tells a command as the history does.
     pub(crate) fn asked(&self, command: &Command) -> Asked {
-        match command {
+        match command.action() {
             Command::Submit(it) => Asked::Submit {
                 job: self.number(it.job),
                 key: it.idempotency_key.as_deref().map(str::to_owned),
@@ -70,7 +70,7 @@ impl Names {
                 token: it.token.0,
                 artifacts: digests(&it.artifacts),
             },
-            Command::Fail(it) => {
+            Command::Fail(it) | Command::FailExternal(it) => {
                 Asked::Fail { job: self.number(it.job), token: it.token.0, permanent: it.permanent }
             }
             Command::Revoke(it) => Asked::Revoke { job: self.number(it.job), token: it.token.0 },
@@ -88,17 +88,7 @@ impl Names {
             Command::SetSettings(it) => {
                 Asked::Set { changes: it.changes.iter().map(change).collect() }
             }
-            Command::AllocateNode(_)
-            | Command::RemoveNode(_)
-            | Command::Expire(_)
-            | Command::ForgetKeys(_)
-            | Command::NoteAct(_)
-            | Command::SetNode(_)
-            | Command::ChangeRegistry(_)
-            | Command::ChangeRegions(_)
-            | Command::SetArchive(_)
-            | Command::ChangeAuth(_)
-            | Command::Mark => Asked::Other(format!("{command:?}")),
+            other => Asked::Other(format!("{other:?}")),
         }
     }
 

@@ -106,7 +106,8 @@ fn rollback(rollback: wire::Rollback) -> Rollback {
         Cause::Slower => RollbackCause::Slower,
         Cause::JobsFailed => RollbackCause::JobsFailed,
         Cause::CanariesLost => RollbackCause::CanariesLost,
-        Cause::Unspecified => RollbackCause::Unknown,
+        // Its detail says so.
+        Cause::Unspecified | Cause::TimedOut => RollbackCause::Unknown,
     };
     Rollback { cause, node: some(rollback.node), detail: rollback.detail }
 }

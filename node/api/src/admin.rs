@@ -26,6 +26,7 @@ impl Gateway {
         deadline: Duration,
     ) -> Result<wire::Member, Status> {
         let node = convert::node(request.node)?;
+        self.confirm_caller(deadline).await?;
         let is_accepted = request.accept_two_voters || request.force;
         self.check_pair(is_accepted, deadline, |voters| voters.remove(&node)).await?;
         let is_repeat = !self.raft_status().voters.contains(&node);
@@ -50,6 +51,7 @@ impl Gateway {
         deadline: Duration,
     ) -> Result<wire::Member, Status> {
         let leaves = convert::node(request.node)?;
+        self.confirm_caller(deadline).await?;
         let comes = match request.comes {
             0 => self.newcomer(leaves, &request.address, author.clone(), deadline).await?,
             comes => convert::node(comes)?,
@@ -60,6 +62,7 @@ impl Gateway {
         if !request.force {
             self.entrust(leaves, deadline / 2).await?;
         }
+        self.inherit_labels(leaves, comes, &author, deadline).await?;
         let change = Change::Replace(leaves, comes);
         let replace = async {
             loop {
@@ -83,6 +86,27 @@ impl Gateway {
         self.forget_node(leaves, author, deadline).await?;
         tracing::info!(leaves = leaves.0, comes = comes.0, "member replaced");
         self.member_once(comes, |status| !gives_a_vote || status.voters.contains(&comes)).await
+    }
+
+    /// Gives a replacement the labels of the member that it replaces, where it has none of its own.
+    async fn inherit_labels(
+        &self,
+        leaves: NodeId,
+        node: NodeId,
+        author: &Author,
+        deadline: Duration,
+    ) -> Result<(), Status> {
+        self.catch_up_briefly().await;
+        let state = self.view().state;
+        let (Some(old), Some(new)) = (state.node(leaves), state.node(node)) else { return Ok(()) };
+        let mut labels_set = old.labels.clone();
+        labels_set.retain(|label, _| !new.labels.contains_key(label));
+        if labels_set.is_empty() {
+            return Ok(());
+        }
+        let (author, labels_removed) = (author.clone(), Vec::new());
+        let set = SetNode { node, draining: None, labels_set, labels_removed, author };
+        self.propose(Command::SetNode(set), deadline, &format!("node {node}")).await.map(drop)
     }
 
     /// Who comes into a member's place. The peer may be the same with an empty directory, at the same address.
@@ -135,6 +159,7 @@ impl Gateway {
         author: Author,
         deadline: Duration,
     ) -> Result<wire::TransferLeaderReply, Status> {
+        self.confirm_caller(deadline).await?;
         let before = self.raft_status().leader;
         let to = (to != 0).then_some(NodeId(to));
         if to.is_none() || to != before {
@@ -189,6 +214,7 @@ impl Gateway {
         let node = self.raft_status().node;
         let act = format!("back the cluster up at node {node}");
         let made = async {
+            self.catch_up_briefly().await;
             let made = backups.back_up().await;
             made.map_err(|why| errors::backup_failed(why).status(Code::FailedPrecondition))
         };

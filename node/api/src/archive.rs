@@ -117,7 +117,7 @@ impl Gateway {
         }
         tokio::select! {
             biased;
-            fetched = self.artifacts.fetch_archived(image) => match fetched {
+            fetched = self.artifacts.fetch_archived_of(image, identity.confined_to()) => match fetched {
                 Ok(archived) => Ok(Some(archived.bytes)),
                 Err(FetchError::NotFound(_)) => Ok(None),
                 Err(error) => Err(not_fetched(error)),

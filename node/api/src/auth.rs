@@ -29,7 +29,7 @@ impl Gateway {
             key: identity.key().map(|key| describe(key)),
             role: identity.role().map_or("", Role::code).to_owned(),
             tenant: tenant.unwrap_or_default().to_owned(),
-            anonymous: self.authenticator().policy().anonymous.code().to_owned(),
+            anonymous: self.authenticator().anonymous().code().to_owned(),
             tls: self.has_tls(),
             exposed: self.examined.is_exposed,
         }

@@ -11,6 +11,11 @@ const DEADLINE_MAX: Duration = Duration::from_secs(600);
 /// The most that is subtracted from a client's timeout to leave time for the response.
 const RESPONSE_MARGIN_MAX: Duration = Duration::from_millis(200);
 
+tokio::task_local! {
+    /// The caller of the running operation, whom its commands name.
+    pub(crate) static IDENTITY: Identity;
+}
+
 /// What every operation needs to know about a request besides its message.
 #[derive(Clone, Debug)]
 pub struct RequestContext {
@@ -29,7 +34,7 @@ pub struct RequestContext {
 }
 
 /// The sender of a request.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Principal {
     /// The name that per-client limits are counted under; empty for the node itself.
     pub client: String,
@@ -46,6 +51,13 @@ pub struct Trace {
     pub parent: String,
     /// The `tracestate` header.
     pub state: String,
+}
+
+impl Default for Principal {
+    /// The node itself. Transports use [`Principal::current`].
+    fn default() -> Principal {
+        Principal { client: String::new(), address: None, identity: Identity::Node }
+    }
 }
 
 impl Principal {
@@ -80,7 +92,8 @@ impl RequestContext {
 
     /// Runs an operation on behalf of the principal. Every operation passes through here.
     pub(crate) fn run<F: Future>(&self, operation: F) -> impl Future<Output = F::Output> + use<F> {
-        CALLER.scope(self.principal.client.clone(), operation)
+        let Principal { client, identity, .. } = &self.principal;
+        CALLER.scope(client.clone(), IDENTITY.scope(identity.clone(), operation))
     }
 }
 

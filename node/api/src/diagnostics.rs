@@ -6,6 +6,7 @@
 //! Every text comes from the catalog in `messages/findings.rs`.
 
 mod archive;
+mod backups;
 mod shared_config;
 mod versions;
 
@@ -18,8 +19,8 @@ use atelier_cluster::cluster_time::APART_MAX;
 use atelier_engine::model_files::check::{Difference, Look, ModelCheck};
 use atelier_engine::port::{Engine, EngineInfo, EngineState};
 use atelier_net::tls::{Ending, Tls};
-use atelier_ports::backups::Standing;
 use atelier_ports::lineage::base_of;
+use atelier_ports::mount::Mount;
 use atelier_ports::tasks;
 use atelier_ports::{Clock, Purpose, RaftStatus};
 use atelier_proto::client::v1 as wire;
@@ -32,7 +33,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tonic::Request;
+use tonic::{Code, Request, Status};
 
 /// For another peer to answer who it is.
 const GREET_MAX: Duration = Duration::from_secs(2);
@@ -42,6 +43,10 @@ const EXAMINE_MAX: Duration = Duration::from_secs(6);
 const SKEW_WARN_MS: u64 = 1_000;
 /// For a model's files to be read, where one may have changed; whoever asks again after that is told.
 const READ_MAX: Duration = Duration::from_secs(3);
+/// For a directory or the object storage to respond.
+const FILE_SYSTEM_MAX: Duration = Duration::from_millis(2_500);
+/// For the writes whose time is measured. A disk that is slower has failed the check.
+const FSYNCS_MAX: Duration = Duration::from_secs(5);
 /// Files of a model that a finding names; of more it tells the number.
 const NAMED_MAX: usize = 3;
 /// Writes whose time is measured; the slowest counts.
@@ -77,6 +82,13 @@ pub struct Examined {
     pub is_exposed: bool,
 }
 
+/// The file systems that the checks touch, any of which may hang.
+#[derive(Default)]
+pub(crate) struct Mounts {
+    data: Mount,
+    model: Mount,
+}
+
 impl Gateway {
     /// What each member finds, this peer first. One that does not answer is a finding itself.
     pub(super) async fn examine_all(&self) -> Vec<wire::ExamineReply> {
@@ -94,17 +106,18 @@ impl Gateway {
     async fn ask_other(&self, node: NodeId, address: &str) -> wire::ExamineReply {
         let ask = async {
             let peer = self.leader.lines.front(address);
-            let mut peer = peer.map_err(text::peer_address_invalid)?;
+            let invalid = |error| (text::peer_address_invalid(error), text::fix_advertise());
+            let mut peer = peer.map_err(invalid)?;
             let mut request = Request::new(wire::ExamineRequest {});
             request.set_timeout(EXAMINE_MAX);
             let reply = peer.examine(request).await;
-            reply.map_err(|error| text::peer_unreachable(address, error.message()))
+            reply.map_err(|error| unreachable(address, &error))
         };
         let findings = match ask.await.map(tonic::Response::into_inner) {
             Ok(reply) if reply.node == node.0 => return reply,
             // Another one is at its address, which the way there tells already.
             Ok(_) => Vec::new(),
-            Err(why) => vec![failure(text::check_responds(), why, text::fix_unreachable())],
+            Err((why, fix)) => vec![failure(text::check_responds(), why, fix)],
         };
         wire::ExamineReply { node: node.0, findings, ..wire::ExamineReply::default() }
     }
@@ -112,51 +125,79 @@ impl Gateway {
     /// Looks at everything, the others side by side.
     pub(super) async fn do_examine(&self) -> wire::ExamineReply {
         let status = self.raft_status();
-        let mut findings = vec![part_in_raft(&status)];
-        if let Some(data) = self.examined.data.clone() {
-            let clock = Arc::clone(&self.clock);
-            let disk = tasks::blocking(move || [fsync(&data, clock.as_ref()), space(&data)]).await;
-            findings.extend(disk.into_iter().flatten());
-        }
-        findings.extend(self.artifacts.usage().map(image_store));
-        if let Some(tls) = &self.examined.tls {
-            let now_s = i64::try_from(self.clock.own_wall_ms() / 1_000).unwrap_or(i64::MAX);
-            findings.extend(tls.endings().iter().map(|ending| certificate(ending, now_s)));
-            findings.extend(tls.refused().as_deref().map(refused));
-        }
-        let now_ms = self.clock.wall_ms();
-        findings.extend(self.backups.as_ref().map(|to| {
-            backup(&to.directory().display(), to.standing(), text::fix_backup_directory(), now_ms)
-        }));
-        findings.extend(
-            (self.bucket_backups.as_ref()).map(|to| {
-                backup(&to.location(), to.standing(), text::fix_backup_storage(), now_ms)
-            }),
-        );
-        let (state, now_ms) = (self.view().state, self.clock.wall_ms());
-        findings.extend(archive::check(&state, self.archive.as_deref(), now_ms));
         let engine = self.examined.engine.as_ref();
         let engines = engine.map_or_else(Vec::new, |engine| engine.engines());
-        findings.push(drawing(&engines));
-        findings.extend(device(&engines, self.metrics.cards().len()));
-        // All of them load the same directory.
-        let loaded = engines.into_iter().find_map(|engine| match engine {
-            EngineState::Ready(info) => Some(info),
-            EngineState::Loading { .. } | EngineState::Unfit(_) => None,
-        });
-        let mut model_files = 0;
-        if let Some(info) = loaded {
-            let (finding, whole) = self.model(info).await;
-            findings.push(finding);
-            model_files = u32::try_from(whole).unwrap_or(u32::MAX);
-        }
-        findings.extend(versions::check(&self.view().state, &status, self.clock.wall_ms()));
         let others = status.addresses.iter().filter(|(node, _)| **node != status.node);
-        let greetings = others.map(|(node, address)| self.way_to(&status, *node, address));
-        let (ways, config) = tokio::join!(join_all(greetings), self.check_shared_config(&status));
+        let ways = join_all(others.map(|(node, address)| self.way_to(&status, *node, address)));
+        let (disk, backups) = (self.check_disk(), self.check_backups());
+        let (model, config) = (self.check_model(&engines), self.check_shared_config(&status));
+        let (disk, backups, (model, model_files), ways, config) =
+            tokio::join!(disk, backups, model, ways, config);
+        let mut findings = [vec![part_in_raft(&status)], disk].concat();
+        findings.extend(self.artifacts.usage().map(image_store));
+        findings.extend(self.check_certificates(&status).into_iter().chain(backups));
+        let (state, now_ms) = (self.view().state, self.clock.wall_ms());
+        findings.extend(archive::check(&state, self.archive.as_deref(), now_ms));
+        findings.push(drawing(&engines));
+        findings.extend(device(&engines, self.metrics.cards().len()).into_iter().chain(model));
+        findings.extend(versions::check(&state, &status, now_ms));
         findings.extend(ways.into_iter().chain(config));
         let (wall_ms, version) = (self.clock.own_wall_ms(), env!("CARGO_PKG_VERSION").to_owned());
         wire::ExamineReply { node: status.node.0, findings, wall_ms, version, model_files }
+    }
+
+    async fn check_disk(&self) -> Vec<wire::Finding> {
+        let Some(data) = self.examined.data.clone() else { return Vec::new() };
+        let (clock, mount) = (Arc::clone(&self.clock), self.mounts.data.clone());
+        let check = move || {
+            let both = move |data: &Path| Ok(vec![fsync(data, clock.as_ref()), space(data)]);
+            mount.run(&data, FSYNCS_MAX, both).unwrap_or_else(|_| {
+                vec![failure(
+                    text::check_fsync(),
+                    text::path_hangs(data.display()),
+                    text::fix_mount(),
+                )]
+            })
+        };
+        let mut findings = tasks::blocking(check).await.unwrap_or_default();
+        if self.artifacts.is_at_reserve() {
+            findings.push(failure(
+                text::check_disk(),
+                text::disk_at_reserve(),
+                text::fix_disk_space(),
+            ));
+        }
+        findings
+    }
+
+    fn check_certificates(&self, status: &RaftStatus) -> Vec<wire::Finding> {
+        let Some(tls) = &self.examined.tls else { return Vec::new() };
+        let now_s = i64::try_from(self.clock.own_wall_ms() / 1_000).unwrap_or(i64::MAX);
+        let mut findings: Vec<_> = tls.endings().iter().map(|it| certificate(it, now_s)).collect();
+        findings.extend(tls.refused().as_deref().map(refused));
+        let own = status.addresses.get(&status.node).filter(|_| status.addresses.len() > 1);
+        findings.extend(own.into_iter().flat_map(|own| tls.defects_at(own)).map(|defect| {
+            let found = text::certificate_rejected(defect);
+            failure(text::check_certificate(), found, text::fix_renew_certificate())
+        }));
+        findings
+    }
+
+    /// Checks the model's files and the folder of LoRAs, and counts the files if none differs.
+    async fn check_model(&self, engines: &[EngineState]) -> (Vec<wire::Finding>, u32) {
+        let (mut findings, mut count) = (Vec::new(), 0);
+        // All of them load the same directory.
+        if let Some(EngineState::Ready(info)) =
+            engines.iter().find(|it| matches!(it, EngineState::Ready(_)))
+        {
+            let (finding, whole) = self.model(info.clone()).await;
+            (findings, count) = (vec![finding], u32::try_from(whole).unwrap_or(u32::MAX));
+        }
+        let hung = self.mounts.model.hung().or_else(|| self.models.as_ref()?.hung_path());
+        match hung.map(|path| text::path_hangs(path.display())) {
+            Some(found) => (vec![failure(text::check_model(), found, text::fix_mount())], 0),
+            None => (findings, count),
+        }
     }
 
     /// Compares the model's files with what the engine loaded, and counts them where none differs.
@@ -178,7 +219,9 @@ impl Gateway {
             return Ok(Look::Same);
         }
         let (check, files) = (Arc::clone(&self.examined.model), Arc::clone(&info.files));
-        let looked = tasks::blocking(move || check.look(&files)).await;
+        let (mount, directory) = (self.mounts.model.clone(), files.directory.clone());
+        let look = move || mount.run(&directory, FILE_SYSTEM_MAX, move |_| check.look(&files));
+        let looked = tasks::blocking(look).await;
         looked.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 
@@ -198,7 +241,8 @@ impl Gateway {
         };
         // The first one connects; the second one shows the way there and back.
         if let Err(error) = peer.greet(timed(request())).await {
-            return fail(text::peer_unreachable(address, error.message()), text::fix_unreachable());
+            let (found, fix) = unreachable(address, &error);
+            return fail(found, fix);
         }
         let start = self.clock.now();
         let greeted = peer.greet(timed(request())).await;
@@ -248,6 +292,15 @@ impl Gateway {
             _ => passed(check(), found),
         }
     }
+}
+
+/// Describes a failed call to another member, and its remedy.
+fn unreachable(address: &str, error: &Status) -> (Message, Message) {
+    let fix = match error.code() {
+        Code::Unauthenticated => text::fix_cluster_token(),
+        _ => text::fix_unreachable(),
+    };
+    (text::peer_unreachable(address, error.message()), fix)
 }
 
 /// Whether a member listens there.
@@ -387,34 +440,6 @@ fn certificate(ending: &Ending, now_s: i64) -> wire::Finding {
 fn refused(why: &str) -> wire::Finding {
     let found = text::certificate_reload_failed(why);
     warning(text::check_certificate(), found, text::fix_certificate_files())
-}
-
-/// How old the newest backup is, what it lacks, and why there is no newer one.
-fn backup(
-    directory: &dyn std::fmt::Display,
-    (Standing { newest_ms, missing, missing_model_files, failed }, is_late): (Standing, bool),
-    fix: Message,
-    now_ms: u64,
-) -> wire::Finding {
-    let found = match now_ms.saturating_sub(newest_ms) / 60_000 {
-        _ if newest_ms == 0 => text::backup_none(directory),
-        minutes @ ..120 => text::backup_minutes_old(directory, minutes),
-        minutes @ ..2_880 => text::backup_hours_old(directory, minutes / 60),
-        minutes => text::backup_days_old(directory, minutes / 1_440),
-    };
-    let check = text::check_backup();
-    match failed {
-        Some(why) => warning(check, vec![found, text::backup_attempt_failed(why)], fix),
-        None if is_late => warning(check, found, fix),
-        None if missing_model_files > 0 => {
-            let found = vec![found, text::backup_lacks_model_files(missing_model_files)];
-            warning(check, found, text::fix_backup_images())
-        }
-        None if missing > 0 => {
-            warning(check, vec![found, text::backup_incomplete(missing)], text::fix_backup_images())
-        }
-        None => passed(check, found),
-    }
 }
 
 /// Tells of the engine that is worst off, and how many of several are like it.

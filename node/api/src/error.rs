@@ -83,6 +83,8 @@ pub(crate) fn refused(refusal: &Refusal) -> Status {
         // Clients would wait for RESOURCE_EXHAUSTED to pass, but this needs an operator.
         | Refusal::ArchiveFull(_)
         | Refusal::Unsupported(_) => (Code::FailedPrecondition, None),
+        Refusal::AccessRevoked => (Code::Unauthenticated, None),
+        _ => (Code::FailedPrecondition, None),
     };
     let mut status = status(code, describe(refusal), None, retry_after_s);
     let bound = match refusal {
@@ -118,6 +120,8 @@ fn describe(refusal: &Refusal) -> Messages {
             return vec![errors::feature_level_too_low(level), errors::feature_level_rises()]
                 .into();
         }
+        Refusal::AccessRevoked => errors::access_revoked(),
+        _ => errors::invalid_request(refusal),
     };
     message.into()
 }
@@ -169,7 +173,11 @@ pub(crate) fn bytes_full(bytes: u64, bytes_max: u64) -> Status {
 
 /// Refuses a job because this node's image store is at its limit.
 pub(crate) fn image_store_full(bytes: u64, bytes_max: u64) -> Status {
-    let text = errors::image_store_full(bytes / 1_000_000, bytes_max / 1_000_000);
+    no_space(errors::image_store_full(bytes / 1_000_000, bytes_max / 1_000_000))
+}
+
+/// Refuses a job because this node cannot store its images.
+pub(crate) fn no_space(text: Message) -> Status {
     let mut status = status(Code::ResourceExhausted, text, None, Some(RETRY_FULL_S));
     status.metadata_mut().insert(BOUND, MetadataValue::from_static("queue"));
     status

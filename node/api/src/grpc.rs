@@ -30,7 +30,7 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::SubmitRequest>,
     ) -> Result<Response<wire::SubmitReply>, Status> {
-        let accepted = self.submit_job(&context_of(&request), request.into_inner()).await?;
+        let accepted = self.submit_job(&self.context_of(&request), request.into_inner()).await?;
         self.asked_alone(&accepted);
         Ok(Response::new(accepted))
     }
@@ -39,7 +39,7 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::WatchRequest>,
     ) -> Result<Response<JobEvents>, Status> {
-        let context = context_of(&request);
+        let context = self.context_of(&request);
         self.watch_job(&context, request.get_ref(), WatchUntil::Leaving).await.map(Response::new)
     }
 
@@ -47,7 +47,7 @@ impl Atelier for Gateway {
         &self,
         request: Request<Streaming<wire::AwaitRequest>>,
     ) -> Result<Response<Self::AwaitStream>, Status> {
-        let context = context_of(&request);
+        let context = self.context_of(&request);
         self.await_jobs(&context, request.into_inner().boxed()).await.map(Response::new)
     }
 
@@ -55,21 +55,23 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::GetJobRequest>,
     ) -> Result<Response<wire::Job>, Status> {
-        self.read_job(&context_of(&request), &request.get_ref().job_id).await.map(Response::new)
+        self.read_job(&self.context_of(&request), &request.get_ref().job_id)
+            .await
+            .map(Response::new)
     }
 
     async fn list_jobs(
         &self,
         request: Request<wire::ListJobsRequest>,
     ) -> Result<Response<wire::ListJobsReply>, Status> {
-        Ok(self.respond(self.read_jobs(&context_of(&request), request.into_inner()).await?))
+        Ok(self.respond(self.read_jobs(&self.context_of(&request), request.into_inner()).await?))
     }
 
     async fn cancel_job(
         &self,
         request: Request<wire::CancelJobRequest>,
     ) -> Result<Response<wire::Job>, Status> {
-        self.cancel(&context_of(&request), &request.get_ref().job_id, CancelCause::Requested)
+        self.cancel(&self.context_of(&request), &request.get_ref().job_id, CancelCause::Requested)
             .await
             .map(Response::new)
     }
@@ -78,7 +80,7 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::GetArtifactRequest>,
     ) -> Result<Response<Self::GetArtifactStream>, Status> {
-        self.download_artifact(&context_of(&request), &request.get_ref().digest)
+        self.download_artifact(&self.context_of(&request), &request.get_ref().digest)
             .await
             .map(Response::new)
     }
@@ -87,7 +89,7 @@ impl Atelier for Gateway {
         &self,
         request: Request<Streaming<wire::ArtifactChunk>>,
     ) -> Result<Response<wire::Artifact>, Status> {
-        let context = context_of(&request);
+        let context = self.context_of(&request);
         self.upload_artifact(&context, request.into_inner()).await.map(Response::new)
     }
 
@@ -95,35 +97,35 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::StatusRequest>,
     ) -> Result<Response<wire::StatusReply>, Status> {
-        self.read_status(&context_of(&request)).await.map(Response::new)
+        self.read_status(&self.context_of(&request)).await.map(Response::new)
     }
 
     async fn list_members(
         &self,
         request: Request<wire::ListMembersRequest>,
     ) -> Result<Response<wire::ListMembersReply>, Status> {
-        self.read_members(&context_of(&request)).await.map(Response::new)
+        self.read_members(&self.context_of(&request)).await.map(Response::new)
     }
 
     async fn add_member(
         &self,
         request: Request<wire::AddMemberRequest>,
     ) -> Result<Response<wire::Member>, Status> {
-        self.add_learner(&context_of(&request), request.into_inner()).await.map(Response::new)
+        self.add_learner(&self.context_of(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn promote_member(
         &self,
         request: Request<wire::PromoteMemberRequest>,
     ) -> Result<Response<wire::Member>, Status> {
-        self.promote(&context_of(&request), request.into_inner()).await.map(Response::new)
+        self.promote(&self.context_of(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn remove_member(
         &self,
         request: Request<wire::RemoveMemberRequest>,
     ) -> Result<Response<wire::RemoveMemberReply>, Status> {
-        self.remove(&context_of(&request), request.into_inner()).await?;
+        self.remove(&self.context_of(&request), request.into_inner()).await?;
         Ok(Response::new(wire::RemoveMemberReply {}))
     }
 
@@ -131,49 +133,49 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::SubmitBatchRequest>,
     ) -> Result<Response<wire::SubmitBatchReply>, Status> {
-        self.submit_jobs(&context_of(&request), request.into_inner()).await.map(Response::new)
+        self.submit_jobs(&self.context_of(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn retry_job(
         &self,
         request: Request<wire::RetryJobRequest>,
     ) -> Result<Response<wire::SubmitReply>, Status> {
-        self.retry(&context_of(&request), &request.get_ref().job_id).await.map(Response::new)
+        self.retry(&self.context_of(&request), &request.get_ref().job_id).await.map(Response::new)
     }
 
     async fn keep_job(
         &self,
         request: Request<wire::KeepJobRequest>,
     ) -> Result<Response<wire::Job>, Status> {
-        self.set_keep(&context_of(&request), request.get_ref()).await.map(Response::new)
+        self.set_keep(&self.context_of(&request), request.get_ref()).await.map(Response::new)
     }
 
     async fn purge_jobs(
         &self,
         request: Request<wire::PurgeJobsRequest>,
     ) -> Result<Response<wire::PurgeJobsReply>, Status> {
-        self.purge(&context_of(&request), request.into_inner()).await.map(Response::new)
+        self.purge(&self.context_of(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn queue_stats(
         &self,
         request: Request<wire::QueueStatsRequest>,
     ) -> Result<Response<wire::QueueStatsReply>, Status> {
-        self.read_queue(&context_of(&request)).await.map(Response::new)
+        self.read_queue(&self.context_of(&request)).await.map(Response::new)
     }
 
     async fn get_settings(
         &self,
         request: Request<wire::GetSettingsRequest>,
     ) -> Result<Response<wire::SettingsReply>, Status> {
-        self.read_settings(&context_of(&request)).await.map(Response::new)
+        self.read_settings(&self.context_of(&request)).await.map(Response::new)
     }
 
     async fn set_settings(
         &self,
         request: Request<wire::SetSettingsRequest>,
     ) -> Result<Response<wire::SettingsReply>, Status> {
-        let context = context_of(&request);
+        let context = self.context_of(&request);
         if request.get_ref().changes.iter().any(|change| change.key != QUEUE_PAUSED) {
             context.require(Permission::Admin)?;
         }
@@ -184,28 +186,28 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::SettingsHistoryRequest>,
     ) -> Result<Response<wire::SettingsHistoryReply>, Status> {
-        Ok(self.respond(self.read_settings_history(&context_of(&request)).await?))
+        Ok(self.respond(self.read_settings_history(&self.context_of(&request)).await?))
     }
 
     async fn demote_member(
         &self,
         request: Request<wire::DemoteMemberRequest>,
     ) -> Result<Response<wire::Member>, Status> {
-        self.demote(&context_of(&request), request.into_inner()).await.map(Response::new)
+        self.demote(&self.context_of(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn replace_member(
         &self,
         request: Request<wire::ReplaceMemberRequest>,
     ) -> Result<Response<wire::Member>, Status> {
-        self.replace(&context_of(&request), request.into_inner()).await.map(Response::new)
+        self.replace(&self.context_of(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn set_member(
         &self,
         request: Request<wire::SetMemberRequest>,
     ) -> Result<Response<wire::Member>, Status> {
-        let (context, request) = (context_of(&request), request.into_inner());
+        let (context, request) = (self.context_of(&request), request.into_inner());
         if !request.labels_set.is_empty() || !request.labels_removed.is_empty() {
             context.require(Permission::Admin)?;
         }
@@ -216,7 +218,7 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::TransferLeaderRequest>,
     ) -> Result<Response<wire::TransferLeaderReply>, Status> {
-        self.transfer_leadership(&context_of(&request), request.get_ref().node, None)
+        self.transfer_leadership(&self.context_of(&request), request.get_ref().node, None)
             .await
             .map(Response::new)
     }
@@ -225,28 +227,28 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::TakeSnapshotRequest>,
     ) -> Result<Response<wire::TakeSnapshotReply>, Status> {
-        self.create_snapshot(&context_of(&request)).await.map(Response::new)
+        self.create_snapshot(&self.context_of(&request)).await.map(Response::new)
     }
 
     async fn back_up(
         &self,
         request: Request<wire::BackUpRequest>,
     ) -> Result<Response<wire::BackUpReply>, Status> {
-        self.create_backup(&context_of(&request)).await.map(Response::new)
+        self.create_backup(&self.context_of(&request)).await.map(Response::new)
     }
 
     async fn place_mark(
         &self,
         request: Request<wire::PlaceMarkRequest>,
     ) -> Result<Response<wire::PlaceMarkReply>, Status> {
-        self.create_mark(&context_of(&request)).await.map(Response::new)
+        self.create_mark(&self.context_of(&request)).await.map(Response::new)
     }
 
     async fn digest_at(
         &self,
         request: Request<wire::DigestAtRequest>,
     ) -> Result<Response<wire::DigestAtReply>, Status> {
-        self.read_digest(&context_of(&request), request.get_ref().log_index)
+        self.read_digest(&self.context_of(&request), request.get_ref().log_index)
             .await
             .map(Response::new)
     }
@@ -255,14 +257,16 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::TrailRequest>,
     ) -> Result<Response<wire::TrailReply>, Status> {
-        Ok(self.respond(self.read_audit_log(&context_of(&request), request.get_ref().limit).await?))
+        Ok(self.respond(
+            self.read_audit_log(&self.context_of(&request), request.get_ref().limit).await?,
+        ))
     }
 
     async fn examine(
         &self,
         request: Request<wire::ExamineRequest>,
     ) -> Result<Response<wire::ExamineReply>, Status> {
-        self.diagnose(&context_of(&request)).await.map(Response::new)
+        self.diagnose(&self.context_of(&request)).await.map(Response::new)
     }
 }
 
@@ -271,9 +275,15 @@ impl Gateway {
     fn respond<T>(&self, listed: Listed<T>) -> Response<T> {
         kept(listed.list, listed.share, self.reading.clone(), self.clock.clone())
     }
+
+    fn context_of<T>(&self, request: &Request<T>) -> RequestContext {
+        let mut context = context_of(request);
+        context.principal.identity = self.authenticator.or_unchecked(request.extensions().get());
+        context
+    }
 }
 
-/// Builds the context from a request's connection and metadata.
+/// Builds the context from a request's connection and metadata, for a caller without access.
 pub(crate) fn context_of<T>(request: &Request<T>) -> RequestContext {
     let metadata = request.metadata();
     let text = |key: &str| metadata.get(key).and_then(|value| value.to_str().ok());
@@ -281,12 +291,11 @@ pub(crate) fn context_of<T>(request: &Request<T>) -> RequestContext {
     let unquoted = |key: &str| text(key).unwrap_or_default().trim_matches('"').to_owned();
     let address = request.remote_addr().map(|address| address.to_string());
     let state = text("tracestate").unwrap_or_default().to_owned();
-    let identity = request.extensions().get::<Identity>().cloned().unwrap_or_default();
     let context = RequestContext {
         trace: Trace { parent: unquoted("traceparent"), state },
         allows_stale: metadata.contains_key(STALE),
         idempotency_key: unquoted("idempotency-key"),
-        ..RequestContext::new(Principal::current(address, identity))
+        ..RequestContext::new(Principal::current(address, Identity::default()))
     };
     match text("grpc-timeout").and_then(timeout_of) {
         Some(timeout) => context.with_timeout(timeout),

@@ -205,14 +205,17 @@ pub struct Gateway {
     /// The newest entry that this gateway told a client of: whoever asks for it here waits until it is in the view.
     acknowledged: AtomicU64,
     mute: mute::Mute,
+    mounts: diagnostics::Mounts,
 }
 
 impl Gateway {
     /// Creates the gateway of a node.
     pub fn new(parts: GatewayParts) -> Gateway {
         parts.metrics.observe_artifacts(&parts.artifacts);
+        parts.metrics.observe_backups(parts.backups.as_ref(), parts.bucket_backups.as_ref());
         Gateway {
             mute: mute::Mute::new(parts.clock.clone()),
+            mounts: Default::default(),
             log: parts.log,
             authenticator: parts.authenticator,
             proposer: parts.proposer,
@@ -331,7 +334,7 @@ impl Gateway {
         deadline: Duration,
         what: &str,
     ) -> Result<(LogIndex, Reply), Status> {
-        match self.proposer.propose_within(command, deadline).await {
+        match self.proposer.propose_within(self.with_caller(command), deadline).await {
             Ok((_, Reply::Refused(refusal))) => Err(error::refused(&refusal)),
             Ok((index, reply)) => {
                 self.acknowledged.fetch_max(index.0, Ordering::Relaxed);

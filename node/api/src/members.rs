@@ -70,7 +70,16 @@ impl Gateway {
             return Ok(());
         }
         let last = self.leader.last_index(within).await?;
-        self.reach(last).await
+        self.reach(last).await?;
+        self.recheck_caller()
+    }
+
+    /// Confirms the caller's access before a change of the membership, which `apply` does not see.
+    pub(super) async fn confirm_caller(&self, within: Duration) -> Result<(), Status> {
+        match self.authenticator.needs_confirmation() {
+            true => self.know_the_newest(within).await,
+            false => Ok(()),
+        }
     }
 
     /// The members of an address; none where one of them has yet to come there.
@@ -138,6 +147,7 @@ impl Gateway {
         deadline: Duration,
     ) -> Result<wire::Member, Status> {
         let node = convert::node(request.node)?;
+        self.confirm_caller(deadline).await?;
         let is_accepted = request.accept_two_voters || request.force;
         self.check_pair(is_accepted, deadline, |voters| voters.insert(node)).await?;
         let is_repeat = self.raft_status().voters.contains(&node);
@@ -162,6 +172,7 @@ impl Gateway {
         deadline: Duration,
     ) -> Result<(), Status> {
         let node = convert::node(request.node)?;
+        self.confirm_caller(deadline).await?;
         let status = self.raft_status();
         let is_member = status.voters.contains(&node) || status.learners.contains(&node);
         if !is_member && self.view().state.node(node).is_none() {

@@ -110,6 +110,10 @@ impl Shelf for MeteredShelf {
     fn remove(&self, digest: Digest) -> BoxFuture<'_, Result<(), ShelfError>> {
         self.inner.remove(digest)
     }
+
+    fn space(&self) -> BoxFuture<'_, Option<(u64, u64)>> {
+        self.inner.space()
+    }
 }
 
 /// Measures how long a store takes until the log is durable.

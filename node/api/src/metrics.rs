@@ -6,6 +6,7 @@
 
 mod archive;
 mod attempts;
+mod backups;
 mod gpu;
 mod outputs;
 mod regions;
@@ -107,6 +108,7 @@ struct Scraped {
     versions: versions::Versions,
     regions: regions::Regions,
     archive: archive::Backlog,
+    backups: backups::BackupNotices,
     served: served::Served,
     members: Family<Role, Gauge>,
 }
@@ -334,6 +336,7 @@ impl Metrics {
         scraped.versions.register(registry);
         scraped.regions.register(registry);
         scraped.archive.register(registry);
+        scraped.backups.register(registry);
         scraped.served.register(registry);
     }
 
@@ -478,6 +481,7 @@ impl Metrics {
         self.scraped.versions.scrape(observed);
         self.scraped.regions.scrape(observed);
         self.scraped.archive.scrape(observed);
+        self.scraped.backups.scrape();
         self.scraped.served.scrape(observed);
         let mut text = String::new();
         text::encode(&mut text, &self.registry).expect("a String takes every write");

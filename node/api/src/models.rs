@@ -9,7 +9,7 @@ mod rollouts;
 mod uploads;
 
 pub(crate) use pin::check_served;
-pub(crate) use rollouts::recent_rollback;
+pub(crate) use rollouts::{late_rollout_s, recent_rollback};
 pub(crate) use uploads::not_stored;
 
 use crate::error::refused;

@@ -10,6 +10,7 @@ mod jobs;
 use crate::error::internal;
 use crate::limits::fair_semaphore::Share;
 use crate::{Gateway, RequestContext};
+use atelier_auth::Permission;
 use atelier_ports::tasks;
 use atelier_proto::client::v1 as wire;
 use futures_util::stream::BoxStream;
@@ -48,6 +49,7 @@ impl Gateway {
         api: &'static str,
         operation: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
+        context.require(Permission::Any)?;
         let begun = self.clock.now();
         let result = context.run(operation).await;
         let outcome = result.as_ref().map_or_else(|status| name_of(status.code()), |_| "ok");

@@ -43,7 +43,7 @@ impl Gateway {
             match submit {
                 Ok(submit) => {
                     places.push((place, submit.job, submit.keep));
-                    commands.push(Command::Submit(submit));
+                    commands.push(self.with_caller(Command::Submit(submit)));
                     outcomes.push(None);
                 }
                 Err(status) => {

@@ -61,7 +61,7 @@ impl Gateway {
             };
             let (changes, author) = (changes.clone(), author.clone());
             let set = SetSettings { expected_version: expected, changes, author };
-            let command = Command::SetSettings(set.clone());
+            let command = self.with_caller(Command::SetSettings(set.clone()));
             let index = match self.proposer.propose_within(command, deadline).await {
                 Ok((index, Reply::Refused(refusal))) => {
                     let is_stale = matches!(refusal, Refusal::StaleVersion(_));

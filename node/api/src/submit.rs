@@ -1,7 +1,9 @@
 //! Accepts one job. Batches and retries share this code.
 
 use super::convert::{Stamp, or_default};
-use super::error::{bytes_full, image_store_full, internal, refused, status, unavailable};
+use super::error::{
+    bytes_full, image_store_full, internal, no_space, refused, status, unavailable,
+};
 use super::{Gateway, RequestContext, tenant_for};
 use crate::messages::{Message, errors};
 use atelier_artifacts::CacheUsage;
@@ -197,17 +199,19 @@ pub(super) struct Room {
     bytes: u64,
     bytes_max: u64,
     images: Option<CacheUsage>,
+    is_disk_full: bool,
 }
 
 impl Room {
     pub(super) fn beside(state: &State, gateway: &Gateway) -> Room {
         let (bytes_max, images) = (gateway.unfinished_bytes_max, gateway.artifacts.usage());
-        Room { bytes: state.unfinished_bytes(), bytes_max, images }
+        let is_disk_full = gateway.artifacts.is_at_reserve();
+        Room { bytes: state.unfinished_bytes(), bytes_max, images, is_disk_full }
     }
 
     /// For jobs that store no images, which a full image store does not stop.
     pub(super) fn without_images(state: &State, gateway: &Gateway) -> Room {
-        Room { images: None, ..Room::beside(state, gateway) }
+        Room { images: None, is_disk_full: false, ..Room::beside(state, gateway) }
     }
 
     /// Takes what a job needs; a repeat of one that has room needs none. Jobs of calls side by side are not seen
@@ -224,6 +228,9 @@ impl Room {
         }
         if let Some(CacheUsage { bytes, bytes_max, is_full: true }) = self.images {
             return Err(image_store_full(bytes, bytes_max));
+        }
+        if self.is_disk_full {
+            return Err(no_space(errors::disk_reserve_reached()));
         }
         self.bytes += submit.text_bytes() as u64;
         Ok(())

@@ -1,11 +1,14 @@
 //! Reads the images of kept results from object storage.
 
 use super::{Artifacts, FetchError, digest_of};
-use atelier_ports::blobs::BlobStore;
+use atelier_ports::blobs::{BlobError, BlobStore};
 use atelier_state::job::Digest;
 use bytes::Bytes;
 use serde_json::Value;
 use std::sync::Arc;
+
+/// File systems and some services limit a segment of a name to 255 bytes.
+const SEGMENT_BYTES_MAX: usize = 200;
 
 /// An image from the bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,32 +34,107 @@ impl Artifacts {
     /// [`FetchError::NotFound`] if this node has no bucket, or the bucket's index lacks the image.
     /// [`FetchError::Archive`] if the bucket fails, or an object is missing or damaged.
     pub async fn fetch_archived(&self, digest: Digest) -> Result<ArchivedImage, FetchError> {
+        self.fetch_archived_of(digest, None).await
+    }
+
+    /// As [`Artifacts::fetch_archived`], beginning with a tenant's own copy. Any tenant's copy with
+    /// this digest will do, so the caller checks the permission.
+    ///
+    /// # Errors
+    /// As [`Artifacts::fetch_archived`]. Only the log names objects and the storage.
+    pub async fn fetch_archived_of(
+        &self,
+        digest: Digest,
+        tenant: Option<&str>,
+    ) -> Result<ArchivedImage, FetchError> {
         let bucket = self.bucket.as_deref().ok_or(FetchError::NotFound(digest))?;
-        let failed = |detail: String| FetchError::Archive { digest, detail };
-        let unusable = |name: &str, how: &str| {
-            failed(format!("{} is {how}; restore it from a copy of the bucket", url(bucket, name)))
+        let detail = match find(bucket, digest, tenant).await {
+            Ok(Found::Intact(image)) => return Ok(image),
+            Ok(Found::Absent) => return Err(FetchError::NotFound(digest)),
+            Ok(Found::Damaged) => {
+                "it is missing or damaged; restore it from a copy of the bucket".to_owned()
+            }
+            Err(error) => {
+                tracing::debug!(%error, "cannot read the archive");
+                error.cause.to_string()
+            }
         };
-        let name = format!("index/images/{digest}");
-        let entry = bucket.get(&name).await.map_err(|error| failed(error.to_string()))?;
-        let entry = entry.ok_or(FetchError::NotFound(digest))?;
-        let entry: Value = serde_json::from_slice(&entry).unwrap_or_default();
-        let [Some(object), Some(job), Some(tenant)] =
-            ["object", "job", "tenant"].map(|key| entry[key].as_str())
-        else {
-            return Err(unusable(&name, "damaged"));
-        };
-        let bytes = bucket.get(object).await.map_err(|error| failed(error.to_string()))?;
-        let bytes = bytes.ok_or_else(|| unusable(object, "missing"))?;
-        if digest_of(&bytes).await != digest {
-            return Err(unusable(object, "damaged"));
-        }
-        Ok(ArchivedImage { bytes, job: job.to_owned(), tenant: tenant.to_owned() })
+        Err(FetchError::Archive { digest, detail })
     }
 
     /// Whether the bucket has an image, which then needs no copy on a node.
     pub(crate) fn is_archived(&self, digest: Digest) -> bool {
         self.parts.view.borrow().state.is_archived(&digest)
     }
+}
+
+enum Found {
+    Intact(ArchivedImage),
+    Damaged,
+    Absent,
+}
+
+/// Tries the tenant's index, then the shared one, and after damage those of all tenants.
+async fn find(
+    bucket: &dyn BlobStore,
+    digest: Digest,
+    tenant: Option<&str>,
+) -> Result<Found, BlobError> {
+    let of_tenant = |segment: String| format!("index/tenants/{segment}/images/{digest}");
+    let own = tenant.map(tenant_segment).map(of_tenant);
+    let mut is_damaged = false;
+    for index in own.into_iter().chain([format!("index/images/{digest}")]) {
+        match follow(bucket, &index, digest).await? {
+            Found::Damaged => is_damaged = true,
+            Found::Absent => {}
+            intact => return Ok(intact),
+        }
+    }
+    if !is_damaged {
+        return Ok(Found::Absent);
+    }
+    for index in bucket.folders("index/tenants").await?.into_iter().map(of_tenant) {
+        if let intact @ Found::Intact(_) = follow(bucket, &index, digest).await? {
+            return Ok(intact);
+        }
+    }
+    Ok(Found::Damaged)
+}
+
+/// Reads the image that an index object names.
+async fn follow(bucket: &dyn BlobStore, index: &str, digest: Digest) -> Result<Found, BlobError> {
+    let Some(entry) = bucket.get(index).await? else { return Ok(Found::Absent) };
+    let entry: Value = serde_json::from_slice(&entry).unwrap_or_default();
+    let fields = ["object", "job", "tenant"].map(|key| entry[key].as_str());
+    if let [Some(object), Some(job), Some(tenant)] = fields
+        && let Some(bytes) = bucket.get(object).await?
+        && digest_of(&bytes).await == digest
+    {
+        let (job, tenant) = (job.to_owned(), tenant.to_owned());
+        return Ok(Found::Intact(ArchivedImage { bytes, job, tenant }));
+    }
+    let object = url(bucket, fields[0].unwrap_or(index));
+    tracing::warn!(object, "an archived image is missing or damaged");
+    Ok(Found::Damaged)
+}
+
+/// Percent-encodes a tenant for the archive. An empty or long result ends in `~` and a hash.
+pub fn tenant_segment(tenant: &str) -> String {
+    let with_hash =
+        |start: &str| format!("{start}~{:.32}", blake3::hash(tenant.as_bytes()).to_hex().as_str());
+    let mut encoded = String::new();
+    for byte in tenant.bytes() {
+        let is_inner_dot = byte == b'.' && !encoded.is_empty();
+        let next = match byte.is_ascii_alphanumeric() || b"-_".contains(&byte) || is_inner_dot {
+            true => char::from(byte).to_string(),
+            false => format!("%{byte:02X}"),
+        };
+        if encoded.len() + next.len() > SEGMENT_BYTES_MAX {
+            return with_hash(&encoded);
+        }
+        encoded.push_str(&next);
+    }
+    if encoded.is_empty() { with_hash(&encoded) } else { encoded }
 }
 
 /// Returns an object's URL, for messages.

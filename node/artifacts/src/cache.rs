@@ -5,6 +5,7 @@
 
 use super::Artifacts;
 use atelier_ports::blob_store::{Shelf, ShelfError};
+use atelier_ports::tasks;
 use atelier_state::job::Digest;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -65,8 +66,13 @@ impl Artifacts {
         let mut evicted = 0;
         // Without a bucket, this node could not serve what it evicts.
         if cache.is_at_limit() && self.bucket.is_some() {
-            stored.retain(|(digest, _)| self.is_archived(*digest));
-            stored.sort_by_key(|(_, age)| Reverse(*age));
+            let state = self.parts.view.borrow().state.clone();
+            let select = move || {
+                stored.retain(|(digest, _)| state.is_archived(digest));
+                stored.sort_by_key(|(_, age)| Reverse(*age));
+                stored
+            };
+            let stored = tasks::blocking(select).await.expect("a walk does not panic");
             let evictable = self.without_inputs(stored.iter().map(|it| it.0).collect()).await;
             for (digest, _) in stored.iter().filter(|(digest, _)| evictable.contains(digest)) {
                 if cache.usage().bytes <= cache.bytes_max - cache.bytes_max / FREED_DIVISOR {
@@ -133,6 +139,7 @@ impl Cache {
         let mut counted = self.sizes().by_digest.clone();
         let stored = self.inner.list().await?;
         for (digest, _) in &stored {
+            tokio::task::coop::consume_budget().await;
             if counted.remove(digest).is_none() {
                 self.record(*digest, self.inner.length(*digest).await?);
             }
@@ -183,5 +190,9 @@ impl Shelf for Cache {
 
     fn remove(&self, digest: Digest) -> BoxFuture<'_, Result<(), ShelfError>> {
         Box::pin(async move { self.inner.remove(digest).await.map(|()| self.record(digest, None)) })
+    }
+
+    fn space(&self) -> BoxFuture<'_, Option<(u64, u64)>> {
+        self.inner.space()
     }
 }

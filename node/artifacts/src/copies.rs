@@ -6,6 +6,7 @@
 use super::Artifacts;
 use super::peers::Candidate;
 use atelier_ports::RaftStatus;
+use atelier_state::State;
 use atelier_state::job::Digest;
 use atelier_state::limits::HOLDERS_MAX;
 use atelier_state::mutants::{self, Mutant};
@@ -24,11 +25,30 @@ pub(crate) struct Goal {
     pub(crate) copies: usize,
     /// The region of each labelled member; empty unless the labels name at least two regions.
     pub(crate) regions: BTreeMap<NodeId, String>,
+    /// They get no copies, and those that they have from earlier releases do not count.
+    pub(crate) witnesses: BTreeSet<NodeId>,
 }
 
 impl Goal {
+    pub(crate) fn new(copies: usize, status: &RaftStatus, state: &State) -> Goal {
+        let is_witness = |node: &NodeId| state.node(*node).is_some_and(|it| it.witness);
+        let (witnesses, others): (BTreeSet<_>, BTreeSet<_>) =
+            status.addresses.keys().copied().partition(is_witness);
+        let labelled = |node: &NodeId| Some((*node, state.region_of(*node)?.to_owned()));
+        let mut regions: BTreeMap<_, _> = others.iter().filter_map(labelled).collect();
+        if BTreeSet::from_iter(regions.values()).len() < 2 || mutants::is(Mutant::CopyInSameRegion)
+        {
+            regions.clear();
+        }
+        Goal { copies: copies.min(others.len().max(1)).min(HOLDERS_MAX), regions, witnesses }
+    }
+
+    fn count(&self, holders: &[NodeId]) -> usize {
+        holders.iter().filter(|node| !self.witnesses.contains(node)).count()
+    }
+
     pub(crate) fn is_met(&self, holders: &[NodeId]) -> bool {
-        holders.len() >= self.copies && !self.lacks_region(holders)
+        self.count(holders) >= self.copies && !self.lacks_region(holders)
     }
 
     /// Whether the loss of one region could take every copy. A node without a label may be anywhere.
@@ -41,7 +61,7 @@ impl Goal {
     }
 
     fn is_safe(&self, holders: &[NodeId]) -> bool {
-        holders.len() >= self.copies.min(COPIES_SAFE)
+        self.count(holders) >= self.copies.min(COPIES_SAFE)
     }
 
     /// Returns the index of the first candidate that brings `holders` closer to the goal.
@@ -54,7 +74,9 @@ impl Goal {
             covered.len() < 2 && !is_down(it) && region.is_some_and(|it| !covered.contains(it))
         };
         let adds_copy = |it: &Candidate| {
-            holders.len() < self.copies && is_open(it) && !(is_down(it) && self.is_safe(holders))
+            self.count(holders) < self.copies
+                && is_open(it)
+                && !(is_down(it) && self.is_safe(holders))
         };
         candidates.iter().position(adds_region).or_else(|| candidates.iter().position(adds_copy))
     }
@@ -62,15 +84,8 @@ impl Goal {
 
 impl Artifacts {
     pub(crate) fn goal(&self, status: &RaftStatus) -> Goal {
-        let state = self.parts.view.borrow().state.clone();
-        let labelled = |node: &NodeId| Some((*node, state.region_of(*node)?.to_owned()));
-        let mut regions: BTreeMap<_, _> = status.addresses.keys().filter_map(labelled).collect();
-        if BTreeSet::from_iter(regions.values()).len() < 2 || mutants::is(Mutant::CopyInSameRegion)
-        {
-            regions.clear();
-        }
-        let copies = self.settings.copies.min(status.voters.len().max(1)).min(HOLDERS_MAX);
-        Goal { copies, regions }
+        let copies = self.settings.copies.min(status.voters.len().max(1));
+        Goal::new(copies, status, &self.parts.view.borrow().state)
     }
 
     /// Sends copies until the goal is met or no candidate is left, and adds each to `holders`.
@@ -96,7 +111,12 @@ impl Artifacts {
                 requests.push(async move { (to.node, self.send(&to, digest, bytes).await) });
                 continue;
             }
-            let is_awaited = |it: &Candidate| !it.is_unresponsive || !goal.is_safe(holders);
+            // While a site is down, waiting for it would slow every job.
+            let is_awaited = |it: &Candidate| {
+                !it.is_unresponsive
+                    || holders.is_empty()
+                    || !goal.is_safe(holders) && !it.has_failed
+            };
             if expected.is_empty() && !overdue.iter().any(is_awaited) {
                 break;
             }
@@ -119,7 +139,7 @@ impl Artifacts {
         }
     }
 
-    /// Lists the other members: voters, then learners, then witnesses, and last those that may not
+    /// Lists the other members but witnesses: voters, then learners, and last those that may not
     /// respond. Each `turn` starts at another one, so that copies spread.
     pub(crate) fn candidates_for_copies(&self, status: &RaftStatus, turn: usize) -> Vec<Candidate> {
         let state = self.parts.view.borrow().state.clone();
@@ -130,7 +150,6 @@ impl Artifacts {
             let others: Vec<NodeId> = others.copied().collect();
             nodes.extend((0..others.len()).map(|place| others[(place + turn) % others.len()]));
         }
-        nodes.extend(status.addresses.keys().copied().filter(is_witness));
         self.peers.rank(self.parts.clock.now(), (status, &state), nodes)
     }
 }
@@ -142,7 +161,8 @@ mod tests {
     /// Nodes 1 and 2 are in the north, 3 is in the south, and 4 has no label.
     fn goal(copies: usize) -> Goal {
         let regions = [(1, "north"), (2, "north"), (3, "south")];
-        Goal { copies, regions: regions.map(|(id, name)| (NodeId(id), name.to_owned())).into() }
+        let regions = regions.map(|(id, name)| (NodeId(id), name.to_owned())).into();
+        Goal { copies, regions, ..Goal::default() }
     }
 
     fn next(goal: &Goal, holders: &[u64], down: &[u64]) -> Option<u64> {

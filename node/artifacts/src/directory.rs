@@ -160,6 +160,16 @@ impl Shelf for DirectoryShelf {
     fn remove(&self, digest: Digest) -> BoxFuture<'_, Result<(), ShelfError>> {
         self.beside(move |shelf| shelf.drop_file(digest))
     }
+
+    fn space(&self) -> BoxFuture<'_, Option<(u64, u64)>> {
+        let disk = self.beside(|shelf| Ok(rustix::fs::statvfs(&*shelf.directory).ok()));
+        Box::pin(async move {
+            // Some network file systems report no size.
+            let disk = disk.await.ok()?.filter(|disk| disk.f_blocks > 0)?;
+            let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
+            Some((bytes(disk.f_bavail), bytes(disk.f_blocks)))
+        })
+    }
 }
 
 fn write_flushed(path: &Path, bytes: &[u8]) -> io::Result<()> {

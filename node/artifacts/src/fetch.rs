@@ -28,7 +28,9 @@ impl Artifacts {
         };
         let bytes = match self.fetch_from_peers(digest).await {
             Err(_) if self.bucket.is_some() && self.is_archived(digest) => {
-                self.fetch_archived(digest).await?.bytes
+                let state = self.parts.view.borrow().state.clone();
+                let tenant = state.artifact_jobs(digest).next().map(|job| &*job.submit.tenant);
+                self.fetch_archived_of(digest, tenant).await?.bytes
             }
             fetched => fetched?,
         };

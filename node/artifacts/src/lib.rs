@@ -15,14 +15,17 @@ mod copies;
 mod decommission;
 mod directory;
 mod fetch;
+mod inventory;
 pub mod models;
 mod peers;
 mod repair;
+mod reserve;
 mod wire;
 
-pub use archive::ArchivedImage;
+pub use archive::{ArchivedImage, tenant_segment};
 pub use cache::CacheUsage;
 pub use directory::DirectoryShelf;
+pub use inventory::InventoryService;
 pub use wire::chunks_of;
 
 use atelier_engine::text_to_image::pictures_of;
@@ -171,6 +174,7 @@ pub struct Artifacts {
     cache: Option<Arc<Cache>>,
     // A leader has been known for at least one collection interval.
     has_stable_leader: AtomicBool,
+    is_at_reserve: AtomicBool,
     // Where the next copies begin, so that they spread.
     rotation: AtomicUsize,
     peers: PeerHealth,
@@ -197,6 +201,7 @@ impl Artifacts {
             bucket,
             cache,
             has_stable_leader,
+            is_at_reserve: AtomicBool::new(false),
             rotation,
             peers,
             replaced,
@@ -215,7 +220,7 @@ impl Artifacts {
     /// As [`KeepError`] tells.
     pub async fn put(&self, bytes: Bytes) -> Result<Digest, KeepError> {
         let digest = name_of(&bytes).await?;
-        self.parts.shelf.put(digest, bytes).await?;
+        self.store(digest, bytes).await?;
         Ok(digest)
     }
 
@@ -228,7 +233,7 @@ impl Artifacts {
         if got != expected {
             return Err(KeepError::Digest { expected, got });
         }
-        Ok(self.parts.shelf.put(expected, bytes).await?)
+        Ok(self.store(expected, bytes).await?)
     }
 
     /// Keeps bytes here and on as many other peers as the settings ask for, before the deadline;
@@ -239,13 +244,14 @@ impl Artifacts {
     /// As [`Artifacts::put`], and only where no other peer took it either.
     pub async fn keep(&self, bytes: Bytes) -> Result<Kept, KeepError> {
         let digest = name_of(&bytes).await?;
-        let kept_here = self.parts.shelf.put(digest, bytes.clone()).await;
+        let kept_here = self.store(digest, bytes.clone()).await;
         let status = self.parts.status.borrow().clone();
         let goal = self.goal(&status);
         let wanted = goal.copies;
         let mut holders = Vec::new();
         match &kept_here {
             Ok(()) => holders.push(status.node),
+            Err(_) if self.is_witness() => {}
             Err(error) => {
                 tracing::error!(node = %status.node, %digest, %error, "cannot keep an artifact here, others shall");
             }
@@ -369,6 +375,7 @@ impl Artifacts {
             () = self.run_collections() => {}
             () = self.run_repairs() => {}
             () = self.run_evictions() => {}
+            () = self.watch_space() => {}
         }
     }
 

@@ -33,16 +33,19 @@ mod versions;
 pub use service::FilesService;
 pub use upload::UploadError;
 
+use atelier_engine::text_to_image::loras_of;
 use atelier_net::channel_pool::Lines;
+use atelier_ports::blobs::BlobStore;
 use atelier_ports::model_store::{LocalModel, ModelStore, ModelStoreError};
 use atelier_ports::view::View;
 use atelier_ports::{Clock, RaftStatus, tasks};
+use atelier_state::State;
 use atelier_state::registry::{Blob, Manifest, StorageFaultKind};
 use futures_util::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 
@@ -80,6 +83,7 @@ pub struct Models {
     progress: progress::Progress,
     /// When a peer was last asked to copy each file. Old entries are dropped at each look.
     replicated: Mutex<BTreeMap<Blob, Duration>>,
+    bucket: OnceLock<Arc<dyn BlobStore>>,
 }
 
 impl Models {
@@ -98,8 +102,19 @@ impl Models {
             pace: pace::Pace::default(),
             progress: progress::Progress::default(),
             replicated: Mutex::default(),
+            bucket: OnceLock::new(),
             parts,
         })
+    }
+
+    /// Sets the object storage from which files are fetched that no node has. Only the first call counts.
+    pub fn set_bucket(&self, bucket: Arc<dyn BlobStore>) {
+        self.bucket.get_or_init(|| bucket);
+    }
+
+    /// Returns a path of the configured model or of `loras/` whose file system does not respond.
+    pub fn hung_path(&self) -> Option<PathBuf> {
+        self.store.borrowed.hung().or_else(|| self.library.hung())
     }
 
     /// Reads the start of a stored file, such as a safetensors header.
@@ -157,6 +172,14 @@ impl ModelStore for Models {
     fn collect(&self, wanted: BTreeSet<Blob>, released: BTreeSet<Blob>) -> BoxFuture<'_, ()> {
         Box::pin(self.store.collect(wanted, released))
     }
+}
+
+/// Lists the files of the LoRAs that unfinished jobs use. Its cost grows with the number of jobs.
+pub fn loras_of_unfinished_jobs(state: &State) -> BTreeSet<Blob> {
+    let ids = state.delayed().map(|(id, _)| id).chain(state.leases().map(|(id, _)| id));
+    let jobs = state.queued().map(|(_, job)| job).chain(ids.filter_map(|id| state.job(id)));
+    let loras = jobs.flat_map(|job| loras_of(&job.submit.kind, &job.submit.parameters));
+    loras.flat_map(|files| files.blobs()).collect()
 }
 
 fn disk_error(detail: String) -> ModelStoreError {

@@ -21,6 +21,14 @@ pub(crate) struct Candidate {
     pub(crate) has_failed: bool,
 }
 
+impl Candidate {
+    /// Describes a peer that is called by other means than its address.
+    pub(crate) fn responsive(node: NodeId) -> Candidate {
+        let address = String::new();
+        Candidate { node, address, is_witness: false, is_unresponsive: false, has_failed: false }
+    }
+}
+
 /// The leader's last report and this node's own recent failures.
 pub(crate) struct PeerHealth {
     /// How long a failure or a report counts.

@@ -7,6 +7,7 @@ use super::copies::Goal;
 use super::{Artifacts, until};
 use atelier_ports::RaftStatus;
 use atelier_ports::blob_store::ShelfError;
+use atelier_ports::tasks;
 use atelier_state::job::Digest;
 use atelier_state::limits::HOLDERS_MAX;
 use atelier_state::roster::NodeId;
@@ -70,14 +71,22 @@ impl Artifacts {
         // Read before the listing, so that an artifact which is stored meanwhile stays counted.
         let exposed = self.exposed().clone();
         let here = self.parts.shelf.list().await?;
-        let here: BTreeSet<Digest> = here.into_iter().map(|(digest, _)| digest).collect();
+        let index = move || BTreeSet::from_iter(here.into_iter().map(|(digest, _)| digest));
+        let here = tasks::blocking(index).await.expect("a walk does not panic");
         self.replaced().retain(|digest, _| here.contains(digest));
+        let inputs = self.inputs_among(here.clone()).await;
+        self.locate(&Vec::from_iter(inputs.iter().copied()), status).await;
         self.exposed().retain(|digest, _| !exposed.contains_key(digest));
         let unresponsive = self.unresponsive();
         let mut short = Vec::new();
-        for digest in here.into_iter().filter(|digest| !self.is_archived(*digest)) {
-            // The log does not name the holders of an input image.
-            let holders = self.holders(digest, status).or_else(|| exposed.get(&digest).cloned());
+        for digest in here {
+            tokio::task::coop::consume_budget().await;
+            let holders = match inputs.contains(&digest) {
+                true => Some(self.located(digest, status)),
+                false if self.is_archived(digest) => None,
+                // An upload has no job yet.
+                false => self.holders(digest, status).or_else(|| exposed.get(&digest).cloned()),
+            };
             let Some(mut holders) = holders else { continue };
             if holders.is_empty() {
                 // Every named holder has left, and this node does not know of other later copies.
@@ -159,6 +168,24 @@ impl Artifacts {
             }
         }
         Some(holders)
+    }
+
+    /// Returns this node and the members that it has found or given an artifact, by id.
+    pub(crate) fn located(&self, digest: Digest, status: &RaftStatus) -> Vec<NodeId> {
+        let mut holders = self.replaced().get(&digest).cloned().unwrap_or_default();
+        holders.retain(|node| status.addresses.contains_key(node));
+        holders.insert(status.node);
+        holders.into_iter().collect()
+    }
+
+    /// Returns those of some artifacts that a job has as its input image or mask.
+    pub(crate) async fn inputs_among(&self, mut digests: BTreeSet<Digest>) -> BTreeSet<Digest> {
+        let others = self.without_inputs(digests.clone()).await;
+        let select = move || {
+            digests.retain(|digest| !others.contains(digest));
+            digests
+        };
+        tasks::blocking(select).await.expect("a walk does not panic")
     }
 
     fn unresponsive(&self) -> BTreeSet<NodeId> {

@@ -189,7 +189,7 @@ async fn reaching_the_limit_starts_an_eviction_that_spares_fresh_uploads() {
 }
 
 #[tokio::test]
-async fn a_damaged_archived_image_is_named_and_never_served() {
+async fn a_damaged_archived_image_is_never_served_and_the_error_names_no_tenant() {
     let node = Node::new();
     let digest = node.generate(1).await;
     assert_eq!(node.artifacts.fetch_archived(digest).await, Err(FetchError::NotFound(digest)));
@@ -197,5 +197,5 @@ async fn a_damaged_archived_image_is_named_and_never_served() {
     assert_eq!(node.artifacts.fetch_archived(digest).await.unwrap().tenant, "a");
     node.blobs.put("results/a/1/0.png", image(2)).await.unwrap();
     let error = node.artifacts.fetch_archived(digest).await.unwrap_err().to_string();
-    assert!(error.contains("results/a/1/0.png is damaged"), "{error}");
+    assert!(error.contains("damaged") && !error.contains("results/"), "{error}");
 }

@@ -1,4 +1,8 @@
 //! Verifies credentials against the access policy.
+//!
+//! The applied policy may be out of date. Once a cluster has keys, a node therefore serves jobs and
+//! admin actions only while a leader has recently confirmed its state. A node that has lost its state
+//! asks its peers whether the cluster is closed.
 
 use crate::anonymous::Tally;
 use crate::signed_url::Signer;
@@ -8,14 +12,14 @@ use atelier_ports::view::View;
 use atelier_proto::credentials::{Fingerprint, node_credential};
 use atelier_proto::peer::v1::AnonymousUse;
 use atelier_state::Digest;
-use atelier_state::auth::{ApiKey, Auth, Role};
+use atelier_state::auth::{Anonymous, ApiKey, Auth, Role};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How long a node of a closed cluster serves jobs and images without hearing of revocations.
+/// How long a node of a cluster with keys serves jobs and images without hearing of revocations.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(60);
 /// How often a request in progress is checked again. Waking every stream for every log entry
 /// would cost more.
@@ -45,9 +49,13 @@ struct Shared {
     /// Compares in constant time.
     node_credential: Option<blake3::Hash>,
     signer: Signer,
-    has_caught_up: AtomicBool,
-    /// When the state was last known to be current, or else when the node started.
-    caught_up_at: Mutex<Duration>,
+    /// When the state was last known to be current; `None` until that happens after the start.
+    caught_up_at: Mutex<Option<Duration>>,
+    started_empty: bool,
+    has_asked_peers: AtomicBool,
+    is_closed_on_a_peer: AtomicBool,
+    /// Whether a peer has shown that the key of `initial` is revoked.
+    is_initial_revoked: AtomicBool,
     anonymous: Mutex<Tally>,
 }
 
@@ -84,7 +92,7 @@ pub enum Denial {
     NotANode,
     /// The key's role lacks a permission.
     Forbidden(Role, Permission),
-    /// The node started empty and has not caught up, so the cluster may be closed.
+    /// The node has not caught up since its start, so the caller may have lost access.
     NotCaughtUp,
     /// The node has had no leader for too long, so the key may be revoked by now.
     CutOff,
@@ -103,15 +111,16 @@ impl Authenticator {
     pub fn new(parts: AuthenticatorParts<'_>) -> Authenticator {
         let AuthenticatorParts { view, clock, cluster_token, admin_key } = parts;
         let credential = (!cluster_token.is_empty()).then(|| node_credential(cluster_token));
-        // Every member of a closed cluster has the token and answered when it was closed. So only
-        // a node with a token that starts from an empty state can take a closed cluster for open.
-        let has_caught_up = cluster_token.is_empty() || view.borrow().state.applied().0 > 0;
+        let started_empty = view.borrow().state.applied().0 == 0;
         Authenticator(Arc::new(Shared {
             initial: admin_key.map(|key| Arc::new(Auth::closed_with(first_admin(key)))),
             node_credential: credential.and_then(|hex| blake3::Hash::from_hex(hex).ok()),
             signer: Signer::new(cluster_token),
-            has_caught_up: AtomicBool::new(has_caught_up),
-            caught_up_at: Mutex::new(clock.now()),
+            caught_up_at: Mutex::default(),
+            started_empty,
+            has_asked_peers: AtomicBool::new(false),
+            is_closed_on_a_peer: AtomicBool::new(false),
+            is_initial_revoked: AtomicBool::new(false),
             anonymous: Mutex::default(),
             view,
             clock,
@@ -125,6 +134,23 @@ impl Authenticator {
         self.0.initial.as_ref().filter(|_| !replicated.is_configured).unwrap_or(replicated).clone()
     }
 
+    /// Returns what callers without a key may do. Until this node has caught up, that is nothing if
+    /// a peer says that the cluster is closed.
+    pub fn anonymous(&self) -> Anonymous {
+        let is_outdated = self.0.is_closed_on_a_peer.load(Ordering::Acquire);
+        match self.policy().anonymous {
+            Anonymous::Admin if is_outdated && !self.has_confirmation() => Anonymous::None,
+            level => level,
+        }
+    }
+
+    /// Returns the identity that [`Authenticator::check`] gave a request. One that was never checked
+    /// has no access, unless the cluster is open and so needs no check.
+    pub fn or_unchecked(&self, checked: Option<&Identity>) -> Identity {
+        let is_open = || self.anonymous() == Anonymous::Admin && self.check_current().is_ok();
+        checked.cloned().unwrap_or_else(|| Identity::Anonymous(is_open().then_some(Role::Admin)))
+    }
+
     /// Identifies the sender of a request and checks its permission.
     ///
     /// # Errors
@@ -133,10 +159,11 @@ impl Authenticator {
         if self.is_node_credential(attempt.node_credential) {
             return Ok(Identity::Node);
         }
-        let (policy, permission) = (self.policy(), attempt.rule.permission);
-        let anonymous = Identity::Anonymous(policy.anonymous.role());
+        let (policy, permission, level) =
+            (self.policy(), attempt.rule.permission, self.anonymous());
+        let anonymous = Identity::Anonymous(level.role());
         if permission == Permission::Node {
-            let is_allowed = !policy.is_closed() && !attempt.rule.is_recovery();
+            let is_allowed = level == Anonymous::Admin && !attempt.rule.is_recovery();
             return if is_allowed { Ok(anonymous) } else { Err(Denial::NotANode) };
         }
         if attempt.rule.ignores_keys() {
@@ -150,11 +177,19 @@ impl Authenticator {
             _ if !identity.may(permission) => return Err(Denial::KeyRequired),
             _ => {}
         }
-        if permission == Permission::Generate && policy.is_closed() && self.is_cut_off() {
-            return Err(Denial::CutOff);
+        if !attempt.rule.works_without_quorum() {
+            self.check_current()?;
+        }
+        let has_asked = self.0.has_asked_peers.load(Ordering::Acquire);
+        if identity.key().is_some() && self.relies_on_configuration() {
+            if self.0.is_initial_revoked.load(Ordering::Acquire) {
+                return Err(Denial::WrongKey);
+            } else if !has_asked {
+                return Err(Denial::NotCaughtUp);
+            }
         }
         if identity.key().is_none() && permission != Permission::Open {
-            if !permission.is_granted_to(Role::View) && !self.has_caught_up() {
+            if self.has_token() && !policy.is_closed() && !has_asked && !self.has_confirmation() {
                 return Err(Denial::NotCaughtUp);
             }
             let now_ms = self.0.clock.wall_ms();
@@ -181,6 +216,12 @@ impl Authenticator {
                 Err(Denial::BadSignature)
             }
             _ if key.is_expired(now_ms) => Err(Denial::ExpiredKey),
+            // The request's stream, and the URLs that are signed for it, end with its signature.
+            Credential::Signed(signature) => {
+                let until_ms = signature.expires_s.saturating_mul(1_000);
+                let expires_ms = if key.is_expired(until_ms) { key.expires_ms } else { until_ms };
+                Ok(Some(Arc::new(ApiKey { expires_ms, ..ApiKey::clone(key) })))
+            }
             _ => Ok(Some(key.clone())),
         }
     }
@@ -198,10 +239,14 @@ impl Authenticator {
         }
     }
 
-    fn recheck(&self, identity: &Identity) -> Result<(), Denial> {
-        let policy = self.policy();
+    /// Checks that an identity which was admitted still has its access.
+    ///
+    /// # Errors
+    /// The reason why it has not.
+    pub fn recheck(&self, identity: &Identity) -> Result<(), Denial> {
+        let (policy, level) = (self.policy(), self.anonymous());
         match identity {
-            Identity::Anonymous(role) if policy.is_closed() && policy.anonymous.role() != *role => {
+            Identity::Anonymous(role) if level != Anonymous::Admin && level.role() != *role => {
                 Err(Denial::KeyRequired)
             }
             Identity::Key(key) if key.is_expired(self.0.clock.wall_ms()) => Err(Denial::ExpiredKey),
@@ -224,6 +269,22 @@ impl Authenticator {
         identity.key().map(sign).unwrap_or_default()
     }
 
+    /// As [`Authenticator::until_revoked`], but also resolves once this node is cut off, unless the
+    /// request's rule works without a quorum.
+    ///
+    /// # Cancel safety
+    /// Changes nothing.
+    pub async fn until_denied(self, identity: Identity, rule: Rule) -> Denial {
+        loop {
+            self.0.clock.sleep(RECHECK_INTERVAL).await;
+            let current =
+                || if rule.works_without_quorum() { Ok(()) } else { self.check_current() };
+            if let Err(denial) = self.recheck(&identity).and_then(|()| current()) {
+                return denial;
+            }
+        }
+    }
+
     /// Returns the callers that were admitted without a key, most recent first.
     pub fn anonymous_uses(&self) -> Vec<AnonymousUse> {
         lock(&self.0.anonymous).entries()
@@ -242,17 +303,58 @@ impl Authenticator {
 
     /// Records that the applied state has reached the leader's read index.
     pub fn note_caught_up(&self) {
-        *lock(&self.0.caught_up_at) = self.0.clock.now();
-        self.0.has_caught_up.store(true, Ordering::Release);
+        *lock(&self.0.caught_up_at) = Some(self.0.clock.now());
     }
 
-    /// Whether the node can trust an open policy in its state.
+    /// Records that the peers were asked, and whether one said that the cluster is closed.
+    pub fn note_peers_asked(&self, is_closed: bool) {
+        self.0.is_closed_on_a_peer.fetch_or(is_closed, Ordering::AcqRel);
+        self.0.has_asked_peers.store(true, Ordering::Release);
+    }
+
+    /// Whether the only key that this node knows is the one in its configuration.
+    pub fn relies_on_configuration(&self) -> bool {
+        let is_replicated = self.0.view.borrow().state.auth().is_configured;
+        self.0.initial.is_some() && !is_replicated && !self.has_confirmation()
+    }
+
+    /// Records the ids of the cluster's keys, as a peer has listed them.
+    pub fn note_keys_of_a_peer(&self, ids: &[u64]) {
+        let is_revoked = self.0.initial.iter().any(|it| it.keys.keys().any(|id| !ids.contains(id)));
+        self.0.is_initial_revoked.fetch_or(is_revoked && !ids.is_empty(), Ordering::AcqRel);
+    }
+
+    /// Whether a leader has confirmed this node's state since its start.
+    pub fn has_confirmation(&self) -> bool {
+        lock(&self.0.caught_up_at).is_some()
+    }
+
+    /// Whether the node can trust the policy in its state, apart from being cut off.
     pub fn has_caught_up(&self) -> bool {
-        self.0.has_caught_up.load(Ordering::Acquire)
+        self.check_current() != Err(Denial::NotCaughtUp)
     }
 
-    fn is_cut_off(&self) -> bool {
-        self.0.clock.now().saturating_sub(*lock(&self.0.caught_up_at)) > CUT_OFF_AFTER
+    /// Whether access may be taken away while this node does not hear of it.
+    ///
+    /// Closing a cluster needs every member to have the token and to have applied an admin key.
+    pub fn needs_confirmation(&self) -> bool {
+        let policy = self.policy();
+        policy.is_closed() || self.has_token() && policy.is_configured
+    }
+
+    /// Checks that the policy is recent enough to serve jobs and admin actions.
+    ///
+    /// # Errors
+    /// `NotCaughtUp` or `CutOff`.
+    pub fn check_current(&self) -> Result<(), Denial> {
+        let caught_up_at = *lock(&self.0.caught_up_at);
+        match caught_up_at.map(|at| self.0.clock.now().saturating_sub(at)) {
+            None if self.needs_confirmation() || self.has_token() && self.0.started_empty => {
+                Err(Denial::NotCaughtUp)
+            }
+            Some(age) if age > CUT_OFF_AFTER && self.needs_confirmation() => Err(Denial::CutOff),
+            _ => Ok(()),
+        }
     }
 }
 

@@ -1,16 +1,15 @@
 //! Who a request comes from, and what each role allows.
 
-use atelier_state::auth::{ApiKey, Role};
+use atelier_state::auth::{Anonymous, ApiKey, Caller, Role};
 use std::sync::Arc;
 
 /// The tenant of anonymous callers that may only generate.
 const ANONYMOUS_TENANT: &str = "default";
 
 /// The authenticated sender of a request. The transports put it in the request's extensions.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Identity {
     /// This node itself, or a caller that knows the cluster token.
-    #[default]
     Node,
     /// A caller without a key, with the role that the cluster gives to such callers.
     Anonymous(Option<Role>),
@@ -64,7 +63,26 @@ impl Permission {
     }
 }
 
+impl Default for Identity {
+    /// A request that nothing has authenticated has no access.
+    fn default() -> Identity {
+        Identity::Anonymous(None)
+    }
+}
+
 impl Identity {
+    /// Returns how a command names this caller; `None` for a node.
+    pub fn caller(&self) -> Option<Caller> {
+        match self {
+            Identity::Node => None,
+            Identity::Key(key) => Some(Caller::Key(key.id)),
+            Identity::Anonymous(role) => {
+                let level = Anonymous::ALL.into_iter().find(|level| level.role() == *role);
+                Some(Caller::Anonymous(level.unwrap_or_default()))
+            }
+        }
+    }
+
     /// Returns the caller's role, if it has one.
     pub fn role(&self) -> Option<Role> {
         match self {

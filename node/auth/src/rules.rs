@@ -16,6 +16,15 @@ const SIGNED: [&str; 4] = [
 /// The open routes that verify a key if there is one.
 const WHO_AM_I: [&str; 2] = ["GET /api/v1/auth/whoami", "/atelier.client.v1.Auth/WhoAmI"];
 
+/// The admin actions that matter most without a quorum. They show and change no replicated data.
+const WITHOUT_QUORUM: [&str; 5] = [
+    "/atelier.client.v1.Atelier/BackUp",
+    "/atelier.client.v1.Atelier/TakeSnapshot",
+    "/atelier.client.v1.Backups/StartBackup",
+    "/atelier.client.v1.Backups/WaitBackup",
+    "/atelier.client.v1.Regions/Unmute",
+];
+
 /// One row of the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rule {
@@ -45,6 +54,11 @@ impl Rule {
     /// Whether API keys are not even verified, so that a stale key cannot fail a probe.
     pub fn ignores_keys(self) -> bool {
         self.permission == Node || (self.permission == Open && !WHO_AM_I.contains(&self.route))
+    }
+
+    /// Whether a node that may have missed a revocation serves it, so that an operator can diagnose.
+    pub(crate) fn works_without_quorum(self) -> bool {
+        matches!(self.permission, Open | Any | View) || WITHOUT_QUORUM.contains(&self.route)
     }
 
     /// Whether it requires the node credential even in an open cluster.
@@ -265,6 +279,7 @@ const RPCS: &[(&str, Permission)] = &[
     ("/atelier.peer.v1.Files/GetTransfer", Node),
     ("/atelier.peer.v1.Files/ListLibrary", Node),
     ("/atelier.peer.v1.Files/ImportLora", Node),
+    ("/atelier.peer.v1.Inventory/FindArtifacts", Node),
     ("/atelier.peer.v1.Credentials/Inspect", Node),
     ("/atelier.peer.v1.Relay/Attach", Node),
 ];

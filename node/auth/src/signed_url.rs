@@ -13,7 +13,7 @@ const STABLE_S: u64 = 600;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Signature {
     pub(crate) key: u64,
-    expires_s: u64,
+    pub(crate) expires_s: u64,
     /// Compares in constant time.
     mac: blake3::Hash,
 }
@@ -48,9 +48,14 @@ impl Signer {
         Signer(blake3::derive_key("atelier signed URL v1", cluster_token.as_bytes()))
     }
 
-    /// Returns the query string, with its `?`, that lets a GET of `path` act as `key`.
+    /// Returns the query string, with its `?`, that lets a GET of `path` act as `key`. It does not
+    /// outlive the key.
     pub(crate) fn sign(&self, key: &ApiKey, path: &str, now_ms: u64) -> String {
         let expires_s = now_ms / 1_000 / STABLE_S * STABLE_S + LIFETIME_S;
+        let expires_s = match key.expires_ms {
+            0 => expires_s,
+            key_expires_ms => expires_s.min(key_expires_ms.div_ceil(1_000)),
+        };
         let mac = self.mac(key, path, expires_s);
         format!("?key={:016x}&expires={expires_s}&signature={mac}", key.id)
     }

@@ -4,7 +4,7 @@
 //!   backlog ──► PNG files ──► job.json ──► index objects ──► SetArchive(Archived)
 //! ```
 //!
-//! Every object follows from its job, so repeating a step, on any node, is harmless. The leader
+//! Every object is written once and read back, so repeating a step, on any node, is harmless. The leader
 //! archives at once. Other nodes take over jobs that have waited, which covers a leader that has no
 //! storage or cannot reach it. Nothing here runs on the path of a submission.
 
@@ -14,14 +14,16 @@ mod read;
 mod schedule;
 #[cfg(test)]
 mod tests;
+mod write;
 
+use crate::{BucketError, agreement};
 use atelier_artifacts::{Artifacts, FetchError};
 use atelier_ports::blobs::{BlobError, BlobStore};
 use atelier_ports::view::View;
 use atelier_ports::{Clock, RaftStatus};
 use atelier_state::{Archive, Command, Job, SetArchive};
 use futures_util::future::{BoxFuture, join_all};
-use layout::{Entry, Key};
+use layout::Writer;
 use schedule::Schedule;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -55,23 +57,37 @@ pub struct ArchiverParts {
 pub struct Archiver {
     parts: ArchiverParts,
     schedule: Mutex<Schedule>,
+    /// The cluster's name with its lineage.
+    cluster: String,
 }
 
 /// Why a job was not archived.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
     #[error(transparent)]
-    Storage(#[from] BlobError),
+    Storage(#[from] BucketError),
     #[error(transparent)]
     Image(#[from] FetchError),
     #[error("cannot mark it as archived: {0}")]
     Mark(String),
 }
 
+impl From<BlobError> for Failure {
+    fn from(error: BlobError) -> Failure {
+        Failure::Storage(error.into())
+    }
+}
+
 impl Archiver {
     /// Creates the archiver of a node that has object storage.
     pub fn new(parts: ArchiverParts) -> Archiver {
-        Archiver { parts, schedule: Mutex::default() }
+        Archiver { parts, schedule: Mutex::default(), cluster: String::new() }
+    }
+
+    /// Sets the cluster's name with its lineage, which tells its results from a restored copy's.
+    #[must_use]
+    pub fn of_cluster(self, cluster: String) -> Archiver {
+        Archiver { cluster, ..self }
     }
 
     /// Archives the backlog until `shutdown`.
@@ -115,30 +131,18 @@ impl Archiver {
     }
 
     async fn archive(&self, job: &Job) -> Result<(), Failure> {
-        let (blobs, directory) = (&self.parts.blobs, layout::directory(job));
-        let (mut stored, mut entries) = (Vec::new(), Vec::new());
-        for image in document::images(job) {
-            let bytes = match self.parts.artifacts.fetch(image.digest).await {
-                // A lost input must not cost the results.
-                Err(FetchError::NotFound(_)) if image.seed.is_none() => continue,
-                fetched => fetched?,
-            };
-            let object = format!("{directory}/{}", image.file);
-            blobs.put(&object, bytes).await?;
-            entries.push((Key::Image(image.digest), Entry::new(job, object, image.digest)));
-            stored.push(image);
-        }
-        let (object, json) = (format!("{directory}/job.json"), document::encode(job, &stored));
-        let digest = atelier_artifacts::digest_of(&json).await;
-        blobs.put(&object, json).await?;
-        entries.push((Key::Job(job.id()), Entry::new(job, object, digest)));
-        for (key, entry) in entries {
-            for tenant in [Some(&*job.submit.tenant), None] {
-                blobs.put(&key.name(tenant), entry.encode()).await?;
-            }
-        }
+        let (state, node) =
+            (self.parts.view.borrow().state.clone(), self.parts.status.borrow().node);
+        agreement::check_location(&state, node, &*self.parts.blobs)
+            .map_err(BucketError::Settings)?;
+        drop(state);
+        self.write(job).await?;
         let mark = SetArchive { job: job.id(), archive: Archive::Archived };
         (self.parts.propose)(Command::SetArchive(mark)).await.map_err(Failure::Mark)
+    }
+
+    fn writer(&self) -> Writer<'_> {
+        Writer { id: self.parts.view.borrow().state.cluster().id, lineage: &self.cluster }
     }
 
     fn schedule(&self) -> MutexGuard<'_, Schedule> {

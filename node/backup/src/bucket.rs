@@ -11,6 +11,7 @@
 //! deletes whole weeks and needs no reference counts. Nodes hold only public keys.
 
 mod encryption;
+mod folder;
 mod layout;
 mod prune;
 mod read;
@@ -24,12 +25,14 @@ mod write;
 pub use encryption::{Identities, Recipients};
 pub use read::Selection;
 pub(crate) use read::Source;
+pub(crate) use write::put_verified;
 
-use crate::{BackupParts, BackupSettings};
+use crate::owner::{Found, Owner, check_current, other_clusters};
+use crate::{BackupParts, BackupSettings, agreement};
 use atelier_artifacts::models::Models;
-use atelier_ports::backups::{BucketBackupService, Standing, StoredBackup};
+use atelier_ports::backups::{BucketBackupService, Notices, Standing, StoredBackup};
 use atelier_ports::blobs::{BlobError, BlobStore};
-use atelier_ports::lineage::base_of;
+use atelier_ports::lineage::{base_of, generation_of};
 use atelier_state::NodeId;
 use futures_util::future::BoxFuture;
 use layout::{BACKUPS, Catalog, describe, url};
@@ -50,7 +53,7 @@ pub enum BucketError {
     /// A call to the storage failed.
     #[error(transparent)]
     Store(#[from] BlobError),
-    /// The storage cannot be opened with these settings.
+    /// The storage cannot be opened with these settings, or this node may not write to it.
     #[error("{0}")]
     Settings(String),
     /// A model file cannot be transferred, or is damaged.
@@ -72,8 +75,8 @@ pub enum BucketError {
         "there is no complete backup at {0}; give the cluster's storage.url, or a backup's URL"
     )]
     NoBackup(String),
-    /// The URL matches the backups of these clusters.
-    #[error("several clusters have backups there; choose one:\n  {}", .0.join("\n  "))]
+    /// The URL or path matches the backups of several clusters; each text begins with one's place.
+    #[error("several clusters have backups there; give one of these:\n  {}", .0.join("\n  "))]
     SeveralClusters(Vec<String>),
     /// No identity matches these recipients.
     #[error(
@@ -111,6 +114,7 @@ pub struct BucketBackups {
     cluster: String,
     requests: watch::Sender<Requests>,
     standing: watch::Sender<Standing>,
+    notices: watch::Sender<Notices>,
 }
 
 impl BucketBackups {
@@ -122,8 +126,18 @@ impl BucketBackups {
         cluster: String,
     ) -> BucketBackups {
         let requests = watch::Sender::new(Requests::new(parts.clock.wall_ms()));
-        let standing = watch::Sender::default();
-        BucketBackups { parts, store, models, report, settings, cluster, requests, standing }
+        let (standing, notices) = Default::default();
+        BucketBackups {
+            parts,
+            store,
+            models,
+            report,
+            settings,
+            cluster,
+            requests,
+            standing,
+            notices,
+        }
     }
 
     /// Makes backups when they are due or requested, until `shutdown`.
@@ -139,16 +153,50 @@ impl BucketBackups {
         self.parts.status.borrow().node
     }
 
-    async fn catalog(&self) -> Result<Catalog, BucketError> {
-        Catalog::read(&*self.store, &format!("{BACKUPS}/{}", self.cluster)).await
+    fn owner(&self) -> Option<Owner> {
+        Owner::of(&self.parts.view.borrow().state)
+    }
+
+    /// Describes the backups of every cluster with this one's name.
+    async fn namesakes(&self) -> Result<Vec<Found>, BucketError> {
+        let is_namesake = |lineage: &str| base_of(lineage) == base_of(&self.cluster);
+        let catalogs = Catalog::read_all(&*self.store, is_namesake).await?;
+        Ok(catalogs.iter().flat_map(|catalog| catalog.found(&*self.store)).collect())
+    }
+
+    async fn look_for_other_clusters(&self) {
+        let owner = self.owner();
+        // A node that has just joined does not know its cluster's id yet.
+        if owner.is_none() && !self.parts.status.borrow().follows_closely() {
+            return;
+        }
+        match self.namesakes().await {
+            Ok(found) => {
+                let others = other_clusters(&found, &self.cluster, owner);
+                self.notices.send_modify(|notices| notices.other_clusters = others);
+            }
+            Err(error) => tracing::debug!(%error, "cannot list the backups of other clusters"),
+        }
     }
 
     /// Makes a backup, applies the retention, and updates `catalog`.
     async fn make(&self, catalog: &mut Catalog, full: bool) -> Result<StoredBackup, BucketError> {
-        *catalog = self.catalog().await?;
-        let now_ms = self.parts.clock.wall_ms();
-        let plan = schedule::plan(catalog, &self.settings, &self.cluster, now_ms, full);
-        let (name, done) = self.announced(self.write(catalog, plan)).await?;
+        let owned = Owner::with_state(&self.parts.view, &*self.parts.clock).await;
+        let (owner, state) = owned.map_err(|why| BucketError::Settings(why.to_owned()))?;
+        agreement::check_location(&state, self.node(), &*self.store)
+            .and_then(|()| agreement::check_encryption(&state, self.node(), &self.settings))
+            .map_err(BucketError::Settings)?;
+        *catalog = self.claim(owner).await?;
+        let (state, is_first) =
+            (self.parts.view.borrow().state.clone(), catalog.finished.is_empty());
+        let newest_index = catalog.newest().map_or(0, |(_, done)| done.log_index);
+        check_current(&state, newest_index).map_err(BucketError::Settings)?;
+        let plan = schedule::plan(catalog, &self.settings, self.parts.clock.wall_ms(), full);
+        let (name, done) =
+            self.announced(&catalog.folder, self.write(catalog, plan, state)).await?;
+        if is_first && owner.id != 0 {
+            self.withdraw_claim(owner).await;
+        }
         let (made, kind) = (describe(url(&*self.store, &name.directory()), Ok(&done)), done.kind);
         tracing::info!(
             backup = made.place,
@@ -159,10 +207,22 @@ impl BucketBackups {
         );
         catalog.finished.insert(name, Ok(done));
         self.report(catalog, None);
-        if let Err(error) = self.prune(catalog).await {
-            tracing::warn!(%error, "cannot delete old backups");
-        }
+        self.apply_retention(catalog).await;
         Ok(made)
+    }
+
+    /// Prunes, and notes what keeps old backups in the bucket.
+    async fn apply_retention(&self, catalog: &Catalog) {
+        // Without a leader, the state may lack jobs whose images must stay.
+        if !self.parts.status.borrow().is_led() {
+            return;
+        }
+        let failed = self.prune(catalog).await.err().map(|error| error.to_string());
+        if let Some(error) = &failed {
+            tracing::warn!(storage = self.store.location(), error, "cannot delete old backups");
+        }
+        let keeps = self.store.keeps_deleted(&format!("{BACKUPS}/{}", catalog.folder)).await;
+        self.notices.send_modify(|it| (it.prune_failed, it.keeps_deleted) = (failed, keeps));
     }
 
     /// Publishes the newest backup, and the last failure if there is one.
@@ -170,6 +230,10 @@ impl BucketBackups {
         if let Some(error) = &failed {
             tracing::warn!(storage = self.store.location(), error, "backup failed");
         }
+        self.publish(catalog, failed);
+    }
+
+    fn publish(&self, catalog: &Catalog, failed: Option<String>) {
         let newest = catalog.newest().map(|(_, done)| done);
         let standing = Standing {
             newest_ms: newest.map_or(0, |done| done.made_ms),
@@ -217,15 +281,30 @@ impl BucketBackupService for BucketBackups {
 
     fn list(&self) -> BoxFuture<'_, Result<Vec<StoredBackup>, String>> {
         Box::pin(async {
-            // Every lineage: after a restore, the earlier backups are the only ones.
-            let catalog = Catalog::read(&*self.store, BACKUPS).await;
-            let catalog = catalog.map_err(|error| error.to_string())?;
-            let described = catalog
-                .finished
-                .iter()
-                .filter(|(name, _)| base_of(&name.week.cluster) == base_of(&self.cluster))
-                .map(|(name, done)| describe(url(&*self.store, &name.directory()), done.as_ref()));
-            Ok(described.collect())
+            let (owner, generation) = (self.owner(), generation_of(&self.cluster));
+            // After a restore, the backups of earlier lineages are the only ones.
+            let is_own = |it: &Found| {
+                let is_earlier = generation_of(&it.lineage) < generation;
+                let made = owner.is_some_and(|owner| owner.made(it.id, it.backup.log_index));
+                made && (is_earlier || it.lineage == self.cluster) || is_earlier && it.id == 0
+            };
+            let found = self.namesakes().await.map_err(|error| error.to_string())?;
+            Ok(found.into_iter().filter(is_own).map(|it| it.backup).collect())
         })
+    }
+
+    fn refresh(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            let before = self.standing.borrow().clone();
+            let (catalog, ()) = tokio::join!(self.catalog(), self.look_for_other_clusters());
+            // A backup that ended meanwhile has published a newer status.
+            if let Some(catalog) = catalog.ok().filter(|_| *self.standing.borrow() == before) {
+                self.publish(&catalog, before.failed);
+            }
+        })
+    }
+
+    fn notices(&self) -> Notices {
+        self.notices.borrow().clone()
     }
 }

@@ -1,10 +1,13 @@
-//! Lists and prunes the backup directory of one node.
+//! Finds, lists and prunes the backups in `backup.directory`.
 //!
-//! Owns the names. Pictures lie there as on the shelf of a peer, each once, however many backups name it.
+//! The first cluster to use a node's folder records its id there, and every later one with that
+//! name gets a subfolder. Each image is stored once, however many backups name it.
 
 use super::file::{Head, UNFINISHED};
+use super::owner::{Chosen, Found, Owner, Preference, choose, format_id, id_of_folder, parse_id};
 use super::{RestoreError, blocking};
 use atelier_artifacts::DirectoryShelf;
+use atelier_blobs::DirectoryBlobs;
 use atelier_ports::backups::StoredBackup;
 use atelier_ports::blob_store::Shelf;
 use atelier_raft::base_of;
@@ -12,31 +15,34 @@ use atelier_state::{Digest, LogIndex, NodeId};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-/// How the name of a backup ends.
+/// The extension of a backup file.
 const BACKUP: &str = "backup";
-/// Where the pictures lie.
+/// The folder of the images.
 const PICTURES: &str = "pictures";
+/// The file with the id of the cluster that a node's folder belongs to.
+const CLUSTER_ID: &str = "cluster-id";
 
-/// One node's directory below the one that peers may share.
+/// The folder that one node of one cluster backs up to.
 pub(super) struct Place {
     directory: PathBuf,
     shelf: DirectoryShelf,
 }
 
 impl Place {
-    /// Opens the directory, makes it where it is missing, and drops what unfinished writes left. Blocks.
+    /// Opens or creates the folder, and removes what unfinished writes left. Blocks.
     ///
     /// # Errors
-    /// When it cannot be made or read, or when there is nothing above it: a disk may not be mounted.
-    pub(super) fn open(above: &Path, cluster: &str, node: NodeId) -> io::Result<Place> {
-        if !above.is_dir() {
-            let why = "there is no such directory; create it, or mount its storage";
-            return Err(io::Error::new(ErrorKind::NotFound, why));
+    /// When it cannot be created or read.
+    pub(super) fn open(of_node: &Path, owner: Owner) -> io::Result<Place> {
+        fs::create_dir_all(of_node)?;
+        if owner.id != 0 && own_folder(of_node, owner) == of_node {
+            claim(of_node, owner)?;
         }
-        let directory = of_node(above, cluster, node);
+        // Another cluster may have claimed it first.
+        let directory = own_folder(of_node, owner);
         let shelf = DirectoryShelf::open(directory.join(PICTURES)).map_err(io::Error::other)?;
         files(&directory, UNFINISHED)?.iter().try_for_each(fs::remove_file)?;
         Ok(Place { directory, shelf })
@@ -47,135 +53,212 @@ impl Place {
         self.directory.join(format!("{:020}.{BACKUP}", index.0))
     }
 
-    /// When the newest backup was made, by the wall clock in milliseconds; 0 where there is none.
-    ///
-    /// # Errors
-    /// When it cannot be read.
-    pub(super) async fn newest_ms(&self) -> io::Result<u64> {
-        let directory = self.directory.clone();
-        let look = move || match newest(&directory)? {
-            Some(newest) => Ok(Head::read(&mut File::open(newest)?)?.made_ms),
-            None => Ok(0),
-        };
-        blocking(look).await
+    /// Returns the log index of the newest backup; 0 if there is none. Blocks.
+    pub(super) fn newest_index(&self) -> io::Result<u64> {
+        Ok(files(&self.directory, BACKUP)?.last().map_or(0, |newest| index_of(newest)))
     }
 
-    /// The pictures that are there.
-    ///
-    /// # Errors
-    /// When the system fails.
+    /// Returns the store of the LoRAs.
+    pub(super) fn loras(&self) -> DirectoryBlobs {
+        DirectoryBlobs::new(&self.directory)
+    }
+
+    /// Lists the stored images.
     pub(super) async fn pictures(&self) -> io::Result<BTreeSet<Digest>> {
         let listed = self.shelf.list().await.map_err(io::Error::other)?;
         Ok(listed.into_iter().map(|(digest, _)| digest).collect())
     }
 
-    /// Puts a picture there, durably.
-    ///
-    /// # Errors
-    /// When the system fails.
+    /// Stores an image durably.
     pub(super) async fn put(&self, picture: Digest, bytes: Bytes) -> io::Result<()> {
         self.shelf.put(picture, bytes).await.map_err(io::Error::other)
     }
 
-    /// Removes all but the newest backups, and then the pictures that none of these names.
+    /// Removes the backups before the newest `keep` that have all their images, and then the images
+    /// that no remaining backup names.
     ///
     /// # Errors
-    /// When the system fails, or a backup cannot be read: nobody knows what it names, so all pictures stay.
+    /// When the system fails. If a remaining backup cannot be read, all images stay.
     pub(super) async fn clean(&self, keep: usize) -> io::Result<()> {
         let (directory, pictures) = (self.directory.clone(), self.pictures().await?);
-        for picture in blocking(move || prune(&directory, keep, pictures)).await? {
+        for picture in blocking(move || prune(&directory, keep, &pictures)).await? {
             self.shelf.remove(picture).await.map_err(io::Error::other)?;
         }
         Ok(())
     }
 }
 
-fn of_node(above: &Path, cluster: &str, node: NodeId) -> PathBuf {
+/// Returns a node's folder in `backup.directory`.
+pub(super) fn of_node(above: &Path, cluster: &str, node: NodeId) -> PathBuf {
     above.join(format!("{cluster}-node-{node}"))
+}
+
+/// Returns the folder that has, or will have, a cluster's backups. Blocks.
+fn own_folder(of_node: &Path, owner: Owner) -> PathBuf {
+    let subfolder = of_node.join(owner.folder());
+    let is_own = match fs::read_to_string(of_node.join(CLUSTER_ID)) {
+        Ok(id) => parse_id(&id) == Some(owner.id),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            let backups = files(of_node, BACKUP).unwrap_or_default();
+            backups.iter().all(|backup| owner.made(0, index_of(backup)))
+        }
+        Err(_) => false,
+    };
+    if is_own && !subfolder.exists() { of_node.to_owned() } else { subfolder }
+}
+
+fn claim(of_node: &Path, owner: Owner) -> io::Result<()> {
+    match File::create_new(of_node.join(CLUSTER_ID)) {
+        Ok(mut file) => {
+            file.write_all(format!("{}\n", format_id(owner.id)).as_bytes())?;
+            file.sync_all()
+        }
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+        Err(error) => Err(error),
+    }
 }
 
 /// Lists a node's backups, oldest first, without disturbing one that is being written. Blocks.
 ///
 /// # Errors
-/// When the directory cannot be read.
-pub(super) fn list(above: &Path, cluster: &str, node: NodeId) -> io::Result<Vec<StoredBackup>> {
-    let directory = of_node(above, cluster, node);
-    if above.is_dir() && !directory.exists() {
+/// When the folder cannot be read.
+pub(super) fn list(of_node: &Path, owner: Owner) -> io::Result<Vec<StoredBackup>> {
+    let directory = own_folder(of_node, owner);
+    if !directory.exists() {
         return Ok(Vec::new());
     }
-    let described = |path: PathBuf| {
-        let damaged =
-            |why: io::Error| StoredBackup { damage: why.to_string(), ..Default::default() };
-        StoredBackup {
-            place: path.display().to_string(),
-            ..describe(&path).unwrap_or_else(damaged)
-        }
-    };
-    Ok(files(&directory, BACKUP)?.into_iter().map(described).collect())
+    Ok(files(&directory, BACKUP)?.iter().map(|path| describe(path).1).collect())
 }
 
-fn describe(backup: &Path) -> io::Result<StoredBackup> {
-    let mut file = File::open(backup)?;
-    let (head, images) = (Head::read(&mut file)?, pictures_of(backup));
+/// Returns when a node's newest backup was made; 0 if there is none. Blocks.
+///
+/// # Errors
+/// When it cannot be read.
+pub(super) fn newest_ms(of_node: &Path, owner: Owner) -> io::Result<u64> {
+    match files(&own_folder(of_node, owner), BACKUP).unwrap_or_default().pop() {
+        Some(newest) => Ok(Head::read(&mut File::open(newest)?)?.made_ms),
+        None => Ok(0),
+    }
+}
+
+/// Returns the cluster that a backup names, and its description.
+fn describe(backup: &Path) -> (Option<String>, StoredBackup) {
+    let place = backup.display().to_string();
+    let read = || {
+        let mut file = File::open(backup)?;
+        Ok::<_, io::Error>((Head::read(&mut file)?, file.metadata()?.len()))
+    };
+    let (head, bytes) = match read() {
+        Ok(read) => read,
+        Err(why) => {
+            return (None, StoredBackup { place, damage: why.to_string(), ..Default::default() });
+        }
+    };
+    let images = pictures_of(backup);
     let missing = head.pictures.iter().filter(|image| !images.join(image.to_string()).exists());
-    Ok(StoredBackup {
+    let described = StoredBackup {
+        place,
         is_full: true,
         node: head.node.0,
         made_ms: head.made_ms,
-        log_index: backup.file_stem().and_then(|stem| stem.to_str()?.parse().ok()).unwrap_or(0),
-        bytes: file.metadata()?.len(),
+        log_index: index_of(backup),
+        bytes,
         images: head.pictures.len() as u64,
         missing_images: missing.count() as u64,
         ..StoredBackup::default()
-    })
+    };
+    (Some(head.cluster), described)
+}
+
+fn index_of(backup: &Path) -> u64 {
+    backup.file_stem().and_then(|stem| stem.to_str()?.parse().ok()).unwrap_or(0)
+}
+
+/// Describes the backups in a node's folder and in its subfolders, oldest first in each. Blocks.
+fn found_in(of_node: &Path) -> Vec<Found> {
+    let id_of = |folder: &Path| {
+        let recorded = fs::read_to_string(folder.join(CLUSTER_ID)).ok();
+        recorded
+            .and_then(|id| parse_id(&id))
+            .or_else(|| id_of_folder(folder.file_name()?.to_str()?))
+    };
+    let entries = fs::read_dir(of_node).into_iter().flatten().flatten();
+    let subfolders = entries.filter(|it| it.file_name().to_str().and_then(id_of_folder).is_some());
+    let mut found = Vec::new();
+    for folder in subfolders.map(|entry| entry.path()).chain([of_node.to_owned()]) {
+        let id = id_of(&folder).unwrap_or(0);
+        let described: Vec<_> =
+            files(&folder, BACKUP).unwrap_or_default().iter().map(|it| describe(it)).collect();
+        let usual = described.iter().find_map(|(lineage, _)| lineage.clone()).unwrap_or_default();
+        let to_found = |(lineage, backup): (Option<String>, _)| Found {
+            lineage: lineage.unwrap_or_else(|| usual.clone()),
+            id,
+            backup,
+        };
+        found.extend(described.into_iter().map(to_found));
+    }
+    found
+}
+
+/// Describes the backups of all nodes of all clusters with a name, oldest first. Blocks.
+pub(super) fn namesakes(above: &Path, cluster: &str) -> Vec<Found> {
+    let is_namesake = |entry: &fs::DirEntry| {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        name.rsplit_once("-node-").is_some_and(|(of, _)| base_of(of) == base_of(cluster))
+    };
+    let nodes = fs::read_dir(above).into_iter().flatten().flatten().filter(is_namesake);
+    let mut found: Vec<Found> = nodes.flat_map(|node| found_in(&node.path())).collect();
+    found.sort_by_key(|it| (index_of(it.backup.place.as_ref()), it.backup.made_ms));
+    found
 }
 
 /// Finds a cluster's newest backup in `backup.directory`, or the newest with a file name. Blocks.
 ///
 /// # Errors
-/// [`RestoreError::Missing`].
+/// [`RestoreError::Missing`], and [`RestoreError::Bucket`] if several clusters have the name.
 pub fn find_in(above: &Path, cluster: &str, name: Option<&str>) -> Result<PathBuf, RestoreError> {
-    let is_own = |entry: &fs::DirEntry| {
-        let name = entry.file_name().to_string_lossy().into_owned();
-        name.rsplit_once("-node-").is_some_and(|(of, _)| base_of(of) == base_of(cluster))
-    };
-    let nodes = fs::read_dir(above).into_iter().flatten().flatten().filter(is_own);
-    let backups = nodes.flat_map(|node| files(&node.path(), BACKUP).unwrap_or_default());
-    let named = backups.filter(|backup| name.is_none_or(|name| backup.ends_with(name)));
-    let newest = named.max_by_key(|backup| backup.metadata().and_then(|it| it.modified()).ok());
-    newest.ok_or_else(|| RestoreError::Missing(above.join(name.unwrap_or_default())))
+    let wish = Preference { takes_incomplete: true, running: None };
+    Ok(choose_in(above, cluster, name, &wish)?.place.into())
 }
 
-/// The newest backup in a node's directory, if there is one. Blocks.
-///
-/// # Errors
-/// When the directory cannot be read.
-pub(super) fn newest(directory: &Path) -> io::Result<Option<PathBuf>> {
-    Ok(files(directory, BACKUP)?.pop())
+pub(super) fn choose_in(
+    above: &Path,
+    cluster: &str,
+    name: Option<&str>,
+    wish: &Preference,
+) -> Result<Chosen, RestoreError> {
+    let mut found = namesakes(above, cluster);
+    found.retain(|it| name.is_none_or(|name| Path::new(&it.backup.place).ends_with(name)));
+    choose(&found, wish)?.ok_or_else(|| RestoreError::Missing(above.join(name.unwrap_or_default())))
 }
 
-/// Where the pictures of a backup lie.
+/// Selects a backup in a node's folder. Blocks.
+pub(super) fn choose_of_node(of_node: &Path, wish: &Preference) -> Result<Chosen, RestoreError> {
+    choose(&found_in(of_node), wish)?.ok_or_else(|| RestoreError::Missing(of_node.to_owned()))
+}
+
+/// Returns the folder of a backup's images.
 pub(super) fn pictures_of(backup: &Path) -> PathBuf {
     backup.with_file_name(PICTURES)
 }
 
-/// Removes all but the newest backups, and returns those of some pictures that none of these names.
-fn prune(
-    directory: &Path,
-    keep: usize,
-    mut pictures: BTreeSet<Digest>,
-) -> io::Result<BTreeSet<Digest>> {
-    let backups = files(directory, BACKUP)?;
-    let (old, kept) = backups.split_at(backups.len().saturating_sub(keep));
-    old.iter().try_for_each(fs::remove_file)?;
-    for backup in kept {
-        let named = Head::read(&mut File::open(backup)?)?.pictures;
-        pictures.retain(|picture| !named.contains(picture));
+/// Removes old backups, and returns the stored images that no remaining one names.
+fn prune(directory: &Path, keep: usize, stored: &BTreeSet<Digest>) -> io::Result<BTreeSet<Digest>> {
+    let (mut backups, mut unnamed, mut whole) = (files(directory, BACKUP)?, stored.clone(), 0);
+    while whole < keep.max(1)
+        && let Some(backup) = backups.pop()
+    {
+        let head = File::open(&backup).and_then(|mut file| Head::read(&mut file));
+        let unreadable = |error| format!("{} is damaged ({error}); delete it", backup.display());
+        let named = head.map_err(|error| io::Error::other(unreadable(error)))?.pictures;
+        whole += usize::from(named.is_subset(stored));
+        unnamed.retain(|picture| !named.contains(picture));
     }
-    Ok(pictures)
+    backups.iter().try_for_each(fs::remove_file)?;
+    Ok(unnamed)
 }
 
-/// The files whose names end so, in order.
+/// Lists the files with an extension, in order.
 fn files(directory: &Path, ending: &str) -> io::Result<Vec<PathBuf>> {
     let entries = fs::read_dir(directory)?.map(|entry| Ok(entry?.path()));
     let mut files = entries.collect::<io::Result<Vec<PathBuf>>>()?;

@@ -6,6 +6,8 @@
 //!
 //!   <backup.directory>/<cluster>-node-<id>/<log index>.backup   the state at that entry, and which pictures belong to it
 //!                                         /pictures/<digest>    each once, however many backups name it
+//!                                         /models/              the LoRAs, as in a bucket
+//!                                         /cluster-id           the cluster that owns this folder
 //! ```
 //!
 //! Owns that directory and the way back from it ([`restore_to`]). It must not know what a state holds, but for the names of
@@ -14,10 +16,12 @@
 
 #![forbid(unsafe_code)]
 
+mod agreement;
 pub mod archive;
 mod bucket;
 mod directory;
 mod file;
+mod owner;
 mod restore;
 #[cfg(test)]
 mod tests;
@@ -25,6 +29,7 @@ mod tests;
 pub use bucket::{BucketBackups, BucketError, BucketParts, Identities, Recipients, Selection};
 pub use directory::find_in;
 pub use file::Head;
+pub use owner::Preference;
 pub use restore::{
     Backup, CACHE_FOLDER, Contents, Pictures, Restoration, RestoreError, RestoreTarget, Restored,
     check_empty, check_whole, restore_to,
@@ -33,14 +38,17 @@ pub use restore::{
 pub use atelier_ports::backups::age;
 
 use atelier_artifacts::Artifacts;
+use atelier_artifacts::models::{Models, bucket as models};
 use atelier_engine::text_to_image::pictures_of;
-use atelier_ports::backups::{BackupService, Made, Standing, StoredBackup};
+use atelier_ports::backups::{BackupService, Made, Notices, Standing, StoredBackup};
+use atelier_ports::mount::Mount;
 use atelier_ports::tasks;
 use atelier_ports::view::View;
 use atelier_ports::{Clock, RaftStatus};
 use atelier_state::{Digest, State};
 use directory::Place;
 use futures_util::future::BoxFuture;
+use owner::Owner;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io;
@@ -56,6 +64,8 @@ const ASKS_MAX: usize = 8;
 const RETRY: Duration = Duration::from_secs(600);
 /// Before the first one that nobody asked for: a process that has just started does not know what is agreed upon.
 const SETTLE: Duration = Duration::from_secs(60);
+/// For the directory to respond at all.
+const RESPONSE_MAX: Duration = Duration::from_secs(30);
 
 /// Copies that outlive this peer's machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,6 +132,9 @@ pub struct Backups {
     // Taken by the task that makes backups.
     asked: Mutex<Option<mpsc::Receiver<Ask>>>,
     standing: Mutex<Standing>,
+    notices: watch::Sender<Notices>,
+    models: Option<Arc<Models>>,
+    mount: Mount,
 }
 
 /// Somebody who waits for a backup.
@@ -134,7 +147,14 @@ impl Backups {
         (parts.told)(0);
         let (asks, asked) = mpsc::channel(ASKS_MAX);
         let asked = Mutex::new(Some(asked));
-        Backups { parts, settings, cluster, asks, asked, standing: Mutex::default() }
+        let (standing, notices, mount) = Default::default();
+        Backups { parts, settings, cluster, asks, asked, standing, notices, models: None, mount }
+    }
+
+    /// Includes the LoRAs in the backups.
+    #[must_use]
+    pub fn with_models(self, models: Option<Arc<Models>>) -> Backups {
+        Backups { models, ..self }
     }
 
     fn since(&self, standing: &Standing) -> Duration {
@@ -154,9 +174,9 @@ impl Backups {
 
     async fn make_all(&self, mut asked: mpsc::Receiver<Ask>) -> Infallible {
         // What an earlier process has made.
-        let newest_ms = async { self.open().await?.newest_ms().await };
-        let newest = newest_ms.await.map(|newest_ms| (newest_ms, 0));
-        self.note(newest.map_err(|error| error.to_string()));
+        let newest_ms = self.read_own(0, directory::newest_ms).await;
+        self.note(newest_ms.map(|newest_ms| Standing { newest_ms, ..Standing::default() }));
+        self.look_for_other_clusters().await;
         let mut pause = SETTLE;
         loop {
             let ask = tokio::select! {
@@ -166,8 +186,10 @@ impl Backups {
             };
             let made = self.make().await.map_err(|error| error.to_string());
             pause = if made.is_ok() { Duration::ZERO } else { RETRY };
-            let newest = made.as_ref().map(|made| (made.made_ms, made.missing));
-            self.note(newest.map_err(String::clone));
+            if let Err(error) = &made {
+                self.note(Err(io::Error::other(error.clone())));
+            }
+            self.look_for_other_clusters().await;
             if let Some(ask) = ask {
                 // Whoever asked may have gone.
                 let _ = ask.send(made);
@@ -186,35 +208,70 @@ impl Backups {
         }
     }
 
-    /// Notes when the newest backup was made and how many pictures it lacks, or why there is no newer one.
-    fn note(&self, newest: Result<(u64, usize), String>) {
+    /// Notes the newest backup, or why there is no newer one.
+    fn note(&self, newest: io::Result<Standing>) {
         let mut standing = self.standing.lock().unwrap_or_else(PoisonError::into_inner);
         match newest {
-            Ok((newest_ms, missing)) => {
-                *standing = Standing { newest_ms, missing, ..Standing::default() };
-            }
+            Ok(newest) => *standing = newest,
             Err(error) => {
                 let directory = self.directory().display().to_string();
-                tracing::warn!(directory, error, "backup failed");
-                standing.failed = Some(error);
+                tracing::warn!(directory, %error, "backup failed");
+                standing.failed = Some(error.to_string());
             }
         }
         (self.parts.told)(standing.newest_ms);
     }
 
-    async fn open(&self) -> io::Result<Place> {
+    /// Returns this node's folder, if `backup.directory` exists and responds.
+    async fn folder(&self) -> io::Result<PathBuf> {
+        let (above, mount) = (self.settings.directory.clone(), self.mount.clone());
+        if !blocking(move || mount.run(&above, RESPONSE_MAX, |above| Ok(above.is_dir()))).await? {
+            let why = "there is no such directory; create it, or mount its storage";
+            return Err(io::Error::new(io::ErrorKind::NotFound, why));
+        }
+        Ok(directory::of_node(self.directory(), &self.cluster, self.parts.status.borrow().node))
+    }
+
+    /// Reads this cluster's backups; returns `none` while it has no id.
+    async fn read_own<T: Send + 'static>(
+        &self,
+        none: T,
+        read: fn(&Path, Owner) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let folder = self.folder().await?;
+        match Owner::with_state(&self.parts.view, &*self.parts.clock).await {
+            Ok((owner, _)) => blocking(move || read(&folder, owner)).await,
+            Err(_) => Ok(none),
+        }
+    }
+
+    async fn look_for_other_clusters(&self) {
+        let owner = Owner::of(&self.parts.view.borrow().state);
+        let is_known = owner.is_some() || self.parts.status.borrow().follows_closely();
+        if !is_known || self.folder().await.is_err() {
+            return;
+        }
         let (above, cluster) = (self.settings.directory.clone(), self.cluster.clone());
-        let node = self.parts.status.borrow().node;
-        blocking(move || Place::open(&above, &cluster, node)).await
+        let look = move || {
+            Ok(owner::other_clusters(&directory::namesakes(&above, &cluster), &cluster, owner))
+        };
+        let others = blocking(look).await.unwrap_or_default();
+        self.notices.send_modify(|notices| notices.other_clusters = others);
     }
 
     /// Makes a backup, and drops what is not kept.
     async fn make(&self) -> io::Result<Made> {
-        let place = self.open().await?;
-        let state = self.parts.view.borrow().state.clone();
-        let walk = move || Ok((pictures_named_by(&state), state));
-        let (pictures, state) = blocking(walk).await?;
+        let folder = self.folder().await?;
+        let owned = Owner::with_state(&self.parts.view, &*self.parts.clock).await;
+        let (owner, state) = owned.map_err(io::Error::other)?;
+        let open = move || {
+            let place = Place::open(&folder, owner)?;
+            owner::check_current(&state, place.newest_index()?).map_err(io::Error::other)?;
+            Ok((place, pictures_named_by(&state), state))
+        };
+        let (place, pictures, state) = blocking(open).await?;
         let missing = self.copy(&place, &pictures).await?;
+        let missing_model_files = self.copy_loras(&place, &state).await?;
         let (node, made_ms) = (self.parts.status.borrow().node, self.parts.clock.wall_ms());
         let (log_index, count) = (state.applied().0, pictures.len());
         let head = Head { cluster: self.cluster.clone(), node, made_ms, pictures };
@@ -223,10 +280,29 @@ impl Backups {
         let bytes = blocking(move || file::write(&written, &head, &state)).await?;
         let file = path.display().to_string();
         tracing::info!(file, index = log_index, bytes, missing, "backup complete");
-        if let Err(error) = place.clean(self.settings.keep).await {
-            tracing::warn!(%error, "cannot remove old backups or their images");
+        self.note(Ok(Standing { newest_ms: made_ms, missing, missing_model_files, failed: None }));
+        // The files cannot show later that a backup lacks a LoRA, so it must not count now.
+        if missing_model_files == 0 {
+            let failed = place.clean(self.settings.keep).await.err().map(|it| it.to_string());
+            if let Some(error) = &failed {
+                tracing::warn!(error, "cannot remove old backups or their images");
+            }
+            self.notices.send_modify(|notices| notices.prune_failed = failed);
         }
         Ok(Made { place: path, made_ms, log_index, bytes, pictures: count, missing })
+    }
+
+    /// Copies the LoRAs that are not there yet, and returns 1 if no node supplied one of them.
+    async fn copy_loras(&self, place: &Place, state: &State) -> io::Result<usize> {
+        let Some(local) = &self.models else { return Ok(0) };
+        match models::upload_loras(local, &place.loras(), state).await {
+            Ok(_) => Ok(0),
+            Err(models::BucketError::Storage(error)) => Err(io::Error::other(error)),
+            Err(error) => {
+                tracing::warn!(%error, "a LoRA is missing from the backup");
+                Ok(1)
+            }
+        }
     }
 
     /// Copies the pictures that are not there yet, and returns how many nobody gives.
@@ -271,12 +347,22 @@ impl BackupService for Backups {
     }
 
     fn list(&self) -> BoxFuture<'_, Result<Vec<StoredBackup>, String>> {
-        let (above, node) = (self.settings.directory.clone(), self.parts.status.borrow().node);
-        let cluster = self.cluster.clone();
         Box::pin(async move {
-            let listed = blocking(move || directory::list(&above, &cluster, node)).await;
+            let listed = self.read_own(Vec::new(), directory::list).await;
             listed.map_err(|error| format!("{}: {error}", self.settings.directory.display()))
         })
+    }
+
+    fn refresh(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            self.folder().await.map_err(|error| error.to_string())?;
+            self.look_for_other_clusters().await;
+            Ok(())
+        })
+    }
+
+    fn notices(&self) -> Notices {
+        self.notices.borrow().clone()
     }
 }
 

@@ -1,15 +1,20 @@
 //! Restores a backup into an empty data directory, as the only voter of a new lineage.
 
 use super::bucket::{BucketError, Source};
-use super::directory::{newest, pictures_of};
+use super::directory::{choose_in, choose_of_node, pictures_of};
 use super::file::{self, Head};
+use super::owner::{Chosen, Preference};
+use atelier_artifacts::models::bucket as models;
 use atelier_artifacts::{DirectoryShelf, digest_of};
+use atelier_blobs::DirectoryBlobs;
 use atelier_ports::blob_store::{Shelf, ShelfError};
 use atelier_raft::{RecoverError, base_of, decode_state, next_lineage, put_log, put_state};
+use atelier_state::auth::ApiKey;
 use atelier_state::{Author, Digest, NodeId, SnapshotError, State};
 use atelier_storage::snapshots::Snapshots;
 use atelier_storage::{Identity, LoadError, OpenError, SledStore};
 use bytes::Bytes;
+use std::collections::BTreeSet;
 use std::fs::{self, DirEntry, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -24,6 +29,10 @@ const LOST_AND_FOUND: &str = "lost+found";
 /// Lies in a data directory while that is filled.
 const BEING_FILLED: &str = "restore-under-way";
 
+/// The folders of a data directory whose files are named by content, so that a restore can resume.
+const IMAGES: &str = "artifacts";
+const MODELS: &str = "models";
+
 /// A backup that was read and found whole, but for its pictures.
 pub struct Backup {
     /// Its path or URL.
@@ -33,6 +42,7 @@ pub struct Backup {
     /// The state.
     pub state: State,
     pub(crate) origin: Origin,
+    pub(crate) notes: Vec<String>,
 }
 
 /// Where a backup's images and models are stored.
@@ -75,7 +85,7 @@ pub struct Restored {
 pub struct Contents {
     /// Its images.
     pub pictures: Pictures,
-    /// Why the active model or a LoRA is incomplete; `None` also for a backup in a directory.
+    /// Why the active model or a LoRA is incomplete. A backup in a directory has only the LoRAs.
     pub model_error: Option<String>,
 }
 
@@ -148,7 +158,8 @@ pub enum RestoreError {
     NotEmpty(PathBuf),
     /// A part of a backup lies in it.
     #[error(
-        "a restore into {} was interrupted; empty the directory and restore again", .0.display()
+        "a restore into {} was interrupted; repeat it to resume, or empty the directory and \
+         restore again", .0.display()
     )]
     Interrupted(PathBuf),
     /// The data directory cannot be made or written.
@@ -190,16 +201,62 @@ impl Backup {
     /// # Errors
     /// [`RestoreError::Missing`] and [`RestoreError::Backup`].
     pub fn read(path: &Path) -> Result<Backup, RestoreError> {
-        let path = match newest(path) {
-            Ok(Some(newest)) => newest,
-            Err(_) if path.exists() => path.to_owned(),
-            Ok(None) | Err(_) => return Err(RestoreError::Missing(path.to_owned())),
-        };
-        let (head, state) = match file::read(&path) {
-            Ok(read) => read,
-            Err(error) => return Err(RestoreError::Backup { path, error }),
-        };
-        Ok(Backup { path, head, state, origin: Origin::Directory })
+        Backup::read_preferred(path, &Preference::default())
+    }
+
+    /// As [`Backup::read`], with a preference among the backups in a node's directory.
+    ///
+    /// # Errors
+    /// As [`Backup::read`], and [`RestoreError::Bucket`] if several clusters have backups there.
+    pub fn read_preferred(path: &Path, wish: &Preference) -> Result<Backup, RestoreError> {
+        if path.is_dir() || !path.exists() {
+            return Backup::read_chosen(choose_of_node(path, wish)?);
+        }
+        Backup::read_file(path.to_owned(), Vec::new())
+    }
+
+    /// Reads a backup of any node in `backup.directory`, optionally by its file name. Blocks.
+    ///
+    /// # Errors
+    /// As [`Backup::read_preferred`].
+    pub fn find(
+        above: &Path,
+        cluster: &str,
+        name: Option<&str>,
+        wish: &Preference,
+    ) -> Result<Backup, RestoreError> {
+        Backup::read_chosen(choose_in(above, cluster, name, wish)?)
+    }
+
+    fn read_chosen(Chosen { place, notes }: Chosen) -> Result<Backup, RestoreError> {
+        Backup::read_file(place.into(), notes)
+    }
+
+    fn read_file(path: PathBuf, notes: Vec<String>) -> Result<Backup, RestoreError> {
+        match file::read(&path) {
+            Ok((head, state)) => Ok(Backup { path, head, state, origin: Origin::Directory, notes }),
+            Err(error) => Err(RestoreError::Backup { path, error }),
+        }
+    }
+
+    /// Returns which other backups were passed over when this one was selected, and why.
+    #[must_use]
+    pub fn notes(&self) -> &[String] {
+        &self.notes
+    }
+
+    /// Replaces the state's API keys with one.
+    ///
+    /// # Errors
+    /// [`RestoreError::Snapshot`] if the cluster is closed and the key is not a permanent admin key.
+    pub fn replace_keys(&mut self, key: ApiKey) -> Result<(), RestoreError> {
+        let mut snapshot = self.state.to_snapshot();
+        let auth = Arc::make_mut(&mut snapshot.auth);
+        auth.keys.clear();
+        auth.keys.insert(key.id, Arc::new(key));
+        auth.is_configured = true;
+        self.state = State::from_snapshot(snapshot)?;
+        Ok(())
     }
 
     /// Returns the backup if it belongs to any lineage of a cluster.
@@ -219,7 +276,7 @@ impl Backup {
     /// # Errors
     /// [`RestoreError::Bucket`] and [`RestoreError::Fallback`], for a backup in a bucket.
     pub async fn check(&self) -> Result<Contents, RestoreError> {
-        self.read_contents(async |_, _| Ok(()), None).await
+        self.read_contents(&self.head.pictures, async |_, _| Ok(()), None).await
     }
 
     /// Returns the images' part of [`Backup::check`]. Where that fails, all count as missing.
@@ -231,27 +288,42 @@ impl Backup {
 
     async fn read_contents(
         &self,
+        images: &BTreeSet<Digest>,
         put: impl AsyncFn(Digest, Bytes) -> Result<(), RestoreError>,
         models: Option<&Path>,
     ) -> Result<Contents, RestoreError> {
         Ok(match &self.origin {
-            Origin::Directory => {
-                Contents { pictures: self.read_pictures(put).await?, model_error: None }
-            }
+            Origin::Directory => Contents {
+                pictures: self.read_pictures(images, put).await?,
+                model_error: self.read_loras(models).await,
+            },
             Origin::Bucket(source) => Contents {
-                pictures: source.read_images(&self.head.pictures, put).await?,
+                pictures: source.read_images(images, put).await?,
                 model_error: source.read_models(&self.state, models).await?,
             },
         })
     }
 
-    /// Reads every image in a directory, and passes the intact ones to `put`.
+    /// Copies the LoRAs of a backup in a directory, or only reads them. Returns why they are incomplete.
+    async fn read_loras(&self, into: Option<&Path>) -> Option<String> {
+        let path = std::path::absolute(&self.path).ok()?;
+        let store = DirectoryBlobs::new(path.parent()?);
+        let read = match into {
+            Some(directory) => models::download_loras(&store, &self.state, directory).await,
+            None => models::verify_loras(&store, &self.state).await,
+        };
+        // The versions before cluster ids stored no LoRAs in a directory.
+        read.err().filter(|_| self.state.cluster().id != 0).map(|error| error.to_string())
+    }
+
+    /// Reads images from a directory, and passes the intact ones to `put`.
     async fn read_pictures<E>(
         &self,
+        images: &BTreeSet<Digest>,
         put: impl AsyncFn(Digest, Bytes) -> Result<(), E>,
     ) -> Result<Pictures, E> {
         let (from, mut found) = (pictures_of(&self.path), Pictures::default());
-        for picture in &self.head.pictures {
+        for picture in images {
             let bytes = tokio::fs::read(from.join(picture.to_string())).await.map(Bytes::from);
             match bytes {
                 Ok(bytes) if digest_of(&bytes).await == *picture => {
@@ -317,18 +389,23 @@ fn mark(data: &Path, is_whole: bool) -> Result<(), RestoreError> {
 /// backup.
 ///
 /// # Errors
-/// As the variants of [`RestoreError`] say. The directory is then emptied again; if the process is
-/// killed first, no node starts from it.
+/// As the variants of [`RestoreError`] say. The directory is then emptied again, unless the storage
+/// failed or the process was killed: then no node starts from it, and the next call resumes.
 pub async fn restore_to(
     backup: &Backup,
     target: &RestoreTarget,
     now_ms: u64,
     chance: [u8; 4],
 ) -> Result<Restoration, RestoreError> {
-    check_empty(&target.data)?;
+    match check_empty(&target.data) {
+        Err(RestoreError::Interrupted(path)) => empty(&target.data, &[IMAGES, MODELS])
+            .map_err(|error| RestoreError::Directory { path, error })?,
+        checked => checked?,
+    }
     mark(&target.data, false)?;
     let restored = fill(backup, target, now_ms, chance).await;
-    if restored.is_ok() || empty(&target.data).is_ok() {
+    let may_resume = matches!(restored, Err(RestoreError::Bucket(BucketError::Store(_))));
+    if restored.is_ok() || !may_resume && empty(&target.data, &[]).is_ok() {
         mark(&target.data, true)?;
     }
     restored
@@ -340,9 +417,11 @@ async fn fill(
     now_ms: u64,
     chance: [u8; 4],
 ) -> Result<Restoration, RestoreError> {
-    let shelf = DirectoryShelf::open(target.data.join("artifacts"))?;
+    let shelf = DirectoryShelf::open(target.data.join(IMAGES))?;
+    let lacking = lacking_on(&shelf, &backup.head.pictures).await?;
     let put = async |name, bytes| Ok(shelf.put(name, bytes).await?);
-    let contents = backup.read_contents(put, Some(&target.data.join("models"))).await?;
+    let mut contents = backup.read_contents(&lacking, put, Some(&target.data.join(MODELS))).await?;
+    contents.pictures.whole += backup.head.pictures.len() - lacking.len();
     let node = target.node.unwrap_or(backup.head.node);
     let identity = Identity { node, cluster: next_lineage(&backup.head.cluster, chance) };
     let state = held_by(node, &backup.state)?;
@@ -358,11 +437,28 @@ async fn fill(
     Ok(Restoration { cluster: identity.cluster, contents })
 }
 
-/// Removes what a failed restore has written, except its marker.
-fn empty(data: &Path) -> io::Result<()> {
+/// Returns the images that an interrupted restore has not stored, and removes any others that it has.
+async fn lacking_on(
+    shelf: &DirectoryShelf,
+    images: &BTreeSet<Digest>,
+) -> Result<BTreeSet<Digest>, ShelfError> {
+    let mut lacking = images.clone();
+    for (image, _) in shelf.list().await? {
+        let stored = shelf.get(image).await.ok().flatten().filter(|_| images.contains(&image));
+        match stored {
+            Some(bytes) if digest_of(&bytes).await == image => drop(lacking.remove(&image)),
+            _ => shelf.remove(image).await?,
+        }
+    }
+    Ok(lacking)
+}
+
+/// Removes what a restore has written, except its marker and the folders that are `kept`.
+fn empty(data: &Path, kept: &[&str]) -> io::Result<()> {
     for entry in fs::read_dir(data)? {
         let entry = entry?;
-        if [LOST_AND_FOUND, CACHE_FOLDER, BEING_FILLED].iter().any(|it| entry.file_name() == *it) {
+        let mut kept = [LOST_AND_FOUND, CACHE_FOLDER, BEING_FILLED].iter().chain(kept);
+        if kept.any(|it| entry.file_name() == *it) {
             continue;
         }
         match entry.file_type()?.is_dir() {

@@ -8,10 +8,12 @@ use atelier_ports::blob_store::{MemoryShelf, Shelf};
 use atelier_ports::testing::{Counting, MemoryLog, StillClock};
 use atelier_ports::{Log, Store};
 use atelier_raft::{RaftNode, RaftOptions};
+use atelier_state::cluster::ClusterChange;
 use atelier_state::command::Forget;
 use atelier_state::{
     ArtifactRef, Assign, Command, Complete, JobId, NodeId, Phase, RegisterNode, Reply, Submit,
 };
+use atelier_state::{RaiseFeatures, features};
 use atelier_storage::SledStore;
 use std::fs;
 use tempfile::TempDir;
@@ -20,11 +22,18 @@ pub(crate) struct World {
     pub(crate) log: Arc<MemoryLog>,
     pub(crate) shelf: MemoryShelf,
     pub(crate) backups: Arc<Backups>,
-    directory: TempDir,
+    pub(crate) directory: Arc<TempDir>,
 }
 
-/// A peer that keeps two backups.
+/// A node that keeps two backups.
 pub(crate) fn world() -> World {
+    let world = world_in(Arc::new(tempfile::tempdir().expect("a temporary directory")));
+    world.identify(1, false);
+    world
+}
+
+/// A node of a new cluster, which has no id yet.
+pub(crate) fn world_in(directory: Arc<TempDir>) -> World {
     let (log, clock) = (Arc::new(MemoryLog::led_by_itself()), Arc::new(StillClock));
     let shelf = MemoryShelf::new(clock.clone());
     let parts = ArtifactParts {
@@ -41,7 +50,6 @@ pub(crate) fn world() -> World {
         clock,
         told: Arc::new(|_| ()),
     };
-    let directory = tempfile::tempdir().expect("a temporary directory");
     let settings = BackupSettings {
         directory: directory.path().into(),
         every_s: 60,
@@ -63,6 +71,15 @@ pub(crate) fn world() -> World {
 }
 
 impl World {
+    pub(crate) fn raise(&self, level: u32) {
+        self.log.apply(&[Command::RaiseFeatures(RaiseFeatures { level })]);
+    }
+
+    pub(crate) fn identify(&self, id: u64, is_upgraded: bool) {
+        self.raise(features::CLUSTER_ID);
+        self.log.apply(&[Command::ChangeCluster(ClusterChange::Identify { id, is_upgraded })]);
+    }
+
     /// Has a job drawn, whose result is some text.
     pub(crate) async fn draw(&self, job: u128, text: &'static str) -> Digest {
         let digest = Digest(*blake3::hash(text.as_bytes()).as_bytes());
@@ -121,7 +138,65 @@ async fn only_new_pictures_are_copied_and_what_no_kept_backup_names_goes() {
     world.back_up().await;
     assert_eq!(world.pictures(), [second.to_string()].into());
     let place = world.directory.path().join("test-node-1");
-    assert_eq!(fs::read_dir(place).expect("it is there").count(), 2 + 1, "two, and the pictures");
+    assert_eq!(
+        fs::read_dir(place).expect("it is there").count(),
+        2 + 2,
+        "two, the images and the id"
+    );
+}
+
+#[tokio::test]
+async fn a_new_cluster_with_the_same_name_leaves_the_backups_of_the_lost_one() {
+    let lost = world();
+    let image = lost.draw(1, "one").await;
+    let real = lost.back_up().await.place;
+    let empty = world_in(lost.directory.clone());
+    empty.identify(2, false);
+    for _ in 0..20 {
+        empty.log.apply(&[Command::Mark]);
+        empty.back_up().await;
+    }
+    assert_eq!(lost.pictures(), [image.to_string()].into());
+    assert_eq!(empty.backups.list().await.expect("listed").len(), 2);
+    empty.backups.refresh().await.expect("readable");
+    assert_eq!(empty.backups.notices().other_clusters, [real.display().to_string()]);
+    let folder = lost.directory.path().join("test-node-1");
+    let refused = Backup::open(&folder, "test").err().expect("ambiguous").to_string();
+    assert!(refused.contains(&format!("\n  {}\n", real.display())), "{refused}");
+    find_in(lost.directory.path(), "test", None).expect_err("ambiguous");
+    assert_eq!(Backup::open(&real, "test").expect("named").state.terminal_count(), 1);
+}
+
+#[tokio::test]
+async fn an_upgraded_cluster_prunes_its_earlier_backups_and_a_new_one_does_not() {
+    let old = world_in(Arc::new(tempfile::tempdir().expect("a temporary directory")));
+    old.raise(features::CLUSTER_ID - 1);
+    let (first, new) = (old.back_up().await.place, world_in(old.directory.clone()));
+    old.identify(1, true);
+    new.identify(2, false);
+    for (world, is_kept) in [(new, true), (old, false)] {
+        for _ in 0..2 {
+            world.log.apply(&[Command::Mark]);
+            world.back_up().await;
+        }
+        assert_eq!(first.exists(), is_kept);
+    }
+}
+
+#[tokio::test]
+async fn incomplete_backups_do_not_count_and_are_not_restored_by_default() {
+    let world = world();
+    world.draw(1, "one").await;
+    let whole = world.back_up().await.place;
+    let lost = world.draw(2, "two").await;
+    world.shelf.remove(lost).await.expect("removed");
+    for _ in 0..3 {
+        world.log.apply(&[Command::Mark]);
+        assert_eq!(world.back_up().await.missing, 1);
+    }
+    let backup = Backup::read(whole.parent().expect("a folder")).expect("readable");
+    assert_eq!(backup.path, whole);
+    assert!(backup.notes()[0].contains("--allow-missing"), "{:?}", backup.notes());
 }
 
 #[tokio::test]

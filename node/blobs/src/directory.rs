@@ -3,6 +3,7 @@
 use crate::names::{Failure, PARTIAL, check_directory, check_name, join};
 use crate::{TIMEOUT, transfer_time};
 use atelier_ports::blobs::{BLOB_PIECE_BYTES, BlobError, BlobFault, BlobStore, Listed};
+use atelier_ports::mount::Mount;
 use atelier_ports::tasks;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -26,13 +27,15 @@ const RENAME_ATTEMPTS_MAX: u32 = 16;
 pub struct DirectoryBlobs {
     root: PathBuf,
     location: String,
+    mount: Mount,
 }
 
 impl DirectoryBlobs {
     /// Creates the store without accessing the directory.
     pub fn new(root: impl Into<PathBuf>) -> DirectoryBlobs {
         let root: PathBuf = root.into().components().collect();
-        DirectoryBlobs { location: format!("file://{}", root.display()), root }
+        let location = format!("file://{}", root.display());
+        DirectoryBlobs { root, location, mount: Mount::default() }
     }
 
     /// Runs `work` on the root and the name, on a thread that may block.
@@ -42,9 +45,11 @@ impl DirectoryBlobs {
         check: fn(&str) -> Result<(), Failure>,
         work: impl FnOnce(&Path, &str) -> io::Result<T> + Send + 'static,
     ) -> BoxFuture<'a, Result<T, BlobError>> {
-        let (root, owned) = (self.root.clone(), name.to_owned());
+        let (root, owned, mount) = (self.root.clone(), name.to_owned(), self.mount.clone());
         let work = move || {
             check(&owned)?;
+            // A hung mount usually shows here, long before the limit of a large transfer.
+            mount.run(&root, TIMEOUT, |root| Ok(root.exists())).map_err(failure)?;
             let result = work(&root, &owned);
             // Checked afterwards: without the root, every object would only seem to be missing.
             match fs::metadata(&root) {
@@ -80,6 +85,10 @@ impl BlobStore for DirectoryBlobs {
 
     fn list<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<Listed>, BlobError>> {
         self.call(directory, check_directory, list)
+    }
+
+    fn folders<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<String>, BlobError>> {
+        self.call(directory, check_directory, folders)
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), BlobError>> {
@@ -147,6 +156,17 @@ fn list(root: &Path, directory: &str) -> io::Result<Vec<Listed>> {
     }
     listed.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(listed)
+}
+
+fn folders(root: &Path, directory: &str) -> io::Result<Vec<String>> {
+    let mut folders = Vec::new();
+    for entry in if_present(fs::read_dir(root.join(directory)))?.into_iter().flatten() {
+        let Some(entry) = if_present(entry)? else { break };
+        let name = entry.file_name().into_string().ok().filter(|name| check_name(name).is_ok());
+        folders.extend(name.filter(|_| entry.path().is_dir()));
+    }
+    folders.sort();
+    Ok(folders)
 }
 
 /// Returns the folders between an object and the root, innermost first.

@@ -4,6 +4,7 @@
 //! neither may delay the node's tasks.
 
 pub(crate) mod folder;
+mod signed;
 
 use crate::credentials::Credentials;
 use crate::names::{Failure, check_directory, check_name, join};
@@ -14,24 +15,41 @@ use atelier_ports::blobs::{BLOB_PIECE_BYTES, BlobError, BlobFault, BlobStore, Li
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::client::{HttpConnector, ReqwestConnector};
 use object_store::path::Path;
-use object_store::{BackoffConfig, ClientOptions, ObjectStore, ObjectStoreExt, RetryConfig};
+use object_store::{ClientOptions, ObjectStoreExt, RetryConfig};
 use reqwest::Url;
+use signed::Signed;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
+use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 const THREADS: usize = 2;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Few, because callers retry on their own schedule and report the failure meanwhile.
-const RETRIES_MAX: usize = 2;
+/// The pauses between attempts, in 120ths of the timeout: 0.25 s to 4 s. Callers then retry on their
+/// own schedule, and report the failure meanwhile.
+const PAUSES: [u32; 5] = [1, 2, 4, 8, 16];
+/// The variables through which EKS and ECS give a pod or a task its role.
+const ROLE_VARIABLES: [(&str, AmazonS3ConfigKey); 6] = [
+    ("AWS_WEB_IDENTITY_TOKEN_FILE", AmazonS3ConfigKey::WebIdentityTokenFile),
+    ("AWS_ROLE_ARN", AmazonS3ConfigKey::RoleArn),
+    ("AWS_ROLE_SESSION_NAME", AmazonS3ConfigKey::RoleSessionName),
+    ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", AmazonS3ConfigKey::ContainerCredentialsRelativeUri),
+    ("AWS_CONTAINER_CREDENTIALS_FULL_URI", AmazonS3ConfigKey::ContainerCredentialsFullUri),
+    ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", AmazonS3ConfigKey::ContainerAuthorizationTokenFile),
+];
 
 /// A store in a bucket. Dropping a call cancels its request.
 pub(crate) struct S3Blobs {
     client: AmazonS3,
+    signed: Signed,
+    /// Whether the last write got a version.
+    is_versioned: AtomicBool,
     prefix: String,
     location: String,
     timeout: Duration,
@@ -50,11 +68,7 @@ impl S3Blobs {
         let url = settings.bucket_url(&bucket.name)?;
         // Fails only if a provider is installed already.
         let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
-        let backoff = BackoffConfig {
-            init_backoff: Duration::from_millis(200),
-            max_backoff: Duration::from_secs(2),
-            base: 2.0,
-        };
+
         let builder = AmazonS3Builder::new()
             .with_bucket_name(&bucket.name)
             .with_region(settings.signing_region()?)
@@ -62,33 +76,49 @@ impl S3Blobs {
             .with_virtual_hosted_style_request(true)
             .with_endpoint(url.as_str().trim_end_matches('/'))
             .with_client_options(client_options(&url))
-            .with_retry(RetryConfig { backoff, max_retries: RETRIES_MAX, retry_timeout: timeout })
+            // `call` retries, also after a transfer has begun.
+            .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
             // Not every service has it.
             .with_disable_bulk_delete(true);
         let builder = match credentials {
             Credentials::Keys(keys) => builder.with_credentials(std::sync::Arc::new(keys)),
-            // A client without keys queries the instance metadata service.
-            Credentials::Instance => builder,
+            // Without these variables, the client queries the instance metadata service.
+            Credentials::Instance => ROLE_VARIABLES.iter().fold(builder, |builder, (name, key)| {
+                match std::env::var(name) {
+                    Ok(value) if !value.is_empty() => builder.with_config(*key, value),
+                    _ => builder,
+                }
+            }),
         };
-        let client = builder.build().map_err(|error| {
+        let no_https = |error| {
             let detail = failure(&error).1;
             let problem = format!("cannot set up HTTPS ({detail}); install ca-certificates");
             ConfigError::new("endpoint", problem)
-        })?;
+        };
+        let client = builder.build().map_err(no_https)?;
+        let signed = Signed {
+            http: ReqwestConnector::default().connect(&client_options(&url)).map_err(no_https)?,
+            credentials: client.credentials().clone(),
+            region: settings.signing_region()?.to_owned(),
+            url: url.as_str().trim_end_matches('/').to_owned(),
+        };
         let mut runtime = Builder::new_multi_thread();
         let runtime = runtime.worker_threads(THREADS).thread_name("object-storage").enable_all();
         let runtime = runtime.build().map_err(|error| {
             ConfigError::new("url", format!("cannot start the client's threads: {error}"))
         })?;
         let location = join(&format!("s3://{}", bucket.name), &bucket.prefix);
-        Ok(S3Blobs { client, prefix: bucket.prefix, location, timeout, runtime: Some(runtime) })
+        let (prefix, is_versioned, runtime) =
+            (bucket.prefix, AtomicBool::new(false), Some(runtime));
+        Ok(S3Blobs { client, signed, is_versioned, prefix, location, timeout, runtime })
     }
 
+    /// Makes a request, and repeats it after a failure that may pass.
     fn call<'a, T, F>(
         &'a self,
         name: &'a str,
         check: fn(&str) -> Result<(), Failure>,
-        request: impl FnOnce(AmazonS3, Path, Duration) -> F + Send + 'a,
+        request: impl Fn(AmazonS3, Path, Duration) -> F + Send + Sync + 'a,
     ) -> BoxFuture<'a, Result<T, BlobError>>
     where
         T: Send + 'static,
@@ -100,8 +130,20 @@ impl S3Blobs {
             let path = Path::parse(join(&self.prefix, name))
                 .map_err(|error| (BlobFault::Other, error.to_string()))?;
             let runtime = self.runtime.as_ref().expect("the store has not been dropped");
-            let task = runtime.spawn(request(self.client.clone(), path, self.timeout));
-            AbortOnDropHandle::new(task).await.map_err(|e| (BlobFault::Other, e.to_string()))?
+            let (mut pauses, mut slow_attempts) = (PAUSES.into_iter(), 0);
+            loop {
+                let begun = Instant::now();
+                let task = runtime.spawn(request(self.client.clone(), path.clone(), self.timeout));
+                let joined = AbortOnDropHandle::new(task).await;
+                let result = joined.map_err(|error| (BlobFault::Other, error.to_string()))?;
+                slow_attempts += u32::from(begun.elapsed() >= self.timeout);
+                let may_pass =
+                    matches!(result, Err((BlobFault::Unreachable | BlobFault::Other, _)));
+                match pauses.next().filter(|_| may_pass && slow_attempts < 2) {
+                    Some(pause) => tokio::time::sleep(self.timeout * pause / 120).await,
+                    None => return result,
+                }
+            }
         };
         Box::pin(async move {
             let object = join(&self.location, name);
@@ -121,10 +163,14 @@ impl Drop for S3Blobs {
 
 impl BlobStore for S3Blobs {
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<(), BlobError>> {
-        self.call(name, check_name, |client, path, timeout| async move {
+        let put = self.call(name, check_name, move |_, path, timeout| {
+            let (signed, bytes) = (self.signed.clone(), bytes.clone());
             let limit = timeout + transfer_time(bytes.len() as u64);
-            let stored = within(limit, client.put(&path, bytes.into())).await?;
-            stored.map(drop).map_err(|error| failure(&error))
+            async move { within(limit, signed.put(path.as_ref(), bytes)).await? }
+        });
+        Box::pin(async move {
+            self.is_versioned.store(put.await?, Ordering::Relaxed);
+            Ok(())
         })
     }
 
@@ -133,9 +179,25 @@ impl BlobStore for S3Blobs {
     }
 
     fn list<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<Listed>, BlobError>> {
-        self.call(directory, check_directory, |client, path, timeout| {
-            list(client, path, timeout, directory.to_owned())
+        self.call(directory, check_directory, |_, path, timeout| {
+            list(self.signed.clone(), path, timeout, directory.to_owned())
         })
+    }
+
+    fn folders<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<String>, BlobError>> {
+        self.call(directory, check_directory, |_, path, timeout| {
+            folders(self.signed.clone(), path, timeout)
+        })
+    }
+
+    fn keeps_deleted<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, bool> {
+        let expires = self.call(directory, check_directory, |_, path, timeout| {
+            let signed = self.signed.clone();
+            async move { within(timeout, signed.expires_versions(&prefix_of(&path))).await? }
+        });
+        Box::pin(
+            async move { self.is_versioned.load(Ordering::Relaxed) && expires.await != Ok(true) },
+        )
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), BlobError>> {
@@ -186,18 +248,30 @@ async fn get(client: AmazonS3, path: Path, timeout: Duration) -> Result<Option<B
     within(timeout + transfer_time(size), read).await?
 }
 
+/// Returns what the keys below a directory begin with.
+fn prefix_of(path: &Path) -> String {
+    if path.as_ref().is_empty() { String::new() } else { format!("{path}/") }
+}
+
+async fn folders(signed: Signed, path: Path, timeout: Duration) -> Result<Vec<String>, Failure> {
+    let prefix = prefix_of(&path);
+    let listed = signed.list(&prefix, true, timeout).await?.common_prefixes;
+    let names = listed.iter().filter_map(|it| it.prefix.strip_prefix(&prefix)?.strip_suffix('/'));
+    let mut names: Vec<_> = names.filter(|it| check_name(it).is_ok()).map(str::to_owned).collect();
+    names.sort();
+    Ok(names)
+}
+
+/// Leaves out foreign keys that are not valid names.
 async fn list(
-    client: AmazonS3,
+    signed: Signed,
     path: Path,
     timeout: Duration,
     directory: String,
 ) -> Result<Vec<Listed>, Failure> {
-    let prefix = if path.as_ref().is_empty() { String::new() } else { format!("{path}/") };
-    let mut sizes = BTreeMap::new();
-    let mut objects = client.list(Some(&path));
-    while let Some(object) = within(timeout, objects.next()).await? {
-        let object = object.map_err(|error| failure(&error))?;
-        if let Some(name) = object.location.as_ref().strip_prefix(&prefix) {
+    let (prefix, mut sizes) = (prefix_of(&path), BTreeMap::new());
+    for object in signed.list(&prefix, false, timeout).await?.contents {
+        if let Some(name) = object.key.strip_prefix(&prefix).filter(|it| check_name(it).is_ok()) {
             sizes.insert(join(&directory, name), object.size);
         }
     }

@@ -7,6 +7,8 @@ use crate::names::Failure;
 use atelier_ports::blobs::BlobFault;
 use object_store::Error;
 use object_store::client::HttpError;
+use quick_xml::escape::unescape;
+use reqwest::StatusCode;
 
 const DETAIL_CHARS_MAX: usize = 300;
 
@@ -24,22 +26,44 @@ pub(crate) fn failure(error: &Error) -> Failure {
     let text = error.to_string();
     let first: &(dyn std::error::Error + 'static) = error;
     let chain = || std::iter::successors(Some(first), |error| error.source());
-    let code = element(&text, "Code");
-    let cause = code.and_then(fault_of).unwrap_or_else(|| match error {
+    let cause = match error {
         Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => BlobFault::Denied,
         Error::NotFound { .. } => BlobFault::Missing,
         _ if chain().any(|error| error.is::<HttpError>()) => BlobFault::Unreachable,
         _ => BlobFault::Other,
-    });
-    let detail = match code {
-        Some(code) => {
-            format!("{code}: {}{}", element(&text, "Message").unwrap_or_default(), hint(code))
-        }
-        None => {
-            let innermost = chain().last().unwrap_or(first).to_string();
-            innermost.split(['<', '{', '\n']).next().unwrap_or_default().to_owned()
-        }
     };
+    describe(&text, cause, &innermost(error))
+}
+
+/// As [`failure`], for a response that is not a success.
+pub(crate) fn failure_of_response(status: StatusCode, body: &str) -> Failure {
+    let cause = match status {
+        StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED => BlobFault::Denied,
+        StatusCode::NOT_FOUND => BlobFault::Missing,
+        _ => BlobFault::Other,
+    };
+    describe(body, cause, &format!("status {status}"))
+}
+
+/// As [`failure`], for a request that got no response.
+pub(crate) fn failure_of_connection(error: &HttpError) -> Failure {
+    describe("", BlobFault::Unreachable, &innermost(error))
+}
+
+fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
+    let last = std::iter::successors(Some(error), |error| error.source()).last();
+    let text = last.unwrap_or(error).to_string();
+    text.split(['<', '{', '\n']).next().unwrap_or_default().to_owned()
+}
+
+/// Uses the code and the message in `xml` where it has them, and else `cause` and `detail`.
+fn describe(xml: &str, cause: BlobFault, detail: &str) -> Failure {
+    let code = element(xml, "Code");
+    let cause = code.and_then(fault_of).unwrap_or(cause);
+    let detail = code.map_or(detail.to_owned(), |code| {
+        let message = element(xml, "Message").unwrap_or_default();
+        format!("{code}: {}{}", unescape(message).unwrap_or(message.into()), hint(code))
+    });
     let printable = detail.trim_end_matches([':', ' ']).chars().filter(|it| !it.is_control());
     (cause, printable.take(DETAIL_CHARS_MAX).collect())
 }
@@ -78,7 +102,7 @@ fn hint(code: &str) -> &'static str {
 }
 
 /// Returns the text of the first XML element with this name.
-fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
+pub(crate) fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = xml.split_once(&format!("<{name}>"))?;
     Some(rest.split_once('<')?.0)
 }

@@ -46,7 +46,7 @@ pub enum CredentialSource {
     /// Access keys from the credentials file or the environment.
     #[default]
     Keys,
-    /// The role of the EC2 instance, from its metadata service.
+    /// The role of the EKS pod, the ECS task or the EC2 instance.
     Instance,
 }
 

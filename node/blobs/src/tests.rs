@@ -31,6 +31,8 @@ async fn check_contract(store: &dyn BlobStore) {
     assert_eq!(names(store, "").await, all);
     assert_eq!(names(store, "a").await, all[1..4], "only whole segments match");
     assert_eq!(names(store, "c@1/%2F %E4+&=?#*~<'\\\"").await, all[5..]);
+    assert_eq!(store.folders("").await.expect("listed"), ["a", "ab", "c@1"]);
+    assert_eq!(store.folders("a").await.expect("listed"), ["10"]);
     assert_eq!(store.list("a/1").await, Ok(vec![]), "an object is not a directory");
     assert_eq!(store.get("a").await, Ok(None), "a directory is not an object");
     assert_eq!(store.delete("a").await, Ok(()));
@@ -159,30 +161,46 @@ async fn minio_failures_have_their_causes_and_the_store_recovers() {
     minio.write_credentials(Minio::SECRET);
     store.put("kept", "x".into()).await.expect("the new keys are used");
 
-    let Ok(Location::Bucket(bucket)) = Location::parse(&settings.url) else { panic!("a bucket") };
-    let keys = Credentials::resolve(&settings, |_| None).expect("keys");
-    let impatient = S3Blobs::open(&settings, bucket, keys, Duration::from_millis(200));
+    let impatient = open_within(&settings, Duration::from_millis(200));
     minio.pause();
-    check_fails(&impatient.expect("opened"), BlobFault::Unreachable).await;
+    check_fails(&*impatient, BlobFault::Unreachable).await;
     minio.resume();
 
     minio.kill();
-    check_fails(&*store, BlobFault::Unreachable).await;
+    check_fails(&*impatient, BlobFault::Unreachable).await;
     minio.restart();
     assert_eq!(store.get("kept").await, Ok(Some("x".into())));
+}
+
+/// Opens a store whose timeout, and so its pauses between attempts, are shorter.
+fn open_within(settings: &StorageSettings, timeout: Duration) -> Arc<dyn BlobStore> {
+    let Ok(Location::Bucket(bucket)) = Location::parse(&settings.url) else { panic!("a bucket") };
+    let keys = Credentials::resolve(settings, |_| None).expect("keys");
+    Arc::new(S3Blobs::open(settings, bucket, keys, timeout).expect("opened"))
 }
 
 /// Opens a store on a server that responds with a status and a body, in which `REQUEST` stands for
 /// the request's headers.
 async fn mock_store(directory: &Path, status: u16, body: &'static str) -> Arc<dyn BlobStore> {
+    scripted_store(directory, move |request| (status, body.replace("REQUEST", request))).await
+}
+
+/// Opens a store on a versioned bucket whose server responds as `respond` says.
+async fn scripted_store(
+    directory: &Path,
+    mut respond: impl FnMut(&str) -> (u16, String) + Send + 'static,
+) -> Arc<dyn BlobStore> {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let endpoint = format!("http://{}", listener.local_addr().expect("an address"));
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let (mut stream, mut request) = (BufReader::new(stream), String::new());
             while stream.read_line(&mut request).await.expect("a request") > 2 {}
-            let body = body.replace("REQUEST", &request);
-            let head = format!("connection: close\r\ncontent-length: {}", body.len());
+            let (status, body) = respond(&request);
+            let head = format!(
+                "connection: close\r\nx-amz-version-id: 7\r\ncontent-length: {}",
+                body.len()
+            );
             let response = format!("HTTP/1.1 {status} X\r\n{head}\r\n\r\n{body}");
             stream.write_all(response.as_bytes()).await.expect("sent");
             let _ = tokio::io::copy(&mut stream, &mut tokio::io::sink()).await;
@@ -192,8 +210,39 @@ async fn mock_store(directory: &Path, status: u16, body: &'static str) -> Arc<dy
     let keys = "[default]\naws_access_key_id=a\naws_secret_access_key=b\naws_session_token=hunter2";
     fs::write(&credentials_file, keys).expect("written");
     let url = "s3://bucket".to_owned();
-    open(&StorageSettings { url, endpoint, credentials_file, ..Default::default() })
-        .expect("opened")
+    let settings = StorageSettings { url, endpoint, credentials_file, ..Default::default() };
+    open_within(&settings, Duration::from_secs(10))
+}
+
+#[tokio::test]
+async fn a_put_has_its_md5_and_outlasts_five_server_errors() {
+    let (directory, mut attempts) = (tempfile::tempdir().expect("a temporary directory"), 0);
+    let store = scripted_store(directory.path(), move |request| {
+        attempts += 1;
+        // The digest of "abc" in RFC 1321.
+        let has_md5 = request.contains("content-md5: kAFQmDzST7DWlj99KOF/cg==");
+        (if attempts > 5 && has_md5 { 200 } else { 503 }, String::new())
+    });
+    assert_eq!(store.await.put("a", "abc".into()).await, Ok(()));
+}
+
+#[tokio::test]
+async fn a_foreign_key_is_left_out_of_a_listing() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let listing = "<ListBucketResult><IsTruncated>false</IsTruncated>\
+        <Contents><Key>a//foreign</Key><Size>1</Size></Contents>\
+        <Contents><Key>a/b&amp;c</Key><Size>1</Size></Contents></ListBucketResult>";
+    assert_eq!(names(&*mock_store(directory.path(), 200, listing).await, "a").await, ["a/b&c"]);
+}
+
+#[tokio::test]
+async fn a_versioned_bucket_keeps_deleted_objects_unless_a_rule_expires_them() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let rules = "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter><Prefix>backups/</Prefix>\
+        </Filter><NoncurrentVersionExpiration></NoncurrentVersionExpiration></Rule></LifecycleConfiguration>";
+    let store = mock_store(directory.path(), 200, rules).await;
+    store.put("a", "x".into()).await.expect("stored");
+    assert!(store.keeps_deleted("results").await && !store.keeps_deleted("backups/studio").await);
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@
 //!                                 ├─ sweeper    ─► RemoveNode         │
 //!                                 ├─ Rollouts   ─► ChangeRegistry     │
 //!                                 ├─ Failover   ─► ChangeRegions      │
-//!                                 └─ upgrader   ─► RaiseFeatures      ┘
+//!                                 └─ upgrader   ─► RaiseFeatures, id  ┘
 //! ```
 //!
 //! Owns the loop. The deciders beside it are pure: they take `now`, a view and the liveness, and
@@ -68,7 +68,7 @@ const REGISTRY_BYTES: usize = 1_280;
 const REGIONS_BYTES: usize = 512;
 
 const _: () = assert!(
-    ROUND_ASSIGNS_MAX + ROUND_ENDS_MAX + node_gc::ROUND_MAX + failover::CHANGES_MAX + 5
+    ROUND_ASSIGNS_MAX + ROUND_ENDS_MAX + node_gc::ROUND_MAX + failover::CHANGES_MAX + 6
         <= ENTRY_COMMANDS_MAX
 );
 const _: () = assert!(
@@ -116,6 +116,8 @@ pub struct Deciders {
     janitor: Janitor,
     rollouts: Rollouts,
     failover: Failover,
+    /// For a cluster that has no id yet; 0 gives it none.
+    cluster_id: u64,
 }
 
 impl Deciders {
@@ -134,7 +136,9 @@ impl Deciders {
         members: &BTreeSet<NodeId>,
     ) -> Vec<Command> {
         let (mut commands, ended) = self.ends(at, view, liveness);
-        commands.extend(raise(at.now, view, liveness, members));
+        let raise = raise(at.now, view, liveness, members);
+        let identify = upgrader::identify(&view.state, raise.as_ref(), self.cluster_id);
+        commands.extend(raise.into_iter().chain(identify));
         commands.extend(self.sweeper.decide(at.now, view, members, liveness.lease()));
         commands.extend(self.backoff.decide(at, view));
         let shunned = self.reaper.shunned(at.now, view);
@@ -197,7 +201,7 @@ fn job_of(command: &Command) -> Option<JobId> {
         Command::Assign(assign) => Some(assign.job),
         Command::Cancel(cancel) => Some(cancel.job),
         Command::Expire(expire) => Some(expire.job),
-        Command::Fail(fail) => Some(fail.job),
+        Command::Fail(fail) | Command::FailExternal(fail) => Some(fail.job),
         Command::Revoke(revoke) => Some(revoke.job),
         _ => None,
     }
@@ -221,6 +225,7 @@ pub struct Leader {
     silent: BTreeSet<NodeId>,
     looked_at: Duration,
     tracer: Tracer,
+    cluster_id: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -251,7 +256,14 @@ impl Leader {
             silent: BTreeSet::new(),
             looked_at: Duration::ZERO,
             tracer: Tracer::default(),
+            cluster_id: 0,
         }
+    }
+
+    /// Sets the random number that becomes the cluster's id if it has none yet.
+    #[must_use]
+    pub fn with_cluster_id(self, random: u64) -> Leader {
+        Leader { cluster_id: random.max(1), ..self }
     }
 
     /// Tells the attempts whose workers fell silent to whoever collects traces.
@@ -346,7 +358,8 @@ impl Leader {
                 self.led_since = self.clock.now();
                 self.silent.clear();
                 self.liveness.lead(self.led_since, self.status.borrow().applied);
-                self.leading = Some((term, Deciders::default()));
+                let deciders = Deciders { cluster_id: self.cluster_id, ..Deciders::default() };
+                self.leading = Some((term, deciders));
                 true
             }
             (Some(_), false) => {
@@ -471,7 +484,7 @@ fn log_decisions(commands: &[Command], replies: &[Reply]) {
             Command::Forget(forget) => tracing::debug!(jobs = forget.jobs.len(), "forgets"),
             Command::Release(release) => tracing::debug!(jobs = release.jobs.len(), "releases"),
             Command::Expire(expire) => tracing::info!(job = %expire.job, "the deadline passed"),
-            Command::Fail(fail) => {
+            Command::Fail(fail) | Command::FailExternal(fail) => {
                 let (job, token) = (fail.job, fail.token);
                 tracing::warn!(%job, %token, error = fail.error, "ends an attempt");
             }

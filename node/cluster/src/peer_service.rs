@@ -364,6 +364,7 @@ impl Peer for PeerService {
             stopped: status.stopped.is_some(),
             last_log_index: status.last_log.0,
             led: status.is_led(),
+            cluster_id: view.state.cluster().id,
             drawer,
             shared_config: self.shared_config.clone().into_iter().collect(),
             removed,

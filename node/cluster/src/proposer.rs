@@ -362,7 +362,8 @@ fn bytes_of(command: &Command) -> usize {
             let bytes = artifacts.map(|a| ARTIFACT + a.media_type.len() + HOLDER * a.holders.len());
             bytes.sum::<usize>() + atelier_state::warning::encoded_bytes(&complete.warnings)
         }
-        Command::Fail(fail) => fail.error.len(),
+        Command::Fail(fail) | Command::FailExternal(fail) => fail.error.len(),
+        Command::OnBehalfOf(_, command) => bytes_of(command) - FIXED + FRAME,
         Command::Cancel(cancel) => cancel.reason.len(),
         Command::Forget(forget) => JOB * forget.jobs.len(),
         Command::AllocateNode(allocate) => allocate.address.len(),
@@ -383,15 +384,13 @@ fn bytes_of(command: &Command) -> usize {
             texts.sum::<usize>() + bytes_of_author(&set.author)
         }
         Command::NoteAct(note) => note.act.len() + bytes_of_author(&note.author),
-        Command::ChangeRegistry(_) | Command::ChangeRegions(_) | Command::ChangeAuth(_) => {
-            prost::Message::encoded_len(&atelier_codec::command_to_proto(command))
-        }
         Command::Assign(_)
         | Command::Revoke(_)
         | Command::Expire(_)
         | Command::SetArchive(_)
         | Command::RaiseFeatures(_)
         | Command::Mark => 0,
+        _ => prost::Message::encoded_len(&atelier_codec::command_to_proto(command)),
     };
     FIXED + varied
 }

@@ -3,8 +3,9 @@
 use super::{DecodeError, array};
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::auth_change::Change;
+use atelier_proto::peer::v1::on_behalf_of;
 use atelier_state::Digest;
-use atelier_state::auth::{Anonymous, ApiKey, Auth, AuthChange, Role};
+use atelier_state::auth::{Anonymous, ApiKey, Auth, AuthChange, Caller, Role};
 use std::sync::Arc;
 
 pub(crate) fn change_to_proto(change: &AuthChange) -> pb::AuthChange {
@@ -24,6 +25,23 @@ pub(crate) fn change_from_proto(change: Option<pb::AuthChange>) -> Result<AuthCh
         Change::Revoke(id) => AuthChange::Revoke(id),
         Change::SetAnonymous(level) => AuthChange::SetAnonymous(anonymous_from_proto(level)?),
         Change::Init(key) => AuthChange::Init(key_from_proto(key)?),
+    })
+}
+
+pub(crate) fn caller_to_proto(caller: Caller) -> on_behalf_of::Caller {
+    match caller {
+        Caller::Key(id) => on_behalf_of::Caller::Key(id),
+        Caller::Anonymous(level) => on_behalf_of::Caller::Anonymous(level as u32),
+        other => crate::without_encoding(&other),
+    }
+}
+
+pub(crate) fn caller_from_proto(
+    caller: Option<on_behalf_of::Caller>,
+) -> Result<Caller, DecodeError> {
+    Ok(match caller.ok_or_else(|| DecodeError::missing("caller").newer())? {
+        on_behalf_of::Caller::Key(id) => Caller::Key(id),
+        on_behalf_of::Caller::Anonymous(level) => Caller::Anonymous(anonymous_from_proto(level)?),
     })
 }
 

@@ -4,9 +4,10 @@
 //! keeps its bytes and its format, so that both can run in one cluster.
 
 use super::records::{author_from_proto, author_to_proto, change_from_proto, change_to_proto};
-use super::{COMMAND_FORMAT, DecodeError, array, auth, check_format, regions, registry};
+use super::{COMMAND_FORMAT, DecodeError, array, auth, check_format, cluster, regions, registry};
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::command::Command as Kind;
+use atelier_state::cluster::ClusterChange;
 use atelier_state::{
     AllocateNode, Archive, ArtifactRef, Assign, Author, Cancel, ChangeAuth, ChangeRegions,
     ChangeRegistry, Command, Complete, Digest, Expire, Fail, FencingToken, Forget, ForgetKeys,
@@ -31,13 +32,7 @@ pub fn command_to_proto(command: &Command) -> pb::Command {
             warnings: warnings_to_proto(&complete.warnings),
             finished_ms: complete.finished_ms,
         }),
-        Command::Fail(fail) => Kind::Fail(pb::Fail {
-            job: job_bytes(fail.job),
-            token: fail.token.0,
-            error: fail.error.clone(),
-            permanent: fail.permanent,
-            finished_ms: fail.finished_ms,
-        }),
+        Command::Fail(fail) => Kind::Fail(fail_to_proto(fail)),
         Command::Revoke(revoke) => Kind::Revoke(pb::Revoke {
             job: job_bytes(revoke.job),
             token: revoke.token.0,
@@ -111,17 +106,13 @@ fn later_to_proto(command: &Command) -> Kind {
         Command::SetArchive(SetArchive { job, archive }) => {
             Kind::SetArchive(pb::SetArchive { job: job_bytes(*job), archive: *archive as u32 })
         }
-        // Named, so that the compiler asks for one that is new.
-        Command::Submit(_)
-        | Command::Assign(_)
-        | Command::Complete(_)
-        | Command::Fail(_)
-        | Command::Revoke(_)
-        | Command::Cancel(_)
-        | Command::Forget(_)
-        | Command::AllocateNode(_)
-        | Command::RegisterNode(_)
-        | Command::RemoveNode(_) => unreachable!("a command of the first level"),
+        Command::ChangeCluster(change) => cluster::change_to_proto(change),
+        Command::FailExternal(fail) => Kind::FailExternal(fail_to_proto(fail)),
+        Command::OnBehalfOf(caller, command) => Kind::OnBehalfOf(Box::new(pb::OnBehalfOf {
+            caller: Some(auth::caller_to_proto(*caller)),
+            command: Some(Box::new(command_to_proto(command))),
+        })),
+        other => crate::without_encoding(other),
     }
 }
 
@@ -157,13 +148,7 @@ fn command_of(kind: Kind) -> Result<Command, DecodeError> {
             warnings: warnings_from_proto(complete.warnings),
             finished_ms: complete.finished_ms,
         }),
-        Kind::Fail(fail) => Command::Fail(Fail {
-            job: job("fail.job", &fail.job)?,
-            token: FencingToken(fail.token),
-            error: fail.error,
-            permanent: fail.permanent,
-            finished_ms: fail.finished_ms,
-        }),
+        Kind::Fail(fail) => Command::Fail(fail_from_proto(fail)?),
         Kind::Revoke(revoke) => Command::Revoke(Revoke {
             job: job("revoke.job", &revoke.job)?,
             token: FencingToken(revoke.token),
@@ -242,8 +227,38 @@ fn later_from_proto(kind: Kind) -> Result<Command, DecodeError> {
             job: job("set_archive.job", &set.job)?,
             archive: archive_from_proto(set.archive)?,
         }),
+        later => level_14_from_proto(later)?,
+    })
+}
+
+fn level_14_from_proto(kind: Kind) -> Result<Command, DecodeError> {
+    Ok(match kind {
+        Kind::IdentifyCluster(pb::IdentifyCluster { id, upgraded }) => {
+            Command::ChangeCluster(ClusterChange::Identify { id, is_upgraded: upgraded })
+        }
+        Kind::ReportStorage(storage) => {
+            let (node, report) = cluster::storage_from_proto(storage);
+            Command::ChangeCluster(ClusterChange::ReportStorage(node, report))
+        }
+        Kind::FailExternal(fail) => Command::FailExternal(fail_from_proto(fail)?),
+        Kind::OnBehalfOf(outer) => {
+            let command = outer.command.ok_or_else(|| DecodeError::missing("command"))?;
+            let caller = auth::caller_from_proto(outer.caller)?;
+            Command::OnBehalfOf(caller, Box::new(command_from_proto(*command)?))
+        }
         _ => return Err(DecodeError::missing("command").newer()),
     })
+}
+
+fn fail_to_proto(fail: &Fail) -> pb::Fail {
+    let Fail { job, token, error, permanent, finished_ms } = fail.clone();
+    pb::Fail { job: job_bytes(job), token: token.0, error, permanent, finished_ms }
+}
+
+fn fail_from_proto(fail: pb::Fail) -> Result<Fail, DecodeError> {
+    let pb::Fail { job: id, token, error, permanent, finished_ms } = fail;
+    let (job, token) = (job("fail.job", &id)?, FencingToken(token));
+    Ok(Fail { job, token, error, permanent, finished_ms })
 }
 
 fn register_to_proto(register: &RegisterNode) -> pb::RegisterNode {

@@ -10,6 +10,7 @@
 #![forbid(unsafe_code)]
 
 pub mod auth;
+pub mod cluster;
 pub mod command;
 pub mod records;
 pub mod regions;
@@ -20,7 +21,12 @@ pub use command::{command_from_proto, command_to_proto};
 pub use reply::{reply_from_proto, reply_to_proto};
 
 /// The latest format of a command that this version reads. It writes each in the format that it needs.
-pub const COMMAND_FORMAT: u32 = atelier_state::features::SERVED_MODELS;
+pub const COMMAND_FORMAT: u32 = atelier_state::features::LATEST;
+
+/// Handles a variant that was added to the state and not here, which the round-trip tests find.
+fn without_encoding(value: &impl std::fmt::Debug) -> ! {
+    unreachable!("{value:?} has no encoding")
+}
 
 /// Why bytes or messages mean nothing here.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

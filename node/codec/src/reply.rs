@@ -79,6 +79,8 @@ fn refusal_to_proto(refusal: &Refusal) -> pb::Refused {
         Refusal::Registry(refusal) => {
             pb::Refused { number: *refusal as u64, ..plain(Kind::Registry) }
         }
+        Refusal::AccessRevoked => plain(Kind::AccessRevoked),
+        other => pb::Refused { detail: other.to_string(), ..plain(Kind::Invalid) },
     }
 }
 
@@ -111,6 +113,7 @@ fn refusal_from_proto(refused: pb::Refused) -> Result<Refusal, DecodeError> {
         Kind::TenantFull => Refusal::TenantFull(number),
         Kind::StaleVersion => Refusal::StaleVersion(number),
         Kind::ArchiveFull => Refusal::ArchiveFull(number),
+        Kind::AccessRevoked => Refusal::AccessRevoked,
         Kind::Paused => Refusal::Paused,
         Kind::Draining => Refusal::Draining,
         Kind::Registry => Refusal::Registry(super::registry::refusal_from_proto(number)?),

@@ -180,6 +180,14 @@ groups:
           summary: 'A model rollout was rolled back automatically: {{ $labels.cause }}'
           action: 'The stable version is still active. `atelier model status` shows the node and the error.'
 
+      - alert: AtelierRolloutStalled
+        expr: max by (job) (atelier_model_rollout_stalled) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'A model rollout is paused or late, and is rolled back at its deadline'
+          action: '`atelier doctor` and `atelier model status` show what it waits for.'
+
       - alert: AtelierModelStorageFault
         expr: atelier_model_storage_fault > 0
         for: 5m
@@ -343,6 +351,22 @@ groups:
         annotations:
           summary: 'The newest backup in object storage lacks {{ $value }} images or model files'
           action: 'No node could supply them. Start the nodes that are down, then run `atelier cluster backup`.'
+
+      - alert: AtelierBackupPruneFails
+        expr: atelier_backup_prune_failing == 1
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: '{{ $labels.instance }} cannot delete old backups'
+          action: '`atelier doctor` gives the cause. Until it is fixed, the backups take more and more space.'
+
+      - alert: AtelierBackupOfOtherCluster
+        expr: max by (job) (atelier_backup_other_clusters) > 0
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: 'Another cluster with this name has backups; these nodes may have lost their disks'
+          action: '`atelier doctor` prints the command that restores that cluster.'
 
       - alert: AtelierCardHot
         expr: atelier_gpu_temperature_celsius > 90

@@ -279,6 +279,21 @@ tests:
           - {labels: '{alertname="AtelierStorageBackupFails", instance="a"}', value: 1}
           - {labels: '{alertname="AtelierStorageBackupIncomplete"}', value: 1}
 
+  - name: a failing prune, another cluster's backups and a stalled rollout alert once they last
+    interval: 1m
+    input_series:
+      - {series: 'atelier_backup_prune_failing{job="atelier", instance="a"}', values: '1x70'}
+      - {series: 'atelier_backup_other_clusters{job="atelier", instance="a"}', values: '1x70'}
+      - {series: 'atelier_model_rollout_stalled{job="atelier", instance="a"}', values: '1x70'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertname=~"AtelierBackup(Prune|Of).*|AtelierRolloutStalled", alertstate="firing"}', eval_time: 4m, exp_samples: []}
+      - expr: 'count by (alertname) (ALERTS{alertname=~"AtelierBackup(Prune|Of).*|AtelierRolloutStalled", alertstate="firing"})'
+        eval_time: 65m
+        exp_samples:
+          - {labels: '{alertname="AtelierBackupPruneFails"}', value: 1}
+          - {labels: '{alertname="AtelierBackupOfOtherCluster"}', value: 1}
+          - {labels: '{alertname="AtelierRolloutStalled"}', value: 1}
+
   - name: a lasting mismatch, a storage fault and an automatic rollback alert, but a canary does not
     interval: 1m
     input_series:

@@ -111,7 +111,7 @@ async fn run_as(
     if identity == Identity::Node || rule.permission == Permission::Open {
         return Ok(next.run(request).await);
     }
-    let mut revoked = Box::pin(front.gateway.authenticator().clone().until_revoked(identity));
+    let mut revoked = Box::pin(front.gateway.authenticator().clone().until_denied(identity, rule));
     let response = tokio::select! {
         biased;
         response = next.run(request) => response,

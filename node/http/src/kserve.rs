@@ -65,7 +65,7 @@ async fn live() -> Response {
 }
 
 async fn ready(State(front): State<Front>) -> Response {
-    let reasons = front.probes.health.reasons();
+    let reasons = front.unready_reasons();
     let status = match reasons.is_empty() {
         true => StatusCode::OK,
         false => StatusCode::SERVICE_UNAVAILABLE,

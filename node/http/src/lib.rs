@@ -293,7 +293,9 @@ pub fn router(front: Front) -> Router {
     let (origins, proxies) = (front.origins.clone(), front.bodies.proxies.clone());
     let entrance = probes::entrance::router(front.clone());
     let authorize = from_fn_with_state(front.clone(), access::authorize_http);
-    let probes = probes::router(front.probes.clone()).merge(entrance).layer(authorize.clone());
+    let gateway = front.gateway.clone();
+    let probes = probes::router(front.probes.clone(), move || gateway.unready_reasons());
+    let probes = probes.merge(entrance).layer(authorize.clone());
     let dialects = Router::new()
         .merge(native::router())
         .merge(admin::router())

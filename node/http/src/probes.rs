@@ -5,6 +5,7 @@
 
 pub(crate) mod entrance;
 
+use crate::Front;
 use atelier_api::exposition;
 use atelier_api::health::Health;
 use atelier_api::metrics::{Metrics, Observed};
@@ -36,15 +37,38 @@ pub struct Probes {
     pub started: Arc<AtomicBool>,
 }
 
+/// The probes, and the gateway's reasons for not being ready.
+#[derive(Clone)]
+struct Readiness {
+    probes: Probes,
+    of_gateway: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
+}
+
+impl Readiness {
+    fn reasons(&self) -> Vec<String> {
+        [self.probes.health.reasons(), (self.of_gateway)()].concat()
+    }
+}
+
+impl Front {
+    /// Returns every reason why this node is not ready.
+    pub fn unready_reasons(&self) -> Vec<String> {
+        [self.probes.health.reasons(), self.gateway.unready_reasons()].concat()
+    }
+}
+
 /// Makes the router of the probes.
-pub(super) fn router(probes: Probes) -> Router {
+pub(super) fn router(
+    probes: Probes,
+    of_gateway: impl Fn() -> Vec<String> + Send + Sync + 'static,
+) -> Router {
     Router::new()
         .route("/health", get(health))
         .route("/livez", get(liveness))
         .route("/readyz", get(readiness))
         .route("/startupz", get(startup))
         .route("/metrics", get(metrics))
-        .with_state(probes)
+        .with_state(Readiness { probes, of_gateway: Arc::new(of_gateway) })
 }
 
 /// The process turns around; never depends on a quorum, nor on a storage that has stopped: a restart would take away what
@@ -54,23 +78,23 @@ async fn liveness() -> Response {
 }
 
 /// Whether a client that comes here is served.
-async fn readiness(State(probes): State<Probes>) -> Response {
-    let reasons = probes.health.reasons();
+async fn readiness(State(node): State<Readiness>) -> Response {
+    let reasons = node.reasons();
     let body = json!({ "ready": reasons.is_empty(), "reasons": reasons });
     answer(ok_if(reasons.is_empty()), &body)
 }
 
 /// Whether the peer was ready once: a slow load of the model is no reason to restart it.
-async fn startup(State(probes): State<Probes>) -> Response {
-    let reasons = probes.health.reasons();
-    let started = probes.started.load(Ordering::Relaxed) || reasons.is_empty();
+async fn startup(State(node): State<Readiness>) -> Response {
+    let reasons = node.reasons();
+    let started = node.probes.started.load(Ordering::Relaxed) || reasons.is_empty();
     let reasons = if started { Vec::new() } else { reasons };
     answer(ok_if(started), &json!({ "started": started, "reasons": reasons }))
 }
 
 /// The readiness in the words that health scripts of this model look for.
-async fn health(State(probes): State<Probes>) -> Response {
-    let reasons = probes.health.reasons();
+async fn health(State(node): State<Readiness>) -> Response {
+    let reasons = node.reasons();
     if reasons.is_empty() {
         return answer(StatusCode::OK, &json!({ "status": "healthy" }));
     }
@@ -78,11 +102,12 @@ async fn health(State(probes): State<Probes>) -> Response {
     answer(StatusCode::SERVICE_UNAVAILABLE, &body)
 }
 
-async fn metrics(State(probes): State<Probes>, headers: HeaderMap) -> Response {
+async fn metrics(State(node): State<Readiness>, headers: HeaderMap) -> Response {
     let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
+    let (ready, probes) = (node.reasons().is_empty(), node.probes);
     let view = probes.view.borrow().clone();
     let raft = probes.health.raft.borrow().clone();
-    let (ready, now_ms) = (probes.health.reasons().is_empty(), probes.clock.wall_ms());
+    let now_ms = probes.clock.wall_ms();
     // A scrape walks every job; on a thread of its own it holds up nobody.
     let rendered = tasks::blocking(move || {
         let (state, raft) = (&view.state, &raft);
@@ -148,7 +173,8 @@ mod tests {
     async fn get(world: &World, path: &str) -> (StatusCode, String) {
         let request = Request::get(path).header(header::ACCEPT, "application/openmetrics-text");
         let request = request.body(Body::empty()).expect("a request");
-        let response = router(world.probes.clone()).oneshot(request).await.expect("infallible");
+        let response =
+            router(world.probes.clone(), Vec::new).oneshot(request).await.expect("infallible");
         let status = response.status();
         let body = to_bytes(response.into_body(), 1 << 20).await.expect("a body");
         (status, String::from_utf8(body.to_vec()).expect("text"))

@@ -45,7 +45,7 @@ pub(super) fn router() -> Router<Front> {
 /// alone, so it says whether this peer serves.
 async fn page(State(front): State<Front>) -> Response {
     let mut response = serve(INDEX);
-    if !front.probes.health.reasons().is_empty() {
+    if !front.unready_reasons().is_empty() {
         *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
     }
     response
@@ -53,7 +53,7 @@ async fn page(State(front): State<Front>) -> Response {
 
 /// Says the same to HAProxy, which asks so unless it is told otherwise.
 async fn look(State(front): State<Front>) -> StatusCode {
-    match front.probes.health.reasons().is_empty() {
+    match front.unready_reasons().is_empty() {
         true => StatusCode::NO_CONTENT,
         false => StatusCode::SERVICE_UNAVAILABLE,
     }

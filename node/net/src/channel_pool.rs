@@ -5,8 +5,10 @@
 
 use atelier_ports::{Dial, DialError, Line, Purpose};
 use atelier_proto::client::v1::atelier_client::AtelierClient;
+use atelier_proto::client::v1::auth_client::AuthClient;
 use atelier_proto::peer::v1::credentials_client::CredentialsClient;
 use atelier_proto::peer::v1::files_client::FilesClient;
+use atelier_proto::peer::v1::inventory_client::InventoryClient;
 use atelier_proto::peer::v1::peer_client::PeerClient;
 use atelier_proto::peer::v1::relay_client::RelayClient;
 use atelier_state::limits::NODES_MAX;
@@ -64,6 +66,22 @@ impl Lines {
     /// The address is invalid.
     pub fn credentials(&self, address: &str) -> Result<CredentialsClient<Line>, DialError> {
         Ok(CredentialsClient::new(self.line(address, Purpose::Control)?))
+    }
+
+    /// Returns a client that asks a peer which artifacts it has.
+    ///
+    /// # Errors
+    /// The address is invalid.
+    pub fn inventory(&self, address: &str) -> Result<InventoryClient<Line>, DialError> {
+        Ok(InventoryClient::new(self.line(address, Purpose::Artifact)?))
+    }
+
+    /// Returns a client that asks a peer about its access policy.
+    ///
+    /// # Errors
+    /// The address is invalid.
+    pub fn auth(&self, address: &str) -> Result<AuthClient<Line>, DialError> {
+        Ok(AuthClient::new(self.line(address, Purpose::Control)?))
     }
 
     /// Returns a client for a peer's relays, on a connection that carries nothing else.

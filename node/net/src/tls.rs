@@ -9,6 +9,7 @@
 //! credentials that it began with; each new one takes the newest, so a certificate is renewed without a restart.
 
 mod credentials;
+mod defects;
 mod dial;
 mod files;
 mod plain;
@@ -20,12 +21,14 @@ pub use files::TlsFiles;
 pub use credentials::Ending;
 
 use credentials::{Credentials, Sources};
+use defects::{Defect, defects};
 use futures_util::{Stream, StreamExt};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::pki_types::UnixTime;
 use tokio_rustls::server::TlsStream;
 
 /// For a client to shake hands; then its connection is closed.
@@ -74,11 +77,27 @@ impl Tls {
     /// Takes new files where there are any. Those that do not fit are told of once, and the credentials from before are
     /// kept: whoever renews them may have written one file and not yet the other. Blocks.
     pub fn renew(&self) {
-        let held = self.credentials();
+        self.renew_at(None);
+    }
+
+    /// As [`Tls::renew`], for a node that advertises an address.
+    ///
+    /// A certificate is refused for a defect that the present one lacks. Others are tolerated: a
+    /// single node may have a public certificate, and `tls.ca` only for its clients.
+    pub fn renew_at(&self, address: Option<&str>) {
+        let (held, host, now) = (self.credentials(), address.map(dial::host_of), UnixTime::now());
+        let accept = |new: Credentials| {
+            let tolerated = defects(&held, host, now);
+            let is_new = |it: &Defect| *it == Defect::Expired || !tolerated.contains(it);
+            match defects(&new, host, now).into_iter().find(is_new) {
+                Some(defect) => Err(new.fault(defect)),
+                None => Ok(Some(new)),
+            }
+        };
         let read = Sources::read(&self.files);
         let renewed = read.and_then(|sources| match sources == held.sources {
             true => Ok(None),
-            false => Credentials::of(sources).map(Some),
+            false => Credentials::of(sources).and_then(accept),
         });
         let mut held = self.held();
         held.refused = match renewed {
@@ -96,6 +115,13 @@ impl Tls {
                 refused
             }
         };
+    }
+
+    /// Returns why other nodes would reject the certificate in use at an address.
+    pub fn defects_at(&self, address: &str) -> Vec<TlsError> {
+        let held = self.credentials();
+        let found = defects(&held, Some(dial::host_of(address)), UnixTime::now());
+        found.into_iter().map(|defect| held.fault(defect)).collect()
     }
 
     /// When the certificates in use end, by setting.

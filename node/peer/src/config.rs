@@ -28,12 +28,18 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 /// The keys that must have the same value on every node.
-const SHARED_KEYS: [&str; 5] = [
+const SHARED_KEYS: [&str; 11] = [
     "raft.heartbeat_ms",
     "raft.election_ms_min",
     "raft.election_ms_max",
     "jobs.lease_ms",
     "jobs.artifact_copies",
+    "storage.url",
+    "storage.endpoint",
+    "backup.recipients",
+    "backup.every_s",
+    "backup.full_every_s",
+    "backup.keep_full",
 ];
 
 /// Everything that one peer is told from outside. Each field's unit, range and reason to change it
@@ -476,7 +482,13 @@ impl Config {
 
     /// Returns the values of the keys that must be the same on every node.
     pub(crate) fn shared_values(&self) -> BTreeMap<String, String> {
-        let shared = fields::all().filter(|field| SHARED_KEYS.contains(&field.key));
+        let is_used = |key: &str| match key {
+            // A witness needs no object storage.
+            "storage.url" => self.storage.is_some() || !self.witness,
+            "storage.endpoint" => self.storage.is_some(),
+            _ => !key.starts_with("backup.") || self.backs_up_to_storage(),
+        };
+        let shared = fields::all().filter(|it| SHARED_KEYS.contains(&it.key) && is_used(it.key));
         shared.map(|field| (field.key.to_owned(), (field.get)(self))).collect()
     }
 
@@ -514,13 +526,15 @@ impl Config {
 
     /// Checks what no field can say alone.
     fn check_relations(&self, faults: &mut Vec<Fault>) {
+        let means_to_join =
+            !self.join_through.is_empty() || faults.iter().any(|it| it.key == "join_through");
         let mut fault = |key: &str, expected: &str, got: String| {
             // A field that is wrong in itself has been told already.
             if !faults.iter().any(|known| known.key == key) {
                 faults.push(Fault::relation(key, expected, got));
             }
         };
-        if self.node == 0 && self.join_through.is_empty() {
+        if self.node == 0 && !means_to_join {
             let expected = "this node's id, unique in the cluster (such as node = 1, or --node 1)";
             fault("node", expected, "nothing".to_owned());
         }

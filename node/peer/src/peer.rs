@@ -39,13 +39,12 @@ mod votes;
 pub use atelier_net::grpc_server::grpc_server;
 pub use bootstrap::OriginError;
 pub use environment::{Instruments, Outside};
-pub use liveness_probe::{Others, majority_beside, others_of_survivor};
-pub use restore::{restore, restore_all};
+pub use liveness_probe::{Others, majority_beside, others_of_survivor, running_cluster};
+pub use restore::{replace_keys, restore, restore_all};
 pub use run::{Place, RunError, Signals, run};
 pub use serve::Listeners;
 
 use crate::config::{Config, Shutdown};
-use atelier_api::health::Health;
 use atelier_api::metered::{MeteredEngine, MeteredShelf, MeteredStore};
 use atelier_api::metrics::Metrics;
 use atelier_api::{Leader as WayToLeader, Lookout};
@@ -74,6 +73,7 @@ use atelier_ports::{Clock, Log};
 use atelier_raft::{RaftNode, RaftOptions};
 use atelier_state::NodeId;
 use atelier_storage::OpenError;
+use observer::Readiness;
 use serve::{Servers, Services};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -147,7 +147,7 @@ pub enum StartError {
 pub struct Peer {
     raft: RaftNode,
     clock: Arc<dyn Clock>,
-    health: Health,
+    readiness: Readiness,
     draining: watch::Sender<bool>,
     leaving: watch::Sender<bool>,
     closing: watch::Sender<bool>,
@@ -213,29 +213,32 @@ impl Peer {
         let (health, forming) = first_start::health(&raft, &outside, &draining).await;
         let (proposer, proposer_task) = shared.start_proposer(config, &outside);
         let supervisor = shared.start_supervisor(config, &outside, proposer.clone());
-        let mut loops = shared.start_loops(&outside);
+        let mut loops = shared.start_loops(config, &outside);
         loops.extend(upstream);
         loops.extend(shared.start_model_loops(config, &outside, proposer.clone()));
         loops.push(shared.start_first_start(config, &outside, proposer.clone(), forming));
         loops.push(shared.start_vote_keeper(config, &outside, &raft, proposer.clone()));
         let (given_up, given_up_seen) = watch::channel(None);
         loops.push(shared.start_standing(config, &outside, &raft, given_up));
-        let archiver = shared.archiver(&outside, proposer.clone());
+        let archiver = shared.archiver(&config.cluster, &outside, proposer.clone());
         loops.extend(archiver.clone().map(|it| Task::spawn("archiver", |stop| it.run(stop))));
         let (upkeep, leaves) = (Arc::new(raft.clone()), [&leaving, &closing]);
         let gateway = shared.gateway(config, &outside, proposer, leaves, upkeep, archiver);
         let gateway = Arc::new(gateway.with_mute(mute));
+        let readiness = Readiness { health: health.clone(), gateway: gateway.clone() };
         let started = Arc::<AtomicBool>::default();
         let services = Services {
             raft: raft.service(),
             peer: shared.peer_service(config, &outside, gateway::door(config, &gateway)),
             relay: shared.relay_service(config),
             models: shared.models.clone(),
+            artifacts: shared.artifacts.clone(),
+            peers: bootstrap::others_of(config),
             gateway,
             tls: outside.tls.clone(),
             listen: config.listen.clone(),
             probes: Probes {
-                health: health.clone(),
+                health,
                 view: raft.view(),
                 metrics: shared.metrics.clone(),
                 clock: outside.clock.clone(),
@@ -244,15 +247,13 @@ impl Peer {
         };
         let (servers, reporter) = serve::start(listeners, services)?;
         let (metrics, engine) = (shared.metrics.clone(), outside.engine.clone());
-        loops.push(observer::start(health.clone(), engine, metrics, reporter, started));
+        loops.push(observer::start(readiness.clone(), engine, metrics, reporter, started));
         loops.push(auditor::start(shared.log.view()));
-        if forms_the_cluster(config) {
-            loops.push(formation(raft.clone(), config));
-        }
+        loops.extend(forms_the_cluster(config).then(|| formation(raft.clone(), config)));
         Ok(Peer {
             raft,
             clock: outside.clock,
-            health,
+            readiness,
             draining,
             leaving,
             closing,
@@ -288,7 +289,7 @@ impl Peer {
     /// Every reason why this peer is not ready; none when it is.
     #[must_use]
     pub fn unready_reasons(&self) -> Vec<String> {
-        self.health.reasons()
+        self.readiness.reasons()
     }
 
     /// The node's part in Raft, for whoever wants to watch it.
@@ -302,9 +303,9 @@ impl Peer {
     /// # Cancel safety
     /// Safe.
     pub async fn ready(&self) {
-        let mut health = self.health.clone();
-        while !health.reasons().is_empty() {
-            health.changed().await;
+        let mut readiness = self.readiness.clone();
+        while !readiness.reasons().is_empty() {
+            readiness.changed().await;
         }
     }
 
@@ -475,9 +476,12 @@ impl Shared {
         Task::spawn("supervisor", |stop| supervisor.run(stop))
     }
 
-    fn start_loops(&self, outside: &Outside) -> Vec<Task> {
+    fn start_loops(&self, config: &Config, outside: &Outside) -> Vec<Task> {
         let (log, clock) = (self.log.clone(), outside.clock.clone());
+        let mut cluster_id = [0; 8];
+        outside.entropy.fill(&mut cluster_id);
         let leader = Leader::new(log, clock, self.liveness.clone()).tracing(self.tracer.clone());
+        let leader = leader.with_cluster_id(u64::from_be_bytes(cluster_id));
         let (artifacts, checkpoints) = (self.artifacts.clone(), self.checkpoints.clone());
         let (lookout, view) = (self.lookout.clone(), self.log.view());
         let mut loops = vec![
@@ -487,7 +491,12 @@ impl Shared {
             Task::spawn("checkpoint collector", |stop| checkpoints.run_collector(stop)),
         ];
         if let Some(tls) = outside.tls.clone() {
-            loops.push(certificates::start(tls, self.metrics.clone(), outside.clock.clone()));
+            loops.push(certificates::start(
+                config,
+                tls,
+                self.metrics.clone(),
+                outside.clock.clone(),
+            ));
         }
         loops.extend(self.backups.start());
         loops

@@ -35,6 +35,6 @@ pub mod engine_link {
 
 /// Backup and restore.
 pub mod backup {
-    pub use crate::peer::{restore, restore_all};
+    pub use crate::peer::{replace_keys, restore, restore_all};
     pub use atelier_backup::*;
 }

@@ -1,6 +1,6 @@
 //! The port through which the API requests backups and reads their status.
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, ready};
 use std::path::{Path, PathBuf};
 
 /// The backups of one node.
@@ -25,6 +25,19 @@ pub trait BackupService: Send + Sync + 'static {
     /// # Errors
     /// The reason why the directory cannot be read.
     fn list(&self) -> BoxFuture<'_, Result<Vec<StoredBackup>, String>>;
+
+    /// Reads the directory again, for the notices.
+    ///
+    /// # Errors
+    /// The reason why the directory cannot be read.
+    fn refresh(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(ready(Ok(())))
+    }
+
+    /// Returns what needs attention although backups succeed.
+    fn notices(&self) -> Notices {
+        Notices::default()
+    }
 }
 
 /// The cluster's backups in object storage, as one node makes and sees them.
@@ -52,6 +65,28 @@ pub trait BucketBackupService: Send + Sync + 'static {
     /// # Errors
     /// The reason why the storage cannot be read.
     fn list(&self) -> BoxFuture<'_, Result<Vec<StoredBackup>, String>>;
+
+    /// Reads the storage again, for the status and the notices.
+    fn refresh(&self) -> BoxFuture<'_, ()> {
+        Box::pin(ready(()))
+    }
+
+    /// Returns what needs attention although backups succeed.
+    fn notices(&self) -> Notices {
+        Notices::default()
+    }
+}
+
+/// What needs attention at a destination although backups to it succeed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Notices {
+    /// Why old backups were not deleted.
+    pub prune_failed: Option<String>,
+    /// The newest backup of each other cluster with this cluster's name, newest first.
+    pub other_clusters: Vec<String>,
+    /// Whether the bucket keeps deleted objects as versions that never expire.
+    pub keeps_deleted: bool,
 }
 
 /// A complete backup in a directory or in object storage.
@@ -107,7 +142,7 @@ pub struct Standing {
     pub newest_ms: u64,
     /// Pictures that it lacks, since no peer gave them; 0 also where an earlier process made it.
     pub missing: usize,
-    /// Model files that it lacks; 0 in a directory, which holds no models.
+    /// Model and LoRA files that it lacks. A directory holds only LoRAs.
     pub missing_model_files: usize,
     /// Why there is no newer one; none where the last attempt succeeded.
     pub failed: Option<String>,

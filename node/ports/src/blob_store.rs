@@ -44,6 +44,11 @@ pub trait Shelf: Send + Sync + 'static {
     /// # Errors
     /// Where the medium fails.
     fn remove(&self, digest: Digest) -> BoxFuture<'_, Result<(), ShelfError>>;
+
+    /// Returns the free and the total bytes of the disk; `None` where they are unknown.
+    fn space(&self) -> BoxFuture<'_, Option<(u64, u64)>> {
+        Box::pin(ready(None))
+    }
 }
 
 /// Why a shelf failed.

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, ready};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Large files are stored in pieces of this size.
@@ -23,6 +23,25 @@ pub trait BlobStore: Send + Sync + 'static {
 
     /// Lists the objects at any depth below `directory`, which consists of whole segments, by name.
     fn list<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<Listed>, BlobError>>;
+
+    /// Lists the folders directly below `directory`, by their last segment. A store that overrides
+    /// this takes no longer for folders that hold many objects.
+    fn folders<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<String>, BlobError>> {
+        Box::pin(async move {
+            let start = directory.len() + usize::from(!directory.is_empty());
+            let folder = |it: Listed| Some(it.name.get(start..)?.split_once('/')?.0.to_owned());
+            let folders: BTreeSet<_> =
+                self.list(directory).await?.into_iter().filter_map(folder).collect();
+            Ok(folders.into_iter().collect())
+        })
+    }
+
+    /// Whether objects that are deleted below `directory` stay as versions that never expire, as far
+    /// as this store's writes have shown.
+    fn keeps_deleted<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, bool> {
+        let _ = directory;
+        Box::pin(ready(false))
+    }
 
     /// Deletes an object. A missing one is no error.
     fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), BlobError>>;

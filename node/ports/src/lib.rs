@@ -24,6 +24,7 @@ pub mod log;
 pub mod maintenance;
 pub mod members;
 pub mod model_store;
+pub mod mount;
 pub mod relay;
 pub mod store;
 pub mod tasks;

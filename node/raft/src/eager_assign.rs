@@ -60,10 +60,12 @@ impl AtOnce {
         let mut effect = Effect::default();
         let mut queues = BTreeMap::<QueueName, Vec<JobId>>::new();
         for command in commands.flat_map(|commands| commands.iter()) {
-            match command {
+            match command.action() {
                 Command::Submit(it) => queues.entry(it.queue.clone()).or_default().push(it.job),
                 Command::Assign(assign) => *effect.given.entry(assign.node).or_default() += 1,
-                Command::Fail(Fail { job, .. }) | Command::Revoke(Revoke { job, .. }) => {
+                Command::Fail(Fail { job, .. })
+                | Command::FailExternal(Fail { job, .. })
+                | Command::Revoke(Revoke { job, .. }) => {
                     self.note_requeued(&mut effect, *job);
                 }
                 Command::Release(release) => {

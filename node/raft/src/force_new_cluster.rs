@@ -40,6 +40,11 @@ impl Alone<'_> {
     /// # Errors
     /// [`RecoverError::Membership`]: this is a bug.
     pub(super) fn batch(&self) -> Result<Batch, RecoverError> {
+        self.batch_after(Vec::new())
+    }
+
+    /// As [`Alone::batch`], beginning with some commands.
+    pub(super) fn batch_after(&self, mut commands: Vec<Command>) -> Result<Batch, RecoverError> {
         let (node, term) = (self.identity.node.0, self.term + 1);
         let alone = Membership::new(
             vec![BTreeSet::from([node])],
@@ -47,7 +52,7 @@ impl Alone<'_> {
         );
         let alone = alone.map_err(|error| RecoverError::Membership(error.to_string()))?;
         let mut payloads = vec![EntryPayload::Membership(alone)];
-        let commands = self.commands();
+        commands.extend(self.commands());
         let chunks = commands.chunks(ENTRY_COMMANDS);
         payloads.extend(chunks.map(|chunk| EntryPayload::Normal(Commands::new(chunk.to_vec()))));
         let mut batch = Batch::new();

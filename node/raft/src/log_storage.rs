@@ -11,17 +11,18 @@ use super::codec::{self, DecodeError};
 use super::invariants;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 use atelier_ports::{Store, Tree};
+use atelier_state::Command;
 use atelier_state::mutants::{self, Mutant};
 use atelier_storage::log::{self, Extent, Hard, LogWriter};
 use atelier_storage::{LoadError, frame};
 use bytes::Bytes;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
-use openraft::{OptionalSend, RaftLogReader};
+use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, RangeBounds, RangeInclusive};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
@@ -189,6 +190,16 @@ impl Memory {
         self.entries.last_key_value().map(|(_, stored)| stored.entry.log_id).or(self.purged)
     }
 
+    /// Whether one of these entries changes the access policy.
+    fn changes_access(&self, indexes: RangeInclusive<u64>) -> bool {
+        let is_change = |command: &Command| matches!(command.action(), Command::ChangeAuth(_));
+        !indexes.is_empty()
+            && self.entries.range(indexes).any(|(_, stored)| match &stored.entry.payload {
+                EntryPayload::Normal(commands) => commands.iter().any(is_change),
+                EntryPayload::Blank | EntryPayload::Membership(_) => false,
+            })
+    }
+
     /// Says what does not fit together: where, and why.
     fn check(&self) -> Result<(), (String, String)> {
         let first = self.purged.map_or(0, |purged| purged.index() + 1);
@@ -262,9 +273,15 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        self.memory().committed = committed;
-        if let Some(committed) = committed {
-            self.writer.note_committed(committed.index(), codec::encode_log_id(&committed));
+        let before = std::mem::replace(&mut self.memory().committed, committed);
+        let Some(committed) = committed else { return Ok(()) };
+        let value = codec::encode_log_id(&committed);
+        self.writer.note_committed(committed.index(), value.clone());
+        // The entries are applied after this returns. A restart applies them again before the node
+        // serves, so it never has a weaker access policy than it had.
+        let first = before.map_or(0, |before| before.index() + 1);
+        if self.memory().changes_access(first..=committed.index()) {
+            self.writer.put(Hard::Committed, value).await.map_err(io::Error::other)?;
         }
         Ok(())
     }

@@ -203,7 +203,8 @@ impl RaftNode {
     /// What a leader would answer to a submission that it has not replicated; for a bug that is planted.
     fn early(&self, commands: &[Command]) -> Option<Proposed> {
         let status = self.inner.status.borrow();
-        let [Command::Submit(submit)] = commands else { return None };
+        let [command] = commands else { return None };
+        let Command::Submit(submit) = command.action() else { return None };
         let log_index = LogIndex(status.last_log.0 + 1);
         let reply = Reply::Submitted { job: submit.job, duplicate: false, log_index };
         status.is_leader.then(|| Proposed { log_index, replies: vec![reply] })

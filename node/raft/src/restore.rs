@@ -12,7 +12,8 @@ use super::force_new_cluster::Alone;
 use super::recover::RecoverError;
 use super::types::{LogId, SnapshotMeta, StoredMembership};
 use atelier_ports::{Batch, Store, Tree};
-use atelier_state::{Author, State};
+use atelier_state::registry::{RegistryChange, Rollback, RollbackCause, RolloutStep};
+use atelier_state::{Author, ChangeRegistry, Command, NodeId, SetNode, State};
 use atelier_storage::log::{Hard, put_hard};
 use atelier_storage::snapshots::Snapshots;
 use atelier_storage::{Identity, LoadError, identity};
@@ -60,11 +61,28 @@ pub fn put_log(
     author: Author,
 ) -> Result<(), RecoverError> {
     let last = last_of(state);
+    let first = ready_to_serve(state, identity.node, &author);
     let alone = Alone { identity, address, lost: &[], state, last: last.index(), term: 0, author };
-    let mut batch = alone.batch()?;
+    let mut batch = alone.batch_after(first)?;
     put_hard(&mut batch, Hard::Purged, &codec::encode_log_id(&last));
     store.write(Tree::Log, batch)?;
     Ok(())
+}
+
+/// Ends a rollout, whose candidate is not restored, and a drain: the node is the only worker.
+fn ready_to_serve(state: &State, node: NodeId, author: &Author) -> Vec<Command> {
+    let abort = state.registry().rollout_in_progress().map(|rollout| {
+        let detail = "the cluster was restored from a backup".to_owned();
+        let rollback = Rollback { cause: RollbackCause::Requested, node: None, detail };
+        let change = RegistryChange::Advance(rollout.number, RolloutStep::Abort(rollback));
+        Command::ChangeRegistry(Box::new(ChangeRegistry { change, author: author.clone() }))
+    });
+    let undrain = state.node(node).filter(|it| it.draining).map(|_| {
+        let (labels_set, labels_removed) = Default::default();
+        let (draining, author) = (Some(false), author.clone());
+        Command::SetNode(SetNode { node, draining, labels_set, labels_removed, author })
+    });
+    abort.into_iter().chain(undrain).collect()
 }
 
 /// Nobody is a member: whoever goes on from here says anew who is.

@@ -24,6 +24,7 @@
 
 mod archive;
 mod auth;
+mod cluster;
 mod nodes;
 mod records;
 mod regions;
@@ -55,11 +56,16 @@ impl State {
     pub fn apply(&mut self, index: LogIndex, command: &Command) -> Reply {
         self.mark_applied(index);
         let judged = validate::check(command).and_then(|()| self.check_features(command));
-        let outcome = judged.and_then(|()| match command {
+        judged.and_then(|()| self.execute(index, command)).unwrap_or_else(Reply::Refused)
+    }
+
+    fn execute(&mut self, index: LogIndex, command: &Command) -> Result<Reply, Refusal> {
+        match command {
             Command::Submit(submit) => self.submit(index, submit),
             Command::Assign(assign) => self.assign(index, assign),
             Command::Complete(complete) => self.complete(index, complete),
-            Command::Fail(fail) => self.fail(index, fail),
+            Command::Fail(fail) => self.fail(index, fail, false),
+            Command::FailExternal(fail) => self.fail(index, fail, true),
             Command::Revoke(revoke) => self.revoke(revoke),
             Command::Cancel(cancel) => self.cancel(index, cancel),
             Command::Forget(forget) => Ok(self.forget(forget)),
@@ -78,8 +84,12 @@ impl State {
             Command::ChangeAuth(change) => self.change_auth(index, change),
             Command::SetArchive(set) => self.set_archive(*set),
             Command::ChangeRegions(change) => self.change_regions(index, change),
-        });
-        outcome.unwrap_or_else(Reply::Refused)
+            Command::ChangeCluster(change) => self.change_cluster(index, change),
+            Command::OnBehalfOf(caller, command) => match self.auth.admits(*caller) {
+                true => self.execute(index, command),
+                false => Err(Refusal::AccessRevoked),
+            },
+        }
     }
 
     /// Holds back what some peer might not understand. `RaiseFeatures` is what ends that.
@@ -117,7 +127,7 @@ impl State {
         }
         let node_model = self.node(node).map(|node| Arc::clone(&node.model));
         let is_accepted = node_model.as_ref().is_some_and(|model| self.accepts_model(job, model));
-        if !is_accepted || !self.has_eligible_version(node) {
+        if !is_accepted || !self.has_eligible_version(node) || self.is_canary_without_share(node) {
             return Err(RegistryRefusal::WrongVersion.into());
         }
         if queue.is_none() {
@@ -182,7 +192,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    fn fail(&mut self, index: LogIndex, fail: &Fail) -> Result<Reply, Refusal> {
+    fn fail(&mut self, index: LogIndex, fail: &Fail, is_external: bool) -> Result<Reply, Refusal> {
         let job = self.job_of_token(fail.job, fail.token)?;
         let error = cut(&fail.error);
         let Some(lease) = job.lease().copied() else {
@@ -195,7 +205,7 @@ impl State {
             let is_repeat = was_failed && job.attempts.last().is_some_and(is_told);
             return repeat_or_over(job, is_repeat);
         };
-        if self.is_candidate_failure(job) {
+        if self.is_candidate_failure(job) && (!is_external || self.can_compare(fail)) {
             self.change(fail.job, |job| job.phase = Phase::Queued);
             self.count_candidate_failure(index, fail.job, fail.finished_ms);
             return Ok(Reply::Done);

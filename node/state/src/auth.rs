@@ -81,6 +81,16 @@ pub enum AuthChange {
     Init(ApiKey),
 }
 
+/// On whose behalf a node proposes a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Caller {
+    /// The holder of the key with this id.
+    Key(u64),
+    /// A caller without a key, who was admitted at this level.
+    Anonymous(Anonymous),
+}
+
 /// Why the policy cannot be changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AuthRefusal {
@@ -151,6 +161,15 @@ impl Auth {
     /// Whether callers without a key are restricted, and nodes authenticate to each other.
     pub fn is_closed(&self) -> bool {
         self.anonymous != Anonymous::Admin
+    }
+
+    /// Whether a caller whom a node admitted still has that access. Expiry is not checked.
+    pub fn admits(&self, caller: Caller) -> bool {
+        match caller {
+            // Until the policy is configured, the first admin key is only in the nodes' files.
+            Caller::Key(id) => self.keys.contains_key(&id) || !self.is_configured,
+            Caller::Anonymous(level) => !self.is_closed() || self.anonymous == level,
+        }
     }
 
     /// Finds a key by its name.

@@ -1,15 +1,17 @@
 //! What may be asked of the state: the closed list of commands.
 
 use crate::archive::Archive;
-use crate::auth::AuthChange;
+use crate::auth::{AuthChange, Caller};
+use crate::cluster::ClusterChange;
 use crate::features;
 use crate::job::{ArtifactRef, JobId};
 use crate::lease::{FencingToken, RevokeReason};
 use crate::limits::PRIORITY_DEFAULT;
 use crate::regions::RegionsChange;
-use crate::registry::RegistryChange;
+use crate::registry::{RegistryChange, Rollout};
 use crate::roster::NodeId;
 use crate::settings::{self, SettingChange};
+use crate::state::State;
 use crate::trail::Author;
 use crate::warning::{self, Warning};
 use bytes::Bytes;
@@ -18,6 +20,7 @@ use std::sync::Arc;
 
 /// One command of a log entry. `State::apply` answers each with a `Reply`.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Command {
     /// Accepts a job.
     Submit(Submit),
@@ -63,6 +66,12 @@ pub enum Command {
     ChangeAuth(Box<ChangeAuth>),
     /// Keeps a job, stops keeping it, or marks it as archived. Needs feature level 12.
     SetArchive(SetArchive),
+    /// Sets the cluster's id, or records a node's storage. From here on feature level 14.
+    ChangeCluster(ClusterChange),
+    /// A failure that the request, its inputs or the storage caused. It is not charged to a candidate.
+    FailExternal(Fail),
+    /// Applies another command, unless its caller has lost access. Does not nest.
+    OnBehalfOf(Caller, Box<Command>),
 }
 
 /// Accepts a job.
@@ -100,7 +109,8 @@ pub struct Submit {
     pub model: Option<Arc<str>>,
     /// What the client or the gateway did not apply as sent. Not compared with a repeat's.
     pub warnings: Vec<Warning>,
-    /// Whether the client asked to archive the results. Not compared with a repeat's.
+    /// Whether the client asked to archive the results, from feature level 14 on also by a later
+    /// `SetArchive`. Not compared with a repeat's.
     pub keep: bool,
     /// The served model that the request is for; `None` for an image job.
     pub queue: Option<Arc<str>>,
@@ -336,11 +346,31 @@ impl Command {
         Command::ChangeRegistry(Box::new(ChangeRegistry { change, author }))
     }
 
+    /// Creates the command for a failure that the model did not cause.
+    pub fn fail_external(fail: Fail, state: &State) -> Command {
+        let is_on_candidate = |rollout: &Rollout| {
+            state.job(fail.job).is_some_and(|job| job.model.as_ref() == Some(&rollout.candidate))
+        };
+        let matters = state.features() >= features::CLUSTER_ID
+            && state.registry().rollout_in_progress().is_some_and(is_on_candidate);
+        if matters { Command::FailExternal(fail) } else { Command::Fail(fail) }
+    }
+
+    /// Returns the command without its caller.
+    pub fn action(&self) -> &Command {
+        match self {
+            Command::OnBehalfOf(_, command) => command,
+            command => command,
+        }
+    }
+
     /// Returns the feature level that a cluster must have for this command to be proposed: what
     /// every peer must understand. `RaiseFeatures` goes before the level, and counts as 2.
     pub fn features(&self) -> u32 {
         let level = |is_first| if is_first { features::FIRST } else { features::SETTINGS };
         match self {
+            Command::ChangeCluster(_) | Command::FailExternal(_) => features::CLUSTER_ID,
+            Command::OnBehalfOf(_, command) => command.features().max(features::CLUSTER_ID),
             Command::Submit(Submit { queue: Some(_), .. })
             | Command::RegisterNode(RegisterNode { serves: Some(_), .. }) => {
                 features::SERVED_MODELS
@@ -350,7 +380,7 @@ impl Command {
             Command::Submit(submit) if !submit.warnings.is_empty() => features::WARNINGS,
             Command::Complete(complete) if !complete.warnings.is_empty() => features::WARNINGS,
             Command::Submit(submit) if submit.model.is_some() => features::MODEL_REGISTRY,
-            Command::ChangeRegistry(_) => features::MODEL_REGISTRY,
+            Command::ChangeRegistry(command) => command.change.features(),
             Command::ChangeAuth(_) => features::API_KEYS,
             Command::ChangeRegions(_) => features::REGIONS,
             Command::SetSettings(set) => {

@@ -6,6 +6,7 @@
 //! builds compare digests.
 
 mod auth;
+mod cluster;
 mod regions;
 mod registry;
 
@@ -72,6 +73,9 @@ impl State {
                 encoder.text(name);
                 encoder.queue(queue);
             }
+        }
+        if level >= features::CLUSTER_ID {
+            encoder.cluster(&self.cluster);
         }
         Digest(*encoder.hasher.finalize().as_bytes())
     }

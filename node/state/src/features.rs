@@ -33,5 +33,7 @@ pub const API_KEYS: u32 = 11;
 pub const ARCHIVE: u32 = 12;
 /// A queue for each served model, and nodes with an upstream.
 pub const SERVED_MODELS: u32 = 13;
+/// The cluster's id, writes that name their caller, and rollouts that pause and time out.
+pub const CLUSTER_ID: u32 = 14;
 /// The highest level that this version supports; `RaiseFeatures` beyond it stops a node.
-pub const LATEST: u32 = SERVED_MODELS;
+pub const LATEST: u32 = CLUSTER_ID;

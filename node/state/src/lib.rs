@@ -32,6 +32,7 @@ pub mod archive;
 pub mod audit;
 pub mod auth;
 pub mod cancel;
+pub mod cluster;
 pub mod command;
 pub mod digest;
 mod fair;

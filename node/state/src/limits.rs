@@ -57,6 +57,8 @@ pub const PARAMETERS_BYTES_MAX: usize = 16 * 1024;
 pub const NAME_BYTES_MAX: usize = 128;
 /// Bytes of an address, of a determinism class, of a model name and of a `tracestate`; longer ones are refused.
 pub const TEXT_BYTES_MAX: usize = 512;
+/// Bytes of the URL of a node's object storage; longer ones are refused. It fits the longest path.
+pub const LOCATION_BYTES_MAX: usize = 4_200;
 /// Bytes of one error; longer ones are cut at a character boundary.
 pub const ERROR_BYTES_MAX: usize = 1024;
 /// Failed attempts of one job; a larger `attempts_max` is refused. Bounds the list of errors too.

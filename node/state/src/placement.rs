@@ -19,7 +19,8 @@ const SKIPPED_MAX: usize = 512;
 ///
 /// Jobs go in serving order, to live nodes that have a free slot and an eligible model version, and
 /// that do not drain. Nodes out of rotation get none, unless all are. A canary gets its share of the
-/// leases and no more, unless no other node can serve. A paused queue gives no leases.
+/// leases and no more; only a cluster's sole worker gets all, if its share is above 0. A paused queue
+/// gives no leases.
 ///
 /// Among those, a job prefers a node in this order:
 /// 1. It has not failed there: the machine may have been the cause.
@@ -108,16 +109,18 @@ impl<'a> Slots<'a> {
             may_serve.then_some(Free { id: *id, node, slots, preference, cost_ns })
         };
         let mut nodes: Vec<Free> = alive.iter().filter_map(free).collect();
-        let is_in_rotation = |free: &Free| state.regions().is_in_rotation(free.id);
-        if nodes.iter().any(is_in_rotation) {
-            nodes.retain(is_in_rotation);
-        }
         let rollout = state.registry().rollout.as_ref().filter(|_| queue.is_none());
         let share = rollout.filter(|it| it.phase == RolloutPhase::Canary).and_then(|rollout| {
-            let canary = rollout.canary.filter(|it| nodes.iter().any(|free| free.id != *it))?;
             let (percent, leases) = (u64::from(rollout.plan.share_percent), rollout.leases);
+            let canary = rollout.canary.filter(|_| percent == 0 || state.has_several_workers())?;
             Some(Share { canary, percent, leases, canary_leases: rollout.candidate_leases })
         });
+        let is_in_rotation = |free: &Free| state.regions().is_in_rotation(free.id);
+        // A canary cannot stand in for the other nodes.
+        let takes_all = |free: &&Free| share.as_ref().is_none_or(|share| share.canary != free.id);
+        if nodes.iter().filter(takes_all).any(is_in_rotation) {
+            nodes.retain(is_in_rotation);
+        }
         Slots { state, nodes, share }
     }
 

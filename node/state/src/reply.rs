@@ -40,6 +40,7 @@ pub enum Reply {
 
 /// Why a command changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum Refusal {
     /// The command is outside the limits; the text says what was expected and what came.
     #[error("{0}")]
@@ -99,6 +100,9 @@ pub enum Refusal {
     /// As many succeeded jobs as this limit await archiving, so no further job is kept.
     #[error("{0} jobs await archiving, which is the limit; repair the object storage")]
     ArchiveFull(u64),
+    /// The caller's key was revoked, or anonymous access was restricted, before this command.
+    #[error("the caller's access was revoked")]
+    AccessRevoked,
     /// The model registry does not allow it.
     #[error(transparent)]
     Registry(#[from] RegistryRefusal),

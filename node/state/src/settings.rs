@@ -6,6 +6,7 @@
 
 mod archive;
 mod health;
+mod rollout;
 
 pub use archive::KEEP_PREFIX;
 
@@ -196,7 +197,7 @@ const WEIGHT: Field = number(
     "the tenant's share of the slots, relative to other tenants at the same priority",
 );
 
-/// The table, without the settings of single tenants.
+/// The table up to feature level 13, without the settings of single tenants. [`fields`] has all.
 pub const FIELDS: [Field; 25] = [
     JOBS_MAX,
     TENANT_JOBS_MAX,
@@ -228,9 +229,15 @@ pub const FIELDS: [Field; 25] = [
 static WEIGHT_FIELD: Field = WEIGHT;
 static FIELDS_TABLE: [Field; FIELDS.len()] = FIELDS;
 
+/// Walks the table, without the settings of single tenants.
+pub fn fields() -> impl Iterator<Item = &'static Field> {
+    FIELDS_TABLE.iter().chain(&rollout::FIELDS)
+}
+
 /// Returns the feature level that introduced a setting. An older node would refuse its key.
 pub fn level_of(key: &str) -> u32 {
     match field(key) {
+        Some(field) if rollout::FIELDS.contains(field) => features::CLUSTER_ID,
         Some(field) if field.key.starts_with("archive.") => features::ARCHIVE,
         Some(field) if field.key.starts_with("models.") => features::MODEL_REGISTRY,
         Some(field) if ["health.", "regions."].iter().any(|it| field.key.starts_with(it)) => {
@@ -247,7 +254,7 @@ pub fn field(key: &str) -> Option<&'static Field> {
             return (1..=limits::NAME_BYTES_MAX).contains(&tenant.len()).then_some(field);
         }
     }
-    FIELDS_TABLE.iter().find(|field| field.key == key)
+    fields().find(|field| field.key == key)
 }
 
 /// Checks a change against the table.
@@ -303,7 +310,7 @@ impl Settings {
     /// Walks all settings by key, and every weight that was given to a tenant.
     pub fn iter(&self) -> impl Iterator<Item = Setting> {
         let mut all: OrdMap<Arc<str>, &'static Field> =
-            FIELDS_TABLE.iter().map(|field| (Arc::from(field.key), field)).collect();
+            fields().map(|field| (Arc::from(field.key), field)).collect();
         for key in self.values.keys() {
             all.insert(Arc::clone(key), field(key).expect("what is stored was checked"));
         }

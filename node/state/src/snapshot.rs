@@ -2,6 +2,7 @@
 
 use crate::audit::{self, Invariant, Violation};
 use crate::auth::Auth;
+use crate::cluster::Cluster;
 use crate::fair::PRIORITIES;
 use crate::job::{Job, JobId, Phase};
 use crate::keys::KeyRecord;
@@ -21,6 +22,7 @@ use std::sync::Arc;
 
 /// A state without its indexes.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Snapshot {
     /// Index of the last entry that was applied.
     pub applied: LogIndex,
@@ -60,6 +62,8 @@ pub struct Snapshot {
     pub auth: Arc<Auth>,
     /// The queues of served models, by name, ascending.
     pub served: Vec<QueueRecord>,
+    /// Empty below feature level 14.
+    pub cluster: Arc<Cluster>,
 }
 
 /// Why data is not a state. Nothing is repaired: fetch the snapshot anew from another peer.
@@ -116,6 +120,7 @@ impl State {
             regions: Arc::clone(&self.regions),
             auth: Arc::clone(&self.auth),
             served: self.queue_records(),
+            cluster: Arc::clone(&self.cluster),
         }
     }
 
@@ -145,6 +150,7 @@ impl State {
             registry: snapshot.registry,
             regions: snapshot.regions,
             auth: snapshot.auth,
+            cluster: snapshot.cluster,
             nodes: snapshot.nodes.into_iter().collect(),
             ..State::default()
         };

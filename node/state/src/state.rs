@@ -5,6 +5,7 @@
 //! `remove` alone, so no command can forget an index.
 
 use crate::auth::Auth;
+use crate::cluster::Cluster;
 use crate::command::{Submit, TenantKey};
 use crate::features;
 use crate::job::{ArtifactRef, Digest, Job, JobId, Phase};
@@ -42,6 +43,7 @@ pub struct State {
     pub(crate) registry: Arc<Registry>,
     pub(crate) regions: Arc<Regions>,
     pub(crate) auth: Arc<Auth>,
+    pub(crate) cluster: Arc<Cluster>,
     // Derived.
     pub(crate) leases: OrdSet<(NodeId, JobId)>,
     // Of image jobs only.

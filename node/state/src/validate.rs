@@ -6,6 +6,7 @@
 mod registry;
 
 use crate::auth::{AuthChange, KEY_NAME_BYTES_MAX, Role, is_key_name};
+use crate::cluster::ClusterChange;
 use crate::command::{
     Command, Complete, Fail, RegisterNode, RemoveNode, Revoke, SetNode, SetSettings, Submit,
 };
@@ -13,8 +14,8 @@ use crate::job::{ArtifactRef, JobId};
 use crate::lease::FencingToken;
 use crate::limits::{
     ARTIFACTS_MAX, ATTEMPTS_MAX, COST_MAX, FORGET_JOBS_MAX, FORGET_KEYS_MAX, HOLDERS_MAX,
-    LABELS_MAX, NAME_BYTES_MAX, PARAMETERS_BYTES_MAX, PRIORITY_MAX, RELEASE_JOBS_MAX,
-    SETTINGS_CHANGES_MAX, SLOTS_MAX, TEXT_BYTES_MAX, WARNINGS_MAX,
+    LABELS_MAX, LOCATION_BYTES_MAX, NAME_BYTES_MAX, PARAMETERS_BYTES_MAX, PRIORITY_MAX,
+    RELEASE_JOBS_MAX, SETTINGS_CHANGES_MAX, SLOTS_MAX, TEXT_BYTES_MAX, WARNINGS_MAX,
 };
 use crate::regions::RegionsChange;
 use crate::reply::Refusal;
@@ -38,7 +39,9 @@ pub fn check(command: &Command) -> Result<(), Refusal> {
             check_node("node", assign.node)
         }
         Command::Complete(complete) => check_complete(complete),
-        Command::Fail(Fail { job, token, .. }) => check_holder(*job, *token),
+        Command::Fail(Fail { job, token, .. }) | Command::FailExternal(Fail { job, token, .. }) => {
+            check_holder(*job, *token)
+        }
         Command::Revoke(Revoke { job, token, .. }) => check_holder(*job, *token),
         Command::Cancel(cancel) => check_job(cancel.job),
         Command::Forget(forget) => count("jobs", forget.jobs.len(), 0..=FORGET_JOBS_MAX),
@@ -72,6 +75,27 @@ pub fn check(command: &Command) -> Result<(), Refusal> {
         Command::ChangeRegistry(command) => {
             registry::check(&command.change)?;
             check_author(&command.author)
+        }
+        Command::ChangeCluster(change) => check_cluster(change),
+        Command::OnBehalfOf(_, command) => match **command {
+            Command::OnBehalfOf(..) => Err(invalid("caller", "one", "several")),
+            _ => check(command),
+        },
+    }
+}
+
+fn check_cluster(change: &ClusterChange) -> Result<(), Refusal> {
+    match change {
+        ClusterChange::Identify { id: 0, .. } => Err(invalid("id", "one above 0", 0)),
+        ClusterChange::Identify { .. } => Ok(()),
+        ClusterChange::ReportStorage(node, None) => check_node("node", *node),
+        ClusterChange::ReportStorage(_, Some(report)) => {
+            length("location", report.location.len(), 1..=LOCATION_BYTES_MAX)?;
+            length(
+                "encryption",
+                report.encryption.as_ref().map_or(0, String::len),
+                0..=NAME_BYTES_MAX,
+            )
         }
     }
 }

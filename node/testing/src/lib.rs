@@ -1,11 +1,15 @@
 //! What tests and benchmarks of real processes share: the built programs, free ports, an S3 server,
-//! and what happens when a prerequisite is missing.
+//! the production layout, and what happens when a prerequisite is missing.
 
 #![forbid(unsafe_code)]
 
+mod lora;
 mod minio;
+mod production;
 
+pub use lora::lora;
 pub use minio::Minio;
+pub use production::{Model, Production, Ran, eventually};
 
 use std::env;
 use std::fs::{File, OpenOptions};

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Writes a small data directory, a backup and the responses that they must give, with a released build:
+# Writes a small data directory, a backup directory, a bucket and the responses that they must give, with a released build:
 #   write.sh ATELIERD ATELIER OUT.tar.gz
 # Run it once for each release. An archive that is committed is never written again.
 set -euo pipefail
@@ -8,9 +8,10 @@ model=$(realpath "$(dirname "$0")/../../diffusion/toy/model")
 api=http://127.0.0.1:19860/api/v1
 work=$(mktemp -d)
 cd "$work"
-mkdir backups
+mkdir backups bucket
 "$daemon" start --node 1 --cluster test --data data --model "$model" --log warn \
-  --http 127.0.0.1:19860 --grpc 127.0.0.1:19861 --set backup.directory=backups &
+  --http 127.0.0.1:19860 --grpc 127.0.0.1:19861 --set backup.directory=backups \
+  --set storage.url="file://$work/bucket" --set backup.storage=true &
 trap 'kill $! 2>/dev/null || true; rm -rf "$work"' EXIT
 
 atelier() { "$cli" --endpoints http://127.0.0.1:19861 "$@" >/dev/null; }
@@ -29,6 +30,22 @@ sleep 3 # The feature level rises after the start.
 atelier config set jobs.attempts_max=5 retention.age_s=315360000
 cat=$(submit cat default '"prompt": "a cat on a blue background", "wait": true')
 submit pair studio '"prompt": "蓝色背景上的猫", "count": 2, "priority": 8, "wait": true' >/dev/null
+"$cli" --endpoints http://127.0.0.1:19861 key create shop --role generate >expected/shop.key
+python3 - <<'END'
+import json, struct
+name, ones = "transformer.layers.0.attention.to_v.lora_%s.weight", struct.pack("<192f", *[0.1] * 192)
+parts = {"A": ([1, 192], [0, 768]), "B": ([192, 1], [768, 1536])}
+head = json.dumps({name % part: {"dtype": "F32", "shape": shape, "data_offsets": at} for part, (shape, at) in parts.items()})
+open("ink.safetensors", "wb").write(struct.pack("<Q", len(head)) + head.encode() + 2 * ones)
+END
+atelier lora add ink ink.safetensors
+# After its purge, only the bucket has this job.
+kept=$(curl -fsS "$api/jobs" --json '{"prompt": "an owl", "steps": 2, "keep": true, "wait": true}' | field id)
+until [ "$(curl -fsS "$api/jobs/$kept" | field archive)" = archived ]; do sleep 1; done
+curl -fsS "$api/jobs/$kept/images/0" >expected/kept.image
+echo "$kept" >expected/kept.id
+atelier job purge "$kept" --yes
+rm "data/artifacts/$(curl -fsS "$api/jobs/$kept" | grep -o '[0-9a-f]\{64\}' | head -1)"
 # What came before is in the snapshot, and what follows is in the log.
 atelier cluster snapshot
 input=$(curl -fsS "$api/jobs/$cat/images/0" | curl -fsS "$api/artifacts" --data-binary @- | field digest)
@@ -49,4 +66,6 @@ done
 # Killed, so that the journal and the log still hold what a clean stop would have moved.
 kill -9 $!
 wait $! || true
-tar --sparse --owner=0 --group=0 -czf "$archive" data backups expected
+# Each is a file of the bundled model, which the test puts back.
+find bucket/models/blobs -name 0 -size +100k -delete
+tar --sparse --owner=0 --group=0 -czf "$archive" data backups bucket expected

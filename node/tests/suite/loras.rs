@@ -15,27 +15,9 @@ const CAT: &str = "a cat on a blue background";
 const STEPS: u32 = 8;
 /// Width of the bundled model.
 const DIM: usize = 192;
-/// Its main layers.
-const LAYERS: usize = 4;
 
-/// A LoRA of rank 1 for the values of every layer of a stack, as a safetensors file.
 fn lora(stack: &str, value: f32) -> Vec<u8> {
-    let (mut head, mut data) = (Vec::new(), Vec::<u8>::new());
-    for layer in 0..LAYERS {
-        for (part, shape) in [("lora_A", [1, DIM]), ("lora_B", [DIM, 1])] {
-            let begin = data.len();
-            // Not all the same: a norm stands before each layer.
-            let sign = |at: usize| if at.is_multiple_of(3) { -value } else { value };
-            data.extend((0..DIM).flat_map(|at| sign(at).to_le_bytes()));
-            let name = format!("transformer.{stack}.{layer}.attention.to_v.{part}.weight");
-            let offsets = [begin, data.len()];
-            head.push(format!(
-                r#""{name}":{{"dtype":"F32","shape":{shape:?},"data_offsets":{offsets:?}}}"#
-            ));
-        }
-    }
-    let head = format!("{{{}}}", head.join(","));
-    [&(head.len() as u64).to_le_bytes()[..], head.as_bytes(), &data].concat()
+    atelier_testing::lora(stack, DIM, value)
 }
 
 /// The bundled model with a LoRA, and with one that was made for another model.

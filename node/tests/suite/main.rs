@@ -32,6 +32,7 @@ mod operations;
 mod power_cut;
 mod preload;
 mod preview;
+mod production;
 mod queue;
 mod region_commands;
 mod region_loss;

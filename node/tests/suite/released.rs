@@ -1,7 +1,7 @@
 //! Data that a release wrote still opens, with every job, image, setting and idempotency key.
 //!
 //! `tests/released/write.sh` wrote the archive with that release's programs. It holds a data
-//! directory, a backup and the responses that the release gave.
+//! directory, a backup directory, from level 13 a bucket, and the responses that the release gave.
 
 use crate::support::{Cluster, Setup, ends, today};
 use atelier_client::{Author, SettingChange, SettingValue};
@@ -10,8 +10,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const LEVEL_6: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/level-6.tar.gz");
-
 fn output_of(command: &mut Command) -> Vec<u8> {
     let output = command.output().unwrap();
     assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
@@ -19,12 +17,13 @@ fn output_of(command: &mut Command) -> Vec<u8> {
 }
 
 /// Returns a stopped node without a data directory, and the unpacked archive.
-fn unpack() -> (Cluster, tempfile::TempDir) {
+fn unpack(level: u32) -> (Cluster, tempfile::TempDir) {
     let mut cluster = Cluster::start(Setup { peers: 1, ..Setup::default() });
     cluster.kill(1);
     fs::remove_dir_all(cluster.data_of(1)).unwrap();
     let archive = tempfile::tempdir().unwrap();
-    output_of(Command::new("tar").args(["-xzf", LEVEL_6, "-C"]).arg(archive.path()));
+    let file = format!("{}/tests/released/level-{level}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    output_of(Command::new("tar").args(["-xzf", &file, "-C"]).arg(archive.path()));
     (cluster, archive)
 }
 
@@ -99,20 +98,68 @@ async fn assert_complete(cluster: &Cluster, expected: &Path) {
     ends(&client, &[queued.trim().parse().unwrap()]).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_data_directory_of_level_6_opens_whole() {
-    let (mut cluster, archive) = unpack();
-    fs::rename(archive.path().join("data"), cluster.data_of(1)).unwrap();
-    cluster.start_all();
-    assert_complete(&cluster, &archive.path().join("expected")).await;
+/// Stores each file of a model as its only piece, which the archive leaves out.
+fn put_model_files(path: &Path, blobs: &Path) {
+    match fs::read(path) {
+        Ok(bytes) => {
+            let folder = blobs.join(blake3::hash(&bytes).to_hex().as_str());
+            folder.exists().then(|| fs::write(folder.join("0"), bytes).unwrap());
+        }
+        Err(_) => {
+            fs::read_dir(path).unwrap().for_each(|it| put_model_files(&it.unwrap().path(), blobs))
+        }
+    }
+}
+
+fn restore(cluster: &Cluster, from: impl AsRef<std::ffi::OsStr>) {
+    let mut restore = Command::new(today());
+    output_of(restore.args(["restore", "--config"]).arg(cluster.config(1)).arg("--from").arg(from));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_of_level_6_is_restored_whole() {
-    let (mut cluster, archive) = unpack();
-    let mut restore = Command::new(today());
-    restore.args(["restore", "--config"]).arg(cluster.config(1));
-    output_of(restore.arg("--from").arg(archive.path().join("backups/test-node-1")));
+async fn a_data_directory_of_each_release_opens_whole() {
+    for level in [6, 13] {
+        let (mut cluster, archive) = unpack(level);
+        fs::rename(archive.path().join("data"), cluster.data_of(1)).unwrap();
+        cluster.start_all();
+        assert_complete(&cluster, &archive.path().join("expected")).await;
+        if level == 13 {
+            assert_key_and_lora_work(&cluster, &archive.path().join("expected"));
+        }
+    }
+}
+
+fn assert_key_and_lora_work(cluster: &Cluster, expected: &Path) {
+    let key = fs::read_to_string(expected.join("shop.key")).unwrap();
+    let job = r#"{"prompt": "a cat", "steps": 2, "loras": [{"name": "ink"}], "wait": true}"#;
+    let key = format!("Authorization: Bearer {}", key.trim());
+    let job = json(&curl(cluster, "jobs", &["-H", &key, "--json", job]));
+    assert_eq!((&job["phase"], &job["tenant"]), (&"succeeded".into(), &"shop".into()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_of_each_release_is_restored_whole() {
+    for level in [6, 13] {
+        let (mut cluster, archive) = unpack(level);
+        restore(&cluster, archive.path().join("backups/test-node-1"));
+        cluster.start_all();
+        assert_complete(&cluster, &archive.path().join("expected")).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bucket_of_level_13_gives_its_backup_and_its_kept_result() {
+    let (mut cluster, archive) = unpack(13);
+    let (url, expected) =
+        (format!("file://{}/bucket", archive.path().display()), archive.path().join("expected"));
+    put_model_files(&Setup::default().model, &archive.path().join("bucket/models/blobs"));
+    let text = fs::read_to_string(cluster.config(1)).unwrap();
+    fs::write(cluster.config(1), format!("{text}\n[storage]\nurl = '{url}'\n")).unwrap();
+    restore(&cluster, url);
     cluster.start_all();
-    assert_complete(&cluster, &archive.path().join("expected")).await;
+    assert_complete(&cluster, &expected).await;
+    assert_key_and_lora_work(&cluster, &expected);
+    let kept =
+        format!("jobs/{}/images/0", fs::read_to_string(expected.join("kept.id")).unwrap().trim());
+    assert!(curl(&cluster, &kept, &[]) == fs::read(expected.join("kept.image")).unwrap());
 }

@@ -77,10 +77,11 @@ struct Replay {
 
 impl Replay {
     fn new(log: &[Entry]) -> Replay {
-        let submitted = log.iter().flat_map(|entry| &entry.commands).filter_map(|it| match it {
-            Command::Submit(submit) => Some(submit.job),
-            _ => None,
-        });
+        let submitted =
+            log.iter().flat_map(|entry| &entry.commands).filter_map(|it| match it.action() {
+                Command::Submit(submit) => Some(submit.job),
+                _ => None,
+            });
         let number = |job| u32::try_from(number_in_state(job)).expect("plans are small");
         Replay {
             state: State::new(),
@@ -99,7 +100,7 @@ impl Replay {
         for command in &entry.commands {
             let before = self.state.clone();
             let reply = self.state.apply(index, command);
-            match (command, &reply) {
+            match (command.action(), &reply) {
                 (Command::Submit(submit), Reply::Submitted { duplicate: false, .. }) => {
                     self.jobs.insert(submit.parameters.clone(), submit.job);
                 }
@@ -181,7 +182,8 @@ impl Waiting {
             entry.commands.iter().any(is_it)
         };
         let submits = |job: &JobId| {
-            let is_it = |it: &Command| matches!(it, Command::Submit(submit) if submit.job == *job);
+            let is_it =
+                |it: &Command| matches!(it.action(), Command::Submit(submit) if submit.job == *job);
             entry.commands.iter().any(is_it)
         };
         let is_round = given.iter().any(|job| !submits(job));

@@ -25,7 +25,7 @@ impl Served {
     ) -> Result<bool, String> {
         let now = in_service(before.registry());
         let mut is_forgiven = false;
-        match (command, reply) {
+        match (command.action(), reply) {
             (Command::RegisterNode(register), Reply::Done) => {
                 self.checker.registered(register.node.0, &register.model);
             }

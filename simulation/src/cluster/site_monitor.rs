@@ -56,16 +56,21 @@ impl SiteMonitor {
         };
         self.applied = view.applied;
         for (id, job) in view.state.jobs().filter(|(_, job)| job.phase == Phase::Succeeded) {
-            let Some((image, worker)) = job.artifacts.first().zip(job.last_node) else { continue };
+            let Some(image) = job.artifacts.first() else { continue };
             if self.images.insert(*id, image.digest).is_some() {
                 continue;
             }
             let (reachable, holders) = (self.reachable(now_ms), self.holders(image.digest));
-            if reachable.len() > 1 && reachable.contains(&Site::of(worker.0)) {
+            if holders.contains(Site::Witness.name()) {
+                let job = number_in_state(*id);
+                return Err(("regions", format!("the witness stores the image of job {job}")));
+            }
+            let is_between_sites =
+                [Site::North, Site::South].iter().all(|it| reachable.contains(it));
+            self.count("an image is in one site", (holders.len() == 1).into());
+            if is_between_sites {
                 check_copies(number_in_state(*id), &holders).map_err(|it| ("regions", it))?;
                 self.count("an image is in two sites", 1);
-                let is_on_witness = holders.contains(Site::Witness.name());
-                self.count("an image is copied to the witness", is_on_witness.into());
             }
         }
         Ok(())
@@ -97,7 +102,7 @@ impl SiteMonitor {
         let mut switches = Switches::new(Site::North.name(), 1_000 * self.sites.failback_s);
         let log = self.onlooker.log(self.applied);
         for command in log.iter().flat_map(|entry| &entry.commands) {
-            let Command::ChangeRegions(command) = command else { continue };
+            let Command::ChangeRegions(command) = command.action() else { continue };
             let RegionsChange::Switch(to, cause) = &command.change else { continue };
             let is_forced = may_standby_fail && *cause != SwitchCause::Failback;
             switches.see(to, command.author.at_ms, is_forced).map_err(|it| ("switches", it))?;

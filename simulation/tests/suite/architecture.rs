@@ -24,7 +24,7 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("raft", "codec ports proto state storage", "net testing"),
     ("upstream", "engine net ports proto state", ""),
     ("artifacts", "engine net ports proto state", ""),
-    ("backup", "artifacts engine ports proto raft state storage", "net"),
+    ("backup", "artifacts blobs engine ports proto raft state storage", "net"),
     ("cluster", "artifacts codec engine net ports proto state", ""),
     ("api", "artifacts auth cluster engine imaging limits net ports proto state", "backup"),
     ("http", "api auth engine imaging net openai ports proto state", "artifacts cluster"),

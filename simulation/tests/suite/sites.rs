@@ -41,9 +41,9 @@ fn a_flapping_primary_is_kept_out_once_its_hold_exceeds_its_uptime() {
 }
 
 #[test]
-fn images_go_to_the_witness_while_the_standby_is_lost() {
+fn images_stay_in_the_primary_while_the_standby_is_lost() {
     let reached = reached(&plan(&[(Site::South, Outage::Lost, 5, 15)]));
-    assert!(reached.contains_key("an image is copied to the witness"), "{reached:?}");
+    assert!(reached.contains_key("an image is in one site"), "{reached:?}");
     assert!(!reached.contains_key("a vote moves"), "{reached:?}");
 }
 

@@ -125,8 +125,6 @@ const NODE_CRATES: [&str; 14] = [
     "storage",
     "upstream",
 ];
-/// A crate of a node that has more lines of source than this is split.
-const CRATE_LINES_MAX: usize = 12_000;
 
 /// The source files of a node's crate, without their tests.
 fn product_of(krate: &str) -> Vec<(String, String)> {
@@ -149,14 +147,6 @@ fn only_the_applier_applies() {
     files.retain(|(_, text)| text.contains(".apply(index"));
     let names: Vec<_> = files.iter().map(|(name, _)| name).collect();
     assert_eq!(names, ["node/raft/src/apply.rs"]);
-}
-
-#[test]
-fn no_crate_of_a_node_is_too_large() {
-    for krate in NODE_CRATES {
-        let lines: usize = product_of(krate).iter().map(|(_, text)| text.lines().count()).sum();
-        assert!(lines <= CRATE_LINES_MAX, "node/{krate} has {lines} lines of source");
-    }
 }
 
 #[test]

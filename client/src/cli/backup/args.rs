@@ -22,6 +22,9 @@ pub(crate) enum BackupCommand {
     List,
     /// Restore a backup into a temporary directory on this machine, and compare its state digest
     Verify(VerifyArgs),
+    /// Verify a backup, start a private copy of the cluster from it on this machine, and generate
+    /// an image; the live cluster and its storage are not changed
+    Rehearse(VerifyArgs),
 }
 
 #[derive(Debug, clap::Args)]

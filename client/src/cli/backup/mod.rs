@@ -1,4 +1,4 @@
-//! `atelier backup`: lists and verifies backups.
+//! `atelier backup`: lists and verifies backups, and rehearses a restore.
 
 pub(crate) mod args;
 mod list;
@@ -11,7 +11,8 @@ use args::BackupCommand;
 pub(crate) async fn run(context: &Context, command: BackupCommand) -> Result<Exit, Failure> {
     match command {
         BackupCommand::List => list::run(context).await,
-        BackupCommand::Verify(args) => verify::run(context, &args).await,
+        BackupCommand::Verify(args) => verify::run(context, "verify", &args).await,
+        BackupCommand::Rehearse(args) => verify::run(context, "rehearse", &args).await,
     }
 }
 

@@ -1,4 +1,4 @@
-//! `atelier backup verify`: runs `atelierd verify` on this machine, so that the identity stays here.
+//! `atelier backup verify` and `rehearse`: run `atelierd` on this machine, so that the identity stays here.
 
 use std::process::{Command, Stdio};
 
@@ -11,7 +11,11 @@ use crate::cli::output::format::Format;
 use crate::cli::output::json::backup::name_of;
 use crate::cli::output::yaml;
 
-pub(super) async fn run(context: &Context, args: &VerifyArgs) -> Result<Exit, Failure> {
+pub(super) async fn run(
+    context: &Context,
+    action: &str,
+    args: &VerifyArgs,
+) -> Result<Exit, Failure> {
     let daemon = match &args.atelierd {
         Some(path) => path.clone(),
         None => locate(Exit::Failed)?,
@@ -23,7 +27,7 @@ pub(super) async fn run(context: &Context, args: &VerifyArgs) -> Result<Exit, Fa
         false => Some(find(context, args.name.as_deref()).await?),
     };
     let mut command = Command::new(&daemon);
-    command.arg("verify").args(context.output.is_json().then_some("--json"));
+    command.arg(action).args(context.output.is_json().then_some("--json"));
     for (flag, path) in [("--config", &args.config), ("--identity", &args.identity)] {
         if let Some(path) = path {
             command.arg(flag).arg(path);

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use atelier_client::Member;
-use futures_util::future::{join, join_all};
+use atelier_client::{Error, Member};
+use futures_util::future::{try_join, try_join_all};
 
 use super::outcome::exit_of;
 use crate::cli::backup::not_configured;
@@ -26,9 +26,16 @@ const LACKING_FIX: &str = "hint: start the nodes that are down and retry; to rec
 pub(super) async fn run(context: &Context, is_full: bool) -> Result<Exit, Failure> {
     // Each peer's own business: no leader is needed to know whom to ask.
     let members = Reader::unconfirmed(context).await?.client.members().await?;
-    let directories = join_all(members.iter().map(|member| back_up(context, member)));
-    let (directories, mut storage) =
-        join(directories, back_up_to_storage(context, &members, is_full)).await;
+    let directories = try_join_all(members.iter().map(|member| back_up(context, member)));
+    let both = try_join(directories, back_up_to_storage(context, &members, is_full));
+    let (directories, mut storage) = match context.connection.timeout {
+        Some(limit) => tokio::time::timeout(limit, both).await.map_err(|_| {
+            Failure::new(Exit::Timeout, "the backup did not finish in time, and continues").hint(
+                "`atelier backup list` shows it when it is done; `atelier doctor` shows failures",
+            )
+        })??,
+        None => both.await?,
+    };
     let mut backups: Vec<BackupView> = directories.into_iter().flatten().collect();
     // A node that does not respond fails both requests, and is shown once.
     storage.retain(|view| {
@@ -88,16 +95,17 @@ fn print(context: &Context, backups: Vec<BackupView>) -> Result<(), Failure> {
 }
 
 /// Lets one peer make a backup; none where it has no directory for that.
-async fn back_up(context: &Context, member: &Member) -> Option<BackupView> {
-    let made = async {
-        let client = context.client_of(&member.address, PATIENCE_BACKUP)?;
-        Ok::<_, Failure>(client.back_up().await?)
+async fn back_up(context: &Context, member: &Member) -> Result<Option<BackupView>, Failure> {
+    let made = match context.client_of(&member.address, PATIENCE_BACKUP) {
+        Ok(client) => unless_denied(client.back_up().await)?,
+        Err(failure) => Err(failure),
     };
-    let (made, why) = match made.await {
-        Ok(made) => (Some(made?), None),
+    let (made, why) = match made {
+        Ok(None) => return Ok(None),
+        Ok(made) => (made, None),
         Err(failure) => (None, Some(reason(&failure))),
     };
-    Some(BackupView {
+    Ok(Some(BackupView {
         node: member.node,
         log_index: made.as_ref().map(|made| made.log_index),
         bytes: made.as_ref().map(|made| made.bytes),
@@ -106,22 +114,34 @@ async fn back_up(context: &Context, member: &Member) -> Option<BackupView> {
         place: made.map(|made| made.place),
         why,
         ..BackupView::default()
-    })
+    }))
+}
+
+/// Separates a refusal of the caller, which ends the command, from the failure of one node.
+fn unless_denied<T>(result: Result<T, Error>) -> Result<Result<T, Failure>, Failure> {
+    match result {
+        Err(error) if error.denial().is_some() => Err(error.into()),
+        result => Ok(result.map_err(Failure::from)),
+    }
 }
 
 /// Makes one backup in object storage, on the leader if it can, else on the first other member that
 /// can. Returns that backup and the failures before it.
-async fn back_up_to_storage(context: &Context, members: &[Member], full: bool) -> Vec<BackupView> {
+async fn back_up_to_storage(
+    context: &Context,
+    members: &[Member],
+    full: bool,
+) -> Result<Vec<BackupView>, Failure> {
     let mut members: Vec<&Member> = members.iter().collect();
     members.sort_by_key(|member| (!member.leader, !member.alive));
     let mut views = Vec::new();
     for member in members {
-        let made = async {
-            let client = context.client_of(&member.address, POLL_TIMEOUT)?;
-            Ok::<_, Failure>(client.back_up_to_storage(full).await?)
+        let made = match context.client_of(&member.address, POLL_TIMEOUT) {
+            Ok(client) => unless_denied(client.back_up_to_storage(full).await)?,
+            Err(failure) => Err(failure),
         };
         let view = BackupView { node: member.node, ..BackupView::default() };
-        match made.await {
+        match made {
             Ok(None) => {}
             Ok(Some(made)) => {
                 views.push(BackupView {
@@ -146,5 +166,5 @@ async fn back_up_to_storage(context: &Context, members: &[Member], full: bool) -
             }
         }
     }
-    views
+    Ok(views)
 }

@@ -27,7 +27,7 @@ pub(crate) async fn explain(context: &Context, failure: Failure) -> Failure {
         );
     }
     failure
-        .hints(where_to_look(context).await)
+        .hints(where_to_look(context, &survey).await)
         // Who is refused for that hears of a broken line at most.
         .hints(context.connection.tls.lacks_certificate())
 }
@@ -39,7 +39,14 @@ pub(crate) fn denied(survey: &Survey) -> Option<Failure> {
 }
 
 /// Where nobody answers: what to look at.
-pub(crate) async fn where_to_look(context: &Context) -> Vec<String> {
+pub(crate) async fn where_to_look(context: &Context, survey: &Survey) -> Vec<String> {
+    let errors = survey.answers.iter().filter_map(|one| one.status.as_ref().err());
+    let mut texts = errors.map(|error| format!("{error:?}").to_lowercase());
+    if texts.any(|text| text.contains("certificate") && text.contains("expired")) {
+        let renew = "a certificate has expired: issue a new one with `atelier deploy certificate`; \
+                     a node reloads its files within seconds";
+        return vec![renew.to_owned()];
+    }
     let other_port = wrong_port::hint(&context.connection.endpoints).await;
     other_port.into_iter().chain(nobody(asks_default(context))).collect()
 }
@@ -187,7 +194,7 @@ pub(crate) async fn no_response(context: &Context, survey: &Survey) -> Failure {
     let why = survey.answers.iter().filter_map(|one| one.status.as_ref().err());
     Failure::new(Exit::Unavailable, "no node responds")
         .why(why.map(ToString::to_string).collect::<Vec<_>>())
-        .hints(where_to_look(context).await)
+        .hints(where_to_look(context, survey).await)
 }
 
 #[cfg(test)]

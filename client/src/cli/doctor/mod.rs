@@ -58,7 +58,7 @@ pub(crate) async fn run(context: &Context, args: DoctorArgs) -> Result<Exit, Fai
         let why = survey.answers.iter().filter_map(|one| one.status.as_ref().err());
         return Err(Failure::new(Exit::Usage, "no node responds, so there is nothing to diagnose")
             .why(why.map(ToString::to_string).collect::<Vec<_>>())
-            .hints(where_to_look(context).await));
+            .hints(where_to_look(context, &survey).await));
     };
     let client = context.client_of(address, PATIENCE_ASK)?;
     access::require_view(&client).await?;
@@ -196,6 +196,7 @@ fn judge(
         of_a_peer(visit, &survey.members, &clocks, &mut checks);
     }
     checks.extend(regions.iter().flat_map(|it| regions::of_the_workers(it, &survey.members)));
+    checks.extend(regions::unlabelled(&survey.members));
     electorate.correct(&mut checks);
     checks
 }

@@ -14,9 +14,10 @@ use crate::cli::output::json::cluster::CheckView;
 /// on an older cluster.
 pub(super) fn compare(members: &[Member], registry: Option<&Models>) -> CheckView {
     let mut nodes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for member in
-        members.iter().filter(|member| member.slots > 0 && member.served_model().is_none())
-    {
+    // A node that is cut off loads the pinned version when it returns.
+    let counts = |member: &&Member| member.alive || !registry.is_some_and(|it| it.pinned);
+    let generates = |member: &&Member| member.slots > 0 && member.served_model().is_none();
+    for member in members.iter().filter(generates).filter(counts) {
         nodes.entry(&member.model).or_default().push(member.node.to_string());
     }
     let each = nodes.iter().map(|(model, nodes)| format!("{model} on {}", nodes.join(", ")));

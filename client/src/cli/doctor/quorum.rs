@@ -76,7 +76,8 @@ impl Electorate {
         }
         if !cut_off.is_empty() {
             steps.push(format!(
-                "check the network between the leader and {} (running, but out of contact)",
+                "check the network, cluster_token and certificates between the leader and {} \
+                 (running, but out of contact)",
                 named(&cut_off)
             ));
         }

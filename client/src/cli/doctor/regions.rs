@@ -30,6 +30,18 @@ pub(super) fn of_the_cluster(status: &RegionsStatus, at: Circumstances) -> Vec<C
     checks
 }
 
+/// Returns a warning for each member without a region, if another has one.
+pub(super) fn unlabelled(members: &[Member]) -> Vec<CheckView> {
+    let has_region = |member: &&Member| member.labels.contains_key("region");
+    let warning = |Member { node, .. }: &Member| {
+        let found = "it has no region, so it takes no part in failover or in copies across regions";
+        let fix = format!("run `atelier member label {node} region=NAME`");
+        check(Some(*node), "region", FindingLevel::Warn, found.to_owned(), &fix)
+    };
+    let uses_regions = members.iter().any(|member| has_region(&member));
+    members.iter().filter(|member| uses_regions && !has_region(member)).map(warning).collect()
+}
+
 /// Returns a warning for each worker that is slow or out of rotation.
 pub(super) fn of_the_workers(status: &RegionsStatus, members: &[Member]) -> Vec<CheckView> {
     let generates =

@@ -86,6 +86,12 @@ pub(super) fn phase(models: &Models, rollout: &Rollout) -> String {
     match rollout.phase {
         RolloutPhase::Fetching => format!("fetching {to} on every node"),
         RolloutPhase::Probing => format!("probing both versions on {canary}"),
+        RolloutPhase::Canary if rollout.canary.is_none() && rollout.share_percent > 0 => {
+            "canary phase paused until a second worker serves the stable version".to_owned()
+        }
+        RolloutPhase::Canary if rollout.canary.is_none() => {
+            format!("canary phase, {}", canary_terms(rollout))
+        }
         RolloutPhase::Canary => format!("canary on {canary}, {}", canary_terms(rollout)),
         RolloutPhase::Switching if rollout.switched.is_empty() => "switching".to_owned(),
         RolloutPhase::Switching => format!("switching, {} so far", named(&rollout.switched)),
@@ -107,6 +113,14 @@ pub(super) fn canary_terms(rollout: &Rollout) -> String {
     }
 }
 
+/// Says on how many jobs an automatic promotion rests.
+pub(super) fn promotion(rollout: &Rollout) -> Option<String> {
+    let is_promoted = matches!(rollout.phase, RolloutPhase::Switching | RolloutPhase::Succeeded);
+    let jobs = rollout.candidate_succeeded;
+    (is_promoted && !rollout.manual && !rollout.reverts)
+        .then(|| format!("promoted after the probes and {jobs} successful jobs on the canary"))
+}
+
 pub(super) fn job_counts(rollout: &Rollout) -> String {
     let Rollout { candidate_succeeded, candidate_failed, strikes, .. } = rollout;
     format!(
@@ -124,7 +138,7 @@ fn cause(rollback: &Rollback) -> String {
         RollbackCause::Slower => "because the candidate is too slow",
         RollbackCause::JobsFailed => "because jobs failed on the candidate",
         RollbackCause::CanariesLost => "because the canaries stopped responding",
-        _ => "for a reason that this client does not know",
+        _ => "automatically",
     };
     let node = rollback.node.map(|node| format!(" on node {node}")).unwrap_or_default();
     let separator = if rollback.detail.is_empty() { "" } else { ": " };

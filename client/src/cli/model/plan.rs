@@ -22,7 +22,7 @@ pub(super) fn lines(models: &Models, rollout: &Rollout) -> Vec<String> {
     }));
     lines.push(match rollout.canary {
         Some(node) => format!("canary: node {node}, {}", describe::canary_terms(rollout)),
-        None => "canary: none yet; the rollout waits for a node that can generate".to_owned(),
+        None => "canary: none yet; the rollout waits for a worker that can be spared".to_owned(),
     });
     let live = models.nodes.iter().filter(|node| node.alive).map(|node| node.node);
     let order = rollout.canary.into_iter().chain(live.filter(|id| Some(*id) != rollout.canary));
@@ -43,7 +43,17 @@ fn bytes_to_fetch(models: &Models, node: &NodeModel, id: &str) -> u64 {
 pub(super) fn warnings(models: &Models, rollout: &Rollout) -> Vec<String> {
     let mut warnings = Vec::new();
     if models.nodes.iter().filter(|node| node.alive && node.eligible).count() == 1 {
-        warnings.push("only one node generates, so jobs wait while it loads the model".to_owned());
+        warnings.push(
+            match (models.nodes.len(), rollout.share_percent) {
+                (1, 0) => "only one node generates, so jobs wait while it loads the model",
+                (1, _) => {
+                    "only one node generates, so jobs wait while it loads the model, and then \
+                       all of them go to the candidate"
+                }
+                _ => "only one worker serves, so the rollout pauses until a second one does",
+            }
+            .to_owned(),
+        );
     }
     let family = |id: &str| models.version(id)?.model.split('@').next();
     if let (Some(from), Some(to)) = (family(&rollout.from), family(&rollout.to))

@@ -84,6 +84,7 @@ async fn conclude(
     let active = describe::version(&models, follower.final_version());
     if !follower.rollout.phase.is_terminal() || follower.rollout.phase == goal {
         waited?;
+        describe::promotion(&follower.rollout).inspect(|line| note(line));
         return report(context, models, &format!("{ended}\nactive: {active}"));
     }
     report(context, models, &format!("active: {active}"))?;

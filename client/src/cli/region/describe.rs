@@ -13,6 +13,11 @@ pub(crate) fn active(regions: &RegionsStatus) -> String {
     if primary == active {
         return format!("region {active} is primary and active");
     }
+    if regions.region(primary).is_none_or(|region| region.nodes.is_empty()) {
+        return format!(
+            "standby region {active} is active; the primary, {primary}, has no members"
+        );
+    }
     let failback = match regions.held {
         true => "`atelier region failback` returns to".to_owned(),
         false => format!("after {} s of health the cluster fails back to", regions.failback_s),

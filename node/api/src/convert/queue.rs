@@ -58,6 +58,7 @@ pub(crate) fn retry(failed: &Job, stamp: Stamp) -> Submit {
         attempts_max: stamp.attempts_max,
         deadline_ms,
         retry_of: Some(failed.id()),
+        keep: first.keep || failed.archive != atelier_state::Archive::NotKept,
         ..first.clone()
     }
 }

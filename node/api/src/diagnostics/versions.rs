@@ -3,7 +3,7 @@
 use super::{NAMED_MAX, failure, passed, warning};
 use crate::messages::{Message, findings as text};
 use crate::models::mismatch::{self, Mismatch};
-use crate::models::{name_of, recent_rollback};
+use crate::models::{late_rollout_s, name_of, recent_rollback};
 use atelier_ports::RaftStatus;
 use atelier_proto::client::v1 as wire;
 use atelier_state::registry::{
@@ -13,7 +13,7 @@ use atelier_state::{NodeId, State};
 
 /// Runs the checks. Only the leader reports the rollout, so that it appears once.
 pub(super) fn check(state: &State, raft: &RaftStatus, now_ms: u64) -> Vec<wire::Finding> {
-    let rollout = rollout(state.registry(), now_ms).filter(|_| raft.is_leader);
+    let rollout = rollout(state, now_ms).filter(|_| raft.is_leader);
     let findings = [version(state, raft.node), storage(state.registry(), raft.node), rollout];
     findings.into_iter().flatten().collect()
 }
@@ -53,9 +53,13 @@ fn storage(registry: &Registry, node: NodeId) -> Option<wire::Finding> {
     })
 }
 
-fn rollout(registry: &Registry, now_ms: u64) -> Option<wire::Finding> {
+fn rollout(state: &State, now_ms: u64) -> Option<wire::Finding> {
+    let registry = state.registry();
     let (check, rollout) = (text::check_rollout(), registry.rollout.as_ref()?);
     let version = name(registry, rollout.plan.to);
+    if state.is_rollout_paused() {
+        return Some(warning(check, text::rollout_paused(version), text::fix_rollout_paused()));
+    }
     let found = match rollout.phase {
         RolloutPhase::Fetching => text::rollout_fetching(version),
         RolloutPhase::Probing => text::rollout_probing(version),
@@ -73,7 +77,13 @@ fn rollout(registry: &Registry, now_ms: u64) -> Option<wire::Finding> {
             });
         }
     };
-    Some(passed(check, found))
+    Some(match late_rollout_s(state, now_ms) {
+        Some(left_s) => {
+            let found = vec![found, text::rollout_overdue(left_s.div_ceil(60))];
+            warning(check, found, text::fix_rollout_overdue())
+        }
+        None => passed(check, found),
+    })
 }
 
 fn describe(cause: RollbackCause) -> Message {
@@ -85,6 +95,8 @@ fn describe(cause: RollbackCause) -> Message {
         RollbackCause::Slower => text::rollback_slower(),
         RollbackCause::JobsFailed => text::rollback_jobs_failed(),
         RollbackCause::CanariesLost => text::rollback_canaries_lost(),
+        RollbackCause::TimedOut => text::rollback_timed_out(),
+        other => text::rollback_detail(other.code()),
     }
 }
 

@@ -1,7 +1,6 @@
 //! The gRPC services `atelier.client.v1.Auth` and `atelier.peer.v1.Credentials`.
 
-use super::context_of;
-use crate::Gateway;
+use crate::{CATCH_UP_MAX, Gateway};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::auth_server::Auth;
 use atelier_proto::credentials::NODE_CREDENTIAL;
@@ -15,42 +14,44 @@ impl Auth for Gateway {
         &self,
         request: Request<wire::WhoAmIRequest>,
     ) -> Result<Response<wire::WhoAmIReply>, Status> {
-        Ok(Response::new(self.read_identity(&context_of(&request))))
+        Ok(Response::new(self.read_identity(&self.context_of(&request))))
     }
 
     async fn list_keys(
         &self,
         request: Request<wire::ListKeysRequest>,
     ) -> Result<Response<wire::ListKeysReply>, Status> {
-        self.read_keys(&context_of(&request)).await.map(Response::new)
+        self.read_keys(&self.context_of(&request)).await.map(Response::new)
     }
 
     async fn create_key(
         &self,
         request: Request<wire::CreateKeyRequest>,
     ) -> Result<Response<wire::Key>, Status> {
-        self.add_key(&context_of(&request), request.into_inner()).await.map(Response::new)
+        self.add_key(&self.context_of(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn revoke_key(
         &self,
         request: Request<wire::RevokeKeyRequest>,
     ) -> Result<Response<wire::Key>, Status> {
-        self.remove_key(&context_of(&request), request.into_inner()).await.map(Response::new)
+        self.remove_key(&self.context_of(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn set_anonymous(
         &self,
         request: Request<wire::SetAnonymousRequest>,
     ) -> Result<Response<wire::SetAnonymousReply>, Status> {
-        self.change_anonymous(&context_of(&request), request.into_inner()).await.map(Response::new)
+        self.change_anonymous(&self.context_of(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn recover_admin(
         &self,
         request: Request<wire::CreateKeyRequest>,
     ) -> Result<Response<wire::Key>, Status> {
-        let (context, credential) = (context_of(&request), credential_of(&request).to_owned());
+        let (context, credential) = (self.context_of(&request), credential_of(&request).to_owned());
         self.recover_admin_key(&context, &credential, request.into_inner()).await.map(Response::new)
     }
 }
@@ -61,6 +62,8 @@ impl Credentials for Gateway {
         &self,
         request: Request<InspectRequest>,
     ) -> Result<Response<InspectReply>, Status> {
+        // Once this node has the admin key, it no longer trusts an open policy while it is cut off.
+        self.know_the_newest(CATCH_UP_MAX).await?;
         let same_token = self.authenticator().is_node_credential(credential_of(&request));
         Ok(Response::new(self.inspection(same_token)))
     }

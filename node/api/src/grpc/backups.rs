@@ -1,6 +1,5 @@
 //! The gRPC service `atelier.client.v1.Backups`: translates each request to an operation.
 
-use super::context_of;
 use crate::Gateway;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::backups_server::Backups;
@@ -12,20 +11,26 @@ impl Backups for Gateway {
         &self,
         request: Request<wire::StartBackupRequest>,
     ) -> Result<Response<wire::StartBackupReply>, Status> {
-        self.queue_backup(&context_of(&request), request.get_ref().full).await.map(Response::new)
+        self.queue_backup(&self.context_of(&request), request.get_ref().full)
+            .await
+            .map(Response::new)
     }
 
     async fn wait_backup(
         &self,
         request: Request<wire::WaitBackupRequest>,
     ) -> Result<Response<wire::WaitBackupReply>, Status> {
-        self.await_backup(&context_of(&request), request.get_ref().ticket).await.map(Response::new)
+        self.await_backup(&self.context_of(&request), request.get_ref().ticket)
+            .await
+            .map(Response::new)
     }
 
     async fn list_backups(
         &self,
         request: Request<wire::ListBackupsRequest>,
     ) -> Result<Response<wire::ListBackupsReply>, Status> {
-        self.read_backups(&context_of(&request), request.get_ref().storage).await.map(Response::new)
+        self.read_backups(&self.context_of(&request), request.get_ref().storage)
+            .await
+            .map(Response::new)
     }
 }

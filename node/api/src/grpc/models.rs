@@ -1,6 +1,5 @@
 //! The gRPC service `atelier.client.v1.Models`: translates each request to an operation.
 
-use super::context_of;
 use crate::Gateway;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::models_server::Models;
@@ -12,83 +11,99 @@ impl Models for Gateway {
         &self,
         request: Request<wire::GetModelsRequest>,
     ) -> Result<Response<wire::ModelsReply>, Status> {
-        self.read_models(&context_of(&request)).await.map(Response::new)
+        self.read_models(&self.context_of(&request)).await.map(Response::new)
     }
 
     async fn adopt_model(
         &self,
         request: Request<wire::AdoptModelRequest>,
     ) -> Result<Response<wire::ModelsReply>, Status> {
-        self.adopt_version(&context_of(&request), request.into_inner()).await.map(Response::new)
+        self.adopt_version(&self.context_of(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn begin_upload(
         &self,
         request: Request<wire::BeginUploadRequest>,
     ) -> Result<Response<wire::BeginUploadReply>, Status> {
-        self.begin_file_upload(&context_of(&request), request.into_inner()).await.map(Response::new)
+        self.begin_file_upload(&self.context_of(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn put_piece(
         &self,
         request: Request<wire::PutPieceRequest>,
     ) -> Result<Response<wire::PutPieceReply>, Status> {
-        self.store_piece(&context_of(&request), request.into_inner()).await.map(Response::new)
+        self.store_piece(&self.context_of(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn add_model(
         &self,
         request: Request<wire::AddModelRequest>,
     ) -> Result<Response<wire::ModelsReply>, Status> {
-        self.add_version(&context_of(&request), request.into_inner()).await.map(Response::new)
+        self.add_version(&self.context_of(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn remove_model(
         &self,
         request: Request<wire::RemoveModelRequest>,
     ) -> Result<Response<wire::ModelsReply>, Status> {
-        self.remove_version(&context_of(&request), request.into_inner()).await.map(Response::new)
+        self.remove_version(&self.context_of(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn start_rollout(
         &self,
         request: Request<wire::StartRolloutRequest>,
     ) -> Result<Response<wire::ModelsReply>, Status> {
-        self.start_rollout(&context_of(&request), request.into_inner()).await.map(Response::new)
+        self.start_rollout(&self.context_of(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn promote_rollout(
         &self,
         request: Request<wire::PromoteRolloutRequest>,
     ) -> Result<Response<wire::ModelsReply>, Status> {
-        self.promote_rollout(&context_of(&request), request.into_inner()).await.map(Response::new)
+        self.promote_rollout(&self.context_of(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn roll_back(
         &self,
         request: Request<wire::RollBackRequest>,
     ) -> Result<Response<wire::ModelsReply>, Status> {
-        self.roll_back(&context_of(&request), request.into_inner()).await.map(Response::new)
+        self.roll_back(&self.context_of(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn list_loras(
         &self,
         request: Request<wire::ListLorasRequest>,
     ) -> Result<Response<wire::ListLorasReply>, Status> {
-        self.read_loras(&context_of(&request), request.get_ref().refresh).await.map(Response::new)
+        self.read_loras(&self.context_of(&request), request.get_ref().refresh)
+            .await
+            .map(Response::new)
     }
 
     async fn add_lora(
         &self,
         request: Request<wire::AddLoraRequest>,
     ) -> Result<Response<wire::ListLorasReply>, Status> {
-        self.register_lora(&context_of(&request), request.into_inner()).await.map(Response::new)
+        self.register_lora(&self.context_of(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn remove_lora(
         &self,
         request: Request<wire::RemoveLoraRequest>,
     ) -> Result<Response<wire::ListLorasReply>, Status> {
-        self.unregister_lora(&context_of(&request), request.into_inner()).await.map(Response::new)
+        self.unregister_lora(&self.context_of(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 }

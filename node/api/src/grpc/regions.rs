@@ -1,6 +1,5 @@
 //! The gRPC service `atelier.client.v1.Regions`: translates each request to an operation.
 
-use super::context_of;
 use crate::Gateway;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::regions_server::Regions;
@@ -12,21 +11,21 @@ impl Regions for Gateway {
         &self,
         request: Request<wire::GetRegionsRequest>,
     ) -> Result<Response<wire::RegionsReply>, Status> {
-        self.read_regions(&context_of(&request)).await.map(Response::new)
+        self.read_regions(&self.context_of(&request)).await.map(Response::new)
     }
 
     async fn set_primary_region(
         &self,
         request: Request<wire::SetPrimaryRegionRequest>,
     ) -> Result<Response<wire::RegionsReply>, Status> {
-        self.set_primary(&context_of(&request), request.into_inner()).await.map(Response::new)
+        self.set_primary(&self.context_of(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn switch_region(
         &self,
         request: Request<wire::SwitchRegionRequest>,
     ) -> Result<Response<wire::RegionsReply>, Status> {
-        let context = context_of(&request);
+        let context = self.context_of(&request);
         self.switch_active_region(&context, request.into_inner()).await.map(Response::new)
     }
 
@@ -34,7 +33,7 @@ impl Regions for Gateway {
         &self,
         request: Request<wire::MuteRequest>,
     ) -> Result<Response<wire::MuteReply>, Status> {
-        Gateway::mute(self, &context_of(&request), request.into_inner()).await?;
+        Gateway::mute(self, &self.context_of(&request), request.into_inner()).await?;
         Ok(Response::new(wire::MuteReply {}))
     }
 
@@ -42,7 +41,7 @@ impl Regions for Gateway {
         &self,
         request: Request<wire::UnmuteRequest>,
     ) -> Result<Response<wire::UnmuteReply>, Status> {
-        Gateway::unmute(self, &context_of(&request)).await?;
+        Gateway::unmute(self, &self.context_of(&request)).await?;
         Ok(Response::new(wire::UnmuteReply {}))
     }
 
@@ -50,7 +49,7 @@ impl Regions for Gateway {
         &self,
         request: Request<wire::RecordDrillRequest>,
     ) -> Result<Response<wire::RegionsReply>, Status> {
-        let context = context_of(&request);
+        let context = self.context_of(&request);
         self.record_drill_result(&context, request.into_inner()).await.map(Response::new)
     }
 }

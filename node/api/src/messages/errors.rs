@@ -8,7 +8,10 @@ crate::message_catalog! {
         "this request needs an API key, which begins with atk_; send it as \
          \"Authorization: Bearer KEY\", or set ATELIER_API_KEY for the CLI";
     pub(crate) api_key_invalid() =
-        "the API key is wrong or was revoked; check it, or ask an administrator for a new one";
+        "the API key is wrong or was revoked, or is newer than the backup that the cluster was \
+         restored from; ask an administrator for a new one, or run `atelier auth recover`";
+    pub(crate) access_revoked() =
+        "the caller's access was revoked before the change was committed; use a valid API key";
     pub(crate) api_key_expired() = "the API key has expired; ask an administrator for a new one";
     pub(crate) signature_invalid() =
         "the URL's signature is wrong or has expired; read the job again for a new URL";
@@ -168,6 +171,9 @@ crate::message_catalog! {
         "the image {digest} is lost: no node has a copy; retry its job to generate it again";
     pub(crate) archived_image_unreadable(digest, reason) =
         "cannot read the archived image {digest}: {reason}";
+    pub(crate) disk_reserve_reached() =
+        "this node's disk is nearly full, and the rest is reserved for the log; free some space, \
+         or use another node";
     pub(crate) image_store_full(used_mb, limit_mb) =
         "this node's image store is full ({used_mb} of {limit_mb} MB) and has no archived or \
          expired image to evict; raise jobs.image_store_mb_max, or wait until jobs are archived or \
@@ -263,6 +269,9 @@ crate::message_catalog! {
     pub(crate) rollout_with_mixed_versions() =
         "a rollout needs one version on all nodes; run `atelier config set \
          models.allow_mixed=false` first";
+    pub(crate) rollout_needs_jobs(count) =
+        "with a share of 0 the candidate gets no jobs, but models.canary_jobs_min is {count}; raise \
+         the share, or promote manually";
     pub(crate) rollout_disk_fault(node, reason) =
         "node {node} cannot store this version: {reason}; free disk space there, then retry";
     pub(crate) rollout_none() =

@@ -60,6 +60,8 @@ crate::message_catalog! {
     pub(crate) fix_clock() = "run a time service, such as chrony, on both machines";
     pub(crate) fix_unreachable() =
         "check that its process is running and that this machine can reach its gRPC port";
+    pub(crate) fix_cluster_token() =
+        "give every node the same cluster_token, and restart the nodes that you change";
     pub(crate) fix_connection_dropped() =
         "it responded a moment ago: check whether it restarted or the network is unstable";
     pub(crate) fix_advertise() = "correct that node's listen.advertise";
@@ -81,6 +83,10 @@ crate::message_catalog! {
     pub(crate) fix_image_store_full() =
         "this node refuses new jobs: raise jobs.image_store_mb_max, shorten the retention of jobs, \
          or check that kept results are being archived";
+    pub(crate) disk_at_reserve() =
+        "this node stores no more images, because the rest of its disk is reserved for the log";
+    pub(crate) path_hangs(path) = "{path} does not respond";
+    pub(crate) fix_mount() = "check the disk or mount of that directory, and its server";
     pub(crate) fix_slow_disk() =
         "every write waits for fsync: use a faster disk, or one with less other load";
     pub(crate) fix_disk_error() =
@@ -92,6 +98,7 @@ crate::message_catalog! {
     pub(crate) certificate_expires(setting, days) = "{setting} expires in {days} days";
     pub(crate) certificate_expired(setting) = "{setting} has expired";
     pub(crate) certificate_reload_failed(reason) = "the changed files were not loaded: {reason}";
+    pub(crate) certificate_rejected(reason) = "other nodes reject it: {reason}";
     pub(crate) fix_renew_certificate() =
         "replace the file with a new certificate; the node reloads it within seconds";
     pub(crate) fix_certificate_files() =
@@ -119,6 +126,21 @@ crate::message_catalog! {
     pub(crate) backup_attempt_failed(reason) = "the last attempt failed: {reason}";
     pub(crate) backup_incomplete(count) = "it lacks {count} of its images";
     pub(crate) backup_lacks_model_files(count) = "it lacks {count} of its model files";
+    pub(crate) backup_prune_failed(directory, reason) =
+        "old backups in {directory} cannot be deleted: {reason}";
+    pub(crate) backup_of_other_cluster(place) =
+        "another cluster with this name has backups, the newest at {place}";
+    pub(crate) backup_versions_kept(directory) =
+        "{directory} keeps deleted backups as old versions, and no lifecycle rule expires them";
+    pub(crate) fix_backup_prune() =
+        "allow this node to delete backups, then run `atelier cluster backup`; until then they \
+         take more and more space";
+    pub(crate) fix_backup_other_cluster(place) =
+        "if these nodes lost their disks: stop them, empty their data directories, and run \
+         `atelierd restore --config FILE --from {place}` on one; otherwise move those backups \
+         elsewhere";
+    pub(crate) fix_backup_versions() =
+        "add a lifecycle rule that expires noncurrent versions, or allow this key to read it";
     pub(crate) fix_backup_storage() =
         "check the bucket's endpoint, credentials and free space; the node retries by itself, and \
          `atelier cluster backup` retries now";
@@ -190,17 +212,24 @@ crate::message_catalog! {
         "free disk space on this node, or remove a version with `atelier model remove`; the node \
          keeps trying";
     pub(crate) fix_model_source() =
-        "start a node that has the files, or upload them again with `atelier model add`; the node \
-         keeps trying";
+        "start a node that has the files, check that the object storage has them, or upload them \
+         again with `atelier model add`; the node keeps trying";
 
     // Rollouts.
     pub(crate) rollout_fetching(version) = "the nodes are fetching {version}";
     pub(crate) rollout_probing(version) = "the canary is generating the probe images for {version}";
-    pub(crate) rollout_canary(share, version) =
+    pub(crate) rollout_canary(version, share) =
         "the canary serves {share}% of the jobs with {version}";
     pub(crate) rollout_awaits_promotion(version) =
         "{version} is on the canary until `atelier model promote`";
     pub(crate) rollout_switching(version) = "the nodes are switching to {version}";
+    pub(crate) rollout_paused(version) =
+        "the rollout of {version} is paused, because only one worker serves the stable version";
+    pub(crate) rollout_overdue(minutes) =
+        "this phase is late, and the rollout is rolled back in {minutes} min";
+    pub(crate) fix_rollout_paused() = "start or resume a second worker, or run `atelier model rollback`";
+    pub(crate) fix_rollout_overdue() =
+        "`atelier model status` shows what it waits for; models.phase_timeout_s sets the deadline";
     pub(crate) rollout_was_rolled_back(version) = "the rollout of {version} was rolled back";
     pub(crate) rollback_requested() = "an operator requested it";
     pub(crate) rollback_disk_full() = "a node could not store it";
@@ -209,6 +238,7 @@ crate::message_catalog! {
     pub(crate) rollback_slower() = "it was much slower than the stable version";
     pub(crate) rollback_jobs_failed() = "jobs failed on it";
     pub(crate) rollback_canaries_lost() = "several canaries stopped responding";
+    pub(crate) rollback_timed_out() = "a phase passed its deadline";
     pub(crate) rollback_detail(detail) = "{detail}";
     pub(crate) fix_rollback() =
         "the stable version is still active; fix the cause, then run `atelier model rollout NAME` \

@@ -1,7 +1,7 @@
 //! Metrics of model versions and rollouts.
 
 use super::Observed;
-use crate::models::{mismatch, recent_rollback};
+use crate::models::{late_rollout_s, mismatch, recent_rollback};
 use atelier_state::registry::{RollbackCause, RolloutPhase};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -17,7 +17,7 @@ const PHASES: [(RolloutPhase, &str); 6] = [
     (RolloutPhase::Succeeded, "succeeded"),
     (RolloutPhase::RolledBack, "rolled_back"),
 ];
-const CAUSES: [RollbackCause; 7] = [
+const CAUSES: [RollbackCause; 8] = [
     RollbackCause::Requested,
     RollbackCause::DiskFull,
     RollbackCause::LoadFailed,
@@ -25,6 +25,7 @@ const CAUSES: [RollbackCause; 7] = [
     RollbackCause::Slower,
     RollbackCause::JobsFailed,
     RollbackCause::CanariesLost,
+    RollbackCause::TimedOut,
 ];
 
 /// What is set at each scrape.
@@ -34,6 +35,7 @@ pub(super) struct Versions {
     mismatch: Labelled<1>,
     phase: Labelled<1>,
     rolled_back: Labelled<1>,
+    stalled: Gauge,
     storage_fault: Gauge,
 }
 
@@ -49,6 +51,8 @@ impl Versions {
         registry.register("model_rollout_phase", help, self.phase.clone());
         let help = "1 for the cause if the last rollout was rolled back within the past day";
         registry.register("model_rolled_back", help, self.rolled_back.clone());
+        let help = "1 while the rollout is paused, or its phase is late";
+        registry.register("model_rollout_stalled", help, self.stalled.clone());
         let help = "1 while this node cannot store or fetch a model version";
         registry.register("model_storage_fault", help, self.storage_fault.clone());
     }
@@ -78,6 +82,8 @@ impl Versions {
             let labels = [("cause", cause.code().to_owned())];
             self.rolled_back.get_or_create(&labels).set((recent == Some(cause)).into());
         }
+        self.stalled
+            .set((state.is_rollout_paused() || late_rollout_s(state, now_ms).is_some()).into());
         let has_fault = registry.nodes.get(&raft.node).is_some_and(|node| node.fault.is_some());
         self.storage_fault.set(has_fault.into());
     }

@@ -147,6 +147,8 @@ fn rollback(Rollback { cause, node, detail }: &Rollback) -> wire::Rollback {
         RollbackCause::Slower => Cause::Slower,
         RollbackCause::JobsFailed => Cause::JobsFailed,
         RollbackCause::CanariesLost => Cause::CanariesLost,
+        RollbackCause::TimedOut => Cause::TimedOut,
+        _ => Cause::Unspecified,
     };
     let node = node.map_or(0, |node| node.0);
     wire::Rollback { cause: cause.into(), node, detail: detail.clone() }

@@ -139,7 +139,10 @@ fn start(
     if registry.active == Some(to) && registry.rollout_in_progress().is_none() {
         return Err(errors::model_already_active(name_of(version)).status(Code::FailedPrecondition));
     }
-    let manual = request.manual;
+    let (manual, jobs_min) = (request.manual, state.settings().models_canary_jobs_min());
+    if share_percent == 0 && !manual && jobs_min > 0 {
+        return Err(errors::rollout_needs_jobs(jobs_min).status(Code::FailedPrecondition));
+    }
     let plan = RolloutPlan { to, share_percent, soak_s, manual, reverts: false, request_id };
     check_disks(state, plan, alive)
 }
@@ -215,4 +218,13 @@ fn numbered(state: &State, number: u64) -> Result<&Rollout, Status> {
         None => errors::rollout_none(),
     };
     Err(message.status(Code::FailedPrecondition))
+}
+
+/// Returns the seconds until a rollout's phase times out, once it has used a quarter of the time that
+/// it may take beyond its plan.
+pub(crate) fn late_rollout_s(state: &State, now_ms: u64) -> Option<u64> {
+    let (planned_s, deadline_s) = state.rollout_phase_limits_s()?;
+    let elapsed_s = now_ms.saturating_sub(state.registry().rollout.as_ref()?.phase_ms) / 1_000;
+    (elapsed_s >= planned_s + (deadline_s - planned_s) / 4)
+        .then(|| deadline_s.saturating_sub(elapsed_s))
 }

@@ -17,7 +17,10 @@ impl Gateway {
         let author = self.author(context, None)?;
         let Some(backups) = &self.bucket_backups else { return Ok(Default::default()) };
         let act = format!("start a backup to object storage at node {}", self.raft_status().node);
-        let start = async { backups.start(is_full).map_err(failed) };
+        let start = async {
+            self.catch_up_briefly().await;
+            backups.start(is_full).map_err(failed)
+        };
         let start = self.recorded(act, (author, RECORD_MAX), start);
         Ok(wire::StartBackupReply { ticket: self.measured(context, "StartBackup", start).await? })
     }

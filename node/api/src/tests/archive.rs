@@ -103,5 +103,8 @@ async fn a_purged_job_and_its_image_are_served_to_its_tenant_from_the_archive() 
     let name = format!("results/ada/{id}/0.png");
     blobs.put(&name, "other".into()).await.expect("memory takes it");
     let damaged = world.gateway.read_artifact(&ada, &digest).await.expect_err("damaged");
-    assert!(damaged.message().contains(&name), "{damaged}");
+    assert!(
+        damaged.message().contains("damaged") && !damaged.message().contains(&name),
+        "{damaged}"
+    );
 }

@@ -3,7 +3,7 @@
 //! A record holds a file's length and modification time when its digest was last confirmed, then
 //! its outline if that is known. Records are not flushed: without one, the file is hashed again.
 
-use super::hashing::{hash_file, is_outline, is_piece, read_range, stamp_of};
+use super::hashing::{STAT_TIMEOUT, hash_file, is_outline, is_piece};
 use super::store::{Store, remove};
 use atelier_proto::pieces;
 use atelier_state::job::Digest;
@@ -46,7 +46,7 @@ impl Store {
     }
 
     fn is_unmodified(&self, blob: Blob) -> bool {
-        let Ok(stamp) = stamp_of(&self.blob_path(blob.digest)) else { return false };
+        let Ok(stamp) = self.reader(blob.digest).stamp() else { return false };
         let mut recorded = [0; HEADER_BYTES];
         let record = File::open(self.record_path(blob.digest));
         stamp.bytes == blob.bytes
@@ -70,12 +70,12 @@ impl Store {
     }
 
     fn hash_outline(&self, blob: Blob) -> Option<Bytes> {
-        let (digest, path) = (blob.digest, self.blob_path(blob.digest));
+        let (digest, file) = (blob.digest, self.reader(blob.digest));
         // A file of another length is left alone, because the request may be what is wrong.
-        if stamp_of(&path).ok()?.bytes != blob.bytes {
+        if file.stamp().ok()?.bytes != blob.bytes {
             return None;
         }
-        match hash_file(&path) {
+        match hash_file(&file) {
             Ok(hashed) if hashed.blob == blob => {
                 if let Err(error) = self.record(blob, hashed.stamp.modified_ns, &hashed.outline) {
                     tracing::warn!(%digest, %error, "cannot record a model file's hash");
@@ -101,9 +101,7 @@ impl Store {
     }
 
     pub(super) fn read(&self, digest: Digest, range: Range<u64>) -> io::Result<Vec<u8>> {
-        let mut data = Vec::new();
-        read_range(&File::open(self.blob_path(digest))?, range, &mut data)?;
-        Ok(data)
+        self.reader(digest).read(range, Vec::new())
     }
 
     /// Borrows a file that had this content at `modified`, unless the store has the content.
@@ -114,7 +112,7 @@ impl Store {
         }
         self.create_folders()?;
         // Resolved, so that the link survives when an operator repoints a link such as `current`.
-        let target = target.canonicalize()?;
+        let target = self.borrowed.run(target, STAT_TIMEOUT, Path::canonicalize)?;
         if target.starts_with(self.directory.canonicalize()?) {
             return Ok(());
         }
@@ -128,6 +126,11 @@ impl Store {
         self.create_folders()?;
         let record = [&header(blob.bytes, modified_ns), outline].concat();
         fs::write(self.record_path(blob.digest), record)
+    }
+
+    /// Whether a file is certainly not here. A borrowed one whose mount hangs may return.
+    pub(super) fn is_absent(&self, digest: Digest) -> bool {
+        self.reader(digest).stamp().is_err_and(|error| error.kind() != io::ErrorKind::TimedOut)
     }
 
     /// Deletes a file; of a borrowed file, only the link.

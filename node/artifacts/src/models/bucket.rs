@@ -14,9 +14,10 @@ mod layout;
 mod upload;
 mod verify;
 
-pub use download::{download, download_version, find_version};
-pub use upload::{Uploaded, repair, upload};
-pub use verify::verify;
+pub(super) use download::download_file;
+pub use download::{download, download_loras, download_version, find_version};
+pub use upload::{Uploaded, count_missing, repair, upload, upload_loras};
+pub use verify::{verify, verify_loras};
 
 use atelier_ports::blobs::BlobError;
 use atelier_ports::model_store::ModelStoreError;
@@ -59,6 +60,9 @@ fn files_in_use(state: &State) -> BTreeSet<Blob> {
     active.chain(lora_files(state)).collect()
 }
 
-fn lora_files(state: &State) -> impl Iterator<Item = Blob> {
-    state.registry().loras.values().flat_map(|files| files.blobs())
+/// Returns the registered LoRAs, and those of unfinished jobs.
+fn lora_files(state: &State) -> BTreeSet<Blob> {
+    let mut files = super::loras_of_unfinished_jobs(state);
+    files.extend(state.registry().loras.values().flat_map(|files| files.blobs()));
+    files
 }

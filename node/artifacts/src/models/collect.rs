@@ -51,7 +51,7 @@ impl Store {
         }
         let path = self.blob_path(digest);
         // A link takes no space, and its model may become active later.
-        let is_borrowed = path.is_symlink() && path.exists();
+        let is_borrowed = path.is_symlink() && !self.is_absent(digest);
         let age = self.age(&self.record_path(digest)).or_else(|| self.age(&path));
         if !is_borrowed && age.is_some_and(is_due) {
             self.discard(digest)?;

@@ -1,10 +1,10 @@
-//! Fetches missing files from peers.
+//! Fetches missing files from peers, or else from the backups in object storage.
 
 use super::hashing::is_outline;
 use super::partial::{Partial, PieceError};
 use super::peers::Peer;
 use super::service::blob_to_wire;
-use super::{Models, blocking, unavailable};
+use super::{Models, blocking, bucket, disk_error, unavailable};
 use atelier_ports::model_store::ModelStoreError;
 use atelier_proto::peer::v1::{GetOutlineRequest, GetPieceRequest};
 use atelier_proto::pieces;
@@ -68,6 +68,16 @@ impl Models {
         }
         if self.copy_from_library(blob, usize::MAX).await? {
             return Ok(());
+        }
+        if let Some(store) = self.bucket.get() {
+            let progress = |bytes| self.progress.set(blob, bytes);
+            match bucket::download_file(&**store, &self.store, blob, progress).await {
+                Ok(()) => return Ok(()),
+                Err(bucket::BucketError::Local(why)) => return Err(disk_error(why)),
+                // The text reaches clients, and must not name the storage.
+                Err(error) => tracing::debug!(%error, "cannot download a model file"),
+            }
+            last_failure.push_str(", nor can it be read from the object storage");
         }
         Err(unavailable(format!(
             "no reachable node has the file {:.12} of {} bytes{last_failure}; start a node that \

@@ -2,7 +2,7 @@
 //!
 //! They are copied, not borrowed, so that a job keeps its LoRA when the file is replaced.
 
-use super::hashing::{Hashed, changed_while_read, read_range};
+use super::hashing::{Hashed, changed_while_read};
 use super::library::{Entry, LISTING_KEPT};
 use super::partial::PieceError;
 use super::peers::{Peer, QUERY_TIMEOUT};
@@ -15,7 +15,6 @@ use atelier_state::registry::{Blob, LoraFiles, StorageFaultKind};
 use atelier_state::roster::NodeId;
 use futures_util::future::{join, join_all};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -161,11 +160,9 @@ impl Models {
         let partial = self.store.begin(hashed.blob, hashed.outline).await;
         let partial = partial.map_err(|error| self.store.write_error(&error))?;
         for piece in partial.missing() {
-            let (source, range) = (path.to_owned(), pieces::range(partial.blob.bytes, piece));
-            let data = blocking(move || {
-                let mut data = Vec::new();
-                read_range(&File::open(source)?, range, &mut data).map(|()| data)
-            });
+            let (source, range) =
+                (self.library.reader(path), pieces::range(partial.blob.bytes, piece));
+            let data = blocking(move || source.read(range, Vec::new()));
             let data = data.await.map_err(|error| read_error(path, &error))?;
             self.store.put(&partial, piece, data.into()).await.map_err(|error| match error {
                 PieceError::Damaged => {

@@ -1,9 +1,10 @@
 //! This node's `loras/` folder: where it is, what is in it, and the digests of its files.
 
-use super::hashing::{Hashed, hash_file, stamp_of};
+use super::hashing::{Hashed, Reader, STAT_TIMEOUT, hash_file};
 use super::{blocking, lock};
 use atelier_engine::model_files::{ModelFile, ModelFiles};
 use atelier_ports::Clock;
+use atelier_ports::mount::Mount;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -35,14 +36,18 @@ pub(super) struct Library {
     /// Holds `configured`, a zero byte and the root: a pinned node may never load its own model.
     root_file: PathBuf,
     clock: Arc<dyn Clock>,
-    cache: Arc<tokio::sync::Mutex<Cache>>,
+    /// The folder may be on a network mount.
+    mount: Mount,
+    cache: Mutex<Cache>,
+    /// Held while the folder is listed, so that concurrent requests list it once.
+    listing: Arc<tokio::sync::Mutex<()>>,
     /// Bounded by the listing: each new one drops the files that are gone.
     hashed: Mutex<BTreeMap<PathBuf, Hashed>>,
     /// Held while a file is hashed, so that concurrent requests hash it once.
     hashing: Arc<tokio::sync::Mutex<()>>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Cache {
     root: Option<PathBuf>,
     listing: Option<(Duration, Listing)>,
@@ -56,22 +61,31 @@ impl Entry {
 
 impl Library {
     pub(super) fn new(store: &Path, configured: &Path, clock: Arc<dyn Clock>) -> Library {
-        let (cache, hashed, hashing) = Default::default();
+        let (mount, cache, listing, hashed, hashing) = Default::default();
         let (configured, root_file) = (configured.to_owned(), store.join("lora-root"));
-        Library { configured, root_file, clock, cache, hashed, hashing }
+        Library { configured, root_file, clock, mount, cache, listing, hashed, hashing }
+    }
+
+    pub(super) fn reader(&self, path: &Path) -> Reader {
+        Reader::on(self.mount.clone(), path.to_owned())
+    }
+
+    pub(super) fn hung(&self) -> Option<PathBuf> {
+        self.mount.hung()
     }
 
     /// Sets and remembers the folder that contains `loras/`.
     pub(super) async fn set_root(self: &Arc<Self>, root: PathBuf) {
-        let (this, mut cache) = (self.clone(), self.cache.clone().lock_owned().await);
-        if root.as_os_str().is_empty() || cache.root.as_ref() == Some(&root) {
+        let (this, guard) = (self.clone(), self.listing.clone().lock_owned().await);
+        if root.as_os_str().is_empty() || lock(&self.cache).root.as_ref() == Some(&root) {
             return;
         }
         blocking(move || {
+            let _guard = guard;
             if let Err(error) = this.save_root(&root) {
                 tracing::warn!(%error, "cannot record the location of the LoRA folder");
             }
-            *cache = Cache { root: Some(root), listing: None };
+            *lock(&this.cache) = Cache { root: Some(root), listing: None };
         })
         .await;
     }
@@ -95,25 +109,36 @@ impl Library {
         }
     }
 
-    /// Lists the folder. A listing that outlasts its caller is still cached.
+    /// Lists the folder. If that takes long, returns the last listing; the new one is still cached.
     pub(super) async fn listing(self: &Arc<Self>, refresh: bool) -> Listing {
-        let (this, mut cache) = (self.clone(), self.cache.clone().lock_owned().await);
-        match &cache.listing {
+        let (this, guard) = (self.clone(), self.listing.clone().lock_owned().await);
+        let Cache { root, listing: last } = lock(&self.cache).clone();
+        match &last {
             Some((at, listing)) if !refresh && self.clock.now() < *at + LISTING_KEPT => {
                 return listing.clone();
             }
             _ => {}
         }
         blocking(move || {
-            let root = cache.root.clone().or_else(|| this.find_root());
-            let listing = Arc::new(root.map(|root| list(&root)).unwrap_or_default());
-            let paths: BTreeSet<_> =
-                listing.values().flat_map(Entry::files).map(|file| &file.path).collect();
-            lock(&this.hashed).retain(|path, _| paths.contains(path));
-            cache.listing = Some((this.clock.now(), listing.clone()));
-            listing
+            let (_guard, lister) = (guard, this.clone());
+            let named = root.clone().unwrap_or_else(|| this.configured.clone());
+            let listed = this.mount.run(&named, STAT_TIMEOUT, move |_| Ok(lister.list_now(root)));
+            listed.unwrap_or_else(|_| last.map(|(_, listing)| listing).unwrap_or_default())
         })
         .await
+    }
+
+    fn list_now(&self, root: Option<PathBuf>) -> Listing {
+        let found = root.clone().or_else(|| self.find_root());
+        let listing = Arc::new(found.map(|root| list(&root)).unwrap_or_default());
+        let paths: BTreeSet<_> =
+            listing.values().flat_map(Entry::files).map(|file| &file.path).collect();
+        lock(&self.hashed).retain(|path, _| paths.contains(path));
+        let mut cache = lock(&self.cache);
+        if cache.root == root {
+            cache.listing = Some((self.clock.now(), listing.clone()));
+        }
+        listing
     }
 
     /// Returns a file's content, hashing it on first use and after each change.
@@ -126,7 +151,8 @@ impl Library {
         let guard = self.hashing.clone().lock_owned().await;
         blocking(move || {
             let _guard = guard;
-            let hashed = this.cached_hash(&path).map_or_else(|| hash_file(&path), Ok)?;
+            let hashed =
+                this.cached_hash(&path).map_or_else(|| hash_file(&this.reader(&path)), Ok)?;
             lock(&this.hashed).insert(path, hashed.clone());
             Ok(hashed)
         })
@@ -134,7 +160,7 @@ impl Library {
     }
 
     fn cached_hash(&self, path: &Path) -> Option<Hashed> {
-        let stamp = stamp_of(path).ok()?;
+        let stamp = self.reader(path).stamp().ok()?;
         lock(&self.hashed).get(path).filter(|hashed| hashed.stamp == stamp).cloned()
     }
 

@@ -1,7 +1,10 @@
-//! Puts a second copy of new files on a peer, so that losing this node does not lose them.
+//! Copies new files to a peer, in another region if there is one, so that losing this node or its
+//! site does not lose them.
 
 use super::service::blob_to_wire;
 use super::{Models, lock, unavailable};
+use crate::copies::Goal;
+use crate::peers::Candidate;
 use atelier_ports::model_store::ModelStoreError;
 use atelier_ports::tasks;
 use atelier_proto::peer::v1::ReplicateRequest;
@@ -11,19 +14,22 @@ use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// How long the caller waits for the second copy.
+/// This node's copy and one more.
+const COPIES: usize = 2;
+/// How long the caller waits for the copies.
 const WAIT: Duration = Duration::from_secs(10);
 /// How long an attempt is not repeated, whatever its result: each job with a library LoRA asks.
 const REMEMBERED: Duration = Duration::from_secs(60);
-/// For one peer to fetch the files.
-const COPY_TIMEOUT: Duration = Duration::from_secs(3600);
+/// For one peer to fetch the files, besides their transfer at [`BYTES_PER_S_MIN`].
+const COPY_TIMEOUT: Duration = Duration::from_secs(30);
+const BYTES_PER_S_MIN: u64 = 500_000;
 
 impl Models {
-    /// Fetches files to this node, then has one other member fetch them. The second copy is best
-    /// effort, and is awaited for 10 s at most.
+    /// Fetches files to this node, then has other members fetch them. Members that do not respond
+    /// are left out; they fetch what jobs need when they return.
     ///
     /// # Errors
-    /// The files cannot be fetched to this node.
+    /// The files cannot be fetched to this node, or are still being copied after 10 s.
     ///
     /// # Cancel safety
     /// The work continues if the caller is dropped.
@@ -45,17 +51,19 @@ impl Models {
             let _ = done.send(fetched);
             return;
         }
-        let mut copy = pin!(self.copy_to_a_peer(&blobs));
-        let is_late = tokio::select! {
+        let mut copy = pin!(async {
+            self.copy_to_peers(&blobs).await;
+            let now = self.parts.clock.now();
+            lock(&self.replicated).extend(blobs.iter().map(|blob| (*blob, now)));
+        });
+        tokio::select! {
             biased;
-            () = &mut copy => false,
-            () = self.parts.clock.sleep(WAIT) => true,
-        };
-        let now = self.parts.clock.now();
-        lock(&self.replicated).extend(blobs.iter().map(|blob| (*blob, now)));
-        let _ = done.send(Ok(()));
-        if is_late {
-            copy.await;
+            () = &mut copy => drop(done.send(Ok(()))),
+            () = self.parts.clock.sleep(WAIT) => {
+                let text = "the files are still being copied to another node; retry";
+                let _ = done.send(Err(unavailable(text.to_owned())));
+                copy.await;
+            }
         }
     }
 
@@ -65,14 +73,31 @@ impl Models {
         blobs.iter().all(|blob| replicated.contains_key(blob))
     }
 
-    async fn copy_to_a_peer(&self, blobs: &BTreeSet<Blob>) {
+    async fn copy_to_peers(&self, blobs: &BTreeSet<Blob>) {
         let files = blobs.iter().copied().map(blob_to_wire).collect();
         let request = ReplicateRequest { cluster: self.parts.cluster.clone(), files };
-        for mut peer in self.peers() {
-            let reply = self.call(COPY_TIMEOUT, peer.files.replicate(request.clone())).await;
-            let Err(status) = reply else { return };
-            let error = status.message();
-            tracing::warn!(peer = %peer.node, error, "cannot copy model files to a peer");
+        let bytes: u64 = blobs.iter().map(|blob| blob.bytes).sum();
+        let timeout = COPY_TIMEOUT + Duration::from_secs(bytes / BYTES_PER_S_MIN);
+        let (status, state) =
+            (self.parts.status.borrow().clone(), self.parts.view.borrow().state.clone());
+        let (goal, mut peers) = (Goal::new(COPIES, &status, &state), self.peers());
+        peers.retain(|peer| {
+            !goal.witnesses.contains(&peer.node)
+                && !state.regions().unresponsive.contains(&peer.node)
+        });
+        drop(state);
+        let mut candidates: Vec<_> =
+            peers.iter().map(|it| Candidate::responsive(it.node)).collect();
+        let mut holders = vec![status.node];
+        while let Some(next) = goal.next(&holders, &candidates) {
+            let (mut peer, _) = (peers.remove(next), candidates.remove(next));
+            match self.call(timeout, peer.files.replicate(request.clone())).await {
+                Ok(_) => holders.push(peer.node),
+                Err(status) => {
+                    let error = status.message();
+                    tracing::warn!(peer = %peer.node, error, "cannot copy model files to a peer");
+                }
+            }
         }
     }
 }

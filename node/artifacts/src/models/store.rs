@@ -1,10 +1,12 @@
 //! The store's directory: its paths, and how work on it is serialised.
 
+use super::hashing::Reader;
 use super::locks::Locks;
 use super::partial::Partial;
 use super::{blocking, disk_error};
 use atelier_ports::Clock;
 use atelier_ports::model_store::ModelStoreError;
+use atelier_ports::mount::Mount;
 use atelier_state::job::Digest;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -24,14 +26,25 @@ pub(super) struct Store {
     pub(super) partials: Mutex<BTreeMap<Digest, Arc<Partial>>>,
     /// Held while `versions/` is changed.
     pub(super) versions: Mutex<()>,
+    /// The file system of the configured model, which may be a network mount.
+    pub(super) borrowed: Mount,
     locks: Locks,
     clock: Arc<dyn Clock>,
 }
 
 impl Store {
     pub(super) fn new(directory: PathBuf, clock: Arc<dyn Clock>) -> Store {
-        let (partials, versions, locks) = Default::default();
-        Store { directory, partials, versions, locks, clock }
+        let (partials, versions, borrowed, locks) = Default::default();
+        Store { directory, partials, versions, borrowed, locks, clock }
+    }
+
+    /// Returns a reader of a complete file, which does not hang with a borrowed one.
+    pub(super) fn reader(&self, digest: Digest) -> Reader {
+        let path = self.blob_path(digest);
+        match fs::read_link(&path) {
+            Ok(target) => Reader::on(self.borrowed.clone(), target),
+            Err(_) => Reader::local(path),
+        }
     }
 
     /// Runs blocking work off the runtime.

@@ -1,6 +1,6 @@
 //! Receives files from a client, piece by piece.
 
-use super::hashing::{is_outline, stamp_of};
+use super::hashing::is_outline;
 use super::partial::PieceError;
 use super::{Models, blocking};
 use atelier_proto::pieces::{self, FILE_BYTES_MAX};
@@ -62,7 +62,7 @@ impl Models {
         data: Bytes,
     ) -> Result<(), UploadError> {
         let Some(partial) = self.store.partial(digest) else {
-            let stamp = self.store.run(move |store| stamp_of(&store.blob_path(digest))).await;
+            let stamp = self.store.run(move |store| store.reader(digest).stamp()).await;
             let blob = Blob { digest, bytes: stamp.map_err(|_| UploadError::NotBegun)?.bytes };
             return if self.store.holds(blob).await { Ok(()) } else { Err(UploadError::NotBegun) };
         };

@@ -35,7 +35,7 @@ impl Store {
         let _guard = lock(&self.versions);
         let is_gone = |target: &PathBuf| {
             let digest = target.file_name().and_then(|name| name.to_str()?.parse().ok());
-            digest.is_some_and(|digest| !wanted.contains(&digest)) && !target.exists()
+            digest.is_some_and(|digest| !wanted.contains(&digest) && self.is_absent(digest))
         };
         for id in self.digests_in(VERSIONS) {
             let directory = self.directory.join(VERSIONS).join(id.to_string());

@@ -38,6 +38,8 @@ fn check(node: &Authenticator, rpc: &str, key: Option<u8>) -> Result<Identity, D
 async fn an_open_policy_is_trusted_for_jobs_only_after_catching_up() {
     let (_log, node) = node(None);
     assert_eq!(check(&node, JOBS, None), Err(Denial::NotCaughtUp));
+    assert_eq!(check(&node, QUEUE, None), Err(Denial::NotCaughtUp), "its peers may be closed");
+    node.note_peers_asked(false);
     assert!(check(&node, QUEUE, None).is_ok() && check(&node, VOTE, None).is_ok());
     node.note_caught_up();
     assert_eq!(check(&node, JOBS, None), Ok(Identity::Anonymous(Some(Role::Admin))));
@@ -51,7 +53,11 @@ async fn a_configured_key_holds_only_until_the_policy_is_replicated() {
     let (log, node) = node(Some(fingerprint(1)));
     assert_eq!(check(&node, QUEUE, None), Err(Denial::KeyRequired));
     assert_eq!(check(&node, VOTE, Some(1)), Err(Denial::NotANode));
-    assert!(check(&node, JOBS, Some(1)).is_ok());
+    node.note_peers_asked(true);
+    assert!(check(&node, QUEUE, Some(1)).is_ok());
+    assert_eq!(check(&node, JOBS, Some(1)), Err(Denial::NotCaughtUp), "it may be revoked by now");
+    node.note_keys_of_a_peer(&[fingerprint(2).id]);
+    assert_eq!(check(&node, QUEUE, Some(1)), Err(Denial::WrongKey));
     change(&log, AuthChange::Init(first_admin(fingerprint(2))));
     assert_eq!(check(&node, JOBS, Some(1)), Err(Denial::UnknownKey));
 }
@@ -59,6 +65,7 @@ async fn a_configured_key_holds_only_until_the_policy_is_replicated() {
 #[tokio::test(start_paused = true)]
 async fn a_cut_off_node_of_a_closed_cluster_serves_only_status() {
     let (_log, node) = node(Some(fingerprint(1)));
+    node.note_caught_up();
     advance(CUT_OFF_AFTER + Duration::from_secs(1)).await;
     assert_eq!(check(&node, JOBS, Some(1)), Err(Denial::CutOff));
     assert!(check(&node, QUEUE, Some(1)).is_ok());
@@ -83,11 +90,43 @@ async fn closing_and_expiry_end_requests_within_a_second() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restarted_node_of_an_open_cluster_serves_jobs_without_a_leader() {
+async fn a_restarted_node_serves_jobs_without_a_leader_only_if_its_cluster_never_had_a_key() {
     let (log, _) = node(None);
-    let (view, clock) = (log.view(), Arc::new(TokioClock(Instant::now())));
-    let parts = AuthenticatorParts { view, clock, cluster_token: "token", admin_key: None };
-    assert!(check(&Authenticator::new(parts), JOBS, None).is_ok());
+    let restarted = || {
+        let (view, clock) = (log.view(), Arc::new(TokioClock(Instant::now())));
+        let node = Authenticator::new(AuthenticatorParts {
+            view,
+            clock,
+            cluster_token: "token",
+            admin_key: None,
+        });
+        node.note_peers_asked(false);
+        node
+    };
+    assert!(check(&restarted(), JOBS, None).is_ok());
+    change(&log, AuthChange::Create(first_admin(fingerprint(1))));
+    for key in [None, Some(1)] {
+        assert_eq!(check(&restarted(), JOBS, key), Err(Denial::NotCaughtUp));
+        assert!(check(&restarted(), QUEUE, key).is_ok());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_lost_its_state_is_closed_if_a_peer_is() {
+    let (_log, node) = node(None);
+    node.note_peers_asked(true);
+    assert_eq!(check(&node, QUEUE, None), Err(Denial::KeyRequired));
+    assert_eq!(check(&node, VOTE, None), Err(Denial::NotANode));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_that_was_never_checked_has_no_access_to_a_closed_cluster() {
+    let (log, node) = node(None);
+    node.note_caught_up();
+    change(&log, AuthChange::Create(first_admin(fingerprint(1))));
+    change(&log, AuthChange::SetAnonymous(Anonymous::Generate));
+    assert!(!node.or_unchecked(None).may(Permission::Any));
+    assert!(!Identity::default().may(Permission::Any));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,10 +1,10 @@
 //! Reads archived jobs for the API.
 
-use super::layout::{Entry, Key};
+use super::layout::{self, Entry, Key};
 use super::{Archiver, document};
 use atelier_artifacts::digest_of;
 use atelier_ports::archive::{ArchiveError, ArchiveService};
-use atelier_ports::blobs::BlobFault;
+use atelier_ports::blobs::{BlobError, BlobFault};
 use atelier_state::{Digest, Job, JobId};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -20,10 +20,9 @@ impl ArchiveService for Archiver {
         tenant: Option<&'a str>,
     ) -> BoxFuture<'a, Result<Option<Job>, ArchiveError>> {
         Box::pin(async move {
-            let name = Key::Job(job).name(tenant);
-            let Some(entry) = self.get(&name).await? else { return Ok(None) };
-            let entry = serde_json::from_slice(&entry).map_err(|_| ArchiveError::Damaged(name));
-            let Entry { object, digest, .. } = entry?;
+            let Some(Entry { object, digest, .. }) = self.entry(job, tenant).await? else {
+                return Ok(None);
+            };
             let damaged = || ArchiveError::Damaged(object.clone());
             let json = self.get(&object).await?.ok_or_else(damaged)?;
             if digest_of(&json).await.to_string() != digest {
@@ -50,11 +49,31 @@ impl ArchiveService for Archiver {
 }
 
 impl Archiver {
-    /// Clients get the cause of a failure, but not the storage's address or its response.
+    /// Finds the first job that this cluster archived under an id.
+    async fn entry(&self, job: JobId, tenant: Option<&str>) -> Result<Option<Entry>, ArchiveError> {
+        let name = Key::Job(job).name(tenant);
+        let Some(first) = self.get(&name).await? else { return Ok(None) };
+        let first = Entry::decode(&first);
+        if first.as_ref().is_none_or(|first| first.has_run) {
+            let runs = self.read(self.parts.blobs.list(&layout::runs(job))).await?;
+            let run = self.writer().first_run(runs.into_iter().map(|it| it.name).collect(), tenant);
+            if let Some(run) = run {
+                let entry = self.get(&run).await?.and_then(|bytes| Entry::decode(&bytes));
+                return entry.map(Some).ok_or(ArchiveError::Damaged(run));
+            }
+        }
+        first.map(Some).ok_or(ArchiveError::Damaged(name))
+    }
+
     async fn get(&self, name: &str) -> Result<Option<Bytes>, ArchiveError> {
+        self.read(self.parts.blobs.get(name)).await
+    }
+
+    /// Clients get the cause of a failure, but not the storage's address or its response.
+    async fn read<T>(&self, call: BoxFuture<'_, Result<T, BlobError>>) -> Result<T, ArchiveError> {
         let read = tokio::select! {
             biased;
-            read = self.parts.blobs.get(name) => read.map_err(|error| {
+            read = call => read.map_err(|error| {
                 tracing::debug!(%error, "cannot read the archive");
                 error.cause
             }),

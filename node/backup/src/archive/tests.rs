@@ -1,7 +1,7 @@
 //! Archiving and reading back, with storage in memory and a paused clock.
 
 use super::*;
-use atelier_artifacts::{ArtifactParts, ArtifactSettings, digest_of};
+use atelier_artifacts::{ArtifactParts, ArtifactSettings, digest_of, tenant_segment};
 use atelier_engine::text_to_image::{Source, TextToImage};
 use atelier_net::channel_pool::Lines;
 use atelier_net::system::TonicDial;
@@ -10,6 +10,7 @@ use atelier_ports::archive::{ArchiveError, ArchiveService};
 use atelier_ports::blob_store::{MemoryShelf, Shelf};
 use atelier_ports::blobs::{Listed, MemoryBlobs};
 use atelier_ports::testing::{MemoryLog, TokioClock};
+use atelier_state::command::Forget;
 use atelier_state::{
     ArtifactRef, Assign, Complete, Digest, JobId, NodeId, RaiseFeatures, RegisterNode, Reply,
     Submit, features,
@@ -24,12 +25,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 struct Bucket {
     objects: MemoryBlobs,
     is_down: AtomicBool,
+    truncates: AtomicBool,
 }
 
 impl BlobStore for Bucket {
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<(), BlobError>> {
         if !self.is_down.load(Ordering::Relaxed) {
-            return self.objects.put(name, bytes);
+            return self
+                .objects
+                .put(name, bytes.slice(usize::from(self.truncates.load(Ordering::Relaxed))..));
         }
         let cause = atelier_ports::blobs::BlobFault::Unreachable;
         Box::pin(ready(Err(BlobError { object: name.to_owned(), cause, detail: String::new() })))
@@ -63,9 +67,13 @@ struct World {
 }
 
 fn world() -> World {
+    world_at(Arc::default(), "test")
+}
+
+fn world_at(bucket: Arc<Bucket>, cluster: &str) -> World {
     let log = Arc::new(MemoryLog::led_by_itself());
     let clock = Arc::new(TokioClock(tokio::time::Instant::now()));
-    let (shelf, bucket) = (MemoryShelf::new(clock.clone()), Arc::new(Bucket::default()));
+    let shelf = MemoryShelf::new(clock.clone());
     let parts = ArtifactParts {
         shelf: Arc::new(shelf.clone()),
         lines: Arc::new(Lines::new(Arc::new(TonicDial))),
@@ -76,7 +84,9 @@ fn world() -> World {
     let committer = Arc::clone(&log);
     let archiver = Archiver::new(ArchiverParts {
         blobs: bucket.clone(),
-        artifacts: Arc::new(Artifacts::new(parts, ArtifactSettings::new("test"))),
+        artifacts: Arc::new(
+            Artifacts::new(parts, ArtifactSettings::new("test")).with_bucket(Some(bucket.clone())),
+        ),
         status: log.status(),
         view: log.view(),
         clock,
@@ -85,6 +95,7 @@ fn world() -> World {
             Box::pin(ready(Ok(())))
         }),
     });
+    let archiver = archiver.of_cluster(cluster.to_owned());
     let register = RegisterNode {
         node: NodeId(1),
         address: "http://127.0.0.1:7861".to_owned(),
@@ -120,8 +131,31 @@ impl World {
         let media_type = "image/png".to_owned();
         let artifacts =
             vec![ArtifactRef { digest, bytes: 1, media_type, holders: vec![NodeId(1)] }];
-        let done = Complete { job, token, artifacts, finished_ms: 1, warnings: Vec::new() };
+        let finished_ms = self.log.view.borrow().state.applied().0;
+        let done = Complete { job, token, artifacts, finished_ms, warnings: Vec::new() };
         assert_eq!(self.log.apply(&[Command::Complete(done)]).replies, [Reply::Done]);
+    }
+
+    /// Completes, archives and purges a job, and returns its image.
+    async fn keep(&self, job: u128, tenant: &str, text: &'static str) -> Digest {
+        let image = self.store(text).await;
+        self.complete(job, tenant, image, None);
+        assert!(self.archiver.archive_due().await && self.backlog().is_empty());
+        self.log.apply(&[Command::Forget(Forget { jobs: vec![JobId(job)] })]);
+        self.shelf.remove(image).await.expect("removed");
+        tokio::time::advance(schedule::BACKOFF_MAX).await;
+        self.archiver.archive_due().await;
+        image
+    }
+
+    async fn image_of(&self, job: u128, tenant: &str) -> Bytes {
+        let job = self.archiver.job(JobId(job), Some(tenant)).await.expect("read").expect("found");
+        let artifacts = &self.archiver.parts.artifacts;
+        artifacts
+            .fetch_archived_of(job.artifacts[0].digest, Some(tenant))
+            .await
+            .expect("intact")
+            .bytes
     }
 
     fn backlog(&self) -> Vec<u128> {
@@ -152,7 +186,8 @@ async fn a_kept_job_becomes_plain_files_and_is_read_back_verified() {
     assert_eq!((&document["prompt"], &document["images"][0]["seed"]), (&"a cat".into(), &7.into()));
     let entry = world.json(&format!("index/images/{result}")).await;
     assert_eq!(entry["object"], format!("{directory}/0.png"));
-    let marked = world.log.view.borrow().state.job(job).cloned();
+    let mut marked = world.log.view.borrow().state.job(job).cloned();
+    marked.iter_mut().for_each(|job| job.artifacts[0].holders.clear());
     assert_eq!(marked.as_ref().map(|job| job.archive), Some(Archive::Archived));
     assert_eq!(world.archiver.job(job, None).await, Ok(marked));
 
@@ -174,6 +209,53 @@ async fn a_tenant_finds_only_its_own_jobs_and_images_even_shared_ones() {
         assert_eq!(found.map(|job| job.is_some()), Ok(has_job), "{tenant}");
         assert_eq!(world.archiver.has_image(image, tenant).await, Ok(has_image), "{tenant}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reused_id_replaces_nothing() {
+    let world = world();
+    world.keep(1, "a", "first").await;
+    let second = world.keep(1, "a", "second").await;
+    world.keep(1, "b", "third").await;
+    assert_eq!(world.object(&format!("results/a/{}/0.png", JobId(1))).await, "first");
+    assert_eq!([world.image_of(1, "a").await, world.image_of(1, "b").await], ["first", "third"]);
+    let kept = world.archiver.parts.artifacts.fetch_archived(second).await;
+    assert_eq!(kept.expect("it is kept too").bytes, "second");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_copy_that_archives_first_does_not_change_the_live_clusters_result() {
+    let live = world();
+    let copy = world_at(live.bucket.clone(), "test@1-00000009");
+    copy.keep(1, "a", "of the copy").await;
+    live.keep(1, "a", "of the live cluster").await;
+    assert_eq!(live.image_of(1, "a").await, "of the live cluster");
+    live.keep(2, "a", "before the restore").await;
+    assert_eq!(copy.image_of(2, "a").await, "before the restore");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shared_image_outlives_the_files_of_either_tenant() {
+    for (leaves, job, stays) in [("a", 2, "b"), ("b", 1, "a")] {
+        let world = world();
+        let image = world.keep(1, "a", "same").await;
+        world.keep(2, "b", "same").await;
+        for object in world.bucket.list(&format!("results/{leaves}")).await.expect("listed") {
+            world.bucket.delete(&object.name).await.expect("deleted");
+        }
+        assert_eq!(world.image_of(job, stays).await, "same");
+        world.archiver.parts.artifacts.fetch_archived(image).await.expect("for an operator too");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_result_that_is_stored_wrongly_is_not_marked_as_archived() {
+    let world = world();
+    world.complete(1, "a", world.store("one").await, None);
+    world.bucket.truncates.store(true, Ordering::Relaxed);
+    world.archiver.archive_due().await;
+    assert_eq!(world.backlog(), [1]);
+    assert!(world.archiver.failure().is_some_and(|text| text.contains("0.png is damaged")));
 }
 
 #[tokio::test(start_paused = true)]
@@ -219,8 +301,8 @@ async fn a_follower_takes_over_jobs_that_have_waited() {
 
 #[test]
 fn every_tenant_gets_its_own_short_segment() {
-    assert_eq!(layout::segment("studio.eu-1"), "studio.eu-1");
-    assert_eq!(layout::segment(".."), "%2E.");
-    let [one, other] = ["1", "2"].map(|end| layout::segment(&("猫".repeat(42) + end)));
+    assert_eq!(tenant_segment("studio.eu-1"), "studio.eu-1");
+    assert_eq!(tenant_segment(".."), "%2E.");
+    let [one, other] = ["1", "2"].map(|end| tenant_segment(&("猫".repeat(42) + end)));
     assert!(one != other && one.len() <= 255, "{one}");
 }

@@ -9,6 +9,9 @@ use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
 use std::path::Path;
 
+/// The label of weeks that are not encrypted.
+pub(super) const PLAIN: &str = "plain";
+
 /// The public keys that backups are encrypted to. Without any, backups are not encrypted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recipients(BTreeSet<String>);
@@ -28,10 +31,16 @@ impl Recipients {
         self.0.iter().cloned().collect()
     }
 
-    /// Returns a short name for this set of keys.
+    /// Returns a short name for this set of keys; empty for none.
+    #[must_use]
+    pub fn fingerprint(&self) -> String {
+        if self.0.is_empty() { String::new() } else { self.label() }
+    }
+
+    /// Returns the name of this set of keys in the name of a week.
     pub(super) fn label(&self) -> String {
         match self.0.is_empty() {
-            true => "plain".to_owned(),
+            true => PLAIN.to_owned(),
             false => format!("age{}", &blake3::hash(self.keys().concat().as_bytes()).to_hex()[..8]),
         }
     }

@@ -1,6 +1,7 @@
 //! The names and descriptions of backups in a bucket, and the catalog that a listing yields.
 
 use super::BucketError;
+use crate::owner::{Found, Owner, id_of_folder, parse_id};
 use atelier_ports::backups::StoredBackup;
 use atelier_ports::blobs::BlobStore;
 use atelier_state::Digest;
@@ -28,6 +29,9 @@ pub(super) enum Kind {
 pub(super) struct Done {
     pub(super) format: u32,
     pub(super) kind: Kind,
+    /// In hexadecimal; empty or 0 before the cluster had one.
+    #[serde(default)]
+    pub(super) cluster_id: String,
     pub(super) node: u64,
     pub(super) made_ms: u64,
     /// The start of the interval that it was made in. The schedule counts from this, so a late
@@ -43,6 +47,16 @@ pub(super) struct Done {
     pub(super) missing_model_files: u64,
 }
 
+impl Done {
+    fn id(&self) -> u64 {
+        parse_id(&self.cluster_id).unwrap_or(0)
+    }
+
+    pub(super) fn lacks_nothing(&self) -> bool {
+        self.missing_images.is_empty() && self.missing_model_files == 0
+    }
+}
+
 /// A stored object's size and BLAKE3 digest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Piece {
@@ -53,7 +67,8 @@ pub(super) struct Piece {
 /// A full backup, the incremental ones after it, and their images.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Week {
-    pub(super) cluster: String,
+    /// Below [`BACKUPS`]: the cluster's name with its lineage, and perhaps a subfolder.
+    pub(super) folder: String,
     /// Counts up, so that the order of weeks does not depend on a clock.
     pub(super) number: u64,
     /// Identifies the recipients, so that a week never mixes images for different ones.
@@ -61,19 +76,30 @@ pub(super) struct Week {
 }
 
 impl Week {
-    fn parse(cluster: &str, name: &str) -> Option<Week> {
+    fn parse(folder: &str, name: &str) -> Option<Week> {
         let (number, encryption) = name.split_once('-')?;
-        let (cluster, encryption) = (cluster.to_owned(), encryption.to_owned());
-        let week = Week { cluster, number: number.parse::<u32>().ok()?.into(), encryption };
+        let (folder, encryption) = (folder.to_owned(), encryption.to_owned());
+        let week = Week { folder, number: number.parse::<u32>().ok()?.into(), encryption };
         week.directory().ends_with(&format!("/{name}")).then_some(week)
     }
 
     pub(super) fn directory(&self) -> String {
-        format!("{BACKUPS}/{}/{:06}-{}", self.cluster, self.number, self.encryption)
+        format!("{BACKUPS}/{}/{:06}-{}", self.folder, self.number, self.encryption)
     }
 
     pub(super) fn image(&self, image: Digest) -> String {
         format!("{}/images/{image}", self.directory())
+    }
+
+    /// Returns those of `images` that the week does not have.
+    pub(super) async fn lacking(
+        &self,
+        store: &dyn BlobStore,
+        images: &BTreeSet<Digest>,
+    ) -> Result<BTreeSet<Digest>, BucketError> {
+        let listed = store.list(&format!("{}/images", self.directory())).await?;
+        let stored: BTreeSet<String> = listed.into_iter().map(|object| object.name).collect();
+        Ok(images.iter().copied().filter(|image| !stored.contains(&self.image(*image))).collect())
     }
 }
 
@@ -107,49 +133,90 @@ impl Name {
     }
 }
 
-/// What a bucket holds below a directory. Objects with foreign names are ignored.
+/// The backups in one folder. Objects with foreign names are ignored, and images are not listed.
 #[derive(Debug, Default)]
 pub(super) struct Catalog {
+    /// As in [`Week`].
+    pub(super) folder: String,
     /// Backups that have a `done`, with its content or the reason why it is unreadable.
     pub(super) finished: BTreeMap<Name, Result<Done, String>>,
     /// Backups without one.
     pub(super) unfinished: BTreeSet<Name>,
     pub(super) weeks: BTreeSet<Week>,
+    /// The subfolders of other clusters with the same name.
+    pub(super) subfolders: Vec<String>,
 }
 
 impl Catalog {
-    pub(super) async fn read(store: &dyn BlobStore, below: &str) -> Result<Catalog, BucketError> {
-        let (mut catalog, mut finished) = (Catalog::default(), Vec::new());
-        for object in store.list(below).await? {
-            let segments: Vec<&str> = object.name.split('/').collect();
-            let [BACKUPS, cluster, week, backup, rest @ ..] = &segments[..] else { continue };
-            let Some(week) = Week::parse(cluster, week) else { continue };
-            catalog.weeks.insert(week.clone());
-            let Some(name) = Name::parse(week, backup) else { continue };
-            if rest == ["done"] {
-                finished.push(name.clone());
-            }
-            catalog.unfinished.insert(name);
+    pub(super) async fn read(store: &dyn BlobStore, folder: &str) -> Result<Catalog, BucketError> {
+        let mut catalog = Catalog { folder: folder.to_owned(), ..Catalog::default() };
+        for name in store.folders(&format!("{BACKUPS}/{folder}")).await? {
+            catalog.weeks.extend(Week::parse(folder, &name));
+            catalog.subfolders.extend(id_of_folder(&name).map(|_| format!("{folder}/{name}")));
         }
-        let reads = stream::iter(finished)
+        let mut names = Vec::new();
+        for week in &catalog.weeks {
+            let listed = store.folders(&week.directory()).await?;
+            names.extend(listed.iter().filter_map(|name| Name::parse(week.clone(), name)));
+        }
+        let reads = stream::iter(names)
             .map(|name| async move { store.get(&name.done()).await.map(|bytes| (name, bytes)) });
-        let read: Vec<_> = reads.buffered(IN_FLIGHT).try_collect().await?;
-        for (name, bytes) in read {
-            // Pruned since the listing.
-            let Some(bytes) = bytes else { continue };
-            catalog.unfinished.remove(&name);
-            catalog.finished.insert(name, parse_done(&bytes));
+        for (name, bytes) in reads.buffered(IN_FLIGHT).try_collect::<Vec<_>>().await? {
+            match bytes {
+                Some(bytes) => drop(catalog.finished.insert(name, parse_done(&bytes))),
+                None => drop(catalog.unfinished.insert(name)),
+            }
         }
         Ok(catalog)
     }
 
+    /// Reads every folder of the lineages that are wanted.
+    pub(super) async fn read_all(
+        store: &dyn BlobStore,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<Vec<Catalog>, BucketError> {
+        let mut catalogs = Vec::new();
+        for lineage in store.folders(BACKUPS).await? {
+            if is_wanted(&lineage) {
+                let catalog = Catalog::read(store, &lineage).await?;
+                let subfolders = catalog.subfolders.clone();
+                catalogs.push(catalog);
+                for folder in subfolders {
+                    catalogs.push(Catalog::read(store, &folder).await?);
+                }
+            }
+        }
+        Ok(catalogs)
+    }
+
+    /// Whether it has backups, and all that can be read were made by `owner`.
+    pub(super) fn belongs_to(&self, owner: Owner) -> bool {
+        self.newest().is_some() && self.readable().all(|(_, it)| owner.made(it.id(), it.log_index))
+    }
+
+    /// Describes the backups, oldest first.
+    pub(super) fn found(&self, store: &dyn BlobStore) -> Vec<Found> {
+        let (lineage, subfolder) = self.folder.split_once('/').unwrap_or((&self.folder, ""));
+        let newest = self.newest().map(|(_, done)| done.id());
+        let mut id = newest.or_else(|| id_of_folder(subfolder)).unwrap_or(0);
+        let mut found = Vec::new();
+        for (name, done) in self.finished.iter().rev() {
+            // A cluster continues backups without an id only if they are its own.
+            id = done.as_ref().map(Done::id).ok().filter(|id| *id != 0).unwrap_or(id);
+            let backup = describe(url(store, &name.directory()), done.as_ref());
+            found.push(Found { lineage: lineage.to_owned(), id, backup });
+        }
+        found.reverse();
+        found
+    }
+
     /// Returns the backups with a readable description, oldest first.
-    pub(super) fn complete(&self) -> impl DoubleEndedIterator<Item = (&Name, &Done)> {
+    pub(super) fn readable(&self) -> impl DoubleEndedIterator<Item = (&Name, &Done)> {
         self.finished.iter().filter_map(|(name, done)| Some((name, done.as_ref().ok()?)))
     }
 
     pub(super) fn newest(&self) -> Option<(&Name, &Done)> {
-        self.complete().next_back()
+        self.readable().next_back()
     }
 }
 

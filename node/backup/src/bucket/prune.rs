@@ -3,6 +3,7 @@
 use super::layout::{Catalog, Done, IN_FLIGHT, Name, Week, url};
 use super::read::get_piece;
 use super::{BucketBackups, BucketError};
+use crate::{blocking, pictures_named_by};
 use atelier_ports::blobs::BlobStore;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeSet;
@@ -11,7 +12,7 @@ use std::collections::BTreeSet;
 const ABANDONED_MS: u64 = 86_400_000;
 
 impl BucketBackups {
-    /// Does nothing without a complete backup.
+    /// Only weeks with a backup that lacks nothing count towards `backup.keep_full`.
     pub(super) async fn prune(&self, catalog: &Catalog) -> Result<(), BucketError> {
         let Some((newest, done)) = catalog.newest() else { return Ok(()) };
         let store = &*self.store;
@@ -21,18 +22,28 @@ impl BucketBackups {
                 delete_below(store, &name.directory()).await?;
             }
         }
-        let complete: BTreeSet<&Week> = catalog.complete().map(|(name, _)| &name.week).collect();
-        let oldest_kept = complete.iter().rev().nth(self.settings.keep_full.saturating_sub(1));
+        let whole = || catalog.readable().filter(|(_, done)| done.lacks_nothing());
+        let counted: BTreeSet<&Week> = whole().map(|(name, _)| &name.week).collect();
+        let oldest_kept = counted.iter().rev().nth(self.settings.keep_full.saturating_sub(1));
         let is_unwanted = |week: &&Week| {
             let is_finished = catalog.finished.keys().any(|name| name.week == **week);
             oldest_kept.is_some_and(|kept| week.number < kept.number)
                 || !is_finished && week.number < newest.week.number
         };
         let unwanted: Vec<&Week> = catalog.weeks.iter().filter(is_unwanted).collect();
-        if !unwanted.is_empty() {
-            read_back(store, newest, done).await?;
+        if unwanted.is_empty() {
+            return Ok(());
         }
+        let (relied_on, done) = whole().next_back().unwrap_or((newest, done));
+        read_back(store, relied_on, done).await?;
+        let state = self.parts.view.borrow().state.clone();
+        let named = blocking(move || Ok(pictures_named_by(&state))).await?;
+        let at_risk = relied_on.week.lacking(store, &named).await?;
         for week in unwanted {
+            if !at_risk.is_empty() && week.lacking(store, &at_risk).await? != at_risk {
+                tracing::info!(week = week.directory(), "old backups kept for a job's image");
+                continue;
+            }
             // `done` first, so that an interruption leaves nothing that looks complete.
             let names = catalog.finished.keys().filter(|name| name.week == *week);
             for done in names.map(Name::done).collect::<Vec<_>>() {

@@ -4,6 +4,7 @@ use super::BucketError;
 use super::encryption::{DecryptError, Identities};
 use super::layout::{BACKUPS, Catalog, Done, IN_FLIGHT, Name, Piece, url};
 use crate::file;
+use crate::owner::{Found, Preference, choose};
 use crate::restore::{Backup, Origin, Pictures, RestoreError};
 use atelier_artifacts::digest_of;
 use atelier_artifacts::models::bucket as models;
@@ -23,7 +24,7 @@ pub struct Selection<'a> {
     pub url: &'a str,
     /// The last segment of a backup's URL.
     pub name: Option<&'a str>,
-    /// Takes the newest backup of any lineage of this cluster, where several share the storage.
+    /// Leaves out clusters with other names, if one has this name.
     pub cluster: Option<&'a str>,
     /// The keys for an encrypted backup.
     pub identities: Option<Identities>,
@@ -41,7 +42,8 @@ pub(crate) struct Source {
 }
 
 impl Backup {
-    /// Reads the state of the newest selected backup. `open` returns the store at a URL.
+    /// Reads the state of the newest selected backup that lacks nothing, or with `allows_missing`
+    /// of the newest. `open` returns the store at a URL.
     ///
     /// # Errors
     /// [`RestoreError::Bucket`] and [`RestoreError::Fallback`]; the text names the remedy.
@@ -49,14 +51,38 @@ impl Backup {
         selection: Selection<'_>,
         open: impl Fn(&str) -> Result<Arc<dyn BlobStore>, String>,
     ) -> Result<Backup, RestoreError> {
-        let (store, catalog, below) = locate(selection.url.trim_end_matches('/'), open).await?;
-        let name = choose(&*store, &catalog, &below, &selection)?;
+        let wish = Preference { takes_incomplete: selection.allows_missing, running: None };
+        Backup::fetch_preferred(selection, &wish, open).await
+    }
+
+    /// As [`Backup::fetch`], with a preference among the selected backups.
+    ///
+    /// # Errors
+    /// As [`Backup::fetch`].
+    pub async fn fetch_preferred(
+        selection: Selection<'_>,
+        wish: &Preference,
+        open: impl Fn(&str) -> Result<Arc<dyn BlobStore>, String>,
+    ) -> Result<Backup, RestoreError> {
+        let (store, catalogs, below) = locate(selection.url.trim_end_matches('/'), open).await?;
+        let no_backup = || {
+            let name = selection.name.map(|name| format!(" named {name}")).unwrap_or_default();
+            BucketError::NoBackup(format!("{}{name}", selection.url))
+        };
+        let chosen = choose(&select(&*store, &catalogs, &below, &selection), wish)?;
+        let chosen = chosen.ok_or_else(no_backup)?;
+        let with_name = |catalog: Catalog| {
+            let is_chosen = |name: &&Name| url(&*store, &name.directory()) == chosen.place;
+            let name = catalog.finished.keys().find(is_chosen)?.clone();
+            Some((catalog, name))
+        };
+        let (catalog, name) = catalogs.into_iter().find_map(with_name).ok_or_else(no_backup)?;
         let Selection { identities, allows_missing, .. } = selection;
         let source = Source { store, catalog, name, identities, allows_missing };
         let read = source.read_state().await;
         let (head, state) = read.map_err(|error| source.offer(error, |_| true))?;
-        let path = url(&*source.store, &source.name.directory()).into();
-        Ok(Backup { path, head, state, origin: Origin::Bucket(Box::new(source)) })
+        let origin = Origin::Bucket(Box::new(source));
+        Ok(Backup { path: chosen.place.into(), head, state, origin, notes: chosen.notes })
     }
 }
 
@@ -65,7 +91,7 @@ impl Backup {
 async fn locate(
     from: &str,
     open: impl Fn(&str) -> Result<Arc<dyn BlobStore>, String>,
-) -> Result<(Arc<dyn BlobStore>, Catalog, String), BucketError> {
+) -> Result<(Arc<dyn BlobStore>, Vec<Catalog>, String), BucketError> {
     let whole = format!("{from}/");
     let splits = whole.rmatch_indices('/').map(|(at, _)| (&whole[..at], &whole[at + 1..]));
     let splits = splits.filter(|(root, below)| {
@@ -74,11 +100,12 @@ async fn locate(
     let mut failure = BucketError::NoBackup(from.to_owned());
     for (root, below) in splits {
         let store = open(root).map_err(BucketError::Settings)?;
-        match Catalog::read(&*store, BACKUPS).await {
-            Ok(catalog) if catalog.finished.is_empty() => {
+        let named = below.split('/').nth(1).filter(|lineage| !lineage.is_empty());
+        match Catalog::read_all(&*store, |lineage| named.is_none_or(|it| it == lineage)).await {
+            Ok(catalogs) if catalogs.iter().all(|catalog| catalog.finished.is_empty()) => {
                 failure = BucketError::NoBackup(from.to_owned());
             }
-            Ok(catalog) => return Ok((store, catalog, below.to_owned())),
+            Ok(catalogs) => return Ok((store, catalogs, below.to_owned())),
             Err(BucketError::Store(error)) if error.cause != BlobFault::Unreachable => {
                 failure = error.into();
             }
@@ -88,35 +115,23 @@ async fn locate(
     Err(failure)
 }
 
-fn choose(
+fn select(
     store: &dyn BlobStore,
-    catalog: &Catalog,
+    catalogs: &[Catalog],
     below: &str,
     selection: &Selection<'_>,
-) -> Result<Name, BucketError> {
-    let is_selected = |name: &&Name| {
-        let directory = name.directory();
-        format!("{directory}/").starts_with(below)
-            && selection.name.is_none_or(|last| directory.rsplit('/').next() == Some(last))
+) -> Vec<Found> {
+    let (start, all) = (url(store, below), catalogs.iter().flat_map(|it| it.found(store)));
+    let is_selected = |Found { backup, .. }: &Found| {
+        format!("{}/", backup.place).starts_with(&start)
+            && selection.name.is_none_or(|last| backup.place.rsplit('/').next() == Some(last))
     };
-    let selected: Vec<&Name> = catalog.finished.keys().filter(is_selected).collect();
-    let clusters: BTreeSet<&str> = selected.iter().map(|name| &*name.week.cluster).collect();
-    let newest_of =
-        |cluster: &&str| selected.iter().copied().rfind(|name| name.week.cluster == *cluster);
-    let newest: Vec<&Name> = clusters.iter().filter_map(newest_of).collect();
-    let is_own =
-        |name: &&&Name| selection.cluster.map(base_of) == Some(base_of(&name.week.cluster));
-    match (&newest[..], newest.iter().filter(is_own).max_by_key(|name| name.made_ms)) {
-        ([], _) => {
-            let name = selection.name.map(|name| format!(" named {name}")).unwrap_or_default();
-            Err(BucketError::NoBackup(format!("{}{name}", selection.url)))
-        }
-        ([name], _) | (_, Some(name)) => Ok((*name).clone()),
-        _ => {
-            let directories = clusters.iter().map(|cluster| format!("{BACKUPS}/{cluster}"));
-            Err(BucketError::SeveralClusters(directories.map(|it| url(store, &it)).collect()))
-        }
+    let mut found: Vec<Found> = all.filter(is_selected).collect();
+    let has_name = |it: &Found| selection.cluster.map(base_of) == Some(base_of(&it.lineage));
+    if found.iter().any(has_name) {
+        found.retain(has_name);
     }
+    found
 }
 
 impl Source {
@@ -155,9 +170,8 @@ impl Source {
 
     /// Adds to an error about damage the newest earlier backup that `may_be_intact`.
     fn offer(&self, error: BucketError, may_be_intact: impl Fn(&Name) -> bool) -> RestoreError {
-        let mut earlier = self.catalog.complete().rev().map(|(name, _)| name).filter(|name| {
-            name.week.cluster == self.name.week.cluster && **name < self.name && may_be_intact(name)
-        });
+        let names = self.catalog.readable().rev().map(|(name, _)| name);
+        let mut earlier = names.filter(|name| **name < self.name && may_be_intact(name));
         match error {
             BucketError::Damaged { .. } => {
                 let previous = earlier.next().map(|name| url(&*self.store, &name.directory()));

@@ -3,6 +3,7 @@
 use super::layout::{BACKUPS, Catalog};
 use super::{BucketBackups, BucketError, schedule};
 use crate::SETTLE;
+use crate::owner::Owner;
 use bytes::Bytes;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -24,6 +25,8 @@ const HEARTBEAT: Duration = Duration::from_secs(30);
 struct Progress {
     /// As last read.
     catalog: Catalog,
+    /// Whose catalog it is.
+    owner: Option<Owner>,
     /// Whether a backup was due, and whether this node led, at the last tick.
     seen: (bool, bool),
     next_check: Duration,
@@ -61,7 +64,8 @@ impl BucketBackups {
 
     async fn tick(&self, progress: &mut Progress, may_start: bool) {
         let seen = (may_start && self.is_due(&progress.catalog), self.leads());
-        if std::mem::replace(&mut progress.seen, seen) != seen && seen.0 {
+        let (was_seen, owner) = (std::mem::replace(&mut progress.seen, seen) == seen, self.owner());
+        if std::mem::replace(&mut progress.owner, owner) != owner || !was_seen && seen.0 {
             (progress.next_check, progress.pause) = (Duration::ZERO, Duration::ZERO);
         }
         if self.parts.clock.now() < progress.next_check {
@@ -83,15 +87,19 @@ impl BucketBackups {
     /// Reads the catalog, and makes a backup if one is due from this node.
     async fn check(&self, progress: &mut Progress, may_start: bool) -> Result<(), BucketError> {
         progress.catalog = self.catalog().await?;
+        self.look_for_other_clusters().await;
         if may_start
             && self.is_due(&progress.catalog)
             && (self.leads() || self.takes_over(progress).await?)
         {
             return self.make(&mut progress.catalog, false).await.map(drop);
         }
+        if self.notices.borrow().prune_failed.is_some() || self.notices.borrow().keeps_deleted {
+            self.apply_retention(&progress.catalog).await;
+        }
         if self.standing.borrow().failed.is_some() {
             // A listing does not show that writes work again.
-            let probe = format!("{}/{}", self.activity(), self.node());
+            let probe = format!("{}/{}", self.activity(&progress.catalog.folder), self.node());
             self.store.put(&probe, Bytes::from(vec![0; 1 << 20])).await?;
             self.store.delete(&probe).await?;
         }
@@ -99,7 +107,8 @@ impl BucketBackups {
     }
 
     async fn takes_over(&self, progress: &mut Progress) -> Result<bool, BucketError> {
-        let bytes = self.store.list(&self.activity()).await?.iter().map(|it| it.bytes).sum();
+        let heartbeats = self.store.list(&self.activity(&progress.catalog.folder)).await?;
+        let bytes = heartbeats.iter().map(|it| it.bytes).sum();
         let now = self.parts.clock.now();
         let unchanged = progress.unchanged.filter(|(before, _)| *before == bytes);
         let (_, since) = *progress.unchanged.insert(unchanged.unwrap_or((bytes, now)));
@@ -109,8 +118,8 @@ impl BucketBackups {
     }
 
     /// Runs `work`, and meanwhile grows this node's heartbeat object, so that no follower takes over.
-    pub(super) async fn announced<T>(&self, work: impl Future<Output = T>) -> T {
-        let (name, mut count) = (format!("{}/{}", self.activity(), self.node()), 0);
+    pub(super) async fn announced<T>(&self, folder: &str, work: impl Future<Output = T>) -> T {
+        let (name, mut count) = (format!("{}/{}", self.activity(folder), self.node()), 0);
         let heartbeats = async {
             loop {
                 self.parts.clock.sleep(HEARTBEAT).await;
@@ -126,8 +135,8 @@ impl BucketBackups {
         }
     }
 
-    fn activity(&self) -> String {
-        format!("{BACKUPS}/{}/activity", self.cluster)
+    fn activity(&self, folder: &str) -> String {
+        format!("{BACKUPS}/{}/activity", if folder.is_empty() { &self.cluster } else { folder })
     }
 
     fn is_due(&self, catalog: &Catalog) -> bool {

@@ -32,7 +32,6 @@ pub(super) fn is_due(catalog: &Catalog, settings: &BackupSettings, now_ms: u64) 
 pub(super) fn plan(
     catalog: &Catalog,
     settings: &BackupSettings,
-    cluster: &str,
     now_ms: u64,
     is_full: bool,
 ) -> Plan {
@@ -40,7 +39,7 @@ pub(super) fn plan(
         (interval_start(catalog, settings, now_ms), settings.recipients.label());
     let scheduled_ms = start_ms.unwrap_or(now_ms);
     let last = catalog.finished.keys().next_back().map(|name| &name.week);
-    let first_of_last = catalog.complete().find(|(name, _)| Some(&name.week) == last);
+    let first_of_last = catalog.readable().find(|(name, _)| Some(&name.week) == last);
     if let Some((name, first)) = first_of_last
         && !is_full
         && start_ms.is_some()
@@ -51,6 +50,6 @@ pub(super) fn plan(
     }
     // A retry gets the same week as the failed attempt, and finds the images that it stored.
     let number = last.map_or(1, |week| week.number + 1);
-    let week = Week { cluster: cluster.to_owned(), number, encryption };
+    let week = Week { folder: catalog.folder.clone(), number, encryption };
     Plan { kind: Kind::Full, week, scheduled_ms }
 }

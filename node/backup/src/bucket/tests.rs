@@ -1,10 +1,12 @@
 //! The schedule, retention, failures and restores of backups in a bucket.
 
+mod ownership;
 mod restore;
 
 use super::*;
 use crate::tests::{World, world};
 use crate::{Backup, RestoreError};
+use atelier_ports::blob_store::Shelf;
 use atelier_ports::blobs::{BlobFault, Listed, MemoryBlobs};
 use atelier_ports::testing::{StillClock, TokioClock};
 use atelier_ports::{Clock, Log, RaftStatus};
@@ -19,6 +21,8 @@ struct Bucket {
     objects: MemoryBlobs,
     writes_left: AtomicI64,
     puts: Mutex<Vec<String>>,
+    objects_listed: AtomicI64,
+    image_reads_left: AtomicI64,
 }
 
 impl Bucket {
@@ -31,6 +35,8 @@ impl Bucket {
 impl BlobStore for Bucket {
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<(), BlobError>> {
         Box::pin(async move {
+            // So that another node's calls can come between two of this one's.
+            tokio::task::yield_now().await;
             self.admit(name)?;
             self.puts.lock().expect("unpoisoned").push(name.to_owned());
             self.objects.put(name, bytes).await
@@ -38,11 +44,27 @@ impl BlobStore for Bucket {
     }
 
     fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Bytes>, BlobError>> {
+        if name.contains("/images/") && self.image_reads_left.fetch_sub(1, SeqCst) <= 0 {
+            let (object, cause) = (name.into(), BlobFault::Unreachable);
+            return Box::pin(std::future::ready(Err(BlobError {
+                object,
+                cause,
+                detail: "".into(),
+            })));
+        }
         self.objects.get(name)
     }
 
     fn list<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<Listed>, BlobError>> {
-        self.objects.list(directory)
+        Box::pin(async move {
+            let listed = self.objects.list(directory).await?;
+            self.objects_listed.fetch_add(listed.len() as i64, SeqCst);
+            Ok(listed)
+        })
+    }
+
+    fn folders<'a>(&'a self, below: &'a str) -> BoxFuture<'a, Result<Vec<String>, BlobError>> {
+        self.objects.folders(below)
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), BlobError>> {
@@ -86,8 +108,10 @@ struct Site {
 
 impl Site {
     fn new() -> Site {
-        let (objects, puts) = Default::default();
-        let bucket = Arc::new(Bucket { objects, writes_left: i64::MAX.into(), puts });
+        let (objects, puts, objects_listed) = Default::default();
+        let [writes_left, image_reads_left] = [i64::MAX; 2].map(AtomicI64::new);
+        let bucket =
+            Arc::new(Bucket { objects, writes_left, puts, objects_listed, image_reads_left });
         let clock = Arc::new(SteppedClock(TokioClock(tokio::time::Instant::now()), 0.into()));
         Site { world: world(), bucket, clock, settings: BackupSettings::default() }
     }
@@ -181,7 +205,7 @@ async fn a_running_node_follows_steps_of_the_wall_clock_in_both_directions() {
 async fn a_follower_backs_up_only_when_no_other_node_is_writing() {
     let site = Site::new();
     let (leader, follower) = (site.node("test", 1, true), site.node("test", 2, false));
-    leader.announced(run(&[&follower], 3_600)).await;
+    leader.announced("test", run(&[&follower], 3_600)).await;
     assert_eq!(site.list().await, []);
     run(&[&follower], 3_600).await;
     assert_eq!(site.list().await.len(), 1);
@@ -230,6 +254,63 @@ async fn a_failure_at_any_write_leaves_only_restorable_backups_and_the_next_clea
             break;
         }
     }
+}
+
+#[tokio::test]
+async fn an_image_that_the_cluster_has_lost_is_carried_into_each_new_week() {
+    let mut site = Site::new();
+    site.settings.keep_full = 1;
+    let image = site.world.draw(1, "one").await;
+    site.back_up(true).await.expect("made");
+    site.world.shelf.remove(image).await.expect("removed");
+    for _ in 0..2 {
+        let made = site.back_up(true).await.expect("made");
+        assert_eq!((made.missing_images, site.list().await), (0, vec![made]));
+    }
+    let backup = site.fetch(Selection { url: ROOT, ..Selection::default() }).await.expect("read");
+    assert_eq!(backup.check().await.expect("intact").pictures.whole, 1);
+}
+
+#[tokio::test]
+async fn incomplete_backups_delete_no_complete_one_and_are_not_restored_by_default() {
+    let mut site = Site::new();
+    site.settings.keep_full = 1;
+    let whole = site.back_up(true).await.expect("made");
+    let lost = site.world.draw(1, "one").await;
+    site.world.shelf.remove(lost).await.expect("removed");
+    for _ in 0..4 {
+        assert_eq!(site.back_up(true).await.expect("made").missing_images, 1);
+    }
+    for (allows_missing, images) in [(false, 0), (true, 1)] {
+        let selection = Selection { url: ROOT, allows_missing, ..Selection::default() };
+        let backup = site.fetch(selection).await.expect("read");
+        assert_eq!((backup.head.pictures.len(), backup.notes().len()), (images, 1 - images));
+    }
+    assert_eq!(site.list().await[0], whole);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_prune_is_reported_until_a_retry_succeeds() {
+    let mut site = Site::new();
+    site.settings.keep_full = 1;
+    site.back_up(true).await.expect("made");
+    let node = site.node("test", 1, true);
+    site.bucket.writes_left.store(2, SeqCst);
+    node.make(&mut Catalog::default(), true).await.expect("a state and its `done` are written");
+    assert!(node.notices().prune_failed.is_some());
+    site.bucket.writes_left.store(i64::MAX, SeqCst);
+    run(&[&node], 900).await;
+    assert_eq!((node.notices().prune_failed, site.list().await.len()), (None, 1));
+}
+
+#[tokio::test]
+async fn listing_backups_lists_no_images() {
+    let site = Site::new();
+    site.world.draw(1, "one").await;
+    site.back_up(true).await.expect("made");
+    site.bucket.objects_listed.store(0, SeqCst);
+    site.node("test", 2, false).refresh().await;
+    assert_eq!((site.list().await.len(), site.bucket.objects_listed.load(SeqCst)), (1, 0));
 }
 
 #[tokio::test]

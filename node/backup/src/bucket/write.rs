@@ -1,9 +1,11 @@
 //! Writes one backup: images, models, state, and last `done`.
 
+use super::encryption::PLAIN;
 use super::layout::{Catalog, Done, FORMAT, IN_FLIGHT, Kind, Name, Piece, Week, url};
 use super::schedule::Plan;
 use super::{BucketBackups, BucketError};
 use crate::file::{self, Head};
+use crate::owner::format_id;
 use crate::{blocking, pictures_named_by};
 use atelier_artifacts::digest_of;
 use atelier_artifacts::models::bucket as models;
@@ -21,13 +23,13 @@ impl BucketBackups {
         &self,
         catalog: &Catalog,
         plan: Plan,
+        state: State,
     ) -> Result<(Name, Done), BucketError> {
-        let state = self.parts.view.borrow().state.clone();
         let (node, made_ms) = (self.node(), self.parts.clock.wall_ms());
         let walk = move || Ok((pictures_named_by(&state), state.digest(), state));
         let (images, state_digest, state) = blocking(walk).await?;
         // Images first: their jobs may be purged during a long upload of models.
-        let missing_images = self.put_images(&plan.week, &images).await?;
+        let missing_images = self.put_images(catalog, &plan.week, &images).await?;
         let missing_model_files = self.put_models(&state, plan.kind).await?;
         let log_index = state.applied().0;
         let mut name = Name { week: plan.week, log_index, made_ms, node: node.0 };
@@ -39,6 +41,7 @@ impl BucketBackups {
         let done = Done {
             format: FORMAT,
             kind: plan.kind,
+            cluster_id: format_id(state.cluster().id),
             node: node.0,
             made_ms,
             scheduled_ms: plan.scheduled_ms,
@@ -55,38 +58,59 @@ impl BucketBackups {
         Ok((name, done))
     }
 
-    /// Stores the images that the week lacks, and returns those that no node supplied.
+    /// Stores the images that the week lacks, and returns those that no node or week supplied.
     async fn put_images(
         &self,
+        catalog: &Catalog,
         week: &Week,
         images: &BTreeSet<Digest>,
     ) -> Result<BTreeSet<String>, BucketError> {
-        let listed = self.store.list(&format!("{}/images", week.directory())).await?;
-        let stored: BTreeSet<String> = listed.into_iter().map(|object| object.name).collect();
-        let new: Vec<Digest> =
-            images.iter().copied().filter(|image| !stored.contains(&week.image(*image))).collect();
-        let puts = stream::iter(new).map(|image| self.put_image(week, image));
+        let new = week.lacking(&*self.store, images).await?;
+        let puts = stream::iter(new).map(|image| async move {
+            let stored = match self.parts.artifacts.fetch(image).await {
+                Ok(plain) => Some(self.encrypt(plain).await?),
+                Err(error) => {
+                    tracing::debug!(%error, "no node has an image of the backup");
+                    self.carry_over(catalog, week, image).await?
+                }
+            };
+            let Some(stored) = stored else { return Ok(Some(image)) };
+            put_verified(&*self.store, &week.image(image), stored).await.map(|()| None)
+        });
         let missing: Vec<_> = puts.buffer_unordered(IN_FLIGHT).try_collect().await?;
         Ok(missing.into_iter().flatten().map(|image| image.to_string()).collect())
     }
 
-    /// Returns the image if no node supplied it.
-    async fn put_image(&self, week: &Week, image: Digest) -> Result<Option<Digest>, BucketError> {
-        let plain = match self.parts.artifacts.fetch(image).await {
-            Ok(plain) => plain,
-            Err(error) => {
-                tracing::debug!(%error, "an image is missing from the backup");
-                return Ok(Some(image));
+    /// Returns an image from another week, as `week` stores it. Nodes cannot decrypt, so a week with
+    /// other recipients is of no use.
+    async fn carry_over(
+        &self,
+        catalog: &Catalog,
+        week: &Week,
+        image: Digest,
+    ) -> Result<Option<Bytes>, BucketError> {
+        let is_usable =
+            |it: &&Week| *it != week && [PLAIN, &week.encryption].contains(&&*it.encryption);
+        for other in catalog.weeks.iter().rev().filter(is_usable).collect::<Vec<_>>() {
+            match self.store.get(&other.image(image)).await? {
+                Some(stored) if other.encryption != PLAIN => return Ok(Some(stored)),
+                Some(plain) if digest_of(&plain).await == image => {
+                    return self.encrypt(plain).await.map(Some);
+                }
+                _ => {}
             }
-        };
+        }
+        Ok(None)
+    }
+
+    async fn encrypt(&self, plain: Bytes) -> Result<Bytes, BucketError> {
         let recipients = self.settings.recipients.clone();
         let encrypt = move || {
             let mut stored = Vec::new();
             recipients.encrypt(&mut stored, |output| output.write_all(&plain))?;
             Ok(Bytes::from(stored))
         };
-        put_verified(&*self.store, &week.image(image), blocking(encrypt).await?).await?;
-        Ok(None)
+        Ok(blocking(encrypt).await?)
     }
 
     /// Stores the model files that the bucket lacks, and counts those that no node supplied. A full
@@ -102,16 +126,8 @@ impl BucketBackups {
             Err(models::BucketError::Storage(error)) => return Err(error.into()),
             Err(error) => tracing::warn!(%error, "a model file is missing from the backup"),
         }
-        let (registry, listed) = (state.registry(), self.store.list("models/blobs").await?);
-        let versions = registry.versions.iter().flat_map(|version| version.manifest.blobs());
-        let files = versions.chain(registry.loras.values().flat_map(|lora| lora.blobs()));
-        let mut missing: BTreeSet<String> =
-            files.map(|file| format!("models/blobs/{}/done", file.digest)).collect();
-        for object in listed {
-            missing.remove(&object.name);
-        }
-        // A damaged file that could not be replaced is still listed.
-        Ok(missing.len().max(1) as u64)
+        // A damaged file that could not be replaced is not counted as missing.
+        Ok(models::count_missing(&*self.store, state).await.unwrap_or(0).max(1) as u64)
     }
 
     /// Encodes, encrypts and stores the state a piece at a time.
@@ -145,7 +161,11 @@ impl BucketBackups {
 }
 
 /// Stores an object and reads it back. Nodes cannot decrypt, so only now can they check its content.
-async fn put_verified(store: &dyn BlobStore, name: &str, bytes: Bytes) -> Result<(), BucketError> {
+pub(crate) async fn put_verified(
+    store: &dyn BlobStore,
+    name: &str,
+    bytes: Bytes,
+) -> Result<(), BucketError> {
     store.put(name, bytes.clone()).await?;
     if store.get(name).await? == Some(bytes) {
         return Ok(());

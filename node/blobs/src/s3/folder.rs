@@ -57,17 +57,25 @@ impl S3Folder {
     pub async fn read(&self, file: &S3File, range: Range<u64>) -> Result<Bytes, BlobError> {
         let (length, if_match) = (range.end - range.start, file.etag.clone());
         let options = GetOptions { if_match, range: Some(range.into()), ..GetOptions::default() };
-        let request = |client: AmazonS3, path: Path, timeout: Duration| async move {
-            let read = async { client.get_opts(&path, options).await?.bytes().await };
-            match within(timeout + transfer_time(length), read).await? {
-                Ok(bytes) if bytes.len() as u64 == length => Ok(bytes),
-                Ok(_) | Err(object_store::Error::Precondition { .. }) => {
-                    Err((BlobFault::Other, "the object changed during the download".to_owned()))
-                }
-                Err(error) => Err(failure(&error)),
-            }
-        };
+        let request = |client, path, timeout| read(client, path, timeout, options.clone(), length);
         self.0.call(&file.name, check_directory, request).await
+    }
+}
+
+async fn read(
+    client: AmazonS3,
+    path: Path,
+    timeout: Duration,
+    options: GetOptions,
+    length: u64,
+) -> Result<Bytes, Failure> {
+    let read = async { client.get_opts(&path, options).await?.bytes().await };
+    match within(timeout + transfer_time(length), read).await? {
+        Ok(bytes) if bytes.len() as u64 == length => Ok(bytes),
+        Ok(_) | Err(object_store::Error::Precondition { .. }) => {
+            Err((BlobFault::Other, "the object changed during the download".to_owned()))
+        }
+        Err(error) => Err(failure(&error)),
     }
 }
 

@@ -43,13 +43,8 @@ impl Timekeeper {
             if at.now.saturating_sub(since) > Duration::from_secs(u64::from(max_runtime_s)) {
                 let error = format!("the attempt ran longer than max_runtime_s {max_runtime_s}");
                 let (token, finished_ms) = (lease.token, at.wall_ms);
-                fails.push(Command::Fail(Fail {
-                    job,
-                    token,
-                    error,
-                    permanent: false,
-                    finished_ms,
-                }));
+                let fail = Fail { job, token, error, permanent: false, finished_ms };
+                fails.push(Command::fail_external(fail, &view.state));
             }
         }
         self.running = running;

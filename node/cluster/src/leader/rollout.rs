@@ -9,12 +9,14 @@ use atelier_state::registry::{
     RegistryChange, Rollback, RollbackCause, Rollout, RolloutPhase, RolloutStep, STRIKES_MAX,
     StorageFaultKind, VersionId,
 };
-use atelier_state::{LogIndex, NodeId, State};
+use atelier_state::{LogIndex, NodeId, State, features};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// A rollout waits this long for an unresponsive node, and then continues without it.
 const ABSENCE_MAX: Duration = Duration::from_secs(10);
+/// A canary returns to the stable version after no other worker has been serving for this long.
+const ALONE_MAX: Duration = Duration::from_secs(5);
 /// An unresponsive node's model counts towards the majority for this long, which covers a reboot.
 const VOTE_KEPT: Duration = Duration::from_secs(300);
 /// Canaries of one rollout. A candidate that takes its node down must not reach every node.
@@ -25,8 +27,10 @@ const CANARIES_MAX: u32 = 3;
 pub(super) struct Rollouts {
     /// When each node with an engine was last alive, or first seen by this leader.
     last_alive: BTreeMap<NodeId, Duration>,
-    /// The canary phase that this leader watches, and since when.
-    soak: Option<((LogIndex, u64), Duration)>,
+    /// The phase that this leader watches, and since when.
+    phase: Option<((LogIndex, u64), Duration)>,
+    /// Since when no worker but the canary has been serving.
+    alone_since: Option<Duration>,
 }
 
 /// A rollout, and the nodes that take part in it.
@@ -37,14 +41,22 @@ struct Round<'a> {
     present: BTreeSet<NodeId>,
     /// Those of them that respond now.
     alive: BTreeSet<NodeId>,
+    /// The time since the phase began.
+    elapsed: Duration,
 }
 
 /// Chooses the node that tries a candidate first: the last one that is serving in the active region.
 ///
-/// Placement prefers low ids, so the last node is the least likely to be busy.
+/// Placement prefers low ids, so the last node is the least likely to be busy. In a cluster of
+/// several workers there is no canary while it would leave none on the stable version.
 pub fn choose_canary(state: &State, alive: &BTreeSet<NodeId>) -> Option<NodeId> {
-    let able = alive.iter().copied().filter(|node| takes_part(state, *node));
-    able.max_by_key(|node| (is_serving(state, *node), state.is_in_active_region(*node)))
+    let able: Vec<NodeId> = alive.iter().copied().filter(|node| takes_part(state, *node)).collect();
+    // Where none serves, the candidate may be the remedy.
+    let serving = able.iter().filter(|node| is_serving(state, **node)).count();
+    if state.has_several_workers() && (able.len() == 1 || serving == 1) {
+        return None;
+    }
+    able.into_iter().max_by_key(|node| (is_serving(state, *node), state.is_in_active_region(*node)))
 }
 
 impl Rollouts {
@@ -70,7 +82,11 @@ impl Rollouts {
         let present = self.seen_within(at.now, ABSENCE_MAX).filter(|it| takes_part(state, *it));
         let present: BTreeSet<NodeId> = present.collect();
         let alive = &liveness.alive(at.now, state) & &present;
-        let step = Round { state, rollout, present, alive }.step(self.has_soaked(at, rollout))?;
+        let round = Round { state, rollout, present, alive, elapsed: self.elapsed(at, rollout) };
+        let is_alone = rollout.canary.is_some() && round.stable_nodes().next().is_none();
+        self.alone_since = is_alone.then(|| self.alone_since.unwrap_or(at.now));
+        let is_stranded = self.alone_since.is_some_and(|it| at.now.saturating_sub(it) > ALONE_MAX);
+        let step = round.step(is_stranded).or_else(|| round.time_out())?;
         Some(RegistryChange::Advance(rollout.number, step))
     }
 
@@ -80,22 +96,19 @@ impl Rollouts {
         recent.map(|(node, _)| *node)
     }
 
-    /// Whether the soak time has passed, by the cluster's clock or by this leader's own observation.
-    fn has_soaked(&mut self, at: Moment, rollout: &Rollout) -> bool {
-        if rollout.phase != RolloutPhase::Canary {
-            return false;
-        }
+    /// Returns the age of the phase, by the cluster's clock or by this leader's own observation.
+    fn elapsed(&mut self, at: Moment, rollout: &Rollout) -> Duration {
         let phase = (rollout.number, rollout.phase_ms);
-        let (_, since) = self.soak.filter(|(known, _)| *known == phase).unwrap_or((phase, at.now));
-        self.soak = Some((phase, since));
+        let (_, since) = self.phase.filter(|(known, _)| *known == phase).unwrap_or((phase, at.now));
+        self.phase = Some((phase, since));
         let stamped_ms = if at.is_agreed { at.wall_ms.saturating_sub(rollout.phase_ms) } else { 0 };
-        let elapsed = at.now.saturating_sub(since).max(Duration::from_millis(stamped_ms));
-        elapsed >= Duration::from_secs(rollout.plan.soak_s.into())
+        at.now.saturating_sub(since).max(Duration::from_millis(stamped_ms))
     }
 }
 
 impl Round<'_> {
-    fn step(&self, has_soaked: bool) -> Option<RolloutStep> {
+    /// `is_stranded`: no worker but the canary has been serving for a while.
+    fn step(&self, is_stranded: bool) -> Option<RolloutStep> {
         if let Some(rollback) = self.full_disk().or_else(|| self.failing_without_comparison()) {
             return Some(RolloutStep::Abort(rollback));
         }
@@ -103,12 +116,20 @@ impl Round<'_> {
         match self.rollout.phase {
             RolloutPhase::Fetching if !self.present.iter().all(|node| self.stores(*node)) => None,
             RolloutPhase::Fetching if plan.reverts => Some(RolloutStep::Promote),
+            // A candidate that gets no jobs needs no node after its probes.
+            RolloutPhase::Canary if plan.share_percent == 0 => match canary {
+                Some(_) if self.has_pauses() => Some(RolloutStep::ReleaseCanary),
+                _ => self.promotion(),
+            },
             RolloutPhase::Fetching | RolloutPhase::Probing | RolloutPhase::Canary
                 if canary.is_none_or(|canary| !self.present.contains(&canary)) =>
             {
                 self.next_canary()
             }
-            RolloutPhase::Canary if has_soaked && !plan.manual => Some(RolloutStep::Promote),
+            RolloutPhase::Probing | RolloutPhase::Canary if is_stranded && self.can_pause() => {
+                Some(RolloutStep::ReleaseCanary)
+            }
+            RolloutPhase::Canary => self.promotion(),
             // Jobs that failed on the candidate first get their chance on the stable version.
             RolloutPhase::Switching
                 if failed.is_empty() || self.stable_nodes().next().is_none() =>
@@ -119,6 +140,42 @@ impl Round<'_> {
         }
     }
 
+    fn promotion(&self) -> Option<RolloutStep> {
+        let Rollout { plan, succeeded, .. } = self.rollout;
+        let is_due = self.elapsed >= Duration::from_secs(plan.soak_s.into())
+            && *succeeded >= self.state.settings().models_canary_jobs_min();
+        (is_due && !plan.manual).then_some(RolloutStep::Promote)
+    }
+
+    fn time_out(&self) -> Option<RolloutStep> {
+        let (_, deadline_s) = self.state.rollout_phase_limits_s()?;
+        if self.elapsed < Duration::from_secs(deadline_s) {
+            return None;
+        }
+        let Rollout { phase, canary, plan, succeeded, .. } = self.rollout;
+        let lacking = self.present.iter().copied().find(|node| !self.stores(*node));
+        let (node, awaited) = match phase {
+            _ if self.state.is_rollout_paused() => (None, "a second worker".to_owned()),
+            RolloutPhase::Fetching => (lacking, "the candidate's files".to_owned()),
+            RolloutPhase::Probing => (*canary, "the probes".to_owned()),
+            RolloutPhase::Canary if plan.manual => (None, "promotion".to_owned()),
+            RolloutPhase::Canary => (None, format!("enough jobs; {succeeded} succeeded")),
+            _ => (None, "the nodes to switch".to_owned()),
+        };
+        let detail = format!("timed out after {deadline_s} s while waiting for {awaited}");
+        Some(RolloutStep::Abort(Rollback { cause: RollbackCause::TimedOut, node, detail }))
+    }
+
+    fn has_pauses(&self) -> bool {
+        self.state.features() >= features::CLUSTER_ID
+    }
+
+    /// Whether releasing the canary would bring the stable version back. It must have run there.
+    fn can_pause(&self) -> bool {
+        let may_load = self.rollout.stable_probes.is_some() || self.present.len() == 1;
+        self.has_pauses() && self.state.has_several_workers() && may_load
+    }
+
     fn next_canary(&self) -> Option<RolloutStep> {
         if self.rollout.canaries >= CANARIES_MAX {
             let detail = format!("{CANARIES_MAX} canaries stopped responding or were drained");
@@ -126,7 +183,9 @@ impl Round<'_> {
             return Some(RolloutStep::Abort(Rollback { cause, node, detail }));
         }
         let holders = self.alive.iter().copied().filter(|node| self.stores(*node)).collect();
-        choose_canary(self.state, &holders).map(RolloutStep::ChooseCanary)
+        let is_lost = self.rollout.canary.is_some() && self.has_pauses();
+        let chosen = choose_canary(self.state, &holders).map(RolloutStep::ChooseCanary);
+        chosen.or((is_lost && self.state.has_several_workers()).then_some(RolloutStep::DropCanary))
     }
 
     fn next_switch(&self) -> Option<RolloutStep> {
@@ -161,7 +220,10 @@ impl Round<'_> {
     /// With no stable node to compare with, every failed job counts as a strike.
     fn failing_without_comparison(&self) -> Option<Rollback> {
         let failed = self.rollout.failed.len() + self.rollout.strikes as usize;
-        (failed >= STRIKES_MAX as usize && self.stable_nodes().next().is_none()).then(|| {
+        let will_compare = self.rollout.phase != RolloutPhase::Switching
+            && (self.can_pause() || self.rollout.canary.is_none());
+        let is_alone = self.stable_nodes().next().is_none() && !will_compare;
+        (failed >= STRIKES_MAX as usize && is_alone).then(|| {
             let detail =
                 format!("{failed} jobs failed on it, and no node serves the stable version");
             Rollback { cause: RollbackCause::JobsFailed, node: None, detail }

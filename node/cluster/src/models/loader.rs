@@ -20,8 +20,8 @@ struct Loader<'a> {
     requested: Option<VersionId>,
     /// Whether its files were hashed after it failed to load.
     is_verified: bool,
-    /// The rollout for which the stable version was probed.
-    probed: Option<LogIndex>,
+    /// The rollout, and the start of its probing phase, for which the stable version was probed.
+    probed: Option<(LogIndex, u64)>,
 }
 
 pub(super) async fn run(shared: &Shared, engine: Arc<dyn Engine>) {
@@ -177,9 +177,10 @@ impl Loader<'_> {
     }
 
     async fn probe_stable_version(&mut self, rollout: &Rollout) {
+        let phase = (rollout.number, rollout.phase_ms);
         if let EngineState::Ready(info) = self.engine_state()
             && info.files.manifest.as_ref().is_some_and(|loaded| loaded.id() == rollout.from)
-            && self.probed.replace(rollout.number) != Some(rollout.number)
+            && self.probed.replace(phase) != Some(phase)
         {
             self.probe(rollout, &info, rollout.from).await;
         }

@@ -1,6 +1,8 @@
-//! Fetches every registered version and LoRA, and deletes the files that nothing refers to.
+//! Fetches every registered version and LoRA and the LoRAs of unfinished jobs, and deletes the files
+//! that nothing refers to.
 
 use super::{POLL, RETRY, Shared, record_fault};
+use atelier_artifacts::models::loras_of_unfinished_jobs;
 use atelier_engine::text_to_image::loras_of;
 use atelier_ports::tasks;
 use atelier_state::registry::{Blob, LoraFiles, Manifest, Registry, VersionId};
@@ -13,8 +15,34 @@ const CHECK_EVERY: Duration = Duration::from_secs(5);
 /// Between two collections, unless a version is removed.
 const COLLECT_EVERY: Duration = Duration::from_secs(600);
 
-/// Keeps the registered files here.
+/// Keeps the files that jobs need here.
 pub(super) async fn run(shared: &Shared) {
+    tokio::join!(fetch_registered(shared), fetch_loras_of_jobs(shared));
+}
+
+/// A LoRA from one node's folder has two copies when its job is accepted. This replaces lost ones.
+async fn fetch_loras_of_jobs(shared: &Shared) {
+    let clock = &shared.parts.clock;
+    loop {
+        let begun = clock.now();
+        if let Some(state) = shared.current_state() {
+            let Ok(files) = tasks::blocking(move || loras_of_unfinished_jobs(&state)).await else {
+                return;
+            };
+            let walked = clock.now().saturating_sub(begun);
+            if !files.is_empty()
+                && let Err(error) = shared.parts.store.fetch(files).await
+            {
+                tracing::debug!(%error, "cannot fetch the LoRA of a job");
+            }
+            // A long queue must not keep a core busy.
+            clock.sleep(walked * 100).await;
+        }
+        clock.sleep(CHECK_EVERY).await;
+    }
+}
+
+async fn fetch_registered(shared: &Shared) {
     let clock = &shared.parts.clock;
     loop {
         let state = shared.current_state().filter(|_| shared.findings().may_fetch);

@@ -110,11 +110,19 @@ async fn work(
     trace: &mut Option<Attempt>,
 ) -> Ended {
     let (mut courier, teller) = Courier::new(parts, assignment);
-    let drawn = draw(parts, assignment, orders, &mut courier, teller, trace).await;
+    let mut has_inputs = false;
+    let drawn = draw(parts, assignment, orders, &mut courier, teller, trace, &mut has_inputs).await;
+    let is_engine_fault = has_inputs && !matches!(drawn, Ok(_) | Err(EngineError::Refused(_)));
     let drawn = check_model(parts).and(drawn);
     parts.clock.settled().await;
     let answer = answer_to(parts, assignment, drawn, orders, &mut courier).await;
-    let Some(mut answer) = answer else { return Ended::Stopped };
+    let mut answer = match answer {
+        Some(Command::Fail(fail)) if !is_engine_fault => {
+            Command::fail_external(fail, &parts.view.borrow().state)
+        }
+        Some(answer) => answer,
+        None => return Ended::Stopped,
+    };
     let mut verdict = conclude(parts, answer.clone(), &orders.stop).await;
     // An answer that breaks a limit would break it again.
     if let Some(Reply::Refused(Refusal::Invalid(reason))) = &verdict {
@@ -124,7 +132,7 @@ async fn work(
     match (verdict, answer) {
         (None, _) => Ended::Stopped,
         (Some(Reply::Refused(refusal)), _) => Ended::TooLate(refusal),
-        (Some(_), Command::Fail(fail)) => Ended::Failed(fail.error),
+        (Some(_), Command::Fail(fail) | Command::FailExternal(fail)) => Ended::Failed(fail.error),
         (Some(_), Command::Revoke(_)) => Ended::Failed("the job was handed over".to_owned()),
         (Some(_), _) => Ended::Answered,
     }
@@ -137,6 +145,7 @@ async fn draw(
     courier: &mut Courier<'_>,
     teller: watch::Sender<Option<EngineCheckpoint>>,
     trace: &mut Option<Attempt>,
+    has_inputs: &mut bool,
 ) -> Result<Vec<Output>, EngineError> {
     let progress = parts.board.begin(assignment.job, assignment.token);
     let mut away = pin!(away(parts));
@@ -155,6 +164,7 @@ async fn draw(
         () = orders.hand_over.cancelled() => return Err(EngineError::Stopped),
         inputs = inputs => inputs?,
     };
+    *has_inputs = true;
     let (events, mut told) = mpsc::channel(ENGINE_EVENTS_MAX);
     let request = Work {
         work: parts.work,

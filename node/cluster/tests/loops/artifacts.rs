@@ -405,7 +405,7 @@ fn label_regions(cluster: &PerfectCluster, disks: &[Disk]) {
 }
 
 #[tokio::test]
-async fn a_copy_goes_to_another_region_and_to_the_witness_only_if_none_responds() {
+async fn a_copy_goes_to_another_region_and_never_to_the_witness() {
     let (cluster, disks) = disks(4, &[]).await;
     label_regions(&cluster, &disks);
     let artifacts = &disks[0].peer.artifacts;
@@ -413,8 +413,8 @@ async fn a_copy_goes_to_another_region_and_to_the_witness_only_if_none_responds(
         assert_eq!(artifacts.keep(picture(seed, 100)).await.unwrap().holders, [1, 3].map(NodeId));
     }
     artifacts.set_unresponsive(&[NodeId(3)].into());
-    assert_eq!(artifacts.keep(picture(9, 100)).await.unwrap().holders, [1, 4].map(NodeId));
-    assert_eq!(artifacts.in_one_region(), 0);
+    let holders = artifacts.keep(picture(9, 100)).await.unwrap().holders;
+    assert!(holders.len() >= 2 && !holders.contains(&NodeId(4)), "{holders:?}");
     end(disks).await;
 }
 

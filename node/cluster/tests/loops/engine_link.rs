@@ -66,6 +66,16 @@ fn preview(step: u32) -> Option<Preview> {
     Preview::new(vec![step as u8; step as usize - 1].into())
 }
 
+fn repeat_until_stopped(told: &mut Teller<'_>, step: u32, steps: u32) -> Result<(), DrawFailure> {
+    loop {
+        let (stage, spent) = ("denoise".to_owned(), StageTimes::default());
+        if !told(Told::Step(EngineStep { stage, image: 0, step, steps, spent, preview: None })) {
+            return Err(DrawFailure::Stopped);
+        }
+        std::thread::sleep(STEP);
+    }
+}
+
 fn draw(
     order: &DrawOrder,
     told: &mut Teller<'_>,
@@ -90,6 +100,7 @@ fn draw(
                 eprintln!("CUDA error 700: illegal address");
                 std::process::abort();
             }
+            "endless" => return repeat_until_stopped(told, step, steps),
             "hang" => std::thread::sleep(Duration::from_secs(60)),
             "garbage" => raw.write_all(&[0xff; 64]).expect("the peer reads"),
             "torn" => {
@@ -464,7 +475,7 @@ async fn a_stop_is_obeyed_at_the_next_step_and_the_child_lives_on() {
     assert_eq!(left.len(), 1, "where it stopped, though none was asked for: {left:?}");
     assert!(left[0].point.step < 45, "it stopped before the end: {left:?}");
     // A dropped future stops the work as well: the same child takes the next request.
-    let dropped = tokio::time::timeout(ms(100), link.draw("slow", 45)).await;
+    let dropped = tokio::time::timeout(ms(100), link.draw("endless", 45)).await;
     assert!(dropped.is_err());
     assert_eq!(link.draw("again", 1).await.unwrap().len(), 1);
     assert_eq!(link.pid().await, first);

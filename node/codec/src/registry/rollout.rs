@@ -84,6 +84,9 @@ pub(super) fn step_to_proto(step: &RolloutStep) -> Step {
         RolloutStep::Switch(node) => Step::SwitchNode(node.0),
         RolloutStep::Finish => Step::Finish(true),
         RolloutStep::Abort(rollback) => Step::Abort(rollback_to_proto(rollback)),
+        RolloutStep::ReleaseCanary => Step::ReleaseCanary(false),
+        RolloutStep::DropCanary => Step::ReleaseCanary(true),
+        other => crate::without_encoding(other),
     }
 }
 
@@ -97,6 +100,8 @@ pub(super) fn step_from_proto(step: Option<Step>) -> Result<RolloutStep, DecodeE
         Step::Promote(_) => RolloutStep::Promote,
         Step::SwitchNode(node) => RolloutStep::Switch(NodeId(node)),
         Step::Finish(_) => RolloutStep::Finish,
+        Step::ReleaseCanary(false) => RolloutStep::ReleaseCanary,
+        Step::ReleaseCanary(true) => RolloutStep::DropCanary,
         Step::Abort(rollback) => RolloutStep::Abort(rollback_from_proto(rollback)?),
     })
 }
@@ -134,6 +139,7 @@ fn rollback_from_proto(rollback: pb::Rollback) -> Result<Rollback, DecodeError> 
         RollbackCause::Slower,
         RollbackCause::JobsFailed,
         RollbackCause::CanariesLost,
+        RollbackCause::TimedOut,
     ];
     let cause = causes.into_iter().find(|cause| *cause as u32 == rollback.cause);
     let cause = required("rollback.cause", cause)?;

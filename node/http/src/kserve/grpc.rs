@@ -46,7 +46,7 @@ impl Inference {
     }
 
     fn is_ready(&self) -> bool {
-        self.front.probes.health.reasons().is_empty()
+        self.front.unready_reasons().is_empty()
     }
 
     async fn infer(
@@ -55,7 +55,8 @@ impl Inference {
     ) -> Result<Response<wire::ModelInferResponse>, Problem> {
         let front = &self.front;
         let open = front.enter(caller(), CancellationToken::new()).await?;
-        let (metadata, extensions, request) = request.into_parts();
+        let (metadata, mut extensions, request) = request.into_parts();
+        extensions.insert(front.gateway.authenticator().or_unchecked(extensions.get()));
         let call = Call::of(metadata.into_headers(), &extensions, open);
         let model_version = check(front, &request.model_name, named(&request.model_version))?;
         let key = call.key(&request.encode_to_vec())?;

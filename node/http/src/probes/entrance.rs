@@ -80,7 +80,8 @@ impl Front {
     fn entrance_reasons(&self) -> Vec<String> {
         let health = &self.probes.health;
         let age = self.confirmed.lock().map(|at| self.probes.clock.now().saturating_sub(at));
-        reasons(&health.raft.borrow(), *health.draining.borrow(), age)
+        let reasons = reasons(&health.raft.borrow(), *health.draining.borrow(), age);
+        [reasons, self.gateway.unready_reasons()].concat()
     }
 }
 

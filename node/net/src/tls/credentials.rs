@@ -59,7 +59,12 @@ pub(super) struct Sources {
 /// What handshakes are made with.
 pub(super) struct Credentials {
     pub(super) sources: Sources,
+    /// That of `tls.certificate` comes first.
     pub(super) endings: Vec<Ending>,
+    /// Never empty.
+    pub(super) chain: Vec<CertificateDer<'static>>,
+    /// Empty without `tls.ca`.
+    pub(super) roots: RootCertStore,
     pub(super) http: Arc<ServerConfig>,
     pub(super) grpc: Arc<ServerConfig>,
     /// For connections to other peers.
@@ -115,10 +120,17 @@ impl Credentials {
                 .server(WebPkiClientVerifier::no_client_auth(), b"http/1.1")
                 .map_err(unfit)?,
             grpc: shown.server(clients, b"h2").map_err(unfit)?,
-            peers: shown.client(roots).map_err(unfit)?,
+            peers: shown.client(roots.clone()).map_err(unfit)?,
+            chain: shown.chain,
+            roots,
             endings,
             sources,
         })
+    }
+
+    /// Returns an error about `tls.certificate`.
+    pub(super) fn fault(&self, reason: impl Display) -> TlsError {
+        self.sources.certificate.fault(reason)
     }
 }
 

@@ -24,14 +24,18 @@ impl Dial for TlsDial {
     }
 }
 
+/// Returns the host of `host:port`, which may follow `http://`.
+pub(super) fn host_of(address: &str) -> &str {
+    let place = address.trim_start_matches("http://");
+    place.rsplit_once(':').map_or(place, |(host, _)| host).trim_matches(['[', ']'])
+}
+
 impl Tls {
     /// Connects to a peer at `host:port` whose certificate bears that host's name.
     async fn connect(&self, place: &str) -> io::Result<TlsStream<TcpStream>> {
         let socket = TcpStream::connect(place).await?;
         socket.set_nodelay(true)?;
-        let host = place.rsplit_once(':').map_or(place, |(host, _)| host);
-        let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-        let name = ServerName::try_from(host).map_err(io::Error::other)?;
+        let name = ServerName::try_from(host_of(place).to_owned()).map_err(io::Error::other)?;
         let connector = TlsConnector::from(self.credentials().peers.clone());
         connector.connect(name, socket).await.map_err(|error| {
             let what = "do both peers have tls.certificate, for the name that is dialled, and the same tls.ca?";

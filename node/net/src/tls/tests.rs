@@ -20,8 +20,17 @@ fn authority() -> Authority {
 
 /// Writes a certificate of loopback, its key and its authority to a directory.
 fn write(directory: &Path, authority: &Authority) -> TlsFiles {
+    write_changed(directory, authority, |_| ())
+}
+
+fn write_changed(
+    directory: &Path,
+    authority: &Authority,
+    change: fn(&mut CertificateParams),
+) -> TlsFiles {
     let key = KeyPair::generate().expect("a key");
-    let params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).expect("a name");
+    let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).expect("a name");
+    change(&mut params);
     let certificate = params.signed_by(&key, authority).expect("signed");
     let file = |name: &str, text: String| {
         let path = directory.join(name);
@@ -158,6 +167,39 @@ fn renewed_files_are_taken_once_they_fit() {
     tls.renew();
     assert!(!Arc::ptr_eq(&first, &tls.credentials()));
     assert_eq!(tls.refused(), None);
+}
+
+#[test]
+fn a_renewal_that_other_nodes_would_reject_is_refused_with_its_cause() {
+    let (directory, ours) = (tempfile::tempdir().expect("a directory"), authority());
+    let files = write(directory.path(), &ours);
+    let (tls, address) = (open(&files), "http://127.0.0.1:7861");
+    let first = tls.credentials();
+    let is_refused = |cause: &str| {
+        tls.renew_at(Some(address));
+        let refused = tls.refused().unwrap_or_default();
+        assert!(
+            refused.contains(cause) && Arc::ptr_eq(&first, &tls.credentials()),
+            "{cause}: {refused}"
+        );
+    };
+    let renew = |change| drop(write_changed(directory.path(), &ours, change));
+    renew(|it| it.not_after = rcgen::date_time_ymd(2001, 1, 1));
+    is_refused("has expired");
+    renew(|it| it.not_before = rcgen::date_time_ymd(3001, 1, 1));
+    is_refused("not valid yet");
+    renew(|it| it.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ServerAuth]);
+    is_refused("lacks clientAuth");
+    renew(|it| it.subject_alt_names.clear());
+    is_refused("not valid for 127.0.0.1");
+    let theirs = authority();
+    write(directory.path(), &theirs);
+    std::fs::write(&files.ca, ours.pem()).expect("written");
+    is_refused("another CA");
+
+    std::fs::write(&files.ca, ours.pem() + &theirs.pem()).expect("written");
+    tls.renew_at(Some(address));
+    assert_eq!((tls.refused(), tls.defects_at(address)), (None, Vec::new()), "its CA was added");
 }
 
 #[test]

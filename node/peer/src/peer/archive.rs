@@ -8,8 +8,13 @@ use std::sync::Arc;
 
 impl Shared {
     /// Returns `None` on a node without object storage.
-    pub(super) fn archiver(&self, outside: &Outside, proposer: Proposer) -> Option<Arc<Archiver>> {
-        Some(Arc::new(Archiver::new(ArchiverParts {
+    pub(super) fn archiver(
+        &self,
+        cluster: &str,
+        outside: &Outside,
+        proposer: Proposer,
+    ) -> Option<Arc<Archiver>> {
+        let archiver = Archiver::new(ArchiverParts {
             blobs: outside.blobs.clone()?,
             artifacts: self.artifacts.clone(),
             status: self.log.status(),
@@ -25,6 +30,7 @@ impl Shared {
                     }
                 })
             }),
-        })))
+        });
+        Some(Arc::new(archiver.of_cluster(cluster.to_owned())))
     }
 }

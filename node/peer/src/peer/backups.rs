@@ -38,6 +38,7 @@ impl Destinations {
         };
         let directory = settings.has_directory().then(|| {
             Backups::new(parts(settings.directory.clone()), settings.clone(), cluster.clone())
+                .with_models(models.clone())
         });
         let store = outside.blobs.clone().filter(|_| config.backs_up_to_storage());
         let bucket = store.map(|store| {

@@ -1,6 +1,7 @@
-//! Takes renewed certificates while the peer runs, and tells the metrics when those in use end.
+//! Reloads renewed certificates, logs when the one in use cannot work, and reports their expiry.
 
 use super::Task;
+use crate::config::Config;
 use atelier_api::metrics::Metrics;
 use atelier_net::tls::Tls;
 use atelier_ports::Clock;
@@ -11,16 +12,28 @@ use std::time::Duration;
 /// Between two looks at the files, which are small: soon enough for whoever renews them and wants to see it.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
-pub(super) fn start(tls: Arc<Tls>, metrics: Arc<Metrics>, clock: Arc<dyn Clock>) -> Task {
+pub(super) fn start(
+    config: &Config,
+    tls: Arc<Tls>,
+    metrics: Arc<Metrics>,
+    clock: Arc<dyn Clock>,
+) -> Task {
+    let address = Arc::<str>::from(config.advertised());
     Task::spawn("certificates", |stop| async move {
+        let mut logged = Vec::new();
         loop {
             metrics.certificates_end(&tls.endings());
+            let defects = tls.defects_at(&address);
+            for error in defects.iter().filter(|defect| !logged.contains(*defect)) {
+                tracing::warn!(%error, "other nodes or clients will reject this node's certificate");
+            }
+            logged = defects;
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = clock.sleep(LOOK_EVERY) => {}
             }
-            let tls = tls.clone();
-            if let Err(error) = tasks::blocking(move || tls.renew()).await {
+            let (tls, address) = (tls.clone(), address.clone());
+            if let Err(error) = tasks::blocking(move || tls.renew_at(Some(&address))).await {
                 tracing::error!(%error, "certificates cannot be looked at");
             }
         }

@@ -1,5 +1,5 @@
-//! Applies the keys `region`, `primary_region` and `auth.admin_key`, and holds back the readiness
-//! of a new node until its cluster accepts every command.
+//! Applies the keys `region`, `primary_region` and `auth.admin_key`, reports the node's object
+//! storage, and holds back the readiness of a new node until its cluster accepts every command.
 
 mod auth;
 
@@ -11,6 +11,7 @@ use atelier_cluster::proposer::Proposer;
 use atelier_ports::Log;
 use atelier_proto::credentials::Fingerprint;
 use atelier_raft::RaftNode;
+use atelier_state::cluster::{ClusterChange, StorageReport};
 use atelier_state::regions::{REGION_LABEL, RegionsChange};
 use atelier_state::{
     Author, ChangeRegions, Command, Node, NodeId, Reply, SetNode, State, features,
@@ -36,6 +37,7 @@ struct Wanted {
     /// Whether it listens beyond loopback. A simulated node has no sockets.
     is_exposed: bool,
     has_engine: bool,
+    storage: Option<StorageReport>,
     /// The highest feature level that this process supports.
     features: u32,
 }
@@ -80,12 +82,18 @@ impl Shared {
             has_token: !config.cluster_token.is_empty(),
             is_exposed: config.is_exposed() && outside.files.is_some(),
             has_engine: outside.engine.is_some(),
+            storage: outside.blobs.as_ref().map(|store| {
+                let encryption = config.backup.recipients.fingerprint();
+                let encryption = config.backs_up_to_storage().then_some(encryption);
+                StorageReport::new(store.location().to_owned(), encryption)
+            }),
             features: outside.features,
         };
         let start = FirstStart { wanted, leader: self.way_to_leader(config, outside), proposer };
         Task::spawn("first start", |stop| async move {
             let run = async {
-                tokio::join!(start.end_forming(&forming), start.apply_keys(), start.apply_auth())
+                let (keys, auth) = (start.apply_keys(), start.apply_auth());
+                tokio::join!(start.end_forming(&forming), keys, auth, start.report_storage())
             };
             stop.run_until_cancelled(run).await;
             // Readiness can miss the last change of a flag whose sender is dropped.
@@ -118,6 +126,17 @@ impl FirstStart {
             self.until(|state| state.regions().is_configured || wanted.is_primary_up(state)).await;
             self.propose(|state, author| wanted.init_primary(state, author)).await;
         }
+    }
+
+    async fn report_storage(&self) {
+        let Wanted { node, storage, .. } = &self.wanted;
+        let is_reported = |state: &State| state.cluster().storage.get(node) == storage.as_ref();
+        let is_possible =
+            |state: &State| state.features() >= features::CLUSTER_ID && self.wanted.is_known(state);
+        // The state of a restarted node may have yet to show an earlier report.
+        self.until(|state| is_possible(state) && !is_reported(state)).await;
+        let change = ClusterChange::ReportStorage(*node, storage.clone());
+        self.propose(|_, _| Some(Command::ChangeCluster(change.clone()))).await;
     }
 
     async fn until(&self, is_reached: impl Fn(&State) -> bool) {
@@ -168,7 +187,10 @@ impl Wanted {
             && self.primary == self.region
             && state.features() >= features::REGIONS
             && !state.regions().is_configured;
-        let lacks_key = lacks_label || lacks_primary || self.lacks_admin_key(state);
+        let lacks_storage = state.features() >= features::CLUSTER_ID
+            && state.cluster().storage.get(&self.node) != self.storage.as_ref();
+        let lacks_key =
+            lacks_label || lacks_primary || lacks_storage || self.lacks_admin_key(state);
         state.features() > features::FIRST && self.is_known(state) && !lacks_key
     }
 

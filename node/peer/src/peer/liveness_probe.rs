@@ -92,6 +92,18 @@ pub async fn majority_beside(config: &Config, backup: &Backup) -> Result<Vec<Nod
     Ok(if 2 * living.len() > total { living } else { Vec::new() })
 }
 
+/// Asks the nodes of a configuration for their cluster's name with its lineage, and its id. Returns
+/// `None` if none responds, or if they disagree.
+pub async fn running_cluster(config: &Config) -> Option<(String, u64)> {
+    let peers = config.peers.iter().map(|peer| peer.address.clone());
+    let through = Some(config.join_through.clone()).filter(|address| !address.is_empty());
+    let addresses = (1..).map(NodeId).zip(peers.chain(through).chain([config.advertised()]));
+    let living = living(config, &config.cluster, &addresses.collect()).await.ok()?;
+    let mut clusters = living.into_iter().map(|reply| (reply.cluster, reply.cluster_id));
+    let first = clusters.next()?;
+    clusters.all(|other| other == first).then_some(first)
+}
+
 /// Of those who answer the ones that are meant: others may have come to their addresses.
 fn members_of(living: Vec<GreetReply>, members: &BTreeMap<NodeId, String>) -> Vec<NodeId> {
     let ids = living.into_iter().map(|reply| NodeId(reply.node));

@@ -22,7 +22,7 @@ pub(super) fn open(
     raft: &RaftNode,
     lines: &Arc<Lines>,
 ) -> Option<Arc<Models>> {
-    Some(Models::new(ModelParts {
+    let models = Models::new(ModelParts {
         cluster: config.cluster.clone(),
         directory: outside.files.as_ref()?.join(FOLDER),
         configured: config.engine.model.clone(),
@@ -30,7 +30,11 @@ pub(super) fn open(
         status: raft.status(),
         view: raft.view(),
         clock: outside.clock.clone(),
-    }))
+    });
+    if let Some(bucket) = &outside.blobs {
+        models.set_bucket(bucket.clone());
+    }
+    Some(models)
 }
 
 impl Shared {

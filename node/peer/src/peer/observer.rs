@@ -1,6 +1,7 @@
 //! Watches the peer's health and tells of each change: to gRPC health checks, the metrics, the log.
 
 use super::Task;
+use atelier_api::Gateway;
 use atelier_api::health::Health;
 use atelier_api::metrics::Metrics;
 use atelier_engine::port::Engine;
@@ -8,6 +9,7 @@ use atelier_proto::client::v1::atelier_server;
 use atelier_proto::inference::v2::grpc_inference_service_server;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
@@ -15,8 +17,32 @@ use tonic_health::server::HealthReporter;
 /// The name under which gRPC health checks ask for the readiness; so do the services' own names.
 const READY_NAME: &str = "ready";
 
+/// The node's readiness, with the reasons that only its gateway knows.
+#[derive(Clone)]
+pub(super) struct Readiness {
+    pub(super) health: Health,
+    pub(super) gateway: Arc<Gateway>,
+}
+
+impl Readiness {
+    pub(super) fn reasons(&self) -> Vec<String> {
+        [self.health.reasons(), self.gateway.unready_reasons()].concat()
+    }
+
+    /// Returns when the reasons may have changed. Nothing announces a change of the gateway's.
+    pub(super) async fn changed(&mut self) {
+        let is_catching_up = !self.gateway.authenticator().has_caught_up();
+        let poll = Duration::from_millis(if is_catching_up { 50 } else { 2_000 });
+        tokio::select! {
+            biased;
+            () = self.health.changed() => {}
+            () = self.gateway.clock().sleep(poll) => {}
+        }
+    }
+}
+
 struct Observer {
-    health: Health,
+    readiness: Readiness,
     /// None for a peer without an engine.
     engine: Option<Arc<dyn Engine>>,
     metrics: Arc<Metrics>,
@@ -26,13 +52,13 @@ struct Observer {
 }
 
 pub(super) fn start(
-    health: Health,
+    readiness: Readiness,
     engine: Option<Arc<dyn Engine>>,
     metrics: Arc<Metrics>,
     reporter: HealthReporter,
     started: Arc<AtomicBool>,
 ) -> Task {
-    let observer = Observer { health, engine, metrics, reporter, started };
+    let observer = Observer { readiness, engine, metrics, reporter, started };
     Task::spawn("observer", |stop| observer.run(stop))
 }
 
@@ -40,19 +66,19 @@ impl Observer {
     async fn run(mut self, stop: CancellationToken) {
         let mut told = None;
         loop {
-            let reasons = self.health.reasons();
+            let reasons = self.readiness.reasons();
             if told.as_ref() != Some(&reasons) {
                 let news = told.is_none_or(|told| kinds(&told) != kinds(&reasons));
                 self.tell_readiness(&reasons, news).await;
                 told = Some(reasons);
             }
-            self.metrics.led_by(self.health.raft.borrow().leader);
+            self.metrics.led_by(self.readiness.health.raft.borrow().leader);
             if let Some(engine) = &self.engine {
                 self.metrics.engines_are(engine.engines());
             }
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = self.health.changed() => {}
+                () = self.readiness.changed() => {}
             }
         }
     }
@@ -62,7 +88,7 @@ impl Observer {
         let ready = reasons.is_empty();
         let serving = |yes| if yes { ServingStatus::Serving } else { ServingStatus::NotServing };
         // The process itself serves until it leaves, whatever its peers do.
-        let leaving = *self.health.draining.borrow();
+        let leaving = *self.readiness.health.draining.borrow();
         self.reporter.set_service_status("", serving(!leaving)).await;
         let names =
             [READY_NAME, atelier_server::SERVICE_NAME, grpc_inference_service_server::SERVICE_NAME];
@@ -71,7 +97,7 @@ impl Observer {
         }
         if ready {
             self.started.store(true, Ordering::Relaxed);
-            self.metrics.count_from(self.health.raft.borrow().applied);
+            self.metrics.count_from(self.readiness.health.raft.borrow().applied);
             tracing::info!("ready");
         } else if news {
             tracing::info!(reasons = reasons.join("; "), "not ready");

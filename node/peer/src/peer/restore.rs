@@ -2,7 +2,10 @@
 
 use crate::config::Config;
 use atelier_backup::{Backup, Restoration, RestoreError, RestoreTarget, Restored, restore_to};
-use atelier_state::NodeId;
+use atelier_ports::Entropy;
+use atelier_proto::credentials::{Fingerprint, KEY_RANDOM_BYTES, new_key};
+use atelier_state::auth::{ApiKey, Role};
+use atelier_state::{Digest, NodeId, features};
 
 /// Calls [`restore_to`] for the node of a configuration. Node 0 stands for the backup's own node.
 ///
@@ -17,6 +20,37 @@ pub async fn restore_all(
     let node = (config.node != 0).then_some(NodeId(config.node));
     let target = RestoreTarget { data: config.data.clone(), node, address: config.advertised() };
     restore_to(backup, &target, now_ms, chance).await
+}
+
+/// Replaces a backup's API keys with a new admin key, and returns that key. Returns `None` if the
+/// backup is from before API keys.
+///
+/// # Errors
+/// As [`Backup::replace_keys`].
+pub fn replace_keys(
+    backup: &mut Backup,
+    entropy: &dyn Entropy,
+    now_ms: u64,
+) -> Result<Option<String>, RestoreError> {
+    if backup.state.features() < features::API_KEYS {
+        return Ok(None);
+    }
+    let mut random = [0; KEY_RANDOM_BYTES];
+    entropy.fill(&mut random);
+    let secret = new_key(&random);
+    let Some(Fingerprint { id, hash }) = Fingerprint::of_key(&secret) else { return Ok(None) };
+    let (name, hash) = ("admin".to_owned(), Digest(*hash.as_bytes()));
+    let (role, tenant) = (Role::Admin, String::new());
+    backup.replace_keys(ApiKey {
+        id,
+        name,
+        role,
+        tenant,
+        created_ms: now_ms,
+        expires_ms: 0,
+        hash,
+    })?;
+    Ok(Some(secret))
 }
 
 /// Calls [`restore_all`], and reports only on the images.

@@ -12,6 +12,7 @@ use atelier_api::Gateway;
 use atelier_api::limits::guarded_body::kept_while_read;
 use atelier_api::mute::{Mute, drop_grpc_while_muted, drop_http_while_muted};
 use atelier_api::traced::traced;
+use atelier_artifacts::Artifacts;
 use atelier_artifacts::models::Models;
 use atelier_cluster::peer_service::PeerService;
 use atelier_cluster::proposer::COMMANDS_TOGETHER_MAX;
@@ -67,6 +68,9 @@ pub(super) struct Services {
     pub(super) peer: PeerService,
     pub(super) relay: RelayService,
     pub(super) models: Option<Arc<Models>>,
+    pub(super) artifacts: Arc<Artifacts>,
+    /// The addresses of the other nodes in the configuration.
+    pub(super) peers: Vec<String>,
     pub(super) gateway: Arc<Gateway>,
     pub(super) probes: Probes,
     pub(super) listen: Listen,
@@ -79,8 +83,7 @@ pub(super) struct Servers {
     pub(super) routes: Routes,
     pub(super) front: Front,
     pub(super) sockets: Option<Sockets>,
-    /// `None` without a cluster token, since such a node cannot be in a closed cluster.
-    policy: Option<Task>,
+    policy: Task,
 }
 
 /// Where something listens, and what.
@@ -120,9 +123,21 @@ pub(super) fn start(
     listeners: Option<Listeners>,
     services: Services,
 ) -> Result<(Servers, HealthReporter), StartError> {
-    let Services { raft, peer, relay, models, gateway, probes, listen, tls } = services;
+    let Services {
+        raft,
+        peer,
+        relay,
+        models,
+        artifacts,
+        peers: others,
+        gateway,
+        probes,
+        listen,
+        tls,
+    } = services;
     let credentials = CredentialsServer::from_arc(gateway.clone());
     let mut peers = Routes::new(raft).add_service(peer.server()).add_service(credentials);
+    peers = peers.add_service(artifacts.inventory_server());
     if let Some(models) = models {
         peers = peers.add_service(models.server());
     }
@@ -132,14 +147,10 @@ pub(super) fn start(
     let (routes, reporter) = routes(peers, relay, gateway.clone(), front.clone())?;
     let open = listeners.map(|listeners| open(listeners, tls, routes.clone(), front.clone(), mute));
     let sockets = open.transpose()?;
-    let policy = gateway.authenticator().has_token().then(|| keep_policy_current(gateway));
+    let policy = Task::spawn("access policy", |stop| async move {
+        stop.run_until_cancelled(gateway.track_policy(&others)).await;
+    });
     Ok((Servers { routes, front, sockets, policy }, reporter))
-}
-
-fn keep_policy_current(gateway: Arc<Gateway>) -> Task {
-    Task::spawn("access policy", |stop| async move {
-        stop.run_until_cancelled(gateway.keep_policy_current()).await;
-    })
 }
 
 fn open(
@@ -173,9 +184,7 @@ fn open(
 impl Servers {
     /// Lets nobody in any more, and waits for those within, not for long.
     pub(super) async fn end(self) {
-        if let Some(policy) = self.policy {
-            policy.end().await;
-        }
+        self.policy.end().await;
         let Some(Sockets { grpc, http, .. }) = self.sockets else { return };
         grpc.stop.cancel();
         http.stop.cancel();

@@ -401,7 +401,7 @@ async fn calls_are_served_while_balancers_look_away() {
     let data = tempfile::tempdir().expect("a temporary directory");
     let Running { mut peer, mut client, .. } = cluster(&data, 1).await.remove(0);
     peer.shutdown.pause_ms = 3_000;
-    let mut health = peer.health.clone();
+    let mut health = peer.readiness.clone();
     let leaves = tokio::spawn(peer.stop());
     while health.reasons().is_empty() {
         health.changed().await;

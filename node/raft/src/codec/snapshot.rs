@@ -5,6 +5,7 @@ use super::chunks::Chunks;
 use super::entry::{log_id_from_proto, log_id_to_proto, membership_to_proto, stored_membership};
 use crate::types::SnapshotMeta;
 use atelier_codec::auth::{auth_from_proto, auth_to_proto};
+use atelier_codec::cluster::{cluster_from_proto, cluster_to_proto};
 use atelier_codec::command::{
     archive_from_proto, artifact_to_proto, artifacts_from_proto, job, job_bytes, kept,
     submit_from_proto, submit_to_proto, warnings_from_proto, warnings_to_proto,
@@ -207,6 +208,8 @@ fn tail_to_proto(snapshot: &Snapshot, whole: bool) -> pb::StateSnapshot {
         marked: snapshot.marked.0,
         served: snapshot.served.iter().map(queue_to_proto).collect(),
         trail: snapshot.trail.iter().map(act_to_proto).collect(),
+        cluster: (snapshot.features >= features::CLUSTER_ID)
+            .then(|| cluster_to_proto(&snapshot.cluster)),
         auth: (snapshot.features >= features::API_KEYS).then(|| auth_to_proto(&snapshot.auth)),
         regions: (snapshot.features >= features::REGIONS)
             .then(|| regions_to_proto(&snapshot.regions)),
@@ -221,46 +224,38 @@ fn state_from_proto(
     jobs: Result<Vec<Arc<Job>>, DecodeError>,
 ) -> Result<Snapshot, DecodeError> {
     check_format("snapshot.state.format", snapshot.format, SNAPSHOT_FORMAT)?;
-    let first = Snapshot {
-        applied: LogIndex(snapshot.applied),
-        jobs: jobs?,
-        nodes: snapshot.nodes.into_iter().map(node_from_proto).collect(),
-        submit_sequence: snapshot.submit_sequence,
-        forgotten: snapshot.forgotten,
-        ..Snapshot::default()
-    };
+    let mut state = Snapshot::default();
+    state.applied = LogIndex(snapshot.applied);
+    state.jobs = jobs?;
+    state.nodes = snapshot.nodes.into_iter().map(node_from_proto).collect();
+    state.submit_sequence = snapshot.submit_sequence;
+    state.forgotten = snapshot.forgotten;
     if snapshot.format == 1 {
-        return Ok(first);
+        return Ok(state);
     }
-    Ok(Snapshot {
-        features: snapshot.features,
-        assigned: snapshot.assigned,
-        virtual_times: tags("snapshot.state.virtual_times", &snapshot.virtual_times)?,
-        finish_tags: snapshot
-            .tenants
-            .into_iter()
-            .map(tenant_from_proto)
-            .collect::<Result<_, _>>()?,
-        keys: snapshot.keys.into_iter().map(key_from_proto).collect::<Result<_, _>>()?,
-        settings_version: snapshot.settings_version,
-        settings: snapshot
-            .settings
-            .into_iter()
-            .map(setting_from_proto)
-            .collect::<Result<_, _>>()?,
-        settings_history: snapshot
-            .settings_history
-            .into_iter()
-            .map(version_from_proto)
-            .collect::<Result<_, _>>()?,
-        served: snapshot.served.into_iter().map(queue_from_proto).collect::<Result<_, _>>()?,
-        marked: LogIndex(snapshot.marked),
-        trail: snapshot.trail.into_iter().map(act_from_proto).collect(),
-        auth: Arc::new(auth_from_proto(snapshot.auth.unwrap_or_default())?),
-        regions: Arc::new(regions_from_proto(snapshot.regions.unwrap_or_default())?),
-        registry: Arc::new(registry_from_proto(snapshot.registry.unwrap_or_default())?),
-        ..first
-    })
+    state.features = snapshot.features;
+    state.assigned = snapshot.assigned;
+    state.virtual_times = tags("snapshot.state.virtual_times", &snapshot.virtual_times)?;
+    state.finish_tags = decode_all(snapshot.tenants, tenant_from_proto)?;
+    state.keys = decode_all(snapshot.keys, key_from_proto)?;
+    state.settings_version = snapshot.settings_version;
+    state.settings = decode_all(snapshot.settings, setting_from_proto)?;
+    state.settings_history = decode_all(snapshot.settings_history, version_from_proto)?;
+    state.served = decode_all(snapshot.served, queue_from_proto)?;
+    state.marked = LogIndex(snapshot.marked);
+    state.trail = snapshot.trail.into_iter().map(act_from_proto).collect();
+    state.auth = Arc::new(auth_from_proto(snapshot.auth.unwrap_or_default())?);
+    state.regions = Arc::new(regions_from_proto(snapshot.regions.unwrap_or_default())?);
+    state.registry = Arc::new(registry_from_proto(snapshot.registry.unwrap_or_default())?);
+    state.cluster = Arc::new(cluster_from_proto(snapshot.cluster.unwrap_or_default()));
+    Ok(state)
+}
+
+fn decode_all<R, T>(
+    records: Vec<R>,
+    decode: fn(R) -> Result<T, DecodeError>,
+) -> Result<Vec<T>, DecodeError> {
+    records.into_iter().map(decode).collect()
 }
 
 fn tags<const N: usize>(what: &'static str, found: &[u64]) -> Result<[u64; N], DecodeError> {

@@ -19,6 +19,7 @@ use std::fmt::Write as _;
 
 mod archive;
 mod auth;
+mod cluster;
 mod level;
 mod regions;
 mod registry;

@@ -2,6 +2,7 @@
 
 use crate::archive::Archive;
 use crate::command::{SetArchive, Submit};
+use crate::features;
 use crate::job::Phase;
 use crate::reply::{Refusal, Reply};
 use crate::state::State;
@@ -25,7 +26,15 @@ impl State {
                 return Err(Refusal::Invalid(format!("job: expected a succeeded one, got {got}")));
             }
         }
-        self.change(set.job, |job| job.archive = set.archive);
+        let is_request =
+            set.archive != Archive::Archived && self.features.0 >= features::CLUSTER_ID;
+        self.change(set.job, |job| {
+            job.archive = set.archive;
+            // A failure resets `archive`, and a retry is made from the submission.
+            if is_request {
+                job.submit.keep = set.archive == Archive::Pending;
+            }
+        });
         Ok(Reply::Done)
     }
 

@@ -83,6 +83,7 @@ impl State {
         self.nodes.remove(&remove.node);
         self.remove_node_models(remove.node);
         self.remove_node_health(remove.node);
+        self.remove_node_storage(remove.node);
         if self.has_level_2() {
             let act = format!("remove node {}", remove.node);
             self.note_act(TrailRecord { index, act, author: remove.author.clone() });

@@ -35,7 +35,8 @@ impl State {
             RegistryChange::Remove(name) => registry.remove(name),
             RegistryChange::Start(plan) => registry.start(index, *plan, &self.settings, at_ms),
             RegistryChange::Advance(number, step) => {
-                registry.advance(*number, step, &self.settings, at_ms)
+                let advanced = registry.advance(*number, step, &self.settings, at_ms);
+                advanced.map(|act| act.map(|act| self.with_evidence(step, act)))
             }
             RegistryChange::SetLora(name, files) => registry.set_lora(name, *files),
         }?;

@@ -1,6 +1,8 @@
 //! Applies the steps of a rollout, and counts the leases and results that decide it.
 
 use super::registry::Outcome;
+use crate::command::Fail;
+use crate::features;
 use crate::job::{Job, JobId};
 use crate::limits::{CANDIDATE_FAILURES_MAX, NODES_MAX};
 use crate::mutants::{self, Mutant};
@@ -89,6 +91,9 @@ impl Registry {
             (RolloutStep::Probed(node, version, run), Probing) if rollout.canary == Some(*node) => {
                 return rollout.record_probes(*version, run, settings, at_ms);
             }
+            (RolloutStep::ReleaseCanary | RolloutStep::DropCanary, Fetching | Probing | Canary) => {
+                rollout.release_canary(*step == RolloutStep::DropCanary, at_ms);
+            }
             (RolloutStep::Promote, Fetching) if reverts => rollout.enter(Switching, at_ms),
             (RolloutStep::Promote, Canary) => {
                 rollout.enter(Switching, at_ms);
@@ -129,6 +134,16 @@ impl Rollout {
             self.switched = BTreeSet::from([node]);
             (self.stable_probes, self.candidate_probes) = (None, None);
             self.enter(RolloutPhase::Probing, at_ms);
+        }
+    }
+
+    fn release_canary(&mut self, is_lost: bool, at_ms: u64) {
+        if self.canary.take().is_some() {
+            self.canaries = self.canaries.saturating_sub(u32::from(!is_lost));
+            self.switched.clear();
+        }
+        if self.phase == RolloutPhase::Probing {
+            self.enter(RolloutPhase::Fetching, at_ms);
         }
     }
 
@@ -177,6 +192,35 @@ impl Rollout {
 }
 
 impl State {
+    /// Whether a node has the candidate of a rollout that gives it no jobs.
+    pub(super) fn is_canary_without_share(&self, node: NodeId) -> bool {
+        self.features.0 >= features::CLUSTER_ID
+            && self.registry.rollout.as_ref().is_some_and(|rollout| {
+                rollout.phase == RolloutPhase::Canary
+                    && rollout.plan.share_percent == 0
+                    && rollout.switched.contains(&node)
+            })
+    }
+
+    /// Adds to the audit log's line of a promotion how many jobs it rests on.
+    pub(super) fn with_evidence(&self, step: &RolloutStep, act: String) -> String {
+        match (&self.registry.rollout, step) {
+            (Some(rollout), RolloutStep::Promote) if self.features.0 >= features::CLUSTER_ID => {
+                format!("{act} (jobs that succeeded on it: {})", rollout.succeeded)
+            }
+            _ => act,
+        }
+    }
+
+    /// Whether a request that the candidate refused is tried on the stable version, which shows
+    /// whose fault it is. Such jobs never reach the limit that rolls back.
+    pub(super) fn can_compare(&self, fail: &Fail) -> bool {
+        let failed = self.registry.rollout.as_ref().map_or(0, |rollout| rollout.failed.len());
+        fail.permanent
+            && failed < CANDIDATE_FAILURES_MAX / 2
+            && self.stable_workers().next().is_some()
+    }
+
     /// Counts a lease towards the canary's share.
     pub(super) fn count_rollout_lease(&mut self, node: NodeId) {
         if let Some(rollout) = self.rollout_mut().filter(|it| it.phase == RolloutPhase::Canary) {
@@ -191,8 +235,11 @@ impl State {
             return;
         };
         let (on_candidate, is_strike) = (rollout.ran(job), rollout.failed.contains(&id));
+        // The count stays what the promotion rested on.
+        let counts =
+            rollout.phase == RolloutPhase::Canary || self.features.0 < features::CLUSTER_ID;
         let rollout = self.rollout_mut().expect("it is in progress");
-        rollout.succeeded += u64::from(on_candidate);
+        rollout.succeeded += u64::from(on_candidate && counts);
         rollout.strikes += u32::from(is_strike);
         if rollout.strikes >= STRIKES_MAX {
             let detail =

@@ -2,6 +2,7 @@
 
 use super::{Invariant, Violation, ensure, violation};
 use crate::auth::{API_KEYS_MAX, Auth};
+use crate::cluster::Cluster;
 use crate::fair::Fair;
 use crate::features;
 use crate::job::{JobId, Phase};
@@ -23,6 +24,7 @@ pub(super) fn check(state: &State) -> Result<(), Violation> {
     check_trail(state)?;
     check_regions(state)?;
     check_auth(state)?;
+    check_cluster(state)?;
     check_backlog(state)?;
     let unfinished = state.jobs.iter().filter(|(_, job)| !job.phase.is_terminal());
     let timed = unfinished.filter(|(_, job)| job.submit.deadline_ms > 0);
@@ -49,6 +51,15 @@ fn check_level(state: &State) -> Result<(), Violation> {
         && state.marked.0 == 0
         && state.trail.is_empty();
     ensure(is_plain, Invariant::S7, || "records of feature level 2 at level 1".to_owned())
+}
+
+fn check_cluster(state: &State) -> Result<(), Violation> {
+    let has_level = state.features.0 >= features::CLUSTER_ID;
+    ensure(has_level || *state.cluster == Cluster::default(), Invariant::S7, || {
+        "a cluster id below feature level 14".to_owned()
+    })?;
+    let are_known = state.cluster.storage.keys().all(|node| state.node(*node).is_some());
+    ensure(are_known, Invariant::S6, || "the storage of an unknown node".to_owned())
 }
 
 fn check_backlog(state: &State) -> Result<(), Violation> {

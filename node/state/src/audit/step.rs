@@ -6,6 +6,7 @@ mod rest;
 
 use super::{Invariant, Violation, ensure, registry, violation};
 use crate::archive::Archive;
+use crate::auth::{Anonymous, Caller};
 use crate::command::{Command, Submit};
 use crate::features;
 use crate::job::{Job, JobId, Phase};
@@ -27,6 +28,13 @@ pub fn check_step(
     reply: &Reply,
     after: &State,
 ) -> Result<(), Violation> {
+    if let Command::OnBehalfOf(caller, _) = command {
+        check_caller(before, *caller, reply)?;
+    }
+    let command = match command.action() {
+        Command::FailExternal(fail) => &Command::Fail(fail.clone()),
+        action => action,
+    };
     let step = Step { before, command, reply, after };
     ensure(after.applied >= before.applied, Invariant::S7, || {
         format!("applied index {} after {}", after.applied.0, before.applied.0)
@@ -52,6 +60,18 @@ pub fn check_step(
     step.check_keys()?;
     step.check_records()?;
     step.check_outcome()
+}
+
+/// Checks that a caller who has lost access is refused.
+fn check_caller(before: &State, caller: Caller, reply: &Reply) -> Result<(), Violation> {
+    let auth = &before.auth;
+    let has_lost = match caller {
+        Caller::Key(id) => auth.is_configured && auth.keys.get(&id).is_none(),
+        Caller::Anonymous(level) => ![Anonymous::Admin, level].contains(&auth.anonymous),
+    };
+    ensure(!has_lost || matches!(reply, Reply::Refused(_)), Invariant::S8, || {
+        format!("{caller:?} has no access, and got {reply:?}")
+    })
 }
 
 pub(super) struct Step<'a> {
@@ -147,9 +167,10 @@ impl Step<'_> {
     fn check_changed(&self, old: &Job, new: &Job) -> Result<(), Violation> {
         let id = old.id();
         if let Command::SetArchive(set) = self.command {
+            let submit = Submit { keep: new.submit.keep, ..old.submit.clone() };
             let is_as_asked = set.job == id
                 && old.archive != Archive::Archived
-                && *new == Job { archive: set.archive, ..old.clone() };
+                && *new == Job { archive: set.archive, submit, ..old.clone() };
             return ensure(is_as_asked, Invariant::S1, || format!("job {id} changed by {set:?}"));
         }
         let has_no_result = matches!(new.phase, Phase::Failed | Phase::Cancelled);

@@ -1,6 +1,9 @@
 //! The commands that change the registry, and why they are refused.
 
-use super::{LoraFiles, Manifest, NodeModels, ProbeRun, Rollback, RolloutPlan, VersionId};
+use super::{
+    LoraFiles, Manifest, NodeModels, ProbeRun, Rollback, RollbackCause, RolloutPlan, VersionId,
+};
+use crate::features;
 use crate::limits::{REGISTERED_LORAS_MAX, VERSIONS_MAX};
 use crate::reply::LogIndex;
 use crate::roster::NodeId;
@@ -33,6 +36,7 @@ pub enum RegistryChange {
 
 /// One step of a rollout.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum RolloutStep {
     /// Chooses or replaces the canary, which then runs the probes.
     ChooseCanary(NodeId),
@@ -46,6 +50,25 @@ pub enum RolloutStep {
     Finish,
     /// Rolls back.
     Abort(Rollback),
+    /// Returns the canary to the stable version. From here on feature level 14.
+    ReleaseCanary,
+    /// As `ReleaseCanary`, for a canary that is lost. It counts towards the limit of canaries.
+    DropCanary,
+}
+
+impl RegistryChange {
+    /// Returns the feature level that this change needs.
+    pub(crate) fn features(&self) -> u32 {
+        match self {
+            RegistryChange::Advance(
+                _,
+                RolloutStep::ReleaseCanary
+                | RolloutStep::DropCanary
+                | RolloutStep::Abort(Rollback { cause: RollbackCause::TimedOut, .. }),
+            ) => features::CLUSTER_ID,
+            _ => features::MODEL_REGISTRY,
+        }
+    }
 }
 
 /// Why the registry refused a command. The numbers are sent between nodes.

@@ -5,12 +5,16 @@
 //!      └───────────┴───────────┴───────────┴────────► RolledBack
 //! ```
 //!
-//! A rollout that reverts another goes from `Fetching` straight to `Switching`.
+//! A rollout that reverts another goes from `Fetching` straight to `Switching`. One that would leave
+//! no worker on the stable version has no canary: it pauses, and later begins again with `Probing`.
 
 use super::VersionId;
+use crate::features;
 use crate::job::{ArtifactRef, JobId};
+use crate::limits::SOAK_S_MAX;
 use crate::reply::LogIndex;
 use crate::roster::NodeId;
+use crate::state::State;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -123,6 +127,7 @@ pub struct Rollback {
 
 /// The kind of reason for a rollback. The numbers are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum RollbackCause {
     /// An operator asked for it.
     Requested = 1,
@@ -138,6 +143,8 @@ pub enum RollbackCause {
     JobsFailed = 6,
     /// Several canaries stopped responding.
     CanariesLost = 7,
+    /// A phase passed its deadline. Needs feature level 14.
+    TimedOut = 8,
 }
 
 impl Rollout {
@@ -152,6 +159,52 @@ impl Rollout {
     }
 }
 
+impl State {
+    /// Whether more than one node has an image engine, be it down or drained.
+    pub fn has_several_workers(&self) -> bool {
+        self.registry.nodes.len() > 1
+    }
+
+    /// Walks the responsive workers that serve the stable version and are not to load a candidate.
+    pub fn stable_workers(&self) -> impl Iterator<Item = NodeId> {
+        let switched = self.registry.rollout_in_progress().map(|rollout| &rollout.switched);
+        self.registry.nodes.keys().copied().filter(move |id| {
+            switched.is_none_or(|switched| !switched.contains(id))
+                && self.node(*id).is_some_and(|node| node.is_open() && node.slots > 0)
+                && self.has_eligible_version(*id)
+                && !self.regions.unresponsive.contains(id)
+        })
+    }
+
+    /// Whether the rollout lacks a canary, because no second worker serves the stable version.
+    pub fn is_rollout_paused(&self) -> bool {
+        let needs_canary = |rollout: &Rollout| match rollout.phase {
+            RolloutPhase::Fetching => !rollout.plan.reverts,
+            RolloutPhase::Canary => rollout.canary.is_none() && rollout.plan.share_percent > 0,
+            _ => false,
+        };
+        self.registry.rollout.as_ref().is_some_and(needs_canary)
+            && self.has_several_workers()
+            && self.stable_workers().nth(1).is_none()
+    }
+
+    /// Returns how long the rollout's phase is planned to take, and when it times out, in seconds
+    /// from its start. `None` without a rollout in progress, and below feature level 14.
+    pub fn rollout_phase_limits_s(&self) -> Option<(u64, u64)> {
+        let rollout = self.registry.rollout_in_progress()?;
+        let timeout_s = self.settings.models_phase_timeout_s();
+        let (planned_s, timeouts) = match rollout.phase {
+            RolloutPhase::Canary if rollout.plan.manual => (SOAK_S_MAX, 1),
+            RolloutPhase::Canary => (rollout.plan.soak_s, 1),
+            // Each switched node extends it, so that one stuck node does not use the others' time.
+            RolloutPhase::Switching => (0, rollout.switched.len().max(1) as u64),
+            _ => (0, 1),
+        };
+        let deadline_s = u64::from(planned_s) + timeouts * timeout_s;
+        (self.features.0 >= features::CLUSTER_ID).then_some((deadline_s - timeout_s, deadline_s))
+    }
+}
+
 impl RollbackCause {
     /// Returns a stable word for logs and metrics.
     pub fn code(self) -> &'static str {
@@ -163,6 +216,7 @@ impl RollbackCause {
             RollbackCause::Slower => "slower",
             RollbackCause::JobsFailed => "jobs_failed",
             RollbackCause::CanariesLost => "canaries_lost",
+            RollbackCause::TimedOut => "timed_out",
         }
     }
 }

@@ -58,7 +58,10 @@ fn check_step(step: &RolloutStep) -> Result<(), Refusal> {
                 _ => Err(invalid("media_type", PROBE_MEDIA_TYPE, "another")),
             })
         }
-        RolloutStep::Promote | RolloutStep::Finish => Ok(()),
+        RolloutStep::Promote
+        | RolloutStep::Finish
+        | RolloutStep::ReleaseCanary
+        | RolloutStep::DropCanary => Ok(()),
         RolloutStep::Abort(rollback) => {
             rollback.node.map_or(Ok(()), |node| check_node("node", node))?;
             length("detail", rollback.detail.len(), 0..=ERROR_BYTES_MAX)

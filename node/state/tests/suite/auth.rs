@@ -1,6 +1,6 @@
 //! API keys and anonymous access.
 
-use atelier_state::auth::{Anonymous, ApiKey, AuthChange, Role};
+use atelier_state::auth::{Anonymous, ApiKey, AuthChange, Caller, Role};
 use atelier_state::command::{ChangeAuth, RaiseFeatures};
 use atelier_state::{Author, Command, Digest, LogIndex, Refusal, Reply, State, features};
 
@@ -47,6 +47,28 @@ fn a_closed_cluster_always_has_a_permanent_admin_key() {
     apply(&mut state, AuthChange::Create(key(4, "next", Role::Admin)));
     assert_eq!(apply(&mut state, AuthChange::Revoke(3)), Reply::Done);
     assert!(state.auth().key_named("root").is_none());
+}
+
+#[test]
+fn a_write_is_refused_if_its_caller_has_lost_access_before_it_is_applied() {
+    let mut state = at_level(features::CLUSTER_ID);
+    apply(&mut state, AuthChange::Create(key(1, "root", Role::Admin)));
+    apply(&mut state, AuthChange::Create(key(2, "former", Role::Admin)));
+    apply(&mut state, AuthChange::Revoke(2));
+    apply(&mut state, AuthChange::SetAnonymous(Anonymous::None));
+    let revoked = Reply::Refused(Refusal::AccessRevoked);
+    for (caller, reply) in [
+        (Caller::Key(2), revoked.clone()),
+        (Caller::Anonymous(Anonymous::Admin), revoked),
+        (Caller::Key(1), Reply::Done),
+    ] {
+        let change = AuthChange::Create(key(3, "new", Role::Admin));
+        let create =
+            Command::ChangeAuth(Box::new(ChangeAuth { change, author: Author::default() }));
+        let index = LogIndex(state.applied().0 + 1);
+        assert_eq!(state.apply(index, &Command::OnBehalfOf(caller, Box::new(create))), reply);
+        assert_eq!(state.auth().key_named("new").is_some(), reply == Reply::Done);
+    }
 }
 
 #[test]

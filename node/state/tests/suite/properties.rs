@@ -274,7 +274,12 @@ impl Op {
             }
             Op::Fail(job, token, error, permanent) => {
                 let token = token.of(state, job);
-                Command::Fail(Fail { job, token, error, permanent, finished_ms: 7 })
+                let fail = Fail { job, token, error, permanent, finished_ms: 7 };
+                if job.0 % 3 == 0 {
+                    Command::fail_external(fail, state)
+                } else {
+                    Command::Fail(fail)
+                }
             }
             Op::Revoke(job, token) => {
                 let token = token.of(state, job);

@@ -1,7 +1,7 @@
-//! Downloads files into a model store that no node is using.
+//! Downloads files into a model store.
 
 use super::layout::{Piece, VERSIONS, damaged, decode_version, get, read_outline, version_name};
-use super::{BucketError, PIECES_IN_FLIGHT, files_in_use};
+use super::{BucketError, PIECES_IN_FLIGHT, files_in_use, lora_files};
 use crate::archive::url;
 use crate::models::partial::{Partial, PieceError};
 use crate::models::store::Store;
@@ -39,6 +39,18 @@ pub async fn download(
         Some(active) => link(&store, active.manifest.clone()).await.map(Some),
         None => Ok(None),
     }
+}
+
+/// Like [`download`], for the LoRAs alone.
+///
+/// # Errors
+/// As [`download`].
+pub async fn download_loras(
+    bucket: &dyn BlobStore,
+    state: &State,
+    models_dir: &Path,
+) -> Result<(), BucketError> {
+    download_files(bucket, &open(models_dir), lora_files(state), |_, _| {}).await
 }
 
 /// Like [`download`], for one version.
@@ -103,21 +115,36 @@ async fn download_files(
 ) -> Result<(), BucketError> {
     let files = store.prepare(files).await?;
     let (mut done, total) = (0, files.iter().map(|blob| blob.bytes).sum());
+    // One lost file must not cost the others.
+    let mut result = Ok(());
     for blob in files {
-        let outline = read_outline(bucket, blob).await?;
-        let partial = store.begin(blob, outline.clone()).await;
-        let partial = partial.map_err(|error| store.write_error(&error))?;
-        let missing: BTreeSet<u32> = partial.missing().into_iter().collect();
-        let mut pieces = Piece::all(blob);
-        pieces.retain(|piece| piece.chunks().any(|chunk| missing.contains(&chunk)));
-        let mut downloads = stream::iter(pieces)
-            .map(|piece| download_piece(bucket, store, &partial, &outline, piece))
-            .buffer_unordered(PIECES_IN_FLIGHT);
-        while let Some(downloaded) = downloads.next().await {
-            downloaded?;
-            progress(done + partial.bytes(), total);
+        match download_file(bucket, store, blob, |bytes| progress(done + bytes, total)).await {
+            Err(error @ (BucketError::Storage(_) | BucketError::Local(_))) => return Err(error),
+            downloaded => result = result.and(downloaded),
         }
         done += blob.bytes;
+    }
+    result
+}
+
+pub(in crate::models) async fn download_file(
+    bucket: &dyn BlobStore,
+    store: &Arc<Store>,
+    blob: Blob,
+    mut progress: impl FnMut(u64),
+) -> Result<(), BucketError> {
+    let outline = read_outline(bucket, blob).await?;
+    let partial = store.begin(blob, outline.clone()).await;
+    let partial = partial.map_err(|error| store.write_error(&error))?;
+    let missing: BTreeSet<u32> = partial.missing().into_iter().collect();
+    let mut pieces = Piece::all(blob);
+    pieces.retain(|piece| piece.chunks().any(|chunk| missing.contains(&chunk)));
+    let mut downloads = stream::iter(pieces)
+        .map(|piece| download_piece(bucket, store, &partial, &outline, piece))
+        .buffer_unordered(PIECES_IN_FLIGHT);
+    while let Some(downloaded) = downloads.next().await {
+        downloaded?;
+        progress(partial.bytes());
     }
     Ok(())
 }

@@ -3,8 +3,8 @@
 use super::layout::{Listing, Piece, done_name, encode_done, encode_version, version_name};
 use super::verify::inspect;
 use super::{BucketError, PIECES_IN_FLIGHT, lora_files};
-use crate::models::Models;
 use crate::models::store::Store;
+use crate::models::{Models, blocking};
 use atelier_ports::blobs::BlobStore;
 use atelier_state::State;
 use atelier_state::registry::{Blob, Version};
@@ -21,7 +21,8 @@ pub struct Uploaded {
     pub bytes: u64,
 }
 
-/// Uploads what the bucket lacks of every version, named or not, and of every registered LoRA.
+/// Uploads what the bucket lacks of every version, named or not, of every registered LoRA, and of
+/// the LoRAs of unfinished jobs.
 ///
 /// A file that this node lacks is fetched from a peer first.
 ///
@@ -36,7 +37,36 @@ pub async fn upload(
     bucket: &dyn BlobStore,
     state: &State,
 ) -> Result<Uploaded, BucketError> {
-    synchronize(models, bucket, state, false).await
+    synchronize(models, bucket, state, &state.registry().versions, false).await
+}
+
+/// Like [`upload`], for the LoRAs alone.
+///
+/// # Errors
+/// As [`upload`].
+pub async fn upload_loras(
+    models: &Models,
+    bucket: &dyn BlobStore,
+    state: &State,
+) -> Result<Uploaded, BucketError> {
+    synchronize(models, bucket, state, &[], false).await
+}
+
+/// Counts the files that [`upload`] would have to upload.
+///
+/// # Errors
+/// The storage fails.
+pub async fn count_missing(bucket: &dyn BlobStore, state: &State) -> Result<usize, BucketError> {
+    let listing = Listing::read(bucket).await?;
+    let files = files_of(state, &state.registry().versions).await;
+    Ok(files.into_iter().filter(|blob| listing.size(&done_name(*blob)).is_none()).count())
+}
+
+async fn files_of(state: &State, versions: &[Version]) -> BTreeSet<Blob> {
+    let state = state.clone();
+    let mut files = blocking(move || lora_files(&state)).await;
+    files.extend(versions.iter().flat_map(|version| version.manifest.blobs()));
+    files
 }
 
 /// Like [`upload`], but also reads every file back and replaces its damaged objects.
@@ -48,18 +78,17 @@ pub async fn repair(
     bucket: &dyn BlobStore,
     state: &State,
 ) -> Result<Uploaded, BucketError> {
-    synchronize(models, bucket, state, true).await
+    synchronize(models, bucket, state, &state.registry().versions, true).await
 }
 
 async fn synchronize(
     models: &Models,
     bucket: &dyn BlobStore,
     state: &State,
+    versions: &[Version],
     read_back: bool,
 ) -> Result<Uploaded, BucketError> {
-    let versions = &state.registry().versions;
-    let files = versions.iter().flat_map(|version| version.manifest.blobs());
-    let files: BTreeSet<Blob> = files.chain(lora_files(state)).collect();
+    let files = files_of(state, versions).await;
     let listing = Listing::read(bucket).await?;
     let (mut uploaded, mut failed) = (Uploaded::default(), BTreeMap::new());
     for blob in files {

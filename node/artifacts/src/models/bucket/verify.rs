@@ -1,12 +1,13 @@
 //! Finds missing and damaged objects.
 
 use super::layout::{Listing, Piece, damaged, done_name, missing, read_outline};
-use super::{BucketError, PIECES_IN_FLIGHT, files_in_use};
+use super::{BucketError, PIECES_IN_FLIGHT, files_in_use, lora_files};
 use atelier_ports::blobs::BlobStore;
 use atelier_state::State;
 use atelier_state::registry::Blob;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
+use std::collections::BTreeSet;
 
 /// What is wrong with one stored file.
 pub(super) struct Defects {
@@ -26,8 +27,24 @@ pub async fn verify(
     state: &State,
     read_back: bool,
 ) -> Result<(), BucketError> {
+    verify_files(bucket, files_in_use(state), read_back).await
+}
+
+/// As [`verify`], for the content of the LoRAs alone.
+///
+/// # Errors
+/// As [`verify`].
+pub async fn verify_loras(bucket: &dyn BlobStore, state: &State) -> Result<(), BucketError> {
+    verify_files(bucket, lora_files(state), true).await
+}
+
+async fn verify_files(
+    bucket: &dyn BlobStore,
+    files: BTreeSet<Blob>,
+    read_back: bool,
+) -> Result<(), BucketError> {
     let listing = Listing::read(bucket).await?;
-    for blob in files_in_use(state) {
+    for blob in files {
         if let Some(defects) = inspect(bucket, &listing, blob, read_back).await? {
             return Err(defects.first);
         }

@@ -6,7 +6,6 @@ use super::*;
 use crate::{Restoration, RestoreTarget, restore_to};
 use age::secrecy::ExposeSecret;
 use age::x25519::Identity;
-use atelier_ports::blob_store::Shelf;
 use std::path::Path;
 
 fn at(url: &str) -> Selection<'_> {
@@ -81,6 +80,22 @@ async fn a_backup_that_lacks_an_image_says_so_and_is_restored_without_it() {
 }
 
 #[tokio::test]
+async fn a_restore_that_the_storage_interrupts_resumes() {
+    let site = Site::new();
+    site.world.draw(1, "one").await;
+    site.world.draw(2, "two").await;
+    site.back_up(false).await.expect("made");
+    let data = tempfile::tempdir().expect("a temporary directory");
+    site.bucket.image_reads_left.store(1, SeqCst);
+    restore(&site, at(ROOT), data.path()).await.expect_err("the second image is not read");
+    crate::check_whole(data.path()).expect_err("no node starts from it");
+    site.bucket.image_reads_left.store(1, SeqCst);
+    let restored = restore(&site, at(ROOT), data.path()).await.expect("only one is left");
+    assert_eq!(restored.contents.pictures.whole, 2);
+    crate::check_whole(data.path()).expect("it is finished");
+}
+
+#[tokio::test]
 async fn clusters_that_share_a_prefix_are_offered_as_choices() {
     let site = Site::new();
     let error = site.fetch(at(ROOT)).await.err().expect("empty").to_string();
@@ -89,9 +104,12 @@ async fn clusters_that_share_a_prefix_are_offered_as_choices() {
         site.node(cluster, 1, true).make(&mut Catalog::default(), false).await.expect("made");
     }
     let error = site.fetch(at(ROOT)).await.err().expect("ambiguous").to_string();
-    let choices: Vec<&str> = error.lines().skip(1).map(str::trim).collect();
-    assert_eq!(choices, [format!("{ROOT}/backups/a"), format!("{ROOT}/backups/ab")]);
-    assert_eq!(site.fetch(at(choices[0])).await.expect("chosen").head.cluster, "a");
+    let choices: Vec<&str> =
+        error.lines().map(str::trim).filter(|it| it.starts_with(ROOT)).collect();
+    assert_eq!(choices.len(), 2, "{error}");
+    for url in [choices[0], &format!("{ROOT}/backups/a")] {
+        assert_eq!(site.fetch(at(url)).await.expect("chosen").head.cluster, "a");
+    }
     let own = Selection { cluster: Some("ab"), ..at(ROOT) };
     assert_eq!(site.fetch(own).await.expect("chosen").head.cluster, "ab");
 }

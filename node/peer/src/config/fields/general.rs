@@ -46,7 +46,8 @@ pub(super) const FIELDS: &[Field] = &[
     text!(
         "join_through",
         "an address http://host:port, or nothing",
-        address_or_nothing,
+        // `[tls]` decides whether the connection is encrypted.
+        |text: &str| address_or_nothing(&text.replacen("https://", "http://", 1)),
         String::clone,
         join_through,
         "The gRPC URL of any node of the cluster to join. A node with an empty data directory\n\

@@ -83,8 +83,8 @@ pub(super) const FIELDS: &[Field] = &[
         "keys or instance",
         value_of(SOURCES),
         name_of(SOURCES),
-        "instance uses the EC2 instance's role instead of access keys. The metadata service is\n\
-         never contacted otherwise."
+        "instance uses the role of the EKS pod, ECS task or EC2 instance instead of access keys.\n\
+         The metadata service is never contacted otherwise."
     ),
 ];
 

@@ -24,6 +24,22 @@ const OPEN: &str = "/ /health /livez /readyz /startupz /entrancez /entrancez/act
     /v2/models/{model}/versions/{version}/ready /api/v1/auth/whoami \
     Check Watch ServerLive ServerReady ModelReady WhoAmI Join";
 
+/// What a `generate` key may use beyond [`OPEN`]: these RPCs, and the routes that begin so.
+const FOR_TENANTS: &str = "Submit SubmitBatch Await GetJob ListJobs CancelJob RetryJob KeepJob \
+    GetArtifact PutArtifact ModelInfer /api/v1/jobs /api/v1/events /api/v1/artifacts /v1/ /v2 \
+    /sdapi/ /internal/";
+/// What every role may read.
+const FOR_ALL: &str = "Status ListMembers GetModels ListLoras ServerMetadata ModelMetadata \
+    ServerReflectionInfo /openapi.json /api/v1/models /api/v1/loras";
+/// What a `view` key may read beyond that.
+const FOR_VIEWERS: &str = "QueueStats GetSettings SettingsHistory DigestAt Trail Examine \
+    ListBackups GetRegions /metrics /api/v1/cluster /api/v1/queue /api/v1/regions /api/v1/config \
+    /api/v1/config/history /api/v1/trail /api/v1/findings /sdapi/v1/memory";
+/// What an `operate` key may change beyond jobs. All else needs an admin or a node.
+const FOR_OPERATORS: &str = "TransferLeader TakeSnapshot PlaceMark SetSettings SetMember \
+    /api/v1/queue/pause /api/v1/queue/resume /api/v1/members/{node}/drain \
+    /api/v1/members/{node}/resume /api/v1/cluster/transfer-leader";
+
 /// The parts of `google.protobuf.FileDescriptorSet` that name RPCs.
 #[derive(Message)]
 struct Descriptors {
@@ -126,6 +142,21 @@ fn expectations(rule: Rule) -> Vec<(String, Option<u16>)> {
     let name = rule.route.split_once(' ').or(rule.route.rsplit_once('/')).expect("a route").1;
     let is_open = rule.permission == Permission::Open;
     assert!(!is_open || OPEN.split(' ').any(|open| open == name), "{} is open", rule.route);
+    let is_read = rule.route.starts_with("GET ") || rule.route.starts_with('/');
+    let is_in = |list: &str| list.split(' ').any(|it| it == name);
+    let is_below = |it: &str| it.starts_with('/') && name.starts_with(it);
+    let is_for_tenants =
+        is_in(FOR_TENANTS) || name == "Watch" || FOR_TENANTS.split(' ').any(is_below);
+    let describes_models =
+        is_for_tenants && rule.route.starts_with("GET ") && !name.starts_with("/api/");
+    let is_expected = match rule.permission {
+        Permission::Any => is_read && is_in(FOR_ALL) || describes_models,
+        Permission::Generate => is_for_tenants,
+        Permission::View => is_read && is_in(FOR_VIEWERS),
+        Permission::Operate => is_in(FOR_OPERATORS),
+        Permission::Open | Permission::Admin | Permission::Node => true,
+    };
+    assert!(is_expected, "{} needs only {:?}", rule.route, rule.permission);
     let allowed = match rule.permission {
         Permission::Open | Permission::Any => "generate view operate admin",
         Permission::Generate => "generate operate admin",

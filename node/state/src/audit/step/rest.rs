@@ -29,6 +29,7 @@ pub(super) fn is_same(before: &State, after: &State) -> bool {
         && before.registry == after.registry
         && before.regions == after.regions
         && before.auth == after.auth
+        && before.cluster == after.cluster
 }
 
 /// Finds the tenants whose finish tags changed: before and after, zeros for one that is not there.
@@ -218,6 +219,11 @@ impl Step<'_> {
         ensure(may_authorize || before.auth == after.auth, Invariant::S8, || {
             format!("the access policy changed by {:?}", self.command)
         })?;
+        let may_report = matches!(self.command, Command::ChangeCluster(_) | Command::RemoveNode(_));
+        let keeps_id = [0, after.cluster.id].contains(&before.cluster.id);
+        ensure(keeps_id && (may_report || before.cluster == after.cluster), Invariant::S8, || {
+            format!("the cluster's id or storage changed by {:?}", self.command)
+        })?;
         let may_act = may_set
             || may_authorize
             || may_switch
@@ -280,7 +286,10 @@ impl Step<'_> {
                 is_noted && last.is_some_and(|it| it.act == note.act && it.author == note.author)
             }
             // `audit::check` covers what it leaves behind.
-            Command::ChangeRegistry(_) | Command::ChangeRegions(_) | Command::ChangeAuth(_) => true,
+            Command::ChangeRegistry(_)
+            | Command::ChangeRegions(_)
+            | Command::ChangeAuth(_)
+            | Command::ChangeCluster(_) => true,
             _ => false,
         }
     }

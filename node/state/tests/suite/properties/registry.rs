@@ -124,5 +124,6 @@ fn rollout_step() -> impl Strategy<Value = RolloutStep> {
         3 => node().prop_map(RolloutStep::Switch),
         2 => Just(RolloutStep::Finish),
         1 => Just(abort()),
+        1 => select(vec![RolloutStep::ReleaseCanary, RolloutStep::DropCanary]),
     ]
 }

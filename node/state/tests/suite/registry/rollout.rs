@@ -6,7 +6,7 @@ use atelier_state::registry::RegistryRefusal::{WrongPhase, WrongVersion};
 use atelier_state::registry::{
     RegistryChange, RollbackCause, RolloutPhase, RolloutPlan, RolloutStep, STRIKES_MAX,
 };
-use atelier_state::{NodeId, Phase};
+use atelier_state::{Command, Fail, JobId, NodeId, Phase};
 
 fn cause(rig: &Rig) -> Option<RollbackCause> {
     rig.rollout().rollback.as_ref().map(|rollback| rollback.cause)
@@ -75,11 +75,30 @@ fn canary_gets_its_share_of_the_leases() {
 }
 
 #[test]
-fn canary_exceeds_its_share_only_if_no_other_node_can_serve() {
+fn canary_does_not_exceed_its_share_if_no_other_node_can_serve() {
     let mut rig = Rig::canary(0);
     (1..=6).for_each(|job| rig.run(&format!("submit j{job}")));
     assert_eq!(rig.placed(&[1, CANARY]), [(1, 1), (2, 1), (3, 1), (4, 1)]);
-    assert_eq!(rig.placed(&[CANARY]).len(), 4);
+    assert_eq!(rig.placed(&[CANARY]), []);
+}
+
+#[test]
+fn failure_that_the_client_caused_is_not_charged_to_the_candidate() {
+    let mut rig = Rig::canary(100);
+    rig.run("raise 14");
+    for job in 1..=u128::from(STRIKES_MAX) {
+        rig.run(&format!("submit j{job} attempts=1"));
+        rig.run(&format!("assign j{job} n{CANARY}"));
+        let (token, error) = (rig.job(job).last_token.expect("leased"), "too long".to_owned());
+        let fail = Fail { job: JobId(job), token, error, permanent: false, finished_ms: 1 };
+        rig.apply(&Command::fail_external(fail, &rig.state));
+        assert_eq!(rig.job(job).phase, Phase::Failed);
+    }
+    let rollout = rig.rollout();
+    assert_eq!(
+        (rollout.phase, rollout.strikes, rollout.failed.len()),
+        (RolloutPhase::Canary, 0, 0)
+    );
 }
 
 #[test]

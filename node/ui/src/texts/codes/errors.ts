@@ -3,7 +3,8 @@
 export const errors: Record<string, string> = {
   // Authentication and permissions.
   api_key_required: "此请求需要 API 密钥；请提供密钥",
-  api_key_invalid: "API 密钥错误或已被吊销；请检查密钥，或向管理员申请新密钥",
+  api_key_invalid: "API 密钥错误、已被吊销，或晚于集群恢复所用的备份；请向管理员申请新密钥，或运行 `atelier auth recover`",
+  access_revoked: "调用方的访问权限在更改提交前已被吊销；请使用有效的 API 密钥",
   api_key_expired: "API 密钥已过期；请向管理员申请新密钥",
   signature_invalid: "链接的签名错误或已过期；请重新读取任务以获取新链接",
   node_credential_invalid: "此请求需要集群令牌；请在每个节点上设置相同的 cluster_token",
@@ -90,6 +91,7 @@ export const errors: Record<string, string> = {
   artifact_not_found: "没有节点存有 {digest}",
   image_lost: "图片 {digest} 已丢失：没有节点存有副本；请重试其任务以重新生成",
   archived_image_unreadable: "无法读取已归档的图片 {digest}：{reason}",
+  disk_reserve_reached: "此节点的磁盘即将写满，剩余空间已为日志预留；请释放空间或使用其他节点",
   image_store_full:
     "此节点的图片存储已满（{used_mb} / {limit_mb} MB），且没有可清除的已归档或已过期图片；请调高 jobs.image_store_mb_max，或等待任务归档或清除",
   artifact_unavailable: "可访问的节点都没有 {digest}；有 {unresponsive} 个节点没有响应",
@@ -142,6 +144,7 @@ export const errors: Record<string, string> = {
   rollout_in_progress: "已有发布正在进行；请等待其结束，或用 `atelier model rollback` 中止",
   rollout_with_mixed_versions:
     "发布要求所有节点使用同一版本；请先运行 `atelier config set models.allow_mixed=false`",
+  rollout_needs_jobs: "份额为 0 时候选版本不会获得任务，但 models.canary_jobs_min 为 {count}；请提高份额或手动晋升",
   rollout_disk_fault: "节点 {node} 无法存储此版本（{reason}）；请释放该节点的磁盘空间后重试",
   rollout_none: "还没有进行过发布；可用 `atelier model rollout NAME` 开始",
   rollout_not_current: "发布 {number} 不是最新的一次，最新的是 {current}；请查看最新状态后重试",

@@ -44,6 +44,7 @@ export const findings: Record<string, string> = {
     "{address} 是集群“{found_cluster}”的节点 {found_node}，应为集群“{cluster}”的节点 {node}",
   fix_clock: "请在两台机器上运行时间同步服务，例如 chrony",
   fix_unreachable: "请检查其进程是否在运行，以及本机能否访问其 gRPC 端口",
+  fix_cluster_token: "请在每个节点上设置相同的 cluster_token，并重启修改过的节点",
   fix_connection_dropped: "它片刻前还有响应：请检查它是否已重启，或网络是否不稳定",
   fix_advertise: "请更正该节点的 listen.advertise",
   fix_wrong_process: "请更正 listen.advertise，或在该地址启动正确的节点",
@@ -60,6 +61,9 @@ export const findings: Record<string, string> = {
     "此节点正在拒绝新任务：请调高 jobs.image_store_mb_max、缩短任务保留时间，或检查保留的结果是否正常归档",
   disk_free: "剩余 {gib} GiB",
   disk_unreadable: "无法获知剩余空间：{reason}",
+  disk_at_reserve: "该节点不再存储图片，因为磁盘的剩余空间已为日志预留",
+  path_hangs: "{path} 没有响应",
+  fix_mount: "请检查该目录所在的磁盘或挂载点及其服务器",
   fix_slow_disk: "每次写入都要等待 fsync：请换用更快或负载更低的磁盘",
   fix_disk_error: "请检查磁盘是否已满、只读或有故障；可查看 `dmesg`",
   fix_disk_space: "请腾出空间，或迁移数据目录；磁盘写满后节点会停止参与",
@@ -68,6 +72,7 @@ export const findings: Record<string, string> = {
   certificate_expires: "{setting} 将在 {days} 天后过期",
   certificate_expired: "{setting} 已过期",
   certificate_reload_failed: "未能加载更改后的文件：{reason}",
+  certificate_rejected: "其他节点会拒绝该证书：{reason}",
   fix_renew_certificate: "请用新证书替换该文件；节点会在几秒内重新加载",
   fix_certificate_files: "请更正这些文件；在此之前节点仍使用原来的证书",
 
@@ -88,6 +93,13 @@ export const findings: Record<string, string> = {
   backup_attempt_failed: "最近一次备份失败：{reason}",
   backup_incomplete: "其中缺少 {count} 张图片",
   backup_lacks_model_files: "其中缺少 {count} 个模型文件",
+  backup_prune_failed: "无法删除 {directory} 中的旧备份：{reason}",
+  backup_of_other_cluster: "另一个同名集群存有备份，最新的位于 {place}",
+  backup_versions_kept: "{directory} 会把已删除的备份保留为旧版本，且没有生命周期规则使其过期",
+  fix_backup_prune: "请允许该节点删除备份，然后运行 `atelier cluster backup`；在此之前备份占用的空间会不断增加",
+  fix_backup_other_cluster:
+    "如果这些节点丢失了磁盘：请停止它们，清空其数据目录，并在其中一个节点上运行 `atelierd restore --config FILE --from {place}`；否则请把那些备份移到别处",
+  fix_backup_versions: "请添加使非当前版本过期的生命周期规则，或允许此密钥读取该规则",
   fix_backup_storage:
     "请检查存储桶的端点、凭据和剩余空间；节点会自动重试，`atelier cluster backup` 可立即重试",
   fix_backup_directory:
@@ -138,7 +150,7 @@ export const findings: Record<string, string> = {
   fix_version_pinned: "请等待节点获取并加载当前版本；可用 `atelier model status` 查看进度",
   fix_model_disk:
     "请释放此节点的磁盘空间，或用 `atelier model remove` 移除一个版本；节点会持续重试",
-  fix_model_source: "请启动存有这些文件的节点，或用 `atelier model add` 重新上传；节点会持续重试",
+  fix_model_source: "请启动存有这些文件的节点，检查对象存储中是否有这些文件，或用 `atelier model add` 重新上传；节点会持续重试",
 
   // Rollouts.
   rollout_fetching: "各节点正在获取 {version}",
@@ -146,6 +158,10 @@ export const findings: Record<string, string> = {
   rollout_canary: "金丝雀节点正用 {version} 处理 {share}% 的任务",
   rollout_awaits_promotion: "{version} 正在金丝雀节点上运行，等待 `atelier model promote`",
   rollout_switching: "各节点正在切换到 {version}",
+  rollout_paused: "{version} 的发布已暂停，因为只有一个工作节点在运行稳定版本",
+  rollout_overdue: "此阶段已超时，发布将在 {minutes} 分钟后回滚",
+  fix_rollout_paused: "请启动或恢复第二个工作节点，或运行 `atelier model rollback`",
+  fix_rollout_overdue: "`atelier model status` 会显示它在等待什么；期限由 models.phase_timeout_s 设置",
   rollout_was_rolled_back: "{version} 的发布已回滚",
   rollback_requested: "由管理员发起",
   rollback_disk_full: "有节点无法存储该版本",
@@ -154,6 +170,7 @@ export const findings: Record<string, string> = {
   rollback_slower: "该版本比稳定版本慢得多",
   rollback_jobs_failed: "有任务在该版本上失败",
   rollback_canaries_lost: "多个金丝雀节点停止响应",
+  rollback_timed_out: "某个阶段超过了期限",
   rollback_detail: "详情：{detail}",
   fix_rollback: "稳定版本仍是当前版本；请排除原因后再次运行 `atelier model rollout NAME`",
 };

@@ -1,0 +1,62 @@
+//! Keeps images out of the disk space that the log needs, and off witnesses.
+//!
+//! A node whose log cannot be written loses its vote, which is worse than one copy fewer.
+
+use super::Artifacts;
+use atelier_ports::blob_store::ShelfError;
+use atelier_state::job::Digest;
+use bytes::Bytes;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// Left free for the log, besides the space for snapshots; a quarter of the disk if that is less.
+const RESERVE_BYTES_MAX: u64 = 512 << 20;
+/// Between two looks at the free space.
+const CHECK_EVERY: Duration = Duration::from_secs(2);
+
+impl Artifacts {
+    /// Whether the disk has no space for images beyond the log's reserve. Reads no disk.
+    pub fn is_at_reserve(&self) -> bool {
+        self.is_at_reserve.load(Ordering::Relaxed) && !self.is_witness()
+    }
+
+    pub(crate) fn is_witness(&self) -> bool {
+        let node = self.parts.status.borrow().node;
+        self.parts.view.borrow().state.node(node).is_some_and(|node| node.witness)
+    }
+
+    /// Stores an artifact on this node, unless it is a witness or lacks the space.
+    pub(crate) async fn store(&self, digest: Digest, bytes: Bytes) -> Result<(), ShelfError> {
+        let shelf = &self.parts.shelf;
+        let error = if self.is_witness() {
+            "a witness stores no images"
+        } else if self.spare_bytes().await.is_some_and(|spare| spare < bytes.len() as u64)
+            && shelf.length(digest).await?.is_none()
+        {
+            "the rest of its disk is reserved for the log"
+        } else {
+            return shelf.put(digest, bytes).await;
+        };
+        let what = format!("node {} cannot store an image", self.parts.status.borrow().node);
+        Err(ShelfError::Medium { what, error: error.to_owned() })
+    }
+
+    /// Keeps [`Artifacts::is_at_reserve`] up to date. Never returns.
+    pub(crate) async fn watch_space(&self) {
+        while let Some(spare) = self.spare_bytes().await {
+            // Less than this holds no image of a real model.
+            self.is_at_reserve.store(spare < 4 << 20, Ordering::Relaxed);
+            self.parts.clock.sleep(CHECK_EVERY).await;
+        }
+        self.is_at_reserve.store(false, Ordering::Relaxed);
+        std::future::pending().await
+    }
+
+    async fn spare_bytes(&self) -> Option<u64> {
+        let (free, total) = self.parts.shelf.space().await?;
+        let state = self.parts.view.borrow().state.clone();
+        // A new snapshot is written before the old one is deleted.
+        let snapshots = 2 * (state.unfinished_bytes() + state.ended_bytes());
+        Some(free.saturating_sub(RESERVE_BYTES_MAX.min(total / 4) + snapshots))
+    }
+}

@@ -1,0 +1,34 @@
+//! Keeps a node whose storage settings differ from the cluster's from writing backups or results.
+//!
+//! The other nodes could not read what it wrote elsewhere, and a backup without the cluster's
+//! recipients would expose prompts. Another node then takes over the work.
+
+use crate::BackupSettings;
+use atelier_ports::blobs::BlobStore;
+use atelier_state::{NodeId, State};
+
+pub(crate) fn check_location(
+    state: &State,
+    node: NodeId,
+    store: &dyn BlobStore,
+) -> Result<(), String> {
+    refuse("storage.url", state.cluster().other_location(node, store.location()))
+}
+
+pub(crate) fn check_encryption(
+    state: &State,
+    node: NodeId,
+    settings: &BackupSettings,
+) -> Result<(), String> {
+    let other = state.cluster().other_encryption(node, &settings.recipients.fingerprint());
+    refuse("backup.recipients", other)
+}
+
+fn refuse(key: &str, other: Option<NodeId>) -> Result<(), String> {
+    other.map_or(Ok(()), |other| {
+        Err(format!(
+            "this node writes nothing, because its {key} differs from that of node {other}; give \
+             every node the same {key}, and restart the nodes that you change"
+        ))
+    })
+}

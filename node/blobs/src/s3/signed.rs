@@ -1,0 +1,144 @@
+//! The requests that `object_store` cannot make, sent with its signer, keys and HTTP client.
+//!
+//! It sends no `Content-MD5`, which Object Lock requires and every S3 service accepts. It also fails
+//! a whole listing for one foreign name that is not a valid path, such as `a//b`.
+
+use super::within;
+use crate::names::Failure;
+use crate::s3_errors::{element, failure, failure_of_connection, failure_of_response};
+use atelier_ports::blobs::BlobFault;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use md5::{Digest, Md5};
+use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
+use object_store::client::{HttpClient, HttpRequest, HttpResponse};
+use reqwest::Method;
+use reqwest::header::{CONTENT_LENGTH, HeaderValue};
+use serde::Deserialize;
+use std::time::Duration;
+
+/// The client of one bucket.
+#[derive(Clone)]
+pub(super) struct Signed {
+    pub(super) http: HttpClient,
+    pub(super) credentials: AwsCredentialProvider,
+    pub(super) region: String,
+    /// The bucket's URL, without a final `/`.
+    pub(super) url: String,
+}
+
+/// A listing, or one page of it.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Listing {
+    #[serde(default)]
+    pub(super) contents: Vec<Object>,
+    #[serde(default)]
+    pub(super) common_prefixes: Vec<Folder>,
+    /// Required, so that a web server's page is not taken for an empty bucket.
+    is_truncated: bool,
+    next_continuation_token: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Object {
+    pub(super) key: String,
+    pub(super) size: u64,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Folder {
+    pub(super) prefix: String,
+}
+
+impl Signed {
+    /// Stores an object, and returns whether the bucket gave it a version.
+    pub(super) async fn put(&self, key: &str, bytes: Bytes) -> Result<bool, Failure> {
+        let md5 = STANDARD.encode(Md5::digest(&bytes));
+        let (length, mut request) = (bytes.len(), HttpRequest::new(bytes.into()));
+        *request.method_mut() = Method::PUT;
+        let headers = request.headers_mut();
+        headers.insert(CONTENT_LENGTH, length.into());
+        headers.insert("content-md5", HeaderValue::try_from(md5).expect("base64 is a valid value"));
+        let response = self.send(request, &encode(key, "/")).await?;
+        Ok(response.headers().get("x-amz-version-id").is_some_and(|version| version != "null"))
+    }
+
+    /// Lists the keys that begin with `prefix`. With `is_shallow`, deeper ones are given as folders.
+    pub(super) async fn list(
+        &self,
+        prefix: &str,
+        is_shallow: bool,
+        page_timeout: Duration,
+    ) -> Result<Listing, Failure> {
+        let delimiter = if is_shallow { "&delimiter=%2F" } else { "" };
+        let first = format!("?list-type=2&prefix={}{delimiter}", encode(prefix, ""));
+        let (mut all, mut query) = (Listing::default(), first.clone());
+        loop {
+            let xml = within(page_timeout, self.get(&query)).await??;
+            let invalid = |why| (BlobFault::Other, format!("the listing is invalid: {why}"));
+            let page: Listing =
+                quick_xml::de::from_str(&xml).map_err(|error| invalid(error.to_string()))?;
+            all.contents.extend(page.contents);
+            all.common_prefixes.extend(page.common_prefixes);
+            if !page.is_truncated {
+                return Ok(all);
+            }
+            let token = page.next_continuation_token.filter(|token| !token.is_empty());
+            let token = token.ok_or_else(|| invalid("it has no continuation token".to_owned()))?;
+            query = format!("{first}&continuation-token={}", encode(&token, ""));
+        }
+    }
+
+    /// Whether a lifecycle rule expires the old versions of the keys that begin with `prefix`.
+    pub(super) async fn expires_versions(&self, prefix: &str) -> Result<bool, Failure> {
+        let applies = |rule: &str| {
+            element(rule, "Status") == Some("Enabled")
+                && rule.contains("<NoncurrentVersionExpiration>")
+                && prefix.starts_with(element(rule, "Prefix").unwrap_or_default())
+        };
+        Ok(self.get("?lifecycle=").await?.split("<Rule>").any(applies))
+    }
+
+    async fn get(&self, query: &str) -> Result<String, Failure> {
+        text_of(self.send(HttpRequest::new(Bytes::new().into()), query).await?).await
+    }
+
+    async fn send(&self, mut request: HttpRequest, rest: &str) -> Result<HttpResponse, Failure> {
+        let uri = format!("{}/{rest}", self.url).parse();
+        *request.uri_mut() =
+            uri.map_err(|_| (BlobFault::Other, "the name is too long".to_owned()))?;
+        let keys = self.credentials.get_credential().await.map_err(|error| failure(&error))?;
+        let signed =
+            AwsAuthorizer::new(&keys, "s3", &self.region).try_authorize(&mut request, None);
+        signed.map_err(|error| failure(&error))?;
+        let response = self.http.execute(request).await;
+        let response = response.map_err(|error| failure_of_connection(&error))?;
+        match response.status() {
+            status if status.is_success() => Ok(response),
+            status => {
+                Err(failure_of_response(status, &text_of(response).await.unwrap_or_default()))
+            }
+        }
+    }
+}
+
+async fn text_of(response: HttpResponse) -> Result<String, Failure> {
+    let body = response.into_body().bytes().await.map_err(|error| failure_of_connection(&error))?;
+    Ok(String::from_utf8_lossy(&body).into_owned())
+}
+
+/// Percent-encodes all but the unreserved characters and `also`, as Signature Version 4 requires.
+fn encode(text: &str, also: &str) -> String {
+    let is_plain = |byte: u8| {
+        byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) || also.as_bytes().contains(&byte)
+    };
+    let encode = |byte: u8| match is_plain(byte) {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    };
+    text.bytes().map(encode).collect()
+}

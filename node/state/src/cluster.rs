@@ -1,0 +1,93 @@
+//! The cluster's id, and the object storage that each node writes to.
+//!
+//! A name does not identify a cluster: nodes that start on empty disks found another one with the
+//! same name. Stored data is therefore named by the id, and only nodes that agree write it.
+
+use crate::reply::LogIndex;
+use crate::roster::NodeId;
+use crate::state::State;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// What the cluster knows about itself. Empty below feature level 14.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Cluster {
+    /// Random, and set once; 0 until then. A restore keeps it.
+    pub id: u64,
+    /// For a cluster that ran without an id: the entry that gave it one. Backups without an id
+    /// that end before this entry are its own. 0 for a cluster that always had an id.
+    pub upgraded_at: LogIndex,
+    /// The nodes that have object storage.
+    pub storage: BTreeMap<NodeId, StorageReport>,
+}
+
+/// How a node uses object storage.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StorageReport {
+    /// The storage's URL.
+    pub location: String,
+    /// Names the keys that it encrypts backups to; empty for none. `None` if it makes no backups.
+    pub encryption: Option<String>,
+}
+
+/// One change of [`Cluster`]. Each is safe to repeat.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ClusterChange {
+    /// Sets the id, unless there is one.
+    Identify {
+        /// Not 0.
+        id: u64,
+        /// Whether the cluster may have made backups without an id.
+        is_upgraded: bool,
+    },
+    /// Records a node's storage; `None` if it has none.
+    ReportStorage(NodeId, Option<StorageReport>),
+}
+
+impl StorageReport {
+    /// Creates a report.
+    pub fn new(location: String, encryption: Option<String>) -> StorageReport {
+        StorageReport { location, encryption }
+    }
+}
+
+impl Cluster {
+    /// Returns a node whose storage prevails over the one at `location`, which `node` has.
+    ///
+    /// The most common location prevails, and among equals that of the lowest node id.
+    pub fn other_location(&self, node: NodeId, location: &str) -> Option<NodeId> {
+        let reports = self.storage.iter().map(|(node, it)| (*node, it.location.as_str()));
+        prevailing(reports.collect(), (node, location))
+    }
+
+    /// As [`Cluster::other_location`], for backup encryption. Any keys prevail over none.
+    pub fn other_encryption(&self, node: NodeId, encryption: &str) -> Option<NodeId> {
+        let all = self.storage.iter().filter_map(|(id, it)| Some((*id, it.encryption.as_deref()?)));
+        let others: BTreeMap<NodeId, &str> =
+            all.filter(|(id, keys)| *id != node && !keys.is_empty()).collect();
+        match encryption {
+            "" => others.into_keys().next(),
+            _ => prevailing(others, (node, encryption)),
+        }
+    }
+}
+
+fn prevailing<'a>(
+    mut values: BTreeMap<NodeId, &'a str>,
+    (node, own): (NodeId, &'a str),
+) -> Option<NodeId> {
+    values.insert(node, own);
+    let count = |wanted: &str| values.values().filter(|value| **value == wanted).count();
+    let (first, common) = values.iter().max_by_key(|(node, it)| (count(it), Reverse(**node)))?;
+    (*common != own).then_some(*first)
+}
+
+impl State {
+    /// Returns the cluster's id and storage.
+    pub fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+}
