@@ -42,7 +42,7 @@ pub struct StoredBackup {
     pub images: u64,
     /// Of these, the images that it lacks.
     pub missing_images: u64,
-    /// The model and LoRA files that it lacks; 0 in a directory, which never holds any.
+    /// The model and LoRA files that it lacks. A directory holds only LoRAs, and counts at most 1.
     pub missing_model_files: u64,
     /// Whether it needs an `age` identity.
     pub encrypted: bool,

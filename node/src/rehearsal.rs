@@ -57,7 +57,7 @@ impl Rehearsal {
     /// Replaces the backup's keys, and takes only the engine settings from `live`.
     pub(crate) fn new(backup: &mut Backup, live: &Config, directory: &Path) -> Result<Rehearsal> {
         let entropy = SystemEntropy::open().context("cannot open /dev/urandom")?;
-        let key = replace_keys(backup, &entropy, SystemClock::new().wall_ms())?;
+        let key = replace_keys(backup, true, &entropy, SystemClock::new().wall_ms())?;
         let bind = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("no free port");
         let (ports, mut token) = ([bind()?, bind()?], [0; 16]);
         entropy.fill(&mut token);

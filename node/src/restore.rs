@@ -66,7 +66,10 @@ pub(crate) fn run(arguments: &Restore) -> Result<ExitCode> {
     let (entropy, mut chance) =
         (SystemEntropy::open().context("cannot open /dev/urandom")?, [0; 4]);
     entropy.fill(&mut chance);
-    let key = if arguments.drop_keys { replace_keys(&mut backup, &entropy, now_ms)? } else { None };
+    // As `auth.admin_key` would at the first start, which a new key prevents.
+    let closes = !backup.state.auth().is_configured && config.auth.admin_key.is_some();
+    let key = arguments.drop_keys.then(|| replace_keys(&mut backup, closes, &entropy, now_ms));
+    let key = key.transpose()?.flatten();
     let restored = runtime.block_on(restore_all(&backup, &config, now_ms, chance));
     let Restoration { cluster, contents } = restored.map_err(|error| explain(error, &config))?;
     tell_contents(&contents);

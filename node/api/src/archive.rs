@@ -110,9 +110,11 @@ impl Gateway {
     ) -> Result<Option<Bytes>, Status> {
         let archive = self.archive.as_ref().filter(|_| identity.may(Permission::Generate));
         let Some(archive) = archive else { return Ok(None) };
-        if let Some(tenant) = identity.confined_to()
-            && !archive.has_image(image, tenant).await.map_err(not_read)?
-        {
+        let is_visible = match identity.confined_to() {
+            Some(tenant) => archive.has_image(image, tenant),
+            None => archive.owns_image(image),
+        };
+        if !is_visible.await.map_err(not_read)? {
             return Ok(None);
         }
         tokio::select! {

@@ -4,9 +4,11 @@ use super::convert;
 use super::error::{not_proposed, refused};
 use super::{CATCH_UP_MAX, Gateway, RequestContext};
 use crate::messages::errors;
+use crate::submit::level_needed;
 use atelier_ports::view::View;
 use atelier_proto::client::v1 as wire;
-use atelier_state::settings::SettingChange;
+use atelier_state::features;
+use atelier_state::settings::{SettingChange, level_of};
 use atelier_state::{Author, Command, NoteAct, Refusal, Reply, SetSettings, validate};
 use std::sync::atomic::{AtomicU64, Ordering};
 use tonic::{Code, Status};
@@ -50,6 +52,12 @@ impl Gateway {
         let changes = convert::setting_changes(request.changes)?;
         if request.expected_version.is_none() && self.are_made(&changes).await {
             return Ok(convert::settings(&self.view().state));
+        }
+        // An older node would stop at an entry that it cannot decode.
+        let needed = changes.iter().map(|change| level_of(&change.key)).max().unwrap_or(0);
+        if needed > features::SETTINGS.max(self.view().state.features()) {
+            self.catch_up_briefly().await;
+            level_needed(&self.view().state, needed, errors::setting_needs_level)?;
         }
         if changes.iter().any(starts_keeping) {
             self.check_can_keep(&self.view().state)?;

@@ -16,6 +16,7 @@ mod schedule;
 mod tests;
 mod write;
 
+use crate::owner::Owner;
 use crate::{BucketError, agreement};
 use atelier_artifacts::{Artifacts, FetchError};
 use atelier_ports::blobs::{BlobError, BlobStore};
@@ -142,7 +143,7 @@ impl Archiver {
     }
 
     fn writer(&self) -> Writer<'_> {
-        Writer { id: self.parts.view.borrow().state.cluster().id, lineage: &self.cluster }
+        Writer { owner: Owner::of(&self.parts.view.borrow().state), lineage: &self.cluster }
     }
 
     fn schedule(&self) -> MutexGuard<'_, Schedule> {

@@ -8,7 +8,7 @@ use super::owner::{Chosen, Found, Owner, Preference, choose, format_id, id_of_fo
 use super::{RestoreError, blocking};
 use atelier_artifacts::DirectoryShelf;
 use atelier_blobs::DirectoryBlobs;
-use atelier_ports::backups::StoredBackup;
+use atelier_ports::backups::{Standing, StoredBackup};
 use atelier_ports::blob_store::Shelf;
 use atelier_raft::base_of;
 use atelier_state::{Digest, LogIndex, NodeId};
@@ -20,6 +20,8 @@ use std::path::{Path, PathBuf};
 
 /// The extension of a backup file.
 const BACKUP: &str = "backup";
+/// The extension of an empty file beside a backup that lacks a LoRA.
+const LACKS_LORA: &str = "lacks-lora";
 /// The folder of the images.
 const PICTURES: &str = "pictures";
 /// The file with the id of the cluster that a node's folder belongs to.
@@ -74,7 +76,7 @@ impl Place {
         self.shelf.put(picture, bytes).await.map_err(io::Error::other)
     }
 
-    /// Removes the backups before the newest `keep` that have all their images, and then the images
+    /// Removes the backups before the newest `keep` that lack nothing, and then the images
     /// that no remaining backup names.
     ///
     /// # Errors
@@ -130,15 +132,33 @@ pub(super) fn list(of_node: &Path, owner: Owner) -> io::Result<Vec<StoredBackup>
     Ok(files(&directory, BACKUP)?.iter().map(|path| describe(path).1).collect())
 }
 
-/// Returns when a node's newest backup was made; 0 if there is none. Blocks.
+/// Returns the status of a node's newest backup. Blocks.
 ///
 /// # Errors
 /// When it cannot be read.
-pub(super) fn newest_ms(of_node: &Path, owner: Owner) -> io::Result<u64> {
-    match files(&own_folder(of_node, owner), BACKUP).unwrap_or_default().pop() {
-        Some(newest) => Ok(Head::read(&mut File::open(newest)?)?.made_ms),
-        None => Ok(0),
+pub(super) fn newest(of_node: &Path, owner: Owner) -> io::Result<Standing> {
+    let newest = files(&own_folder(of_node, owner), BACKUP).unwrap_or_default().pop();
+    let newest = newest.map(|newest| describe(&newest).1).unwrap_or_default();
+    if !newest.damage.is_empty() {
+        return Err(io::Error::other(newest.damage));
     }
+    let (missing, missing_model_files) =
+        (newest.missing_images as usize, newest.missing_model_files as usize);
+    Ok(Standing { newest_ms: newest.made_ms, missing, missing_model_files, failed: None })
+}
+
+/// Records whether a backup lacks a LoRA, which only its whole state would show. Blocks.
+pub(super) fn note_loras(backup: &Path, lacks: bool) -> io::Result<()> {
+    let marker = backup.with_extension(LACKS_LORA);
+    match (lacks, marker.exists()) {
+        (true, _) => File::create(marker)?.sync_all(),
+        (false, true) => fs::remove_file(marker),
+        (false, false) => Ok(()),
+    }
+}
+
+fn lacks_lora(backup: &Path) -> bool {
+    backup.with_extension(LACKS_LORA).exists()
 }
 
 /// Returns the cluster that a backup names, and its description.
@@ -165,6 +185,7 @@ fn describe(backup: &Path) -> (Option<String>, StoredBackup) {
         bytes,
         images: head.pictures.len() as u64,
         missing_images: missing.count() as u64,
+        missing_model_files: lacks_lora(backup).into(),
         ..StoredBackup::default()
     };
     (Some(head.cluster), described)
@@ -251,10 +272,12 @@ fn prune(directory: &Path, keep: usize, stored: &BTreeSet<Digest>) -> io::Result
         let head = File::open(&backup).and_then(|mut file| Head::read(&mut file));
         let unreadable = |error| format!("{} is damaged ({error}); delete it", backup.display());
         let named = head.map_err(|error| io::Error::other(unreadable(error)))?.pictures;
-        whole += usize::from(named.is_subset(stored));
+        whole += usize::from(named.is_subset(stored) && !lacks_lora(&backup));
         unnamed.retain(|picture| !named.contains(picture));
     }
-    backups.iter().try_for_each(fs::remove_file)?;
+    backups
+        .iter()
+        .try_for_each(|old| fs::remove_file(old).and_then(|()| note_loras(old, false)))?;
     Ok(unnamed)
 }
 

@@ -29,7 +29,7 @@ mod tests;
 pub use bucket::{BucketBackups, BucketError, BucketParts, Identities, Recipients, Selection};
 pub use directory::find_in;
 pub use file::Head;
-pub use owner::Preference;
+pub use owner::{Preference, Running};
 pub use restore::{
     Backup, CACHE_FOLDER, Contents, Pictures, Restoration, RestoreError, RestoreTarget, Restored,
     check_empty, check_whole, restore_to,
@@ -174,8 +174,7 @@ impl Backups {
 
     async fn make_all(&self, mut asked: mpsc::Receiver<Ask>) -> Infallible {
         // What an earlier process has made.
-        let newest_ms = self.read_own(0, directory::newest_ms).await;
-        self.note(newest_ms.map(|newest_ms| Standing { newest_ms, ..Standing::default() }));
+        self.note(self.read_own(Standing::default(), directory::newest).await);
         self.look_for_other_clusters().await;
         let mut pause = SETTLE;
         loop {
@@ -277,18 +276,19 @@ impl Backups {
         let head = Head { cluster: self.cluster.clone(), node, made_ms, pictures };
         let path = place.backup_at(state.applied());
         let written = path.clone();
-        let bytes = blocking(move || file::write(&written, &head, &state)).await?;
+        let write = move || {
+            directory::note_loras(&written, missing_model_files > 0)?;
+            file::write(&written, &head, &state)
+        };
+        let bytes = blocking(write).await?;
         let file = path.display().to_string();
         tracing::info!(file, index = log_index, bytes, missing, "backup complete");
         self.note(Ok(Standing { newest_ms: made_ms, missing, missing_model_files, failed: None }));
-        // The files cannot show later that a backup lacks a LoRA, so it must not count now.
-        if missing_model_files == 0 {
-            let failed = place.clean(self.settings.keep).await.err().map(|it| it.to_string());
-            if let Some(error) = &failed {
-                tracing::warn!(error, "cannot remove old backups or their images");
-            }
-            self.notices.send_modify(|notices| notices.prune_failed = failed);
+        let failed = place.clean(self.settings.keep).await.err().map(|it| it.to_string());
+        if let Some(error) = &failed {
+            tracing::warn!(error, "cannot remove old backups or their images");
         }
+        self.notices.send_modify(|notices| notices.prune_failed = failed);
         Ok(Made { place: path, made_ms, log_index, bytes, pictures: count, missing })
     }
 

@@ -56,6 +56,11 @@ impl Owner {
         id == self.id || id == 0 && log_index < self.upgraded_at
     }
 
+    /// Whether it may have written something without an id.
+    pub(crate) fn predates_ids(self) -> bool {
+        self.id == 0 || self.upgraded_at > 0
+    }
+
     /// Returns the subfolder that it uses where another cluster has the folder of its name.
     pub(crate) fn folder(self) -> String {
         format!("{FOLDER_PREFIX}{}", format_id(self.id))
@@ -103,8 +108,23 @@ pub(crate) struct Found {
 pub struct Preference {
     /// Takes the newest backup even if it lacks images or model files, and an older one does not.
     pub takes_incomplete: bool,
-    /// The name with its lineage, and the id, of the running cluster whose backup is wanted.
-    pub running: Option<(String, u64)>,
+    /// The cluster whose backup is wanted.
+    pub running: Option<Running>,
+}
+
+/// A cluster that runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Running {
+    lineage: String,
+    owner: Owner,
+}
+
+impl Running {
+    /// Takes its name with its lineage, its id, and the entry at which an upgrade gave it the id.
+    #[must_use]
+    pub fn new(lineage: String, id: u64, upgraded_at: u64) -> Running {
+        Running { lineage, owner: Owner { id, upgraded_at } }
+    }
 }
 
 /// The selected backup.
@@ -118,12 +138,11 @@ pub(crate) struct Chosen {
 /// Selects among backups that are sorted oldest first within each cluster; `None` if there are none.
 pub(crate) fn choose(found: &[Found], wish: &Preference) -> Result<Option<Chosen>, BucketError> {
     let mut clusters = by_cluster(found);
-    let running = |id: fn(u64) -> u64| {
-        let (lineage, running) = wish.running.as_ref()?;
-        clusters.iter().position(|it| it[0].lineage == *lineage && it[0].id == id(*running))
-    };
-    // An upgraded cluster may have made no backup with its id yet.
-    let own = running(|id| id).or_else(|| running(|_| 0));
+    let is_own =
+        |it: &Found| wish.running.iter().all(|own| own.owner.made(it.id, it.backup.log_index));
+    let own = wish.running.as_ref().and_then(|own| {
+        clusters.iter().position(|all| all.iter().all(|it| it.lineage == own.lineage && is_own(it)))
+    });
     let chosen = match (own, clusters.len()) {
         (_, 0) => return Ok(None),
         (Some(own), _) => clusters.remove(own),
@@ -140,7 +159,7 @@ pub(crate) fn choose(found: &[Found], wish: &Preference) -> Result<Option<Chosen
         format!("this is the running cluster's backup; another cluster's is\n  {other}")
     };
     let mut notes: Vec<String> = clusters.iter().map(other).collect();
-    if wish.running.as_ref().is_some_and(|(_, id)| ![0, *id].contains(&taken.id)) {
+    if !is_own(taken) {
         notes.push("this is another cluster's backup; the running cluster has none".to_owned());
     }
     let StoredBackup { place, missing_images, missing_model_files, .. } = &newest.backup;

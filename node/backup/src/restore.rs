@@ -9,13 +9,13 @@ use atelier_artifacts::{DirectoryShelf, digest_of};
 use atelier_blobs::DirectoryBlobs;
 use atelier_ports::blob_store::{Shelf, ShelfError};
 use atelier_raft::{RecoverError, base_of, decode_state, next_lineage, put_log, put_state};
-use atelier_state::auth::ApiKey;
+use atelier_state::auth::{Anonymous, ApiKey};
 use atelier_state::{Author, Digest, NodeId, SnapshotError, State};
 use atelier_storage::snapshots::Snapshots;
 use atelier_storage::{Identity, LoadError, OpenError, SledStore};
 use bytes::Bytes;
 use std::collections::BTreeSet;
-use std::fs::{self, DirEntry, File};
+use std::fs::{self, DirEntry, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -163,7 +163,7 @@ pub enum RestoreError {
     )]
     Interrupted(PathBuf),
     /// The data directory cannot be made or written.
-    #[error("{}: {error}; set `data` to a writable directory", path.display())]
+    #[error("{}: {error}; set `data` to a writable directory that nothing else uses", path.display())]
     Directory {
         /// What was named.
         path: PathBuf,
@@ -245,16 +245,17 @@ impl Backup {
         &self.notes
     }
 
-    /// Replaces the state's API keys with one.
+    /// Replaces the state's API keys with one. With `closes`, callers without a key get no access.
     ///
     /// # Errors
     /// [`RestoreError::Snapshot`] if the cluster is closed and the key is not a permanent admin key.
-    pub fn replace_keys(&mut self, key: ApiKey) -> Result<(), RestoreError> {
+    pub fn replace_keys(&mut self, key: ApiKey, closes: bool) -> Result<(), RestoreError> {
         let mut snapshot = self.state.to_snapshot();
         let auth = Arc::make_mut(&mut snapshot.auth);
         auth.keys.clear();
         auth.keys.insert(key.id, Arc::new(key));
         auth.is_configured = true;
+        auth.anonymous = if closes { Anonymous::None } else { auth.anonymous };
         self.state = State::from_snapshot(snapshot)?;
         Ok(())
     }
@@ -367,6 +368,22 @@ pub fn check_whole(data: &Path) -> Result<(), RestoreError> {
     }
 }
 
+/// Keeps other restores out of a directory: one that is only slow must not be resumed.
+fn lock(data: &Path) -> Result<File, RestoreError> {
+    let locked = || {
+        fs::create_dir_all(data)?;
+        let directory = File::open(data)?;
+        match directory.try_lock() {
+            Err(TryLockError::WouldBlock) => {
+                Err(io::Error::other("another restore is running there"))
+            }
+            // Not every network file system can lock a directory.
+            Ok(()) | Err(TryLockError::Error(_)) => Ok(directory),
+        }
+    };
+    locked().map_err(|error| RestoreError::Directory { path: data.to_owned(), error })
+}
+
 /// Marks a directory as being filled, or as whole, and has that survive a power cut.
 fn mark(data: &Path, is_whole: bool) -> Result<(), RestoreError> {
     let marked = || {
@@ -397,6 +414,7 @@ pub async fn restore_to(
     now_ms: u64,
     chance: [u8; 4],
 ) -> Result<Restoration, RestoreError> {
+    let _lock = lock(&target.data)?;
     match check_empty(&target.data) {
         Err(RestoreError::Interrupted(path)) => empty(&target.data, &[IMAGES, MODELS])
             .map_err(|error| RestoreError::Directory { path, error })?,

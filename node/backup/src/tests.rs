@@ -200,6 +200,17 @@ async fn incomplete_backups_do_not_count_and_are_not_restored_by_default() {
 }
 
 #[tokio::test]
+async fn a_backup_that_lacks_a_lora_does_not_count() {
+    let world = world();
+    let whole = world.back_up().await.place;
+    for _ in 0..3 {
+        world.log.apply(&[Command::Mark]);
+        directory::note_loras(&world.back_up().await.place, true).expect("noted");
+    }
+    assert_eq!(Backup::read(whole.parent().expect("a folder")).expect("readable").path, whole);
+}
+
+#[tokio::test]
 async fn a_flipped_byte_and_a_cut_are_refused_by_name() {
     let world = world();
     world.draw(1, "one").await;

@@ -365,6 +365,7 @@ impl Peer for PeerService {
             last_log_index: status.last_log.0,
             led: status.is_led(),
             cluster_id: view.state.cluster().id,
+            upgraded_at: view.state.cluster().upgraded_at.0,
             drawer,
             shared_config: self.shared_config.clone().into_iter().collect(),
             removed,

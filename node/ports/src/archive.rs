@@ -19,6 +19,12 @@ pub trait ArchiveService: Send + Sync + 'static {
         tenant: &'a str,
     ) -> BoxFuture<'a, Result<bool, ArchiveError>>;
 
+    /// Whether this cluster, and not only another one in the same storage, has archived an image.
+    fn owns_image(&self, image: Digest) -> BoxFuture<'_, Result<bool, ArchiveError>> {
+        let _ = image;
+        Box::pin(std::future::ready(Ok(true)))
+    }
+
     /// Returns why this node last failed to archive a job that still awaits archiving.
     fn failure(&self) -> Option<String>;
 }

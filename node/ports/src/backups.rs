@@ -108,7 +108,7 @@ pub struct StoredBackup {
     pub images: u64,
     /// Of these, the images that it lacks.
     pub missing_images: u64,
-    /// The files of registered versions and LoRAs that it lacks; 0 in a directory.
+    /// The files of registered versions and LoRAs that it lacks; in a directory, 1 for any LoRA.
     pub missing_model_files: u64,
     /// Whether it needs an `age` identity.
     pub is_encrypted: bool,

@@ -6,7 +6,6 @@
 use crate::reply::LogIndex;
 use crate::roster::NodeId;
 use crate::state::State;
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 /// What the cluster knows about itself. Empty below feature level 14.
@@ -55,9 +54,9 @@ impl StorageReport {
 }
 
 impl Cluster {
-    /// Returns a node whose storage prevails over the one at `location`, which `node` has.
+    /// Returns a node with another location than `node`'s, unless that is the most common one.
     ///
-    /// The most common location prevails, and among equals that of the lowest node id.
+    /// In a tie every node gets one, because either side may be the mistake.
     pub fn other_location(&self, node: NodeId, location: &str) -> Option<NodeId> {
         let reports = self.storage.iter().map(|(node, it)| (*node, it.location.as_str()));
         prevailing(reports.collect(), (node, location))
@@ -81,8 +80,7 @@ fn prevailing<'a>(
 ) -> Option<NodeId> {
     values.insert(node, own);
     let count = |wanted: &str| values.values().filter(|value| **value == wanted).count();
-    let (first, common) = values.iter().max_by_key(|(node, it)| (count(it), Reverse(**node)))?;
-    (*common != own).then_some(*first)
+    values.iter().find(|(_, it)| **it != own && count(it) >= count(own)).map(|(node, _)| *node)
 }
 
 impl State {

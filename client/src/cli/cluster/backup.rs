@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use atelier_client::{Error, Member};
+use atelier_client::{BackupDestination, Error, Member};
 use futures_util::future::{try_join, try_join_all};
 
 use super::outcome::exit_of;
@@ -96,8 +96,18 @@ fn print(context: &Context, backups: Vec<BackupView>) -> Result<(), Failure> {
 
 /// Lets one peer make a backup; none where it has no directory for that.
 async fn back_up(context: &Context, member: &Member) -> Result<Option<BackupView>, Failure> {
+    let mut listed = Vec::new();
     let made = match context.client_of(&member.address, PATIENCE_BACKUP) {
-        Ok(client) => unless_denied(client.back_up().await)?,
+        Ok(client) => {
+            let made = unless_denied(client.back_up().await)?;
+            // Only the list says whether it lacks a LoRA.
+            if let Ok(Some(_)) = made {
+                listed.extend(
+                    client.backups(BackupDestination::Directory).await?.unwrap_or_default(),
+                );
+            }
+            made
+        }
         Err(failure) => Err(failure),
     };
     let (made, why) = match made {
@@ -111,6 +121,7 @@ async fn back_up(context: &Context, member: &Member) -> Result<Option<BackupView
         bytes: made.as_ref().map(|made| made.bytes),
         pictures: made.as_ref().map(|made| made.pictures),
         missing: made.as_ref().map(|made| made.missing),
+        missing_model_files: listed.last().map(|it| it.missing_model_files).filter(|it| *it > 0),
         place: made.map(|made| made.place),
         why,
         ..BackupView::default()

@@ -426,6 +426,8 @@ crate::message_catalog! {
     pub(crate) archive_backlog_full(limit) =
         "{limit} kept jobs await archiving, which is the limit; repair the object storage (see \
          `atelier doctor`), raise archive.backlog_max, or submit without keep";
+    pub(crate) setting_needs_level(needed, level) =
+        "this setting needs feature level {needed}, but the cluster is at level {level}";
     pub(crate) keep_needs_level(needed, level) =
         "keeping results needs feature level {needed}, but the cluster is at level {level}";
     pub(crate) keep_needs_storage() =

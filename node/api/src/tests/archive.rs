@@ -108,3 +108,16 @@ async fn a_purged_job_and_its_image_are_served_to_its_tenant_from_the_archive() 
         "{damaged}"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_setting_of_a_later_level_is_refused_before_it_reaches_the_log() {
+    let world = world();
+    raise(&world);
+    let before = world.gateway.view().applied;
+    let value = Some(wire::SettingValue { value: Some(wire::setting_value::Value::Number(600)) });
+    let changes = vec![wire::SettingChange { key: "models.phase_timeout_s".to_owned(), value }];
+    let request = Request::new(wire::SetSettingsRequest { changes, ..Default::default() });
+    let refused = world.gateway.set_settings(request).await.expect_err("the level is too low");
+    assert!(refused.message().contains("needs feature level 14"), "{refused}");
+    assert_eq!(world.gateway.view().applied, before);
+}

@@ -19,7 +19,7 @@ pub use download::{download, download_loras, download_version, find_version};
 pub use upload::{Uploaded, count_missing, repair, upload, upload_loras};
 pub use verify::{verify, verify_loras};
 
-use atelier_ports::blobs::BlobError;
+use atelier_ports::blobs::{BlobError, BlobStore};
 use atelier_ports::model_store::ModelStoreError;
 use atelier_state::State;
 use atelier_state::registry::Blob;
@@ -55,9 +55,21 @@ impl From<ModelStoreError> for BucketError {
 }
 
 /// Returns the files that a restore needs: those of the active version and of the LoRAs.
-fn files_in_use(state: &State) -> BTreeSet<Blob> {
-    let active = state.registry().active_version().into_iter().flat_map(|it| it.manifest.blobs());
-    active.chain(lora_files(state)).collect()
+async fn files_in_use(
+    bucket: &dyn BlobStore,
+    state: &State,
+) -> Result<BTreeSet<Blob>, BucketError> {
+    let registry = state.registry();
+    let active = registry.active_version().into_iter().flat_map(|it| it.manifest.blobs());
+    let mut files: BTreeSet<Blob> =
+        active.chain(registry.loras.values().flat_map(|it| it.blobs())).collect();
+    for file in super::loras_of_unfinished_jobs(state) {
+        // The versions before cluster ids did not back up such a file.
+        if state.cluster().id != 0 || bucket.get(&layout::done_name(file)).await?.is_some() {
+            files.insert(file);
+        }
+    }
+    Ok(files)
 }
 
 /// Returns the registered LoRAs, and those of unfinished jobs.

@@ -5,16 +5,16 @@
 //!   results/<tenant>/<job>~<version>/…   a later job with the same id
 //!   index/jobs/<job>                     index/images/<digest>
 //!   index/tenants/<tenant>/jobs/<job>    index/tenants/<tenant>/images/<digest>
-//!   index/runs/<job>/<run>               each job with this id
+//!   index/runs/<job or digest>/<run>     each cluster and tenant that has archived it
 //! ```
 //!
 //! Two tenants can have the same image, and after a purge the same job id. Each tenant therefore
 //! has its own index, beside the shared one. Both name the first writer. An id also returns when a
-//! restored cluster runs a job again, so each cluster finds its own result among the runs.
+//! restored cluster runs a job again, and clusters can share a bucket. The runs say whose each is.
 
-use crate::owner::{format_id, parse_id};
+use crate::owner::{Owner, format_id, parse_id};
 use atelier_artifacts::tenant_segment;
-use atelier_ports::lineage::generation_of;
+use atelier_ports::lineage::{base_of, generation_of};
 use atelier_state::{Digest, Job, JobId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -34,6 +34,14 @@ impl Key {
         match self {
             Key::Job(job) => format!("index/{scope}jobs/{job}"),
             Key::Image(digest) => format!("index/{scope}images/{digest}"),
+        }
+    }
+
+    /// Returns the directory of its runs.
+    pub(super) fn runs(self) -> String {
+        match self {
+            Key::Job(job) => format!("index/runs/{job}"),
+            Key::Image(digest) => format!("index/runs/{digest}"),
         }
     }
 }
@@ -76,41 +84,49 @@ pub(super) fn claims(job: &Job) -> String {
     format!("index/claims/{}/{}", tenant_segment(&job.submit.tenant), job.id())
 }
 
-/// Returns the directory of the runs of a job id.
-pub(super) fn runs(job: JobId) -> String {
-    format!("index/runs/{job}")
-}
-
 /// A cluster that archives jobs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Writer<'a> {
-    /// 0 until it has one.
-    pub(super) id: u64,
+    /// `None` for a new cluster that has no id yet.
+    pub(super) owner: Option<Owner>,
     /// Its name with its lineage.
     pub(super) lineage: &'a str,
 }
 
 impl Writer<'_> {
-    /// Names a run. The names of a job's runs sort by the time at which they finished.
-    pub(super) fn run(self, job: &Job, version: &str) -> String {
-        let (id, generation) = (format_id(self.id), generation_of(self.lineage));
-        let (lineage, tenant) = (short_hash(self.lineage), short_hash(&job.submit.tenant));
-        let name =
-            format!("{:020}-{id}-{generation}-{lineage}-{tenant}-{version}", job.finished_ms);
-        format!("{}/{name}", runs(job.id()))
+    /// Names a run. Those of a job sort by the time at which they finished.
+    pub(super) fn run(self, key: Key, job: &Job, version: &str) -> String {
+        let order = match key {
+            Key::Job(_) => format!("{:020}.{version}", job.finished_ms),
+            Key::Image(_) => "image".to_owned(),
+        };
+        let (id, generation) =
+            (format_id(self.owner.map_or(0, |it| it.id)), generation_of(self.lineage));
+        let [name, lineage, tenant] =
+            [base_of(self.lineage), self.lineage, &job.submit.tenant].map(short_hash);
+        format!("{}/{order}-{id}-{generation}-{name}-{lineage}-{tenant}", key.runs())
     }
 
-    /// Selects the first run, of a tenant if one is given. Those of other clusters come last, and
-    /// before them those of restored copies of this cluster.
+    /// Whether what an earlier version archived, without a run, may be this cluster's.
+    pub(super) fn predates_runs(self) -> bool {
+        self.owner.is_some_and(Owner::predates_ids)
+    }
+
+    /// Selects this cluster's first run, of a tenant if one is given. Those of its restored copies
+    /// come last.
     pub(super) fn first_run(self, names: Vec<String>, tenant: Option<&str>) -> Option<String> {
-        let (own_lineage, own_tenant) = (short_hash(self.lineage), tenant.map(short_hash));
-        let rank = |name: &str| {
-            let parts: Vec<&str> = name.rsplit('/').next()?.split('-').collect();
-            let [_, id, generation, lineage, tenant, _] = parts[..] else { return None };
-            let is_earlier = generation.parse::<u64>().ok()? < generation_of(self.lineage);
-            let rank =
-                (![0, self.id].contains(&parse_id(id)?), !is_earlier && lineage != own_lineage);
-            own_tenant.as_ref().is_none_or(|own| own == tenant).then_some(rank)
+        let (owner, own_tenant) = (self.owner?, tenant.map(short_hash));
+        let [own_name, own_lineage] = [base_of(self.lineage), self.lineage].map(short_hash);
+        let rank = |run: &str| {
+            let parts: Vec<&str> = run.rsplit('/').next()?.split('-').collect();
+            let [_, id, generation, name, lineage, tenant] = parts[..] else { return None };
+            let (id, is_earlier) =
+                (parse_id(id)?, generation.parse::<u64>().ok()? < generation_of(self.lineage));
+            // A restore from a backup without an id gets another id than the cluster had by then.
+            let is_own = id == owner.id || owner.predates_ids() && (id == 0 || is_earlier);
+            let is_visible =
+                is_own && name == own_name && own_tenant.iter().all(|own| own == tenant);
+            is_visible.then_some(!is_earlier && lineage != own_lineage)
         };
         names.into_iter().filter_map(|name| Some((rank(&name)?, name))).min().map(|(_, name)| name)
     }

@@ -1,6 +1,6 @@
 //! Reads archived jobs for the API.
 
-use super::layout::{self, Entry, Key};
+use super::layout::{Entry, Key};
 use super::{Archiver, document};
 use atelier_artifacts::digest_of;
 use atelier_ports::archive::{ArchiveError, ArchiveService};
@@ -20,9 +20,9 @@ impl ArchiveService for Archiver {
         tenant: Option<&'a str>,
     ) -> BoxFuture<'a, Result<Option<Job>, ArchiveError>> {
         Box::pin(async move {
-            let Some(Entry { object, digest, .. }) = self.entry(job, tenant).await? else {
-                return Ok(None);
-            };
+            let Some(name) = self.find(Key::Job(job), tenant).await? else { return Ok(None) };
+            let entry = self.get(&name).await?.and_then(|bytes| Entry::decode(&bytes));
+            let Entry { object, digest, .. } = entry.ok_or(ArchiveError::Damaged(name))?;
             let damaged = || ArchiveError::Damaged(object.clone());
             let json = self.get(&object).await?.ok_or_else(damaged)?;
             if digest_of(&json).await.to_string() != digest {
@@ -39,8 +39,11 @@ impl ArchiveService for Archiver {
         image: Digest,
         tenant: &'a str,
     ) -> BoxFuture<'a, Result<bool, ArchiveError>> {
-        let name = Key::Image(image).name(Some(tenant));
-        Box::pin(async move { Ok(self.get(&name).await?.is_some()) })
+        Box::pin(async move { Ok(self.find(Key::Image(image), Some(tenant)).await?.is_some()) })
+    }
+
+    fn owns_image(&self, image: Digest) -> BoxFuture<'_, Result<bool, ArchiveError>> {
+        Box::pin(async move { Ok(self.find(Key::Image(image), None).await?.is_some()) })
     }
 
     fn failure(&self) -> Option<String> {
@@ -49,20 +52,18 @@ impl ArchiveService for Archiver {
 }
 
 impl Archiver {
-    /// Finds the first job that this cluster archived under an id.
-    async fn entry(&self, job: JobId, tenant: Option<&str>) -> Result<Option<Entry>, ArchiveError> {
-        let name = Key::Job(job).name(tenant);
+    /// Returns the name of the index object with which this cluster first archived a job or an image.
+    async fn find(&self, key: Key, tenant: Option<&str>) -> Result<Option<String>, ArchiveError> {
+        let (name, writer) = (key.name(tenant), self.writer());
         let Some(first) = self.get(&name).await? else { return Ok(None) };
-        let first = Entry::decode(&first);
-        if first.as_ref().is_none_or(|first| first.has_run) {
-            let runs = self.read(self.parts.blobs.list(&layout::runs(job))).await?;
-            let run = self.writer().first_run(runs.into_iter().map(|it| it.name).collect(), tenant);
-            if let Some(run) = run {
-                let entry = self.get(&run).await?.and_then(|bytes| Entry::decode(&bytes));
-                return entry.map(Some).ok_or(ArchiveError::Damaged(run));
-            }
+        let has_run = Entry::decode(&first).map(|first| first.has_run);
+        if has_run == Some(false) && writer.predates_runs() {
+            return Ok(Some(name));
         }
-        first.map(Some).ok_or(ArchiveError::Damaged(name))
+        let runs = self.read(self.parts.blobs.list(&key.runs())).await?;
+        let run = writer.first_run(runs.into_iter().map(|it| it.name).collect(), tenant);
+        // A damaged index object is reported, not taken for an absent one.
+        Ok(run.or((has_run.is_none() && writer.predates_runs()).then_some(name)))
     }
 
     async fn get(&self, name: &str) -> Result<Option<Bytes>, ArchiveError> {

@@ -10,6 +10,7 @@ use atelier_ports::archive::{ArchiveError, ArchiveService};
 use atelier_ports::blob_store::{MemoryShelf, Shelf};
 use atelier_ports::blobs::{Listed, MemoryBlobs};
 use atelier_ports::testing::{MemoryLog, TokioClock};
+use atelier_state::cluster::ClusterChange;
 use atelier_state::command::Forget;
 use atelier_state::{
     ArtifactRef, Assign, Complete, Digest, JobId, NodeId, RaiseFeatures, RegisterNode, Reply,
@@ -232,6 +233,38 @@ async fn a_restored_copy_that_archives_first_does_not_change_the_live_clusters_r
     assert_eq!(live.image_of(1, "a").await, "of the live cluster");
     live.keep(2, "a", "before the restore").await;
     assert_eq!(copy.image_of(2, "a").await, "before the restore");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_cluster_that_kept_a_result_and_its_restores_find_it() {
+    let old = world();
+    let legacy = old.keep(1, "a", "before the upgrade").await;
+    let identified = |cluster: &str, id, is_upgraded| {
+        let world = world_at(old.bucket.clone(), cluster);
+        let raise = Command::RaiseFeatures(RaiseFeatures { level: features::CLUSTER_ID });
+        world
+            .log
+            .apply(&[raise, Command::ChangeCluster(ClusterChange::Identify { id, is_upgraded })]);
+        world
+    };
+    let later = identified("test", 7, true).keep(2, "a", "after it").await;
+    for (cluster, id, is_upgraded, finds) in [
+        ("test", 7, true, true),
+        ("test@1-1", 8, true, true),
+        ("test", 9, false, false),
+        ("other", 9, true, false),
+    ] {
+        let archiver = identified(cluster, id, is_upgraded).archiver;
+        for (job, image) in [(1, legacy), (2, later)] {
+            let found = archiver.job(JobId(job), None).await.map(|job| job.is_some());
+            let images = [archiver.owns_image(image).await, archiver.has_image(image, "a").await];
+            assert_eq!(
+                (found, images),
+                (Ok(finds), [Ok(finds), Ok(finds)]),
+                "{cluster} {id}, job {job}"
+            );
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -24,15 +24,15 @@ impl Archiver {
             if self.digest_at(&object).await? != Some(*digest) {
                 self.put(&object, self.parts.artifacts.fetch(*digest).await?).await?;
             }
-            self.index(job, Key::Image(*digest), &Entry::new(job, object, *digest)).await?;
+            let entry = Entry::new(job, object, *digest);
+            self.index(job, Key::Image(*digest), &version, &entry).await?;
         }
         let (object, digest) = (format!("{directory}/job.json"), digest_of(&json).await);
         if self.digest_at(&object).await? != Some(digest) {
             self.put(&object, json).await?;
         }
         let entry = Entry::new(job, object, digest);
-        self.put(&self.writer().run(job, &version), entry.encode()).await?;
-        self.index(job, Key::Job(job.id()), &entry).await?;
+        self.index(job, Key::Job(job.id()), &version, &entry).await?;
         if let Err(error) = self.parts.blobs.delete(&claim).await {
             tracing::debug!(%error, "cannot delete a claim, which does no harm");
         }
@@ -72,8 +72,18 @@ impl Archiver {
         Ok(if is_alone { Use::Free } else { Use::Taken })
     }
 
-    /// Writes the tenant's and the shared index object, where there is no usable one.
-    async fn index(&self, job: &Job, key: Key, entry: &Entry) -> Result<(), Failure> {
+    /// Writes the run, and the tenant's and the shared index object where there is no usable one.
+    async fn index(
+        &self,
+        job: &Job,
+        key: Key,
+        version: &str,
+        entry: &Entry,
+    ) -> Result<(), Failure> {
+        // Only the name of an image's run is read, and jobs that share the image may write it together.
+        let run =
+            if matches!(key, Key::Job(_)) { entry.encode() } else { Bytes::from_static(b"{}") };
+        self.put(&self.writer().run(key, job, version), run).await?;
         for tenant in [Some(&*job.submit.tenant), None] {
             let name = key.name(tenant);
             let first = self.parts.blobs.get(&name).await?.and_then(|bytes| Entry::decode(&bytes));

@@ -260,7 +260,7 @@ fn never_connected(status: &Status) -> bool {
 /// Answers those which must not be repeated: each AllocateNode that is applied reserves another id.
 fn give_up_unrepeatable(batch: Vec<Ask>, reason: &str) -> Vec<Ask> {
     let (unrepeatable, rest) =
-        batch.into_iter().partition(|ask| matches!(ask.command, Command::AllocateNode(_)));
+        batch.into_iter().partition(|ask| matches!(ask.command.action(), Command::AllocateNode(_)));
     fail(unrepeatable, &ProposeFailure::Unknown(reason.to_owned()));
     rest
 }

@@ -103,6 +103,19 @@ enum Ended {
     Stopped,
 }
 
+/// Whether an engine's error counts against a rollout's candidate. A client's LoRA can spoil the
+/// output of any version, which only a second attempt on the stable one would show.
+fn blames_the_model(parts: &AttemptParts, job: &Assignment, error: Option<&EngineError>) -> bool {
+    match error {
+        None | Some(EngineError::Refused(_)) => false,
+        Some(EngineError::Failed(_) | EngineError::Crashed(_)) => {
+            loras_of(&job.kind, &job.parameters).is_empty()
+                || parts.view.borrow().state.stable_workers().next().is_some()
+        }
+        Some(_) => true,
+    }
+}
+
 async fn work(
     parts: &AttemptParts,
     assignment: &Assignment,
@@ -112,7 +125,7 @@ async fn work(
     let (mut courier, teller) = Courier::new(parts, assignment);
     let mut has_inputs = false;
     let drawn = draw(parts, assignment, orders, &mut courier, teller, trace, &mut has_inputs).await;
-    let is_engine_fault = has_inputs && !matches!(drawn, Ok(_) | Err(EngineError::Refused(_)));
+    let is_engine_fault = has_inputs && blames_the_model(parts, assignment, drawn.as_ref().err());
     let drawn = check_model(parts).and(drawn);
     parts.clock.settled().await;
     let answer = answer_to(parts, assignment, drawn, orders, &mut courier).await;

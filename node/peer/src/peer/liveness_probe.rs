@@ -6,7 +6,7 @@ use super::bootstrap::greet;
 use super::credential_dial::CredentialDial;
 use super::environment::dial_by;
 use crate::config::Config;
-use atelier_backup::Backup;
+use atelier_backup::{Backup, Running};
 use atelier_net::channel_pool::Lines;
 use atelier_net::system::SystemClock;
 use atelier_net::tls::Tls;
@@ -92,14 +92,15 @@ pub async fn majority_beside(config: &Config, backup: &Backup) -> Result<Vec<Nod
     Ok(if 2 * living.len() > total { living } else { Vec::new() })
 }
 
-/// Asks the nodes of a configuration for their cluster's name with its lineage, and its id. Returns
-/// `None` if none responds, or if they disagree.
-pub async fn running_cluster(config: &Config) -> Option<(String, u64)> {
+/// Asks the nodes of a configuration which cluster they are. Returns `None` if none responds, or
+/// if they disagree.
+pub async fn running_cluster(config: &Config) -> Option<Running> {
     let peers = config.peers.iter().map(|peer| peer.address.clone());
     let through = Some(config.join_through.clone()).filter(|address| !address.is_empty());
     let addresses = (1..).map(NodeId).zip(peers.chain(through).chain([config.advertised()]));
     let living = living(config, &config.cluster, &addresses.collect()).await.ok()?;
-    let mut clusters = living.into_iter().map(|reply| (reply.cluster, reply.cluster_id));
+    let mut clusters =
+        living.into_iter().map(|it| Running::new(it.cluster, it.cluster_id, it.upgraded_at));
     let first = clusters.next()?;
     clusters.all(|other| other == first).then_some(first)
 }

@@ -23,12 +23,13 @@ pub async fn restore_all(
 }
 
 /// Replaces a backup's API keys with a new admin key, and returns that key. Returns `None` if the
-/// backup is from before API keys.
+/// backup is from before API keys. With `closes`, callers without a key get no access.
 ///
 /// # Errors
 /// As [`Backup::replace_keys`].
 pub fn replace_keys(
     backup: &mut Backup,
+    closes: bool,
     entropy: &dyn Entropy,
     now_ms: u64,
 ) -> Result<Option<String>, RestoreError> {
@@ -41,15 +42,8 @@ pub fn replace_keys(
     let Some(Fingerprint { id, hash }) = Fingerprint::of_key(&secret) else { return Ok(None) };
     let (name, hash) = ("admin".to_owned(), Digest(*hash.as_bytes()));
     let (role, tenant) = (Role::Admin, String::new());
-    backup.replace_keys(ApiKey {
-        id,
-        name,
-        role,
-        tenant,
-        created_ms: now_ms,
-        expires_ms: 0,
-        hash,
-    })?;
+    let key = ApiKey { id, name, role, tenant, created_ms: now_ms, expires_ms: 0, hash };
+    backup.replace_keys(key, closes)?;
     Ok(Some(secret))
 }
 

@@ -34,7 +34,7 @@ pub async fn download(
     models_dir: &Path,
 ) -> Result<Option<PathBuf>, BucketError> {
     let store = open(models_dir);
-    download_files(bucket, &store, files_in_use(state), |_, _| {}).await?;
+    download_files(bucket, &store, files_in_use(bucket, state).await?, |_, _| {}).await?;
     match state.registry().active_version() {
         Some(active) => link(&store, active.manifest.clone()).await.map(Some),
         None => Ok(None),

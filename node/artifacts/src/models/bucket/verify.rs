@@ -27,7 +27,7 @@ pub async fn verify(
     state: &State,
     read_back: bool,
 ) -> Result<(), BucketError> {
-    verify_files(bucket, files_in_use(state), read_back).await
+    verify_files(bucket, files_in_use(bucket, state).await?, read_back).await
 }
 
 /// As [`verify`], for the content of the LoRAs alone.

@@ -1,8 +1,8 @@
 //! Clusters that share a name and a bucket, and nodes that disagree about the storage.
 
 use super::*;
-use crate::Preference;
 use crate::tests::world_in;
+use crate::{Preference, Running};
 use atelier_state::cluster::{ClusterChange, StorageReport};
 use atelier_state::{Command, features};
 
@@ -41,7 +41,8 @@ async fn a_new_cluster_neither_prunes_nor_supersedes_the_backups_of_the_lost_one
     }
     let backup = lost.fetch(at(&real.place)).await.expect("named");
     assert_eq!(backup.check().await.expect("intact").pictures.whole, 1);
-    let wish = Preference { running: Some(("test".to_owned(), 1)), takes_incomplete: true };
+    let wish =
+        Preference { running: Some(Running::new("test".to_owned(), 1, 0)), takes_incomplete: true };
     let open = |_: &str| Ok(lost.bucket.clone() as Arc<dyn BlobStore>);
     let own = Backup::fetch_preferred(at(ROOT), &wish, open).await.expect("the running one's");
     assert_eq!((own.path.to_str(), own.notes().len()), (Some(&*real.place), 1));

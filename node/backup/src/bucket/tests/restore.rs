@@ -89,6 +89,11 @@ async fn a_restore_that_the_storage_interrupts_resumes() {
     site.bucket.image_reads_left.store(1, SeqCst);
     restore(&site, at(ROOT), data.path()).await.expect_err("the second image is not read");
     crate::check_whole(data.path()).expect_err("no node starts from it");
+    let slow = std::fs::File::open(data.path()).expect("a directory");
+    slow.lock().expect("as a restore that still runs");
+    let refused = restore(&site, at(ROOT), data.path()).await.expect_err("it is not resumed");
+    assert!(refused.contains("another restore is running"), "{refused}");
+    drop(slow);
     site.bucket.image_reads_left.store(1, SeqCst);
     let restored = restore(&site, at(ROOT), data.path()).await.expect("only one is left");
     assert_eq!(restored.contents.pictures.whole, 2);

@@ -244,6 +244,7 @@ export const errors: Record<string, string> = {
   snapshot_failed: "快照失败（{reason}）",
   archive_backlog_full:
     "已有 {limit} 个保留的任务等待归档，达到上限；请修复对象存储（见 `atelier doctor`）、调高 archive.backlog_max，或不带 keep 提交",
+  setting_needs_level: "此设置需要功能级别 {needed}，而集群当前的级别为 {level}",
   keep_needs_level: "保留结果需要功能级别 {needed}，而集群处于级别 {level}",
   keep_needs_storage: "此节点没有用于保留结果的对象存储；请在每个节点上设置 storage.url",
   keep_without_result: "任务 {job} 没有可保留的结果：其状态为 {phase}",
