@@ -188,10 +188,23 @@ impl Node {
             if let Some(status) = self.process.try_wait()? {
                 bail!("the node ended with {status}");
             }
+            self.check_model().await?;
             let is_unfit = format!("{error:#}").contains("unfit");
             ensure!(!is_unfit && begun.elapsed() < STAGE_MAX, "the node is not ready: {error:#}");
             tokio::time::sleep(POLL).await;
         }
+        Ok(())
+    }
+
+    /// Fails if the node cannot get the active version, for which a job would wait for ever.
+    async fn check_model(&self) -> Result<()> {
+        let Ok(models) = self.get("/api/v1/models").await else { return Ok(()) };
+        let models: Value = serde_json::from_slice(&models)?;
+        let fault = &models["nodes"][0]["fault"];
+        ensure!(
+            fault.is_null() || fault["version"] != models["active"],
+            "the backup lacks the files of the active model version; set engine.model to them"
+        );
         Ok(())
     }
 
@@ -214,6 +227,7 @@ impl Node {
                 self.fetch(digest).await?;
                 return Ok(digest.to_owned());
             }
+            self.check_model().await?;
             ensure!(job["phase"] != "failed", "a new job failed: {}", job["error"]);
             ensure!(begun.elapsed() < STAGE_MAX, "a new job did not finish within an hour");
             tokio::time::sleep(POLL).await;

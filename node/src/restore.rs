@@ -5,10 +5,10 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use atelier_peer::backup::{
     Backup, Contents, Identities, Pictures, Preference, Restoration, RestoreError, Selection, age,
-    check_empty, check_whole, replace_keys, restore_all,
+    check_empty, check_whole, find_in, replace_keys, restore_all,
 };
 use atelier_peer::blobs;
 use atelier_peer::config::Config;
@@ -75,12 +75,18 @@ pub(crate) fn run(arguments: &Restore) -> Result<ExitCode> {
     tell_contents(&contents);
     if let Some(key) = key {
         println!("the only API key is now this admin key, which is not shown again:\n  {key}");
+        for admin in backup.state.auth().keys.values() {
+            println!(
+                "in every node's configuration, set auth.admin_key = \"{:016x}:{}\"",
+                admin.id, admin.hash
+            );
+        }
     }
     println!(
         "restored into {} as cluster {cluster}\n\
          start this node: atelierd start --config FILE\n\
-         then start each other node with an empty data directory: atelierd start --config ITS_FILE \
-         --join {} --promote",
+         then each other node, with an empty data directory (a learner without --promote): \
+         atelierd start --config ITS_FILE --join {} --promote",
         config.data.display(),
         config.advertised(),
     );
@@ -97,7 +103,17 @@ fn open(runtime: &Runtime, arguments: &Restore, config: &Config) -> Result<Backu
             let selection = Selection { url, identities, allows_missing, ..Selection::default() };
             fetch(runtime, config, selection, &wish)?
         }
-        None => Backup::read_preferred(&arguments.from, &wish)?,
+        None => match Backup::read_preferred(&arguments.from, &wish) {
+            Err(missing @ RestoreError::Missing(_)) => {
+                // It may be `backup.directory` itself.
+                match find_in(&arguments.from, &config.cluster, None) {
+                    Ok(newest) => bail!("{missing}\nthe newest below it is {}", newest.display()),
+                    Err(RestoreError::Missing(_)) => bail!(missing),
+                    Err(several) => bail!(several),
+                }
+            }
+            read => read?,
+        },
     };
     Ok(backup.of_cluster(&config.cluster)?)
 }

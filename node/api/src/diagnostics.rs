@@ -225,6 +225,13 @@ impl Gateway {
         looked.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 
+    async fn certificate_rejected(&self, address: &str) -> Option<String> {
+        tokio::select! {
+            why = self.examined.tls.as_ref()?.rejects(address) => why,
+            () = self.clock.sleep(GREET_MAX) => None,
+        }
+    }
+
     /// Asks another member who it is: shows the way there, its name, and its clock.
     async fn way_to(&self, status: &RaftStatus, node: NodeId, address: &str) -> wire::Finding {
         let check = || text::check_connection(node);
@@ -283,6 +290,9 @@ impl Gateway {
         }
         let half_ms = u64::try_from(round_trip.as_millis() / 2).unwrap_or(u64::MAX);
         let skew = self.clock.own_wall_ms().saturating_sub(half_ms).abs_diff(greeted.wall_ms);
+        if let Some(why) = self.certificate_rejected(address).await {
+            return fail(text::peer_certificate_rejected(why), text::fix_peer_certificate());
+        }
         let found = text::peer_latency(ms(round_trip), skew);
         match u128::from(skew) {
             skew if skew > APART_MAX.as_millis() => {

@@ -76,7 +76,7 @@ pub enum BucketError {
     )]
     NoBackup(String),
     /// The URL or path matches the backups of several clusters; each text begins with one's place.
-    #[error("several clusters have backups there; give one of these:\n  {}", .0.join("\n  "))]
+    #[error("several clusters or lineages have backups there; give one of these:\n  {}", .0.join("\n  "))]
     SeveralClusters(Vec<String>),
     /// No identity matches these recipients.
     #[error(
@@ -286,7 +286,8 @@ impl BucketBackupService for BucketBackups {
             let is_own = |it: &Found| {
                 let is_earlier = generation_of(&it.lineage) < generation;
                 let made = owner.is_some_and(|owner| owner.made(it.id, it.backup.log_index));
-                made && (is_earlier || it.lineage == self.cluster) || is_earlier && it.id == 0
+                made && (is_earlier || it.lineage == self.cluster)
+                    || is_earlier && owner.is_some_and(Owner::predates_ids)
             };
             let found = self.namesakes().await.map_err(|error| error.to_string())?;
             Ok(found.into_iter().filter(is_own).map(|it| it.backup).collect())

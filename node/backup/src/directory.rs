@@ -258,6 +258,14 @@ pub(super) fn choose_of_node(of_node: &Path, wish: &Preference) -> Result<Chosen
     choose(&found_in(of_node), wish)?.ok_or_else(|| RestoreError::Missing(of_node.to_owned()))
 }
 
+/// Returns the `backup.directory` that a backup is in, if its path shows one. Blocks.
+pub(super) fn above(backup: &Path) -> Option<PathBuf> {
+    let is_of_node =
+        |it: &&Path| it.file_name().is_some_and(|name| name.to_string_lossy().contains("-node-"));
+    let backup = backup.canonicalize().ok()?;
+    Some(backup.ancestors().skip(1).take(2).find(is_of_node)?.parent()?.to_owned())
+}
+
 /// Returns the folder of a backup's images.
 pub(super) fn pictures_of(backup: &Path) -> PathBuf {
     backup.with_file_name(PICTURES)

@@ -6,11 +6,11 @@
 use crate::BucketError;
 use atelier_ports::Clock;
 use atelier_ports::backups::StoredBackup;
-use atelier_ports::lineage::generation_of;
+use atelier_ports::lineage::{base_of, generation_of};
 use atelier_ports::view::View;
 use atelier_state::{State, features};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use time::OffsetDateTime;
 use tokio::sync::watch;
@@ -156,7 +156,7 @@ pub(crate) fn choose(found: &[Found], wish: &Preference) -> Result<Option<Chosen
     let taken = if wish.takes_incomplete { newest } else { preferred(&chosen) };
     let other = |backups: &Vec<&Found>| {
         let other = describe(preferred(backups));
-        format!("this is the running cluster's backup; another cluster's is\n  {other}")
+        format!("this is the running cluster's backup; another cluster or lineage has\n  {other}")
     };
     let mut notes: Vec<String> = clusters.iter().map(other).collect();
     if !is_own(taken) {
@@ -172,14 +172,30 @@ pub(crate) fn choose(found: &[Found], wish: &Preference) -> Result<Option<Chosen
     Ok(Some(Chosen { place: taken.backup.place.clone(), notes }))
 }
 
-/// Returns a backup of each other cluster among those with a cluster's name, newest first.
+/// Returns the lineage of a cluster's name with the most restores. The next restore must follow it,
+/// or a returning node of that lineage would take itself for the newer cluster.
+pub(crate) fn latest_lineage(own: &str, others: impl IntoIterator<Item = String>) -> String {
+    let others = others.into_iter().filter(|it| base_of(it) == base_of(own));
+    others.chain([own.to_owned()]).max_by_key(|it| generation_of(it)).unwrap_or_default()
+}
+
+/// Returns a backup of each other cluster among those with a cluster's name, of the lineage that
+/// backed up last. Those with images come first.
 ///
 /// A restored cluster gets none: its operator has already chosen between them.
-pub(crate) fn other_clusters(found: &[Found], lineage: &str, owner: Option<Owner>) -> Vec<String> {
+pub(crate) fn other_clusters(
+    found: &[Found],
+    lineage: &str,
+    owner: Option<Owner>,
+) -> Vec<StoredBackup> {
     let is_own = |it: &Found| owner.is_some_and(|owner| owner.made(it.id, it.backup.log_index));
     let clusters = by_cluster(found).into_iter().filter(|_| generation_of(lineage) == 0);
     let others = clusters.filter(|backups| !backups.iter().all(|it| is_own(it)));
-    others.map(|backups| preferred(&backups).backup.place.clone()).collect()
+    let mut ids = BTreeSet::new();
+    let others = others.filter(|backups| ids.insert(backups[0].id));
+    let mut backups: Vec<_> = others.map(|backups| preferred(&backups).backup.clone()).collect();
+    backups.sort_by_key(|backup| backup.images == 0);
+    backups
 }
 
 /// Groups backups. The cluster that backed up last comes first.

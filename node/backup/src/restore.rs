@@ -1,13 +1,14 @@
 //! Restores a backup into an empty data directory, as the only voter of a new lineage.
 
 use super::bucket::{BucketError, Source};
-use super::directory::{choose_in, choose_of_node, pictures_of};
+use super::directory::{above, choose_in, choose_of_node, namesakes, pictures_of};
 use super::file::{self, Head};
-use super::owner::{Chosen, Preference};
+use super::owner::{Chosen, Found, Preference, latest_lineage};
 use atelier_artifacts::models::bucket as models;
 use atelier_artifacts::{DirectoryShelf, digest_of};
 use atelier_blobs::DirectoryBlobs;
 use atelier_ports::blob_store::{Shelf, ShelfError};
+use atelier_ports::lineage::generation_of;
 use atelier_raft::{RecoverError, base_of, decode_state, next_lineage, put_log, put_state};
 use atelier_state::auth::{Anonymous, ApiKey};
 use atelier_state::{Author, Digest, NodeId, SnapshotError, State};
@@ -43,6 +44,8 @@ pub struct Backup {
     pub state: State,
     pub(crate) origin: Origin,
     pub(crate) notes: Vec<String>,
+    /// The latest lineage that has backups beside it.
+    pub(crate) latest: String,
 }
 
 /// Where a backup's images and models are stored.
@@ -210,7 +213,8 @@ impl Backup {
     /// As [`Backup::read`], and [`RestoreError::Bucket`] if several clusters have backups there.
     pub fn read_preferred(path: &Path, wish: &Preference) -> Result<Backup, RestoreError> {
         if path.is_dir() || !path.exists() {
-            return Backup::read_chosen(choose_of_node(path, wish)?);
+            return Backup::read_chosen(choose_of_node(path, wish)?)
+                .map(Backup::beside_other_folders);
         }
         Backup::read_file(path.to_owned(), Vec::new())
     }
@@ -234,9 +238,32 @@ impl Backup {
 
     fn read_file(path: PathBuf, notes: Vec<String>) -> Result<Backup, RestoreError> {
         match file::read(&path) {
-            Ok((head, state)) => Ok(Backup { path, head, state, origin: Origin::Directory, notes }),
+            Ok((head, state)) => {
+                let lineages =
+                    above(&path).map(|above| namesakes(&above, &head.cluster)).into_iter();
+                let latest = latest_lineage(&head.cluster, lineages.flatten().map(|it| it.lineage));
+                Ok(Backup { path, head, state, origin: Origin::Directory, notes, latest })
+            }
             Err(error) => Err(RestoreError::Backup { path, error }),
         }
+    }
+
+    /// Notes the cluster's newest backup if another node's folder has it: a node's id, and so its
+    /// folder, changes when it is replaced.
+    fn beside_other_folders(mut self) -> Backup {
+        let found = above(&self.path).map(|above| namesakes(&above, &self.head.cluster));
+        let is_own = |it: &Found| it.id == self.state.cluster().id || self.state.cluster().id == 0;
+        let is_newer = |it: &Found| {
+            (generation_of(&it.lineage), it.backup.log_index)
+                > (generation_of(&self.head.cluster), self.state.applied().0)
+                && Path::new(&it.backup.place).parent().and_then(Path::file_name)
+                    != self.path.parent().and_then(Path::file_name)
+        };
+        let newer = found.into_iter().flatten().filter(|it| is_own(it) && is_newer(it));
+        let newest = newer.max_by_key(|it| it.backup.made_ms).map(|it| it.backup.place);
+        self.notes
+            .extend(newest.map(|place| format!("another folder has a newer backup: {place}")));
+        self
     }
 
     /// Returns which other backups were passed over when this one was selected, and why.
@@ -441,7 +468,7 @@ async fn fill(
     let mut contents = backup.read_contents(&lacking, put, Some(&target.data.join(MODELS))).await?;
     contents.pictures.whole += backup.head.pictures.len() - lacking.len();
     let node = target.node.unwrap_or(backup.head.node);
-    let identity = Identity { node, cluster: next_lineage(&backup.head.cluster, chance) };
+    let identity = Identity { node, cluster: next_lineage(&backup.latest, chance) };
     let state = held_by(node, &backup.state)?;
     let store = SledStore::open(&target.data)?;
     put_state(&store, &state, &identity)?;

@@ -159,7 +159,7 @@ async fn a_new_cluster_with_the_same_name_leaves_the_backups_of_the_lost_one() {
     assert_eq!(lost.pictures(), [image.to_string()].into());
     assert_eq!(empty.backups.list().await.expect("listed").len(), 2);
     empty.backups.refresh().await.expect("readable");
-    assert_eq!(empty.backups.notices().other_clusters, [real.display().to_string()]);
+    assert_eq!(empty.backups.notices().other_clusters[0].place, real.display().to_string());
     let folder = lost.directory.path().join("test-node-1");
     let refused = Backup::open(&folder, "test").err().expect("ambiguous").to_string();
     assert!(refused.contains(&format!("\n  {}\n", real.display())), "{refused}");
@@ -197,6 +197,17 @@ async fn incomplete_backups_do_not_count_and_are_not_restored_by_default() {
     let backup = Backup::read(whole.parent().expect("a folder")).expect("readable");
     assert_eq!(backup.path, whole);
     assert!(backup.notes()[0].contains("--allow-missing"), "{:?}", backup.notes());
+}
+
+#[tokio::test]
+async fn the_folder_of_a_replaced_node_names_the_newer_backup() {
+    let world = world();
+    let old = world.back_up().await.place;
+    world.log.status.send_modify(|status| status.node = NodeId(131));
+    world.log.apply(&[Command::Mark]);
+    let new = world.back_up().await.place;
+    let backup = Backup::read(old.parent().expect("a folder")).expect("readable");
+    assert_eq!(backup.notes(), [format!("another folder has a newer backup: {}", new.display())]);
 }
 
 #[tokio::test]

@@ -83,8 +83,8 @@ pub trait BucketBackupService: Send + Sync + 'static {
 pub struct Notices {
     /// Why old backups were not deleted.
     pub prune_failed: Option<String>,
-    /// The newest backup of each other cluster with this cluster's name, newest first.
-    pub other_clusters: Vec<String>,
+    /// The newest backup of each other cluster with this cluster's name.
+    pub other_clusters: Vec<StoredBackup>,
     /// Whether the bucket keeps deleted objects as versions that never expire.
     pub keeps_deleted: bool,
 }

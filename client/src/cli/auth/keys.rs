@@ -1,7 +1,7 @@
 //! `atelier key`: creates, lists and revokes API keys.
 
-use atelier_client::{AnonymousAccess, ApiKey, Error, KeyInfo, NewKey};
-use atelier_proto::credentials::KEY_PREFIX;
+use atelier_client::{AnonymousAccess, ApiKey, Error, KeyInfo, KeyRole, NewKey};
+use atelier_proto::credentials::{Fingerprint, KEY_PREFIX};
 
 use super::args::{CreateArgs, KeyCommand};
 use super::refused;
@@ -64,6 +64,7 @@ fn orphan_hint(name: &str) -> String {
 pub(super) fn print_new(context: &Context, key: &ApiKey, info: KeyInfo) -> Result<Exit, Failure> {
     let tenant = info.tenant.as_ref().map(|it| format!(", tenant {it}")).unwrap_or_default();
     let (name, role, expiry) = (info.name.clone(), info.role, expiry(&info));
+    let is_permanent_admin = role == KeyRole::Admin && expiry == "never";
     let printed = if context.output.is_json() {
         let body = Body::KeyCreated { key: key.expose_secret().to_owned(), info: info.into() };
         context.output.document(&Document::from(body))
@@ -79,6 +80,11 @@ pub(super) fn print_new(context: &Context, key: &ApiKey, info: KeyInfo) -> Resul
     note(&format!(
         "created key {name} (role {role}{tenant}, expires {expiry}); it cannot be shown again"
     ));
+    if let Some(fingerprint) =
+        Fingerprint::of_key(key.expose_secret()).filter(|_| is_permanent_admin)
+    {
+        note(&format!("if it replaces the nodes' auth.admin_key, set that to \"{fingerprint}\""));
+    }
     Ok(Exit::Ok)
 }
 

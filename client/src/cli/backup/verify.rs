@@ -1,5 +1,6 @@
 //! `atelier backup verify` and `rehearse`: run `atelierd` on this machine, so that the identity stays here.
 
+use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
 use super::args::VerifyArgs;
@@ -33,15 +34,18 @@ pub(super) async fn run(
             command.arg(flag).arg(path);
         }
     }
-    let ended =
-        command.arg("--").args(backup).stderr(Stdio::inherit()).output().map_err(|error| {
-            Failure::new(Exit::Failed, format!("cannot start {}: {error}", daemon.display()))
-                .hint("give the path of the server with --atelierd PATH")
-        })?;
+    let not_started = |error| {
+        Failure::new(Exit::Failed, format!("cannot start {}: {error}", daemon.display()))
+            .hint("give the path of the server with --atelierd PATH")
+    };
+    command.arg("--").args(backup).stderr(Stdio::inherit());
+    if context.output.format != Format::Yaml {
+        // It has the same exit codes, and so gets the signals and shows its progress.
+        return Err(not_started(command.exec()));
+    }
+    let ended = command.output().map_err(not_started)?;
     match serde_json::from_slice(&ended.stdout) {
-        Ok(document) if context.output.format == Format::Yaml => {
-            context.output.bytes(yaml::document(&document).as_bytes())?;
-        }
+        Ok(document) => context.output.bytes(yaml::document(&document).as_bytes())?,
         _ => context.output.bytes(&ended.stdout)?,
     }
     Ok(match ended.status.code() {

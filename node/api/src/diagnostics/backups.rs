@@ -73,9 +73,12 @@ fn newest(
 }
 
 fn notices(place: &str, notices: Notices) -> Vec<wire::Finding> {
-    let others = notices.other_clusters.iter();
-    let others =
-        others.map(|at| (text::backup_of_other_cluster(at), text::fix_backup_other_cluster(at)));
+    let others = notices.other_clusters.iter().map(|it| {
+        let from =
+            format!("{}{}", it.place, if it.is_encrypted { " --identity KEY_FILE" } else { "" });
+        let found = text::backup_of_other_cluster(&it.place, it.log_index, it.images);
+        (found, text::fix_backup_other_cluster(from))
+    });
     let prune = notices.prune_failed.as_ref();
     let prune = prune.map(|why| (text::backup_prune_failed(place, why), text::fix_backup_prune()));
     let versions = notices

@@ -60,6 +60,10 @@ crate::message_catalog! {
     pub(crate) fix_clock() = "run a time service, such as chrony, on both machines";
     pub(crate) fix_unreachable() =
         "check that its process is running and that this machine can reach its gRPC port";
+    pub(crate) peer_certificate_rejected(reason) =
+        "the open connection works, but a new one would fail: {reason}";
+    pub(crate) fix_peer_certificate() =
+        "give every node a tls.ca with the CAs of all nodes' certificates, before any restarts";
     pub(crate) fix_cluster_token() =
         "give every node the same cluster_token, and restart the nodes that you change";
     pub(crate) fix_connection_dropped() =
@@ -128,8 +132,9 @@ crate::message_catalog! {
     pub(crate) backup_lacks_model_files(count) = "it lacks {count} of its model files";
     pub(crate) backup_prune_failed(directory, reason) =
         "old backups in {directory} cannot be deleted: {reason}";
-    pub(crate) backup_of_other_cluster(place) =
-        "another cluster with this name has backups, the newest at {place}";
+    pub(crate) backup_of_other_cluster(place, index, images) =
+        "another cluster with this name has backups; its newest is {place} (log entry {index}, \
+         images: {images})";
     pub(crate) backup_versions_kept(directory) =
         "{directory} keeps deleted backups as old versions, and no lifecycle rule expires them";
     pub(crate) fix_backup_prune() =

@@ -4,7 +4,7 @@ use super::BucketError;
 use super::encryption::{DecryptError, Identities};
 use super::layout::{BACKUPS, Catalog, Done, IN_FLIGHT, Name, Piece, url};
 use crate::file;
-use crate::owner::{Found, Preference, choose};
+use crate::owner::{Found, Preference, choose, latest_lineage};
 use crate::restore::{Backup, Origin, Pictures, RestoreError};
 use atelier_artifacts::digest_of;
 use atelier_artifacts::models::bucket as models;
@@ -81,8 +81,10 @@ impl Backup {
         let source = Source { store, catalog, name, identities, allows_missing };
         let read = source.read_state().await;
         let (head, state) = read.map_err(|error| source.offer(error, |_| true))?;
-        let origin = Origin::Bucket(Box::new(source));
-        Ok(Backup { path: chosen.place.into(), head, state, origin, notes: chosen.notes })
+        let lineages = source.store.folders(BACKUPS).await.map_err(BucketError::from)?;
+        let (origin, latest) =
+            (Origin::Bucket(Box::new(source)), latest_lineage(&head.cluster, lineages));
+        Ok(Backup { path: chosen.place.into(), head, state, origin, notes: chosen.notes, latest })
     }
 }
 

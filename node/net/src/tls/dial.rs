@@ -31,6 +31,13 @@ pub(super) fn host_of(address: &str) -> &str {
 }
 
 impl Tls {
+    /// Returns why a new handshake with the node at an address fails, if it does. Open connections
+    /// keep the certificates that they began with.
+    pub async fn rejects(&self, address: &str) -> Option<String> {
+        let error = self.connect(address.trim_start_matches("http://")).await.err()?;
+        (error.kind() == io::ErrorKind::InvalidData).then(|| error.to_string())
+    }
+
     /// Connects to a peer at `host:port` whose certificate bears that host's name.
     async fn connect(&self, place: &str) -> io::Result<TlsStream<TcpStream>> {
         let socket = TcpStream::connect(place).await?;

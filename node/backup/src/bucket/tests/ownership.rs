@@ -27,7 +27,7 @@ async fn a_new_cluster_neither_prunes_nor_supersedes_the_backups_of_the_lost_one
     empty.world.identify(2, false);
     let node = empty.node("test", 1, true);
     node.refresh().await;
-    assert_eq!(node.notices().other_clusters, std::slice::from_ref(&real.place));
+    assert_eq!(node.notices().other_clusters, std::slice::from_ref(&real));
     for _ in 0..3 {
         let made = empty.back_up(true).await.expect("made");
         assert_eq!(empty.list().await, [made]);

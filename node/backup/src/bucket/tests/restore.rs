@@ -101,6 +101,17 @@ async fn a_restore_that_the_storage_interrupts_resumes() {
 }
 
 #[tokio::test]
+async fn the_restore_of_an_old_backup_follows_the_latest_lineage() {
+    let (site, data) = (Site::new(), tempfile::tempdir().expect("a temporary directory"));
+    let old = site.back_up(false).await.expect("made").place;
+    site.node("test@2-1", 1, true).make(&mut Catalog::default(), false).await.expect("made");
+    assert_eq!(
+        restore(&site, at(&old), data.path()).await.expect("restored").cluster,
+        "test@3-00000000"
+    );
+}
+
+#[tokio::test]
 async fn clusters_that_share_a_prefix_are_offered_as_choices() {
     let site = Site::new();
     let error = site.fetch(at(ROOT)).await.err().expect("empty").to_string();

@@ -44,6 +44,8 @@ export const findings: Record<string, string> = {
     "{address} 是集群“{found_cluster}”的节点 {found_node}，应为集群“{cluster}”的节点 {node}",
   fix_clock: "请在两台机器上运行时间同步服务，例如 chrony",
   fix_unreachable: "请检查其进程是否在运行，以及本机能否访问其 gRPC 端口",
+  peer_certificate_rejected: "现有连接可用，但新连接将会失败：{reason}",
+  fix_peer_certificate: "请在任何节点重启之前，让每个节点的 tls.ca 包含所有节点证书的 CA",
   fix_cluster_token: "请在每个节点上设置相同的 cluster_token，并重启修改过的节点",
   fix_connection_dropped: "它片刻前还有响应：请检查它是否已重启，或网络是否不稳定",
   fix_advertise: "请更正该节点的 listen.advertise",
@@ -94,7 +96,7 @@ export const findings: Record<string, string> = {
   backup_incomplete: "其中缺少 {count} 张图片",
   backup_lacks_model_files: "其中缺少 {count} 个模型文件",
   backup_prune_failed: "无法删除 {directory} 中的旧备份：{reason}",
-  backup_of_other_cluster: "另一个同名集群存有备份，最新的位于 {place}",
+  backup_of_other_cluster: "另一个同名集群存有备份，其最新备份为 {place}（日志条目 {index}，图片：{images}）",
   backup_versions_kept: "{directory} 会把已删除的备份保留为旧版本，且没有生命周期规则使其过期",
   fix_backup_prune: "请允许该节点删除备份，然后运行 `atelier cluster backup`；在此之前备份占用的空间会不断增加",
   fix_backup_other_cluster:
