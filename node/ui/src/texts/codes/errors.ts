@@ -3,7 +3,8 @@
 export const errors: Record<string, string> = {
   // Authentication and permissions.
   api_key_required: "此请求需要 API 密钥；请提供密钥",
-  api_key_invalid: "API 密钥错误、已被吊销，或晚于集群恢复所用的备份；请向管理员申请新密钥，或运行 `atelier auth recover`",
+  api_key_invalid:
+    "API 密钥错误、已被吊销，或晚于集群恢复所用的备份；请向管理员申请新密钥，或运行 `atelier auth recover`",
   access_revoked: "调用方的访问权限在更改提交前已被吊销；请使用有效的 API 密钥",
   api_key_expired: "API 密钥已过期；请向管理员申请新密钥",
   signature_invalid: "链接的签名错误或已过期；请重新读取任务以获取新链接",
@@ -144,7 +145,8 @@ export const errors: Record<string, string> = {
   rollout_in_progress: "已有发布正在进行；请等待其结束，或用 `atelier model rollback` 中止",
   rollout_with_mixed_versions:
     "发布要求所有节点使用同一版本；请先运行 `atelier config set models.allow_mixed=false`",
-  rollout_needs_jobs: "份额为 0 时候选版本不会获得任务，但 models.canary_jobs_min 为 {count}；请提高份额或手动晋升",
+  rollout_needs_jobs:
+    "份额为 0 时候选版本不会获得任务，但 models.canary_jobs_min 为 {count}；请提高份额或手动晋升",
   rollout_disk_fault: "节点 {node} 无法存储此版本（{reason}）；请释放该节点的磁盘空间后重试",
   rollout_none: "还没有进行过发布；可用 `atelier model rollout NAME` 开始",
   rollout_not_current: "发布 {number} 不是最新的一次，最新的是 {current}；请查看最新状态后重试",

@@ -96,9 +96,11 @@ export const findings: Record<string, string> = {
   backup_incomplete: "其中缺少 {count} 张图片",
   backup_lacks_model_files: "其中缺少 {count} 个模型文件",
   backup_prune_failed: "无法删除 {directory} 中的旧备份：{reason}",
-  backup_of_other_cluster: "另一个同名集群存有备份，其最新备份为 {place}（日志条目 {index}，图片：{images}）",
+  backup_of_other_cluster:
+    "另一个同名集群存有备份，其最新备份为 {place}（日志条目 {index}，图片：{images}）",
   backup_versions_kept: "{directory} 会把已删除的备份保留为旧版本，且没有生命周期规则使其过期",
-  fix_backup_prune: "请允许该节点删除备份，然后运行 `atelier cluster backup`；在此之前备份占用的空间会不断增加",
+  fix_backup_prune:
+    "请允许该节点删除备份，然后运行 `atelier cluster backup`；在此之前备份占用的空间会不断增加",
   fix_backup_other_cluster:
     "如果这些节点丢失了磁盘：请停止它们，清空其数据目录，并在其中一个节点上运行 `atelierd restore --config FILE --from {place}`；否则请把那些备份移到别处",
   fix_backup_versions: "请添加使非当前版本过期的生命周期规则，或允许此密钥读取该规则",
@@ -152,7 +154,8 @@ export const findings: Record<string, string> = {
   fix_version_pinned: "请等待节点获取并加载当前版本；可用 `atelier model status` 查看进度",
   fix_model_disk:
     "请释放此节点的磁盘空间，或用 `atelier model remove` 移除一个版本；节点会持续重试",
-  fix_model_source: "请启动存有这些文件的节点，检查对象存储中是否有这些文件，或用 `atelier model add` 重新上传；节点会持续重试",
+  fix_model_source:
+    "请启动存有这些文件的节点，检查对象存储中是否有这些文件，或用 `atelier model add` 重新上传；节点会持续重试",
 
   // Rollouts.
   rollout_fetching: "各节点正在获取 {version}",
@@ -163,7 +166,8 @@ export const findings: Record<string, string> = {
   rollout_paused: "{version} 的发布已暂停，因为只有一个工作节点在运行稳定版本",
   rollout_overdue: "此阶段已超时，发布将在 {minutes} 分钟后回滚",
   fix_rollout_paused: "请启动或恢复第二个工作节点，或运行 `atelier model rollback`",
-  fix_rollout_overdue: "`atelier model status` 会显示它在等待什么；期限由 models.phase_timeout_s 设置",
+  fix_rollout_overdue:
+    "`atelier model status` 会显示它在等待什么；期限由 models.phase_timeout_s 设置",
   rollout_was_rolled_back: "{version} 的发布已回滚",
   rollback_requested: "由管理员发起",
   rollback_disk_full: "有节点无法存储该版本",
