@@ -12,8 +12,8 @@ mod host;
 use std::path::Path;
 use std::str::FromStr;
 
-use burn::tensor::{DType, Tensor, TensorData};
 use burn_flex::{Flex, FlexDevice};
+use burn_tensor::{DType, Tensor, TensorData};
 
 #[cfg(feature = "cuda")]
 pub use self::card::Card;

@@ -12,8 +12,8 @@
 //!
 //! Source: diffusers `schedulers/scheduling_flow_match_euler_discrete.py`, since its change #13730.
 
-use burn::tensor::Tensor;
-use burn::tensor::backend::Backend;
+use burn_tensor::Tensor;
+use burn_tensor::backend::Backend;
 
 use crate::config::SchedulerConfig;
 

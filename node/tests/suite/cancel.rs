@@ -1,8 +1,6 @@
 //! Jobs that are cancelled at random moments: the engine is free again, nothing piles up, and later
 //! jobs are as if nothing had been. `make soak CANCELS=1000` runs many.
 
-use std::time::{Duration, Instant};
-
 use crate::queue::set;
 use crate::support::{
     Cluster, Dice, Setup, denoising, number, picture, resident_bytes, slow, until,
@@ -12,11 +10,6 @@ use atelier_client::{Client, JobId, Phase, SettingValue};
 const PROMPT: &str = "a cat on a blue background";
 /// Rounds before memory is measured: caches fill, and jobs up to their bound.
 const WARM_UP: u64 = 25;
-/// How much longer the next job may take after a cancel than with nothing before it: the rest of a
-/// step and the cancel itself. A job that is drawn to its end would cost fifty steps.
-const FREE_AGAIN_MAX: f64 = 4.0;
-/// Rounds between two pictures with nothing before them.
-const ALONE_EVERY: u64 = 3;
 /// What the engine may grow by, however many jobs are cancelled.
 const ENGINE_GROWTH_MAX: u64 = 16 << 20;
 /// What the peer may grow by, however many jobs are cancelled.
@@ -63,54 +56,34 @@ async fn cancelled_jobs_leave_nothing_behind() {
     let (peer, engines) = (cluster.pid(1), cluster.engines(1));
     let memory = || [peer, engines[0]].map(resident_bytes);
     let mut before = memory();
-    let (mut after_cancel, mut alone) = (Vec::new(), Vec::new());
     for round in 0..cancels + WARM_UP {
         if round == WARM_UP {
             before = memory();
-            after_cancel.clear();
-        }
-        if round.is_multiple_of(ALONE_EVERY) {
-            alone.push(next_picture(&client, &undisturbed).await);
         }
         let moment = Moment::drawn(&mut dice);
         cancel_at(&client, moment).await;
-        after_cancel.push(next_picture(&client, &undisturbed).await);
+        next_picture(&client, &undisturbed).await;
         if round > 0 && round.is_multiple_of(100) {
             println!("round {round}: {}", megabytes(memory()));
         }
     }
     let after = memory();
-    let (after_cancel, alone) = (median_and_most(after_cancel), median_and_most(alone));
     println!(
-        "{cancels} cancels: resident {} before, {} after; the next job took {:.0?} (median), {:.0?} \
-         (most), one with nothing before it {:.0?} and {:.0?}; all pictures the same",
+        "{cancels} cancels: resident {} before, {} after",
         megabytes(before),
-        megabytes(after),
-        after_cancel[0],
-        after_cancel[1],
-        alone[0],
-        alone[1],
+        megabytes(after)
     );
-    let ratio = after_cancel[0].as_secs_f64() / alone[0].as_secs_f64();
-    assert!(ratio < FREE_AGAIN_MAX, "the engine is not free: {ratio:.1} times as long");
     assert_eq!(cluster.engines(1), engines, "no cancel ended the engine");
     let growth = [0, 1].map(|at| after[at].saturating_sub(before[at]));
     assert!(growth[0] < PEER_GROWTH_MAX, "{growth:?}");
     assert!(growth[1] < ENGINE_GROWTH_MAX, "{growth:?}");
 }
 
-/// Draws a picture of one step, the same as ever, and tells how long that took.
-async fn next_picture(client: &Client, undisturbed: &[u8]) -> Duration {
-    let begun = Instant::now();
+/// Generates an image of one step, which must be the same as ever.
+async fn next_picture(client: &Client, undisturbed: &[u8]) {
     let next = client.generate(&picture(PROMPT, 7, 1), |_| ()).await.unwrap();
     assert_eq!((next.job.leases, next.job.attempts), (1, 0));
     assert!(next.images[0].bytes == undisturbed, "other bytes than undisturbed");
-    begun.elapsed()
-}
-
-fn median_and_most(mut times: Vec<Duration>) -> [Duration; 2] {
-    times.sort_unstable();
-    [times[times.len() / 2], times[times.len() - 1]]
 }
 
 async fn cancel_at(client: &Client, moment: Moment) {

@@ -70,6 +70,7 @@ fn repeat_until_stopped(told: &mut Teller<'_>, step: u32, steps: u32) -> Result<
     loop {
         let (stage, spent) = ("denoise".to_owned(), StageTimes::default());
         if !told(Told::Step(EngineStep { stage, image: 0, step, steps, spent, preview: None })) {
+            told(Told::Checkpoint(Point { image: 0, step, latents: vec![0; 8].into() }));
             return Err(DrawFailure::Stopped);
         }
         std::thread::sleep(STEP);
@@ -465,7 +466,7 @@ async fn a_stop_is_obeyed_at_the_next_step_and_the_child_lives_on() {
     let first = link.pid().await;
     let stop = CancellationToken::new();
     let (events, mut told) = mpsc::channel(64);
-    let drawn = link.engine.run(request("slow", 45, 1), events, stop.clone());
+    let drawn = link.engine.run(request("endless", 45, 1), events, stop.clone());
     let (result, ()) = tokio::join!(drawn, async {
         told.recv().await.expect("a step comes");
         stop.cancel();

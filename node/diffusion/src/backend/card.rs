@@ -6,8 +6,8 @@ use std::panic::{self, catch_unwind};
 use std::sync::{Arc, LazyLock};
 use std::{process, thread};
 
-use burn::tensor::{DType, Tensor};
 use burn_cuda::{Cuda, CudaDevice};
+use burn_tensor::{DType, Tensor};
 use cubecl::Runtime;
 use cubecl::config::cache::CacheConfig;
 use cubecl::config::memory::PersistentMemory;

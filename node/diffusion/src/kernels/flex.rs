@@ -20,8 +20,8 @@ mod winograd;
 use std::array::from_fn;
 use std::sync::Arc;
 
-use burn::tensor::{Bytes, DType, Shape, Tensor, TensorPrimitive};
 use burn_flex::{Flex, FlexTensor, Layout};
+use burn_tensor::{Bytes, DType, Shape, Tensor, TensorPrimitive};
 use pulp::Arch;
 use rayon::prelude::*;
 
@@ -440,8 +440,8 @@ mod tests {
     use super::*;
     use crate::noise::{Purpose, normal};
     use crate::tap::values;
-    use burn::tensor::TensorData;
     use burn_flex::FlexDevice;
+    use burn_tensor::TensorData;
 
     fn random<const D: usize>(seed: u64, shape: [usize; D]) -> Tensor<Flex, D> {
         let drawn = normal(seed, 0, Purpose::Latents, shape.iter().product());

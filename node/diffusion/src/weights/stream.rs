@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use burn::tensor::TensorData;
+use burn_tensor::TensorData;
 use half::bf16;
 use half::vec::HalfBitsVecExt;
 use pulp::bytemuck::cast_slice_mut;

@@ -3,8 +3,8 @@
 //! A packed weight is widened to BF16 just before its product, into a buffer that the next layer
 //! reuses. The product is then the same as that of a dense weight with the widened values.
 
-use burn::tensor::{DType, Tensor};
 use burn_cuda::{Cuda, CudaDevice};
+use burn_tensor::{DType, Tensor};
 
 use super::widen::Part;
 use super::{Raw, into_contiguous, raw, tensor, upload_bytes};
