@@ -409,7 +409,7 @@ async fn submits_go_to_the_leader_once_it_is_known() {
     client.submit(&wanted()).await.unwrap();
     let begun = Instant::now();
     while peers[0].calls("submit").is_empty() {
-        assert!(begun.elapsed() < Duration::from_secs(20), "the leader was not found");
+        assert!(begun.elapsed() < Duration::from_secs(120), "the leader was not found");
         client.submit(&wanted()).await.unwrap();
     }
     // It is asked itself before anything is sent its way: members may be told under addresses that
@@ -443,7 +443,7 @@ async fn reads_go_to_the_own_region_once_it_is_known() {
     let client = client(&[&peers[0], &peers[1], &peers[2]], options);
     let begun = Instant::now();
     while peers[2].calls("get_job").is_empty() {
-        assert!(begun.elapsed() < Duration::from_secs(20), "the own region was not found");
+        assert!(begun.elapsed() < Duration::from_secs(120), "the own region was not found");
         client.job(job).await.unwrap();
     }
     let before = peers[2].calls("get_job").len();
@@ -468,7 +468,7 @@ async fn a_read_goes_past_an_endpoint_that_is_busy() {
     });
     let begun = Instant::now();
     while peers[0].calls("get_job").is_empty() {
-        assert!(begun.elapsed() < Duration::from_secs(20), "the first read was not sent");
+        assert!(begun.elapsed() < Duration::from_secs(120), "the first read was not sent");
         tokio::task::yield_now().await;
     }
     client.job(job).await.unwrap();

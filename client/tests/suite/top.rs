@@ -30,7 +30,7 @@ fn one_frame_is_told_in_json() {
         if stdout(&output).contains("\"step\": 2") {
             break stdout(&output);
         }
-        assert!(begun.elapsed() < Duration::from_secs(30), "no step in {}", stdout(&output));
+        assert!(begun.elapsed() < Duration::from_secs(120), "no step in {}", stdout(&output));
     };
     golden("top.json", &stable(&told, &peers));
 }

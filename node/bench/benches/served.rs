@@ -54,7 +54,7 @@ async fn main() {
 /// Starts a cluster whose node 2 runs the server, and returns the server's port too.
 async fn start(slots: u64) -> (Cluster, u16) {
     let mut command = workers::llama_server(slots as usize)
-        .expect("llama.cpp or its model is missing; install micromamba and run .ci/setup");
+        .expect("llama.cpp or its model is missing; install micromamba and run .ci/setup full");
     let port = free_ports(1)[0];
     command.extend(["--verbosity", "1", "--port", &port.to_string()].map(str::to_owned));
     let setup = Setup { engine: false, log: "warn", slots: slots as u32, ..Setup::default() };

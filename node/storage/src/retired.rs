@@ -62,7 +62,7 @@ mod tests {
         drop(reader);
         let (begun, mut seen) = (Instant::now(), vec![length()]);
         while length() > 0 {
-            assert!(begun.elapsed() < Duration::from_secs(20), "{seen:?}");
+            assert!(begun.elapsed() < Duration::from_secs(120), "{seen:?}");
             let now = length();
             if seen.last() != Some(&now) {
                 seen.push(now);

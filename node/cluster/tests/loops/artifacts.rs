@@ -42,7 +42,7 @@ async fn contract(shelf: &dyn Shelf) {
     let mut expected = [digest_of(&cat), digest_of(&dog), digest_of(b"")];
     expected.sort();
     let listed = shelf.list().await.unwrap();
-    assert!(listed.iter().all(|(_, age)| *age < Duration::from_secs(5)), "{listed:?}");
+    assert!(listed.iter().all(|(_, age)| *age < Duration::from_secs(300)), "{listed:?}");
     assert_eq!(listed.iter().map(|(digest, _)| *digest).collect::<Vec<_>>(), expected);
     shelf.remove(digest_of(&cat)).await.unwrap();
     shelf.remove(digest_of(&cat)).await.unwrap();

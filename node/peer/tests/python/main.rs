@@ -61,7 +61,7 @@ fn python_with(packages: &str) -> Option<PathBuf> {
     if !environment.join("installed").exists() {
         atelier_testing::skip(
             &format!("the packages of {packages}.txt are missing"),
-            "run `make setup`",
+            "run `.ci/setup full`",
         );
         return None;
     }

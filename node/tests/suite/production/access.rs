@@ -35,6 +35,11 @@ fn a_node_with_a_wiped_disk_accepts_neither_no_key_nor_the_revoked_first_key() {
         ["", &first].into_iter().flat_map(|key| [(key, "/api/v1/cluster"), (key, "/metrics")])
     {
         eventually(path, || (cluster.http(WITNESS, key, path, None).0 == 401).then_some(()));
-        assert_ne!(cluster.http(WITNESS, key, "/api/v1/jobs", None).0, 200);
     }
+    std::thread::scope(|scope| {
+        // Each waits for a leader until its deadline.
+        for key in ["", &first] {
+            scope.spawn(|| assert_ne!(cluster.http(WITNESS, key, "/api/v1/jobs", None).0, 200));
+        }
+    });
 }

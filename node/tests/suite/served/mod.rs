@@ -109,7 +109,7 @@ async fn a_backlog_of_speech_blocks_neither_images_nor_another_model() {
 fn llama_server() -> Option<Vec<String>> {
     let command = workers::llama_server(1);
     if command.is_none() {
-        skip("llama.cpp or its model is missing", "install micromamba and run .ci/setup");
+        skip("llama.cpp or its model is missing", "install micromamba and run .ci/setup full");
     }
     command
 }
