@@ -40,7 +40,7 @@ SUITE = cargo test --locked --workspace --test suite
 # The benchmarks start the release programs.
 BENCH = $(BUILD) --release && cargo bench --locked --workspace --bench
 
-.PHONY: help tools demo drill disaster package page page-test setup test test-full test-crate check simulate reproduce mutants coverage parity card bench bench-failover bench-region bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-queue storage upgrade bench-storage bench-endurance bench-doors bench-http bench-keys bench-log bench-models bench-bucket bench-served
+.PHONY: help tools demo drill disaster package page page-test setup test lint test-full test-crate check simulate reproduce mutants coverage parity card bench bench-failover bench-region bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-queue storage upgrade bench-storage bench-endurance bench-doors bench-http bench-keys bench-log bench-models bench-bucket bench-served
 
 help: ## List the targets.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -80,10 +80,13 @@ page-test: tools ## Unit tests of the page, and a browser at three peers: make p
 setup: tools ## Install what the tests need; Debian packages need root.
 	@.ci/setup
 
-test: tools ## What CI runs: formatting, lints, tests and a sample of simulation seeds.
+test: tools ## The tests and a sample of simulation seeds. CI runs this and make lint.
 	@.ci/test
 
-test-full: test ## Also the release build, the packages, Kubernetes, the upgrade, the browser, all seeds, mutants and CUDA lints.
+lint: tools ## Check the formatting, and run clippy, Ruff and mypy.
+	@.ci/lint
+
+test-full: test lint ## Also the slow tests, the release build, the packages, Kubernetes, the upgrade, the browser, all seeds, mutants and CUDA lints.
 	@.ci/test-full
 
 test-crate: tools ## The tests of one crate, reusing the build of make test: make test-crate P=http ONLY=openai
@@ -101,8 +104,7 @@ reproduce: tools ## One world again, step by step: make reproduce SEED=7
 	@$(SIMULATION) reproduce --rig "$(RIG)" --seed "$(SEED)"
 
 mutants: tools ## Plant bugs in the product, one at a time; each must be found: make mutants ONLY=lost-wakeup
-	@cargo build --locked --workspace --features atelier-simulation/mutants --bin atelier-simulation
-	@"$(TARGET)/debug/atelier-simulation" mutants $(ONLY:%=--only %)
+	@cargo run --profile simulation --locked -p atelier-simulation --features mutants -- mutants $(ONLY:%=--only %)
 
 coverage: tools ## Which faults and paths the seeds reach: make coverage RIG=cluster SEEDS=100
 	@$(SIMULATION) coverage --rig "$(RIG)" --seeds "$(SEEDS)"
@@ -139,7 +141,7 @@ card: tools ## Kernels, parity and memory of the CUDA engine; on a simulated car
 acceptance: tools ## Draw 100 fixed prompts with the bundled model and judge them.
 	@cargo test --locked -p atelier-diffusion -p workspace-hack --test suite acceptance:: -- --nocapture
 
-upgrade: tools ## Upgrade a cluster under load from the release, or from a commit: make upgrade PREVIOUS=HEAD~1
+upgrade: tools ## Upgrade a cluster under load from each release, or from a commit: make upgrade PREVIOUS=HEAD~1
 	@.ci/upgrade $(PREVIOUS)
 
 bench: tools ## Measure; writes docs/benchmarks.md beside the machine's own limits.
@@ -200,7 +202,7 @@ bench-storage: tools ## Disk, memory and restart of one peer's store after many 
 bench-clean: tools ## Minutes of make demo and make test in a fresh clone.
 	@.ci/clean
 
-verify: test ## The gate before a change lands; changes nothing.
+verify: test lint ## The gate before a change lands; changes nothing.
 	@cargo doc --locked --no-deps -q
 
 fix: ## Format and apply lint suggestions; changes files.

@@ -18,7 +18,7 @@ pub(crate) fn facts(
     facts.extend(
         lost.map(|(job, token)| Fact::LeaseLost { job: names.number(job), token: token.0 }),
     );
-    if let Command::Forget(forget) = command {
+    if let Command::Forget(forget) = command.action() {
         let dropped = |id: &&JobId| after.job(**id).is_none();
         let known =
             forget.jobs.iter().filter(dropped).filter_map(|id| Some((*id, before.job(*id)?)));
@@ -30,11 +30,15 @@ pub(crate) fn facts(
     facts
 }
 
-/// Finds the leases that a node's registration or removal ended.
+/// Finds the leases that a job's deadline, or a node's registration or removal, ended.
 fn leases_lost(before: &State, after: &State, command: &Command) -> Vec<(JobId, FencingToken)> {
     let node: NodeId = match command.action() {
         Command::RegisterNode(register) => register.node,
         Command::RemoveNode(remove) => remove.node,
+        Command::Expire(expire) => match before.job(expire.job).and_then(Job::lease) {
+            Some(lease) => lease.node,
+            None => return Vec::new(),
+        },
         _ => return Vec::new(),
     };
     let is_lost =

@@ -7,6 +7,7 @@ use crate::operations::{Answer, Call, Operation, Outcome};
 use crate::scenario::{Played, World};
 use crate::timeline;
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 /// What the core rig must reach.
 #[rustfmt::skip]
@@ -49,6 +50,60 @@ pub const CLUSTER: [&str; 80] = [
     "an image is in two sites", "an image is in one site",
 ];
 
+/// What the cluster rig must reach where features meet.
+#[rustfmt::skip]
+const FEATURE_PATHS: &[&str] = &[
+    "operator create key", "operator revoke key", "operator close", "operator add LoRA", "operator remove LoRA",
+    "operator remove model", "operator back up", "operator switch region", "operator drill",
+    "operator rehearse a restore", "operator start a namesake", "operator wipe every disk",
+    "fault bucket outage", "fault slow bucket", "fault failed bucket calls", "fault lost bucket replies",
+    "an image is lost", "a model file is damaged", "a backup restores", "a complete backup is pruned",
+    "a restored job finishes", "a restore ends a rollout", "a result is kept", "a job is purged",
+    "a job id is reused", "a purged result is read", "an evicted image is read", "a withdrawn access is refused",
+    "a node that lags serves a withdrawn key", "another tenant is refused", "a job uses a LoRA",
+    "a job uses a LoRA from a folder", "a job has an input image", "an input is in two regions",
+    "a job exceeds its runtime", "a job names its version", "a job comes over HTTP",
+    "a chat response is complete", "a chat response is continued", "a chat response ends with an error",
+];
+
+/// Each feature, and the paths of which one shows that a run has used it.
+const FEATURES: [(&str, &[&str]); 18] = [
+    ("sites", &["an image is in two sites", "the primary fails over"]),
+    ("rollouts", &["operator start rollout"]),
+    ("upgrades", &["operator upgrade"]),
+    ("membership", &["operator replace", "operator add", "operator remove"]),
+    ("clock jumps", &["fault clock skew"]),
+    ("keys", &["a withdrawn access is refused"]),
+    ("backups", &["a backup restores"]),
+    ("restores", &["operator rehearse a restore", "operator wipe every disk"]),
+    ("kept results", &["a result is kept"]),
+    ("eviction", &["an evicted image is read"]),
+    ("LoRAs", &["a job uses a LoRA"]),
+    ("input images", &["a job has an input image"]),
+    ("runtime limits", &["a job exceeds its runtime"]),
+    ("named versions", &["a job names its version"]),
+    ("HTTP", &["a job comes over HTTP"]),
+    ("chat", &["a chat response is complete"]),
+    ("drills", &["operator drill"]),
+    ("region switches", &["operator switch region"]),
+];
+
+/// The name of a pair of features begins with this.
+pub const PAIR: &str = "together: ";
+
+static PAIRS: LazyLock<Vec<String>> = LazyLock::new(|| pairs(&FEATURES.map(|(name, _)| name)));
+static CLUSTER_AND_FEATURES: LazyLock<Vec<&str>> = LazyLock::new(|| {
+    let paths = CLUSTER.iter().chain(FEATURE_PATHS).copied();
+    paths.chain(PAIRS.iter().map(String::as_str)).collect()
+});
+
+fn pairs(features: &[&str]) -> Vec<String> {
+    let later = |(at, first): (usize, &&str)| {
+        Vec::from_iter(features[at + 1..].iter().map(|second| format!("{PAIR}{first}, {second}")))
+    };
+    features.iter().enumerate().flat_map(later).collect()
+}
+
 /// What the wire rig must reach.
 #[rustfmt::skip]
 pub const WIRE: [&str; 39] = [
@@ -75,7 +130,7 @@ pub const PROCESS: [&str; 13] = [
 pub fn wanted(world: World) -> &'static [&'static str] {
     match world {
         World::Core => &CORE,
-        World::Cluster => &CLUSTER,
+        World::Cluster => &CLUSTER_AND_FEATURES,
         World::Wire => &WIRE,
         World::Process => &PROCESS,
     }
@@ -85,9 +140,17 @@ pub fn wanted(world: World) -> &'static [&'static str] {
 pub fn count(played: &Played, counts: &mut BTreeMap<String, u64>) {
     match played {
         Played::Core(run) => timeline::count(run, counts),
-        Played::Cluster(run) | Played::Wire(run) | Played::Process(run) => {
-            count_cluster(run, counts)
+        Played::Cluster(run) => {
+            let mut own = BTreeMap::new();
+            count_cluster(run, &mut own);
+            let used =
+                FEATURES.iter().filter(|(_, paths)| paths.iter().any(|it| own.contains_key(*it)));
+            let met = pairs(&used.map(|(name, _)| *name).collect::<Vec<_>>());
+            for (name, count) in own.into_iter().chain(met.into_iter().map(|pair| (pair, 1))) {
+                *counts.entry(name).or_default() += count;
+            }
         }
+        Played::Wire(run) | Played::Process(run) => count_cluster(run, counts),
         Played::Panicked(_) => {}
     }
 }

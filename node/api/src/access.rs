@@ -204,6 +204,9 @@ impl Gateway {
 
     /// Checks the running operation's caller against this node's state as it is now.
     pub(crate) fn recheck_caller(&self) -> Result<(), Status> {
+        if atelier_state::mutants::FeatureBug::RevokedKeyWrites.is_on() {
+            return Ok(());
+        }
         let checked = IDENTITY.try_with(|identity| self.authenticator.recheck(identity));
         checked.unwrap_or(Ok(())).map_err(denied)
     }

@@ -101,7 +101,8 @@ impl Gateway {
         let (Some(old), Some(new)) = (state.node(leaves), state.node(node)) else { return Ok(()) };
         let mut labels_set = old.labels.clone();
         labels_set.retain(|label, _| !new.labels.contains_key(label));
-        if labels_set.is_empty() {
+        let is_skipped = atelier_state::mutants::FeatureBug::ReplacementLosesRegion.is_on();
+        if labels_set.is_empty() || is_skipped {
             return Ok(());
         }
         let (author, labels_removed) = (author.clone(), Vec::new());

@@ -7,6 +7,7 @@ use super::Artifacts;
 use atelier_ports::blob_store::{Shelf, ShelfError};
 use atelier_ports::tasks;
 use atelier_state::job::Digest;
+use atelier_state::mutants::FeatureBug;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use std::cmp::Reverse;
@@ -68,7 +69,8 @@ impl Artifacts {
         if cache.is_at_limit() && self.bucket.is_some() {
             let state = self.parts.view.borrow().state.clone();
             let select = move || {
-                stored.retain(|(digest, _)| state.is_archived(digest));
+                let takes_any = FeatureBug::UnarchivedImageEvicted.is_on();
+                stored.retain(|(digest, _)| takes_any || state.is_archived(digest));
                 stored.sort_by_key(|(_, age)| Reverse(*age));
                 stored
             };

@@ -5,6 +5,7 @@
 
 use super::Artifacts;
 use super::peers::Candidate;
+use crate::reserve::stores_no_images;
 use atelier_ports::RaftStatus;
 use atelier_state::State;
 use atelier_state::job::Digest;
@@ -31,7 +32,7 @@ pub(crate) struct Goal {
 
 impl Goal {
     pub(crate) fn new(copies: usize, status: &RaftStatus, state: &State) -> Goal {
-        let is_witness = |node: &NodeId| state.node(*node).is_some_and(|it| it.witness);
+        let is_witness = |node: &NodeId| stores_no_images(state, *node);
         let (witnesses, others): (BTreeSet<_>, BTreeSet<_>) =
             status.addresses.keys().copied().partition(is_witness);
         let labelled = |node: &NodeId| Some((*node, state.region_of(*node)?.to_owned()));
@@ -143,7 +144,7 @@ impl Artifacts {
     /// respond. Each `turn` starts at another one, so that copies spread.
     pub(crate) fn candidates_for_copies(&self, status: &RaftStatus, turn: usize) -> Vec<Candidate> {
         let state = self.parts.view.borrow().state.clone();
-        let is_witness = |node: &NodeId| state.node(*node).is_some_and(|it| it.witness);
+        let is_witness = |node: &NodeId| stores_no_images(&state, *node);
         let mut nodes = Vec::new();
         for group in [&status.voters, &status.learners] {
             let others = group.iter().filter(|node| **node != status.node && !is_witness(node));

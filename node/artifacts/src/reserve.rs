@@ -5,6 +5,8 @@
 use super::Artifacts;
 use atelier_ports::blob_store::ShelfError;
 use atelier_state::job::Digest;
+use atelier_state::mutants::FeatureBug;
+use atelier_state::{NodeId, State};
 use bytes::Bytes;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -14,6 +16,11 @@ const RESERVE_BYTES_MAX: u64 = 512 << 20;
 /// Between two looks at the free space.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 
+/// Whether a node is a witness.
+pub(crate) fn stores_no_images(state: &State, node: NodeId) -> bool {
+    state.node(node).is_some_and(|node| node.witness) && !FeatureBug::WitnessStoresImages.is_on()
+}
+
 impl Artifacts {
     /// Whether the disk has no space for images beyond the log's reserve. Reads no disk.
     pub fn is_at_reserve(&self) -> bool {
@@ -22,7 +29,7 @@ impl Artifacts {
 
     pub(crate) fn is_witness(&self) -> bool {
         let node = self.parts.status.borrow().node;
-        self.parts.view.borrow().state.node(node).is_some_and(|node| node.witness)
+        stores_no_images(&self.parts.view.borrow().state, node)
     }
 
     /// Stores an artifact on this node, unless it is a witness or lacks the space.

@@ -13,6 +13,7 @@ use atelier_proto::credentials::{Fingerprint, node_credential};
 use atelier_proto::peer::v1::AnonymousUse;
 use atelier_state::Digest;
 use atelier_state::auth::{Anonymous, ApiKey, Auth, Role};
+use atelier_state::mutants::FeatureBug;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -112,11 +113,12 @@ impl Authenticator {
         let AuthenticatorParts { view, clock, cluster_token, admin_key } = parts;
         let credential = (!cluster_token.is_empty()).then(|| node_credential(cluster_token));
         let started_empty = view.borrow().state.applied().0 == 0;
+        let is_trusted = FeatureBug::RestartReopensCluster.is_on() && !started_empty;
         Authenticator(Arc::new(Shared {
             initial: admin_key.map(|key| Arc::new(Auth::closed_with(first_admin(key)))),
             node_credential: credential.and_then(|hex| blake3::Hash::from_hex(hex).ok()),
             signer: Signer::new(cluster_token),
-            caught_up_at: Mutex::default(),
+            caught_up_at: Mutex::new(is_trusted.then(|| clock.now())),
             started_empty,
             has_asked_peers: AtomicBool::new(false),
             is_closed_on_a_peer: AtomicBool::new(false),

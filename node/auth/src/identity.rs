@@ -1,6 +1,7 @@
 //! Who a request comes from, and what each role allows.
 
 use atelier_state::auth::{Anonymous, ApiKey, Caller, Role};
+use atelier_state::mutants::FeatureBug;
 use std::sync::Arc;
 
 /// The tenant of anonymous callers that may only generate.
@@ -115,6 +116,7 @@ impl Identity {
 
     /// Whether the caller may see the jobs, prompts and images of a tenant.
     pub fn sees(&self, tenant: &str) -> bool {
-        self.may(Permission::Generate) && self.confined_to().is_none_or(|own| own == tenant)
+        let is_own = |own| own == tenant || FeatureBug::TenantsShareJobs.is_on();
+        self.may(Permission::Generate) && self.confined_to().is_none_or(is_own)
     }
 }

@@ -32,7 +32,7 @@ pub use file::Head;
 pub use owner::{Preference, Running};
 pub use restore::{
     Backup, CACHE_FOLDER, Contents, Pictures, Restoration, RestoreError, RestoreTarget, Restored,
-    check_empty, check_whole, restore_to,
+    check_empty, check_whole, restore_into, restore_to,
 };
 
 pub use atelier_ports::backups::age;
@@ -370,6 +370,7 @@ impl BackupService for Backups {
 fn pictures_named_by(state: &State) -> BTreeSet<Digest> {
     let jobs = state.jobs().map(|(_, job)| &job.submit);
     let begun = jobs.flat_map(|submit| pictures_of(&submit.kind, &submit.parameters));
+    let begun = begun.filter(|_| !atelier_state::mutants::FeatureBug::BackupOmitsInputs.is_on());
     state.artifact_digests().copied().chain(begun).collect()
 }
 

@@ -8,6 +8,7 @@ use atelier_ports::Clock;
 use atelier_ports::backups::StoredBackup;
 use atelier_ports::lineage::{base_of, generation_of};
 use atelier_ports::view::View;
+use atelier_state::mutants::FeatureBug;
 use atelier_state::{State, features};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,7 +54,9 @@ impl Owner {
 
     /// Whether it made a backup that records this id, or 0 for none, and ends at this entry.
     pub(crate) fn made(self, id: u64, log_index: u64) -> bool {
-        id == self.id || id == 0 && log_index < self.upgraded_at
+        id == self.id
+            || id == 0 && log_index < self.upgraded_at
+            || FeatureBug::EmptyClusterAdoptsBackups.is_on()
     }
 
     /// Whether it may have written something without an id.
@@ -83,7 +86,7 @@ pub(crate) fn id_of_folder(name: &str) -> Option<u64> {
 /// Refuses a state that is older than the newest backup, which it would otherwise supersede.
 pub(crate) fn check_current(state: &State, newest_index: u64) -> Result<(), String> {
     let applied = state.applied().0;
-    if applied >= newest_index {
+    if applied >= newest_index || FeatureBug::EmptyClusterAdoptsBackups.is_on() {
         return Ok(());
     }
     Err(format!(

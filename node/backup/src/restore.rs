@@ -7,6 +7,7 @@ use super::owner::{Chosen, Found, Preference, latest_lineage};
 use atelier_artifacts::models::bucket as models;
 use atelier_artifacts::{DirectoryShelf, digest_of};
 use atelier_blobs::DirectoryBlobs;
+use atelier_ports::Store;
 use atelier_ports::blob_store::{Shelf, ShelfError};
 use atelier_ports::lineage::generation_of;
 use atelier_raft::{RecoverError, base_of, decode_state, next_lineage, put_log, put_state};
@@ -463,14 +464,30 @@ async fn fill(
     chance: [u8; 4],
 ) -> Result<Restoration, RestoreError> {
     let shelf = DirectoryShelf::open(target.data.join(IMAGES))?;
-    let lacking = lacking_on(&shelf, &backup.head.pictures).await?;
+    let open = || Ok(SledStore::open(&target.data)?);
+    restore_into(backup, target, (&shelf, open), now_ms, chance).await
+}
+
+/// Does the work of [`restore_to`] on any image store, and on the empty store that `open` returns.
+/// Only model files go to the target's directory, which is neither checked nor locked.
+///
+/// # Errors
+/// As [`restore_to`], but nothing is cleaned up.
+pub async fn restore_into<S: Store>(
+    backup: &Backup,
+    target: &RestoreTarget,
+    (shelf, open): (&dyn Shelf, impl FnOnce() -> Result<S, RestoreError>),
+    now_ms: u64,
+    chance: [u8; 4],
+) -> Result<Restoration, RestoreError> {
+    let lacking = lacking_on(shelf, &backup.head.pictures).await?;
     let put = async |name, bytes| Ok(shelf.put(name, bytes).await?);
     let mut contents = backup.read_contents(&lacking, put, Some(&target.data.join(MODELS))).await?;
     contents.pictures.whole += backup.head.pictures.len() - lacking.len();
     let node = target.node.unwrap_or(backup.head.node);
     let identity = Identity { node, cluster: next_lineage(&backup.latest, chance) };
     let state = held_by(node, &backup.state)?;
-    let store = SledStore::open(&target.data)?;
+    let store = open()?;
     put_state(&store, &state, &identity)?;
     let written = Snapshots::load(&store)?.1.and_then(|bytes| decode_state(&bytes).ok());
     if written.is_none_or(|written| written.digest() != state.digest()) {
@@ -484,7 +501,7 @@ async fn fill(
 
 /// Returns the images that an interrupted restore has not stored, and removes any others that it has.
 async fn lacking_on(
-    shelf: &DirectoryShelf,
+    shelf: &dyn Shelf,
     images: &BTreeSet<Digest>,
 ) -> Result<BTreeSet<Digest>, ShelfError> {
     let mut lacking = images.clone();

@@ -69,7 +69,7 @@ use atelier_ports::blob_store::ShelfError;
 use atelier_ports::members::Members;
 use atelier_ports::relay::Relays;
 use atelier_ports::tasks;
-use atelier_ports::{Clock, Log};
+use atelier_ports::{Clock, Line, Log};
 use atelier_raft::{RaftNode, RaftOptions};
 use atelier_state::NodeId;
 use atelier_storage::OpenError;
@@ -199,12 +199,25 @@ impl Peer {
     /// As the variants of [`StartError`] say.
     pub async fn start(
         config: &Config,
+        outside: Outside,
+        listeners: Option<Listeners>,
+    ) -> Result<Peer, StartError> {
+        Peer::start_with_upstream(config, outside, listeners, None).await
+    }
+
+    /// As [`Peer::start`]. Requests to `engine.upstream` go over `line`, if there is one.
+    ///
+    /// # Errors
+    /// As [`Peer::start`].
+    pub async fn start_with_upstream(
+        config: &Config,
         mut outside: Outside,
         listeners: Option<Listeners>,
+        line: Option<Line>,
     ) -> Result<Peer, StartError> {
         let (time, mute) = outside.wrap_ports(config);
         let config = &bootstrap::settle(config, &outside).await?;
-        let upstream = upstream::open(config)?;
+        let upstream = upstream::open(config, line)?;
         let metrics = Arc::new(Metrics::new(&config.data, outside.instruments.cards.clone()));
         let raft = start_raft(config, &outside, listeners.is_some(), metrics.clone()).await?;
         let [draining, leaving, closing] = [false; 3].map(watch::Sender::new);
@@ -227,6 +240,7 @@ impl Peer {
         let gateway = Arc::new(gateway.with_mute(mute));
         let readiness = Readiness { health: health.clone(), gateway: gateway.clone() };
         let started = Arc::<AtomicBool>::default();
+        let (view, metrics, clock) = (raft.view(), shared.metrics.clone(), outside.clock.clone());
         let services = Services {
             raft: raft.service(),
             peer: shared.peer_service(config, &outside, gateway::door(config, &gateway)),
@@ -237,13 +251,7 @@ impl Peer {
             gateway,
             tls: outside.tls.clone(),
             listen: config.listen.clone(),
-            probes: Probes {
-                health,
-                view: raft.view(),
-                metrics: shared.metrics.clone(),
-                clock: outside.clock.clone(),
-                started: started.clone(),
-            },
+            probes: Probes { health, view, metrics, clock, started: started.clone() },
         };
         let (servers, reporter) = serve::start(listeners, services)?;
         let (metrics, engine) = (shared.metrics.clone(), outside.engine.clone());
@@ -284,6 +292,12 @@ impl Peer {
     #[must_use]
     pub fn routes(&self) -> Routes {
         self.servers.routes.clone()
+    }
+
+    /// Builds the HTTP router, for callers without a socket.
+    #[must_use]
+    pub fn http_routes(&self) -> Routes {
+        serve::http_router(self.servers.front.clone(), self.readiness.gateway.mute_state()).into()
     }
 
     /// Every reason why this peer is not ready; none when it is.

@@ -22,7 +22,7 @@ pub mod ports {
     };
     pub use atelier_ports::{blob_store as shelf, maintenance as upkeep};
     pub use atelier_ports::{
-        clock, contract, dial, entropy, log, members, model_store, store, traces,
+        blobs, clock, contract, dial, entropy, log, members, model_store, store, traces,
     };
 }
 

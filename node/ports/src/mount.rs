@@ -26,6 +26,9 @@ impl Mount {
         timeout: Duration,
         work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
+        if crate::tasks::is_in_group() {
+            return work(path);
+        }
         if let Some(hung) = self.hung() {
             return Err(timed_out(&hung));
         }

@@ -104,7 +104,8 @@ impl Group {
         drop(paused);
     }
 
-    fn member<F: Future>(&self, future: F) -> Member<F> {
+    /// Makes a future part of the group, without spawning it.
+    pub fn member<F: Future>(&self, future: F) -> Member<F> {
         let future = Some(Box::pin(GROUP.scope(self.clone(), future)));
         Member { group: self.clone(), future }
     }
@@ -181,10 +182,12 @@ pub fn joined<F: Future>(future: F) -> Either<F, Member<F>> {
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {
-    match GROUP.try_with(|_| ()) {
-        Ok(()) => Ok(work()),
-        Err(_) => tokio::task::spawn_blocking(work).await,
-    }
+    if is_in_group() { Ok(work()) } else { tokio::task::spawn_blocking(work).await }
+}
+
+/// Whether the caller belongs to a group, and so must not use other threads.
+pub(crate) fn is_in_group() -> bool {
+    GROUP.try_with(|_| ()).is_ok()
 }
 
 /// Returns the seed of a source of randomness: the group's next, or one that nobody can tell.

@@ -280,7 +280,8 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
         // The entries are applied after this returns. A restart applies them again before the node
         // serves, so it never has a weaker access policy than it had.
         let first = before.map_or(0, |before| before.index() + 1);
-        if self.memory().changes_access(first..=committed.index()) {
+        let is_skipped = mutants::FeatureBug::RestartReopensCluster.is_on();
+        if !is_skipped && self.memory().changes_access(first..=committed.index()) {
             self.writer.put(Hard::Committed, value).await.map_err(io::Error::other)?;
         }
         Ok(())

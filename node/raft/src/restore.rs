@@ -82,6 +82,7 @@ fn ready_to_serve(state: &State, node: NodeId, author: &Author) -> Vec<Command> 
         let (draining, author) = (Some(false), author.clone());
         Command::SetNode(SetNode { node, draining, labels_set, labels_removed, author })
     });
+    let abort = abort.filter(|_| !atelier_state::mutants::FeatureBug::RestoreKeepsRollout.is_on());
     abort.into_iter().chain(undrain).collect()
 }
 

@@ -85,6 +85,9 @@ impl State {
             Command::SetArchive(set) => self.set_archive(*set),
             Command::ChangeRegions(change) => self.change_regions(index, change),
             Command::ChangeCluster(change) => self.change_cluster(index, change),
+            Command::OnBehalfOf(_, command) if mutants::FeatureBug::RevokedKeyWrites.is_on() => {
+                self.execute(index, command)
+            }
             Command::OnBehalfOf(caller, command) => match self.auth.admits(*caller) {
                 true => self.execute(index, command),
                 false => Err(Refusal::AccessRevoked),

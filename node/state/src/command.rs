@@ -7,6 +7,7 @@ use crate::features;
 use crate::job::{ArtifactRef, JobId};
 use crate::lease::{FencingToken, RevokeReason};
 use crate::limits::PRIORITY_DEFAULT;
+use crate::mutants::FeatureBug;
 use crate::regions::RegionsChange;
 use crate::registry::{RegistryChange, Rollout};
 use crate::roster::NodeId;
@@ -72,6 +73,30 @@ pub enum Command {
     FailExternal(Fail),
     /// Applies another command, unless its caller has lost access. Does not nest.
     OnBehalfOf(Caller, Box<Command>),
+}
+
+/// Its match is exhaustive, so a new command is added here, and the property tests then demand a
+/// generator for it.
+macro_rules! kinds {
+    ($($kind:ident)*) => {
+        impl Command {
+            /// The names of all variants.
+            pub const KINDS: &[&str] = &[$(stringify!($kind)),*];
+
+            /// Returns the name of its variant.
+            pub fn kind(&self) -> &'static str {
+                match self {
+                    $(Command::$kind { .. } => stringify!($kind)),*
+                }
+            }
+        }
+    };
+}
+
+kinds! {
+    Submit Assign Complete Fail Revoke Cancel Forget AllocateNode RegisterNode RemoveNode Release
+    Expire ForgetKeys SetSettings SetNode RaiseFeatures Mark NoteAct ChangeRegistry ChangeRegions
+    ChangeAuth SetArchive ChangeCluster FailExternal OnBehalfOf
 }
 
 /// Accepts a job.
@@ -353,7 +378,10 @@ impl Command {
         };
         let matters = state.features() >= features::CLUSTER_ID
             && state.registry().rollout_in_progress().is_some_and(is_on_candidate);
-        if matters { Command::FailExternal(fail) } else { Command::Fail(fail) }
+        match matters && !FeatureBug::ClientLimitCharged.is_on() {
+            true => Command::FailExternal(fail),
+            false => Command::Fail(fail),
+        }
     }
 
     /// Returns the command without its caller.

@@ -5,6 +5,10 @@
 //! says which bug is on, one at a time in a process; the programs that ship refuse to be built with it.
 //! What each models, and who must find it, tells `simulation/src/mutants/catalogue.rs`.
 
+mod feature_bug;
+
+pub use feature_bug::FeatureBug;
+
 /// Whether this build has them. A program that ships asserts that it has not.
 pub const ARE_IN: bool = cfg!(feature = "mutants");
 
@@ -66,13 +70,21 @@ mod planted {
 
     /// Plants a bug in this process, or none; what stands for clock and chance begins anew.
     pub fn plant(mutant: Option<Mutant>) {
-        ACTIVE.store(mutant.map_or(0, |mutant| mutant as u8), Ordering::SeqCst);
+        activate(mutant.map_or(0, |mutant| mutant as u8));
+    }
+
+    pub(super) fn activate(bug: u8) {
+        ACTIVE.store(bug, Ordering::SeqCst);
         READINGS.store(0, Ordering::SeqCst);
     }
 
     /// Says whether this bug is on.
     pub fn is(mutant: Mutant) -> bool {
-        ACTIVE.load(Ordering::Relaxed) == mutant as u8
+        is_active(mutant as u8)
+    }
+
+    pub(super) fn is_active(bug: u8) -> bool {
+        ACTIVE.load(Ordering::Relaxed) == bug
     }
 
     /// What a clock would show instead of what was agreed upon: each reading is later than the one
@@ -99,6 +111,11 @@ mod planted {
     #[inline]
     #[must_use]
     pub const fn is(_mutant: super::Mutant) -> bool {
+        false
+    }
+
+    #[inline]
+    pub(super) const fn is_active(_bug: u8) -> bool {
         false
     }
 

@@ -3,6 +3,7 @@
 
 use crate::command::Assign;
 use crate::job::{Job, JobId};
+use crate::mutants::FeatureBug;
 use crate::queues::FairQueue;
 use crate::registry::RolloutPhase;
 use crate::roster::{Node, NodeId};
@@ -114,6 +115,9 @@ impl<'a> Slots<'a> {
             let (percent, leases) = (u64::from(rollout.plan.share_percent), rollout.leases);
             let canary = rollout.canary.filter(|_| percent == 0 || state.has_several_workers())?;
             Some(Share { canary, percent, leases, canary_leases: rollout.candidate_leases })
+        });
+        let share = share.filter(|it| {
+            !(FeatureBug::ShareZeroIgnored.is_on() && it.percent == 0 && nodes.len() == 1)
         });
         let is_in_rotation = |free: &Free| state.regions().is_in_rotation(free.id);
         // A canary cannot stand in for the other nodes.

@@ -84,6 +84,8 @@ pub struct Production {
     /// The HTTP port of each node. Its gRPC port is the next.
     ports: Vec<u16>,
     model: Model,
+    /// The directory of the programs that are started; `None` for this build's.
+    programs: Option<PathBuf>,
     /// The key that [`Production::cli`] uses.
     pub admin_key: String,
     /// A `generate` key of the tenant `app`.
@@ -109,6 +111,12 @@ impl Production {
     /// [`skip`] and returns `None`.
     #[must_use]
     pub fn start(model: Model) -> Option<Production> {
+        Production::start_from(model, None)
+    }
+
+    /// As [`Production::start`], with the programs of another build if a directory is given.
+    #[must_use]
+    pub fn start_from(model: Model, programs: Option<PathBuf>) -> Option<Production> {
         let (minio, directory) = (Minio::start()?, tempfile::tempdir().expect("a directory"));
         let identity = directory.path().join("backup.key");
         if Command::new("age-keygen").arg("-o").arg(&identity).output().is_err() {
@@ -118,7 +126,8 @@ impl Production {
         let recipient = Ran::of(Command::new("age-keygen").arg("-y").arg(&identity)).ok();
         let (nodes, ports, (admin_key, app_key)) =
             (BTreeMap::new(), port_pairs(), Default::default());
-        let mut cluster = Production { nodes, ports, model, admin_key, app_key, minio, directory };
+        let mut cluster =
+            Production { nodes, ports, model, programs, admin_key, app_key, minio, directory };
         cluster.init(recipient.trim());
         cluster.start_all();
         cluster.app_key = cluster.cli(&["key", "create", "app", "--role", "generate"]).key();
@@ -180,6 +189,14 @@ impl Production {
         let model = self.model.path.display().to_string();
         let arguments = ["--model", &model];
         self.start_node(node, if node == Self::WITNESS { &[] } else { &arguments });
+    }
+
+    /// Restarts a node. From now on, every program that is started is this build's.
+    pub fn upgrade(&mut self, node: u64) {
+        self.kill(&[node]);
+        self.programs = None;
+        self.start_with_model(node);
+        self.until_ready(node);
     }
 
     /// Starts a node from its configuration, which names no model.
@@ -292,7 +309,8 @@ impl Production {
 
     /// Returns a command that sees nothing of this machine's configuration.
     fn command(&self, name: &str) -> Command {
-        let (mut command, directory) = (Command::new(program(name)), self.directory.path());
+        let path = self.programs.as_ref().map_or_else(|| program(name), |it| it.join(name));
+        let (mut command, directory) = (Command::new(path), self.directory.path());
         command.current_dir(directory).env_clear().env("HOME", directory).env("TMPDIR", directory);
         command.env("HF_HUB_OFFLINE", "1");
         command

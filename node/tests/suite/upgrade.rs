@@ -32,6 +32,15 @@ async fn level_is_reached(client: &Client, level: u32) {
     }
 }
 
+async fn assert_states_agree(cluster: &Cluster, ids: &[u64]) {
+    let mark = cluster.client().place_mark().await.expect("a mark");
+    let mut digests = Vec::new();
+    for id in ids {
+        digests.push(cluster.client_of(*id).digest_at(mark).await.expect("a digest").state_digest);
+    }
+    assert!(digests.windows(2).all(|pair| pair[0] == pair[1]), "diverged: {digests:?}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_is_upgraded_peer_by_peer_and_loses_nothing() {
     let Some(previous) = std::env::var_os("PREVIOUS_DAEMON").map(PathBuf::from) else {
@@ -59,6 +68,7 @@ async fn a_cluster_is_upgraded_peer_by_peer_and_loses_nothing() {
         cluster.start_these(&[*id]);
         let newer = &ids[..=upgraded];
         if newer.len() < ids.len() {
+            assert_states_agree(&cluster, &ids).await;
             let told = levels(&cluster, newer).await;
             assert!(told.iter().all(|level| *level <= before), "an older peer is there: {told:?}");
         }
@@ -71,12 +81,7 @@ async fn a_cluster_is_upgraded_peer_by_peer_and_loses_nothing() {
         let job = client.finish(*job, |_| ()).await.expect("an accepted job succeeds");
         assert_eq!(job.phase, Phase::Succeeded);
     }
-    let mark = client.place_mark().await.expect("a mark");
-    let mut digests = Vec::new();
-    for id in &ids {
-        digests.push(cluster.client_of(*id).digest_at(mark).await.expect("a digest").state_digest);
-    }
-    assert!(digests.windows(2).all(|pair| pair[0] == pair[1]), "diverged: {digests:?}");
+    assert_states_agree(&cluster, &ids).await;
     let jobs = jobs.len();
     println!("{jobs} jobs over the upgrade from feature level {before}, level {LEVEL} in the end");
 }

@@ -1,9 +1,10 @@
 //! Checks an upstream's health, and finds its model in its list.
 
+use crate::transport::Transport;
 use crate::upstream::describe;
 use crate::{Continuation, UpstreamSettings};
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
-use reqwest::{Client, Response, StatusCode};
+use reqwest::{Method, Response, StatusCode};
 use serde_json::Value;
 use std::path::Path;
 use std::time::Duration;
@@ -30,14 +31,14 @@ pub(crate) struct Target {
 ///
 /// A server that stays healthy keeps its `known` model.
 pub(crate) async fn check(
-    client: &Client,
+    transport: &Transport,
     settings: &UpstreamSettings,
     known: Option<&Target>,
 ) -> Result<Target, String> {
     let headers = authorization(&settings.key_file).await?;
     let get = |path: &str| {
-        let request = client.get(format!("{}{path}", settings.url)).headers(headers.clone());
-        request.timeout(CHECK_TIMEOUT).send()
+        let request = transport.request(Method::GET, format!("{}{path}", settings.url));
+        transport.send(request.headers(headers.clone()).timeout(CHECK_TIMEOUT))
     };
     let health = get("/health").await.map_err(unreachable)?;
     let status = health.status();

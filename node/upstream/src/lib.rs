@@ -17,6 +17,7 @@ mod engine;
 mod health;
 mod relay;
 mod settings;
+mod transport;
 mod upstream;
 
 pub use engine::UpstreamEngine;

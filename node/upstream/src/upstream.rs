@@ -1,12 +1,14 @@
 //! The HTTP client of an upstream, and its last known health.
 
 use crate::health::{self, Target};
+use crate::transport::Transport;
 use crate::{UpstreamSettings, command};
 use atelier_engine::port::{EngineInfo, EngineState};
+use atelier_ports::Line;
 use bytes::Bytes;
 use reqwest::header::CONTENT_TYPE;
 use reqwest::redirect::Policy;
-use reqwest::{Client, Response};
+use reqwest::{Client, Method, Response};
 use std::convert::Infallible;
 use std::error::Error;
 use std::sync::Arc;
@@ -27,7 +29,7 @@ const UNHEALTHY_SILENCE_MAX: Duration = Duration::from_secs(10);
 /// An OpenAI-compatible server. It is unavailable until [`Upstream::run`] has checked it.
 pub struct Upstream {
     settings: UpstreamSettings,
-    client: Client,
+    transport: Transport,
     state: watch::Sender<EngineState>,
     /// `None` while it is unavailable.
     target: watch::Sender<Option<Arc<Target>>>,
@@ -46,6 +48,17 @@ impl Upstream {
     /// # Errors
     /// See [`OpenError`].
     pub fn open(settings: UpstreamSettings) -> Result<Arc<Upstream>, OpenError> {
+        Upstream::open_over(settings, None)
+    }
+
+    /// As [`Upstream::open`]. Requests go over `line`, if there is one, instead of sockets.
+    ///
+    /// # Errors
+    /// See [`OpenError`].
+    pub fn open_over(
+        settings: UpstreamSettings,
+        line: Option<Line>,
+    ) -> Result<Arc<Upstream>, OpenError> {
         // Fails only if a provider is installed already.
         let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
         let mut client = Client::builder()
@@ -57,8 +70,9 @@ impl Upstream {
         if settings.url.starts_with("http:") {
             client = client.tls_certs_only([]);
         }
+        let client = client.build().map_err(|error| OpenError(describe(error)))?;
         Ok(Arc::new(Upstream {
-            client: client.build().map_err(|error| OpenError(describe(error)))?,
+            transport: Transport { client, line },
             settings,
             state: watch::Sender::new(EngineState::Loading { bytes: 0, total: 0 }),
             target: watch::Sender::new(None),
@@ -93,9 +107,10 @@ impl Upstream {
         body: Bytes,
     ) -> reqwest::Result<Response> {
         let send = || {
-            let request = self.client.post(format!("{}{path}", self.settings.url));
+            let request =
+                self.transport.request(Method::POST, format!("{}{path}", self.settings.url));
             let request = request.header(CONTENT_TYPE, "application/json");
-            request.headers(target.headers.clone()).body(body.clone()).send()
+            self.transport.send(request.headers(target.headers.clone()).body(body.clone()))
         };
         match send().await {
             // The server may have closed a pooled connection just as it was reused.
@@ -136,7 +151,8 @@ impl Upstream {
     }
 
     async fn check(&self) {
-        let checked = health::check(&self.client, &self.settings, self.target().as_deref()).await;
+        let checked =
+            health::check(&self.transport, &self.settings, self.target().as_deref()).await;
         let state = match &checked {
             Ok(target) => EngineState::Ready(EngineInfo {
                 class: format!("upstream/{}", target.server.unwrap_or("other")),

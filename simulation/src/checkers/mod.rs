@@ -36,13 +36,19 @@
 //! | regions | an image that was completed while another site was reachable is stored in two sites | I25 | `sites` |
 //! | votes | no site ever has two votes | I26 | `sites` |
 //! | switches | each failback waits twice as long as the one before | I27 | `sites` |
+//! | share | a candidate gets no more than its share, and is not blamed for a client's fault | I29 | `versions` |
+//! | storage | a result is written once; only its cluster prunes a backup, as retention allows | I30 | `storage` |
+//! | access | a withdrawn key writes nothing, and reads only within the window | I33 | `access` |
+//! | chat | a response repeats and retracts nothing | I36 | `chat` |
 //!
 //! Ids such as I1 are defined in docs/simulation.md.
 
+pub(crate) mod access;
 mod artifact;
 pub mod audit;
 mod backoff;
 mod cancelled;
+pub(crate) mod chat;
 mod executions;
 mod fencing;
 mod idempotency;
@@ -58,6 +64,7 @@ pub mod raft;
 mod result;
 pub mod sessions;
 pub mod sites;
+pub(crate) mod storage;
 pub mod versions;
 pub mod watches;
 

@@ -68,6 +68,25 @@ impl Versions {
     }
 }
 
+/// The leases of one canary phase.
+#[derive(Debug, Default)]
+pub(crate) struct Share {
+    leases: u64,
+    on_candidate: u64,
+}
+
+impl Share {
+    /// Checks a lease. The candidate may be ahead by the one lease that rounding gives it.
+    pub(crate) fn leased(&mut self, is_candidate: bool, percent: u64) -> Result<(), String> {
+        self.leases += 1;
+        self.on_candidate += u64::from(is_candidate);
+        let Share { leases, on_candidate } = *self;
+        ensure(on_candidate <= (percent * leases).div_ceil(100), || {
+            format!("the candidate got {on_candidate} of {leases} leases; its share is {percent} %")
+        })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -92,6 +111,14 @@ mod tests {
         assert_eq!(versions.leased(1, 2, ROLLOUT), Ok(true));
         assert!(versions.leased(1, 2, STABLE).is_err(), "rolled back");
         assert!(versions.leased(1, 3, ROLLOUT).is_err(), "neither version");
+    }
+
+    #[test]
+    fn a_candidate_gets_no_more_than_its_share() {
+        let mut share = Share::default();
+        let verdicts = [true, false, true, true].map(|it| share.leased(it, 50).is_ok());
+        assert_eq!(verdicts, [true, true, true, false]);
+        assert!(Share::default().leased(true, 0).is_err());
     }
 
     #[test]

@@ -109,7 +109,7 @@ pub(crate) fn operator(reach: &impl Reach, seed: u64, peers: &[u64]) -> Client {
     client_with(reach, "operator", seed, peers, options)
 }
 
-fn client_with(
+pub(super) fn client_with(
     reach: &impl Reach,
     name: &str,
     seed: u64,

@@ -6,6 +6,7 @@
 
 use super::clients::{Reach, Told, client, job_id, submission};
 use super::diary::{self, Diary, REGISTER_PREFIX, Serving};
+use super::features::Order;
 use super::plan::{Plan, Shape};
 use crate::operations::{Answer, Call, Key, Outcome};
 use crate::plan::within;
@@ -46,6 +47,7 @@ pub struct Deed {
 /// The kinds of deeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "deed", rename_all = "snake_case", deny_unknown_fields)]
+#[non_exhaustive]
 pub enum DeedKind {
     /// Looks at a job.
     Read {
@@ -76,9 +78,24 @@ pub enum DeedKind {
         /// To what.
         value: u64,
     },
+    /// Has an image generated with options, and follows its result.
+    Order {
+        /// The options.
+        order: Order,
+    },
+    /// Reads a streamed chat response.
+    Chat {
+        /// Decides the text of the response.
+        topic: u64,
+    },
 }
 
 impl DeedKind {
+    /// Whether only the cluster rig can do it. Such a deed is not in the history of operations.
+    pub(super) fn needs_cluster_rig(&self) -> bool {
+        matches!(self, DeedKind::Order { .. } | DeedKind::Chat { .. })
+    }
+
     /// Checks what a run takes for granted.
     ///
     /// # Errors
@@ -89,7 +106,8 @@ impl DeedKind {
             | DeedKind::Watch { job }
             | DeedKind::Again { job }
             | DeedKind::Twin { job } => within("the job of a deed", job, 1, TWINS - 1),
-            DeedKind::ReadSettings => Ok(()),
+            DeedKind::Order { order } => within("the number of an order", order.number, 1, 9_999),
+            DeedKind::ReadSettings | DeedKind::Chat { .. } => Ok(()),
             DeedKind::Set { register, value } => {
                 within("the register of a deed", register, 0, REGISTERS - 1)?;
                 within("the value of a deed", value, VALUE_MIN, VALUE_MAX)
@@ -192,6 +210,7 @@ impl Doer {
                 self.read_settings().await;
             }
             DeedKind::Set { register, value } => self.set(register, value).await,
+            DeedKind::Order { .. } | DeedKind::Chat { .. } => {}
         }
     }
 

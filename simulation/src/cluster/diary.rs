@@ -97,8 +97,10 @@ pub(crate) fn number_of(job: JobId) -> u64 {
 
 /// The number of a job in the plan, by the state's name for it.
 pub(crate) fn number_in_state(job: atelier_state::JobId) -> u64 {
-    let id = ulid::Ulid::from_bytes(job.to_bytes());
-    u64::try_from(id.random()).expect("the random part of an id is its number")
+    /// The numbers from here to `u32::MAX` are for the random ids that nodes give to chat requests.
+    const MADE_BY_NODES: u64 = 2_000_000;
+    let random = ulid::Ulid::from_bytes(job.to_bytes()).random();
+    u64::try_from(random).unwrap_or(MADE_BY_NODES + (random % 4_000_000_000) as u64)
 }
 
 /// A job as a client sees it.

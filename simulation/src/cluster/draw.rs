@@ -19,10 +19,10 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 impl Plan {
     /// Draws the plan of a seed: five minutes of faults.
     pub fn of(seed: u64) -> Plan {
-        sites::draw(&mut Rng::of(seed, "cluster sites"), draw(seed, LONG_MS))
+        sites::draw(&mut Rng::of(seed, "cluster sites"), draw(seed, LONG_MS)).with_features()
     }
 
-    /// Generates a plan of less than a minute, for quick runs. It has no sites.
+    /// Generates a plan of less than a minute, for quick runs. It has no sites, keys or storage.
     pub fn brief(seed: u64) -> Plan {
         draw(seed, Rng::of(seed, "cluster length").between(15_000..=45_000))
     }

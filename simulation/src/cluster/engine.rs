@@ -1,10 +1,11 @@
 //! An engine in virtual time: its image follows from the parameters and the model version, through
 //! any number of attempts and from any checkpoint.
 
+use super::files::{blob_of, is_intact};
 use super::loaded::Loaded;
-use super::model_store::MemoryModels;
 use super::versions::Defect;
 use crate::world::Trouble;
+use atelier_peer::parameters::{loras_of, pictures_of};
 use atelier_peer::ports::engine::{
     Engine, EngineCheckpoint, EngineError, EngineEvent, EngineState, EngineStep, Output, Point,
     StageTimes, StoredVersion, Work,
@@ -30,6 +31,10 @@ const SILENCE: Duration = Duration::from_secs(10);
 const LOADING: Duration = Duration::from_secs(1);
 /// The time to load a stored version.
 const SWITCHING: Duration = Duration::from_millis(1_500);
+/// An image is large if its prompt has this word.
+pub(super) const LARGE: &str = "poster";
+/// Ten of these fill the smallest image store.
+const LARGE_BYTES: usize = 110_000;
 /// The first work number of the probes of health checks and rollouts.
 const PROBES: u64 = 1 << 62;
 
@@ -70,6 +75,10 @@ impl Device {
             Some(Trouble::Hang | Trouble::Memory | Trouble::Slow) => {}
             None => self.load(),
         }
+    }
+
+    pub(super) fn is_troubled(&self) -> bool {
+        self.trouble.borrow().is_some()
     }
 
     /// Ends the defects that only jobs show, because a version that has them may be active by now.
@@ -155,19 +164,13 @@ pub(crate) struct HostEngine {
     step: Duration,
     is_forgetful: bool,
     device: Device,
-    store: Option<MemoryModels>,
 }
 
 impl HostEngine {
     /// Starts the engine of a new process.
-    pub(crate) fn new(
-        step: Duration,
-        device: Device,
-        store: Option<MemoryModels>,
-        is_forgetful: bool,
-    ) -> HostEngine {
+    pub(crate) fn new(step: Duration, device: Device, is_forgetful: bool) -> HostEngine {
         device.switch(device.configured.clone());
-        HostEngine { step, is_forgetful, device, store }
+        HostEngine { step, is_forgetful, device }
     }
 
     /// Waits for a model. Returns its label, and a receiver that changes when it is replaced.
@@ -197,7 +200,30 @@ fn noise(class: u64, model: &str, parameters: &[u8]) -> Bytes {
 
 /// The image of parameters: noise, and all steps on one class of engines and one model.
 pub(crate) fn picture(class: u64, model: &str, parameters: &[u8]) -> Bytes {
-    (0..STEPS).fold(noise(class, model, parameters), |latents, _| denoised(class, &latents))
+    let first = noise(class, model, parameters);
+    decoded((0..STEPS).fold(first, |latents, _| denoised(class, &latents)), parameters)
+}
+
+fn decoded(latents: Bytes, parameters: &[u8]) -> Bytes {
+    let is_large = parameters.windows(LARGE.len()).any(|word| word == LARGE.as_bytes());
+    if is_large { latents.repeat(LARGE_BYTES / latents.len()).into() } else { latents }
+}
+
+/// Checks that a job comes with its input images and LoRAs. Only damage to a file is simulated.
+fn check_inputs(work: &Work) -> Result<(), EngineError> {
+    let lacks = |what| Err(EngineError::Refused(format!("the engine did not get {what}")));
+    for digest in pictures_of(&work.kind, &work.parameters) {
+        if work.inputs.0.get(&digest).is_none_or(|png| blob_of(png).digest != digest) {
+            return lacks("an input image");
+        }
+    }
+    for blob in loras_of(&work.kind, &work.parameters).iter().flat_map(|files| files.blobs()) {
+        let Some(path) = work.lora_paths.get(&blob.digest) else { return lacks("a LoRA") };
+        if !is_intact(path, blob.digest) {
+            return Err(EngineError::Failed(format!("{MADE}: a LoRA is damaged")));
+        }
+    }
+    Ok(())
 }
 
 impl Engine for HostEngine {
@@ -215,6 +241,7 @@ impl Engine for HostEngine {
             }
             let (model, replaced) = self.model().await?;
             let pace = self.device.pace(self.step, is_probe)?;
+            check_inputs(&request)?;
             let resumed = request
                 .resume
                 .filter(|it| it.class == name_of(class) && it.model == model && it.point.step > 0);
@@ -255,7 +282,7 @@ impl Engine for HostEngine {
             Ok(vec![Output {
                 image: 0,
                 media_type: "image/png".to_owned(),
-                data: latents,
+                data: decoded(latents, &request.parameters),
                 warnings: Vec::new(),
             }])
         })
@@ -265,8 +292,8 @@ impl Engine for HostEngine {
         self.device.state.subscribe()
     }
 
-    fn load(&self, StoredVersion { manifest, .. }: StoredVersion) -> BoxFuture<'_, ()> {
-        let (device, store) = (self.device.clone(), self.store.clone());
+    fn load(&self, StoredVersion { manifest, directory }: StoredVersion) -> BoxFuture<'_, ()> {
+        let device = self.device.clone();
         device.switch(Loaded::Nothing);
         let superseded = device.model.subscribe();
         tasks::spawn(async move {
@@ -274,10 +301,13 @@ impl Engine for HostEngine {
             if superseded.has_changed().unwrap_or(true) {
                 return;
             }
-            let files = manifest.blobs();
-            device.switch(if !store.is_some_and(|store| store.has(&files)) {
-                Loaded::Failed("a file is missing")
-            } else if Defect::of(files) == Some(Defect::DoesNotLoad) {
+            let is_whole = manifest
+                .files()
+                .iter()
+                .all(|(path, blob)| is_intact(&directory.join(path), blob.digest));
+            device.switch(if !is_whole {
+                Loaded::Failed("a file is missing or damaged")
+            } else if Defect::of(manifest.blobs()) == Some(Defect::DoesNotLoad) {
                 Loaded::Failed("a tensor is missing")
             } else {
                 Loaded::Stored(manifest)

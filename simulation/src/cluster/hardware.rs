@@ -1,19 +1,21 @@
 //! What of a machine outlives its processes, and the world that it makes for each of them.
 
 use super::Plant;
+use super::bucket::Bucket;
+use super::chat;
 use super::clock::HostClock;
 use super::engine::{Device, HostEngine};
+use super::features::{Feature, Key};
+use super::files::{Files, Scratch};
 use super::loaded::Loaded;
-use super::model_store::MemoryModels;
 use super::plan::Shape;
-use super::sites::Site;
+use super::sites::{LEARNER, Site};
 use super::versions;
-use crate::world::{Failure, Rng, SimulatedDisk, SimulatedEntropy};
+use crate::world::{Failure, SimulatedDisk, SimulatedEntropy};
 use atelier_peer::config::{Config, EngineSettings, Jobs, Listen, Member, RaftTimers};
 use atelier_peer::peer::{Instruments, Outside};
-use atelier_peer::ports::model_store::ModelStore;
 use atelier_peer::ports::shelf::{MemoryShelf, Shelf};
-use atelier_peer::ports::{Dial, Tree};
+use atelier_peer::ports::{Dial, Line, Tree};
 use atelier_peer::tasks::Group;
 use atelier_state::Digest;
 use atelier_state::limits::FEATURES;
@@ -25,6 +27,28 @@ use std::time::Duration;
 /// The cluster's name.
 const CLUSTER: &str = "simulated";
 
+/// What the machines of one cluster share besides its shape.
+#[derive(Clone, Default)]
+pub(crate) struct Setup {
+    pub(super) features: Vec<Feature>,
+    pub(super) bucket: Option<Bucket>,
+    /// `None` in a plan without model versions.
+    pub(super) scratch: Option<Arc<Scratch>>,
+    /// The cluster's number, where several use the bucket and the scratch directory.
+    pub(super) cluster: u64,
+}
+
+impl Setup {
+    pub(super) fn has(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
+    }
+}
+
+/// Returns the `backup.keep_full` of a plan.
+pub(super) fn keep_full(shape: &Shape) -> usize {
+    1 + (shape.seed / 2 % 2) as usize
+}
+
 /// Disk, clock and shelf of a machine, and what its peers are told.
 pub(crate) struct Hardware {
     pub(crate) id: u64,
@@ -35,9 +59,10 @@ pub(crate) struct Hardware {
     level: AtomicU32,
     plant: Option<Plant>,
     shape: Shape,
-    shelf: MemoryShelf,
+    setup: Setup,
+    pub(super) shelf: MemoryShelf,
     /// `None` in a plan without model versions.
-    models: Option<MemoryModels>,
+    pub(super) files: Option<Files>,
 }
 
 /// The address that a peer is called by.
@@ -45,18 +70,30 @@ pub(crate) fn address(id: u64) -> String {
     format!("http://peer-{id}:7861")
 }
 
+/// The address of a peer's HTTP server.
+pub(super) fn http_address(id: u64) -> String {
+    format!("http://peer-{id}:7860")
+}
+
 impl Hardware {
-    pub(crate) fn new(id: u64, shape: &Shape, plant: Option<Plant>, clock: HostClock) -> Hardware {
-        let configured = versions::configured(id, shape);
-        let rng = Rng::of(shape.seed, &format!("model store {id}"));
-        let models = shape.versioned.then(|| MemoryModels::new(rng, configured.as_ref()));
-        let model = match shape.versioned {
-            true => configured.map_or(Loaded::Nothing, Loaded::Configured),
-            false => Loaded::Unversioned,
+    pub(crate) fn new(
+        id: u64,
+        shape: &Shape,
+        setup: &Setup,
+        plant: Option<Plant>,
+        clock: HostClock,
+    ) -> Hardware {
+        let files =
+            setup.scratch.as_ref().map(|it| Files::new(it, &format!("{}-{id}", setup.cluster)));
+        let model = match (&files, versions::configured(id, shape)) {
+            (Some(files), Some(version)) => Loaded::Configured(Arc::new(files.install(version))),
+            (Some(_), None) => Loaded::Nothing,
+            (None, _) => Loaded::Unversioned,
         };
         Hardware {
             id,
-            models,
+            files,
+            setup: setup.clone(),
             disk: timed_disk(shape.seed ^ (id << 32)),
             shelf: MemoryShelf::new(Arc::new(clock.clone())),
             clock,
@@ -101,8 +138,65 @@ impl Hardware {
         self.shape.sites.map(|_| Site::of(self.id))
     }
 
+    fn serves_chat(&self) -> bool {
+        let Shape { peers, sites, .. } = self.shape;
+        let machines = if sites.is_some() { LEARNER..=LEARNER } else { peers / 2 + 2..=peers };
+        self.setup.has(Feature::Chat) && machines.contains(&self.id)
+    }
+
+    /// Whether it generates images.
+    pub(super) fn generates(&self) -> bool {
+        self.site() != Some(Site::Witness) && !self.serves_chat()
+    }
+
+    /// Whether its configuration lacks the region, the storage and the limits.
+    pub(super) fn is_minimal(&self) -> bool {
+        let joins_later = self.id > self.shape.sites.map_or(self.shape.peers, |_| LEARNER);
+        joins_later && self.setup.has(Feature::MinimalSpare)
+    }
+
+    pub(super) fn serves_http(&self) -> bool {
+        self.setup.has(Feature::Http) || self.setup.has(Feature::Chat)
+    }
+
+    /// Starts the language model's server for a process, if the machine has one.
+    pub(super) fn upstream(&self, life: u64) -> Option<Line> {
+        let seed = self.shape.seed ^ (self.id << 24) ^ life;
+        self.serves_chat().then(|| chat::server(self.device.clone(), seed))
+    }
+
     /// What a process is told.
     pub(crate) fn config(&self, life: u64) -> Config {
+        let mut config = self.basic_config(life);
+        config.engine.model = self.files.as_ref().map(Files::model).unwrap_or_default();
+        if self.is_minimal() {
+            return config;
+        }
+        if let Some(site) = self.site() {
+            (config.region, config.primary_region) =
+                (site.name().into(), Site::North.name().into());
+        }
+        if self.serves_chat() {
+            config.engine.upstream.url = "http://upstream".to_owned();
+            config.engine.upstream.serves = chat::MODEL.to_owned();
+        }
+        if self.setup.has(Feature::Secure) {
+            config.auth.admin_key = Key::Root.secret().fingerprint().parse().ok();
+        }
+        config.jobs.image_store_mb_max = self.setup.has(Feature::SmallStore).into();
+        config.backup.every_s = 30 + self.shape.seed % 30;
+        config.backup.full_every_s = 2 * config.backup.every_s;
+        config.backup.keep_full = keep_full(&self.shape);
+        config.storage = self.bucket().map(|_| Default::default());
+        config
+    }
+
+    fn bucket(&self) -> Option<Bucket> {
+        let bucket = self.setup.bucket.as_ref().filter(|_| !self.is_minimal())?;
+        Some(bucket.for_writer(self.setup.cluster))
+    }
+
+    fn basic_config(&self, life: u64) -> Config {
         let Config { listen, raft, jobs, engine, .. } = Config::default();
         let member = |id| Member { id, address: address(id) };
         let is_spare = self.id > self.shape.peers;
@@ -117,8 +211,6 @@ impl Hardware {
             cluster: CLUSTER.to_owned(),
             join_through: if is_spare { address(through) } else { String::new() },
             witness: self.site() == Some(Site::Witness),
-            region: self.site().map_or("", Site::name).to_owned(),
-            primary_region: self.site().map_or("", |_| Site::North.name()).to_owned(),
             cluster_token: "a-token-of-the-simulation".to_owned(),
             listen: Listen { advertise: address(self.id), ..listen },
             peers: if is_spare { Vec::new() } else { (1..=self.shape.peers).map(member).collect() },
@@ -144,7 +236,7 @@ impl Hardware {
     pub(crate) fn outside(&self, life: u64, dial: Arc<dyn Dial>) -> Outside {
         let is_forgetful = self.plant == Some(Plant::ForgetfulEngine);
         let step = Duration::from_millis(self.shape.step_ms);
-        let engine = HostEngine::new(step, self.device.clone(), self.models.clone(), is_forgetful);
+        let engine = HostEngine::new(step, self.device.clone(), is_forgetful);
         self.disk.lie(self.plant == Some(Plant::LyingDisks));
         if self.plant == Some(Plant::LostVotes) {
             self.disk.forget(b"hvote");
@@ -156,10 +248,10 @@ impl Hardware {
             tls: None,
             store: Arc::new(self.disk.open()),
             shelf: Arc::new(self.shelf.clone()),
-            engine: (self.site() != Some(Site::Witness)).then(|| Arc::new(engine) as _),
-            files: None,
-            blobs: None,
-            models: self.models.clone().map(|models| Arc::new(models) as Arc<dyn ModelStore>),
+            engine: self.generates().then(|| Arc::new(engine) as _),
+            files: self.files.as_ref().map(Files::data),
+            blobs: self.bucket().map(|bucket| Arc::new(bucket) as _),
+            models: None,
             features: self.level(),
             instruments: Instruments::default(),
         }

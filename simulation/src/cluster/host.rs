@@ -5,19 +5,19 @@ use super::chronicle::Event;
 use super::clock::HostClock;
 use super::diary::Serving;
 use super::eye::Onlooker;
-use super::hardware::{Hardware, address};
+use super::hardware::{Hardware, Setup, address, http_address};
 use super::network::{Network, SimulatedDial};
 use super::plan::Shape;
 use super::rest::Machine;
 use crate::operations::Server;
 use crate::world::{Failure, SimulatedDisk};
-use atelier_peer::config::Config;
-use atelier_peer::peer::{OriginError, Outside, Peer, StartError};
+use atelier_peer::peer::{OriginError, Peer, StartError};
 use atelier_peer::tasks::Group;
 use atelier_state::Digest;
 use bytes::Bytes;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 /// A machine of the cluster.
@@ -33,6 +33,8 @@ pub(crate) struct Host {
     /// Whether a process is to run: a spare waits for the operator, and a peer that was removed has ended for good.
     enabled: Arc<AtomicBool>,
     process: Mutex<Option<Process>>,
+    /// When its newest process began to serve.
+    pub(super) started: watch::Sender<Instant>,
 }
 
 /// A peer's process.
@@ -63,6 +65,10 @@ impl Machine for Host {
         self.hardware.device.model()
     }
 
+    fn generates(&self) -> bool {
+        self.hardware.generates()
+    }
+
     fn begun(&self) -> Vec<Bytes> {
         self.hardware.device.begun()
     }
@@ -77,12 +83,12 @@ impl Serving for Host {
 impl Host {
     pub(crate) fn new(
         id: u64,
-        shape: &Shape,
+        (shape, setup): (&Shape, &Setup),
         plant: Option<Plant>,
         (network, onlooker): (&Network, &Onlooker),
         clock: HostClock,
     ) -> Host {
-        let hardware = Hardware::new(id, shape, plant, clock);
+        let hardware = Hardware::new(id, shape, setup, plant, clock);
         onlooker.watch_disk(id, &hardware.disk);
         Host {
             id,
@@ -93,6 +99,7 @@ impl Host {
             down: AtomicU64::new(0),
             enabled: Arc::new(AtomicBool::new(id <= shape.peers)),
             process: Mutex::new(None),
+            started: watch::Sender::new(Instant::now()),
         }
     }
 
@@ -106,8 +113,7 @@ impl Host {
             }
             let life = 1 + self.lives.fetch_add(1, Ordering::SeqCst);
             let group = self.hardware.group(life);
-            let (config, outside) = self.told(life);
-            let starting = group.spawn(async move { Peer::start(&config, outside, None).await });
+            let starting = group.spawn(self.starting(life));
             *process = Some(Process { group: group.clone(), peer: None });
             (starting, group, life)
         };
@@ -125,6 +131,10 @@ impl Host {
                 let peer = Arc::new(peer);
                 self.onlooker.watch_process((self.id, life, self.hardware.level()), &peer);
                 self.network.join(address(self.id), peer.routes(), group.clone());
+                if self.hardware.serves_http() {
+                    self.network.join_later(http_address(self.id), &peer, group.clone());
+                }
+                self.started.send_replace(Instant::now());
                 running.peer = Some(peer.clone());
                 let (enabled, network, id) = (self.enabled.clone(), self.network.clone(), self.id);
                 drop(group.spawn(async move {
@@ -149,8 +159,7 @@ impl Host {
     pub(crate) async fn starts_within(&self, until: Instant) -> Option<Result<(), StartError>> {
         let life = 1 + self.lives.fetch_add(1, Ordering::SeqCst);
         let group = self.hardware.group(life);
-        let (config, outside) = self.told(life);
-        let starting = group.spawn(async move { Peer::start(&config, outside, None).await });
+        let starting = group.spawn(self.starting(life));
         let started = timeout_at(until, starting).await;
         group.kill();
         self.hardware.disk.crash();
@@ -166,6 +175,7 @@ impl Host {
         let process = self.process().take();
         leave(&self.hardware.disk);
         self.network.leave(&address(self.id));
+        self.network.leave(&http_address(self.id));
         if let Some(Process { group, peer }) = process {
             group.kill();
             drop(peer);
@@ -246,9 +256,11 @@ impl Host {
         self.lives.load(Ordering::SeqCst)
     }
 
-    fn told(&self, life: u64) -> (Config, Outside) {
+    fn starting(&self, life: u64) -> impl Future<Output = Result<Peer, StartError>> + use<> {
         let dial = SimulatedDial { network: self.network.clone(), from: address(self.id) };
-        (self.hardware.config(life), self.hardware.outside(life, Arc::new(dial)))
+        let (config, upstream) = (self.hardware.config(life), self.hardware.upstream(life));
+        let outside = self.hardware.outside(life, Arc::new(dial));
+        async move { Peer::start_with_upstream(&config, outside, None, upstream).await }
     }
 
     fn process(&self) -> MutexGuard<'_, Option<Process>> {

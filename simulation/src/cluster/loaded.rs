@@ -19,7 +19,7 @@ pub(crate) enum Loaded {
     /// No model is configured, or one is being loaded.
     Nothing,
     /// The model of the machine's configuration.
-    Configured(Manifest),
+    Configured(Arc<ModelFiles>),
     /// A version from the store.
     Stored(Manifest),
     /// The last load failed, for this reason.
@@ -46,18 +46,23 @@ impl Loaded {
         }
         let Some(label) = self.label() else { return EngineState::Loading { bytes: 0, total: 0 } };
         let (manifest, is_stored) = (self.manifest().cloned(), matches!(self, Loaded::Stored(_)));
+        let files = match self {
+            Loaded::Configured(files) => files.clone(),
+            _ => Arc::new(ModelFiles { manifest, is_stored, ..ModelFiles::default() }),
+        };
         EngineState::Ready(EngineInfo {
             class,
             model: label.to_owned(),
             serves: None,
             images: Some(ImageDefaults { width: 64, height: 64, steps: STEPS, guided: false }),
-            files: Arc::new(ModelFiles { manifest, is_stored, ..ModelFiles::default() }),
+            files,
         })
     }
 
     fn manifest(&self) -> Option<&Manifest> {
         match self {
-            Loaded::Configured(manifest) | Loaded::Stored(manifest) => Some(manifest),
+            Loaded::Configured(files) => files.manifest.as_ref(),
+            Loaded::Stored(manifest) => Some(manifest),
             Loaded::Unversioned | Loaded::Nothing | Loaded::Failed(_) => None,
         }
     }

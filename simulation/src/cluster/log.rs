@@ -111,8 +111,7 @@ impl Replay {
                 _ => {}
             }
             let around = (&before, &self.state);
-            let served = self.served.see(&self.names, (command, &reply), around);
-            let is_forgiven = served.map_err(|detail| ("versions", detail))?;
+            let is_forgiven = self.served.see(&self.names, (command, &reply), around)?;
             let mut facts = applied::facts(&self.names, index.0, (command, &reply), around);
             // A failure on a candidate acts as a revocation: no attempt and no back-off.
             if let Some(Fact::Applied { command, .. }) = facts.first_mut().filter(|_| is_forgiven)
@@ -126,6 +125,14 @@ impl Replay {
         let mut passed = self.waiting.see(entry, &given, &self.state);
         // A job that failed on a candidate waits for a stable node, while later ones run on the canary.
         passed.retain(|job| !self.served.forgiven.contains(job));
+        // Tenants and queues take turns, and a job that names a version waits for a node that has it.
+        let is_plain = |job: &JobId| {
+            self.state.job(*job).map(|job| &job.submit).is_some_and(|submit| {
+                &*submit.tenant == "default" && submit.queue.is_none() && submit.model.is_none()
+            })
+        };
+        passed.retain(is_plain);
+        given.retain(is_plain);
         if given.is_empty() || passed.is_empty() {
             return Ok(());
         }

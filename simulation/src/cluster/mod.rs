@@ -14,35 +14,50 @@
 //! what befalls them; whatever runs on them is the product's, from the gateway to the log's format.
 //! What sockets, HTTP/2 and threads add is the business of other rigs.
 
+mod acts;
+mod backups;
+mod bucket;
+mod caller;
+mod chat;
 pub(crate) mod chronicle;
 pub(crate) mod clients;
 pub(crate) mod clock;
+mod context;
 pub(crate) mod decode;
 pub(crate) mod deeds;
 pub(crate) mod diary;
 mod draw;
 pub(crate) mod engine;
 pub(crate) mod eye;
+mod features;
+mod files;
 pub(crate) mod hardware;
 mod harm;
 mod host;
+mod intruder;
 mod loaded;
 pub(crate) mod log;
-mod model_store;
+mod neighbours;
 mod network;
 pub(crate) mod operator;
+mod orders;
 mod plan;
 pub(crate) mod rest;
+mod results;
 mod rig;
 mod rollouts;
 mod served;
 mod site_monitor;
 mod sites;
+mod swarm;
+mod tasks;
 mod versions;
 mod words;
 
+pub use bucket::BucketFault;
 pub use chronicle::Event;
 pub use deeds::{Deed, DeedKind};
+pub use features::{Feature, Key, Order, Task};
 pub use plan::{Act, ActKind, Fault, FaultKind, Plan, Shape, Wish};
 pub(crate) use rig::links;
 pub use sites::{Outage, Site, Sites};
@@ -82,7 +97,7 @@ pub struct Run {
     pub failed: Failed,
     /// What the operator has done, by kind of act.
     pub acts: BTreeMap<&'static str, u64>,
-    /// What happened to model versions and sites, by the names of the coverage report.
+    /// What happened to versions, sites, keys and storage, by the names of the coverage report.
     pub reached: BTreeMap<String, u64>,
     /// Calls over the network.
     pub calls: u64,

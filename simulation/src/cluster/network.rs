@@ -6,10 +6,10 @@
 //! refuses, at once. Frames of one stream keep their order, streams do not keep theirs.
 
 use super::chronicle::{Chronicle, Event};
-use super::clients::Reach;
-use super::hardware::address;
+use super::sites::Site;
 use crate::world::Rng;
-use atelier_client::{ConnectError, Line, LineError};
+use atelier_client::{Line, LineError};
+use atelier_peer::peer::Peer;
 use atelier_peer::ports::{Dial, DialError, Purpose};
 use atelier_peer::tasks::{self, Group};
 use bytes::Bytes;
@@ -21,7 +21,7 @@ use http_body_util::{BodyExt, StreamBody};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, BufWriter, Write};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -62,6 +62,8 @@ struct Links {
     cuts: BTreeMap<(String, String, Cut), u64>,
     /// Milliseconds that every frame takes longer, at most.
     slow_ms: u64,
+    /// The site of each node's address, and how much longer a frame between two sites takes.
+    sites: (BTreeMap<String, Site>, Duration),
     /// Calls in a hundred that are broken off.
     resets: u64,
     /// Calls whose path ends so are broken off.
@@ -74,7 +76,7 @@ struct Links {
 
 #[derive(Clone)]
 struct Host {
-    routes: Routes,
+    routes: Arc<LazyLock<Routes, Box<dyn FnOnce() -> Routes + Send>>>,
     group: Group,
 }
 
@@ -143,6 +145,7 @@ impl Network {
             hosts: BTreeMap::new(),
             cuts: BTreeMap::new(),
             slow_ms: 0,
+            sites: Default::default(),
             resets: 0,
             lost: None,
             trace: BufWriter::with_capacity(TRACED_TOGETHER, blake3::Hasher::new()),
@@ -155,8 +158,21 @@ impl Network {
 
     /// Lets a process answer at its address.
     pub(crate) fn join(&self, address: String, routes: Routes, group: Group) {
-        let routes = routes.prepare();
+        let routes = Arc::new(LazyLock::new(Box::new(|| routes.prepare()) as Box<_>));
         self.links().hosts.insert(address, Host { routes, group });
+    }
+
+    /// Lets a process answer HTTP. Its router is built on the first request, which many never get.
+    pub(crate) fn join_later(&self, address: String, peer: &Arc<Peer>, group: Group) {
+        let peer = Arc::downgrade(peer);
+        let build = move || peer.upgrade().map(|it| it.http_routes().prepare()).unwrap_or_default();
+        let routes = Arc::new(LazyLock::new(Box::new(build) as Box<_>));
+        self.links().hosts.insert(address, Host { routes, group });
+    }
+
+    /// Places addresses in sites, between which every frame takes longer.
+    pub(crate) fn spread(&self, sites: BTreeMap<String, Site>, latency: Duration) {
+        self.links().sites = (sites, latency);
     }
 
     /// Lets nobody answer at an address any more.
@@ -230,7 +246,7 @@ impl Network {
             let mut links = self.links();
             links.calls += 1;
             links.note(format_args!("{from} {to} {} {}", head.uri.path(), sent.bytes()));
-            (Instant::now() + links.delay(), links.fate(head.uri.path()))
+            (Instant::now() + links.delay() + links.distance(from, to), links.fate(head.uri.path()))
         };
         let body = self.carried((from, to), sent, at, |carrying| drop(tasks::spawn(carrying)));
         sleep_until(at).await;
@@ -239,7 +255,8 @@ impl Network {
         }
         self.passable(from, to, CONNECT).await?;
         let host = self.links().hosts.get(to).cloned();
-        let Host { mut routes, group } = host.ok_or_else(refused)?;
+        let Host { routes, group } = host.ok_or_else(refused)?;
+        let mut routes = Routes::clone(&routes);
         let request = http::Request::from_parts(head, body);
         // The answer is read where it is made, so that it ends with its process.
         let answering = group.spawn(async move {
@@ -252,7 +269,7 @@ impl Network {
         let at = {
             let mut links = self.links();
             links.note(format_args!("{to} {from} {}", sent.bytes()));
-            Instant::now() + links.delay()
+            Instant::now() + links.delay() + links.distance(from, to)
         };
         let body = self.carried((to, from), sent, at, |carrying| drop(group.spawn(carrying)));
         sleep_until(at).await;
@@ -293,13 +310,19 @@ impl Network {
         let first = stream::iter(first);
         let Some(rest) = rest else { return Body::new(StreamBody::new(first)) };
         let (parts, carried) = mpsc::unbounded_channel();
-        spawn(Box::pin(self.clone().carry(rest, at, parts)));
+        let distance = self.links().distance(from, to);
+        spawn(Box::pin(self.clone().carry(rest, (at, distance), parts)));
         let rest = self.clone().arriving((from.to_owned(), to.to_owned()), carried);
         Body::new(StreamBody::new(first.chain(rest)))
     }
 
     /// Takes frames from their maker and dates them. What is sent in one moment travels together.
-    async fn carry(self, mut body: Body, mut last: Instant, parts: mpsc::UnboundedSender<Part>) {
+    async fn carry(
+        self,
+        mut body: Body,
+        (mut last, distance): (Instant, Duration),
+        parts: mpsc::UnboundedSender<Part>,
+    ) {
         let mut sent = Instant::now();
         loop {
             let frame = tokio::select! {
@@ -309,7 +332,7 @@ impl Network {
             };
             if Instant::now() > sent {
                 sent = Instant::now();
-                last = last.max(sent + self.links().delay());
+                last = last.max(sent + distance + self.links().delay());
             }
             let (part, is_last) = match frame {
                 Some(Ok(frame)) => (Part::Frame(last, frame), false),
@@ -396,6 +419,12 @@ impl Links {
         }
     }
 
+    fn distance(&self, from: &str, to: &str) -> Duration {
+        let (sites, latency) = &self.sites;
+        let is_far = sites.get(from).zip(sites.get(to)).is_some_and(|(from, to)| from != to);
+        if is_far { *latency } else { Duration::ZERO }
+    }
+
     fn delay(&mut self) -> Duration {
         let slow_ms = self.slow_ms;
         let slow_us = if slow_ms > 0 { 1_000 * self.rng.below(slow_ms) } else { 0 };
@@ -423,16 +452,6 @@ fn refused() -> Status {
 pub(crate) struct SimulatedDial {
     pub(crate) network: Network,
     pub(crate) from: String,
-}
-
-impl Reach for Network {
-    fn address(&self, peer: u64) -> String {
-        address(peer)
-    }
-
-    fn line(&self, from: &str, to: &str) -> Result<Line, ConnectError> {
-        Ok(Network::line(self, from, to))
-    }
 }
 
 impl Dial for SimulatedDial {

@@ -34,6 +34,8 @@ pub(crate) struct Desk(Arc<Mutex<Progress>>);
 #[derive(Clone, Debug, Default)]
 struct Progress {
     ended: bool,
+    /// Whether a member is being changed or upgraded.
+    is_changing: bool,
     /// Whether a machine must belong to the cluster in the end; of others it is not known.
     belongs: BTreeMap<u64, bool>,
     done: BTreeMap<&'static str, u64>,
@@ -43,6 +45,11 @@ impl Desk {
     /// Says whether every act is over.
     pub(crate) fn has_ended(&self) -> bool {
         self.read(|progress| progress.ended)
+    }
+
+    /// Says whether a member is being changed or upgraded.
+    pub(crate) fn is_changing(&self) -> bool {
+        self.read(|progress| progress.is_changing)
     }
 
     /// Returns which machines are known to belong to the cluster, and which not to.
@@ -94,14 +101,17 @@ pub(crate) fn play(
         tokio::spawn(configure(tools.client.clone(), sites));
     }
     tokio::spawn(async move {
-        for act in acts {
+        let is_own = |act: &Act| !matches!(act.kind, ActKind::Enable { .. } | ActKind::Run { .. });
+        for act in acts.into_iter().filter(is_own) {
             sleep_until(origin + Duration::from_millis(act.at_ms)).await;
             chronicle.note(Event::Act { text: act.kind.to_string() });
             // Until it is over nobody knows.
             desk.change(|progress| {
                 progress.belongs.retain(|machine, _| !act.kind.moves(*machine));
+                progress.is_changing = !act.kind.is_a_call();
             });
             let done = timeout(ACT_MAX, tools.perform(&act)).await;
+            desk.change(|progress| progress.is_changing = false);
             let told = match done {
                 Ok(true) => "done",
                 Ok(false) => "refused",
@@ -176,6 +186,8 @@ impl<R: Reach> Tools<R> {
             }
             ActKind::Snapshot => client.take_snapshot().await.map(drop),
             ActKind::Upgrade { .. }
+            | ActKind::Enable { .. }
+            | ActKind::Run { .. }
             | ActKind::AddModel { .. }
             | ActKind::StartRollout { .. }
             | ActKind::PromoteRollout

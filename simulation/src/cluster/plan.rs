@@ -2,9 +2,10 @@
 //!
 //! As in the core rig a run takes the plan and nothing else; its seed decides latencies alone.
 
+pub use super::acts::{Act, ActKind};
+use super::bucket::BucketFault;
 use super::deeds::{Deed, TWINS};
 use super::sites::{Outage, Site, Sites};
-use super::versions::Defect;
 use crate::plan::{TIME_MS_MAX, within};
 use crate::world::{Damage, Trouble};
 use atelier_state::limits::FEATURES;
@@ -86,91 +87,6 @@ pub struct Wish {
     pub job: u64,
     /// When its client calls it off, after it was accepted; 0: never.
     pub cancel_ms: u64,
-}
-
-/// Something that the operator does.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Act {
-    /// When, at the earliest.
-    pub at_ms: u64,
-    /// What it is.
-    #[serde(flatten)]
-    pub kind: ActKind,
-}
-
-/// The acts of an operator; machines are named by their numbers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "act", rename_all = "snake_case", deny_unknown_fields)]
-pub enum ActKind {
-    /// Hands the lead over.
-    Transfer {
-        /// To whom.
-        to: u64,
-    },
-    /// Puts a spare machine into a peer's place.
-    Replace {
-        /// The peer.
-        leaves: u64,
-        /// The spare.
-        comes: u64,
-    },
-    /// Lets a spare machine join, and gives it a vote.
-    Add {
-        /// The spare.
-        comes: u64,
-    },
-    /// Takes a peer out.
-    Remove {
-        /// The peer.
-        leaves: u64,
-    },
-    /// Takes a peer's vote away.
-    Demote {
-        /// Whose.
-        peer: u64,
-    },
-    /// Gives a vote back.
-    Promote {
-        /// Whose.
-        peer: u64,
-    },
-    /// Lets a peer have no new jobs, or jobs again.
-    Drain {
-        /// Which.
-        peer: u64,
-        /// Whether it drains.
-        draining: bool,
-    },
-    /// Stops a peer and starts it as a newer version, which understands the newest feature level.
-    Upgrade {
-        /// Which.
-        peer: u64,
-    },
-    /// Has the leader take a snapshot, and purge what is in it.
-    Snapshot,
-    /// Registers a model version.
-    AddModel {
-        /// Its number, from 1.
-        version: u64,
-        /// What is wrong with it.
-        #[serde(default)]
-        defect: Option<Defect>,
-    },
-    /// Starts a rollout.
-    StartRollout {
-        /// The candidate's number.
-        version: u64,
-        /// The canary's share of the leases.
-        share_percent: u32,
-        /// How long the canary phase lasts.
-        soak_s: u32,
-        /// Whether the canary phase lasts until a promotion.
-        manual: bool,
-    },
-    /// Promotes the candidate.
-    PromoteRollout,
-    /// Aborts the rollout in progress, or reverts the last one.
-    RollBack,
 }
 
 /// Peers that a plan may begin with, and as many machines that stand by.
@@ -296,6 +212,9 @@ impl Plan {
         if self.shape.versioned {
             return Err("this rig has no model versions; the cluster rig does".to_owned());
         }
+        if self.deeds.iter().any(|deed| deed.kind.needs_cluster_rig()) {
+            return Err("this rig has no orders and no chat; the cluster rig does".to_owned());
+        }
         if let Some(act) = self.acts.iter().find(|act| !act.kind.is_a_call()) {
             let name = act.kind.name();
             return Err(format!("the operator of this rig has no {name}; the cluster rig's does"));
@@ -306,92 +225,6 @@ impl Plan {
             }
             None => Ok(()),
         }
-    }
-}
-
-impl ActKind {
-    /// The machines that it names.
-    pub(super) fn machines(&self) -> Vec<u64> {
-        use ActKind::*;
-        match *self {
-            Replace { leaves, comes } => vec![leaves, comes],
-            Transfer { to: machine }
-            | Add { comes: machine }
-            | Remove { leaves: machine }
-            | Demote { peer: machine }
-            | Promote { peer: machine }
-            | Drain { peer: machine, .. }
-            | Upgrade { peer: machine } => vec![machine],
-            Snapshot | AddModel { .. } | StartRollout { .. } | PromoteRollout | RollBack => {
-                Vec::new()
-            }
-        }
-    }
-
-    /// Returns the word for the kind.
-    pub fn name(&self) -> &'static str {
-        match self {
-            ActKind::Transfer { .. } => "transfer",
-            ActKind::Replace { .. } => "replace",
-            ActKind::Add { .. } => "add",
-            ActKind::Remove { .. } => "remove",
-            ActKind::Demote { .. } => "demote",
-            ActKind::Promote { .. } => "promote",
-            ActKind::Drain { draining: true, .. } => "drain",
-            ActKind::Drain { draining: false, .. } => "resume",
-            ActKind::Upgrade { .. } => "upgrade",
-            ActKind::Snapshot => "snapshot",
-            ActKind::AddModel { .. } => "add model",
-            ActKind::StartRollout { .. } => "start rollout",
-            ActKind::PromoteRollout => "promote rollout",
-            ActKind::RollBack => "roll back",
-        }
-    }
-
-    /// Whether it is a request to the `Models` service.
-    pub fn is_about_models(&self) -> bool {
-        use ActKind::*;
-        matches!(self, AddModel { .. } | StartRollout { .. } | PromoteRollout | RollBack)
-    }
-
-    /// Whether it is done by asking the cluster alone, which keeps its machines by it.
-    pub fn is_a_call(&self) -> bool {
-        match self {
-            ActKind::Transfer { .. }
-            | ActKind::Demote { .. }
-            | ActKind::Promote { .. }
-            | ActKind::Drain { .. }
-            | ActKind::AddModel { .. }
-            | ActKind::StartRollout { .. }
-            | ActKind::PromoteRollout
-            | ActKind::RollBack
-            | ActKind::Snapshot => true,
-            ActKind::Replace { .. }
-            | ActKind::Add { .. }
-            | ActKind::Remove { .. }
-            | ActKind::Upgrade { .. } => false,
-        }
-    }
-
-    /// The spare that joins by it.
-    pub fn comes(&self) -> Option<u64> {
-        match *self {
-            ActKind::Replace { comes, .. } | ActKind::Add { comes } => Some(comes),
-            _ => None,
-        }
-    }
-
-    /// The peer that leaves by it.
-    pub fn leaves(&self) -> Option<u64> {
-        match *self {
-            ActKind::Replace { leaves, .. } | ActKind::Remove { leaves } => Some(leaves),
-            _ => None,
-        }
-    }
-
-    /// Whether a machine comes or leaves by it.
-    pub fn moves(&self, machine: u64) -> bool {
-        self.comes() == Some(machine) || self.leaves() == Some(machine)
     }
 }
 
@@ -420,6 +253,7 @@ impl Fault {
 /// The kinds of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "fault", rename_all = "snake_case", deny_unknown_fields)]
+#[non_exhaustive]
 pub enum FaultKind {
     /// A peer loses its power, and whatever its disk had not synced; it starts at the end.
     Crash {
@@ -537,6 +371,18 @@ pub enum FaultKind {
         /// How.
         how: Outage,
     },
+    /// The object storage fails.
+    Bucket {
+        /// How.
+        how: BucketFault,
+    },
+    /// Every node loses its copy of one finished image.
+    LostImage,
+    /// A node's model files and LoRAs are corrupted, where two other nodes have them.
+    DamagedFiles {
+        /// Whose.
+        peer: u64,
+    },
 }
 
 impl FaultKind {
@@ -548,6 +394,7 @@ impl FaultKind {
             | FaultKind::Split { first: one, second: other } => vec![one, other],
             FaultKind::Isolate { peer }
             | FaultKind::Refuse { peer }
+            | FaultKind::DamagedFiles { peer }
             | FaultKind::Bridge { peer } => vec![peer],
             _ => self.peer().into_iter().collect(),
         }
@@ -567,6 +414,8 @@ impl FaultKind {
             SlowLinks { .. } => Some(("latency", 0)),
             Resets { .. } => Some(("calls", 0)),
             CheckpointLoss => Some(("checkpoints", 0)),
+            Bucket { .. } => Some(("bucket", 0)),
+            LostImage | DamagedFiles { .. } => None,
             Crash { .. }
             | Kill { .. }
             | PowerCut
@@ -610,6 +459,9 @@ impl FaultKind {
             | SlowLinks { .. }
             | Resets { .. }
             | Outage { .. }
+            | Bucket { .. }
+            | LostImage
+            | DamagedFiles { .. }
             | CheckpointLoss => None,
         }
     }
@@ -638,6 +490,9 @@ impl FaultKind {
             FaultKind::OldDisk { .. } => "older copy of a disk",
             FaultKind::Skew { .. } => "clock skew",
             FaultKind::Outage { how, .. } => how.name(),
+            FaultKind::Bucket { how } => how.name(),
+            FaultKind::LostImage => "lost image",
+            FaultKind::DamagedFiles { .. } => "damaged model files",
         }
     }
 }

@@ -9,7 +9,7 @@ use super::engine::{MADE, picture};
 use super::eye::Onlooker;
 use super::hardware::address;
 use super::loaded::UNVERSIONED;
-use super::{Event, Plan, served, versions};
+use super::{Event, Plan, Shape, served, versions};
 use atelier_client::Phase as Ended;
 use atelier_peer::peer::Peer;
 use atelier_peer::ports::Log;
@@ -42,6 +42,11 @@ pub(crate) trait Machine {
 
     /// The label of the model that its engine has loaded.
     fn model(&self) -> Option<String>;
+
+    /// Whether it generates images.
+    fn generates(&self) -> bool {
+        true
+    }
 
     /// The parameters of everything that its engine ever began to draw.
     fn begun(&self) -> Vec<Bytes>;
@@ -110,7 +115,8 @@ impl<'a, M: Machine> Rest<'a, M> {
     fn versions_rest(&self, members: &[&Arc<M>]) -> Result<(), String> {
         let peer = members.first().and_then(|host| host.peer());
         let Some(peer) = peer.filter(|_| self.plan.shape.versioned) else { return Ok(()) };
-        let loaded = members.iter().map(|host| (self.onlooker.node_of(host.id()), host.model()));
+        let workers = members.iter().filter(|host| host.generates());
+        let loaded = workers.map(|host| (self.onlooker.node_of(host.id()), host.model()));
         let view = peer.raft().view().borrow().clone();
         served::check_converged(&view.state, &loaded.collect())
     }
@@ -157,8 +163,7 @@ impl<'a, M: Machine> Rest<'a, M> {
     fn judge_at(&self, host: &M, number: u64, answers: &Answers) -> Result<(), Broken> {
         let peer = host.peer().expect("all run, as the cluster rests");
         let view = peer.raft().view().borrow().clone();
-        let id = JobId::from_bytes(ulid_bytes(number));
-        let Some(job) = view.state.job(id) else {
+        let Some(job) = view.state.job(id_in_state(number)) else {
             return Err((
                 "kept",
                 format!("job {number} was accepted, peer {} has none", host.id()),
@@ -192,31 +197,11 @@ impl<'a, M: Machine> Rest<'a, M> {
         if job.phase != Phase::Succeeded {
             return Ok(());
         }
-        let models = self.models_of(job);
-        let classes = 0..self.plan.shape.classes.max(1);
-        let images = classes.flat_map(|class| {
-            models.iter().map(move |model| picture(class, model, &job.submit.parameters))
-        });
-        let mut expected = images.map(|image| *blake3::hash(&image).as_bytes());
-        let found: Vec<_> = job.artifacts.iter().map(|artifact| artifact.digest.0).collect();
-        if !expected.any(|digest| found == [digest]) {
+        if !has_expected_image(&self.plan.shape, job) {
             let detail = format!("job {number} has another picture than an undisturbed run gives");
             return Err(("artifact", detail));
         }
         self.judge_copies(number, &job.artifacts)
-    }
-
-    /// Lists the models that a job's image may be from. Below feature level 6 a job records none.
-    fn models_of(&self, job: &Job) -> Vec<String> {
-        let shape = &self.plan.shape;
-        match &job.model {
-            Some(model) => vec![model.to_string()],
-            None if !shape.versioned => vec![UNVERSIONED.to_owned()],
-            None => {
-                let configured = (1..=shape.peers).filter_map(|id| versions::configured(id, shape));
-                configured.map(|manifest| manifest.label().to_string()).collect()
-            }
-        }
     }
 
     /// Who is named as a holder of a result holds it: the log said so when the job was completed.
@@ -271,8 +256,32 @@ pub(crate) async fn draw_fresh(
     Ok(())
 }
 
-fn ulid_bytes(number: u64) -> [u8; 16] {
-    let id = clients::job_id(number).to_string();
-    let id: ulid::Ulid = id.parse().expect("an id is a ULID");
-    id.to_bytes()
+/// Whether a job's image is what an undisturbed run gives on one of the plan's engines.
+pub(super) fn has_expected_image(shape: &Shape, job: &Job) -> bool {
+    let models = models_of(shape, job);
+    let images = (0..shape.classes.max(1)).flat_map(|class| {
+        models.iter().map(move |model| picture(class, model, &job.submit.parameters))
+    });
+    let mut expected = images.map(|image| *blake3::hash(&image).as_bytes());
+    let found: Vec<_> = job.artifacts.iter().map(|artifact| artifact.digest.0).collect();
+    expected.any(|digest| found == [digest])
+}
+
+/// Lists the models that a job's image may be from. Below feature level 6 a job records none.
+fn models_of(shape: &Shape, job: &Job) -> Vec<String> {
+    match &job.model {
+        Some(model) => vec![model.to_string()],
+        None if !shape.versioned => vec![UNVERSIONED.to_owned()],
+        None => {
+            let configured = (1..=shape.peers + 1).filter_map(|id| versions::configured(id, shape));
+            configured
+                .map(|version| versions::manifest(version, None).label().to_string())
+                .collect()
+        }
+    }
+}
+
+/// Returns the state's id of a job of the plan.
+pub(super) fn id_in_state(number: u64) -> JobId {
+    clients::job_id(number).to_string().parse().expect("a client's id is a job id")
 }

@@ -1,12 +1,16 @@
 //! One run: starts the machines, lets clients and faults at them, heals, and demands rest.
 
+use super::bucket::Bucket;
+use super::caller::Caller;
 use super::chronicle::{Chronicle, Event};
 use super::clients::{self, Told};
 use super::clock::HostClock;
-use super::deeds;
+use super::context::Context;
 use super::diary::{Diary, Serving};
 use super::eye::Onlooker;
-use super::hardware::{Hardware, address};
+use super::features::Feature;
+use super::files::Scratch;
+use super::hardware::{Hardware, Setup, address, keep_full};
 use super::harm;
 use super::host::Host;
 use super::network::{Cut, Network};
@@ -14,11 +18,15 @@ use super::operator::{self, Desk};
 use super::plan::{Fault, FaultKind, Plan};
 use super::rest::{Broken, Rest, draw_fresh};
 use super::site_monitor::SiteMonitor;
+use super::sites::Site;
+use super::versions::{self, Defect};
 use super::{Plant, Run, Since};
+use super::{backups, deeds, intruder, neighbours, orders, results, tasks};
 use crate::checkers;
 use crate::checkers::linear::{Sight, Tally};
 use crate::checkers::raft::Glance;
-use crate::world::Failure;
+use crate::world::{Failure, Rng};
+use atelier_state::limits::FEATURES;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,18 +37,14 @@ const LOOK: Duration = Duration::from_millis(200);
 
 /// A run under way.
 pub(crate) struct Rig {
-    plan: Plan,
-    network: Network,
-    hosts: Vec<Arc<Host>>,
+    context: Arc<Context>,
     told: Told,
     desk: Desk,
     diary: Diary,
-    onlooker: Onlooker,
     chronicle: Chronicle,
     tally: Tally,
     sites: Option<SiteMonitor>,
     reached: BTreeMap<String, u64>,
-    origin: Instant,
 }
 
 impl Rig {
@@ -52,148 +56,213 @@ impl Rig {
         let onlooker = Onlooker::new(chronicle.clone());
         let around = (&network, &onlooker);
         let clock = || HostClock::new(since.clone());
-        let host = |id| Arc::new(Host::new(id, &plan.shape, plant, around, clock()));
-        let hosts: Vec<_> = (1..=plan.shape.peers + plan.shape.spares).map(host).collect();
+        let (shape, features) = (&plan.shape, plan.features());
+        let bucket =
+            features.contains(&Feature::Bucket).then(|| Bucket::new(shape.seed, keep_full(shape)));
+        let scratch = shape.versioned.then(|| Arc::new(Scratch::new(shape.seed)));
+        let setup = Setup { features, bucket, scratch, ..Setup::default() };
+        let host = |id| Arc::new(Host::new(id, (shape, &setup), plant, around, clock()));
+        let hosts = (1..=shape.peers + shape.spares).map(host).collect();
+        let diary = {
+            let onlooker = onlooker.clone();
+            Diary::new(since.clone(), move |index| onlooker.see(Glance::Acknowledged { index }))
+        };
+        let (plan, operator, ledger) =
+            (plan.clone(), Caller::new(&network, None), Default::default());
+        let context =
+            Arc::new(Context { plan, setup, network, operator, hosts, onlooker, origin, ledger });
+        prepare(&context);
         Rig {
-            sites: SiteMonitor::new(plan, &hosts, &onlooker),
-            hosts,
-            plan: plan.clone(),
-            network,
+            sites: SiteMonitor::new(&context),
+            context,
             told: Told::default(),
             desk: Desk::default(),
-            diary: {
-                let onlooker = onlooker.clone();
-                Diary::new(since.clone(), move |index| onlooker.see(Glance::Acknowledged { index }))
-            },
-            onlooker,
+            diary,
             chronicle,
             tally: Tally::default(),
             reached: BTreeMap::new(),
-            origin,
         }
     }
 
     /// Has the chronicle tell what entries change.
     pub(crate) fn telling(self) -> Rig {
-        self.onlooker.tell_changes();
+        self.context.onlooker.tell_changes();
         self
     }
 
     pub(crate) async fn play(mut self) -> Run {
-        let violation = self.course().await.err();
-        let (hash, calls) = self.network.trace();
+        let context = self.context.clone();
+        let Context { plan, network, hosts, onlooker, origin, .. } = &*context;
+        let neighbours = neighbours::play(&context);
+        let violation = tokio::select! {
+            biased;
+            ended = self.course() => ended.err(),
+            never = neighbours => match never {},
+        };
+        self.reached.extend(context.ledger().counts.clone());
+        let (hash, calls) = network.trace();
         let accepted = self.told.all().values().filter(|answers| answers.accepted).count();
-        let virtual_ms = self.origin.elapsed().as_millis();
+        let virtual_ms = origin.elapsed().as_millis();
         let run = Run {
             violation,
             operations: self.diary.operations(),
             tally: self.tally,
-            glances: self.onlooker.glances(),
+            glances: onlooker.glances(),
             events: self.chronicle.events(),
             hash,
-            faults: self.plan.faults_by_kind(),
-            failed: self.hosts.iter().map(|host| host.hardware.disk.failed()).sum(),
+            faults: plan.faults_by_kind(),
+            failed: hosts.iter().map(|host| host.hardware.disk.failed()).sum(),
             acts: self.desk.done(),
             reached: self.reached,
             calls,
             accepted: u64::try_from(accepted).expect("a usize fits"),
-            entries: self.onlooker.committed(),
+            entries: onlooker.committed(),
             virtual_ms: u64::try_from(virtual_ms).expect("virtual time is short"),
         };
-        self.hosts.iter().for_each(|host| host.crash());
+        hosts.iter().for_each(|host| host.crash());
         run
     }
 
     async fn course(&mut self) -> Result<(), Broken> {
-        for host in &self.hosts {
-            let host = host.clone();
-            tokio::spawn(async move { host.start().await });
-        }
-        clients::play(&self.plan, &self.network, &self.told, &self.diary, self.origin);
-        let serving = |host: &Arc<Host>| (host.id, host.clone() as Arc<dyn Serving>);
-        let serving = self.hosts.iter().map(serving).collect();
-        deeds::play(&self.plan, &self.network, &serving, (&self.told, &self.diary), self.origin);
-        let around = (&self.desk, &self.chronicle);
-        operator::play(&self.plan, &self.network, &self.hosts, around, self.origin);
-        for fault in self.plan.faults.clone() {
-            let around = (self.network.clone(), self.onlooker.clone());
-            tokio::spawn(befall(fault, self.hosts.clone(), around, self.origin));
-        }
-        let healed = self.origin + Duration::from_millis(self.plan.shape.heal_ms);
+        let context = self.context.clone();
+        let Context { plan, hosts, onlooker, .. } = &*context;
+        self.start();
         // Each act has its time, so this ends.
-        while Instant::now() < healed || !self.desk.has_ended() {
+        while context.now_ms() < plan.shape.heal_ms || !self.desk.has_ended() {
             self.look()?;
             sleep(LOOK).await;
         }
-        self.hosts.iter().for_each(|host| host.hardware.device.heal());
-        let rest_by = Instant::now() + Duration::from_millis(self.plan.shape.settle_ms);
-        loop {
-            self.look()?;
-            let sites_rest = |()| self.sites.as_ref().map_or(Ok(()), SiteMonitor::rests);
-            let Err(why) = self.rest().rests().and_then(sites_rest) else { break };
-            if Instant::now() >= rest_by {
-                return Err(("liveness", self.onlooker.explained(why)));
-            }
-            sleep(LOOK).await;
-        }
+        hosts.iter().for_each(|host| host.hardware.device.heal());
+        self.converge().await?;
         self.rest().judge_members(self.desk.belongs())?;
         self.rest().judge()?;
         let members = self.rest().members().map_err(|why| ("liveness", why))?;
         let members: Vec<u64> = members.iter().map(|host| host.id).collect();
-        draw_fresh(&self.network, self.plan.shape.seed, &members, &self.onlooker).await?;
-        self.onlooker.verdict()?;
+        draw_fresh(&context.operator, plan.shape.seed, &members, onlooker).await?;
+        intruder::judge(&context)?;
+        results::judge(&context, &members).await?;
+        backups::judge(&context, &members).await?;
+        self.converge().await?;
         self.reached = self.rest().judge_log()?;
         if let Some(sites) = self.sites.take() {
             self.reached.extend(sites.finish()?);
         }
         self.tally = checkers::judge_operations(&self.diary.operations(), Sight::Clients)
             .map_err(|violation| (violation.property, violation.detail))?;
-        Ok(())
+        neighbours::wipe_all(&context).await
+    }
+
+    /// Starts the machines, the clients, the operator and the faults.
+    fn start(&self) {
+        let Context { plan, hosts, operator: caller, origin, .. } = &*self.context;
+        for host in hosts {
+            let host = host.clone();
+            tokio::spawn(async move { host.start().await });
+        }
+        clients::play(plan, caller, &self.told, &self.diary, *origin);
+        let serving = |host: &Arc<Host>| (host.id, host.clone() as Arc<dyn Serving>);
+        let serving = hosts.iter().map(serving).collect();
+        deeds::play(plan, caller, &serving, (&self.told, &self.diary), *origin);
+        operator::play(plan, caller, hosts, (&self.desk, &self.chronicle), *origin);
+        tasks::play(&self.context);
+        orders::play(&self.context);
+        for fault in plan.faults.clone() {
+            tokio::spawn(befall(fault, self.context.clone()));
+        }
+    }
+
+    async fn converge(&mut self) -> Result<(), Broken> {
+        let rest_by = Instant::now() + Duration::from_millis(self.context.plan.shape.settle_ms);
+        loop {
+            self.look()?;
+            let sites_rest = |()| self.sites.as_ref().map_or(Ok(()), SiteMonitor::rests);
+            let rests = self.rest().rests().and_then(|()| self.context.rests());
+            let Err(why) = rests.and_then(sites_rest) else { return Ok(()) };
+            if Instant::now() >= rest_by {
+                return Err(("liveness", self.context.onlooker.explained(why)));
+            }
+            sleep(LOOK).await;
+        }
     }
 
     fn look(&mut self) -> Result<(), Broken> {
-        self.hosts.iter().for_each(|host| host.reap());
-        let now_ms = u64::try_from(self.origin.elapsed().as_millis()).expect("a run is short");
-        if let Some(Err((property, detail))) = self.sites.as_mut().map(|it| it.check(now_ms)) {
-            self.onlooker.accuse(property, detail);
+        let context = &self.context;
+        context.hosts.iter().for_each(|host| host.reap());
+        let is_upgrading = || context.newest().is_none_or(|view| view.state.features() < FEATURES);
+        if self.desk.is_changing() || context.plan.shape.level > 0 && is_upgrading() {
+            context.note_change();
         }
-        self.onlooker.verdict()
+        if let Some(Err((property, detail))) = self.sites.as_mut().map(SiteMonitor::check) {
+            context.onlooker.accuse(property, detail);
+        }
+        if let Some(detail) = context.bucket().and_then(Bucket::violation) {
+            context.onlooker.accuse("storage", detail);
+        }
+        context.onlooker.verdict()
     }
 
     fn rest(&self) -> Rest<'_, Host> {
-        let (plan, machines, told, onlooker) =
-            (&self.plan, &self.hosts[..], &self.told, &self.onlooker);
-        Rest { plan, machines, told, onlooker }
+        let Context { plan, hosts, onlooker, .. } = &*self.context;
+        Rest { plan, machines: hosts, told: &self.told, onlooker }
+    }
+}
+
+/// Spreads the machines over their sites, and fills their folders.
+fn prepare(context: &Context) {
+    let Context { plan, hosts, network, .. } = context;
+    if plan.shape.sites.is_some() {
+        let latency_ms = Rng::of(plan.shape.seed, "distance").between(1..=15);
+        let sites = hosts.iter().map(|host| (address(host.id), Site::of(host.id)));
+        network.spread(sites.collect(), Duration::from_millis(latency_ms));
+    }
+    let mut files = hosts.iter().filter_map(|host| host.hardware.files.as_ref());
+    files.next().inspect(|first| first.install_folder_lora());
+    for others in files {
+        for (version, defect) in plan.versions().filter(|it| it.1 == Some(Defect::TooLarge)) {
+            let blobs = versions::manifest(version, defect).blobs();
+            blobs
+                .into_iter()
+                .filter(|it| Defect::of([*it]).is_some())
+                .for_each(|it| others.refuse(it));
+        }
     }
 }
 
 /// Lets a fault begin, last and end.
-async fn befall(
-    fault: Fault,
-    hosts: Vec<Arc<Host>>,
-    (network, onlooker): (Network, Onlooker),
-    origin: Instant,
-) {
-    let at = origin + Duration::from_millis(fault.at_ms);
-    let until = at + Duration::from_millis(fault.for_ms);
-    sleep_until(at).await;
+async fn befall(fault: Fault, context: Arc<Context>) {
+    let network = &context.network;
+    context.sleep_until(fault.at_ms).await;
+    let until = context.origin + Duration::from_millis(fault.at_ms + fault.for_ms);
     network.note(&format!("{} begins", fault.kind.name()));
     network.tell(Event::Fault { text: fault.kind.to_string(), for_ms: fault.for_ms });
-    let parts = match fault.kind {
-        FaultKind::Outage { site, how } => how.parts(site),
-        kind => vec![kind],
-    };
-    let inject = |kind| inject(kind, &hosts, until, (&network, &onlooker));
-    futures_util::future::join_all(parts.into_iter().map(inject)).await;
+    match fault.kind {
+        FaultKind::Outage { site, how } => {
+            let parts = how.parts(site, context.hosts.len() as u64).into_iter();
+            futures_util::future::join_all(parts.map(|kind| inject(kind, &context, until))).await;
+        }
+        FaultKind::Bucket { how } => {
+            context.bucket().inspect(|bucket| bucket.set_fault(Some(how)));
+            sleep_until(until).await;
+            context.bucket().inspect(|bucket| bucket.set_fault(None));
+        }
+        FaultKind::LostImage => results::lose_image(&context).await,
+        FaultKind::DamagedFiles { peer } => damage_files(&context, peer),
+        kind => inject(kind, &context, until).await,
+    }
     network.note(&format!("{} ends", fault.kind.name()));
 }
 
-async fn inject(
-    kind: FaultKind,
-    hosts: &[Arc<Host>],
-    until: Instant,
-    (network, onlooker): (&Network, &Onlooker),
-) {
+fn damage_files(context: &Context, machine: u64) {
+    let others = context.hosts.iter().filter(|host| host.id != machine && host.is_enabled());
+    let others: Vec<_> = others.filter_map(|host| host.hardware.files.as_ref()).collect();
+    let has_copies = |digest| others.iter().filter(|files| files.holds(digest)).count() >= 2;
+    if context.host(machine).hardware.files.as_ref().is_some_and(|it| it.damage(has_copies) > 0) {
+        context.count("a model file is damaged");
+    }
+}
+
+async fn inject(kind: FaultKind, context: &Context, until: Instant) {
+    let Context { hosts, network, onlooker, .. } = context;
     match kind.peer() {
         Some(peer) => {
             let host = &hosts[usize::try_from(peer - 1).expect("a peer of the plan")];

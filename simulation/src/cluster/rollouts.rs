@@ -1,14 +1,16 @@
 //! The operator's requests to the `Models` service.
 //!
-//! They use the generated gRPC client, because the client library adds a version by uploading
-//! files and simulated versions have none.
+//! They use the generated gRPC client, because the client library reads files on other threads.
 
 use super::clients::Reach;
+use super::files::blob_of;
 use super::plan::{Act, ActKind};
 use super::versions;
 use atelier_client::Line;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::models_client::ModelsClient;
+use atelier_proto::pieces;
+use bytes::Bytes;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
@@ -48,12 +50,13 @@ async fn attempt(
     let name = |version: u64| format!("v{version}");
     let reply = match act.kind {
         ActKind::AddModel { version, defect } => {
-            let manifest = versions::manifest(version, defect);
-            let files = manifest.files().iter().map(|(path, blob)| wire::VersionFile {
-                path: path.clone(),
-                content: Some(wire::Blob { digest: blob.digest.to_string(), bytes: blob.bytes }),
-            });
-            let (name, family, files) = (name(version), manifest.family().into(), files.collect());
+            let mut files = Vec::new();
+            for (path, content) in versions::files(version, defect) {
+                let content = Some(upload(&mut client, content).await?);
+                files.push(wire::VersionFile { path: path.to_owned(), content });
+            }
+            let (name, family) =
+                (name(version), versions::manifest(version, defect).family().into());
             client.add_model(wire::AddModelRequest { name, family, files, author }).await
         }
         ActKind::StartRollout { version, share_percent, soak_s, manual } => {
@@ -79,6 +82,20 @@ async fn attempt(
         other => unreachable!("{} is not about models", other.name()),
     };
     reply.map(drop)
+}
+
+/// Uploads a file of one piece to a node.
+pub(super) async fn upload(
+    client: &mut ModelsClient<Line>,
+    data: Bytes,
+) -> Result<wire::Blob, Status> {
+    let (digest, bytes) = (blob_of(&data).digest.to_string(), data.len() as u64);
+    let outline = pieces::hash(bytes, 0, &data).expect("the file is one piece").to_vec().into();
+    let blob = wire::Blob { digest: digest.clone(), bytes };
+    let files = vec![wire::UploadFile { content: Some(blob.clone()), outline }];
+    client.begin_upload(wire::BeginUploadRequest { files }).await?;
+    client.put_piece(wire::PutPieceRequest { digest, piece: 0, data }).await?;
+    Ok(blob)
 }
 
 /// Returns the number of the current or last rollout, and remembers it.

@@ -1,15 +1,17 @@
 //! Checks which model versions served: during the replay of the log, and after healing.
 
-use crate::checkers::versions::{InService, Versions};
+use super::rest::Broken;
+use crate::checkers::versions::{InService, Share, Versions};
 use crate::names::Names;
 use atelier_state::registry::{Registry, RegistryChange, RolloutPhase, RolloutStep};
-use atelier_state::{Command, JobId, NodeId, Phase, Reply, State};
+use atelier_state::{Command, JobId, NodeId, Phase, Reply, State, features};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Feeds the log to the checker of versions, and counts what the coverage report lists.
 #[derive(Default)]
 pub(super) struct Served {
     checker: Versions,
+    share: Share,
     /// The jobs that have failed on a candidate.
     pub(super) forgiven: BTreeSet<JobId>,
     pub(super) counts: BTreeMap<String, u64>,
@@ -22,16 +24,19 @@ impl Served {
         names: &Names,
         (command, reply): (&Command, &Reply),
         (before, after): (&State, &State),
-    ) -> Result<bool, String> {
+    ) -> Result<bool, Broken> {
         let now = in_service(before.registry());
         let mut is_forgiven = false;
         match (command.action(), reply) {
             (Command::RegisterNode(register), Reply::Done) => {
                 self.checker.registered(register.node.0, &register.model);
             }
-            (Command::Assign(assign), Reply::Assigned { .. }) => {
-                let is_candidate =
-                    self.checker.leased(names.number(assign.job), assign.node.0, now)?;
+            (Command::Assign(assign), Reply::Assigned { .. })
+                if before.job(assign.job).is_some_and(|job| job.submit.queue.is_none()) =>
+            {
+                let leased = self.checker.leased(names.number(assign.job), assign.node.0, now);
+                let is_candidate = leased.map_err(|detail| ("versions", detail))?;
+                self.check_share(is_candidate, before).map_err(|detail| ("share", detail))?;
                 self.count("a candidate gets a lease", is_candidate);
             }
             (Command::Fail(fail), Reply::Done) => {
@@ -40,7 +45,8 @@ impl Served {
                 if let Some((was, is)) = leased.zip(after.job(fail.job)) {
                     let counted =
                         is.attempts.len() > was.attempts.len() || is.phase != Phase::Queued;
-                    is_forgiven = self.checker.failed(names.number(fail.job), counted, now)?;
+                    let failed = self.checker.failed(names.number(fail.job), counted, now);
+                    is_forgiven = failed.map_err(|detail| ("versions", detail))?;
                     self.forgiven.extend(is_forgiven.then_some(fail.job));
                     self.count("a candidate fails a job", is_forgiven);
                 }
@@ -50,8 +56,23 @@ impl Served {
             }
             _ => {}
         }
+        check_blame(command, (before, after)).map_err(|detail| ("share", detail))?;
         self.count_rollout(before.registry(), after.registry());
         Ok(is_forgiven)
+    }
+
+    fn check_share(&mut self, is_candidate: bool, state: &State) -> Result<(), String> {
+        let rollout = state.registry().rollout_in_progress();
+        let Some(rollout) = rollout.filter(|it| it.phase == RolloutPhase::Canary) else {
+            return Ok(());
+        };
+        let percent = rollout.plan.share_percent.into();
+        let workers = state.nodes().filter(|(_, node)| !node.witness && node.serves.is_none());
+        let is_sole_worker = workers.count() < 2 && percent > 0;
+        if is_sole_worker || state.features() < features::CLUSTER_ID {
+            return Ok(());
+        }
+        self.share.leased(is_candidate, percent)
     }
 
     fn see_change(&mut self, change: &RegistryChange, before: &Registry) {
@@ -77,6 +98,9 @@ impl Served {
         let Some((was, is)) = before.rollout_in_progress().zip(after.rollout.as_ref()) else {
             return;
         };
+        if is.phase != was.phase {
+            self.share = Share::default();
+        }
         let succeeds = is.phase == RolloutPhase::Succeeded;
         self.count("a rollout succeeds", succeeds && !is.plan.reverts);
         self.count("a rollout is reverted", succeeds && is.plan.reverts);
@@ -90,6 +114,23 @@ impl Served {
         if happened {
             *self.counts.entry(name.to_owned()).or_default() += 1;
         }
+    }
+}
+
+/// Checks that a failure which a client has caused is not held against a candidate.
+fn check_blame(command: &Command, (before, after): (&State, &State)) -> Result<(), String> {
+    let (Command::Fail(fail) | Command::FailExternal(fail)) = command else { return Ok(()) };
+    let is_blamed = |state: &State| {
+        state.registry().rollout_in_progress().is_some_and(|it| it.failed.contains(&fail.job))
+    };
+    let is_external = !fail.error.contains(super::engine::MADE);
+    match is_external
+        && before.features() >= features::CLUSTER_ID
+        && !is_blamed(before)
+        && is_blamed(after)
+    {
+        true => Err(format!("the candidate is blamed for this failure: {}", fail.error)),
+        false => Ok(()),
     }
 }
 

@@ -3,11 +3,11 @@
 //! | site | machines |
 //! |---|---|
 //! | north, the primary | 1, a voter; 4, a learner that joins at the start |
-//! | south, the standby | 2, a voter |
+//! | south, the standby | 2, a voter; 5, a spare that may replace it |
 //! | witness | 3, a voter without an engine |
 
 use super::deeds::DeedKind;
-use super::plan::{ActKind, Fault, FaultKind, Plan, Shape};
+use super::plan::{Act, ActKind, Fault, FaultKind, Plan, Shape};
 use crate::checkers::sites::DOUBLINGS_MAX;
 use crate::plan::within;
 use crate::world::Rng;
@@ -15,6 +15,9 @@ use serde::{Deserialize, Serialize};
 
 /// The machine that joins the primary as a learner.
 pub(super) const LEARNER: u64 = 4;
+/// The standby's voter, and the machine that may replace it.
+const STANDBY: u64 = 2;
+const REPLACEMENT: u64 = 5;
 /// Generated faults start after this time, in which the cluster forms.
 const SETUP_MS: u64 = 5_000;
 
@@ -55,10 +58,10 @@ pub enum Outage {
 impl Site {
     pub(super) const ALL: [Site; 3] = [Site::North, Site::South, Site::Witness];
 
-    /// Returns the site of a machine or of a node id. Only the learner's two numbers can differ.
+    /// Returns the site of a machine.
     pub(super) fn of(machine: u64) -> Site {
         match machine {
-            2 => Site::South,
+            STANDBY | REPLACEMENT => Site::South,
             3 => Site::Witness,
             _ => Site::North,
         }
@@ -73,7 +76,7 @@ impl Site {
         }
     }
 
-    /// Returns its machines, the initial voter first.
+    /// Returns the machines that it begins with, the voter first.
     pub(super) fn machines(self) -> &'static [u64] {
         match self {
             Site::North => &[1, LEARNER],
@@ -94,10 +97,12 @@ impl Outage {
         }
     }
 
-    /// Returns the faults of machines and links that make up the outage of a site.
-    pub(crate) fn parts(self, site: Site) -> Vec<FaultKind> {
-        let machines = site.machines().iter().copied();
-        match (self, site.machines()) {
+    /// Returns the faults of machines and links that make up the outage of a site, in a plan of so
+    /// many machines.
+    pub(crate) fn parts(self, site: Site, count: u64) -> Vec<FaultKind> {
+        let all: Vec<u64> = (1..=count).filter(|machine| Site::of(*machine) == site).collect();
+        let machines = all.iter().copied();
+        match (self, &all[..]) {
             (Outage::Lost, _) => machines.map(|peer| FaultKind::Crash { peer }).collect(),
             (Outage::Frozen, _) => machines.map(|peer| FaultKind::Pause { peer }).collect(),
             (Outage::CutOff, &[first, second]) => vec![FaultKind::Split { first, second }],
@@ -110,15 +115,20 @@ impl Plan {
     /// Spreads the cluster over sites and adds outages. Removes what cannot be combined with sites.
     #[must_use]
     pub fn with_sites(self) -> Plan {
-        let mut plan = self.without_versions();
+        let mut plan = self;
         let rng = &mut Rng::of(plan.shape.seed, "cluster outages");
         let sites = Sites { failback_s: rng.between(1..=3), vote_move_s: rng.between(3..=10) };
         // Leaves time for the longest hold before a failback.
         let settle_ms = plan.shape.settle_ms + 1_000 * (sites.failback_s << DOUBLINGS_MAX);
         let sites = Some(sites);
-        plan.shape = Shape { peers: 3, spares: 1, level: 0, sites, settle_ms, ..plan.shape };
+        let odd_node = plan.shape.odd_node.min(STANDBY);
+        plan.shape = Shape { peers: 3, spares: 2, odd_node, sites, settle_ms, ..plan.shape };
         let exist = |machines: Vec<u64>| machines.iter().all(|machine| *machine <= 3);
+        let first = plan.acts.iter().find(|act| act.kind.comes().is_some()).map(|act| act.at_ms);
         plan.acts.retain(|act| allows_act(act.kind) && exist(act.kind.machines()));
+        let kind = ActKind::Replace { leaves: STANDBY, comes: REPLACEMENT };
+        plan.acts.extend(first.map(|at_ms| Act { at_ms: at_ms.max(SETUP_MS), kind }));
+        plan.acts.sort_by_key(|act| act.at_ms);
         plan.deeds.retain(|deed| allows_deed(deed.kind) && exist(vec![deed.peer]));
         let others_percent = *rng.pick(&[0, 30, 100]);
         let mut others = std::mem::take(&mut plan.faults);
@@ -135,7 +145,7 @@ impl Plan {
     }
 
     pub(super) fn check_sites(&self) -> Result<(), String> {
-        let Shape { peers, spares, level, versioned, sites, .. } = self.shape;
+        let Shape { peers, spares, sites, .. } = self.shape;
         let Some(sites) = sites else {
             return match self.faults.iter().find(|fault| fault.site().is_some()) {
                 Some(fault) => Err(format!("the fault \"{}\" needs \"sites\"", fault.kind)),
@@ -144,14 +154,14 @@ impl Plan {
         };
         within("failback_s", sites.failback_s, 1, 86_400)?;
         within("vote_move_s", sites.vote_move_s, 0, 86_400)?;
-        if (peers, spares, level, versioned) != (3, 1, 0, false) {
-            return Err("\"sites\" needs 3 peers, 1 spare, level 0 and no versions".to_owned());
+        if peers != 3 || !(1..=2).contains(&spares) {
+            return Err("\"sites\" needs 3 peers, and 1 or 2 spares".to_owned());
         }
         let is_allowed = self.acts.iter().all(|act| allows_act(act.kind))
             && self.deeds.iter().all(|deed| allows_deed(deed.kind))
             && self.faults.iter().all(|fault| allows_fault(fault.kind));
-        let allowed = "a plan with \"sites\" allows no skew, no old_disk, no deed on settings, \
-                       and only the acts transfer and snapshot";
+        let allowed = "a plan with \"sites\" allows no old_disk, no deed on settings, and no \
+                       change of the voters but the replacement of 2 by 5";
         is_allowed.then_some(()).ok_or_else(|| allowed.to_owned())
     }
 }
@@ -166,15 +176,21 @@ impl Fault {
     }
 }
 
-/// Gives sites to a fifth of the plans: to some of those without a rollout or an upgrade.
+/// Gives sites to two fifths of the plans.
 pub(super) fn draw(rng: &mut Rng, plan: Plan) -> Plan {
-    let is_plain = !plan.shape.versioned && plan.shape.level == 0;
-    if is_plain && rng.chance(40) { plan.with_sites() } else { plan }
+    if rng.chance(40) { plan.with_sites() } else { plan }
 }
 
-/// Only the cluster changes the membership, so that every move of a vote is its own.
+/// The operator leaves each site its one vote, as the layout requires.
 fn allows_act(kind: ActKind) -> bool {
-    matches!(kind, ActKind::Transfer { .. } | ActKind::Snapshot)
+    match kind {
+        ActKind::Replace { leaves, comes } => (leaves, comes) == (STANDBY, REPLACEMENT),
+        ActKind::Add { .. }
+        | ActKind::Remove { .. }
+        | ActKind::Demote { .. }
+        | ActKind::Promote { .. } => false,
+        _ => true,
+    }
 }
 
 /// The operator's change of the settings is not in the clients' history.
@@ -182,9 +198,9 @@ fn allows_deed(kind: DeedKind) -> bool {
     !matches!(kind, DeedKind::ReadSettings | DeedKind::Set { .. })
 }
 
-/// Switches are timed by the wall clock, and an old disk needs a stable leader.
+/// An old disk needs a stable leader.
 fn allows_fault(kind: FaultKind) -> bool {
-    !matches!(kind, FaultKind::Skew { .. } | FaultKind::OldDisk { .. })
+    !matches!(kind, FaultKind::OldDisk { .. })
 }
 
 /// Generates single outages, which may overlap, and in most plans a site that flaps.

@@ -3,10 +3,11 @@
 //! A version's defect is encoded in the length of its weights, so an engine or a store that gets
 //! only a manifest knows how to behave.
 
+use super::files::blob_of;
 use super::plan::{Act, ActKind, Plan, Shape};
 use crate::world::Rng;
-use atelier_state::Digest;
 use atelier_state::registry::{Blob, Manifest};
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// The version that nodes are configured with.
@@ -20,7 +21,7 @@ const WEIGHTS_BYTES: u64 = 1_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Defect {
-    /// No node has the disk space for it.
+    /// Only the first machine can store it.
     TooLarge = 1,
     /// No engine can load it.
     DoesNotLoad,
@@ -50,37 +51,45 @@ impl Defect {
     }
 }
 
-/// Returns the manifest of a version: its own weights, and a file that all versions share.
+/// Returns the files of a version: its own weights, and a file that all versions share.
+pub(super) fn files(version: u64, defect: Option<Defect>) -> [(&'static str, Bytes); 2] {
+    let length = (WEIGHTS_BYTES + defect.map_or(0, |defect| defect as u64)) as usize;
+    let weights = format!("{version:length$}").into();
+    [("transformer/turbo.safetensors", weights), ("vae/model.safetensors", "vae".into())]
+}
+
 pub(crate) fn manifest(version: u64, defect: Option<Defect>) -> Manifest {
-    let blob = |content: &str, bytes| Blob {
-        digest: Digest(blake3::hash(content.as_bytes()).into()),
-        bytes,
-    };
-    let bytes = WEIGHTS_BYTES + defect.map_or(0, |defect| defect as u64);
-    let files = [
-        ("transformer/turbo.safetensors", blob(&format!("weights {version} {defect:?}"), bytes)),
-        ("vae/model.safetensors", blob("vae", 100)),
-    ];
-    let files = files.map(|(path, blob)| (path.to_owned(), blob));
+    let files = files(version, defect).map(|(path, content)| (path.to_owned(), blob_of(&content)));
     Manifest::new("z-image-turbo", files).expect("the paths are valid")
 }
 
-/// Returns the model in a machine's configuration. The second spare has none.
-pub(crate) fn configured(machine: u64, shape: &Shape) -> Option<Manifest> {
-    let version = if machine == shape.odd_node { ODD } else { USUAL };
-    (machine != shape.peers + 2).then(|| manifest(version, None))
+/// Returns the version in a machine's configuration. The second spare has none.
+pub(crate) fn configured(machine: u64, shape: &Shape) -> Option<u64> {
+    (machine != shape.peers + 2).then_some(if machine == shape.odd_node { ODD } else { USUAL })
 }
 
-/// Gives a third of the plans model versions, and an operator who rolls some out.
+impl Plan {
+    /// Lists the versions that the operator adds.
+    pub(super) fn versions(&self) -> impl Iterator<Item = (u64, Option<Defect>)> {
+        self.acts.iter().filter_map(|act| match act.kind {
+            ActKind::AddModel { version, defect } => Some((version, defect)),
+            _ => None,
+        })
+    }
+}
+
+/// Gives half of the plans model versions, and an operator who rolls some out.
 pub(super) fn draw(rng: &mut Rng, plan: &mut Plan) {
-    if !rng.chance(33) {
+    if !rng.chance(50) {
         return;
     }
     let Shape { peers, heal_ms, .. } = plan.shape;
     plan.shape.versioned = true;
     plan.shape.odd_node = if rng.chance(40) { rng.between(1..=peers) } else { 0 };
-    // The registry needs the newest feature level.
-    let upgrades = plan.acts.iter().filter(|act| matches!(act.kind, ActKind::Upgrade { .. }));
+    // Below the registry's feature level, rollouts would only be refused until the upgrade.
+    let waits = plan.shape.level < atelier_state::features::MODEL_REGISTRY;
+    let upgrades =
+        plan.acts.iter().filter(|act| waits && matches!(act.kind, ActKind::Upgrade { .. }));
     let first_ms = upgrades.map(|act| act.at_ms).max().unwrap_or(0) + 2_000;
     let rollouts = rng.between(1..=heal_ms.div_ceil(60_000));
     let span_ms = heal_ms.saturating_sub(first_ms) / rollouts;
@@ -99,7 +108,7 @@ fn rollout(rng: &mut Rng, version: u64, (start_ms, span_ms): (u64, u64)) -> Vec<
         40..55 => Some(Defect::FailsJobs),
         _ => Some(*rng.pick(&Defect::ALL)),
     };
-    let share_percent = *rng.pick(&[0, 10, 50, 50, 100, 100]);
+    let share_percent = *rng.pick(&[0, 0, 10, 50, 50, 100, 100]);
     let (soak_s, manual) = (*rng.pick(&[0, 5, 15, 30]), rng.chance(30));
     let start = ActKind::StartRollout { version, share_percent, soak_s, manual };
     let mut acts = vec![

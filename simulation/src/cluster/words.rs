@@ -8,7 +8,9 @@ impl fmt::Display for FaultKind {
         let name = self.name();
         match *self {
             FaultKind::Isolate { peer } => write!(f, "{name} {peer}"),
-            FaultKind::Refuse { peer } => write!(f, "{name} of {peer}"),
+            FaultKind::Refuse { peer } | FaultKind::DamagedFiles { peer } => {
+                write!(f, "{name} of {peer}")
+            }
             FaultKind::Split { first, second } => {
                 write!(f, "{name}: {first} and {second} are alone")
             }
@@ -49,6 +51,8 @@ impl fmt::Display for ActKind {
             ActKind::StartRollout { version, share_percent, soak_s, .. } => {
                 write!(f, "{name} of v{version}, {share_percent} % for {soak_s} s")
             }
+            ActKind::Enable { feature } => write!(f, "{name} {feature:?}"),
+            ActKind::Run { task } => write!(f, "{task:?}"),
             ActKind::Snapshot | ActKind::PromoteRollout | ActKind::RollBack => f.write_str(name),
         }
     }

@@ -2,15 +2,18 @@
 
 use crate::scenario::World;
 use atelier_client::mutants::Mutant as Clients;
-use atelier_state::mutants::Mutant;
+use atelier_state::mutants::{FeatureBug, Mutant};
 
 /// A bug, by where it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Bug {
     /// In the state, in a peer, or in the simulated disk where it is the disk's.
     Product(Mutant),
     /// In the client library.
     Client(Clients),
+    /// Where features meet.
+    Feature(FeatureBug),
 }
 
 /// A row of the catalogue.
@@ -30,7 +33,51 @@ const fn row(name: &'static str, world: World, bug: Bug, models: &'static str) -
     Entry { name, models, world, bug }
 }
 
-/// The catalogue.
+/// Lists every bug.
+pub fn all() -> impl Iterator<Item = &'static Entry> {
+    CATALOGUE.iter().chain(FEATURE_BUGS)
+}
+
+const fn feature(name: &'static str, bug: FeatureBug, models: &'static str) -> Entry {
+    row(name, World::Cluster, Bug::Feature(bug), models)
+}
+
+/// The bugs where features meet. None has a stored plan: random seeds must find them.
+#[rustfmt::skip]
+const FEATURE_BUGS: &[Entry] = &[
+    feature("empty-cluster-adopts-backups", FeatureBug::EmptyClusterAdoptsBackups,
+        "a new cluster takes the backups under its name for its own"),
+    feature("incomplete-backup-counts", FeatureBug::IncompleteBackupCounts,
+        "backups that lack an image count for retention, and the good one is pruned"),
+    feature("backup-omits-inputs", FeatureBug::BackupOmitsInputs,
+        "a backup leaves out the jobs' input images"),
+    feature("restore-keeps-rollout", FeatureBug::RestoreKeepsRollout,
+        "a restored cluster goes on with a rollout whose candidate was not restored"),
+    feature("kept-result-overwritten", FeatureBug::KeptResultOverwritten,
+        "a job with the id of an archived one replaces its files"),
+    feature("unarchived-image-evicted", FeatureBug::UnarchivedImageEvicted,
+        "a full image store deletes images that are not archived"),
+    feature("restart-reopens-cluster", FeatureBug::RestartReopensCluster,
+        "a restarted node trusts a state that lacks the last change of access"),
+    feature("revoked-key-writes", FeatureBug::RevokedKeyWrites,
+        "a write that a lagging node has admitted commits after its key was revoked"),
+    feature("tenants-share-jobs", FeatureBug::TenantsShareJobs,
+        "a tenant's key reads the jobs of other tenants"),
+    feature("share-zero-ignored", FeatureBug::ShareZeroIgnored,
+        "a canary with share 0 gets the jobs while no other worker is up"),
+    feature("client-limit-charged", FeatureBug::ClientLimitCharged,
+        "a job that exceeds its own max_runtime_s counts against the candidate"),
+    feature("lora-copy-in-same-region", FeatureBug::LoraCopyInSameRegion,
+        "the second copy of a LoRA may be in the region of the first"),
+    feature("witness-stores-images", FeatureBug::WitnessStoresImages,
+        "the witness gets copies of images"),
+    feature("replacement-loses-region", FeatureBug::ReplacementLosesRegion,
+        "a replacement without a configured region does not inherit one"),
+    feature("chat-restarts", FeatureBug::ChatRestarts,
+        "an interrupted chat response starts again instead of continuing"),
+];
+
+/// The bugs of the queue, the log and the client library. [`all`] also lists the others.
 #[rustfmt::skip]
 pub const CATALOGUE: [Entry; 43] = [
     row("lease-without-fencing", World::Core, Bug::Product(Mutant::LeaseWithoutFencing),

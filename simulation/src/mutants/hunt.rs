@@ -85,6 +85,7 @@ impl Planted {
         match bug {
             Bug::Product(mutant) => product::plant(Some(mutant)),
             Bug::Client(mutant) => atelier_client::mutants::plant(Some(mutant)),
+            Bug::Feature(bug) => bug.plant(),
         }
         Planted
     }

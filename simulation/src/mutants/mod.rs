@@ -9,6 +9,6 @@ pub mod catalogue;
 #[cfg(feature = "mutants")]
 mod hunt;
 
-pub use catalogue::{Bug, CATALOGUE, Entry};
+pub use catalogue::{Bug, CATALOGUE, Entry, all};
 #[cfg(feature = "mutants")]
 pub use hunt::{Found, Planted, Shown, hunt, kept};

@@ -96,6 +96,9 @@ fn can_be(kind: &FaultKind) -> bool {
         | FaultKind::Engine { .. }
         | FaultKind::Unreadable { .. }
         | FaultKind::Outage { .. }
+        | FaultKind::Bucket { .. }
+        | FaultKind::LostImage
+        | FaultKind::DamagedFiles { .. }
         | FaultKind::OldDisk { .. } => false,
     }
 }

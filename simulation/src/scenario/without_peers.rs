@@ -87,6 +87,7 @@ fn done(deed: &cluster::Deed, wished_ms: impl Fn(u64) -> Option<u64>) -> Option<
             wished_ms(job).filter(|at_ms| *at_ms < deed.at_ms)?;
             submission(number(TWINS + job), number(job))
         }
+        DeedKind::Order { .. } | DeedKind::Chat { .. } => return None,
         DeedKind::Watch { .. } | DeedKind::ReadSettings | DeedKind::Set { .. } => return None,
     };
     Some(request(deed.at_ms, deed.client, ask))
@@ -127,8 +128,9 @@ fn befallen(fault: &cluster::Fault, workers: u64) -> Vec<Fault> {
         },
         Of::Outage { site, how } => {
             let part = |kind| befallen(&cluster::Fault { kind, ..*fault }, workers);
-            return how.parts(site).into_iter().flat_map(part).collect();
+            return how.parts(site, workers).into_iter().flat_map(part).collect();
         }
+        Of::Bucket { .. } | Of::LostImage | Of::DamagedFiles { .. } => Vec::new(),
         Of::CheckpointLoss | Of::Skew { .. } => Vec::new(),
     };
     let (at_ms, for_ms) = (fault.at_ms, fault.for_ms);

@@ -4,7 +4,7 @@ use super::run::{INTERRUPTED, interrupted};
 use super::slow::Slow;
 use super::{Batch, bar, each, failed};
 use atelier_simulation::checkers::linear::Tally;
-use atelier_simulation::coverage::{count, wanted};
+use atelier_simulation::coverage::{PAIR, count, wanted};
 use atelier_simulation::scenario::Scenario;
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -41,13 +41,15 @@ pub(crate) fn run(batch: &Batch) -> anyhow::Result<ExitCode> {
     }
     println!("{:>9} {:>6}", "times", "seeds");
     let wanted = wanted(world);
-    for name in wanted {
+    reached.retain(|name, _| !name.starts_with(PAIR));
+    for name in wanted.iter().filter(|name| !name.starts_with(PAIR)) {
         let (times, runs) = (reached.remove(*name), in_runs.get(*name).unwrap_or(&0));
         println!("{:>9} {runs:>6}  {name}", times.unwrap_or(0));
     }
     for (name, times) in &reached {
         println!("{times:>9} {:>6}  {name} (not asked for)", in_runs[name]);
     }
+    tell_pairs(wanted, &in_runs);
     let missing: Vec<_> = wanted.iter().filter(|name| !in_runs.contains_key(**name)).collect();
     println!("{} of {} reached", wanted.len() - missing.len(), wanted.len());
     println!("{:.1} virtual hours, {tally}", virtual_ms as f64 / 3_600_000.0);
@@ -61,4 +63,16 @@ pub(crate) fn run(batch: &Batch) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::from(INTERRUPTED));
     }
     Ok(if missing.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Prints how many pairs of features have met, and the rarest one.
+fn tell_pairs(wanted: &[&str], in_runs: &BTreeMap<String, u64>) {
+    let seeds_of = |name: &&str| {
+        Some((in_runs.get(*name).copied().unwrap_or(0), name.strip_prefix(PAIR)?.to_owned()))
+    };
+    let pairs: Vec<_> = wanted.iter().filter_map(seeds_of).collect();
+    if let Some((seeds, rarest)) = pairs.iter().min() {
+        let (met, all) = (pairs.iter().filter(|(seeds, _)| *seeds > 0).count(), pairs.len());
+        println!("{met} of {all} pairs of features met; the rarest in {seeds} seeds: {rarest}");
+    }
 }

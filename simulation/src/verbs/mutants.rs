@@ -36,9 +36,9 @@ pub(crate) fn plant(
 
 #[cfg(feature = "mutants")]
 fn find(name: &str) -> anyhow::Result<&'static atelier_simulation::mutants::Entry> {
-    use atelier_simulation::mutants::CATALOGUE;
-    let found = CATALOGUE.iter().find(|entry| entry.name == name);
-    let names: Vec<_> = CATALOGUE.iter().map(|entry| entry.name).collect();
+    use atelier_simulation::mutants::all;
+    let found = all().find(|entry| entry.name == name);
+    let names: Vec<_> = all().map(|entry| entry.name).collect();
     match found {
         Some(entry) => Ok(entry),
         None => bail!("no bug is called {name}; there are {}", names.join(", ")),
@@ -47,14 +47,14 @@ fn find(name: &str) -> anyhow::Result<&'static atelier_simulation::mutants::Entr
 
 #[cfg(feature = "mutants")]
 pub(crate) fn run(only: &[String], seeds: u64) -> anyhow::Result<ExitCode> {
-    use atelier_simulation::mutants::{CATALOGUE, Entry, Shown, hunt, kept};
+    use atelier_simulation::mutants::{Entry, Shown, all, hunt, kept};
     use atelier_simulation::panics;
     use atelier_simulation::scenario::World;
     use std::path::Path;
 
     let bar = super::bar(seeds);
     let named: Vec<&Entry> = only.iter().map(|name| find(name)).collect::<Result<_, _>>()?;
-    let entries = if named.is_empty() { CATALOGUE.iter().collect() } else { named };
+    let entries = if named.is_empty() { all().collect() } else { named };
     println!("{:<29} {:<8} {:<21} {:>5} {:>6}  models", "bug", "rig", "found by", "seeds", "cpu s");
     let (mut costs, mut escaped) = (Vec::new(), Vec::new());
     for entry in entries {

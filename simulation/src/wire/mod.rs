@@ -60,6 +60,7 @@ fn can_be(kind: &FaultKind) -> bool {
         | FaultKind::Resets { .. }
         | FaultKind::CheckpointLoss
         | FaultKind::Skew { .. } => true,
+        FaultKind::Bucket { .. } | FaultKind::LostImage | FaultKind::DamagedFiles { .. } => false,
         FaultKind::Damage { .. } | FaultKind::OldDisk { .. } | FaultKind::Outage { .. } => false,
     }
 }

@@ -98,7 +98,7 @@ impl Rig {
         let onlooker = Onlooker::new(chronicle.clone());
         let host = |id| {
             let clock = HostClock::new(since.clone());
-            let hardware = Hardware::new(id, &plan.shape, plant, clock);
+            let hardware = Hardware::new(id, &plan.shape, &Default::default(), plant, clock);
             let sockets = Sockets { host: id, ..sockets.clone() };
             Arc::new(Host::new(hardware, sockets, &onlooker, &chronicle))
         };
@@ -299,7 +299,12 @@ impl Rig {
                 self.sockets.troubles.break_off(if begins { percent } else { 0 });
             }
             FaultKind::CheckpointLoss => self.sockets.troubles.lose_checkpoints(begins),
-            FaultKind::Damage { .. } | FaultKind::OldDisk { .. } | FaultKind::Outage { .. } => {
+            FaultKind::Bucket { .. }
+            | FaultKind::LostImage
+            | FaultKind::DamagedFiles { .. }
+            | FaultKind::Damage { .. }
+            | FaultKind::OldDisk { .. }
+            | FaultKind::Outage { .. } => {
                 panic!("the wire rig has no {}; the cluster rig does", fault.kind.name())
             }
         }

@@ -147,9 +147,12 @@ fn an_older_copy_of_a_disk_is_found_out_while_the_same_leader_leads() {
 #[test]
 fn whatever_was_written_wrong_is_found_out_however_it_was() {
     let mut found_out = BTreeMap::new();
-    for how in Damage::ALL {
-        // Few are written while somebody is elected, so votes are seldom hit.
-        for seed in 1..=30 {
+    for seed in 1..=30 {
+        // Votes are seldom hit, so the seeds go on until one is.
+        if seed > 2 && found_out.len() == 3 {
+            break;
+        }
+        for how in Damage::ALL {
             let kind = FaultKind::Damage { peer: 1 + seed % 3, how };
             let mut plan = calm(seed, Fault { at_ms: 9_000, for_ms: 2_000, kind });
             plan.shape.snapshot_entries = 5;

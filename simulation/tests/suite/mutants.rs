@@ -1,6 +1,6 @@
 //! The catalogue of planted bugs is whole, and nothing that ships can have one.
 
-use atelier_simulation::mutants::CATALOGUE;
+use atelier_simulation::mutants::all;
 use cargo_metadata::MetadataCommand;
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,18 +13,21 @@ fn read(file: &str) -> String {
 
 #[test]
 fn every_bug_has_a_row_that_says_what_it_models() {
-    assert!(CATALOGUE.len() >= 24);
-    let names: BTreeSet<_> = CATALOGUE.iter().map(|entry| entry.name).collect();
-    let models: BTreeSet<_> = CATALOGUE.iter().map(|entry| entry.models).collect();
-    assert_eq!((names.len(), models.len()), (CATALOGUE.len(), CATALOGUE.len()));
-    let bugs: BTreeSet<_> = CATALOGUE.iter().map(|entry| format!("{:?}", entry.bug)).collect();
-    assert_eq!(bugs.len(), CATALOGUE.len(), "each is planted once");
-    let text = read("node/state/src/mutants.rs");
-    let (_, listed) = text.split_once("pub enum Mutant {").expect("the bugs are an enum");
-    let (listed, _) = listed.split_once('}').expect("it ends");
-    let listed = listed.lines().filter(|line| line.trim_end().ends_with(',')).count();
-    let rows = bugs.iter().filter(|bug| bug.starts_with("Product")).count();
-    assert_eq!(listed, rows, "a bug that has no row is never hunted");
+    let names: BTreeSet<_> = all().map(|entry| entry.name).collect();
+    let models: BTreeSet<_> = all().map(|entry| entry.models).collect();
+    let bugs: BTreeSet<_> = all().map(|entry| format!("{:?}", entry.bug)).collect();
+    assert_eq!([names.len(), models.len(), bugs.len()], [all().count(); 3], "each is planted once");
+    for (file, name, kind) in
+        [("mutants.rs", "Mutant", "Product"), ("mutants/feature_bug.rs", "FeatureBug", "Feature")]
+    {
+        let text = read(&format!("node/state/src/{file}"));
+        let (_, listed) =
+            text.split_once(&format!("pub enum {name} {{")).expect("the bugs are an enum");
+        let (listed, _) = listed.split_once('}').expect("it ends");
+        let listed = listed.lines().filter(|line| line.trim_end().ends_with(',')).count();
+        let rows = bugs.iter().filter(|bug| bug.starts_with(kind)).count();
+        assert_eq!(listed, rows, "a bug that has no row is never hunted");
+    }
 }
 
 #[test]

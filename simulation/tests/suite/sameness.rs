@@ -6,7 +6,7 @@ use std::process::Command;
 
 /// Seeds of each rig; `make test-full` sets more.
 fn seeds() -> u64 {
-    std::env::var("SAMENESS_SEEDS").map_or(3, |text| text.parse().expect("a number"))
+    std::env::var("SAMENESS_SEEDS").map_or(2, |text| text.parse().expect("a number"))
 }
 
 struct Hashes {

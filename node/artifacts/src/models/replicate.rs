@@ -80,7 +80,10 @@ impl Models {
         let timeout = COPY_TIMEOUT + Duration::from_secs(bytes / BYTES_PER_S_MIN);
         let (status, state) =
             (self.parts.status.borrow().clone(), self.parts.view.borrow().state.clone());
-        let (goal, mut peers) = (Goal::new(COPIES, &status, &state), self.peers());
+        let (mut goal, mut peers) = (Goal::new(COPIES, &status, &state), self.peers());
+        if atelier_state::mutants::FeatureBug::LoraCopyInSameRegion.is_on() {
+            goal.regions.clear();
+        }
         peers.retain(|peer| {
             !goal.witnesses.contains(&peer.node)
                 && !state.regions().unresponsive.contains(&peer.node)

@@ -56,6 +56,9 @@ impl Archiver {
     /// Each writer stores a claim and then lists the claims, so at most one finds itself alone. A
     /// claim is withdrawn only after `job.json` is written.
     async fn claim(&self, job: &Job, images: &[Image], claim: &str) -> Result<Use, Failure> {
+        if atelier_state::mutants::FeatureBug::KeptResultOverwritten.is_on() {
+            return Ok(Use::Free);
+        }
         let (blobs, directory) = (&self.parts.blobs, layout::directory(job));
         blobs.put(claim, Bytes::from_static(b"archiving\n")).await?;
         let is_alone = blobs.list(&layout::claims(job)).await?.iter().all(|it| it.name == claim);

@@ -5,6 +5,7 @@ use super::read::get_piece;
 use super::{BucketBackups, BucketError};
 use crate::{blocking, pictures_named_by};
 use atelier_ports::blobs::BlobStore;
+use atelier_state::mutants::FeatureBug;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeSet;
 
@@ -22,7 +23,8 @@ impl BucketBackups {
                 delete_below(store, &name.directory()).await?;
             }
         }
-        let whole = || catalog.readable().filter(|(_, done)| done.lacks_nothing());
+        let counts_any = FeatureBug::IncompleteBackupCounts.is_on();
+        let whole = || catalog.readable().filter(|(_, done)| counts_any || done.lacks_nothing());
         let counted: BTreeSet<&Week> = whole().map(|(name, _)| &name.week).collect();
         let oldest_kept = counted.iter().rev().nth(self.settings.keep_full.saturating_sub(1));
         let is_unwanted = |week: &&Week| {
@@ -40,7 +42,8 @@ impl BucketBackups {
         let named = blocking(move || Ok(pictures_named_by(&state))).await?;
         let at_risk = relied_on.week.lacking(store, &named).await?;
         for week in unwanted {
-            if !at_risk.is_empty() && week.lacking(store, &at_risk).await? != at_risk {
+            let may_be_needed = !at_risk.is_empty() && !counts_any;
+            if may_be_needed && week.lacking(store, &at_risk).await? != at_risk {
                 tracing::info!(week = week.directory(), "old backups kept for a job's image");
                 continue;
             }

@@ -10,6 +10,7 @@ use crate::{blocking, pictures_named_by};
 use atelier_artifacts::digest_of;
 use atelier_artifacts::models::bucket as models;
 use atelier_ports::blobs::{BLOB_PIECE_BYTES, BlobStore};
+use atelier_state::mutants::FeatureBug;
 use atelier_state::{Digest, State};
 use bytes::Bytes;
 use futures_util::future::try_join;
@@ -69,6 +70,7 @@ impl BucketBackups {
         let puts = stream::iter(new).map(|image| async move {
             let stored = match self.parts.artifacts.fetch(image).await {
                 Ok(plain) => Some(self.encrypt(plain).await?),
+                Err(_) if FeatureBug::IncompleteBackupCounts.is_on() => None,
                 Err(error) => {
                     tracing::debug!(%error, "no node has an image of the backup");
                     self.carry_over(catalog, week, image).await?
@@ -183,7 +185,10 @@ struct Cutter {
 impl Cutter {
     fn send(&mut self) -> io::Result<()> {
         let piece = std::mem::take(&mut self.piece);
-        self.sender.blocking_send(piece.into()).map_err(|_| io::ErrorKind::BrokenPipe.into())
+        // The simulation runs this on its only thread, where one piece fits and nothing may block.
+        let Err(refused) = self.sender.try_send(piece.into()) else { return Ok(()) };
+        let sent = self.sender.blocking_send(refused.into_inner());
+        sent.map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 }
 

@@ -5,6 +5,7 @@
 
 use super::Moment;
 use crate::liveness::Liveness;
+use atelier_state::mutants::FeatureBug;
 use atelier_state::registry::{
     RegistryChange, Rollback, RollbackCause, Rollout, RolloutPhase, RolloutStep, STRIKES_MAX,
     StorageFaultKind, VersionId,
@@ -118,7 +119,9 @@ impl Round<'_> {
             RolloutPhase::Fetching if plan.reverts => Some(RolloutStep::Promote),
             // A candidate that gets no jobs needs no node after its probes.
             RolloutPhase::Canary if plan.share_percent == 0 => match canary {
-                Some(_) if self.has_pauses() => Some(RolloutStep::ReleaseCanary),
+                Some(_) if self.has_pauses() && !FeatureBug::ShareZeroIgnored.is_on() => {
+                    Some(RolloutStep::ReleaseCanary)
+                }
                 _ => self.promotion(),
             },
             RolloutPhase::Fetching | RolloutPhase::Probing | RolloutPhase::Canary

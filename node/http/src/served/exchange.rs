@@ -12,6 +12,7 @@ use atelier_proto::peer::v1::relay_verdict::Outcome;
 use atelier_proto::peer::v1::worker_frame::Frame;
 use atelier_proto::peer::v1::{RelayHead, RelayRequest, origin_frame};
 use atelier_state::JobId;
+use atelier_state::mutants::FeatureBug;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -156,6 +157,10 @@ impl Exchange {
             return self.retry("the job moved to another worker");
         }
         let body = self.transcript.begin(&self.request, &attach.model, attach.can_continue);
+        let body = match FeatureBug::ChatRestarts.is_on() {
+            true => Transcript::new(&self.request).begin(&self.request, &attach.model, true),
+            false => body,
+        };
         let Some(body) = body else {
             return Err(self.interrupt("the next worker cannot continue this request"));
         };

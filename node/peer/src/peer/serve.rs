@@ -170,8 +170,7 @@ fn open(
     let router = grpc_server().add_routes(routes);
     let shown = tls.clone();
     let grpc = Task::spawn("gRPC server", |stop| serve_grpc(router, grpc, shown, stop));
-    let pages = atelier_http::router(front.clone());
-    let pages = pages.layer(from_fn_with_state(mute, drop_http_while_muted));
+    let pages = http_router(front.clone(), mute);
     let http = Task::spawn("HTTP server", |stop| async move {
         tokio::select! {
             () = serve_http(pages, http, tls, stop) => {}
@@ -179,6 +178,10 @@ fn open(
         }
     });
     Ok(Sockets { grpc_address, http_address, grpc, http })
+}
+
+pub(super) fn http_router(front: Front, mute: Mute) -> axum::Router {
+    atelier_http::router(front).layer(from_fn_with_state(mute, drop_http_while_muted))
 }
 
 impl Servers {

@@ -2,14 +2,18 @@
 
 use super::{Outside, Shared, StartError, Task};
 use crate::config::Config;
+use atelier_ports::Line;
 use atelier_state::NodeId;
 use atelier_upstream::{Origins, RelayService, Upstream, UpstreamEngine};
 use std::sync::Arc;
 
 /// Creates the upstream's client; `None` on a node without one.
-pub(super) fn open(config: &Config) -> Result<Option<Arc<Upstream>>, StartError> {
+pub(super) fn open(
+    config: &Config,
+    line: Option<Line>,
+) -> Result<Option<Arc<Upstream>>, StartError> {
     let settings = Some(&config.engine.upstream).filter(|settings| settings.is_set());
-    Ok(settings.cloned().map(Upstream::open).transpose()?)
+    Ok(settings.cloned().map(|settings| Upstream::open_over(settings, line)).transpose()?)
 }
 
 impl Shared {

@@ -195,6 +195,7 @@ impl State {
     /// Whether a node has the candidate of a rollout that gives it no jobs.
     pub(super) fn is_canary_without_share(&self, node: NodeId) -> bool {
         self.features.0 >= features::CLUSTER_ID
+            && !mutants::FeatureBug::ShareZeroIgnored.is_on()
             && self.registry.rollout.as_ref().is_some_and(|rollout| {
                 rollout.phase == RolloutPhase::Canary
                     && rollout.plan.share_percent == 0

@@ -1,10 +1,12 @@
 //! Random commands, sensible and absurd: every step is audited, and what must be equal is.
 
+mod commands;
 mod regions;
 mod registry;
 mod served;
 
 use crate::story::apply_audited;
+use atelier_state::auth::Caller;
 use atelier_state::limits::FEATURES;
 use atelier_state::registry::{RegistryChange, RolloutStep};
 use atelier_state::{
@@ -238,7 +240,9 @@ enum Op {
     Assign(JobId, NodeId, u64),
     Complete(JobId, Token, Vec<ArtifactRef>),
     Fail(JobId, Token, String, bool),
+    FailExternal(JobId, Token, String),
     Revoke(JobId, Token),
+    OnBehalfOf(Caller, Box<Op>),
     /// The incarnation is the node's, at least 1, plus and minus these.
     Register(RegisterNode, u64, u64),
     /// The expected version is the present one, plus this.
@@ -281,6 +285,11 @@ impl Op {
                     Command::Fail(fail)
                 }
             }
+            Op::FailExternal(job, token, error) => {
+                let token = token.of(state, job);
+                Command::FailExternal(Fail { job, token, error, permanent: false, finished_ms: 7 })
+            }
+            Op::OnBehalfOf(caller, op) => Command::OnBehalfOf(caller, op.command(state).into()),
             Op::Revoke(job, token) => {
                 let token = token.of(state, job);
                 Command::Revoke(Revoke { job, token, reason: RevokeReason::Drained })
@@ -319,7 +328,7 @@ fn incarnation(state: &State, node: NodeId) -> u64 {
 }
 
 fn any_steps() -> impl Strategy<Value = Vec<Step>> {
-    prop_oneof![steps(), registry::steps(), regions::steps(), served::steps()]
+    prop_oneof![steps(), registry::steps(), regions::steps(), served::steps(), commands::steps()]
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {

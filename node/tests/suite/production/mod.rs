@@ -4,6 +4,7 @@ mod access;
 mod disaster;
 mod restore;
 mod sites;
+mod upgrade;
 
 use atelier_testing::{Model, Production, Ran, eventually};
 use serde_json::{Value, json};

@@ -46,7 +46,7 @@ pub(super) fn steps() -> impl Strategy<Value = Vec<Step>> {
     })
 }
 
-fn command() -> impl Strategy<Value = Command> {
+pub(super) fn command() -> impl Strategy<Value = Command> {
     let at_ms = select(vec![0, 7, 3_600_007, u64::MAX]);
     prop_oneof![
         1 => (node(), text()).prop_map(|(node, region)| label(node, &region)),

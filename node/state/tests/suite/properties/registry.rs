@@ -89,7 +89,7 @@ fn load(node: NodeId, version: u8) -> Op {
     Op::Register(register, 0, 0)
 }
 
-fn registry_op() -> impl Strategy<Value = Op> {
+pub(super) fn registry_op() -> impl Strategy<Value = Op> {
     let version = || 1..4_u8;
     let name = || select(vec!["v1", "v2", "v3", "", "a:b"]);
     let pinned = |(job, version)| {

@@ -1,0 +1,136 @@
+//! A generator for each command, so that the properties hold for any mix of them.
+
+use super::{Op, Step, job, node, op, play, regions, registry, submits, text, token};
+use atelier_state::auth::{Anonymous, ApiKey, AuthChange, Caller, Role};
+use atelier_state::cluster::{ClusterChange, StorageReport};
+use atelier_state::limits::FEATURES;
+use atelier_state::{
+    Archive, Author, ChangeAuth, Command, Digest, RaiseFeatures, Reply, SetArchive, State, Submit,
+};
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::sample::select;
+use proptest::strategy::{Union, ValueTree};
+use proptest::test_runner::TestRunner;
+use std::collections::BTreeSet;
+
+/// A new command makes this array too short.
+fn generators() -> [(&'static str, BoxedStrategy<Op>); Command::KINDS.len()] {
+    let basic = |kind: &'static str| {
+        let is_it = move |op: &Op| op.command(&State::new()).kind() == kind;
+        let first = move |ops: Vec<Op>| ops.into_iter().find(is_it);
+        (kind, vec(op(), 40).prop_filter_map(kind, first).boxed())
+    };
+    let plain =
+        |kind, commands: BoxedStrategy<Command>| (kind, commands.prop_map(Op::Plain).boxed());
+    let on_behalf = (callers(), op()).prop_map(|(caller, op)| Op::OnBehalfOf(caller, op.into()));
+    let external = (job(), token(), text())
+        .prop_map(|(job, token, error)| Op::FailExternal(job, token, error));
+    [
+        plain("Submit", submits().prop_map(kept_if_odd).boxed()),
+        basic("Assign"),
+        basic("Complete"),
+        basic("Fail"),
+        basic("Revoke"),
+        basic("Cancel"),
+        basic("Forget"),
+        basic("AllocateNode"),
+        basic("RegisterNode"),
+        basic("RemoveNode"),
+        basic("Release"),
+        basic("Expire"),
+        basic("ForgetKeys"),
+        basic("SetSettings"),
+        basic("SetNode"),
+        basic("RaiseFeatures"),
+        basic("Mark"),
+        basic("NoteAct"),
+        ("ChangeRegistry", registry::registry_op().boxed()),
+        plain("ChangeRegions", regions::command().boxed()),
+        plain("ChangeAuth", auth_changes().boxed()),
+        plain("SetArchive", archive_changes().boxed()),
+        plain("ChangeCluster", cluster_changes().boxed()),
+        ("FailExternal", external.boxed()),
+        ("OnBehalfOf", on_behalf.boxed()),
+    ]
+}
+
+/// Random steps at the newest feature level. Half of them keep jobs moving.
+pub(super) fn steps() -> impl Strategy<Value = Vec<Step>> {
+    let any_command = Union::new(generators().map(|(_, generator)| generator));
+    vec(prop_oneof![op(), any_command], 1..160).prop_map(|ops| {
+        let raise = Op::Plain(Command::RaiseFeatures(RaiseFeatures { level: FEATURES }));
+        [raise].into_iter().chain(ops).map(|op| Step { index_skip: 1, op }).collect()
+    })
+}
+
+#[test]
+fn every_command_is_generated_and_accepted() {
+    assert_eq!(generators().map(|(kind, _)| kind), Command::KINDS);
+    let (mut missing, mut runner) =
+        (BTreeSet::from_iter(Command::KINDS.iter().copied()), TestRunner::deterministic());
+    for _ in 0..300 {
+        let steps = steps().new_tree(&mut runner).expect("steps are made").current();
+        play(&steps, |_, (_, command, reply)| {
+            if !matches!(reply, Reply::Refused(_)) {
+                missing.remove(command.kind());
+            }
+        });
+        if missing.is_empty() {
+            return;
+        }
+    }
+    panic!("never accepted: {missing:?}");
+}
+
+fn kept_if_odd(command: Command) -> Command {
+    match command {
+        Command::Submit(submit) => {
+            Command::Submit(Submit { keep: submit.job.0 % 2 == 1, ..submit })
+        }
+        other => other,
+    }
+}
+
+fn callers() -> impl Strategy<Value = Caller> {
+    prop_oneof![
+        (1..4_u64).prop_map(Caller::Key),
+        select(&Anonymous::ALL[..]).prop_map(Caller::Anonymous)
+    ]
+}
+
+fn auth_changes() -> impl Strategy<Value = Command> {
+    let key = || {
+        let parts = (1..4_u8, text(), select(&Role::ALL[..]), select(vec![0, 0, 9]));
+        parts.prop_map(|(id, tenant, role, expires_ms)| {
+            let (name, hash) = (format!("key-{id}"), Digest([id; 32]));
+            ApiKey { id: id.into(), name, role, tenant, created_ms: 1, expires_ms, hash }
+        })
+    };
+    let change = prop_oneof![
+        3 => key().prop_map(AuthChange::Create),
+        1 => key().prop_map(AuthChange::Init),
+        1 => (1..4_u64).prop_map(AuthChange::Revoke),
+        2 => select(&Anonymous::ALL[..]).prop_map(AuthChange::SetAnonymous),
+    ];
+    change.prop_map(|change| {
+        Command::ChangeAuth(Box::new(ChangeAuth { change, author: Author::default() }))
+    })
+}
+
+fn archive_changes() -> impl Strategy<Value = Command> {
+    (job(), select(&Archive::ALL[..]))
+        .prop_map(|(job, archive)| Command::SetArchive(SetArchive { job, archive }))
+}
+
+fn cluster_changes() -> impl Strategy<Value = Command> {
+    let report = (text(), proptest::option::of(text()))
+        .prop_map(|(url, keys)| StorageReport::new(url, keys));
+    prop_oneof![
+        (0..3_u64, any::<bool>())
+            .prop_map(|(id, is_upgraded)| ClusterChange::Identify { id, is_upgraded }),
+        (node(), proptest::option::of(report))
+            .prop_map(|(node, it)| ClusterChange::ReportStorage(node, it)),
+    ]
+    .prop_map(Command::ChangeCluster)
+}

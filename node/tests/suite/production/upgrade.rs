@@ -1,0 +1,37 @@
+//! A rolling upgrade of the production layout, from a release that has it. `make upgrade` builds
+//! that release, and names its daemon in `PREVIOUS_DAEMON`.
+
+use super::*;
+use std::path::PathBuf;
+
+#[test]
+fn mixed_versions_agree_on_the_state_and_the_old_backup_restores() {
+    let Some(daemon) = std::env::var_os("PREVIOUS_DAEMON").map(PathBuf::from) else {
+        return atelier_testing::skip("PREVIOUS_DAEMON is not set", "run `make upgrade`");
+    };
+    let Some(mut cluster) =
+        Production::start_from(Model::toy(), daemon.parent().map(PathBuf::from))
+    else {
+        return;
+    };
+    let mut kept = vec![keep(&cluster, request("a cat"))];
+    let old_backup = back_up(&cluster);
+    for (turn, node) in [STANDBY, WITNESS, PRIMARY].into_iter().enumerate() {
+        let waiting = cluster.submit(PRIMARY, &request("a dog"));
+        cluster.upgrade(node);
+        assert!(!cluster.image(node, &waiting).is_empty());
+        kept.push(keep(&cluster, request(&format!("bird {turn}"))));
+        cluster.cli(&["key", "create", &format!("key-{turn}"), "--role", "view"]).key();
+        cluster.cli(&["key", "revoke", &format!("key-{turn}")]).ok();
+        back_up(&cluster);
+        let verified = cluster.cli(&["cluster", "verify"]).ok();
+        println!("after the upgrade of node {node}:\n{verified}");
+    }
+    for (job, image) in &kept {
+        assert!(cluster.image(STANDBY, job) == *image, "job {job} has another image");
+    }
+    cluster.lose_all_disks();
+    restore(&cluster, &old_backup, &[]).ok();
+    start_restored(&mut cluster);
+    assert!(cluster.image(STANDBY, &kept[0].0) == kept[0].1);
+}

@@ -1,0 +1,154 @@
+//! A kept result is written once, a backup belongs to one cluster, and retention keeps its promise.
+//!
+//! The checker sees each write and delete in the bucket, and which cluster made it. It knows only
+//! the documented layout.
+
+use super::ensure;
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A backup whose description says that it lacks nothing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Complete {
+    /// Its directory in the bucket.
+    pub(crate) directory: String,
+    pub(crate) log_index: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Storage {
+    keep_full: usize,
+    /// By directory, which sorts a cluster's weeks by age.
+    weeks: BTreeMap<String, Week>,
+}
+
+#[derive(Debug)]
+struct Week {
+    writer: u64,
+    /// The log index of each complete backup, by its directory.
+    complete: BTreeMap<String, u64>,
+    objects: BTreeSet<String>,
+}
+
+impl Storage {
+    pub(crate) fn new(keep_full: usize) -> Storage {
+        Storage { keep_full, weeks: BTreeMap::new() }
+    }
+
+    /// Checks a write that replaces `before`, and returns the backup that it completes.
+    pub(crate) fn put(
+        &mut self,
+        writer: u64,
+        name: &str,
+        before: Option<&[u8]>,
+        bytes: &[u8],
+    ) -> Result<Option<Complete>, String> {
+        let is_changed = before.is_some_and(|before| before != bytes);
+        ensure(!(is_changed && name.starts_with("results/")), || {
+            format!("cluster {writer} changed the kept result {name}")
+        })?;
+        let Some(directory) = week_of(name) else { return Ok(None) };
+        let new = || Week { writer, complete: BTreeMap::new(), objects: BTreeSet::new() };
+        let week = self.weeks.entry(directory.to_owned()).or_insert_with(new);
+        ensure(week.writer == writer, || {
+            format!("cluster {writer} wrote {name} among the backups of cluster {}", week.writer)
+        })?;
+        week.objects.insert(name.to_owned());
+        let Some((directory, log_index)) =
+            name.strip_suffix("/done").and_then(|it| Some((it, index_if_complete(bytes)?)))
+        else {
+            return Ok(None);
+        };
+        week.complete.insert(directory.to_owned(), log_index);
+        Ok(Some(Complete { directory: directory.to_owned(), log_index }))
+    }
+
+    /// Checks the deletion of an object that exists.
+    pub(crate) fn delete(&mut self, writer: u64, name: &str) -> Result<(), String> {
+        ensure(!name.starts_with("results/"), || format!("cluster {writer} deleted {name}"))?;
+        let Some(directory) = week_of(name) else { return Ok(()) };
+        let is_newer = |(other, week): &(&String, &Week)| {
+            other.as_str() > directory && week.writer == writer && !week.complete.is_empty()
+        };
+        let newer = self.weeks.iter().filter(is_newer).count();
+        let Some(week) = self.weeks.get_mut(directory) else { return Ok(()) };
+        ensure(week.writer == writer, || {
+            format!("cluster {writer} deleted {name}, which belongs to cluster {}", week.writer)
+        })?;
+        let (is_shared, count) = (name.contains("/images/"), week.complete.len());
+        week.complete.retain(|backup, _| !is_shared && !name.starts_with(&format!("{backup}/")));
+        ensure(week.complete.len() == count || newer >= self.keep_full, || {
+            let wanted = self.keep_full;
+            format!("{name} of a complete backup was deleted with {newer} of {wanted} newer ones")
+        })?;
+        week.objects.remove(name);
+        if week.objects.is_empty() {
+            self.weeks.remove(directory);
+        }
+        Ok(())
+    }
+
+    /// Lists a cluster's complete backups of which nothing was deleted, oldest first.
+    pub(crate) fn retained(&self, writer: u64) -> Vec<Complete> {
+        let own = self.weeks.values().filter(|week| week.writer == writer);
+        let mut backups: Vec<_> = own
+            .flat_map(|week| &week.complete)
+            .map(|(directory, index)| Complete { directory: directory.clone(), log_index: *index })
+            .collect();
+        backups.sort_by_key(|backup| backup.log_index);
+        backups
+    }
+}
+
+/// Returns the directory of a full backup and its incremental ones, such as `backups/a/000001-plain`.
+fn week_of(name: &str) -> Option<&str> {
+    let (before, _) = name.split_once("-plain/").filter(|_| name.starts_with("backups/"))?;
+    Some(&name[..before.len() + "-plain".len()])
+}
+
+fn index_if_complete(description: &[u8]) -> Option<u64> {
+    let done: Value = serde_json::from_slice(description).ok()?;
+    let lacks_nothing =
+        done["missing_images"].as_array()?.is_empty() && done["missing_model_files"] == 0;
+    done["log_index"].as_u64().filter(|_| lacks_nothing)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn back_up(
+        storage: &mut Storage,
+        writer: u64,
+        week: u64,
+        missing: &str,
+    ) -> Result<bool, String> {
+        let done = format!(
+            r#"{{"log_index":{week},"missing_images":[{missing}],"missing_model_files":0}}"#
+        );
+        let name = format!("backups/a/00000{week}-plain/1-2-3/done");
+        storage.put(writer, &name, None, done.as_bytes()).map(|complete| complete.is_some())
+    }
+
+    #[test]
+    fn only_its_writer_deletes_a_complete_backup_and_only_behind_a_complete_one() {
+        let deleted = |writer, missing| {
+            let mut storage = Storage::new(1);
+            assert_eq!(back_up(&mut storage, 0, 1, ""), Ok(true));
+            assert_eq!(back_up(&mut storage, writer, 2, missing), Ok(missing.is_empty()));
+            assert!(back_up(&mut storage, 1, 1, "").is_err(), "another cluster's week");
+            storage.delete(writer, "backups/a/000001-plain/1-2-3/done").is_ok()
+        };
+        assert!(deleted(0, ""));
+        assert!(!deleted(0, "\"an image\""));
+        assert!(!deleted(1, ""));
+    }
+
+    #[test]
+    fn a_kept_result_is_neither_changed_nor_deleted() {
+        let (mut storage, name) = (Storage::new(1), "results/a/job/0.png");
+        assert_eq!(storage.put(0, name, Some(b"png"), b"png"), Ok(None));
+        assert!(storage.put(0, name, Some(b"png"), b"other").is_err());
+        assert!(storage.delete(0, name).is_err());
+    }
+}

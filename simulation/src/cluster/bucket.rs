@@ -1,0 +1,195 @@
+//! Object storage in memory, with latency and faults. Its checker sees every write and delete.
+
+use crate::checkers::storage::{Complete, Storage};
+use crate::world::Rng;
+use atelier_peer::ports::blobs::{BlobError, BlobFault, BlobStore, Listed};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// The value of `storage.url`.
+pub(super) const LOCATION: &str = "s3://simulated-bucket";
+/// The number of the live cluster among the writers.
+pub(super) const LIVE: u64 = 0;
+
+/// How the object storage fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum BucketFault {
+    /// Every call fails.
+    Outage,
+    /// Calls take up to four seconds.
+    Slow,
+    /// A fifth of the calls fail.
+    FailedCalls,
+    /// A fifth of the calls take effect and then fail.
+    LostReplies,
+}
+
+impl BucketFault {
+    pub(super) const ALL: [BucketFault; 4] = [
+        BucketFault::Outage,
+        BucketFault::Slow,
+        BucketFault::FailedCalls,
+        BucketFault::LostReplies,
+    ];
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            BucketFault::Outage => "bucket outage",
+            BucketFault::Slow => "slow bucket",
+            BucketFault::FailedCalls => "failed bucket calls",
+            BucketFault::LostReplies => "lost bucket replies",
+        }
+    }
+}
+
+/// One cluster's access to a bucket. Clones share the objects.
+#[derive(Clone)]
+pub(crate) struct Bucket {
+    shared: Arc<Mutex<Shared>>,
+    writer: u64,
+}
+
+struct Shared {
+    objects: BTreeMap<String, Bytes>,
+    /// `None` in a copy, which responds at once.
+    rng: Option<Rng>,
+    fault: Option<BucketFault>,
+    checker: Storage,
+    /// The live cluster's complete backups, each with the bucket as it was when that was finished.
+    completed: Vec<(Complete, Bucket)>,
+    violation: Option<String>,
+}
+
+impl Bucket {
+    pub(super) fn new(seed: u64, keep_full: usize) -> Bucket {
+        Bucket::holding(BTreeMap::new(), Some(Rng::of(seed, "bucket")), keep_full)
+    }
+
+    fn holding(objects: BTreeMap<String, Bytes>, rng: Option<Rng>, keep_full: usize) -> Bucket {
+        let (checker, completed) = (Storage::new(keep_full), Vec::new());
+        let shared = Shared { objects, rng, fault: None, checker, completed, violation: None };
+        Bucket { shared: Arc::new(Mutex::new(shared)), writer: LIVE }
+    }
+
+    /// Returns another cluster's access to the same objects.
+    pub(super) fn for_writer(&self, writer: u64) -> Bucket {
+        Bucket { shared: self.shared.clone(), writer }
+    }
+
+    /// Returns a copy that has no faults.
+    pub(super) fn copy(&self) -> Bucket {
+        Bucket::holding(self.shared().objects.clone(), None, 0)
+    }
+
+    pub(super) fn set_fault(&self, fault: Option<BucketFault>) {
+        self.shared().fault = fault;
+    }
+
+    pub(super) fn completed(&self) -> Vec<(Complete, Bucket)> {
+        self.shared().completed.clone()
+    }
+
+    /// Lists the live cluster's complete backups that have not been pruned.
+    pub(super) fn retained(&self) -> Vec<Complete> {
+        self.shared().checker.retained(LIVE)
+    }
+
+    pub(super) fn violation(&self) -> Option<String> {
+        self.shared().violation.clone()
+    }
+
+    async fn call<T>(
+        &self,
+        name: &str,
+        work: impl FnOnce(&mut Shared) -> T,
+    ) -> Result<T, BlobError> {
+        let (latency, fault) = self.shared().fate();
+        let failed = || {
+            let (object, detail) = (format!("{LOCATION}/{name}"), "simulated".to_owned());
+            Err(BlobError { object, cause: BlobFault::Unreachable, detail })
+        };
+        let travel = async || {
+            if !latency.is_zero() {
+                sleep(latency).await;
+            }
+        };
+        travel().await;
+        if matches!(fault, Some(BucketFault::Outage | BucketFault::FailedCalls)) {
+            return failed();
+        }
+        let result = work(&mut self.shared());
+        travel().await;
+        if fault == Some(BucketFault::LostReplies) { failed() } else { Ok(result) }
+    }
+
+    fn shared(&self) -> MutexGuard<'_, Shared> {
+        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Shared {
+    /// Returns a call's latency each way, and the fault that hits it.
+    fn fate(&mut self) -> (Duration, Option<BucketFault>) {
+        let Some(rng) = &mut self.rng else { return (Duration::ZERO, None) };
+        let longest_ms = if self.fault == Some(BucketFault::Slow) { 2_000 } else { 15 };
+        let fault = self.fault.filter(|it| *it == BucketFault::Outage || rng.chance(20));
+        (Duration::from_millis(rng.between(1..=longest_ms)), fault)
+    }
+
+    fn put(&mut self, writer: u64, name: &str, bytes: Bytes) {
+        let before = self.objects.insert(name.to_owned(), bytes.clone());
+        match self.checker.put(writer, name, before.as_deref(), &bytes) {
+            Ok(Some(backup)) if writer == LIVE => {
+                self.completed.push((backup, Bucket::holding(self.objects.clone(), None, 0)));
+            }
+            Ok(_) => {}
+            Err(detail) => drop(self.violation.get_or_insert(detail)),
+        }
+    }
+
+    fn delete(&mut self, writer: u64, name: &str) {
+        if self.objects.remove(name).is_some()
+            && let Err(detail) = self.checker.delete(writer, name)
+        {
+            self.violation.get_or_insert(detail);
+        }
+    }
+
+    fn list(&self, directory: &str) -> Vec<Listed> {
+        let prefix = if directory.is_empty() { String::new() } else { format!("{directory}/") };
+        let below =
+            self.objects.range(prefix.clone()..).take_while(|(it, _)| it.starts_with(&prefix));
+        below
+            .map(|(name, bytes)| Listed { name: name.clone(), bytes: bytes.len() as u64 })
+            .collect()
+    }
+}
+
+impl BlobStore for Bucket {
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<(), BlobError>> {
+        Box::pin(self.call(name, move |shared| shared.put(self.writer, name, bytes)))
+    }
+
+    fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Bytes>, BlobError>> {
+        Box::pin(self.call(name, move |shared| shared.objects.get(name).cloned()))
+    }
+
+    fn list<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<Listed>, BlobError>> {
+        Box::pin(self.call(directory, move |shared| shared.list(directory)))
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), BlobError>> {
+        Box::pin(self.call(name, move |shared| shared.delete(self.writer, name)))
+    }
+
+    fn location(&self) -> &str {
+        LOCATION
+    }
+}

@@ -1,0 +1,146 @@
+//! The parts of a plan that use keys, object storage, LoRAs, HTTP and served models.
+
+use super::plan::{ActKind, Plan};
+use super::sites::Site;
+use serde::{Deserialize, Serialize};
+
+/// Something in the nodes' configuration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Feature {
+    /// Clients use API keys, which the operator creates.
+    Keys,
+    /// The cluster is closed from its first request.
+    Secure,
+    /// Object storage, with scheduled backups.
+    Bucket,
+    /// The image store has a limit that kept images exceed.
+    SmallStore,
+    /// Nodes serve HTTP.
+    Http,
+    /// Some nodes serve a language model instead of generating images.
+    Chat,
+    /// A node that joins later is configured with nothing but an address and the token.
+    MinimalSpare,
+}
+
+/// An API key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Key {
+    /// The operator's, which the clients without a tenant use too.
+    Root,
+    /// That of the first tenant.
+    TenantA,
+    /// That of the second tenant.
+    TenantB,
+    /// An admin key that is revoked later.
+    FormerAdmin,
+    /// A tenant's key that is revoked later.
+    FormerTenant,
+}
+
+/// Something that the operator does beside the acts on members and rollouts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Task {
+    /// Creates a key.
+    CreateKey(Key),
+    /// Revokes a key. Its holder then keeps trying it on every node.
+    RevokeKey(Key),
+    /// Closes the cluster. A caller without a key then keeps trying every node.
+    Close,
+    /// Uploads and registers a LoRA.
+    AddLora(u64),
+    /// Unregisters a LoRA.
+    RemoveLora(u64),
+    /// Unregisters a model version.
+    RemoveModel(u64),
+    /// Requests a backup.
+    BackUp {
+        /// The node that makes it.
+        peer: u64,
+        /// Whether it is a full one.
+        full: bool,
+    },
+    /// Makes the standby active, and lets the cluster choose again after so many seconds.
+    SwitchRegion(u64),
+    /// Mutes a site.
+    Drill {
+        /// Which.
+        site: Site,
+        /// For how long.
+        for_s: u64,
+    },
+    /// Starts a restored copy beside the live cluster, with the same storage.
+    Rehearse,
+    /// Starts an empty cluster with the same name and storage beside the live one.
+    StartNamesake,
+    /// After the run: wipes every disk, starts an empty cluster, and then restores the lost one.
+    WipeAll,
+}
+
+/// A job with options, and what its client does with the result.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Order {
+    /// Its number among the orders, from 1. Odd and even ones belong to different tenants.
+    pub number: u64,
+    /// The number of a LoRA. LoRA 0 is not registered, but lies in the first node's folder.
+    pub lora: Option<u64>,
+    /// Whether it has an input image.
+    pub input: bool,
+    /// Its `max_runtime_s`.
+    pub max_runtime_s: Option<u32>,
+    /// The model version that it names; 0 is the one that the nodes are configured with.
+    pub version: Option<u64>,
+    /// Whether it is submitted and read over HTTP.
+    pub http: bool,
+    /// Whether its result is kept.
+    pub keep: bool,
+    /// Whether its image is large enough to fill a small store.
+    pub large: bool,
+    /// Whether the operator purges it.
+    pub purge: bool,
+    /// Whether another job is then submitted with its id.
+    pub reuse: bool,
+}
+
+impl Task {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Task::CreateKey(_) => "create key",
+            Task::RevokeKey(_) => "revoke key",
+            Task::Close => "close",
+            Task::AddLora(_) => "add LoRA",
+            Task::RemoveLora(_) => "remove LoRA",
+            Task::RemoveModel(_) => "remove model",
+            Task::BackUp { .. } => "back up",
+            Task::SwitchRegion(_) => "switch region",
+            Task::Drill { .. } => "drill",
+            Task::Rehearse => "rehearse a restore",
+            Task::StartNamesake => "start a namesake",
+            Task::WipeAll => "wipe every disk",
+        }
+    }
+}
+
+impl Plan {
+    pub(super) fn features(&self) -> Vec<Feature> {
+        let enabled =
+            |kind| if let ActKind::Enable { feature } = kind { Some(feature) } else { None };
+        self.acts.iter().filter_map(|act| enabled(act.kind)).collect()
+    }
+
+    /// Lists the tasks, each with its time.
+    pub(super) fn tasks(&self) -> impl Iterator<Item = (u64, Task)> {
+        self.acts.iter().filter_map(|act| match act.kind {
+            ActKind::Run { task } => Some((act.at_ms, task)),
+            _ => None,
+        })
+    }
+}

@@ -1,0 +1,250 @@
+//! Other clusters with the live one's name and storage: restored copies, and empty ones.
+//!
+//! Each is one node on a network of its own, with another class of engine. It archives and backs up
+//! as any cluster does, and the bucket's checker sees what that does to the live cluster's objects.
+
+use super::caller::Caller;
+use super::chronicle::{Chronicle, Event};
+use super::clients::{self, submission};
+use super::clock::HostClock;
+use super::context::{Context, retry};
+use super::features::{Key, Task};
+use super::hardware::{Hardware, Setup, address, keep_full};
+use super::network::{Network, SimulatedDial};
+use super::plan::Shape;
+use super::rest::Broken;
+use super::{Since, backups, orders};
+use atelier_client::{Client, Phase as Ended, Submission};
+use atelier_peer::backup::{Backup, BucketError, RestoreError, RestoreTarget, restore_into};
+use atelier_peer::peer::Peer;
+use atelier_peer::ports::Log;
+use atelier_peer::tasks::Group;
+use atelier_state::{NodeId, Phase, State};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The number of a neighbour's own job.
+const JOB: u64 = 800_000;
+/// How long a neighbour's operator waits for its backups.
+const BACKUPS_MAX: Duration = Duration::from_secs(20);
+
+/// Runs the rehearsals and namesakes of a plan, one after another.
+pub(super) fn play(context: &Arc<Context>) -> impl Future<Output = Infallible> + use<> {
+    let is_own = |(_, task): &(u64, Task)| matches!(task, Task::Rehearse | Task::StartNamesake);
+    let tasks: Vec<_> =
+        context.plan.tasks().filter(is_own).filter(|_| context.bucket().is_some()).collect();
+    let (context, pending) =
+        (context.clone(), context.pending("a neighbouring cluster".to_owned()));
+    async move {
+        for (number, (at_ms, task)) in (1..).zip(tasks) {
+            context.sleep_until(at_ms).await;
+            context.onlooker.tell(Event::Act { text: format!("{task:?}") });
+            let done = match task {
+                Task::Rehearse => restore(&context, number, false).await,
+                _ => start_empty(&context, number).await,
+            };
+            match done {
+                Ok(true) => context.count(&format!("operator {}", task.name())),
+                Ok(false) => {}
+                Err(why) => context.onlooker.accuse("restore", why),
+            }
+        }
+        drop(pending);
+        std::future::pending().await
+    }
+}
+
+/// Loses every disk, starts again with empty ones, and then restores the lost cluster.
+pub(super) async fn wipe_all(context: &Context) -> Result<(), Broken> {
+    let is_planned = context.plan.tasks().any(|(_, task)| task == Task::WipeAll);
+    let Some(bucket) = context.bucket().filter(|it| is_planned && !it.retained().is_empty()) else {
+        return Ok(());
+    };
+    let id = context.newest().map(|view| view.state.cluster().id);
+    context.hosts.iter().for_each(|host| host.hold());
+    let number = context.plan.acts.len() as u64 + 1;
+    start_empty(context, number).await.map_err(|why| ("restore", why))?;
+    match Group::new(0).member(backups::fetch(&bucket.copy(), "")).await {
+        Err(RestoreError::Bucket(BucketError::SeveralClusters(_))) => {}
+        Ok(backup) if Some(backup.state.cluster().id) == id => {}
+        other => return Err(("restore", format!("it selects {:?}", other.map(|it| it.path)))),
+    }
+    restore(context, number + 1, true).await.map_err(|why| ("restore", why))?;
+    context.count(&format!("operator {}", Task::WipeAll.name()));
+    bucket.violation().map_or(Ok(()), |detail| Err(("storage", detail)))
+}
+
+async fn start_empty(context: &Context, number: u64) -> Result<bool, String> {
+    let mut node = Neighbour::new(context, number);
+    node.start().await?;
+    node.use_storage().await;
+    Ok(true)
+}
+
+/// Restores the newest complete backup, if there is one. With `is_last`, the storage has no faults.
+async fn restore(context: &Context, number: u64, is_last: bool) -> Result<bool, String> {
+    let Some((bucket, newest)) =
+        context.bucket().and_then(|it| Some((it.copy(), it.retained().pop()?)))
+    else {
+        return Ok(false);
+    };
+    let mut node = Neighbour::new(context, number);
+    let restore = async {
+        let backup = backups::fetch(&bucket, &newest.directory).await?;
+        node.restore(&backup).await.map(|()| backup.state)
+    };
+    let restored = node.group.member(restore).await;
+    let state = restored.map_err(|error| format!("{}: {error}", newest.directory))?;
+    if state.auth().key_named(Key::Root.name()).is_some() {
+        node.operator.use_key(Key::Root);
+    }
+    node.start().await?;
+    node.check_restored(&state).await.map_err(|why| format!("{}: {why}", newest.directory))?;
+    let results = context.ledger().results.clone();
+    for result in
+        results.iter().filter(|it| is_last && it.order.keep && it.is_purged && !it.is_reused)
+    {
+        let client = node.client();
+        let read = retry(|_| result.read(&client)).await.unwrap_or(Err("no response".to_owned()));
+        read.map_err(|why| format!("the kept result of order {}: {why}", result.order.number))?;
+    }
+    node.use_storage().await;
+    Ok(true)
+}
+
+struct Neighbour<'a> {
+    context: &'a Context,
+    network: Network,
+    operator: Caller,
+    hardware: Hardware,
+    group: Group,
+    peer: Option<Peer>,
+}
+
+impl<'a> Neighbour<'a> {
+    fn new(context: &'a Context, number: u64) -> Neighbour<'a> {
+        let (live, origin) = (&context.plan.shape, context.origin);
+        let since: Since = Arc::new(move || origin.elapsed());
+        // The low bits of the seed decide the retention, which is the same everywhere.
+        let seed = live.seed ^ (number << 48);
+        let shape = Shape {
+            seed,
+            peers: 1,
+            spares: 0,
+            level: 0,
+            odd_node: 0,
+            sites: None,
+            classes: 2,
+            step_ms: 5,
+            ..live.clone()
+        };
+        let setup = Setup { features: Vec::new(), cluster: number, ..context.setup.clone() };
+        let hardware = Hardware::new(1, &shape, &setup, None, HostClock::new(since.clone()));
+        hardware.device.heal();
+        let network = Network::new(seed, Chronicle::new(since));
+        let (operator, group) = (Caller::new(&network, None), hardware.group(1));
+        Neighbour { context, network, operator, hardware, group, peer: None }
+    }
+
+    async fn restore(&self, backup: &Backup) -> Result<(), RestoreError> {
+        let Hardware { disk, shelf, files, clock, .. } = &self.hardware;
+        let data =
+            files.as_ref().map(|files| files.data()).unwrap_or_else(|| "/no-model-files".into());
+        let target = RestoreTarget { data, node: Some(NodeId(1)), address: address(1) };
+        let now_ms = atelier_peer::ports::Clock::wall_ms(clock);
+        let chance = (self.context.now_ms() as u32).to_le_bytes();
+        restore_into(backup, &target, (shelf, || Ok(disk.open())), now_ms, chance).await?;
+        disk.kill();
+        Ok(())
+    }
+
+    async fn start(&mut self) -> Result<(), String> {
+        let dial = Arc::new(SimulatedDial { network: self.network.clone(), from: address(1) });
+        let (config, outside) = (self.hardware.config(1), self.hardware.outside(1, dial));
+        let started = self.group.member(Peer::start(&config, outside, None)).await;
+        let peer =
+            self.peer.insert(started.map_err(|error| format!("it does not start: {error}"))?);
+        self.network.join(address(1), peer.routes(), self.group.clone());
+        let ready = timeout(Duration::from_secs(60), peer.ready()).await;
+        ready.map_err(|_| format!("it is not ready: {}", peer.unready_reasons().join(", ")))
+    }
+
+    /// Checks that a restored node finishes the backup's jobs on the stable version, and is as closed.
+    async fn check_restored(&self, backup: &State) -> Result<(), String> {
+        match retry(|_| self.generate(submission(JOB), false)).await {
+            Some(Ended::Succeeded) => {}
+            other => return Err(format!("a new job ends as {other:?}")),
+        }
+        let unfinished =
+            backup.jobs().filter(|(_, it)| !it.phase.is_terminal() && it.submit.queue.is_none());
+        let unfinished: Vec<_> = unfinished.map(|(id, _)| *id).collect();
+        let finished = |_| async {
+            let is_over = |state: &State| {
+                unfinished.iter().filter_map(|id| state.job(*id)).all(|it| it.phase.is_terminal())
+            };
+            self.state().filter(is_over)
+        };
+        let state = retry(finished).await.ok_or("its unfinished jobs do not end")?;
+        for job in unfinished.iter().filter_map(|id| state.job(*id)) {
+            let last_error = job.attempts.last().filter(|_| job.phase == Phase::Failed);
+            if let Some(attempt) = last_error {
+                return Err(format!("job {} fails: {}", job.id(), attempt.error));
+            }
+            self.context.count("a restored job finishes");
+        }
+        if state.registry().rollout_in_progress().is_some() {
+            return Err("it goes on with a rollout".to_owned());
+        }
+        backup
+            .registry()
+            .rollout_in_progress()
+            .inspect(|_| self.context.count("a restore ends a rollout"));
+        let anonymous = clients::client(&Caller::new(&self.network, None), "visitor", 0, &[1]);
+        if backup.auth().is_closed() && anonymous.jobs(&[], 1).await.is_ok() {
+            return Err("it is open, and the cluster was closed".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Keeps other results under the ids of the live cluster's, and backs up until retention applies.
+    async fn use_storage(&self) {
+        let results = self.context.ledger().results.clone();
+        for result in results.iter().filter(|it| it.order.keep).take(3) {
+            let (tenant, idempotency_key) = (result.tenant.name().to_owned(), String::new());
+            let job = Submission {
+                tenant,
+                idempotency_key,
+                ..submission(orders::FIRST + result.order.number)
+            };
+            let _ = timeout(BACKUPS_MAX, self.generate(job, true)).await;
+        }
+        let back_up = async {
+            for _ in 0..=keep_full(&self.context.plan.shape) {
+                let _ = self.client().back_up_to_storage(true).await;
+            }
+        };
+        let _ = timeout(BACKUPS_MAX, back_up).await;
+    }
+
+    async fn generate(&self, job: Submission, keep: bool) -> Option<Ended> {
+        let client = self.client().with_keep(keep);
+        Some(client.wait(&client.submit(&job).await.ok()?).await.ok()?.phase)
+    }
+
+    fn client(&self) -> Client {
+        clients::client(&self.operator, "operator", 0, &[1])
+    }
+
+    fn state(&self) -> Option<State> {
+        Some(self.peer.as_ref()?.raft().view().borrow().state.clone())
+    }
+}
+
+impl Drop for Neighbour<'_> {
+    fn drop(&mut self) {
+        self.network.leave(&address(1));
+        self.group.kill();
+    }
+}
