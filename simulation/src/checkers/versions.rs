@@ -68,7 +68,7 @@ impl Versions {
     }
 }
 
-/// The leases of one canary phase.
+/// The leases of a rollout's canary phase, over all its canaries.
 #[derive(Debug, Default)]
 pub(crate) struct Share {
     leases: u64,
@@ -81,7 +81,7 @@ impl Share {
         self.leases += 1;
         self.on_candidate += u64::from(is_candidate);
         let Share { leases, on_candidate } = *self;
-        ensure(on_candidate <= (percent * leases).div_ceil(100), || {
+        ensure(!is_candidate || on_candidate <= (percent * leases).div_ceil(100), || {
             format!("the candidate got {on_candidate} of {leases} leases; its share is {percent} %")
         })
     }

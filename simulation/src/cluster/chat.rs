@@ -88,6 +88,7 @@ pub(super) async fn ask(context: &Context, machine: u64, topic: u64) {
     let expected: String = tokens(topic).collect();
     match check_stream(&String::from_utf8_lossy(&events), &expected, is_cut) {
         Ok(true) => context.count("a chat response is complete"),
+        Ok(false) if is_cut => return,
         Ok(false) => return context.count("a chat response ends with an error"),
         Err(detail) => return context.onlooker.accuse("chat", format!("topic {topic}: {detail}")),
     }

@@ -209,7 +209,7 @@ fn decoded(latents: Bytes, parameters: &[u8]) -> Bytes {
     if is_large { latents.repeat(LARGE_BYTES / latents.len()).into() } else { latents }
 }
 
-/// Checks that a job comes with its input images and LoRAs. Only damage to a file is simulated.
+/// Checks that a job comes with its input images and LoRAs.
 fn check_inputs(work: &Work) -> Result<(), EngineError> {
     let lacks = |what| Err(EngineError::Refused(format!("the engine did not get {what}")));
     for digest in pictures_of(&work.kind, &work.parameters) {
@@ -218,9 +218,8 @@ fn check_inputs(work: &Work) -> Result<(), EngineError> {
         }
     }
     for blob in loras_of(&work.kind, &work.parameters).iter().flat_map(|files| files.blobs()) {
-        let Some(path) = work.lora_paths.get(&blob.digest) else { return lacks("a LoRA") };
-        if !is_intact(path, blob.digest) {
-            return Err(EngineError::Failed(format!("{MADE}: a LoRA is damaged")));
+        if !work.lora_paths.get(&blob.digest).is_some_and(|path| is_intact(path, blob.digest)) {
+            return lacks("an intact LoRA");
         }
     }
     Ok(())
@@ -239,9 +238,9 @@ impl Engine for HostEngine {
             if !is_probe {
                 self.device.begin(request.parameters.clone());
             }
+            check_inputs(&request)?;
             let (model, replaced) = self.model().await?;
             let pace = self.device.pace(self.step, is_probe)?;
-            check_inputs(&request)?;
             let resumed = request
                 .resume
                 .filter(|it| it.class == name_of(class) && it.model == model && it.point.step > 0);

@@ -12,7 +12,7 @@ use super::features::{Key, Task};
 use super::hardware::{Hardware, Setup, address, keep_full};
 use super::network::{Network, SimulatedDial};
 use super::plan::Shape;
-use super::rest::Broken;
+use super::rest::{Broken, id_in_state};
 use super::{Since, backups, orders};
 use atelier_client::{Client, Phase as Ended, Submission};
 use atelier_peer::backup::{Backup, BucketError, RestoreError, RestoreTarget, restore_into};
@@ -103,9 +103,7 @@ async fn restore(context: &Context, number: u64, is_last: bool) -> Result<bool, 
     node.start().await?;
     node.check_restored(&state).await.map_err(|why| format!("{}: {why}", newest.directory))?;
     let results = context.ledger().results.clone();
-    for result in
-        results.iter().filter(|it| is_last && it.order.keep && it.is_purged && !it.is_reused)
-    {
+    for result in results.iter().filter(|it| is_last && it.order.keep && !it.is_reused) {
         let client = node.client();
         let read = retry(|_| result.read(&client)).await.unwrap_or(Err("no response".to_owned()));
         read.map_err(|why| format!("the kept result of order {}: {why}", result.order.number))?;
@@ -192,7 +190,12 @@ impl<'a> Neighbour<'a> {
             if let Some(attempt) = last_error {
                 return Err(format!("job {} fails: {}", job.id(), attempt.error));
             }
-            self.context.count("a restored job finishes");
+            (job.phase == Phase::Succeeded).then(|| self.context.count("a restored job finishes"));
+        }
+        let stable = backup.registry().active_version().filter(|_| backup.registry().pinned);
+        let model = state.job(id_in_state(JOB)).and_then(|job| job.model.as_ref());
+        if stable.is_some_and(|stable| model != Some(stable.manifest.label())) {
+            return Err(format!("a new job runs on {model:?}, which is not the stable version"));
         }
         if state.registry().rollout_in_progress().is_some() {
             return Err("it goes on with a rollout".to_owned());

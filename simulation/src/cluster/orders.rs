@@ -5,13 +5,15 @@ use super::clients::{job_id, submission};
 use super::context::{Context, persist, retry};
 use super::deeds::DeedKind;
 use super::engine::{LARGE, MADE};
-use super::features::{Key, Order};
-use super::files::lora_name;
+use super::features::{Feature, Key, Order, Task};
+use super::files::{self, blob_of, lora_name};
 use super::rest::{Broken, Machine, has_expected_image, id_in_state};
 use super::results::{self, Finished};
 use super::{chat, versions};
 use atelier_client::{Accepted, ArchiveState, Author, Client, Error, Lora, Source, Submission};
 use atelier_peer::parameters::{loras_of, pictures_of};
+use atelier_peer::view::View;
+use atelier_state::features::MODEL_REGISTRY;
 use atelier_state::{CancelCause, Job, Phase};
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -101,10 +103,13 @@ impl<'a> Customer<'a> {
         let sent_ms = context.now_ms();
         let Some(accepted) = retry(|attempt| self.submit(run, attempt)).await.flatten() else {
             context.count("an order is refused");
-            return Ok(None);
+            return match self.may_be_refused(sent_ms) {
+                true => Ok(None),
+                false => Err(("liveness", "it is not accepted, and nothing explains that".into())),
+            };
         };
-        let is_protected =
-            context.are_regions_connected() && context.impaired(sent_ms, sent_ms).is_empty();
+        let is_protected = context.are_regions_connected()
+            && context.impaired(sent_ms, context.now_ms()).is_empty();
         if is_protected {
             self.check_input_copies(accepted)?;
         }
@@ -114,13 +119,12 @@ impl<'a> Customer<'a> {
         let impaired = context.impaired(sent_ms, context.now_ms());
         let must_have_inputs =
             impaired.is_empty() || is_protected && impaired.len() == 1 && !impaired.contains(&None);
+        self.check_request(&job)?;
         self.check_outcome(&job, must_have_inputs)?;
         let Some(image) = job.artifacts.first() else { return Ok(None) };
         let is_archived = async || {
-            Some(
-                self.client.job_details(job_id(number)).await.ok()?.archive
-                    == ArchiveState::Archived,
-            )
+            let details = self.client.job_details(job_id(number)).await.ok()?;
+            Some(details.archive == ArchiveState::Archived)
         };
         if order.keep {
             persist(|_| async { is_archived().await.filter(|it| *it) }).await;
@@ -137,6 +141,38 @@ impl<'a> Customer<'a> {
         }
         let (tenant, image) = (self.tenant, image.clone());
         Ok(Some(Finished { order, tenant, image, is_purged: false, is_reused: false }))
+    }
+
+    fn may_be_refused(&self, sent_ms: u64) -> bool {
+        let (Order { lora, version, keep, .. }, setup) = (self.order, &self.context.setup);
+        let Some(View { state, .. }) = self.context.newest() else { return true };
+        let is_removed = |lora| self.context.plan.tasks().any(|it| it.1 == Task::RemoveLora(lora));
+        let lacks_lora = lora.is_some_and(|it| {
+            is_removed(it) || !state.registry().loras.contains_key(&lora_name(it))
+        });
+        lacks_lora
+            || version.is_some()
+            || keep && (!setup.has(Feature::Bucket) || setup.has(Feature::MinimalSpare))
+            || setup.has(Feature::SmallStore)
+            || setup.has(Feature::Keys) && state.auth().key_named(self.tenant.name()).is_none()
+            || !self.context.impaired(sent_ms, self.context.now_ms()).is_empty()
+    }
+
+    /// Checks that the job has every option of the order.
+    fn check_request(&self, Job { submit, .. }: &Job) -> Result<(), Broken> {
+        let Order { lora, input, max_runtime_s, keep, .. } = self.order;
+        let loras = loras_of(&submit.kind, &submit.parameters).into_iter().map(|it| it.weights);
+        let is_same = loras.eq(lora.map(|number| blob_of(&files::lora(number))))
+            && pictures_of(&submit.kind, &submit.parameters).len() == usize::from(input)
+            && submit.max_runtime_s == max_runtime_s.unwrap_or(0)
+            && (submit.keep, &*submit.tenant) == (keep, self.tenant.name());
+        // Below this level, a job names its LoRAs without their digests.
+        let may_differ =
+            lora.is_some() && (1..MODEL_REGISTRY).contains(&self.context.plan.shape.level);
+        match is_same || may_differ {
+            true => Ok(()),
+            false => Err(("request", format!("the job differs from the order: {submit:?}"))),
+        }
     }
 
     /// Returns the job from the newest state, once that has its submission.
@@ -234,11 +270,9 @@ impl<'a> Customer<'a> {
 
     fn check_outcome(&self, job: &Job, must_have_inputs: bool) -> Result<(), Broken> {
         let is_excused = |error: &str| {
-            let lacks_input =
-                error.contains("cannot fetch a LoRA") || error.contains("a picture to begin from");
             let is_too_slow = error.contains("max_runtime_s") && self.order.max_runtime_s.is_some();
             is_too_slow.then(|| self.context.count("a job exceeds its runtime"));
-            error.contains(MADE) || is_too_slow || lacks_input && !must_have_inputs
+            error.contains(MADE) || is_too_slow || lacks_input(error) && !must_have_inputs
         };
         let unexcused = job.attempts.iter().find(|attempt| !is_excused(&attempt.error));
         let is_retired = matches!(job.cancel_cause(), Some(CancelCause::VersionRetired));
@@ -261,6 +295,11 @@ impl<'a> Customer<'a> {
             _ => Ok(()),
         }
     }
+}
+
+/// Whether an attempt failed because no node supplied its LoRA or input image.
+pub(super) fn lacks_input(error: &str) -> bool {
+    error.contains("cannot fetch a LoRA") || error.contains("a picture to begin from")
 }
 
 /// Returns a different input image for each number.

@@ -36,12 +36,14 @@ impl Finished {
                 Ok(job) if job.artifacts == [self.artifact()] => {}
                 Ok(job) => return Some(Err(format!("the job now has {:?}", job.artifacts))),
                 Err(error @ Error::NotFound { .. }) => return Some(Err(error.to_string())),
-                Err(_) => return None,
+                Err(error) => return undecided(&error.to_string()),
             }
         }
         match client.artifact(&self.artifact()).await {
             Ok(png) if blob_of(&png).digest == self.image.digest => Some(Ok(())),
-            Err(ArtifactError::Call(error)) if !matches!(error, Error::NotFound { .. }) => None,
+            Err(ArtifactError::Call(error)) if !matches!(error, Error::NotFound { .. }) => {
+                undecided(&error.to_string())
+            }
             other => Some(Err(format!("reading its image gives {:?}", other.map(|it| it.len())))),
         }
     }
@@ -55,13 +57,18 @@ impl Finished {
             (status @ (200 | 404), body) => {
                 Some(Err(format!("HTTP {status} with {} bytes", body.len())))
             }
-            _ => None,
+            (_, body) => undecided(&String::from_utf8_lossy(&body)),
         }
     }
 
     fn is_promised(&self, context: &Context) -> bool {
         self.order.keep || !self.is_purged && !context.ledger().lost.contains(&self.image.digest)
     }
+}
+
+/// An error decides nothing, unless it shows a tenant where the storage is.
+fn undecided(error: &str) -> Option<Result<(), String>> {
+    error.contains(LOCATION).then(|| Err(format!("the error names the storage: {error}")))
 }
 
 /// Reads a result through a node. While there are faults, the node may be unable to respond.
@@ -103,6 +110,7 @@ pub(super) async fn judge(context: &Context, members: &[u64]) -> Result<(), Brok
         let read = retry(|_| read(context, result, machine)).await;
         read.unwrap_or(Err("no response".to_owned()))
             .map_err(|why| unreadable(result, machine, &why))?;
+        check_privacy(context, result, machine).await?;
     }
     Ok(())
 }
@@ -125,20 +133,25 @@ pub(super) async fn check_privacy(
     }
     let other = if result.tenant == Key::TenantA { Key::TenantB } else { Key::TenantA };
     let (caller, id) = (context.tenant(other), job_id(FIRST + result.order.number));
-    let mut errors = Vec::new();
+    let (mut errors, mut is_refused) = (Vec::new(), true);
     if result.order.http {
         for path in
             [format!("/api/v1/jobs/{id}"), format!("/api/v1/artifacts/{}", result.image.digest)]
         {
             let (status, body) = caller.fetch(machine, &path, None).await.unwrap_or_default();
+            is_refused &= status == 404;
             errors.push((status != 200).then(|| String::from_utf8_lossy(&body).into_owned()));
         }
     } else {
         let client = context.client_of(&caller, machine);
-        errors.push(client.job(id).await.err().map(|error| error.to_string()));
+        let error = client.job(id).await.err();
+        is_refused = matches!(error, Some(Error::NotFound { .. }));
+        errors.push(error.map(|error| error.to_string()));
         errors.push(client.artifact(&result.artifact()).await.err().map(|error| error.to_string()));
+        let listed = client.jobs(&[], 100).await.map(|page| page.jobs).unwrap_or_default();
+        errors.extend(listed.iter().any(|job| job.tenant != other.name()).then_some(None));
     }
-    context.count("another tenant is refused");
+    is_refused.then(|| context.count("another tenant is refused"));
     errors.into_iter().try_for_each(|error| match error {
         None => Err(("tenants", format!("{} reads it through machine {machine}", other.name()))),
         Some(error) if error.contains(result.tenant.name()) || error.contains(LOCATION) => {

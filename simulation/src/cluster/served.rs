@@ -1,5 +1,6 @@
 //! Checks which model versions served: during the replay of the log, and after healing.
 
+use super::orders::lacks_input;
 use super::rest::Broken;
 use crate::checkers::versions::{InService, Share, Versions};
 use crate::names::Names;
@@ -69,10 +70,8 @@ impl Served {
         let percent = rollout.plan.share_percent.into();
         let workers = state.nodes().filter(|(_, node)| !node.witness && node.serves.is_none());
         let is_sole_worker = workers.count() < 2 && percent > 0;
-        if is_sole_worker || state.features() < features::CLUSTER_ID {
-            return Ok(());
-        }
-        self.share.leased(is_candidate, percent)
+        let checked = self.share.leased(is_candidate, percent);
+        if is_sole_worker || state.features() < features::CLUSTER_ID { Ok(()) } else { checked }
     }
 
     fn see_change(&mut self, change: &RegistryChange, before: &Registry) {
@@ -98,7 +97,7 @@ impl Served {
         let Some((was, is)) = before.rollout_in_progress().zip(after.rollout.as_ref()) else {
             return;
         };
-        if is.phase != was.phase {
+        if !is.is_in_progress() {
             self.share = Share::default();
         }
         let succeeds = is.phase == RolloutPhase::Succeeded;
@@ -123,7 +122,7 @@ fn check_blame(command: &Command, (before, after): (&State, &State)) -> Result<(
     let is_blamed = |state: &State| {
         state.registry().rollout_in_progress().is_some_and(|it| it.failed.contains(&fail.job))
     };
-    let is_external = !fail.error.contains(super::engine::MADE);
+    let is_external = fail.error.contains("max_runtime_s") || lacks_input(&fail.error);
     match is_external
         && before.features() >= features::CLUSTER_ID
         && !is_blamed(before)

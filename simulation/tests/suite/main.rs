@@ -5,6 +5,7 @@ mod checkers;
 mod cluster;
 mod command_line;
 mod core_rig;
+mod features;
 mod linear;
 mod mutants;
 mod operations;
