@@ -81,7 +81,7 @@ pub struct Models {
     pieces_in_flight: Semaphore,
     pace: pace::Pace,
     progress: progress::Progress,
-    /// When a peer was last asked to copy each file. Old entries are dropped at each look.
+    /// Until when no peer is asked again to copy each file. Old entries are dropped at each look.
     replicated: Mutex<BTreeMap<Blob, Duration>>,
     bucket: OnceLock<Arc<dyn BlobStore>>,
 }

@@ -103,7 +103,10 @@ async fn restore(context: &Context, number: u64, is_last: bool) -> Result<bool, 
     node.start().await?;
     node.check_restored(&state).await.map_err(|why| format!("{}: {why}", newest.directory))?;
     let results = context.ledger().results.clone();
-    for result in results.iter().filter(|it| is_last && it.order.keep && !it.is_reused) {
+    for mut result in results.into_iter().filter(|it| is_last && it.order.keep) {
+        // The id may name another run than the one that is archived; the image must still be there.
+        let job = state.job(id_in_state(orders::FIRST + result.order.number));
+        result.is_reused = result.order.reuse || job.is_some_and(|job| !job.phase.is_terminal());
         let client = node.client();
         let read = retry(|_| result.read(&client)).await.unwrap_or(Err("no response".to_owned()));
         read.map_err(|why| format!("the kept result of order {}: {why}", result.order.number))?;

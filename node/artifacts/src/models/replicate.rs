@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 const COPIES: usize = 2;
 /// How long the caller waits for the copies.
 const WAIT: Duration = Duration::from_secs(10);
-/// How long an attempt is not repeated, whatever its result: each job with a library LoRA asks.
+/// How long a copy that succeeded is not repeated: each job with a library LoRA asks.
 const REMEMBERED: Duration = Duration::from_secs(60);
 /// For one peer to fetch the files, besides their transfer at [`BYTES_PER_S_MIN`].
 const COPY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -52,9 +52,11 @@ impl Models {
             return;
         }
         let mut copy = pin!(async {
-            self.copy_to_peers(&blobs).await;
-            let now = self.parts.clock.now();
-            lock(&self.replicated).extend(blobs.iter().map(|blob| (*blob, now)));
+            let begun = self.parts.clock.now();
+            let (is_safe, now) = (self.copy_to_peers(&blobs).await, self.parts.clock.now());
+            // A missing copy is tried again soon. A slow failure lets the waiting callers pass first.
+            let until = now + if is_safe { REMEMBERED } else { WAIT.min(now - begun) };
+            lock(&self.replicated).extend(blobs.iter().map(|blob| (*blob, until)));
         });
         tokio::select! {
             biased;
@@ -69,11 +71,12 @@ impl Models {
 
     fn were_replicated(&self, blobs: &BTreeSet<Blob>) -> bool {
         let (now, mut replicated) = (self.parts.clock.now(), lock(&self.replicated));
-        replicated.retain(|_, at| now.saturating_sub(*at) < REMEMBERED);
+        replicated.retain(|_, until| now < *until);
         blobs.iter().all(|blob| replicated.contains_key(blob))
     }
 
-    async fn copy_to_peers(&self, blobs: &BTreeSet<Blob>) {
+    /// Returns whether the files have all the copies that they need.
+    async fn copy_to_peers(&self, blobs: &BTreeSet<Blob>) -> bool {
         let files = blobs.iter().copied().map(blob_to_wire).collect();
         let request = ReplicateRequest { cluster: self.parts.cluster.clone(), files };
         let bytes: u64 = blobs.iter().map(|blob| blob.bytes).sum();
@@ -102,5 +105,6 @@ impl Models {
                 }
             }
         }
+        goal.is_met(&holders)
     }
 }
