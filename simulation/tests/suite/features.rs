@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 /// A plan with sites, model versions and every feature, in which the primary site is lost once.
 fn plan() -> Plan {
     let mut plan: Value =
-        serde_json::from_str(include_str!("../seeds/two-workers-in-the-primary.json")).unwrap();
+        serde_json::from_str(include_str!("../seeds/two-workers-in-the-primary.json"))
+            .expect("it is JSON");
     (plan["shape"]["versioned"], plan["shape"]["heal_ms"]) = (true.into(), 50_000.into());
     plan["faults"] = json!([{ "at_ms": 21_000, "for_ms": 8_000, "fault": "outage", "site": "north", "how": "lost" }]);
     let enable = ["keys", "bucket", "http", "chat"]
