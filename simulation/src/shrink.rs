@@ -6,6 +6,7 @@
 //!
 //! Source: A. Zeller and R. Hildebrandt, "Simplifying and isolating failure-inducing input" (2002).
 
+use crate::cluster::{Act, ActKind};
 use crate::scenario::Scenario;
 
 /// A fault is not made shorter than this.
@@ -151,7 +152,13 @@ impl Scenario {
             }
             Scenario::Cluster(plan) | Scenario::Wire(plan) | Scenario::Process(plan) => {
                 first = keep(&mut plan.faults, first, kept);
+                // The other parts need the features.
+                let is_feature = |act: &Act| matches!(act.kind, ActKind::Enable { .. });
+                let features: Vec<Act> =
+                    plan.acts.iter().filter(|it| is_feature(it)).cloned().collect();
                 first = keep(&mut plan.acts, first, kept);
+                plan.acts.retain(|act| !is_feature(act));
+                plan.acts.splice(..0, features);
                 first = keep(&mut plan.deeds, first, kept);
                 keep(&mut plan.wishes, first, kept);
             }

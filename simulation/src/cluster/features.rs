@@ -1,6 +1,7 @@
 //! The parts of a plan that use keys, object storage, LoRAs, HTTP and served models.
 
-use super::plan::{ActKind, Plan};
+use super::deeds::DeedKind;
+use super::plan::{ActKind, FaultKind, Plan};
 use super::sites::Site;
 use serde::{Deserialize, Serialize};
 
@@ -111,6 +112,16 @@ pub struct Order {
 }
 
 impl Task {
+    fn needs(self) -> Option<Feature> {
+        match self {
+            Task::CreateKey(_) | Task::RevokeKey(_) | Task::Close => Some(Feature::Keys),
+            Task::BackUp { .. } | Task::Rehearse | Task::StartNamesake | Task::WipeAll => {
+                Some(Feature::Bucket)
+            }
+            _ => None,
+        }
+    }
+
     pub(super) fn name(self) -> &'static str {
         match self {
             Task::CreateKey(_) => "create key",
@@ -134,6 +145,48 @@ impl Plan {
         let enabled =
             |kind| if let ActKind::Enable { feature } = kind { Some(feature) } else { None };
         self.acts.iter().filter_map(|act| enabled(act.kind)).collect()
+    }
+
+    /// Checks that the plan enables what its tasks, deeds and faults need.
+    pub(super) fn check_features(&self) -> Result<(), String> {
+        let (features, shape) = (self.features(), &self.shape);
+        let mut needs: Vec<(String, Feature)> = Vec::new();
+        for (_, task) in self.tasks() {
+            let (is_met, what) = match task {
+                Task::AddLora(_) | Task::RemoveLora(_) | Task::RemoveModel(_) => {
+                    (shape.versioned, "versioned")
+                }
+                Task::SwitchRegion(_) | Task::Drill { .. } => (shape.sites.is_some(), "sites"),
+                _ => (true, ""),
+            };
+            if !is_met {
+                return Err(format!("the task \"{}\" needs \"{what}\" in the shape", task.name()));
+            }
+            needs.extend(task.needs().map(|it| (format!("the task \"{}\"", task.name()), it)));
+        }
+        for deed in &self.deeds {
+            let (keeps, is_http, is_chat) = match deed.kind {
+                DeedKind::Order { order } => (order.keep, order.http, false),
+                kind => (false, false, matches!(kind, DeedKind::Chat { .. })),
+            };
+            let all =
+                [(keeps, Feature::Bucket), (is_http, Feature::Http), (is_chat, Feature::Chat)];
+            let name = || format!("the deed at {} ms", deed.at_ms);
+            needs.extend(all.into_iter().filter(|it| it.0).map(|it| (name(), it.1)));
+        }
+        let has_bucket_fault =
+            self.faults.iter().any(|it| matches!(it.kind, FaultKind::Bucket { .. }));
+        needs.extend(has_bucket_fault.then(|| ("a bucket fault".to_owned(), Feature::Bucket)));
+        needs.extend(
+            features.contains(&Feature::Secure).then(|| ("\"secure\"".to_owned(), Feature::Keys)),
+        );
+        match needs.into_iter().find(|(_, feature)| !features.contains(feature)) {
+            Some((what, feature)) => {
+                let act = serde_json::json!({ "at_ms": 0, "act": "enable", "feature": feature });
+                Err(format!("{what} needs the act {act}"))
+            }
+            None => Ok(()),
+        }
     }
 
     /// Lists the tasks, each with its time.

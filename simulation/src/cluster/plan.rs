@@ -122,6 +122,7 @@ impl Plan {
         self.check_times()?;
         self.check_versions()?;
         self.check_sites()?;
+        self.check_features()?;
         let befallen = self.faults.iter().flat_map(|fault| fault.kind.machines());
         for machine in befallen.chain(self.acts.iter().flat_map(|act| act.kind.machines())) {
             within("the machine of a fault or an act", machine, 1, peers + spares)?;

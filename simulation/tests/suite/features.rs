@@ -63,6 +63,16 @@ fn every_feature_works_beside_the_others_and_the_run_repeats() {
 }
 
 #[test]
+fn a_plan_that_lacks_a_feature_is_refused() {
+    for (at, feature) in ["keys", "bucket", "http", "chat"].into_iter().enumerate() {
+        let mut plan = plan();
+        plan.acts.remove(at);
+        let error = plan.check().expect_err(feature);
+        assert!(error.contains(&format!("\"feature\":\"{feature}\"")), "{error}");
+    }
+}
+
+#[test]
 fn short_runs_with_random_features_hold() {
     for seed in 1..=6 {
         let plan = Plan::brief(seed).with_features();
