@@ -103,7 +103,9 @@ impl<'a, M: Machine> Rest<'a, M> {
                 return Err(format!("peer {} is not ready: {}", host.id(), reasons.join(", ")));
             }
             let status = peer.raft().status().borrow().clone();
-            let known = (status.applied, status.voters, status.addresses);
+            // The status is published after the view, which clients have been answered from.
+            let applied = (status.applied, peer.raft().view().borrow().applied);
+            let known = (applied, status.voters, status.addresses);
             if *agreed.get_or_insert_with(|| known.clone()) != known {
                 return Err(format!("peer {} knows {known:?}, another {agreed:?}", host.id()));
             }
