@@ -186,15 +186,18 @@ impl BucketBackups {
         agreement::check_location(&state, self.node(), &*self.store)
             .and_then(|()| agreement::check_encryption(&state, self.node(), &self.settings))
             .map_err(BucketError::Settings)?;
-        *catalog = self.claim(owner).await?;
-        let (state, is_first) =
-            (self.parts.view.borrow().state.clone(), catalog.finished.is_empty());
-        let newest_index = catalog.newest().map_or(0, |(_, done)| done.log_index);
-        check_current(&state, newest_index).map_err(BucketError::Settings)?;
-        let plan = schedule::plan(catalog, &self.settings, self.parts.clock.wall_ms(), full);
-        let (name, done) =
-            self.announced(&catalog.folder, self.write(catalog, plan, state)).await?;
-        if is_first && owner.id != 0 {
+        let (name, done) = loop {
+            *catalog = self.claim(owner).await?;
+            let state = self.parts.view.borrow().state.clone();
+            let newest_index = catalog.newest().map_or(0, |(_, done)| done.log_index);
+            check_current(&state, newest_index).map_err(BucketError::Settings)?;
+            let plan = schedule::plan(catalog, &self.settings, self.parts.clock.wall_ms(), full);
+            match self.announced(&catalog.folder, self.write(catalog, plan, state)).await? {
+                Some(written) => break written,
+                None => tracing::info!("another node has started a new week; backing up again"),
+            }
+        };
+        if catalog.finished.is_empty() && owner.id != 0 {
             self.withdraw_claim(owner).await;
         }
         let (made, kind) = (describe(url(&*self.store, &name.directory()), Ok(&done)), done.kind);

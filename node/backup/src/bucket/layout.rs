@@ -204,9 +204,13 @@ impl Catalog {
             // A cluster continues backups without an id only if they are its own.
             id = done.as_ref().map(Done::id).ok().filter(|id| *id != 0).unwrap_or(id);
             let backup = describe(url(store, &name.directory()), done.as_ref());
+            let backup = StoredBackup { log_index: name.log_index, ..backup };
             found.push(Found { lineage: lineage.to_owned(), id, backup });
         }
         found.reverse();
+        // A full backup may end after another node's incremental one with a newer state. Without an
+        // id, the log may have started again, and only the names give the order.
+        found.sort_by_key(|it| if it.id == 0 { 0 } else { it.backup.log_index });
         found
     }
 

@@ -17,10 +17,15 @@ impl BucketBackups {
     pub(super) async fn prune(&self, catalog: &Catalog) -> Result<(), BucketError> {
         let Some((newest, done)) = catalog.newest() else { return Ok(()) };
         let store = &*self.store;
-        for name in &catalog.unfinished {
+        // Read after `newest` was finished: a backup that this misses will not end in an older week.
+        let current = Catalog::read(store, &catalog.folder).await?;
+        let mut in_progress = BTreeSet::new();
+        for name in &current.unfinished {
             let is_abandoned = name.made_ms.saturating_add(ABANDONED_MS) <= done.made_ms;
             if name.node == self.node().0 || is_abandoned {
                 delete_below(store, &name.directory()).await?;
+            } else {
+                in_progress.insert(&name.week);
             }
         }
         let counts_any = FeatureBug::IncompleteBackupCounts.is_on();
@@ -42,14 +47,18 @@ impl BucketBackups {
         let named = blocking(move || Ok(pictures_named_by(&state))).await?;
         let at_risk = relied_on.week.lacking(store, &named).await?;
         for week in unwanted {
+            let names = || current.finished.keys().filter(|name| name.week == *week);
+            if in_progress.contains(week) || names().any(|it| it.log_index > relied_on.log_index) {
+                tracing::info!(week = week.directory(), "old backups kept for a concurrent one");
+                continue;
+            }
             let may_be_needed = !at_risk.is_empty() && !counts_any;
             if may_be_needed && week.lacking(store, &at_risk).await? != at_risk {
                 tracing::info!(week = week.directory(), "old backups kept for a job's image");
                 continue;
             }
             // `done` first, so that an interruption leaves nothing that looks complete.
-            let names = catalog.finished.keys().filter(|name| name.week == *week);
-            for done in names.map(Name::done).collect::<Vec<_>>() {
+            for done in names().map(Name::done).collect::<Vec<_>>() {
                 store.delete(&done).await?;
             }
             delete_below(store, &week.directory()).await?;

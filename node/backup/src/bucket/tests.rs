@@ -1,5 +1,6 @@
 //! The schedule, retention, failures and restores of backups in a bucket.
 
+mod overlap;
 mod ownership;
 mod restore;
 

@@ -20,12 +20,13 @@ use std::io::{self, Write};
 use tokio::sync::mpsc;
 
 impl BucketBackups {
+    /// Returns `None`, and leaves the backup unfinished, if another node has finished a later week.
     pub(super) async fn write(
         &self,
         catalog: &Catalog,
         plan: Plan,
         state: State,
-    ) -> Result<(Name, Done), BucketError> {
+    ) -> Result<Option<(Name, Done)>, BucketError> {
         let (node, made_ms) = (self.node(), self.parts.clock.wall_ms());
         let walk = move || Ok((pictures_named_by(&state), state.digest(), state));
         let (images, state_digest, state) = blocking(walk).await?;
@@ -54,9 +55,15 @@ impl BucketBackups {
             missing_images,
             missing_model_files,
         };
+        // That node may be pruning this week. One that finishes later sees the state stored above,
+        // and keeps the week.
+        let current = Catalog::read(&*self.store, &name.week.folder).await?;
+        if current.finished.keys().any(|other| other.week.number > name.week.number) {
+            return Ok(None);
+        }
         let json = serde_json::to_vec_pretty(&done).map_err(io::Error::other)?;
         put_verified(&*self.store, &name.done(), json.into()).await?;
-        Ok((name, done))
+        Ok(Some((name, done)))
     }
 
     /// Stores the images that the week lacks, and returns those that no node or week supplied.
