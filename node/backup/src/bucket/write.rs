@@ -19,6 +19,9 @@ use std::collections::BTreeSet;
 use std::io::{self, Write};
 use tokio::sync::mpsc;
 
+/// How often an object is written before a wrong read-back counts as damage.
+const PUT_ATTEMPTS: usize = 5;
+
 impl BucketBackups {
     /// Returns `None`, and leaves the backup unfinished, if another node has finished a later week.
     pub(super) async fn write(
@@ -170,14 +173,19 @@ impl BucketBackups {
 }
 
 /// Stores an object and reads it back. Nodes cannot decrypt, so only now can they check its content.
+///
+/// Two writers may store an index object or an encrypted image at once, with different bytes. The
+/// other one then relies on the object, so a mismatch is written again before it counts as damage.
 pub(crate) async fn put_verified(
     store: &dyn BlobStore,
     name: &str,
     bytes: Bytes,
 ) -> Result<(), BucketError> {
-    store.put(name, bytes.clone()).await?;
-    if store.get(name).await? == Some(bytes) {
-        return Ok(());
+    for _ in 0..PUT_ATTEMPTS {
+        store.put(name, bytes.clone()).await?;
+        if store.get(name).await?.as_ref() == Some(&bytes) {
+            return Ok(());
+        }
     }
     store.delete(name).await?;
     Err(BucketError::damaged(url(store, name), "it differs from what was just written"))
@@ -219,13 +227,14 @@ mod tests {
     use super::*;
     use atelier_ports::blobs::{BlobError, Listed, MemoryBlobs};
     use futures_util::future::BoxFuture;
+    use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
 
-    /// Drops the first byte of every object.
-    struct Lossy(MemoryBlobs);
+    /// Drops the first byte of a number of objects.
+    struct Lossy(MemoryBlobs, AtomicI64);
 
     impl BlobStore for Lossy {
         fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<(), BlobError>> {
-            self.0.put(name, bytes.slice(1..))
+            self.0.put(name, bytes.slice(usize::from(self.1.fetch_sub(1, SeqCst) > 0)..))
         }
 
         fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Bytes>, BlobError>> {
@@ -247,9 +256,17 @@ mod tests {
 
     #[tokio::test]
     async fn an_object_that_is_stored_wrongly_is_named_and_removed() {
-        let store = Lossy(MemoryBlobs::default());
+        let store = Lossy(MemoryBlobs::default(), i64::MAX.into());
         let error = put_verified(&store, "week/image", "pixels".into()).await.expect_err("damaged");
         assert!(error.to_string().contains("week/image"), "{error}");
         assert_eq!(store.list("").await, Ok(Vec::new()));
+    }
+
+    /// To the first writer, the second one's bytes look like a wrong write.
+    #[tokio::test]
+    async fn an_object_that_a_second_writer_replaces_is_not_removed() {
+        let store = Lossy(MemoryBlobs::default(), 1.into());
+        put_verified(&store, "index/job", "entry".into()).await.expect("stored again");
+        assert_eq!(store.get("index/job").await, Ok(Some("entry".into())));
     }
 }
