@@ -22,9 +22,11 @@ pub(crate) struct Storage {
     weeks: BTreeMap<String, Week>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Week {
     writer: u64,
+    /// Whether a backup was finished in it. Until then, it has only the remains of attempts.
+    is_owned: bool,
     /// The log index of each complete backup, by its directory.
     complete: BTreeMap<String, u64>,
     objects: BTreeSet<String>,
@@ -48,8 +50,10 @@ impl Storage {
             format!("cluster {writer} changed the kept result {name}")
         })?;
         let Some(directory) = week_of(name) else { return Ok(None) };
-        let new = || Week { writer, complete: BTreeMap::new(), objects: BTreeSet::new() };
-        let week = self.weeks.entry(directory.to_owned()).or_insert_with(new);
+        let week = self.weeks.entry(directory.to_owned()).or_default();
+        if !week.is_owned {
+            (week.writer, week.is_owned) = (writer, name.ends_with("/done"));
+        }
         ensure(week.writer == writer, || {
             format!("cluster {writer} wrote {name} among the backups of cluster {}", week.writer)
         })?;
@@ -72,7 +76,7 @@ impl Storage {
         };
         let newer = self.weeks.iter().filter(is_newer).count();
         let Some(week) = self.weeks.get_mut(directory) else { return Ok(()) };
-        ensure(week.writer == writer, || {
+        ensure(week.writer == writer || !week.is_owned, || {
             format!("cluster {writer} deleted {name}, which belongs to cluster {}", week.writer)
         })?;
         let (is_shared, count) = (name.contains("/images/"), week.complete.len());

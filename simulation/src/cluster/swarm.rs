@@ -9,7 +9,7 @@ use super::features::{Feature, Key, Order, Task};
 use super::plan::{Act, ActKind, Fault, FaultKind, Plan, Shape};
 use super::sites::Site;
 use crate::world::Rng;
-use atelier_state::features::API_KEYS;
+use atelier_state::features::{API_KEYS, REGIONS};
 
 /// How much longer a plan with features may take to converge: an order has several steps.
 const SETTLE_MS: u64 = 180_000;
@@ -20,8 +20,11 @@ impl Plan {
     pub fn with_features(self) -> Plan {
         let rng = Rng::of(self.shape.seed, "cluster features");
         let mut swarm = Swarm { plan: self, rng };
+        // A replacement can inherit only a region that the cluster has recorded.
+        let Shape { sites, level, .. } = swarm.plan.shape;
+        let minimal = if sites.is_some() && (1..REGIONS).contains(&level) { 0 } else { 60 };
         for (feature, percent) in
-            [(Feature::Http, 50), (Feature::Chat, 40), (Feature::MinimalSpare, 60)]
+            [(Feature::Http, 50), (Feature::Chat, 40), (Feature::MinimalSpare, minimal)]
         {
             swarm.enable(feature, percent);
         }
