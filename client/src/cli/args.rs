@@ -219,6 +219,37 @@ mod tests {
         Args::command().debug_assert();
     }
 
+    /// Calls `check` with each argument of each command.
+    fn each_argument(command: &clap::Command, check: &mut impl FnMut(&str, &clap::Arg)) {
+        command.get_arguments().for_each(|argument| check(command.get_name(), argument));
+        command.get_subcommands().for_each(|command| each_argument(command, check));
+    }
+
+    #[test]
+    fn why_and_reason_are_accepted_together() {
+        let mut found = 0;
+        each_argument(&Args::command(), &mut |command, argument| {
+            let mut names = argument.get_all_aliases().unwrap_or_default();
+            names.extend(argument.get_long());
+            assert_eq!(names.contains(&"why"), names.contains(&"reason"), "{command}");
+            found += usize::from(names.contains(&"why"));
+        });
+        assert!(found > 0);
+    }
+
+    #[test]
+    fn leased_and_running_are_accepted_together() {
+        let mut found = 0;
+        each_argument(&Args::command(), &mut |command, argument| {
+            let values = argument.get_possible_values();
+            let takes = |word| values.iter().any(|value| value.matches(word, false));
+            let is_phase = argument.get_id() == "phase" || takes("leased") || takes("running");
+            assert_eq!(is_phase, takes("leased") && takes("running"), "{command}");
+            found += usize::from(is_phase);
+        });
+        assert!(found > 0);
+    }
+
     #[test]
     fn o_is_a_file_to_generate_and_a_format_to_the_rest() {
         let format = |words: &[&str]| Args::try_parse_from(words).map(|args| args.format()).ok();

@@ -105,7 +105,7 @@ pub(crate) struct RecoverArgs {
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Reason to record in the audit log
-    #[arg(long, default_value = "", value_name = "TEXT", hide_default_value = true)]
+    #[arg(long, alias = "why", default_value = "", value_name = "TEXT", hide_default_value = true)]
     pub(crate) reason: String,
     /// Path of atelierd [default: next to this program, or on PATH]
     #[arg(long, value_name = "PATH")]

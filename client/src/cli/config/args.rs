@@ -61,7 +61,7 @@ pub(crate) enum ConfigCommand {
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ChangeArgs {
     /// Reason to record in the settings history
-    #[arg(long, value_name = "WHY", default_value = "", hide_default_value = true)]
+    #[arg(long, alias = "why", value_name = "WHY", default_value = "", hide_default_value = true)]
     pub(crate) reason: String,
     /// Apply the change only if the settings are still at this version
     #[arg(long, value_name = "VERSION")]

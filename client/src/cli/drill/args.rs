@@ -51,7 +51,7 @@ pub(crate) struct DrillArgs {
     #[arg(value_parser = interval)]
     pub(super) interval: Duration,
     /// Reason for the audit log and the report
-    #[arg(long, global = true, value_name = "TEXT")]
+    #[arg(long, alias = "reason", global = true, value_name = "TEXT")]
     pub(super) why: Option<String>,
     #[command(flatten)]
     pub(crate) output: OutputArgs,

@@ -181,6 +181,7 @@ pub(crate) struct ListArgs {
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum PhaseArg {
     Queued,
+    #[value(alias = "running")]
     Leased,
     Succeeded,
     Failed,
@@ -265,6 +266,6 @@ pub(crate) struct PurgeArgs {
     #[arg(long, conflicts_with = "dry_run")]
     pub(crate) yes: bool,
     /// Reason to record in the audit log
-    #[arg(long, value_name = "WHY", default_value = "", hide_default_value = true)]
+    #[arg(long, alias = "why", value_name = "WHY", default_value = "", hide_default_value = true)]
     pub(crate) reason: String,
 }

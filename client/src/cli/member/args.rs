@@ -80,7 +80,13 @@ pub(crate) enum MemberCommand {
         #[arg(long, conflicts_with = "wait")]
         dry_run: bool,
         /// Reason to record in the audit log
-        #[arg(long, default_value = "", value_name = "TEXT", hide_default_value = true)]
+        #[arg(
+            long,
+            alias = "why",
+            default_value = "",
+            value_name = "TEXT",
+            hide_default_value = true
+        )]
         reason: String,
     },
     /// Resume assigning jobs to a drained member
@@ -92,7 +98,13 @@ pub(crate) enum MemberCommand {
         #[arg(long)]
         dry_run: bool,
         /// Reason to record in the audit log
-        #[arg(long, default_value = "", value_name = "TEXT", hide_default_value = true)]
+        #[arg(
+            long,
+            alias = "why",
+            default_value = "",
+            value_name = "TEXT",
+            hide_default_value = true
+        )]
         reason: String,
     },
     /// Set (zone=a) or remove (zone-) a member's labels
@@ -127,7 +139,7 @@ pub(crate) struct Consent {
     #[arg(long, requires = "reason")]
     pub(crate) force_unsafe: bool,
     /// Reason to record in the audit log
-    #[arg(long, default_value = "", value_name = "TEXT", hide_default_value = true)]
+    #[arg(long, alias = "why", default_value = "", value_name = "TEXT", hide_default_value = true)]
     pub(crate) reason: String,
 }
 

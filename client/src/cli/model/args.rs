@@ -120,7 +120,7 @@ pub(crate) struct StepArgs {
 #[derive(Debug, clap::Args)]
 pub(crate) struct AuditArgs {
     /// Reason to record in the audit log
-    #[arg(long, value_name = "WHY", default_value = "", hide_default_value = true)]
+    #[arg(long, alias = "why", value_name = "WHY", default_value = "", hide_default_value = true)]
     reason: String,
 }
 
