@@ -1,24 +1,27 @@
-//! Draws one picture and writes it: `cargo run --example generate -- "a cat on a blue background"`.
+//! Generates one image and writes it: `cargo run --example generate -- "a cat on a blue background"`.
 //!
-//! `ATELIER_ENDPOINTS` names any of the cluster's peers, separated by commas; the rest is found.
+//! `ATELIER_ENDPOINTS` names any of the cluster's nodes, separated by commas; the rest is found.
 
-use atelier_client::{Client, Options, Submission, TextToImage};
+use atelier_client::{Client, JobRequest, Options};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let prompt = std::env::args().nth(1).unwrap_or("a cat on a blue background".to_owned());
     let client = Client::connect(endpoints(), Options::default())?;
 
-    let wanted = Submission::new(TextToImage::new(prompt));
-    let drawn = client
-        .generate(&wanted, |event| match &event.progress {
+    let request = JobRequest::new(prompt).tenant("examples");
+    let (job, images) = client
+        .run(&request, |job, event| match &event.progress {
             Some(at) => eprintln!("{} {} of {}", at.stage.word(), at.step, at.steps),
-            None => eprintln!("{}", event.job.phase),
+            None => eprintln!("{}", job.phase()),
         })
         .await?;
+    for warning in job.warnings() {
+        eprintln!("warning: {warning}");
+    }
 
-    std::fs::write("picture.png", &drawn.images[0].bytes)?;
-    println!("picture.png, drawn by peer {}", drawn.job.node.unwrap_or_default());
+    std::fs::write("image.png", &images[0].bytes)?;
+    println!("image.png, seed {}", job.seed().unwrap_or_default());
     Ok(())
 }
 

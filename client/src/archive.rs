@@ -6,8 +6,8 @@ use atelier_proto::client::v1 as wire;
 
 use crate::budget::Kind;
 use crate::client::Client;
-use crate::convert;
 use crate::error::Error;
+use crate::job_info::JobInfo;
 use crate::types::{Job, JobId, Warning};
 
 /// The feature level from which a cluster keeps results.
@@ -58,11 +58,7 @@ impl Client {
     /// # Cancel safety
     /// Changes nothing.
     pub async fn job_details(&self, job: JobId) -> Result<JobDetails, Error> {
-        let request = wire::GetJobRequest { job_id: job.to_string() };
-        let reply = self
-            .call(Kind::Read, request, |mut rpc, request| async move { rpc.get_job(request).await })
-            .await?;
-        details(reply)
+        self.job_info(job).await.map(JobDetails::from)
     }
 
     /// Has a job's results archived once it has succeeded. Repeating it is harmless.
@@ -97,7 +93,7 @@ impl Client {
                 rpc.keep_job(request).await
             })
             .await?;
-        details(reply)
+        JobInfo::new(reply).map(JobDetails::from)
     }
 }
 
@@ -109,14 +105,4 @@ pub(crate) fn check_level(features: u32) -> Result<(), Error> {
         ),
         leader: None,
     })
-}
-
-fn details(job: wire::Job) -> Result<JobDetails, Error> {
-    let archive = match job.archive() {
-        wire::ArchiveState::Unspecified => ArchiveState::NotKept,
-        wire::ArchiveState::Pending => ArchiveState::Pending,
-        wire::ArchiveState::Archived => ArchiveState::Archived,
-    };
-    let path = Some(job.path.clone()).filter(|path| !path.is_empty());
-    Ok(JobDetails { warnings: convert::warnings(&job), job: convert::job(job)?, archive, path })
 }

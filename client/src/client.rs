@@ -22,6 +22,7 @@ use crate::models::check_level;
 use crate::mutants::{self, Mutant};
 use crate::options::Options;
 use crate::pool::{self, Dial, Endpoint, Pool, Scheme};
+use crate::request::JobRequest;
 use crate::types::{Accepted, Job, JobId, JobPage, Member, Phase, Status, Submission, Warning};
 use crate::wait::Waiter;
 
@@ -164,10 +165,18 @@ impl Client {
         Ok(())
     }
 
-    /// Returns the version that jobs require. An older node would ignore it, so the cluster's
-    /// feature level is checked once.
-    pub(crate) async fn model_version(&self) -> Result<&str, Error> {
-        if !self.model_version.is_empty() && !self.shared.has_registry.load(Ordering::Relaxed) {
+    /// Returns a request's message, with this client's model version and `keep` as defaults. An
+    /// older node would ignore both, so the cluster's feature level is checked once.
+    pub(crate) async fn prepare(&self, request: &JobRequest) -> Result<wire::SubmitRequest, Error> {
+        let mut request = request.to_wire();
+        request.keep |= self.keeps;
+        if request.keep {
+            self.check_archive_level().await?;
+        }
+        if request.model_version.is_empty() {
+            request.model_version.push_str(&self.model_version);
+        }
+        if !request.model_version.is_empty() && !self.shared.has_registry.load(Ordering::Relaxed) {
             match self.status().await {
                 // A node that checks API keys is newer than the registry.
                 Err(error) if error.denial().is_some() => {}
@@ -175,7 +184,7 @@ impl Client {
             }
             self.shared.has_registry.store(true, Ordering::Relaxed);
         }
-        Ok(&self.model_version)
+        Ok(request)
     }
 
     /// The addresses that this client knows by now, given ones first.
@@ -196,13 +205,10 @@ impl Client {
     ///
     /// # Cancel safety
     /// When dropped the outcome is unknown: submit the same value again.
-    pub async fn submit(&self, submission: &Submission) -> Result<Accepted, Error> {
-        if self.keeps {
-            self.check_archive_level().await?;
-        }
-        let request = convert::submit_request(submission, self.model_version().await?);
-        let request = wire::SubmitRequest { keep: self.keeps, ..request };
-        let mut budget = Budget::new(Kind::Submit(submission.job), self.options(), Instant::now());
+    pub async fn submit_request(&self, request: &JobRequest) -> Result<Accepted, Error> {
+        let kind = Kind::Submit(request.get_job_id());
+        let request = self.prepare(request).await?;
+        let mut budget = Budget::new(kind, self.options(), Instant::now());
         let send =
             |line, request| async move { stub(line).submit(convert::in_trace(request)).await };
         if self.options().leader_confirmed {
@@ -226,6 +232,11 @@ impl Client {
         let is_new = mutants::is(Mutant::RetryWithNewId);
         let request = if is_new { convert::another(request) } else { request };
         convert::accepted(&self.call_from(endpoint, budget, request, send).await?)
+    }
+
+    /// As [`Client::submit_request`], with its errors and cancel safety, for a [`Submission`].
+    pub async fn submit(&self, submission: &Submission) -> Result<Accepted, Error> {
+        self.submit_request(&submission.into()).await
     }
 
     /// Reads one job, as the peer that answers sees it.

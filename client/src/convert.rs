@@ -1,4 +1,4 @@
-//! Turns generated types into those of `types` and back. The only place that knows both.
+//! Turns generated types into those of `types` and back.
 //!
 //! Checks what it reads: an answer that breaks the contract is [`Error::Malformed`], not a
 //! default value.
@@ -20,7 +20,7 @@ use crate::error::Error;
 use crate::served::model_label;
 use crate::types::{
     Accepted, Artifact, Event, Guidance, Job, JobId, JobPage, Lora, Member, Phase, Preview,
-    Progress, Role, Source, Stage, Status, Submission, TextToImage, Warning,
+    Progress, Role, Source, Stage, Status, TextToImage,
 };
 
 pub(crate) use models::{loras, models};
@@ -41,24 +41,6 @@ fn some(value: u64) -> Option<u64> {
     (value != 0).then_some(value)
 }
 
-pub(crate) fn submit_request(submission: &Submission, model_version: &str) -> wire::SubmitRequest {
-    let text_to_image = text_to_image_to_wire(submission.parameters.clone());
-    wire::SubmitRequest {
-        job_id: submission.job.to_string(),
-        tenant: submission.tenant.clone(),
-        idempotency_key: submission.idempotency_key.clone(),
-        priority: submission.priority.map_or(0, |priority| u32::from(priority) + 1),
-        traceparent: submission.traceparent.clone(),
-        tracestate: String::new(),
-        deadline_s: submission.deadline_s.unwrap_or(0),
-        max_runtime_s: submission.max_runtime_s.unwrap_or(0),
-        model_version: model_version.to_owned(),
-        warnings: Vec::new(),
-        keep: false,
-        parameters: Some(wire::submit_request::Parameters::TextToImage(text_to_image)),
-    }
-}
-
 /// A submission whose call is in the job's trace as well.
 pub(crate) fn in_trace(mut request: Request<wire::SubmitRequest>) -> Request<wire::SubmitRequest> {
     let traceparent = MetadataValue::try_from(&request.get_ref().traceparent).ok();
@@ -66,23 +48,6 @@ pub(crate) fn in_trace(mut request: Request<wire::SubmitRequest>) -> Request<wir
         request.metadata_mut().insert("traceparent", traceparent);
     }
     request
-}
-
-fn text_to_image_to_wire(parameters: TextToImage) -> wire::TextToImage {
-    let TextToImage { prompt, width, height, steps, seed, images, .. } = parameters;
-    let TextToImage { guidance, source, loras, .. } = parameters;
-    let guidance = guidance
-        .map(|Guidance { scale, negative_prompt }| wire::Guidance { scale, negative_prompt });
-    let source = source.map(|Source { image, strength, mask }| wire::Source {
-        image,
-        // 0 means the default on the wire, so an explicit 0 is sent as a value that nodes refuse.
-        strength: strength.map_or(0.0, |it| if it == 0.0 { 1e-6 } else { it }),
-        mask: mask.unwrap_or_default(),
-    });
-    let loras =
-        loras.into_iter().map(|Lora { name, weight }| wire::Lora { name, weight, files: None });
-    let loras = loras.collect();
-    wire::TextToImage { prompt, width, height, steps, seed, images, guidance, source, loras }
 }
 
 fn text_to_image(text: wire::TextToImage) -> TextToImage {
@@ -172,11 +137,6 @@ pub(crate) fn job(job: wire::Job) -> Result<Job, Error> {
         retry_of: retry_of.map(|text| job_id(&text)).transpose()?,
         parameters,
     })
-}
-
-pub(crate) fn warnings(job: &wire::Job) -> Vec<Warning> {
-    let warning = |wire::Warning { code, field, message }| Warning { code, field, message };
-    job.warnings.iter().cloned().map(warning).collect()
 }
 
 pub(crate) fn job_page(reply: wire::ListJobsReply) -> Result<JobPage, Error> {

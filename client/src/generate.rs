@@ -1,7 +1,10 @@
 //! Submits a job, waits for its end and fetches what was drawn.
 
+use crate::archive::JobDetails;
 use crate::client::Client;
 use crate::error::{Error, GenerateError};
+use crate::job_info::JobInfo;
+use crate::request::JobRequest;
 use crate::types::{Accepted, Artifact, Event, Job, JobId, Phase, Submission, Warning};
 
 /// A job that succeeded, with its bytes.
@@ -48,6 +51,18 @@ impl Client {
         Ok(Generated { accepted, job, images })
     }
 
+    /// As [`Client::generate`], with its errors and cancel safety, for a [`JobRequest`].
+    pub async fn run(
+        &self,
+        request: &JobRequest,
+        on_event: impl FnMut(&JobInfo, &Event),
+    ) -> Result<(JobInfo, Vec<Image>), GenerateError> {
+        let accepted = self.submit_request(request).await.map_err(GenerateError::Submit)?;
+        let job = self.follow(accepted.job, on_event).await?;
+        let images = self.fetch(job.summary()).await?;
+        Ok((job, images))
+    }
+
     /// Waits for the end of an accepted job, and tells of each change meanwhile.
     ///
     /// # Errors
@@ -75,13 +90,25 @@ impl Client {
         job: JobId,
         mut on_event: impl FnMut(&Event),
     ) -> Result<(Job, Vec<Warning>), GenerateError> {
+        let JobDetails { job, warnings, .. } =
+            self.follow(job, |_, event| on_event(event)).await?.into();
+        Ok((job, warnings))
+    }
+
+    /// As [`Client::finish`], with its errors and cancel safety, and reports the job as a [`JobInfo`].
+    pub async fn follow(
+        &self,
+        job: JobId,
+        mut on_event: impl FnMut(&JobInfo, &Event),
+    ) -> Result<JobInfo, GenerateError> {
         let mut watch = self.watch(job).known();
         while let Some(event) = watch.next().await {
             let event = event.map_err(|source| GenerateError::Watch { job, source })?;
-            on_event(&event);
+            let info = watch.job().expect("an event has a job");
+            on_event(info, &event);
             match event.job.phase {
                 Phase::Queued | Phase::Leased => {}
-                Phase::Succeeded => return Ok((event.job, watch.warnings().to_vec())),
+                Phase::Succeeded => return Ok(info.clone()),
                 Phase::Failed => return Err(GenerateError::Failed(Box::new(event.job))),
                 Phase::Cancelled => return Err(GenerateError::Cancelled(Box::new(event.job))),
             }

@@ -16,16 +16,17 @@
 //!   three do without IO and clock; `client` moves bytes between them.
 //! - `watch` outlives the peer that it began on, and never goes backwards.
 //! - Bytes are given out only after their BLAKE3 digest and length were found right.
-//! - Generated types do not pass `convert`; everything public is in `types`, `options`, `error`.
+//! - Generated types are never public: `convert` translates them, and [`JobRequest`] and
+//!   [`JobInfo`] wrap them.
 //!
 //! ```no_run
-//! # async fn draw() -> Result<(), Box<dyn std::error::Error>> {
-//! use atelier_client::{Client, Options, Submission, TextToImage};
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! use atelier_client::{Client, JobRequest, Options};
 //!
 //! let client = Client::connect(["127.0.0.1:7861", "127.0.0.1:7871"], Options::default())?;
-//! let wanted = Submission::new(TextToImage::new("a cat on a blue background"));
-//! let drawn = client.generate(&wanted, |event| eprintln!("{:?}", event.job.phase)).await?;
-//! std::fs::write("cat.png", &drawn.images[0].bytes)?;
+//! let request = JobRequest::new("a cat on a blue background").steps(8);
+//! let (job, images) = client.run(&request, |job, _| eprintln!("{}", job.phase())).await?;
+//! std::fs::write(format!("{}.png", job.id()), &images[0].bytes)?;
 //! # Ok(()) }
 //! ```
 
@@ -45,6 +46,7 @@ mod client;
 mod convert;
 mod error;
 mod generate;
+mod job_info;
 mod leader_check;
 mod members;
 mod models;
@@ -55,6 +57,7 @@ mod options;
 mod pool;
 mod queue;
 mod regions;
+mod request;
 mod retry;
 mod served;
 mod settings;
@@ -72,11 +75,13 @@ pub use backups::{BackupDestination, StoredBackup};
 pub use client::Client;
 pub use error::{ArtifactError, ConnectError, Denial, Error, GenerateError, Tried};
 pub use generate::{Generated, Image};
+pub use job_info::JobInfo;
 pub use models::{MODEL_REGISTRY_LEVEL, check_lora_name, check_version_name};
 pub use mute::MutePlan;
 pub use options::{Entropy, Options, Tls};
 pub use queue::BATCH_JOBS_MAX;
 pub use regions::REGIONS_LEVEL;
+pub use request::JobRequest;
 pub use retry::{OnRepeat, Repeat};
 pub use served::ServedQueue;
 pub use survey::{Answer, Survey};

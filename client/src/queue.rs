@@ -6,6 +6,7 @@ use crate::budget::Kind;
 use crate::client::{Client, Rpc};
 use crate::convert;
 use crate::error::Error;
+use crate::request::JobRequest;
 use crate::types::{Accepted, Author, BatchOutcome, JobId, Phase, Purged, QueueStats, Submission};
 
 /// Jobs that one batch may hold; more are refused.
@@ -43,20 +44,25 @@ impl Client {
         submissions: &[Submission],
         keeps: impl Fn(usize) -> bool,
     ) -> Result<Vec<BatchOutcome>, Error> {
-        let got = submissions.len();
+        let request = |(at, submission)| JobRequest::from(submission).keep(keeps(at));
+        let requests: Vec<_> = submissions.iter().enumerate().map(request).collect();
+        self.with_keep(false).submit_requests(&requests).await
+    }
+
+    /// As [`Client::submit_batch`], with its errors and cancel safety, for [`JobRequest`]s.
+    pub async fn submit_requests(
+        &self,
+        requests: &[JobRequest],
+    ) -> Result<Vec<BatchOutcome>, Error> {
+        let got = requests.len();
         if got > BATCH_JOBS_MAX {
             let message =
                 format!("{got} jobs in a batch, expected at most {BATCH_JOBS_MAX}; split it");
             return Err(Error::Invalid { message });
         }
-        let version = self.model_version().await?;
         let mut jobs = Vec::with_capacity(got);
-        for (at, job) in submissions.iter().enumerate() {
-            let request = convert::submit_request(job, version);
-            jobs.push(wire::SubmitRequest { keep: keeps(at), ..request });
-        }
-        if jobs.iter().any(|job| job.keep) {
-            self.check_archive_level().await?;
+        for request in requests {
+            jobs.push(self.prepare(request).await?);
         }
         let request = wire::SubmitBatchRequest { jobs };
         let reply = self
@@ -64,7 +70,7 @@ impl Client {
                 rpc.submit_batch(request).await
             })
             .await?;
-        convert::batch_outcomes(submissions, reply)
+        convert::batch_outcomes(requests, reply)
     }
 
     /// Submits a failed job again as a new one. A repeat answers the same new job.

@@ -1,7 +1,7 @@
 //! What callers of this library hold. Owns no behaviour beyond reading and printing ids.
 //!
 //! These types are a promise apart from the wire: a field may come to the protocol without
-//! changing them. `convert` alone knows both.
+//! changing them. `convert` translates them.
 
 mod auth;
 mod models;

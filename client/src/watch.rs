@@ -17,6 +17,7 @@ use crate::budget::{Backoff, Class, Failure};
 use crate::client::Client;
 use crate::convert;
 use crate::error::{Error, Tried};
+use crate::job_info::JobInfo;
 use crate::pool::Endpoint;
 use crate::types::{Event, JobId, Progress, Warning};
 
@@ -41,7 +42,7 @@ pub struct Watch {
     refusals_left: u32,
     tried: Vec<Tried>,
     seen: Seen,
-    warnings: Vec<Warning>,
+    info: Option<JobInfo>,
     over: bool,
 }
 
@@ -65,7 +66,7 @@ impl Client {
             refusals_left: others,
             tried: Vec::new(),
             seen: Seen::default(),
-            warnings: Vec::new(),
+            info: None,
             over: false,
         }
     }
@@ -107,7 +108,13 @@ impl Watch {
     /// Returns the job's warnings as of the last event; all of them once that is terminal.
     #[must_use]
     pub fn warnings(&self) -> &[Warning] {
-        &self.warnings
+        self.job().map_or(&[], JobInfo::warnings)
+    }
+
+    /// Returns the job as of the last event; `None` before the first.
+    #[must_use]
+    pub const fn job(&self) -> Option<&JobInfo> {
+        self.info.as_ref()
     }
 
     /// The same as a stream.
@@ -127,13 +134,13 @@ impl Watch {
         let until = self.deadline.map_or(self.silent_at, |end| end.min(self.silent_at));
         match timeout_at(until, stream.message()).await {
             Ok(Ok(Some(message))) => {
-                let warnings = message.job.as_ref().map(convert::warnings).unwrap_or_default();
+                let job = message.job.clone();
                 let event = convert::event(message)?;
                 self.client.pool().answered(&self.endpoint.address, Instant::now());
                 self.refusals_left = REFUSALS_MAX;
                 let told = self.seen.admit(event);
                 if told.is_some() {
-                    self.warnings = warnings;
+                    self.info = job.map(JobInfo::new).transpose()?;
                     // Only news end the back-off: a peer may repeat itself and hang up for ever.
                     self.failures = 0;
                     self.tried.clear();

@@ -5,9 +5,10 @@ use tonic::Code;
 
 use super::{accepted, malformed, some};
 use crate::error::Error;
+use crate::request::JobRequest;
 use crate::types::{
     BatchOutcome, BatchRefusal, FailedAttempt, JobId, PriorityStats, Purged, QueueStats,
-    RefusalKind, Submission, TenantStats,
+    RefusalKind, TenantStats,
 };
 
 pub(crate) fn failed_attempt(attempt: wire::FailedAttempt) -> FailedAttempt {
@@ -17,7 +18,7 @@ pub(crate) fn failed_attempt(attempt: wire::FailedAttempt) -> FailedAttempt {
 
 /// One outcome for each submission, in their order.
 pub(crate) fn batch_outcomes(
-    submissions: &[Submission],
+    submissions: &[JobRequest],
     reply: wire::SubmitBatchReply,
 ) -> Result<Vec<BatchOutcome>, Error> {
     let (expected, got) = (submissions.len(), reply.outcomes.len());
@@ -25,7 +26,7 @@ pub(crate) fn batch_outcomes(
         return Err(malformed(format!("expected {expected} outcomes, got {got}")));
     }
     let pairs = submissions.iter().zip(reply.outcomes);
-    pairs.map(|(submission, outcome)| batch_outcome(submission.job, outcome)).collect()
+    pairs.map(|(submission, outcome)| batch_outcome(submission.get_job_id(), outcome)).collect()
 }
 
 fn batch_outcome(job: JobId, outcome: wire::BatchOutcome) -> Result<BatchOutcome, Error> {

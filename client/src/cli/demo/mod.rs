@@ -22,9 +22,7 @@ use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use atelier_client::{
-    Client, Event, NodeId, Options, Phase, Stage, Submission, Survey, TextToImage,
-};
+use atelier_client::{Client, Event, JobRequest, NodeId, Options, Phase, Stage, Survey};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -179,26 +177,26 @@ async fn draw(
         unfinished.set("the image was not generated");
         let start = started.elapsed();
 
-        let (submission, flags) = submission(args);
+        let (request, flags) = request(args);
         let mut timeline = Timeline::new(Instant::now());
-        let generated = client.generate(&submission, |event| {
+        let generated = client.run(&request, |_, event| {
             timeline.observe(event, Instant::now());
             engines.changed.set(Instant::now());
             is_running.set(event.job.phase == Phase::Leased);
             progress.fill(steps_done(event));
             progress.tell(event);
         });
-        let drawn = tokio::select! {
-            drawn = generated => drawn.map_err(anyhow::Error::from)?,
+        let (job, images) = tokio::select! {
+            result = generated => result.map_err(anyhow::Error::from)?,
             never = restart_dead(layout, peers, &context.line) => match never {},
         };
         let timeline = timeline.finish(Instant::now());
-        if drawn.images.is_empty() {
-            let what = format!("job {} has no images", drawn.job.job);
+        if images.is_empty() {
+            let what = format!("job {} has no images", job.id());
             return Err(Failure::new(Exit::Failed, what));
         }
-        let files = files::write(&layout.picture(&args.prompt, args.seed), &drawn.images)?;
-        Ok(Report { files, job: drawn.job, leader, start, timeline, flags })
+        let files = files::write(&layout.picture(&args.prompt, args.seed), &images)?;
+        Ok(Report { files, job: job.summary().clone(), leader, start, timeline, flags })
     };
     let has_lease = async || {
         let status = client.status().await;
@@ -216,14 +214,13 @@ async fn draw(
 }
 
 /// The demo's job, and the flags that give `atelier generate` the same size and steps.
-fn submission(args: &DemoArgs) -> (Submission, String) {
+fn request(args: &DemoArgs) -> (JobRequest, String) {
     let ((width, height), steps) = (args.size.unwrap_or_default(), args.steps.unwrap_or(0));
     let named = [("width", width), ("height", height), ("steps", steps)].into_iter();
     let flags =
         named.filter(|(_, value)| *value > 0).map(|(name, value)| format!(" --{name} {value}"));
-    let asked =
-        TextToImage { seed: args.seed, width, height, steps, ..TextToImage::new(&args.prompt) };
-    (Submission::new(asked), flags.collect())
+    let request = JobRequest::new(&args.prompt).seed(args.seed).width(width).height(height);
+    (request.steps(steps), flags.collect())
 }
 
 /// The finished and total steps of a job that is denoising.

@@ -6,7 +6,7 @@ use atelier_client::{Client, Error, Job, JobId, Phase};
 use futures_util::stream::{self, StreamExt};
 
 use super::list::table;
-use super::show::show;
+use super::show;
 use crate::cli::connection::context::{Context, PATIENCE_CHANGE};
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::job::JobView;
@@ -23,7 +23,12 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     let client = context.client(PATIENCE_CHANGE)?;
     if let [id] = ids[..] {
-        return show(context, &cancelled(&client, id, dry_run).await?, &[]);
+        let job = cancelled(&client, id, dry_run).await?;
+        if !context.output.is_json() {
+            return show::table(context, &job, None);
+        }
+        context.output.document(&Document::from(Body::Job { job: JobView::from(&job) }))?;
+        return Ok(Exit::Ok);
     }
     let ids: BTreeSet<JobId> = ids.into_iter().collect();
     let cancel = |id: JobId| cancelled(&client, id, dry_run);

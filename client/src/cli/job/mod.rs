@@ -3,6 +3,7 @@
 pub(crate) mod args;
 mod cancel;
 pub(crate) mod generate;
+mod inputs;
 mod keep;
 mod list;
 mod options;
@@ -30,20 +31,14 @@ pub(crate) async fn run(context: &Context, command: JobCommand) -> Result<Exit, 
         JobCommand::List(args) => list::run(context, args).await,
         JobCommand::Show { id, stale } => {
             let reader = Reader::new(context, stale).await?;
-            let details = reader.client.job_details(id).await?;
+            let job = reader.client.job_info(id).await?;
             if context.output.is_json() {
-                reader.document(context, Body::Job { job: JobView::from(&details) })?;
+                reader.document(context, Body::Job { job: JobView::from(&job) })?;
             } else {
-                show::table(
-                    context,
-                    &details.job,
-                    &details.warnings,
-                    details.archive,
-                    details.path.as_deref(),
-                )?;
+                show::table(context, job.summary(), Some(&job))?;
                 reader.told();
             }
-            show::warn_if_lost(&reader.client, &details.job).await;
+            show::warn_if_lost(&reader.client, job.summary()).await;
             Ok(Exit::Ok)
         }
         JobCommand::Watch { id } => watch::watch(context, id).await,

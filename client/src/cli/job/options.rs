@@ -3,13 +3,15 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use atelier_client::{Client, JobId, Lora};
+use atelier_client::{JobId, JobRequest, Lora};
 use clap::builder::NonEmptyStringValueParser;
 
 use crate::cli::parse::{duration, whole};
 
 /// Images of one job; the cluster refuses more.
 const IMAGES_MAX: u64 = 16;
+/// The length of a W3C `traceparent`; any other value of its variable is not one.
+const TRACEPARENT_BYTES: usize = 55;
 
 /// What a job may be asked to be, besides its prompt.
 #[derive(Clone, Debug, clap::Args)]
@@ -118,11 +120,35 @@ pub(crate) struct JobOptions {
 }
 
 impl JobOptions {
-    /// Applies `--model-version` and `--keep` to every job that a client submits.
-    pub(crate) fn pin(&self, client: &Client) -> Client {
-        client
-            .with_model_version(self.model_version.as_deref().unwrap_or_default())
-            .with_keep(self.keep)
+    /// Returns the request, without the input image, which has to be uploaded first.
+    pub(crate) fn request(&self, prompt: &str) -> JobRequest {
+        let traceparent = std::env::var("TRACEPARENT").ok();
+        let traceparent = traceparent.filter(|text| text.len() == TRACEPARENT_BYTES);
+        let mut request = JobRequest::new(prompt)
+            .width(self.width)
+            .height(self.height)
+            .steps(self.steps)
+            .seed(self.seed)
+            .images(self.images)
+            .tenant(&self.tenant)
+            .idempotency_key(&self.idempotency_key)
+            .priority(self.priority)
+            .deadline_s(self.deadline)
+            .max_runtime_s(self.max_runtime)
+            .model_version(self.model_version.as_deref().unwrap_or_default())
+            .keep(self.keep)
+            .trace(traceparent.unwrap_or_default(), "");
+        request = self.job_id.into_iter().fold(request, JobRequest::job_id);
+        request = self.strength.into_iter().fold(request, JobRequest::strength);
+        request = self.guidance.into_iter().fold(request, JobRequest::guidance);
+        if self.is_guided() {
+            request = request.negative_prompt(&self.negative_prompt);
+        }
+        self.loras.iter().fold(request, |request, lora| request.lora(&lora.name, lora.weight))
+    }
+
+    pub(crate) fn is_guided(&self) -> bool {
+        self.guidance.is_some_and(|scale| scale != 0.0)
     }
 }
 
@@ -145,7 +171,38 @@ fn whole_seconds(text: &str) -> Result<u32, String> {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser;
+
     use super::*;
+
+    #[derive(Parser)]
+    struct Flags {
+        #[command(flatten)]
+        options: JobOptions,
+    }
+
+    fn request(flags: &[&str]) -> JobRequest {
+        Flags::parse_from([&["job"], flags].concat()).options.request("a cat")
+    }
+
+    #[test]
+    fn guidance_0_is_sent_and_absent_guidance_is_left_to_the_model() {
+        let [absent, off] = [request(&[]), request(&["--guidance", "0"])];
+        let plain = JobRequest::new("a cat");
+        assert_eq!(absent.job_id(plain.get_job_id()).trace("", ""), plain);
+        assert_eq!(off.job_id(plain.get_job_id()).trace("", ""), plain.guidance(0.0));
+    }
+
+    #[test]
+    fn a_command_that_is_repeated_asks_for_the_same_job() {
+        let id = "01K9ZJ4Q4Y8V0N5T2M7R3X6B1C";
+        assert_eq!(request(&["--job-id", id]), request(&["--job-id", id]));
+        let seed = |flags: &[&str]| request(flags).get_seed();
+        assert_eq!(seed(&["--idempotency-key", "k"]), seed(&["--idempotency-key", "k"]));
+        assert_ne!(seed(&["--idempotency-key", "k"]), seed(&["--idempotency-key", "l"]));
+        assert_ne!(seed(&[]), seed(&[]));
+        assert_eq!(seed(&["--seed", "7", "--job-id", id]), 7);
+    }
 
     #[test]
     fn deadlines_are_whole_seconds() {

@@ -2,14 +2,12 @@
 
 use std::time::Duration;
 
-use atelier_client::{ArchiveState, Artifact, Client, Job, Warning};
+use atelier_client::{ArchiveState, Artifact, Client, Job, JobInfo};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use crate::cli::connection::context::Context;
 use crate::cli::failure::{Exit, Failure};
-use crate::cli::output::json::job::JobView;
-use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{dash, note};
 
 /// How long the cluster may take to confirm that an image is lost.
@@ -34,23 +32,9 @@ pub(super) async fn warn_if_lost(client: &Client, job: &Job) {
     }
 }
 
-pub(super) fn show(context: &Context, job: &Job, warnings: &[Warning]) -> Result<Exit, Failure> {
-    if context.output.is_json() {
-        let job = JobView::with_warnings(job, warnings);
-        context.output.document(&Document::from(Body::Job { job }))?;
-        return Ok(Exit::Ok);
-    }
-    table(context, job, warnings, ArchiveState::NotKept, None)
-}
-
-/// Prints a job as text. The archive state is shown only for a kept job.
-pub(super) fn table(
-    context: &Context,
-    job: &Job,
-    warnings: &[Warning],
-    archive: ArchiveState,
-    path: Option<&str>,
-) -> Result<Exit, Failure> {
+/// Prints a job as text, with what only `info` has. The archive state is shown only for a kept job.
+pub(super) fn table(context: &Context, job: &Job, info: Option<&JobInfo>) -> Result<Exit, Failure> {
+    let archive = info.map_or(ArchiveState::NotKept, JobInfo::archive);
     let mut rows = vec![
         ("job", job.job.to_string()),
         ("phase", job.phase.to_string()),
@@ -66,7 +50,7 @@ pub(super) fn table(
     ];
     let moment = |ms: u64| context.output.moment(ms);
     rows.extend((!job.model.is_empty()).then(|| ("model", job.model.clone())));
-    rows.extend(path.map(|path| ("path", path.to_owned())));
+    rows.extend(info.and_then(JobInfo::path).map(|path| ("path", path.to_owned())));
     rows.extend((archive != ArchiveState::NotKept).then(|| ("archive", archive.to_string())));
     rows.extend(job.retry_at_ms.map(|ms| ("retry at", moment(ms))));
     rows.extend(job.deadline_ms.map(|ms| ("deadline", moment(ms))));
@@ -88,7 +72,8 @@ pub(super) fn table(
         let loras = parameters.loras.iter();
         rows.extend(loras.map(|lora| ("lora", format!("{}:{}", lora.name, lora.weight))));
     }
-    rows.extend(warnings.iter().map(|warning| ("warning", warning.to_string())));
+    let warnings = info.into_iter().flat_map(JobInfo::warnings);
+    rows.extend(warnings.map(|warning| ("warning", warning.to_string())));
     for artifact in &job.artifacts {
         let text =
             format!("{} ({}, {} bytes)", artifact.digest, artifact.media_type, artifact.bytes);

@@ -3,24 +3,24 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use atelier_client::{Client, Error, Event, GenerateError, Job, JobId, Phase, Tried, Warning};
+use atelier_client::{Client, Error, Event, GenerateError, JobId, JobInfo, Phase, Tried};
 use tokio::time::{Instant, sleep_until};
 
 use crate::cli::connection::context::{Context, PATIENCE_DRAW};
 
-/// Like [`Client::finish_with_warnings`]. Without `--timeout`, it gives up only on a job that has
+/// Like [`Client::follow`]. Without `--timeout`, it gives up only on a job that has
 /// not changed for [`PATIENCE_DRAW`] and is not running. The worker's watchdog ends a running
 /// job that hangs.
 pub(crate) async fn finish(
     context: &Context,
     client: &Client,
     job: JobId,
-    mut on_event: impl FnMut(&Event),
-) -> Result<(Job, Vec<Warning>), GenerateError> {
+    mut on_event: impl FnMut(&JobInfo, &Event),
+) -> Result<JobInfo, GenerateError> {
     let changed = Cell::new(Instant::now());
-    let finished = client.finish_with_warnings(job, |event| {
+    let finished = client.follow(job, |job, event| {
         changed.set(Instant::now());
-        on_event(event);
+        on_event(job, event);
     });
     let is_running = async || client.job(job).await.is_ok_and(|job| job.phase == Phase::Leased);
     tokio::select! {

@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use atelier_client::{Accepted, Generated, JobId, Phase};
+use atelier_client::{JobId, Phase};
 
 use super::generate::deliver;
 use super::pause_notice::{Waiting, told_while};
-use super::show::show;
+use super::show;
 use super::stall;
 use crate::cli::connection::context::{Context, PATIENCE_ASK};
 use crate::cli::failure::{Exit, Failure};
@@ -19,30 +19,29 @@ pub(super) async fn watch(context: &Context, id: JobId) -> Result<Exit, Failure>
     let (progress, waiting) = (Progress::new(&context.line), Waiting::default());
     let follow = async {
         let mut watch = client.watch(id);
-        let mut last = None;
         while let Some(event) = watch.next().await {
             let event = event?;
             waiting.observe(&event);
-            if context.output.is_json() {
-                context.output.document_line(&Document::event(&event))?;
+            if let Some(job) = watch.job().filter(|_| context.output.is_json()) {
+                context.output.document_line(&Document::event(job, &event))?;
             } else {
                 progress.tell(&event);
             }
-            last = Some((event.job, watch.warnings().to_vec()));
         }
-        Ok::<_, Failure>(last)
+        Ok::<_, Failure>(watch.job().cloned())
     };
     let say = |words: &str| progress.remark(words);
     let last = told_while(context, &client, &waiting, say, follow).await?;
     drop(progress);
-    let Some((job, warnings)) = last else { return Ok(Exit::Failed) };
+    let Some(job) = last else { return Ok(Exit::Failed) };
     if !context.output.is_json() {
-        show(context, &job, &warnings)?;
+        show::table(context, job.summary(), Some(&job))?;
     }
+    let job = job.summary();
     match job.phase {
         Phase::Succeeded => Ok(Exit::Ok),
         phase => Err(Failure::new(Exit::Failed, format!("job {id} {}", ended(phase)))
-            .why((!job.error.is_empty()).then_some(job.error))),
+            .why((!job.error.is_empty()).then(|| job.error.clone()))),
     }
 }
 
@@ -64,19 +63,18 @@ pub(super) async fn fetch(
     }
     let client = context.patient_client()?;
     // Asked first, so that an unknown id fails at once rather than being waited for.
-    let (known, warnings) = client.job_with_warnings(id).await?;
-    let (job, warnings) = if known.phase == Phase::Succeeded {
-        (known, warnings)
+    let known = client.job_info(id).await?;
+    let job = if known.phase() == Phase::Succeeded {
+        known
     } else {
         let (progress, waiting) = (Progress::new(&context.line), Waiting::default());
-        let finish = stall::finish(context, &client, id, |event| {
+        let finish = stall::finish(context, &client, id, |_, event| {
             waiting.observe(event);
             progress.tell(event);
         });
         let say = |words: &str| progress.remark(words);
         told_while(context, &client, &waiting, say, finish).await?
     };
-    let images = client.fetch(&job).await?;
-    let accepted = Accepted { job: id, duplicate: true, log_index: job.log_index };
-    deliver(context, to, &Generated { accepted, job, images }, &warnings, None)
+    let images = client.fetch(job.summary()).await?;
+    deliver(context, to, &job, &images, true, None)
 }

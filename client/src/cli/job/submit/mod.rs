@@ -9,7 +9,6 @@
 mod download;
 pub(super) mod file;
 mod index;
-mod inputs;
 mod send;
 mod tally;
 
@@ -17,24 +16,25 @@ use atelier_client::{BATCH_JOBS_MAX, Client};
 use tokio::sync::mpsc;
 
 use super::args::SubmitArgs;
-use super::generate::{source, submission, submit};
+use super::generate::submit;
+use super::inputs::InputImages;
 use crate::cli::connection::context::{Context, PATIENCE_CHANGE};
 use crate::cli::failure::{Exit, Failure};
 use download::Downloads;
-use file::Rows;
-use inputs::InputImages;
+use file::{Row, Rows};
+use send::Numbered;
 use tally::{Answered, Tally};
 
 /// Submitted jobs that wait for their download. At the limit, submission pauses.
 const DOWNLOADS_WAITING_MAX: usize = 2 * BATCH_JOBS_MAX;
 
 pub(crate) async fn run(context: &Context, args: SubmitArgs) -> Result<Exit, Failure> {
-    let client = args.wanted.pin(&context.client(PATIENCE_CHANGE)?);
+    let client = context.client(PATIENCE_CHANGE)?;
     let Some(path) = &args.file else {
-        let mut wanted = submission(&args.prompt.unwrap_or_default(), &args.wanted);
-        wanted.parameters.source = source(&client, &args.wanted).await?;
-        context.say_on_interrupt(format!("submit it again with --job-id {}", wanted.job));
-        return submit(context, &client, &wanted).await;
+        let request = args.wanted.request(&args.prompt.unwrap_or_default());
+        let request = InputImages::default().attach(&client, request, &args.wanted).await?;
+        context.say_on_interrupt(format!("submit it again with --job-id {}", request.get_job_id()));
+        return submit(context, &client, &request).await;
     };
     let (layout, rows) = file::read(path, &args).await?;
     let Some(directory) = &args.to else {
@@ -66,11 +66,9 @@ async fn submit_rows(
         if rows.recv_many(&mut read, BATCH_JOBS_MAX).await == 0 {
             return tally.finish(context);
         }
-        let kept = read.iter().flatten().filter(|row| row.options.keep);
-        let kept = kept.map(|row| row.number).collect();
-        let (batch, unreadable) = InputImages::default().attach_all(client, read).await;
+        let (batch, unreadable) = requests(client, read).await;
         context.say_on_interrupt(tally.resume_hint());
-        let sent = send::send(context, client, &batch, &kept, &mut tally).await;
+        let sent = send::send(context, client, &batch, &mut tally).await;
         context.say_on_interrupt(tally.resume_hint());
         for answered in tally.take_answered() {
             if let Some(downloads) = &downloads
@@ -85,4 +83,23 @@ async fn submit_rows(
             return Err(tally.so_far(Failure { exit, ..failure }));
         }
     }
+}
+
+/// Turns rows into requests, up to the first failure.
+async fn requests(
+    client: &Client,
+    rows: Vec<Result<Row, Failure>>,
+) -> (Vec<Numbered>, Option<Failure>) {
+    let (mut inputs, mut batch) = (InputImages::default(), Vec::new());
+    for row in rows {
+        let row = match row {
+            Ok(row) => row,
+            Err(failure) => return (batch, Some(failure)),
+        };
+        match inputs.attach(client, row.options.request(&row.prompt), &row.options).await {
+            Ok(request) => batch.push((row.number, request)),
+            Err(failure) => return (batch, Some(failure.of_line(row.number))),
+        }
+    }
+    (batch, None)
 }

@@ -1,9 +1,9 @@
 //! Submits one batch, and reports its outcomes in the order of the file.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use atelier_client::{BatchOutcome, BatchRefusal, Client, Error, RefusalKind, Submission};
+use atelier_client::{BatchOutcome, BatchRefusal, Client, Error, JobRequest, RefusalKind};
 use tokio::time::{Instant, sleep};
 
 use super::tally::Tally;
@@ -14,34 +14,33 @@ use crate::cli::failure::{Exit, Failure};
 const FULL_PAUSE: Duration = Duration::from_secs(1);
 
 /// A row's number and its job.
-pub(super) type Numbered = (u64, Submission);
+pub(super) type Numbered = (u64, JobRequest);
 
 /// Submits a batch. Rows that find the queue full are retried until none is accepted within the
-/// timeout. `kept` has the numbers of the rows to keep.
+/// timeout.
 pub(super) async fn send(
     context: &Context,
     client: &Client,
     batch: &[Numbered],
-    kept: &BTreeSet<u64>,
     tally: &mut Tally,
 ) -> Result<(), Failure> {
     let patience = context.connection.timeout.unwrap_or(PATIENCE_CHANGE);
     let (mut unreported, mut moved) = (Outcomes::new(), Instant::now());
     let (empty, mut waiting): (Vec<&Numbered>, Vec<_>) =
-        batch.iter().partition(|(_, wanted)| wanted.parameters.prompt.trim().is_empty());
+        batch.iter().partition(|(_, wanted)| wanted.get_prompt().trim().is_empty());
     for (number, wanted) in empty {
         let format = tally.layout.format;
         let message = format!("expected a prompt, but the field is empty (read as {format})");
-        let refusal = BatchRefusal { job: wanted.job, kind: RefusalKind::Invalid, message };
+        let refusal =
+            BatchRefusal { job: wanted.get_job_id(), kind: RefusalKind::Invalid, message };
         unreported.insert(*number, (wanted, BatchOutcome::Refused(refusal)));
     }
     if waiting.is_empty() {
         return report(context, unreported, tally);
     }
     let failure = loop {
-        let wanted: Vec<Submission> = waiting.iter().map(|(_, wanted)| wanted.clone()).collect();
-        let keeps = |at: usize| kept.contains(&waiting[at].0);
-        let outcomes = match client.submit_batch_keeping(&wanted, keeps).await {
+        let wanted: Vec<JobRequest> = waiting.iter().map(|(_, wanted)| wanted.clone()).collect();
+        let outcomes = match client.submit_requests(&wanted).await {
             Ok(outcomes) => outcomes,
             Err(error) => {
                 doubt(&mut unreported, &error);
@@ -87,7 +86,7 @@ pub(super) async fn send(
 }
 
 /// Outcomes by row number.
-type Outcomes<'a> = BTreeMap<u64, (&'a Submission, BatchOutcome)>;
+type Outcomes<'a> = BTreeMap<u64, (&'a JobRequest, BatchOutcome)>;
 
 /// Rows that found the queue full may have been accepted by a retry that got no response.
 fn doubt(lines: &mut Outcomes, error: &Error) {
@@ -118,13 +117,13 @@ mod tests {
     #[test]
     fn a_line_without_room_is_in_doubt_once_a_repeat_had_no_answer() {
         use RefusalKind::{Full, Invalid, Unknown};
-        let wanted = Submission::new(atelier_client::TextToImage::new("a cat"));
+        let wanted = JobRequest::new("a cat");
         let refused = Error::Invalid { message: String::new() };
         let unknown = Error::UnknownChange { change: "submit the batch", tried: Vec::new() };
         for (kind, error, told) in
             [(Full, &unknown, Unknown), (Full, &refused, Full), (Invalid, &unknown, Invalid)]
         {
-            let refusal = BatchRefusal { job: wanted.job, kind, message: String::new() };
+            let refusal = BatchRefusal { job: wanted.get_job_id(), kind, message: String::new() };
             let mut lines = Outcomes::from([(1, (&wanted, BatchOutcome::Refused(refusal)))]);
             doubt(&mut lines, error);
             assert!(

@@ -1,6 +1,6 @@
 //! Prints and counts the outcomes of a batch, and derives the summary and the exit code.
 
-use atelier_client::{Accepted, BatchOutcome, BatchRefusal, RefusalKind, Submission};
+use atelier_client::{Accepted, BatchOutcome, BatchRefusal, JobRequest, RefusalKind};
 
 use super::file::Layout;
 use crate::cli::connection::context::Context;
@@ -43,11 +43,11 @@ impl Tally {
         &mut self,
         context: &Context,
         number: u64,
-        wanted: &Submission,
+        wanted: &JobRequest,
         outcome: BatchOutcome,
     ) -> Result<(), Failure> {
         (self.line, self.jobs) = (number, self.jobs + 1);
-        let (prompt, seed) = (wanted.parameters.prompt.clone(), wanted.parameters.seed);
+        let (prompt, seed) = (wanted.get_prompt().to_owned(), wanted.get_seed());
         self.answered.push(Answered { number, prompt, seed, outcome: outcome.clone() });
         match outcome {
             BatchOutcome::Accepted(accepted) => self.report_accepted(context, accepted, seed),

@@ -1,7 +1,8 @@
 //! JSON output for jobs.
 
 use atelier_client::{
-    ArchiveState, Artifact, FailedAttempt, Job, JobDetails, Lora, Progress, TextToImage, Warning,
+    ArchiveState, Artifact, FailedAttempt, Job, JobDetails, JobInfo, Lora, Progress, TextToImage,
+    Warning,
 };
 use serde::Serialize;
 
@@ -112,17 +113,18 @@ pub(crate) struct ProgressView {
     image: u32,
 }
 
-impl JobView {
-    pub(crate) fn with_warnings(job: &Job, warnings: &[Warning]) -> Self {
-        let view = |Warning { code, field, message, .. }| WarningView { code, field, message };
-        Self { warnings: warnings.iter().cloned().map(view).collect(), ..job.into() }
+impl From<&JobInfo> for JobView {
+    fn from(job: &JobInfo) -> Self {
+        Self::from(&JobDetails::from(job.clone()))
     }
 }
 
 impl From<&JobDetails> for JobView {
     fn from(JobDetails { job, warnings, archive, path, .. }: &JobDetails) -> Self {
+        let view = |Warning { code, field, message, .. }| WarningView { code, field, message };
+        let warnings = warnings.iter().cloned().map(view).collect();
         let archive = (*archive != ArchiveState::NotKept).then(|| archive.to_string());
-        Self { archive, path: path.clone(), ..Self::with_warnings(job, warnings) }
+        Self { warnings, archive, path: path.clone(), ..job.into() }
     }
 }
 

@@ -16,7 +16,7 @@ pub(crate) mod top;
 
 use std::collections::BTreeMap;
 
-use atelier_client::Event;
+use atelier_client::{Event, JobInfo};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -221,9 +221,9 @@ impl Document {
         Self { version: VERSION, body, stale }
     }
 
-    pub(crate) fn event(event: &Event) -> Self {
+    pub(crate) fn event(job: &JobInfo, event: &Event) -> Self {
         let progress = event.progress.as_ref().map(ProgressView::from);
-        let job = JobView::from(&event.job);
+        let job = JobView::from(job);
         Body::Event { job, log_index: event.log_index, progress }.into()
     }
 

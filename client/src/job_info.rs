@@ -1,0 +1,97 @@
+//! The job type that can grow. It wraps the wire message, so a new property needs only a method.
+
+use atelier_proto::client::v1 as wire;
+
+use crate::archive::{ArchiveState, JobDetails};
+use crate::budget::Kind;
+use crate::client::Client;
+use crate::convert;
+use crate::error::Error;
+use crate::types::{Job, JobId, Phase, Warning};
+
+/// Everything that the cluster reports about a job.
+///
+/// Its parameters may differ from those that were sent: the node interprets the prompt's syntax and
+/// supplies defaults.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct JobInfo {
+    wire: wire::Job,
+    summary: Job,
+    warnings: Vec<Warning>,
+}
+
+impl JobInfo {
+    pub(crate) fn new(wire: wire::Job) -> Result<Self, Error> {
+        let warning = |wire::Warning { code, field, message }| Warning { code, field, message };
+        let warnings = wire.warnings.iter().cloned().map(warning).collect();
+        Ok(Self { summary: convert::job(wire.clone())?, warnings, wire })
+    }
+
+    /// Returns its id.
+    pub const fn id(&self) -> JobId {
+        self.summary.job
+    }
+
+    /// Returns its phase.
+    pub const fn phase(&self) -> Phase {
+        self.summary.phase
+    }
+
+    /// Returns the properties that [`Job`] has, such as its parameters, attempts and artifacts.
+    pub const fn summary(&self) -> &Job {
+        &self.summary
+    }
+
+    /// Returns the seed of its first image; `None` for a request to a served model.
+    pub fn seed(&self) -> Option<u64> {
+        self.parameters().map(|parameters| parameters.seed)
+    }
+
+    /// Returns its warnings. The engine's are added when the job succeeds.
+    pub fn warnings(&self) -> &[Warning] {
+        &self.warnings
+    }
+
+    /// Returns whether its results are kept.
+    pub fn archive(&self) -> ArchiveState {
+        match self.wire.archive() {
+            wire::ArchiveState::Unspecified => ArchiveState::NotKept,
+            wire::ArchiveState::Pending => ArchiveState::Pending,
+            wire::ArchiveState::Archived => ArchiveState::Archived,
+        }
+    }
+
+    /// Returns the endpoint of a request to a served model; `None` for an image job.
+    pub fn path(&self) -> Option<&str> {
+        Some(self.wire.path.as_str()).filter(|path| !path.is_empty())
+    }
+
+    fn parameters(&self) -> Option<&wire::TextToImage> {
+        self.wire.parameters.as_ref().map(|wire::job::Parameters::TextToImage(image)| image)
+    }
+}
+
+impl From<JobInfo> for JobDetails {
+    fn from(info: JobInfo) -> Self {
+        let (archive, path) = (info.archive(), info.path().map(str::to_owned));
+        Self { job: info.summary, warnings: info.warnings, archive, path }
+    }
+}
+
+impl Client {
+    /// Reads one job.
+    ///
+    /// # Errors
+    /// As [`Client::job`].
+    ///
+    /// # Cancel safety
+    /// Changes nothing.
+    pub async fn job_info(&self, job: JobId) -> Result<JobInfo, Error> {
+        let request = wire::GetJobRequest { job_id: job.to_string() };
+        let reply = self
+            .call(Kind::Read, request, |mut rpc, request| async move { rpc.get_job(request).await })
+            .await?;
+        JobInfo::new(reply)
+    }
+}

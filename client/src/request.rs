@@ -1,0 +1,234 @@
+//! The request builder. It wraps the wire message, so a new parameter needs only a setter.
+
+use atelier_proto::client::v1 as wire;
+
+use crate::types::{Artifact, JobId, Lora, Submission};
+
+/// One job to submit. The same value may be submitted any number of times: it stays one job.
+///
+/// The node checks the values, and supplies those that are not set.
+///
+/// ```
+/// let request = atelier_client::JobRequest::new("a cat").width(512).lora("ink", 0.8).seed(7);
+/// ```
+#[derive(Clone, Debug, PartialEq)]
+#[must_use]
+#[non_exhaustive]
+pub struct JobRequest {
+    id: JobId,
+    seed: Option<u64>,
+    image: wire::TextToImage,
+    /// The rest of the message; its id and parameters are set when it is sent.
+    job: wire::SubmitRequest,
+}
+
+impl JobRequest {
+    /// Starts a request for one image, with a new job id and a random seed.
+    pub fn new(prompt: impl Into<String>) -> Self {
+        Self::with_id(JobId::generate(), prompt.into())
+    }
+
+    fn with_id(id: JobId, prompt: String) -> Self {
+        let image = wire::TextToImage { prompt, images: 1, ..Default::default() };
+        Self { id, seed: None, image, job: wire::SubmitRequest::default() }
+    }
+
+    /// Sets whether the prompts reach the model as they are, with LoRA tags and weights as words.
+    pub fn raw_prompt(mut self, is_raw: bool) -> Self {
+        self.job.raw_prompt = is_raw;
+        self
+    }
+
+    /// Sets the width in pixels, a multiple of 16; 0 selects the default.
+    pub fn width(mut self, pixels: u32) -> Self {
+        self.image.width = pixels;
+        self
+    }
+
+    /// Sets the height in pixels, a multiple of 16; 0 selects the default.
+    pub fn height(mut self, pixels: u32) -> Self {
+        self.image.height = pixels;
+        self
+    }
+
+    /// Sets the number of denoising steps; 0 selects the default.
+    pub fn steps(mut self, steps: u32) -> Self {
+        self.image.steps = steps;
+        self
+    }
+
+    /// Sets the seed; image `i` uses `seed + i`. For the default, see [`Self::get_seed`].
+    pub fn seed(mut self, seed: impl Into<Option<u64>>) -> Self {
+        self.seed = seed.into();
+        self
+    }
+
+    /// Sets the number of images.
+    pub fn images(mut self, count: u32) -> Self {
+        self.image.images = count;
+        self
+    }
+
+    /// Sets the guidance scale, for a model that is not distilled; 0 disables guidance.
+    pub fn guidance(mut self, scale: f32) -> Self {
+        self.image.guidance.get_or_insert_default().scale = scale;
+        self
+    }
+
+    /// Sets what the image should not contain. It takes effect only with [`Self::guidance`].
+    pub fn negative_prompt(mut self, text: impl Into<String>) -> Self {
+        let text = text.into();
+        // An empty text must not turn the default guidance off.
+        if !text.is_empty() || self.image.guidance.is_some() {
+            self.image.guidance.get_or_insert_default().negative_prompt = text;
+        }
+        self
+    }
+
+    /// Sets the input image, as [`Client::put_artifact`](crate::Client::put_artifact) returned it.
+    pub fn input_image(mut self, image: &Artifact) -> Self {
+        self.image.source.get_or_insert_default().image.clone_from(&image.digest);
+        self
+    }
+
+    /// Sets the inpainting mask of the input image: its light areas are regenerated.
+    pub fn mask(mut self, mask: &Artifact) -> Self {
+        self.image.source.get_or_insert_default().mask.clone_from(&mask.digest);
+        self
+    }
+
+    /// Sets how much the input image changes, 0.001 to 1.
+    pub fn strength(mut self, strength: f64) -> Self {
+        // 0 means the default on the wire, so an explicit 0 is sent as a value that nodes refuse.
+        let strength = if strength == 0.0 { 1e-6 } else { strength };
+        self.image.source.get_or_insert_default().strength = strength;
+        self
+    }
+
+    /// Adds a LoRA; a weight of 1 applies it as it was trained.
+    pub fn lora(mut self, name: impl Into<String>, weight: f64) -> Self {
+        self.image.loras.push(wire::Lora { name: name.into(), weight, files: None });
+        self
+    }
+
+    /// Replaces the job id, to retry a submission of an earlier process.
+    pub fn job_id(mut self, id: JobId) -> Self {
+        self.id = id;
+        self
+    }
+
+    /// Sets the deduplication key: a later request of the tenant with it returns the first job.
+    pub fn idempotency_key(mut self, key: impl Into<String>) -> Self {
+        self.job.idempotency_key = key.into();
+        self
+    }
+
+    /// Sets the tenant that owns the job.
+    pub fn tenant(mut self, tenant: impl Into<String>) -> Self {
+        self.job.tenant = tenant.into();
+        self
+    }
+
+    /// Sets the priority, 0 to 9; higher runs first.
+    pub fn priority(mut self, priority: impl Into<Option<u8>>) -> Self {
+        self.job.priority = priority.into().map_or(0, |priority| u32::from(priority) + 1);
+        self
+    }
+
+    /// Fails the job if it has not finished this many seconds after acceptance.
+    pub fn deadline_s(mut self, seconds: impl Into<Option<u32>>) -> Self {
+        self.job.deadline_s = seconds.into().unwrap_or(0);
+        self
+    }
+
+    /// Fails an attempt that runs longer than this many seconds.
+    pub fn max_runtime_s(mut self, seconds: impl Into<Option<u32>>) -> Self {
+        self.job.max_runtime_s = seconds.into().unwrap_or(0);
+        self
+    }
+
+    /// Runs the job only on this model version, given by name or id.
+    pub fn model_version(mut self, version: impl Into<String>) -> Self {
+        self.job.model_version = version.into();
+        self
+    }
+
+    /// Sets whether the results are archived in object storage.
+    pub fn keep(mut self, keep: bool) -> Self {
+        self.job.keep = keep;
+        self
+    }
+
+    /// Sets the W3C trace context that the job continues; `tracestate` may be empty.
+    pub fn trace(mut self, traceparent: impl Into<String>, tracestate: impl Into<String>) -> Self {
+        (self.job.traceparent, self.job.tracestate) = (traceparent.into(), tracestate.into());
+        self
+    }
+
+    /// Adds a warning to the job, about input that the caller could not apply.
+    pub fn warning(mut self, code: impl Into<String>, message: impl Into<String>) -> Self {
+        let (code, message) = (code.into(), message.into());
+        self.job.warnings.push(wire::Warning { code, field: String::new(), message });
+        self
+    }
+
+    /// Returns the job id.
+    pub const fn get_job_id(&self) -> JobId {
+        self.id
+    }
+
+    /// Returns the prompt as it is sent.
+    pub fn get_prompt(&self) -> &str {
+        &self.image.prompt
+    }
+
+    /// Returns the seed that is sent.
+    ///
+    /// Unless one is set, it is a 32-bit hash of the idempotency key, or else of the random job id.
+    /// A retry thus has the same seed even in another process, and is not refused as a conflict.
+    pub fn get_seed(&self) -> u64 {
+        self.seed.unwrap_or_else(|| {
+            let name = match self.job.idempotency_key.as_str() {
+                "" => self.id.to_string(),
+                key => format!("{} {key}", self.job.tenant),
+            };
+            let hash = blake3::hash(name.as_bytes());
+            let head = hash.as_bytes().first_chunk().expect("a hash has 32 bytes");
+            u64::from(u32::from_be_bytes(*head))
+        })
+    }
+
+    pub(crate) fn to_wire(&self) -> wire::SubmitRequest {
+        let image = wire::TextToImage { seed: self.get_seed(), ..self.image.clone() };
+        let parameters = Some(wire::submit_request::Parameters::TextToImage(image));
+        wire::SubmitRequest { job_id: self.id.to_string(), parameters, ..self.job.clone() }
+    }
+}
+
+impl From<&Submission> for JobRequest {
+    fn from(submission: &Submission) -> Self {
+        let image = &submission.parameters;
+        let mut request = Self::with_id(submission.job, image.prompt.clone())
+            .width(image.width)
+            .height(image.height)
+            .steps(image.steps)
+            .seed(image.seed)
+            .images(image.images)
+            .tenant(&submission.tenant)
+            .idempotency_key(&submission.idempotency_key)
+            .priority(submission.priority)
+            .trace(&submission.traceparent, "")
+            .deadline_s(submission.deadline_s)
+            .max_runtime_s(submission.max_runtime_s);
+        if let Some(guidance) = &image.guidance {
+            request = request.guidance(guidance.scale).negative_prompt(&guidance.negative_prompt);
+        }
+        if let Some(source) = image.source.clone() {
+            let (image, mask) = (source.image, source.mask.unwrap_or_default());
+            request.image.source = Some(wire::Source { image, mask, strength: 0.0 });
+            request = source.strength.into_iter().fold(request, Self::strength);
+        }
+        let add = |request: Self, Lora { name, weight }: &Lora| request.lora(name, *weight);
+        image.loras.iter().fold(request, add)
+    }
+}
