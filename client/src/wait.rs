@@ -19,11 +19,12 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Status, Streaming};
 
+use crate::archive::JobDetails;
 use crate::balancer::Wish;
 use crate::budget::{Backoff, Class, Failure};
 use crate::client::Client;
-use crate::convert;
 use crate::error::{Error, Tried};
+use crate::job_info::JobInfo;
 use crate::pool::Endpoint;
 use crate::types::{Accepted, Job, JobId};
 
@@ -65,7 +66,7 @@ impl Waits {
 #[derive(Debug)]
 struct Wait {
     accepted_at: u64,
-    answers: Vec<oneshot::Sender<Result<Job, Error>>>,
+    answers: Vec<oneshot::Sender<Result<JobInfo, Error>>>,
 }
 
 impl Client {
@@ -83,6 +84,11 @@ impl Client {
     /// # Cancel safety
     /// Changes nothing.
     pub async fn wait(&self, accepted: &Accepted) -> Result<Job, Error> {
+        Ok(JobDetails::from(self.wait_info(accepted).await?).job)
+    }
+
+    /// As [`Client::wait`], with its errors and cancel safety, and returns a [`JobInfo`].
+    pub async fn wait_info(&self, accepted: &Accepted) -> Result<JobInfo, Error> {
         let answered = self.waiter().push(self, accepted)?;
         let end = async { answered.await.unwrap_or_else(|_| Err(lost())) };
         match self.options().watch_deadline {
@@ -108,7 +114,7 @@ impl Waiter {
         &self,
         client: &Client,
         accepted: &Accepted,
-    ) -> Result<oneshot::Receiver<Result<Job, Error>>, Error> {
+    ) -> Result<oneshot::Receiver<Result<JobInfo, Error>>, Error> {
         let (answer, answered) = oneshot::channel();
         let mut waits = self.waits();
         if waits.waiting.len() >= WAITING_MAX {
@@ -140,7 +146,7 @@ impl Waiter {
     }
 
     /// Gives a job's end to whoever waits for it.
-    fn settle(&self, job: JobId, end: impl Fn() -> Result<Job, Error>) {
+    fn settle(&self, job: JobId, end: impl Fn() -> Result<JobInfo, Error>) {
         let Some(wait) = self.waits().waiting.remove(&job) else { return };
         for answer in wait.answers {
             // Whoever waited may have given up.
@@ -300,8 +306,8 @@ impl Pump {
         self.client.pool().answered(&self.endpoint.address, Instant::now());
         for job in reply.jobs {
             let malformed = |error: Error| self.failed(&Status::internal(error.to_string()));
-            let job = convert::job(job).map_err(malformed)?;
-            self.waiter.settle(job.job, || Ok(job.clone()));
+            let job = JobInfo::new(job).map_err(malformed)?;
+            self.waiter.settle(job.id(), || Ok(job.clone()));
         }
         for id in reply.unknown {
             let message = format!("no job {id}; it is past its retention");

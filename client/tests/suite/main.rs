@@ -5,6 +5,7 @@
 
 mod auth;
 mod batch;
+mod batch_files;
 mod commands;
 mod demo;
 mod library;
@@ -12,6 +13,7 @@ mod minority;
 mod operate;
 mod operations;
 mod released;
+mod requests;
 mod shared;
 mod support;
 mod terminal;

@@ -195,6 +195,7 @@ async fn draw(
             let what = format!("job {} has no images", job.id());
             return Err(Failure::new(Exit::Failed, what));
         }
+        job.warnings().iter().for_each(|warning| progress.remark(&format!("warning: {warning}")));
         let files = files::write(&layout.picture(&args.prompt, args.seed), &images)?;
         Ok(Report { files, job: job.summary().clone(), leader, start, timeline, flags })
     };

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use atelier_client::{Client, Image, Job, JobInfo, JobRequest, Preview};
+use atelier_client::{Accepted, Client, Image, Job, JobInfo, JobRequest, Preview};
 use tokio::time::Instant;
 
 use super::args::GenerateArgs;
@@ -10,6 +10,7 @@ use super::inputs::InputImages;
 use super::pause_notice::{Waiting, told_while};
 use super::stall;
 use super::timeline::Timeline;
+use super::warnings::{self, Shown};
 use crate::cli::connection::context::Context;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::files::{self, STDOUT, check_picture};
@@ -18,6 +19,7 @@ use crate::cli::output::progress::Progress;
 use crate::cli::output::text::{dash, note, seconds};
 
 pub(crate) async fn run(context: &Context, args: GenerateArgs) -> Result<Exit, Failure> {
+    args.wanted.check()?;
     let client = match &args.preview {
         None => context.patient_client()?,
         Some(_) => context.previewing_client()?,
@@ -43,7 +45,9 @@ pub(crate) async fn run(context: &Context, args: GenerateArgs) -> Result<Exit, F
     progress.say(&format!("submitting job {}", request.get_job_id()));
     let accepted = client.submit_request(&request).await?;
     context.say_on_interrupt(goes_on(&accepted.job.to_string()));
-    let finish = stall::finish(context, &client, accepted.job, |_, event| {
+    let mut shown = Shown::default();
+    let finish = stall::finish(context, &client, accepted.job, |job, event| {
+        shown.update(job, &progress);
         timeline.observe(event, Instant::now());
         waiting.observe(event);
         progress.tell(event);
@@ -108,9 +112,6 @@ pub(crate) fn deliver(
         let what = format!("job {} succeeded but has no images", job.job);
         return Err(Failure::new(Exit::Failed, what));
     }
-    for warning in info.warnings() {
-        note(&format!("warning: {warning}"));
-    }
     let not_lost = |failure: Failure| {
         failure.hint(format!(
             "the cluster still has the image: atelier job fetch {} --to FILE",
@@ -160,19 +161,27 @@ pub(crate) async fn submit(
     request: &JobRequest,
 ) -> Result<Exit, Failure> {
     let accepted = client.submit_request(request).await?;
-    let job = accepted.job.to_string();
+    let (job, Accepted { duplicate, log_index, .. }) = (accepted.job.to_string(), accepted);
+    context.say_on_interrupt(goes_on(&job));
     if context.output.is_json() {
-        let (duplicate, log_index) = (accepted.duplicate, accepted.log_index);
-        let seed = request.get_seed();
-        let body = Body::Submitted { job, duplicate, log_index, seed };
-        context.output.document(&Document::from(body))?;
-        return Ok(Exit::Ok);
+        let (job, seed) = (job.clone(), request.get_seed());
+        context.output.document(&Document::from(Body::Submitted {
+            job,
+            duplicate,
+            log_index,
+            seed,
+        }))?;
+    } else {
+        context.output.line(&job)?;
+        note(&match duplicate {
+            true => format!("already accepted earlier; see: atelier job show {job}"),
+            false => format!("accepted; fetch it with: atelier job fetch {job} --to FILE"),
+        });
     }
-    context.output.line(&job)?;
-    note(&match accepted.duplicate {
-        true => format!("already accepted earlier; see: atelier job show {job}"),
-        false => format!("accepted; fetch it with: atelier job fetch {job} --to FILE"),
-    });
+    match warnings::read(client, accepted.job).await {
+        Ok(job) => job.warnings().iter().for_each(|warning| note(&format!("warning: {warning}"))),
+        Err(why) => note(&format!("warning: {why}")),
+    }
     Ok(Exit::Ok)
 }
 

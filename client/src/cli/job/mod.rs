@@ -14,6 +14,7 @@ mod show;
 pub(crate) mod stall;
 mod submit;
 pub(crate) mod timeline;
+mod warnings;
 mod watch;
 
 use crate::cli::connection::context::Context;

@@ -6,16 +6,27 @@ use std::time::Duration;
 use atelier_client::{JobId, JobRequest, Lora};
 use clap::builder::NonEmptyStringValueParser;
 
+use crate::cli::failure::{Exit, Failure};
 use crate::cli::parse::{duration, whole};
 
 /// Images of one job; the cluster refuses more.
-const IMAGES_MAX: u64 = 16;
+pub(crate) const IMAGES_MAX: u64 = 16;
 /// The length of a W3C `traceparent`; any other value of its variable is not one.
 const TRACEPARENT_BYTES: usize = 55;
+
+/// The code of a job's warning about input that this program could not apply.
+pub(crate) const INPUT_IGNORED: &str = "input_ignored";
+pub(crate) const NEEDS_GUIDANCE: &str = "expected guidance as well, which only a model that is not \
+     distilled takes; for Turbo, remove the negative prompt";
+pub(crate) const NEGATIVE_PROMPT_DROPPED: &str =
+    "the negative prompt is ignored, because the request does not turn guidance on";
 
 /// What a job may be asked to be, besides its prompt.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct JobOptions {
+    /// Pass the prompts to the model as they are, without interpreting LoRA tags and weights
+    #[arg(long)]
+    pub(crate) raw_prompt: bool,
     /// Width in pixels, a multiple of 16 [default: the model's]
     #[arg(
         long,
@@ -67,14 +78,8 @@ pub(crate) struct JobOptions {
     /// Guidance scale, 0 to 30; 0 disables guidance [default: 5 for the base model, 0 for Turbo]
     #[arg(long, allow_negative_numbers = true)]
     pub(crate) guidance: Option<f32>,
-    /// Text that describes what the image should not contain
-    #[arg(
-        long,
-        default_value = "",
-        value_name = "TEXT",
-        hide_default_value = true,
-        requires = "guidance"
-    )]
+    /// Text that describes what the image should not contain; needs --guidance, so not for Turbo
+    #[arg(long, default_value = "", value_name = "TEXT", hide_default_value = true)]
     pub(crate) negative_prompt: String,
     /// Apply a LoRA that `atelier lora list` shows; repeatable [default weight: 1]
     #[arg(long = "lora", value_name = "NAME:WEIGHT")]
@@ -125,6 +130,7 @@ impl JobOptions {
         let traceparent = std::env::var("TRACEPARENT").ok();
         let traceparent = traceparent.filter(|text| text.len() == TRACEPARENT_BYTES);
         let mut request = JobRequest::new(prompt)
+            .raw_prompt(self.raw_prompt)
             .width(self.width)
             .height(self.height)
             .steps(self.steps)
@@ -141,14 +147,24 @@ impl JobOptions {
         request = self.job_id.into_iter().fold(request, JobRequest::job_id);
         request = self.strength.into_iter().fold(request, JobRequest::strength);
         request = self.guidance.into_iter().fold(request, JobRequest::guidance);
-        if self.is_guided() {
-            request = request.negative_prompt(&self.negative_prompt);
-        }
+        request = match self.drops_negative_prompt() {
+            true => request.warning(INPUT_IGNORED, NEGATIVE_PROMPT_DROPPED),
+            false => request.negative_prompt(&self.negative_prompt),
+        };
         self.loras.iter().fold(request, |request, lora| request.lora(&lora.name, lora.weight))
     }
 
-    pub(crate) fn is_guided(&self) -> bool {
-        self.guidance.is_some_and(|scale| scale != 0.0)
+    /// Refuses a negative prompt without `--guidance`. clap's own error would advise guidance for
+    /// every model.
+    pub(crate) fn check(&self) -> Result<(), Failure> {
+        if self.guidance.is_none() && self.drops_negative_prompt() {
+            return Err(Failure::new(Exit::Usage, format!("--negative-prompt: {NEEDS_GUIDANCE}")));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn drops_negative_prompt(&self) -> bool {
+        !self.negative_prompt.is_empty() && self.guidance.is_none_or(|scale| scale == 0.0)
     }
 }
 

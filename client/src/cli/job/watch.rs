@@ -8,6 +8,7 @@ use super::generate::deliver;
 use super::pause_notice::{Waiting, told_while};
 use super::show;
 use super::stall;
+use super::warnings::Shown;
 use crate::cli::connection::context::{Context, PATIENCE_ASK};
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::files::check_picture;
@@ -64,17 +65,21 @@ pub(super) async fn fetch(
     let client = context.patient_client()?;
     // Asked first, so that an unknown id fails at once rather than being waited for.
     let known = client.job_info(id).await?;
+    let (progress, mut shown) = (Progress::new(&context.line), Shown::default());
+    shown.update(&known, &progress);
     let job = if known.phase() == Phase::Succeeded {
         known
     } else {
-        let (progress, waiting) = (Progress::new(&context.line), Waiting::default());
-        let finish = stall::finish(context, &client, id, |_, event| {
+        let waiting = Waiting::default();
+        let finish = stall::finish(context, &client, id, |job, event| {
+            shown.update(job, &progress);
             waiting.observe(event);
             progress.tell(event);
         });
         let say = |words: &str| progress.remark(words);
         told_while(context, &client, &waiting, say, finish).await?
     };
+    drop(progress);
     let images = client.fetch(job.summary()).await?;
     deliver(context, to, &job, &images, true, None)
 }

@@ -56,7 +56,7 @@ pub(crate) fn directory(path: &Path) -> &Path {
 }
 
 /// `cat.png` for one image; `cat-0.png`, `cat-1.png` for several.
-fn numbered(output: &Path, at: usize, images: usize) -> PathBuf {
+pub(crate) fn numbered(output: &Path, at: usize, images: usize) -> PathBuf {
     if images == 1 {
         return output.to_owned();
     }
@@ -77,13 +77,19 @@ const OTHER_FORMATS: [&str; 10] =
 
 /// Refuses a place for a picture as [`check_output`] does, and a name that promises another format.
 pub(crate) fn check_picture(output: &Path) -> Result<(), Failure> {
+    check_format(output)?;
+    check_output(output)
+}
+
+/// Refuses a name that promises another format than PNG.
+pub(crate) fn check_format(output: &Path) -> Result<(), Failure> {
     let ending = output.extension().map(|ending| ending.to_string_lossy().to_lowercase());
     if let Some(ending) = ending.filter(|ending| OTHER_FORMATS.contains(&ending.as_str())) {
         let what = format!("cannot write {} as .{ending}: images are PNG", output.display());
         let png = output.with_extension("png");
         return Err(Failure::new(Exit::Usage, what).hint(format!("use {}", png.display())));
     }
-    check_output(output)
+    Ok(())
 }
 
 /// Refuses a place for pictures that cannot be one, before anything is drawn for it.

@@ -16,8 +16,14 @@ impl Service {
     pub(super) fn accept(&self, request: wire::SubmitRequest) -> wire::SubmitReply {
         let mut world = lock(&self.world);
         let duplicate = world.jobs.contains_key(&request.job_id);
-        let wire::submit_request::Parameters::TextToImage(text) =
+        let wire::submit_request::Parameters::TextToImage(mut text) =
             request.parameters.expect("a client sends parameters");
+        let mut warnings = request.warnings;
+        if !request.raw_prompt && text.prompt.contains("(cat:1.3)") {
+            text.prompt = text.prompt.replace("(cat:1.3)", "cat");
+            let message = "prompt weights are ignored".to_owned();
+            warnings.push(wire::Warning { message, ..Default::default() });
+        }
         let artifacts = (0..text.images.max(1)).map(|image| {
             let bytes = picture(image);
             let digest = blake3::hash(&bytes).to_hex().to_string();
@@ -33,6 +39,7 @@ impl Service {
             submitted_ms: 1_795_290_563_000,
             log_index: 6,
             artifacts: artifacts.collect(),
+            warnings,
             parameters: Some(wire::job::Parameters::TextToImage(text)),
             ..Default::default()
         };

@@ -3,11 +3,13 @@
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
 
-use atelier_client::{Accepted, BatchOutcome, Client, Error, Job, Phase, RefusalKind};
+use anyhow::Context as _;
+use atelier_client::{Accepted, BatchOutcome, Client, Error, JobInfo, Phase, RefusalKind};
 use futures_util::{StreamExt, stream};
 use tokio::sync::mpsc;
 
 use super::index::{Entry, Index};
+use super::names::check_place;
 use super::tally::Answered;
 use crate::cli::connection::context::Context;
 use crate::cli::failure::{Exit, Failure};
@@ -66,6 +68,10 @@ impl Downloads {
             let (mut counts, mut done) = (Counts::default(), 0);
             while let Some((entry, is_accepted)) = entries.next().await {
                 self.index.borrow_mut().append(&entry)?;
+                // The first ones are printed, because a mistake often affects every row.
+                for warning in entry.warnings.iter().filter(|_| counts.warned == 0) {
+                    self.progress.remark(&format!("warning: job {}: {warning}", entry.job));
+                }
                 if is_accepted {
                     counts.jobs += 1;
                     counts.failed += u64::from(entry.files.is_empty());
@@ -87,7 +93,7 @@ impl Downloads {
 
     /// Returns a row's entry, and whether its job was accepted.
     async fn settle(&self, client: &Client, row: Answered) -> (Entry, bool) {
-        let Answered { number, prompt, seed, outcome } = row;
+        let Answered { number, prompt, seed, files, outcome } = row;
         let mut entry = Entry { number, prompt, seed, ..Entry::default() };
         let accepted = match outcome {
             BatchOutcome::Accepted(accepted) => accepted,
@@ -100,21 +106,17 @@ impl Downloads {
             }
         };
         entry.job = accepted.job.to_string();
-        match self.wait(client, &accepted).await {
-            Err((status, error)) => (entry.status, entry.error) = (status, error),
-            Ok(job) if job.phase != Phase::Succeeded => {
-                (entry.status, entry.error) = (job.phase.word(), job.error);
-            }
-            Ok(job) => match self.save(client, number, &job).await {
-                Ok(files) => (entry.status, entry.files) = (job.phase.word(), files),
-                Err(error) => (entry.status, entry.error) = ("not fetched", format!("{error:#}")),
-            },
-        }
-        if !entry.files.is_empty() {
-            entry.warnings = match client.job_with_warnings(accepted.job).await {
-                Ok((_, warnings)) => warnings.iter().map(ToString::to_string).collect(),
-                Err(error) => vec![format!("the job's warnings could not be read: {error}")],
-            };
+        let job = match self.wait(client, &accepted).await {
+            Ok(job) => job,
+            Err((status, error)) => return (Entry { status, error, ..entry }, true),
+        };
+        entry.seed = job.seed().unwrap_or(seed);
+        entry.warnings = job.warnings().iter().map(ToString::to_string).collect();
+        entry.status = job.phase().word();
+        if job.phase() != Phase::Succeeded {
+            entry.error.clone_from(&job.summary().error);
+        } else if let Err(error) = self.save(client, &job, files, &mut entry).await {
+            (entry.status, entry.error) = ("not fetched", format!("{error:#}"));
         }
         (entry, true)
     }
@@ -124,9 +126,9 @@ impl Downloads {
         &self,
         client: &Client,
         accepted: &Accepted,
-    ) -> Result<Job, (&'static str, String)> {
+    ) -> Result<JobInfo, (&'static str, String)> {
         if self.gave_up.borrow().is_none() {
-            match client.wait(accepted).await {
+            match client.wait_info(accepted).await {
                 Ok(job) => return Ok(job),
                 Err(error @ Error::NotFound { .. }) => return Err(("deleted", error.to_string())),
                 Err(error) => *self.gave_up.borrow_mut() = Some(error.into()),
@@ -135,13 +137,36 @@ impl Downloads {
         Err(("unfinished", format!("fetch it later: atelier job fetch {}", accepted.job)))
     }
 
-    /// Writes a job's images, and returns their names in the directory.
-    async fn save(&self, client: &Client, number: u64, job: &Job) -> anyhow::Result<Vec<String>> {
-        let images = client.fetch(job).await?;
-        let path = self.directory.join(format!("{number:06}-{}.png", job.job));
-        let paths = files::write(&path, &images)?;
-        let names = paths.iter().filter_map(|path| path.file_name());
-        Ok(names.map(|name| name.to_string_lossy().into_owned()).collect())
+    /// Writes a job's images, under the row's names if it has any, and adds them to its entry.
+    async fn save(
+        &self,
+        client: &Client,
+        job: &JobInfo,
+        mut names: Vec<PathBuf>,
+        entry: &mut Entry,
+    ) -> anyhow::Result<()> {
+        let images = client.fetch(job.summary()).await?;
+        if names.len() != images.len() {
+            // Names that were not reserved might be another row's.
+            if !names.is_empty() {
+                entry.warnings.push(
+                    "filename is ignored: the job has another number of images than the row"
+                        .to_owned(),
+                );
+            }
+            let name = PathBuf::from(format!("{:06}-{}.png", entry.number, job.id()));
+            names = (0..images.len()).map(|at| files::numbered(&name, at, images.len())).collect();
+        }
+        for (name, image) in names.iter().zip(&images) {
+            // The directory may have changed since the file was read.
+            check_place(&self.directory, name).map_err(anyhow::Error::msg)?;
+            let path = self.directory.join(name);
+            let failed = || format!("cannot write {}", path.display());
+            std::fs::create_dir_all(files::directory(&path)).with_context(failed)?;
+            files::write_one(&path, &image.bytes, true).with_context(failed)?;
+        }
+        entry.files = names.iter().map(|name| name.to_string_lossy().into_owned()).collect();
+        Ok(())
     }
 
     fn finish(self, counts: &Counts) -> Result<(), Failure> {

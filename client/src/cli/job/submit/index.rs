@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::cli::failure::{Exit, Failure};
 
+pub(super) const FILE: &str = "index.csv";
 /// The byte order mark makes Excel read the file as UTF-8.
 const HEADER: &str = "\u{feff}line,job,status,file,seed,prompt,warnings,error\r\n";
 /// Spreadsheets keep 15 digits of a number.
@@ -33,7 +34,7 @@ pub(super) struct Index {
 impl Index {
     /// Creates the directory and its index. An earlier index is continued, never overwritten.
     pub(super) fn open(directory: &Path) -> Result<Self, Failure> {
-        let path = directory.join("index.csv");
+        let path = directory.join(FILE);
         let open = || {
             std::fs::create_dir_all(directory)?;
             let mut file = OpenOptions::new().read(true).append(true).create(true).open(&path)?;
@@ -63,7 +64,7 @@ impl Index {
                     entry.number.to_string(),
                     entry.job.clone(),
                     entry.status.to_owned(),
-                    entry.files.get(at).cloned().unwrap_or_default(),
+                    as_text(entry.files.get(at).map_or("", String::as_str)),
                     if seed < EXACT_BELOW { seed.to_string() } else { format!("'{seed}") },
                     as_text(&entry.prompt),
                     as_text(&entry.warnings.join("; ")),

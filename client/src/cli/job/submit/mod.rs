@@ -1,7 +1,7 @@
 //! `atelier job submit`: one job from flags, or a batch from a file.
 //!
 //! ```text
-//!   file ─► inputs ─► send ─► download ─► index
+//!   file ─► requests ─► send ─► download ─► index
 //! ```
 //!
 //! Bounded channels connect the stages, so memory does not grow with the file.
@@ -9,21 +9,25 @@
 mod download;
 pub(super) mod file;
 mod index;
+mod names;
 mod send;
 mod tally;
+mod warned;
 
-use atelier_client::{BATCH_JOBS_MAX, Client};
+use atelier_client::{BATCH_JOBS_MAX, Client, JobRequest};
 use tokio::sync::mpsc;
 
 use super::args::SubmitArgs;
 use super::generate::submit;
 use super::inputs::InputImages;
+use super::options::INPUT_IGNORED;
 use crate::cli::connection::context::{Context, PATIENCE_CHANGE};
 use crate::cli::failure::{Exit, Failure};
 use download::Downloads;
 use file::{Row, Rows};
-use send::Numbered;
+use send::{Numbered, Prepared};
 use tally::{Answered, Tally};
+use warned::Warned;
 
 /// Submitted jobs that wait for their download. At the limit, submission pauses.
 const DOWNLOADS_WAITING_MAX: usize = 2 * BATCH_JOBS_MAX;
@@ -31,6 +35,7 @@ const DOWNLOADS_WAITING_MAX: usize = 2 * BATCH_JOBS_MAX;
 pub(crate) async fn run(context: &Context, args: SubmitArgs) -> Result<Exit, Failure> {
     let client = context.client(PATIENCE_CHANGE)?;
     let Some(path) = &args.file else {
+        args.wanted.check()?;
         let request = args.wanted.request(&args.prompt.unwrap_or_default());
         let request = InputImages::default().attach(&client, request, &args.wanted).await?;
         context.say_on_interrupt(format!("submit it again with --job-id {}", request.get_job_id()));
@@ -61,20 +66,25 @@ async fn submit_rows(
     mut tally: Tally,
     downloads: Option<mpsc::Sender<Answered>>,
 ) -> Result<Exit, Failure> {
+    let mut warned = Warned::new(tally.layout.format.unit());
     loop {
         let mut read = Vec::new();
         if rows.recv_many(&mut read, BATCH_JOBS_MAX).await == 0 {
+            warned.finish();
             return tally.finish(context);
         }
         let (batch, unreadable) = requests(client, read).await;
         context.say_on_interrupt(tally.resume_hint());
         let sent = send::send(context, client, &batch, &mut tally).await;
         context.say_on_interrupt(tally.resume_hint());
-        for answered in tally.take_answered() {
-            if let Some(downloads) = &downloads
-                && downloads.send(answered).await.is_err()
-            {
-                return Err(tally.so_far(Failure::new(Exit::Failed, "submission has stopped")));
+        let answered = tally.take_answered();
+        match &downloads {
+            None => warned.show(client, &answered).await,
+            Some(downloads) => {
+                for answered in answered {
+                    let stopped = |_| Failure::new(Exit::Failed, "submission has stopped");
+                    downloads.send(answered).await.map_err(|error| tally.so_far(stopped(error)))?;
+                }
             }
         }
         sent?;
@@ -96,8 +106,10 @@ async fn requests(
             Ok(row) => row,
             Err(failure) => return (batch, Some(failure)),
         };
-        match inputs.attach(client, row.options.request(&row.prompt), &row.options).await {
-            Ok(request) => batch.push((row.number, request)),
+        let warn = |request: JobRequest, message| request.warning(INPUT_IGNORED, message);
+        let request = row.warnings.iter().fold(row.options.request(&row.prompt), warn);
+        match inputs.attach(client, request, &row.options).await {
+            Ok(request) => batch.push((row.number, Prepared { request, files: row.files })),
             Err(failure) => return (batch, Some(failure.of_line(row.number))),
         }
     }

@@ -1,6 +1,7 @@
 //! Submits one batch, and reports its outcomes in the order of the file.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use atelier_client::{BatchOutcome, BatchRefusal, Client, Error, JobRequest, RefusalKind};
@@ -14,7 +15,14 @@ use crate::cli::failure::{Exit, Failure};
 const FULL_PAUSE: Duration = Duration::from_secs(1);
 
 /// A row's number and its job.
-pub(super) type Numbered = (u64, JobRequest);
+pub(super) type Numbered = (u64, Prepared);
+
+/// A row that is ready to be sent.
+pub(super) struct Prepared {
+    pub(super) request: JobRequest,
+    /// The paths of its images; empty for the default.
+    pub(super) files: Vec<PathBuf>,
+}
 
 /// Submits a batch. Rows that find the queue full are retried until none is accepted within the
 /// timeout.
@@ -27,19 +35,20 @@ pub(super) async fn send(
     let patience = context.connection.timeout.unwrap_or(PATIENCE_CHANGE);
     let (mut unreported, mut moved) = (Outcomes::new(), Instant::now());
     let (empty, mut waiting): (Vec<&Numbered>, Vec<_>) =
-        batch.iter().partition(|(_, wanted)| wanted.get_prompt().trim().is_empty());
+        batch.iter().partition(|(_, wanted)| wanted.request.get_prompt().trim().is_empty());
     for (number, wanted) in empty {
         let format = tally.layout.format;
         let message = format!("expected a prompt, but the field is empty (read as {format})");
         let refusal =
-            BatchRefusal { job: wanted.get_job_id(), kind: RefusalKind::Invalid, message };
+            BatchRefusal { job: wanted.request.get_job_id(), kind: RefusalKind::Invalid, message };
         unreported.insert(*number, (wanted, BatchOutcome::Refused(refusal)));
     }
     if waiting.is_empty() {
         return report(context, unreported, tally);
     }
     let failure = loop {
-        let wanted: Vec<JobRequest> = waiting.iter().map(|(_, wanted)| wanted.clone()).collect();
+        let wanted: Vec<JobRequest> =
+            waiting.iter().map(|(_, wanted)| wanted.request.clone()).collect();
         let outcomes = match client.submit_requests(&wanted).await {
             Ok(outcomes) => outcomes,
             Err(error) => {
@@ -86,7 +95,7 @@ pub(super) async fn send(
 }
 
 /// Outcomes by row number.
-type Outcomes<'a> = BTreeMap<u64, (&'a JobRequest, BatchOutcome)>;
+type Outcomes<'a> = BTreeMap<u64, (&'a Prepared, BatchOutcome)>;
 
 /// Rows that found the queue full may have been accepted by a retry that got no response.
 fn doubt(lines: &mut Outcomes, error: &Error) {
@@ -117,13 +126,14 @@ mod tests {
     #[test]
     fn a_line_without_room_is_in_doubt_once_a_repeat_had_no_answer() {
         use RefusalKind::{Full, Invalid, Unknown};
-        let wanted = JobRequest::new("a cat");
+        let wanted = Prepared { request: JobRequest::new("a cat"), files: Vec::new() };
         let refused = Error::Invalid { message: String::new() };
         let unknown = Error::UnknownChange { change: "submit the batch", tried: Vec::new() };
         for (kind, error, told) in
             [(Full, &unknown, Unknown), (Full, &refused, Full), (Invalid, &unknown, Invalid)]
         {
-            let refusal = BatchRefusal { job: wanted.get_job_id(), kind, message: String::new() };
+            let refusal =
+                BatchRefusal { job: wanted.request.get_job_id(), kind, message: String::new() };
             let mut lines = Outcomes::from([(1, (&wanted, BatchOutcome::Refused(refusal)))]);
             doubt(&mut lines, error);
             assert!(

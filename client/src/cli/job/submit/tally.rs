@@ -1,8 +1,11 @@
 //! Prints and counts the outcomes of a batch, and derives the summary and the exit code.
 
-use atelier_client::{Accepted, BatchOutcome, BatchRefusal, JobRequest, RefusalKind};
+use std::path::PathBuf;
+
+use atelier_client::{Accepted, BatchOutcome, BatchRefusal, RefusalKind};
 
 use super::file::Layout;
+use super::send::Prepared;
 use crate::cli::connection::context::Context;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::{Body, Document};
@@ -12,6 +15,7 @@ pub(super) struct Answered {
     pub(super) number: u64,
     pub(super) prompt: String,
     pub(super) seed: u64,
+    pub(super) files: Vec<PathBuf>,
     pub(super) outcome: BatchOutcome,
 }
 
@@ -43,12 +47,18 @@ impl Tally {
         &mut self,
         context: &Context,
         number: u64,
-        wanted: &JobRequest,
+        Prepared { request, files }: &Prepared,
         outcome: BatchOutcome,
     ) -> Result<(), Failure> {
         (self.line, self.jobs) = (number, self.jobs + 1);
-        let (prompt, seed) = (wanted.get_prompt().to_owned(), wanted.get_seed());
-        self.answered.push(Answered { number, prompt, seed, outcome: outcome.clone() });
+        let (prompt, seed) = (request.get_prompt().to_owned(), request.get_seed());
+        self.answered.push(Answered {
+            number,
+            prompt,
+            seed,
+            files: files.clone(),
+            outcome: outcome.clone(),
+        });
         match outcome {
             BatchOutcome::Accepted(accepted) => self.report_accepted(context, accepted, seed),
             BatchOutcome::Refused(refusal) => self.report_rejected(context, refusal),

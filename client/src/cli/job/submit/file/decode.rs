@@ -8,6 +8,8 @@ use std::io::{self, Read};
 
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
+use super::detect::is_content;
+
 const CHUNK_BYTES: usize = 16 * 1024;
 /// Signatures of files that are mistaken for a batch file.
 const NOT_SUPPORTED: [(&[u8], &str); 6] = [
@@ -63,11 +65,13 @@ impl<R: Read> Decoded<R> {
         self.decoder.encoding() == UTF_8
     }
 
-    /// Returns the first text without consuming it: at least one line, unless that is very long.
+    /// Returns the first text without consuming it: up to a line with content, within a limit.
     pub(super) fn head(&mut self) -> io::Result<String> {
         loop {
             let head = String::from_utf8_lossy(self.ready.make_contiguous()).into_owned();
-            if self.has_ended || head.len() >= CHUNK_BYTES || head.trim_start().contains('\n') {
+            let has_line =
+                head.split_inclusive('\n').any(|line| line.ends_with('\n') && is_content(line));
+            if self.has_ended || head.len() >= CHUNK_BYTES || has_line {
                 return Ok(head);
             }
             self.fill()?;

@@ -3,7 +3,8 @@
 use std::fmt;
 use std::path::Path;
 
-use super::record::{FIELDS, Record};
+use super::record::FIELDS;
+use super::webui;
 
 /// Separators of CSV, in order of preference.
 const SEPARATORS: [char; 4] = ['\t', ';', ',', '|'];
@@ -48,32 +49,59 @@ impl fmt::Display for FileFormat {
 
 pub(super) fn format(path: &Path, head: &str) -> FileFormat {
     let extension = path.extension().unwrap_or_default().to_string_lossy().to_lowercase();
-    let first = head.lines().find(|line| !is_blank(line)).unwrap_or_default().trim();
+    let lines = || head.lines().map(str::trim).filter(|line| is_content(line));
+    let first = lines().next().unwrap_or_default();
+    let mut titles = lines().take(TITLE_LINES_MAX).filter(|line| !webui::is_options(line));
     match extension.as_str() {
-        _ if first.starts_with('{') => FileFormat::Jsonl,
-        _ if first.starts_with('[') => FileFormat::Json,
+        "json" | "jsonl" | "ndjson" if first.starts_with('[') => FileFormat::Json,
         "json" | "jsonl" | "ndjson" => FileFormat::Jsonl,
+        _ if is_json_object(first) => FileFormat::Jsonl,
+        _ if is_json_array(first) => FileFormat::Json,
         "csv" | "tsv" => FileFormat::Csv,
+        _ if webui::is_options(first) => FileFormat::Text,
         _ if declared_separator(first).is_some() || is_header(first) => FileFormat::Csv,
-        _ if head.lines().take(TITLE_LINES_MAX).any(is_wide_header) => FileFormat::Csv,
+        _ if titles.any(is_wide_header) => FileFormat::Csv,
         _ => FileFormat::Text,
     }
 }
 
-/// Reads a line of a file that was only assumed to be plain prompts.
-pub(super) fn prompt(line: &str) -> Result<Record, String> {
-    let line = line.trim();
-    if line.starts_with("{\"") || line.contains('\t') || is_wide_header(line) {
-        return Err("expected a prompt, got what looks like JSON or a row of a table".to_owned());
+/// Whether a line starts a JSON object, unlike the prompt `{red|blue} car`. A known field without
+/// double quotes counts too, so that broken JSON is an error and not a prompt.
+pub(super) fn is_json_object(line: &str) -> bool {
+    let Some(rest) = line.strip_prefix('{').map(str::trim) else { return false };
+    let key = rest.split_once(':').map_or("", |(key, _)| key);
+    matches!(rest, "" | "}")
+        || after_string(rest).is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))
+        || FIELDS.contains(&key.trim_matches(|c: char| !c.is_alphanumeric()))
+}
+
+/// Whether a line starts a JSON array, unlike the prompt `[cat:dog:0.5]`.
+fn is_json_array(line: &str) -> bool {
+    let Some(rest) = line.strip_prefix('[').map(str::trim) else { return false };
+    let goes_on = |rest: &str| matches!(rest, "" | "]") || rest.starts_with(',');
+    goes_on(rest)
+        || is_json_object(rest)
+        || after_string(rest).is_some_and(goes_on)
+        || (rest.starts_with('\'') && rest.ends_with("']"))
+}
+
+/// Returns the text after a leading JSON string; it is empty if the string does not end.
+fn after_string(text: &str) -> Option<&str> {
+    let mut letters = text.strip_prefix('"')?.chars();
+    while let Some(letter) = letters.next().filter(|letter| *letter != '"') {
+        if letter == '\\' {
+            letters.next();
+        }
     }
-    Ok(Record::of_prompt(line))
+    Some(letters.as_str().trim())
 }
 
 /// Returns the number of lines before the header, and the separator if there is one.
 pub(super) fn header(head: &str) -> (usize, Option<char>) {
     let lines = || head.lines().take(TITLE_LINES_MAX).enumerate();
     let found = lines()
-        .find(|(_, line)| is_header(line))
+        .find(|(_, line)| is_header(line) && !is_comment(line))
+        .or_else(|| lines().find(|(_, line)| is_header(line)))
         .or_else(|| lines().find(|(_, line)| has_content(line)));
     let (at, line) = found.unwrap_or_default();
     (at, head.lines().take(at).find_map(declared_separator).or_else(|| separator(line)))
@@ -95,11 +123,26 @@ pub(super) fn field_name(title: &str) -> String {
     }
 }
 
-/// Whether a line is empty, or a Markdown fence that was copied along with the text.
+/// Whether a line is empty or a fence.
 pub(super) fn is_blank(line: &str) -> bool {
+    line.trim().is_empty() || is_fence(line)
+}
+
+/// Whether a line is a Markdown fence that was copied along with the text.
+pub(super) fn is_fence(line: &str) -> bool {
+    line.trim().strip_prefix("```").is_some_and(|it| it.chars().all(char::is_alphabetic))
+}
+
+/// Whether a line starts with number signs and then a space or its end. `#1 dad mug` is a prompt.
+pub(super) fn is_comment(line: &str) -> bool {
     let line = line.trim();
-    line.is_empty()
-        || line.strip_prefix("```").is_some_and(|it| it.chars().all(char::is_alphabetic))
+    let rest = line.trim_start_matches('#');
+    line.starts_with('#') && (rest.is_empty() || rest.starts_with([' ', '\u{a0}', '\u{3000}']))
+}
+
+/// Whether a line is neither blank nor a comment.
+pub(super) fn is_content(line: &str) -> bool {
+    !is_blank(line) && !is_comment(line)
 }
 
 fn has_content(line: &str) -> bool {
@@ -131,7 +174,7 @@ fn is_header(line: &str) -> bool {
 }
 
 /// A header that has the prompt and another known column.
-fn is_wide_header(line: &str) -> bool {
+pub(super) fn is_wide_header(line: &str) -> bool {
     let names = names(line);
     let known = names.iter().filter(|name| FIELDS.contains(&name.as_str()));
     known.count() >= 2 && names.iter().any(|name| name == "prompt")

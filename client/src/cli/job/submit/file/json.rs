@@ -4,10 +4,11 @@ use std::fmt;
 use std::io::Read;
 
 use serde::de::{self, Deserializer as _, MapAccess, SeqAccess, Visitor};
-use serde_json::Map;
+use serde_json::Value;
 
-use super::Sink;
-use super::record::{FIELDS, Record};
+use super::columns::{self, Column};
+use super::record::Record;
+use super::{Line, Sink};
 
 pub(super) fn line(line: &str) -> Result<Record, String> {
     let mut reader = serde_json::Deserializer::from_str(line);
@@ -40,7 +41,7 @@ impl<'de> Visitor<'de> for Items<'_, '_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
         while let Some(record) = items.next_element()? {
-            (self.sink)(*self.number, record).map_err(de::Error::custom)?;
+            (self.sink)(*self.number, Line::Job(record)).map_err(de::Error::custom)?;
             *self.number += 1;
         }
         Ok(())
@@ -68,18 +69,27 @@ impl<'de> Visitor<'de> for Item {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Record, A::Error> {
-        let mut fields = Map::new();
+        let (mut names, mut values) = (Vec::<String>::new(), Vec::<Value>::new());
         while let Some(name) = entries.next_key::<String>()? {
-            let Some(known) = FIELDS.iter().find(|known| **known == name) else {
-                return Err(de::Error::unknown_field(&name, FIELDS));
+            if columns::column(&name, &[]).is_none() {
+                return Err(de::Error::custom(columns::unknown("field", &name)));
+            }
+            names.push(name);
+            values.push(entries.next_value()?);
+        }
+        let mut record = Record::default();
+        for (name, value) in names.iter().zip(values) {
+            let Some(Column::Field(field)) = columns::column(name, &names) else {
+                record.notes.push(name.clone());
+                continue;
             };
-            if fields.insert(name, entries.next_value()?).is_some() {
-                return Err(de::Error::duplicate_field(known));
+            if record.fields.insert(field.to_owned(), value).is_some() {
+                return Err(de::Error::duplicate_field(field));
             }
         }
-        if !fields.contains_key("prompt") {
+        if !record.fields.contains_key("prompt") {
             return Err(de::Error::missing_field("prompt"));
         }
-        Ok(Record { fields, is_table: false })
+        Ok(record)
     }
 }

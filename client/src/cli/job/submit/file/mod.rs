@@ -1,12 +1,16 @@
 //! Reads a batch file as a stream of rows, whatever its format and encoding.
 
+mod columns;
 mod decode;
 mod detect;
 mod json;
+mod notes;
 mod record;
 mod table;
 #[cfg(test)]
 mod tests;
+mod text;
+mod webui;
 
 use std::fs::File;
 use std::io::{self, BufRead, Read};
@@ -16,19 +20,24 @@ use atelier_client::BATCH_JOBS_MAX;
 use encoding_rs::Encoding;
 use tokio::sync::mpsc;
 
+use super::names::Names;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::job::args::SubmitArgs;
-use crate::cli::job::options::JobOptions;
+use crate::cli::job::options::{IMAGES_MAX, JobOptions, NEGATIVE_PROMPT_DROPPED};
 use crate::cli::output::text::note;
 use decode::Decoded;
 pub(crate) use decode::encoding;
 pub(crate) use detect::FileFormat;
+pub(super) use notes::Notes;
 use record::Record;
 
 /// The path that stands for standard input.
 const STDIN: &str = "-";
 /// Rows that were read and wait for their batch. At the limit, reading pauses.
 const ROWS_WAITING_MAX: usize = 2 * BATCH_JOBS_MAX;
+/// Files that were written for other models often have a `cfg_scale` of about 7.
+const CFG_SCALE_APPLIED: &str = "a cfg_scale above 1 turns guidance on; remove it for a distilled \
+     model such as Turbo, whose images it damages";
 
 /// One job of the file.
 pub(super) struct Row {
@@ -36,6 +45,10 @@ pub(super) struct Row {
     pub(super) number: u64,
     pub(super) prompt: String,
     pub(super) options: JobOptions,
+    /// The path of each image below the target directory; empty if the row names none.
+    pub(super) files: Vec<PathBuf>,
+    /// What the row asks for that is not applied. They have been printed.
+    pub(super) warnings: Vec<String>,
 }
 
 impl Row {
@@ -60,8 +73,16 @@ pub(super) struct Layout {
     pub(super) can_be_cut: bool,
 }
 
-/// Receives each record with its number. An error stops the reading.
-type Sink<'a> = &'a mut dyn FnMut(u64, Record) -> Result<(), String>;
+/// What a reader has found.
+enum Line {
+    Job(Record),
+    Comment,
+    /// A warning about something that is not part of any job.
+    Ignored(String),
+}
+
+/// Receives each line with its number. An error stops the reading.
+type Sink<'a> = &'a mut dyn FnMut(u64, Line) -> Result<(), String>;
 
 /// Starts reading on another thread, because standard input may block.
 ///
@@ -74,6 +95,7 @@ pub(super) async fn read(path: &Path, args: &SubmitArgs) -> Result<(Layout, Rows
         encoding: args.file_encoding,
         defaults: args.wanted.clone(),
         start_at: args.start_at.unwrap_or(1),
+        directory: args.to.clone(),
     };
     let opened = tokio::task::spawn_blocking(move || source.check().map(|text| (source, text)));
     let (source, text) = opened.await.map_err(io::Error::other)??;
@@ -99,6 +121,7 @@ struct Source {
     encoding: Option<&'static Encoding>,
     defaults: JobOptions,
     start_at: u64,
+    directory: Option<PathBuf>,
 }
 
 /// An open file whose format is known.
@@ -107,6 +130,8 @@ struct Text {
     /// The first lines, which `reader` returns too.
     head: String,
     reader: Box<dyn BufRead + Send>,
+    /// Whether it has been read once, which has printed its warnings.
+    is_checked: bool,
 }
 
 impl Source {
@@ -122,7 +147,7 @@ impl Source {
             unreadable.is_none()
         });
         unreadable.map_or(read, Err).map_err(|failure| failure.hint("nothing was submitted"))?;
-        self.open()
+        Ok(Text { is_checked: true, ..self.open()? })
     }
 
     fn open(&self) -> Result<Text, Failure> {
@@ -140,37 +165,87 @@ impl Source {
         let format = self.format.unwrap_or_else(|| detect::format(&self.path, &head));
         let can_be_cut = format == FileFormat::Jsonl && decoded.is_utf8();
         let reader = Box::new(io::BufReader::new(decoded));
-        Ok(Text { layout: Layout { format, can_be_cut }, head, reader })
+        Ok(Text { layout: Layout { format, can_be_cut }, head, reader, is_checked: false })
     }
 
     /// Passes each row to `take`, for as long as it returns true.
     fn rows(&self, text: Text, mut take: impl FnMut(Row) -> bool) -> Result<(), Failure> {
-        let Text { layout: Layout { format, .. }, head, reader } = text;
-        let sink: Sink = &mut |number, record| {
-            if number < self.start_at {
-                return Ok(());
+        let Text { layout: Layout { format, .. }, head, reader, is_checked } = text;
+        let (mut notes, mut has_jobs) = (Notes::new(is_checked), false);
+        let mut names = self.directory.as_deref().map(Names::new);
+        let sink: Sink = &mut |number, line| {
+            has_jobs |= matches!(line, Line::Job(_));
+            let mut warn = |message: &str| notes.warn(format.unit(), number, message);
+            match line {
+                Line::Comment => notes.count_comment(),
+                Line::Ignored(message) => warn(&message),
+                // An earlier run has submitted it, but its file names stay reserved.
+                Line::Job(record) if number < self.start_at => {
+                    drop(self.row(format, number, record, names.as_mut(), |_| ()));
+                }
+                Line::Job(record) => {
+                    let row = self.row(format, number, record, names.as_mut(), warn)?;
+                    take(row).then_some(()).ok_or_else(String::new)?;
+                }
             }
-            let (prompt, options) = record.job(&self.defaults)?;
-            take(Row { number, prompt, options }).then_some(()).ok_or_else(String::new)
+            Ok(())
         };
         let read = match format {
             FileFormat::Jsonl => each_line(reader, sink, json::line),
             FileFormat::Json => json::array(reader, sink),
             FileFormat::Csv => table::read(reader, &head, sink),
-            FileFormat::Text if self.format.is_some() => {
-                each_line(reader, sink, |line| Ok(Record::of_prompt(line.trim())))
-            }
-            FileFormat::Text => each_line(reader, sink, detect::prompt),
+            FileFormat::Text if self.format.is_some() => each_line(reader, sink, text::line),
+            FileFormat::Text => each_line(reader, sink, text::guessed_line),
         };
         read.map_err(|why| {
             Failure::new(Exit::Usage, format!("{why} (read as {format})"))
                 .hint(format.example())
                 .hint("--file-format selects another format; see atelier job submit --help")
-        })
+        })?;
+        notes.finish();
+        if !has_jobs {
+            let name = self.path.to_string_lossy();
+            let name = if name == STDIN { "standard input" } else { &name };
+            let what = format!("{name} has no jobs: it is empty, or has only a header or comments");
+            return Err(Failure::new(Exit::Usage, what));
+        }
+        Ok(())
+    }
+
+    /// Checks a record, and reserves its file names if the images are downloaded.
+    fn row(
+        &self,
+        format: FileFormat,
+        number: u64,
+        record: Record,
+        names: Option<&mut Names>,
+        mut warn: impl FnMut(&str),
+    ) -> Result<Row, String> {
+        let (prompt, options) = record.job(&self.defaults)?;
+        let mut files = Vec::new();
+        match (record.filename()?, names) {
+            (Some(name), Some(names)) => {
+                // The cluster rejects a row with more images.
+                let images = u64::from(options.images).clamp(1, IMAGES_MAX) as usize;
+                let reserved = names.reserve(&name, images, format.unit(), number);
+                files = reserved.map_err(|why| format!("filename: {why}"))?;
+            }
+            (Some(_), None) => warn("file names have no effect without --to"),
+            (None, _) => {}
+        }
+        if record.is_guided_by_cfg_scale() {
+            warn(CFG_SCALE_APPLIED);
+        }
+        if options.drops_negative_prompt() {
+            warn(NEGATIVE_PROMPT_DROPPED);
+        }
+        record.notes.iter().for_each(|name| warn(&columns::ignored("field", name)));
+        record.warnings.iter().for_each(|warning| warn(warning));
+        Ok(Row { number, prompt, options, files, warnings: record.warnings })
     }
 }
 
-/// Reads a format that has one record on each line that is not blank.
+/// Reads a format that has one record on each line that is neither blank nor a comment.
 fn each_line(
     reader: impl BufRead,
     sink: Sink,
@@ -178,10 +253,13 @@ fn each_line(
 ) -> Result<(), String> {
     for (number, line) in (1_u64..).zip(reader.lines()) {
         let line = line.map_err(|error| error.to_string())?;
-        if !detect::is_blank(&line) {
-            let taken = parse(&line).and_then(|record| sink(number, record));
-            taken.map_err(|why| format!("line {number}: {why}"))?;
-        }
+        let parsed = match line.trim() {
+            "" => continue,
+            line if !detect::is_content(line) => Ok(Line::Comment),
+            _ => parse(&line).map(Line::Job),
+        };
+        let taken = parsed.and_then(|line| sink(number, line));
+        taken.map_err(|why| format!("line {number}: {why}"))?;
     }
     Ok(())
 }

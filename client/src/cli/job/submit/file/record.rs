@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use atelier_client::{JobId, Lora};
 use serde_json::{Map, Value};
 
-use crate::cli::job::options::{JobOptions, strength};
+use crate::cli::job::options::{JobOptions, NEEDS_GUIDANCE, strength};
 
 /// The fields that a row may have.
 pub(super) const FIELDS: &[&str] = &[
@@ -31,20 +31,30 @@ pub(super) const FIELDS: &[&str] = &[
     "deadline_s",
     "max_runtime_s",
     "keep",
+    "raw_prompt",
+    "cfg_scale",
+    "filename",
 ];
 /// Above 2^53, a float stands for several integers.
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 
 /// The fields of one row, before they are checked.
+#[derive(Default)]
 pub(super) struct Record {
     pub(super) fields: Map<String, Value>,
     /// Whether the values are cells of a spreadsheet.
     pub(super) is_table: bool,
+    /// Whether it is a line of the webui's options.
+    pub(super) is_webui: bool,
+    /// What the row asks for that is not applied. These are stored with its job.
+    pub(super) warnings: Vec<String>,
+    /// The keys of a JSON object that are notes.
+    pub(super) notes: Vec<String>,
 }
 
 impl Record {
     pub(super) fn of_prompt(prompt: &str) -> Self {
-        Self { fields: Map::from_iter([("prompt".to_owned(), prompt.into())]), is_table: false }
+        Self { fields: Map::from_iter([("prompt".to_owned(), prompt.into())]), ..Self::default() }
     }
 
     /// Returns the prompt and the options. `flags` supply the fields that are unset.
@@ -59,7 +69,7 @@ impl Record {
         job.mask = self.text("mask")?.map(PathBuf::from).or(job.mask);
         let own = self.float("strength")?.map(strength).transpose();
         job.strength = own.map_err(|why| format!("strength: {why}"))?.or(job.strength);
-        job.guidance = self.float("guidance")?.map(|scale| scale as f32).or(job.guidance);
+        job.guidance = self.guidance()?.or(job.guidance);
         job.negative_prompt = self.text("negative_prompt")?.unwrap_or(job.negative_prompt);
         job.loras = self.loras().map_err(|why| format!("loras: {why}"))?.unwrap_or(job.loras);
         job.priority = self.whole("priority", 9)?.or(job.priority);
@@ -70,13 +80,39 @@ impl Record {
         job.deadline = self.whole("deadline_s", u32::MAX)?.or(job.deadline);
         job.max_runtime = self.whole("max_runtime_s", u32::MAX)?.or(job.max_runtime);
         job.keep = self.flag("keep")?.unwrap_or(job.keep);
+        job.raw_prompt = self.flag("raw_prompt")?.unwrap_or(job.raw_prompt);
         if job.image.is_none() && (job.mask.is_some() || job.strength.is_some()) {
             return Err("mask and strength: expected an image as well".to_owned());
         }
-        if job.guidance.is_none_or(|scale| scale == 0.0) && !job.negative_prompt.is_empty() {
-            return Err("negative_prompt: expected guidance as well".to_owned());
+        // The webui takes a negative prompt without guidance, so there it is only a warning.
+        if job.drops_negative_prompt() && !self.is_webui && self.filled("cfg_scale").is_none() {
+            return Err(format!("negative_prompt: {NEEDS_GUIDANCE}"));
         }
         Ok((self.text("prompt")?.unwrap_or_default(), job))
+    }
+
+    /// Returns the name of the output file. JSON may give a number.
+    pub(super) fn filename(&self) -> Result<Option<String>, String> {
+        match self.filled("filename") {
+            Some(Value::Number(number)) => Ok(Some(number.to_string())),
+            _ => Ok(self.text("filename")?.filter(|name| !name.trim().is_empty())),
+        }
+    }
+
+    /// The webui's CFG scale is the guidance scale plus 1; 1 and less mean no guidance.
+    fn guidance(&self) -> Result<Option<f32>, String> {
+        match (self.float("guidance")?, self.float("cfg_scale")?) {
+            (Some(_), Some(_)) => Err("guidance and cfg_scale: use only one".to_owned()),
+            (None, Some(cfg)) if cfg < 0.0 => {
+                Err(format!("cfg_scale: expected 0 or more, got {cfg}"))
+            }
+            (own, cfg) => Ok(own.or(cfg.map(|cfg| (cfg - 1.0).max(0.0))).map(|it| it as f32)),
+        }
+    }
+
+    /// Whether `cfg_scale` turns guidance on.
+    pub(super) fn is_guided_by_cfg_scale(&self) -> bool {
+        self.float("cfg_scale").is_ok_and(|scale| scale.is_some_and(|scale| scale > 1.0))
     }
 
     fn text(&self, name: &str) -> Result<Option<String>, String> {

@@ -93,7 +93,7 @@ async fn errors_name_the_line_the_field_and_the_format() {
         ("a", b"prompt;seed\na;1,23457E+11", "line 2: seed: \"1,23457E+11\" has been r", "CSV"),
         ("a", b"{\"prompt\": \"a\", \"seed\": 1.23e18}", "has been rounded", "JSON Lines"),
         ("a", b"prompt;width\na;1.000", "line 2: width: expected", "CSV"),
-        ("a", b"prompt,Notes\na,b", "line 1: unknown column `Notes`", "CSV"),
+        ("a", b"prompt,Sede\na,7", "line 1: unknown column `Sede`", "CSV"),
         ("a", b"prompt,seed,Seed\na,1,2", "line 1: the column `Seed` appears twice", "CSV"),
         ("a", b"prompt,tenant\na cat, red,ada", "line 2: column 3 has the value", "CSV"),
         ("a", b"prompt,seed\n\"a,1\nb,2\n", "line 2: a quotation mark is never closed", "CSV"),

@@ -1,0 +1,87 @@
+//! What a request carries, and what the CLI shows of the job that the node made of it.
+
+use atelier_client::{Client, JobRequest, Options};
+use atelier_proto::client::v1 as wire;
+
+use super::commands::{JOB, code, run, stderr, stdout};
+use super::support::{cluster, lock};
+
+/// The test server rewrites this prompt and adds a warning.
+const WEIGHTED: &str = "a (cat:1.3)";
+const WARNING: &str = "prompt weights are ignored";
+
+#[test]
+fn every_command_shows_the_warnings_of_its_job() {
+    let (world, peers) = cluster(1);
+    let directory = tempfile::tempdir().unwrap();
+    let paths = ["cat.png", "prompts.txt", "out"].map(|name| directory.path().join(name));
+    let [png, file, out] = paths.each_ref().map(|path| path.to_str().unwrap());
+    std::fs::write(file, WEIGHTED).unwrap();
+    let commands: [&[&str]; 8] = [
+        &["generate", WEIGHTED, "-o", png, "--job-id", JOB],
+        &["generate", WEIGHTED, "--async"],
+        &["job", "submit", WEIGHTED],
+        &["job", "submit", "--file", file],
+        &["job", "submit", "--file", file, "--to", out],
+        &["job", "watch", JOB],
+        &["job", "show", JOB],
+        &["job", "fetch", JOB, "--to", png],
+    ];
+    for end in [wire::Phase::Succeeded, wire::Phase::Failed] {
+        lock(&world).end = Some(end);
+        for (command, format) in commands.iter().flat_map(|it| [(it, "text"), (it, "json")]) {
+            let output = run(&peers[0], &[command, &["--format", format][..]].concat());
+            let text = stdout(&output) + &stderr(&output);
+            assert!(text.contains(WARNING), "{command:?} as {format}, {end:?}: {text}");
+        }
+    }
+    let index = std::fs::read_to_string(paths[2].join("index.csv")).unwrap();
+    assert_eq!((index.matches(WARNING).count(), index.matches(WEIGHTED).count()), (4, 4));
+}
+
+#[test]
+fn a_raw_prompt_is_not_interpreted() {
+    let (world, peers) = cluster(1);
+    let directory = tempfile::tempdir().unwrap();
+    let paths = ["a.txt", "b.csv"].map(|name| directory.path().join(name));
+    std::fs::write(&paths[0], WEIGHTED).unwrap();
+    std::fs::write(&paths[1], format!("prompt,raw prompt\n{WEIGHTED},yes")).unwrap();
+    let [text, table] = paths.each_ref().map(|path| path.to_str().unwrap());
+    for command in [
+        &["generate", WEIGHTED, "--async", "--raw-prompt"][..],
+        &["job", "submit", WEIGHTED, "--raw-prompt"],
+        &["job", "submit", "--file", text, "--raw-prompt"],
+        &["job", "submit", "--file", table],
+    ] {
+        let output = run(&peers[0], command);
+        assert_eq!(code(&output), 0, "{}", stderr(&output));
+    }
+    assert!(lock(&world).jobs.values().all(|job| job.warnings.is_empty()));
+}
+
+#[test]
+fn a_negative_prompt_without_guidance_is_refused_or_reported() {
+    let (_world, peers) = cluster(1);
+    let submit = ["job", "submit", "a cat", "--negative-prompt", "blurry"];
+    let refused = run(&peers[0], &submit);
+    assert!(code(&refused) == 2 && stderr(&refused).contains("Turbo"), "{}", stderr(&refused));
+    let off = run(&peers[0], &[&submit[..], &["--guidance", "0"]].concat());
+    assert!(code(&off) == 0 && stderr(&off).contains("negative prompt"), "{}", stderr(&off));
+}
+
+#[tokio::test]
+async fn a_request_is_one_job_with_one_seed_however_often_it_runs() {
+    let (world, peers) = cluster(1);
+    let client = Client::connect([&peers[0].address], Options::default()).unwrap();
+    let request = JobRequest::new(WEIGHTED).images(2).negative_prompt("blurry").guidance(4.0);
+    for request in [request.clone(), request] {
+        let (job, images) = client.run(&request, |_, _| ()).await.unwrap();
+        assert_eq!((job.id(), job.seed()), (request.get_job_id(), Some(request.get_seed())));
+        assert_eq!((job.warnings()[0].message.as_str(), images.len()), (WARNING, 2));
+        let parameters = job.summary().parameters.clone().unwrap();
+        let guidance = parameters.guidance.unwrap();
+        assert_eq!((&*parameters.prompt, guidance.scale), ("a cat", 4.0));
+        assert_eq!(guidance.negative_prompt, "blurry");
+    }
+    assert_eq!(lock(&world).jobs.len(), 1);
+}
