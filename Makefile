@@ -66,7 +66,8 @@ package: tools $(PAGE) ## Build a tarball and a Debian package in target/package
 page: $(PAGE) ## Build the web page, where npm is here.
 	@[ -n "$(PAGE)" ] || echo "npm is not here: programs are built with the plain page; apt-get install -y nodejs npm"
 
-node/ui/dist/index.html: node/ui/package-lock.json node/ui/index.html node/ui/vite.config.ts $(shell find node/ui/src -type f 2>/dev/null)
+node/ui/dist/index.html: node/ui/package-lock.json node/ui/index.html node/ui/vite.config.ts node/http/tests/golden/openapi.json \
+		$(shell find node/ui/src -type f ! -name openapi.d.ts 2>/dev/null)
 	@echo "building the page"
 	@(cd node/ui && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error && npm run --silent build) \
 		|| echo "the page could not be built, so the program gets the plain one; docs/development.md has what it needs" >&2

@@ -1,6 +1,8 @@
 //! The job type that can grow. It wraps the wire message, so a new property needs only a method.
 
+use atelier_prompt::{embed, infotext};
 use atelier_proto::client::v1 as wire;
+use bytes::Bytes;
 
 use crate::archive::{ArchiveState, JobDetails};
 use crate::budget::Kind;
@@ -65,6 +67,14 @@ impl JobInfo {
     /// Returns the endpoint of a request to a served model; `None` for an image job.
     pub fn path(&self) -> Option<&str> {
         Some(self.wire.path.as_str()).filter(|path| !path.is_empty())
+    }
+
+    /// Returns the PNG of image `index` with the `parameters` text that it has over HTTP.
+    ///
+    /// The result no longer has the digest of its artifact.
+    pub fn with_metadata(&self, index: u32, png: impl Into<Bytes>) -> Vec<u8> {
+        let png = png.into();
+        embed::in_png(&png, &infotext::of_image(&self.wire, index, &png)).into()
     }
 
     fn parameters(&self) -> Option<&wire::TextToImage> {

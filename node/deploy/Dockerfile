@@ -7,6 +7,7 @@ WORKDIR /ui
 COPY node/ui/package.json node/ui/package-lock.json ./
 RUN npm ci --ignore-scripts --no-audit --no-fund
 COPY node/ui .
+COPY node/http/tests/golden/openapi.json /http/tests/golden/
 RUN npm run build
 
 FROM rust:1.95-bookworm AS build

@@ -174,7 +174,7 @@ pub(crate) struct Recover {
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// The reason, for the audit log.
-    #[arg(long, value_name = "TEXT", default_value = "")]
+    #[arg(long, alias = "why", value_name = "TEXT", default_value = "")]
     pub(crate) reason: String,
     /// Print JSON.
     #[arg(long)]

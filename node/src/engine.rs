@@ -19,6 +19,7 @@ use atelier_peer::engine_link::{
 use atelier_peer::ports::engine::{
     EngineInfo, EngineStep, ImageDefaults, Output, Point, Preview, StageTimes,
 };
+use atelier_prompt::label::{STEPS_BASE, STEPS_DISTILLED};
 use bytes::Bytes;
 
 use crate::cli::Engine;
@@ -26,10 +27,6 @@ use crate::loras::Adapted;
 use crate::self_test;
 use crate::startup::Startup;
 
-/// Denoise steps where a job leaves them open: what Z-Image-Turbo was distilled to, and the most that Z-Image is recommended
-/// with.
-const STEPS_DISTILLED: u32 = 8;
-const STEPS_GUIDED: u32 = 50;
 /// How far the engine steps back: where it draws on the peer's own cores, a heartbeat must not wait for a picture.
 const NICENESS: i32 = 10;
 /// Work that costs more than this is worth a checkpoint where the order leaves that open.
@@ -57,7 +54,7 @@ pub(crate) fn run(arguments: &Engine, settings: &LoadSettings, frames: impl Writ
         images: Some(ImageDefaults {
             width: edge,
             height: edge,
-            steps: if guided { STEPS_GUIDED } else { STEPS_DISTILLED },
+            steps: if guided { STEPS_BASE } else { STEPS_DISTILLED },
             guided,
         }),
         files: Arc::new(files),

@@ -3,8 +3,8 @@
 use atelier_client::{Client, JobRequest, Options};
 use atelier_proto::client::v1 as wire;
 
-use super::commands::{JOB, code, run, stderr, stdout};
-use super::support::{cluster, lock};
+use super::commands::{JOB, atelier, code, run, stderr, stdout, submit};
+use super::support::{World, cluster, lock};
 
 /// The test server rewrites this prompt and adds a warning.
 const WEIGHTED: &str = "a (cat:1.3)";
@@ -84,4 +84,44 @@ async fn a_request_is_one_job_with_one_seed_however_often_it_runs() {
         assert_eq!(guidance.negative_prompt, "blurry");
     }
     assert_eq!(lock(&world).jobs.len(), 1);
+}
+
+/// Replaces the image of [`JOB`] by the signature and header of a 64 by 64 PNG, and returns it.
+fn store_png(world: &mut World) -> Vec<u8> {
+    let png = b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR\0\0\0@\0\0\0@\x08\x02\0\0\0\x25\x0b\xe6\x89";
+    let artifact = &mut world.jobs.get_mut(JOB).unwrap().artifacts[0];
+    (artifact.digest, artifact.bytes) = (blake3::hash(png).to_hex().to_string(), png.len() as u64);
+    world.artifacts.insert(artifact.digest.clone(), png.to_vec());
+    png.to_vec()
+}
+
+#[test]
+fn images_have_metadata_only_on_request() {
+    let (world, peers) = cluster(1);
+    submit(&peers[0], JOB);
+    let png = store_png(&mut lock(&world));
+    let directory = tempfile::tempdir().unwrap();
+    let table = format!("prompt,job_id,filename\na cat,{JOB},cat");
+    std::fs::write(directory.path().join("jobs.csv"), table).unwrap();
+    let commands: [&[&str]; 3] = [
+        &["generate", "a cat", "--job-id", JOB, "-o", "cat.png"],
+        &["job", "fetch", JOB, "--to", "cat.png"],
+        &["job", "submit", "--file", "jobs.csv", "--to", "."],
+    ];
+    for words in commands {
+        let saved = |flags: &[&str], variable: &str| {
+            let mut command = atelier(&[words, flags].concat());
+            command.env("ATELIER_ENDPOINTS", &peers[0].address).env("ATELIER_METADATA", variable);
+            let is_ok = command.current_dir(&directory).output().unwrap().status.success();
+            is_ok.then(|| std::fs::read(directory.path().join("cat.png")).unwrap())
+        };
+        let with = saved(&["--metadata"], "0").unwrap();
+        let text = String::from_utf8_lossy(&with);
+        assert!(["parameters", "a cat", "Seed: 7"].iter().all(|it| text.contains(it)), "{text}");
+        for (on, off) in [("1", "0"), ("TRUE", "false"), ("yes", "no"), ("1", "")] {
+            assert_eq!(saved(&[], off).as_ref(), Some(&png), "{words:?} with {off:?}");
+            assert_eq!(saved(&[], on).as_ref(), Some(&with), "{words:?} with {on:?}");
+        }
+        assert_eq!(saved(&[], "maybe"), None);
+    }
 }

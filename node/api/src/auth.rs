@@ -2,12 +2,15 @@
 //!
 //! A change returns only after this node has applied it, so the caller's next request sees it.
 
+pub(crate) mod access;
 mod anonymous;
+pub(crate) mod join;
+pub(crate) mod tenancy;
 
 use crate::error::{refused, unavailable};
+use crate::jobs::submit::level_needed;
 use crate::messages::errors;
 use crate::models::excerpt;
-use crate::submit::level_needed;
 use crate::{Gateway, RequestContext};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::credentials::{Fingerprint, KEY_RANDOM_BYTES, new_key};
@@ -31,7 +34,7 @@ impl Gateway {
             tenant: tenant.unwrap_or_default().to_owned(),
             anonymous: self.authenticator().anonymous().code().to_owned(),
             tls: self.has_tls(),
-            exposed: self.examined.is_exposed,
+            exposed: self.parts.examined.is_exposed,
         }
     }
 
@@ -61,7 +64,7 @@ impl Gateway {
         request: wire::CreateKeyRequest,
     ) -> Result<(wire::Key, String), Status> {
         let mut random = [0; KEY_RANDOM_BYTES];
-        self.entropy.fill(&mut random);
+        self.parts.entropy.fill(&mut random);
         let secret = new_key(&random);
         let fingerprint = Fingerprint::of_key(&secret).expect("a new key is valid").to_string();
         let key = self.add_key(context, wire::CreateKeyRequest { fingerprint, ..request }).await?;
@@ -122,7 +125,7 @@ impl Gateway {
         context: &RequestContext,
         request: wire::CreateKeyRequest,
     ) -> Result<wire::Key, Status> {
-        let key = key_of(&request, self.clock.wall_ms())?;
+        let key = key_of(&request, self.parts.clock.wall_ms())?;
         let named = wire::Author { who: request.who, why: request.why, at_ms: 0 };
         let author = self.author(context, Some(named))?;
         let state = self.settled_state(context).await?;

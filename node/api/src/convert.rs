@@ -10,7 +10,6 @@ mod settings;
 pub(super) use queue::{
     batch_accepted, batch_refused, check_batch, purge, queue_stats, retried, retry,
 };
-pub(super) use served::served_queues;
 pub(super) use settings::{labels, setting_changes, settings, settings_history, trail};
 
 use crate::messages::{Message, describe_fault, invalid_request};
@@ -394,7 +393,7 @@ fn list_arrived(
 
 /// What the leader knows of one member beside the roster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Opinion {
+pub(crate) struct MemberLiveness {
     /// Heard from within the lease time.
     pub(crate) alive: bool,
     /// On its disk; 0: not known.
@@ -409,7 +408,7 @@ pub(crate) struct Opinion {
 pub(crate) fn members(
     status: &RaftStatus,
     state: &State,
-    opinions: &BTreeMap<NodeId, Opinion>,
+    opinions: &BTreeMap<NodeId, MemberLiveness>,
 ) -> Vec<wire::Member> {
     let all = status.voters.union(&status.learners);
     all.map(|node| member(*node, status, state, opinions)).collect()
@@ -420,7 +419,7 @@ pub(crate) fn member(
     node: NodeId,
     status: &RaftStatus,
     state: &State,
-    opinions: &BTreeMap<NodeId, Opinion>,
+    opinions: &BTreeMap<NodeId, MemberLiveness>,
 ) -> wire::Member {
     let role = match (status.voters.contains(&node), status.learners.contains(&node)) {
         (true, _) => wire::MemberRole::Voter,

@@ -13,6 +13,7 @@ mod versions;
 pub use shared_config::SharedConfig;
 
 use super::Gateway;
+use crate::RequestContext;
 use crate::messages::{Message, Messages, findings as text};
 use atelier_artifacts::CacheUsage;
 use atelier_cluster::cluster_time::APART_MAX;
@@ -90,12 +91,25 @@ pub(crate) struct Mounts {
 }
 
 impl Gateway {
+    /// Runs this node's diagnostics.
+    pub(crate) async fn examine(
+        &self,
+        context: &RequestContext,
+    ) -> Result<wire::ExamineReply, Status> {
+        self.measured(context, "Examine", async { Ok(self.examine_self().await) }).await
+    }
+
+    /// Runs the diagnostics of every member, this node first. The transport records the metrics.
+    pub async fn diagnose_all(&self, context: &RequestContext) -> Vec<wire::ExamineReply> {
+        context.run(self.examine_all()).await
+    }
+
     /// What each member finds, this peer first. One that does not answer is a finding itself.
     pub(super) async fn examine_all(&self) -> Vec<wire::ExamineReply> {
         let status = self.raft_status();
         let others = status.addresses.iter().filter(|(node, _)| **node != status.node);
         let others = others.take(NODES_MAX).map(|(node, address)| self.ask_other(*node, address));
-        let (own, others) = tokio::join!(self.do_examine(), join_all(others));
+        let (own, others) = tokio::join!(self.examine_self(), join_all(others));
         let mut all = vec![own];
         all.extend(others);
         tell_silent_once(&mut all);
@@ -105,7 +119,7 @@ impl Gateway {
     /// Lets another member examine itself.
     async fn ask_other(&self, node: NodeId, address: &str) -> wire::ExamineReply {
         let ask = async {
-            let peer = self.leader.lines.front(address);
+            let peer = self.parts.leader.lines.front(address);
             let invalid = |error| (text::peer_address_invalid(error), text::fix_advertise());
             let mut peer = peer.map_err(invalid)?;
             let mut request = Request::new(wire::ExamineRequest {});
@@ -123,9 +137,9 @@ impl Gateway {
     }
 
     /// Looks at everything, the others side by side.
-    pub(super) async fn do_examine(&self) -> wire::ExamineReply {
+    pub(super) async fn examine_self(&self) -> wire::ExamineReply {
         let status = self.raft_status();
-        let engine = self.examined.engine.as_ref();
+        let engine = self.parts.examined.engine.as_ref();
         let engines = engine.map_or_else(Vec::new, |engine| engine.engines());
         let others = status.addresses.iter().filter(|(node, _)| **node != status.node);
         let ways = join_all(others.map(|(node, address)| self.way_to(&status, *node, address)));
@@ -134,21 +148,23 @@ impl Gateway {
         let (disk, backups, (model, model_files), ways, config) =
             tokio::join!(disk, backups, model, ways, config);
         let mut findings = [vec![part_in_raft(&status)], disk].concat();
-        findings.extend(self.artifacts.usage().map(image_store));
+        findings.extend(self.parts.artifacts.usage().map(image_store));
         findings.extend(self.check_certificates(&status).into_iter().chain(backups));
-        let (state, now_ms) = (self.view().state, self.clock.wall_ms());
-        findings.extend(archive::check(&state, self.archive.as_deref(), now_ms));
+        let (state, now_ms) = (self.view().state, self.parts.clock.wall_ms());
+        findings.extend(archive::check(&state, self.parts.archive.as_deref(), now_ms));
         findings.push(drawing(&engines));
-        findings.extend(device(&engines, self.metrics.cards().len()).into_iter().chain(model));
+        findings
+            .extend(device(&engines, self.parts.metrics.cards().len()).into_iter().chain(model));
         findings.extend(versions::check(&state, &status, now_ms));
         findings.extend(ways.into_iter().chain(config));
-        let (wall_ms, version) = (self.clock.own_wall_ms(), env!("CARGO_PKG_VERSION").to_owned());
+        let (wall_ms, version) =
+            (self.parts.clock.own_wall_ms(), env!("CARGO_PKG_VERSION").to_owned());
         wire::ExamineReply { node: status.node.0, findings, wall_ms, version, model_files }
     }
 
     async fn check_disk(&self) -> Vec<wire::Finding> {
-        let Some(data) = self.examined.data.clone() else { return Vec::new() };
-        let (clock, mount) = (Arc::clone(&self.clock), self.mounts.data.clone());
+        let Some(data) = self.parts.examined.data.clone() else { return Vec::new() };
+        let (clock, mount) = (Arc::clone(&self.parts.clock), self.mounts.data.clone());
         let check = move || {
             let both = move |data: &Path| Ok(vec![fsync(data, clock.as_ref()), space(data)]);
             mount.run(&data, FSYNCS_MAX, both).unwrap_or_else(|_| {
@@ -160,7 +176,7 @@ impl Gateway {
             })
         };
         let mut findings = tasks::blocking(check).await.unwrap_or_default();
-        if self.artifacts.is_at_reserve() {
+        if self.parts.artifacts.is_at_reserve() {
             findings.push(failure(
                 text::check_disk(),
                 text::disk_at_reserve(),
@@ -171,8 +187,8 @@ impl Gateway {
     }
 
     fn check_certificates(&self, status: &RaftStatus) -> Vec<wire::Finding> {
-        let Some(tls) = &self.examined.tls else { return Vec::new() };
-        let now_s = i64::try_from(self.clock.own_wall_ms() / 1_000).unwrap_or(i64::MAX);
+        let Some(tls) = &self.parts.examined.tls else { return Vec::new() };
+        let now_s = i64::try_from(self.parts.clock.own_wall_ms() / 1_000).unwrap_or(i64::MAX);
         let mut findings: Vec<_> = tls.endings().iter().map(|it| certificate(it, now_s)).collect();
         findings.extend(tls.refused().as_deref().map(refused));
         let own = status.addresses.get(&status.node).filter(|_| status.addresses.len() > 1);
@@ -193,7 +209,7 @@ impl Gateway {
             let (finding, whole) = self.model(info.clone()).await;
             (findings, count) = (vec![finding], u32::try_from(whole).unwrap_or(u32::MAX));
         }
-        let hung = self.mounts.model.hung().or_else(|| self.models.as_ref()?.hung_path());
+        let hung = self.mounts.model.hung().or_else(|| self.parts.models.as_ref()?.hung_path());
         match hung.map(|path| text::path_hangs(path.display())) {
             Some(found) => (vec![failure(text::check_model(), found, text::fix_mount())], 0),
             None => (findings, count),
@@ -205,8 +221,8 @@ impl Gateway {
         let mut looked = self.look(&info).await;
         if let Ok(Look::Reading { .. }) = looked {
             tokio::select! {
-                () = self.examined.model.idle() => {}
-                () = self.clock.sleep(READ_MAX) => {}
+                () = self.parts.examined.model.idle() => {}
+                () = self.parts.clock.sleep(READ_MAX) => {}
             }
             looked = self.look(&info).await;
         }
@@ -218,7 +234,7 @@ impl Gateway {
         if info.files.files.is_empty() {
             return Ok(Look::Same);
         }
-        let (check, files) = (Arc::clone(&self.examined.model), Arc::clone(&info.files));
+        let (check, files) = (Arc::clone(&self.parts.examined.model), Arc::clone(&info.files));
         let (mount, directory) = (self.mounts.model.clone(), files.directory.clone());
         let look = move || mount.run(&directory, FILE_SYSTEM_MAX, move |_| check.look(&files));
         let looked = tasks::blocking(look).await;
@@ -227,8 +243,8 @@ impl Gateway {
 
     async fn certificate_rejected(&self, address: &str) -> Option<String> {
         tokio::select! {
-            why = self.examined.tls.as_ref()?.rejects(address) => why,
-            () = self.clock.sleep(GREET_MAX) => None,
+            why = self.parts.examined.tls.as_ref()?.rejects(address) => why,
+            () = self.parts.clock.sleep(GREET_MAX) => None,
         }
     }
 
@@ -236,7 +252,7 @@ impl Gateway {
     async fn way_to(&self, status: &RaftStatus, node: NodeId, address: &str) -> wire::Finding {
         let check = || text::check_connection(node);
         let fail = |found, fix| failure(check(), found, fix);
-        let mut peer = match self.leader.lines.peer(address, Purpose::Control) {
+        let mut peer = match self.parts.leader.lines.peer(address, Purpose::Control) {
             Ok(peer) => peer,
             Err(error) => return fail(text::peer_address_invalid(error), text::fix_advertise()),
         };
@@ -251,9 +267,9 @@ impl Gateway {
             let (found, fix) = unreachable(address, &error);
             return fail(found, fix);
         }
-        let start = self.clock.now();
+        let start = self.parts.clock.now();
         let greeted = peer.greet(timed(request())).await;
-        let round_trip = self.clock.now().saturating_sub(start);
+        let round_trip = self.parts.clock.now().saturating_sub(start);
         let greeted = match greeted {
             Ok(greeted) => greeted.into_inner(),
             Err(error) => {
@@ -289,7 +305,7 @@ impl Gateway {
             return fail(found, fix);
         }
         let half_ms = u64::try_from(round_trip.as_millis() / 2).unwrap_or(u64::MAX);
-        let skew = self.clock.own_wall_ms().saturating_sub(half_ms).abs_diff(greeted.wall_ms);
+        let skew = self.parts.clock.own_wall_ms().saturating_sub(half_ms).abs_diff(greeted.wall_ms);
         if let Some(why) = self.certificate_rejected(address).await {
             return fail(text::peer_certificate_rejected(why), text::fix_peer_certificate());
         }

@@ -80,7 +80,7 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::GetArtifactRequest>,
     ) -> Result<Response<Self::GetArtifactStream>, Status> {
-        self.download_artifact(&self.context_of(&request), &request.get_ref().digest)
+        self.get_artifact(&self.context_of(&request), &request.get_ref().digest)
             .await
             .map(Response::new)
     }
@@ -90,7 +90,7 @@ impl Atelier for Gateway {
         request: Request<Streaming<wire::ArtifactChunk>>,
     ) -> Result<Response<wire::Artifact>, Status> {
         let context = self.context_of(&request);
-        self.upload_artifact(&context, request.into_inner()).await.map(Response::new)
+        self.put_artifact(&context, request.into_inner()).await.map(Response::new)
     }
 
     async fn status(
@@ -104,28 +104,30 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::ListMembersRequest>,
     ) -> Result<Response<wire::ListMembersReply>, Status> {
-        self.read_members(&self.context_of(&request)).await.map(Response::new)
+        self.list_members(&self.context_of(&request)).await.map(Response::new)
     }
 
     async fn add_member(
         &self,
         request: Request<wire::AddMemberRequest>,
     ) -> Result<Response<wire::Member>, Status> {
-        self.add_learner(&self.context_of(&request), request.into_inner()).await.map(Response::new)
+        self.add_member(&self.context_of(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn promote_member(
         &self,
         request: Request<wire::PromoteMemberRequest>,
     ) -> Result<Response<wire::Member>, Status> {
-        self.promote(&self.context_of(&request), request.into_inner()).await.map(Response::new)
+        self.promote_member(&self.context_of(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn remove_member(
         &self,
         request: Request<wire::RemoveMemberRequest>,
     ) -> Result<Response<wire::RemoveMemberReply>, Status> {
-        self.remove(&self.context_of(&request), request.into_inner()).await?;
+        self.remove_member(&self.context_of(&request), request.into_inner()).await?;
         Ok(Response::new(wire::RemoveMemberReply {}))
     }
 
@@ -133,7 +135,7 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::SubmitBatchRequest>,
     ) -> Result<Response<wire::SubmitBatchReply>, Status> {
-        self.submit_jobs(&self.context_of(&request), request.into_inner()).await.map(Response::new)
+        self.submit_batch(&self.context_of(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn retry_job(
@@ -154,7 +156,7 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::PurgeJobsRequest>,
     ) -> Result<Response<wire::PurgeJobsReply>, Status> {
-        self.purge(&self.context_of(&request), request.into_inner()).await.map(Response::new)
+        self.purge_jobs(&self.context_of(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn queue_stats(
@@ -193,14 +195,18 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::DemoteMemberRequest>,
     ) -> Result<Response<wire::Member>, Status> {
-        self.demote(&self.context_of(&request), request.into_inner()).await.map(Response::new)
+        self.demote_member(&self.context_of(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn replace_member(
         &self,
         request: Request<wire::ReplaceMemberRequest>,
     ) -> Result<Response<wire::Member>, Status> {
-        self.replace(&self.context_of(&request), request.into_inner()).await.map(Response::new)
+        self.replace_member(&self.context_of(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn set_member(
@@ -227,28 +233,28 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::TakeSnapshotRequest>,
     ) -> Result<Response<wire::TakeSnapshotReply>, Status> {
-        self.create_snapshot(&self.context_of(&request)).await.map(Response::new)
+        self.take_snapshot(&self.context_of(&request)).await.map(Response::new)
     }
 
     async fn back_up(
         &self,
         request: Request<wire::BackUpRequest>,
     ) -> Result<Response<wire::BackUpReply>, Status> {
-        self.create_backup(&self.context_of(&request)).await.map(Response::new)
+        self.back_up(&self.context_of(&request)).await.map(Response::new)
     }
 
     async fn place_mark(
         &self,
         request: Request<wire::PlaceMarkRequest>,
     ) -> Result<Response<wire::PlaceMarkReply>, Status> {
-        self.create_mark(&self.context_of(&request)).await.map(Response::new)
+        self.place_mark(&self.context_of(&request)).await.map(Response::new)
     }
 
     async fn digest_at(
         &self,
         request: Request<wire::DigestAtRequest>,
     ) -> Result<Response<wire::DigestAtReply>, Status> {
-        self.read_digest(&self.context_of(&request), request.get_ref().log_index)
+        self.digest_at(&self.context_of(&request), request.get_ref().log_index)
             .await
             .map(Response::new)
     }
@@ -266,19 +272,20 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::ExamineRequest>,
     ) -> Result<Response<wire::ExamineReply>, Status> {
-        self.diagnose(&self.context_of(&request)).await.map(Response::new)
+        self.examine(&self.context_of(&request)).await.map(Response::new)
     }
 }
 
 impl Gateway {
     /// Wraps a list so that it counts against the response budget until the client has read it.
     fn respond<T>(&self, listed: Listed<T>) -> Response<T> {
-        kept(listed.list, listed.share, self.reading.clone(), self.clock.clone())
+        kept(listed.list, listed.share, self.reading.clone(), self.parts.clock.clone())
     }
 
     fn context_of<T>(&self, request: &Request<T>) -> RequestContext {
         let mut context = context_of(request);
-        context.principal.identity = self.authenticator.or_unchecked(request.extensions().get());
+        context.principal.identity =
+            self.parts.authenticator.or_unchecked(request.extensions().get());
         context
     }
 }

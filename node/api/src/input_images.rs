@@ -77,6 +77,16 @@ impl From<imaging::Error> for Unreadable {
 }
 
 impl Gateway {
+    /// Stores an input image, and returns it with its width and height. The transport records the
+    /// metrics.
+    pub async fn store_image(
+        &self,
+        context: &RequestContext,
+        bytes: Bytes,
+    ) -> Result<(wire::Artifact, (u32, u32)), Status> {
+        context.run(self.put_picture(context, bytes)).await
+    }
+
     /// Waits for a turn.
     ///
     /// # Errors
@@ -127,26 +137,24 @@ impl Gateway {
     async fn in_time(&self, among: &Shares) -> Result<Share, Status> {
         tokio::select! {
             share = among.of(&caller()).wait() => Ok(share),
-            () = self.clock.sleep(TURN_MAX) => {
+            () = self.parts.clock.sleep(TURN_MAX) => {
                 Err(unavailable(errors::image_workers_busy(AT_ONCE_MAX, AT_ONCE_OF_ONE), None))
             }
         }
     }
 
-    /// Takes a picture that comes in pieces.
-    ///
-    /// # Errors
-    /// As [`Gateway::put_picture`], and for one that is too long.
-    pub(super) async fn do_put_artifact(
+    /// Stores an input image that arrives in chunks.
+    pub(crate) async fn put_artifact(
         &self,
         context: &RequestContext,
         mut chunks: impl Stream<Item = Result<wire::ArtifactChunk, Status>> + Unpin,
     ) -> Result<wire::Artifact, Status> {
+        self.measured(context, "PutArtifact", async {
         let mut bytes = BytesMut::new();
         loop {
             let chunk = tokio::select! {
                 chunk = chunks.next() => chunk,
-                () = self.clock.sleep(SILENCE_MAX) => {
+                () = self.parts.clock.sleep(SILENCE_MAX) => {
                     let (got, silence) = (bytes.len(), SILENCE_MAX.as_secs());
                     return Err(errors::image_upload_timeout(silence, got).status(Code::DeadlineExceeded));
                 }
@@ -164,6 +172,7 @@ impl Gateway {
         // Only now: who sends slowly must not hold up others who begin from a picture.
         let _turn = self.turn().await?;
         Ok(self.put_picture(context, bytes.freeze()).await?.0)
+}).await
     }
 
     /// Keeps a picture, as a PNG, here and on as many other peers as a result is kept; its width and height besides.
@@ -198,12 +207,12 @@ impl Gateway {
             Ok(imaging::to_png(&imaging::cover(&preview, size)))
         };
         let png = self.beside(enlarged).await.ok()?;
-        self.artifacts.put(png).await.ok()
+        self.parts.artifacts.put(png).await.ok()
     }
 
     async fn keep(&self, png: Bytes) -> Result<wire::Artifact, Status> {
         let bytes = png.len() as u64;
-        let kept = self.artifacts.keep(png).await.map_err(|error| match error {
+        let kept = self.parts.artifacts.keep(png).await.map_err(|error| match error {
             KeepError::TooLarge(_) => {
                 errors::image_too_large(ARTIFACT_BYTES_MAX).status(Code::InvalidArgument)
             }

@@ -1,10 +1,32 @@
 //! Reads, watches and cancels single jobs.
 
+pub(crate) mod archive;
+pub(crate) mod artifacts;
+mod extra_args;
+pub(crate) mod guidance;
+mod hold;
+mod interpret;
+mod key_lookup;
+pub(crate) mod notifier;
+pub(crate) mod queue;
+pub(crate) mod remote_waiters;
+mod request;
+pub(crate) mod served;
+pub(crate) mod submit;
+pub(crate) mod wait;
+pub(crate) mod watch;
+
+pub use extra_args::loras_from_json;
+pub use hold::JobWaiter;
+pub use interpret::FieldFault;
+pub use key_lookup::{BETWEEN_JOBS_MS, KeyedJob, Keys, Part};
+pub use request::{GenerateRequest, Interface};
+
 use super::error::refused;
 use super::limits::fair_semaphore::caller;
-use super::wait::Waits;
-use super::watch::Watch;
 use super::{CATCH_UP_MAX, Gateway, JobEvents, RequestContext, WatchUntil, convert};
+use crate::jobs::wait::Waits;
+use crate::jobs::watch::Watch;
 use atelier_proto::client::v1 as wire;
 use atelier_state::{Cancel, CancelCause, Command, Digest, JobId, LogIndex, Phase, Refusal};
 use futures_util::StreamExt;
@@ -13,11 +35,41 @@ use std::sync::Arc;
 use tonic::{Code, Status};
 
 impl Gateway {
+    /// Streams the outcomes of the jobs that a stream names.
+    pub(crate) async fn await_jobs(
+        &self,
+        context: &RequestContext,
+        requests: BoxStream<'static, Result<wire::AwaitRequest, Status>>,
+    ) -> Result<BoxStream<'static, Result<wire::AwaitReply, Status>>, Status> {
+        self.measured(context, "Await", async {
+            Ok(self.waits(context, requests).answers().boxed())
+        })
+        .await
+    }
+
+    /// Reads a job.
+    pub async fn read_job(&self, context: &RequestContext, id: &str) -> Result<wire::Job, Status> {
+        self.measured(context, "GetJob", async {
+            self.freshen(context).await?;
+            self.job(context, id).await
+        })
+        .await
+    }
+
+    /// Reads a job from this node's state as a step of another request; it is not counted in the metrics.
+    pub async fn read_job_locally(
+        &self,
+        context: &RequestContext,
+        id: &str,
+    ) -> Result<wire::Job, Status> {
+        context.run(self.job(context, id)).await
+    }
+
     /// Notes that a client was told of a job that it asked for alone. One that others had asked for before could end with
     /// them, at whichever peer they are.
     pub fn asked_alone(&self, accepted: &wire::SubmitReply) {
         if accepted.duplicate {
-            self.awaited.keep(&accepted.job_id);
+            self.parts.awaited.keep(&accepted.job_id);
         }
     }
 
@@ -25,6 +77,35 @@ impl Gateway {
     pub fn job_in_view(&self, id: &str) -> Option<wire::Job> {
         let (id, state) = (id.parse().ok()?, self.view().state);
         Some(convert::job(state.job(id)?, convert::position(&state, id)))
+    }
+
+    /// Whether a job that the caller may see has ended, according to the local view.
+    pub fn has_ended(&self, identity: &atelier_auth::Identity, id: &str) -> bool {
+        let state = self.view().state;
+        let job = id.parse().ok().and_then(|id| crate::visible_job(&state, identity, id));
+        job.is_some_and(|job| job.phase.is_terminal())
+    }
+
+    /// Returns the media type of an artifact that is the result of a job.
+    pub fn media_type(&self, digest: &str) -> Option<String> {
+        Some(self.view().state.artifact_holders(&digest.parse().ok()?)?.media_type.clone())
+    }
+
+    /// Returns the name, the size and the free places of each limit on a tenant's unfinished jobs.
+    pub fn queue_limits(&self, tenant: &str) -> Vec<(&'static str, usize, usize)> {
+        let state = self.view().state;
+        let limit = |name, max: usize, taken| (name, max, max.saturating_sub(taken));
+        let own = state.settings().queue_tenant_jobs_max();
+        let own = (own > 0).then(|| limit("tenant", own, state.tenant_jobs_count(tenant)));
+        let all =
+            limit("queue", state.settings().queue_jobs_max(), state.queue_counts(None).queued);
+        own.into_iter().chain([all]).collect()
+    }
+
+    /// Returns the generation parameters that an image of a job carries.
+    pub fn image_parameters(&self, job: &wire::Job, index: u32, png: &[u8]) -> String {
+        let job = wire::Job { model: self.model_of(job), ..job.clone() };
+        atelier_prompt::infotext::of_image(&job, index, png)
     }
 
     /// Returns why a job that this node has reported was cancelled.
@@ -44,36 +125,40 @@ impl Gateway {
     pub async fn finished_images(&self, job: JobId) -> Vec<Digest> {
         let worker = self.view().state.job(job).and_then(|job| Some(job.lease()?.node));
         let Some(worker) = worker else { return Vec::new() };
-        let finished = self.checkpoints.finished(job, worker).await;
+        let finished = self.parts.checkpoints.finished(job, worker).await;
         finished.iter().map(|image| image.digest).collect()
     }
 
-    pub(super) async fn do_watch(
+    /// Streams a job's events.
+    pub async fn watch_job(
         &self,
         context: &RequestContext,
         request: &wire::WatchRequest,
         until: WatchUntil,
     ) -> Result<JobEvents, Status> {
-        let until = match until {
-            WatchUntil::Leaving => &self.leaving,
-            WatchUntil::Closing => &self.closing,
-        };
-        let wire::WatchRequest { job_id, after_index, previews } = request;
-        let job = convert::job_id(job_id)?;
-        self.reach(LogIndex(*after_index)).await?;
-        let found = self.find_visible(context, job).await?;
-        let watch = Watch {
-            job,
-            identity: context.principal.identity.clone(),
-            sight: self.lookout.watch(job, &found),
-            previews: *previews,
-            view: self.log.view(),
-            raft: self.log.status(),
-            leaving: until.clone(),
-            progress: self.progress.clone(),
-            clock: Arc::clone(&self.clock),
-        };
-        Ok(watch.events().boxed())
+        self.measured(context, "Watch", async {
+            let until = match until {
+                WatchUntil::Leaving => &self.parts.leaving,
+                WatchUntil::Closing => &self.parts.closing,
+            };
+            let wire::WatchRequest { job_id, after_index, previews } = request;
+            let job = convert::job_id(job_id)?;
+            self.reach(LogIndex(*after_index)).await?;
+            let found = self.find_visible(context, job).await?;
+            let watch = Watch {
+                job,
+                identity: context.principal.identity.clone(),
+                sight: self.parts.lookout.watch(job, &found),
+                previews: *previews,
+                view: self.parts.log.view(),
+                raft: self.parts.log.status(),
+                leaving: until.clone(),
+                progress: self.parts.progress.clone(),
+                clock: Arc::clone(&self.parts.clock),
+            };
+            Ok(watch.events().boxed())
+        })
+        .await
     }
 
     /// Waits for the jobs that a stream names.
@@ -85,12 +170,12 @@ impl Gateway {
         Waits {
             requests,
             identity: context.principal.identity.clone(),
-            caller: self.lookout.waits.of(&caller()),
-            lookout: self.lookout.clone(),
-            view: self.log.view(),
-            raft: self.log.status(),
-            leaving: self.leaving.clone(),
-            clock: Arc::clone(&self.clock),
+            caller: self.parts.lookout.waits.of(&caller()),
+            lookout: self.parts.lookout.clone(),
+            view: self.parts.log.view(),
+            raft: self.parts.log.status(),
+            leaving: self.parts.leaving.clone(),
+            clock: Arc::clone(&self.parts.clock),
         }
     }
 
@@ -111,39 +196,42 @@ impl Gateway {
         Ok(convert::job(found, convert::position(&view.state, job)))
     }
 
-    /// Cancels a job; one that was cancelled already answers as the first time.
-    pub(super) async fn do_cancel(
+    /// Cancels a job.
+    pub async fn cancel(
         &self,
         context: &RequestContext,
         id: &str,
         cause: CancelCause,
     ) -> Result<wire::Job, Status> {
-        let job = convert::job_id(id)?;
-        let view = self.find_visible(context, job).await?;
-        let phase = view.state.job(job).map(|job| &job.phase);
-        if phase != Some(&Phase::Cancelled) {
-            if phase.is_some_and(Phase::is_terminal) {
-                return Err(refused(&Refusal::Terminal));
+        self.measured(context, "CancelJob", async {
+            let job = convert::job_id(id)?;
+            let view = self.find_visible(context, job).await?;
+            let phase = view.state.job(job).map(|job| &job.phase);
+            if phase != Some(&Phase::Cancelled) {
+                if phase.is_some_and(Phase::is_terminal) {
+                    return Err(refused(&Refusal::Terminal));
+                }
+                let deadline = self.settle(context.deadline).await;
+                let finished_ms = self.parts.clock.wall_ms();
+                let reason = cause.to_stored(view.state.features());
+                let cancel = Command::Cancel(Cancel { job, reason, finished_ms });
+                let what = format!("cancelling job {job}");
+                match self.propose(cancel, deadline, &what).await {
+                    Ok((index, _)) => self.show(index, &what).await?,
+                    // The proposer repeats itself: the first answer may have been lost.
+                    Err(refused) if !self.is_cancelled(job).await => return Err(refused),
+                    Err(_) => {}
+                }
+                tracing::info!(%job, "job cancelled");
             }
-            let deadline = self.settle(context.deadline).await;
-            let finished_ms = self.clock.wall_ms();
-            let reason = cause.to_stored(view.state.features());
-            let cancel = Command::Cancel(Cancel { job, reason, finished_ms });
-            let what = format!("cancelling job {job}");
-            match self.propose(cancel, deadline, &what).await {
-                Ok((index, _)) => self.show(index, &what).await?,
-                // The proposer repeats itself: the first answer may have been lost.
-                Err(refused) if !self.is_cancelled(job).await => return Err(refused),
-                Err(_) => {}
-            }
-            tracing::info!(%job, "job cancelled");
-        }
-        self.job(context, id).await
+            self.job(context, id).await
+        })
+        .await
     }
 
     /// Says whether a job is cancelled, as the leader knows it; no where none answers.
     async fn is_cancelled(&self, job: JobId) -> bool {
-        let Ok(last) = self.leader.last_index(CATCH_UP_MAX).await else { return false };
+        let Ok(last) = self.parts.leader.last_index(CATCH_UP_MAX).await else { return false };
         self.catch_up(last).await;
         self.view().state.job(job).is_some_and(|job| job.phase == Phase::Cancelled)
     }

@@ -1,4 +1,4 @@
-//! The operations that clients call, their gRPC service, and the limits and metrics around them.
+//! The operations that clients call, their gRPC service, and the limits around them.
 //!
 //! ```text
 //!   grpc ─────────┐ RequestContext
@@ -16,63 +16,51 @@
 
 #![forbid(unsafe_code)]
 
-mod access;
-mod admin;
-mod archive;
-mod artifacts;
-mod audit_log;
 mod auth;
+mod backups;
 mod context;
 mod convert;
 mod diagnostics;
 pub mod error;
-pub mod exposition;
 mod grpc;
-mod guidance;
-pub mod health;
 pub mod input_images;
-mod job_notifier;
 mod jobs;
-mod join_auth;
-mod leader;
 pub mod limits;
-mod linearizable_read;
-mod loras;
 mod members;
 pub mod messages;
-pub mod metered;
-pub mod metrics;
-mod model_info;
 mod models;
 pub mod mute;
 mod operations;
-pub mod png_header;
-mod queue;
 mod regions;
-mod remote_waiters;
-mod served;
 mod settings;
-mod status;
-mod submit;
-mod tenancy;
 #[cfg(any(test, feature = "testing"))]
 #[allow(missing_docs)]
 pub mod testing;
 pub mod traced;
-mod wait;
-mod watch;
 
-pub use access::denied;
+/// Reads the size of a PNG from its header, without decoding the image.
+pub mod png_header {
+    pub use atelier_prompt::embed::{HEAD_BYTES, SIGNATURE, size_of};
+}
+
+pub use atelier_metrics::{exposition, health, metered, metrics};
+pub use auth::access::denied;
+pub use auth::join::JoinAuth;
+pub use auth::tenancy::{tenant_for, visible_job};
 pub use context::{Principal, RequestContext, Trace};
 pub use convert::{TENANT_DEFAULT, or_default};
 pub use diagnostics::{Examined, SharedConfig};
-pub use job_notifier::Lookout;
-pub use join_auth::TokenDoor;
-pub use leader::Leader;
+pub use jobs::notifier::JobNotifier;
+pub use jobs::served::{RelayOrder, RelayedJob};
+pub use jobs::{
+    BETWEEN_JOBS_MS, FieldFault, GenerateRequest, Interface, JobWaiter, KeyedJob, Keys, Part,
+    loras_from_json,
+};
+pub use members::leader::Leader;
 pub use messages::warning;
 pub use operations::{JobEvents, Listed, WatchUntil, beside};
-pub use served::{RelayOrder, RelayedJob};
-pub use tenancy::{tenant_for, visible_job};
+#[doc(hidden)]
+pub use {auth::join::JoinAuth as TokenDoor, jobs::notifier::JobNotifier as Lookout};
 
 use atelier_artifacts::Artifacts;
 use atelier_artifacts::checkpoints::Checkpoints;
@@ -93,7 +81,7 @@ use atelier_state::{Command, JobId, LogIndex, Reply};
 use context::DEADLINE_DEFAULT;
 use error::unavailable;
 use limits::response_budget::Reading;
-use linearizable_read::Reads;
+use members::linearizable_read::Reads;
 use messages::errors;
 use metrics::Metrics;
 use settings::Stamps;
@@ -119,7 +107,7 @@ pub struct GatewayParts {
     /// Proposes commands.
     pub proposer: Proposer,
     /// Notifies the watchers of jobs.
-    pub lookout: Arc<Lookout>,
+    pub lookout: Arc<JobNotifier>,
     /// Follows the progress of jobs on their workers.
     pub progress: ProgressFollower,
     /// The artifact store.
@@ -166,38 +154,14 @@ pub struct GatewayParts {
 
 /// The client operations of one node.
 pub struct Gateway {
-    log: Arc<dyn Log>,
-    authenticator: Authenticator,
-    proposer: Proposer,
-    lookout: Arc<Lookout>,
-    progress: ProgressFollower,
-    artifacts: Arc<Artifacts>,
-    checkpoints: Arc<Checkpoints>,
-    models: Option<Arc<Models>>,
-    awaited: Arc<AwaitedJobs>,
-    relays: Arc<Relays>,
-    leader: Leader,
-    clock: Arc<dyn Clock>,
-    entropy: Arc<dyn Entropy>,
-    upkeep: Arc<dyn Upkeep>,
-    examined: Examined,
-    backups: Option<Arc<dyn BackupService>>,
-    bucket_backups: Option<Arc<dyn BucketBackupService>>,
-    archive: Option<Arc<dyn ArchiveService>>,
-    metrics: Arc<Metrics>,
-    tracer: Tracer,
-    leaving: channel::Receiver<bool>,
-    closing: channel::Receiver<bool>,
+    parts: GatewayParts,
     /// For pictures that clients send.
     turns: input_images::Turns,
     /// For answers that clients are reading.
     reading: Arc<Reading>,
-    attempts_max: u32,
-    hosts: Vec<String>,
-    unfinished_bytes_max: u64,
     /// What the model takes, as others told.
-    known: model_info::Known,
-    last_lora_refresh: loras::LastRefresh,
+    known: models::defaults::Known,
+    last_lora_refresh: models::loras::LastRefresh,
     /// Linearizable reads in progress.
     reads: Reads,
     /// Timestamps of settings changes.
@@ -216,59 +180,35 @@ impl Gateway {
         Gateway {
             mute: mute::Mute::new(parts.clock.clone()),
             mounts: Default::default(),
-            log: parts.log,
-            authenticator: parts.authenticator,
-            proposer: parts.proposer,
-            lookout: parts.lookout,
-            progress: parts.progress,
-            artifacts: parts.artifacts,
-            checkpoints: parts.checkpoints,
-            models: parts.models,
-            awaited: parts.awaited,
-            relays: parts.relays,
-            leader: parts.leader,
-            clock: parts.clock,
-            entropy: parts.entropy,
-            upkeep: parts.upkeep,
-            examined: parts.examined,
-            backups: parts.backups,
-            bucket_backups: parts.bucket_backups,
-            archive: parts.archive,
-            metrics: parts.metrics,
-            tracer: parts.tracer,
-            leaving: parts.leaving,
-            closing: parts.closing,
-            attempts_max: parts.attempts_max,
-            hosts: parts.hosts,
-            unfinished_bytes_max: parts.unfinished_bytes_max,
             turns: input_images::Turns::default(),
             reading: Arc::default(),
-            known: model_info::Known::default(),
-            last_lora_refresh: loras::LastRefresh::default(),
+            known: models::defaults::Known::default(),
+            last_lora_refresh: models::loras::LastRefresh::default(),
             reads: Reads::default(),
             stamps: Stamps::default(),
             acknowledged: AtomicU64::new(0),
+            parts,
         }
     }
 
     /// Returns the node's clock.
     pub fn clock(&self) -> &Arc<dyn Clock> {
-        &self.clock
+        &self.parts.clock
     }
 
     /// Returns the node's source of random numbers.
     pub fn entropy(&self) -> &Arc<dyn Entropy> {
-        &self.entropy
+        &self.parts.entropy
     }
 
     /// Returns the node's metrics.
     pub fn metrics(&self) -> &Arc<Metrics> {
-        &self.metrics
+        &self.parts.metrics
     }
 
     /// Returns the node's tracer.
     pub fn tracer(&self) -> &Tracer {
-        &self.tracer
+        &self.parts.tracer
     }
 
     /// Returns the memory budget for responses, which all transports share.
@@ -278,27 +218,27 @@ impl Gateway {
 
     /// Returns the jobs that clients of this node wait for.
     pub fn awaited(&self) -> &Arc<AwaitedJobs> {
-        &self.awaited
+        &self.parts.awaited
     }
 
     /// Whether the node is shutting down and accepts no new jobs.
     pub fn is_leaving(&self) -> bool {
-        *self.leaving.borrow()
+        *self.parts.leaving.borrow()
     }
 
     /// Whether the node has stopped holding requests open.
     pub fn is_closing(&self) -> bool {
-        *self.closing.borrow()
+        *self.parts.closing.borrow()
     }
 
     /// Whether the node serves TLS.
     pub fn has_tls(&self) -> bool {
-        self.examined.tls.is_some()
+        self.parts.examined.tls.is_some()
     }
 
     /// Whether `listen.hosts` contains a host name.
     pub fn lists_host(&self, host: &str) -> bool {
-        self.hosts.iter().any(|listed| listed == host)
+        self.parts.hosts.iter().any(|listed| listed == host)
     }
 
     /// Waits briefly until the local view has every entry that this node has acknowledged.
@@ -308,22 +248,22 @@ impl Gateway {
 
     /// Waits until the local view has the leader's read index; gives up if no leader responds.
     pub async fn catch_up_with_leader(&self) {
-        if let Ok(last) = self.leader.last_index(DEADLINE_DEFAULT).await {
+        if let Ok(last) = self.parts.leader.last_index(DEADLINE_DEFAULT).await {
             self.catch_up(last).await;
         }
     }
 
     /// The newest applied state.
     pub fn view(&self) -> View {
-        self.log.view().borrow().clone()
+        self.parts.log.view().borrow().clone()
     }
 
     /// Makes a job id: time first, so that ids sort by age, then chance.
     pub fn new_job_id(&self) -> JobId {
         let mut chance = [0; 16];
-        self.entropy.fill(&mut chance);
+        self.parts.entropy.fill(&mut chance);
         let chance = u128::from_be_bytes(chance) >> 48;
-        JobId((u128::from(self.clock.wall_ms()) << 80) | chance)
+        JobId((u128::from(self.parts.clock.wall_ms()) << 80) | chance)
     }
 
     /// Proposes a command on behalf of a client, and tells its failure as a status. The local view may show the entry
@@ -334,14 +274,14 @@ impl Gateway {
         deadline: Duration,
         what: &str,
     ) -> Result<(LogIndex, Reply), Status> {
-        match self.proposer.propose_within(self.with_caller(command), deadline).await {
+        match self.parts.proposer.propose_within(self.with_caller(command), deadline).await {
             Ok((_, Reply::Refused(refusal))) => Err(error::refused(&refusal)),
             Ok((index, reply)) => {
                 self.acknowledged.fetch_max(index.0, Ordering::Relaxed);
                 Ok((index, reply))
             }
             Err(failure) => {
-                let leader = self.leader.address();
+                let leader = self.parts.leader.address();
                 Err(error::not_proposed(&failure, what, leader.as_deref()))
             }
         }
@@ -349,7 +289,7 @@ impl Gateway {
 
     /// Waits, not for long, until the local view contains an entry.
     pub async fn catch_up(&self, index: LogIndex) {
-        let mut view = self.log.view();
+        let mut view = self.parts.log.view();
         let reached = async {
             while view.borrow_and_update().applied < index {
                 if view.changed().await.is_err() {
@@ -359,7 +299,7 @@ impl Gateway {
         };
         tokio::select! {
             () = reached => {}
-            () = self.clock.sleep(CATCH_UP_MAX) => {}
+            () = self.parts.clock.sleep(CATCH_UP_MAX) => {}
         }
     }
 
@@ -373,7 +313,10 @@ impl Gateway {
         if applied >= index {
             return Ok(());
         }
-        Err(unavailable(errors::node_lagging(applied.0, index.0), self.leader.address().as_deref()))
+        Err(unavailable(
+            errors::node_lagging(applied.0, index.0),
+            self.parts.leader.address().as_deref(),
+        ))
     }
 
     /// Waits until the local view has a change that was made, so that the answer shows it.
@@ -388,7 +331,7 @@ impl Gateway {
             return Ok(());
         }
         let text = errors::committed_not_applied(what, index.0, applied.0);
-        let leader = self.leader.address();
+        let leader = self.parts.leader.address();
         Err(error::status(Code::DeadlineExceeded, text, leader.as_deref(), None))
     }
 
@@ -406,9 +349,9 @@ impl Gateway {
         if view.state.job(job).is_some() {
             return Ok(view);
         }
-        let last = self.leader.last_index(CATCH_UP_MAX).await.map_err(|_| {
+        let last = self.parts.leader.last_index(CATCH_UP_MAX).await.map_err(|_| {
             let text = errors::job_lookup_without_leader(job);
-            unavailable(text, self.leader.address().as_deref())
+            unavailable(text, self.parts.leader.address().as_deref())
         })?;
         self.catch_up(last).await;
         let view = self.view();
@@ -416,7 +359,7 @@ impl Gateway {
             Some(_) => Ok(view),
             None if view.applied < last => {
                 let text = errors::job_lookup_lagging(job);
-                Err(unavailable(text, self.leader.address().as_deref()))
+                Err(unavailable(text, self.parts.leader.address().as_deref()))
             }
             None => Err(not_found(job)),
         }

@@ -1,8 +1,14 @@
 //! Lists and changes the members of the cluster.
 
-use super::convert::{self, Opinion};
+pub(crate) mod admin;
+pub(crate) mod leader;
+pub(crate) mod linearizable_read;
+pub(crate) mod status;
+
+use super::convert::{self, MemberLiveness};
 use super::error::{behind_for_clients, internal, unavailable};
 use super::{CATCH_UP_MAX, Gateway, OPINIONS_MAX};
+use crate::RequestContext;
 use crate::messages::errors;
 use atelier_ports::members::Change;
 use atelier_ports::{Purpose, RaftStatus};
@@ -17,14 +23,36 @@ use std::time::Duration;
 use tonic::{Code, Request, Status};
 
 impl Gateway {
-    /// Lists the members. Works without a leader: then nobody but this peer counts as alive.
-    pub(super) async fn do_list_members(&self) -> Vec<wire::Member> {
-        let opinions = self.opinions().await;
-        convert::members(&self.raft_status(), &self.view().state, &opinions)
+    /// Lists the members. Without a leader, only this node counts as alive.
+    pub(crate) async fn list_members(
+        &self,
+        context: &RequestContext,
+    ) -> Result<wire::ListMembersReply, Status> {
+        self.measured(context, "ListMembers", async {
+            let opinions = self.opinions().await;
+            let members = convert::members(&self.raft_status(), &self.view().state, &opinions);
+            Ok(wire::ListMembersReply { members })
+        })
+        .await
+    }
+
+    /// Adds a learner.
+    pub(crate) async fn add_member(
+        &self,
+        context: &RequestContext,
+        request: wire::AddMemberRequest,
+    ) -> Result<wire::Member, Status> {
+        let author = self.author(context, request.author.clone())?;
+        self.measured(
+            context,
+            "AddMember",
+            self.add_new_member(&request.address, author, context.deadline),
+        )
+        .await
     }
 
     /// Adds a learner under a new id. A repeat finishes what an interrupted call began.
-    pub(super) async fn do_add_member(
+    pub(super) async fn add_new_member(
         &self,
         address: &str,
         author: Author,
@@ -38,12 +66,12 @@ impl Gateway {
         self.add_at(address, author, deadline).await
     }
 
-    /// Lets in a peer that asks by itself, as [`Gateway::do_add_member`] adds one. Where a member of its address is
+    /// Lets in a peer that asks by itself, as [`Gateway::add_new_member`] adds one. Where a member of its address is
     /// silent, that one's directory was lost or set aside, and the newcomer is to be put into its place.
     ///
     /// Both have one address for a while. That is safe: whatever is sent to a member says which one is meant, and no
     /// other takes it.
-    pub(super) async fn do_let_in(
+    pub(super) async fn let_in(
         &self,
         address: &str,
         author: Author,
@@ -54,7 +82,7 @@ impl Gateway {
         let settled = self.settled_at(&address);
         if !settled.is_empty() {
             // This peer's own opinion would not do: without a leader it takes everybody for silent.
-            let opinions = self.leader.opinions(OPINIONS_MAX).await?;
+            let opinions = self.parts.leader.opinions(OPINIONS_MAX).await?;
             let is_alive = |node: &&NodeId| opinions.get(node).is_some_and(|it| it.alive);
             if let Some(node) = settled.iter().find(is_alive) {
                 return Err(unavailable(errors::address_in_use_by_live_node(node, address), None));
@@ -69,14 +97,14 @@ impl Gateway {
         if mutants::is(Mutant::LetInTwice) {
             return Ok(());
         }
-        let last = self.leader.last_index(within).await?;
+        let last = self.parts.leader.last_index(within).await?;
         self.reach(last).await?;
         self.recheck_caller()
     }
 
     /// Confirms the caller's access before a change of the membership, which `apply` does not see.
     pub(super) async fn confirm_caller(&self, within: Duration) -> Result<(), Status> {
-        match self.authenticator.needs_confirmation() {
+        match self.parts.authenticator.needs_confirmation() {
             true => self.know_the_newest(within).await,
             false => Ok(()),
         }
@@ -116,7 +144,7 @@ impl Gateway {
         };
         let act = format!("add node {node} at {address}");
         let change = Change::AddLearner(node, address);
-        let change = self.leader.change(&change, false, deadline);
+        let change = self.parts.leader.change(&change, false, deadline);
         self.recorded(act, (author, deadline), change).await?;
         tracing::info!(node = node.0, "learner added");
         self.member_once(node, |status| status.learners.contains(&node)).await
@@ -140,55 +168,64 @@ impl Gateway {
     }
 
     /// Makes a learner a voter.
-    pub(super) async fn do_promote_member(
+    pub(crate) async fn promote_member(
         &self,
-        request: &wire::PromoteMemberRequest,
-        author: Author,
-        deadline: Duration,
+        context: &RequestContext,
+        request: wire::PromoteMemberRequest,
     ) -> Result<wire::Member, Status> {
-        let node = convert::node(request.node)?;
-        self.confirm_caller(deadline).await?;
-        let is_accepted = request.accept_two_voters || request.force;
-        self.check_pair(is_accepted, deadline, |voters| voters.insert(node)).await?;
-        let is_repeat = self.raft_status().voters.contains(&node);
-        let change = Change::Promote(node);
-        let change = self.leader.change(&change, request.force, deadline);
-        let promoted = match is_repeat {
-            true => change.await,
-            false => {
-                self.recorded(format!("give node {node} a vote"), (author, deadline), change).await
-            }
-        };
-        promoted.map_err(behind_for_clients)?;
-        tracing::info!(node = node.0, "learner promoted");
-        self.member_once(node, |status| status.voters.contains(&node)).await
+        let author = self.author(context, request.author.clone())?;
+        self.measured(context, "PromoteMember", async {
+            let deadline = context.deadline;
+            let node = convert::node(request.node)?;
+            self.confirm_caller(deadline).await?;
+            let is_accepted = request.accept_two_voters || request.force;
+            self.check_pair(is_accepted, deadline, |voters| voters.insert(node)).await?;
+            let is_repeat = self.raft_status().voters.contains(&node);
+            let change = Change::Promote(node);
+            let change = self.parts.leader.change(&change, request.force, deadline);
+            let promoted = match is_repeat {
+                true => change.await,
+                false => {
+                    self.recorded(format!("give node {node} a vote"), (author, deadline), change)
+                        .await
+                }
+            };
+            promoted.map_err(behind_for_clients)?;
+            tracing::info!(node = node.0, "learner promoted");
+            self.member_once(node, |status| status.voters.contains(&node)).await
+        })
+        .await
     }
 
-    /// Takes a member out of the cluster and of the roster.
-    pub(super) async fn do_remove_member(
+    /// Removes a member.
+    pub(crate) async fn remove_member(
         &self,
-        request: &wire::RemoveMemberRequest,
-        author: Author,
-        deadline: Duration,
+        context: &RequestContext,
+        request: wire::RemoveMemberRequest,
     ) -> Result<(), Status> {
-        let node = convert::node(request.node)?;
-        self.confirm_caller(deadline).await?;
-        let status = self.raft_status();
-        let is_member = status.voters.contains(&node) || status.learners.contains(&node);
-        if !is_member && self.view().state.node(node).is_none() {
-            return Err(errors::member_not_found(node).status(Code::NotFound));
-        }
-        let begun = self.clock.now();
-        let is_accepted = request.accept_two_voters || request.force;
-        self.check_pair(is_accepted, deadline, |voters| voters.remove(&node)).await?;
-        if !request.force {
-            self.entrust(node, deadline / 2).await?;
-        }
-        let left = deadline.saturating_sub(self.clock.now().saturating_sub(begun));
-        self.leader.change(&Change::Remove(node), request.force, left).await?;
-        self.forget_node(node, author, deadline).await?;
-        tracing::info!(node = node.0, "member removed");
-        Ok(())
+        let author = self.author(context, request.author.clone())?;
+        self.measured(context, "RemoveMember", async {
+            let deadline = context.deadline;
+            let node = convert::node(request.node)?;
+            self.confirm_caller(deadline).await?;
+            let status = self.raft_status();
+            let is_member = status.voters.contains(&node) || status.learners.contains(&node);
+            if !is_member && self.view().state.node(node).is_none() {
+                return Err(errors::member_not_found(node).status(Code::NotFound));
+            }
+            let begun = self.parts.clock.now();
+            let is_accepted = request.accept_two_voters || request.force;
+            self.check_pair(is_accepted, deadline, |voters| voters.remove(&node)).await?;
+            if !request.force {
+                self.entrust(node, deadline / 2).await?;
+            }
+            let left = deadline.saturating_sub(self.parts.clock.now().saturating_sub(begun));
+            self.parts.leader.change(&Change::Remove(node), request.force, left).await?;
+            self.forget_node(node, author, deadline).await?;
+            tracing::info!(node = node.0, "member removed");
+            Ok(())
+        })
+        .await
     }
 
     /// Refuses a change of the voters that would leave two of them where there were not: both are needed, and one of
@@ -228,7 +265,7 @@ impl Gateway {
         let sent = self.entrusted(leaves, address, staying.collect());
         let alone = tokio::select! {
             alone = sent => alone?,
-            () = self.clock.sleep(within) => {
+            () = self.parts.clock.sleep(within) => {
                 return Err(unavailable(errors::images_still_copying(leaves), None));
             }
         };
@@ -247,10 +284,10 @@ impl Gateway {
     ) -> Result<u64, Status> {
         let why = |reason: &str| unavailable(errors::images_not_listed(leaves, reason), None);
         if leaves == self.raft_status().node {
-            let alone = self.artifacts.entrust(&staying).await;
+            let alone = self.parts.artifacts.entrust(&staying).await;
             return alone.map(|alone| alone as u64).map_err(|error| why(&error.to_string()));
         }
-        let peer = self.leader.lines.peer(address, Purpose::Artifact);
+        let peer = self.parts.leader.lines.peer(address, Purpose::Artifact);
         let mut peer = peer.map_err(|error| why(&error.to_string()))?;
         let staying = staying.into_iter().map(|node| node.0).collect();
         let request = EntrustRequest { cluster: self.cluster(), staying };
@@ -282,22 +319,22 @@ impl Gateway {
 
     /// Returns Raft's current status.
     pub fn raft_status(&self) -> RaftStatus {
-        self.log.status().borrow().clone()
+        self.parts.log.status().borrow().clone()
     }
 
     /// The leader's opinions; without a leader only that this peer lives.
-    pub(super) async fn opinions(&self) -> BTreeMap<NodeId, Opinion> {
+    pub(super) async fn opinions(&self) -> BTreeMap<NodeId, MemberLiveness> {
         let own = || {
             BTreeMap::from([(
                 self.raft_status().node,
-                Opinion {
+                MemberLiveness {
                     alive: true,
-                    features: self.leader.liveness.own_features(),
-                    ..Opinion::default()
+                    features: self.parts.leader.liveness.own_features(),
+                    ..MemberLiveness::default()
                 },
             )])
         };
-        self.leader.opinions(OPINIONS_MAX).await.unwrap_or_else(|_| own())
+        self.parts.leader.opinions(OPINIONS_MAX).await.unwrap_or_else(|_| own())
     }
 
     /// A member as soon as this peer's status shows the change, or after a while as it is.
@@ -306,10 +343,10 @@ impl Gateway {
         node: NodeId,
         shown: impl Fn(&RaftStatus) -> bool,
     ) -> Result<wire::Member, Status> {
-        let mut status = self.log.status();
+        let mut status = self.parts.log.status();
         tokio::select! {
             _ = status.wait_for(|status| shown(status)) => {}
-            () = self.clock.sleep(CATCH_UP_MAX) => {}
+            () = self.parts.clock.sleep(CATCH_UP_MAX) => {}
         }
         let opinions = self.opinions().await;
         Ok(convert::member(node, &self.raft_status(), &self.view().state, &opinions))

@@ -6,6 +6,7 @@
 pub(crate) mod errors;
 pub(crate) mod findings;
 mod parameters;
+pub(crate) mod warnings;
 
 pub use errors::invalid_request;
 pub use parameters::describe_fault;

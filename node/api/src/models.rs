@@ -2,20 +2,21 @@
 //!
 //! Every change first catches up with the leader, and returns once the local view shows it.
 
-pub(crate) mod mismatch;
+pub(crate) mod defaults;
+pub(crate) mod loras;
+mod names;
 mod pin;
 mod reply;
 mod rollouts;
 mod uploads;
 
 pub(crate) use pin::check_served;
-pub(crate) use rollouts::{late_rollout_s, recent_rollback};
 pub(crate) use uploads::not_stored;
 
 use crate::error::refused;
+use crate::jobs::submit::level_needed;
 use crate::messages::{describe_fault, errors};
-use crate::submit::level_needed;
-use crate::{Gateway, OPINIONS_MAX, RequestContext, tenancy};
+use crate::{Gateway, OPINIONS_MAX, RequestContext, auth::tenancy};
 use atelier_engine::text_to_image::{Fault, ParametersError, blob_from_wire};
 use atelier_ports::model_store::ModelStore;
 use atelier_proto::client::v1 as wire;
@@ -73,7 +74,7 @@ impl Gateway {
         self.measured(context, "AddModel", async {
             let author = self.author(context, request.author)?;
             let manifest = manifest_from_wire(&request.family, request.files)?;
-            if let Some(models) = &self.models
+            if let Some(models) = &self.parts.models
                 && !models.holds(manifest.blobs()).await
             {
                 return Err(errors::upload_incomplete().status(Code::FailedPrecondition));
@@ -117,7 +118,7 @@ impl Gateway {
     ) -> Result<BTreeSet<NodeId>, Status> {
         self.know_the_newest(context.deadline).await?;
         self.require_registry().await?;
-        let opinions = self.leader.opinions(context.deadline).await?;
+        let opinions = self.parts.leader.opinions(context.deadline).await?;
         Ok(opinions.into_iter().filter_map(|(node, it)| it.alive.then_some(node)).collect())
     }
 
@@ -158,18 +159,18 @@ impl Gateway {
 
     /// Waits briefly for something that a new cluster reaches within a second.
     pub(crate) async fn wait_for_startup(&self, is_done: impl Fn(&State) -> bool) {
-        let mut view = self.log.view();
+        let mut view = self.parts.log.view();
         let done = async { drop(view.wait_for(|view| is_done(&view.state)).await) };
         tokio::select! {
             biased;
             () = done => {}
-            () = self.clock.sleep(STARTUP_WAIT_MAX) => {}
+            () = self.parts.clock.sleep(STARTUP_WAIT_MAX) => {}
         }
     }
 
     /// Catches up with the leader if it responds quickly, and else with this node's own writes.
     pub(crate) async fn catch_up_briefly(&self) {
-        match self.leader.last_index(OPINIONS_MAX).await {
+        match self.parts.leader.last_index(OPINIONS_MAX).await {
             Ok(index) => self.catch_up(index).await,
             Err(_) => self.catch_up_with_own_writes().await,
         }

@@ -102,7 +102,7 @@ impl Gateway {
         context: &RequestContext,
         request: wire::MuteRequest,
     ) -> Result<wire::MuteReply, Status> {
-        context.run(self.do_mute(context, request)).await
+        context.run(self.begin_mute(context, request)).await
     }
 
     /// Ends this node's mute; does nothing if it is not muted.
@@ -116,7 +116,7 @@ impl Gateway {
                 let mut record = self.record(self.author(context, None)?, context.deadline);
                 record.act = Some(format!("unmute node {}", self.raft_status().node.0));
                 // A proposal to an outdated leader is repeated, and would be recorded twice.
-                drop(self.leader.last_index(CATCH_UP_MAX).await);
+                drop(self.parts.leader.last_index(CATCH_UP_MAX).await);
                 tasks::spawn(record.end());
             }
             Ok(wire::UnmuteReply {})
@@ -124,7 +124,7 @@ impl Gateway {
         context.run(unmute).await
     }
 
-    async fn do_mute(
+    async fn begin_mute(
         &self,
         context: &RequestContext,
         request: wire::MuteRequest,
@@ -160,8 +160,8 @@ impl Gateway {
         targets: &BTreeSet<NodeId>,
         deadline: Duration,
     ) -> Result<(), Status> {
-        let opinions = self.leader.opinions(deadline).await?;
-        self.reach(self.leader.last_index(CATCH_UP_MAX).await?).await?;
+        let opinions = self.parts.leader.opinions(deadline).await?;
+        self.reach(self.parts.leader.last_index(CATCH_UP_MAX).await?).await?;
         let (state, voters) = (self.view().state, self.raft_status().voters);
         if state.features() < features::REGIONS {
             return Err(error::refused(&Refusal::Unsupported(state.features())));

@@ -1,11 +1,7 @@
-//! The entry points of client operations, and what they share: the request context and metrics.
+//! What all client operations share: the request context and metrics.
 //!
 //! Each operation fails with the status codes that `client.proto` lists for the RPC that its metrics
 //! label names.
-
-mod backups;
-mod cluster;
-mod jobs;
 
 use crate::error::internal;
 use crate::limits::fair_semaphore::Share;
@@ -50,10 +46,10 @@ impl Gateway {
         operation: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
         context.require(Permission::Any)?;
-        let begun = self.clock.now();
+        let begun = self.parts.clock.now();
         let result = context.run(operation).await;
         let outcome = result.as_ref().map_or_else(|status| name_of(status.code()), |_| "ok");
-        self.metrics.called(api, outcome, self.clock.now().saturating_sub(begun));
+        self.parts.metrics.called(api, outcome, self.parts.clock.now().saturating_sub(begun));
         if let Err(status) = &result {
             tracing::debug!(api, outcome, reason = status.message(), "call not served");
         }
@@ -61,7 +57,7 @@ impl Gateway {
     }
 
     /// Runs a read whose result may be large, within the response budget.
-    async fn listed<T: prost::Message>(
+    pub(crate) async fn listed<T: prost::Message>(
         &self,
         context: &RequestContext,
         api: &'static str,

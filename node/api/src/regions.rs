@@ -3,11 +3,10 @@
 //! Every change first catches up with the leader, and returns once the local view shows it.
 
 mod reply;
-pub(crate) mod standby;
 
+use crate::jobs::submit::level_needed;
 use crate::messages::{Message, errors};
 use crate::models::excerpt;
-use crate::submit::level_needed;
 use crate::{Gateway, RequestContext};
 use atelier_cluster::leader::failover::region_fault;
 use atelier_proto::client::v1 as wire;
@@ -101,7 +100,7 @@ impl Gateway {
         self.know_the_newest(context.deadline).await?;
         self.wait_for_startup(|state| state.features() >= features::REGIONS).await;
         level_needed(&self.view().state, features::REGIONS, errors::regions_need_level)?;
-        let opinions = self.leader.opinions(context.deadline).await?;
+        let opinions = self.parts.leader.opinions(context.deadline).await?;
         let alive =
             opinions.into_iter().filter_map(|(node, it)| it.alive.then_some(node)).collect();
         let change = decide(&self.view().state, &alive, &author)?;

@@ -1,10 +1,13 @@
 //! Operations on the cluster's settings, their history and the audit log.
 
+pub(crate) mod audit_log;
+
 use super::convert;
 use super::error::{not_proposed, refused};
 use super::{CATCH_UP_MAX, Gateway, RequestContext};
+use crate::Listed;
+use crate::jobs::submit::level_needed;
 use crate::messages::errors;
-use crate::submit::level_needed;
 use atelier_ports::view::View;
 use atelier_proto::client::v1 as wire;
 use atelier_state::features;
@@ -36,73 +39,108 @@ fn starts_keeping(change: &atelier_state::SettingChange) -> bool {
 }
 
 impl Gateway {
-    pub(super) async fn do_get_settings(&self) -> wire::SettingsReply {
+    /// Reads the cluster's settings.
+    pub async fn read_settings(
+        &self,
+        context: &RequestContext,
+    ) -> Result<wire::SettingsReply, Status> {
+        self.measured(context, "GetSettings", async {
+            self.freshen(context).await?;
+            Ok(self.current_settings().await)
+        })
+        .await
+    }
+
+    /// Lists the changes of the settings, newest first.
+    pub async fn read_settings_history(
+        &self,
+        context: &RequestContext,
+    ) -> Result<Listed<wire::SettingsHistoryReply>, Status> {
+        self.listed(context, "SettingsHistory", async {
+            Ok(convert::settings_history(&self.view().state))
+        })
+        .await
+    }
+
+    /// Lists the audit log, newest first; a limit of 0 means all of it.
+    pub async fn read_audit_log(
+        &self,
+        context: &RequestContext,
+        limit: u32,
+    ) -> Result<Listed<wire::TrailReply>, Status> {
+        self.listed(context, "Trail", async { Ok(convert::trail(&self.view().state, limit)) }).await
+    }
+
+    pub(super) async fn current_settings(&self) -> wire::SettingsReply {
         self.catch_up_with_own_writes().await;
         convert::settings(&self.view().state)
     }
 
-    /// Changes the settings by compare-and-set, and answers as they are then.
-    pub(super) async fn do_set_settings(
+    /// Changes settings, all or none.
+    pub async fn change_settings(
         &self,
         context: &RequestContext,
         request: wire::SetSettingsRequest,
     ) -> Result<wire::SettingsReply, Status> {
-        let deadline = context.deadline;
-        let author = self.author(context, request.author)?;
-        let changes = convert::setting_changes(request.changes)?;
-        if request.expected_version.is_none() && self.are_made(&changes).await {
-            return Ok(convert::settings(&self.view().state));
-        }
-        // An older node would stop at an entry that it cannot decode.
-        let needed = changes.iter().map(|change| level_of(&change.key)).max().unwrap_or(0);
-        if needed > features::SETTINGS.max(self.view().state.features()) {
-            self.catch_up_briefly().await;
-            level_needed(&self.view().state, needed, errors::setting_needs_level)?;
-        }
-        if changes.iter().any(starts_keeping) {
-            self.check_can_keep(&self.view().state)?;
-        }
-        for _ in 0..TRIES_MAX {
-            let expected = match request.expected_version {
-                Some(version) => version,
-                None => self.do_get_settings().await.version,
-            };
-            let (changes, author) = (changes.clone(), author.clone());
-            let set = SetSettings { expected_version: expected, changes, author };
-            let command = self.with_caller(Command::SetSettings(set.clone()));
-            let index = match self.proposer.propose_within(command, deadline).await {
-                Ok((index, Reply::Refused(refusal))) => {
-                    let is_stale = matches!(refusal, Refusal::StaleVersion(_));
-                    // A view that does not come that far cannot tell whether an earlier attempt made the change.
-                    if is_stale {
-                        self.show(index, "changing the settings").await?;
+        self.measured(context, "SetSettings", async {
+            let deadline = context.deadline;
+            let author = self.author(context, request.author)?;
+            let changes = convert::setting_changes(request.changes)?;
+            if request.expected_version.is_none() && self.are_made(&changes).await {
+                return Ok(convert::settings(&self.view().state));
+            }
+            // An older node would stop at an entry that it cannot decode.
+            let needed = changes.iter().map(|change| level_of(&change.key)).max().unwrap_or(0);
+            if needed > features::SETTINGS.max(self.view().state.features()) {
+                self.catch_up_briefly().await;
+                level_needed(&self.view().state, needed, errors::setting_needs_level)?;
+            }
+            if changes.iter().any(starts_keeping) {
+                self.check_can_keep(&self.view().state)?;
+            }
+            for _ in 0..TRIES_MAX {
+                let expected = match request.expected_version {
+                    Some(version) => version,
+                    None => self.current_settings().await.version,
+                };
+                let (changes, author) = (changes.clone(), author.clone());
+                let set = SetSettings { expected_version: expected, changes, author };
+                let command = self.with_caller(Command::SetSettings(set.clone()));
+                let index = match self.parts.proposer.propose_within(command, deadline).await {
+                    Ok((index, Reply::Refused(refusal))) => {
+                        let is_stale = matches!(refusal, Refusal::StaleVersion(_));
+                        // A view that does not come that far cannot tell whether an earlier attempt made the change.
+                        if is_stale {
+                            self.show(index, "changing the settings").await?;
+                        }
+                        if is_stale && self.is_made(&set) {
+                            index
+                        } else if is_stale && request.expected_version.is_none() {
+                            continue;
+                        } else {
+                            return Err(refused(&refusal));
+                        }
                     }
-                    if is_stale && self.is_made(&set) {
-                        index
-                    } else if is_stale && request.expected_version.is_none() {
-                        continue;
-                    } else {
-                        return Err(refused(&refusal));
+                    Ok((index, _)) => index,
+                    Err(failure) => {
+                        let leader = self.parts.leader.address();
+                        let what = "changing the settings";
+                        return Err(not_proposed(&failure, what, leader.as_deref()));
                     }
-                }
-                Ok((index, _)) => index,
-                Err(failure) => {
-                    let leader = self.leader.address();
-                    let what = "changing the settings";
-                    return Err(not_proposed(&failure, what, leader.as_deref()));
-                }
-            };
-            self.acknowledged.fetch_max(index.0, Ordering::Relaxed);
-            self.show(index, "changing the settings").await?;
-            return Ok(convert::settings(&self.view().state));
-        }
-        Err(errors::settings_contended().status(Code::FailedPrecondition))
+                };
+                self.acknowledged.fetch_max(index.0, Ordering::Relaxed);
+                self.show(index, "changing the settings").await?;
+                return Ok(convert::settings(&self.view().state));
+            }
+            Err(errors::settings_contended().status(Code::FailedPrecondition))
+        })
+        .await
     }
 
     /// Says whether the settings are so already, as the leader knows them: then there is nothing to write. Where no
     /// leader answers nobody knows.
     async fn are_made(&self, changes: &[SettingChange]) -> bool {
-        let Ok(last) = self.leader.last_index(CATCH_UP_MAX).await else { return false };
+        let Ok(last) = self.parts.leader.last_index(CATCH_UP_MAX).await else { return false };
         self.catch_up(last).await;
         let View { state, applied } = self.view();
         let is_made = |change: &SettingChange| {
@@ -123,14 +161,6 @@ impl Gateway {
         })
     }
 
-    pub(super) fn do_settings_history(&self) -> wire::SettingsHistoryReply {
-        convert::settings_history(&self.view().state)
-    }
-
-    pub(super) fn do_trail(&self, limit: u32) -> wire::TrailReply {
-        convert::trail(&self.view().state, limit)
-    }
-
     /// Returns the author for the audit log: the caller's key, else the one that the request names,
     /// else the principal's address; with this node's time.
     ///
@@ -148,7 +178,7 @@ impl Gateway {
             None if who.is_empty() => address(),
             None => who,
         };
-        let author = Author { who, why, at_ms: self.stamps.next(self.clock.wall_ms()) };
+        let author = Author { who, why, at_ms: self.stamps.next(self.parts.clock.wall_ms()) };
         let record = NoteAct { act: "act".to_owned(), author: author.clone() };
         validate::check(&Command::NoteAct(record)).map_err(|refusal| refused(&refusal))?;
         Ok(author)

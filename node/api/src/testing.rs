@@ -1,8 +1,8 @@
 //! Test support: a gateway over an in-memory log that commits at once, or fails on request.
 
 use crate::diagnostics::Examined;
-use crate::job_notifier::Lookout;
-use crate::leader::Leader;
+use crate::jobs::notifier::JobNotifier;
+use crate::members::leader::Leader;
 use crate::metrics::Metrics;
 use crate::{Gateway, GatewayParts};
 use atelier_artifacts::checkpoints::{CheckpointParts, CheckpointSettings, Checkpoints};
@@ -171,7 +171,7 @@ pub fn world_of(log: Arc<MemoryLog>, dial: Arc<dyn Dial>) -> World {
         liveness: Arc::new(LivenessTable::new(Duration::from_secs(3))),
     };
     let progress = follower(&log, lines, &board, &clock);
-    let lookout = Arc::<Lookout>::default();
+    let lookout = Arc::<JobNotifier>::default();
     tokio::spawn(lookout.clone().run(log.view(), CancellationToken::new()));
     let gateway = Gateway::new(GatewayParts {
         authenticator: authenticator(&log, &clock),
@@ -239,52 +239,52 @@ pub fn cat() -> wire::SubmitRequest {
 /// Access to the gateway's parts for the tests of other crates.
 impl Gateway {
     pub fn artifact_store(&self) -> &Artifacts {
-        &self.artifacts
+        &self.parts.artifacts
     }
 
     pub fn checkpoint_store(&self) -> &Checkpoints {
-        &self.checkpoints
+        &self.parts.checkpoints
     }
 
     pub fn set_engine(&mut self, engine: Arc<dyn Engine>) {
-        self.examined.engine = Some(engine);
+        self.parts.examined.engine = Some(engine);
     }
 
     /// Gives the gateway a store in `directory`, and a configured model that may have `loras/`.
     pub fn set_model_store(&mut self, directory: PathBuf, configured: PathBuf) {
-        self.models = Some(Models::new(ModelParts {
+        self.parts.models = Some(Models::new(ModelParts {
             cluster: self.cluster(),
             directory,
             configured,
-            lines: self.leader.lines.clone(),
-            status: self.log.status(),
-            view: self.log.view(),
-            clock: self.clock.clone(),
+            lines: self.parts.leader.lines.clone(),
+            status: self.parts.log.status(),
+            view: self.parts.log.view(),
+            clock: self.parts.clock.clone(),
         }));
     }
 
     pub fn set_tracer(&mut self, tracer: Tracer) {
-        self.tracer = tracer;
+        self.parts.tracer = tracer;
     }
 
     pub fn set_unfinished_bytes_max(&mut self, bytes: u64) {
-        self.unfinished_bytes_max = bytes;
+        self.parts.unfinished_bytes_max = bytes;
     }
 
     /// Returns the parts of the service that this node offers its peers.
     pub fn peer_service_parts(&self, board: Arc<ProgressBoard>) -> PeerServiceParts {
         PeerServiceParts {
             cluster: self.cluster(),
-            log: self.log.clone(),
-            members: self.leader.members.clone(),
-            liveness: self.leader.liveness.clone(),
+            log: self.parts.log.clone(),
+            members: self.parts.leader.members.clone(),
+            liveness: self.parts.leader.liveness.clone(),
             board,
-            artifacts: self.artifacts.clone(),
-            checkpoints: self.checkpoints.clone(),
-            awaited: self.awaited.clone(),
+            artifacts: self.parts.artifacts.clone(),
+            checkpoints: self.parts.checkpoints.clone(),
+            awaited: self.parts.awaited.clone(),
             door: None,
             promote: false,
-            clock: self.clock.clone(),
+            clock: self.parts.clock.clone(),
             engine: None,
         }
     }

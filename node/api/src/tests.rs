@@ -2,10 +2,12 @@
 
 mod archive;
 mod loras;
+mod metrics;
 pub(crate) mod models;
 mod operate;
 mod preview;
 pub(crate) mod regions;
+mod requests;
 mod served_queues;
 mod tenants;
 mod wait;
@@ -199,11 +201,14 @@ async fn jobs_above_the_bytes_are_refused_and_repeats_are_not() {
     let (_, job) = state.jobs().next().expect("one was accepted");
     let bytes = state.unfinished_bytes();
     assert_eq!((bytes, state.ended_bytes()), (job.bytes(), 0));
-    world.gateway.unfinished_bytes_max = bytes + 1;
+    world.gateway.parts.unfinished_bytes_max = bytes + 1;
     let jobs = vec![cat(), wire::SubmitRequest { job_id: job_id.clone(), ..cat() }, cat()];
     let batch = Request::new(wire::SubmitBatchRequest { jobs });
-    let outcomes =
-        world.gateway.submit_batch(batch).await.expect("an answer").into_inner().outcomes;
+    let outcomes = Atelier::submit_batch(&world.gateway, batch)
+        .await
+        .expect("an answer")
+        .into_inner()
+        .outcomes;
     use wire::batch_outcome::Outcome::{Accepted, Refused};
     let outcomes: Vec<_> = outcomes.into_iter().filter_map(|it| it.outcome).collect();
     let is_right =
@@ -213,7 +218,7 @@ async fn jobs_above_the_bytes_are_refused_and_repeats_are_not() {
     let repeat = wire::SubmitRequest { job_id, ..cat() };
     let repeat = world.gateway.submit(Request::new(repeat)).await.expect("a repeat").into_inner();
     assert!(repeat.duplicate);
-    world.gateway.unfinished_bytes_max = bytes;
+    world.gateway.parts.unfinished_bytes_max = bytes;
     let status = world.refused_submit(Request::new(cat())).await;
     assert_eq!(status.code(), Code::ResourceExhausted);
     assert_eq!(status.metadata().get("retry-after").expect("a hint"), "5");
@@ -262,10 +267,10 @@ async fn a_cancellation_stores_a_code_only_once_every_member_supports_it() {
 async fn an_artifact_comes_in_chunks_and_a_missing_one_is_not_found() {
     let world = world();
     let bytes = Bytes::from((0..200_000_u32).map(|i| i as u8).collect::<Vec<u8>>());
-    let digest = world.gateway.artifacts.put(bytes.clone()).await.expect("kept");
+    let digest = world.gateway.parts.artifacts.put(bytes.clone()).await.expect("kept");
     let fetch = |digest: Digest| {
         let request = wire::GetArtifactRequest { digest: digest.to_string() };
-        world.gateway.get_artifact(Request::new(request))
+        Atelier::get_artifact(&world.gateway, Request::new(request))
     };
     let chunks = fetch(digest).await.expect("found").into_inner();
     let chunks: Vec<Bytes> = chunks.map(|chunk| chunk.expect("a chunk").data).collect().await;
@@ -278,14 +283,15 @@ async fn an_artifact_comes_in_chunks_and_a_missing_one_is_not_found() {
 #[tokio::test(start_paused = true)]
 async fn an_artifact_waits_for_room_and_who_reads_nothing_gives_way() {
     let mut world = world();
-    world.gateway.clock = Arc::new(TokioClock(tokio::time::Instant::now()));
+    world.gateway.parts.clock = Arc::new(TokioClock(tokio::time::Instant::now()));
     let (reading, most) = (&world.gateway.reading, limits::response_budget::ANSWERS_KIB_MAX);
-    let digest = world.gateway.artifacts.put(Bytes::from(vec![7; 200_000])).await.expect("kept");
+    let digest =
+        world.gateway.parts.artifacts.put(Bytes::from(vec![7; 200_000])).await.expect("kept");
     let fetch = || {
         let request = wire::GetArtifactRequest { digest: digest.to_string() };
-        world.gateway.get_artifact(Request::new(request))
+        Atelier::get_artifact(&world.gateway, Request::new(request))
     };
-    let clock = world.gateway.clock.clone();
+    let clock = world.gateway.parts.clock.clone();
     // No job has it, and it lies here: 196 KiB.
     let picture = 300;
     let half = (most - picture) as u64 * 512;
@@ -312,8 +318,7 @@ async fn an_artifact_waits_for_room_and_who_reads_nothing_gives_way() {
 async fn uploads_that_never_come_hold_up_no_other_picture() {
     let world = world();
     let context = models::context();
-    let upload =
-        || Box::pin(world.gateway.do_put_artifact(&context, futures_util::stream::pending()));
+    let upload = || Box::pin(world.gateway.put_artifact(&context, futures_util::stream::pending()));
     let mut uploads: Vec<_> = (0..8).map(|_| upload()).collect();
     assert!(uploads.iter_mut().all(|upload| upload.now_or_never().is_none()));
     assert!(world.gateway.turn().now_or_never().is_some_and(|turn| turn.is_ok()));
@@ -322,7 +327,7 @@ async fn uploads_that_never_come_hold_up_no_other_picture() {
 #[tokio::test(start_paused = true)]
 async fn who_waits_long_for_a_turn_is_refused() {
     let mut world = world();
-    world.gateway.clock = Arc::new(TokioClock(tokio::time::Instant::now()));
+    world.gateway.parts.clock = Arc::new(TokioClock(tokio::time::Instant::now()));
     let mut turns = Vec::new();
     let refused = loop {
         match world.gateway.turn().await {
@@ -332,7 +337,7 @@ async fn who_waits_long_for_a_turn_is_refused() {
     };
     assert_eq!((turns.len(), refused.code()), (3, Code::Unavailable));
     assert!(refused.metadata().contains_key("retry-after"), "{refused}");
-    assert_eq!(world.gateway.clock.now().as_secs(), 30);
+    assert_eq!(world.gateway.parts.clock.now().as_secs(), 30);
 }
 
 #[tokio::test(start_paused = true)]
@@ -342,33 +347,37 @@ async fn members_are_added_promoted_and_removed() {
     let address = "http://127.0.0.1:9001".to_owned();
     let request = wire::AddMemberRequest { address, author: None };
     let add = || Request::new(request.clone());
-    let added = world.gateway.add_member(add()).await.expect("added").into_inner();
+    let added = Atelier::add_member(&world.gateway, add()).await.expect("added").into_inner();
     assert_eq!((added.node, added.role()), (2, wire::MemberRole::Learner));
-    let again = world.gateway.add_member(add()).await.expect("it has not come yet").into_inner();
+    let again =
+        Atelier::add_member(&world.gateway, add()).await.expect("it has not come yet").into_inner();
     assert_eq!(again.node, added.node, "a repeat is no second member");
     let hasty = wire::PromoteMemberRequest { node: added.node, ..Default::default() };
-    let status = world.gateway.promote_member(Request::new(hasty)).await.expect_err("a pair");
+    let status =
+        Atelier::promote_member(&world.gateway, Request::new(hasty)).await.expect_err("a pair");
     assert!(status.message().contains("there would be two voters"), "{status}");
     let accepted = wire::PromoteMemberRequest { accept_two_voters: true, ..Default::default() };
     let promote = |node| wire::PromoteMemberRequest { node, ..accepted.clone() };
     let promoted = Request::new(promote(added.node));
-    let promoted = world.gateway.promote_member(promoted).await.expect("promoted").into_inner();
+    let promoted =
+        Atelier::promote_member(&world.gateway, promoted).await.expect("promoted").into_inner();
     assert_eq!(promoted.role(), wire::MemberRole::Voter);
-    let again = world.gateway.add_member(add()).await.expect_err("it is a member");
+    let again = Atelier::add_member(&world.gateway, add()).await.expect_err("it is a member");
     assert_eq!(again.code(), Code::FailedPrecondition);
     let unknown = Request::new(promote(99));
-    let status = world.gateway.promote_member(unknown).await.expect_err("no learner");
+    let status = Atelier::promote_member(&world.gateway, unknown).await.expect_err("no learner");
     assert_eq!(status.code(), Code::FailedPrecondition);
     let request = wire::RemoveMemberRequest { node: added.node, ..Default::default() };
     let author = Some(wire::Author { why: "x".repeat(10_000), ..Default::default() });
     let wordy = wire::RemoveMemberRequest { author, ..request.clone() };
-    let status = world.gateway.remove_member(Request::new(wordy)).await.expect_err("too long");
+    let status =
+        Atelier::remove_member(&world.gateway, Request::new(wordy)).await.expect_err("too long");
     assert_eq!(status.code(), Code::InvalidArgument);
     assert!(world.log.status.borrow().voters.contains(&NodeId(added.node)), "nothing was changed");
     let remove = || Request::new(request.clone());
-    world.gateway.remove_member(remove()).await.expect("removed");
+    Atelier::remove_member(&world.gateway, remove()).await.expect("removed");
     assert!(world.gateway.view().state.node(NodeId(added.node)).is_none());
-    let status = world.gateway.remove_member(remove()).await.expect_err("gone");
+    let status = Atelier::remove_member(&world.gateway, remove()).await.expect_err("gone");
     assert_eq!(status.code(), Code::NotFound);
 }
 
@@ -378,7 +387,10 @@ async fn members_that_are_added_at_the_same_time_each_get_an_id() {
     world.register(1);
     let adds = (9001..9005).map(|port| {
         let address = format!("http://127.0.0.1:{port}");
-        world.gateway.add_member(Request::new(wire::AddMemberRequest { address, author: None }))
+        Atelier::add_member(
+            &world.gateway,
+            Request::new(wire::AddMemberRequest { address, author: None }),
+        )
     });
     futures_util::future::try_join_all(adds).await.expect("all are added");
     assert_eq!(world.log.status.borrow().learners.len(), 4);
@@ -393,7 +405,7 @@ async fn members_are_replaced_drained_and_given_the_lead_and_the_trail_tells_of_
     let because = |why: &str| Some(wire::Author { why: why.to_owned(), ..Default::default() });
     let author = because("more load");
     let add = wire::AddMemberRequest { address: "http://127.0.0.1:9001".to_owned(), author };
-    let second = world.gateway.add_member(Request::new(add)).await.expect("added");
+    let second = Atelier::add_member(&world.gateway, Request::new(add)).await.expect("added");
     let second = second.into_inner().node;
     let author = because("it has caught up");
     let promote = wire::PromoteMemberRequest {
@@ -402,17 +414,19 @@ async fn members_are_replaced_drained_and_given_the_lead_and_the_trail_tells_of_
         accept_two_voters: true,
         ..wire::PromoteMemberRequest::default()
     };
-    world.gateway.promote_member(Request::new(promote)).await.expect("promoted");
+    Atelier::promote_member(&world.gateway, Request::new(promote)).await.expect("promoted");
 
     let request = wire::ReplaceMemberRequest {
         node: second,
         address: "http://127.0.0.1:9002".to_owned(),
         ..wire::ReplaceMemberRequest::default()
     };
-    let third = world.gateway.replace_member(Request::new(request)).await.expect("replaced");
+    let third =
+        Atelier::replace_member(&world.gateway, Request::new(request)).await.expect("replaced");
     let third = third.into_inner();
     assert!(third.node > second && third.role() == wire::MemberRole::Voter);
-    let members = world.gateway.list_members(Request::new(wire::ListMembersRequest {})).await;
+    let members =
+        Atelier::list_members(&world.gateway, Request::new(wire::ListMembersRequest {})).await;
     let members = members.expect("told").into_inner().members;
     assert_eq!(members.iter().map(|one| one.node).collect::<Vec<_>>(), [1, third.node]);
 
@@ -422,7 +436,7 @@ async fn members_are_replaced_drained_and_given_the_lead_and_the_trail_tells_of_
     let set = wire::SetMemberRequest { node: 1, draining: Some(true), ..Default::default() };
     world.gateway.set_member(Request::new(set)).await.expect("drained");
     let demote = Request::new(wire::DemoteMemberRequest { node: 1, ..Default::default() });
-    world.gateway.demote_member(demote).await.expect("demoted");
+    Atelier::demote_member(&world.gateway, demote).await.expect("demoted");
     let trail = world.gateway.trail(Request::new(wire::TrailRequest { limit: 0 })).await;
     let trail = trail.expect("told").into_inner().records;
     let acts: Vec<_> = trail.iter().rev().map(|record| &*record.act).collect();
@@ -442,7 +456,7 @@ async fn members_are_replaced_drained_and_given_the_lead_and_the_trail_tells_of_
 
     let author = because("it is slow");
     let demote = wire::DemoteMemberRequest { node: third, author, ..Default::default() };
-    world.gateway.demote_member(Request::new(demote)).await.expect("demoted");
+    Atelier::demote_member(&world.gateway, Request::new(demote)).await.expect("demoted");
     let trail = world.gateway.trail(Request::new(wire::TrailRequest { limit: 0 })).await;
     let trail = trail.expect("told").into_inner().records;
     let reasons = trail.into_iter().rev().filter_map(|record| record.author);
@@ -456,7 +470,8 @@ async fn a_change_whose_answer_does_not_come_is_kept_as_unknown() {
     world.register(1);
     world.log.apply(&[Command::RaiseFeatures(RaiseFeatures { level: 3 })]);
     let add = wire::AddMemberRequest { address: UNANSWERED.to_owned(), author: None };
-    let status = world.gateway.add_member(Request::new(add)).await.expect_err("nobody knows");
+    let status =
+        Atelier::add_member(&world.gateway, Request::new(add)).await.expect_err("nobody knows");
     assert_eq!(status.code(), Code::DeadlineExceeded, "{status}");
     let trail = world.gateway.trail(Request::new(wire::TrailRequest { limit: 1 })).await;
     let act = trail.expect("told").into_inner().records.remove(0).act;
@@ -469,7 +484,7 @@ async fn a_peer_is_let_in_at_the_address_of_a_silent_member_alone() {
     let world = world();
     world.submit().await;
     let address = "http://127.0.0.1:9001";
-    let let_in = || world.gateway.do_let_in(address, Author::default(), DEADLINE_DEFAULT);
+    let let_in = || world.gateway.let_in(address, Author::default(), DEADLINE_DEFAULT);
     let first = let_in().await.expect("let in").node;
     assert_eq!(let_in().await.expect("it has not come yet").node, first);
     world.register(first);
@@ -481,7 +496,7 @@ async fn a_peer_is_let_in_at_the_address_of_a_silent_member_alone() {
         wall_ms: 0,
         vitals: Vitals::default(),
     };
-    let (liveness, now) = (&world.gateway.leader.liveness, world.gateway.clock.now());
+    let (liveness, now) = (&world.gateway.parts.leader.liveness, world.gateway.parts.clock.now());
     liveness.lead(now, LogIndex(0));
     liveness.beat(now, beat);
     let refused = let_in().await.expect_err("it lives");
@@ -496,7 +511,8 @@ async fn a_peer_is_let_in_at_the_address_of_a_silent_member_alone() {
         address: address.to_owned(),
         ..Default::default()
     };
-    let replaced = world.gateway.replace_member(Request::new(replace)).await.expect("replaced");
+    let replaced =
+        Atelier::replace_member(&world.gateway, Request::new(replace)).await.expect("replaced");
     assert_eq!(replaced.into_inner().node, second);
     assert!(!world.gateway.raft_status().addresses.contains_key(&NodeId(first)));
 }
@@ -514,10 +530,10 @@ async fn what_needs_a_later_feature_level_is_refused_and_strangers_are_not_found
     assert_eq!(status.code(), Code::NotFound);
     let status = world.gateway.set_member(Request::new(set(1))).await.expect_err("level 1");
     assert_eq!(status.code(), Code::FailedPrecondition, "{status}");
-    let mark = world.gateway.place_mark(Request::new(wire::PlaceMarkRequest {})).await;
+    let mark = Atelier::place_mark(&world.gateway, Request::new(wire::PlaceMarkRequest {})).await;
     assert_eq!(mark.expect_err("level 1").code(), Code::FailedPrecondition);
     let digest = Request::new(wire::DigestAtRequest { log_index: 1 });
-    let status = world.gateway.digest_at(digest).await.expect_err("no mark");
+    let status = Atelier::digest_at(&world.gateway, digest).await.expect_err("no mark");
     assert_eq!(status.code(), Code::NotFound);
 }
 

@@ -94,6 +94,7 @@ const HTTP: &[(&str, Permission)] = &[
     ("GET /openapi.json", Any),
     ("GET /api/v1/models", Any),
     ("GET /api/v1/loras", Any),
+    ("GET /api/v1/capabilities", Any),
     ("GET /v1/models", Any),
     ("GET /v1/models/{model}", Any),
     ("GET /v2", Any),

@@ -1,9 +1,9 @@
 //! What jobs leave behind in one peer: many are submitted, assigned, completed and forgotten through a Raft node over
 //! a real store, and its disk, its memory and its next start are measured. `make bench-storage JOBS=1000000` runs it.
 
+use atelier_net::system::{SystemEntropy, TonicDial};
 use atelier_peer::ports::{Log, Store, Tree};
 use atelier_peer::raft::{RaftNode, RaftOptions};
-use atelier_peer::real::{SystemEntropy, TonicDial};
 use atelier_peer::storage::SledStore;
 use atelier_state::command::{Assign, Complete, Forget, RegisterNode};
 use atelier_state::job::{ArtifactRef, Digest};

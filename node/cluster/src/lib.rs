@@ -18,6 +18,7 @@ pub mod models;
 pub mod peer_service;
 pub mod progress;
 pub mod proposer;
+pub mod status;
 pub mod traces;
 pub mod waiters;
 pub mod worker;

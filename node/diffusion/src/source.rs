@@ -16,6 +16,7 @@ mod configs;
 mod error;
 mod layout;
 mod portable;
+mod quantization;
 mod schedule;
 mod search;
 mod shapes;

@@ -151,7 +151,7 @@ pub enum WeightsError {
     },
     /// The files hold tensors that the model does not use; leaving them out could change the image.
     #[error(
-        "{component} has the unknown tensor {name} ({count} in all); it belongs to another model, an extension or an unsupported quantisation: use a plain Z-Image checkpoint, or remove those tensors"
+        "{component} has the unknown tensor {name} ({count} in all); it belongs to another model, an extension or an unsupported quantisation: use a plain Z-Image checkpoint in BF16, FP8 or GGUF"
     )]
     Unknown {
         /// The component.

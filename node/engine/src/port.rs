@@ -15,6 +15,8 @@ use atelier_state::registry::Manifest;
 use atelier_state::{Digest, Warning};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use std::any::{TypeId, type_name};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
@@ -30,10 +32,16 @@ pub const ENGINE_EVENTS_MAX: usize = 64;
 /// they show; a longer one is dropped where it enters, and its step is told without.
 pub const PREVIEW_BYTES_MAX: usize = 64 * 1024;
 
+thread_local! {
+    /// The last engine type that used the default [`Engine::draw`] on this thread. Never reset,
+    /// because it stays true of that type.
+    static WITHOUT_DRAW: Cell<Option<TypeId>> = const { Cell::new(None) };
+}
+
 /// Runs jobs. Work beyond its capacity waits.
 ///
 /// An implementation must define [`Engine::run`] or its former name, [`Engine::draw`]: by default
-/// each calls the other.
+/// each calls the other. With neither, both return [`EngineError::Failed`].
 pub trait Engine: Send + Sync + 'static {
     /// Runs one piece of work.
     ///
@@ -52,6 +60,11 @@ pub trait Engine: Send + Sync + 'static {
         events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
     ) -> BoxFuture<'_, Result<Vec<Output>, EngineError>> {
+        if WITHOUT_DRAW.get() == Some(TypeId::of::<Self>()) {
+            let text =
+                format!("{} cannot run work; implement `Engine::run` for it", type_name::<Self>());
+            return Box::pin(std::future::ready(Err(EngineError::Failed(text))));
+        }
         self.draw(work, events, stop)
     }
 
@@ -62,6 +75,7 @@ pub trait Engine: Send + Sync + 'static {
         events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
     ) -> BoxFuture<'_, Result<Vec<Output>, EngineError>> {
+        WITHOUT_DRAW.set(Some(TypeId::of::<Self>()));
         self.run(work, events, stop)
     }
 
@@ -353,6 +367,68 @@ pub enum EngineError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures_util::FutureExt;
+
+    /// Implements `Engine` with at most one of `run` and `draw`.
+    macro_rules! engine {
+        ($name:ty $(, $method:ident, $body:expr)?) => {
+            impl Engine for $name {
+                $(fn $method(
+                    &self,
+                    work: Work,
+                    events: mpsc::Sender<EngineEvent>,
+                    stop: CancellationToken,
+                ) -> BoxFuture<'_, Result<Vec<Output>, EngineError>> {
+                    $body(self, work, events, stop)
+                })?
+
+                fn ready(&self) -> watch::Receiver<EngineState> {
+                    watch::channel(EngineState::Loading { bytes: 0, total: 0 }).1
+                }
+            }
+        };
+    }
+
+    struct OnlyRun;
+    struct OnlyDraw;
+    struct Neither;
+    struct Wrapper;
+    engine!(OnlyRun, run, |_, _, _, _| async { Ok(Vec::new()) }.boxed());
+    engine!(OnlyDraw, draw, |_, _, _, _| async { Ok(Vec::new()) }.boxed());
+    engine!(Neither);
+    engine!(Wrapper, run, |_, work, events, stop| OnlyDraw.run(work, events, stop));
+
+    /// Returns the results of `run` and of `draw`.
+    fn call_both(engine: &dyn Engine) -> [Result<Vec<Output>, EngineError>; 2] {
+        let work = Work {
+            work: 1,
+            token: None,
+            kind: String::new(),
+            parameters: Bytes::new(),
+            inputs: Inputs::default(),
+            lora_paths: BTreeMap::new(),
+            checkpoint_steps: 0,
+            resume: None,
+        };
+        let (events, stop) = (mpsc::channel(1).0, CancellationToken::new());
+        [engine.run(work.clone(), events.clone(), stop.clone()), engine.draw(work, events, stop)]
+            .map(|call| call.now_or_never().expect("the call is ready"))
+    }
+
+    #[test]
+    fn an_engine_with_either_method_is_callable_through_both() {
+        for engine in [&OnlyRun as &dyn Engine, &OnlyDraw, &Wrapper] {
+            assert_eq!(call_both(engine), [Ok(Vec::new()), Ok(Vec::new())]);
+        }
+    }
+
+    #[test]
+    fn an_engine_with_neither_method_fails_with_the_remedy() {
+        for result in call_both(&Neither) {
+            let text = result.expect_err("no method is implemented").to_string();
+            assert!(text.ends_with("Neither cannot run work; implement `Engine::run` for it"));
+        }
+    }
 
     #[test]
     fn a_preview_is_neither_empty_nor_large() {

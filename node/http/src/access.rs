@@ -6,7 +6,7 @@
 use crate::error::Problem;
 use crate::forwarded::Forwarded;
 use crate::request_budget::remote_address;
-use crate::{Front, web_ui, wrong_method};
+use crate::{HttpState, web_ui, wrong_method};
 use atelier_api::denied;
 use atelier_auth::{Attempt, Credential, Denial, Identity, Permission, Rule, Signature};
 use atelier_proto::credentials::NODE_CREDENTIAL;
@@ -31,7 +31,7 @@ enum Protocol {
 
 /// Admits an HTTP request. A method that has no rule on its route gets 405.
 pub(super) async fn authorize_http(
-    State(front): State<Front>,
+    State(http): State<HttpState>,
     mut request: Request,
     next: Next,
 ) -> Response {
@@ -49,27 +49,31 @@ pub(super) async fn authorize_http(
     if let (Credential::None, Some(signature)) = (attempt.credential, signature) {
         attempt.credential = Credential::Signed(signature);
     }
-    let response = match front.gateway.admit(&attempt, None).await {
-        Ok(identity) => run_as(&front, identity, rule, Protocol::Http, request, next).await,
+    let response = match http.gateway.admit(&attempt, None).await {
+        Ok(identity) => run_as(&http, identity, rule, Protocol::Http, request, next).await,
         Err(status) => Err(status),
     };
     response.unwrap_or_else(|status| Problem::from(status).at(uri.path()))
 }
 
 /// Admits an RPC of any service. One that has no rule gets UNIMPLEMENTED.
-pub async fn authorize_grpc(State(front): State<Front>, request: Request, next: Next) -> Response {
+pub async fn authorize_grpc(
+    State(http): State<HttpState>,
+    request: Request,
+    next: Next,
+) -> Response {
     let Some(rule) = Rule::of_rpc(request.uri().path()) else {
         return Status::unimplemented("").into_http();
     };
     let (headers, connection) = (request.headers(), remote_address(request.extensions()));
-    let client = front.bodies.proxies.client(headers, connection);
+    let client = http.bodies.proxies.client(headers, connection);
     let attempt = Attempt {
         node_credential: text(headers, NODE_CREDENTIAL).unwrap_or_default(),
         address: client.or(connection.map(|address| address.ip())),
         ..attempt_of(rule, headers)
     };
-    let response = match front.gateway.admit(&attempt, text(headers, "grpc-timeout")).await {
-        Ok(identity) => run_as(&front, identity, rule, Protocol::Grpc, request, next).await,
+    let response = match http.gateway.admit(&attempt, text(headers, "grpc-timeout")).await {
+        Ok(identity) => run_as(&http, identity, rule, Protocol::Grpc, request, next).await,
         Err(status) => Err(status),
     };
     response.unwrap_or_else(Status::into_http)
@@ -100,7 +104,7 @@ fn take_signature(uri: &mut Uri) -> Option<Signature> {
 
 /// Runs the handler, and streams its response, for as long as the identity has access.
 async fn run_as(
-    front: &Front,
+    http: &HttpState,
     identity: Identity,
     rule: Rule,
     protocol: Protocol,
@@ -111,7 +115,7 @@ async fn run_as(
     if identity == Identity::Node || rule.permission == Permission::Open {
         return Ok(next.run(request).await);
     }
-    let mut revoked = Box::pin(front.gateway.authenticator().clone().until_denied(identity, rule));
+    let mut revoked = Box::pin(http.gateway.authenticator().clone().until_denied(identity, rule));
     let response = tokio::select! {
         biased;
         response = next.run(request) => response,

@@ -3,12 +3,14 @@
 //! Each act is one that `atelier` does by gRPC too, and stands in the trail. Its body has to be sent as JSON, which a
 //! page of another site cannot do without asking first, and it is told no; one that passes for ours is found by its name.
 
-use super::error::{Fault, Problem, details};
+use super::error::{Fault, Problem};
 use super::fields::Fields;
 use super::query::Query;
-use super::request::Call;
-use super::{Front, csrf, job, ok};
+use super::request::HttpRequest;
+use super::{HttpState, csrf, ok};
 use crate::messages;
+use crate::native::responses::admin::{Config, ConfigHistory, Findings, Trail};
+use crate::native::responses::cluster::{Leader, Member, Queue};
 use atelier_api::RequestContext;
 use atelier_proto::client::v1 as wire;
 use axum::Router;
@@ -16,8 +18,7 @@ use axum::extract::{Path, Request, State};
 use axum::http::{StatusCode, Uri, header};
 use axum::response::Response;
 use axum::routing::{get, post};
-use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use serde_json::Value;
 
 type Answer = Result<Response, Problem>;
 
@@ -25,7 +26,7 @@ const PAUSED: &str = "queue.paused";
 /// Records of the trail that are told where no limit is asked for.
 const TRAIL_DEFAULT: u32 = 100;
 
-pub(super) fn router() -> Router<Front> {
+pub(super) fn router() -> Router<HttpState> {
     Router::new()
         .route("/api/v1/config", get(config).patch(set_config))
         .route("/api/v1/config/history", get(history))
@@ -40,7 +41,7 @@ pub(super) fn router() -> Router<Front> {
 
 /// Reads the body of an admin action, its context, and the author that it names.
 pub(super) async fn act(
-    front: &Front,
+    http: &HttpState,
     request: Request,
 ) -> Result<(Fields, RequestContext, Option<wire::Author>), Problem> {
     let kind = request.headers().get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
@@ -49,27 +50,27 @@ pub(super) async fn act(
         let status = StatusCode::UNSUPPORTED_MEDIA_TYPE;
         return Err(Problem::new(status, "unsupported_media_type", text));
     }
-    csrf::check_name(front, request.headers())?;
-    let (call, mut fields, _) = Call::fields(front, request).await?;
+    csrf::check_name(http, request.headers())?;
+    let (call, mut fields, _) = HttpRequest::fields(http, request).await?;
     let (mut context, who) = (call.context(), fields.text("who"));
     // An explicitly empty author is recorded as empty, not as the address.
     context.principal.address.take_if(|_| who.as_deref() == Some(""));
-    let why = fields.text("why").unwrap_or_default();
+    let why = fields.text("reason").or(fields.text("why")).unwrap_or_default();
     Ok((fields, context, Some(wire::Author { who: who.unwrap_or_default(), why, at_ms: 0 })))
 }
 
-async fn config(State(front): State<Front>, call: Call, uri: Uri) -> Answer {
+async fn config(State(http): State<HttpState>, call: HttpRequest, uri: Uri) -> Answer {
     let context = call.read_context(&Query::of(&uri)?);
-    Ok(ok(&job::config(&front.gateway.read_settings(&context).await?)))
+    Ok(ok(&Config::new(&http.gateway.read_settings(&context).await?)))
 }
 
-async fn set_config(State(front): State<Front>, request: Request) -> Answer {
-    let (mut fields, context, author) = act(&front, request).await?;
+async fn set_config(State(http): State<HttpState>, request: Request) -> Answer {
+    let (mut fields, context, author) = act(&http, request).await?;
     let changes = changes(&mut fields);
     let expected_version = fields.number("expect_version");
     fields.end()?;
     let request = wire::SetSettingsRequest { expected_version, changes, author };
-    Ok(ok(&job::config(&front.gateway.change_settings(&context, request).await?)))
+    Ok(ok(&Config::new(&http.gateway.change_settings(&context, request).await?)))
 }
 
 /// What `set` asks to change: a number or a flag for each key, and null for its default.
@@ -103,38 +104,13 @@ fn changes(fields: &mut Fields) -> Vec<wire::SettingChange> {
     changes
 }
 
-async fn history(State(front): State<Front>, call: Call, uri: Uri) -> Answer {
+async fn history(State(http): State<HttpState>, call: HttpRequest, uri: Uri) -> Answer {
     let context = call.read_context(&Query::of(&uri)?);
-    let history = front.gateway.read_settings_history(&context).await?.into_inner();
-    let versions: Vec<Value> = history.versions.iter().map(version).collect();
-    Ok(ok(&json!({ "versions": versions })))
+    let history = http.gateway.read_settings_history(&context).await?.into_inner();
+    Ok(ok(&ConfigHistory::new(&history.versions)))
 }
 
-fn version(version: &wire::SettingsVersion) -> Value {
-    let before: BTreeMap<&str, Value> = version
-        .before
-        .iter()
-        .map(|change| (change.key.as_str(), job::value(change.value)))
-        .collect();
-    let change = |change: &wire::SettingChange| {
-        json!({
-            "key": change.key,
-            "before": before.get(change.key.as_str()),
-            "after": job::value(change.value),
-        })
-    };
-    let changes: Vec<Value> = version.after.iter().map(change).collect();
-    let author = version.author.clone().unwrap_or_default();
-    json!({
-        "version": version.version,
-        "at_ms": author.at_ms,
-        "who": author.who,
-        "why": author.why,
-        "changes": changes,
-    })
-}
-
-async fn trail(State(front): State<Front>, call: Call, uri: Uri) -> Answer {
+async fn trail(State(http): State<HttpState>, call: HttpRequest, uri: Uri) -> Answer {
     let query = Query::of(&uri)?;
     let limit = match query.get("limit").map(str::parse) {
         None => TRAIL_DEFAULT,
@@ -145,83 +121,44 @@ async fn trail(State(front): State<Front>, call: Call, uri: Uri) -> Answer {
             return Err(Problem::invalid(vec![fault]));
         }
     };
-    let trail = front.gateway.read_audit_log(&call.read_context(&query), limit).await?.into_inner();
-    let record = |record: &wire::TrailRecord| {
-        let author = record.author.clone().unwrap_or_default();
-        json!({
-            "log_index": record.log_index,
-            "act": record.act,
-            "at_ms": author.at_ms,
-            "who": author.who,
-            "why": author.why,
-        })
-    };
-    Ok(ok(&json!({ "records": trail.records.iter().map(record).collect::<Vec<_>>() })))
+    let trail = http.gateway.read_audit_log(&call.read_context(&query), limit).await?.into_inner();
+    Ok(ok(&Trail::new(&trail.records)))
 }
 
 /// What every member finds about itself, as far as they answer.
-async fn findings(State(front): State<Front>, call: Call) -> Answer {
-    let examined = front.gateway.diagnose_all(&call.context()).await;
-    let level = |finding: &wire::Finding| match finding.level() {
-        wire::FindingLevel::Unspecified => "unknown",
-        wire::FindingLevel::Ok => "ok",
-        wire::FindingLevel::Warn => "warn",
-        wire::FindingLevel::Fail => "fail",
-    };
-    let finding = |node: u64, finding: &wire::Finding| {
-        json!({
-            "node": node,
-            "check": finding.check,
-            "level": level(finding),
-            "found": finding.found,
-            "fix": finding.fix,
-            "check_details": details(&finding.check_details),
-            "found_details": details(&finding.found_details),
-            "fix_details": details(&finding.fix_details),
-        })
-    };
-    let found = |of: &wire::ExamineReply| {
-        of.findings.iter().map(|one| finding(of.node, one)).collect::<Vec<_>>()
-    };
-    let findings: Vec<Value> = examined.iter().flat_map(found).collect();
-    let peer = |of: &wire::ExamineReply| {
-        // A silent peer tells none, nor does one of an older version.
-        let version = Some(&of.version).filter(|version| !version.is_empty());
-        json!({ "node": of.node, "version": version, "model_files": of.model_files })
-    };
-    let peers: Vec<Value> = examined.iter().map(peer).collect();
-    let (node, wall_ms) = (examined[0].node, examined[0].wall_ms);
-    Ok(ok(&json!({ "node": node, "wall_ms": wall_ms, "findings": findings, "peers": peers })))
+async fn findings(State(http): State<HttpState>, call: HttpRequest) -> Answer {
+    let examined = http.gateway.diagnose_all(&call.context()).await;
+    Ok(ok(&Findings::new(&examined[0], &examined)))
 }
 
-async fn pause(State(front): State<Front>, request: Request) -> Answer {
-    set_paused(&front, request, true).await
+async fn pause(State(http): State<HttpState>, request: Request) -> Answer {
+    set_paused(&http, request, true).await
 }
 
-async fn unpause(State(front): State<Front>, request: Request) -> Answer {
-    set_paused(&front, request, false).await
+async fn unpause(State(http): State<HttpState>, request: Request) -> Answer {
+    set_paused(&http, request, false).await
 }
 
-async fn set_paused(front: &Front, request: Request, paused: bool) -> Answer {
-    let (fields, context, author) = act(front, request).await?;
+async fn set_paused(http: &HttpState, request: Request, paused: bool) -> Answer {
+    let (fields, context, author) = act(http, request).await?;
     fields.end()?;
     let value = wire::SettingValue { value: Some(wire::setting_value::Value::Flag(paused)) };
     let changes = vec![wire::SettingChange { key: PAUSED.to_owned(), value: Some(value) }];
     let request = wire::SetSettingsRequest { expected_version: None, changes, author };
-    front.gateway.change_settings(&context, request).await?;
-    Ok(ok(&job::queue(&front.gateway.read_queue(&context).await?)))
+    http.gateway.change_settings(&context, request).await?;
+    Ok(ok(&Queue::new(&http.gateway.read_queue(&context).await?)))
 }
 
-async fn drain(State(front): State<Front>, node: Path<String>, request: Request) -> Answer {
-    set_draining(&front, &node, request, true).await
+async fn drain(State(http): State<HttpState>, node: Path<String>, request: Request) -> Answer {
+    set_draining(&http, &node, request, true).await
 }
 
-async fn resume(State(front): State<Front>, node: Path<String>, request: Request) -> Answer {
-    set_draining(&front, &node, request, false).await
+async fn resume(State(http): State<HttpState>, node: Path<String>, request: Request) -> Answer {
+    set_draining(&http, &node, request, false).await
 }
 
-async fn set_draining(front: &Front, node: &str, request: Request, draining: bool) -> Answer {
-    let (mut fields, context, author) = act(front, request).await?;
+async fn set_draining(http: &HttpState, node: &str, request: Request, draining: bool) -> Answer {
+    let (mut fields, context, author) = act(http, request).await?;
     let node = node.parse().unwrap_or_else(|_| {
         let message = format!("node: expected the id of a member in the path, got {node:?}");
         fields.fault("node", message, "int_type");
@@ -234,14 +171,14 @@ async fn set_draining(front: &Front, node: &str, request: Request, draining: boo
         author,
         ..wire::SetMemberRequest::default()
     };
-    let member = front.gateway.change_member(&context, request).await?;
-    Ok(ok(&job::member(&member)))
+    let member = http.gateway.change_member(&context, request).await?;
+    Ok(ok(&Member::new(&member)))
 }
 
-async fn transfer_leader(State(front): State<Front>, request: Request) -> Answer {
-    let (mut fields, context, author) = act(&front, request).await?;
+async fn transfer_leader(State(http): State<HttpState>, request: Request) -> Answer {
+    let (mut fields, context, author) = act(&http, request).await?;
     let node = fields.number("to").unwrap_or(0);
     fields.end()?;
-    let moved = front.gateway.transfer_leadership(&context, node, author).await?;
-    Ok(ok(&json!({ "leader": moved.leader })))
+    let moved = http.gateway.transfer_leadership(&context, node, author).await?;
+    Ok(ok(&Leader::new(moved.leader)))
 }

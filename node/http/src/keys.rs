@@ -5,8 +5,9 @@
 use super::admin::act;
 use super::error::Problem;
 use super::query::Query;
-use super::request::Call;
-use super::{Front, csrf, ok, reply};
+use super::request::HttpRequest;
+use super::{HttpState, csrf, ok, reply};
+use crate::native::responses::admin::{Caller, Key, Keys, NewKey};
 use atelier_api::messages::Messages;
 use atelier_proto::client::v1 as wire;
 use axum::Router;
@@ -14,40 +15,31 @@ use axum::extract::{Path, Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::response::Response;
 use axum::routing::{delete, get};
-use serde_json::{Value, json};
 use tonic::{Code, Status};
 
 type Answer = Result<Response, Problem>;
 
-pub(super) fn router() -> Router<Front> {
+pub(super) fn router() -> Router<HttpState> {
     Router::new()
         .route("/api/v1/auth/whoami", get(who_am_i))
         .route("/api/v1/keys", get(list).post(create))
         .route("/api/v1/keys/{name}", delete(revoke))
 }
 
-async fn who_am_i(State(front): State<Front>, call: Call) -> Response {
-    let caller = front.gateway.read_identity(&call.context());
-    uncached(ok(&json!({
-        "key": caller.key.as_ref().map(describe),
-        "role": caller.role,
-        "tenant": caller.tenant,
-        "anonymous": caller.anonymous,
-        "tls": caller.tls,
-        "exposed": caller.exposed,
-    })))
+async fn who_am_i(State(http): State<HttpState>, call: HttpRequest) -> Response {
+    let caller = http.gateway.read_identity(&call.context());
+    uncached(ok(&Caller::new(&caller)))
 }
 
-async fn list(State(front): State<Front>, call: Call, uri: Uri) -> Answer {
-    let listed = front.gateway.read_keys(&call.read_context(&Query::of(&uri)?)).await?;
-    let keys: Value = listed.keys.iter().map(describe).collect();
-    Ok(ok(&json!({ "keys": keys, "anonymous": listed.anonymous })))
+async fn list(State(http): State<HttpState>, call: HttpRequest, uri: Uri) -> Answer {
+    let listed = http.gateway.read_keys(&call.read_context(&Query::of(&uri)?)).await?;
+    Ok(ok(&Keys::new(&listed.keys, &listed.anonymous)))
 }
 
-async fn create(State(front): State<Front>, request: Request) -> Answer {
-    let (mut fields, context, author) = act(&front, request).await?;
+async fn create(State(http): State<HttpState>, request: Request) -> Answer {
+    let (mut fields, context, author) = act(&http, request).await?;
     // A misspelled expiry must not create a key that never expires.
-    fields.only(&["name", "role", "tenant", "expires_in_s", "who", "why"]);
+    fields.only(&["name", "role", "tenant", "expires_in_s", "who", "reason", "why"]);
     let wire::Author { who, why, .. } = author.unwrap_or_default();
     let request = wire::CreateKeyRequest {
         name: fields.text("name").unwrap_or_default(),
@@ -59,32 +51,19 @@ async fn create(State(front): State<Front>, request: Request) -> Answer {
         why,
     };
     fields.end()?;
-    let (key, secret) = front.gateway.generate_key(&context, request).await.map_err(as_conflict)?;
-    let mut body = describe(&key);
-    body["key"] = secret.into();
-    Ok(uncached(reply(StatusCode::CREATED, &body)))
+    let (key, secret) = http.gateway.generate_key(&context, request).await.map_err(as_conflict)?;
+    Ok(uncached(reply(StatusCode::CREATED, &NewKey::new(&key, secret))))
 }
 
 async fn revoke(
-    State(front): State<Front>,
+    State(http): State<HttpState>,
     Path(name): Path<String>,
     headers: HeaderMap,
-    call: Call,
+    call: HttpRequest,
 ) -> Answer {
-    csrf::check_name(&front, &headers)?;
+    csrf::check_name(&http, &headers)?;
     let request = wire::RevokeKeyRequest { name, ..Default::default() };
-    Ok(ok(&describe(&front.gateway.remove_key(&call.context(), request).await?)))
-}
-
-fn describe(wire::Key { id, name, role, tenant, created_ms, expires_ms }: &wire::Key) -> Value {
-    json!({
-        "id": id,
-        "name": name,
-        "role": role,
-        "tenant": tenant,
-        "created_ms": created_ms,
-        "expires_ms": expires_ms,
-    })
+    Ok(ok(&Key::new(&http.gateway.remove_key(&call.context(), request).await?)))
 }
 
 /// Makes a taken name a 409. Elsewhere, ALREADY_EXISTS means a reused idempotency key.

@@ -1,9 +1,10 @@
 //! `/openapi.json`, the OpenAPI 3.1 description of all routes.
 //!
-//! Written down in one table of paths and in `openapi/schemas.json`. Tests ask the router for each path, compare the
+//! It is built from a table of paths, the response types of `/api/v1`, and `openapi/schemas.json`, which has the
+//! request bodies, the errors and the other APIs. Tests ask the router for each path, compare the
 //! document with its golden file, so that a change of the contract is seen, and hold every answer that they get against it.
 
-use super::{Front, ok};
+use super::{HttpState, ok};
 use atelier_auth::{Permission, Rule};
 use axum::Router;
 use axum::response::Response;
@@ -36,7 +37,7 @@ const QUERIES: &[(&str, &[Parameter])] = &[
             (
                 "phase",
                 "string",
-                "queued, running, succeeded, failed or cancelled; comma-separated or repeated",
+                "queued, running (or leased), succeeded, failed or cancelled; comma-separated or repeated",
             ),
             ("limit", "integer", "1 to 1000 jobs"),
             ("after", "string", "The next cursor of the previous page"),
@@ -114,6 +115,7 @@ pub(super) const ROUTES: &[Route] = &[
         "",
         "Bytes",
     ),
+    ("get", "/api/v1/capabilities", "jobs", "What a job may request", "", "Takes"),
     ("get", "/api/v1/cluster", "cluster", "The members and this node's Raft status", "", "Cluster"),
     ("get", "/api/v1/regions", "cluster", "Regions, worker health, the last drill", "", "Regions"),
     ("get", "/api/v1/queue", "cluster", "Queue statistics by priority and tenant", "", "Queue"),
@@ -353,14 +355,17 @@ const HEADERS: &[(&str, &str)] = &[
     ("X-Tenant", "The tenant whose fair share and quota the request counts against"),
 ];
 
-pub(super) fn router() -> Router<Front> {
+pub(super) fn router() -> Router<HttpState> {
     Router::new().route("/openapi.json", get(async || -> Response { ok(&document()) }))
 }
 
 /// What bodies and answers look like, by name.
 static SCHEMAS: LazyLock<Map<String, Value>> = LazyLock::new(|| {
     let text = include_str!("openapi/schemas.json");
-    serde_json::from_str(text).expect("it is part of the program, and a test reads it")
+    let written: Map<String, Value> =
+        serde_json::from_str(text).expect("it is part of the program, and a test reads it");
+    // A written schema replaces a derived one: it has bounds or values that the Rust type lacks.
+    crate::native::responses::schemas().into_iter().chain(written).collect()
 });
 
 /// The fields that the object of a schema may have.

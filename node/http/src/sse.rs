@@ -8,23 +8,20 @@
 //! too, and is answered 204 by any peer, which is how HTML has it stop. The log index alone would not do: where two jobs
 //! have ended, a client may have heard of the later one only.
 
+use super::HttpState;
 use super::error::Problem;
-use super::job::{self, is_terminal};
+use super::job::is_terminal;
 use super::links::Links;
-use super::request::Call;
-use super::{Front, Open};
-use atelier_api::{WatchUntil, visible_job};
+use super::native::responses::jobs::JobEvent;
+use super::request::HttpRequest;
+use atelier_api::WatchUntil;
+use atelier_http_core::sse::{answer, event};
 use atelier_proto::client::v1 as wire;
-use axum::body::Body;
-use axum::http::{HeaderName, StatusCode, header};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
+use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
-use futures_util::{Stream, StreamExt};
 use serde_json::{Value, json};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use tonic::Status;
@@ -57,83 +54,52 @@ struct Teller {
 }
 
 /// Where a client stood: the log index of the last event that it has seen.
-pub(super) fn last_event(call: &Call) -> u64 {
+pub(super) fn last_event(call: &HttpRequest) -> u64 {
     let id = call.header("last-event-id").unwrap_or_default();
     id.split('-').next().and_then(|index| index.parse().ok()).unwrap_or(0)
 }
 
 /// The number of the last event that a client has seen; from the first again where it cannot be one.
-fn last_number(call: &Call) -> u64 {
+fn last_number(call: &HttpRequest) -> u64 {
     let id = call.header("last-event-id").unwrap_or_default();
     id.rsplit('-').next().and_then(|number| number.parse::<u32>().ok()).unwrap_or(0).into()
 }
 
-impl Front {
-    /// Streams the events of jobs until each has ended; 204 for a client that has heard all of them.
-    ///
-    /// # Errors
-    /// When a job is not known, or this peer lags behind what the client has seen elsewhere.
-    pub(super) async fn events(
-        &self,
-        call: Call,
-        job_ids: &[String],
-        previews: bool,
-    ) -> Result<Response, Problem> {
-        if self.has_told_all(&call, job_ids) {
-            return Ok(StatusCode::NO_CONTENT.into_response());
-        }
-        let together = Together::of(job_ids.len(), last_number(&call));
-        // Of several jobs it may have heard the other's event alone.
-        let heard = if job_ids.len() == 1 { last_event(&call) } else { 0 };
-        let mut streams = Vec::new();
-        for job_id in job_ids {
-            let after_index = last_event(&call);
-            let job_id = job_id.clone();
-            let request = wire::WatchRequest { job_id, after_index, previews };
-            let events =
-                self.gateway.watch_job(&call.context(), &request, WatchUntil::Leaving).await?;
-            streams.push(told(
-                events,
-                Teller::new(together.clone(), heard, self.links(&call.identity)),
-            ));
-        }
-        let first = stream::iter([format!("retry: {RETRY_MS}\n\n")]);
-        Ok(answer(first.chain(stream::select_all(streams)), call.open))
+/// Streams the events of jobs until each has ended; 204 for a client that has heard all of them.
+///
+/// # Errors
+/// When a job is not known, or this peer lags behind what the client has seen elsewhere.
+pub(super) async fn events(
+    http: &HttpState,
+    call: HttpRequest,
+    job_ids: &[String],
+    previews: bool,
+) -> Result<Response, Problem> {
+    if has_told_all(http, &call, job_ids) {
+        return Ok(StatusCode::NO_CONTENT.into_response());
     }
-
-    /// Whether the client has heard the last event of these jobs. That they have ended is looked up, since it may have
-    /// heard the last one of others.
-    fn has_told_all(&self, call: &Call, job_ids: &[String]) -> bool {
-        let state = self.gateway.view().state;
-        let has_ended = |id: &String| {
-            let job = id.parse().ok().and_then(|id| visible_job(&state, &call.identity, id));
-            job.is_some_and(|job| job.phase.is_terminal())
-        };
-        let number = call.header("last-event-id").and_then(|id| id.rsplit('-').next());
-        number == Some(END) && job_ids.iter().all(has_ended)
+    let together = Together::of(job_ids.len(), last_number(&call));
+    // Of several jobs it may have heard the other's event alone.
+    let heard = if job_ids.len() == 1 { last_event(&call) } else { 0 };
+    let mut streams = Vec::new();
+    for job_id in job_ids {
+        let after_index = last_event(&call);
+        let job_id = job_id.clone();
+        let request = wire::WatchRequest { job_id, after_index, previews };
+        let events = http.gateway.watch_job(&call.context(), &request, WatchUntil::Leaving).await?;
+        streams
+            .push(told(events, Teller::new(together.clone(), heard, http.links(&call.identity))));
     }
+    let first = stream::iter([format!("retry: {RETRY_MS}\n\n")]);
+    Ok(answer(first.chain(stream::select_all(streams)), call.open))
 }
 
-/// Answers with a stream of events; the call counts as open until it ends.
-pub(super) fn answer(
-    events: impl Stream<Item = String> + Send + 'static,
-    open: Option<Open>,
-) -> Response {
-    let body = events.map(move |text| {
-        let _counted = &open;
-        Ok::<_, Infallible>(Bytes::from(text))
-    });
-    let headers = [
-        (header::CONTENT_TYPE, "text/event-stream; charset=utf-8"),
-        (header::CACHE_CONTROL, "no-store"),
-        (HeaderName::from_static("x-accel-buffering"), "no"),
-    ];
-    (StatusCode::OK, headers, Body::from_stream(body)).into_response()
-}
-
-/// One event as the wire has it.
-pub(super) fn event(name: &str, data: &Value) -> String {
-    format!("event: {name}\ndata: {data}\n\n")
+/// Whether the client has heard the last event of these jobs. That they have ended is looked up, since it may have
+/// heard the last one of others.
+fn has_told_all(http: &HttpState, call: &HttpRequest, job_ids: &[String]) -> bool {
+    let has_ended = |id: &String| http.gateway.has_ended(&call.identity, id);
+    let number = call.header("last-event-id").and_then(|id| id.rsplit('-').next());
+    number == Some(END) && job_ids.iter().all(has_ended)
 }
 
 fn told(
@@ -190,12 +156,8 @@ impl Teller {
         for name in names {
             let number = 1 + self.together.told.fetch_add(1, Ordering::Relaxed);
             let number = if is_last { END.to_owned() } else { number.to_string() };
-            let mut data = json!({ "job": job::job_in_event(&job, &self.links) });
-            data["progress"] = progress.as_ref().map_or(Value::Null, job::progress);
-            if name == "step" && !preview.is_empty() {
-                let png = STANDARD.encode(&preview);
-                data["preview"] = json!(format!("data:image/png;base64,{png}"));
-            }
+            let png = if name == "step" { &preview[..] } else { &[] };
+            let data = json!(JobEvent::new(&job, progress.as_ref(), png, &self.links));
             text += &format!("id: {log_index}-{number}\n{}", event(name, &data));
         }
         if text.is_empty() { ": alive\n\n".to_owned() } else { text }
@@ -303,7 +265,7 @@ mod tests {
         let mut teller = teller();
         teller.tell(happened(job(wire::Phase::Leased, 1, 5), None));
         let mut event = happened(job(wire::Phase::Leased, 1, 5), Some(2));
-        event.preview = Bytes::from_static(b"png");
+        event.preview = bytes::Bytes::from_static(b"png");
         assert!(teller.tell(event).contains("\"preview\":\"data:image/png;base64,cG5n\""));
     }
 }

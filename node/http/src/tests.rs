@@ -4,6 +4,7 @@ mod admin;
 mod browsers;
 mod callers;
 mod contract;
+mod fields;
 mod guidance;
 mod input_images;
 mod keys;
@@ -21,7 +22,7 @@ mod sdapi_images;
 mod tenants;
 mod traces;
 
-use crate::{Front, Probes, router};
+use crate::{HttpState, Probes, router};
 use atelier_api::Gateway;
 use atelier_api::health::Health;
 use atelier_api::testing::{World, cat, step, world, world_of};
@@ -39,7 +40,7 @@ use atelier_state::{
 };
 use axum::Router;
 use axum::body::{Body, to_bytes};
-use axum::http::{HeaderMap, Method, Request as Call, StatusCode};
+use axum::http::{HeaderMap, Method, Request as HttpRequest, StatusCode};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use serde_json::{Value, json};
@@ -56,7 +57,7 @@ struct Door {
     board: Arc<ProgressBoard>,
     leaving: channel::Sender<bool>,
     gateway: Arc<Gateway>,
-    front: Front,
+    front: HttpState,
     router: Router,
 }
 
@@ -93,13 +94,13 @@ fn door_of(world: World) -> Door {
         clock: gateway.clock().clone(),
         started: Arc::default(),
     };
-    let front = Front::new(gateway.clone(), probes);
+    let front = HttpState::new(gateway.clone(), probes);
     let router = router(front.clone());
     Door { log, board, leaving, gateway, front, router }
 }
 
 impl Door {
-    async fn send(&self, call: Call<Body>) -> Told {
+    async fn send(&self, call: HttpRequest<Body>) -> Told {
         let (method, path) = (call.method().clone(), call.uri().to_string());
         let response = self.router.clone().oneshot(call).await.expect("infallible");
         let (status, headers) = (response.status(), response.headers().clone());
@@ -113,7 +114,7 @@ impl Door {
     }
 
     async fn get(&self, path: &str) -> Told {
-        self.send(Call::get(path).body(Body::empty()).expect("a call")).await
+        self.send(HttpRequest::get(path).body(Body::empty()).expect("a call")).await
     }
 
     async fn post(&self, path: &str, body: &Value) -> Told {
@@ -189,7 +190,7 @@ impl Door {
     }
 
     /// Sends a call while a worker draws.
-    async fn drawn(&self, call: Call<Body>) -> Told {
+    async fn drawn(&self, call: HttpRequest<Body>) -> Told {
         tokio::select! {
             told = self.send(call) => told,
             () = self.draw() => panic!("the worker never ends"),
@@ -213,12 +214,12 @@ impl Door {
     }
 }
 
-fn post(path: &str, body: &Value) -> Call<Body> {
+fn post(path: &str, body: &Value) -> HttpRequest<Body> {
     let body = Body::from(body.to_string());
-    Call::post(path).header("content-type", "application/json").body(body).expect("a call")
+    HttpRequest::post(path).header("content-type", "application/json").body(body).expect("a call")
 }
 
-fn with(mut call: Call<Body>, name: &'static str, value: &str) -> Call<Body> {
+fn with(mut call: HttpRequest<Body>, name: &'static str, value: &str) -> HttpRequest<Body> {
     call.headers_mut().insert(name, value.parse().expect("a value"));
     call
 }
@@ -229,7 +230,7 @@ async fn an_unknown_path_and_a_wrong_method_are_told_what_there_is() {
     let told = door.get("/nowhere").await;
     assert_eq!(told.status, StatusCode::NOT_FOUND);
     assert!(told.json()["error"]["message"].as_str().expect("text").contains("/openapi.json"));
-    let wrong = Call::builder().method(Method::PUT).uri("/api/v1/jobs").body(Body::empty());
+    let wrong = HttpRequest::builder().method(Method::PUT).uri("/api/v1/jobs").body(Body::empty());
     let told = door.send(wrong.expect("a call")).await;
     assert_eq!(told.status, StatusCode::METHOD_NOT_ALLOWED);
 }
@@ -240,7 +241,7 @@ async fn calls_are_timed_by_what_was_asked_in_few_words() {
     let told = door.drawn(post("/v1/images/generations", &json!({ "prompt": "a cat" }))).await;
     assert_eq!(told.status, StatusCode::OK);
     door.get(&format!("/api/v1/jobs/{}", JobId(9))).await;
-    let odd = Call::builder().method("BREW").uri("/api/v1/jobs").body(Body::empty());
+    let odd = HttpRequest::builder().method("BREW").uri("/api/v1/jobs").body(Body::empty());
     door.send(odd.expect("a call")).await;
     let metrics = String::from_utf8(door.get("/metrics").await.body.into()).expect("text");
     for labels in [
@@ -269,7 +270,7 @@ async fn the_contract_is_the_golden_one_and_every_path_of_it_is_there() {
         let path = path.replace("{model}", "z-image-turbo").replace("{node}", "1");
         let path = path.replace("{version}", "1");
         let method = Method::from_bytes(method.to_uppercase().as_bytes()).expect("a method");
-        let call = Call::builder().method(method.clone()).uri(&path).body(Body::from("[]"));
+        let call = HttpRequest::builder().method(method.clone()).uri(&path).body(Body::from("[]"));
         let told = door.send(call.expect("a call")).await;
         assert_ne!(told.status, StatusCode::METHOD_NOT_ALLOWED, "{method} {path}");
         let text = String::from_utf8_lossy(&told.body).into_owned();
@@ -358,7 +359,12 @@ async fn a_key_is_of_whoever_shows_who_it_is() {
 async fn a_look_at_a_peers_health_is_answered_however_many_calls_are_open() {
     let door = door();
     let mut all = Vec::new();
-    while let Some(open) = door.front.enter_of_tests().await {
+    while let Some(open) = door
+        .front
+        .enter(crate::request::caller_of(&Default::default(), None), Default::default())
+        .await
+        .ok()
+    {
         all.push(open);
     }
     assert!(all.len() >= 1_000);
@@ -366,7 +372,7 @@ async fn a_look_at_a_peers_health_is_answered_however_many_calls_are_open() {
         assert_eq!(door.get(path).await.status, StatusCode::OK, "{path}");
     }
     assert_eq!(door.get("/api/v1/queue").await.status, StatusCode::SERVICE_UNAVAILABLE);
-    let other = Call::get("/api/v1/queue").body(Body::empty()).expect("a call");
+    let other = HttpRequest::get("/api/v1/queue").body(Body::empty()).expect("a call");
     let other = door.send(with(other, "authorization", "other")).await;
     assert_eq!(other.status, StatusCode::OK, "there is room for other callers");
 }
@@ -386,12 +392,16 @@ fn sources(folder: &std::path::Path) -> Vec<String> {
     entries.filter(is_product).flat_map(source).collect()
 }
 
+fn http_sources() -> Vec<String> {
+    let folder = |name| format!("{}/../{name}/src", env!("CARGO_MANIFEST_DIR"));
+    ["http", "http-compat", "http-core"].map(|name| sources(folder(name).as_ref())).concat()
+}
+
 #[test]
 fn every_path_for_programs_is_in_the_contract() {
     let told: BTreeSet<_> = crate::paths_of_tests().into_iter().map(|(_, path)| path).collect();
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/src");
     let mut found = 0;
-    for source in sources(folder.as_ref()) {
+    for source in http_sources() {
         for route in source.split(".route(").skip(1) {
             let path = route.trim_start().strip_prefix('"').and_then(|rest| rest.split('"').next());
             // The page is for people, and the contract does not name itself.
@@ -411,9 +421,8 @@ async fn every_query_parameter_that_is_read_is_in_the_contract_and_no_other() {
     let operations = document["paths"].as_object().expect("paths").values();
     let parameters = operations.flat_map(|path| path["get"]["parameters"].as_array()).flatten();
     let told = parameters.filter(|one| one["in"] == "query").map(|one| one["name"].to_string());
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/src");
     let mut read = BTreeSet::new();
-    for source in sources(folder.as_ref()) {
+    for source in http_sources() {
         for call in ["query.get(", "query.all(", "query.says("] {
             let names = source.split(call).skip(1).filter_map(|rest| rest.split(')').next());
             read.extend(names.map(str::to_owned));
@@ -446,7 +455,8 @@ async fn the_page_is_served_under_a_strict_policy() {
         files += 1;
     }
     assert!(files >= 2, "a script and its styles: {html}");
-    let look = async || door.send(Call::options("/").body(Body::empty()).expect("a call")).await;
+    let look =
+        async || door.send(HttpRequest::options("/").body(Body::empty()).expect("a call")).await;
     assert_eq!(look().await.status, StatusCode::NO_CONTENT, "so HAProxy asks");
     door.log.status.send_modify(|status| status.leader = None);
     let unready = door.get("/").await;

@@ -2,7 +2,7 @@
 //!
 //! It is made by Vite from `node/ui`. A build without Node has a plain one instead, which still draws.
 
-use super::Front;
+use super::HttpState;
 use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderName, StatusCode, Uri, header};
@@ -36,24 +36,24 @@ pub(super) fn is_file(route: &str) -> bool {
     files().iter().any(|(path, _)| *path == route)
 }
 
-pub(super) fn router() -> Router<Front> {
+pub(super) fn router() -> Router<HttpState> {
     let routes = Router::new().route("/", get(page).options(look));
     files().iter().fold(routes, |routes, (path, _)| routes.route(path, get(file)))
 }
 
 /// The page, whatever this peer can do now. Health scripts ask for this path too and read the status
 /// alone, so it says whether this peer serves.
-async fn page(State(front): State<Front>) -> Response {
+async fn page(State(http): State<HttpState>) -> Response {
     let mut response = serve(INDEX);
-    if !front.unready_reasons().is_empty() {
+    if !http.unready_reasons().is_empty() {
         *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
     }
     response
 }
 
 /// Says the same to HAProxy, which asks so unless it is told otherwise.
-async fn look(State(front): State<Front>) -> StatusCode {
-    match front.unready_reasons().is_empty() {
+async fn look(State(http): State<HttpState>) -> StatusCode {
+    match http.unready_reasons().is_empty() {
         true => StatusCode::NO_CONTENT,
         false => StatusCode::SERVICE_UNAVAILABLE,
     }

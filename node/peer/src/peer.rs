@@ -47,7 +47,7 @@ pub use serve::Listeners;
 use crate::config::{Config, Shutdown};
 use atelier_api::metered::{MeteredEngine, MeteredShelf, MeteredStore};
 use atelier_api::metrics::Metrics;
-use atelier_api::{Leader as WayToLeader, Lookout};
+use atelier_api::{JobNotifier, Leader as WayToLeader};
 use atelier_artifacts::checkpoints::{CheckpointParts, CheckpointSettings, Checkpoints};
 use atelier_artifacts::models::Models;
 use atelier_artifacts::{ArtifactParts, ArtifactSettings, Artifacts};
@@ -182,7 +182,7 @@ struct Shared {
     models: Option<Arc<Models>>,
     awaited: Arc<AwaitedJobs>,
     relays: Arc<Relays>,
-    lookout: Arc<Lookout>,
+    lookout: Arc<JobNotifier>,
     metrics: Arc<Metrics>,
     backups: backups::Destinations,
     /// As [`self_check::Standing::admitted`].

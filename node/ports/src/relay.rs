@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::mpsc;
 
+/// The job kind of a relayed request.
+pub const RELAY_KIND: &str = "openai/v1";
 /// Bytes of a request's body; larger ones are refused.
 pub const RELAY_REQUEST_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Bytes of a response; a longer one fails.

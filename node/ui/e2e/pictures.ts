@@ -3,6 +3,7 @@
 import { deflateSync } from "node:zlib";
 import { expect, type Locator, type Page, type Route } from "@playwright/test";
 import { peers } from "./peers";
+import type { Takes } from "../src/wire";
 
 /** What the page sent. The peer had it, too, and answered. */
 export interface Asked {
@@ -54,15 +55,15 @@ export function sizeOf(bytes: Buffer): [number, number] {
 /** Follows what the page sends; peers that have just started are waited for until they take pictures. */
 export async function follow(page: Page, takes: Asked["takes"] = null): Promise<Asked> {
   for (const peer of peers) {
-    const taken = async () => ((await (await page.request.get(`${peer}/api/v1/cluster`)).json()) as Told).takes.image;
+    const taken = async () => ((await (await page.request.get(`${peer}/api/v1/capabilities`)).json()) as Takes).image;
     await expect.poll(taken, { timeout: LEVEL_MS }).toBe(true);
   }
   const asked: Asked = { uploads: [], orders: [], refuse: null, takes };
-  await page.route((url) => url.pathname === "/api/v1/cluster", async (route) => {
+  await page.route((url) => url.pathname === "/api/v1/capabilities", async (route) => {
     if (!asked.takes) return route.fallback();
     const response = await route.fetch();
-    const cluster = (await response.json()) as Told;
-    await route.fulfill({ response, json: { ...cluster, takes: asked.takes } });
+    const actual = (await response.json()) as Takes;
+    await route.fulfill({ response, json: { ...actual, ...asked.takes } });
   });
   await page.route((url) => url.pathname === "/api/v1/artifacts", async (route) => {
     asked.uploads.push(route.request().postDataBuffer() ?? Buffer.alloc(0));
@@ -75,10 +76,6 @@ export async function follow(page: Page, takes: Asked["takes"] = null): Promise<
     await route.fallback();
   });
   return asked;
-}
-
-interface Told {
-  takes: { image: boolean; guidance: boolean };
 }
 
 /** Drags a file onto what is named, as from the desktop. */

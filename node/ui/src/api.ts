@@ -7,11 +7,9 @@
 import { signal } from "@preact/signals";
 import { authorization, noticeStatus, type Caller } from "./access";
 import type {
-  Cluster, Config, ConfigVersion, Detail, Findings, Job, JobList, Member, Order, Phase, PngInfo, Queue, SettingValue,
-  TrailRecord, Uploaded,
+  Cluster, Config, ConfigVersion, Detail, Findings, Job, JobList, Member, Models, Order, Phase, PngInfo,
+  Queue, Regions, RolloutPlan, SettingValue, Takes, TrailRecord, Uploaded,
 } from "./wire";
-import type { Models, RolloutPlan } from "./wire-models";
-import type { Regions } from "./wire-regions";
 
 /** For a read; a peer that is silent for longer is told as silent. */
 const READ_MS_MAX = 8_000;
@@ -212,11 +210,11 @@ export const getConfig = () => call<Config>("/api/v1/config?stale=1");
 export const getHistory = () => call<{ versions: ConfigVersion[] }>("/api/v1/config/history?stale=1");
 export const getTrail = (limit: number) => call<{ records: TrailRecord[] }>(`/api/v1/trail?limit=${limit}&stale=1`);
 export const getModels = () => call<Models>("/api/v1/models");
-export const getLoras = () => call<{ loras: { name: string }[] }>("/api/v1/loras");
+export const getCapabilities = () => call<Takes>("/api/v1/capabilities");
 export const getRegions = () => call<Regions>("/api/v1/regions");
 export const getFindings = () => call<Findings>("/api/v1/findings");
 
-export function setConfig(set: Record<string, SettingValue | null>, version: number, why: string): Promise<Config> {
+export function setConfig(set: Record<string, SettingValue>, version: number, why: string): Promise<Config> {
   return send("PATCH", "/api/v1/config", { set, expect_version: version, why });
 }
 

@@ -4,6 +4,7 @@ use crate::health::Target;
 use crate::upstream::describe;
 use crate::{Origins, Upstream};
 use atelier_engine::port::{Engine, EngineError, EngineEvent, EngineState, Output, Work};
+use atelier_ports::relay::RELAY_KIND;
 use atelier_proto::peer::v1::relay_request::Endpoint;
 use atelier_proto::peer::v1::relay_verdict::Outcome;
 use atelier_proto::peer::v1::worker_frame::Frame;
@@ -23,8 +24,6 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
-/// The kind of the jobs that this engine runs.
-pub(crate) const KIND: &str = "openai/v1";
 /// Frames that wait for the origin. When it is full, the upstream's response is not read.
 const FRAMES_MAX: usize = 16;
 /// Bytes of a data frame; a longer chunk is split.
@@ -65,9 +64,9 @@ impl Engine for UpstreamEngine {
 
 impl UpstreamEngine {
     async fn attempt(&self, work: Work) -> Result<(), EngineError> {
-        let ticket = RelayTicket::decode(work.parameters).ok().filter(|_| work.kind == KIND);
+        let ticket = RelayTicket::decode(work.parameters).ok().filter(|_| work.kind == RELAY_KIND);
         let (Some(ticket), Some(token)) = (ticket, work.token) else {
-            return Err(EngineError::Refused(format!("this node runs only {KIND} jobs")));
+            return Err(EngineError::Refused(format!("this node runs only {RELAY_KIND} jobs")));
         };
         let target = self.upstream.target().ok_or_else(unavailable)?;
         let attach = RelayAttach {

@@ -93,7 +93,7 @@ impl Rig {
         let work = Work {
             work: 1,
             token: Some(FencingToken(5)),
-            kind: engine::KIND.to_owned(),
+            kind: atelier_ports::relay::RELAY_KIND.to_owned(),
             parameters: ticket.encode_to_vec().into(),
             inputs: Default::default(),
             lora_paths: Default::default(),

@@ -13,6 +13,7 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("diffusion", "", ""),
     ("imaging", "", ""),
     ("openai", "", ""),
+    ("prompt", "proto", ""),
     ("ports", "proto state", ""),
     ("auth", "ports proto state", ""),
     ("blobs", "ports", "testing"),
@@ -26,16 +27,27 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("artifacts", "engine net ports proto state", ""),
     ("backup", "artifacts blobs engine ports proto raft state storage", "net"),
     ("cluster", "artifacts codec engine net ports proto state", ""),
-    ("api", "artifacts auth cluster engine imaging limits net ports proto state", "backup"),
-    ("http", "api auth engine imaging net openai ports proto state", "artifacts cluster"),
+    ("metrics", "artifacts cluster engine net ports prompt state", ""),
+    (
+        "api",
+        "artifacts auth cluster engine imaging limits metrics net ports prompt proto state",
+        "backup",
+    ),
+    ("http-core", "api auth engine imaging ports prompt proto state", ""),
+    ("http-compat", "api engine http-core imaging openai ports prompt proto state", ""),
+    (
+        "http",
+        "api auth http-compat http-core net ports prompt proto state",
+        "artifacts cluster engine imaging",
+    ),
     (
         "peer",
         "api artifacts auth backup blobs cluster engine http net ports proto raft state storage \
          upstream",
         "testing",
     ),
-    ("node", "diffusion peer", "client ports proto testing"),
-    ("client", "proto", ""),
+    ("node", "diffusion peer prompt", "client ports proto testing"),
+    ("client", "prompt proto", ""),
     // `clock` has unsafe code, which the simulation forbids: libraries read the system's clock without a port.
     // `proto`: the operator registers model versions that have no files to upload.
     ("simulation", "client clock peer proto state", "testing"),

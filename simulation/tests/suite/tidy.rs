@@ -109,17 +109,26 @@ fn nothing_is_left_to_do_and_no_test_is_skipped() {
 }
 
 /// The library crates of a node, by directory below `node/`.
-const NODE_CRATES: [&str; 14] = [
+const NODE_CRATES: [&str; 23] = [
     "api",
     "artifacts",
+    "auth",
     "backup",
+    "blobs",
     "cluster",
     "codec",
     "engine",
     "http",
+    "http-compat",
+    "http-core",
+    "imaging",
+    "limits",
+    "metrics",
     "net",
+    "openai",
     "peer",
     "ports",
+    "prompt",
     "raft",
     "state",
     "storage",
@@ -147,6 +156,20 @@ fn only_the_applier_applies() {
     files.retain(|(_, text)| text.contains(".apply(index"));
     let names: Vec<_> = files.iter().map(|(name, _)| name).collect();
     assert_eq!(names, ["node/raft/src/apply.rs"]);
+}
+
+#[test]
+fn transports_never_read_the_replicated_state() {
+    let mut files: Vec<_> = ["http", "http-compat", "http-core"].map(product_of).concat();
+    files.extend(product_of("api").into_iter().filter(|(name, _)| name.contains("/src/grpc")));
+    // The probes only hand the state to the metrics.
+    files.retain(|(name, _)| name != "node/http-core/src/probes.rs");
+    assert!(files.len() > 50, "the transports are found");
+    for (name, text) in files {
+        for read in [".view()", ".view.", "view::View", "atelier_state::State", ".state."] {
+            assert!(!text.contains(read), "{name} has {read}; add a named query to the gateway");
+        }
+    }
 }
 
 #[test]

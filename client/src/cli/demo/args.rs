@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::value_parser;
 
+use crate::cli::output::metadata::Metadata;
 use crate::cli::parse::{prompt, whole};
 
 /// The cluster's limits, checked here so that a typo does not cost a model load.
@@ -58,6 +59,8 @@ pub(crate) struct DemoArgs {
     /// Directory for images, configuration, logs and data; a second run reuses the data
     #[arg(long, default_value = "demo", value_name = "DIR")]
     pub(crate) directory: PathBuf,
+    #[command(flatten)]
+    pub(crate) metadata: Metadata,
     /// Number of nodes
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u16).range(1..=7))]
     pub(crate) peers: u16,

@@ -196,6 +196,7 @@ async fn draw(
             return Err(Failure::new(Exit::Failed, what));
         }
         job.warnings().iter().for_each(|warning| progress.remark(&format!("warning: {warning}")));
+        let images = args.metadata.apply(&job, images);
         let files = files::write(&layout.picture(&args.prompt, args.seed), &images)?;
         Ok(Report { files, job: job.summary().clone(), leader, start, timeline, flags })
     };

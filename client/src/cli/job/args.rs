@@ -13,6 +13,7 @@ use crate::cli::connection::args::StaleArgs;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::files::STDOUT;
 use crate::cli::output::format::{Format, HEADING};
+use crate::cli::output::metadata::Metadata;
 use crate::cli::parse::{prompt, whole};
 
 #[derive(Debug, clap::Args)]
@@ -26,6 +27,8 @@ pub(crate) struct GenerateArgs {
     pub(crate) output: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) wanted: JobOptions,
+    #[command(flatten)]
+    pub(crate) metadata: Metadata,
     /// Write a small preview to this file, replacing it atomically as generation proceeds
     #[arg(long, value_name = "FILE")]
     pub(crate) preview: Option<PathBuf>,
@@ -135,6 +138,8 @@ pub(crate) struct FetchArgs {
     /// Same as --to; text, json, yaml and name are the same as --format
     #[arg(short = 'o', long, value_name = "FILE", value_parser = format_or_file)]
     output: Option<OutputValue>,
+    #[command(flatten)]
+    pub(crate) metadata: Metadata,
 }
 
 impl FetchArgs {
@@ -233,6 +238,8 @@ pub(crate) struct SubmitArgs {
     /// Directory for the images and index.csv; implies --wait
     #[arg(long, value_name = "DIR", conflicts_with = "prompt")]
     pub(crate) to: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) metadata: Metadata,
     #[command(flatten)]
     pub(crate) wanted: JobOptions,
 }

@@ -66,7 +66,7 @@ pub(crate) async fn run(context: &Context, args: GenerateArgs) -> Result<Exit, F
             ),
             false => failure,
         })?;
-    let images = client.fetch(job.summary()).await?;
+    let images = args.metadata.apply(&job, client.fetch(job.summary()).await?);
     drop(progress);
     let timeline = timeline.finish(Instant::now());
     deliver(context, args.output, &job, &images, accepted.duplicate, Some(&timeline))

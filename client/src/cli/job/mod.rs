@@ -43,7 +43,9 @@ pub(crate) async fn run(context: &Context, command: JobCommand) -> Result<Exit, 
             Ok(Exit::Ok)
         }
         JobCommand::Watch { id } => watch::watch(context, id).await,
-        JobCommand::Fetch(args) => watch::fetch(context, args.id, args.file()?).await,
+        JobCommand::Fetch(args) => {
+            watch::fetch(context, args.id, args.metadata, args.file()?).await
+        }
         JobCommand::Keep { ids, undo } => keep::run(context, ids, undo).await,
         JobCommand::Cancel { ids, dry_run } => cancel::run(context, ids, dry_run).await,
     }

@@ -13,6 +13,7 @@ use crate::cli::connection::context::{Context, PATIENCE_ASK};
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::files::check_picture;
 use crate::cli::output::json::Document;
+use crate::cli::output::metadata::Metadata;
 use crate::cli::output::progress::Progress;
 
 pub(super) async fn watch(context: &Context, id: JobId) -> Result<Exit, Failure> {
@@ -57,6 +58,7 @@ const fn ended(phase: Phase) -> &'static str {
 pub(super) async fn fetch(
     context: &Context,
     id: JobId,
+    metadata: Metadata,
     to: Option<PathBuf>,
 ) -> Result<Exit, Failure> {
     if let Some(to) = &to {
@@ -80,6 +82,6 @@ pub(super) async fn fetch(
         told_while(context, &client, &waiting, say, finish).await?
     };
     drop(progress);
-    let images = client.fetch(job.summary()).await?;
+    let images = metadata.apply(&job, client.fetch(job.summary()).await?);
     deliver(context, to, &job, &images, true, None)
 }

@@ -4,6 +4,7 @@ mod error;
 pub(crate) mod files;
 pub(crate) mod format;
 pub(crate) mod json;
+pub(crate) mod metadata;
 pub(crate) mod printer;
 pub(crate) mod progress;
 pub(crate) mod text;

@@ -68,11 +68,11 @@ impl Gateway {
     }
 
     async fn inspect_at(&self, address: &str) -> Result<InspectReply, Status> {
-        let member = self.leader.lines.credentials(address);
+        let member = self.parts.leader.lines.credentials(address);
         let mut member = member.map_err(|error| Status::unavailable(error.to_string()))?;
         tokio::select! {
             reply = member.inspect(InspectRequest {}) => Ok(reply?.into_inner()),
-            () = self.clock.sleep(INSPECT_MAX) => Err(Status::unavailable("timeout")),
+            () = self.parts.clock.sleep(INSPECT_MAX) => Err(Status::unavailable("timeout")),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Converts batches, retries, purges and queue statistics.
 
 use super::{Invalid, Stamp, TENANT_DEFAULT, job_id};
-use crate::tenancy::sees_everything;
+use crate::auth::tenancy::sees_everything;
 use atelier_auth::Identity;
 use atelier_cluster::proposer::COMMANDS_TOGETHER_MAX;
 use atelier_proto::client::v1 as wire;
@@ -285,7 +285,7 @@ pub(crate) fn queue_stats(state: &State, only: Option<&str>) -> wire::QueueStats
     let waiting = state.priorities().filter(|priority| priority.queued > 0);
     let images = state.queue_counts(None);
     wire::QueueStatsReply {
-        served: super::served_queues(state),
+        served: atelier_cluster::status::served_queues(state),
         queued: images.queued as u64,
         delayed: images.delayed as u64,
         leased: images.leased as u64,

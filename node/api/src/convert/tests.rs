@@ -294,7 +294,7 @@ fn members_are_told_with_role_and_opinion() {
     };
     let opinions = BTreeMap::from([(
         NodeId(1),
-        Opinion { alive: true, matched: 12, features: 2, ..Opinion::default() },
+        MemberLiveness { alive: true, matched: 12, features: 2, ..MemberLiveness::default() },
     )]);
     let told = members(&status, &State::new(), &opinions);
     assert_eq!(told.len(), 2);

@@ -1,8 +1,8 @@
 //! The check of the jobs that await archiving.
 
 use super::{failure, passed, warning};
-use crate::archive::backlog_age_s;
 use crate::messages::findings as text;
+use atelier_cluster::status::backlog_age_s;
 use atelier_ports::archive::ArchiveService;
 use atelier_proto::client::v1 as wire;
 use atelier_state::State;

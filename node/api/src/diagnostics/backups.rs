@@ -9,7 +9,7 @@ use atelier_proto::client::v1 as wire;
 impl Gateway {
     pub(super) async fn check_backups(&self) -> Vec<wire::Finding> {
         let in_directory = async {
-            let backups = self.backups.as_ref()?;
+            let backups = self.parts.backups.as_ref()?;
             let place = backups.directory().display().to_string();
             let hangs = || Err(text::path_hangs(&place).to_string());
             let read = self.within(backups.refresh()).await.unwrap_or_else(hangs);
@@ -19,15 +19,15 @@ impl Gateway {
                 &place,
                 (standing, is_late),
                 text::fix_backup_directory(),
-                self.clock.wall_ms(),
+                self.parts.clock.wall_ms(),
             );
             Some([vec![newest], notices(&place, backups.notices())].concat())
         };
         let in_bucket = async {
-            let backups = self.bucket_backups.as_ref()?;
+            let backups = self.parts.bucket_backups.as_ref()?;
             // A slow bucket leaves the last known status.
             self.within(backups.refresh()).await;
-            let (place, now_ms) = (backups.location(), self.clock.wall_ms());
+            let (place, now_ms) = (backups.location(), self.parts.clock.wall_ms());
             let newest = newest(place, backups.standing(), text::fix_backup_storage(), now_ms);
             Some([vec![newest], notices(place, backups.notices())].concat())
         };
@@ -39,7 +39,7 @@ impl Gateway {
         tokio::select! {
             biased;
             done = work => Some(done),
-            () = self.clock.sleep(FILE_SYSTEM_MAX) => None,
+            () = self.parts.clock.sleep(FILE_SYSTEM_MAX) => None,
         }
     }
 }

@@ -31,7 +31,7 @@ pub struct SharedConfig {
 impl Gateway {
     /// Returns a finding for each key in which this node differs, and for each member too far away.
     pub(super) async fn check_shared_config(&self, status: &RaftStatus) -> Vec<wire::Finding> {
-        let own = &self.examined.shared_config;
+        let own = &self.parts.examined.shared_config;
         if own.values.is_empty() {
             return Vec::new();
         }
@@ -54,17 +54,17 @@ impl Gateway {
         node: NodeId,
         address: &str,
     ) -> Option<(NodeId, Values, Duration)> {
-        let mut peer = self.leader.lines.peer(address, Purpose::Control).ok()?;
+        let mut peer = self.parts.leader.lines.peer(address, Purpose::Control).ok()?;
         let (mut values, mut fastest) = (Values::new(), Duration::MAX);
         for _ in 0..SAMPLES {
             let mut request = Request::new(GreetRequest { cluster: self.cluster(), node: own.0 });
             request.set_timeout(GREET_MAX);
-            let start = self.clock.now();
+            let start = self.parts.clock.now();
             let reply = peer.greet(request).await.ok()?.into_inner();
             if reply.node != node.0 || reply.cluster != self.cluster() {
                 return None;
             }
-            fastest = fastest.min(self.clock.now().saturating_sub(start));
+            fastest = fastest.min(self.parts.clock.now().saturating_sub(start));
             values = reply.shared_config.into_iter().collect();
         }
         Some((node, values, fastest))

@@ -2,8 +2,9 @@
 
 use super::{NAMED_MAX, failure, passed, warning};
 use crate::messages::{Message, findings as text};
-use crate::models::mismatch::{self, Mismatch};
-use crate::models::{late_rollout_s, name_of, recent_rollback};
+use crate::models::name_of;
+use atelier_cluster::status::mismatch::{self, Mismatch};
+use atelier_cluster::status::{late_rollout_s, recent_rollback};
 use atelier_ports::RaftStatus;
 use atelier_proto::client::v1 as wire;
 use atelier_state::registry::{
@@ -20,7 +21,7 @@ pub(super) fn check(state: &State, raft: &RaftStatus, now_ms: u64) -> Vec<wire::
 
 fn version(state: &State, node: NodeId) -> Option<wire::Finding> {
     let (check, registry) = (text::check_model_version(), state.registry());
-    if let Some(Mismatch { loaded, active, files }) = mismatch::of(state, node) {
+    if let Some(Mismatch { loaded, active, files, .. }) = mismatch::of(state, node) {
         let mut found = vec![text::version_mismatch(loaded, name_of(active))];
         found.extend(files.iter().take(NAMED_MAX).map(text::file_differs));
         if files.len() > NAMED_MAX {

@@ -2,9 +2,9 @@
 
 use super::Unreadable;
 use crate::error::not_fetched;
+use crate::jobs::submit::level_needed;
 use crate::messages::errors;
-use crate::submit::level_needed;
-use crate::{Gateway, RequestContext, convert, guidance, warning};
+use crate::{Gateway, RequestContext, convert, jobs::guidance, warning};
 use atelier_artifacts::FetchError;
 use atelier_engine::text_to_image::{SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE, STRENGTH_MIN};
 use atelier_imaging::{self as imaging, Crop};

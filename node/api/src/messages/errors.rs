@@ -3,6 +3,20 @@
 //! Codes and argument names are stable. `node/ui/src/texts/codes/` translates each code.
 
 crate::message_catalog! {
+    // Requests for images.
+    pub(crate) lora_tag_invalid(field, tag) =
+        "{field}: expected a weight such as <lora:NAME:0.8>, got <{tag}>";
+    pub(crate) extra_args_invalid(field, reason) =
+        "{field}: expected a JSON object in <sd_cpp_extra_args>: {reason}";
+    pub(crate) negative_prompt_needs_guidance() =
+        "negative_prompt: needs guidance, which is off; leave out the negative prompt, or for a \
+         model that is not distilled, set guidance";
+    pub(crate) job_still_running(job, seconds) =
+        "job {job} has not ended within {seconds} s and continues: GET /api/v1/jobs/{job}";
+    pub(crate) key_cancelled_too_often(count) =
+        "{count} jobs with this Idempotency-Key were cancelled because their client disconnected; \
+         use a new key and a longer timeout, or submit without waiting: POST /api/v1/jobs";
+
     // Authentication and permissions.
     pub(crate) api_key_required() =
         "this request needs an API key, which begins with atk_; send it as \

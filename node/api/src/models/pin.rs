@@ -3,8 +3,8 @@
 use super::{excerpt, name_of};
 use crate::Gateway;
 use crate::error::refused;
+use crate::jobs::submit::level_needed;
 use crate::messages::errors;
-use crate::submit::level_needed;
 use atelier_state::{Job, Refusal, State, features};
 use tonic::{Code, Status};
 

@@ -1,7 +1,7 @@
 //! Converts the registry to the client protocol.
 
-use super::mismatch::loaded_own;
 use crate::Gateway;
+use atelier_cluster::status::mismatch::loaded_own;
 use atelier_engine::text_to_image::blob_to_wire;
 use atelier_proto::client::v1 as wire;
 use atelier_state::registry::{
@@ -16,7 +16,7 @@ impl Gateway {
     /// Describes the local view's registry, with the progress of the nodes that lack a version.
     pub(super) async fn models_reply(&self, alive: &BTreeSet<NodeId>) -> wire::ModelsReply {
         let mut reply = models(&self.view().state, alive);
-        if let Some(models) = &self.models {
+        if let Some(models) = &self.parts.models {
             let versions = &reply.versions;
             let lacks_version = |node: &&mut wire::NodeModel| {
                 node.alive && versions.iter().any(|version| !node.stored.contains(&version.id))

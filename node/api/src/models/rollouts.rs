@@ -8,8 +8,8 @@ use atelier_cluster::leader::rollout::choose_canary;
 use atelier_proto::client::v1 as wire;
 use atelier_state::limits::SOAK_S_MAX;
 use atelier_state::registry::{
-    Registry, RegistryChange, Rollback, RollbackCause, Rollout, RolloutPhase, RolloutPlan,
-    RolloutStep, StorageFaultKind,
+    RegistryChange, Rollback, RollbackCause, Rollout, RolloutPhase, RolloutPlan, RolloutStep,
+    StorageFaultKind,
 };
 use atelier_state::{Command, LogIndex, NodeId, Reply, State};
 use std::collections::BTreeSet;
@@ -17,9 +17,6 @@ use tonic::{Code, Status};
 
 const SHARE_PERCENT_DEFAULT: u32 = 10;
 const SOAK_S_DEFAULT: u32 = 300;
-/// How long diagnostics and metrics report a rollback: one day.
-const ROLLBACK_REPORTED_MS: u64 = 24 * 60 * 60 * 1_000;
-
 impl Gateway {
     /// Starts a rollout, or in a dry run returns the one that would start.
     pub async fn start_rollout(
@@ -102,17 +99,9 @@ impl Gateway {
             return sent;
         }
         let mut random = [0; 8];
-        self.entropy.fill(&mut random);
+        self.parts.entropy.fill(&mut random);
         u64::from_be_bytes(random) | (1 << 63)
     }
-}
-
-/// Returns why the last rollout was rolled back, if that was within the past day and its candidate
-/// is still registered.
-pub(crate) fn recent_rollback(registry: &Registry, now_ms: u64) -> Option<&Rollback> {
-    let rollout = registry.rollout.as_ref()?;
-    let is_recent = now_ms.saturating_sub(rollout.phase_ms) < ROLLBACK_REPORTED_MS;
-    rollout.rollback.as_ref().filter(|_| is_recent && registry.version(rollout.plan.to).is_some())
 }
 
 fn is_started_by(state: &State, request_id: u64) -> bool {
@@ -218,13 +207,4 @@ fn numbered(state: &State, number: u64) -> Result<&Rollout, Status> {
         None => errors::rollout_none(),
     };
     Err(message.status(Code::FailedPrecondition))
-}
-
-/// Returns the seconds until a rollout's phase times out, once it has used a quarter of the time that
-/// it may take beyond its plan.
-pub(crate) fn late_rollout_s(state: &State, now_ms: u64) -> Option<u64> {
-    let (planned_s, deadline_s) = state.rollout_phase_limits_s()?;
-    let elapsed_s = now_ms.saturating_sub(state.registry().rollout.as_ref()?.phase_ms) / 1_000;
-    (elapsed_s >= planned_s + (deadline_s - planned_s) / 4)
-        .then(|| deadline_s.saturating_sub(elapsed_s))
 }

@@ -56,7 +56,10 @@ impl Gateway {
 
     /// Returns the store of model files.
     pub(crate) fn model_store(&self) -> Result<&Arc<Models>, Status> {
-        self.models.as_ref().ok_or_else(|| errors::no_model_store().status(Code::Unimplemented))
+        self.parts
+            .models
+            .as_ref()
+            .ok_or_else(|| errors::no_model_store().status(Code::Unimplemented))
     }
 }
 

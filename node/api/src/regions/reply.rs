@@ -1,7 +1,7 @@
 //! Builds the response that describes the regions and the workers.
 
-use super::standby;
 use atelier_cluster::leader::failover::region_fault;
+use atelier_cluster::status::standby;
 use atelier_ports::RaftStatus;
 use atelier_proto::client::v1 as wire;
 use atelier_state::regions::{Drill, RegionSwitch, SwitchCause};

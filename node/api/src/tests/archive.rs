@@ -19,21 +19,21 @@ fn raise(world: &World) {
 
 /// Gives the node object storage, and replaces its artifact store with an empty one.
 fn add_storage(world: &mut World, blobs: &MemoryBlobs) -> Arc<Archiver> {
-    let empty = Arc::into_inner(self::world().gateway.artifacts).expect("nothing shares it");
-    world.gateway.artifacts = Arc::new(empty.with_bucket(Some(Arc::new(blobs.clone()))));
+    let empty = Arc::into_inner(self::world().gateway.parts.artifacts).expect("nothing shares it");
+    world.gateway.parts.artifacts = Arc::new(empty.with_bucket(Some(Arc::new(blobs.clone()))));
     let log = world.log.clone();
     let archiver = Arc::new(Archiver::new(ArchiverParts {
         blobs: Arc::new(blobs.clone()),
-        artifacts: world.gateway.artifacts.clone(),
+        artifacts: world.gateway.parts.artifacts.clone(),
         status: log.status(),
         view: log.view(),
-        clock: world.gateway.clock.clone(),
+        clock: world.gateway.parts.clock.clone(),
         propose: Arc::new(move |command| {
             log.apply(&[command]);
             std::future::ready(Ok(())).boxed()
         }),
     }));
-    world.gateway.archive = Some(archiver.clone());
+    world.gateway.parts.archive = Some(archiver.clone());
     archiver
 }
 

@@ -118,7 +118,7 @@ impl World {
     }
 
     fn change(&self, change: RegistryChange) {
-        let command = Command::registry(change, self.gateway.clock.wall_ms());
+        let command = Command::registry(change, self.gateway.parts.clock.wall_ms());
         assert_eq!(self.log.apply(&[command]).replies, [Reply::Done]);
     }
 
@@ -140,14 +140,15 @@ impl World {
     }
 
     async fn finding(&self, check: &str) -> wire::Finding {
-        let findings = self.gateway.do_examine().await.findings;
+        let findings = self.gateway.examine_self().await.findings;
         findings.into_iter().find(|finding| finding.check == check).expect(check)
     }
 
     fn assert_sample(&self, sample: &str) {
         let (state, raft) = (&self.gateway.view().state, &self.gateway.raft_status());
-        let now_ms = self.gateway.clock.wall_ms();
-        let text = self.gateway.metrics.render(&Observed { state, raft, ready: true, now_ms });
+        let now_ms = self.gateway.parts.clock.wall_ms();
+        let text =
+            self.gateway.parts.metrics.render(&Observed { state, raft, ready: true, now_ms });
         assert!(text.lines().any(|line| line == sample), "{sample} in\n{text}");
     }
 }

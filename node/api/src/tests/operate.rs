@@ -17,7 +17,7 @@ fn id_of(number: u128) -> String {
 impl World {
     async fn batch(&self, jobs: Vec<wire::SubmitRequest>) -> Vec<wire::BatchOutcome> {
         let request = Request::new(wire::SubmitBatchRequest { jobs });
-        self.gateway.submit_batch(request).await.expect("a batch").into_inner().outcomes
+        Atelier::submit_batch(&self.gateway, request).await.expect("a batch").into_inner().outcomes
     }
 
     /// Submits a job and fails it for good.
@@ -80,7 +80,7 @@ async fn a_batch_has_an_outcome_for_each_job_in_order() {
 
     let jobs = vec![cat(); 1_001];
     let request = Request::new(wire::SubmitBatchRequest { jobs });
-    let status = world.gateway.submit_batch(request).await.expect_err("too many");
+    let status = Atelier::submit_batch(&world.gateway, request).await.expect_err("too many");
     assert_eq!(status.code(), Code::InvalidArgument);
 }
 
@@ -270,7 +270,10 @@ async fn a_dead_letter_shows_its_errors_is_retried_once_and_purged() {
 
     let purge =
         wire::PurgeJobsRequest { phases: vec![wire::Phase::Failed.into()], ..Default::default() };
-    let purged = world.gateway.purge_jobs(Request::new(purge)).await.expect("purged").into_inner();
+    let purged = Atelier::purge_jobs(&world.gateway, Request::new(purge))
+        .await
+        .expect("purged")
+        .into_inner();
     assert_eq!((purged.purged, purged.left), (1, 0));
     assert!(world.gateway.get_job(get()).await.is_err());
 }
@@ -300,7 +303,7 @@ async fn a_purge_that_breaks_off_tells_how_many_have_gone() {
     };
     let phases = vec![wire::Phase::Cancelled.into()];
     let request = wire::PurgeJobsRequest { phases, limit: 590, ..Default::default() };
-    let purge = || world.gateway.purge_jobs(Request::new(request.clone()));
+    let purge = || Atelier::purge_jobs(&world.gateway, Request::new(request.clone()));
     let (purged, ()) = tokio::join!(purge(), after_the_first_slice);
     let purged = purged.expect("some have gone").into_inner();
     assert_eq!((purged.purged, purged.left), (256, 344));
@@ -311,7 +314,7 @@ async fn a_purge_that_breaks_off_tells_how_many_have_gone() {
 async fn a_purge_forgets_the_oldest_in_slices_and_no_job_that_is_not_over() {
     let world = with_cancelled(600).await;
     let waiting = world.submit().await.job_id;
-    let purge = |request| world.gateway.purge_jobs(Request::new(request));
+    let purge = |request| Atelier::purge_jobs(&world.gateway, Request::new(request));
     let phases = vec![wire::Phase::Cancelled.into()];
     let before = world.gateway.view().applied.0;
     let request = wire::PurgeJobsRequest { phases, limit: 590, ..Default::default() };
@@ -360,10 +363,10 @@ impl World {
 
     fn backups(&self, directory: &std::path::Path) -> Arc<Backups> {
         let parts = BackupParts {
-            artifacts: self.gateway.artifacts.clone(),
+            artifacts: self.gateway.parts.artifacts.clone(),
             status: self.log.status(),
             view: self.log.view(),
-            clock: self.gateway.clock.clone(),
+            clock: self.gateway.parts.clock.clone(),
             told: Arc::new(|_| ()),
         };
         let settings = BackupSettings { directory: directory.into(), ..Default::default() };
@@ -390,7 +393,7 @@ async fn the_trail_tells_of_purges_snapshots_and_backups_and_of_none_that_failed
     let purge = |why: &str| {
         let phases = vec![wire::Phase::Failed.into()];
         let request = wire::PurgeJobsRequest { phases, author: author(why), ..Default::default() };
-        world.gateway.purge_jobs(Request::new(request))
+        Atelier::purge_jobs(&world.gateway, Request::new(request))
     };
     let long = purge(&"x".repeat(10_000)).await.expect_err("no record could hold that");
     assert_eq!(long.code(), Code::InvalidArgument);
@@ -398,17 +401,17 @@ async fn the_trail_tells_of_purges_snapshots_and_backups_and_of_none_that_failed
     assert_eq!(purge("once more").await.expect("nothing is left").into_inner().purged, 0);
 
     let snapshot = || from(wire::TakeSnapshotRequest {});
-    world.gateway.take_snapshot(snapshot()).await.expect_err("there is no disk");
-    world.gateway.upkeep = Arc::new(Snapshots);
-    world.gateway.take_snapshot(snapshot()).await.expect("taken");
+    Atelier::take_snapshot(&world.gateway, snapshot()).await.expect_err("there is no disk");
+    world.gateway.parts.upkeep = Arc::new(Snapshots);
+    Atelier::take_snapshot(&world.gateway, snapshot()).await.expect("taken");
 
     let back_up = || from(wire::BackUpRequest {});
-    world.gateway.back_up(back_up()).await.expect("it has no directory, and says so");
+    Atelier::back_up(&world.gateway, back_up()).await.expect("it has no directory, and says so");
     let directory = tempfile::tempdir().expect("a temporary directory");
     let backups = world.backups(directory.path());
     let running = tokio::spawn(backups.clone().run(CancellationToken::new()));
-    world.gateway.backups = Some(backups);
-    world.gateway.back_up(back_up()).await.expect("made");
+    world.gateway.parts.backups = Some(backups);
+    Atelier::back_up(&world.gateway, back_up()).await.expect("made");
     running.abort();
 
     let acts = world.acts().split_off(before.len());
@@ -464,7 +467,7 @@ async fn a_change_whose_answer_was_lost_is_not_told_as_a_conflict() {
     let value = Some(SettingValue::Number(5));
     let changes = vec![SettingChange { key: "jobs.attempts_max".to_owned(), value }];
     let (who, why) = ("ada".to_owned(), String::new());
-    let author = atelier_state::Author { who, why, at_ms: world.gateway.clock.wall_ms() };
+    let author = atelier_state::Author { who, why, at_ms: world.gateway.parts.clock.wall_ms() };
     // The first attempt took effect; the proposer tries again since it does not know.
     let set = SetSettings { expected_version: 0, changes, author };
     world.log.apply(&[Command::SetSettings(set)]);

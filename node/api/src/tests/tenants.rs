@@ -34,7 +34,7 @@ async fn a_generate_key_overrides_the_tenant_and_other_keys_give_a_default() {
         let jobs = vec![wire::SubmitRequest { tenant: named.to_owned(), ..cat() }];
         world.gateway.submit_job(&context, jobs[0].clone()).await.expect("accepted");
         let batch = wire::SubmitBatchRequest { jobs };
-        world.gateway.submit_jobs(&context, batch).await.expect("accepted");
+        world.gateway.submit_batch(&context, batch).await.expect("accepted");
         let newest = wire::ListJobsRequest { limit: 2, ..Default::default() };
         let listed = world.gateway.read_jobs(&models::context(), newest).await.expect("listed");
         let tenants: Vec<_> = listed.into_inner().jobs.into_iter().map(|job| job.tenant).collect();
@@ -100,11 +100,11 @@ async fn a_streamed_upload_can_be_downloaded_by_its_tenant_only() {
     let (world, (ada, bob)) = (world(), tenants());
     let data = atelier_imaging::to_png(&image::RgbImage::new(64, 64));
     let chunks = stream::iter([Ok(wire::ArtifactChunk { data })]);
-    let digest = world.gateway.upload_artifact(&ada, chunks).await.expect("stored").digest;
+    let digest = world.gateway.put_artifact(&ada, chunks).await.expect("stored").digest;
     let (operator, viewer) = (keyed(Role::Operate, ""), keyed(Role::View, "ada"));
     let hidden = Some(Code::NotFound);
     for (context, expected) in [(ada, None), (operator, None), (bob, hidden), (viewer, hidden)] {
-        let downloaded = world.gateway.download_artifact(&context, &digest).await;
+        let downloaded = world.gateway.get_artifact(&context, &digest).await;
         assert_eq!(downloaded.err().map(|status| status.code()), expected);
     }
 }

@@ -83,7 +83,7 @@ async fn too_many_jobs_and_a_peer_that_leaves_end_the_stream() {
 #[tokio::test(start_paused = true)]
 async fn the_streams_of_one_caller_wait_for_only_so_many_jobs_together() {
     let world = world();
-    let (job, waits) = (world.submit().await.job_id, &world.gateway.lookout.waits);
+    let (job, waits) = (world.submit().await.job_id, &world.gateway.parts.lookout.waits);
     let _elsewhere = waits.of("").take(149_999).expect("free");
     let (names, mut answers) = wait(&world);
     name(&names, &[job.clone(), job], 0).await;

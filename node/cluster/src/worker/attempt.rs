@@ -5,7 +5,7 @@
 //! whether its answer counts: the token does.
 
 use super::Assignment;
-use super::checkpointer::Courier;
+use super::checkpointer::Checkpointer;
 use super::health::{Health, Stopwatch};
 use crate::progress::{ProgressBoard, ProgressWriter};
 use crate::proposer::{ProposeFailure, Proposer};
@@ -122,13 +122,14 @@ async fn work(
     orders: &Orders,
     trace: &mut Option<Attempt>,
 ) -> Ended {
-    let (mut courier, teller) = Courier::new(parts, assignment);
+    let (mut checkpointer, teller) = Checkpointer::new(parts, assignment);
     let mut has_inputs = false;
-    let drawn = draw(parts, assignment, orders, &mut courier, teller, trace, &mut has_inputs).await;
+    let drawn =
+        draw(parts, assignment, orders, &mut checkpointer, teller, trace, &mut has_inputs).await;
     let is_engine_fault = has_inputs && blames_the_model(parts, assignment, drawn.as_ref().err());
     let drawn = check_model(parts).and(drawn);
     parts.clock.settled().await;
-    let answer = answer_to(parts, assignment, drawn, orders, &mut courier).await;
+    let answer = answer_to(parts, assignment, drawn, orders, &mut checkpointer).await;
     let mut answer = match answer {
         Some(Command::Fail(fail)) if !is_engine_fault => {
             Command::fail_external(fail, &parts.view.borrow().state)
@@ -155,7 +156,7 @@ async fn draw(
     parts: &AttemptParts,
     assignment: &Assignment,
     orders: &Orders,
-    courier: &mut Courier<'_>,
+    checkpointer: &mut Checkpointer<'_>,
     teller: watch::Sender<Option<EngineCheckpoint>>,
     trace: &mut Option<Attempt>,
     has_inputs: &mut bool,
@@ -167,7 +168,7 @@ async fn draw(
         () = orders.stop.cancelled() => return Err(EngineError::Stopped),
         () = orders.hand_over.cancelled() => return Err(EngineError::Stopped),
         () = &mut away => return Err(restarted()),
-        resume = courier.find() => resume,
+        resume = checkpointer.find() => resume,
     };
     let inputs =
         async { Ok((pictures(parts, assignment).await?, loras(parts, assignment).await?)) };
@@ -192,7 +193,7 @@ async fn draw(
     let mut stopwatch = Stopwatch::new(&request);
     let halt = orders.stop.child_token();
     let mut drawn = parts.engine.run(request, events, halt.clone());
-    let mut carrying = pin!(courier.carry());
+    let mut carrying = pin!(checkpointer.carry());
     let mut boundary_missed = pin!(async {
         orders.hand_over.cancelled().await;
         halt.cancel();
@@ -319,7 +320,7 @@ async fn answer_to(
     assignment: &Assignment,
     drawn: Result<Vec<Output>, EngineError>,
     orders: &Orders,
-    courier: &mut Courier<'_>,
+    checkpointer: &mut Checkpointer<'_>,
 ) -> Option<Command> {
     let error = match drawn {
         Ok(pictures) => {
@@ -327,7 +328,7 @@ async fn answer_to(
             let kept = tokio::select! {
                 biased;
                 () = orders.stop.cancelled() => return None,
-                kept = courier.finish(pictures) => kept,
+                kept = checkpointer.finish(pictures) => kept,
             };
             return Some(answer_with(parts, assignment, kept, warnings));
         }
@@ -338,7 +339,7 @@ async fn answer_to(
             tokio::select! {
                 biased;
                 () = orders.stop.cancelled() => return None,
-                () = courier.hand_over() => {}
+                () = checkpointer.hand_over() => {}
             }
             Some(revoke(assignment))
         }
@@ -357,7 +358,7 @@ async fn answer_to(
         EngineError::Crashed(_) | EngineError::Failed(_) | EngineError::Interrupted(_) => {
             tracing::warn!(%error, "attempt failed");
             // For the next attempt, here or elsewhere.
-            courier.settle().await;
+            checkpointer.settle().await;
             Some(fail(parts, assignment, &error.to_string(), false))
         }
     }

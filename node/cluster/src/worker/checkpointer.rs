@@ -14,7 +14,7 @@ use std::convert::Infallible;
 use tokio::sync::watch;
 
 /// Carries the checkpoints and the pictures of one attempt.
-pub(super) struct Courier<'a> {
+pub(super) struct Checkpointer<'a> {
     parts: &'a AttemptParts,
     assignment: &'a Assignment,
     // The newest replaces one that was not yet carried.
@@ -25,14 +25,14 @@ pub(super) struct Courier<'a> {
     first: u32,
 }
 
-impl<'a> Courier<'a> {
-    /// Makes the courier of an attempt, and the end at which it is told.
+impl<'a> Checkpointer<'a> {
+    /// Makes the checkpointer of an attempt, and the end at which it is told.
     pub(super) fn new(
         parts: &'a AttemptParts,
         assignment: &'a Assignment,
-    ) -> (Courier<'a>, watch::Sender<Option<EngineCheckpoint>>) {
+    ) -> (Checkpointer<'a>, watch::Sender<Option<EngineCheckpoint>>) {
         let (teller, told) = watch::channel(None);
-        (Courier { parts, assignment, told, kept: Vec::new(), first: 0 }, teller)
+        (Checkpointer { parts, assignment, told, kept: Vec::new(), first: 0 }, teller)
     }
 
     /// Looks for where an earlier attempt stood; none means to begin with the first step.
@@ -83,7 +83,7 @@ impl<'a> Courier<'a> {
     /// Carries each checkpoint that is told, or the newest of several.
     ///
     /// # Cancel safety
-    /// What was under way may be lost; [`Courier::settle`] mends that.
+    /// What was under way may be lost; [`Checkpointer::settle`] mends that.
     pub(super) async fn carry(&mut self) -> Infallible {
         loop {
             if self.told.changed().await.is_err() {

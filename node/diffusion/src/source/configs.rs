@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use super::SourceError;
 use super::component::Component;
 use super::layout::{Layout, Selection, folder_of};
 use super::shapes::Shapes;
+use super::{SourceError, quantization};
 use crate::config::{ConfigError, EMBEDDED_KEY, TextEncoderConfig, published, read_json};
 use crate::loading::LoadError;
 use crate::weights::files::Files;
@@ -35,10 +35,17 @@ pub(super) fn describe<T>(
 ) -> Result<Described<T>, LoadError> {
     let files = Files::of(&selection.set)?.only(component.name);
     refuse_split(&files, &selection.set.path)?;
+    quantization::check_tensors(component, &files)?;
     let (config, origin) = if selection.is_standard {
-        (read(&layout.root)?, layout.root.join(component.name).join("config.json"))
+        let origin = layout.root.join(component.name).join("config.json");
+        quantization::check_config(&read_json(&origin)?, &origin)?;
+        (read(&layout.root)?, origin)
     } else {
         let (json, origin) = infer(component, &selection, &files, layout)?;
+        // A configuration from another folder says nothing about how these weights are stored.
+        if folder_of(&origin) == folder_of(&selection.set.path) {
+            quantization::check_config(&json, &origin)?;
+        }
         let (path, config) = (selection.set.path.display(), origin.display());
         tracing::info!(component = component.name, %path, %config, "selected model file");
         (from_json(json, &origin)?, origin)

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use super::SourceError;
 use super::component::{Component, TRANSFORMER};
 use super::error::explain;
 use super::shapes::{Shapes, is_lookalike};
+use super::{SourceError, quantization};
 use crate::loading::LoadError;
 use crate::weights::files::{FileSet, Files, Listing, choose};
 use crate::weights::{WeightsError, names};
@@ -108,7 +108,7 @@ impl<'a> Search<'a> {
             if set.is_numbered_shard() || !self.is_new(&set.path) {
                 continue;
             }
-            match Files::of(&set).map(|files| self.accepts(files)) {
+            match Files::of(&set).and_then(|files| self.accepts(files)) {
                 Ok(true) => self.matches.push(set),
                 Ok(false) => {}
                 Err(error) => self.skip(error),
@@ -125,16 +125,20 @@ impl<'a> Search<'a> {
         self.seen.insert(path.canonicalize().unwrap_or_else(|_| path.into()))
     }
 
-    fn accepts(&self, files: Files) -> bool {
+    fn accepts(&self, files: Files) -> Result<bool, WeightsError> {
         // Another model's all-in-one file may have a VAE of the same shapes but other latents.
         let is_bundle =
             files.stored.iter().any(|stored| names::owner(&stored.name) == Some(TRANSFORMER.name));
         if is_bundle && self.component.name != TRANSFORMER.name {
-            return false;
+            return Ok(false);
         }
         let files = files.only(self.component.name);
         let fits = |shapes: Shapes| self.requirement.is_none_or(|(key, n)| shapes.has(key, n));
-        Shapes::of(self.component, &files).is_some_and(fits) && !is_lookalike(&files)
+        let Some(shapes) = Shapes::of(self.component, &files) else {
+            // An unsupported quantisation can hide the shapes, so report why the file is skipped.
+            return quantization::check_tensors(self.component, &files).map(|()| false);
+        };
+        Ok(fits(shapes) && !is_lookalike(&files))
     }
 
     fn skip(&mut self, error: WeightsError) {

@@ -329,3 +329,27 @@ fn a_checkpoint_of_another_run_is_refused() {
     assert!(run.resume_from(latents, 3).is_ok());
     assert_eq!(run.step(), Ok(None), "all steps are done");
 }
+
+#[test]
+fn an_unsupported_quantisation_is_named() {
+    for folder in ["transformer", "text_encoder"] {
+        let (file, settings) =
+            (format!("{folder}/config.json"), serde_json::json!({ "quant_method": "sdnq" }));
+        refused(
+            |copy: &Copy| copy.set(&file, "quantization_config", settings),
+            &[&file, "SDNQ", "BF16"],
+        );
+    }
+    for (folder, layer) in [
+        ("transformer", "layers.0.attention.to_q"),
+        ("text_encoder", "model.layers.0.self_attn.q_proj"),
+    ] {
+        for (parts, method) in [(["qweight", "wscales"], "nunchaku"), (["weight", "scale"], "SDNQ")]
+        {
+            let [first, second] = parts.map(|part| format!("{layer}.{part}"));
+            let damage =
+                |copy: &Copy| copy.rename(folder, &format!("{layer}.weight"), &[&first, &second]);
+            refused(damage, &[folder, method, "BF16"]);
+        }
+    }
+}

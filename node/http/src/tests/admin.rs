@@ -12,7 +12,7 @@ fn newest_door() -> Door {
     door
 }
 
-fn patch(body: &Value) -> Call<Body> {
+fn patch(body: &Value) -> HttpRequest<Body> {
     let mut call = post(CONFIG, body);
     *call.method_mut() = Method::PATCH;
     call
@@ -67,7 +67,7 @@ async fn the_queue_is_paused_and_a_member_drained_with_a_reason_in_the_trail() {
     assert_eq!(paused.json()["paused"], json!(true));
     let again = door.post("/api/v1/queue/resume", &json!({})).await;
     assert_eq!(again.json()["paused"], json!(false));
-    let drained = door.post("/api/v1/members/1/drain", &json!({ "why": "hot" })).await;
+    let drained = door.post("/api/v1/members/1/drain", &json!({ "reason": "hot" })).await;
     assert_eq!((drained.status, &drained.json()["draining"]), (StatusCode::OK, &json!(true)));
     let resumed = door.post("/api/v1/members/1/resume", &json!({})).await;
     assert_eq!(resumed.json()["draining"], json!(false));
@@ -85,7 +85,7 @@ async fn the_queue_is_paused_and_a_member_drained_with_a_reason_in_the_trail() {
 #[tokio::test(start_paused = true)]
 async fn an_act_that_another_site_could_send_is_refused() {
     let door = door();
-    let call = Call::post("/api/v1/queue/pause").header("content-type", "text/plain");
+    let call = HttpRequest::post("/api/v1/queue/pause").header("content-type", "text/plain");
     let told = door.send(call.body(Body::from("{}")).expect("a call")).await;
     assert_eq!(told.status, StatusCode::UNSUPPORTED_MEDIA_TYPE);
     assert_eq!(door.get("/api/v1/queue").await.json()["paused"], json!(false));

@@ -12,17 +12,17 @@ fn allowing(origins: &str) -> Door {
     Door { router: router(front), ..door }
 }
 
-fn options(path: &str) -> Call<Body> {
-    Call::options(path).body(Body::empty()).expect("a request")
+fn options(path: &str) -> HttpRequest<Body> {
+    HttpRequest::options(path).body(Body::empty()).expect("a request")
 }
 
-fn preflight(origin: &str) -> Call<Body> {
+fn preflight(origin: &str) -> HttpRequest<Body> {
     let request = with(options(JOBS), "access-control-request-method", "POST");
     let request = with(request, "access-control-request-headers", "authorization,content-type");
     with(request, "origin", origin)
 }
 
-fn submit(origin: &str) -> Call<Body> {
+fn submit(origin: &str) -> HttpRequest<Body> {
     let request = with(post(JOBS, &json!({ "prompt": "a cat" })), "origin", origin);
     with(request, "sec-fetch-site", "cross-site")
 }
@@ -81,7 +81,7 @@ async fn every_generated_url_has_the_path_prefix() {
     let reply = door.drawn(proxied(post(JOBS, &body))).await;
     let job = format!("{JOBS}/{}", reply.header("x-job-id"));
     assert_eq!(reply.header("location"), format!("/draw{job}"));
-    let events = Call::get(format!("{job}/events")).body(Body::empty()).expect("a request");
+    let events = HttpRequest::get(format!("{job}/events")).body(Body::empty()).expect("a request");
     for reply in [reply, door.send(proxied(events)).await] {
         let text = String::from_utf8_lossy(&reply.body);
         assert!(text.contains(&format!("\"/draw{job}/images/0\"")), "{text}");

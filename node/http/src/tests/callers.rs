@@ -17,7 +17,7 @@ fn by_grpc(door: &Door) -> Router {
 
 /// Sends an empty message, and reads nothing of the answer.
 async fn unread(router: &Router, method: &str, caller: &str) -> Result<Response, Code> {
-    let call = Call::post(format!("/atelier.client.v1.Atelier/{method}"));
+    let call = HttpRequest::post(format!("/atelier.client.v1.Atelier/{method}"));
     let call = call.header("authorization", caller).body(Body::from(vec![0; 5])).expect("a call");
     let answer = router.clone().oneshot(call).await.expect("infallible");
     Status::from_header_map(answer.headers()).map_or(Ok(answer), |status| Err(status.code()))
@@ -59,7 +59,8 @@ async fn who_sends_many_pictures_holds_up_no_other_caller() {
     let _taken = futures_util::future::join_all((0..3).map(|_| turn())).await;
     let mut waiting: Vec<_> = (0..20).map(|_| turn()).collect();
     assert!(waiting.iter_mut().all(|turn| turn.now_or_never().is_none()));
-    let put = Call::post("/api/v1/artifacts").body(Body::from(vec![7; 2 << 20])).expect("a call");
+    let put =
+        HttpRequest::post("/api/v1/artifacts").body(Body::from(vec![7; 2 << 20])).expect("a call");
     let told = door.send(put).await;
     assert_eq!(told.status, StatusCode::BAD_REQUEST, "it was read, and is no picture");
 }

@@ -109,3 +109,17 @@ fn every_schema_that_is_named_is_there_and_used() {
     named.insert("JobEvent");
     assert_eq!(named, schemas.keys().map(String::as_str).collect());
 }
+
+#[tokio::test(start_paused = true)]
+async fn capabilities_escaped_prompts_and_the_leased_alias_are_served() {
+    let door = door().risen();
+    let capabilities = door.get("/api/v1/capabilities").await.json();
+    assert_eq!(capabilities, door.get("/api/v1/cluster").await.json()["takes"]);
+    assert_eq!(door.get("/api/v1/jobs?phase=leased").await.status, StatusCode::OK);
+    let plain = door.post("/api/v1/jobs", &json!({ "prompt": "a cat" })).await.json();
+    assert_eq!(plain.get("prompt_escaped"), None);
+    let request = json!({ "prompt": "(a cat:1.2)", "raw_prompt": true });
+    let raw = door.post("/api/v1/jobs", &request).await.json();
+    let again = door.post("/api/v1/jobs", &json!({ "prompt": raw["prompt_escaped"] })).await.json();
+    assert_eq!(again["prompt"], request["prompt"]);
+}

@@ -16,8 +16,8 @@ fn grey(width: u32, height: u32) -> Bytes {
     crate::png_of_tests(width, height)
 }
 
-pub(super) fn put(bytes: &Bytes) -> Call<Body> {
-    Call::post(PUT).body(Body::from(bytes.clone())).expect("a call")
+pub(super) fn put(bytes: &Bytes) -> HttpRequest<Body> {
+    HttpRequest::post(PUT).body(Body::from(bytes.clone())).expect("a call")
 }
 
 impl Door {
@@ -143,7 +143,7 @@ async fn webui_draws_a_picture_anew() {
     assert_eq!(told.json()["detail"][0]["loc"], json!(["body", "init_images"]));
 }
 
-pub(super) fn edit(parts: &[(&str, &[u8])], boundary: &str) -> Call<Body> {
+pub(super) fn edit(parts: &[(&str, &[u8])], boundary: &str) -> HttpRequest<Body> {
     let mut body = Vec::new();
     for (name, value) in parts {
         let head =
@@ -153,7 +153,7 @@ pub(super) fn edit(parts: &[(&str, &[u8])], boundary: &str) -> Call<Body> {
         body.extend_from_slice(b"\r\n");
     }
     body.extend_from_slice(format!("--{boundary}--\r\n").as_bytes());
-    let call = Call::post(EDIT)
+    let call = HttpRequest::post(EDIT)
         .header("content-type", format!("multipart/form-data; boundary={boundary}"));
     call.body(Body::from(body)).expect("a call")
 }

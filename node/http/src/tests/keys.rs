@@ -14,12 +14,12 @@ async fn a_key_is_shown_once_and_works_until_it_is_revoked() {
 
     let bearer = format!("Bearer {}", secret.as_str().expect("text"));
     let who_am_i = async || {
-        let call = Call::get("/api/v1/auth/whoami").body(Body::empty()).expect("a request");
+        let call = HttpRequest::get("/api/v1/auth/whoami").body(Body::empty()).expect("a request");
         door.send(with(call, "authorization", &bearer)).await
     };
     assert_eq!(who_am_i().await.json()["tenant"], "app");
     for expected in [StatusCode::OK, StatusCode::NOT_FOUND] {
-        let call = Call::delete("/api/v1/keys/app").body(Body::empty()).expect("a request");
+        let call = HttpRequest::delete("/api/v1/keys/app").body(Body::empty()).expect("a request");
         assert_eq!(door.send(call).await.status, expected);
     }
     assert_eq!(who_am_i().await.status, StatusCode::UNAUTHORIZED);

@@ -109,10 +109,10 @@ async fn grpc_answers_as_it_is_asked() {
         }
     };
     let told = infer(&asked).await.expect("drawn");
-    assert_eq!(door.front.open_of_tests(), 1, "the call counts until its answer was read");
+    assert_eq!(door.front.open_calls(), 1, "the call counts until its answer was read");
     assert_eq!(told.metadata().get("x-attempt").expect("told"), "1");
     let told = told.into_inner();
-    assert_eq!(door.front.open_of_tests(), 0);
+    assert_eq!(door.front.open_calls(), 0);
     let typed = told.outputs[0].contents.clone().expect("typed, as it was asked");
     assert_eq!((told.id.as_str(), typed.bytes_contents.len()), ("7", 2));
     assert!(typed.bytes_contents[0].starts_with(b"\x89PNG") && told.raw_output_contents.is_empty());
@@ -131,7 +131,7 @@ async fn grpc_answers_as_it_is_asked() {
 #[tokio::test(start_paused = true)]
 async fn a_long_message_has_room_until_it_was_handled_or_is_refused() {
     let door = door();
-    let bodies = door.front.bodies_of_tests();
+    let bodies = door.front.bodies.pieces.clone();
     let all = bodies.left();
     let seen = bodies.clone();
     // Its body has ended by the time that the handler looks.
@@ -142,7 +142,7 @@ async fn a_long_message_has_room_until_it_was_handled_or_is_refused() {
     let layer = from_fn_with_state(door.front.bodies.clone(), arriving);
     let router = Router::new().route("/", any(answer)).layer(layer);
     let told = async || {
-        let call = Call::post("/").body(Body::from(vec![255; 150 * 1024])).expect("a call");
+        let call = HttpRequest::post("/").body(Body::from(vec![255; 150 * 1024])).expect("a call");
         let told = router.clone().oneshot(call).await.expect("answered");
         to_bytes(told.into_body(), 1_000).await.expect("a body")
     };

@@ -50,26 +50,26 @@ impl Door {
     }
 }
 
-fn native(version: &str) -> Call<Body> {
+fn native(version: &str) -> HttpRequest<Body> {
     post("/api/v1/jobs", &json!({ "prompt": "a cat", "wait": true, "model_version": version }))
 }
 
-fn openai(model: &str) -> Call<Body> {
+fn openai(model: &str) -> HttpRequest<Body> {
     post("/v1/images/generations", &json!({ "prompt": "a cat", "model": model }))
 }
 
-fn sdapi(checkpoint: &str) -> Call<Body> {
+fn sdapi(checkpoint: &str) -> HttpRequest<Body> {
     let settings = json!({ "sd_model_checkpoint": checkpoint });
     post("/sdapi/v1/txt2img", &json!({ "prompt": "a cat", "override_settings": settings }))
 }
 
-fn kserve(model: &str) -> Call<Body> {
+fn kserve(model: &str) -> HttpRequest<Body> {
     let prompt = json!({ "name": "prompt", "datatype": "BYTES", "shape": [1], "data": ["a cat"] });
     post(&format!("/v2/models/{model}/infer"), &json!({ "inputs": [prompt] }))
 }
 
 /// A request for each way to name a version.
-fn requests_for(name: &str, manifest: &Manifest) -> Vec<Call<Body>> {
+fn requests_for(name: &str, manifest: &Manifest) -> Vec<HttpRequest<Body>> {
     let (label, id) = (manifest.label(), manifest.id().to_string());
     vec![
         native(name),

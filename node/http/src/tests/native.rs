@@ -48,7 +48,7 @@ async fn a_key_makes_a_repeat_the_same_job_and_another_body_a_refusal() {
 async fn what_cannot_be_read_is_told_with_what_was_expected() {
     let door = door();
     let check = async |body: &str, expect: &str| {
-        let call = Call::post(JOBS).body(Body::from(body.to_owned())).expect("a call");
+        let call = HttpRequest::post(JOBS).body(Body::from(body.to_owned())).expect("a call");
         let told = door.send(call).await;
         assert_eq!(told.status, StatusCode::BAD_REQUEST, "{body}");
         let message = told.json()["error"]["message"].as_str().expect("text").to_owned();
@@ -60,11 +60,12 @@ async fn what_cannot_be_read_is_told_with_what_was_expected() {
     check("{\"prompt\": \"a cat\", \"width\": 1000}", "use 992 or 1008").await;
     check("{\"prompt\": \"a cat\", \"priority\": 11}", "priority 11: expected 0 to 9").await;
     check("{\"image\": \"aaaa\", \"strength\": 2}", "strength 2: expected 0.001 to 1").await;
-    let packed = Call::post(JOBS).header("content-encoding", "gzip").body(Body::from("x"));
+    let packed = HttpRequest::post(JOBS).header("content-encoding", "gzip").body(Body::from("x"));
     let told = door.send(packed.expect("a call")).await;
     assert_eq!(told.status, StatusCode::UNSUPPORTED_MEDIA_TYPE);
     let long = vec![b' '; 1024 * 1024 + 1];
-    let told = door.send(Call::post("/v1/images/generations").body(long.into()).expect("a call"));
+    let told =
+        door.send(HttpRequest::post("/v1/images/generations").body(long.into()).expect("a call"));
     let told = told.await;
     assert_eq!(told.status, StatusCode::PAYLOAD_TOO_LARGE);
     assert_eq!(door.jobs(), 0);
@@ -84,7 +85,8 @@ async fn a_trace_is_passed_on() {
 async fn a_job_is_cancelled_by_either_way_and_again() {
     let door = door();
     let id = submitted(&door).await;
-    let delete = || Call::delete(format!("{JOBS}/{id}")).body(Body::empty()).expect("a call");
+    let delete =
+        || HttpRequest::delete(format!("{JOBS}/{id}")).body(Body::empty()).expect("a call");
     assert_eq!(door.send(delete()).await.json()["phase"], "cancelled");
     let again = door.post(&format!("{JOBS}/{id}/cancel"), &json!({})).await;
     assert_eq!((again.status, again.json()["phase"].as_str()), (StatusCode::OK, Some("cancelled")));
@@ -122,10 +124,10 @@ async fn an_artifact_has_a_tag_a_length_and_parts() {
     let whole = door.get(&path).await;
     assert_eq!((whole.status, &whole.body), (StatusCode::OK, &bytes));
     assert_eq!(whole.header("etag"), format!("\"{digest}\""));
-    let head = Call::head(&path).body(Body::empty()).expect("a call");
+    let head = HttpRequest::head(&path).body(Body::empty()).expect("a call");
     let head = door.send(head).await;
     assert_eq!((head.header("content-length"), head.body.len()), ("100", 0));
-    let get = || Call::get(&path).body(Body::empty()).expect("a call");
+    let get = || HttpRequest::get(&path).body(Body::empty()).expect("a call");
     let part = door.send(with(get(), "range", "bytes=10-19")).await;
     assert_eq!((part.status, &part.body[..]), (StatusCode::PARTIAL_CONTENT, &bytes[10..20]));
     assert_eq!(part.header("content-range"), "bytes 10-19/100");
@@ -160,7 +162,7 @@ async fn events_tell_a_jobs_life_and_go_on_where_the_client_stood() {
     assert_eq!(names, ["queued", "started", "step", "completed"], "{text}");
     let ids: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("id: ")).collect();
     let again = async |path: &str, id: &str| {
-        let call = Call::get(path).body(Body::empty()).expect("a call");
+        let call = HttpRequest::get(path).body(Body::empty()).expect("a call");
         let told = door.send(with(call, "last-event-id", id)).await;
         (told.status, String::from_utf8(told.body.to_vec()).expect("text"))
     };
@@ -169,7 +171,7 @@ async fn events_tell_a_jobs_life_and_go_on_where_the_client_stood() {
     // A browser comes back after the end as well, and stops at this answer alone.
     assert_eq!(again(&path, ids[3]).await, (StatusCode::NO_CONTENT, String::new()));
     let other = format!("{JOBS}/{}/events", submitted(&door).await);
-    let cancelled = Call::delete(other.trim_end_matches("/events")).body(Body::empty());
+    let cancelled = HttpRequest::delete(other.trim_end_matches("/events")).body(Body::empty());
     let (told, _) = tokio::join!(again(&other, ids[3]), async {
         tokio::time::sleep(Duration::from_millis(100)).await;
         door.send(cancelled.expect("a call")).await
@@ -203,7 +205,7 @@ async fn what_cannot_be_in_a_path_is_told_in_the_usual_shape() {
 async fn a_peer_that_lags_does_not_go_back_in_time() {
     let door = door();
     let id = submitted(&door).await;
-    let call = Call::get(format!("{JOBS}/{id}/events")).body(Body::empty()).expect("a call");
+    let call = HttpRequest::get(format!("{JOBS}/{id}/events")).body(Body::empty()).expect("a call");
     let told = door.send(with(call, "last-event-id", "999-1")).await;
     assert_eq!(told.status, StatusCode::SERVICE_UNAVAILABLE, "another peer may be ahead");
     assert_eq!(told.header("retry-after"), "1");

@@ -6,7 +6,7 @@ use atelier_state::Expire;
 
 const DRAW: &str = "/v1/images/generations";
 
-fn again(body: &Value, count: &str) -> Call<Body> {
+fn again(body: &Value, count: &str) -> HttpRequest<Body> {
     with(post(DRAW, body), "x-stainless-retry-count", count)
 }
 
@@ -141,13 +141,13 @@ async fn a_repeat_takes_over_the_job_whose_call_was_lost() {
 }
 
 /// Sends calls that their clients give up.
-async fn lost(door: &Door, calls: Vec<Call<Body>>) {
+async fn lost(door: &Door, calls: Vec<HttpRequest<Body>>) {
     let calls = futures_util::future::join_all(calls.into_iter().map(|call| door.send(call)));
     assert!(tokio::time::timeout(Duration::from_millis(100), calls).await.is_err());
 }
 
 /// The jobs of calls that are sent together while a worker draws.
-async fn jobs_of(door: &Door, calls: Vec<Call<Body>>) -> BTreeSet<String> {
+async fn jobs_of(door: &Door, calls: Vec<HttpRequest<Body>>) -> BTreeSet<String> {
     let count = calls.len();
     let calls = futures_util::future::join_all(calls.into_iter().map(|call| door.send(call)));
     let told = tokio::select! {

@@ -36,12 +36,12 @@ fn doors(reaches: bool) -> (Door, Door) {
 }
 
 /// A call under one key.
-fn call() -> Call<Body> {
+fn call() -> HttpRequest<Body> {
     with(post(DRAW, &json!({ "prompt": "a cat" })), "idempotency-key", "k")
 }
 
 /// Calls, and leaves after some seconds.
-async fn called_and_left(door: &Door, call: Call<Body>, seconds: u64) {
+async fn called_and_left(door: &Door, call: HttpRequest<Body>, seconds: u64) {
     let left = tokio::time::timeout(Duration::from_secs(seconds), door.send(call)).await;
     assert!(left.is_err(), "nobody draws");
 }

@@ -32,7 +32,7 @@ async fn a_call_as_webuiapi_sends_it_is_drawn() {
     let images = answer["images"].as_array().expect("a list");
     assert_eq!(images.len(), 2);
     let png = STANDARD.decode(images[1].as_str().expect("base64")).expect("base64");
-    let text = "Steps: 20, Sampler: Euler, CFG scale: 0, Seed: 42, Size: 48x16";
+    let text = "Steps: 20, Sampler: Euler, CFG scale: 1, Seed: 42, Size: 48x16";
     assert!(String::from_utf8_lossy(&png).contains(text));
     assert_eq!(
         info["infotexts"][1],
@@ -123,7 +123,7 @@ async fn what_a_call_leaves_open_is_taken_from_its_infotext() {
 }
 
 /// The answer to a call, and whatever else happens meanwhile.
-fn from(call: Call<Body>, address: &str) -> Call<Body> {
+fn from(call: HttpRequest<Body>, address: &str) -> HttpRequest<Body> {
     with(call, "x-forwarded-for", address)
 }
 
@@ -138,7 +138,7 @@ async fn progress_and_interrupt_concern_the_callers_own_jobs() {
         door.send(from(post(DRAW, &dog), "10.0.0.2")).await
     };
     let poll = |path: &str, address| {
-        let call = Call::get(path).body(Body::empty()).expect("a call");
+        let call = HttpRequest::get(path).body(Body::empty()).expect("a call");
         door.send(from(call, address))
     };
     let meanwhile = async {
@@ -480,7 +480,7 @@ async fn a_call_that_is_drawn_anew_is_that_of_whoever_calls_now() {
     assert_eq!(door.log.view.borrow().state.cancelled_count(), 1, "its job was called off");
     let look = async {
         tokio::time::sleep(Duration::from_millis(50)).await;
-        let poll = Call::get("/sdapi/v1/progress").body(Body::empty()).expect("a call");
+        let poll = HttpRequest::get("/sdapi/v1/progress").body(Body::empty()).expect("a call");
         let seen = door.send(from(poll, "10.0.0.2")).await.json();
         assert_eq!(seen["state"]["job_count"], 1, "{seen}");
         door.draw().await;

@@ -74,7 +74,7 @@ impl Door {
         self.log.apply(&[Command::Complete(complete)]);
     }
 
-    async fn generated(&self, request: Call<Body>) -> Value {
+    async fn generated(&self, request: HttpRequest<Body>) -> Value {
         let worker = async {
             loop {
                 self.paint(self.lease_next().await).await;
@@ -99,9 +99,9 @@ impl Door {
 async fn the_response_has_the_requested_size() {
     let door = door().risen();
     let body = inpainting(json!({ "width": 72, "height": 88, "inpaint_full_res": false }));
-    for path in [TXT2IMG, IMG2IMG] {
+    for (path, unused) in [(TXT2IMG, vec!["init_images", "mask"]), (IMG2IMG, vec![])] {
         let response = door.generated(post(path, &body)).await;
-        assert_eq!((images(&response)[0].dimensions(), warned(&response)), ((72, 88), vec![]));
+        assert_eq!((images(&response)[0].dimensions(), warned(&response)), ((72, 88), unused));
         assert_eq!(door.submitted().pop().map(|job| (job.width, job.height)), Some((80, 96)));
     }
 }
@@ -120,7 +120,7 @@ async fn inpainting_blends_a_patch_into_the_input_by_default() {
     assert!((left, right) == (RED, BLUE) && edge[0] > 40 && edge[2] > 40, "{edge:?}");
 
     let upload = Body::from(png((200, 96), 50, [255; 3], [0; 3]));
-    let upload = Call::post("/api/v1/artifacts").body(upload).expect("a request");
+    let upload = HttpRequest::post("/api/v1/artifacts").body(upload).expect("a request");
     let digest = door.send(upload).await.json()["digest"].clone();
     let inverted = json!({ "mask": digest, "inpainting_mask_invert": 1, "mask_blur": 0 });
     assert_eq!(row(inverted).await, [GREEN, RED, RED]);
@@ -187,7 +187,7 @@ async fn invalid_image_fields_are_refused_by_name() {
     assert_eq!((&response.json()["detail"], door.jobs()), (&json!("Init image not found"), 0));
 }
 
-fn hires() -> Call<Body> {
+fn hires() -> HttpRequest<Body> {
     let body = json!({
         "prompt": "a fox", "width": 64, "height": 80, "steps": 4, "batch_size": 2,
         "enable_hr": true, "hr_scale": 1.9, "denoising_strength": 0.4, "hr_second_pass_steps": 6,

@@ -92,7 +92,7 @@ impl Attempt {
     }
 }
 
-fn streamed() -> Call<Body> {
+fn streamed() -> HttpRequest<Body> {
     let messages = json!([{ "role": "user", "content": "Hi" }]);
     post(CHAT, &json!({ "model": "smol", "stream": true, "messages": messages }))
 }

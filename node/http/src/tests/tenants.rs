@@ -38,12 +38,12 @@ fn closed() -> Door {
     door
 }
 
-fn by((_, byte): User, request: Call<Body>) -> Call<Body> {
+fn by((_, byte): User, request: HttpRequest<Body>) -> HttpRequest<Body> {
     with(request, "authorization", &format!("Bearer {}", new_key(&[byte; _])))
 }
 
-fn empty(method: &str, path: &str) -> Call<Body> {
-    Call::builder().method(method).uri(path).body(Body::empty()).expect("a request")
+fn empty(method: &str, path: &str) -> HttpRequest<Body> {
+    HttpRequest::builder().method(method).uri(path).body(Body::empty()).expect("a request")
 }
 
 fn text(value: &Value) -> &str {
@@ -70,7 +70,8 @@ impl Door {
     }
 
     async fn upload_as(&self, user: User, png: Bytes) -> Told {
-        let request = Call::post("/api/v1/artifacts").body(Body::from(png)).expect("a request");
+        let request =
+            HttpRequest::post("/api/v1/artifacts").body(Body::from(png)).expect("a request");
         self.send(by(user, request)).await
     }
 

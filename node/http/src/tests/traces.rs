@@ -55,7 +55,7 @@ async fn only_calls_that_submit_begin_a_trace_and_unsampled_ones_pass_by() {
     assert!(!door.post(JOBS, &json!({ "prompt": "a cat" })).await.header("traceparent").is_empty());
     assert_eq!(heard.named("POST /api/v1/jobs")[0].parent, None);
     let unsampled = CLIENT.replace("-01", "-00");
-    let call = Call::get(JOBS).body(Body::empty()).expect("a call");
+    let call = HttpRequest::get(JOBS).body(Body::empty()).expect("a call");
     let told = door.send(with(call, "traceparent", &unsampled)).await;
     assert_eq!(told.header("traceparent"), unsampled);
     assert!(heard.named("GET").is_empty());

@@ -2,7 +2,7 @@
 
 use super::{Outside, Shared, raft_options};
 use crate::config::Config;
-use atelier_api::{Examined, Gateway, GatewayParts, TokenDoor};
+use atelier_api::{Examined, Gateway, GatewayParts, JoinAuth};
 use atelier_auth::{Authenticator, AuthenticatorParts};
 use atelier_cluster::peer_service::Door;
 use atelier_cluster::progress::ProgressFollower;
@@ -78,7 +78,7 @@ impl Shared {
 pub(super) fn door(config: &Config, gateway: &Arc<Gateway>) -> Option<Arc<dyn Door>> {
     let has_token = !config.cluster_token.is_empty();
     has_token.then(|| -> Arc<dyn Door> {
-        Arc::new(TokenDoor::new(&config.cluster_token, gateway.clone()))
+        Arc::new(JoinAuth::new(&config.cluster_token, gateway.clone()))
     })
 }
 

@@ -16,7 +16,9 @@ use atelier_artifacts::Artifacts;
 use atelier_artifacts::models::Models;
 use atelier_cluster::peer_service::PeerService;
 use atelier_cluster::proposer::COMMANDS_TOGETHER_MAX;
-use atelier_http::{Bounds, Front, Inference, Intake, Probes, Senders, arriving, authorize_grpc};
+use atelier_http::{
+    Bounds, HttpState, Inference, Intake, Probes, Senders, arriving, authorize_grpc,
+};
 use atelier_net::grpc_server::grpc_server;
 use atelier_net::tls::Tls;
 use atelier_proto::DESCRIPTORS;
@@ -81,7 +83,7 @@ pub(super) struct Services {
 /// The running servers.
 pub(super) struct Servers {
     pub(super) routes: Routes,
-    pub(super) front: Front,
+    pub(super) front: HttpState,
     pub(super) sockets: Option<Sockets>,
     policy: Task,
 }
@@ -141,7 +143,7 @@ pub(super) fn start(
     if let Some(models) = models {
         peers = peers.add_service(models.server());
     }
-    let front = Front::new(gateway.clone(), probes);
+    let front = HttpState::new(gateway.clone(), probes);
     let front = front.with_access(listen.cors_origins, listen.trusted_proxies);
     let mute = gateway.mute_state();
     let (routes, reporter) = routes(peers, relay, gateway.clone(), front.clone())?;
@@ -157,7 +159,7 @@ fn open(
     listeners: Listeners,
     tls: Option<Arc<Tls>>,
     routes: Routes,
-    front: Front,
+    front: HttpState,
     mute: Mute,
 ) -> Result<Sockets, StartError> {
     let Listeners { grpc, http } = listeners;
@@ -180,7 +182,7 @@ fn open(
     Ok(Sockets { grpc_address, http_address, grpc, http })
 }
 
-pub(super) fn http_router(front: Front, mute: Mute) -> axum::Router {
+pub(super) fn http_router(front: HttpState, mute: Mute) -> axum::Router {
     atelier_http::router(front).layer(from_fn_with_state(mute, drop_http_while_muted))
 }
 
@@ -200,7 +202,7 @@ fn routes(
     peers: Routes,
     relay: RelayService,
     gateway: Arc<Gateway>,
-    front: Front,
+    front: HttpState,
 ) -> Result<(Routes, HealthReporter), StartError> {
     let (reporter, health) = health();
     let muted = from_fn_with_state(gateway.mute_state(), drop_grpc_while_muted);

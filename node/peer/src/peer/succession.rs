@@ -15,6 +15,8 @@ const SILENT_MIN: Duration = Duration::from_millis(500);
 const RECORDS_MAX: usize = 64;
 /// For the record to be agreed upon.
 const RECORD_WAIT: Duration = Duration::from_secs(5);
+/// Starts the recorded action. Stored records are matched by it, so it must not change.
+const ACT_PREFIX: &str = "take the lead over";
 
 /// What a succession is told with.
 #[derive(Clone)]
@@ -35,8 +37,7 @@ impl Succession {
         if without < SILENT_MIN || state.features() < features::AUDITED_ACTIONS || flaps(&state) {
             return;
         }
-        let act =
-            format!("take the lead over from node {from}, after {seconds} s without a leader");
+        let act = format!("{ACT_PREFIX} from node {from}, after {seconds} s without a leader");
         let who = format!("node {}", self.node);
         let author = Author { who, why: String::new(), at_ms: self.clock.wall_ms() };
         let proposer = self.proposer.clone();
@@ -50,6 +51,6 @@ impl Succession {
 }
 
 fn flaps(state: &State) -> bool {
-    let is_one = |act: &str| act.starts_with("take the lead over");
+    let is_one = |act: &str| act.starts_with(ACT_PREFIX);
     state.trail().filter(|record| is_one(&record.act)).count() >= RECORDS_MAX
 }

@@ -8,6 +8,12 @@ import { attention } from "./attention";
 const three = [member(1), member(2), member(3)];
 const told = (status: Cluster | null, counts: Queue | null = null, found: Findings | null = null) =>
   attention(status, counts, found, en, "en").map(({ level, what }) => `${level} ${what}`);
+const examined = (findings: readonly Partial<Finding>[]): Findings => ({
+  node: 2, wall_ms: 1, peers: [],
+  findings: findings.map((changes) => ({
+    node: 2, check: "", level: "ok", found: "", fix: "", check_details: [], found_details: [], fix_details: [], ...changes,
+  })),
+});
 
 it("a healthy cluster needs nobody", () => {
   expect(told(cluster(three), queue())).toEqual([]);
@@ -44,7 +50,7 @@ it("findings come with failures first, and what is well not at all", () => {
     { check: "raft", level: "ok", found: "follows 1", fix: "" },
     { check: "model", level: "fail", found: "changed", fix: "put it back" },
   ] as const;
-  expect(told(null, null, { node: 2, wall_ms: 1, findings: [...findings] })).toEqual([
+  expect(told(null, null, examined(findings))).toEqual([
     "fail node 2, model: changed",
     "warn node 2, disk: 4 GiB free",
   ]);
@@ -55,12 +61,12 @@ it("each finding names the peer that found it", () => {
     { node: 1, check: "disk", level: "ok", found: "9 GiB free", fix: "" },
     { node: 3, check: "disk", level: "fail", found: "0.1 GiB free", fix: "make room" },
   ] as const;
-  expect(told(null, null, { node: 1, wall_ms: 1, findings: [...findings] })).toEqual(["fail node 3, disk: 0.1 GiB free"]);
+  expect(told(null, null, examined(findings))).toEqual(["fail node 3, disk: 0.1 GiB free"]);
 });
 
 it("a silent peer is told once", () => {
   const silent = { node: 3, check: "answers", level: "fail", found: "no route", fix: "" } as const;
-  const found = { node: 1, wall_ms: 1, findings: [silent] };
+  const found = examined([silent]);
   expect(told(cluster(three), null, found)).toEqual(["fail node 3, answers: no route"]);
   const members = [member(1), member(2), member(3, { alive: false })];
   expect(told(cluster(members), null, found)).not.toContain("fail node 3, answers: no route");
@@ -68,15 +74,15 @@ it("a silent peer is told once", () => {
 
 it("findings are told in Chinese, and errors within them as they are", () => {
   const coded = (code: string, args: Record<string, string> = {}) => [{ code, args }];
-  const loading: Finding = {
+  const loading: Partial<Finding> = {
     check: "engine", level: "warn", found: "loading", fix: "wait", check_details: coded("check_engine"),
     found_details: coded("engine_loading", { bytes: "1", total: "2" }), fix_details: coded("fix_engine_loading"),
   };
-  const unread: Finding = {
+  const unread: Partial<Finding> = {
     check: "certificate", level: "warn", found: "not loaded", fix: "", check_details: coded("check_certificate"),
     found_details: coded("certificate_reload_failed", { reason: "no key" }), fix_details: [],
   };
-  expect(attention(null, null, { node: 2, wall_ms: 1, findings: [loading, unread] }, zh, "zh-CN")).toEqual([
+  expect(attention(null, null, examined([loading, unread]), zh, "zh-CN")).toEqual([
     { level: "warn", what: "节点 2，引擎：正在加载模型，已加载 1 字节，共 2 字节", fix: "请稍候；大模型需要几分钟" },
     { level: "warn", what: "节点 2，证书：未能加载更改后的文件：no key", fix: "" },
   ]);

@@ -2,8 +2,7 @@
 
 import { count } from "../format";
 import type { Texts } from "../texts/en";
-import type { Cluster, Findings, Level, Queue } from "../wire";
-import type { Models } from "../wire-models";
+import type { Cluster, Findings, Level, Models, Queue } from "../wire";
 import { hasWrongVersion } from "./models";
 import { quorumOf } from "./quorum";
 
@@ -72,9 +71,9 @@ function ofFindings(told: Findings, cluster: Cluster | null, t: Texts): Callout[
   // Whoever is not alive is told already.
   const isDead = (node: number) =>
     cluster !== null && cluster.leader !== 0 && cluster.members.some((member) => member.node === node && !member.alive);
-  return told.findings.flatMap(({ node = told.node, check, level, found, fix, ...codes }) => {
+  return told.findings.flatMap(({ node, check, level, found, fix, ...codes }) => {
     if (level === "ok" || (check === "answers" && isDead(node))) return [];
     const what = t.findingOf(node, t.diagnostic(check, codes.check_details), t.diagnostic(found, codes.found_details));
-    return [{ level, what, fix: t.diagnostic(fix, codes.fix_details) }];
+    return [{ level: level === "fail" ? level : "warn", what, fix: t.diagnostic(fix, codes.fix_details) }];
   });
 }

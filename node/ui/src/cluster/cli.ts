@@ -1,7 +1,6 @@
 /** The command line that does the same as a button. Pure. */
 
-import type { SettingValue } from "../wire";
-import type { RolloutPlan } from "../wire-models";
+import type { RolloutPlan, SettingValue } from "../wire";
 
 /** A word of a POSIX shell. */
 export function quoted(word: string): string {

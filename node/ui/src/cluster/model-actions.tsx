@@ -3,7 +3,7 @@
 import { type Signal, signal } from "@preact/signals";
 import * as api from "../api";
 import { t } from "../texts";
-import type { Models, ModelVersion, Rollout, RolloutPlan } from "../wire-models";
+import type { Models, ModelVersion, Rollout, RolloutPlan } from "../wire";
 import { asked, plain } from "./acts";
 import * as cli from "./cli";
 import { versionName } from "./models";

@@ -4,7 +4,7 @@ import { may } from "../access";
 import { clusterNow } from "../api";
 import { bytes, moment } from "../format";
 import { locale, t } from "../texts";
-import type { Models, ModelVersion, NodeModel } from "../wire-models";
+import type { Models, ModelVersion, NodeModel } from "../wire";
 import { askRollout } from "./model-actions";
 import { nodeState, rolloutInProgress, versionName } from "./models";
 import { Panel, Table } from "./panel";

@@ -1,7 +1,7 @@
 import { expect, it } from "vitest";
 import { member } from "../fixtures";
 import { en } from "../texts/en";
-import type { Models, NodeModel, Rollout } from "../wire-models";
+import type { Models, NodeModel, Rollout } from "../wire";
 import { startRollout } from "./cli";
 import { canRollBack, hasWrongVersion, nodeState, progressOf, versionName } from "./models";
 
@@ -26,6 +26,7 @@ function models(nodes: NodeModel[], rollout?: Partial<Rollout>): Models {
     model: `z@${id}`,
     bytes: 1,
     added_ms: 1,
+    files: [],
   });
   const started: Rollout = {
     number: 7,

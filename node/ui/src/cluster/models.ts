@@ -2,8 +2,7 @@
 
 import { age } from "../format";
 import type { Texts } from "../texts/en";
-import type { Member } from "../wire";
-import type { Models, NodeModel, Rollout, RolloutPhase } from "../wire-models";
+import type { Member, Models, NodeModel, Rollout, RolloutPhase } from "../wire";
 import { usualModel } from "./quorum";
 
 const LABEL_DIGITS = 12;

@@ -3,7 +3,7 @@
 import { clusterNow } from "../api";
 import { moment, span } from "../format";
 import { locale, t } from "../texts";
-import type { Region, Regions } from "../wire-regions";
+import type { Region, Regions } from "../wire";
 import { rolloutInProgress } from "./models";
 import { Panel, Table } from "./panel";
 import { DRILL_DAYS_MAX, isDrillDue, regionWarnings } from "./regions";

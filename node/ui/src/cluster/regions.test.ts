@@ -1,6 +1,6 @@
 import { expect, it } from "vitest";
 import { en } from "../texts/en";
-import type { Region, Regions } from "../wire-regions";
+import type { Region, Regions } from "../wire";
 import { isDrillDue, regionWarnings } from "./regions";
 
 const DAY_MS = 86_400_000;

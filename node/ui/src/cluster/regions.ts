@@ -2,7 +2,7 @@
 
 import { age } from "../format";
 import type { Texts } from "../texts/en";
-import type { Regions, WorkerHealth } from "../wire-regions";
+import type { Regions, WorkerHealth } from "../wire";
 
 const STANDBY_PERCENT_MIN = 50;
 export const DRILL_DAYS_MAX = 90;

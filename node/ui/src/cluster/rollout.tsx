@@ -5,7 +5,7 @@ import { clockAheadMs, clusterNow } from "../api";
 import { moment, span } from "../format";
 import { useImageUrl } from "../parts/image-url";
 import { locale, t } from "../texts";
-import type { Models, ProbeImage, Rollout } from "../wire-models";
+import type { Models, ProbeImage, Rollout } from "../wire";
 import { askPromote, askRollBack } from "./model-actions";
 import { canRollBack, phasesOf, progressOf, versionName } from "./models";
 import { nowMs } from "./state";

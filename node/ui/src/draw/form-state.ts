@@ -21,7 +21,7 @@ export function change(changes: Partial<Form>): void {
 
 export function fill(parameters: Parameters, saying: string): void {
   const custom = !PRESETS.includes(presetOf(parameters));
-  change({ ...parameters, custom, count: "1" });
+  change({ guided: false, ...parameters, custom, count: "1" });
   filledBy.value = saying;
   fillings.value += 1;
 }

@@ -72,7 +72,7 @@ export function OrderForm() {
         />
       </Field>
       <LoraField fault={faults.loras} />
-      {takes.value.guidance && <GuidanceFields faults={faults} />}
+      {(takes.value.guidance || form.value.guided) && <GuidanceFields faults={faults} />}
       {(takes.value.image || source.value !== null) && <SourceField fault={source.value ? faults.source : undefined} />}
       <SizeFields faults={faults} />
       <SeedField fault={faults.seed} />

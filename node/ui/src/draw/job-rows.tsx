@@ -12,7 +12,6 @@ import {
 } from "./jobs";
 import { formOf } from "./order";
 import { Others } from "./others";
-import { begunOf } from "./parameters";
 import { PictureButton, SourcePicture } from "./picture";
 import { restoreSource } from "./source";
 import { hasFailedByAttempts, isOver, share, words, type Tracked } from "./tracked";
@@ -84,7 +83,7 @@ function JobRow({ one }: { one: Tracked }) {
   const { job, preview, nodes } = one;
   const prompt = job?.prompt ?? one.id;
   const over = isOver(one);
-  const begun = job ? begunOf(job).image : undefined;
+  const begun = job?.image;
   const isCancelling = cancelling.value.has(one.id);
   return (
     <li class="job" data-job={one.id} data-phase={job?.phase ?? "unknown"}>

@@ -12,7 +12,7 @@ import { Keep } from "./archive";
 import { fill } from "./form-state";
 import { say } from "./received";
 import { tiles, type Tile } from "./gallery-state";
-import { begunOf, fromJob, infotext, modelOf } from "./parameters";
+import { fromJob, infotext, modelOf } from "./parameters";
 import { opened, SourcePicture } from "./picture";
 import { beginFromPicture, beginLike } from "./source";
 import { members, takes } from "./takes";
@@ -57,7 +57,6 @@ function Open({ tile }: { tile: Tile }) {
     if (await beginFromPicture(picture.url, name)) say(t.value.sourceTaken(name));
     document.getElementById("prompt")?.focus();
   };
-  const begun = begunOf(job);
   return (
     <Dialog title={job.prompt} wide onClose={() => (opened.value = null)}>
       <div class="large">
@@ -87,18 +86,18 @@ function Open({ tile }: { tile: Tile }) {
       </div>
       <Warnings job={job} />
       <dl class="facts">
-        {begun.image && (
+        {job.image && (
           <>
             <dt>{t.value.begun}</dt>
             <dd class="buttons">
-              <SourcePicture digest={begun.image} prompt={job.prompt} />
-              {begun.mask && <SourcePicture digest={begun.mask} prompt={job.prompt} mask />}
+              <SourcePicture digest={job.image} prompt={job.prompt} />
+              {job.mask && <SourcePicture digest={job.mask} prompt={job.prompt} mask />}
             </dd>
           </>
         )}
-        {begun.strength !== undefined && (<><dt>{t.value.strength}</dt><dd>{begun.strength}</dd></>)}
-        {begun.negative_prompt && (<><dt>{t.value.negative}</dt><dd>{begun.negative_prompt}</dd></>)}
-        {begun.guidance !== undefined && begun.guidance > 0 && (<><dt>{t.value.guidance}</dt><dd>{begun.guidance}</dd></>)}
+        {job.strength !== undefined && (<><dt>{t.value.strength}</dt><dd>{job.strength}</dd></>)}
+        {job.negative_prompt && (<><dt>{t.value.negative}</dt><dd>{job.negative_prompt}</dd></>)}
+        {job.guidance !== undefined && job.guidance > 0 && (<><dt>{t.value.guidance}</dt><dd>{job.guidance}</dd></>)}
         <dt>{t.value.seed}</dt><dd>{picture.seed}</dd>
         {sides.width > 0 && (<><dt>{t.value.size}</dt><dd>{sides.width} × {sides.height}, {bytes(picture.bytes)}</dd></>)}
         {job.steps > 0 && (<><dt>{t.value.steps}</dt><dd>{job.steps}</dd></>)}

@@ -8,7 +8,7 @@ import { takes } from "./takes";
 
 export function LoraField({ fault }: { fault: string | undefined }) {
   const chosen = lorasOf(form.value.prompt);
-  const available = takes.value.loras ?? [];
+  const available = takes.value.loras;
   if (available.length === 0 && chosen.length === 0) return null;
   const isFull = chosen.length >= LORAS_MAX;
   const offered = isFull ? [] : available.filter((name) => !chosen.some((it) => it.name === name));

@@ -42,7 +42,7 @@ it("strength goes with a picture, guidance with a model that heeds it", () => {
   const { order, faults } = orderOf(typed, en, { source: true, guidance: true });
   expect(faults).toEqual({});
   expect(order).toMatchObject({ strength: 0.45, negative_prompt: "blurry", guidance: 4.5 });
-  expect(formOf(order)).toEqual({ ...typed, negative: "blurry" });
+  expect(formOf(order)).toEqual({ ...typed, negative: "blurry", guided: true });
   expect(Object.keys(orderOf(typed, en, plain).order)).toEqual(["prompt", "count", "priority"]);
 });
 

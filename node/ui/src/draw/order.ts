@@ -18,7 +18,7 @@ export interface Form extends Required<Parameters> {
 
 export const EMPTY: Form = {
   prompt: "", width: "", height: "", steps: "", seed: "", count: "1", priority: String(PRIORITY_DEFAULT), custom: false,
-  negative: "", guidance: "", strength: String(STRENGTH_DEFAULT),
+  negative: "", guidance: "", guided: false, strength: String(STRENGTH_DEFAULT),
 };
 
 /** Width and height; the empty one is the model's default. */
@@ -40,6 +40,7 @@ export function formFrom(raw: unknown): Form {
     if (typeof typed[name] === "string") known[name] = typed[name];
   }
   known.custom = typed.custom === true;
+  known.guided = typed.guided === true;
   return known;
 }
 
@@ -55,7 +56,7 @@ export type Faults = Partial<Record<keyof Form | "source" | "loras", string>>;
 export interface Besides {
   /** There is a picture to begin from. */
   source: boolean;
-  /** The model heeds a negative prompt and guidance. */
+  /** The model uses guidance by default. */
   guidance: boolean;
 }
 
@@ -98,7 +99,7 @@ export function orderOf(form: Form, t: Texts, besides: Besides): { order: Order;
     return undefined;
   };
   if (besides.source) order.strength = number("strength", STRENGTH_MIN, 1) ?? STRENGTH_DEFAULT;
-  if (!besides.guidance) return { order, faults };
+  if (!besides.guidance && !form.guided) return { order, faults };
   const guidance = number("guidance", 0, GUIDANCE_MAX);
   if (guidance !== undefined) order.guidance = guidance;
   const negative = form.negative.trim();
@@ -126,6 +127,7 @@ export function formOf(order: Order): Form {
     custom: !PRESETS.includes(presetOf(sides)),
     negative: order.negative_prompt ?? "",
     guidance: text(order.guidance),
+    guided: (order.guidance ?? 0) > 0,
     strength: text(order.strength ?? STRENGTH_DEFAULT),
   };
 }

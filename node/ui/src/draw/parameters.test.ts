@@ -1,6 +1,8 @@
 import { expect, it } from "vitest";
 import { job, member } from "../fixtures";
-import { begunOf, fromJob, fromPng, infotext, modelOf, nearestSide } from "./parameters";
+import { en } from "../texts/en";
+import { EMPTY, orderOf } from "./order";
+import { fromJob, fromPng, infotext, modelOf, nearestSide } from "./parameters";
 
 const unguided = { negative: "", guidance: "" };
 const image = { digest: "d", bytes: 1, media_type: "image/png", seed: "8", url: "", artifact_url: "" };
@@ -51,7 +53,7 @@ it("the nearest side that can be drawn", () => {
 
 it("same again has the seed of that very picture, and leaves defaults open", () => {
   const drawn = job({ count: 2, images: [image, { ...image, seed: "9" }], steps: 4 });
-  expect(fromJob(drawn, 1)).toEqual({ prompt: "a cat", width: "", height: "", steps: "4", seed: "9", negative: "", guidance: "0" });
+  expect(fromJob(drawn, 1)).toEqual({ prompt: "a cat", width: "", height: "", steps: "4", seed: "9", negative: "", guidance: "0", guided: false });
 });
 
 it("LoRAs stand in the prompt, as in the PNG", () => {
@@ -64,17 +66,22 @@ it("LoRAs stand in the prompt, as in the PNG", () => {
 it("the copied text is what the PNG holds", () => {
   const text = infotext(job({ steps: 9, images: [image] }), 0, 32, 16, "z-image-turbo@0123456789ab");
   const model = "Model hash: 0123456789, Model: z-image-turbo";
-  expect(text).toBe(`a cat\nSteps: 9, Sampler: Euler, CFG scale: 0, Seed: 8, Size: 32x16, ${model}`);
+  expect(text).toBe(`a cat\nSteps: 9, Sampler: Euler, CFG scale: 1, Seed: 8, Size: 32x16, ${model}`);
 });
 
-it("what a job began from is found beside the prompt, and among the parameters", () => {
+it("a job's strength and guidance are reused and copied", () => {
   const begun = { image: "aa", mask: "bb", strength: 0.4, negative_prompt: "blurry", guidance: 3 };
-  for (const drawn of [job(begun), job({ parameters: begun })]) {
-    expect(begunOf(drawn)).toMatchObject(begun);
-    expect(fromJob(drawn, 0)).toMatchObject({ strength: "0.4", negative: "blurry", guidance: "3" });
-    expect(infotext(drawn, 0, 0, 0, "z-image")).toBe(
-      "a cat\nNegative prompt: blurry\nSampler: Euler, CFG scale: 4, Seed: 7, Model: z-image, Denoising strength: 0.4",
-    );
-  }
+  expect(fromJob(job(begun), 0)).toMatchObject({ strength: "0.4", negative: "blurry", guidance: "3" });
+  expect(infotext(job(begun), 0, 0, 0, "z-image")).toBe(
+    "a cat\nNegative prompt: blurry\nSampler: Euler, CFG scale: 4, Seed: 7, Model: z-image, Denoising strength: 0.4",
+  );
   expect(fromJob(job(), 0)).not.toHaveProperty("strength");
+});
+
+it("on Turbo, a job's guidance and escaped prompts are reused, but a PNG's guidance is not", () => {
+  const onTurbo = (filled: object | null) => orderOf({ ...EMPTY, ...filled }, en, { source: false, guidance: false }).order;
+  const guided = job({ guidance: 3, prompt_escaped: "\\(a\\)", negative_prompt: "(b)", negative_prompt_escaped: "\\(b\\)" });
+  expect(onTurbo(fromJob(guided, 0))).toMatchObject({ guidance: 3, prompt: "\\(a\\)", negative_prompt: "\\(b\\)" });
+  const png = fromPng({ info: "", parameters: { Prompt: "a cat", "Negative prompt": "blurry", "CFG scale": "7" } });
+  expect(onTurbo(png)).toEqual({ prompt: "a cat", count: 1, priority: 5 });
 });

@@ -1,7 +1,7 @@
 /** How a picture was drawn, as text and back. Pure. The text is what the peer puts into its PNGs. */
 
 import { model } from "../format";
-import type { Begun, Job, Member, PngInfo } from "../wire";
+import type { Job, Member, PngInfo } from "../wire";
 
 export const PROMPT_BYTES_MAX = 8_192;
 export const NEGATIVE_BYTES_MAX = 4_096;
@@ -25,6 +25,8 @@ export interface Parameters {
   seed: string;
   negative: string;
   guidance: string;
+  /** The guidance comes from a job, so it is shown and sent even if the model uses none by default. */
+  guided?: boolean;
   /** Left out where nothing is said of it: what stands in the form stays. */
   strength?: string;
 }
@@ -76,31 +78,30 @@ function promptsOf(text: string): { prompt: string; negative: string } {
   return { prompt: prompt.trim(), negative: negative.trim() };
 }
 
-/** What a job began from, wherever its peer writes it. */
-export function begunOf(job: Job): Begun {
-  return { ...job, ...job.parameters };
-}
-
 /** The prompt with its LoRAs behind it, as peers read them back. */
 function promptOf(job: Job): string {
-  const tags = (begunOf(job).loras ?? []).map(({ name, weight }) => ` <lora:${name}:${weight}>`);
-  return job.prompt + tags.join("");
+  const tags = (job.loras ?? []).map(({ name, weight = 1 }) => ` <lora:${name}:${weight}>`);
+  return (job.prompt_escaped ?? job.prompt) + tags.join("");
+}
+
+function negativeOf(job: Job): string {
+  return job.negative_prompt_escaped ?? job.negative_prompt ?? "";
 }
 
 /** Size 0 is the model's default, which the job does not name. */
 export function fromJob(job: Job, index: number): Parameters {
   const text = (value: number) => (value > 0 ? String(value) : "");
-  const begun = begunOf(job);
   return {
     prompt: promptOf(job),
     width: text(job.width),
     height: text(job.height),
     steps: text(job.steps),
     seed: job.images[index]?.seed ?? job.seed,
-    negative: begun.negative_prompt ?? "",
+    negative: negativeOf(job),
     // An empty field would ask for the base model's default.
-    guidance: String(begun.guidance ?? 0),
-    ...strengthFrom(text(begun.strength ?? 0)),
+    guidance: String(job.guidance ?? 0),
+    guided: (job.guidance ?? 0) > 0,
+    ...strengthFrom(text(job.strength ?? 0)),
   };
 }
 
@@ -113,15 +114,16 @@ export function modelOf(job: Job, members: Member[]): string {
 
 /**
  * The parameters of a picture as text, in the order of stable-diffusion-webui. That one counts guidance from 1, which is
- * none; 0 stands for a model that has none.
+ * none.
  */
 export function infotext(job: Job, index: number, width: number, height: number, drawnBy: string): string {
-  const { negative_prompt: negative, guidance, strength } = begunOf(job);
+  const { guidance, strength } = job;
+  const negative = negativeOf(job);
   const [name, hash] = [model(drawnBy).name, drawnBy.slice(drawnBy.lastIndexOf("@") + 1).slice(0, 10)];
   const pairs = [
     ...(job.steps > 0 ? [`Steps: ${job.steps}`] : []),
     "Sampler: Euler",
-    `CFG scale: ${guidance ? decimal(guidance + 1) : 0}`,
+    `CFG scale: ${guidance ? decimal(guidance + 1) : 1}`,
     `Seed: ${job.images[index]?.seed ?? job.seed}`,
     ...(width > 0 ? [`Size: ${width}x${height}`] : []),
     ...(drawnBy.includes("@") ? [`Model hash: ${hash}`] : []),

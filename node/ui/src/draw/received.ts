@@ -10,7 +10,7 @@ import { t, whyOf } from "../texts";
 import { fill, filledBy } from "./form-state";
 import { fromPng, type Parameters } from "./parameters";
 import { beginFrom } from "./source";
-import { takes } from "./takes";
+import { takes, takesKnown } from "./takes";
 
 /** What else can be done with the file that came last. */
 export interface Offer {
@@ -31,7 +31,10 @@ export function say(words: string, other: Offer | null = null): void {
 }
 
 function fillFrom(parameters: Parameters, file: File, other: Offer | null): void {
-  fill(parameters, t.value.pngRead(file.name));
+  // Guidance from a file never sets `guided`: another model's CFG scale would spoil Turbo's images.
+  const hasGuidance = parameters.guidance !== "" || parameters.negative !== "";
+  const ignored = hasGuidance && takesKnown.value && !takes.value.guidance;
+  fill(parameters, ignored ? t.value.pngReadUnguided(file.name) : t.value.pngRead(file.name));
   offer.value = other;
 }
 

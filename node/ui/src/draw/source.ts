@@ -10,7 +10,6 @@ import { t } from "../texts";
 import type { Job } from "../wire";
 import { change } from "./form-state";
 import { keep, kept } from "./kept";
-import { begunOf } from "./parameters";
 import { PICTURE_BYTES_MAX, prepare } from "./picture-file";
 
 export interface Mask {
@@ -91,7 +90,7 @@ export async function beginFromPicture(url: string, name: string): Promise<boole
 
 /** Begins from the very bytes that a job began from, or from none where it did not. */
 export function beginLike(job: Job): Promise<boolean> {
-  const { image, mask } = begunOf(job);
+  const { image, mask } = job;
   source.value = null;
   const load = async () => {
     if (!image) return null;

@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
 import { job, progress } from "../fixtures";
 import { en } from "../texts/en";
-import type { Job } from "../wire";
+import type { Job, Progress } from "../wire";
 import { hasFailedByAttempts, indexOf, isOver, merge, share, track, words, type Told } from "./tracked";
 
 const running = (node: number, token: number, attempt = 1) => job({ phase: "running", node, token, attempt });
@@ -88,7 +88,7 @@ describe("merging events", () => {
 });
 
 it("shares of several pictures rise to below one until the job has ended", () => {
-  const at = (image: number, step: number, stage = "denoise") =>
+  const at = (image: number, step: number, stage: Progress["stage"] = "denoise") =>
     share(merge(track("01J"), { job: { ...running(2, 5), count: 2 }, progress: progress({ image, step, stage }) }, 2));
   expect([at(0, 0), at(0, 4), at(1, 4)]).toEqual([0, 0.25, 0.75]);
   expect(at(1, 8, "decode")).toBe(0.99);

@@ -60,6 +60,8 @@ export const en = {
   readPngHint: "Loads the parameters from a generated PNG. You can also drop it on the page.",
   dropHere: "Drop the image to load its parameters",
   pngRead: (name: string) => `Loaded the parameters of ${name}.`,
+  pngReadUnguided: (name: string) =>
+    `Loaded the parameters of ${name}. Its CFG scale and negative prompt are ignored: this model runs without guidance.`,
   pngEmpty: (name: string) => `${name} contains no parameters.`,
   pngNotPng: (name: string) => `${name} is not a PNG.`,
   pngFailed: (why: string) => `Could not read the file: ${why}`,

@@ -1,15 +1,14 @@
-import { join } from "node:path";
 import { expect, it } from "vitest";
 import { findingInChinese, kinds, refusalInChinese, templates } from "./messages";
-import { filesOf, GATEWAY, HTTP, source } from "./peers-source";
+import { filesOf, GATEWAY, httpFiles, source } from "./peers-source";
 
 /** The code and the argument names of every message in the server's catalogs. */
 function catalog(): [code: string, args: string[]][] {
-  const files = [...filesOf(join(GATEWAY, "messages")), join(HTTP, "messages.rs")];
-  const entries = files
+  const entries = [...filesOf(GATEWAY), ...httpFiles()]
     .map(source)
+    .filter((text) => text.includes("message_catalog!"))
     .join("\n")
-    .matchAll(/^ +pub(?:\(crate\))? (\w+)\(([^)]*)\) =/gm);
+    .matchAll(/^ +pub(?:\(\w+\))? (\w+)\(([^)]*)\) =/gm);
   return [...entries].map(([, code = "", args = ""]) => [code, args.match(/\w+/g) ?? []]);
 }
 
@@ -28,7 +27,7 @@ it("every translation is Chinese and uses exactly its code's arguments", () => {
 });
 
 it("every kind of error has a translation", () => {
-  const answers = filesOf(HTTP).map(source).join("\n");
+  const answers = httpFiles().map(source).join("\n");
   const given = [...answers.matchAll(/(?:StatusCode::[A-Z_]+|::new\(status),\s*"(\w+)"/g)].map(
     ([, code = ""]) => code,
   );

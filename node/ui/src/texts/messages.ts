@@ -4,9 +4,10 @@ import type { Detail } from "../wire";
 import { errors } from "./codes/errors";
 import { findings } from "./codes/findings";
 import { http } from "./codes/http";
+import { warnings } from "./codes/warnings";
 
 /** A template for each code of the server's catalogs; `{name}` stands for an argument. */
-export const templates = new Map(Object.entries({ ...errors, ...findings, ...http }));
+export const templates = new Map(Object.entries({ ...errors, ...findings, ...http, ...warnings }));
 
 /** The kinds of errors, by `error.code`. They introduce a message whose own codes are unknown. */
 export const kinds: Record<string, string> = {
@@ -35,6 +36,8 @@ export const kinds: Record<string, string> = {
   cancelled: "任务已取消",
   job_failed: "任务失败",
   deadline_missed: "任务未能在期限内完成",
+  response_interrupted: "响应已中断",
+  response_too_large: "响应过大",
   internal: "节点内部出错",
 };
 

@@ -17,6 +17,7 @@ const causes: Record<string, string> = {
   slower: "The candidate is too slow",
   jobs_failed: "Too many jobs failed on the candidate",
   canaries_lost: "Too many canary nodes stopped responding",
+  timed_out: "A phase exceeded its time limit",
 };
 
 export const modelsEn = {

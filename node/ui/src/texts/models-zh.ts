@@ -20,6 +20,7 @@ const causes: Record<string, string> = {
   slower: "候选版本太慢",
   jobs_failed: "在候选版本上失败的任务过多",
   canaries_lost: "失去响应的金丝雀节点过多",
+  timed_out: "某个阶段超过了期限",
 };
 
 export const modelsZh: typeof modelsEn = {

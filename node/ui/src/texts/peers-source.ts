@@ -5,7 +5,6 @@ import { join } from "node:path";
 
 export const NODE = join(import.meta.dirname, "../../..");
 export const GATEWAY = join(NODE, "api/src");
-export const HTTP = join(NODE, "http/src");
 
 /** Source without its tests and comments, and with each literal in one line. */
 export function source(path: string): string {
@@ -16,5 +15,18 @@ export function source(path: string): string {
 export const literals = (text: string): string[] =>
   [...text.matchAll(/"((?:[^"\\]|\\.)*)"/g)].map(([, held = ""]) => held);
 
+/** Lists the Rust files in a folder and its subfolders, without tests. */
 export const filesOf = (folder: string): string[] =>
-  readdirSync(folder).filter((name) => name.endsWith(".rs") && !name.startsWith("test")).map((name) => join(folder, name));
+  readdirSync(folder, { withFileTypes: true })
+    .filter(({ name }) => !name.startsWith("test") && !name.endsWith("_tests.rs"))
+    .flatMap((entry) => {
+      const path = join(folder, entry.name);
+      if (entry.isDirectory()) return filesOf(path);
+      return entry.name.endsWith(".rs") ? [path] : [];
+    });
+
+/** Lists the source files of every `node/http*` crate. */
+export const httpFiles = (): string[] =>
+  readdirSync(NODE, { withFileTypes: true })
+    .filter((entry) => entry.isDirectory() && entry.name.startsWith("http"))
+    .flatMap(({ name }) => filesOf(join(NODE, name)));

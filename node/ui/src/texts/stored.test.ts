@@ -9,7 +9,9 @@ const bodyOf = (name: string, text: string): string =>
 
 /** The acts that a file notes in the event log. */
 function acts(path: string): string[] {
-  const text = source(path);
+  const written = source(path);
+  const prefix = /const ACT_PREFIX: &str = "([^"]*)"/.exec(written)?.[1] ?? "";
+  const text = written.replaceAll("{ACT_PREFIX}", prefix);
   const noted = [
     ...text.matchAll(/(?:\bact =|\.recorded\(|\.act = Some\()\s*format!\(\s*"([^"]*)"/g),
   ].map(([, act = ""]) => act);
@@ -20,8 +22,9 @@ function acts(path: string): string[] {
     .flatMap((act) =>
       act.includes("{verb}") ? verbs.map((verb) => act.replace("{verb}", verb)) : act,
     );
-  // Every sentence in `impl Regions` and `impl Auth` is an action.
-  const regions = literals(/^impl (?:Regions|Auth) \{.*?^}/ms.exec(text)?.[0] ?? "");
+  // Every sentence in the state machine's `impl Regions` and `impl Auth` is an action.
+  const rules = path.startsWith(GATEWAY) ? "" : text;
+  const regions = literals(/^impl (?:Regions|Auth) \{.*?^}/ms.exec(rules)?.[0] ?? "");
   const sentences = regions.filter((literal) => literal.includes(" "));
   return [...noted, ...returned, ...sentences, ...literals(bodyOf("act_of", text))];
 }

@@ -22,6 +22,7 @@ export const actions: Templates = [
     "在无领导者 $2 秒后，从节点 $1 接过领导权",
   ],
   ["purge {purged} of the jobs that have ended", "清除 $1 个已结束的任务"],
+  ["start a backup to object storage at node {}", "在节点 $1 开始备份到对象存储"],
   ["take a snapshot at node {node}", "在节点 $1 上制作快照"],
   ["back the cluster up at node {node}", "在节点 $1 上备份集群"],
   ["raise the feature level to {}", "把功能级别提高到 $1"],

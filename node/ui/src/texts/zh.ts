@@ -102,6 +102,7 @@ export const zh: Texts = {
   readPngHint: "读取图片的生成参数；把图片拖到页面上也可以。",
   dropHere: "松开以读取图片的参数",
   pngRead: (name) => `表单已填入 ${name} 的参数。`,
+  pngReadUnguided: (name) => `表单已填入 ${name} 的参数。当前模型不使用引导，已忽略其 CFG 值和反向提示词。`,
   pngEmpty: (name) => `${name} 不含参数。`,
   pngNotPng: (name) => `${name} 不是 PNG。`,
   pngFailed: (why) => `无法读取：${why}`,

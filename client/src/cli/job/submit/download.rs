@@ -15,6 +15,7 @@ use crate::cli::connection::context::Context;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::job::pause_notice::{Waiting, told_while};
 use crate::cli::output::files;
+use crate::cli::output::metadata::Metadata;
 use crate::cli::output::progress::Progress;
 
 /// Jobs that are awaited and downloaded at a time.
@@ -22,6 +23,7 @@ const CONCURRENT_MAX: usize = 8;
 
 pub(super) struct Downloads {
     directory: PathBuf,
+    metadata: Metadata,
     index: RefCell<Index>,
     progress: Progress,
     /// Why waiting ended early. The remaining jobs are then indexed as unfinished.
@@ -39,10 +41,20 @@ struct Counts {
 
 impl Downloads {
     /// Opens the index, so that an unusable directory is reported before anything is submitted.
-    pub(super) fn new(context: &Context, directory: &Path) -> Result<Self, Failure> {
+    pub(super) fn new(
+        context: &Context,
+        directory: &Path,
+        metadata: Metadata,
+    ) -> Result<Self, Failure> {
         let index = RefCell::new(Index::open(directory)?);
         let progress = Progress::new(&context.line);
-        Ok(Self { directory: directory.to_owned(), index, progress, gave_up: RefCell::default() })
+        Ok(Self {
+            directory: directory.to_owned(),
+            metadata,
+            index,
+            progress,
+            gave_up: RefCell::default(),
+        })
     }
 
     pub(super) fn is_live(&self) -> bool {
@@ -145,7 +157,7 @@ impl Downloads {
         mut names: Vec<PathBuf>,
         entry: &mut Entry,
     ) -> anyhow::Result<()> {
-        let images = client.fetch(job.summary()).await?;
+        let images = self.metadata.apply(job, client.fetch(job.summary()).await?);
         if names.len() != images.len() {
             // Names that were not reserved might be another row's.
             if !names.is_empty() {

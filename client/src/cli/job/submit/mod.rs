@@ -45,7 +45,7 @@ pub(crate) async fn run(context: &Context, args: SubmitArgs) -> Result<Exit, Fai
     let Some(directory) = &args.to else {
         return submit_rows(context, &client, rows, Tally::new(layout, false), None).await;
     };
-    let downloads = Downloads::new(context, directory)?;
+    let downloads = Downloads::new(context, directory, args.metadata)?;
     let (sender, receiver) = mpsc::channel(DOWNLOADS_WAITING_MAX);
     let tally = Tally::new(layout, downloads.is_live() && context.output.is_terminal());
     let (submitted, downloaded) = tokio::join!(

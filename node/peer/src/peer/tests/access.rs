@@ -30,7 +30,7 @@ const FOR_TENANTS: &str = "Submit SubmitBatch Await GetJob ListJobs CancelJob Re
     /sdapi/ /internal/";
 /// What every role may read.
 const FOR_ALL: &str = "Status ListMembers GetModels ListLoras ServerMetadata ModelMetadata \
-    ServerReflectionInfo /openapi.json /api/v1/models /api/v1/loras";
+    ServerReflectionInfo /openapi.json /api/v1/models /api/v1/loras /api/v1/capabilities";
 /// What a `view` key may read beyond that.
 const FOR_VIEWERS: &str = "QueueStats GetSettings SettingsHistory DigestAt Trail Examine \
     ListBackups GetRegions /metrics /api/v1/cluster /api/v1/queue /api/v1/regions /api/v1/config \

@@ -1,6 +1,15 @@
 /** Chinese for the codes in `node/api/src/messages/errors.rs`. */
 
 export const errors: Record<string, string> = {
+  // Requests for images.
+  lora_tag_invalid: "{field}：应带有权重，例如 <lora:NAME:0.8>，收到的是 <{tag}>",
+  extra_args_invalid: "{field}：<sd_cpp_extra_args> 中应为 JSON 对象（{reason}）",
+  negative_prompt_needs_guidance:
+    "negative_prompt：需要引导，而引导已关闭；请去掉反向提示词，或对非蒸馏模型设置引导",
+  job_still_running: "任务 {job} 在 {seconds} 秒内没有结束，仍在继续",
+  key_cancelled_too_often:
+    "使用此幂等键的 {count} 个任务都因客户端断开而取消；请换一个键并延长超时",
+
   // Authentication and permissions.
   api_key_required: "此请求需要 API 密钥；请提供密钥",
   api_key_invalid:

@@ -1,4 +1,4 @@
-/** Chinese for the codes in `node/http/src/messages.rs`. */
+/** Chinese for the codes in the HTTP APIs' message catalogs. */
 
 export const http: Record<string, string> = {
   // Capacity and timeouts.
@@ -26,8 +26,6 @@ export const http: Record<string, string> = {
   size_field_ignored:
     "已忽略 {field}：其他字段指定了不同的尺寸，或其值不受支持；请只发送 size，例如 1024x768",
   openai_option_ignored: "已忽略 {field}：此模型没有该选项",
-  guidance_scale_ignored: "已忽略 guidance_scale：它必须为正数，且模型须使用引导",
-  negative_prompt_unguided: "已忽略 negative_prompt：它需要引导，而引导已关闭或此模型不使用引导",
   range_not_satisfiable: "范围“{range}”不在 {bytes} 字节之内",
   path_not_found: "没有路径 {path}；GET /openapi.json 会列出所有路径",
   method_not_allowed: "此路径不接受 {method}；GET /openapi.json 会列出可用的方法",
@@ -45,15 +43,10 @@ export const http: Record<string, string> = {
   settings_ignored: "未使用：无法更改 {names}",
   sampler_replaced: "请求的是 {requested}，实际使用模型自带的 {used}",
   checkpoint_replaced: "请求的是 {requested}，实际使用集群提供的 {used}",
+  lora_replaced: "LoRA {name} 不是生成该图片时所用的文件",
+  input_image_missing: "该图片由输入图片生成；请把输入图片发送到 /sdapi/v1/img2img",
   upscaler_replaced: "请求的是 {requested}，实际使用唯一的放大算法 Lanczos",
   steps_reduced: "请求了 {requested} 步，实际使用上限 {max} 步",
-  cfg_scale_ignored: "请求的 {scale} 未使用：此模型不支持引导",
-  negative_prompt_ignored: "未使用：引导已关闭，或此模型不支持引导",
-  prompt_weights_ignored: "(...) 和 [...] 的强调无效：此模型不支持词元权重",
-  prompt_schedule_ignored: "[a:b:step] 和 [a|b] 已替换为其中一项：所有步骤使用同一提示词",
-  prompt_break_ignored: "BREAK 已替换为逗号：提示词整体编码",
-  prompt_and_ignored: "AND 按普通单词处理：无法组合多个提示词",
-  prompt_hypernetwork_ignored: "已移除 <hypernet:...>：不支持超网络",
   first_init_image_used: "只使用了 {count} 张图片中的第一张",
   init_image_profile_ignored: "无法应用其 ICC 配置文件；颜色按 sRGB 处理",
   init_image_scaled_down: "已缩小到 {width}x{height}，结果也是此尺寸",
@@ -69,13 +62,10 @@ export const http: Record<string, string> = {
   generated_image_unreadable: "无法读取生成的图片（{reason}）",
 
   // Jobs and models.
-  job_still_running: "任务 {job} 在 {seconds} 秒内没有结束，仍在继续",
   job_cancelled: "任务 {job} 已取消（{reason}）；如需重新运行，请换一个幂等键",
   job_version_retired:
     "任务 {job} 已取消：它指定的模型版本在运行前已被 {active} 取代；请提交新任务，指定该版本或不指定版本",
   job_failed: "任务 {job} 失败（{reason}）",
-  key_cancelled_too_often:
-    "使用此幂等键的 {count} 个任务都因客户端断开而取消；请换一个键并延长超时",
   image_index_not_found:
     "任务 {job} 的状态是 {phase}，有 {count} 张图片，没有序号为 {index} 的图片",
   init_image_missing: "缺少输入图片",

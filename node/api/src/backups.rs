@@ -1,0 +1,81 @@
+//! Starts and awaits backups to object storage, and lists backups.
+
+use crate::members::admin::RECORD_MAX;
+use crate::messages::errors;
+use crate::{Gateway, RequestContext};
+use atelier_ports::backups::StoredBackup;
+use atelier_proto::client::v1 as wire;
+use tonic::{Code, Status};
+
+impl Gateway {
+    /// Queues a backup to object storage on this node.
+    pub(crate) async fn queue_backup(
+        &self,
+        context: &RequestContext,
+        is_full: bool,
+    ) -> Result<wire::StartBackupReply, Status> {
+        let author = self.author(context, None)?;
+        let Some(backups) = &self.parts.bucket_backups else { return Ok(Default::default()) };
+        let act = format!("start a backup to object storage at node {}", self.raft_status().node);
+        let start = async {
+            self.catch_up_briefly().await;
+            backups.start(is_full).map_err(failed)
+        };
+        let start = self.recorded(act, (author, RECORD_MAX), start);
+        Ok(wire::StartBackupReply { ticket: self.measured(context, "StartBackup", start).await? })
+    }
+
+    /// Waits a few seconds for a queued backup.
+    pub(crate) async fn await_backup(
+        &self,
+        context: &RequestContext,
+        ticket: u64,
+    ) -> Result<wire::WaitBackupReply, Status> {
+        let wait = async {
+            let backups = self.parts.bucket_backups.as_ref();
+            let unknown = || failed("this node does not back up to object storage".to_owned());
+            let backup = backups.ok_or_else(unknown)?.wait(ticket).await.map_err(failed)?;
+            Ok(wire::WaitBackupReply { backup: backup.map(to_wire) })
+        };
+        self.measured(context, "WaitBackup", wait).await
+    }
+
+    /// Lists the backups in object storage, or in this node's directory.
+    pub(crate) async fn read_backups(
+        &self,
+        context: &RequestContext,
+        in_storage: bool,
+    ) -> Result<wire::ListBackupsReply, Status> {
+        let list = async {
+            let listed = match (in_storage, &self.parts.bucket_backups, &self.parts.backups) {
+                (true, Some(backups), _) => backups.list().await,
+                (false, _, Some(backups)) => backups.list().await,
+                _ => return Ok(wire::ListBackupsReply::default()),
+            };
+            let backups = listed.map_err(failed)?.into_iter().map(to_wire).collect();
+            Ok(wire::ListBackupsReply { configured: true, backups })
+        };
+        self.measured(context, "ListBackups", list).await
+    }
+}
+
+fn failed(why: String) -> Status {
+    errors::backup_failed(why).status(Code::FailedPrecondition)
+}
+
+fn to_wire(backup: StoredBackup) -> wire::StoredBackup {
+    wire::StoredBackup {
+        place: backup.place,
+        full: backup.is_full,
+        node: backup.node,
+        made_ms: backup.made_ms,
+        log_index: backup.log_index,
+        bytes: backup.bytes,
+        images: backup.images,
+        missing_images: backup.missing_images,
+        missing_model_files: backup.missing_model_files,
+        encrypted: backup.is_encrypted,
+        state_digest: backup.state_digest,
+        damage: backup.damage,
+    }
+}

@@ -1,0 +1,141 @@
+//! Keeps jobs, and reads kept jobs from object storage after their purge.
+
+use crate::error::{not_fetched, storage_unavailable};
+use crate::jobs::submit::level_needed;
+use crate::messages::errors;
+use crate::{Gateway, RequestContext, convert, not_found};
+use atelier_artifacts::FetchError;
+use atelier_auth::{Identity, Permission};
+use atelier_ports::archive::ArchiveError;
+use atelier_ports::blobs::BlobFault;
+use atelier_proto::client::v1 as wire;
+use atelier_state::{Archive, Command, Digest, JobId, Phase, SetArchive, State, features};
+use bytes::Bytes;
+use std::time::Duration;
+use tonic::{Code, Status};
+
+/// How long a client waits for an image of a purged job.
+const IMAGE_READ_MAX: Duration = Duration::from_secs(8);
+
+impl Gateway {
+    /// Keeps a job, or stops keeping one that is not archived yet.
+    pub async fn set_keep(
+        &self,
+        context: &RequestContext,
+        request: &wire::KeepJobRequest,
+    ) -> Result<wire::Job, Status> {
+        self.measured(context, "KeepJob", async {
+            self.freshen(context).await?;
+            let found = self.job(context, &request.job_id).await?;
+            if found.archive() == wire::ArchiveState::Archived {
+                return Ok(found);
+            }
+            let archive = if request.undo { Archive::NotKept } else { Archive::Pending };
+            self.set_archive(context, convert::job_id(&request.job_id)?, archive).await?;
+            Ok(self.job_in_view(&request.job_id).unwrap_or(found))
+        })
+        .await
+    }
+
+    /// Whether this node accepts jobs to be kept.
+    pub fn can_keep(&self) -> bool {
+        self.check_can_keep(&self.view().state).is_ok()
+    }
+
+    pub(crate) fn check_can_keep(&self, state: &State) -> Result<(), Status> {
+        level_needed(state, features::ARCHIVE, errors::keep_needs_level)?;
+        let refusal = || errors::keep_needs_storage().status(Code::FailedPrecondition);
+        self.parts.archive.as_ref().map(drop).ok_or_else(refusal)
+    }
+
+    /// Keeps the job that answers a repeated submission, which may not have asked for it.
+    pub(crate) async fn keep_repeated(
+        &self,
+        context: &RequestContext,
+        reply: &wire::SubmitReply,
+    ) -> Result<(), Status> {
+        if !reply.duplicate {
+            return Ok(());
+        }
+        self.catch_up_with_own_writes().await;
+        let (id, state) = (convert::job_id(&reply.job_id)?, self.view().state);
+        match state.job(id).map(|job| &job.phase) {
+            None | Some(Phase::Failed | Phase::Cancelled) => Ok(()),
+            Some(_) => self.set_archive(context, id, Archive::Pending).await,
+        }
+    }
+
+    async fn set_archive(
+        &self,
+        context: &RequestContext,
+        id: JobId,
+        archive: Archive,
+    ) -> Result<(), Status> {
+        let state = self.view().state;
+        let job = state.job(id).ok_or_else(|| not_found(id))?;
+        if [archive, Archive::Archived].contains(&job.archive) {
+            return Ok(());
+        }
+        if archive == Archive::Pending {
+            self.check_can_keep(&state)?;
+        }
+        if matches!(job.phase, Phase::Failed | Phase::Cancelled) {
+            let refusal = errors::keep_without_result(id, job.phase.name());
+            return Err(refusal.status(Code::FailedPrecondition));
+        }
+        drop(state);
+        let what = format!("keeping job {id}");
+        let command = Command::SetArchive(SetArchive { job: id, archive });
+        let (index, _) = self.propose(command, context.deadline, &what).await?;
+        self.show(index, &what).await
+    }
+
+    /// Reads a job that the state does not have from the archive.
+    pub(crate) async fn archived_job(
+        &self,
+        identity: &Identity,
+        id: JobId,
+    ) -> Result<wire::Job, Status> {
+        let archive = self.parts.archive.as_ref().filter(|_| identity.may(Permission::Generate));
+        let archive = archive.ok_or_else(|| not_found(id))?;
+        let job = archive.job(id, identity.confined_to()).await.map_err(not_read)?;
+        job.map(|job| convert::job(&job, 0)).ok_or_else(|| not_found(id))
+    }
+
+    /// Reads an image from the archive, if an archived job that the caller may see names it.
+    pub(crate) async fn archived_image(
+        &self,
+        identity: &Identity,
+        image: Digest,
+    ) -> Result<Option<Bytes>, Status> {
+        let archive = self.parts.archive.as_ref().filter(|_| identity.may(Permission::Generate));
+        let Some(archive) = archive else { return Ok(None) };
+        let is_visible = match identity.confined_to() {
+            Some(tenant) => archive.has_image(image, tenant),
+            None => archive.owns_image(image),
+        };
+        if !is_visible.await.map_err(not_read)? {
+            return Ok(None);
+        }
+        tokio::select! {
+            biased;
+            fetched = self.parts.artifacts.fetch_archived_of(image, identity.confined_to()) => match fetched {
+                Ok(archived) => Ok(Some(archived.bytes)),
+                Err(FetchError::NotFound(_)) => Ok(None),
+                Err(error) => Err(not_fetched(error)),
+            },
+            () = self.parts.clock.sleep(IMAGE_READ_MAX) => {
+                Err(storage_unavailable(errors::archive_unavailable(BlobFault::Unreachable)))
+            }
+        }
+    }
+}
+
+fn not_read(error: ArchiveError) -> Status {
+    match error {
+        ArchiveError::Unavailable(reason) => {
+            storage_unavailable(errors::archive_unavailable(reason))
+        }
+        ArchiveError::Damaged(object) => errors::archive_damaged(object).status(Code::DataLoss),
+    }
+}

@@ -1,0 +1,125 @@
+//! Fetches artifacts, and streams them within the response budget.
+
+use crate::auth::tenancy::is_visible_result;
+use crate::error::{not_fetched, unavailable};
+use crate::limits::fair_semaphore::{Share, caller};
+use crate::limits::response_budget::{self, ANSWERS_KIB_MAX, UNKNOWN_BYTES};
+use crate::messages::errors;
+use crate::{Gateway, RequestContext, convert};
+use atelier_artifacts::FetchError;
+use atelier_proto::client::v1 as wire;
+use atelier_state::Job;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::{self, BoxStream};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tonic::{Code, Status};
+
+/// Bytes of one chunk of an artifact: small enough that other streams of the connection get a turn.
+const CHUNK_BYTES: usize = 64 * 1024;
+
+impl Gateway {
+    /// Streams an artifact in chunks, within the response budget.
+    pub(crate) async fn get_artifact(
+        &self,
+        context: &RequestContext,
+        digest: &str,
+    ) -> Result<BoxStream<'static, Result<wire::ArtifactChunk, Status>>, Status> {
+        self.measured(context, "GetArtifact", async {
+            let length = self.artifact_bytes(digest).await;
+            let mut share = self.room_for(length).await?;
+            let bytes = self.artifact(context, digest).await?;
+            response_budget::fit(&mut share, bytes.len() as u64);
+            Ok(self.chunks(bytes, share).boxed())
+        })
+        .await
+    }
+
+    /// Reads a whole artifact. The transport reserves the response budget and records the metrics.
+    pub async fn read_artifact(
+        &self,
+        context: &RequestContext,
+        digest: &str,
+    ) -> Result<Bytes, Status> {
+        context.run(self.artifact(context, digest)).await
+    }
+
+    pub(crate) async fn room_for(&self, bytes: u64) -> Result<Share, Status> {
+        let room = self.reading.room_for(self.parts.clock.as_ref(), &caller(), bytes).await;
+        room.ok_or_else(|| unavailable(errors::response_budget_full(ANSWERS_KIB_MAX), None))
+    }
+
+    /// How many bytes an artifact has; as many as the largest where nobody here knows.
+    pub async fn artifact_bytes(&self, digest: &str) -> u64 {
+        let Ok(digest) = convert::digest(digest) else { return UNKNOWN_BYTES };
+        self.parts.artifacts.length(digest).await.unwrap_or(UNKNOWN_BYTES)
+    }
+
+    /// Bytes in pieces, which keep their room until the last one is on its way, or until others need it more.
+    pub(crate) fn chunks(
+        &self,
+        bytes: Bytes,
+        room: Share,
+    ) -> impl futures_util::Stream<Item = Result<wire::ArtifactChunk, Status>> + use<> {
+        let rest = Arc::new(Mutex::new(None));
+        let held = Arc::downgrade(&rest);
+        let give_way = move || {
+            let held = held.upgrade();
+            // Who has all of it needs only hear of the end.
+            drop(held.and_then(|rest| {
+                lock(&rest).take_if(|(rest, _): &mut (Bytes, _)| !rest.is_empty())
+            }));
+        };
+        let reader = self.reading.begins(&self.parts.clock, &room, true, give_way);
+        *lock(&rest) = Some((bytes, room));
+        stream::try_unfold((rest, reader), |(held, mut reader)| async move {
+            let data = match lock(&held).as_mut() {
+                Some((rest, _)) if rest.is_empty() => return Ok(None),
+                Some((rest, _)) => rest.split_to(rest.len().min(CHUNK_BYTES)),
+                None => return Err(response_budget::too_slow()),
+            };
+            if let Some(reader) = &mut reader {
+                reader.moved(data.len());
+            }
+            Ok(Some((wire::ArtifactChunk { data }, (held, reader))))
+        })
+    }
+
+    /// Fetches an artifact that the caller may see, from this node, a peer or the archive.
+    pub(crate) async fn artifact(
+        &self,
+        context: &RequestContext,
+        digest: &str,
+    ) -> Result<Bytes, Status> {
+        let digest = convert::digest(digest)?;
+        let is_result =
+            || is_visible_result(&self.view().state, &context.principal.identity, digest);
+        let fetched = self.fetch_visible(context, digest).await?;
+        if matches!(fetched, Err(FetchError::NotFound(_) | FetchError::Unavailable { .. }))
+            && !is_result()
+            && let Some(png) = self.archived_image(&context.principal.identity, digest).await?
+        {
+            return Ok(png);
+        }
+        fetched.map_err(|error| match error {
+            FetchError::NotFound(_) if is_result() => {
+                errors::image_lost(digest).status(Code::NotFound)
+            }
+            error => not_fetched(error),
+        })
+    }
+
+    /// Whether a job has an image of which no node has a copy.
+    pub(crate) async fn has_lost_image(&self, job: &Job) -> bool {
+        for image in job.artifacts.iter() {
+            if self.parts.artifacts.is_lost(image.digest).await {
+                return true;
+            }
+        }
+        false
+    }
+}
+
+fn lock<T>(held: &Mutex<T>) -> MutexGuard<'_, T> {
+    held.lock().unwrap_or_else(PoisonError::into_inner)
+}

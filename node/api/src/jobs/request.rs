@@ -1,0 +1,97 @@
+//! A request for images, as every interface hands it over.
+//!
+//! Transports only fill in its fields. `Gateway::interpret` gives them their meaning, and
+//! `Gateway::resolve` turns the result into a job.
+
+use crate::messages::{warning, warnings};
+use atelier_proto::client::v1 as wire;
+use atelier_proto::client::v1::submit_request::Parameters;
+
+/// Unknown fields that get a warning each; one more names the rest. A job stores 16 warnings.
+const UNKNOWN_FIELDS_MAX: usize = 8;
+
+/// The interface that received a request. `docs/requests.md` lists where they differ.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Interface {
+    /// gRPC, and so the CLI and the client library.
+    Grpc,
+    /// `/api/v1` and KServe.
+    Native,
+    /// `/v1/images`.
+    OpenAi,
+    /// `/sdapi/v1`.
+    Webui,
+}
+
+/// A request for images.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct GenerateRequest {
+    /// The parameters of the images. Their guidance is set from the two fields below.
+    pub image: wire::TextToImage,
+    /// 0 is none; `None` is the model's default.
+    pub guidance: Option<f32>,
+    /// What the images should not contain.
+    pub negative_prompt: String,
+    /// The options of the job, without parameters.
+    pub job: wire::SubmitRequest,
+    /// Decides what guidance on a distilled model means.
+    pub interface: Interface,
+    /// Prompt syntax must be interpreted once only, since that removes its escapes.
+    pub(super) is_interpreted: bool,
+}
+
+impl GenerateRequest {
+    /// Creates a request for one image with a random seed and the model's defaults.
+    pub fn new(interface: Interface, prompt: String) -> GenerateRequest {
+        GenerateRequest {
+            image: wire::TextToImage { prompt, images: 1, ..Default::default() },
+            guidance: None,
+            negative_prompt: String::new(),
+            job: wire::SubmitRequest { random_seed: true, ..Default::default() },
+            interface,
+            is_interpreted: false,
+        }
+    }
+
+    /// Returns the gRPC message itself if it has no parameters.
+    pub(crate) fn from_wire(
+        mut job: wire::SubmitRequest,
+    ) -> Result<Self, Box<wire::SubmitRequest>> {
+        let Some(Parameters::TextToImage(mut image)) = job.parameters.take() else {
+            return Err(Box::new(job));
+        };
+        let (guidance, negative_prompt) =
+            image.guidance.take().map(|it| (it.scale, it.negative_prompt)).unzip();
+        let (negative_prompt, interface) = (negative_prompt.unwrap_or_default(), Interface::Grpc);
+        Ok(Self { image, guidance, negative_prompt, job, interface, is_interpreted: false })
+    }
+
+    /// Sets the first image's seed; `None` lets the node choose.
+    pub fn set_seed(&mut self, seed: Option<u64>) {
+        (self.image.seed, self.job.random_seed) = (seed.unwrap_or(0), seed.is_none());
+    }
+
+    /// Sets a priority from 0 to 9; `None` is the default.
+    pub fn set_priority(&mut self, priority: Option<u32>) {
+        self.job.priority = priority.map_or(0, |priority| priority + 1);
+    }
+
+    /// Reports fields that the interface received and has no use for.
+    pub fn report_unknown(&mut self, fields: &[String]) {
+        let (first, rest) = fields.split_at(fields.len().min(UNKNOWN_FIELDS_MAX));
+        let each = first.iter().map(|field| warning(field, warnings::field_unknown(field)));
+        let rest =
+            (!rest.is_empty()).then(|| warning("", warnings::field_unknown(rest.join(", "))));
+        self.job.warnings.extend(each.chain(rest));
+    }
+
+    /// Whether it leaves steps or size to the model. An input image has a size of its own.
+    pub(super) fn needs_defaults(&self) -> bool {
+        let wire::TextToImage { width, height, steps, source, .. } = &self.image;
+        // A released node stores 0 for a gRPC request, and would refuse its retry as a different one.
+        self.interface != Interface::Grpc
+            && (*steps == 0 || source.is_none() && (*width == 0 || *height == 0))
+    }
+}

@@ -1,0 +1,149 @@
+//! Submits the jobs of served models, whose requests and responses travel through a relay.
+
+use crate::convert::{self, Invalid};
+use crate::jobs::submit::Capacity;
+use crate::{Gateway, RequestContext, jobs::wait};
+use atelier_ports::relay::{RELAY_KIND, Relay, Relays};
+use atelier_proto::client::v1 as wire;
+use atelier_proto::peer::v1::RelayTicket;
+use atelier_state::limits::PRIORITY_DEFAULT;
+use atelier_state::{JobId, LogIndex, Submit};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use prost::Message;
+use std::sync::Arc;
+use std::time::Duration;
+use tonic::Status;
+
+/// The deadline of a request if neither it nor `jobs.deadline_s` sets one. Every such job needs
+/// one, or it would wait for ever once its origin and its workers are gone.
+const DEADLINE_S_DEFAULT: u64 = 30 * 60;
+
+/// What the cluster needs to know about a request for a served model.
+#[derive(Clone, Debug)]
+pub struct RelayOrder {
+    /// The served model.
+    pub model: String,
+    /// The request's path, for display.
+    pub path: &'static str,
+    /// 0 to 9; `None` means the default.
+    pub priority: Option<u8>,
+    /// 0 means the default.
+    pub deadline_s: u32,
+}
+
+/// An open relay and the job that feeds it.
+pub struct RelayedJob {
+    /// The job's id.
+    pub id: JobId,
+    /// Takes attempts from now on, even before the submission's reply has arrived.
+    pub relay: Relay,
+    /// How long the request may take.
+    pub deadline: Duration,
+    /// Submits the job when first polled, and returns it once it has ended; `None` if it was
+    /// deleted before this node saw how. An error is the submission's.
+    pub outcome: BoxFuture<'static, Result<Option<wire::Job>, Status>>,
+}
+
+impl Gateway {
+    /// Returns the relays whose clients are connected to this node.
+    pub fn relays(&self) -> &Arc<Relays> {
+        &self.parts.relays
+    }
+
+    /// Lists the served models in this node's state.
+    pub fn served_models(&self) -> Vec<String> {
+        self.view().state.served_models().into_iter().map(str::to_owned).collect()
+    }
+
+    /// Whether a model is served. Asks the leader only before it says no.
+    ///
+    /// # Errors
+    /// UNAVAILABLE if this node does not know the model and cannot reach the leader.
+    pub async fn serves(&self, context: &RequestContext, model: &str) -> Result<bool, Status> {
+        let is_known = || self.view().state.served_models().contains(model);
+        if !is_known() {
+            self.freshen(context).await?;
+        }
+        Ok(is_known())
+    }
+
+    /// Whether a worker of a served model holds a lease, which shows that it is up.
+    pub fn is_serving(&self, model: &str) -> bool {
+        let state = self.view().state;
+        let mut workers = state.nodes().filter(|(_, node)| node.serves.as_deref() == Some(model));
+        workers.any(|(id, _)| state.leased_count_of(id) > 0)
+    }
+
+    /// Opens a relay and prepares its job.
+    ///
+    /// # Errors
+    /// As a submission that this node refuses by itself.
+    pub async fn open_relay(
+        self: &Arc<Self>,
+        context: RequestContext,
+        order: RelayOrder,
+    ) -> Result<RelayedJob, Status> {
+        self.check_stays()?;
+        let begun = self.parts.clock.now();
+        let timeout = self.settle(context.deadline).await;
+        let mut random = [0; 8];
+        self.parts.entropy.fill(&mut random);
+        let relay = u64::from_be_bytes(random);
+        let submit = self.ticket(&context, order, relay)?;
+        let state = self.view().state;
+        Capacity::without_images(&state, self).take(&state, &submit)?;
+        let deadline = Duration::from_millis(submit.deadline_ms - submit.submitted_ms);
+        let (id, gateway) = (submit.job, self.clone());
+        let outcome = async move {
+            let submitted = gateway.propose_job(submit, timeout, begun);
+            let submitted = gateway.measured(&context, "Submit", submitted).await;
+            gateway.count_submitted(submitted.as_ref().map(|reply| reply.duplicate));
+            let accepted = LogIndex(submitted?.log_index);
+            let (sight, view) =
+                (gateway.parts.lookout.watch(id, &gateway.view()), gateway.parts.log.view());
+            let identity = context.principal.identity;
+            Ok(match wait::end_of(id, identity, accepted, sight, view, Arc::default()).await {
+                wait::End::Ended(job) => Some(*job),
+                wait::End::Unknown(_) => None,
+            })
+        };
+        Ok(RelayedJob {
+            id,
+            relay: self.parts.relays.open(relay),
+            deadline,
+            outcome: outcome.boxed(),
+        })
+    }
+
+    fn ticket(
+        &self,
+        context: &RequestContext,
+        order: RelayOrder,
+        relay: u64,
+    ) -> Result<Submit, Invalid> {
+        let tenant = context.tenant.as_deref().unwrap_or(convert::TENANT_DEFAULT);
+        let mut faults = Vec::new();
+        convert::check_name("tenant", tenant, &mut faults);
+        if !faults.is_empty() {
+            return Err(Invalid::of(faults));
+        }
+        let stamp = self.stamp(&self.view().state);
+        let deadlines = [u64::from(order.deadline_s), stamp.deadline_s];
+        let deadline_s = deadlines.into_iter().find(|it| *it > 0).unwrap_or(DEADLINE_S_DEFAULT);
+        let origin = self.parts.log.status().borrow().node.0;
+        let ticket = RelayTicket { origin, relay, path: order.path.to_owned() };
+        Ok(Submit {
+            queue: Some(order.model.into()),
+            tenant: tenant.into(),
+            priority: order.priority.unwrap_or(PRIORITY_DEFAULT),
+            traceparent: context.trace.parent.clone(),
+            tracestate: context.trace.state.clone(),
+            submitted_ms: stamp.now_ms,
+            attempts_max: stamp.attempts_max,
+            deadline_ms: stamp.now_ms + 1_000 * deadline_s,
+            max_runtime_s: stamp.max_runtime_s,
+            ..Submit::new(stamp.job, RELAY_KIND, ticket.encode_to_vec().into())
+        })
+    }
+}

@@ -1,0 +1,324 @@
+//! Accepts one job. Batches and retries share this code.
+
+use crate::GenerateRequest;
+use crate::convert::{Stamp, or_default};
+use crate::error::{
+    bytes_full, image_store_full, internal, no_space, refused, status, unavailable,
+};
+use crate::messages::{Message, errors};
+use crate::{Gateway, RequestContext, tenant_for};
+use atelier_artifacts::CacheUsage;
+use atelier_engine::text_to_image::TextToImage;
+use atelier_proto::client::v1 as wire;
+use atelier_proto::client::v1::submit_request::Parameters;
+use atelier_state::{Command, Job, Refusal, Reply, State, Submit, features};
+use std::time::Duration;
+use tonic::{Code, Status};
+
+/// Seeds that a node chooses are below this, so that every API's clients can write them.
+const SEEDS: u64 = 4_294_967_294;
+
+impl Gateway {
+    /// Accepts one job.
+    pub async fn submit_job(
+        &self,
+        context: &RequestContext,
+        request: wire::SubmitRequest,
+    ) -> Result<wire::SubmitReply, Status> {
+        self.accept(context, self.read_request(context, request)).await
+    }
+
+    pub(crate) async fn accept(
+        &self,
+        context: &RequestContext,
+        request: Result<GenerateRequest, Status>,
+    ) -> Result<wire::SubmitReply, Status> {
+        let accept = async {
+            self.check_stays()?;
+            let (begun, request) = (self.parts.clock.now(), request?);
+            self.catch_up_with_registry(context, [&request]).await;
+            let request = self.resolve(context, request).await?;
+            // The time before this depends on the request's input image and LoRAs, not on the node.
+            let resolved = self.parts.clock.now();
+            let deadline = self.settle(self.time_left(context, begun)).await;
+            let state = self.view().state;
+            let submit = self.submit_command(request, context, &state)?;
+            Capacity::beside(&state, self).take(&state, &submit)?;
+            drop(state);
+            let keep = submit.keep;
+            let reply = self.propose_job(submit, deadline, resolved).await?;
+            if keep {
+                self.keep_repeated(context, &reply).await?;
+            }
+            Ok(reply)
+        };
+        let result = self.measured(context, "Submit", accept).await;
+        self.count_submitted(result.as_ref().map(|reply| reply.duplicate));
+        result
+    }
+
+    /// Converts and interprets a gRPC request.
+    pub(crate) fn read_request(
+        &self,
+        context: &RequestContext,
+        request: wire::SubmitRequest,
+    ) -> Result<GenerateRequest, Status> {
+        let mut request = GenerateRequest::from_wire(request).map_err(|empty| {
+            let invalid = crate::convert::submit(*empty, context, self.stamp(&self.view().state));
+            invalid.err().map_or_else(|| internal("a job without parameters"), Status::from)
+        })?;
+        // A released node stored the prompts with their syntax, and a retry must equal that job.
+        let (state, tenant) = (self.view().state, tenant_of(context, &request.job));
+        let first = first_job(&state, context, &tenant, &request.job).and_then(parameters_of);
+        request.job.raw_prompt |= first.is_some_and(|first| {
+            let negative = first.guidance.map(|it| it.negative_prompt).unwrap_or_default();
+            first.prompt == request.image.prompt && negative == request.negative_prompt
+        });
+        self.interpret(&mut request).map_err(|(_, fault)| fault.status(Code::InvalidArgument))?;
+        Ok(request)
+    }
+
+    /// Catches up with the leader if a request names a version or a LoRA, which another node may
+    /// just have changed. Without a leader, the proposal reports the failure.
+    pub(crate) async fn catch_up_with_registry(
+        &self,
+        context: &RequestContext,
+        requests: impl IntoIterator<Item = &GenerateRequest>,
+    ) {
+        let uses_registry =
+            |it: &GenerateRequest| !it.job.model_version.is_empty() || !it.image.loras.is_empty();
+        let is_needed = requests.into_iter().any(uses_registry);
+        if is_needed {
+            let _ = self.freshen(context).await;
+        }
+    }
+
+    /// Turns a request of any interface into a job: interprets it, resolves its tenant, seed,
+    /// defaults, model version and LoRAs, and fits its input image.
+    ///
+    /// A retry gets what the first request got, even if the model or a LoRA has changed since.
+    ///
+    /// # Errors
+    /// As [`Gateway::interpret`], [`Gateway::pin`], [`Gateway::resolve_loras`] and [`Gateway::fit`].
+    pub(crate) async fn resolve(
+        &self,
+        context: &RequestContext,
+        mut request: GenerateRequest,
+    ) -> Result<wire::SubmitRequest, Status> {
+        self.interpret(&mut request).map_err(|(_, fault)| fault.status(Code::InvalidArgument))?;
+        self.choose_seed(context, &mut request);
+        let (state, needs_defaults) = (self.view().state, request.needs_defaults());
+        let GenerateRequest { mut image, mut job, .. } = request;
+        job.tenant = tenant_of(context, &job);
+        if job.keep {
+            self.check_can_keep(&state)?;
+        }
+        let first = first_job(&state, context, &job.tenant, &job);
+        // Job ids are global. Refusing here keeps the other job's parameters out of later errors.
+        if let Some(other) = first.filter(|it| !context.principal.identity.sees(&it.submit.tenant))
+        {
+            return Err(refused(&Refusal::IdempotencyConflict(other.id())));
+        }
+        if needs_defaults {
+            self.fill_defaults(&mut image, first).await;
+        }
+        job.model_version = self.pin(&state, &job.model_version, first)?;
+        self.resolve_loras(&state, &mut image.loras, first).await?;
+        drop(state);
+        job.warnings.extend(self.fit(context, &mut image).await?);
+        Ok(wire::SubmitRequest { parameters: Some(Parameters::TextToImage(image)), ..job })
+    }
+
+    /// Derives a random seed from the key or the job id, so that a retry is the same request.
+    pub(crate) fn choose_seed(&self, context: &RequestContext, request: &mut GenerateRequest) {
+        if !request.job.random_seed {
+            return;
+        }
+        let names = [&request.job.idempotency_key, &context.idempotency_key, &request.job.job_id];
+        let mut bytes = [0; 8];
+        match names.into_iter().find(|name| !name.is_empty()) {
+            Some(name) => bytes.copy_from_slice(&blake3::hash(name.as_bytes()).as_bytes()[..8]),
+            None => self.parts.entropy.fill(&mut bytes),
+        }
+        request.set_seed(Some(u64::from_be_bytes(bytes) % SEEDS));
+    }
+
+    async fn fill_defaults(&self, image: &mut wire::TextToImage, first: Option<&Job>) {
+        let (width, height, steps) = match first.and_then(parameters_of) {
+            Some(first) => (first.width, first.height, first.steps),
+            None => {
+                let defaults = self.model_defaults().await;
+                (defaults.width, defaults.height, defaults.steps)
+            }
+        };
+        image.steps = or_default(image.steps, steps);
+        if image.source.is_none() {
+            (image.width, image.height) =
+                (or_default(image.width, width), or_default(image.height, height));
+        }
+    }
+
+    /// Proposes a job, and records the time since `resolved` as the time to accept it.
+    pub(crate) async fn propose_job(
+        &self,
+        submit: Submit,
+        deadline: Duration,
+        resolved: Duration,
+    ) -> Result<wire::SubmitReply, Status> {
+        let what = format!("job {}", submit.job);
+        let agreement = self.parts.tracer.part(&submit, "log");
+        let proposed = self.propose(Command::Submit(submit), deadline, &what).await;
+        if let Some(mut agreement) = agreement {
+            let index = proposed.as_ref().map_or(0, |(index, _)| index.0);
+            agreement.say("atelier.log_index", index);
+            agreement.end(proposed.as_ref().err().map(|status| status.message().to_owned()));
+        }
+        let (_, reply) = proposed?;
+        self.parts.proposer.accept_times().record(self.parts.clock.now().saturating_sub(resolved));
+        self.submitted(reply)
+    }
+
+    /// Returns what remains of the deadline of a request that began at `begun`.
+    pub(crate) fn time_left(&self, context: &RequestContext, begun: Duration) -> Duration {
+        context.deadline.saturating_sub(self.parts.clock.now().saturating_sub(begun))
+    }
+
+    /// Reads the reply to a Submit that was not refused.
+    pub(crate) fn submitted(&self, reply: Reply) -> Result<wire::SubmitReply, Status> {
+        match reply {
+            Reply::Submitted { job, duplicate, log_index } => {
+                tracing::debug!(%job, duplicate, index = log_index.0, "job accepted");
+                let (job_id, log_index) = (job.to_string(), log_index.0);
+                Ok(wire::SubmitReply { job_id, duplicate, log_index })
+            }
+            other => Err(internal(format!("expected an accepted job, got {other:?}"))),
+        }
+    }
+
+    /// Counts what came of a submission: whether it was a duplicate, or why it was refused.
+    pub(crate) fn count_submitted(&self, duplicate: Result<bool, &Status>) {
+        self.parts.metrics.submitted(match duplicate {
+            Ok(true) => "duplicate",
+            Ok(false) => "accepted",
+            Err(status) => match status.code() {
+                Code::Unavailable => "unavailable",
+                Code::DeadlineExceeded => "unknown",
+                _ => "refused",
+            },
+        });
+    }
+
+    /// What this peer and the settings, as they are at this moment, add to a submission.
+    pub(crate) fn stamp(&self, state: &State) -> Stamp {
+        let settings = state.settings();
+        let has_settings = state.features() >= features::SETTINGS;
+        Stamp {
+            job: self.new_job_id(),
+            now_ms: self.parts.clock.wall_ms(),
+            attempts_max: match has_settings {
+                true => settings.jobs_attempts_max(),
+                false => self.parts.attempts_max,
+            },
+            deadline_s: if has_settings { settings.jobs_deadline_s() } else { 0 },
+            max_runtime_s: if has_settings { settings.jobs_max_runtime_s() } else { 0 },
+            has_costs: has_settings,
+            has_tracestates: state.features() >= features::TRACESTATE,
+            has_warnings: state.features() >= features::WARNINGS,
+        }
+    }
+
+    /// Waits until stamps may be made, and says what is left of the time that a call has.
+    pub(crate) async fn settle(&self, deadline: Duration) -> Duration {
+        let begun = self.parts.clock.now();
+        self.parts.clock.settled().await;
+        deadline.saturating_sub(self.parts.clock.now().saturating_sub(begun))
+    }
+
+    /// Refuses new jobs while this peer leaves.
+    pub(crate) fn check_stays(&self) -> Result<(), Status> {
+        if *self.parts.leaving.borrow() {
+            let text = errors::node_shutting_down();
+            return Err(unavailable(text, self.parts.leader.address().as_deref()));
+        }
+        Ok(())
+    }
+}
+
+fn tenant_of(context: &RequestContext, request: &wire::SubmitRequest) -> String {
+    let named = or_default(&*request.tenant, context.tenant.as_deref().unwrap_or_default());
+    tenant_for(&context.principal.identity, named).to_owned()
+}
+
+fn parameters_of(job: &Job) -> Option<TextToImage> {
+    TextToImage::decode(&job.submit.kind, &job.submit.parameters).ok()
+}
+
+/// Finds the job that a request retries, by its id or its idempotency key.
+fn first_job<'a>(
+    state: &'a State,
+    context: &RequestContext,
+    tenant: &str,
+    request: &wire::SubmitRequest,
+) -> Option<&'a Job> {
+    let key = or_default(&*request.idempotency_key, &context.idempotency_key);
+    let by_key = || state.job(state.key_owner(tenant, key)?);
+    request.job_id.parse().ok().and_then(|id| state.job(id)).or_else(by_key)
+}
+
+/// Refuses what an engine of an earlier version would draw otherwise, until all are of today's.
+pub(crate) fn level_needed(
+    state: &State,
+    level: u32,
+    describe: fn(u32, u32) -> Message,
+) -> Result<(), Status> {
+    let has = state.features();
+    if has >= level {
+        return Ok(());
+    }
+    let text = vec![describe(level, has), errors::feature_level_rises()];
+    Err(status(Code::FailedPrecondition, text, None, None))
+}
+
+/// What is left for further jobs beside the unfinished ones.
+pub(crate) struct Capacity {
+    bytes: u64,
+    bytes_max: u64,
+    images: Option<CacheUsage>,
+    is_disk_full: bool,
+}
+
+impl Capacity {
+    pub(crate) fn beside(state: &State, gateway: &Gateway) -> Capacity {
+        let (bytes_max, images) =
+            (gateway.parts.unfinished_bytes_max, gateway.parts.artifacts.usage());
+        let is_disk_full = gateway.parts.artifacts.is_at_reserve();
+        Capacity { bytes: state.unfinished_bytes(), bytes_max, images, is_disk_full }
+    }
+
+    /// For jobs that store no images, which a full image store does not stop.
+    pub(crate) fn without_images(state: &State, gateway: &Gateway) -> Capacity {
+        Capacity { images: None, is_disk_full: false, ..Capacity::beside(state, gateway) }
+    }
+
+    /// Takes what a job needs; a repeat of one that has room needs none. Jobs of calls side by side are not seen
+    /// here: they pass the bound by what waits for the log at most.
+    ///
+    /// # Errors
+    /// Says what the bound is, and when to try again.
+    pub(crate) fn take(&mut self, state: &State, submit: &Submit) -> Result<(), Status> {
+        if state.is_repeat(submit) {
+            return Ok(());
+        }
+        if self.bytes >= self.bytes_max {
+            return Err(bytes_full(self.bytes, self.bytes_max));
+        }
+        if let Some(CacheUsage { bytes, bytes_max, is_full: true }) = self.images {
+            return Err(image_store_full(bytes, bytes_max));
+        }
+        if self.is_disk_full {
+            return Err(no_space(errors::disk_reserve_reached()));
+        }
+        self.bytes += submit.text_bytes() as u64;
+        Ok(())
+    }
+}

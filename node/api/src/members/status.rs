@@ -1,0 +1,52 @@
+//! Reports this node's view of the cluster.
+
+use crate::RequestContext;
+use crate::{Gateway, beside, convert};
+use atelier_proto::client::v1 as wire;
+use atelier_state::State;
+use tonic::Status;
+
+/// Bytes of jobs above which a status has no digest: some ten thousand jobs, whose digest takes some 20 ms.
+const DIGEST_BYTES_MAX: u64 = 4 * 1024 * 1024;
+
+impl Gateway {
+    /// Reads this node's view of the cluster; needs no leader.
+    pub async fn read_status(&self, context: &RequestContext) -> Result<wire::StatusReply, Status> {
+        self.measured(context, "Status", async {
+            let opinions = self.opinions().await;
+            let (view, raft) = (self.view(), self.raft_status());
+            let members = convert::members(&raft, &view.state, &opinions);
+            let digest = small_digest(&view.state).await?;
+            Ok(wire::StatusReply {
+                features: view.state.features(),
+                settings_version: view.state.settings_version(),
+                paused: view.state.paused(),
+                stopped: raft.stopped.is_some(),
+                cluster: self.cluster(),
+                node: raft.node.0,
+                leader: raft.leader.map_or(0, |leader| leader.0),
+                term: raft.term,
+                last_log_index: raft.last_log.0,
+                commit_index: raft.committed.0,
+                applied_index: view.applied.0,
+                queued: view.state.queued_count() as u64,
+                leased: view.state.leased_count() as u64,
+                terminal: view.state.terminal_count() as u64,
+                version: env!("CARGO_PKG_VERSION").to_owned(),
+                state_digest: digest,
+                members,
+            })
+        })
+        .await
+    }
+}
+
+/// The digest for a status; nothing where the state is large. A status is asked for by every client and every page, again
+/// and again, and whoever waits for seconds takes this peer for dead.
+async fn small_digest(state: &State) -> Result<String, Status> {
+    if state.unfinished_bytes() + state.ended_bytes() > DIGEST_BYTES_MAX {
+        return Ok(String::new());
+    }
+    let state = state.clone();
+    Ok(beside(move || state.digest()).await?.to_string())
+}

@@ -1,0 +1,39 @@
+//! The warnings about parts of a request that are not applied as sent.
+//!
+//! Codes and argument names are stable. `node/ui/src/texts/codes/` translates each code.
+
+crate::message_catalog! {
+    pub(crate) field_unknown(field) = "{field} was ignored: this server has no such option";
+    pub(crate) guidance_on_distilled_model() =
+        "guidance was applied, but this model is distilled: it takes twice as long and usually \
+         spoils the image; leave guidance out";
+    pub(crate) guidance_scale_ignored() =
+        "guidance_scale was ignored: it must be positive, and needs a model that uses guidance";
+    pub(crate) negative_prompt_unguided() =
+        "negative_prompt was ignored: it needs guidance, which is off or which this model does \
+         not use";
+    pub(crate) cfg_scale_ignored(scale) = "{scale} requested, not used: the model has no guidance";
+    pub(crate) negative_prompt_ignored() = "not used: guidance is off, or the model has none";
+    pub(crate) prompt_weights_ignored() =
+        "emphasis by (...) or [...] has no effect: the model has no token weights";
+    pub(crate) prompt_schedule_ignored() =
+        "[a:b:step] and [a|b] were replaced by one of their texts: all steps use one prompt";
+    pub(crate) prompt_break_ignored() =
+        "BREAK was replaced by a comma: the prompt is encoded as a whole";
+    pub(crate) prompt_and_ignored() = "AND is read as a word: prompts cannot be combined";
+    pub(crate) prompt_hypernetwork_ignored() =
+        "<hypernet:...> was removed: hypernetworks are not supported";
+    pub(crate) prompt_tag_removed(tag) = "{tag} was removed from the prompt: it is not supported";
+    pub(crate) prompt_syntax_read_as_words(syntax) =
+        "{syntax} is read as words: this syntax is not supported";
+    pub(crate) prompt_extra_args_ignored(names) =
+        "<sd_cpp_extra_args>: {names} not used: not supported, or set by a field of the request";
+    pub(crate) lora_second_weight_ignored(name, weight) =
+        "the LoRA {name} has one weight for the whole model, and {weight} was used; the tag's \
+         weight for the text encoder was ignored";
+    pub(crate) lora_argument_ignored(name, argument) =
+        "the LoRA {name} takes only a weight; {argument} was ignored";
+    pub(crate) lora_in_negative_prompt(name) =
+        "the LoRA {name} was ignored: its tag belongs in the prompt";
+    pub(crate) lora_repeated(name) = "the LoRA {name} is named several times, and its weights add up";
+}

@@ -1,0 +1,111 @@
+//! Describes the served model. A node that has not loaded it queries one that has.
+
+use crate::Gateway;
+use atelier_cluster::peer_service::drawer_to_wire;
+use atelier_engine::port::{EngineInfo, EngineState};
+use atelier_ports::Purpose;
+use atelier_proto::peer::v1::{Drawer, GreetRequest};
+use atelier_state::{Node, features};
+use futures_util::future::select_ok;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+use tonic::Request;
+
+/// For peers with an engine to tell of it; a call goes on without.
+const TOLD_MAX: Duration = Duration::from_millis(500);
+/// How many are asked at once.
+const ASKED_MAX: usize = 3;
+
+/// The last description that a peer gave, with the result of [`Gateway::newest`] at that time.
+#[derive(Debug, Default)]
+pub(crate) struct Known(Mutex<Option<((u64, String), Drawer)>>);
+
+impl Gateway {
+    /// Returns [`Gateway::model_defaults`] with the names of all LoRAs, which may query every node.
+    pub async fn drawer(&self) -> Drawer {
+        let state = self.view().state;
+        let (mut drawer, loras) = tokio::join!(self.model_defaults(), self.lora_names(&state));
+        // Below this level, older nodes report their LoRAs only with their defaults.
+        if state.features() >= features::MODEL_REGISTRY {
+            drawer.loras.clear();
+        }
+        drawer.loras.extend(loras);
+        drawer.loras.sort();
+        drawer.loras.dedup();
+        drawer
+    }
+
+    /// Returns the active version's default size, steps and guidance. They are zero if no node
+    /// reports them; the engine then fills them in.
+    pub async fn model_defaults(&self) -> Drawer {
+        if let Some(info) = self.serving_engine() {
+            return drawer_to_wire(&info);
+        }
+        let newest = self.newest();
+        let known = self.known.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if let Some((_, drawer)) = known.filter(|(known, _)| *known == newest) {
+            return drawer;
+        }
+        let drawer = tokio::select! {
+            drawer = self.asked_of_others(&newest.1) => drawer,
+            () = self.parts.clock.sleep(TOLD_MAX) => None,
+        };
+        let Some(drawer) = drawer else {
+            return Drawer { guided: self.model_is_guided(), ..Drawer::default() };
+        };
+        let known = Some((newest, drawer.clone()));
+        *self.known.0.lock().unwrap_or_else(PoisonError::into_inner) = known;
+        drawer
+    }
+
+    /// Returns the active version's label, or without one the model of the node that started last.
+    /// Empty until a node has loaded a model.
+    pub fn newest_model(&self) -> String {
+        self.newest().1
+    }
+
+    /// Returns this node's engine if it is ready, and no other version is the only one served.
+    pub(crate) fn serving_engine(&self) -> Option<EngineInfo> {
+        let EngineState::Ready(info) =
+            self.parts.examined.engine.as_ref()?.ready().borrow().clone()
+        else {
+            return None;
+        };
+        info.images?;
+        let state = self.view().state;
+        let active = state.registry().active_version().filter(|_| !state.allows_mixed_versions());
+        active.is_none_or(|active| **active.manifest.label() == *info.model).then_some(info)
+    }
+
+    /// Returns the highest incarnation among the nodes with a model, and [`Gateway::newest_model`].
+    fn newest(&self) -> (u64, String) {
+        let state = self.view().state;
+        let loaded =
+            state.nodes_of(None).map(|(_, node)| node).filter(|node| !node.model.is_empty());
+        let newest = loaded.max_by_key(|node| node.incarnation);
+        let active = state.registry().active_version().map(|version| version.manifest.label());
+        let model = active.or(newest.map(|node| &node.model)).map(ToString::to_string);
+        (newest.map_or(0, |node| node.incarnation), model.unwrap_or_default())
+    }
+
+    async fn asked_of_others(&self, model: &str) -> Option<Drawer> {
+        let (state, status) = (self.view().state, self.raft_status());
+        let draws = |node: &Node| !model.is_empty() && *node.model == *model;
+        let others = state.nodes_of(None).filter(|(id, node)| *id != status.node && draws(node));
+        let addresses = others.filter_map(|(id, _)| status.addresses.get(&id)).take(ASKED_MAX);
+        let cluster = self.cluster();
+        let ask = |address: &String| {
+            let peer = self.parts.leader.lines.peer(address, Purpose::Control);
+            let request = GreetRequest { cluster: cluster.clone(), node: status.node.0 };
+            Box::pin(async move {
+                let greeted = peer.map_err(drop)?.greet(Request::new(request)).await;
+                greeted.map_err(drop)?.into_inner().drawer.ok_or(())
+            })
+        };
+        let asked: Vec<_> = addresses.map(ask).collect();
+        if asked.is_empty() {
+            return None;
+        }
+        select_ok(asked).await.ok().map(|(drawer, _)| drawer)
+    }
+}

@@ -1,0 +1,109 @@
+//! Resolves the names of a job's LoRAs to their files.
+
+use super::Library;
+use crate::Gateway;
+use crate::jobs::submit::level_needed;
+use crate::messages::{describe_unknown_lora, errors};
+use crate::models::not_stored;
+use atelier_engine::model_files::loras;
+use atelier_engine::text_to_image::{LORAS_MAX, TextToImage, lora_files_to_wire};
+use atelier_proto::client::v1 as wire;
+use atelier_state::registry::LoraFiles;
+use atelier_state::{Job, State, features};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tonic::{Code, Status};
+
+/// The shortest time between two refreshes for unknown names. Each one lists every node's folder.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// When an unknown name last caused a refresh. It is locked while one runs.
+#[derive(Debug, Default)]
+pub(crate) struct LastRefresh(Mutex<Option<Duration>>);
+
+impl Gateway {
+    /// Sets the files of a job's LoRAs, replacing any that the client sent.
+    ///
+    /// A retry keeps the files of the `first` job, even if a LoRA was replaced or removed.
+    ///
+    /// # Errors
+    /// INVALID_ARGUMENT for an unknown name, FAILED_PRECONDITION below feature level 5.
+    pub(crate) async fn resolve_loras(
+        &self,
+        state: &State,
+        asked: &mut [wire::Lora],
+        first: Option<&Job>,
+    ) -> Result<(), Status> {
+        asked.iter_mut().for_each(|lora| lora.files = None);
+        // Validation refuses too many.
+        if !(1..=LORAS_MAX).contains(&asked.len()) {
+            return Ok(());
+        }
+        level_needed(state, features::LORAS, errors::loras_need_level)?;
+        if let Some(Job { submit, .. }) = first {
+            let first = TextToImage::decode(&submit.kind, &submit.parameters).unwrap_or_default();
+            for (lora, first) in asked.iter_mut().zip(first.loras) {
+                lora.files = first.files.map(lora_files_to_wire);
+            }
+        } else if state.features() >= features::MODEL_REGISTRY {
+            for lora in asked {
+                lora.files = Some(lora_files_to_wire(self.lora_files(state, &lora.name).await?));
+            }
+        } else {
+            self.check_lora_names(asked).await?;
+        }
+        Ok(())
+    }
+
+    /// Lists the names that a job may use, in order.
+    pub(crate) async fn lora_names(&self, state: &State) -> Vec<String> {
+        names(state, self.library(false).await)
+    }
+
+    async fn lora_files(&self, state: &State, name: &str) -> Result<LoraFiles, Status> {
+        let registered = &state.registry().loras;
+        if let Some(files) = registered.get(name) {
+            return Ok(*files);
+        }
+        let mut known = self.lora_names(state).await;
+        if loras::resolve(name, &known).is_err() {
+            known = names(state, self.refreshed_library().await);
+        }
+        let found = loras::resolve(name, &known).map_err(|error| {
+            describe_unknown_lora(name, &error, &known).status(Code::InvalidArgument)
+        })?;
+        match registered.get(&known[found]) {
+            Some(files) => Ok(*files),
+            None => self.model_store()?.import_lora(&known[found]).await.map_err(not_stored),
+        }
+    }
+
+    async fn refreshed_library(&self) -> Library {
+        let mut last = self.last_lora_refresh.0.lock().await;
+        let is_due = last.is_none_or(|at| self.parts.clock.now() >= at + REFRESH_INTERVAL);
+        let library = self.library(is_due).await;
+        if is_due {
+            *last = Some(self.parts.clock.now());
+        }
+        library
+    }
+
+    /// Checks names below feature level 8. If no engine responds, the worker checks them.
+    async fn check_lora_names(&self, asked: &[wire::Lora]) -> Result<(), Status> {
+        let drawer = self.drawer().await;
+        let unknown = asked.iter().find_map(|lora| {
+            let error = loras::resolve(&lora.name, &drawer.loras).err()?;
+            Some(describe_unknown_lora(&lora.name, &error, &drawer.loras))
+        });
+        match unknown {
+            Some(unknown) if drawer.steps > 0 => Err(unknown.status(Code::InvalidArgument)),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn names(state: &State, library: Library) -> Vec<String> {
+    let names = library.into_keys().chain(state.registry().loras.keys().cloned());
+    names.collect::<BTreeSet<_>>().into_iter().collect()
+}

@@ -1,0 +1,204 @@
+//! The names and labels of the metrics, which rules and dashboards rely on.
+
+use crate::metrics::{Answer, Metrics, Observed};
+use crate::testing::families;
+use atelier_engine::gpu::{Card, Cards};
+use atelier_engine::port::Engine as _;
+use atelier_engine::port::EngineState;
+use atelier_engine::testing::PaperEngine;
+use atelier_net::tls::Ending;
+use atelier_ports::RaftStatus;
+use atelier_state::{LogIndex, NodeId, State};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+fn rendered(metrics: &Metrics) -> String {
+    rendered_with(metrics, &EngineState::Loading { bytes: 1, total: 2 })
+}
+
+/// A machine with a card that says everything but what it takes.
+struct OneCard;
+
+impl Cards for OneCard {
+    fn look(&self) -> Vec<Card> {
+        let (uuid, utilization, celsius) = ("GPU-7".to_owned(), Some(0.5), Some(61.0));
+        let (memory_used, memory_total) = (3, 8);
+        vec![Card { index: 0, uuid, memory_used, memory_total, utilization, celsius, watts: None }]
+    }
+}
+
+/// Everything there is, of a peer that draws and was called.
+fn complete() -> String {
+    let metrics = Metrics::new(Path::new("/"), Some(Arc::new(OneCard)));
+    metrics.backed_up(Path::new("/backups"), 1);
+    metrics.took_over(NodeId(2), Duration::from_millis(800));
+    metrics.submitted("accepted");
+    metrics.called("Submit", "ok", Duration::from_millis(3));
+    let api = "/v1/images/generations".to_owned();
+    metrics.answered(&Answer { method: "POST", api, status: 200 }, Duration::from_secs(1));
+    metrics.staged("vae", Duration::from_secs(1));
+    metrics.certificates_end(&[Ending { setting: "tls.certificate", unix_s: 1_800_000_000 }]);
+    let engine = PaperEngine::new(Duration::ZERO).ready().borrow().clone();
+    rendered_with(&metrics, &engine)
+}
+
+fn rendered_with(metrics: &Metrics, engine: &EngineState) -> String {
+    let matched = BTreeMap::from([(NodeId(2), LogIndex(0))]);
+    let (node, is_leader, quorum_acked) = (NodeId(1), true, true);
+    let raft = RaftStatus { node, is_leader, quorum_acked, matched, ..Default::default() };
+    let mut state = crate::tests::models::cluster_state();
+    crate::tests::regions::make_primary(&mut state);
+    metrics.engines_are(vec![engine.clone()]);
+    metrics.render(&Observed { state: &state, raft: &raft, ready: false, now_ms: 9 })
+}
+
+/// What the metrics say of who leads, and of who votes.
+fn part_of(raft: &RaftStatus) -> [bool; 2] {
+    let metrics = Metrics::new(Path::new("/"), None);
+    let state = State::new();
+    let text = metrics.render(&Observed { state: &state, raft, ready: false, now_ms: 9 });
+    let tells = |name: &str| text.lines().any(|line| line == format!("atelier_raft_{name} 1"));
+    ["is_leader", "is_voter"].map(tells)
+}
+
+#[test]
+fn whoever_takes_no_part_counts_as_nobody() {
+    let (node, is_leader, quorum_acked) = (NodeId(1), true, true);
+    let (leader, voters) = (Some(node), BTreeSet::from([node]));
+    let leads =
+        RaftStatus { node, leader, voters, is_leader, quorum_acked, ..RaftStatus::default() };
+    assert_eq!(part_of(&leads), [true, true]);
+    let alone = RaftStatus { quorum_acked: false, ..leads.clone() };
+    assert_eq!(part_of(&alone), [false, true], "it decides nothing");
+    let follows = RaftStatus { is_leader: false, ..leads };
+    assert_eq!(part_of(&follows), [false, true]);
+    let cut_off = RaftStatus { leader: None, ..follows.clone() };
+    assert_eq!(part_of(&cut_off), [false, false]);
+    let stopped = RaftStatus { stopped: Some("disk full".to_owned()), ..follows };
+    assert_eq!(part_of(&stopped), [false, false]);
+}
+
+/// The name and the type of every metric.
+const FAMILIES: &[(&str, &str)] = &[
+    ("atelier_archive_backlog_jobs", "gauge"),
+    ("atelier_archive_oldest_age_seconds", "gauge"),
+    ("atelier_artifact_bytes", "gauge"),
+    ("atelier_artifacts", "gauge"),
+    ("atelier_artifacts_corrupt", "counter"),
+    ("atelier_artifacts_in_one_region", "gauge"),
+    ("atelier_backup_other_clusters", "gauge"),
+    ("atelier_backup_prune_failing", "gauge"),
+    ("atelier_batch_size", "histogram"),
+    ("atelier_build", "info"),
+    ("atelier_certificate_expiry_timestamp_seconds", "gauge"),
+    ("atelier_disk_free_bytes", "gauge"),
+    ("atelier_disk_size_bytes", "gauge"),
+    ("atelier_engine_restarts", "counter"),
+    ("atelier_engine_state", "gauge"),
+    ("atelier_gpu_memory_total_bytes", "gauge"),
+    ("atelier_gpu_memory_used_bytes", "gauge"),
+    ("atelier_gpu_temperature_celsius", "gauge"),
+    ("atelier_gpu_utilization_ratio", "gauge"),
+    ("atelier_http_request_duration_seconds", "histogram"),
+    ("atelier_idempotency_keys", "gauge"),
+    ("atelier_image_pixels", "histogram"),
+    ("atelier_image_store_limit_bytes", "gauge"),
+    ("atelier_image_store_used_bytes", "gauge"),
+    ("atelier_images", "counter"),
+    ("atelier_job_attempts", "counter"),
+    ("atelier_job_duration_seconds", "histogram"),
+    ("atelier_jobs", "counter"),
+    ("atelier_jobs_remembered", "gauge"),
+    ("atelier_jobs_running", "gauge"),
+    ("atelier_last_backup_timestamp_seconds", "gauge"),
+    ("atelier_last_drill_timestamp_seconds", "gauge"),
+    ("atelier_last_failover_seconds", "gauge"),
+    ("atelier_model_active_info", "gauge"),
+    ("atelier_model_info", "gauge"),
+    ("atelier_model_rolled_back", "gauge"),
+    ("atelier_model_rollout_phase", "gauge"),
+    ("atelier_model_rollout_stalled", "gauge"),
+    ("atelier_model_storage_fault", "gauge"),
+    ("atelier_model_version_mismatch", "gauge"),
+    ("atelier_output_hash_mismatch", "counter"),
+    ("atelier_queue_depth", "gauge"),
+    ("atelier_queue_oldest_age_seconds", "gauge"),
+    ("atelier_queue_paused", "gauge"),
+    ("atelier_queue_wait_seconds", "histogram"),
+    ("atelier_raft_applied_index", "gauge"),
+    ("atelier_raft_commit_index", "gauge"),
+    ("atelier_raft_follower_lag_entries", "gauge"),
+    ("atelier_raft_fsync_seconds", "histogram"),
+    ("atelier_raft_is_leader", "gauge"),
+    ("atelier_raft_is_voter", "gauge"),
+    ("atelier_raft_leader_changes", "counter"),
+    ("atelier_raft_members", "gauge"),
+    ("atelier_raft_snapshot_index", "gauge"),
+    ("atelier_raft_term", "gauge"),
+    ("atelier_ready", "gauge"),
+    ("atelier_region_active", "gauge"),
+    ("atelier_region_relapses", "gauge"),
+    ("atelier_request_duration_seconds", "histogram"),
+    ("atelier_stage_duration_seconds", "histogram"),
+    ("atelier_standby_capacity_ratio", "gauge"),
+    ("atelier_standby_model_mismatch", "gauge"),
+    ("atelier_step_duration_seconds", "histogram"),
+    ("atelier_steps", "counter"),
+    ("atelier_storage_backup_failing", "gauge"),
+    ("atelier_storage_backup_missing", "gauge"),
+    ("atelier_submissions", "counter"),
+    ("atelier_worker_breaker_open", "gauge"),
+    ("atelier_worker_in_rotation", "gauge"),
+    ("atelier_worker_slow", "gauge"),
+];
+
+#[test]
+fn every_name_has_help_and_a_type() {
+    let families = families(&complete());
+    let told: Vec<(&str, &str)> =
+        families.iter().map(|(name, kind)| (name.as_str(), kind.as_str())).collect();
+    assert_eq!(told, FAMILIES);
+}
+
+/// A rule over a metric that does not exist never fires.
+#[test]
+fn rules_and_dashboard_name_metrics_that_exist() {
+    let families = families(&complete());
+    let shipped = [
+        include_str!("../../../deploy/monitoring/rules.yml"),
+        include_str!("../../../deploy/monitoring/grafana.json"),
+    ];
+    for text in shipped {
+        let words = text.split(|c: char| !c.is_ascii_lowercase() && c != '_');
+        let named = words.filter(|word| word.starts_with("atelier_"));
+        let mut count = 0;
+        for name in named {
+            let of_family = ["_total", "_sum", "_count", "_bucket", ""].into_iter();
+            let mut families_named = of_family.filter_map(|ending| name.strip_suffix(ending));
+            assert!(families_named.any(|it| families.contains_key(it)), "no metric {name}");
+            count += 1;
+        }
+        assert!(count > 10, "the file names {count} metrics");
+    }
+}
+
+#[test]
+fn samples_carry_bounded_labels() {
+    let metrics = Metrics::new(Path::new("/"), None);
+    metrics.staged("other", Duration::from_secs(1));
+    metrics.submitted("accepted");
+    let text = rendered(&metrics);
+    for sample in [
+        "atelier_submissions_total{outcome=\"accepted\"} 1",
+        "atelier_stage_duration_seconds_count{stage=\"other\"} 1",
+        "atelier_engine_state{state=\"loading\"} 1",
+        "atelier_engine_state{state=\"ready\"} 0",
+        "atelier_queue_depth{priority=\"9\"} 0",
+        "atelier_queue_paused 0",
+        "atelier_jobs_total{outcome=\"failed\"} 0",
+    ] {
+        assert!(text.lines().any(|line| line == sample), "{sample} in\n{text}");
+    }
+}

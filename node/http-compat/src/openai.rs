@@ -1,0 +1,381 @@
+//! `/v1`, OpenAI's Images API.
+//!
+//! The libraries repeat a call that failed, with `x-stainless-retry-count` and no idempotency key.
+//! So the key of each job begins with its caller and its body, and a repeat looks, at any peer, for a job with such a key
+//! that is no other call's, and waits for that one instead of drawing twice. Equal calls that are repeated together have
+//! a job each, as long as they come to one peer: see `Gateway::take_over`.
+
+mod edit;
+mod ignored;
+mod size;
+mod stream;
+
+use self::edit::Edit;
+use super::error::Problem;
+use super::fields::Fields;
+use super::format::Format;
+use super::generate::{loras, succeeded};
+use super::job::{self, picture_of};
+use super::request::{HttpRequest, digits};
+use super::{HttpState, headers, ok, reply};
+use crate::messages;
+use atelier_api::{GenerateRequest, Interface, JobWaiter, Keys, png_header};
+use atelier_proto::client::v1 as wire;
+use atelier_proto::peer::v1::Drawer;
+use axum::Router;
+use axum::extract::{Path, Request, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use axum::routing::{get, post};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+/// What the idempotency keys of these calls begin with.
+const KEY: &str = "openai:";
+/// Pictures of one call.
+const IMAGES_MAX: u32 = 10;
+/// Partial pictures of one call.
+const PARTIALS_MAX: u32 = 3;
+/// How the events of a call's stream are named.
+const GENERATION: &str = "image_generation";
+const EDIT: &str = "image_edit";
+
+pub(super) fn router() -> Router<HttpState> {
+    Router::new()
+        .route("/v1/images/generations", post(generations))
+        .route("/v1/images/edits", post(edits))
+        .route("/v1/models", get(models))
+        .route("/v1/models/{model}", get(model))
+}
+
+/// A call, read.
+struct Asked {
+    order: GenerateRequest,
+    delivery: Delivery,
+    format: Format,
+    is_async: bool,
+    streams: bool,
+    partials: u32,
+    /// The first word of its events.
+    events: &'static str,
+}
+
+/// How a response carries its images.
+#[derive(Clone, Copy, PartialEq)]
+enum Delivery {
+    Base64,
+    Url,
+    /// The default for DALL-E names: OpenAI's default for them is `url`, and other clients read
+    /// `b64_json`.
+    Both,
+}
+
+/// What a call's pictures are sent as.
+#[derive(Clone)]
+struct Form {
+    delivery: Delivery,
+    format: Format,
+    /// Where the client believes this peer to be.
+    base: String,
+    begun: std::time::Duration,
+    /// The first word of its events.
+    events: &'static str,
+}
+
+async fn generations(State(http): State<HttpState>, request: Request) -> Response {
+    match draw(&http, request).await {
+        Ok(response) => response,
+        Err(problem) => problem.openai(),
+    }
+}
+
+async fn draw(http: &HttpState, request: Request) -> Result<Response, Problem> {
+    let begun = http.gateway.clock().now();
+    let (call, mut fields, body) = HttpRequest::fields(http, request).await?;
+    let mut asked = asked(http, &http.gateway.model_defaults().await, &mut fields, &call)?;
+    asked.order.job.warnings.extend(ignored::edit_fields(&fields));
+    ignored::report_unknown(&fields, &mut asked.order);
+    fields.end()?;
+    run(http, call, asked, body, begun).await
+}
+
+async fn edits(State(http): State<HttpState>, request: Request) -> Response {
+    match edit(&http, request).await {
+        Ok(response) => response,
+        Err(problem) => problem.openai(),
+    }
+}
+
+/// Draws a picture anew, all of it, or where its mask is transparent.
+async fn edit(http: &HttpState, request: Request) -> Result<Response, Problem> {
+    let begun = http.gateway.clock().now();
+    let (mut call, edit, mut fields, identity) = Edit::read(http, request).await?;
+    let mut asked = asked(http, &http.gateway.model_defaults().await, &mut fields, &call)?;
+    ignored::report_unknown(&fields, &mut asked.order);
+    fields.end()?;
+    let given = edit.given(http).await?;
+    asked.order.image.source = http.source(&mut call, "image", given).await?;
+    asked.events = EDIT;
+    run(http, call, asked, identity, begun).await
+}
+
+/// How the job of a call comes about.
+struct Submitting {
+    order: GenerateRequest,
+    /// What the keys of this caller's equal calls begin with.
+    keys: String,
+    /// What names this call alone, where its proxy says so.
+    unique: Option<String>,
+    /// Which repetition of a call it is, from 1; 0: it is none.
+    tries: u32,
+    cancels: bool,
+}
+
+impl Submitting {
+    async fn submit(
+        &self,
+        http: &HttpState,
+        call: &HttpRequest,
+    ) -> Result<(wire::SubmitReply, JobWaiter), Problem> {
+        let new_key = || {
+            let unique = self.unique.clone();
+            let unique = unique.unwrap_or_else(|| http.gateway.new_job_id().to_string());
+            format!("{}{unique}", self.keys)
+        };
+        let mut order = self.order.clone();
+        if order.job.idempotency_key.is_empty() {
+            order.job.idempotency_key = new_key();
+        }
+        let (accepted, mut holder) = http.submit_held(call, order, self.cancels).await?;
+        if self.tries > 0 {
+            holder.give(self.tries);
+        }
+        Ok((accepted, holder))
+    }
+
+    /// Holds the call to the end of its job. One that another peer calls off, which has not heard of this call, is begun
+    /// anew.
+    async fn wait(
+        &self,
+        http: &HttpState,
+        call: &HttpRequest,
+        held: (wire::SubmitReply, JobWaiter),
+    ) -> Result<(wire::SubmitReply, wire::Job), Problem> {
+        let (mut accepted, mut holder) = held;
+        loop {
+            let job = http.end_of(call, &accepted, holder).await?;
+            if !http.gateway.is_called_off(&job) {
+                return Ok((accepted, succeeded(http, job)?));
+            }
+            (accepted, holder) = self.submit(http, call).await?;
+        }
+    }
+}
+
+/// Draws what a call asks for; `body` is what makes it this one.
+async fn run(
+    http: &HttpState,
+    mut call: HttpRequest,
+    asked: Asked,
+    body: Bytes,
+    begun: std::time::Duration,
+) -> Result<Response, Problem> {
+    let Asked { order, delivery, format, is_async, streams, partials, events } = asked;
+    let retries = call.header("x-stainless-retry-count").and_then(|count| count.parse().ok());
+    let submitting = Submitting {
+        // One proxy may speak for several tenants.
+        keys: format!(
+            "{KEY}{}:{}:",
+            call.caller,
+            digits(&[call.tenant().as_bytes(), &body].join(&0))
+        ),
+        unique: call.request_name(&body),
+        // A key of the client's own says already which job is meant.
+        tries: retries.filter(|_| order.job.idempotency_key.is_empty()).unwrap_or(0),
+        cancels: !is_async,
+        order,
+    };
+    // Others may have its room while the pictures are drawn.
+    drop(body);
+    call.taken = None;
+    let Submitting { tries, cancels, .. } = submitting;
+    let known = match tries {
+        0 => None,
+        _ => {
+            let keys = Keys::new(&call.identity, submitting.keys.clone());
+            http.gateway.take_over(http.gateway.equal_jobs(keys).await?, tries, cancels)
+        }
+    };
+    let mut held = match known {
+        Some(known) => known,
+        None => submitting.submit(http, &call).await?,
+    };
+    if is_async {
+        held.1.told();
+        http.gateway.asked_alone(&held.0);
+        return Ok(accepted_only(http, &call, &held.0));
+    }
+    let form = Form { delivery, format, base: call.base(), begun, events };
+    if streams {
+        return stream::answer(http, call, held, form, partials, submitting).await;
+    }
+    let (accepted, job) = submitting.wait(http, &call, held).await?;
+    let mut response = finished(http, &call, &job, &form).await?;
+    headers::tell_replayed(&accepted, response.headers_mut());
+    Ok(response)
+}
+
+fn asked(
+    http: &HttpState,
+    drawer: &Drawer,
+    fields: &mut Fields,
+    call: &HttpRequest,
+) -> Result<Asked, Problem> {
+    ignored::accept_aliases(fields);
+    let images = fields.small("n").unwrap_or(1);
+    if !(1..=IMAGES_MAX).contains(&images) {
+        let message =
+            format!("n {images}: expected 1 to {IMAGES_MAX}; send several requests for more");
+        fields.fault("n", message, "value_error");
+    }
+    let partials = fields.small("partial_images").unwrap_or(0);
+    if partials > PARTIALS_MAX {
+        let message = format!("partial_images {partials}: expected 0 to {PARTIALS_MAX}");
+        fields.fault("partial_images", message, "value_error");
+    }
+    let ((width, height), warnings) = size::read(fields, drawer);
+    one_of(fields, "response_format", &["b64_json", "url"]);
+    let format = Format::read(fields);
+    one_of(fields, "background", &["auto", "opaque"]);
+    let prompt = fields.text("prompt").unwrap_or_default();
+    let mut order = GenerateRequest::new(Interface::OpenAi, prompt);
+    let GenerateRequest { image, job, .. } = &mut order;
+    (image.width, image.height, image.images) = (width, height, images);
+    image.steps = fields.small("num_inference_steps").unwrap_or(0);
+    image.loras = [loras(fields, "loras"), loras(fields, "lora")].concat();
+    let model = fields.value("model").and_then(Value::as_str).unwrap_or_default();
+    job.model_version = http.gateway.pin_if_version(model);
+    job.idempotency_key = call.idempotency_key()?.unwrap_or_default();
+    job.deadline_s = fields.small("deadline_s").unwrap_or(0);
+    job.keep = fields.flag("keep").unwrap_or(false);
+    job.warnings = warnings;
+    order.set_seed(fields.seed("seed"));
+    order.set_priority(fields.priority());
+    // vLLM-Omni's `true_cfg_scale` counts as the webui does.
+    let scale = fields.float("guidance_scale");
+    let scale = scale.or_else(|| Some(fields.float("true_cfg_scale")? - 1.0));
+    order.guidance = scale.map(|scale| scale as f32);
+    order.negative_prompt = fields.text("negative_prompt").unwrap_or_default();
+    http.interpret_with_prompt(fields, &mut order);
+    order.job.warnings.extend(ignored::options(fields));
+    Ok(Asked {
+        order,
+        delivery: delivery(fields),
+        format,
+        is_async: fields.flag("async").unwrap_or(false),
+        streams: fields.flag("stream").unwrap_or(false),
+        partials,
+        events: GENERATION,
+    })
+}
+
+fn one_of(fields: &mut Fields, name: &str, known: &[&str]) {
+    let Some(got) = fields.text(name) else { return };
+    if !known.contains(&got.as_str()) {
+        let message = format!("{name}: expected one of {}, got {got:?}", known.join(", "));
+        fields.fault(name, message, "value_error");
+    }
+}
+
+fn delivery(fields: &Fields) -> Delivery {
+    let text = |name| fields.value(name).and_then(Value::as_str);
+    match text("response_format") {
+        Some("url") => Delivery::Url,
+        None if text("model").is_some_and(|model| model.starts_with("dall-e-")) => Delivery::Both,
+        _ => Delivery::Base64,
+    }
+}
+
+fn accepted_only(http: &HttpState, call: &HttpRequest, accepted: &wire::SubmitReply) -> Response {
+    let id = &accepted.job_id;
+    let url = format!("{}/api/v1/jobs/{id}", call.base());
+    let body = json!({ "id": id, "object": "job", "url": url });
+    let mut response = reply(StatusCode::ACCEPTED, &body);
+    headers::tell_accepted(http, accepted, call.tenant(), response.headers_mut());
+    response
+}
+
+async fn finished(
+    http: &HttpState,
+    call: &HttpRequest,
+    job: &wire::Job,
+    form: &Form,
+) -> Result<Response, Problem> {
+    let mut data = vec![json!({}); job.artifacts.len()];
+    let asked = picture_of(job);
+    let mut size = (asked.width > 0).then(|| format!("{}x{}", asked.width, asked.height));
+    if form.delivery != Delivery::Base64 {
+        http.note_link();
+        let links = http.links(&call.identity);
+        for (at, item) in data.iter_mut().enumerate() {
+            let path = format!("/api/v1/jobs/{}/images/{at}", job.job_id);
+            item["url"] = json!(form.base.clone() + &links.signed(&path, &form.format.query()));
+        }
+    }
+    if form.delivery != Delivery::Url {
+        let images = http.pictures(call, job).await?;
+        size = images.first().and_then(size_of);
+        for ((at, png), item) in (0..).zip(images).zip(&mut data) {
+            let text = http.gateway.image_parameters(job, at, &png);
+            let sent = form.format.of(http, png, Some(&text)).await?;
+            item["b64_json"] = json!(STANDARD.encode(&sent));
+        }
+    }
+    let body = json!({
+        "created": job.submitted_ms / 1_000,
+        "data": data,
+        "output_format": form.format.name(),
+        "size": size,
+        "warnings": job::warnings_json(&job.warnings),
+    });
+    let mut response = ok(&body);
+    tell(http, job, form, &mut response);
+    Ok(response)
+}
+
+fn size_of(png: &Bytes) -> Option<String> {
+    png_header::size_of(png).map(|(width, height)| format!("{width}x{height}"))
+}
+
+/// Says in the library's headers what came of the call.
+fn tell(http: &HttpState, job: &wire::Job, form: &Form, response: &mut Response) {
+    let headers = response.headers_mut();
+    headers::tell_job(http, job, headers);
+    headers::tell_openai(http, &job.tenant, headers);
+    let took = http.gateway.clock().now().saturating_sub(form.begun);
+    headers::put(headers, "x-request-id", &job.job_id);
+    headers::put(headers, "openai-processing-ms", took.as_millis().to_string());
+}
+
+fn told(name: &str) -> Value {
+    json!({ "id": name, "object": "model", "created": 0, "owned_by": "atelier" })
+}
+
+async fn models(State(http): State<HttpState>) -> Response {
+    let data: Vec<Value> = http.gateway.model_names().iter().map(|name| told(name)).collect();
+    ok(&json!({ "object": "list", "data": data }))
+}
+
+async fn model(State(http): State<HttpState>, Path(asked): Path<String>) -> Response {
+    let names = http.gateway.model_names();
+    match names.iter().find(|name| **name == asked) {
+        Some(name) => ok(&told(name)),
+        None => {
+            let known = if names.is_empty() { "none yet".into() } else { names.join(", ") };
+            let text = messages::model_not_found(asked.escape_debug(), known);
+            Problem::not_found(text).openai()
+        }
+    }
+}

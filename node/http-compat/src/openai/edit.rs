@@ -1,0 +1,107 @@
+//! Reads the input image and the mask of an edit, from a multipart or a JSON body.
+
+use crate::error::Problem;
+use crate::fields::Fields;
+use crate::multipart::Parts;
+use crate::request::HttpRequest;
+use crate::source::{Given, Picture, bytes_of};
+use crate::{HttpState, messages};
+use atelier_engine::text_to_image::check_strength;
+use atelier_imaging::{self as imaging, Error};
+use axum::extract::Request;
+use axum::http::header::CONTENT_TYPE;
+use bytes::Bytes;
+use serde_json::Value;
+
+/// The images of an edit, as they were sent.
+pub(super) struct Edit {
+    image: Option<Bytes>,
+    mask: Option<Bytes>,
+    strength: Option<f64>,
+    /// Without a mask, the image's own transparent area is regenerated.
+    is_dall_e_2: bool,
+}
+
+impl Edit {
+    /// Reads a request. Also returns its other fields, and bytes that are equal for a retry.
+    ///
+    /// # Errors
+    /// For a body that is neither JSON nor multipart. Errors in fields are added to the fields.
+    pub(super) async fn read(
+        http: &HttpState,
+        request: Request,
+    ) -> Result<(HttpRequest, Edit, Fields, Bytes), Problem> {
+        let kind = request.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
+        if kind.is_some_and(|kind| kind.to_ascii_lowercase().starts_with("application/json")) {
+            let (call, mut fields, body) = HttpRequest::fields_with_pictures(http, request).await?;
+            let name = if fields.value("images").is_some() { "images" } else { "image" };
+            let (image, mask) = (inline(&mut fields, name), inline(&mut fields, "mask"));
+            let edit = Edit::new(name, image, mask, &mut fields);
+            // Only the hash is held while the job runs.
+            let hash = http.gateway.beside(move || Ok(blake3::hash(&body))).await?;
+            return Ok((call, edit, fields, Bytes::copy_from_slice(hash.as_bytes())));
+        }
+        let (call, mut parts) = Parts::read(http, request).await?;
+        let (image, mask) = (parts.picture("image")?, parts.picture("mask")?);
+        let edit = Edit::new("image", image, mask, &mut parts.fields);
+        Ok((call, edit, parts.fields, parts.name.into()))
+    }
+
+    fn new(name: &str, image: Option<Bytes>, mask: Option<Bytes>, fields: &mut Fields) -> Edit {
+        if image.is_none() {
+            fields.fault(name, messages::edit_image_missing(name).to_string(), "missing");
+        }
+        let strength = fields.float("strength");
+        if let Some(Err(error)) = strength.map(check_strength) {
+            fields.out_of_range("strength", error);
+        }
+        let is_dall_e_2 = fields.value("model").is_some_and(|model| model == "dall-e-2");
+        Edit { image, mask, strength, is_dall_e_2 }
+    }
+
+    /// Turns OpenAI's mask, whose transparent area is regenerated, into the cluster's.
+    ///
+    /// # Errors
+    /// For an unreadable file, and for a mask without transparency.
+    pub(super) async fn given(self, http: &HttpState) -> Result<Given, Problem> {
+        let hole = |file: &[u8]| {
+            let mask = imaging::mask_of_transparency(&imaging::decode(file)?)?;
+            Ok(Picture::Sent(imaging::mask_to_png(&mask)))
+        };
+        let mask = match (self.mask, &self.image) {
+            (Some(mask), _) => Some(http.converted("mask", mask, hole).await?),
+            (None, Some(image)) if self.is_dall_e_2 => {
+                let hole_if_any = move |file: &[u8]| match hole(file) {
+                    Err(Error::NoTransparency) => Ok(None),
+                    mask => mask.map(Some),
+                };
+                http.converted("image", image.clone(), hole_if_any).await?
+            }
+            (None, _) => None,
+        };
+        // A masked area is regenerated entirely; 0 selects the default strength.
+        let strength = self.strength.unwrap_or(if mask.is_some() { 1.0 } else { 0.0 });
+        Ok(Given { image: self.image.map(Picture::Sent), mask, strength })
+    }
+}
+
+/// Takes a `data:` URL, alone or as `{"image_url": …}`, or a list of one. No URL is ever fetched.
+fn inline(fields: &mut Fields, name: &str) -> Option<Bytes> {
+    let value = match fields.take(name)? {
+        Value::Null => return None,
+        Value::Array(list) if list.len() > 1 => {
+            let message = messages::edit_images_several(name, list.len());
+            fields.fault(name, message.to_string(), "value_error");
+            return None;
+        }
+        Value::Array(mut list) => list.pop()?,
+        value => value,
+    };
+    let url = value.get("image_url").unwrap_or(&value).as_str();
+    let data = url.filter(|url| url.starts_with("data:")).and_then(|url| url.split_once("base64,"));
+    let bytes = data.and_then(|(_, base64)| bytes_of(base64));
+    if bytes.is_none() {
+        fields.fault(name, messages::data_url_required(name).to_string(), "value_error");
+    }
+    bytes
+}

@@ -1,0 +1,169 @@
+//! `/sdapi/v1`, the API of AUTOMATIC1111's stable-diffusion-webui.
+//!
+//! Their calls carry no job id, so a caller's jobs are found by their idempotency key, which begins
+//! with the caller: progress, interrupt and skip concern the caller's own jobs, at any peer, and
+//! never those of others. Each field that would change the image is applied or causes a warning.
+
+mod hires;
+mod ignored_params;
+mod image_text;
+mod img2img;
+mod interrupt;
+mod metadata;
+mod params;
+mod png_info;
+mod progress;
+mod response;
+mod results;
+mod txt2img;
+
+use super::error::Problem;
+use super::fields::Fields;
+use super::request::{HttpRequest, PICTURE_BODY_BYTES_MAX, digits};
+use super::{HttpState, ok, source};
+use crate::messages;
+use atelier_api::Keys;
+use atelier_prompt::infotext;
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::routing::post;
+use serde_json::json;
+
+/// What the idempotency keys of these calls begin with.
+const KEY: &str = "sdapi:";
+
+pub(super) fn router() -> Router<HttpState> {
+    Router::new()
+        .route("/sdapi/v1/txt2img", post(txt2img))
+        .route("/sdapi/v1/img2img", post(img2img))
+        .route("/sdapi/v1/extra-single-image", post(unsupported))
+        .route("/sdapi/v1/extra-batch-images", post(unsupported))
+        .route("/sdapi/v1/interrogate", post(unsupported))
+        .route("/sdapi/v1/png-info", post(png_info))
+        .merge(progress::router())
+        .merge(interrupt::router())
+        .merge(metadata::router())
+}
+
+/// The calls of one caller.
+fn keys_of(call: &HttpRequest) -> Keys {
+    Keys::new(&call.identity, format!("{KEY}{}:", call.caller))
+}
+
+/// The calls of a task that the client named.
+fn keys_of_task(call: &HttpRequest, task: &str) -> Keys {
+    Keys::new(
+        &call.identity,
+        format!("{}task-{}:", keys_of(call).prefix(), digits(task.as_bytes())),
+    )
+}
+
+/// What the key of a call is made of.
+struct Name {
+    keys: Keys,
+    unique: String,
+    /// Equal calls of the task are the same one while it goes on.
+    is_task: bool,
+    /// The keys among which a call is looked for that its client named by a key of its own.
+    among: Option<Keys>,
+}
+
+impl Name {
+    /// By the task that the client named, and by its own key or the id that its proxy gave, else a new one.
+    fn read(
+        http: &HttpState,
+        call: &HttpRequest,
+        fields: &mut Fields,
+        body: &[u8],
+    ) -> Result<Name, Problem> {
+        let task = fields.text("force_task_id").filter(|task| !task.is_empty());
+        let new = || http.gateway.new_job_id().to_string();
+        // A digest, so that it fits behind the caller's.
+        let own = call.idempotency_key()?.map(|key| format!("key-{}", digits(key.as_bytes())));
+        let of_task = |task: &String| match own {
+            Some(_) => keys_of_task(call, task),
+            None => Keys::new(
+                &call.identity,
+                format!("{}{}:", keys_of_task(call, task).prefix(), digits(body)),
+            ),
+        };
+        // A client that does not show who it is may have another address at another peer, of which the keys are made; and any
+        // may name another task when it tries again. Else the key is known, and the queue need not be searched.
+        let among = match call.header("authorization").is_some_and(|shown| !shown.is_empty()) {
+            false => Some(Keys::new(&call.identity, KEY.to_owned())),
+            true => task.is_some().then(|| keys_of(call)),
+        };
+        Ok(Name {
+            keys: task.as_ref().map_or_else(|| keys_of(call), of_task),
+            is_task: task.is_some() && own.is_none(),
+            among: among.filter(|_| own.is_some()),
+            unique: own.or_else(|| call.request_name(body)).unwrap_or_else(new),
+        })
+    }
+
+    /// The key; that of an equal call, where one of the same task goes on: its client has lost the line and calls again.
+    ///
+    /// As at the webui a task's id may be used again, so once its job has ended an equal call draws anew, also for a client
+    /// that lost the answer: it cannot be told from one that has a single id for all its calls, and would get the first
+    /// picture for good.
+    async fn key(self, http: &HttpState, call: &HttpRequest) -> Result<String, Problem> {
+        let Name { keys, unique, is_task, among } = self;
+        let known = match among {
+            Some(among) => {
+                http.gateway.recent_request(among, call.tenant().to_owned(), unique.clone()).await?
+            }
+            None if is_task => http.gateway.request_in_progress(keys.clone()).await?,
+            None => None,
+        };
+        Ok(known.unwrap_or_else(|| format!("{}{unique}", keys.prefix())))
+    }
+}
+
+async fn txt2img(State(http): State<HttpState>, request: Request) -> Response {
+    txt2img::handle(&http, request).await.unwrap_or_else(|problem| problem.sdapi())
+}
+
+async fn img2img(State(http): State<HttpState>, request: Request) -> Response {
+    img2img::handle(&http, request).await.unwrap_or_else(|problem| problem.sdapi())
+}
+
+/// What this model cannot do. The body is read, so that its client hears the answer.
+async fn unsupported(State(http): State<HttpState>, request: Request) -> Response {
+    let path = request.uri().path().to_owned();
+    let read = HttpRequest::read(&http, request, PICTURE_BODY_BYTES_MAX).await;
+    let problem = match read {
+        Err(problem) => problem,
+        Ok(_) => {
+            let text = messages::not_implemented(path);
+            Problem::new(StatusCode::NOT_IMPLEMENTED, "NotImplementedError", text)
+        }
+    };
+    problem.sdapi()
+}
+
+async fn png_info(State(http): State<HttpState>, request: Request) -> Response {
+    match read_info(&http, request).await {
+        Ok(response) => response,
+        Err(problem) => problem.sdapi(),
+    }
+}
+
+async fn read_info(http: &HttpState, request: Request) -> Result<Response, Problem> {
+    // Held until the picture was read: so many at a time.
+    let (_call, body) = HttpRequest::read(http, request, PICTURE_BODY_BYTES_MAX).await?;
+    let mut fields = Fields::read(&body)?;
+    let image = fields.text("image").unwrap_or_default();
+    let base64 = image.rsplit_once("base64,").map_or(image.as_str(), |(_, base64)| base64);
+    let picture = source::bytes_of(base64);
+    if picture.is_none() {
+        let message = "image: expected an image in base64, got something else".to_owned();
+        fields.fault("image", message, "value_error");
+    }
+    fields.end()?;
+    let read = move || Ok(image_text::read(&picture.unwrap_or_default()));
+    let (text, items) = http.gateway.beside(read).await?;
+    let parameters = infotext::read(&text);
+    Ok(ok(&json!({ "info": text, "items": items, "parameters": parameters })).into_response())
+}

@@ -1,0 +1,213 @@
+//! Metadata routes: the model, samplers, options, and lists that are always empty here.
+
+use super::ignored_params;
+use crate::error::Problem;
+use crate::fields::Fields;
+use crate::job::warnings_json;
+use crate::request::HttpRequest;
+use crate::{HttpState, messages, ok};
+use atelier_api::warning;
+use atelier_prompt::infotext::SAMPLER;
+use atelier_prompt::label::hash_of;
+use atelier_proto::client::v1 as wire;
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::response::Response;
+use axum::routing::{MethodRouter, get, post};
+use serde_json::{Value, json};
+
+pub(super) fn router() -> Router<HttpState> {
+    // Lists of what this model has none of.
+    let none = || fixed(json!([]));
+    Router::new()
+        .route("/sdapi/v1/options", get(options).post(set_options))
+        .route("/sdapi/v1/sd-models", get(models))
+        .route("/sdapi/v1/samplers", get(samplers))
+        .route("/sdapi/v1/schedulers", get(schedulers))
+        .route("/sdapi/v1/upscalers", get(upscalers))
+        .route("/sdapi/v1/scripts", fixed(json!({ "txt2img": [], "img2img": [] })))
+        .route("/sdapi/v1/embeddings", fixed(json!({ "loaded": {}, "skipped": {} })))
+        .route("/sdapi/v1/cmd-flags", fixed(json!({})))
+        .route("/sdapi/v1/memory", get(memory))
+        .route("/sdapi/v1/refresh-checkpoints", post(refreshed))
+        .route("/sdapi/v1/refresh-vae", post(refreshed))
+        .route("/sdapi/v1/refresh-loras", post(refresh_loras))
+        .route("/sdapi/v1/sd-vae", none())
+        .route("/sdapi/v1/latent-upscale-modes", none())
+        .route("/sdapi/v1/loras", get(loras))
+        .route("/sdapi/v1/hypernetworks", none())
+        .route("/sdapi/v1/face-restorers", none())
+        .route("/sdapi/v1/realesrgan-models", none())
+        .route("/sdapi/v1/prompt-styles", none())
+        .route("/sdapi/v1/script-info", none())
+        .route("/sdapi/v1/extensions", none())
+        .route("/sdapi/v1/sd-modules", none())
+}
+
+fn fixed(body: Value) -> MethodRouter<HttpState> {
+    get(async move || ok(&body))
+}
+
+/// What tools show for the model, and send back to choose it.
+fn title(http: &HttpState) -> String {
+    let name = http.gateway.model_name();
+    match hash_of(&http.gateway.active_model()).as_str() {
+        "" => name,
+        hash => format!("{name} [{hash}]"),
+    }
+}
+
+async fn options(State(http): State<HttpState>) -> Response {
+    ok(&settings(&http))
+}
+
+/// The webui's settings, as far as they mean something here.
+pub(super) fn settings(http: &HttpState) -> Value {
+    json!({
+        "sd_model_checkpoint": title(http),
+        "sd_checkpoint_hash": hash_of(&http.gateway.active_model()),
+        "samples_format": "png",
+        "CLIP_stop_at_last_layers": 1,
+    })
+}
+
+/// Whether a caller's name is one of the model that draws; none at all is, and any while no peer has loaded one.
+pub(super) fn is_ours(http: &HttpState, asked: &str) -> bool {
+    let (title, model) = (title(http), http.gateway.active_model());
+    let hash = model.rsplit_once('@').map_or("", |(_, hash)| hash);
+    let names = ["", title.as_str(), &http.gateway.model_name(), &model, hash, &hash_of(&model)];
+    model.is_empty()
+        || names.iter().any(|name| name.eq_ignore_ascii_case(asked))
+        || http.gateway.served_version(asked).is_some_and(|label| label == model)
+}
+
+/// Returns `override_settings.sd_model_checkpoint`; empty if there is none.
+pub(super) fn checkpoint(fields: &Fields) -> &str {
+    let settings = fields.value("override_settings");
+    settings.and_then(|settings| settings["sd_model_checkpoint"].as_str()).unwrap_or_default()
+}
+
+/// Changes nothing: refuses another model, and warns about other settings that differ.
+async fn set_options(State(http): State<HttpState>, request: Request) -> Response {
+    let result = async {
+        let (_, mut fields, _) = HttpRequest::fields(&http, request).await?;
+        let asked = fields.text("sd_model_checkpoint").unwrap_or_default();
+        if !is_ours(&http, &asked) {
+            let title = title(&http);
+            let message = format!(
+                "sd_model_checkpoint: expected {title:?}, got {asked:?}; the cluster serves one model, and a client cannot change it"
+            );
+            fields.fault("sd_model_checkpoint", message, "value_error");
+        }
+        let sent = fields.echo();
+        fields.end()?;
+        let ignored =
+            sent.as_object().into_iter().flat_map(|it| ignored_params::settings(&http, it));
+        let warnings: Vec<_> =
+            ignored.map(|name| warning(name, messages::settings_ignored(name))).collect();
+        let body = (!warnings.is_empty()).then(|| json!({ "warnings": warnings_json(&warnings) }));
+        Ok::<_, Problem>(ok(&json!(body)))
+    };
+    result.await.unwrap_or_else(|problem| problem.sdapi())
+}
+
+async fn models(State(http): State<HttpState>) -> Response {
+    let model = http.gateway.active_model();
+    if model.is_empty() {
+        // None is loaded yet.
+        return ok(&json!([]));
+    }
+    ok(&json!([{
+        "title": title(&http),
+        "model_name": http.gateway.model_name(),
+        "hash": hash_of(&model),
+        "sha256": null,
+        "filename": model,
+        "config": null,
+    }]))
+}
+
+/// Handles `/sdapi/v1/loras`: the registered LoRAs and those in the nodes' `loras/` folders.
+async fn loras(State(http): State<HttpState>, call: HttpRequest) -> Response {
+    let entry = |wire::LoraEntry { name, .. }| {
+        let path = format!("loras/{name}.safetensors");
+        json!({ "name": name, "alias": name, "path": path, "metadata": {} })
+    };
+    match http.gateway.read_loras(&call.context(), false).await {
+        Ok(listed) => ok(&listed.loras.into_iter().map(entry).collect::<Value>()),
+        Err(status) => Problem::from(status).sdapi(),
+    }
+}
+
+/// Handles `/sdapi/v1/refresh-loras`: every node lists its `loras/` folder again.
+async fn refresh_loras(State(http): State<HttpState>, call: HttpRequest) -> Response {
+    match http.gateway.read_loras(&call.context(), true).await {
+        Ok(_) => ok(&Value::Null),
+        Err(status) => Problem::from(status).sdapi(),
+    }
+}
+
+async fn samplers() -> Response {
+    // The second is the default of clients; the model's own is used in its stead.
+    let sampler =
+        |name: &str, alias: &str| json!({ "name": name, "aliases": [alias], "options": {} });
+    ok(&json!([sampler(SAMPLER, "euler"), sampler("Euler a", "euler_a")]))
+}
+
+async fn schedulers() -> Response {
+    ok(&json!([{
+        "name": "automatic",
+        "label": "Automatic",
+        "aliases": null,
+        "default_rho": -1.0,
+        "need_inner_model": false,
+    }]))
+}
+
+async fn upscalers() -> Response {
+    ok(&json!([{
+        "name": "None", "model_name": null, "model_path": null, "model_url": null, "scale": 4,
+    }]))
+}
+
+/// The memory of this peer's machine, and of its first graphics card; without one it is told as the webui does.
+async fn memory(State(http): State<HttpState>) -> Response {
+    let told = |total: u64, free: u64| {
+        let used = total.saturating_sub(free);
+        json!({ "free": free, "used": used, "total": total })
+    };
+    let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let ram = told(bytes_of(&text, "MemTotal:"), bytes_of(&text, "MemAvailable:"));
+    let cards = http.gateway.metrics().cards();
+    let cuda = cards.first().map_or_else(
+        || json!({ "error": "unavailable" }),
+        |card| {
+            let free = card.memory_total.saturating_sub(card.memory_used);
+            json!({ "system": told(card.memory_total, free), "events": {} })
+        },
+    );
+    ok(&json!({ "ram": ram, "cuda": cuda }))
+}
+
+/// One line of the system's account of its memory, which counts in KiB.
+fn bytes_of(text: &str, name: &str) -> u64 {
+    let line = text.lines().find_map(|line| line.strip_prefix(name));
+    let number = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<u64>().ok());
+    number.unwrap_or(0) * 1024
+}
+
+async fn refreshed() -> Response {
+    ok(&Value::Null)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn memory_is_read_in_bytes() {
+        let text = "MemTotal:       24585296 kB\nMemFree:  1 kB\nMemAvailable:   20016488 kB\n";
+        assert_eq!(bytes_of(text, "MemAvailable:"), 20_016_488 * 1024);
+        assert_eq!(bytes_of("", "MemTotal:"), 0);
+    }
+}

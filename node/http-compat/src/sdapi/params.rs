@@ -1,0 +1,150 @@
+//! Reads the fields that txt2img and img2img share.
+
+use super::png_info::Reused;
+use super::{ignored_params, metadata};
+use crate::error::Problem;
+use crate::fields::Fields;
+use crate::generate::loras;
+use crate::{HttpState, messages};
+use atelier_api::{GenerateRequest, warning};
+use atelier_engine::text_to_image::{
+    IMAGES_MAX, SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE, STEPS_MAX, STRENGTH_MIN, check_images,
+};
+use atelier_imaging::webui::{Frame, Size};
+use atelier_proto::client::v1 as wire;
+use serde_json::Value;
+
+/// The webui's default for `denoising_strength`.
+const DENOISING_DEFAULT: f64 = 0.75;
+
+/// A request.
+pub(super) struct Params {
+    /// Its first job. The size is set by [`Params::set_size`].
+    pub(super) order: GenerateRequest,
+    /// The same as it was sent, before it was interpreted.
+    pub(super) sent: GenerateRequest,
+    /// As requested; a side of 0 was left out.
+    pub(super) size: Size,
+    pub(super) sends_images: bool,
+    pub(super) negative_prompt: String,
+    /// Images per batch, as the client counts.
+    pub(super) batch_size: u32,
+    /// The request's fields, for the response.
+    pub(super) echo: Value,
+}
+
+impl Params {
+    /// Reads a request whose images have been taken out of `fields`.
+    pub(super) fn read(http: &HttpState, reused: &Reused, fields: &mut Fields) -> Params {
+        let mut warnings = ignored_params::warnings(http, fields);
+        let batch_size = fields.small("batch_size").unwrap_or(1).max(1);
+        let images = batch_size.saturating_mul(fields.small("n_iter").unwrap_or(1).max(1));
+        if check_images(images).is_err() {
+            let message = format!(
+                "batch_size times n_iter is {images}, expected at most {IMAGES_MAX}; send several \
+                 requests"
+            );
+            fields.fault("batch_size", message, "value_error");
+        }
+        let prompt = fields.text("prompt").unwrap_or_default();
+        let mut order = GenerateRequest::new(reused.interface(http), prompt);
+        let GenerateRequest { image, job, .. } = &mut order;
+        (image.width, image.height) = (side(fields, "width"), side(fields, "height"));
+        (image.steps, image.images) = (steps(fields, "steps", &mut warnings), images);
+        image.loras = [loras(fields, "loras"), loras(fields, "lora")].concat();
+        job.model_version = http.gateway.pin_if_version(metadata::checkpoint(fields));
+        (job.keep, job.warnings) = (flag(fields, "keep", false), warnings);
+        order.set_seed(fields.seed("seed"));
+        // The webui's number counts the prompt's own prediction.
+        order.guidance = fields.float("cfg_scale").map(|scale| (scale - 1.0) as f32);
+        order.negative_prompt = fields.text("negative_prompt").unwrap_or_default();
+        reused.report(http, &mut order);
+        let sent = order.clone();
+        http.interpret(fields, &mut order);
+        // A block in the prompt may have set the size, and later arithmetic relies on the limit.
+        let size = (order.image.width, order.image.height);
+        if size.0.max(size.1) > SIDE_MAX {
+            let message = format!("prompt: expected sides of at most {SIDE_MAX} pixels");
+            fields.fault("prompt", message, "value_error");
+        }
+        Params {
+            order,
+            sent,
+            size: (size.0.min(SIDE_MAX), size.1.min(SIDE_MAX)),
+            sends_images: flag(fields, "send_images", true),
+            negative_prompt: fields.text("negative_prompt").unwrap_or_default(),
+            batch_size,
+            echo: fields.echo(),
+        }
+    }
+
+    /// Ends the reading, and reports the fields that nothing has read.
+    pub(super) fn end(&mut self, fields: Fields) -> Result<(), Problem> {
+        self.order.report_unknown(&fields.unread(ignored_params::is_harmless));
+        fields.end()
+    }
+
+    /// Sets the requested size and that of the job.
+    pub(super) fn set_size(&mut self, frame: Frame) {
+        self.size = frame.size;
+        (self.order.image.width, self.order.image.height) = frame.job;
+    }
+}
+
+/// Pairs a size with the smallest one that the model can generate and that contains it.
+pub(super) fn frame(size: Size) -> Frame {
+    let side = |side: u32| match side {
+        0 => 0,
+        side => side.next_multiple_of(SIDE_MULTIPLE).max(SIDE_MIN),
+    };
+    Frame { size, job: (side(size.0), side(size.1)) }
+}
+
+/// Reads a width or a height; 0 if it is left out.
+pub(super) fn side(fields: &mut Fields, name: &str) -> u32 {
+    let side = fields.small(name).unwrap_or(0);
+    if side == 0 || (SIDE_MIN..=SIDE_MAX).contains(&side) {
+        return side;
+    }
+    let message = format!("{name} {side}: expected {SIDE_MIN} to {SIDE_MAX} pixels");
+    fields.fault(name, message, "value_error");
+    0
+}
+
+/// Reads a number of steps; 0 if it is left out.
+pub(super) fn steps(fields: &mut Fields, name: &str, warnings: &mut Vec<wire::Warning>) -> u32 {
+    let steps = fields.small(name).unwrap_or(0);
+    if steps > STEPS_MAX {
+        warnings.push(warning(name, messages::steps_reduced(steps, STEPS_MAX)));
+    }
+    steps.min(STEPS_MAX)
+}
+
+/// Reads `denoising_strength`. Returns 0 for a value too small to change anything.
+pub(super) fn strength(fields: &mut Fields) -> f64 {
+    let strength = fields.float("denoising_strength").unwrap_or(DENOISING_DEFAULT);
+    if !(0.0..=1.0).contains(&strength) {
+        let message = format!("denoising_strength {strength}: expected 0 to 1");
+        fields.fault("denoising_strength", message, "value_error");
+    }
+    if strength < STRENGTH_MIN { 0.0 } else { strength }
+}
+
+/// Reads a boolean, which clients also send as a number or a string.
+pub(super) fn flag(fields: &mut Fields, name: &str, default: bool) -> bool {
+    match fields.value(name) {
+        None => default,
+        Some(Value::String(text)) if text.eq_ignore_ascii_case("true") => true,
+        Some(Value::String(text)) if text.eq_ignore_ascii_case("false") => false,
+        Some(_) => fields.flag_or_number(name),
+    }
+}
+
+/// Reads an integer from 0 to `max`.
+pub(super) fn up_to(fields: &mut Fields, name: &str, max: u32) -> Option<u32> {
+    let number = fields.small(name)?;
+    if number > max {
+        fields.fault(name, format!("{name} {number}: expected 0 to {max}"), "value_error");
+    }
+    Some(number)
+}

@@ -1,0 +1,124 @@
+//! Fills a request from an image's generation parameters, as the webui does for `infotext`.
+//!
+//! The text may come from any tool, so whatever cannot be reproduced is reported.
+
+use crate::fields::Fields;
+use crate::{HttpState, messages};
+use atelier_api::{GenerateRequest, Interface, warning};
+use atelier_prompt::{infotext, label};
+use serde_json::{Map, Number, Value, json};
+
+/// Pairs that need no field of their own.
+const INFORMATIVE: [&str; 6] =
+    ["Size", "Model", "Model hash", "Lora hashes", "Version", "Hires resize"];
+/// The fields of a request, and their names in the text.
+const NAMES: [(&str, &str); 17] = [
+    ("prompt", "Prompt"),
+    ("negative_prompt", "Negative prompt"),
+    ("scheduler", "Schedule type"),
+    ("hr_upscaler", "Hires upscaler"),
+    ("clip_skip", "Clip skip"),
+    ("width", "Size-1"),
+    ("height", "Size-2"),
+    ("steps", "Steps"),
+    ("sampler_name", "Sampler"),
+    ("cfg_scale", "CFG scale"),
+    ("seed", "Seed"),
+    ("batch_size", "Batch size"),
+    ("denoising_strength", "Denoising strength"),
+    ("hr_scale", "Hires upscale"),
+    ("hr_resize_x", "Hires resize-1"),
+    ("hr_resize_y", "Hires resize-2"),
+    ("hr_second_pass_steps", "Hires steps"),
+];
+
+/// The parameters that a request reuses.
+pub(super) struct Reused {
+    pairs: Map<String, Value>,
+    /// Whether the text, and not the request, sets the guidance.
+    sets_guidance: bool,
+}
+
+impl Reused {
+    /// Fills what the request leaves open.
+    pub(super) fn fill(fields: &mut Fields) -> Reused {
+        let pairs = infotext::read(&fields.text("infotext").unwrap_or_default());
+        let sets_guidance = fields.value("cfg_scale").is_none();
+        for (field, name) in NAMES {
+            let Some(text) = pairs.get(name).and_then(Value::as_str) else { continue };
+            fields
+                .fill(field, if field.ends_with("prompt") { json!(text) } else { value_of(text) });
+        }
+        if pairs.contains_key("Hires upscale") || pairs.contains_key("Hires resize") {
+            fields.fill("enable_hr", json!(true));
+        }
+        Reused { pairs, sets_guidance }
+    }
+
+    fn get(&self, name: &str) -> Option<&str> {
+        self.pairs.get(name)?.as_str()
+    }
+
+    /// The guidance of an image of the active version was set on purpose, as in the native API.
+    pub(super) fn interface(&self, http: &HttpState) -> Interface {
+        let is_own = self.get("Model hash") == Some(&label::hash_of(&http.gateway.active_model()));
+        let scale = self.get("CFG scale").and_then(|scale| scale.parse::<f64>().ok());
+        match is_own && self.sets_guidance && scale.is_some_and(|scale| scale > 1.0) {
+            true => Interface::Native,
+            false => Interface::Webui,
+        }
+    }
+
+    /// Reports another model, another file of a LoRA, and the pairs that have no field.
+    pub(super) fn report(&self, http: &HttpState, request: &mut GenerateRequest) {
+        let active = http.gateway.active_model();
+        let own = [
+            ("Model", label::name_of(&active).to_owned()),
+            ("Model hash", label::hash_of(&active)),
+        ];
+        let other = own.iter().filter(|(_, own)| !own.is_empty()).find_map(|(name, own)| {
+            let other = self.get(name).filter(|other| !other.eq_ignore_ascii_case(own))?;
+            Some(warning("model", messages::checkpoint_replaced(other, own)))
+        });
+        let hashes = self.get("Lora hashes").unwrap_or_default().split(", ");
+        let replaced = hashes.filter_map(|pair| pair.split_once(": "));
+        let replaced = replaced.filter(|(name, hash)| http.gateway.is_other_lora(name, hash));
+        let replaced = replaced.map(|(name, _)| warning("infotext", messages::lora_replaced(name)));
+        request.job.warnings.extend(other.into_iter().chain(replaced));
+        let is_known =
+            |name: &str| INFORMATIVE.contains(&name) || NAMES.iter().any(|it| it.1 == name);
+        let unknown = self.pairs.keys().filter(|name| !is_known(name));
+        request
+            .report_unknown(&unknown.map(|name| format!("infotext: {name}")).collect::<Vec<_>>());
+    }
+
+    /// Whether the image was generated from an input image.
+    pub(super) fn needs_input_image(&self) -> bool {
+        self.pairs.contains_key("Denoising strength")
+            && !self.pairs.keys().any(|name| name.starts_with("Hires"))
+    }
+}
+
+/// A number where the text is one.
+fn value_of(text: &str) -> Value {
+    serde_json::from_str::<Number>(text).map_or_else(|_| json!(text), Value::Number)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_call_is_filled_where_it_leaves_something_open() {
+        let text = "a cat\nNegative prompt: dogs\nSteps: 9, CFG scale: 4.5, Seed: 18446744073709551615, \
+                    Size: 64x48, Model: sdxl";
+        let call = json!({ "infotext": text, "steps": 5, "width": null });
+        let mut fields = Fields::read(call.to_string().as_bytes()).expect("an object");
+        Reused::fill(&mut fields);
+        let expect = json!({
+            "infotext": text, "prompt": "a cat", "negative_prompt": "dogs", "steps": 5, "cfg_scale": 4.5,
+            "seed": u64::MAX, "width": 64, "height": 48,
+        });
+        assert_eq!(fields.echo(), expect);
+    }
+}

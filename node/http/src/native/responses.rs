@@ -1,0 +1,123 @@
+//! The response bodies of `/api/v1`, and the OpenAPI schemas that are derived from them.
+//!
+//! A type's name is its schema's name, and its doc comments are the schema's descriptions.
+
+use atelier_proto::client::v1 as wire;
+use serde::Serialize;
+use serde_json::{Map, Value, json};
+use utoipa::{OpenApi, ToSchema};
+
+/// Declares response structs, each with a function `new` that takes the given arguments.
+///
+/// A field without `= value` is copied from the first argument. `None` is serialized as null, except
+/// that a field in the `optional` block is omitted.
+macro_rules! responses {
+    (@value $source:ident.$field:ident) => { Clone::clone(&$source.$field).into() };
+    (@value $source:ident.$field:ident $value:expr) => { $value };
+    ($(
+        $(#[$meta:meta])*
+        $name:ident($source:ident: $source_type:ty $(, $arg:ident: $arg_type:ty)*) {
+            $($(#[$field_meta:meta])* $field:ident: $type:ty $(= $value:expr)?,)*
+        } $(optional {
+            $($(#[$opt_meta:meta])* $opt:ident: $opt_type:ty = $opt_value:expr,)*
+        })?;
+    )*) => {$(
+        $(#[$meta])*
+        #[derive(serde::Serialize, utoipa::ToSchema)]
+        pub(crate) struct $name {
+            $($(#[$field_meta])* #[schema(required = true)] $field: $type,)*
+            $($(
+                $(#[$opt_meta])*
+                #[serde(skip_serializing_if = "Option::is_none")]
+                #[schema(nullable = false)]
+                $opt: Option<$opt_type>,
+            )*)?
+        }
+
+        impl $name {
+            pub(crate) fn new($source: $source_type $(, $arg: $arg_type)*) -> Self {
+                Self {
+                    $($field: responses!(@value $source.$field $($value)?),)*
+                    $($($opt: $opt_value,)*)?
+                }
+            }
+        }
+    )*};
+}
+
+/// Declares an enum that has the variants of a protobuf enum and is serialized in snake case.
+// `$text` is a `tt` because utoipa silently ignores a rename that is passed as a `literal`.
+macro_rules! string_enum {
+    ($name:ident from $source:ty { $($variant:ident $(as $text:tt)?),* $(,)? }) => {
+        #[derive(serde::Serialize, utoipa::ToSchema)]
+        #[serde(rename_all = "snake_case")]
+        enum $name { $($(#[serde(rename = $text)])? $variant),* }
+
+        impl From<$source> for $name {
+            fn from(value: $source) -> Self {
+                match value { $(<$source>::$variant => Self::$variant),* }
+            }
+        }
+    };
+}
+
+pub(crate) mod admin;
+pub(crate) mod cluster;
+pub(crate) mod jobs;
+pub(crate) mod models;
+
+/// The top-level responses. The types that they contain are collected automatically.
+#[derive(OpenApi)]
+#[openapi(components(schemas(
+    admin::Caller,
+    admin::Config,
+    admin::ConfigHistory,
+    admin::Findings,
+    admin::Keys,
+    admin::NewKey,
+    admin::Trail,
+    cluster::Cluster,
+    cluster::Leader,
+    cluster::Queue,
+    cluster::Regions,
+    jobs::Accepted,
+    jobs::JobEvent,
+    jobs::Jobs,
+    jobs::Kept,
+    models::Loras,
+    models::Registry,
+)))]
+struct Responses;
+
+/// Returns the schemas of all responses by name.
+pub(crate) fn schemas() -> Map<String, Value> {
+    let schemas = Responses::openapi().components.unwrap_or_default().schemas;
+    schemas.into_iter().map(|(name, schema)| (name, without_formats(json!(schema)))).collect()
+}
+
+/// Removes the number formats: utoipa describes `u64` as `int64`, which a seed can exceed.
+fn without_formats(mut schema: Value) -> Value {
+    if let Value::Object(fields) = &mut schema {
+        fields.retain(|key, value| value.is_object() || !matches!(&**key, "format" | "minimum"));
+        fields.values_mut().for_each(|value| *value = without_formats(value.take()));
+    }
+    schema
+}
+
+/// Milliseconds since 1970 in UTC; 0: never
+#[derive(Serialize, ToSchema)]
+struct Moment(u64);
+
+impl From<u64> for Moment {
+    fn from(ms: u64) -> Moment {
+        Moment(ms)
+    }
+}
+
+fn list<T, U>(items: &[T], convert: impl Fn(&T) -> U) -> Vec<U> {
+    items.iter().map(convert).collect()
+}
+
+fn non_empty(text: &str) -> Option<String> {
+    (!text.is_empty()).then(|| text.to_owned())
+}

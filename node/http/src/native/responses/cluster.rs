@@ -1,0 +1,216 @@
+//! The cluster, its queue and its regions.
+
+use super::{Moment, list, non_empty, wire};
+use serde::Serialize;
+use std::collections::BTreeMap;
+use utoipa::ToSchema;
+use wire::region_switch::Cause;
+
+string_enum! { MemberRole from wire::MemberRole { Voter, Learner, Unspecified as "unknown" } }
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+enum SwitchCause {
+    Unhealthy,
+    Slow,
+    Requested,
+    Failback,
+}
+
+/// What a job may request, and the model's defaults
+#[derive(Serialize, ToSchema)]
+pub(crate) struct Takes {
+    /// Whether input images are accepted
+    pub(crate) image: bool,
+    /// Whether this node accepts jobs to be kept
+    pub(crate) keep: bool,
+    /// Whether the model uses guidance by default
+    pub(crate) guidance: bool,
+    /// null: no node has loaded a model yet
+    #[schema(required = true)]
+    pub(crate) width: Option<u32>,
+    #[schema(required = true)]
+    pub(crate) height: Option<u32>,
+    #[schema(required = true)]
+    pub(crate) steps: Option<u32>,
+    pub(crate) loras: Vec<String>,
+}
+
+responses! {
+    Cluster(status: &wire::StatusReply, model: &str, takes: Takes) {
+        /// The cluster's name
+        cluster: String,
+        /// The node that responded
+        node: u64,
+        /// 0: none is known
+        leader: u64,
+        term: u64,
+        last_log_index: u64,
+        commit_index: u64,
+        applied_index: u64,
+        /// Equal on all nodes at the same applied_index; empty if the state is too large
+        state_digest: String,
+        /// Version of the node that responded
+        version: String,
+        /// The cluster's feature level
+        features: u32,
+        settings_version: u64,
+        paused: bool,
+        queued: u64,
+        running: u64 = status.leased,
+        ended: u64 = status.terminal,
+        members: Vec<Member> = list(&status.members, Member::new),
+        /// The active model version; null: no node has loaded a model yet
+        model: Option<String> = non_empty(model),
+        takes: Takes = takes,
+    };
+
+    Member(member: &wire::Member) {
+        node: u64,
+        address: String,
+        role: MemberRole = member.role().into(),
+        leader: bool,
+        alive: bool,
+        /// Votes, but runs no jobs
+        witness: bool,
+        /// It gets no new jobs
+        draining: bool,
+        /// Jobs that it can run at once; 0: no engine is ready
+        slots: u32,
+        /// Jobs that it is running
+        leases: u32,
+        /// Its determinism class
+        engine: String,
+        /// Name and digest of its loaded model
+        model: String,
+        labels: BTreeMap<String, String>,
+        /// The last log index replicated to it; 0: unknown
+        matched_index: u64,
+        /// The highest feature level that it supports
+        features: u32,
+        /// Memory used by its engine; 0: unknown
+        memory_bytes: u64,
+        memory_total_bytes: u64,
+        /// GPU temperature
+        celsius: Option<i32>,
+        /// The model of its upstream; its slots are then for that model only
+        serves: Option<String> = non_empty(&member.serves),
+    };
+
+    Leader(node: u64) { leader: u64 = node, };
+
+    Queue(stats: &wire::QueueStatsReply) {
+        queued: u64,
+        /// Queued jobs that are in retry backoff
+        delayed: u64,
+        running: u64 = stats.leased,
+        succeeded: u64,
+        failed: u64,
+        cancelled: u64,
+        forgotten: u64,
+        paused: bool,
+        jobs_max: u64,
+        /// 0: no per-tenant quota
+        tenant_jobs_max: u64,
+        /// The queue of each served model; the other counts are of image jobs
+        served: Vec<ServedQueue> = list(&stats.served, ServedQueue::new),
+        priorities: Vec<PriorityStats> = list(&stats.priorities, PriorityStats::new),
+        tenants: Vec<TenantStats> = list(&stats.tenants, TenantStats::new),
+    };
+
+    ServedQueue(queue: &wire::ServedQueue) {
+        model: String,
+        queued: u64,
+        delayed: u64,
+        running: u64 = queue.leased,
+        /// 0: none waits
+        oldest_ms: u64,
+        jobs_max: u64,
+        slots: u32,
+        nodes: Vec<u64>,
+    };
+
+    PriorityStats(stats: &wire::PriorityStats) { priority: u32, queued: u64, oldest_ms: Moment, };
+
+    TenantStats(stats: &wire::TenantStats) {
+        tenant: String,
+        queued: u64,
+        running: u64 = stats.leased,
+        weight: u64,
+    };
+
+    Regions(reply: &wire::RegionsReply) {
+        /// The region that should serve; empty if none is preferred
+        primary: String,
+        /// The region that serves now
+        active: String,
+        /// An operator switched to a standby, so there is no automatic failback
+        held: bool,
+        last_switch: Option<RegionSwitch> = reply.last_switch.as_ref().map(RegionSwitch::new),
+        /// Times in a row that the primary failed again soon after a failback
+        relapses: u32,
+        /// How long the primary must be healthy before a failback
+        failback_s: u64,
+        /// By name
+        regions: Vec<Region> = list(&reply.regions, Region::new),
+        /// Every member, by id
+        workers: Vec<WorkerHealth> = list(&reply.workers, WorkerHealth::new),
+        last_drill: Option<Drill> = reply.last_drill.as_ref().map(Drill::new),
+        /// Ready slots outside the primary, relative to the primary's; null if it has none
+        standby_capacity_percent: Option<u32>,
+        /// The cluster's feature level; regions need 9
+        features: u32,
+    };
+
+    RegionSwitch(switch: &wire::RegionSwitch) {
+        from: String,
+        cause: SwitchCause = match switch.cause() {
+            Cause::Unspecified | Cause::Unhealthy => SwitchCause::Unhealthy,
+            Cause::Slow => SwitchCause::Slow,
+            Cause::Requested => SwitchCause::Requested,
+            Cause::Failback => SwitchCause::Failback,
+        },
+        at_ms: u64,
+    };
+
+    Region(region: &wire::Region) {
+        /// The value of its members' label region
+        name: String,
+        nodes: Vec<u64>,
+        voters: u32,
+        /// Slots of live nodes that may get jobs
+        ready_slots: u32,
+        /// Running jobs
+        leases: u32,
+        /// It has a live worker in rotation with a ready engine
+        healthy: bool,
+        /// The distinct loaded models
+        models: Vec<String>,
+    };
+
+    WorkerHealth(worker: &wire::Worker) {
+        node: u64,
+        region: String,
+        /// Without a leader, true only for the node that responds
+        alive: bool,
+        /// No health rule excludes it
+        in_rotation: bool,
+        /// It failed the leader's health checks
+        unresponsive: bool,
+        breaker_open: bool,
+        /// It takes too long to accept requests
+        responds_slowly: bool,
+        /// Several times slower than the others of its class
+        slow: bool,
+        /// Time per pixel and forward pass; 0 until it is measured
+        cost_ns: u64,
+    };
+
+    Drill(drill: &wire::Drill) {
+        target: String,
+        passed: bool,
+        /// The recovery time
+        rto_ms: u64,
+        at_ms: u64,
+    };
+}

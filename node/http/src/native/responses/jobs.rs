@@ -1,0 +1,172 @@
+//! Jobs, their events and their images.
+
+use super::{Moment, list, non_empty, wire};
+use crate::job::picture_of;
+use crate::links::Links;
+use atelier_prompt::infotext::{as_written, strength_of};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+string_enum! { Phase from wire::Phase {
+    Queued, Leased as "running", Succeeded, Failed, Cancelled, Unspecified as "unknown",
+} }
+string_enum! { ArchiveState from wire::ArchiveState { Unspecified as "none", Pending, Archived } }
+
+/// Digest of the input image's mask; null: none
+#[derive(Serialize, ToSchema)]
+struct Mask(Option<String>);
+
+#[derive(Serialize, ToSchema)]
+struct Stage(String);
+
+responses! {
+    Job(job: &wire::Job, params: &wire::TextToImage, links: &Links) {
+        id: String = job.job_id.clone(),
+        phase: Phase = job.phase().into(),
+        prompt: String = params.prompt.clone(),
+        /// 0: the model's default
+        width: u32 = params.width,
+        /// As width
+        height: u32 = params.height,
+        /// As width
+        steps: u32 = params.steps,
+        seed: u64 = params.seed,
+        /// Number of images
+        count: u32 = params.images.max(1),
+        tenant: String,
+        priority: u32,
+        /// 1 for the next job in the queue; 0: not queued
+        position: u64,
+        /// How often it was leased to a worker
+        attempt: u32 = job.leases,
+        /// The node that runs or ran it; 0: none yet
+        node: u64,
+        /// Name and digest of the model that generated it
+        model: Option<String> = non_empty(&job.model),
+        /// The fencing token of its newest lease
+        token: u64,
+        /// The log index at which it was accepted
+        log_index: u64,
+        submitted_ms: Moment,
+        finished_ms: Moment,
+        retry_at_ms: Moment,
+        deadline_ms: Moment,
+        /// Time limit of one attempt; 0: none
+        max_runtime_s: u32,
+        /// The failed job that this one retries; empty: none
+        retry_of: String,
+        /// The latest error, or why the job was cancelled; empty: none
+        error: String,
+        images: Vec<Image> = (job.artifacts.iter().zip(0..))
+            .map(|(artifact, index)| Image::new(artifact, &job.job_id, params.seed, index, links))
+            .collect(),
+        failed_attempts: Vec<FailedAttempt> = list(&job.failed_attempts, FailedAttempt::new),
+        /// The engine's are added when the job succeeds
+        warnings: Vec<Warning> = list(&job.warnings, Warning::new),
+        /// Whether it is kept, and whether its results are in object storage yet
+        archive: ArchiveState = job.archive().into(),
+    } optional {
+        /// The job's event stream; signed for one hour if the request has an API key. Absent in events
+        events_url: String = None,
+        /// Present only for a request to a served model, which has no images
+        served_model: String = non_empty(&job.served_model),
+        /// The endpoint of that request
+        path: String = (!job.served_model.is_empty()).then(|| job.path.clone()),
+        /// What to submit to get the same prompt again; present only if it differs from prompt
+        prompt_escaped: String = escaped(&params.prompt),
+        guidance: f64 = params.guidance.as_ref().map(|it| as_written(it.scale)),
+        negative_prompt: String = params.guidance.as_ref().map(|it| it.negative_prompt.clone()),
+        /// The same as prompt_escaped, for the negative prompt
+        negative_prompt_escaped: String =
+            params.guidance.as_ref().and_then(|it| escaped(&it.negative_prompt)),
+        loras: Vec<Lora> = (!params.loras.is_empty()).then(|| list(&params.loras, Lora::new)),
+        /// Digest of the input image
+        image: String = params.source.as_ref().map(|it| it.image.clone()),
+        strength: f64 = params.source.as_ref().map(strength_of),
+        mask: Mask = params.source.as_ref().map(|it| Mask(non_empty(&it.mask))),
+    };
+
+    Image(artifact: &wire::Artifact, job_id: &str, first_seed: u64, index: u64, links: &Links) {
+        /// BLAKE3 of the image without embedded parameters
+        digest: String,
+        bytes: u64,
+        media_type: String,
+        seed: u64 = first_seed.saturating_add(index),
+        /// The image with embedded parameters; valid on any node, and signed for one hour if the request has an API key
+        url: String = links.public(&format!("/api/v1/jobs/{job_id}/images/{index}")),
+        /// The image without parameters; valid on any node, and signed for one hour if the request has an API key
+        artifact_url: String = links.public(&format!("/api/v1/artifacts/{}", artifact.digest)),
+    };
+
+    Lora(lora: &wire::Lora) { name: String, weight: f64, };
+
+    /// A part of the request that was not applied as sent
+    Warning(warning: &wire::Warning) {
+        /// Stable, such as prompt_truncated
+        code: String,
+        /// The request field; empty: none
+        field: String,
+        message: String,
+    };
+
+    FailedAttempt(attempt: &wire::FailedAttempt) {
+        node: u64,
+        token: u64,
+        error: String,
+        failed_ms: Moment,
+    };
+
+    Jobs(page: &wire::ListJobsReply, links: &Links) {
+        jobs: Vec<Job> = list(&page.jobs, |job| Job::with_events_url(job, links)),
+        /// Number of jobs in the requested phases
+        total: u64,
+        /// Pass as after to get the next page; null on the last page
+        next: Option<String> = non_empty(&page.next),
+    };
+
+    Accepted(job_id: &str, index: u64) { id: String = job_id.to_owned(), log_index: u64 = index, };
+
+    /// The data of one event of a job
+    JobEvent(job: &wire::Job, progress: Option<&wire::Progress>, png: &[u8], links: &Links) {
+        // Without `events_url`, with which a signed URL could renew itself forever.
+        job: Job = Job::new(job, &picture_of(job), links),
+        progress: Option<Progress> = progress.map(Progress::new),
+    } optional {
+        /// A preview image as a data: URL
+        preview: String =
+            (!png.is_empty()).then(|| format!("data:image/png;base64,{}", STANDARD.encode(png))),
+    };
+
+    Progress(progress: &wire::Progress) {
+        node: u64,
+        token: u64,
+        stage: Stage = Stage(progress.stage.clone()),
+        /// Counted from 0
+        image: u32,
+        /// Counted from 1
+        step: u32,
+        steps: u32,
+    };
+
+    Kept(artifact: &wire::Artifact, size: (u32, u32)) {
+        /// Pass as image or mask when submitting a job
+        digest: String,
+        bytes: u64,
+        media_type: String,
+        width: u32 = size.0,
+        height: u32 = size.1,
+    };
+}
+
+impl Job {
+    pub(crate) fn with_events_url(job: &wire::Job, links: &Links) -> Job {
+        let events_url = Some(links.public(&format!("/api/v1/jobs/{}/events", job.job_id)));
+        Job { events_url, ..Job::new(job, &picture_of(job), links) }
+    }
+}
+
+fn escaped(text: &str) -> Option<String> {
+    Some(atelier_prompt::escaped(text)).filter(|escaped| escaped != text)
+}

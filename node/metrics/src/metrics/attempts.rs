@@ -1,0 +1,81 @@
+//! Metrics of this node's attempts and their outcomes.
+
+use atelier_cluster::worker::Assignment;
+use atelier_engine::port::Output;
+use atelier_prompt::embed::size_of;
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::registry::{Registry, Unit};
+use std::time::Duration;
+
+/// Why a job was given out, as labels.
+const REASONS: [&str; 3] = ["first", "failed", "node_lost"];
+
+pub(super) struct Attempts {
+    waits: Histogram,
+    begun: Family<Reason, Counter>,
+    images: Counter,
+    pixels: Histogram,
+    batch: Histogram,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct Reason {
+    reason: &'static str,
+}
+
+impl Attempts {
+    pub(super) fn new() -> Attempts {
+        let begun = Family::default();
+        for reason in REASONS {
+            drop(begun.get_or_create(&Reason { reason }));
+        }
+        Attempts {
+            // From at once to most of a day.
+            waits: Histogram::new(exponential_buckets(0.005, 2.0, 24)),
+            begun,
+            images: Counter::default(),
+            // From 128 to 2,048 pixels a side.
+            pixels: Histogram::new(exponential_buckets(16_384.0, 4.0, 5)),
+            batch: Histogram::new(exponential_buckets(1.0, 2.0, 5)),
+        }
+    }
+
+    pub(super) fn register(&self, registry: &mut Registry) {
+        let help =
+            "Queue wait of jobs whose first attempt ran on this node, by the nodes' wall clocks";
+        registry.register_with_unit("queue_wait", help, Unit::Seconds, self.waits.clone());
+        let help = "Attempts started on this node, by cause: the first, after a failure, or after a node was lost, restarted or drained";
+        registry.register("job_attempts", help, self.begun.clone());
+        registry.register("images", "Images generated on this node", self.images.clone());
+        let help = "Pixels per image generated on this node";
+        registry.register("image_pixels", help, self.pixels.clone());
+        let help = "Images per job generated on this node";
+        registry.register("batch_size", help, self.batch.clone());
+    }
+
+    pub(super) fn began(&self, assignment: &Assignment, now_ms: u64) {
+        let reason = match (assignment.number, assignment.failures) {
+            (0 | 1, _) => "first",
+            // Whether the last one failed is not told where others were lost.
+            (number, failures) if failures + 1 == number => "failed",
+            // A lease has no other end than its node's silence, restart or leave.
+            _ => "node_lost",
+        };
+        self.begun.get_or_create(&Reason { reason }).inc();
+        if reason == "first" {
+            let waited = Duration::from_millis(now_ms.saturating_sub(assignment.submitted_ms));
+            self.waits.observe(waited.as_secs_f64());
+        }
+    }
+
+    pub(super) fn drew(&self, pictures: &[Output]) {
+        self.images.inc_by(pictures.len() as u64);
+        self.batch.observe(pictures.len() as f64);
+        for (width, height) in pictures.iter().filter_map(|picture| size_of(&picture.data)) {
+            self.pixels.observe(f64::from(width) * f64::from(height));
+        }
+    }
+}

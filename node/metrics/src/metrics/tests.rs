@@ -1,0 +1,77 @@
+//! What is counted.
+
+use super::*;
+use atelier_engine::port::Engine as _;
+use atelier_engine::testing::PaperEngine;
+use atelier_state::{Cancel, Command};
+
+#[test]
+fn a_job_that_ends_is_counted_once_and_none_from_before() {
+    let (metrics, mut state) = (Metrics::new(Path::new("/"), None), State::new());
+    let mut end = |job: u128, index: u64| {
+        let parameters = Default::default();
+        let submit = atelier_state::Submit {
+            tenant: "t".into(),
+            priority: 0,
+            submitted_ms: 1,
+            attempts_max: 1,
+            ..atelier_state::Submit::new(JobId(job), "text_to_image/v1", parameters)
+        };
+        let cancel = Cancel { job: JobId(job), reason: String::new(), finished_ms: 2 };
+        state.apply(LogIndex(index), &Command::Submit(submit));
+        state.apply(LogIndex(index + 1), &Command::Cancel(cancel));
+        metrics.count_finished(&state);
+        metrics.finished.get_or_create(&Outcome { outcome: "cancelled" }).get()
+    };
+    assert_eq!(end(1, 1), 0, "nobody said from where to count");
+    metrics.count_from(LogIndex(2));
+    assert_eq!(end(2, 3), 1);
+    let lasted = "atelier_job_duration_seconds_sum{outcome=\"cancelled\"} 0.001";
+    let mut text = String::new();
+    text::encode(&mut text, &metrics.registry).expect("a String takes every write");
+    assert!(text.lines().any(|line| line == lasted), "{text}");
+    metrics.count_from(LogIndex(0));
+    assert_eq!(end(3, 5), 2);
+}
+
+#[test]
+fn an_engine_that_is_lost_is_counted_and_one_that_loads_is_not() {
+    let metrics = Metrics::new(Path::new("/"), None);
+    let loading = EngineState::Loading { bytes: 0, total: 0 };
+    let ready = PaperEngine::new(Duration::ZERO).ready().borrow().clone();
+    let unfit = EngineState::Unfit("no memory".to_owned());
+    for state in [&loading, &ready, &ready, &loading, &loading, &ready, &unfit] {
+        metrics.engines_are(vec![state.clone()]);
+    }
+    assert_eq!(metrics.engine_restarts.get(), 2);
+}
+
+#[test]
+fn engines_of_one_peer_are_counted_by_their_states() {
+    let metrics = Metrics::new(Path::new("/"), None);
+    let ready = PaperEngine::new(Duration::ZERO).ready().borrow().clone();
+    let unfit = EngineState::Unfit("no memory".to_owned());
+    metrics.engines_are(vec![ready.clone(), ready.clone(), ready.clone()]);
+    metrics.engines_are(vec![ready.clone(), unfit, ready]);
+    metrics.scrape_engines();
+    let mut text = String::new();
+    text::encode(&mut text, &metrics.registry).expect("a String takes every write");
+    for sample in [
+        "atelier_engine_state{state=\"none\"} 0",
+        "atelier_engine_state{state=\"ready\"} 2",
+        "atelier_engine_state{state=\"unfit\"} 1",
+        "atelier_engine_restarts_total 1",
+        "atelier_model_info{model=\"none\",version=\"\",class=\"paper\"} 1",
+    ] {
+        assert!(text.lines().any(|line| line == sample), "{sample} in\n{text}");
+    }
+}
+
+#[test]
+fn only_another_leader_is_a_change_of_leader() {
+    let metrics = Metrics::new(Path::new("/"), None);
+    for leader in [None, Some(1), None, Some(1), Some(2), Some(2)] {
+        metrics.led_by(leader.map(NodeId));
+    }
+    assert_eq!(metrics.leader_changes.get(), 2);
+}

@@ -1,0 +1,190 @@
+//! Writes and reads generation parameters in the text format of stable-diffusion-webui.
+//!
+//! The text depends only on the job and the image, so every node and client writes the same bytes.
+
+use crate::{embed, escaped, label};
+use atelier_proto::client::v1 as wire;
+use serde_json::{Map, Value, json};
+
+/// The model's only sampler.
+pub const SAMPLER: &str = "Euler";
+/// The strength of a job that sets none.
+pub const STRENGTH_DEFAULT: f64 = 0.6;
+/// A last line with fewer pairs belongs to the prompt.
+const PAIRS_MIN: usize = 3;
+/// Precedes the negative prompt.
+const NEGATIVE: &str = "\nNegative prompt:";
+
+/// Returns the text for image `index` of a job.
+pub fn of_image(job: &wire::Job, index: u32, png: &[u8]) -> String {
+    let Some(wire::job::Parameters::TextToImage(parameters)) = &job.parameters else {
+        return String::new();
+    };
+    let size = embed::size_of(png).unwrap_or((parameters.width, parameters.height));
+    let strength = parameters.source.as_ref().map(strength_of);
+    let strength = strength.map(|strength| ("Denoising strength", strength.to_string()));
+    write(parameters, index, size, &job.model, strength.into_iter())
+}
+
+/// Returns the text for an image of a given size and model label, with `extras` as further pairs.
+pub fn write(
+    parameters: &wire::TextToImage,
+    index: u32,
+    (width, height): (u32, u32),
+    model: &str,
+    extras: impl Iterator<Item = (&'static str, String)>,
+) -> String {
+    let steps = Some(parameters.steps).filter(|steps| *steps > 0).or(label::default_steps(model));
+    let pairs = [
+        // Readers find the line by this key.
+        ("Steps", steps.map(|steps| steps.to_string()).unwrap_or_default()),
+        ("Sampler", SAMPLER.to_owned()),
+        ("CFG scale", cfg_scale(parameters).to_string()),
+        ("Seed", parameters.seed.saturating_add(u64::from(index)).to_string()),
+        ("Size", format!("{width}x{height}")),
+        ("Model hash", label::hash_of(model)),
+        ("Model", label::name_of(model).to_owned()),
+    ];
+    let pairs = pairs.into_iter().chain(extras).chain([("Lora hashes", lora_hashes(parameters))]);
+    let pairs = pairs.filter(|(_, value)| !value.is_empty());
+    let pairs: Vec<_> = pairs.map(|(key, value)| format!("{key}: {}", quoted(&value))).collect();
+    let negative = parameters.guidance.iter().filter(|it| !it.negative_prompt.is_empty());
+    let negative: String =
+        negative.map(|it| format!("{NEGATIVE} {}", escaped(&it.negative_prompt))).collect();
+    format!("{}{negative}\n{}", prompt_with_tags(parameters), pairs.join(", "))
+}
+
+/// Returns a job's prompt followed by the tags of its LoRAs.
+pub fn prompt_with_tags(parameters: &wire::TextToImage) -> String {
+    let tags = parameters.loras.iter().map(|lora| format!(" <lora:{}:{}>", lora.name, lora.weight));
+    std::iter::once(escaped(&parameters.prompt)).chain(tags).collect()
+}
+
+/// Lists the BLAKE3 digest of each LoRA's file. Civitai indexes files by this hash too, and unlike
+/// the webui's own it is known without reading the file, which may have been removed.
+fn lora_hashes(parameters: &wire::TextToImage) -> String {
+    let hashes = parameters.loras.iter().filter_map(|lora| {
+        let digest = &lora.files.as_ref()?.weights.as_ref()?.digest;
+        Some(format!("{}: {digest}", lora.name.replace([':', ','], "")))
+    });
+    hashes.collect::<Vec<_>>().join(", ")
+}
+
+/// Returns guidance as the webui counts it, where 1 is none.
+pub fn cfg_scale(parameters: &wire::TextToImage) -> f64 {
+    parameters.guidance.as_ref().map_or(1.0, |guidance| as_written(guidance.scale + 1.0))
+}
+
+/// Returns how much of an input image a job changes.
+pub fn strength_of(source: &wire::Source) -> f64 {
+    if source.strength == 0.0 { STRENGTH_DEFAULT } else { source.strength }
+}
+
+/// Returns the shortest decimal that a number stands for: 3.3, not 3.299999952316284.
+pub fn as_written(number: f32) -> f64 {
+    number.to_string().parse().unwrap_or_default()
+}
+
+/// Writes a value as a JSON string if it contains a separator.
+pub fn quoted(value: &str) -> String {
+    match value.contains([',', ':', '\n']) {
+        true => serde_json::Value::from(value).to_string(),
+        false => value.to_owned(),
+    }
+}
+
+/// Parses a text into its prompts and pairs. A size `NAME` is also split into `NAME-1` and `NAME-2`.
+pub fn read(text: &str) -> Map<String, Value> {
+    let text = text.trim();
+    let (prompt, line) = text.rsplit_once('\n').unwrap_or(("", text));
+    let pairs = pairs_of(line);
+    let (prompt, pairs) =
+        if pairs.len() < PAIRS_MIN { (text, Vec::new()) } else { (prompt, pairs) };
+    let mut found = Map::new();
+    if !text.is_empty() {
+        let prompts = format!("\n{prompt}");
+        let (prompt, negative) = prompts.split_once(NEGATIVE).unwrap_or((&prompts, ""));
+        found.insert("Prompt".to_owned(), json!(prompt.trim()));
+        found.insert("Negative prompt".to_owned(), json!(negative.trim()));
+    }
+    for (name, value) in pairs {
+        if let Some((width, height)) = value.split_once('x')
+            && [width, height].iter().all(|side| side.parse::<u32>().is_ok())
+        {
+            found.insert(format!("{name}-1"), json!(width));
+            found.insert(format!("{name}-2"), json!(height));
+        }
+        found.insert(name, Value::String(value));
+    }
+    found
+}
+
+/// Reads `Steps: 9, Model: z`; a value with a separator is a JSON string.
+fn pairs_of(line: &str) -> Vec<(String, String)> {
+    let (mut pairs, mut rest) = (Vec::new(), line);
+    while let Some((name, behind)) = rest.split_once(':') {
+        let behind = behind.trim_start();
+        let mut quoted = serde_json::Deserializer::from_str(behind).into_iter::<String>();
+        let (value, next) = match quoted.next() {
+            Some(Ok(text)) => (text, &behind[quoted.byte_offset()..]),
+            _ => {
+                let (value, next) = behind.split_once(',').unwrap_or((behind, ""));
+                (value.trim().to_owned(), next)
+            }
+        };
+        pairs.push((name.trim().to_owned(), value));
+        rest = next.trim_start_matches([',', ' ']);
+    }
+    pairs
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_text_is_as_the_webui_writes_it() {
+        let text = |parameters: &wire::TextToImage, model| {
+            write(parameters, 1, (32, 16), model, std::iter::empty())
+        };
+        let mut job = wire::TextToImage { prompt: "a cat".into(), seed: 42, ..Default::default() };
+        let expected = "a cat\nSteps: 8, Sampler: Euler, CFG scale: 1, Seed: 43, Size: 32x16, \
+                        Model hash: 0123456789, Model: z-image-turbo";
+        assert_eq!(text(&job, "z-image-turbo@0123456789ab"), expected);
+
+        job.steps = 9;
+        job.guidance = Some(wire::Guidance { scale: 3.3, negative_prompt: "[a|b]".to_owned() });
+        let weights = Some(wire::Blob { digest: "ab12".to_owned(), bytes: 1 });
+        let files = Some(wire::LoraFiles { weights, config: None });
+        job.loras = vec![wire::Lora { name: "ink".to_owned(), weight: 0.8, files }];
+        let expected = "a cat <lora:ink:0.8>\nNegative prompt: \\[a|b\\]\nSteps: 9, Sampler: Euler, \
+                        CFG scale: 4.3, Seed: 43, Size: 32x16, Model: z-image, \
+                        Lora hashes: \"ink: ab12\"";
+        assert_eq!(text(&job, "z-image"), expected);
+    }
+
+    #[test]
+    fn a_text_is_taken_apart() {
+        let check = |text: &str, expect: Value| {
+            assert_eq!(Value::Object(read(text)), expect, "{text}");
+        };
+        check(
+            "a cat,\non a mat\nSteps: 9, Seed: 42, Size: 64x48",
+            json!({
+                "Prompt": "a cat,\non a mat", "Negative prompt": "", "Steps": "9", "Seed": "42", "Size": "64x48",
+                "Size-1": "64", "Size-2": "48",
+            }),
+        );
+        check(
+            "Steps: 9, Hashes: \"a: b, Seed: 1\", Seed: 42",
+            json!({
+                "Prompt": "", "Negative prompt": "", "Steps": "9", "Hashes": "a: b, Seed: 1", "Seed": "42",
+            }),
+        );
+        check(
+            "a cat\nwith a hat: red\nNegative prompt: dogs",
+            json!({ "Prompt": "a cat\nwith a hat: red", "Negative prompt": "dogs" }),
+        );
+        check("", json!({}));
+    }
+}

@@ -1,0 +1,24 @@
+/** Chinese for the codes in `node/api/src/messages/warnings.rs`. */
+
+export const warnings: Record<string, string> = {
+  field_unknown: "已忽略 {field}：此服务器没有该选项",
+  guidance_on_distilled_model:
+    "已使用引导，但此模型是蒸馏模型：耗时加倍，且通常会损害画质；请不要设置引导",
+  guidance_scale_ignored: "已忽略 guidance_scale：它必须为正数，且模型须使用引导",
+  negative_prompt_unguided: "已忽略 negative_prompt：它需要引导，而引导已关闭或此模型不使用引导",
+  cfg_scale_ignored: "请求的 {scale} 未使用：此模型不支持引导",
+  negative_prompt_ignored: "未使用：引导已关闭，或此模型不支持引导",
+  prompt_weights_ignored: "(...) 和 [...] 的强调无效：此模型不支持词元权重",
+  prompt_schedule_ignored: "[a:b:step] 和 [a|b] 已替换为其中一项：所有步骤使用同一提示词",
+  prompt_break_ignored: "BREAK 已替换为逗号：提示词整体编码",
+  prompt_and_ignored: "AND 按普通单词处理：无法组合多个提示词",
+  prompt_hypernetwork_ignored: "已移除 <hypernet:...>：不支持超网络",
+  prompt_tag_removed: "已从提示词中移除 {tag}：不支持此标签",
+  prompt_syntax_read_as_words: "{syntax} 按普通文字处理：不支持此语法",
+  prompt_extra_args_ignored: "<sd_cpp_extra_args>：未使用 {names}：不受支持，或已由请求的字段指定",
+  lora_second_weight_ignored:
+    "LoRA {name} 对整个模型只有一个权重，实际使用 {weight}；已忽略标签中文本编码器的权重",
+  lora_argument_ignored: "LoRA {name} 只接受权重；已忽略 {argument}",
+  lora_in_negative_prompt: "已忽略 LoRA {name}：其标签应写在提示词中",
+  lora_repeated: "LoRA {name} 出现了多次，其权重会相加",
+};
