@@ -20,6 +20,8 @@ const plainTags: Plugin = {
 
 export default defineConfig({
   plugins: [plainTags],
+  // A proxy may serve the page under a path prefix.
+  base: "./",
   // A data: URL for a small asset is refused by the policy, but for pictures.
   build: { target: "es2022", assetsInlineLimit: 0, modulePreload: { polyfill: false } },
   server: { proxy },

@@ -16,6 +16,11 @@ use std::collections::BTreeSet;
 use tonic::{Code, Status};
 
 impl Gateway {
+    /// Whether this node is in the active region, according to the local view.
+    pub fn is_in_active_region(&self) -> bool {
+        self.view().state.is_in_active_region(self.raft_status().node)
+    }
+
     /// Reads the regions, the workers' health and the last drill; needs no leader.
     pub async fn read_regions(
         &self,

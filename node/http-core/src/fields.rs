@@ -276,7 +276,7 @@ fn utf8(body: &[u8]) -> std::borrow::Cow<'_, [u8]> {
     text.map_or(body.into(), |text| text.into_bytes().into())
 }
 
-fn is_empty(value: &Value) -> bool {
+pub(crate) fn is_empty(value: &Value) -> bool {
     match value {
         Value::Null => true,
         Value::String(text) => text.is_empty(),

@@ -122,6 +122,7 @@ impl HttpState {
 pub fn loras(fields: &mut Fields, name: &str) -> Vec<wire::Lora> {
     let loras = match fields.value(name) {
         None => return Vec::new(),
+        Some(none) if crate::fields::is_empty(none) || none == false => return Vec::new(),
         Some(Value::String(text)) => {
             loras_from_json(&serde_json::from_str(text).unwrap_or_default())
         }

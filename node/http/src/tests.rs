@@ -359,11 +359,10 @@ async fn a_key_is_of_whoever_shows_who_it_is() {
 async fn a_look_at_a_peers_health_is_answered_however_many_calls_are_open() {
     let door = door();
     let mut all = Vec::new();
-    while let Some(open) = door
+    while let Ok(open) = door
         .front
         .enter(crate::request::caller_of(&Default::default(), None), Default::default())
         .await
-        .ok()
     {
         all.push(open);
     }
@@ -449,6 +448,7 @@ async fn the_page_is_served_under_a_strict_policy() {
         html.split(['"', '\'']).filter(|path| path.ends_with(".css") || path.ends_with(".js"));
     let mut files = 0;
     for path in named {
+        let path = path.strip_prefix('.').expect("relative, for proxies with a path prefix");
         let told = door.get(path).await;
         assert_eq!(told.status, StatusCode::OK, "{path}");
         assert!(told.header("content-type").starts_with("text/"), "{path}");

@@ -111,7 +111,7 @@ mod tests {
             assert!(!html.contains("<style") && !html.contains("<script>"));
             let named = html.split("src=\"").chain(html.split("href=\"")).skip(1);
             let named = named.filter_map(|rest| rest.split('"').next());
-            for path in named.filter(|path| path.starts_with('/')) {
+            for path in named.filter_map(|path| path.strip_prefix('.')) {
                 assert!(files.iter().any(|(known, _)| *known == path), "{path}");
                 assert_ne!(media_type(path), "application/octet-stream", "{path}");
             }

@@ -8,6 +8,8 @@
 //! Every function is synchronous and deterministic. The crate knows nothing of requests or of
 //! storage. Files come from clients, so decoding has limits on pixels and memory.
 
+#![forbid(unsafe_code)]
+
 mod color;
 mod decode;
 mod encode;

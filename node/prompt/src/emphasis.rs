@@ -9,6 +9,8 @@ use std::collections::BTreeSet;
 
 /// The characters that a backslash escapes.
 const ESCAPED: [char; 6] = ['\\', '(', ')', '[', ']', '<'];
+/// The words that it escapes. The second would end the prompt in an image's metadata.
+const ESCAPED_WORDS: [&str; 2] = ["BREAK", "Negative prompt:"];
 /// Ends a group that changes nothing. Around a whole prompt it keeps the white space at the ends.
 const NEUTRAL_END: &str = ":1.0)";
 /// Brackets that are nested deeper are text.
@@ -20,7 +22,8 @@ const WEIGHT_MAX: f64 = 10.0;
 pub(crate) fn escape(text: &str) -> String {
     let escaped =
         ESCAPED.iter().fold(text.to_owned(), |text, c| text.replace(*c, &format!("\\{c}")));
-    let escaped = escaped.replace("BREAK", "\\BREAK");
+    let escaped =
+        ESCAPED_WORDS.iter().fold(escaped, |text, word| text.replace(word, &format!("\\{word}")));
     if text.trim() == text { escaped } else { format!("({escaped}{NEUTRAL_END}") }
 }
 
@@ -41,7 +44,9 @@ pub(crate) fn parse(prompt: &str) -> (String, BTreeSet<Lost>) {
         next += c.len_utf8();
         let rest = &prompt[next..];
         match c {
-            '\\' if rest.starts_with(ESCAPED) || rest.starts_with("BREAK") => {
+            '\\' if rest.starts_with(ESCAPED)
+                || ESCAPED_WORDS.iter().any(|it| rest.starts_with(it)) =>
+            {
                 text.push_str(&rest[..1]);
                 next += 1;
             }
@@ -94,21 +99,29 @@ fn close(text: &mut String, open: &Open, prompt: &str, at: usize) -> Option<Lost
     lost
 }
 
-/// Reads the inside of `(text:1.2)`. A ratio such as `(4:3)` is not a weight.
+/// Reads the inside of `(text:1.2)`.
 fn weighted(inner: &str) -> Option<(&str, Option<Lost>)> {
     let (text, digits) = inner.rsplit_once(':')?;
     let weight = number(digits).filter(|weight| weight.abs() <= WEIGHT_MAX)?;
-    let is_ratio = text.ends_with(|c: char| c.is_ascii_digit()) && !digits.contains('.');
-    (!is_ratio).then_some((text, (weight != 1.0).then_some(Lost::Weight)))
+    (!is_prose(text, digits)).then_some((text, (weight != 1.0).then_some(Lost::Weight)))
 }
 
 /// Reads the inside of `[from:to:when]`, `[to:when]` or `[one|other]`, and picks one text.
 fn scheduled(inner: &str) -> Option<(&str, Option<Lost>)> {
-    let text = match inner.rsplit_once(':').filter(|(_, when)| number(when).is_some()) {
+    let text = match inner
+        .rsplit_once(':')
+        .filter(|(text, when)| number(when).is_some() && !is_prose(text, when))
+    {
         Some((texts, _)) => texts.rsplit(':').find(|text| !text.trim().is_empty()).unwrap_or(""),
         None => inner.split_once('|')?.0,
     };
     Some((text, Some(Lost::Schedule)))
+}
+
+/// Whether a colon and a whole number are part of the text, as in `4:3`, `12:30` or `age: 9`.
+fn is_prose(before: &str, digits: &str) -> bool {
+    !digits.contains('.')
+        && (before.ends_with(|c: char| c.is_ascii_digit()) || digits.starts_with(' '))
 }
 
 fn number(text: &str) -> Option<f64> {

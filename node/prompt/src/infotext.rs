@@ -87,7 +87,7 @@ pub fn as_written(number: f32) -> f64 {
 
 /// Writes a value as a JSON string if it contains a separator.
 pub fn quoted(value: &str) -> String {
-    match value.contains([',', ':', '\n']) {
+    match value.contains([',', ':', '\n', '"']) {
         true => serde_json::Value::from(value).to_string(),
         false => value.to_owned(),
     }

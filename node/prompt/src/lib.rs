@@ -87,7 +87,8 @@ pub fn parse(source: &str) -> Result<Prompt, SyntaxError> {
 
 /// Returns a prompt that [`parse`] turns into `text`, even after it is trimmed or tags are added.
 pub fn escaped(text: &str) -> String {
-    match text.trim() == text && parse(text).is_ok_and(|prompt| prompt.text == text) {
+    let is_plain = text.trim() == text && !format!("\n{text}").contains("\nNegative prompt:");
+    match is_plain && parse(text).is_ok_and(|prompt| prompt.text == text) {
         true => text.to_owned(),
         false => emphasis::escape(text),
     }

@@ -29,7 +29,11 @@ fn syntax_is_removed_and_lost_effects_are_reported() {
 
 #[test]
 fn prose_is_kept() {
-    for prompt in ["a fox (a young one) in snow", "a poster (4:3) of a clock (at 10:30)"] {
+    for prompt in [
+        "a fox (a young one) in snow",
+        "a poster (4:3) of a clock (at 10:30)",
+        "apples (count: 1) at [12:30] sharp",
+    ] {
         check(prompt, prompt, &[Lost::Weight]);
     }
     for prompt in [" 1) a smile :) [ ", "BREAKFAST", "signs: \"BREAK (now:1.5)\", “((开))”"] {
@@ -105,9 +109,11 @@ fn the_block_of_stable_diffusion_cpp_is_json() {
 proptest! {
     #[test]
     fn an_escaped_text_is_read_back(
-        text in r#"([a1é,:|"“”{}<>()\[\]\\ \n]|BREAK|<lora:a:1>|:1\.0\)|<sd_cpp_extra_args>){0,12}"#
+        text in r#"([a1é,:|"“”{}<>()\[\]\\ \n]|BREAK|Negative prompt:|<lora:a:1>|:1\.0\)|<sd_cpp_extra_args>){0,12}"#
     ) {
-        let prompt = parse(&format!("{} <lora:ink:2>", escaped(&text))).expect("valid syntax");
+        let written = format!("{} <lora:ink:2>\nSteps: 1, Seed: 1, Size: 1x1", escaped(&text));
+        let read = infotext::read(&written);
+        let prompt = parse(read["Prompt"].as_str().expect("a text")).expect("valid syntax");
         prop_assert_eq!((prompt.text, prompt.loras.len()), (text, 1));
     }
 }

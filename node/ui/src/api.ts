@@ -11,6 +11,11 @@ import type {
   Queue, Regions, RolloutPlan, SettingValue, Takes, TrailRecord, Uploaded,
 } from "./wire";
 
+/** Puts a path below the page's own, since a proxy may serve both under a prefix. */
+function underPrefix(path: string): string {
+  return (globalThis.location?.pathname ?? "").replace(/\/+[^/]*$/, "").replace(/^\/+/, "/") + path;
+}
+
 /** For a read; a peer that is silent for longer is told as silent. */
 const READ_MS_MAX = 8_000;
 /** For a write: it is held over an election. */
@@ -95,7 +100,7 @@ async function call<T>(path: string, options: Options = {}, within = READ_MS_MAX
   let text: string;
   try {
     const headers = { ...authorization(), ...options.headers };
-    response = await fetch(path, { ...options, headers, signal: AbortSignal.timeout(within) });
+    response = await fetch(underPrefix(path), { ...options, headers, signal: AbortSignal.timeout(within) });
     text = await response.text();
   } catch (error) {
     reachable.value = false;
@@ -153,7 +158,7 @@ export async function uploadPicture(picture: Blob): Promise<Uploaded> {
 }
 
 export function artifactUrl(digest: string): string {
-  return `/api/v1/artifacts/${encodeURIComponent(digest)}`;
+  return underPrefix(`/api/v1/artifacts/${encodeURIComponent(digest)}`);
 }
 
 /** The bytes of a picture of this peer's. */
@@ -196,7 +201,7 @@ export function listJobs(phases: Phase[], limit: number, after: string | null = 
 }
 
 export function eventsUrl(ids: string[]): string {
-  return `/api/v1/events?jobs=${ids.map(encodeURIComponent).join(",")}&previews=1`;
+  return underPrefix(`/api/v1/events?jobs=${ids.map(encodeURIComponent).join(",")}&previews=1`);
 }
 
 /** Reads how a picture was drawn; `image` is a data: URL. */

@@ -25,13 +25,20 @@ impl Gateway {
     /// For unreadable prompt syntax, a prompt that is too long, and a negative prompt without
     /// guidance.
     pub fn interpret(&self, request: &mut GenerateRequest) -> Result<(), FieldFault> {
-        if std::mem::replace(&mut request.is_interpreted, true) {
+        if request.sent.is_some() {
             return Ok(());
         }
+        request.sent = Some((request.image.prompt.clone(), request.negative_prompt.clone()));
         let is_guided = self.model_is_guided();
         let mut of_negative = Vec::new();
         if !request.job.raw_prompt {
             let prompt = parse("prompt", &request.image.prompt, &mut request.job.warnings)?;
+            // The other interfaces have rules of their own for an empty prompt.
+            let is_emptied = prompt.text.is_empty() && !request.image.prompt.is_empty();
+            if is_emptied && request.interface == Interface::Grpc {
+                let reason = "prompt: it has nothing but tags; describe the image";
+                return Err(("prompt", errors::invalid_request(reason)));
+            }
             request.image.prompt = prompt.text;
             request.image.loras.extend(prompt.loras);
             extra_args::apply(prompt.extra_args, request, is_guided);

@@ -4,6 +4,7 @@
 //! `Gateway::resolve` turns the result into a job.
 
 use crate::messages::{warning, warnings};
+use atelier_engine::text_to_image::TextToImage;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::submit_request::Parameters;
 
@@ -38,8 +39,9 @@ pub struct GenerateRequest {
     pub job: wire::SubmitRequest,
     /// Decides what guidance on a distilled model means.
     pub interface: Interface,
-    /// Prompt syntax must be interpreted once only, since that removes its escapes.
-    pub(super) is_interpreted: bool,
+    /// The prompt and the negative prompt as they were sent, once they have been interpreted. That
+    /// must happen only once, since it removes their escapes.
+    pub(super) sent: Option<(String, String)>,
 }
 
 impl GenerateRequest {
@@ -51,7 +53,7 @@ impl GenerateRequest {
             negative_prompt: String::new(),
             job: wire::SubmitRequest { random_seed: true, ..Default::default() },
             interface,
-            is_interpreted: false,
+            sent: None,
         }
     }
 
@@ -65,7 +67,7 @@ impl GenerateRequest {
         let (guidance, negative_prompt) =
             image.guidance.take().map(|it| (it.scale, it.negative_prompt)).unzip();
         let (negative_prompt, interface) = (negative_prompt.unwrap_or_default(), Interface::Grpc);
-        Ok(Self { image, guidance, negative_prompt, job, interface, is_interpreted: false })
+        Ok(Self { image, guidance, negative_prompt, job, interface, sent: None })
     }
 
     /// Sets the first image's seed; `None` lets the node choose.
@@ -85,6 +87,24 @@ impl GenerateRequest {
         let rest =
             (!rest.is_empty()).then(|| warning("", warnings::field_unknown(rest.join(", "))));
         self.job.warnings.extend(each.chain(rest));
+    }
+
+    /// Takes over the prompts of the job that it retries, if a released node stored them with syntax
+    /// that is interpreted now. Over HTTP, those nodes removed only LoRA tags.
+    pub(super) fn follow(&mut self, first: &TextToImage) {
+        let Some((prompt, negative_prompt)) = &self.sent else { return };
+        let mut parts = prompt.split("<lora:");
+        let head = parts.next().unwrap_or_default();
+        let rest: String =
+            parts.map(|it| it.split_once('>').map_or(it, |(_, rest)| rest)).collect();
+        if first.prompt == *prompt || first.prompt == format!("{head}{rest}").trim() {
+            self.image.prompt.clone_from(&first.prompt);
+        }
+        if let Some((own, first)) = self.image.guidance.as_mut().zip(first.guidance.as_ref())
+            && first.negative_prompt == *negative_prompt
+        {
+            own.negative_prompt.clone_from(negative_prompt);
+        }
     }
 
     /// Whether it leaves steps or size to the model. An input image has a size of its own.

@@ -107,21 +107,23 @@ impl Gateway {
     ) -> Result<wire::SubmitRequest, Status> {
         self.interpret(&mut request).map_err(|(_, fault)| fault.status(Code::InvalidArgument))?;
         self.choose_seed(context, &mut request);
-        let (state, needs_defaults) = (self.view().state, request.needs_defaults());
-        let GenerateRequest { mut image, mut job, .. } = request;
-        job.tenant = tenant_of(context, &job);
-        if job.keep {
+        let state = self.view().state;
+        request.job.tenant = tenant_of(context, &request.job);
+        if request.job.keep {
             self.check_can_keep(&state)?;
         }
-        let first = first_job(&state, context, &job.tenant, &job);
+        let first = first_job(&state, context, &request.job.tenant, &request.job);
         // Job ids are global. Refusing here keeps the other job's parameters out of later errors.
         if let Some(other) = first.filter(|it| !context.principal.identity.sees(&it.submit.tenant))
         {
             return Err(refused(&Refusal::IdempotencyConflict(other.id())));
         }
-        if needs_defaults {
-            self.fill_defaults(&mut image, first).await;
+        let stored = first.and_then(parameters_of);
+        stored.iter().for_each(|stored| request.follow(stored));
+        if request.needs_defaults() {
+            self.fill_defaults(&mut request.image, stored).await;
         }
+        let GenerateRequest { mut image, mut job, .. } = request;
         job.model_version = self.pin(&state, &job.model_version, first)?;
         self.resolve_loras(&state, &mut image.loras, first).await?;
         drop(state);
@@ -143,8 +145,8 @@ impl Gateway {
         request.set_seed(Some(u64::from_be_bytes(bytes) % SEEDS));
     }
 
-    async fn fill_defaults(&self, image: &mut wire::TextToImage, first: Option<&Job>) {
-        let (width, height, steps) = match first.and_then(parameters_of) {
+    async fn fill_defaults(&self, image: &mut wire::TextToImage, first: Option<TextToImage>) {
+        let (width, height, steps) = match first {
             Some(first) => (first.width, first.height, first.steps),
             None => {
                 let defaults = self.model_defaults().await;

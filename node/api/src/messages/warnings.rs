@@ -3,7 +3,7 @@
 //! Codes and argument names are stable. `node/ui/src/texts/codes/` translates each code.
 
 crate::message_catalog! {
-    pub(crate) field_unknown(field) = "{field} was ignored: this server has no such option";
+    pub(crate) field_unknown(field) = "{field} was ignored: it is not supported, or another field overrides it";
     pub(crate) guidance_on_distilled_model() =
         "guidance was applied, but this model is distilled: it takes twice as long and usually \
          spoils the image; leave guidance out";

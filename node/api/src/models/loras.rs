@@ -41,8 +41,18 @@ impl Gateway {
 
     /// Whether a LoRA is registered with a file other than the one that a BLAKE3 digest names.
     pub fn is_other_lora(&self, name: &str, digest: &str) -> bool {
-        let registered = self.view().state.registry().loras.get(name).copied();
-        registered.zip(digest.parse().ok()).is_some_and(|(it, digest)| it.weights.digest != digest)
+        // Metadata has the name as a prompt wrote it, without the characters that separate hashes.
+        let state = self.view().state;
+        let (names, files): (Vec<_>, Vec<&LoraFiles>) = state
+            .registry()
+            .loras
+            .iter()
+            .map(|(name, files)| (name.replace([':', ','], ""), files))
+            .unzip();
+        let found = atelier_engine::model_files::loras::resolve(name, &names).ok();
+        found
+            .zip(digest.parse().ok())
+            .is_some_and(|(at, digest)| files[at].weights.digest != digest)
     }
 
     /// Registers or replaces a LoRA whose files were uploaded to this node.

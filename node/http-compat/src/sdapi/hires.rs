@@ -15,6 +15,8 @@ use atelier_api::{GenerateRequest, or_default, warning};
 use atelier_engine::text_to_image::{SIDE_MAX, SIDE_MIN};
 use atelier_imaging::to_png;
 use atelier_imaging::webui::{Finish, Frame, Resize, Size};
+use atelier_prompt::escaped;
+use atelier_prompt::infotext::prompt_with_tags;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1::Drawer;
 use atelier_state::limits::PRIORITY_MAX;
@@ -125,6 +127,13 @@ impl Hires {
             ),
             ("Hires upscaler", "Lanczos".to_owned()),
         ];
+        let negative =
+            |it: &GenerateRequest| it.image.guidance.clone().map(|it| it.negative_prompt);
+        let prompts = |it: &GenerateRequest| (prompt_with_tags(&it.image), negative(it));
+        let (first, second) = (prompts(&params.order), prompts(&self.order));
+        output.extras.extend((second.0 != first.0).then_some(("Hires prompt", second.0)));
+        let negative = second.1.filter(|text| Some(text) != first.1.as_ref());
+        output.extras.extend(negative.map(|text| ("Hires negative prompt", escaped(&text))));
         Ok(output)
     }
 

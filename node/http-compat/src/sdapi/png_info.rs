@@ -12,10 +12,12 @@ use serde_json::{Map, Number, Value, json};
 const INFORMATIVE: [&str; 6] =
     ["Size", "Model", "Model hash", "Lora hashes", "Version", "Hires resize"];
 /// The fields of a request, and their names in the text.
-const NAMES: [(&str, &str); 17] = [
+const NAMES: [(&str, &str); 19] = [
     ("prompt", "Prompt"),
     ("negative_prompt", "Negative prompt"),
     ("scheduler", "Schedule type"),
+    ("hr_prompt", "Hires prompt"),
+    ("hr_negative_prompt", "Hires negative prompt"),
     ("hr_upscaler", "Hires upscaler"),
     ("clip_skip", "Clip skip"),
     ("width", "Size-1"),

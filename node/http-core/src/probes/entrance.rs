@@ -44,8 +44,7 @@ async fn any_region(State(http): State<HttpState>) -> Response {
 
 async fn active_region(State(http): State<HttpState>) -> Response {
     let mut reasons = http.entrance_reasons();
-    let node = http.probes.health.raft.borrow().node;
-    if !http.probes.view.borrow().state.is_in_active_region(node) {
+    if !http.gateway.is_in_active_region() {
         reasons.push("this node is not in the active region".to_owned());
     }
     respond(&reasons)

@@ -27,6 +27,7 @@ async fn only_unknown_fields_that_may_change_the_image_are_reported() {
     assert_eq!(generate(SDAPI, body).await.1, ["new", "shift"]);
     assert_eq!(generate(SDAPI, json!({ "clip_skip": 2 })).await.1, ["clip_skip"]);
     assert_eq!(generate(OPENAI, json!({ "flow_shift": 3, "user": "a" })).await.1, ["flow_shift"]);
+    assert!(generate(OPENAI, json!({ "lora": {}, "loras": "" })).await.1.is_empty());
     let many: Value = (0..100).map(|at| (format!("x{at}"), json!(1))).collect();
     assert_eq!(generate(OPENAI, many).await.1.len(), 9);
 }
@@ -46,6 +47,18 @@ async fn a_block_in_the_prompt_fills_only_what_the_request_leaves_out() {
     let (job, warned) = generate(OPENAI, json!({ "prompt": prompt, "steps": 3 })).await;
     assert_eq!((job.prompt.as_str(), job.seed, job.steps), ("a cat", 7, 3));
     assert_eq!(warned, ["prompt"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_of_a_job_that_kept_its_syntax_is_that_job() {
+    let door = door().risen();
+    let send = async |prompt: &str, is_raw: bool| {
+        let body = json!({ "prompt": prompt, "raw_prompt": is_raw });
+        door.send(with(post("/api/v1/jobs", &body), "idempotency-key", "k")).await
+    };
+    let first = send("a (red:1.2) cat", true).await.json();
+    assert_eq!(send("a (red:1.2) cat <lora:ink:0>", false).await.json()["id"], first["id"]);
+    assert_eq!(send("a (red:1.3) cat", false).await.status, StatusCode::UNPROCESSABLE_ENTITY);
 }
 
 #[test]

@@ -149,7 +149,7 @@ function follow(id) {
   sessionStorage.setItem("job", id);
   busy(true);
   $("progress").value = 0;
-  stream = new EventSource(`/api/v1/jobs/${id}/events?previews=1`);
+  stream = new EventSource(`./api/v1/jobs/${id}/events?previews=1`);
   for (const name of ["queued", "started", "step", "retrying", "restarted", "completed", "failed",
     "cancelled"]) {
     stream.addEventListener(name, (event) => told(name, event));
@@ -164,7 +164,7 @@ function follow(id) {
 async function again(id) {
   if (current !== id) return;
   try {
-    await call(`/api/v1/jobs/${id}?stale=1`);
+    await call(`./api/v1/jobs/${id}?stale=1`);
   } catch (error) {
     if (error.status === 404) {
       forget();
@@ -190,7 +190,7 @@ async function draw(event) {
   const key = [...crypto.getRandomValues(new Uint8Array(16))].map((b) => b.toString(16).padStart(2, "0")).join("");
   const headers = { "content-type": "application/json", "idempotency-key": key };
   try {
-    const job = await call("/api/v1/jobs", { method: "POST", headers, body: JSON.stringify(order) });
+    const job = await call("./api/v1/jobs", { method: "POST", headers, body: JSON.stringify(order) });
     follow(job.id);
   } catch (error) {
     busy(false);
@@ -201,7 +201,7 @@ async function draw(event) {
 async function cancel() {
   if (!current) return;
   try {
-    await call(`/api/v1/jobs/${current}`, { method: "DELETE" });
+    await call(`./api/v1/jobs/${current}`, { method: "DELETE" });
   } catch (error) {
     say(error.message, true);
   }
@@ -209,7 +209,7 @@ async function cancel() {
 
 async function gallery() {
   try {
-    const { jobs } = await call(`/api/v1/jobs?phase=succeeded&limit=${GALLERY}&stale=1`);
+    const { jobs } = await call(`./api/v1/jobs?phase=succeeded&limit=${GALLERY}&stale=1`);
     const figures = jobs.flatMap((job) => job.images.map((_, index) => figure(job, index)));
     $("none").hidden = figures.length > 0;
     $("gallery").replaceChildren(...figures.slice(0, GALLERY));

@@ -291,8 +291,12 @@ fn required_with_twins() -> String {
 #[test]
 fn all_faults_of_all_sources_are_told_at_once() {
     let file = "nod = 1\nengine.enabled = \"no\"\n";
-    let environment =
-        [("ATELIER_CLUSTER", "two words"), ("PATH", "/bin"), ("ATELIER_ENDPOINTS", "x")];
+    let environment = [
+        ("ATELIER_CLUSTER", "two words"),
+        ("PATH", "/bin"),
+        ("ATELIER_ENDPOINTS", "x"),
+        ("ATELIER_METADATA", "1"),
+    ];
     check(
         file,
         &environment,

@@ -160,11 +160,34 @@ fn every_interface_gives_the_same_image_and_warnings() {
         assert!(reproduced(&cluster, &first.0) == first.0, "{prompt} from its metadata");
     }
 
+    special_cases(&cluster);
+}
+
+fn special_cases(cluster: &Production) {
+    let hires = json!({
+        "prompt": "a cat", "width": 64, "height": 64, "enable_hr": true, "hr_prompt": "a \"dog\"",
+    });
+    let (png, _) = sdapi(cluster, &hires);
+    assert!(reproduced(cluster, &png) == png, "the second pass has its own prompt");
+    assert_ne!(cluster.cli(&["job", "submit", "<lora:ink>"]).code, 0, "only a tag");
+
+    let hashes = format!("Lora hashes: \"INK: {}\"", "0".repeat(64));
+    let replaced =
+        json!({ "infotext": format!("a cat <lora:INK:1>\nSteps: 2, Seed: 7, {hashes}") });
+    assert_eq!(codes(&sdapi(cluster, &replaced).1), ["lora_replaced"]);
+
     // The documented difference: only Atelier's own interfaces guide a distilled model.
-    let (guided, job) = native_job(&cluster, json!({ "prompt": "a cat", "guidance": 3 }));
+    let (guided, job) = native_job(cluster, json!({ "prompt": "a cat", "guidance": 3 }));
     assert_eq!(codes(&job["warnings"]), ["guidance_on_distilled_model"]);
-    assert!(reproduced(&cluster, &guided) == guided);
-    let (png, warnings) = sdapi(&cluster, &json!({ "prompt": "a cat", "seed": 7, "cfg_scale": 4 }));
+    assert!(reproduced(cluster, &guided) == guided);
+    let (png, warnings) = sdapi(cluster, &json!({ "prompt": "a cat", "seed": 7, "cfg_scale": 4 }));
     assert_eq!(codes(&warnings), ["cfg_scale_ignored"]);
-    assert!(png == native(&cluster, "a cat").0);
+    assert!(png == native(cluster, "a cat").0);
+
+    cluster.write("photo.png", &png);
+    cluster.write("jobs.csv", "name,prompt,image\n# one photo,,\nphoto,a dog,photo.png\n");
+    let ran = cluster.cli(&["job", "submit", "--file", "jobs.csv", "--to", "."]);
+    assert!(ran.code == 2 && ran.text.contains("would replace the input"), "{}", ran.text);
+    let ran = cluster.cli(&["job", "submit", "--file", "jobs.csv", "--to", "edited"]);
+    assert!(ran.code == 0 && cluster.read("edited/index.csv").lines().count() == 2, "{}", ran.text);
 }

@@ -47,7 +47,8 @@ pub(crate) async fn run(context: &Context, args: SubmitArgs) -> Result<Exit, Fai
     };
     let downloads = Downloads::new(context, directory, args.metadata)?;
     let (sender, receiver) = mpsc::channel(DOWNLOADS_WAITING_MAX);
-    let tally = Tally::new(layout, downloads.is_live() && context.output.is_terminal());
+    let mut tally = Tally::new(layout, downloads.is_live() && context.output.is_terminal());
+    tally.downloads = true;
     let (submitted, downloaded) = tokio::join!(
         submit_rows(context, &client, rows, tally, Some(sender)),
         downloads.run(context, &client, receiver),

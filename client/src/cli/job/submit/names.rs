@@ -1,6 +1,6 @@
 //! The file names that rows choose for their images. All stay below the target directory.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use super::index;
@@ -14,6 +14,9 @@ pub(super) struct Names {
     directory: PathBuf,
     /// By the path in lower case, because many file systems ignore case.
     taken: HashMap<String, Owner>,
+    /// The existing files that rows read, and those that they replace, by canonical path.
+    inputs: HashSet<PathBuf>,
+    replaced: HashSet<PathBuf>,
 }
 
 #[derive(Clone, Copy)]
@@ -24,7 +27,18 @@ struct Owner {
 
 impl Names {
     pub(super) fn new(directory: &Path) -> Self {
-        Self { directory: directory.to_owned(), taken: HashMap::new() }
+        let (taken, inputs, replaced) = Default::default();
+        Self { directory: directory.to_owned(), taken, inputs, replaced }
+    }
+
+    /// Keeps every row from replacing an input image or a mask.
+    pub(super) fn protect(&mut self, input: &Path) -> Result<(), String> {
+        let Ok(path) = input.canonicalize() else { return Ok(()) };
+        if self.replaced.contains(&path) {
+            return Err(replaces_input(input));
+        }
+        self.inputs.insert(path);
+        Ok(())
     }
 
     /// Reserves the files of a row, and returns their paths relative to the directory.
@@ -44,6 +58,12 @@ impl Names {
                 ));
             }
             check_place(&self.directory, file)?;
+            if let Ok(path) = self.directory.join(file).canonicalize() {
+                if self.inputs.contains(&path) {
+                    return Err(replaces_input(file));
+                }
+                self.replaced.insert(path);
+            }
             for path in file.ancestors().filter(|path| !path.as_os_str().is_empty()) {
                 let owner = Owner { row, is_directory: path != file };
                 let key = path.to_string_lossy().to_lowercase();
@@ -59,6 +79,10 @@ impl Names {
         }
         Ok(files)
     }
+}
+
+fn replaces_input(file: &Path) -> String {
+    format!("a result would replace the input {}; use another --to directory", file.display())
 }
 
 /// Refuses a path that leads through a symbolic link or a file, or that names a directory. A link

@@ -24,6 +24,8 @@ pub(super) struct Tally {
     pub(super) layout: Layout,
     /// Whether a progress bar is on the terminal that shows the ids.
     has_bar: bool,
+    /// Whether the command downloads the images.
+    pub(super) downloads: bool,
     /// The number of the last row that has an outcome.
     line: u64,
     jobs: u64,
@@ -40,7 +42,18 @@ pub(super) struct Tally {
 impl Tally {
     pub(super) fn new(layout: Layout, has_bar: bool) -> Self {
         let (line, jobs, accepted, earlier, unknown, first, answered) = Default::default();
-        Self { layout, has_bar, line, jobs, accepted, earlier, unknown, first, answered }
+        Self {
+            layout,
+            has_bar,
+            downloads: false,
+            line,
+            jobs,
+            accepted,
+            earlier,
+            unknown,
+            first,
+            answered,
+        }
     }
 
     pub(super) fn report(
@@ -124,9 +137,16 @@ impl Tally {
             false => format!("atelier job submit --file FILE --start-at {next}"),
         };
         let unit = self.layout.format.unit();
+        let missing = match self.downloads {
+            true => {
+                ". That does not download the images of those jobs: use `atelier job fetch` for \
+                     any that index.csv lacks, or run the whole file again if its rows have keys"
+            }
+            false => "",
+        };
         format!(
             "{accepted} jobs were accepted up to {unit} {line}; {fix}continue with: {how} (with \
-             the same flags)"
+             the same flags){missing}"
         )
     }
 

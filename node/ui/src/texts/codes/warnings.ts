@@ -1,7 +1,7 @@
 /** Chinese for the codes in `node/api/src/messages/warnings.rs`. */
 
 export const warnings: Record<string, string> = {
-  field_unknown: "已忽略 {field}：此服务器没有该选项",
+  field_unknown: "已忽略 {field}：不支持该选项，或已被其他字段覆盖",
   guidance_on_distilled_model:
     "已使用引导，但此模型是蒸馏模型：耗时加倍，且通常会损害画质；请不要设置引导",
   guidance_scale_ignored: "已忽略 guidance_scale：它必须为正数，且模型须使用引导",

@@ -218,10 +218,13 @@ impl Source {
         format: FileFormat,
         number: u64,
         record: Record,
-        names: Option<&mut Names>,
+        mut names: Option<&mut Names>,
         mut warn: impl FnMut(&str),
     ) -> Result<Row, String> {
         let (prompt, options) = record.job(&self.defaults)?;
+        if let Some(names) = &mut names {
+            options.image.iter().chain(&options.mask).try_for_each(|input| names.protect(input))?;
+        }
         let mut files = Vec::new();
         match (record.filename()?, names) {
             (Some(name), Some(names)) => {

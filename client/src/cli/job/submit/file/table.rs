@@ -116,8 +116,11 @@ impl Table {
         let prompt = self.cell(cells, "prompt");
         let keys = ["idempotency_key", "job_id"].map(|field| self.cell(cells, field));
         let has_key = keys.iter().any(|key| !key.is_empty() && !is_total(key));
+        let is_alone = cells.iter().skip(1).all(|cell| cell.trim().is_empty());
         if has_key {
             self.job(cells, number, sink)
+        } else if is_alone && cells.get(0).is_some_and(super::detect::is_comment) {
+            sink(number, Line::Comment)
         } else if is_total(prompt) {
             self.held = Some((number, cells.clone()));
             Ok(())
@@ -161,7 +164,7 @@ impl Table {
 }
 
 fn is_total(cell: &str) -> bool {
-    let letters: String = cell.chars().filter(|letter| letter.is_alphabetic()).collect();
+    let letters: String = cell.chars().filter(|letter| letter.is_alphanumeric()).collect();
     TOTALS.contains(&letters.to_lowercase().as_str())
 }
 
