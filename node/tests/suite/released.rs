@@ -59,6 +59,26 @@ fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
     paths.filter(|path| path.extension().is_some_and(|it| it == extension)).collect()
 }
 
+/// Separates the chunk that a node inserts after a PNG's header from the stored bytes.
+fn split_metadata(png: &[u8]) -> (String, Vec<u8>) {
+    let (header, chunks) = png.split_at(33);
+    let length = u32::from_be_bytes(chunks[..4].try_into().unwrap()) as usize;
+    let text = chunks[8..8 + length].strip_prefix(b"parameters\0").unwrap();
+    (String::from_utf8_lossy(text).into_owned(), [header, &chunks[12 + length..]].concat())
+}
+
+/// Asserts that an image has the bytes and the parameters that a release served.
+#[track_caller]
+pub(crate) fn assert_same_image(served: &[u8], released: &[u8]) {
+    let ((text, stored), (released_text, released)) =
+        (split_metadata(served), split_metadata(released));
+    assert!(stored == released, "another image for {text}");
+    // The releases wrote a wrong scale for no guidance. The text may have gained pairs.
+    for part in released_text.replace("CFG scale: 0,", "CFG scale: 1,").split([',', '\n']) {
+        assert!(text.contains(part.trim()), "{part} in {text}");
+    }
+}
+
 async fn assert_complete(cluster: &Cluster, expected: &Path) {
     let recorded = |name: &str| json(&fs::read(expected.join(name)).unwrap());
     let jobs = &recorded("jobs.json")["jobs"];
@@ -77,7 +97,7 @@ async fn assert_complete(cluster: &Cluster, expected: &Path) {
     assert_eq!((images.len(), requests.len()), (4, 5));
     for image in images {
         let path = image.file_stem().unwrap().to_str().unwrap().replace('-', "/images/");
-        assert!(curl(cluster, &format!("jobs/{path}"), &[]) == fs::read(&image).unwrap(), "{path}");
+        assert_same_image(&curl(cluster, &format!("jobs/{path}"), &[]), &fs::read(&image).unwrap());
     }
     for file in requests {
         let mut request = json(&fs::read(&file).unwrap());
@@ -161,5 +181,5 @@ async fn a_bucket_of_level_13_gives_its_backup_and_its_kept_result() {
     assert_key_and_lora_work(&cluster, &expected);
     let kept =
         format!("jobs/{}/images/0", fs::read_to_string(expected.join("kept.id")).unwrap().trim());
-    assert!(curl(&cluster, &kept, &[]) == fs::read(expected.join("kept.image")).unwrap());
+    assert_same_image(&curl(&cluster, &kept, &[]), &fs::read(expected.join("kept.image")).unwrap());
 }

@@ -36,7 +36,8 @@ async fn truncated_prompt_is_a_warning_on_every_interface() {
     let guided = client.submit(&guided).await.unwrap().job;
     let (_, warnings) = client.finish_with_warnings(guided, |_| ()).await.unwrap();
     let found: Vec<_> = warnings.iter().map(|it| (&*it.code, &*it.field)).collect();
-    assert_eq!(found, [("prompt_truncated", "negative_prompt")]);
+    let distilled = ("guidance_on_distilled_model", "guidance");
+    assert_eq!(found, [distilled, ("prompt_truncated", "negative_prompt")]);
 
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("cat.png");

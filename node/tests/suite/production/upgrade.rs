@@ -2,6 +2,7 @@
 //! that release, and names its daemon in `PREVIOUS_DAEMON`.
 
 use super::*;
+use crate::released::assert_same_image;
 use std::path::PathBuf;
 
 #[test]
@@ -28,10 +29,10 @@ fn mixed_versions_agree_on_the_state_and_the_old_backup_restores() {
         println!("after the upgrade of node {node}:\n{verified}");
     }
     for (job, image) in &kept {
-        assert!(cluster.image(STANDBY, job) == *image, "job {job} has another image");
+        assert_same_image(&cluster.image(STANDBY, job), image);
     }
     cluster.lose_all_disks();
     restore(&cluster, &old_backup, &[]).ok();
     start_restored(&mut cluster);
-    assert!(cluster.image(STANDBY, &kept[0].0) == kept[0].1);
+    assert_same_image(&cluster.image(STANDBY, &kept[0].0), &kept[0].1);
 }
