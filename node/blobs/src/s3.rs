@@ -163,13 +163,21 @@ impl Drop for S3Blobs {
 
 impl BlobStore for S3Blobs {
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<(), BlobError>> {
-        let put = self.call(name, check_name, move |_, path, timeout| {
-            let (signed, bytes) = (self.signed.clone(), bytes.clone());
-            let limit = timeout + transfer_time(bytes.len() as u64);
-            async move { within(limit, signed.put(path.as_ref(), bytes)).await? }
-        });
+        let put = move || {
+            let bytes = bytes.clone();
+            self.call(name, check_name, move |_, path, timeout| {
+                let (signed, bytes) = (self.signed.clone(), bytes.clone());
+                let limit = timeout + transfer_time(bytes.len() as u64);
+                async move { within(limit, signed.put(path.as_ref(), bytes)).await? }
+            })
+        };
         Box::pin(async move {
-            self.is_versioned.store(put.await?, Ordering::Relaxed);
+            let is_versioned = match put().await {
+                // MinIO sometimes denies a valid put that races with deletes in the same folder.
+                Err(error) if error.cause == BlobFault::Denied => put().await?,
+                stored => stored?,
+            };
+            self.is_versioned.store(is_versioned, Ordering::Relaxed);
             Ok(())
         })
     }
