@@ -9,7 +9,7 @@
 mod card;
 mod host;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use burn_flex::{Flex, FlexDevice};
@@ -18,6 +18,7 @@ use burn_tensor::{DType, Tensor, TensorData};
 #[cfg(feature = "cuda")]
 pub use self::card::Card;
 use crate::config::PipelineConfig;
+use crate::controlnet::{ControlNetCapacity, ControlNetError};
 use crate::image::Image;
 use crate::isa::check_isa_limit;
 use crate::kernels::flex::packed::instructions;
@@ -25,6 +26,7 @@ use crate::kernels::{ConvKind, Kernels, Mask, Then};
 use crate::loading::LoadError;
 use crate::lora::{Lora, LoraError};
 use crate::noise::{Purpose, normal};
+use crate::options::{BeginError, Options};
 use crate::pipeline::Pipeline;
 use crate::plan::{MemoryPlan, Placement};
 use crate::request::{Request, RequestError};
@@ -71,10 +73,17 @@ pub trait AnyRun: Send {
     /// # Errors
     /// As [`Run::step`].
     fn step(&mut self) -> Result<Option<StepReport>, StepError>;
-    /// As [`Run::latents`].
+    /// As [`Run::latents`]. In the second pass of an upscale with a Tile ControlNet, the final latents of
+    /// the first pass follow. At most 12 MiB.
     fn latents(&self) -> Vec<f32>;
     /// As [`Run::steps_done`].
     fn steps_done(&self) -> usize;
+    /// As [`Run::steps`], of both passes in an upscale.
+    ///
+    /// Every run of this crate overrides the default, which knows only the steps that are done.
+    fn steps(&self) -> usize {
+        self.steps_done()
+    }
     /// As [`Run::resume_from`].
     ///
     /// # Errors
@@ -104,6 +113,10 @@ impl<B: Kernels> AnyRun for Run<'_, B> {
         Run::steps_done(self)
     }
 
+    fn steps(&self) -> usize {
+        Run::steps(self)
+    }
+
     fn resume_from(&mut self, latents: Vec<f32>, step: usize) -> Result<(), StepError> {
         Run::resume_from(self, latents, step)
     }
@@ -130,6 +143,17 @@ trait AnyModel: Send + Sync {
     fn validate(&self, request: &Request) -> Result<(), RequestError>;
     fn begin<'a>(&'a self, request: &Request) -> Result<Box<dyn AnyRun + 'a>, RequestError>;
     fn adapt(&mut self, loras: &[Lora]) -> Result<Vec<String>, LoraError>;
+    fn begin_with(
+        &self,
+        request: &Request,
+        options: &Options,
+    ) -> Result<Box<dyn AnyRun + '_>, BeginError>;
+    fn set_controlnets(
+        &mut self,
+        paths: &[PathBuf],
+        progress: &mut dyn FnMut(u64, u64),
+    ) -> Result<Vec<LoadedFile>, ControlNetError>;
+    fn controlnet_capacity(&self) -> Option<ControlNetCapacity>;
 }
 
 impl<B: Kernels> AnyModel for Pipeline<B> {
@@ -159,6 +183,26 @@ impl<B: Kernels> AnyModel for Pipeline<B> {
 
     fn adapt(&mut self, loras: &[Lora]) -> Result<Vec<String>, LoraError> {
         Pipeline::adapt(self, loras)
+    }
+
+    fn begin_with(
+        &self,
+        request: &Request,
+        options: &Options,
+    ) -> Result<Box<dyn AnyRun + '_>, BeginError> {
+        Pipeline::begin_with(self, request, options)
+    }
+
+    fn set_controlnets(
+        &mut self,
+        paths: &[PathBuf],
+        progress: &mut dyn FnMut(u64, u64),
+    ) -> Result<Vec<LoadedFile>, ControlNetError> {
+        Pipeline::set_controlnets(self, paths, progress)
+    }
+
+    fn controlnet_capacity(&self) -> Option<ControlNetCapacity> {
+        Pipeline::controlnet_capacity(self)
     }
 }
 
@@ -403,6 +447,36 @@ impl AnyPipeline {
     /// As [`Pipeline::begin`].
     pub fn begin<'a>(&'a self, request: &Request) -> Result<Box<dyn AnyRun + 'a>, RequestError> {
         self.model.begin(request)
+    }
+
+    /// As [`Pipeline::begin_with`].
+    ///
+    /// # Errors
+    /// As [`Pipeline::begin_with`].
+    pub fn begin_with(
+        &self,
+        request: &Request,
+        options: &Options,
+    ) -> Result<Box<dyn AnyRun + '_>, BeginError> {
+        self.model.begin_with(request, options)
+    }
+
+    /// As [`Pipeline::set_controlnets`].
+    ///
+    /// # Errors
+    /// As [`Pipeline::set_controlnets`].
+    pub fn set_controlnets(
+        &mut self,
+        paths: &[PathBuf],
+        progress: &mut dyn FnMut(u64, u64),
+    ) -> Result<Vec<LoadedFile>, ControlNetError> {
+        self.model.set_controlnets(paths, progress)
+    }
+
+    /// As [`Pipeline::controlnet_capacity`].
+    #[must_use]
+    pub fn controlnet_capacity(&self) -> Option<ControlNetCapacity> {
+        self.model.controlnet_capacity()
     }
 
     /// As [`Pipeline::adapt`].

@@ -12,6 +12,8 @@
 //!
 //! Source: diffusers `schedulers/scheduling_flow_match_euler_discrete.py`, since its change #13730.
 
+mod spacing;
+
 use burn_tensor::Tensor;
 use burn_tensor::backend::Backend;
 

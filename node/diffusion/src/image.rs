@@ -3,6 +3,8 @@
 //! Owns eight-bit pixels and their PNG form. The same pixels always give the same bytes: filter and
 //! compression are fixed, no time or text is written, and the crate `png` is pinned.
 
+mod lanczos;
+
 use std::io::Cursor;
 
 /// A picture of eight bits a channel.

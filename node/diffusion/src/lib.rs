@@ -6,12 +6,13 @@
 //!   ├ tokenizer/ ─────▶ tokenizer ─ ids ─▶ text_encoder ─ features ─▶ transformer
 //!   └ */*.safetensors ▶ weights ─▶ layers (+ lora) ─▶ each component       │ caption, cached
 //!                                                                          ▼
-//!  seed ─▶ noise ─ latents ─▶ flow_match: an Euler step ◀─ velocity ─ transformer
+//!  seed ─▶ noise ─ latents ─▶ sampler: one step ◀─ velocity ─ transformer (+ controlnet)
 //!                             … 8 times … ─▶ autoencoder ─▶ image ─▶ PNG
 //!
 //!  source    finds the files of a model              setup  chooses precision and memory plan
 //!  loading   checks all headers, then reads each file once
 //!  pipeline  holds the components and runs them step by step
+//!  options   sampler, schedule, noise and control    upscale  joins two passes into one run
 //!  backend   chooses CPU (burn-flex) or CUDA (burn-cuda) when the program runs
 //!  kernels   what a backend does in its own way      tap  a window for the parity check
 //! ```
@@ -37,6 +38,7 @@
 pub mod autoencoder;
 pub mod backend;
 pub mod config;
+mod controlnet;
 pub mod flow_match;
 pub mod image;
 mod isa;
@@ -46,11 +48,13 @@ pub mod layout;
 pub mod loading;
 pub mod lora;
 pub mod noise;
+mod options;
 pub mod pipeline;
 pub mod plan;
 pub mod preview;
 pub mod request;
 pub mod run;
+mod sampler;
 mod setup;
 pub mod source;
 pub mod storage;
@@ -60,12 +64,15 @@ pub mod text_encoder;
 mod tiles;
 pub mod tokenizer;
 pub mod transformer;
+mod upscale;
 pub mod weights;
 
 pub use backend::{AnyPipeline, AnyRun, BackendChoice, Estimate, LoadSettings};
+pub use controlnet::{ControlNetCapacity, ControlNetError};
 pub use image::Image;
 pub use isa::check_isa_limit;
 pub use loading::{LoadError, LoadOptions};
+pub use options::{BeginError, Control, Noise, Options, Sampler, Scheduler, UnknownName, Upscale};
 pub use pipeline::Pipeline;
 pub use plan::{MemoryPlan, Placement};
 pub use request::{GuidanceRequest, Mask, Request, RequestError, Source};

@@ -10,6 +10,7 @@ use burn_flex::{Flex, FlexDevice};
 
 use crate::autoencoder::AutoencoderKL;
 use crate::config::ConfigError;
+use crate::controlnet::encoding_beside;
 use crate::isa::check_isa_limit;
 use crate::kernels::Kernels;
 use crate::layout::Layout;
@@ -137,6 +138,8 @@ impl<B: Kernels> Pipeline<B> {
             open::<B>(source, "transformer", device, format, &layout.transformer)?;
         let mut vae_weights = open::<B>(source, "vae", device, format, &layout.vae)?;
 
+        let control_encoding = encoding_beside(&transformer_weights, &config.transformer);
+
         let mut files = Vec::new();
         let text_encoder = match (&mut at_device, &mut at_host) {
             (Some(weights), _) => {
@@ -169,6 +172,9 @@ impl<B: Kernels> Pipeline<B> {
             work_bytes_max,
             decode_bytes_max,
             lora_bytes: 0,
+            storage,
+            control_encoding,
+            controlnets: Vec::new(),
             device: device.clone(),
             captions: Mutex::default(),
             preview,

@@ -11,12 +11,59 @@
 //!   Rust over IEEE arithmetic. The platform's `ln` and `cos` are not: glibc and macOS differ in
 //!   last bits.
 //!
-//! torch's generators are not imitated here: their values differ between its own CPU and CUDA
-//! anyway.
+//! [`torch_normal`] is the alternative for the initial noise, for seeds from ComfyUI and diffusers.
 //!
 //! Source: Salmon et al., "Parallel random numbers: as easy as 1, 2, 3", SC 2011.
 
+mod torch;
+
 use rayon::prelude::*;
+
+pub use self::torch::torch_normal;
+use crate::options::Noise;
+
+/// The purpose of an upscale's initial noise; it continues [`Purpose`].
+const UPSCALE_PURPOSE: u32 = 2;
+/// The purposes of each pass's first step. Later steps count on from there.
+const FIRST_STEP_PURPOSE: u32 = 256;
+const UPSCALE_STEP_PURPOSE: u32 = 512;
+const _: () = assert!(FIRST_STEP_PURPOSE + crate::request::STEPS_MAX <= UPSCALE_STEP_PURPOSE);
+
+/// One of the two passes of a run.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Pass {
+    #[default]
+    First,
+    Upscale,
+}
+
+/// Returns the noise that a pass starts from.
+pub(crate) fn initial(
+    noise: Noise,
+    seed: u64,
+    image_index: u32,
+    pass: Pass,
+    count: usize,
+) -> Vec<f32> {
+    match (noise, pass) {
+        (Noise::Philox, Pass::First) => normal(seed, image_index, Purpose::Latents, count),
+        (Noise::Philox, Pass::Upscale) => philox_normal(seed, image_index, UPSCALE_PURPOSE, count),
+        // Each pass seeds a new generator, as two sampler nodes with one seed do in ComfyUI.
+        (Noise::Torch, _) => torch_normal(seed.wrapping_add(image_index.into()), count),
+    }
+}
+
+/// Returns the fresh noise of a stochastic sampler's step.
+pub(crate) fn of_step(
+    seed: u64,
+    image_index: u32,
+    pass: Pass,
+    step: usize,
+    count: usize,
+) -> Vec<f32> {
+    let first = if pass == Pass::First { FIRST_STEP_PURPOSE } else { UPSCALE_STEP_PURPOSE };
+    philox_normal(seed, image_index, first + step as u32, count)
+}
 
 /// Standard normal values for one picture.
 ///
@@ -27,9 +74,13 @@ use rayon::prelude::*;
 /// - output: `[count]`
 #[must_use]
 pub fn normal(seed: u64, image_index: u32, purpose: Purpose, count: usize) -> Vec<f32> {
+    philox_normal(seed, image_index, purpose as u32, count)
+}
+
+fn philox_normal(seed: u64, image_index: u32, purpose: u32, count: usize) -> Vec<f32> {
     let key = [seed as u32, (seed >> 32) as u32];
     let block = |block: usize| {
-        let counter = [block as u32, (block as u64 >> 32) as u32, image_index, purpose as u32];
+        let counter = [block as u32, (block as u64 >> 32) as u32, image_index, purpose];
         let [a, b, c, d] = philox(counter, key);
         [box_muller(a, b), box_muller(c, d)]
     };

@@ -10,36 +10,39 @@
 //!                                               └─ latents ─ checkpoint ─ resume_from
 //! ```
 
+mod begin;
+mod encoding;
+
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
 
 use burn_tensor::backend::Backend;
 use burn_tensor::{DType, Tensor, TensorData};
 
 use crate::autoencoder::AutoencoderKL;
 use crate::config::PipelineConfig;
+use crate::controlnet::Resident;
 use crate::flow_match::Schedule;
 use crate::image::Image;
 use crate::kernels::Kernels;
-use crate::noise::{self, Purpose};
-use crate::plan::{MemoryPlan, Placement, TILE_LATENTS, Work, streaming_bytes, work_bytes};
+use crate::plan::{MemoryPlan, TILE_LATENTS, Work};
 use crate::preview::{CARD_EDGE, Projection, test_card};
-use crate::request::{self, Request, RequestError, Source};
+use crate::request::RequestError;
 use crate::run::{Guidance, Known, Run, StepError, check_finite};
+use crate::storage::Storage;
 use crate::tap::{Tap, values};
 use crate::text_encoder::PlacedTextEncoder;
 use crate::tiles::{self, Planes};
 use crate::tokenizer::{Tokenizer, Tokens};
 use crate::transformer::{RefinedCaption, Sequence, ZImageTransformer2DModel};
-use crate::weights::{LoadedFile, Precision};
+use crate::weights::{Encoding, LoadedFile, Precision};
 
 /// Prompts whose captions are kept; the oldest is dropped. At full size one is at most 4 MB.
 pub const CAPTIONS_MAX: usize = 32;
 
 /// What a run starts from, spelt out.
 ///
-/// [`Pipeline::begin`] makes it of a [`Request`]; image-to-image, guidance, batches and parity make
+/// [`Pipeline::begin`] makes it of a [`crate::Request`]; image-to-image, guidance, batches and parity make
 /// it themselves.
 pub struct Start<B: Backend> {
     /// One for each picture.
@@ -85,6 +88,11 @@ pub struct Pipeline<B: Kernels> {
     pub(crate) decode_bytes_max: Option<u64>,
     /// What the LoRAs that are on take of that.
     pub(crate) lora_bytes: u64,
+    pub(crate) storage: Storage,
+    /// What unquantised ControlNets are quantised to, beside a quantised transformer.
+    pub(crate) control_encoding: Option<Encoding>,
+    /// By the index that [`crate::Control::net`] names.
+    pub(crate) controlnets: Vec<Arc<Resident<B>>>,
     pub(crate) device: B::Device,
     pub(crate) captions: Mutex<Captions<B>>,
     /// Latents to small pictures, roughly.
@@ -119,106 +127,16 @@ impl<B: Kernels> Pipeline<B> {
         self.projection().project(latents, size)
     }
 
-    /// Judges a request without computing anything.
-    ///
-    /// # Errors
-    /// The first thing that is wrong with it. [`Self::begin`] refuses the same and no request that
-    /// passes here, but for prompts that are too long for a model with few positions.
-    pub fn validate(&self, request: &Request) -> Result<(), RequestError> {
-        request::validate(&self.config, request)?;
-        let (size, available) = ([request.height, request.width], self.work_bytes_left());
-        let work = Work {
-            is_guided: request.guidance.is_some(),
-            encodes: request.source.is_some(),
-            ..self.work(size)
-        };
-        let mut needed = work_bytes(&self.config, self.precision, work);
-        if self.plan.placement == Placement::Host && B::can_stream() {
-            needed = needed.max(streaming_bytes(&self.config, self.precision));
-        }
-        if needed > available {
-            return Err(RequestError::Memory { needed, available });
-        }
-        Ok(())
-    }
-
     /// Decides whether an image of a size is decoded in tiles.
     fn work(&self, size: [u32; 2]) -> Work {
         let available = self.decode_bytes_max.unwrap_or_else(|| self.work_bytes_left());
         Work::within(&self.config, self.precision, size, available)
     }
 
-    /// What the device has for a picture, beside the model and its LoRAs.
+    /// What the device has for a picture, beside the model, its LoRAs and its ControlNets.
     fn work_bytes_left(&self) -> u64 {
-        self.work_bytes_max.map_or(u64::MAX, |bytes| bytes.saturating_sub(self.lora_bytes))
-    }
-
-    /// Encodes the prompts, or takes them from the cache, and draws the noise.
-    ///
-    /// # Errors
-    /// The request is invalid.
-    pub fn begin(&self, request: &Request) -> Result<Run<'_, B>, RequestError> {
-        self.validate(request)?;
-        let begun = Instant::now();
-        let captions = vec![self.prompt(&request.prompt)?];
-        let guidance = match &request.guidance {
-            Some(asked) if asked.scale > 0.0 => {
-                Some((asked.guidance(), vec![self.prompt(&asked.negative_prompt)?]))
-            }
-            _ => None,
-        };
-        let encode = begun.elapsed();
-        let [height, width] = self.latents_size(request.height, request.width);
-        let count = self.config.transformer.in_channels * height * width;
-        let patch = self.config.transformer.patch_size();
-        let image_tokens = height * width / (patch * patch);
-        let schedule = Schedule::new(&self.config.scheduler, request.steps as usize, image_tokens);
-        let mut start = Start {
-            captions,
-            guidance,
-            width: request.width,
-            height: request.height,
-            latents: noise::normal(request.seed, request.image_index, Purpose::Latents, count),
-            schedule,
-            first_step: 0,
-            known: None,
-        };
-        if let Some(source) = &request.source {
-            self.begin_from(source, request, &mut start)?;
-        }
-        let mut run = self.start(start)?;
-        run.times.encode = encode;
-        Ok(run)
-    }
-
-    /// The caption of a prompt as a user wrote it.
-    fn prompt(&self, prompt: &str) -> Result<Arc<RefinedCaption<B>>, RequestError> {
-        let tokens = self.tokenizer.encode(prompt);
-        if tokens.cut > 0 {
-            tracing::warn!(cut = tokens.cut, "prompt is longer than 512 tokens and was cut off");
-        }
-        self.caption(&tokens)
-    }
-
-    /// Makes a run begin from a picture: image-to-image, and with a mask inpainting.
-    fn begin_from(
-        &self,
-        source: &Source,
-        request: &Request,
-        start: &mut Start<B>,
-    ) -> Result<(), RequestError> {
-        let noise = std::mem::take(&mut start.latents);
-        let (seed, index) = (request.seed, request.image_index);
-        let posterior = noise::normal(seed, index, Purpose::Posterior, noise.len());
-        let clean = self.encode(&source.image, &posterior)?;
-        start.first_step = start.schedule.first_step(source.strength);
-        start.latents = start.schedule.noised(start.first_step, &clean, &noise);
-        if let Some(mask) = &source.mask {
-            let size = self.latents_size(request.height, request.width);
-            let (repaint, pixels) = (mask.shrunk(size), mask.kept(&source.image));
-            start.known = Some(Known { clean, noise, repaint, pixels });
-        }
-        Ok(())
+        let taken = self.lora_bytes + self.controlnet_bytes();
+        self.work_bytes_max.map_or(u64::MAX, |bytes| bytes.saturating_sub(taken))
     }
 
     /// The refined caption of a prompt, computed once while the prompt is in the cache.
@@ -274,31 +192,6 @@ impl<B: Kernels> Pipeline<B> {
     #[must_use]
     pub fn latents_size(&self, height: u32, width: u32) -> [usize; 2] {
         [height, width].map(|edge| edge as usize / self.config.autoencoder.scale())
-    }
-
-    /// Encodes a picture for an image-to-image run.
-    ///
-    /// picture → mean + std · noise → `(z - shift_factor) · scaling_factor`
-    ///
-    /// # Shapes
-    /// - posterior_noise, output: `[channels, height / 8, width / 8]`
-    ///
-    /// # Errors
-    /// The noise does not have the size of the latents.
-    pub fn encode(&self, image: &Image, posterior_noise: &[f32]) -> Result<Vec<f32>, RequestError> {
-        let [height, width] = self.latents_size(image.height, image.width);
-        let channels = self.config.autoencoder.latent_channels;
-        let (got, expected) = (posterior_noise.len(), channels * height * width);
-        if got != expected {
-            return Err(RequestError::Latents { got, expected });
-        }
-        let pixels = [1, 3, image.height as usize, image.width as usize];
-        let x = self.tensor(image.to_planes(), pixels);
-        let posterior = self.autoencoder.encode(x, &mut Tap::closed());
-        let eps = self.tensor(posterior_noise.to_vec(), [1, channels, height, width]);
-        let sample = posterior.mean.clone() + posterior.std() * eps;
-        let config = &self.config.autoencoder;
-        Ok(values(sample.sub_scalar(config.shift_factor).mul_scalar(config.scaling_factor)))
     }
 
     /// Decodes scaled latents to channel planes in 0..1.

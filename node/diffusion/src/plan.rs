@@ -30,7 +30,7 @@ pub(crate) const WIDENING_BYTES_STEP: u64 = 256 << 20;
 /// Layers up to this size get a buffer of their own size instead.
 pub(crate) const WIDENING_SMALL_BYTES_MAX: u64 = 16 << 20;
 
-/// Edge of a tile in latent pixels, where the decoder works in tiles: 512 picture pixels.
+/// Edge of a tile in latent pixels, where the VAE works in tiles: 512 picture pixels.
 pub const TILE_LATENTS: usize = 64;
 
 /// Where the text encoder lives.
@@ -321,8 +321,47 @@ impl Work {
 /// Bytes that one picture needs beside the weights, at most, and as far as shapes tell.
 #[must_use]
 pub fn work_bytes(config: &PipelineConfig, precision: Precision, work: Work) -> u64 {
-    let Work { size: [height, width], is_tiled, is_guided, encodes } = work;
-    let unit = precision.bytes();
+    let vae = &config.autoencoder;
+    let channels = *vae.block_out_channels.get(1).unwrap_or(&vae.block_out_channels[0]) as u64;
+    // The finest block takes the channels of the one before; a GPU also keeps the memory of the coarser ones. The
+    // example `footprint` finds 5 such images at the peak of decoding, and 10.4 of the finest width at that of encoding.
+    // It measures BF16. F32 has wider margins instead, which also fix the sizes that a CPU decodes in tiles.
+    let quarters = if precision == Precision::Bf16 { 21 } else { 24 };
+    let decode =
+        pixels_at_once(config, work.size, work.is_tiled) * channels * precision.bytes() * quarters
+            / 4;
+    let encode = if work.encodes { encode_bytes(config, precision, work.size, false) } else { 0 };
+    (step_bytes(config, precision, work, 0).max(decode) + reserved_bytes(config, precision))
+        .max(encode)
+}
+
+/// Returns the memory that encoding an image needs beside the weights, at once or in tiles.
+pub(crate) fn encode_bytes(
+    config: &PipelineConfig,
+    precision: Precision,
+    size: [u32; 2],
+    is_tiled: bool,
+) -> u64 {
+    let copies = if precision == Precision::Bf16 { 11 } else { 12 };
+    let finest =
+        pixels_at_once(config, size, is_tiled) * config.autoencoder.block_out_channels[0] as u64;
+    finest * copies * precision.bytes() + reserved_bytes(config, precision)
+}
+
+/// Returns the memory that a step with a ControlNet needs beside the weights of both.
+pub(crate) fn controlled_step_bytes(
+    config: &PipelineConfig,
+    precision: Precision,
+    work: Work,
+) -> u64 {
+    // The two streams take turns. Beside a block: the other stream, the block's input, and a hint before and
+    // after its scale.
+    step_bytes(config, precision, work, 4) + reserved_bytes(config, precision)
+}
+
+/// The activations of a step, with `streams` more tensors as wide as the model.
+fn step_bytes(config: &PipelineConfig, precision: Precision, work: Work, streams: u64) -> u64 {
+    let [height, width] = work.size;
     let multiple = config.size_multiple().max(1);
     let patches = (height as usize / multiple) * (width as usize / multiple);
     let tokens = (patches.next_multiple_of(SEQ_MULTI_OF) + PROMPT_TOKENS_MAX) as u64;
@@ -330,23 +369,20 @@ pub fn work_bytes(config: &PipelineConfig, precision: Precision, work: Work) -> 
         (config.transformer.dim as u64, config.transformer.feed_forward_dim() as u64);
     // The stream, its norm, queries, keys, values, their turned forms, the answer; gate, up and
     // their product; and room for what LoRAs add.
-    let step = tokens * (9 * dim + 5 * inner) * unit;
+    let item = tokens * ((9 + streams) * dim + 5 * inner) * precision.bytes();
+    item * if work.is_guided { 2 } else { 1 }
+}
 
-    let vae = &config.autoencoder;
-    let tile = (TILE_LATENTS * vae.scale()) as u64;
-    let edge = |pixels: u32| if is_tiled { u64::from(pixels).min(tile) } else { u64::from(pixels) };
-    let channels = *vae.block_out_channels.get(1).unwrap_or(&vae.block_out_channels[0]) as u64;
-    // The finest block takes the channels of the one before; a card also keeps the room of the coarser ones. The
-    // example `footprint` finds 5 such pictures at the peak of decoding, and 10.4 of the finest width at that of encoding.
-    // It measures BF16. F32 has wider margins instead, which also fix the sizes that a CPU decodes in tiles.
-    let (decode_quarters, encode_copies, retained) = match precision {
-        Precision::Bf16 => (21, 11, retained_bytes(config, precision)),
-        Precision::F32 => (24, 12, 0),
-    };
-    let decode = edge(height) * edge(width) * channels * unit * decode_quarters / 4;
-    let finest = u64::from(height) * u64::from(width) * vae.block_out_channels[0] as u64;
-    let encode = if encodes { finest * encode_copies * unit } else { 0 };
-    (step * if is_guided { 2 } else { 1 }).max(decode).max(encode) + retained
+/// The pixels of an image, or of its largest tile.
+fn pixels_at_once(config: &PipelineConfig, size: [u32; 2], is_tiled: bool) -> u64 {
+    let edge_max =
+        if is_tiled { (TILE_LATENTS * config.autoencoder.scale()) as u64 } else { u64::MAX };
+    size.iter().map(|edge| u64::from(*edge).min(edge_max)).product()
+}
+
+/// What every stage reserves for [`retained_bytes`]; in F32 the wider margins cover that.
+fn reserved_bytes(config: &PipelineConfig, precision: Precision) -> u64 {
+    if precision == Precision::Bf16 { retained_bytes(config, precision) } else { 0 }
 }
 
 /// GPU memory that stays in use between stages: a full cache of captions, and the pool's waste.

@@ -12,10 +12,13 @@ use std::time::{Duration, Instant};
 use burn_tensor::Tensor;
 use burn_tensor::backend::Backend;
 
+use crate::controlnet::Controlled;
 use crate::flow_match::Schedule;
 use crate::image::Image;
 use crate::kernels::{Kernels, first_not_finite};
+use crate::options::Sampler;
 use crate::pipeline::{Pipeline, Start};
+use crate::sampler::Sampling;
 use crate::tap::{Tap, values};
 use crate::transformer::{RefinedCaption, Sequence};
 
@@ -131,12 +134,18 @@ pub struct Run<'a, B: Kernels> {
     guided: Option<Guided<B>>,
     /// On the host between steps: a checkpoint then costs nothing, and every step is checked.
     latents: Vec<f32>,
-    /// The latents before the last step; none where this run has not done it.
-    before: Option<Vec<f32>>,
+    /// The clean latents that the last step predicted: the preview, and a multistep sampler's history.
+    prediction: Option<Vec<f32>>,
     shape: [usize; 4],
     schedule: Schedule,
     known: Option<Known>,
+    /// The first step that is run.
+    first: usize,
     done: usize,
+    pub(crate) sampling: Sampling,
+    /// The share of noise in latents before step 0; a sampler may lower the schedule's own.
+    pub(crate) initial_sigma: f32,
+    pub(crate) control: Option<Controlled<'a, B>>,
     pub(crate) times: StageTimes,
 }
 
@@ -153,11 +162,15 @@ impl<'a, B: Kernels> Run<'a, B> {
             guided,
             captions: start.captions,
             latents: start.latents,
-            before: None,
+            prediction: None,
             shape,
+            initial_sigma: start.schedule.sigmas()[0],
             schedule: start.schedule,
             known: start.known,
+            first: start.first_step,
             done: start.first_step,
+            sampling: Sampling::default(),
+            control: None,
             times: StageTimes::default(),
             pipeline,
         }
@@ -174,19 +187,43 @@ impl<B: Kernels> Run<'_, B> {
             return Ok(None);
         }
         let begun = Instant::now();
-        let latents = self.pipeline.tensor(self.latents.clone(), self.shape);
-        let velocity = self.velocity(&latents);
-        let mut next = values(self.schedule.step(self.done, latents, velocity));
+        let [mut next, mut prediction] = self.advance();
         if let Some(known) = &self.known {
             known.put_back(&mut next, self.schedule.sigmas()[self.done + 1]);
+            known.put_back(&mut prediction, 0.0);
         }
         check_finite(&next, || format!("the latents after step {}", self.done + 1))?;
-        self.before = Some(std::mem::replace(&mut self.latents, next));
+        (self.latents, self.prediction) = (next, Some(prediction));
         self.done += 1;
         let elapsed = begun.elapsed();
         self.times.denoise += elapsed;
         let sigma = self.schedule.sigmas()[self.done];
         Ok(Some(StepReport { step: self.done, steps: self.schedule.steps(), sigma, elapsed }))
+    }
+
+    /// Returns the next latents, and the predicted clean latents `x - sigma · v`.
+    fn advance(&self) -> [Vec<f32>; 2] {
+        let latents = self.pipeline.tensor(self.latents.clone(), self.shape);
+        let velocity = self.velocity(&latents);
+        let (sigmas, step) = (self.schedule.sigmas(), self.done);
+        if self.sampling.sampler == Sampler::Euler {
+            // Euler steps on the device, as the reference does. Its two latents give the prediction
+            // without a second transfer.
+            let next = values(self.schedule.step(step, latents, velocity));
+            let ahead = sigmas[step + 1] / (sigmas[step] - sigmas[step + 1]);
+            let pairs = next.iter().zip(&self.latents);
+            let prediction = pairs.map(|(next, now)| next + ahead * (next - now)).collect();
+            return [next, prediction];
+        }
+        let pairs = self.latents.iter().zip(values(velocity));
+        let prediction: Vec<f32> = pairs.map(|(x, v)| x - sigmas[step] * v).collect();
+        let next = self.sampling.advance(sigmas, step, &self.latents, &prediction, self.history());
+        [next, prediction]
+    }
+
+    /// The last prediction, if the sampler needs it for the next step.
+    fn history(&self) -> Option<&[f32]> {
+        self.prediction.as_deref().filter(|_| self.sampling.sampler.is_multistep())
     }
 
     /// The velocity at the current step: the transformer's output, guided and negated.
@@ -219,7 +256,16 @@ impl<B: Kernels> Run<'_, B> {
         let captions: Vec<_> = captions.iter().map(AsRef::as_ref).collect();
         let t = vec![t; captions.len()];
         let transformer = &self.pipeline.transformer;
-        B::pass(|| transformer.forward(latents, &t, &captions, sequence, &mut Tap::closed()))
+        let (place, [_, _, height, width]) = ([self.done, self.steps()], self.shape);
+        let control = self.control.as_ref();
+        let steering =
+            control.and_then(|control| control.at(self.pipeline, place, [height, width]));
+        B::pass(|| match &steering {
+            Some(steering) => {
+                transformer.forward_controlled(latents, &t, &captions, sequence, steering)
+            }
+            None => transformer.forward(latents, &t, &captions, sequence, &mut Tap::closed()),
+        })
     }
 
     /// Steps done so far, skipped ones included.
@@ -237,10 +283,37 @@ impl<B: Kernels> Run<'_, B> {
     /// The latents as they are now: with the seed and [`Self::steps_done`], a checkpoint.
     ///
     /// # Shapes
-    /// - output: `[batch, channels, height / 8, width / 8]`
+    /// - output: `[batch, channels, height / 8, width / 8]`; after a step of a multistep sampler, its
+    ///   prediction of the same shape follows
     #[must_use]
     pub fn latents(&self) -> Vec<f32> {
-        self.latents.clone()
+        [self.current(), self.history().unwrap_or_default()].concat()
+    }
+
+    /// The latents without the sampler's history.
+    pub(crate) fn current(&self) -> &[f32] {
+        &self.latents
+    }
+
+    /// Returns the length of [`Self::latents`] after `step` steps.
+    pub(crate) fn state_len(&self, step: usize) -> usize {
+        // Before the first step that is run there is no history.
+        let has_history = self.sampling.sampler.is_multistep() && step != self.first;
+        self.latents.len() * if has_history { 2 } else { 1 }
+    }
+
+    /// Goes back to step 0, with a mix of clean latents and noise.
+    pub(crate) fn restart_from(&mut self, clean: &[f32], noise: &[f32]) {
+        let sigma = self.initial_sigma;
+        let mix = |(clean, noise): (&f32, &f32)| sigma * noise + (1.0 - sigma) * clean;
+        self.latents = clean.iter().zip(noise).map(mix).collect();
+        (self.prediction, self.done) = (None, 0);
+    }
+
+    /// Skips to the end, with final latents that are only decoded.
+    pub(crate) fn finish_with(&mut self, latents: Vec<f32>) {
+        assert_eq!(latents.len(), self.latents.len());
+        (self.latents, self.prediction, self.done) = (latents, None, self.steps());
     }
 
     /// Goes on from a checkpoint that was taken after `step` steps.
@@ -249,15 +322,18 @@ impl<B: Kernels> Run<'_, B> {
     /// for byte.
     ///
     /// # Errors
-    /// The checkpoint is of another size, of a later step than there are, or not finite.
-    pub fn resume_from(&mut self, latents: Vec<f32>, step: usize) -> Result<(), StepError> {
-        let (got, expected, steps) = (latents.len(), self.latents.len(), self.schedule.steps());
-        if got != expected || step > steps {
+    /// The checkpoint is of another size, lacks the sampler's history, is of a step that the run does
+    /// not have, or is not finite.
+    pub fn resume_from(&mut self, mut latents: Vec<f32>, step: usize) -> Result<(), StepError> {
+        let (got, expected, steps) = (latents.len(), self.state_len(step), self.schedule.steps());
+        let is_skipped = self.sampling.sampler.is_multistep() && step < self.first;
+        if got != expected || step > steps || is_skipped {
             return Err(StepError::Checkpoint { got, expected, step, steps });
         }
         check_finite(&latents, || "the latents of the checkpoint".into())?;
+        let history = latents.split_off(self.latents.len());
         self.latents = latents;
-        self.before = None;
+        self.prediction = (!history.is_empty()).then_some(history);
         self.done = step;
         Ok(())
     }
@@ -265,19 +341,14 @@ impl<B: Kernels> Run<'_, B> {
     /// Shows roughly what the first picture of the batch will be, small and without the
     /// autoencoder; none before the first step.
     ///
-    /// x_t, x_{t-1} → v → `x_0 = x_t - sigma · v` → a linear map of the channels to colours
+    /// `x_0 = x_t - sigma · v` → a linear map of the channels to colours
     ///
     /// Only reads: the picture's bytes are the same with it and without it.
     #[must_use]
     pub fn preview(&self) -> Option<Image> {
-        let before = self.before.as_ref()?;
-        let sigmas = &self.schedule.sigmas()[self.done - 1..=self.done];
-        // The velocity of the last step, as the latents tell it: they are on the host already.
-        let ahead = sigmas[1] / (sigmas[0] - sigmas[1]);
         let [_, channels, height, width] = self.shape;
-        let first = self.latents.iter().zip(before).take(channels * height * width);
-        let clean: Vec<f32> = first.map(|(now, before)| now + ahead * (now - before)).collect();
-        Some(self.pipeline.preview(&clean, [height, width]))
+        let first = &self.prediction.as_ref()?[..channels * height * width];
+        Some(self.pipeline.preview(first, [height, width]))
     }
 
     /// Decodes the first picture of the batch as it is now.

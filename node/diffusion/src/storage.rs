@@ -87,7 +87,14 @@ impl Storage {
         precision: Precision,
         stored: &dyn Fn(&Wanted) -> Encoding,
     ) -> Option<Encoding> {
-        const STACKS: [&str; 4] = ["layers.", "noise_refiner.", "context_refiner.", "model."];
+        const STACKS: [&str; 6] = [
+            "layers.",
+            "noise_refiner.",
+            "context_refiner.",
+            "model.",
+            "control_layers.",
+            "control_noise_refiner.",
+        ];
         let [_, columns] = wanted.shape[..] else { return None };
         let is_large = STACKS.iter().any(|stack| wanted.name.starts_with(stack));
         if self == Self::Dense || !is_large || !wanted.is_used {

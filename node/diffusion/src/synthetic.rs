@@ -13,6 +13,7 @@
 //! they are made and written piece by piece.
 
 mod comfyui;
+mod controlnet;
 mod file;
 mod gguf;
 mod names;
@@ -25,12 +26,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 pub use self::comfyui::{Quantization, write_comfyui, write_comfyui_with};
+pub use self::controlnet::{ControlLayout, write_controlnet};
 use self::file::{FilePlan, TensorPlan};
 use self::settings::configs;
 pub use self::settings::{Scale, Setting};
 pub use self::shards::{ShardPlan, components};
 use self::values::Choice;
-use crate::config::{ConfigError, PipelineConfig};
+use crate::config::{ConfigError, PipelineConfig, published};
 use crate::layout::Layout;
 use crate::weights::Precision;
 
@@ -152,6 +154,18 @@ pub fn write_configs(
         let _ = fs::remove_file(directory.join("model_index.json"));
     }
     Ok(config?)
+}
+
+/// Returns the configuration of the published Z-Image-Turbo.
+#[must_use]
+pub fn published_config() -> PipelineConfig {
+    const VALID: &str = "the published configurations are valid";
+    PipelineConfig {
+        transformer: serde_json::from_str(published::TRANSFORMER).expect(VALID),
+        text_encoder: serde_json::from_str(published::TEXT_ENCODER).expect(VALID),
+        autoencoder: serde_json::from_str(published::VAE).expect(VALID),
+        scheduler: serde_json::from_str(published::SCHEDULER).expect(VALID),
+    }
 }
 
 fn check_empty(directory: &Path) -> Result<(), SyntheticError> {

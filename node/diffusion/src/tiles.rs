@@ -1,4 +1,4 @@
-//! A large picture decoded in tiles that lie over each other.
+//! A large image decoded or encoded in overlapping tiles.
 //!
 //! Owns where tiles lie and how their edges are blended. Norms and attention of the decoder see one
 //! tile at a time, so a tiled picture differs a little from one decoded at once; whether to tile follows
@@ -6,6 +6,8 @@
 //!
 //! Source: diffusers `models/autoencoders/autoencoder_kl.py`, `_tiled_decode`: neighbours share a
 //! quarter of a tile, and are blended linearly over it.
+
+use std::convert::Infallible;
 
 /// Planes of a picture or of latents.
 #[derive(Debug, Clone, PartialEq)]
@@ -44,17 +46,39 @@ pub(crate) fn decode<E>(
     latents: &Planes,
     edge: usize,
     scale: usize,
-    mut decode: impl FnMut(Planes) -> Result<Planes, E>,
+    decode: impl FnMut(Planes) -> Result<Planes, E>,
 ) -> Result<Planes, E> {
+    convert(latents, edge, [1, scale], decode)
+}
+
+/// Encodes an image tile by tile; `encode` shrinks a tile by `scale`, to at most `edge`² latents.
+pub(crate) fn encode(
+    pixels: &Planes,
+    edge: usize,
+    scale: usize,
+    mut encode: impl FnMut(Planes) -> Planes,
+) -> Planes {
+    let Ok(latents) = convert(pixels, edge, [scale, 1], |tile| Ok::<_, Infallible>(encode(tile)));
+    latents
+}
+
+/// Converts tiles of `edge`² latents; a latent is `from` values wide in the input and `scale` in the output.
+fn convert<E>(
+    input: &Planes,
+    edge: usize,
+    [from, scale]: [usize; 2],
+    mut convert: impl FnMut(Planes) -> Result<Planes, E>,
+) -> Result<Planes, E> {
+    let (rows, columns) = (input.height / from, input.width / from);
     let stride = edge * 3 / 4;
     let (overlap, kept) = ((edge - stride) * scale, stride * scale);
-    let (height, width) = (latents.height * scale, latents.width * scale);
+    let (height, width) = (rows * scale, columns * scale);
     let mut whole = Planes { values: Vec::new(), height, width };
     let mut above: Vec<Planes> = Vec::new();
-    for top in (0..latents.height).step_by(stride) {
+    for top in (0..rows).step_by(stride) {
         let mut row: Vec<Planes> = Vec::new();
-        for left in (0..latents.width).step_by(stride) {
-            row.push(decode(latents.cut([top, left], edge))?);
+        for left in (0..columns).step_by(stride) {
+            row.push(convert(input.cut([top * from, left * from], edge * from))?);
         }
         // As the reference: blended with the unblended tile above, then with the blended one at the left.
         for x in 0..row.len() {
@@ -118,7 +142,6 @@ fn paste(whole: &mut Planes, tile: &Planes, [top, left]: [usize; 2], kept: usize
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::convert::Infallible;
 
     /// A decoder that repeats each latent pixel, and knows nothing of its neighbours.
     fn repeat(latents: Planes, scale: usize) -> Result<Planes, Infallible> {

@@ -19,11 +19,13 @@
 //! Source: diffusers `models/transformers/transformer_z_image.py`; Tongyi-MAI/Z-Image
 //! `src/zimage/transformer.py`.
 
-use std::collections::BTreeMap;
+pub(crate) mod control;
+mod rope;
 
 use burn_tensor::backend::Backend;
 use burn_tensor::{DType, Tensor, TensorData};
 
+use self::rope::RopeEmbedder;
 use crate::config::TransformerConfig;
 use crate::kernels::{Kernels, Mask, Pairs, Rope};
 use crate::layers::{Linear, RmsNorm, layer_norm};
@@ -246,7 +248,7 @@ impl<B: Kernels> ZImageTransformer2DModel<B> {
         tap.see(|| "t_embedder".into(), &c);
         // The refiner and the layers have no use for each other's room, which is of other sizes.
         B::memory_cleanup(&device);
-        let modulations = self.modulations(c.clone());
+        let modulations = modulations(&self.adaln_modulation, c.clone());
         let (of_refiner, of_layers) = modulations.split_at(self.noise_refiner.len());
         let x = self.refine_noise(latents, of_refiner, sequence, tap);
         let x = Tensor::cat(vec![x, fill_up(captions, &sequence.captions)], 1);
@@ -256,20 +258,6 @@ impl<B: Kernels> ZImageTransformer2DModel<B> {
         tap.see(|| "final_layer".into(), &x);
         let [rows, columns] = sequence.patches;
         self.unpatchify(x.narrow(1, 0, rows * columns), sequence.patches).cast(DType::F32)
-    }
-
-    /// Those of the noise refiner, then of the layers, at one time. The linear layer takes `c` as it is, without SiLU.
-    fn modulations(&self, c: Tensor<B, 2>) -> Vec<Modulation<B>> {
-        let (batch, dim) = (c.dims()[0], self.config.dim);
-        // Of each block come scale and gate of attention, then those of the feed-forward layer.
-        let pairs = 2 * self.adaln_modulation.parts.len();
-        let all = self.adaln_modulation.forward(c).reshape([batch, pairs, 2, dim]);
-        let all = all.swap_dims(0, 2).reshape([2 * pairs * batch, 1, dim]);
-        let scales = all.clone().narrow(0, 0, pairs * batch) + 1.0;
-        let gates = all.narrow(0, pairs * batch, pairs * batch).tanh();
-        let of = |all: &Tensor<B, 3>, pair: usize| all.clone().narrow(0, pair * batch, batch);
-        let block = |i| [of(&scales, i), of(&gates, i), of(&scales, i + 1), of(&gates, i + 1)];
-        (0..pairs).step_by(2).map(block).collect()
     }
 
     fn refine_noise(
@@ -367,7 +355,7 @@ impl<B: Kernels> ZImageTransformer2DModel<B> {
     /// - c: `[batch, min(dim, 256)]`
     pub fn block(&self, x: Tensor<B, 3>, c: &Tensor<B, 2>, sequence: &Sequence<B>) -> Tensor<B, 3> {
         let Sequence { unified_rope, mask, .. } = sequence;
-        let modulation = &self.modulations(c.clone())[self.noise_refiner.len()];
+        let modulation = &modulations(&self.adaln_modulation, c.clone())[self.noise_refiner.len()];
         self.layers[0].forward(x, Some(modulation), unified_rope, mask, &mut Tap::closed())
     }
 
@@ -528,64 +516,22 @@ fn timestep_embedding(t: f32) -> Vec<f32> {
     cos.chain(sin).collect()
 }
 
-/// Rotary angles for positions with three axes.
-#[derive(Debug)]
-struct RopeEmbedder {
-    theta: f64,
-    axes_dims: Vec<usize>,
-}
-
-impl RopeEmbedder {
-    fn new(config: &TransformerConfig) -> Self {
-        Self { theta: config.rope_theta, axes_dims: config.axes_dims.clone() }
-    }
-
-    /// Cosines and sines for each pair of channels of each token: frame pairs, row pairs, column
-    /// pairs.
-    fn angles(&self, positions: &[[usize; 3]]) -> [Vec<f32>; 2] {
-        // Tokens share their places, and a card would wait while each computed its own.
-        let mut known = BTreeMap::new();
-        let [mut cos, mut sin] = [Vec::new(), Vec::new()];
-        for position in positions {
-            for (&place, &dim) in position.iter().zip(&self.axes_dims) {
-                let axis = known.entry([place, dim]).or_insert_with(|| self.axis(place, dim));
-                cos.extend_from_slice(&axis.0);
-                sin.extend_from_slice(&axis.1);
-            }
-        }
-        [cos, sin]
-    }
-
-    /// Those of a place on an axis of `dim` channels.
-    ///
-    /// The angle is computed in f64 and rounded to f32 before its cosine is taken, as in the
-    /// reference.
-    fn axis(&self, place: usize, dim: usize) -> (Vec<f32>, Vec<f32>) {
-        let pair = |k: usize| {
-            let frequency = libm::pow(self.theta, -((2 * k) as f64) / dim as f64);
-            let angle = f64::from((place as f64 * frequency) as f32);
-            (libm::cos(angle) as f32, libm::sin(angle) as f32)
-        };
-        (0..dim / 2).map(pair).unzip()
-    }
-
-    /// # Shapes
-    /// - positions: `[batch][tokens]`
-    fn rope<B: Backend>(&self, positions: &[Vec<[usize; 3]>], device: &B::Device) -> Rope<B> {
-        let batch = positions.len();
-        let tokens = positions.first().map_or(0, Vec::len);
-        let half = self.axes_dims.iter().sum::<usize>() / 2;
-        let [cos, sin] = self.angles(&positions.concat());
-        let tensor = |values| {
-            let data = TensorData::new(values, [batch, tokens, half]);
-            Tensor::<B, 3>::from_data(data, (device, DType::F32))
-        };
-        Rope { cos: tensor(cos), sin: tensor(sin) }
-    }
-}
-
 /// `1 + scale` and `tanh(gate)` of attention, then of the feed-forward layer; each `[batch, 1, dim]`.
 type Modulation<B> = [Tensor<B, 3>; 4];
+
+/// Returns the modulation of each block in a fused `adaLN_modulation`, which takes `c` without SiLU.
+fn modulations<B: Kernels>(adaln_modulation: &Linear<B>, c: Tensor<B, 2>) -> Vec<Modulation<B>> {
+    let (batch, dim) = (c.dims()[0], adaln_modulation.parts[0].widths[1] / 4);
+    // Of each block come scale and gate of attention, then those of the feed-forward layer.
+    let pairs = 2 * adaln_modulation.parts.len();
+    let all = adaln_modulation.forward(c).reshape([batch, pairs, 2, dim]);
+    let all = all.swap_dims(0, 2).reshape([2 * pairs * batch, 1, dim]);
+    let scales = all.clone().narrow(0, 0, pairs * batch) + 1.0;
+    let gates = all.narrow(0, pairs * batch, pairs * batch).tanh();
+    let of = |all: &Tensor<B, 3>, pair: usize| all.clone().narrow(0, pair * batch, batch);
+    let block = |i| [of(&scales, i), of(&gates, i), of(&scales, i + 1), of(&gates, i + 1)];
+    (0..pairs).step_by(2).map(block).collect()
+}
 
 /// One block, without its `adaLN_modulation`.
 #[derive(Debug)]

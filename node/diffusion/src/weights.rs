@@ -24,6 +24,7 @@ pub(crate) mod encoding;
 mod entries;
 pub(crate) mod files;
 pub(crate) mod gguf;
+mod inspect;
 pub(crate) mod names;
 mod packed;
 pub(crate) mod quantize;
@@ -297,6 +298,8 @@ pub struct Weights<B: Kernels> {
     device: B::Device,
     precision: Precision,
     storage: Storage,
+    /// The format for matrices that are not quantised in their file.
+    quantized: Option<Encoding>,
     /// Whether the matrices stay on the host.
     is_streamed: bool,
     /// `None`: the weights are imagined.
@@ -349,6 +352,7 @@ impl<B: Kernels> Weights<B> {
             device: device.clone(),
             precision: Precision::F32,
             storage: Storage::Dense,
+            quantized: None,
             is_streamed: false,
             files: None,
             entries: BTreeMap::new(),
@@ -404,16 +408,24 @@ impl<B: Kernels> Weights<B> {
         Self { storage, ..self }
     }
 
+    /// Quantises the large matrices that the file has in 16 bits or more, unless the storage is dense.
+    pub(crate) fn quantized_to(self, quantized: Option<Encoding>) -> Self {
+        Self { quantized, ..self }
+    }
+
     /// Keeps every matrix on the host from now on, as [`Kernels::streamed`] does.
     #[must_use]
     pub fn on_host(self) -> Self {
         Self { is_streamed: true, ..self }
     }
 
-    /// Returns the format in which a tensor could be kept at about the size that it has in its file.
+    /// Returns the format in which a tensor could be kept at about the size that it has in its file,
+    /// or the one that it is quantised to.
     pub(crate) fn keepable(&self, wanted: &Wanted) -> Encoding {
         let found = self.files.as_ref().zip(self.entries.get(&wanted.name));
-        found.map_or(Encoding::F32, |(files, entry)| entry.keepable(&files.stored[entry.stored]))
+        let own = found
+            .map_or(Encoding::F32, |(files, entry)| entry.keepable(&files.stored[entry.stored]));
+        self.quantized.clone().filter(|_| !own.is_quantized()).unwrap_or(own)
     }
 
     /// The device that the tensors go to.

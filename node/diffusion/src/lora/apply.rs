@@ -31,6 +31,7 @@ impl<B: Kernels> Pipeline<B> {
         // Cached captions depend on both the text encoder and the transformer.
         self.captions.get_mut().unwrap_or_else(PoisonError::into_inner).clear();
         self.lora_bytes = 0;
+        let available = self.work_bytes_max.map(|all| all.saturating_sub(self.controlnet_bytes()));
         let mut on_device = detach(Component::Transformer, self.transformer.linears());
         let (mut on_host, mut host_dtype) = (Vec::new(), DType::F32);
         match &mut self.text_encoder {
@@ -51,7 +52,7 @@ impl<B: Kernels> Pipeline<B> {
             |(path, _): &(String, _)| loras.iter().map(|lora| lora.count(path)).sum::<u64>();
         let dtype = self.precision.dtype();
         let needed = on_device.iter().map(count).sum::<u64>() * dtype.size() as u64;
-        if let Some(available) = self.work_bytes_max.filter(|available| needed >= *available) {
+        if let Some(available) = available.filter(|available| needed >= *available) {
             return Err(LoraError::Memory { needed, available });
         }
 

@@ -29,6 +29,8 @@ pub(super) struct TensorPlan {
     pub(super) parts: Vec<Wanted>,
     /// Whether the diffusers form stores it as BF16. Every form then starts from the rounded values.
     is_rounded: bool,
+    /// A factor of all its values.
+    pub(super) gain: f32,
 }
 
 impl TensorPlan {
@@ -41,6 +43,7 @@ impl TensorPlan {
             encoding: if is_rounded { Encoding::Bf16 } else { Encoding::F32 },
             parts: vec![wanted.clone()],
             is_rounded,
+            gain: 1.0,
         }
     }
 
@@ -62,6 +65,10 @@ impl TensorPlan {
             let start = task * TASK_VALUES;
             let wide = &mut [0.0; TASK_VALUES][..TASK_VALUES.min(length - start)];
             values.fill((first + start) as u64, wide);
+            if self.gain != 1.0 {
+                // Adding 0 turns -0 into 0.
+                wide.iter_mut().for_each(|value| *value = *value * self.gain + 0.0);
+            }
             if rounds {
                 wide.iter_mut().for_each(|value| *value = bf16::from_f32(*value).to_f32());
             }
@@ -106,7 +113,7 @@ impl FilePlan {
         Self { path, header, tensors, alignment: 1 }
     }
 
-    fn write(&self, choice: Choice, wrote: &mut dyn FnMut(u64)) -> io::Result<()> {
+    pub(super) fn write(&self, choice: Choice, wrote: &mut dyn FnMut(u64)) -> io::Result<()> {
         fs::create_dir_all(self.path.parent().expect("a file is in a folder"))?;
         let mut file = BufWriter::with_capacity(1 << 20, File::create(&self.path)?);
         file.write_all(&self.header)?;

@@ -9,9 +9,11 @@ use anyhow::{Context, Result, ensure};
 use atelier_diffusion::config::PipelineConfig;
 use atelier_diffusion::layout::Layout;
 use atelier_diffusion::plan::gigabytes;
-use atelier_diffusion::synthetic::{self, Channels, Quantization, Recipe, Scale, Setting};
+use atelier_diffusion::synthetic::{
+    self, Channels, ControlLayout, Quantization, Recipe, Scale, Setting,
+};
 use atelier_diffusion::{
-    LoadOptions, LoadProgress, MemoryPlan, Pipeline, Placement, Precision, Watch,
+    LoadOptions, LoadProgress, MemoryPlan, ModelSource, Pipeline, Placement, Precision, Watch,
 };
 use burn_flex::{Flex, FlexDevice};
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -28,6 +30,8 @@ struct Cli {
 enum Command {
     /// Write a model directory of exactly the published layout, with random values.
     Generate(Generate),
+    /// Write a ControlNet of a published layout, with random values.
+    GenerateControlnet(GenerateControlnet),
     /// Tell what a model takes of a card's memory, without loading it.
     Plan(Plan),
     /// Load a model on the CPU; tell rate, peak memory and the SHA-256 of each file of weights.
@@ -60,6 +64,18 @@ struct Generate {
     /// Make a few channels 100 to 1,000 times larger than the rest, as in trained transformers.
     #[arg(long)]
     outliers: bool,
+}
+
+#[derive(Args)]
+struct GenerateControlnet {
+    /// The safetensors file to write; it must not exist.
+    file: PathBuf,
+    /// 1.0, 2.0, 2.1 or lite.
+    #[arg(long, default_value = "lite")]
+    layout: ControlLayout,
+    /// The model that it is for [default: the published Z-Image].
+    #[arg(long, value_name = "DIR")]
+    model: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -99,6 +115,7 @@ struct Load {
 fn main() -> ExitCode {
     let done = match Cli::parse().command {
         Command::Generate(arguments) => generate(&arguments),
+        Command::GenerateControlnet(arguments) => generate_controlnet(&arguments),
         Command::Plan(arguments) => plan(&arguments),
         Command::Load(arguments) => load(&arguments),
     };
@@ -152,6 +169,20 @@ fn generate(arguments: &Generate) -> Result<bool> {
         begun.elapsed(),
         arguments.directory.display()
     );
+    Ok(true)
+}
+
+fn generate_controlnet(
+    GenerateControlnet { file, layout, model }: &GenerateControlnet,
+) -> Result<bool> {
+    ensure!(!file.exists(), "{} exists; name a new file", file.display());
+    let config = match model {
+        Some(model) => ModelSource::of_directory(model)?.config().clone(),
+        None => synthetic::published_config(),
+    };
+    synthetic::write_controlnet(&config, *layout, file)
+        .with_context(|| format!("cannot write {}", file.display()))?;
+    println!("{}: {}", gigabytes(file.metadata()?.len()), file.display());
     Ok(true)
 }
 

@@ -32,7 +32,8 @@ impl FileSet {
         Ok(sets.find(|set| set.shards.iter().any(|shard| shard == path)).unwrap_or(single))
     }
 
-    fn single(path: &Path) -> Self {
+    /// The set of one file, whatever its name.
+    pub(crate) fn single(path: &Path) -> Self {
         Self { path: path.into(), shards: vec![path.into()], shard_of: HashMap::new() }
     }
 
