@@ -1,6 +1,6 @@
 /** Jobs and members for tests: whole ones, of which a test says what matters to it. */
 
-import type { Cluster, Job, Member, Progress, Queue } from "./wire";
+import type { Cluster, Job, Member, Progress, Queue, Takes } from "./wire";
 
 export function job(changes: Partial<Job> = {}): Job {
   return {
@@ -28,8 +28,15 @@ export function cluster(members: Member[], changes: Partial<Cluster> = {}): Clus
     cluster: "demo", node: 1, leader: 1, term: 2, last_log_index: 100, commit_index: 100, applied_index: 100,
     version: "0.1.0", features: 3, settings_version: 0, paused: false, queued: 0, running: 0, ended: 0, members,
     state_digest: "", model: null,
-    takes: { image: true, guidance: false, keep: false, width: null, height: null, steps: null, loras: [] },
+    takes: takes(),
     ...changes,
+  };
+}
+
+export function takes(changes: Partial<Takes> = {}): Takes {
+  return {
+    image: true, guidance: false, keep: false, width: null, height: null, steps: null, loras: [],
+    samplers: ["euler"], schedulers: ["linear"], controlnets: [], upscale: false, noise: "philox", ...changes,
   };
 }
 

@@ -4,7 +4,7 @@ import { signal } from "@preact/signals";
 import { useState } from "preact/hooks";
 import { caller, keyRejected } from "./access";
 import { ApiError } from "./api";
-import { keep } from "./draw/kept";
+import { clearKept } from "./draw/kept";
 import { signIn, signOut } from "./session";
 import { t, whyOf } from "./texts";
 
@@ -70,7 +70,7 @@ export function Account() {
   return (
     <>
       <span class="served">{t.value.signedInAs(key.name, role)}</span>
-      <button type="button" class="quiet" onClick={() => void keep(null).then(signOut)}>
+      <button type="button" class="quiet" onClick={() => void clearKept().then(signOut)}>
         {t.value.signOut}
       </button>
     </>

@@ -3,6 +3,7 @@
 import { useEffect, useState } from "preact/hooks";
 import { whileVisible } from "../parts/visible";
 import { t } from "../texts";
+import { chooseControlImage, control } from "./control-image";
 import { OrderForm } from "./form";
 import { Gallery } from "./gallery";
 import { JobRows } from "./job-rows";
@@ -15,6 +16,7 @@ import { lookWhatIsTaken, takes } from "./takes";
 const TAKES_MS = 10_000;
 
 startSource();
+control.start();
 
 export function DrawPage() {
   const [isOver, setOver] = useState(false);
@@ -46,8 +48,9 @@ export function DrawPage() {
         const file = event.dataTransfer?.files[0];
         if (!file) return;
         event.preventDefault();
-        const onField = event.target instanceof Element && event.target.closest("[data-drop=source]") !== null;
-        void (onField && takes.value.image ? receiveSource(file) : receiveDropped(file));
+        const field = event.target instanceof Element && event.target.closest("[data-drop]")?.getAttribute("data-drop");
+        if (field === "control") void chooseControlImage(file);
+        else void (field === "source" && takes.value.image ? receiveSource(file) : receiveDropped(file));
       }}
     >
       <h1 class="visually-hidden">{t.value.tabDraw}</h1>

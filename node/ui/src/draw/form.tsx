@@ -3,10 +3,13 @@
  * was, and a picture to begin from not while some peer does not know it yet.
  */
 
-import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { t } from "../texts";
 import { Icon } from "../parts/icon";
+import { isUpscaleOnly } from "./advanced";
+import { AdvancedSections } from "./advanced-sections";
+import { control } from "./control-image";
+import { Field, NumberField } from "./fields";
 import { change, filledBy, fillings, form, seedByChance } from "./form-state";
 import { draw, rows } from "./jobs";
 import { LoraField } from "./lora-field";
@@ -31,17 +34,24 @@ export function OrderForm() {
 
   const submit = async () => {
     // A picture that was just chosen, and the last stroke of a mask, are part of it.
-    await settled();
+    await Promise.all([settled(), control.settled()]);
     const hasSource = source.value !== null;
-    const read = orderOf(form.value, t.value, { source: hasSource, guidance: takes.value.guidance });
+    const controlImage = controlImageInUse();
+    const read = orderOf(form.value, t.value, {
+      source: hasSource,
+      mask: Boolean(source.value?.mask),
+      controlImage: controlImage !== null,
+      guidance: takes.value.guidance,
+      takes: takesKnown.value ? takes.value : undefined,
+    });
     // Left out it would be another picture than was asked for.
     if (hasSource && takesKnown.value && !takes.value.image) read.faults.source = t.value.sourceNotNow;
     setFaults(read.faults);
     filledBy.value = "";
     offer.value = null;
     const first = Object.keys(read.faults)[0];
-    if (first) document.getElementById(first)?.focus();
-    else await draw(read.order, source.value);
+    if (first) focusField(first);
+    else await draw(read.order, source.value, controlImage);
   };
 
   return (
@@ -77,19 +87,36 @@ export function OrderForm() {
       <SizeFields faults={faults} />
       <SeedField fault={faults.seed} />
       <div class="fields">
-        <NumberField name="steps" label={t.value.steps} least={1} most={STEPS_MAX} fault={faults.steps}
-          placeholder={takes.value.steps ? String(takes.value.steps) : t.value.stepsDefault} />
+        {!isUpscaleOnly(form.value, source.value !== null) && (
+          <NumberField name="steps" label={t.value.steps} least={1} most={STEPS_MAX} fault={faults.steps}
+            placeholder={takes.value.steps ? String(takes.value.steps) : t.value.stepsDefault} />
+        )}
         <NumberField name="count" label={t.value.count} least={1} most={COUNT_MAX} fault={faults.count} />
         <PriorityField />
       </div>
-      <div class="buttons">
-        <button type="submit" class="main" title={t.value.promptHint}>{t.value.draw}</button>
-        <PngButton />
+      <AdvancedSections faults={faults} />
+      <div class="order-foot">
+        <div class="buttons">
+          <button type="submit" class="main" title={t.value.promptHint}>{t.value.draw}</button>
+          <PngButton />
+        </div>
+        <p class="hint" role="status">{filledBy.value}</p>
+        <OfferButton />
       </div>
-      <p class="hint" role="status">{filledBy.value}</p>
-      <OfferButton />
     </form>
   );
+}
+
+/** The control image stays in the form while no ControlNet is selected, but is not sent. */
+function controlImageInUse(): Source | null {
+  return form.value.control === "" ? null : control.image.value;
+}
+
+/** Focuses a field, opening its section first. */
+function focusField(id: string): void {
+  const field = document.getElementById(id);
+  field?.closest("details")?.setAttribute("open", "");
+  field?.focus();
 }
 
 /** What else can be done with the file that came last. */
@@ -129,58 +156,12 @@ function GuidanceFields({ faults }: { faults: Faults }) {
   );
 }
 
-interface FieldProps {
-  name: string;
-  label: string;
-  fault: string | undefined;
-  children: ComponentChildren;
-}
-
-function Field({ name, label, fault, children }: FieldProps) {
-  return (
-    <div class="field">
-      <label for={name}>{label}</label>
-      {children}
-      <span class="fault" id={`${name}-fault`} role={fault ? "alert" : undefined}>{fault ?? ""}</span>
-    </div>
-  );
-}
-
-interface NumberProps {
-  name: "width" | "height" | "steps" | "count" | "guidance";
-  label: string;
-  least: number;
-  most: number;
-  step?: number;
-  placeholder?: string;
-  fault: string | undefined;
-}
-
-function NumberField({ name, label, least, most, step, placeholder, fault }: NumberProps) {
-  return (
-    <Field name={name} label={label} fault={fault}>
-      <input
-        id={name}
-        type="number"
-        inputMode={step && step < 1 ? "decimal" : "numeric"}
-        min={least}
-        max={most}
-        step={step ?? 1}
-        placeholder={placeholder ?? ""}
-        value={form.value[name]}
-        aria-invalid={fault !== undefined}
-        aria-describedby={`${name}-fault`}
-        onInput={(event) => change({ [name]: event.currentTarget.value })}
-      />
-    </Field>
-  );
-}
-
 function SizeFields({ faults }: { faults: Faults }) {
   const { custom } = form.value;
   const from = source.value;
   const { width, height } = takes.value;
-  const unsaid = from ? t.value.sizeOfSource : t.value.sizeDefault(width && height ? `${width} × ${height}` : "");
+  const modelSize = t.value.sizeDefault(width && height ? `${width} × ${height}` : "");
+  const unsaid = from ? t.value.sizeOfSource : controlImageInUse() ? t.value.sizeOfControl : modelSize;
   const choose = (chosen: string) => {
     if (chosen === CUSTOM) {
       const { width, height } = form.value;

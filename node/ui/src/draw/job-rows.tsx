@@ -5,6 +5,7 @@ import { t, whyOf } from "../texts";
 import { Icon } from "../parts/icon";
 import { BlobPicture } from "../parts/blob-picture";
 import { Problem } from "../parts/problem";
+import { control } from "./control-image";
 import { form } from "./form-state";
 import {
   cancel, cancelling, cancelProblem, dismiss, dismissEnded, hasEndedRows, lineStands, rows, send, sending, unsend,
@@ -44,8 +45,9 @@ export function JobRows() {
 function SendingRow({ one }: { one: Sending }) {
   const { problem, order, key, uploads, source } = one;
   const edit = () => {
-    form.value = formOf(order);
+    form.value = formOf(order, source !== null);
     restoreSource(source);
+    control.set(one.control);
     unsend(key);
     document.getElementById("prompt")?.focus();
   };

@@ -12,7 +12,7 @@ import type { Job, Order } from "../wire";
 import { isOver, merge, track, type Told, type Tracked } from "./tracked";
 import { addToGallery } from "./gallery-state";
 import type { Source } from "./source";
-import { forgetUploads, uploaded } from "./uploads";
+import { forgetUploads, uploaded, uploadedControl } from "./uploads";
 
 /** Ids that are remembered; the oldest beyond are forgotten by the page, not by the cluster. */
 const REMEMBERED_MAX = 200;
@@ -25,6 +25,8 @@ export interface Sending {
   at: number;
   /** What it begins from; handed over with every try, unless that was a moment ago. */
   source: Source | null;
+  /** The control image, uploaded in the same way. */
+  control: Source | null;
   /** The picture is on its way, the order not yet. */
   uploads: boolean;
   problem: ApiError | null;
@@ -83,9 +85,9 @@ async function ask(ids: string[]): Promise<void> {
 /** Starts to follow what is remembered, and sends what was on its way. Called once. */
 export function startJobs(): void {
   // Under the same keys: whatever has arrived already is no second job.
-  for (const one of unsent.peek()) void send({ ...one, source: null, uploads: false, problem: null });
+  for (const one of unsent.peek()) void send({ ...one, source: null, control: null, uploads: false, problem: null });
   effect(() => {
-    const plain = sending.value.filter((one) => one.source === null);
+    const plain = sending.value.filter((one) => one.source === null && one.control === null);
     unsent.value = plain.map(({ key, order, at }) => ({ key, order, at }));
   });
   const events = new JobEvents({ told, ask, connected: (is) => (lineStands.value = is) });
@@ -102,8 +104,8 @@ export function startJobs(): void {
   });
 }
 
-export function draw(order: Order, source: Source | null): Promise<void> {
-  return send({ key: newKey(), order, at: Date.now(), source, uploads: false, problem: null });
+export function draw(order: Order, source: Source | null, control: Source | null): Promise<void> {
+  return send({ key: newKey(), order, at: Date.now(), source, control, uploads: false, problem: null });
 }
 
 export async function send(one: Sending): Promise<void> {
@@ -111,9 +113,14 @@ export async function send(one: Sending): Promise<void> {
   const change = (changes: Partial<Sending>) => {
     sending.value = sending.value.map((other) => (other.key === one.key ? { ...other, ...changes } : other));
   };
-  sending.value = [{ ...one, uploads: one.source !== null, problem: null }, ...rest()];
+  const images = [one.source, one.control].filter((image) => image !== null);
+  sending.value = [{ ...one, uploads: images.length > 0, problem: null }, ...rest()];
   try {
-    const order = one.source ? { ...one.order, ...(await uploaded(one.source)) } : one.order;
+    const order = {
+      ...one.order,
+      ...(one.source && (await uploaded(one.source))),
+      ...(one.control && (await uploadedControl(one.control))),
+    };
     change({ uploads: false });
     const job = await submit(order, one.key);
     batch(() => {
@@ -124,7 +131,7 @@ export async function send(one: Sending): Promise<void> {
   } catch (error) {
     const problem = error instanceof ApiError ? error : new ApiError("unreachable", String(error));
     const isRefused = problem.refusal === "refused" && problem.retryAfterS === null;
-    if (one.source && isRefused) forgetUploads(one.source);
+    if (isRefused) images.forEach(forgetUploads);
     change({ problem });
   }
 }

@@ -1,8 +1,7 @@
-/** One value that outlives a reload and is too large for the storage of texts: the picture to begin from. */
+/** Values that outlive a reload and are too large for localStorage: the form's images. */
 
 const NAME = "atelier";
 const STORE = "form";
-const KEY = "source";
 
 function opened(): Promise<IDBDatabase> {
   return new Promise((resolve, reject) => {
@@ -28,11 +27,16 @@ async function within(mode: IDBTransactionMode, act: (store: IDBObjectStore) => 
 }
 
 /** A full or forbidden storage costs the memory of it, not the page. */
-export async function keep(value: unknown): Promise<void> {
-  await within("readwrite", (store) => (value === null ? store.delete(KEY) : store.put(value, KEY))).catch(() => {});
+export async function keep(key: string, value: unknown): Promise<void> {
+  await within("readwrite", (store) => (value === null ? store.delete(key) : store.put(value, key))).catch(() => {});
+}
+
+/** Deletes every value. */
+export async function clearKept(): Promise<void> {
+  await within("readwrite", (store) => store.clear()).catch(() => {});
 }
 
 /** What was kept, by whatever version of the page; undefined: nothing. */
-export function kept(): Promise<unknown> {
-  return within("readonly", (store) => store.get(KEY)).catch(() => undefined);
+export function kept(key: string): Promise<unknown> {
+  return within("readonly", (store) => store.get(key)).catch(() => undefined);
 }

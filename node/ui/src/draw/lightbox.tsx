@@ -8,8 +8,11 @@ import { Dialog } from "../parts/dialog";
 import { useImageUrl } from "../parts/image-url";
 import { Icon } from "../parts/icon";
 import { locale, t } from "../texts";
+import { NO_ADVANCED, upscaleFactorFor } from "./advanced";
+import { AdvancedFacts } from "./advanced-facts";
 import { Keep } from "./archive";
-import { fill } from "./form-state";
+import { reuseControlImage } from "./control-image";
+import { change, fill } from "./form-state";
 import { say } from "./received";
 import { tiles, type Tile } from "./gallery-state";
 import { fromJob, infotext, modelOf } from "./parameters";
@@ -49,14 +52,18 @@ function Open({ tile }: { tile: Tile }) {
     say("");
     fill(fromJob(job, index), t.value.formFilled);
     void beginLike(job);
+    void reuseControlImage(job);
   };
   const begin = async () => {
     opened.value = null;
     say("");
+    change({ upscale_only: false });
     const name = `${job.id}-${index}.png`;
     if (await beginFromPicture(picture.url, name)) say(t.value.sourceTaken(name));
     document.getElementById("prompt")?.focus();
   };
+  // The job's size is that of its first pass, so only the loaded image tells whether it can grow.
+  const factor = seen.url === picture.url ? upscaleFactorFor(seen.width, seen.height) : 1;
   return (
     <Dialog title={job.prompt} wide onClose={() => (opened.value = null)}>
       <div class="large">
@@ -76,6 +83,9 @@ function Open({ tile }: { tile: Tile }) {
       <div class="buttons" role="group" aria-label={t.value.pictureActions}>
         <button type="button" class="main" onClick={again}>{t.value.again}</button>
         {takes.value.image && <button type="button" onClick={() => void begin()}>{t.value.beginFromThis}</button>}
+        {takes.value.upscale && factor > 1 && (
+          <button type="button" onClick={() => void prepareUpscale(tile, factor)}>{t.value.upscaleThis}</button>
+        )}
         <a class="button" href={src ?? "#/"} download={`${job.id}-${index}.png`}>{t.value.download}</a>
         {canCopyPictures && <CopyButton label={t.value.copyPicture} copy={() => copyPicture(picture.url)} />}
         <CopyButton
@@ -91,7 +101,7 @@ function Open({ tile }: { tile: Tile }) {
             <dt>{t.value.begun}</dt>
             <dd class="buttons">
               <SourcePicture digest={job.image} prompt={job.prompt} />
-              {job.mask && <SourcePicture digest={job.mask} prompt={job.prompt} mask />}
+              {job.mask && <SourcePicture digest={job.mask} prompt={job.prompt} kind="mask" />}
             </dd>
           </>
         )}
@@ -101,6 +111,7 @@ function Open({ tile }: { tile: Tile }) {
         <dt>{t.value.seed}</dt><dd>{picture.seed}</dd>
         {sides.width > 0 && (<><dt>{t.value.size}</dt><dd>{sides.width} × {sides.height}, {bytes(picture.bytes)}</dd></>)}
         {job.steps > 0 && (<><dt>{t.value.steps}</dt><dd>{job.steps}</dd></>)}
+        <AdvancedFacts job={job} />
         {job.node > 0 && (<><dt>{t.value.drawnBy}</dt><dd>{t.value.nodeName(job.node)}</dd></>)}
         <dt>{t.value.took}</dt><dd>{span(job.finished_ms - job.submitted_ms)}</dd>
         <dt>{t.value.finished}</dt><dd>{moment(job.finished_ms, clusterNow(), locale.value)}</dd>
@@ -108,6 +119,15 @@ function Open({ tile }: { tile: Tile }) {
       </dl>
     </Dialog>
   );
+}
+
+/** Fills the form to upscale an image, with its prompt and seed. */
+async function prepareUpscale({ job, picture, index }: Tile, factor: number): Promise<void> {
+  opened.value = null;
+  say("");
+  if (!(await beginFromPicture(picture.url, `${job.id}-${index}.png`))) return;
+  const upscale = { ...NO_ADVANCED, upscale_by: "factor", upscale: String(factor), upscale_only: true };
+  fill({ ...fromJob(job, index), ...upscale, width: "", height: "" }, t.value.upscaleReady);
 }
 
 function Turn({ to, name, label }: { to: Tile | undefined; name: "previous" | "next"; label: string }) {

@@ -2,6 +2,9 @@
 
 import type { Texts } from "../texts/en";
 import type { Order } from "../wire";
+import {
+  ADVANCED_FIELDS, advancedOf, isUpscaleOnly, NO_ADVANCED, readAdvanced, type Context,
+} from "./advanced";
 import { loraFault, withoutLoras } from "./loras";
 import {
   COUNT_MAX, GUIDANCE_MAX, nearestSide, NEGATIVE_BYTES_MAX, PRIORITY_DEFAULT, PRIORITY_MAX, PROMPT_BYTES_MAX, SIDE_MAX,
@@ -18,7 +21,7 @@ export interface Form extends Required<Parameters> {
 
 export const EMPTY: Form = {
   prompt: "", width: "", height: "", steps: "", seed: "", count: "1", priority: String(PRIORITY_DEFAULT), custom: false,
-  negative: "", guidance: "", guided: false, strength: String(STRENGTH_DEFAULT),
+  negative: "", guidance: "", guided: false, strength: String(STRENGTH_DEFAULT), ...NO_ADVANCED,
 };
 
 /** Width and height; the empty one is the model's default. */
@@ -29,6 +32,7 @@ export const PRESETS = [
 
 const TYPED = [
   "prompt", "width", "height", "steps", "seed", "count", "priority", "negative", "guidance", "strength",
+  ...ADVANCED_FIELDS,
 ] as const;
 
 /** Reads a form that was remembered, by whatever version of the page. */
@@ -41,6 +45,7 @@ export function formFrom(raw: unknown): Form {
   }
   known.custom = typed.custom === true;
   known.guided = typed.guided === true;
+  known.upscale_only = typed.upscale_only === true;
   return known;
 }
 
@@ -50,18 +55,21 @@ export function presetOf(sides: { width: string; height: string }): string {
 }
 
 /** What is wrong with a field, by its name. */
-export type Faults = Partial<Record<keyof Form | "source" | "loras", string>>;
+export type Faults = Partial<Record<keyof Form | "source" | "loras" | "control_image", string>>;
 
 /** What an order may have beside the fields that it always has. */
-export interface Besides {
-  /** There is a picture to begin from. */
-  source: boolean;
+export interface Besides extends Context {
   /** The model uses guidance by default. */
   guidance: boolean;
 }
 
 /** Reads the form; with faults it is not to be sent. */
 export function orderOf(form: Form, t: Texts, besides: Besides): { order: Order; faults: Faults } {
+  const [basic, advanced] = [readBasic(form, t, besides), readAdvanced(form, t, besides)];
+  return { order: { ...basic.order, ...advanced.order }, faults: { ...basic.faults, ...advanced.faults } };
+}
+
+function readBasic(form: Form, t: Texts, besides: Besides): { order: Order; faults: Faults } {
   const faults: Faults = {};
   const order: Order = { prompt: form.prompt.trim() };
   const long = (text: string, name: string, most: number) => {
@@ -82,9 +90,10 @@ export function orderOf(form: Form, t: Texts, besides: Besides): { order: Order;
       else faults[name] = t.faultSide(t[name], nearestSide(side ?? 512));
     }
   }
+  const hasFirstPass = !isUpscaleOnly(form, besides.source);
   const ranges = [["steps", 1, STEPS_MAX], ["count", 1, COUNT_MAX], ["priority", 0, PRIORITY_MAX]] as const;
   for (const [name, least, most] of ranges) {
-    if (form[name].trim() === "") continue;
+    if (form[name].trim() === "" || (name === "steps" && !hasFirstPass)) continue;
     const value = whole(form[name]);
     if (value !== null && value >= least && value <= most) order[name] = value;
     else faults[name] = t.faultRange(t[name], least, most);
@@ -98,7 +107,8 @@ export function orderOf(form: Form, t: Texts, besides: Besides): { order: Order;
     faults[name] = t.faultNumber(t[name], least, most);
     return undefined;
   };
-  if (besides.source) order.strength = number("strength", STRENGTH_MIN, 1) ?? STRENGTH_DEFAULT;
+  // The server skips the first pass when there is no strength.
+  if (besides.source && hasFirstPass) order.strength = number("strength", STRENGTH_MIN, 1) ?? STRENGTH_DEFAULT;
   if (!besides.guidance && !form.guided) return { order, faults };
   const guidance = number("guidance", 0, GUIDANCE_MAX);
   if (guidance !== undefined) order.guidance = guidance;
@@ -114,7 +124,7 @@ function whole(text: string): number | null {
 }
 
 /** The form of an order that was refused, to mend it. */
-export function formOf(order: Order): Form {
+export function formOf(order: Order, hasSource = false): Form {
   const text = (value: number | undefined) => (value === undefined ? "" : String(value));
   const sides = { width: text(order.width), height: text(order.height) };
   return {
@@ -129,5 +139,6 @@ export function formOf(order: Order): Form {
     guidance: text(order.guidance),
     guided: (order.guidance ?? 0) > 0,
     strength: text(order.strength ?? STRENGTH_DEFAULT),
+    ...advancedOf(order, hasSource),
   };
 }

@@ -1,10 +1,12 @@
 import { expect, it } from "vitest";
 import { job, member } from "../fixtures";
 import { en } from "../texts/en";
+import { NO_ADVANCED } from "./advanced";
 import { EMPTY, orderOf } from "./order";
 import { fromJob, fromPng, infotext, modelOf, nearestSide } from "./parameters";
 
-const unguided = { negative: "", guidance: "" };
+const plain = { ...NO_ADVANCED, noise: "philox" };
+const unguided = { negative: "", guidance: "", ...plain };
 const image = { digest: "d", bytes: 1, media_type: "image/png", seed: "8", url: "", artifact_url: "" };
 
 it("our own text fills the form as it was", () => {
@@ -20,7 +22,7 @@ it("other tools' texts are brought into what can be drawn here", () => {
   };
   const expected = {
     prompt: "a fox", width: "1008", height: "2048", steps: "50", seed: "", negative: "blurry", guidance: "30",
-    strength: "0.35",
+    strength: "0.35", ...plain,
   };
   expect(fromPng({ info: "", parameters })).toEqual(expected);
 });
@@ -53,7 +55,7 @@ it("the nearest side that can be drawn", () => {
 
 it("same again has the seed of that very picture, and leaves defaults open", () => {
   const drawn = job({ count: 2, images: [image, { ...image, seed: "9" }], steps: 4 });
-  expect(fromJob(drawn, 1)).toEqual({ prompt: "a cat", width: "", height: "", steps: "4", seed: "9", negative: "", guidance: "0", guided: false });
+  expect(fromJob(drawn, 1)).toEqual({ prompt: "a cat", width: "", height: "", steps: "4", seed: "9", negative: "", guidance: "0", guided: false, ...plain });
 });
 
 it("LoRAs stand in the prompt, as in the PNG", () => {
@@ -83,5 +85,5 @@ it("on Turbo, a job's guidance and escaped prompts are reused, but a PNG's guida
   const guided = job({ guidance: 3, prompt_escaped: "\\(a\\)", negative_prompt: "(b)", negative_prompt_escaped: "\\(b\\)" });
   expect(onTurbo(fromJob(guided, 0))).toMatchObject({ guidance: 3, prompt: "\\(a\\)", negative_prompt: "\\(b\\)" });
   const png = fromPng({ info: "", parameters: { Prompt: "a cat", "Negative prompt": "blurry", "CFG scale": "7" } });
-  expect(onTurbo(png)).toEqual({ prompt: "a cat", count: 1, priority: 5 });
+  expect(onTurbo(png)).toEqual({ prompt: "a cat", count: 1, priority: 5, noise: "philox" });
 });

@@ -2,6 +2,8 @@
 
 import { model } from "../format";
 import type { Job, Member, PngInfo } from "../wire";
+import { advancedOfJob, type Advanced } from "./advanced";
+import { advancedPairs, displayName, importAdvanced } from "./advanced-text";
 
 export const PROMPT_BYTES_MAX = 8_192;
 export const NEGATIVE_BYTES_MAX = 4_096;
@@ -17,7 +19,7 @@ export const STRENGTH_DEFAULT = 0.6;
 export const GUIDANCE_MAX = 30;
 
 /** What a form can be filled with; an empty text leaves it to the model or to chance. */
-export interface Parameters {
+export interface Parameters extends Advanced {
   prompt: string;
   width: string;
   height: string;
@@ -45,6 +47,9 @@ export function fromPng(png: PngInfo): Parameters | null {
   const size = /^(\d+)x(\d+)$/.exec(parameters["Size"] ?? "");
   const side = (text: string | undefined) => (text ? String(nearestSide(Number(text))) : "");
   const steps = Number(parameters["Steps"]);
+  const { fields } = importAdvanced(parameters);
+  // In the webui's hires fix, `Denoising strength` belongs to the second pass.
+  const isOfUpscale = fields.upscale_by !== "" && parameters["Hires denoising strength"] === undefined;
   return {
     prompt,
     width: side(size?.[1]),
@@ -53,7 +58,8 @@ export function fromPng(png: PngInfo): Parameters | null {
     seed: /^\d+$/.test(parameters["Seed"] ?? "") ? (parameters["Seed"] ?? "") : "",
     negative: parameters["Negative prompt"] ?? negative,
     guidance: within(String(decimal(Number(parameters["CFG scale"]) - 1)), 0, GUIDANCE_MAX),
-    ...strengthFrom(within(parameters["Denoising strength"], STRENGTH_MIN, 1)),
+    ...strengthFrom(isOfUpscale ? "" : within(parameters["Denoising strength"], STRENGTH_MIN, 1)),
+    ...fields,
   };
 }
 
@@ -102,6 +108,7 @@ export function fromJob(job: Job, index: number): Parameters {
     guidance: String(job.guidance ?? 0),
     guided: (job.guidance ?? 0) > 0,
     ...strengthFrom(text(job.strength ?? 0)),
+    ...advancedOfJob(job),
   };
 }
 
@@ -117,18 +124,21 @@ export function modelOf(job: Job, members: Member[]): string {
  * none.
  */
 export function infotext(job: Job, index: number, width: number, height: number, drawnBy: string): string {
-  const { guidance, strength } = job;
+  const { guidance } = job;
   const negative = negativeOf(job);
   const [name, hash] = [model(drawnBy).name, drawnBy.slice(drawnBy.lastIndexOf("@") + 1).slice(0, 10)];
+  // The size in the text is that of the first pass.
+  const size = job.upscale || job.upscale_width ? job : { width, height };
   const pairs = [
     ...(job.steps > 0 ? [`Steps: ${job.steps}`] : []),
-    "Sampler: Euler",
+    `Sampler: ${displayName(job.sampler ?? "euler")}`,
+    ...(job.scheduler ? [`Schedule type: ${displayName(job.scheduler)}`] : []),
     `CFG scale: ${guidance ? decimal(guidance + 1) : 1}`,
     `Seed: ${job.images[index]?.seed ?? job.seed}`,
-    ...(width > 0 ? [`Size: ${width}x${height}`] : []),
+    ...(size.width > 0 ? [`Size: ${size.width}x${size.height}`] : []),
     ...(drawnBy.includes("@") ? [`Model hash: ${hash}`] : []),
     ...(name ? [`Model: ${name}`] : []),
-    ...(strength ? [`Denoising strength: ${strength}`] : []),
+    ...advancedPairs(job, { width, height }),
   ];
   return `${promptOf(job)}\n${negative ? `Negative prompt: ${negative}\n` : ""}${pairs.join(", ")}`;
 }

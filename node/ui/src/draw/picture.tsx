@@ -37,18 +37,21 @@ export function PictureButton({ tile }: { tile: Tile }) {
 interface SourceProps {
   digest: string;
   prompt: string;
-  /** It is the mask over it. */
-  mask?: boolean;
+  kind?: "input" | "mask" | "control";
 }
 
 /** What a job began from, small; nothing where it is not kept any more. */
-export function SourcePicture({ digest, prompt, mask }: SourceProps) {
+export function SourcePicture({ digest, prompt, kind = "input" }: SourceProps) {
   const { src, isLost, onError } = useImageUrl(artifactUrl(digest));
   if (isLost) return null;
-  const label = mask ? t.value.maskAlt(prompt) : t.value.begunAlt(prompt);
+  const { title, alt } = {
+    input: { title: t.value.begun, alt: t.value.begunAlt },
+    mask: { title: t.value.mask, alt: t.value.maskAlt },
+    control: { title: t.value.controlImage, alt: t.value.controlImageFor },
+  }[kind];
   return (
-    <a class="begun" href={src ?? "#/"} target="_blank" rel="noopener" title={mask ? t.value.mask : t.value.begun}>
-      <img src={src} alt={label} loading="lazy" decoding="async" onError={onError} />
+    <a class="begun" href={src ?? "#/"} target="_blank" rel="noopener" title={title}>
+      <img src={src} alt={alt(prompt)} loading="lazy" decoding="async" onError={onError} />
     </a>
   );
 }

@@ -7,9 +7,11 @@
 import { signal } from "@preact/signals";
 import { ApiError, pngInfo } from "../api";
 import { t, whyOf } from "../texts";
+import { readAdvanced } from "./advanced";
+import { importAdvanced } from "./advanced-text";
 import { fill, filledBy } from "./form-state";
 import { fromPng, type Parameters } from "./parameters";
-import { beginFrom } from "./source";
+import { beginFrom, source } from "./source";
 import { takes, takesKnown } from "./takes";
 
 /** What else can be done with the file that came last. */
@@ -30,11 +32,31 @@ export function say(words: string, other: Offer | null = null): void {
   offer.value = other;
 }
 
-function fillFrom(parameters: Parameters, file: File, other: Offer | null): void {
+/** The parameters of a PNG, and its pairs that could not be applied. */
+interface Found {
+  parameters: Parameters;
+  unsupported: string[];
+}
+
+async function find(file: File): Promise<Found | null> {
+  const png = await pngInfo(await dataUrl(file));
+  const parameters = fromPng(png);
+  return parameters && { parameters, unsupported: importAdvanced(png.parameters).unsupported };
+}
+
+function fillFrom({ parameters, unsupported }: Found, file: File, other: Offer | null): void {
   // Guidance from a file never sets `guided`: another model's CFG scale would spoil Turbo's images.
   const hasGuidance = parameters.guidance !== "" || parameters.negative !== "";
   const ignored = hasGuidance && takesKnown.value && !takes.value.guidance;
-  fill(parameters, ignored ? t.value.pngReadUnguided(file.name) : t.value.pngRead(file.name));
+  const context = { source: false, controlImage: true, takes: takesKnown.value ? takes.value : undefined };
+  const sentences = [
+    ignored ? t.value.pngReadUnguided(file.name) : t.value.pngRead(file.name),
+    ...unsupported.map(t.value.pngUnsupported),
+    ...Object.values(readAdvanced(parameters, t.value, context).faults),
+    ...(parameters.control === "" ? [] : [t.value.pngNoControlImage]),
+    ...(parameters.upscale_only && source.value === null ? [t.value.pngNoInputImage] : []),
+  ];
+  fill(parameters, sentences.join(" "));
   offer.value = other;
 }
 
@@ -46,7 +68,7 @@ function offerToBegin(file: File): Offer | null {
 export async function readPng(file: File): Promise<void> {
   if (!isPng(file)) return say(t.value.pngNotPng(file.name), offerToBegin(file));
   try {
-    const parameters = fromPng(await pngInfo(await dataUrl(file)));
+    const parameters = await find(file);
     if (parameters) fillFrom(parameters, file, offerToBegin(file));
     else say(t.value.pngEmpty(file.name), offerToBegin(file));
   } catch (error) {
@@ -74,10 +96,10 @@ export async function receiveDropped(file: File): Promise<void> {
   else await receiveSource(file, false);
 }
 
-async function parametersOf(file: File): Promise<Parameters | null> {
+async function parametersOf(file: File): Promise<Found | null> {
   if (!isPng(file) || file.size > ASKED_BYTES_MAX) return null;
   try {
-    return fromPng(await pngInfo(await dataUrl(file)));
+    return await find(file);
   } catch {
     // They were not asked for; the picture itself will do.
     return null;

@@ -1,10 +1,12 @@
 /** The picture to begin from: chosen, dropped or pasted, its strength and its mask. */
 
+import type { RefObject } from "preact";
 import { useRef, useState } from "preact/hooks";
 import { bytes } from "../format";
 import { BlobPicture } from "../parts/blob-picture";
 import { Icon } from "../parts/icon";
 import { t } from "../texts";
+import { isUpscaleOnly } from "./advanced";
 import { change, form } from "./form-state";
 import { levelOf } from "./mask";
 import { MaskDialog } from "./mask-dialog";
@@ -27,21 +29,9 @@ export function SourceField({ fault }: { fault: string | undefined }) {
   return (
     <div class="field source" role="group" aria-labelledby="source-label" data-drop="source">
       <span id="source-label">{t.value.source}</span>
-      {chosen && <Chosen source={chosen} remove={remove} />}
+      {chosen && <Chosen source={chosen} alt={t.value.sourceAlt(chosen.name)} remove={remove} />}
       <div class="buttons">
-        <input
-          ref={input}
-          type="file"
-          accept={PICTURE_TYPES.join(",")}
-          hidden
-          data-for="source"
-          onChange={(event) => {
-            const file = event.currentTarget.files?.[0];
-            if (file) void receiveSource(file);
-            // The same file can be chosen again.
-            event.currentTarget.value = "";
-          }}
-        />
+        <ImageInput input={input} name="source" receive={receiveSource} />
         <button id="source" ref={choose} type="button" aria-describedby="source-fault"
           onClick={() => input.current?.click()}>
           {chosen ? t.value.sourceReplace : t.value.sourceChoose}
@@ -55,18 +45,43 @@ export function SourceField({ fault }: { fault: string | undefined }) {
         )}
       </div>
       <span class="fault" id="source-fault" role={problem ? "alert" : undefined}>{problem}</span>
-      {chosen && <StrengthField />}
+      {chosen && !isUpscaleOnly(form.value, true) && <StrengthField />}
       {chosen && paints && <MaskDialog source={chosen} onClose={() => setPaints(false)} />}
     </div>
   );
 }
 
-function Chosen({ source, remove }: { source: Source; remove: () => void }) {
+interface ImageInputProps {
+  input: RefObject<HTMLInputElement | null>;
+  name: string;
+  receive: (file: File) => Promise<void>;
+}
+
+/** A hidden file input, which a button opens. */
+export function ImageInput({ input, name, receive }: ImageInputProps) {
+  return (
+    <input
+      ref={input}
+      type="file"
+      accept={PICTURE_TYPES.join(",")}
+      hidden
+      data-for={name}
+      onChange={(event) => {
+        const file = event.currentTarget.files?.[0];
+        if (file) void receive(file);
+        // The same file can be chosen again.
+        event.currentTarget.value = "";
+      }}
+    />
+  );
+}
+
+export function Chosen({ source, alt, remove }: { source: Source; alt: string; remove: () => void }) {
   const { blob, name, width, height, mask } = source;
   return (
     <div class="chosen">
       <span class="thumb">
-        <BlobPicture blob={blob} alt={t.value.sourceAlt(name)} />
+        <BlobPicture blob={blob} alt={alt} />
         {mask && <BlobPicture blob={mask.blob} alt="" class="over" />}
       </span>
       <span class="chosen-text">

@@ -5,10 +5,14 @@ import { may } from "../access";
 import { getCapabilities, getCluster } from "../api";
 import type { Member, Takes } from "../wire";
 
-/** Nothing is offered until the node has responded. */
-export const takes = signal<Takes>({
+/** Also supplies the fields that older nodes lack. An empty `noise` marks such a node. */
+const NOTHING: Takes = {
   image: false, guidance: false, keep: false, width: null, height: null, steps: null, loras: [],
-});
+  samplers: ["euler"], schedulers: ["linear"], controlnets: [], upscale: false, noise: "",
+};
+
+/** Nothing is offered until the node has responded. */
+export const takes = signal(NOTHING);
 /** Who may have drawn a picture. */
 export const members = signal<Member[]>([]);
 /** A peer has said it. Before, nothing is known to be refused. */
@@ -16,7 +20,7 @@ export const takesKnown = signal(false);
 
 export async function lookWhatIsTaken(): Promise<void> {
   try {
-    takes.value = await getCapabilities();
+    takes.value = { ...NOTHING, ...(await getCapabilities()) };
     takesKnown.value = true;
     if (may("view")) members.value = (await getCluster()).members;
   } catch {

@@ -23,6 +23,11 @@ export async function uploaded(source: Source): Promise<Pick<Order, "image" | "m
   return source.mask ? { image, mask: await digestOf(source.mask.blob) } : { image };
 }
 
+/** The part of a request that names the control image. */
+export async function uploadedControl(control: Source): Promise<Pick<Order, "control_image">> {
+  return { control_image: await digestOf(control.blob) };
+}
+
 /** An order was refused, perhaps for a picture that a peer has dropped: the next try hands it over again. */
 export function forgetUploads(source: Source): void {
   uploads.delete(source.blob);

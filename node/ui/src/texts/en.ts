@@ -2,11 +2,13 @@
 
 import { ordinal } from "../format";
 import type { Detail } from "../wire";
+import { advancedEn } from "./advanced-en";
 import { modelsEn } from "./models-en";
 import { regionsEn } from "./regions-en";
 import { signInEn } from "./sign-in-en";
 
 export const en = {
+  ...advancedEn,
   ...modelsEn,
   ...regionsEn,
   ...signInEn,

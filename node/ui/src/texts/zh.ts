@@ -1,5 +1,6 @@
 /** Every text of the page in Chinese. */
 
+import { advancedZh } from "./advanced-zh";
 import type { Texts } from "./en";
 import { findingInChinese, refusalInChinese } from "./messages";
 import { modelsZh } from "./models-zh";
@@ -25,6 +26,7 @@ const settings: Record<string, string> = {
   "jobs.backoff_ms_max": "失败后最长的等待时间，另加至多五分之一的随机时间",
   "jobs.deadline_s": "任务未指明期限时，自接受起多久未完成即算失败；0：不限",
   "jobs.max_runtime_s": "任务未指明时限时，一次尝试最长的时间；0：不限",
+  "jobs.torch_noise": "默认使用 torch 噪声，使同一种子生成与 ComfyUI 和 diffusers 相同的图片",
   "models.allow_mixed": "允许每个节点使用自己配置的模型；相同的请求可能因此得到不同的图片",
   "models.slowdown_percent_max": "候选版本的试生成比稳定版本慢出此比例时回滚；0：从不",
   "models.transfer_mb_per_s": "每个节点获取模型文件的最高速率；0：不限",
@@ -52,6 +54,7 @@ const units: Record<string, string> = {
 };
 
 export const zh: Texts = {
+  ...advancedZh,
   ...modelsZh,
   ...regionsZh,
   ...signInZh,

@@ -1,0 +1,173 @@
+import { expect, it } from "vitest";
+import { job, takes } from "../fixtures";
+import { en } from "../texts/en";
+import { upscaleFactorFor } from "./advanced";
+import { importAdvanced } from "./advanced-text";
+import { type Besides, EMPTY, type Form, formFrom, formOf, orderOf } from "./order";
+import { fromJob, fromPng, infotext } from "./parameters";
+
+const current = takes({
+  samplers: ["euler", "res_multistep", "dpmpp_2m_sde", "lcm"],
+  schedulers: ["linear", "simple", "beta", "sgm_uniform"],
+  controlnets: ["union", "tile"],
+  upscale: true,
+  noise: "torch",
+});
+
+const everything = {
+  sampler: "res_multistep",
+  scheduler: "sgm_uniform",
+  shift: 3.5,
+  noise: "torch",
+  control: "union:0.8",
+  control_start: 0.1,
+  control_end: 0.9,
+  control_preprocess: "canny",
+  canny_low: 50,
+  canny_high: 150,
+  upscale: 1.5,
+  upscale_strength: 0.4,
+  upscale_steps: 3,
+  upscale_sampler: "lcm",
+  upscale_scheduler: "simple",
+  upscale_control: "tile:1",
+} as const;
+
+function read(fields: Partial<Form> | null, besides: Partial<Besides> = {}) {
+  const form = { ...EMPTY, prompt: "a cat", ...fields };
+  return orderOf(form, en, { source: false, guidance: false, takes: current, ...besides });
+}
+
+function imported(pairs: Record<string, string>) {
+  return fromPng({ info: "", parameters: { Prompt: "a cat", ...pairs } });
+}
+
+it("reuse copies every field, and editing or reloading the form keeps them", () => {
+  const { order, faults } = read(fromJob(job(everything), 0), { controlImage: true });
+  expect(faults).toEqual({});
+  expect(order).toMatchObject(everything);
+  const reloaded = formFrom(JSON.parse(JSON.stringify(formOf(order))));
+  expect(read(reloaded, { controlImage: true }).order).toEqual(order);
+});
+
+it("reuse names philox, except to a node that does not know the field", () => {
+  const reused = fromJob(job(), 0);
+  expect(read(reused).order.noise).toBe("philox");
+  expect(read(reused, { takes: undefined }).order.noise).toBe("philox");
+  expect(read(reused, { takes: takes({ noise: "" }) }).order).not.toHaveProperty("noise");
+});
+
+it("the fields of a section that is off are neither checked nor sent", () => {
+  const stale = { control_scale: "9", canny_low: "0", upscale_steps: "99", upscale_control: "x" };
+  expect(read(stale)).toEqual(read({}));
+});
+
+it("a target size replaces the factor, and needs both sides", () => {
+  const { order } = read(fromJob(job({ upscale_width: 1024, upscale_height: 768 }), 0));
+  expect(order).toMatchObject({ upscale_width: 1024, upscale_height: 768 });
+  expect(order).not.toHaveProperty("upscale");
+  const { faults } = read({ upscale_by: "size", upscale_width: "1024" });
+  expect(faults).toEqual({ upscale_height: "Final height: an integer from 64 to 2048." });
+});
+
+it("numbers out of range are reported at their fields", () => {
+  const wrong = { shift: "0", control_scale: "0", canny_low: "1.5", upscale: "5" };
+  const { faults } = read({ ...fromJob(job(everything), 0), ...wrong }, { controlImage: true });
+  expect(Object.keys(faults)).toEqual(Object.keys(wrong));
+});
+
+it("what the cluster cannot do is a fault, not dropped", () => {
+  const { faults } = read(fromJob(job(everything), 0), { controlImage: true, takes: takes() });
+  expect(faults.sampler).toBe("Sampler: res_multistep is not available on this cluster.");
+  expect(Object.keys(faults)).toEqual(expect.arrayContaining(["control", "upscale_by"]));
+});
+
+it("a ControlNet needs a control image, except for inpainting", () => {
+  expect(read({ control: "union" }, { source: true }).faults).toHaveProperty("control_image");
+  const { order, faults } = read({ control: "union" }, { source: true, mask: true });
+  expect(faults).toEqual({});
+  expect(order.control).toBe("union");
+});
+
+it("upscale only sends nothing of a first pass, and excludes a mask", () => {
+  const only = fromJob(job({ image: "aa", upscale: 2, steps: 8, sampler: "lcm" }), 0);
+  const { order } = read(only, { source: true });
+  for (const name of ["strength", "steps", "sampler"]) expect(order).not.toHaveProperty(name);
+  expect(formOf(order, true).upscale_only).toBe(true);
+  expect(read(only, { source: true, mask: true }).faults).toHaveProperty("upscale_only");
+  expect(read({ ...only, upscale_by: "" }, { source: true }).order.strength).toBe(0.6);
+  const twoPasses = fromJob(job({ image: "aa", strength: 0.5, upscale: 2 }), 0);
+  expect(read(twoPasses, { source: true }).order.strength).toBe(0.5);
+});
+
+it("the suggested factor keeps the image within 2048", () => {
+  expect([512, 1248, 2048].map((side) => upscaleFactorFor(64, side))).toEqual([2, 1.64, 1]);
+});
+
+it("the copied text has the first pass's size, and imports as the same request", () => {
+  const text = infotext(job({ ...everything, width: 64, height: 64 }), 0, 96, 96, "");
+  expect(text).toContain("Size: 64x64");
+  expect(text).toContain('ControlNet: "union:0.8"');
+  const pairs = (text.split("\n")[1] ?? "").replaceAll('"', "").split(", ");
+  const fields = imported(Object.fromEntries(pairs.map((pair) => pair.split(": "))));
+  const { upscale: _, ...rest } = everything;
+  const expected = { ...rest, upscale_width: 96, upscale_height: 96 };
+  expect(read(fields, { controlImage: true }).order).toMatchObject(expected);
+});
+
+it("upscale only is a denoising strength of 0 in the text", () => {
+  const text = infotext(job({ image: "aa", upscale: 2, upscale_strength: 0.3 }), 0, 96, 96, "");
+  expect(text).toContain(
+    "Denoising strength: 0, Hires resize: 96x96, Hires denoising strength: 0.3",
+  );
+  const pairs = {
+    "Denoising strength": "0",
+    "Hires resize": "96x96",
+    "Hires denoising strength": "0.3",
+  };
+  expect(imported(pairs)).toMatchObject({ upscale_only: true, upscale_strength: "0.3" });
+});
+
+it("an import accepts ComfyUI's names", () => {
+  const fields = imported({ Sampler: "euler_ancestral", "Schedule type": "beta57", RNG: "CPU" });
+  expect(fields).toMatchObject({ sampler: "euler_ancestral", scheduler: "beta57", noise: "torch" });
+});
+
+it("a hires fix inherits from the first pass, and takes the denoising strength", () => {
+  const hires = {
+    Steps: "9",
+    Sampler: "Euler a",
+    "Schedule type": "Automatic",
+    "Hires resize": "1024x768",
+    "Denoising strength": "0.5",
+  };
+  expect(imported(hires)).toMatchObject({
+    upscale_by: "size",
+    upscale_width: "1024",
+    upscale_height: "768",
+    upscale_steps: "9",
+    upscale_sampler: "euler_ancestral",
+    upscale_scheduler: "linear",
+    upscale_strength: "0.5",
+  });
+  expect(imported(hires)).not.toHaveProperty("strength");
+  const both = imported({ ...hires, "Hires denoising strength": "0.2" });
+  expect(both).toMatchObject({ strength: "0.5", upscale_strength: "0.2" });
+});
+
+it("an import lists what it cannot apply", () => {
+  const { fields, unsupported } = importAdvanced({
+    Sampler: "UniPC",
+    "Schedule type": "Karras",
+    "ControlNet 0": "Module: depth",
+    "Hires upscale": "2",
+    "Hires sampler": "DDIM",
+  });
+  expect(fields).toMatchObject({ sampler: "euler", scheduler: "linear", upscale_sampler: "euler" });
+  expect(unsupported).toEqual([
+    "Sampler: UniPC",
+    "Schedule type: Karras",
+    "ControlNet 0",
+    "Hires sampler: DDIM",
+  ]);
+});

@@ -1,0 +1,22 @@
+/** The ControlNet's control image. Like the input image, it is uploaded on submission. */
+
+import { t } from "../texts";
+import type { Job } from "../wire";
+import { change } from "./form-state";
+import { artifactImage, ImageSlot } from "./image-slot";
+import { source } from "./source";
+
+export const control = new ImageSlot("control");
+
+/** Loads a file. Without an input image, the size follows it until another is chosen. */
+export async function chooseControlImage(file: File): Promise<void> {
+  const isLoaded = await control.loadFile(file, file.name);
+  if (isLoaded && source.value === null) change({ width: "", height: "", custom: false });
+}
+
+/** Loads a job's control image, or removes the current one if the job has none. */
+export function reuseControlImage({ control_image: digest }: Job): Promise<boolean> {
+  control.image.value = null;
+  const work = async () => (digest ? artifactImage(digest, t.value.controlImageOfJob) : null);
+  return control.load(work, () => t.value.controlImageGone);
+}

@@ -1,0 +1,54 @@
+/** Labelled fields of the form, each with a place for its fault. */
+
+import type { ComponentChildren } from "preact";
+import type { NumberName } from "./advanced";
+import { change, form } from "./form-state";
+
+interface FieldProps {
+  name: string;
+  label: string;
+  fault: string | undefined;
+  children: ComponentChildren;
+}
+
+export function Field({ name, label, fault, children }: FieldProps) {
+  return (
+    <div class="field">
+      <label for={name}>{label}</label>
+      {children}
+      <span class="fault" id={`${name}-fault`} role={fault ? "alert" : undefined}>
+        {fault ?? ""}
+      </span>
+    </div>
+  );
+}
+
+interface NumberProps {
+  name: "width" | "height" | "steps" | "count" | "guidance" | NumberName;
+  label: string;
+  least: number;
+  most: number;
+  step?: number;
+  placeholder?: string;
+  fault: string | undefined;
+}
+
+export function NumberField({ name, label, least, most, step, placeholder, fault }: NumberProps) {
+  return (
+    <Field name={name} label={label} fault={fault}>
+      <input
+        id={name}
+        type="number"
+        inputMode={step && step < 1 ? "decimal" : "numeric"}
+        min={least}
+        max={most}
+        step={step ?? 1}
+        placeholder={placeholder ?? ""}
+        value={form.value[name]}
+        aria-invalid={fault !== undefined}
+        aria-describedby={`${name}-fault`}
+        onInput={(event) => change({ [name]: event.currentTarget.value })}
+      />
+    </Field>
+  );
+}
