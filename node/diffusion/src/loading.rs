@@ -115,8 +115,7 @@ impl<B: Kernels> Pipeline<B> {
         watch: &mut Watch,
     ) -> Result<Self, LoadError> {
         check_isa_limit().map_err(LoadError::Device)?;
-        let config = source.config().clone();
-        let tokenizer = source.tokenizer()?;
+        let (config, tokenizer) = (source.config().clone(), source.tokenizer()?);
         let layout = Layout::of(&config);
         announce(&setup);
         let Setup { precision, storage, plan, work_bytes_max, decode_bytes_max } = setup;
@@ -137,7 +136,6 @@ impl<B: Kernels> Pipeline<B> {
         let mut transformer_weights =
             open::<B>(source, "transformer", device, format, &layout.transformer)?;
         let mut vae_weights = open::<B>(source, "vae", device, format, &layout.vae)?;
-
         let control_encoding = encoding_beside(&transformer_weights, &config.transformer);
 
         let mut files = Vec::new();
@@ -157,15 +155,14 @@ impl<B: Kernels> Pipeline<B> {
         let transformer =
             ZImageTransformer2DModel::load(&mut transformer_weights, &config.transformer)?;
         files.extend(vae_weights.stream(watch)?);
-        let autoencoder = AutoencoderKL::load(&mut vae_weights, &config.autoencoder)?;
 
-        let preview = Mutex::new(Projection::new(config.autoencoder.latent_channels));
         let pipeline = Self {
+            autoencoder: AutoencoderKL::load(&mut vae_weights, &config.autoencoder)?,
+            preview: Mutex::new(Projection::new(config.autoencoder.latent_channels)),
             config,
             tokenizer,
             text_encoder,
             transformer,
-            autoencoder,
             plan,
             files,
             precision,
@@ -177,7 +174,6 @@ impl<B: Kernels> Pipeline<B> {
             controlnets: Vec::new(),
             device: device.clone(),
             captions: Mutex::default(),
-            preview,
         };
         pipeline.show_test_card();
         Ok(pipeline)

@@ -104,3 +104,24 @@ fn mismatch(what: &str, got: impl Display, expected: impl Display) -> ControlNet
     let (what, got, expected) = (what.to_owned(), got.to_string(), expected.to_string());
     ControlNetError::Mismatch { what, got, expected }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::synthetic::published_config;
+
+    #[test]
+    fn at_full_size_the_layouts_have_the_published_numbers_of_tensors_and_parameters() {
+        let config = published_config().transformer;
+        for (version, layers, count, parameters) in [
+            (Version::V1, 6, 136, 1_550_778_368),
+            (Version::V2_0, 15, 295, 3_356_225_792),
+            (Version::V2_1, 15, 295, 3_356_225_792),
+            (Version::V2_1, 3, 91, 1_008_308_480),
+        ] {
+            let tensors = tensors(&config, Architecture { version, layers });
+            let sum: usize = tensors.iter().map(|one| one.shape.iter().product::<usize>()).sum();
+            assert_eq!((tensors.len(), sum), (count, parameters), "{version:?}, {layers}");
+        }
+    }
+}

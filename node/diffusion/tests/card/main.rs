@@ -1,6 +1,7 @@
 //! The card's kernels beside the CPU's plain ones in F32: on a card, or on the simulated one. `make card` runs them
 //! with NVIDIA's libraries and without.
 
+mod control;
 mod packed;
 mod startup;
 mod streaming;

@@ -4,7 +4,9 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::support::{Copy, draw, golden, golden_model, request};
+use crate::runs::load_within;
+use crate::support::{Copy, draw, golden, golden_model, load, request};
+use crate::synthetic::wide_model;
 use atelier_diffusion::layout::Layout;
 use atelier_diffusion::{
     Image, LoadError, LoadOptions, LoadProgress, MemoryPlan, Pipeline, Placement, Precision,
@@ -130,15 +132,17 @@ fn a_model_that_does_not_fit_is_refused_with_what_would_help() {
 
 #[test]
 fn a_picture_that_does_not_fit_is_refused_before_it_is_begun() {
-    let (whole, config) = plan();
-    let memory_bytes = Some(whole.tiled(&config, Precision::F32).device_bytes());
-    let options = LoadOptions { memory_bytes, ..LoadOptions::new(Precision::F32) };
-    let model = load_with(&golden().join("pipeline"), options).expect("exactly enough for tiles");
+    let folder = wide_model();
+    let config = load(folder.path()).config;
+    let layout = Layout::of(&config);
+    let whole = MemoryPlan::new(&config, &layout, Precision::F32, Placement::Device, [1024; 2]);
+    let model = load_within(folder.path(), whole.tiled(&config, Precision::F32).device_bytes());
     let plain = Request::new("a fox", 1024, 1024);
     assert_eq!(model.validate(&plain), Ok(()));
     let image = Image { width: 1024, height: 1024, rgb: vec![0; 3 << 20] };
     let source = Some(Source { image, strength: 0.5, mask: None });
-    let refusal = model.validate(&Request { source, ..plain }).expect_err("encoded at once");
+    assert_eq!(model.validate(&Request { source, ..plain }), Ok(()), "encoded in tiles");
+    let refusal = model.validate(&Request::new("a fox", 2048, 2048)).expect_err("a larger step");
     assert!(matches!(refusal, RequestError::Memory { .. }), "{refusal}");
     assert!(refusal.to_string().contains("--text-encoder host"), "{refusal}");
 }

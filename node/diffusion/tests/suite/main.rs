@@ -1,6 +1,7 @@
 //! The model from outside. One program, since each would compile the whole model for the CPU again.
 
 mod acceptance;
+mod control;
 mod determinism;
 mod errors;
 mod formats;
@@ -12,6 +13,9 @@ mod parity;
 mod precision;
 mod preview;
 mod requests;
+mod runs;
+mod sampling;
 mod sources;
 mod support;
 mod synthetic;
+mod upscale;

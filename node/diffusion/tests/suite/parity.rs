@@ -14,7 +14,7 @@ fn every_tensor_of_the_golden_set_is_within_its_tolerance() {
     let passed = text.lines().filter(|line| line.starts_with("pass ")).count();
     assert!(run.status.success(), "{}\n{}", told.join("\n"), String::from_utf8_lossy(&run.stderr));
     // A set that is not read would pass as well.
-    assert!(passed >= 226, "only {passed} comparisons were made");
+    assert!(passed >= 281, "only {passed} comparisons were made");
     assert!(out.path().join("txt2img.safetensors").exists());
     assert!(out.path().join("images/txt2img.png").exists());
 }

@@ -2,8 +2,11 @@
 
 use std::path::Path;
 
-use atelier_diffusion::{Image, Pipeline, Request};
+use atelier_diffusion::{Image, Pipeline, Request, Sampler, Upscale};
 use burn_flex::{Flex, FlexDevice};
+
+use crate::runs::{sampled_by, toy};
+use crate::support::load;
 
 /// How far the mean colour of a preview may be from the picture's, in levels of 0..255.
 /// A grey preview of the blue background is a hundred off.
@@ -28,6 +31,40 @@ fn a_preview_resembles_the_picture() {
         assert!(mean <= MEAN_OFF_MAX, "{prompt}: mean colour is {mean:.1} off");
         assert!(pixel <= PIXEL_OFF_MAX, "{prompt}: pixels are {pixel:.1} off");
     }
+}
+
+/// Extrapolating two latents would amplify a stochastic sampler's fresh noise far beyond these limits.
+#[test]
+fn the_previews_of_every_sampler_resemble_the_image() {
+    let model = load(&toy()).expect("the bundled model");
+    let request = Request { seed: 7, ..Request::new("a cat on a blue background", 128, 128) };
+    for sampler in Sampler::ALL {
+        let mut run = model.begin_with(&request, &sampled_by(*sampler)).expect("valid options");
+        assert!(run.preview().is_none());
+        let previews = std::iter::from_fn(|| run.step().expect("a finite step").and(run.preview()));
+        let previews: Vec<_> = previews.collect();
+        let image = run.decode().expect("a finite image");
+        assert_eq!(previews.len(), 8);
+        for preview in &previews[LATE..] {
+            let (mean, pixel) = off(preview, &image);
+            assert!(mean <= MEAN_OFF_MAX && pixel <= PIXEL_OFF_MAX, "{sampler}: {mean}, {pixel}");
+        }
+    }
+}
+
+#[test]
+fn previews_follow_both_passes_of_an_upscale() {
+    let model = load(&toy()).expect("the bundled model");
+    let request = Request { steps: 4, ..Request::new("a cat on a blue background", 128, 128) };
+    let mut options = sampled_by(Sampler::ResMultistep);
+    let upscale = options.upscale.insert(Upscale::new(160, 160));
+    (upscale.steps, upscale.sampler) = (2, Sampler::Dpmpp2mSde);
+    let mut run = model.begin_with(&request, &options).expect("valid options");
+    let previews = std::iter::from_fn(|| run.step().expect("a finite step").and(run.preview()));
+    let previews: Vec<_> = previews.collect();
+    assert!(previews.iter().map(|preview| preview.width).eq([16, 16, 16, 16, 20, 20]));
+    let (mean, pixel) = off(&previews[4], &run.decode().expect("a finite image"));
+    assert!(mean <= MEAN_OFF_MAX && pixel <= PIXEL_OFF_MAX, "{mean}, {pixel}");
 }
 
 /// How far the later previews of a picture are from it at most.

@@ -48,6 +48,12 @@ fn written(recipe: &Recipe) -> TempDir {
     folder
 }
 
+/// Writes a model whose step at 2048² needs more memory than a tile of its decoder.
+pub(crate) fn wide_model() -> TempDir {
+    let wider = ["transformer.dim=256", "transformer.axes_dims=[32, 48, 48]"];
+    written(&recipe(&[&SMALL[..], &wider].concat()))
+}
+
 /// The published configurations, whose MD5 is that of the manifest, by their SHA-256.
 const CONFIGS: [(&str, &str); 5] = [
     ("model_index.json", "18a90e1bc117a29a8b7961bb200c86ff0b9704609e87c7171511dc724fcdc9d3"),

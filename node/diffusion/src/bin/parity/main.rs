@@ -7,6 +7,7 @@
 //! Exit status: 0 all within tolerance, 1 one is over, 2 the set could not be run, 3 something was
 //! not done.
 
+mod cases;
 mod components;
 mod golden;
 mod runs;
@@ -80,6 +81,10 @@ fn check<B: Kernels>(golden: &Path, out: &Path, device: &B::Device) -> Result<Re
             "img2img.safetensors" => runs::img2img(&pipeline, &set, &mut file)?,
             "lora.safetensors" => runs::lora(load(Precision::F32)?, &set, &mut file)?,
             "bf16.safetensors" => runs::bf16(&load(Precision::Bf16)?, &set, &mut file)?,
+            "sampling.safetensors" => cases::sampling(&pipeline, &mut file)?,
+            "control.safetensors" => {
+                cases::control::<B>(&out.join("control-model"), device, &mut file)?
+            }
             "rng.safetensors" => torch_rng::check(&mut file)?,
             name if name.starts_with("images/") || name.starts_with("lora/") => continue,
             other => {
