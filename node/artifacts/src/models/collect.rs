@@ -25,6 +25,7 @@ impl Store {
     ) {
         let digests = |blobs: BTreeSet<Blob>| blobs.iter().map(|blob| blob.digest).collect();
         let (wanted, released): (BTreeSet<_>, BTreeSet<_>) = (digests(wanted), digests(released));
+        self.uploading().retain(|digest| !wanted.contains(digest));
         let found = self.run(move |store| {
             wanted.iter().for_each(|digest| store.mark_used(*digest));
             let all = [BLOBS, RECORDS, PARTIAL].into_iter().flat_map(|it| store.digests_in(it));
@@ -45,6 +46,7 @@ impl Store {
     }
 
     fn delete(&self, digest: Digest, is_released: bool) -> io::Result<()> {
+        let is_released = is_released && !self.uploading().contains(&digest);
         let is_due = |age: Duration| is_released || age >= UNUSED_KEPT;
         if self.age(&self.partial_path(digest)).is_some_and(is_due) {
             self.abandon(digest)?;

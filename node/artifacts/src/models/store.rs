@@ -3,14 +3,14 @@
 use super::hashing::Reader;
 use super::locks::Locks;
 use super::partial::Partial;
-use super::{blocking, disk_error};
+use super::{blocking, disk_error, lock};
 use atelier_ports::Clock;
 use atelier_ports::model_store::ModelStoreError;
 use atelier_ports::mount::Mount;
 use atelier_state::job::Digest;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
@@ -24,6 +24,8 @@ pub(super) struct Store {
     /// Absolute.
     pub(super) directory: PathBuf,
     pub(super) partials: Mutex<BTreeMap<Digest, Arc<Partial>>>,
+    /// Files of uploads that have begun and are not registered yet. A release does not delete them.
+    uploading: Mutex<BTreeSet<Digest>>,
     /// Held while `versions/` is changed.
     pub(super) versions: Mutex<()>,
     /// The file system of the configured model, which may be a network mount.
@@ -34,8 +36,12 @@ pub(super) struct Store {
 
 impl Store {
     pub(super) fn new(directory: PathBuf, clock: Arc<dyn Clock>) -> Store {
-        let (partials, versions, borrowed, locks) = Default::default();
-        Store { directory, partials, versions, borrowed, locks, clock }
+        let (partials, uploading, versions, borrowed, locks) = Default::default();
+        Store { directory, partials, uploading, versions, borrowed, locks, clock }
+    }
+
+    pub(super) fn uploading(&self) -> MutexGuard<'_, BTreeSet<Digest>> {
+        lock(&self.uploading)
     }
 
     /// Returns a reader of a complete file, which does not hang with a borrowed one.

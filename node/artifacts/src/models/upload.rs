@@ -41,6 +41,7 @@ impl Models {
         files: Vec<(Blob, Bytes)>,
     ) -> Result<Vec<Vec<u32>>, UploadError> {
         let files = blocking(move || validate(&files).map(|()| files)).await?;
+        self.store.uploading().extend(files.iter().map(|(blob, _)| blob.digest));
         let blobs = files.iter().map(|(blob, _)| *blob).collect();
         self.store.prepare(blobs).await.map_err(|error| UploadError::Disk(error.detail))?;
         let mut missing = Vec::new();

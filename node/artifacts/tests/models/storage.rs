@@ -70,6 +70,18 @@ async fn a_version_directory_has_exactly_its_paths_until_the_version_is_released
 }
 
 #[tokio::test]
+async fn a_release_spares_a_file_that_is_being_uploaded_again() {
+    let [node] = cluster();
+    let content = Content::new(1, 100);
+    node.upload(&content).await;
+    node.models.collect(content.set(), BTreeSet::new()).await;
+    let missing = node.models.begin_upload(vec![content.declared()]).await.unwrap();
+    assert_eq!(missing, [[0; 0]]);
+    node.models.collect(BTreeSet::new(), content.set()).await;
+    assert!(node.holds(&content).await);
+}
+
+#[tokio::test]
 async fn unwanted_files_are_collected_a_day_after_their_last_use() {
     let [node] = cluster();
     let (used, unused) = (Content::new(1, 100), Content::new(2, 100));
