@@ -123,7 +123,7 @@ power-cut: tools ## Cut the power of three peers' disks again and again, as root
 kills: tools ## Kill peers with -9 at random times, also while they start: make kills ROUNDS=200
 	@ROUNDS="$(ROUNDS)" $(SUITE) kills:: -- --nocapture
 
-resume: tools ## Kill workers at random steps; every picture must be the same: make resume KILLS=50
+resume: tools ## Kill workers at random steps; plain, multistep, controlled and upscaled images must stay the same: make resume KILLS=50
 	@KILLS="$(KILLS)" $(SUITE) resume:: -- --nocapture
 
 soak: tools ## Cancel jobs at random moments and measure what is left: make soak CANCELS=1000

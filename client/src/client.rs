@@ -65,6 +65,8 @@ struct Shared {
     has_registry: AtomicBool,
     /// Whether the cluster is known to keep results.
     has_archive: AtomicBool,
+    /// Whether the cluster is known to apply samplers, ControlNets and upscales.
+    has_options: AtomicBool,
     /// When the members are asked for again.
     learn_at: Mutex<Instant>,
 }
@@ -131,6 +133,7 @@ impl Client {
             members_denied,
             has_registry,
             has_archive: AtomicBool::new(false),
+            has_options: AtomicBool::new(false),
             learn_at,
         };
         Ok(Self { shared: Arc::new(shared), model_version: Arc::default(), keeps: false })
@@ -165,9 +168,21 @@ impl Client {
         Ok(())
     }
 
+    /// An older node would ignore a job's options. Every key may read the models, unlike the status.
+    pub(crate) async fn check_options_level(&self) -> Result<(), Error> {
+        if !self.shared.has_options.load(Ordering::Relaxed) {
+            crate::controlnets::check_level(self.models().await?.features)?;
+            self.shared.has_options.store(true, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
     /// Returns a request's message, with this client's model version and `keep` as defaults. An
     /// older node would ignore both, so the cluster's feature level is checked once.
     pub(crate) async fn prepare(&self, request: &JobRequest) -> Result<wire::SubmitRequest, Error> {
+        if request.has_options() {
+            self.check_options_level().await?;
+        }
         let mut request = request.to_wire();
         request.keep |= self.keeps;
         if request.keep {

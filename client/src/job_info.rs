@@ -1,6 +1,6 @@
 //! The job type that can grow. It wraps the wire message, so a new property needs only a method.
 
-use atelier_prompt::{embed, infotext};
+use atelier_prompt::{embed, infotext, options};
 use atelier_proto::client::v1 as wire;
 use bytes::Bytes;
 
@@ -48,6 +48,20 @@ impl JobInfo {
     /// Returns the seed of its first image; `None` for a request to a served model.
     pub fn seed(&self) -> Option<u64> {
         self.parameters().map(|parameters| parameters.seed)
+    }
+
+    /// Lists its sampling, ControlNet and upscale options, as [`JobRequest::option`] takes them.
+    /// A default sampler, schedule and noise are left out.
+    ///
+    /// [`JobRequest::option`]: crate::JobRequest::option
+    pub fn options(&self) -> Vec<(&'static str, String)> {
+        let values = self.parameters().into_iter().flat_map(options::values);
+        values.map(|(name, value)| (name, options::text_of(&value))).collect()
+    }
+
+    /// Returns the digest of its control image, if it has one.
+    pub fn control_image(&self) -> Option<&str> {
+        Some(self.parameters()?.control.as_ref()?.image.as_str()).filter(|it| !it.is_empty())
     }
 
     /// Returns its warnings. The engine's are added when the job succeeds.

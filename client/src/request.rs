@@ -1,7 +1,9 @@
 //! The request builder. It wraps the wire message, so a new parameter needs only a setter.
 
+use atelier_prompt::options;
 use atelier_proto::client::v1 as wire;
 
+use crate::error::Error;
 use crate::types::{Artifact, JobId, Lora, Submission};
 
 /// One job to submit. The same value may be submitted any number of times: it stays one job.
@@ -111,6 +113,68 @@ impl JobRequest {
         self
     }
 
+    /// Sets the sampler: `euler`, `res_multistep`, `dpmpp_2m`, `dpmpp_2m_sde`, `euler_ancestral` or
+    /// `lcm`.
+    pub fn sampler(mut self, name: impl Into<String>) -> Self {
+        self.image.sampling.get_or_insert_default().sampler = name.into();
+        self
+    }
+
+    /// Sets the noise schedule: `linear`, `simple`, `beta`, `beta57` or `sgm_uniform`.
+    pub fn scheduler(mut self, name: impl Into<String>) -> Self {
+        self.image.sampling.get_or_insert_default().scheduler = name.into();
+        self
+    }
+
+    /// Sets the shift of the schedule, 0.1 to 20; 0 selects the model's.
+    pub fn shift(mut self, shift: f64) -> Self {
+        self.image.sampling.get_or_insert_default().shift = shift;
+        self
+    }
+
+    /// Sets the initial noise: `philox`, or `torch` for that of ComfyUI and diffusers.
+    pub fn noise(mut self, name: impl Into<String>) -> Self {
+        self.image.sampling.get_or_insert_default().noise = name.into();
+        self
+    }
+
+    /// Applies a ControlNet with a scale of 0.01 to 4. It needs [`Self::control_image`], or a mask.
+    pub fn control(mut self, name: impl Into<String>, scale: f64) -> Self {
+        let control = self.image.control.get_or_insert_default();
+        // 0 means the default on the wire, so an explicit 0 is sent as a value that nodes refuse.
+        (control.name, control.scale) = (name.into(), if scale == 0.0 { 1e-6 } else { scale });
+        self
+    }
+
+    /// Sets the ControlNet's image, as [`Client::put_artifact`](crate::Client::put_artifact) returned it.
+    pub fn control_image(mut self, image: &Artifact) -> Self {
+        self.image.control.get_or_insert_default().image.clone_from(&image.digest);
+        self
+    }
+
+    /// Enlarges each image by a factor of 1 to 4, and refines it in a second pass.
+    ///
+    /// An input image without a strength, a mask and a ControlNet is upscaled itself.
+    pub fn upscale(mut self, factor: f64) -> Self {
+        self.image.upscale.get_or_insert_default().factor = factor;
+        self
+    }
+
+    /// Sets any sampling, ControlNet or upscale option by its name in the HTTP API.
+    ///
+    /// ```
+    /// let request = atelier_client::JobRequest::new("a cat").upscale(2.0);
+    /// let request = request.option("upscale_steps", 8)?.option("upscale_control", "tile:0.85")?;
+    /// # Ok::<(), atelier_client::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] names the valid options, or the values that this one may have.
+    pub fn option(mut self, name: &str, value: impl std::fmt::Display) -> Result<Self, Error> {
+        let set = options::set(&mut self.image, name, &value.to_string());
+        set.map(|()| self).map_err(|error| Error::Invalid { message: error.to_string() })
+    }
+
     /// Replaces the job id, to retry a submission of an earlier process.
     pub fn job_id(mut self, id: JobId) -> Self {
         self.id = id;
@@ -196,6 +260,14 @@ impl JobRequest {
             let head = hash.as_bytes().first_chunk().expect("a hash has 32 bytes");
             u64::from(u32::from_be_bytes(*head))
         })
+    }
+
+    /// Whether an option differs from what a node without options does.
+    pub(crate) fn has_options(&self) -> bool {
+        options::are_set(&self.image) && {
+            let mut image = self.image.clone();
+            options::normalize(&mut image).is_err() || options::are_set(&image)
+        }
     }
 
     pub(crate) fn to_wire(&self) -> wire::SubmitRequest {

@@ -1,4 +1,4 @@
-//! Adds model versions and LoRAs from local files: hash, upload, register.
+//! Adds model versions, LoRAs and ControlNets from local files: hash, upload, register.
 //!
 //! Files are read piece by piece on blocking threads, so memory does not grow with their size.
 
@@ -11,9 +11,10 @@ use std::path::{Path, PathBuf};
 use atelier_proto::client::v1 as wire;
 
 use crate::client::Client;
+use crate::controlnets::{self, ControlNetEntry, check_controlnet_name};
 use crate::convert;
 use crate::error::Error;
-use crate::models::{ModelsRpc, check_level, check_lora_name, check_version_name};
+use crate::models::{check_level, check_lora_name, check_version_name, rpc};
 use crate::types::{Author, LoraEntry, ModelVersion, Models};
 use local_file::{LocalFile, hash_all};
 use transfer::Upload;
@@ -125,7 +126,7 @@ impl Client {
                 .collect(),
             author: Some(convert::author_to_wire(author)),
         };
-        let send = |mut rpc: ModelsRpc, request| async move { rpc.add_model(request).await };
+        let send = |line, request| async move { rpc(line).add_model(request).await };
         let upload = Upload::new(self, hashed, on_progress);
         upload.run("add the model", request, send).await.map(convert::models)
     }
@@ -161,9 +162,40 @@ impl Client {
             files: Some(wire::LoraFiles { weights, config }),
             author: Some(convert::author_to_wire(author)),
         };
-        let send = |mut rpc: ModelsRpc, request| async move { rpc.add_lora(request).await };
+        let send = |line, request| async move { rpc(line).add_lora(request).await };
         let upload = Upload::new(self, hashed, on_progress);
         upload.run("add the LoRA", request, send).await.map(convert::loras)
+    }
+
+    /// Uploads a ControlNet, registers or replaces it under a name, and returns all ControlNets.
+    ///
+    /// Accepted jobs keep the file that they were accepted with.
+    ///
+    /// # Errors
+    /// As the variants of [`UploadError`] say.
+    ///
+    /// # Cancel safety
+    /// When dropped the outcome is unknown: another call resumes the upload.
+    pub async fn add_controlnet(
+        &self,
+        name: &str,
+        file: &Path,
+        author: &Author,
+        mut on_progress: impl FnMut(UploadProgress),
+    ) -> Result<Vec<ControlNetEntry>, UploadError> {
+        check_controlnet_name(name)?;
+        let local = vec![LocalFile::open(file).await?];
+        self.check_options_level().await?;
+        let hashed = hash_all(local, &mut on_progress).await?;
+        let request = wire::AddControlNetRequest {
+            name: name.to_owned(),
+            file: hashed.first().map(|file| file.blob()),
+            author: Some(convert::author_to_wire(author)),
+        };
+        let send =
+            |line, request| async move { controlnets::rpc(line).add_control_net(request).await };
+        let upload = Upload::new(self, hashed, on_progress);
+        upload.run("add the ControlNet", request, send).await.map(controlnets::entries)
     }
 }
 

@@ -10,27 +10,30 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use atelier_diffusion::tokenizer::Tokenizer;
 use atelier_diffusion::{
-    AnyPipeline, AnyRun, GuidanceRequest, Image, LoadSettings, Mask, Request, RequestError, Source,
-    StepError,
+    AnyPipeline, AnyRun, BeginError, GuidanceRequest, Image, LoadSettings, Mask, Options, Request,
+    Source, StepError,
 };
+use atelier_peer::engine_link::serve::options::Options as OrderOptions;
 use atelier_peer::engine_link::{
     DrawFailure, DrawOrder, DrawSource, EngineServer, Teller, Told, Warning,
 };
 use atelier_peer::ports::engine::{
-    EngineInfo, EngineStep, ImageDefaults, Output, Point, Preview, StageTimes,
+    ControlNetCapacity, EngineInfo, EngineStep, ImageDefaults, Output, Point, Preview, StageTimes,
 };
 use atelier_prompt::label::{STEPS_BASE, STEPS_DISTILLED};
 use bytes::Bytes;
 
 use crate::cli::Engine;
 use crate::loras::Adapted;
-use crate::self_test;
 use crate::startup::Startup;
+use crate::{job_options, self_test};
 
 /// How far the engine steps back: where it draws on the peer's own cores, a heartbeat must not wait for a picture.
 const NICENESS: i32 = 10;
 /// Work that costs more than this is worth a checkpoint where the order leaves that open.
 const CHECKPOINT_WORTH: Duration = Duration::from_millis(250);
+/// Between two reports while a ControlNet loads, which show the node that the engine is alive.
+const LOADING_REPORT: Duration = Duration::from_secs(1);
 const MEDIA_TYPE: &str = "image/png";
 
 /// Loads a model, then draws what the peer asks for until it closes the pipe.
@@ -65,21 +68,47 @@ pub(crate) fn run(arguments: &Engine, settings: &LoadSettings, frames: impl Writ
         server.self_tested(took);
     }
     tracing::info!(model = info.model, class = info.class, "engine ready");
+    if let Some(capacity) = pipeline.controlnet_capacity() {
+        let (available_bytes, bits_per_weight) =
+            (capacity.available_bytes, capacity.bits_per_weight);
+        server.has_capacity(ControlNetCapacity { available_bytes, bits_per_weight });
+    }
     let mut model = Adapted::new(pipeline, info.files.directory.clone());
-    server.serve(io::stdin(), &info, |order, tell| draw(&mut model, order, tell))?;
+    server.serve_with_options(io::stdin(), &info, |order, options, tell| {
+        draw(&mut model, order, options, tell)
+    })?;
     Ok(())
 }
 
 /// Draws every image of an order that is not finished, telling each step.
-fn draw(model: &mut Adapted, order: &DrawOrder, tell: &mut Teller<'_>) -> Result<(), DrawFailure> {
+fn draw(
+    model: &mut Adapted,
+    order: &DrawOrder,
+    options: &OrderOptions,
+    tell: &mut Teller<'_>,
+) -> Result<(), DrawFailure> {
     let request = request(order)?;
-    let begun = Instant::now();
-    let pipeline = model.with(&order.loras, &order.lora_paths)?;
+    let (begun, first) = (Instant::now(), order.resume.as_ref().map_or(0, |point| point.image));
+    let (options, controlnets) = job_options::read(options)?;
+    let mut reported = begun;
+    let pipeline = model.with_all(order, &controlnets, &mut |_, _| {
+        if reported.elapsed() >= LOADING_REPORT {
+            reported = Instant::now();
+            let (stage, spent) = ("encode".to_owned(), StageTimes::default());
+            tell(Told::Step(EngineStep {
+                stage,
+                image: first,
+                step: 1,
+                steps: 1,
+                spent,
+                preview: None,
+            }));
+        }
+    })?;
     // LoRAs are read before the prompt is.
     let spent = StageTimes { encode_us: micros(begun), ..StageTimes::default() };
     let warnings = truncations(pipeline.tokenizer(), &request);
-    let mut drawing = Drawing { pipeline, order, request, warnings, spent, tell };
-    let first = order.resume.as_ref().map_or(0, |point| point.image);
+    let mut drawing = Drawing { pipeline, order, request, options, warnings, spent, tell };
     (first..order.images).try_for_each(|image| drawing.draw_one(image))
 }
 
@@ -128,6 +157,7 @@ struct Drawing<'a, 'b> {
     pipeline: &'a AnyPipeline,
     order: &'a DrawOrder,
     request: Request,
+    options: Options,
     warnings: Vec<Warning>,
     spent: StageTimes,
     tell: &'a mut Teller<'b>,
@@ -140,11 +170,11 @@ impl Drawing<'_, '_> {
         self.request.seed = order.seed.wrapping_add(u64::from(image));
 
         let begun = Instant::now();
-        let mut run = self.pipeline.begin(&self.request).map_err(not_begun)?;
+        let mut run = self.pipeline.begin_with(&self.request, &self.options).map_err(not_begun)?;
         self.spent.encode_us += micros(begun);
         let mut goes_on = self.step("encode", image, (1, 1), None);
         if goes_on && self.resume(image, &mut *run) {
-            let done = (run.steps_done(), order.steps as usize);
+            let done = (run.steps_done(), run.steps());
             goes_on = self.step("denoise", image, done, None);
         }
         while goes_on {
@@ -224,11 +254,11 @@ impl Drawing<'_, '_> {
     }
 }
 
-fn not_begun(error: RequestError) -> DrawFailure {
-    match error {
-        // The next attempt goes to another peer where one is free, and that may have a larger card.
-        RequestError::Memory { .. } => DrawFailure::Failed(error.to_string()),
-        _ => DrawFailure::Refused(error.to_string()),
+fn not_begun(error: BeginError) -> DrawFailure {
+    match error.is_transient() {
+        // The next attempt goes to another node if one is free, and that may have more memory.
+        true => DrawFailure::Failed(error.to_string()),
+        false => DrawFailure::Refused(error.to_string()),
     }
 }
 
@@ -267,6 +297,8 @@ fn micros(since: Instant) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use atelier_diffusion::RequestError;
+
     use super::*;
 
     #[test]
@@ -289,7 +321,10 @@ mod tests {
     #[test]
     fn a_picture_that_is_too_large_for_this_card_is_left_to_another() {
         let large = RequestError::Memory { needed: 2, available: 1 };
-        assert!(matches!(not_begun(large), DrawFailure::Failed(_)));
-        assert!(matches!(not_begun(RequestError::Steps { got: 0 }), DrawFailure::Refused(_)));
+        assert!(matches!(not_begun(large.into()), DrawFailure::Failed(_)));
+        assert!(matches!(
+            not_begun(RequestError::Steps { got: 0 }.into()),
+            DrawFailure::Refused(_)
+        ));
     }
 }

@@ -1,4 +1,4 @@
-//! The model, with the LoRAs that an order names.
+//! The model, with the LoRAs and ControlNets that an order names.
 //!
 //! Owns which of them are on. Those of the last order stay, since jobs of one kind often follow one another.
 
@@ -10,9 +10,11 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, bail};
 use atelier_diffusion::AnyPipeline;
 use atelier_diffusion::lora::{Lora as Change, LoraError};
-use atelier_peer::engine_link::DrawFailure;
+use atelier_peer::engine_link::{DrawFailure, DrawOrder};
 use atelier_peer::model_files::{Blob, Digest, FileStamp, ModelFile, ModelFiles};
 use atelier_peer::parameters::Lora;
+
+use crate::job_options::ControlNetFile;
 
 /// Bytes of a LoRA's file; a longer one is refused. Reading one takes up to three times as much of the host's memory;
 /// rank 128 of the full model has 0.8 GB.
@@ -25,6 +27,8 @@ pub(crate) struct Adapted {
     root: PathBuf,
     /// Which are on.
     on: Vec<Located>,
+    /// Those that are loaded.
+    controlnets: Vec<ControlNetFile>,
 }
 
 /// A LoRA with its files. A replaced LoRA is not equal to the earlier one.
@@ -50,7 +54,57 @@ enum Expected {
 
 impl Adapted {
     pub(crate) fn new(pipeline: AnyPipeline, root: PathBuf) -> Adapted {
-        Adapted { pipeline, root, on: Vec::new() }
+        Adapted { pipeline, root, on: Vec::new(), controlnets: Vec::new() }
+    }
+
+    /// Returns the model with exactly these LoRAs and ControlNets. A ControlNet that stayed loaded
+    /// could force tiled decoding on a later job, and so change its bytes.
+    ///
+    /// # Errors
+    /// As [`Adapted::with`], for either kind.
+    pub(crate) fn with_all(
+        &mut self,
+        order: &DrawOrder,
+        controlnets: &[ControlNetFile],
+        progress: &mut dyn FnMut(u64, u64),
+    ) -> Result<&AnyPipeline, DrawFailure> {
+        // The earlier ones must not take the memory of this order's LoRAs.
+        if !self.controlnets.iter().all(|loaded| controlnets.contains(loaded)) {
+            self.load(&[], progress)?;
+        }
+        self.with(&order.loras, &order.lora_paths)?;
+        if self.controlnets != controlnets {
+            self.load(controlnets, progress)?;
+        }
+        Ok(&self.pipeline)
+    }
+
+    fn load(
+        &mut self,
+        files: &[ControlNetFile],
+        progress: &mut dyn FnMut(u64, u64),
+    ) -> Result<(), DrawFailure> {
+        let loaded = std::mem::take(&mut self.controlnets);
+        let damaged =
+            files.iter().find(|file| !loaded.contains(file) && !is_intact(file, progress));
+        if let Some(ControlNetFile { path, .. }) = damaged {
+            self.controlnets = loaded;
+            // Another node has its own copy.
+            let (path, advice) = (path.display(), "delete it so that it is fetched again");
+            return Err(DrawFailure::Failed(format!("{path} does not match its digest; {advice}")));
+        }
+        let paths: Vec<_> = files.iter().map(|file| file.path.clone()).collect();
+        self.pipeline.set_controlnets(&paths, progress).map_err(|error| {
+            let names = Vec::from_iter(files.iter().map(|file| file.name.as_str())).join(", ");
+            let text = format!("{names}: {error}");
+            if error.is_transient() {
+                DrawFailure::Failed(text)
+            } else {
+                DrawFailure::Refused(text)
+            }
+        })?;
+        self.controlnets = files.to_vec();
+        Ok(())
     }
 
     /// Returns the model with these LoRAs and no others. `paths` locates their files.
@@ -58,7 +112,7 @@ impl Adapted {
     /// # Errors
     /// [`DrawFailure::Failed`] if a file is missing or damaged, or memory is short: another node may
     /// succeed. [`DrawFailure::Refused`] if a LoRA does not fit the model.
-    pub(crate) fn with(
+    fn with(
         &mut self,
         asked: &[Lora],
         paths: &BTreeMap<Digest, PathBuf>,
@@ -131,6 +185,17 @@ impl LoraFile {
             _ => Ok(bytes),
         }
     }
+}
+
+fn is_intact(file: &ControlNetFile, progress: &mut dyn FnMut(u64, u64)) -> bool {
+    const PIECE_BYTES: u64 = 64 << 20;
+    let (Ok(opened), mut hasher) = (File::open(&file.path), blake3::Hasher::new()) else {
+        return false;
+    };
+    while std::io::copy(&mut (&opened).take(PIECE_BYTES), &mut hasher).is_ok_and(|read| read > 0) {
+        progress(hasher.count(), 0);
+    }
+    hasher.finalize().to_hex().as_str() == file.digest
 }
 
 fn failure(asked: &[Lora], error: &LoraError) -> DrawFailure {

@@ -13,6 +13,7 @@ mod engine;
 mod files;
 mod frames;
 mod hub;
+mod job_options;
 mod locate;
 mod logging;
 mod loras;

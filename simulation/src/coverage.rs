@@ -62,12 +62,13 @@ const FEATURE_PATHS: &[&str] = &[
     "a job id is reused", "a purged result is read", "an evicted image is read", "a withdrawn access is refused",
     "a node that lags serves a withdrawn key", "another tenant is refused", "a job uses a LoRA",
     "a job uses a LoRA from a folder", "a job has an input image", "an input is in two regions",
+    "operator add ControlNet", "a job uses a ControlNet",
     "a job exceeds its runtime", "a job names its version", "a job comes over HTTP",
     "a chat response is complete", "a chat response is continued", "a chat response ends with an error",
 ];
 
 /// Each feature, and the paths of which one shows that a run has used it.
-const FEATURES: [(&str, &[&str]); 18] = [
+const FEATURES: [(&str, &[&str]); 19] = [
     ("sites", &["an image is in two sites", "the primary fails over"]),
     ("rollouts", &["operator start rollout"]),
     ("upgrades", &["operator upgrade"]),
@@ -79,6 +80,7 @@ const FEATURES: [(&str, &[&str]); 18] = [
     ("kept results", &["a result is kept"]),
     ("eviction", &["an evicted image is read"]),
     ("LoRAs", &["a job uses a LoRA"]),
+    ("ControlNets", &["a job uses a ControlNet"]),
     ("input images", &["a job has an input image"]),
     ("runtime limits", &["a job exceeds its runtime"]),
     ("named versions", &["a job names its version"]),

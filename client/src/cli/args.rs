@@ -13,6 +13,7 @@ use crate::cli::cluster::args::{ClusterArgs, ClusterCommand};
 use crate::cli::config::args::ConfigArgs;
 use crate::cli::connection::args::Connection;
 use crate::cli::contexts::args::ContextArgs;
+use crate::cli::controlnet::ControlNetArgs;
 use crate::cli::demo::args::DemoArgs;
 use crate::cli::deploy::args::DeployArgs;
 use crate::cli::doctor::args::DoctorArgs;
@@ -109,6 +110,7 @@ impl Args {
             Command::Member(args) => args.output.output,
             Command::Model(args) => args.output.output,
             Command::Region(args) => args.output.output,
+            Command::Controlnet(args) => args.output.output,
             Command::Lora(args) => args.output.output,
             Command::Key(args) => args.output.output,
             Command::Auth(args) => args.output.output,
@@ -165,6 +167,8 @@ pub(crate) enum Command {
     Model(ModelArgs),
     /// Add, list and remove LoRAs
     Lora(LoraArgs),
+    /// Add, list and remove ControlNets
+    Controlnet(ControlNetArgs),
     /// Create, list and revoke API keys
     Key(KeyArgs),
     /// Show who you are, set anonymous access, or recover from a lost admin key

@@ -9,6 +9,7 @@ mod cluster;
 mod config;
 mod connection;
 mod contexts;
+mod controlnet;
 mod daemon;
 mod demo;
 mod deploy;
@@ -138,6 +139,7 @@ async fn once(context: &Context, command: Command) -> Result<Exit, Failure> {
         Command::Member(args) => member::run(context, args.command).await,
         Command::Model(args) => model::run(context, args.command).await,
         Command::Region(args) => region::run(context, args.command).await,
+        Command::Controlnet(args) => controlnet::run(context, args.command).await,
         Command::Lora(args) => lora::run(context, args.command).await,
         Command::Key(args) => auth::keys::run(context, args.command).await,
         Command::Auth(args) => auth::run(context, args.command).await,

@@ -15,11 +15,12 @@ use tonic::{Code, Request, Response, Status};
 
 use super::local_file::HashedFile;
 use super::{PIECES_IN_FLIGHT, UploadError, UploadProgress, UploadStage};
+use crate::Line;
 use crate::balancer::Wish;
 use crate::budget::{Budget, Class, Failure, Kind};
 use crate::client::Client;
 use crate::error::Error;
-use crate::models::{self, ModelsRpc, explain_unimplemented};
+use crate::models::{self, explain_unimplemented};
 use crate::pool::{Endpoint, REGION_LABEL};
 
 /// The limit of one request, which may wait while the node hashes gigabytes that it already has.
@@ -67,7 +68,7 @@ impl<'a, P: FnMut(UploadProgress)> Upload<'a, P> {
         mut self,
         change: &'static str,
         message: Q,
-        send: impl Fn(ModelsRpc, Request<Q>) -> F,
+        send: impl Fn(Line, Request<Q>) -> F,
     ) -> Result<R, UploadError>
     where
         Q: Clone,
@@ -138,7 +139,7 @@ impl<'a, P: FnMut(UploadProgress)> Upload<'a, P> {
             outline: file.outline.clone(),
         });
         let message = wire::BeginUploadRequest { files: files.collect() };
-        let send = |mut rpc: ModelsRpc, request| async move { rpc.begin_upload(request).await };
+        let send = |line, request| async move { models::rpc(line).begin_upload(request).await };
         let reply =
             request(self.client, endpoint, message, send).await.map_err(|failure| match failure
                 .code
@@ -186,7 +187,7 @@ impl Piece {
         let data = self.file.file.clone().read(self.index).await?.into();
         let message =
             wire::PutPieceRequest { digest: self.file.digest.clone(), piece: self.index, data };
-        let send = |mut rpc: ModelsRpc, request| async move { rpc.put_piece(request).await };
+        let send = |line, request| async move { models::rpc(line).put_piece(request).await };
         let Err(failure) = request(client, endpoint, message, send).await else {
             return Ok(self.bytes());
         };
@@ -203,12 +204,12 @@ async fn request<Q, R, F>(
     client: &Client,
     endpoint: &Endpoint,
     message: Q,
-    send: impl Fn(ModelsRpc, Request<Q>) -> F,
+    send: impl Fn(Line, Request<Q>) -> F,
 ) -> Result<R, Failure>
 where
     F: Future<Output = Result<Response<R>, Status>>,
 {
-    let send = move |line, request| send(models::rpc(line), request).map_err(explain_unimplemented);
+    let send = move |line, request| send(line, request).map_err(explain_unimplemented);
     client.attempt_over(endpoint, REQUEST_TIMEOUT, message, send).await
 }
 

@@ -87,7 +87,7 @@ fn broken_json_is_not_taken_for_a_prompt() {
 fn webui_options_are_applied_or_reported() {
     let text = "--prompt \"a \\\"cat\\\", seed\" --seed 7 --steps 4 --width 128 --n_iter 2 \
                 --batch_size 3 --cfg_scale 7 --negative_prompt blurry, 'low res'\n\
-                --seed 8 --prompt a dog --sampler_name \"DPM++ 2M\" --cfg_scale 1 \
+                --seed 8 --prompt a dog --sampler_name \"DPM2 a\" --cfg_scale 1 \
                 --negative_prompt ugly\n\
                 a fox --steps 4\n\
                 \\--prompt x\n";
@@ -172,7 +172,7 @@ fn notes_are_reported_and_other_columns_refused() {
     let batch = Batch::submit("jobs.csv", table, &[]);
     assert_eq!(batch.expect(0, &["`Remarks`", "`# Client`"]).prompts(), ["a cat"]);
     Batch::submit("jobs.jsonl", "{\"prompt\": \"a\", \"notes\": [1]}", &[]).expect(0, &["`notes`"]);
-    Batch::submit("jobs.csv", "prompt,Sampler\na,Euler\n", &[]).expect(2, &["`#Sampler`"]);
+    Batch::submit("jobs.csv", "prompt,Refiner\na,SDXL\n", &[]).expect(2, &["`#Refiner`"]);
 }
 
 #[test]

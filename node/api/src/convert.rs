@@ -16,7 +16,7 @@ use crate::messages::{Message, describe_fault, invalid_request};
 use crate::{RequestContext, Trace};
 use atelier_auth::Identity;
 use atelier_engine::port::Vitals;
-use atelier_engine::text_to_image::TextToImage;
+use atelier_engine::text_to_image::{TextToImage, decode_whole, encode_whole};
 use atelier_ports::RaftStatus;
 use atelier_ports::traces::{Context, STATE_BYTES_MAX};
 use atelier_proto::client::v1 as wire;
@@ -104,8 +104,10 @@ pub(crate) fn submit(
             PRIORITY_DEFAULT
         }
     };
+    let mut options = wire::TextToImage::default();
     let parameters = match request.parameters {
         Some(wire::submit_request::Parameters::TextToImage(asked)) => {
+            options.clone_from(&asked);
             let images = asked.images.max(1);
             TextToImage::from_wire(wire::TextToImage { images, ..asked }).unwrap_or_else(|error| {
                 faults.push(error.to_string());
@@ -124,7 +126,7 @@ pub(crate) fn submit(
     }
     let tenant = or_default(tenant, TENANT_DEFAULT.to_owned());
     let deadline_s = or_default(u64::from(request.deadline_s), stamp.deadline_s);
-    let cost = parameters.images.max(1);
+    let (cost, (kind, bytes)) = (parameters.images.max(1), encode_whole(&parameters, options));
     Ok(Submit {
         tenant: tenant.into(),
         idempotency_key: (!key.is_empty()).then(|| key.into()),
@@ -139,7 +141,7 @@ pub(crate) fn submit(
         model: (!request.model_version.is_empty()).then(|| request.model_version.into()),
         warnings: if stamp.has_warnings { stored_warnings(request.warnings) } else { Vec::new() },
         keep: request.keep,
-        ..Submit::new(job, parameters.kind(), parameters.encode())
+        ..Submit::new(job, kind, bytes)
     })
 }
 
@@ -282,8 +284,7 @@ fn failed_attempt(attempt: &Attempt) -> wire::FailedAttempt {
 
 /// None for a kind that this version does not know.
 fn parameters(job: &Job) -> Option<wire::TextToImage> {
-    let asked = TextToImage::decode(&job.submit.kind, &job.submit.parameters).ok()?;
-    Some(asked.to_wire())
+    decode_whole(&job.submit.kind, &job.submit.parameters).ok()
 }
 
 fn artifact(artifact: &ArtifactRef) -> wire::Artifact {

@@ -8,6 +8,7 @@ mod hold;
 mod interpret;
 mod key_lookup;
 pub(crate) mod notifier;
+mod options;
 pub(crate) mod queue;
 pub(crate) mod remote_waiters;
 mod request;
@@ -19,6 +20,7 @@ pub(crate) mod watch;
 pub use extra_args::loras_from_json;
 pub use hold::JobWaiter;
 pub use interpret::FieldFault;
+pub(crate) use interpret::file_stem;
 pub use key_lookup::{BETWEEN_JOBS_MS, KeyedJob, Keys, Part};
 pub use request::{GenerateRequest, Interface};
 

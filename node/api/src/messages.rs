@@ -9,8 +9,8 @@ mod parameters;
 pub(crate) mod warnings;
 
 pub use errors::invalid_request;
-pub use parameters::describe_fault;
 pub(crate) use parameters::describe_unknown_lora;
+pub use parameters::{describe_fault, describe_option};
 
 use atelier_proto::client::v1 as wire;
 use std::fmt;

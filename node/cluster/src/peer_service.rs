@@ -12,7 +12,7 @@ use crate::waiters::AwaitedJobs;
 use atelier_artifacts::checkpoints::{Checkpoints, MESSAGE_BYTES_MAX};
 use atelier_artifacts::{ARTIFACT_BYTES_MAX, Artifacts, KeepError, chunks_of};
 use atelier_codec::{command_from_proto, reply_to_proto};
-use atelier_engine::port::{EngineInfo, EngineState, Vitals};
+use atelier_engine::port::{Engine, EngineInfo, EngineState, Vitals};
 use atelier_ports::members::{Change, Members, MembersError};
 use atelier_ports::view::View;
 use atelier_ports::{Clock, Log, ProposeError, RaftStatus};
@@ -102,6 +102,7 @@ pub struct PeerService {
     arrivals: Semaphore,
     departures: Arc<Semaphore>,
     shared_config: BTreeMap<String, String>,
+    engine: Option<Arc<dyn Engine>>,
 }
 
 impl PeerService {
@@ -113,6 +114,7 @@ impl PeerService {
             arrivals: Semaphore::new(ARRIVALS_MAX),
             departures: Arc::new(Semaphore::new(DEPARTURES_MAX)),
             shared_config: BTreeMap::new(),
+            engine: None,
         }
     }
 
@@ -120,6 +122,12 @@ impl PeerService {
     #[must_use]
     pub fn with_shared_config(self, shared_config: BTreeMap<String, String>) -> PeerService {
         PeerService { shared_config, ..self }
+    }
+
+    /// Sets the engine whose capacity for ControlNets `Greet` reports.
+    #[must_use]
+    pub fn with_engine(self, engine: Option<Arc<dyn Engine>>) -> PeerService {
+        PeerService { engine, ..self }
     }
 
     /// Makes the service ready to be mounted, for messages of the size that peers send.
@@ -367,6 +375,7 @@ impl Peer for PeerService {
             cluster_id: view.state.cluster().id,
             upgraded_at: view.state.cluster().upgraded_at.0,
             drawer,
+            controlnet_capacity: self.engine.as_ref().and_then(|it| it.controlnet_capacity()),
             shared_config: self.shared_config.clone().into_iter().collect(),
             removed,
             wants_vote: self.parts.promote && is_newcomer,

@@ -92,6 +92,11 @@ pub trait Engine: Send + Sync + 'static {
         Vitals::default()
     }
 
+    /// Returns the memory that its largest engine has for ControlNets; `None` if that is not known.
+    fn controlnet_capacity(&self) -> Option<ControlNetCapacity> {
+        None
+    }
+
     /// Ends the current model and starts to load a stored version. Work in progress ends with
     /// [`EngineError::Stopped`].
     ///
@@ -133,6 +138,7 @@ pub use Inputs as Pictures;
 pub use Output as Picture;
 /// The former name of [`Work`].
 pub use Work as DrawRequest;
+pub use atelier_proto::engine::v1::ControlNetCapacity;
 
 /// One piece of work.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -147,7 +153,7 @@ pub struct Work {
     pub parameters: Bytes,
     /// What the parameters name by digest.
     pub inputs: Inputs,
-    /// Where each file of the job's LoRAs is. The engine verifies the digests.
+    /// Where each file of the job's LoRAs and ControlNets is. The engine verifies the digests.
     pub lora_paths: BTreeMap<Digest, PathBuf>,
     /// Steps between checkpoints; 0: after each step that costs more than a quarter of a second.
     pub checkpoint_steps: u32,

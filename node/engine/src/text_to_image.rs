@@ -6,11 +6,13 @@
 
 mod lora;
 mod validate;
+mod with_options;
 
 pub use lora::{
     Lora, blob_from_wire, blob_to_wire, lora_files_from_wire, lora_files_to_wire, loras_of,
 };
 pub use validate::{Fault, check_images, check_side, check_strength};
+pub use with_options::{decode_whole, encode_whole, option_values};
 
 use crate::port::EngineInfo;
 use atelier_proto::client::v1 as wire;
@@ -32,8 +34,15 @@ pub const TEXT_TO_IMAGE_3_KIND: &str = "text_to_image/v3";
 pub const LORAS_LEVEL: u32 = features::LORAS;
 /// The kind of jobs that name their LoRAs' files by digest.
 pub const TEXT_TO_IMAGE_4_KIND: &str = "text_to_image/v4";
-const KINDS: [&str; 4] =
-    [TEXT_TO_IMAGE_KIND, TEXT_TO_IMAGE_2_KIND, TEXT_TO_IMAGE_3_KIND, TEXT_TO_IMAGE_4_KIND];
+/// The kind of jobs with a sampler, a ControlNet, an upscale or another such option.
+pub const TEXT_TO_IMAGE_5_KIND: &str = "text_to_image/v5";
+const KINDS: [&str; 5] = [
+    TEXT_TO_IMAGE_KIND,
+    TEXT_TO_IMAGE_2_KIND,
+    TEXT_TO_IMAGE_3_KIND,
+    TEXT_TO_IMAGE_4_KIND,
+    TEXT_TO_IMAGE_5_KIND,
+];
 /// Bytes of a prompt; longer ones are refused. The model reads 512 tokens and ignores the rest,
 /// which no text of this length stays below in any script.
 pub const PROMPT_BYTES_MAX: usize = 8 * 1024;
@@ -63,13 +72,16 @@ pub const STEPS_MAX: u32 = 50;
 pub const IMAGES_MAX: u32 = 16;
 
 const _: () = assert!(IMAGES_MAX as usize <= atelier_state::limits::ARTIFACTS_MAX);
-// Both prompts with all numbers, digests and names of LoRAs fit into a job's parameters.
+// Both prompts with all numbers, digests and names of LoRAs and two ControlNets fit into a job's
+// parameters.
 const _: () = assert!(
-    PROMPT_BYTES_MAX + NEGATIVE_BYTES_MAX + 512 + LORAS_MAX * (NAME_BYTES_MAX + 192)
+    PROMPT_BYTES_MAX + NEGATIVE_BYTES_MAX + 1024 + (LORAS_MAX + 2) * (NAME_BYTES_MAX + 192)
         <= PARAMETERS_BYTES_MAX
 );
 
 /// A request for pictures; 0 leaves width, height and steps to the model, and means one picture.
+///
+/// It lacks a job's options, which [`decode_whole`] and [`encode_whole`] preserve.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TextToImage {
     /// What to draw.
@@ -116,7 +128,7 @@ pub struct Source {
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ParametersError {
     /// Another kind of job.
-    #[error("kind {0:?} is not known; expected {TEXT_TO_IMAGE_KIND:?} to {TEXT_TO_IMAGE_4_KIND:?}")]
+    #[error("kind {0:?} is not known; expected {TEXT_TO_IMAGE_KIND:?} to {TEXT_TO_IMAGE_5_KIND:?}")]
     Kind(String),
     /// Not the bytes of these parameters.
     #[error("parameters are no text_to_image message: {0}")]
@@ -201,7 +213,8 @@ impl TextToImage {
             mask: mask.map_or_else(String::new, |mask| mask.to_string()),
         });
         let loras = loras.into_iter().map(Lora::into_wire).collect();
-        wire::TextToImage { prompt, width, height, steps, seed, images, guidance, source, loras }
+        let image = wire::TextToImage { prompt, guidance, source, loras, ..Default::default() };
+        wire::TextToImage { width, height, steps, seed, images, ..image }
     }
 
     /// Reads what clients write. Bounds are not checked: see [`TextToImage::validate`].
@@ -225,12 +238,7 @@ impl TextToImage {
     /// # Errors
     /// [`ParametersError::Kind`] and [`ParametersError::Malformed`].
     pub fn decode(kind: &str, parameters: &[u8]) -> Result<TextToImage, ParametersError> {
-        if !KINDS.contains(&kind) {
-            return Err(ParametersError::Kind(kind.to_owned()));
-        }
-        let message = wire::TextToImage::decode(parameters)
-            .map_err(|error| ParametersError::Malformed(error.to_string()))?;
-        TextToImage::from_wire(message)
+        TextToImage::from_wire(decode_whole(kind, parameters)?)
     }
 
     /// Fills in what was left open, from the model that will draw.
@@ -271,9 +279,10 @@ pub fn pictures_of(kind: &str, parameters: &[u8]) -> Vec<Digest> {
     if kind == TEXT_TO_IMAGE_KIND {
         return Vec::new();
     }
-    let source = TextToImage::decode(kind, parameters).ok().and_then(|asked| asked.source);
-    source
-        .map_or_else(Vec::new, |source| std::iter::once(source.image).chain(source.mask).collect())
+    let wire::TextToImage { source, control, .. } =
+        decode_whole(kind, parameters).unwrap_or_default();
+    let inputs = source.into_iter().flat_map(|source| [source.image, source.mask]);
+    inputs.chain(control.map(|control| control.image)).filter_map(|it| it.parse().ok()).collect()
 }
 
 #[cfg(test)]

@@ -195,8 +195,8 @@ async fn draw(
     let wanted = wanted(&fields)?;
     let tensors = Tensors::read(fields.value("inputs"), binary)?;
     let mut order = order(http, tensors, model_version, call.key(&body)?)?;
-    let parameters = fields.value("parameters").and_then(Value::as_object);
-    order.report_unknown(&unknown_parameters(parameters.into_iter().flat_map(|it| it.keys())));
+    let parameters = fields.value("parameters").and_then(Value::as_object).cloned();
+    apply_parameters(http, &call, parameters.unwrap_or_default(), &mut order).await?;
     order.report_unknown(&fields.unread(|_, _| false));
     fields.end()?;
     // Others may have its room while the pictures are drawn.
@@ -249,13 +249,24 @@ fn order(
     Ok(order)
 }
 
-/// Lists a request's parameters that may be meant to change the image: the model takes only inputs.
-fn unknown_parameters<'a>(names: impl Iterator<Item = &'a String>) -> Vec<String> {
+/// Reads the job's options from a request's parameters, and reports the unknown ones. They are not
+/// inputs, since benchmark tools fill every input of the model's metadata.
+async fn apply_parameters(
+    http: &HttpState,
+    call: &HttpRequest,
+    parameters: serde_json::Map<String, Value>,
+    order: &mut GenerateRequest,
+) -> Result<(), Problem> {
     let harmless = ["binary_data_output", "content_type", "triton_enable_empty_final_response"];
-    let unknown = names.filter(|name| !harmless.contains(&name.as_str()));
-    let mut unknown: Vec<_> = unknown.map(|name| format!("parameters.{name}")).collect();
+    let mut fields = Fields::of(parameters);
+    let control_image = crate::source::picture(&mut fields, "control_image");
+    crate::generate::read_options(&mut fields, &mut order.image);
+    let unknown = fields.unread(|name, _| harmless.contains(&name));
+    let mut unknown = Vec::from_iter(unknown.iter().map(|name| format!("parameters.{name}")));
     unknown.sort();
-    unknown
+    order.report_unknown(&unknown);
+    fields.end()?;
+    http.attach_control_image(call, control_image, &mut order.image).await
 }
 
 /// Draws it, and waits for the pictures.

@@ -16,7 +16,7 @@ use std::future::ready;
 /// Parts of one body; more is refused.
 const PARTS_MAX: usize = 64;
 /// Parts that are pictures, whatever the client calls them.
-const PICTURES: [&str; 2] = ["image", "mask"];
+const PICTURES: [&str; 3] = ["image", "mask", "control_image"];
 /// Texts that mean yes or no.
 const FLAGS: [&str; 4] = ["stream", "async", "keep", "raw_prompt"];
 

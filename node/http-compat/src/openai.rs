@@ -14,12 +14,13 @@ use self::edit::Edit;
 use super::error::Problem;
 use super::fields::Fields;
 use super::format::Format;
-use super::generate::{loras, succeeded};
+use super::generate::{loras, read_options, succeeded};
 use super::job::{self, picture_of};
 use super::request::{HttpRequest, digits};
-use super::{HttpState, headers, ok, reply};
+use super::{HttpState, headers, ok, reply, source};
 use crate::messages;
 use atelier_api::{GenerateRequest, Interface, JobWaiter, Keys, png_header};
+use atelier_prompt::options::output_size;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1::Drawer;
 use axum::Router;
@@ -93,11 +94,13 @@ async fn generations(State(http): State<HttpState>, request: Request) -> Respons
 
 async fn draw(http: &HttpState, request: Request) -> Result<Response, Problem> {
     let begun = http.gateway.clock().now();
-    let (call, mut fields, body) = HttpRequest::fields(http, request).await?;
+    let (call, mut fields, body) = HttpRequest::fields_with_pictures(http, request).await?;
+    let control_image = source::picture(&mut fields, "control_image");
     let mut asked = asked(http, &http.gateway.model_defaults().await, &mut fields, &call)?;
     asked.order.job.warnings.extend(ignored::edit_fields(&fields));
     ignored::report_unknown(&fields, &mut asked.order);
     fields.end()?;
+    http.attach_control_image(&call, control_image, &mut asked.order.image).await?;
     run(http, call, asked, body, begun).await
 }
 
@@ -111,10 +114,11 @@ async fn edits(State(http): State<HttpState>, request: Request) -> Response {
 /// Draws a picture anew, all of it, or where its mask is transparent.
 async fn edit(http: &HttpState, request: Request) -> Result<Response, Problem> {
     let begun = http.gateway.clock().now();
-    let (mut call, edit, mut fields, identity) = Edit::read(http, request).await?;
+    let (mut call, mut edit, mut fields, identity) = Edit::read(http, request).await?;
     let mut asked = asked(http, &http.gateway.model_defaults().await, &mut fields, &call)?;
     ignored::report_unknown(&fields, &mut asked.order);
     fields.end()?;
+    http.attach_control_image(&call, edit.control_image.take(), &mut asked.order.image).await?;
     let given = edit.given(http).await?;
     asked.order.image.source = http.source(&mut call, "image", given).await?;
     asked.events = EDIT;
@@ -255,6 +259,7 @@ fn asked(
     (image.width, image.height, image.images) = (width, height, images);
     image.steps = fields.small("num_inference_steps").unwrap_or(0);
     image.loras = [loras(fields, "loras"), loras(fields, "lora")].concat();
+    read_options(fields, image);
     let model = fields.value("model").and_then(Value::as_str).unwrap_or_default();
     job.model_version = http.gateway.pin_if_version(model);
     job.idempotency_key = call.idempotency_key()?.unwrap_or_default();
@@ -315,7 +320,8 @@ async fn finished(
 ) -> Result<Response, Problem> {
     let mut data = vec![json!({}); job.artifacts.len()];
     let asked = picture_of(job);
-    let mut size = (asked.width > 0).then(|| format!("{}x{}", asked.width, asked.height));
+    let (width, height) = output_size(&asked, (asked.width, asked.height)).unwrap_or_default();
+    let mut size = (width > 0).then(|| format!("{width}x{height}"));
     if form.delivery != Delivery::Base64 {
         http.note_link();
         let links = http.links(&call.identity);

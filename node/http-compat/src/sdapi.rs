@@ -4,6 +4,7 @@
 //! with the caller: progress, interrupt and skip concern the caller's own jobs, at any peer, and
 //! never those of others. Each field that would change the image is applied or causes a warning.
 
+mod controlnet;
 mod hires;
 mod ignored_params;
 mod image_text;
@@ -15,6 +16,7 @@ mod png_info;
 mod progress;
 mod response;
 mod results;
+mod sampling;
 mod txt2img;
 
 use super::error::Problem;
@@ -45,6 +47,7 @@ pub(super) fn router() -> Router<HttpState> {
         .merge(progress::router())
         .merge(interrupt::router())
         .merge(metadata::router())
+        .merge(controlnet::router())
 }
 
 /// The calls of one caller.

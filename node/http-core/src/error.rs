@@ -310,7 +310,7 @@ pub fn dialect_at(path: &str) -> &'static str {
     match path.trim_start_matches('/').split('/').next().unwrap_or_default() {
         "v1" => "openai",
         "v2" => "kserve",
-        "sdapi" | "internal" => "sdapi",
+        "sdapi" | "internal" | "controlnet" => "sdapi",
         _ => "own",
     }
 }

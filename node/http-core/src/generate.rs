@@ -5,7 +5,9 @@ use super::error::Problem;
 use super::fields::Fields;
 use super::request::HttpRequest;
 use crate::messages;
+use atelier_api::messages::describe_option;
 use atelier_api::{GenerateRequest, JobWaiter, loras_from_json};
+use atelier_prompt::options;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::metadata::STORAGE;
 use atelier_state::CancelCause;
@@ -134,6 +136,24 @@ pub fn loras(fields: &mut Fields, name: &str) -> Vec<wire::Lora> {
         fields.fault(name, message, "value_error");
         Vec::new()
     })
+}
+
+/// Reads the sampler, ControlNet and upscale options, except the control image.
+pub fn read_options(fields: &mut Fields, image: &mut wire::TextToImage) {
+    options::NAMES.into_iter().for_each(|name| read_option(fields, name, name, image));
+}
+
+/// Reads one option from a field.
+pub fn read_option(fields: &mut Fields, field: &str, name: &str, image: &mut wire::TextToImage) {
+    // Other products' clients send `false` or 0 for what is switched off.
+    let is_off = |text: &String| {
+        matches!((name, text.as_str()), (_, "" | "false") | ("shift" | "upscale", "0"))
+    };
+    let text = fields.value(field).map(options::text_of).filter(|text| !is_off(text));
+    if let Some(Err(mut error)) = text.map(|text| options::set(image, name, &text)) {
+        field.clone_into(&mut error.name);
+        fields.fault(field, describe_option(&error).to_string(), "value_error");
+    }
 }
 
 /// A job that ended well.

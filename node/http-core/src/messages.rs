@@ -75,14 +75,23 @@ atelier_api::message_catalog! {
          address";
 
     // stable-diffusion-webui. Most are warnings about one field.
-    pub scripts_ignored() = "not used: there are no scripts, such as ControlNet";
+    pub scripts_ignored() = "not used: there are no scripts other than ControlNet";
+    pub control_option_ignored(name) = "ControlNet: {name} not used: it is not supported";
+    pub control_without_model() = "ControlNet: an enabled unit was not used: it names no model";
+    pub control_first_pass_only() =
+        "the ControlNet was applied to the first pass only; for the second, add a unit with the \
+         module tile_resample and no image";
+    pub control_image_missing() =
+        "the image was generated with a ControlNet; send its control image in a ControlNet unit";
+    pub controlnet_replaced(name) =
+        "the ControlNet {name} has another file than the one that the image was generated with";
     pub styles_ignored() = "not used: no styles are stored; put them in the prompt";
     pub feature_ignored() = "not used: this feature is not supported";
-    pub schedule_ignored() = "not used: the model has its own noise schedule";
+    pub schedule_ignored() = "not used: /sdapi/v1/schedulers lists the supported schedules";
     pub noise_option_ignored() = "not used: the noise depends only on the seed and the size";
     pub settings_ignored(names) = "not used: {names} cannot be changed";
     pub sampler_replaced(requested, used) =
-        "{requested} requested, {used} used, the model's own";
+        "{requested} requested, {used} used; /sdapi/v1/samplers lists the supported ones";
     pub checkpoint_replaced(requested, used) =
         "{requested} requested, {used} used, which the cluster serves";
     pub lora_replaced(name) =

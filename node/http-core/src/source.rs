@@ -117,6 +117,23 @@ impl HttpState {
         Ok(Some(wire::Source { image, strength: given.strength, mask }))
     }
 
+    /// Stores a request's control image, if it has one, and names it in `image`.
+    ///
+    /// # Errors
+    /// As [`HttpState::source`].
+    pub async fn attach_control_image(
+        &self,
+        call: &HttpRequest,
+        given: Option<Picture>,
+        image: &mut wire::TextToImage,
+    ) -> Result<(), Problem> {
+        if let Some(given) = given {
+            let digest = self.kept(call, "control_image", given).await?;
+            image.control.get_or_insert_default().image = digest;
+        }
+        Ok(())
+    }
+
     async fn kept(
         &self,
         call: &HttpRequest,

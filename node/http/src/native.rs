@@ -12,11 +12,12 @@ use super::job::{self, phase_of};
 use super::openapi;
 use super::query::Query;
 use super::request::{HttpRequest, PICTURE_BODY_BYTES_MAX, digits};
-use super::source::Given;
+use super::source::{self, Given};
 use super::sse::{self, JOBS_MAX};
 use super::{HttpState, Open, ok, reply};
 use crate::messages;
 use atelier_api::{GenerateRequest, Interface, png_header};
+use atelier_prompt::options::{Choice, SAMPLERS, SCHEDULERS};
 use atelier_proto::client::v1 as wire;
 use atelier_state::{CancelCause, features};
 use axum::extract::{Path, Request, State};
@@ -49,12 +50,14 @@ pub(super) fn router() -> Router<HttpState> {
 async fn submit(State(http): State<HttpState>, request: Request) -> Answer {
     let (mut call, mut fields, body) = HttpRequest::fields_with_pictures(&http, request).await?;
     let given = Given::read(&mut fields);
+    let control_image = source::picture(&mut fields, "control_image");
     let mut order = generate_request(&http, &mut fields);
     order.job.idempotency_key = call.key(&body)?.unwrap_or_default();
     let waits = fields.flag("wait").unwrap_or(false);
     fields.only(&openapi::fields_of("Order"));
     fields.end()?;
     drop(body);
+    http.attach_control_image(&call, control_image, &mut order.image).await?;
     order.image.source = http.source(&mut call, "image", given).await?;
     let accepted = http.gateway.submit_images(&call.context(), order).await?;
     http.gateway.asked_alone(&accepted);
@@ -102,6 +105,7 @@ fn generate_request(http: &HttpState, fields: &mut Fields) -> GenerateRequest {
     image.height = fields.small("height").unwrap_or(0);
     image.steps = fields.small("steps").unwrap_or(0);
     image.loras = generate::loras(fields, "loras");
+    generate::read_options(fields, image);
     job.job_id = fields.text("id").unwrap_or_default();
     job.tenant = fields.text("tenant").unwrap_or_default();
     job.deadline_s = fields.small("deadline_s").unwrap_or(0);
@@ -323,7 +327,17 @@ async fn takes(http: &HttpState, feature_level: u32) -> Takes {
     let model = http.gateway.drawer().await;
     // The defaults are 0 until a node has loaded a model.
     let known = |default: u32| (default > 0).then_some(default);
+    let has_options = feature_level >= features::JOB_OPTIONS;
+    let names = |choices: &[Choice]| {
+        let usable = if has_options { choices } else { &choices[..1] };
+        usable.iter().map(|choice| choice.name.to_owned()).collect()
+    };
     Takes {
+        samplers: names(&SAMPLERS),
+        schedulers: names(&SCHEDULERS),
+        controlnets: http.gateway.controlnets().controlnets.into_iter().map(|it| it.name).collect(),
+        upscale: has_options,
+        noise: http.gateway.default_noise().to_owned(),
         image: feature_level >= features::INPUT_IMAGES,
         keep: http.gateway.can_keep(),
         guidance: model.guided,

@@ -12,6 +12,7 @@
 
 mod color;
 mod decode;
+mod edges;
 mod encode;
 mod error;
 mod format;
@@ -24,6 +25,7 @@ pub mod webui;
 
 pub use color::flatten;
 pub use decode::{INPUT_PIXELS_MAX, INPUT_SIDE_MAX, INPUT_SIDE_MIN, decode};
+pub use edges::canny;
 pub use encode::{mask_to_png, to_jpeg, to_png, to_webp};
 pub use error::Error;
 pub use mask::{mask, mask_of_transparency, selects_nothing};

@@ -2,8 +2,8 @@
 
 use super::metrics::Metrics;
 use atelier_engine::port::{
-    ENGINE_EVENTS_MAX, Engine, EngineError, EngineEvent, EngineState, EngineStep, Output, Vitals,
-    Work,
+    ControlNetCapacity, ENGINE_EVENTS_MAX, Engine, EngineError, EngineEvent, EngineState,
+    EngineStep, Output, Vitals, Work,
 };
 use atelier_ports::blob_store::{Shelf, ShelfError};
 use atelier_ports::{Batch, Clock, Store, StoreError, Tree};
@@ -69,6 +69,10 @@ impl Engine for MeteredEngine {
 
     fn engines(&self) -> Vec<EngineState> {
         self.inner.engines()
+    }
+
+    fn controlnet_capacity(&self) -> Option<ControlNetCapacity> {
+        self.inner.controlnet_capacity()
     }
 
     fn vitals(&self) -> Vitals {

@@ -15,8 +15,8 @@ use atelier_state::limits::NODES_MAX;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The largest message between nodes, in bytes: a checkpoint with 8 MiB of latents.
-pub const MESSAGE_BYTES_MAX: usize = (8 * 1024 + 64) * 1024;
+/// The largest message between nodes, in bytes: a checkpoint with 12 MiB of latents.
+pub const MESSAGE_BYTES_MAX: usize = (12 * 1024 + 64) * 1024;
 
 /// Lines that are kept: four purposes a node. Filled by addresses that came and went; at the brim
 /// all are dropped and made anew as they are asked for.

@@ -537,6 +537,7 @@ impl Shared {
             engine: outside.engine.as_ref().map(|engine| engine.ready()),
         })
         .with_shared_config(config.shared_values())
+        .with_engine(outside.engine.clone())
     }
 
     fn way_to_leader(&self, config: &Config, outside: &Outside) -> WayToLeader {

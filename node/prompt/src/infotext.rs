@@ -2,11 +2,12 @@
 //!
 //! The text depends only on the job and the image, so every node and client writes the same bytes.
 
+use crate::options::{self, NOISES, SAMPLERS, SCHEDULERS, label_of};
 use crate::{embed, escaped, label};
 use atelier_proto::client::v1 as wire;
 use serde_json::{Map, Value, json};
 
-/// The model's only sampler.
+/// The default sampler.
 pub const SAMPLER: &str = "Euler";
 /// The strength of a job that sets none.
 pub const STRENGTH_DEFAULT: f64 = 0.6;
@@ -20,8 +21,10 @@ pub fn of_image(job: &wire::Job, index: u32, png: &[u8]) -> String {
     let Some(wire::job::Parameters::TextToImage(parameters)) = &job.parameters else {
         return String::new();
     };
-    let size = embed::size_of(png).unwrap_or((parameters.width, parameters.height));
+    let first = (parameters.width, parameters.height);
+    let size = embed::size_of(png).unwrap_or(first);
     let strength = parameters.source.as_ref().map(strength_of);
+    let strength = strength.map(|it| if options::skips_first_pass(parameters) { 0.0 } else { it });
     let strength = strength.map(|strength| ("Denoising strength", strength.to_string()));
     write(parameters, index, size, &job.model, strength.into_iter())
 }
@@ -30,28 +33,81 @@ pub fn of_image(job: &wire::Job, index: u32, png: &[u8]) -> String {
 pub fn write(
     parameters: &wire::TextToImage,
     index: u32,
-    (width, height): (u32, u32),
+    size: (u32, u32),
     model: &str,
     extras: impl Iterator<Item = (&'static str, String)>,
 ) -> String {
     let steps = Some(parameters.steps).filter(|steps| *steps > 0).or(label::default_steps(model));
+    let sampling = parameters.sampling.clone().unwrap_or_default();
+    let if_set = |choices, name: &str| match name {
+        "" => String::new(),
+        name => label_of(choices, name).to_owned(),
+    };
+    let (width, height) = first_pass_size(parameters, size);
     let pairs = [
         // Readers find the line by this key.
         ("Steps", steps.map(|steps| steps.to_string()).unwrap_or_default()),
-        ("Sampler", SAMPLER.to_owned()),
+        ("Sampler", label_of(&SAMPLERS, &sampling.sampler).to_owned()),
+        ("Schedule type", if_set(&SCHEDULERS, &sampling.scheduler)),
         ("CFG scale", cfg_scale(parameters).to_string()),
         ("Seed", parameters.seed.saturating_add(u64::from(index)).to_string()),
         ("Size", format!("{width}x{height}")),
         ("Model hash", label::hash_of(model)),
         ("Model", label::name_of(model).to_owned()),
+        ("RNG", if_set(&NOISES, &sampling.noise)),
     ];
-    let pairs = pairs.into_iter().chain(extras).chain([("Lora hashes", lora_hashes(parameters))]);
+    let pairs = pairs.into_iter().chain(extras).chain(option_pairs(parameters, size));
+    let pairs = pairs.chain([("Lora hashes", lora_hashes(parameters))]);
     let pairs = pairs.filter(|(_, value)| !value.is_empty());
     let pairs: Vec<_> = pairs.map(|(key, value)| format!("{key}: {}", quoted(&value))).collect();
     let negative = parameters.guidance.iter().filter(|it| !it.negative_prompt.is_empty());
     let negative: String =
         negative.map(|it| format!("{NEGATIVE} {}", escaped(&it.negative_prompt))).collect();
     format!("{}{negative}\n{}", prompt_with_tags(parameters), pairs.join(", "))
+}
+
+/// The webui's `Size` is that of the first pass.
+fn first_pass_size(parameters: &wire::TextToImage, size: (u32, u32)) -> (u32, u32) {
+    let Some(upscale) = &parameters.upscale else { return size };
+    // A job that was accepted while no worker ran has no size.
+    let side = |own: u32, last: u32| match own {
+        0 => (f64::from(last) / upscale.factor.max(1.0) / 16.0).round() as u32 * 16,
+        own => own,
+    };
+    (side(parameters.width, size.0), side(parameters.height, size.1))
+}
+
+/// Lists the shift, the ControlNets and the upscale, by the webui's keys where it has any.
+fn option_pairs(
+    parameters: &wire::TextToImage,
+    (width, height): (u32, u32),
+) -> Vec<(&'static str, String)> {
+    let pair = |(name, value): (&str, Value)| {
+        let text = options::text_of(&value);
+        Some(match name {
+            "shift" => ("Shift", text),
+            "control" => ("ControlNet", text),
+            "control_start" => ("ControlNet start", text),
+            "control_end" => ("ControlNet end", text),
+            "control_preprocess" => ("ControlNet preprocessor", text),
+            "canny_low" => ("Canny low", text),
+            "canny_high" => ("Canny high", text),
+            // The size and not the factor, which the webui rounds differently.
+            "upscale" | "upscale_width" => ("Hires resize", format!("{width}x{height}")),
+            "upscale_strength" if parameters.source.is_some() => ("Hires denoising strength", text),
+            "upscale_strength" => ("Denoising strength", text),
+            "upscale_steps" => ("Hires steps", text),
+            "upscale_sampler" => ("Hires sampler", label_of(&SAMPLERS, &text).to_owned()),
+            "upscale_scheduler" => ("Hires schedule type", label_of(&SCHEDULERS, &text).to_owned()),
+            "upscale_control" => ("Hires ControlNet", text),
+            _ => return None,
+        })
+    };
+    let hashes = options::controls(parameters).filter_map(|control| {
+        Some(format!("{}: {}", control.name.replace([':', ','], ""), control.file.as_ref()?.digest))
+    });
+    let hashes = ("ControlNet hashes", hashes.collect::<Vec<_>>().join(", "));
+    options::values(parameters).into_iter().filter_map(pair).chain([hashes]).collect()
 }
 
 /// Returns a job's prompt followed by the tags of its LoRAs.

@@ -1,7 +1,8 @@
-//! Prompt syntax, and the generation parameters that images carry.
+//! Prompt syntax, a job's named options, and the generation parameters that images carry.
 //!
 //! ```text
 //!   prompt ──► tags ──► emphasis ──► Prompt: text, LoRAs, embedded arguments, what was lost
+//!   name, value ──► options ──► job
 //!   job ──► infotext ──► embed ──► image file
 //! ```
 //!
@@ -14,6 +15,7 @@ pub mod embed;
 mod emphasis;
 pub mod infotext;
 pub mod label;
+pub mod options;
 mod tags;
 
 use atelier_proto::client::v1 as wire;

@@ -35,5 +35,7 @@ pub const ARCHIVE: u32 = 12;
 pub const SERVED_MODELS: u32 = 13;
 /// The cluster's id, writes that name their caller, and rollouts that pause and time out.
 pub const CLUSTER_ID: u32 = 14;
+/// Samplers, ControlNets, upscaling and the setting `jobs.torch_noise`.
+pub const JOB_OPTIONS: u32 = 15;
 /// The highest level that this version supports; `RaiseFeatures` beyond it stops a node.
-pub const LATEST: u32 = CLUSTER_ID;
+pub const LATEST: u32 = JOB_OPTIONS;

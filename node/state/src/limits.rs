@@ -89,7 +89,7 @@ pub const MANIFEST_PATH_BYTES_MAX: usize = 200;
 pub const VERSIONS_MAX: usize = 16;
 /// Bytes of a model version's name; longer ones are refused.
 pub const VERSION_NAME_BYTES_MAX: usize = 64;
-/// LoRAs in the registry. Filled by operators; at the limit a new one is refused.
+/// LoRAs and ControlNets in the registry. Filled by operators; at the limit a new one is refused.
 pub const REGISTERED_LORAS_MAX: usize = 4_096;
 /// Unfinished jobs that have failed on a rollout's candidate; at the limit it is rolled back.
 pub const CANDIDATE_FAILURES_MAX: usize = 64;

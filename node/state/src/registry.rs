@@ -1,4 +1,4 @@
-//! The model registry: versions, the active one, the rollout, LoRAs, and what each node has.
+//! The model registry: versions, the active one, the rollout, LoRAs, ControlNets, and what each node has.
 //!
 //! Only facts are here; the files are stored and transferred outside the log. One rule decides
 //! who gets jobs: a node must have loaded its [target](State::target_version).
@@ -25,6 +25,9 @@ use std::sync::Arc;
 /// The fewest digits of an id that name a version.
 const ID_DIGITS_MIN: usize = 8;
 
+/// Precedes a ControlNet's name in [`Registry::loras`]. No LoRA's name has a colon.
+pub(crate) const CONTROLNET_PREFIX: &str = "controlnet:";
+
 /// Everything that the cluster knows about models.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Registry {
@@ -38,7 +41,10 @@ pub struct Registry {
     pub previous: Option<VersionId>,
     /// The current or last rollout.
     pub rollout: Option<Rollout>,
-    /// The registered LoRAs by name. Persistent, because each lease of a rollout copies the registry.
+    /// The registered LoRAs by name, and the ControlNets under a prefix: one map, so that their files
+    /// are replicated, backed up and collected alike. [`Registry::named_loras`] and
+    /// [`Registry::controlnets`] tell them apart. Persistent, because each lease of a rollout copies
+    /// the registry.
     pub loras: imbl::OrdMap<String, LoraFiles>,
     /// The nodes that have an engine.
     pub nodes: BTreeMap<NodeId, NodeModels>,
@@ -108,6 +114,23 @@ impl Registry {
             });
             found.next().filter(|_| found.next().is_none())
         })
+    }
+
+    /// Lists the registered LoRAs by name.
+    pub fn named_loras(&self) -> impl Iterator<Item = (&str, LoraFiles)> {
+        let all = self.loras.iter().map(|(name, files)| (name.as_str(), *files));
+        all.filter(|(name, _)| !name.starts_with(CONTROLNET_PREFIX))
+    }
+
+    /// Returns the LoRA that is registered under exactly this name.
+    pub fn lora(&self, name: &str) -> Option<LoraFiles> {
+        self.loras.get(name).copied().filter(|_| !name.starts_with(CONTROLNET_PREFIX))
+    }
+
+    /// Lists the registered ControlNets by name.
+    pub fn controlnets(&self) -> impl Iterator<Item = (&str, Blob)> {
+        let from = self.loras.range(CONTROLNET_PREFIX.to_owned()..);
+        from.map_while(|(key, files)| Some((key.strip_prefix(CONTROLNET_PREFIX)?, files.weights)))
     }
 
     /// Returns the rollout if it has not ended.

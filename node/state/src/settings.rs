@@ -167,6 +167,14 @@ const RETENTION_AGE_S: Field = number(
     "s",
     "how long a finished job is retained",
 );
+static TORCH_NOISE: Field = Field {
+    key: "jobs.torch_noise",
+    default: SettingValue::Flag(false),
+    least: 0,
+    most: 1,
+    unit: "",
+    about: "make torch the default noise, so that a seed gives the image of ComfyUI and diffusers",
+};
 const ALLOW_MIXED: Field = Field {
     key: "models.allow_mixed",
     default: SettingValue::Flag(false),
@@ -231,12 +239,13 @@ static FIELDS_TABLE: [Field; FIELDS.len()] = FIELDS;
 
 /// Walks the table, without the settings of single tenants.
 pub fn fields() -> impl Iterator<Item = &'static Field> {
-    FIELDS_TABLE.iter().chain(&rollout::FIELDS)
+    FIELDS_TABLE.iter().chain(&rollout::FIELDS).chain([&TORCH_NOISE])
 }
 
 /// Returns the feature level that introduced a setting. An older node would refuse its key.
 pub fn level_of(key: &str) -> u32 {
     match field(key) {
+        Some(field) if field.key == TORCH_NOISE.key => features::JOB_OPTIONS,
         Some(field) if rollout::FIELDS.contains(field) => features::CLUSTER_ID,
         Some(field) if field.key.starts_with("archive.") => features::ARCHIVE,
         Some(field) if field.key.starts_with("models.") => features::MODEL_REGISTRY,
@@ -365,6 +374,11 @@ impl Settings {
     /// Returns the longest wait after a failed attempt, without its jitter.
     pub fn jobs_backoff_ms_max(&self) -> u64 {
         self.number(&BACKOFF_MS_MAX)
+    }
+
+    /// Whether a request that names no noise gets torch's.
+    pub fn jobs_torch_noise(&self) -> bool {
+        self.flag(&TORCH_NOISE)
     }
 
     /// Returns the deadline of jobs that name none; 0: none.

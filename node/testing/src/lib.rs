@@ -3,10 +3,12 @@
 
 #![forbid(unsafe_code)]
 
+mod controlnet;
 mod lora;
 mod minio;
 mod production;
 
+pub use controlnet::write_controlnet;
 pub use lora::lora;
 pub use minio::Minio;
 pub use production::{Model, Production, Ran, eventually};

@@ -4,16 +4,18 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::support::{Cluster, Dice, Setup, denoising, number, until};
-use atelier_client::{JobId, Phase, Submission, TextToImage};
+use crate::support::{Cluster, Dice, Setup, denoising, number, risen, until};
+use atelier_client::{
+    Client, JOB_OPTIONS_LEVEL, JobId, JobRequest, Phase, Submission, TextToImage,
+};
 use rustix::process::Signal;
 
 const STEPS: u32 = 30;
 /// Larger than the model's own, so that a step takes long enough to be met in the middle.
 const SIDE: u32 = 384;
 const CHECKPOINT_STEPS: u32 = 1;
-/// Different pictures in turn, so that none can be taken for another.
-const SEEDS: u64 = 3;
+/// The steps of an upscale's first pass, at half the size. The second has the rest of `STEPS`.
+const FIRST_PASS_STEPS: u32 = 10;
 /// The supervisor's trace tells every step that came from an engine.
 const LOG: &str = "info,atelier_peer::supervisor=trace";
 
@@ -35,6 +37,29 @@ fn wanted(seed: u64) -> Submission {
     Submission::new(TextToImage { seed, steps: STEPS, width: SIDE, height: SIDE, ..asked })
 }
 
+/// Returns a job of each kind of state that a checkpoint holds. Each has `STEPS` steps in all.
+async fn kinds(cluster: &Cluster, client: &Client) -> [(&'static str, JobRequest); 5] {
+    cluster.await_registry().await;
+    risen(client, JOB_OPTIONS_LEVEL).await;
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("union.safetensors");
+    atelier_testing::write_controlnet("lite", &file);
+    cluster.cli(&["controlnet", "add", "union", file.to_str().unwrap()]);
+    let job = |seed| JobRequest::from(&wanted(seed));
+    let (_, mut images) = client.run(&job(9).steps(2), |_, _| ()).await.unwrap();
+    let image = client.put_artifact(images.remove(0).bytes).await.unwrap();
+    let controlled = job(2).control("union", 0.8).control_image(&image).sampler("dpmpp_2m");
+    let upscaled = job(3).width(SIDE / 2).height(SIDE / 2).steps(FIRST_PASS_STEPS).upscale(2.0);
+    let upscaled = upscaled.option("upscale_steps", STEPS - FIRST_PASS_STEPS).unwrap();
+    [
+        ("multistep", job(1).sampler("res_multistep").scheduler("simple").noise("torch")),
+        ("controlled", controlled.option("control_preprocess", "canny").unwrap()),
+        ("upscaled", upscaled.option("upscale_control", "union:0.5").unwrap()),
+        ("plain", job(0)),
+        ("stochastic", job(4).sampler("euler_ancestral")),
+    ]
+}
+
 /// What the logs tell of one lease.
 #[derive(Clone, Copy, Debug, Default)]
 struct Attempt {
@@ -46,23 +71,24 @@ struct Attempt {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pictures_survive_kills_at_random_steps() {
-    let kills = number("KILLS", 4);
+    let kills = number("KILLS", 5);
     let mut dice = Dice::seeded();
     let setup = Setup { log: LOG, jobs: "checkpoint_steps = 1", ..Setup::default() };
     let mut cluster = Cluster::start(setup);
     let client = cluster.client();
-    let mut undisturbed = Vec::new();
-    for seed in 0..SEEDS {
-        let drawn = client.generate(&wanted(seed), |_| ()).await.expect("nobody disturbs it");
-        undisturbed.push(drawn.images[0].bytes.clone());
+    let (kinds, mut undisturbed) = (kinds(&cluster, &client).await, Vec::new());
+    for (_, job) in &kinds {
+        let (_, mut images) = client.run(job, |_, _| ()).await.expect("nobody disturbs it");
+        undisturbed.push(images.remove(0).bytes);
     }
     let (mut redone, mut without) = (Vec::new(), 0);
     let begun = Instant::now();
     for round in 0..kills {
-        let (seed, blow) = (round % SEEDS, BLOWS[(round % 4) as usize]);
+        let (kind, blow) = (round as usize % kinds.len(), BLOWS[round as usize % BLOWS.len()]);
         let at = 2 + dice.below(u64::from(STEPS) - 6) as u32;
-        let job = wanted(seed);
-        client.submit(&job).await.unwrap();
+        let (name, request) = &kinds[kind];
+        let request = request.clone().job_id(JobId::generate());
+        let job = client.submit_request(&request).await.unwrap();
         let seen = until(&client, job.job, |event| denoising(event, at)).await;
         let worker = seen.job.node.expect("somebody draws it");
         match blow {
@@ -71,13 +97,16 @@ async fn pictures_survive_kills_at_random_steps() {
             Blow::Freeze => cluster.freeze(worker),
         }
         let struck = Instant::now();
-        let drawn = client.generate(&job, |_| ()).await.expect("the job goes on");
-        let same = drawn.images[0].bytes == undisturbed[seed as usize];
-        assert!(same, "round {round} ({blow:?} at step {at}): other bytes than undisturbed");
+        let (_, images) = client.run(&request, |_, _| ()).await.expect("the job goes on");
+        let same = images[0].bytes == undisturbed[kind];
+        assert!(
+            same,
+            "round {round} ({name}, {blow:?} at step {at}): other bytes than undisturbed"
+        );
         let attempts = attempts(&cluster, job.job);
         let (lost, again) = last_two(&attempts);
         println!(
-            "round {round}: {blow:?} at step {}, went on from {}, done {:.1} s later",
+            "round {round}: {name}, {blow:?} at step {}, went on from {}, done {:.1} s later",
             lost.reached,
             again.resumed,
             struck.elapsed().as_secs_f64()

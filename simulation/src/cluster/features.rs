@@ -58,6 +58,8 @@ pub enum Task {
     AddLora(u64),
     /// Unregisters a LoRA.
     RemoveLora(u64),
+    /// Uploads and registers the ControlNet.
+    AddControlNet,
     /// Unregisters a model version.
     RemoveModel(u64),
     /// Requests a backup.
@@ -95,6 +97,8 @@ pub struct Order {
     pub lora: Option<u64>,
     /// Whether it has an input image.
     pub input: bool,
+    /// Whether it has the ControlNet and a control image.
+    pub control: bool,
     /// Its `max_runtime_s`.
     pub max_runtime_s: Option<u32>,
     /// The model version that it names; 0 is the one that the nodes are configured with.
@@ -129,6 +133,7 @@ impl Task {
             Task::Close => "close",
             Task::AddLora(_) => "add LoRA",
             Task::RemoveLora(_) => "remove LoRA",
+            Task::AddControlNet => "add ControlNet",
             Task::RemoveModel(_) => "remove model",
             Task::BackUp { .. } => "back up",
             Task::SwitchRegion(_) => "switch region",
@@ -153,9 +158,10 @@ impl Plan {
         let mut needs: Vec<(String, Feature)> = Vec::new();
         for (_, task) in self.tasks() {
             let (is_met, what) = match task {
-                Task::AddLora(_) | Task::RemoveLora(_) | Task::RemoveModel(_) => {
-                    (shape.versioned, "versioned")
-                }
+                Task::AddLora(_)
+                | Task::RemoveLora(_)
+                | Task::AddControlNet
+                | Task::RemoveModel(_) => (shape.versioned, "versioned"),
                 Task::SwitchRegion(_) | Task::Drill { .. } => (shape.sites.is_some(), "sites"),
                 _ => (true, ""),
             };

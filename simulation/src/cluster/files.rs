@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
+/// The name of the ControlNet.
+pub(super) const CONTROLNET: &str = "union";
 /// The LoRA that is in the first machine's `loras/` folder.
 const FOLDER_LORA: u64 = 0;
 /// Scratch directories. Runs whose seeds need the same one take turns.
@@ -140,8 +142,16 @@ pub(super) fn lora_name(number: u64) -> String {
     format!("style-{number}")
 }
 
-/// Returns a safetensors file with one tensor.
 pub(super) fn lora(number: u64) -> Bytes {
-    let header = r#"{"a.lora_A.weight":{"data_offsets":[0,8]}}"#;
+    with_tensor("a.lora_A.weight", number)
+}
+
+pub(super) fn controlnet() -> Bytes {
+    with_tensor("control_all_x_embedder.2-1.weight", 0)
+}
+
+/// Returns a safetensors file with one tensor.
+fn with_tensor(name: &str, number: u64) -> Bytes {
+    let header = format!(r#"{{"{name}":{{"data_offsets":[0,8]}}}}"#);
     [&(header.len() as u64).to_le_bytes(), header.as_bytes(), &number.to_le_bytes()].concat().into()
 }

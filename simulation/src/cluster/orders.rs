@@ -1,4 +1,5 @@
-//! Clients with tenants, whose jobs use LoRAs, input images, limits, named versions and `keep`.
+//! Clients with tenants, whose jobs use LoRAs, a ControlNet, input images, limits, named versions
+//! and `keep`.
 
 use super::caller::Caller;
 use super::clients::{job_id, submission};
@@ -6,11 +7,13 @@ use super::context::{Context, persist, retry};
 use super::deeds::DeedKind;
 use super::engine::{LARGE, MADE};
 use super::features::{Feature, Key, Order, Task};
-use super::files::{self, blob_of, lora_name};
+use super::files::{self, CONTROLNET, blob_of, lora_name};
 use super::rest::{Broken, Machine, has_expected_image, id_in_state};
 use super::results::{self, Finished};
 use super::{chat, versions};
-use atelier_client::{Accepted, ArchiveState, Author, Client, Error, Lora, Source, Submission};
+use atelier_client::{
+    Accepted, ArchiveState, Author, Client, Error, JobRequest, Lora, Source, Submission,
+};
 use atelier_peer::parameters::{loras_of, pictures_of};
 use atelier_peer::view::View;
 use atelier_state::features::MODEL_REGISTRY;
@@ -133,6 +136,7 @@ impl<'a> Customer<'a> {
             (order.keep, "a result is kept"),
             (order.lora.is_some(), "a job uses a LoRA"),
             (order.lora == Some(0), "a job uses a LoRA from a folder"),
+            (order.control, "a job uses a ControlNet"),
             (order.input, "a job has an input image"),
             (order.version.is_some(), "a job names its version"),
             (order.http, "a job comes over HTTP"),
@@ -151,6 +155,7 @@ impl<'a> Customer<'a> {
             is_removed(it) || !state.registry().loras.contains_key(&lora_name(it))
         });
         lacks_lora
+            || self.order.control && state.registry().controlnets().next().is_none()
             || version.is_some()
             || keep && (!setup.has(Feature::Bucket) || setup.has(Feature::MinimalSpare))
             || setup.has(Feature::SmallStore)
@@ -160,10 +165,12 @@ impl<'a> Customer<'a> {
 
     /// Checks that the job has every option of the order.
     fn check_request(&self, Job { submit, .. }: &Job) -> Result<(), Broken> {
-        let Order { lora, input, max_runtime_s, keep, .. } = self.order;
+        let Order { lora, input, control, max_runtime_s, keep, .. } = self.order;
         let loras = loras_of(&submit.kind, &submit.parameters).into_iter().map(|it| it.weights);
-        let is_same = loras.eq(lora.map(|number| blob_of(&files::lora(number))))
-            && pictures_of(&submit.kind, &submit.parameters).len() == usize::from(input)
+        let files = lora.map(files::lora).into_iter().chain(control.then(files::controlnet));
+        let images = usize::from(input) + usize::from(control);
+        let is_same = loras.eq(files.map(|file| blob_of(&file)))
+            && pictures_of(&submit.kind, &submit.parameters).len() == images
             && submit.max_runtime_s == max_runtime_s.unwrap_or(0)
             && (submit.keep, &*submit.tenant) == (keep, self.tenant.name());
         // Below this level, a job names its LoRAs without their digests.
@@ -193,12 +200,24 @@ impl<'a> Customer<'a> {
             job.parameters.source =
                 Some(Source::new(&self.client.put_artifact(png(number)).await.ok()?));
         }
+        let (mut request, mut control_image) = (JobRequest::from(&job), None);
+        if self.order.control {
+            let image = self.client.put_artifact(png(FIRST + number)).await.ok()?;
+            request = request.control(CONTROLNET, 1.0).control_image(&image);
+            control_image = Some(image.digest);
+        }
         let version = self.version().unwrap_or_default();
         if self.order.http {
             let machine = 1 + (self.machine + attempt) % self.context.plan.shape.peers;
-            return self.submit_over_http(&job, &version, machine).await;
+            return self.submit_over_http(&job, control_image, &version, machine).await;
         }
-        match self.client.with_keep(keep).with_model_version(&version).submit(&job).await {
+        match self
+            .client
+            .with_keep(keep)
+            .with_model_version(&version)
+            .submit_request(&request)
+            .await
+        {
             Ok(accepted) => Some(Some(accepted)),
             Err(
                 Error::Invalid { .. }
@@ -213,6 +232,7 @@ impl<'a> Customer<'a> {
     async fn submit_over_http(
         &self,
         job: &Submission,
+        control_image: Option<String>,
         version: &str,
         machine: u64,
     ) -> Option<Option<Accepted>> {
@@ -228,6 +248,8 @@ impl<'a> Customer<'a> {
             "max_runtime_s": job.max_runtime_s,
             "model_version": Some(version).filter(|it| !it.is_empty()),
             "image": parameters.source.as_ref().map(|source| &source.image),
+            "control": control_image.as_ref().map(|_| CONTROLNET),
+            "control_image": control_image,
         });
         body.as_object_mut()?.retain(|_, value| !value.is_null());
         let (status, reply) =
@@ -261,7 +283,10 @@ impl<'a> Customer<'a> {
             });
             sites.remove("witness");
             if sites.len() < 2 {
-                return Err(("inputs", format!("its input image or LoRA is only in {sites:?}")));
+                return Err((
+                    "inputs",
+                    format!("an input image, LoRA or ControlNet is only in {sites:?}"),
+                ));
             }
             self.context.count("an input is in two regions");
         }

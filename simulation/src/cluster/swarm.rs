@@ -132,6 +132,9 @@ impl Swarm {
         for lora in 1..=2 {
             let at_ms = self.time() / 3;
             self.run(at_ms, Task::AddLora(lora));
+            if lora == 1 {
+                self.run(at_ms, Task::AddControlNet);
+            }
             self.run_sometimes(30, Task::RemoveLora(lora));
         }
         for (version, _) in Vec::from_iter(self.plan.versions()) {
@@ -184,6 +187,7 @@ impl Swarm {
                 number,
                 lora: rng.chance(loras).then(|| rng.below(3)),
                 input: rng.chance(inputs),
+                control: loras > 0 && number % 3 == 0,
                 max_runtime_s: rng.chance(limits).then(|| *rng.pick(&[1, 1, 5])),
                 version: rng.chance(named).then(|| rng.between(0..=versions) * rng.below(2)),
                 http: has_http && rng.chance(50),

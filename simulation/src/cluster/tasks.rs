@@ -4,12 +4,13 @@ use super::chronicle::Event;
 use super::clients::{self, Reach};
 use super::context::{Context, persist, retry};
 use super::features::{Feature, Key, Task};
-use super::files::{lora, lora_name};
+use super::files::{CONTROLNET, controlnet, lora, lora_name};
 use super::rest::Machine;
 use super::sites::Site;
 use super::{intruder, rollouts};
 use atelier_client::{AnonymousAccess, Author, Client, Error, KeyRole, MutePlan, NewKey};
 use atelier_proto::client::v1 as wire;
+use atelier_proto::client::v1::control_nets_client::ControlNetsClient;
 use atelier_proto::client::v1::models_client::ModelsClient;
 use futures_util::future::join_all;
 use std::sync::Arc;
@@ -80,6 +81,7 @@ impl Operator {
                 retry(|_| async { decided(client.remove_lora(&lora_name(number), author).await) })
                     .await
             }
+            Task::AddControlNet => retry(|attempt| self.add_controlnet(attempt)).await,
             Task::RemoveModel(version) => {
                 retry(|_| async {
                     decided(client.remove_model(&format!("v{version}"), author).await)
@@ -126,6 +128,19 @@ impl Operator {
             models
                 .add_lora(wire::AddLoraRequest { name: lora_name(number), files, author: None })
                 .await
+        };
+        timeout(WAIT_MAX, add).await.ok()?.ok().map(|_| true)
+    }
+
+    async fn add_controlnet(&self, attempt: u64) -> Option<bool> {
+        let (caller, machine) =
+            (&self.context.operator, 1 + attempt % self.context.plan.shape.peers);
+        let line = caller.line("operator", &caller.address(machine)).ok()?;
+        let add = async {
+            let file = rollouts::upload(&mut ModelsClient::new(line.clone()), controlnet()).await?;
+            let (name, file) = (CONTROLNET.to_owned(), Some(file));
+            let request = wire::AddControlNetRequest { name, file, author: None };
+            ControlNetsClient::new(line).add_control_net(request).await
         };
         timeout(WAIT_MAX, add).await.ok()?.ok().map(|_| true)
     }

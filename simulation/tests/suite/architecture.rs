@@ -19,7 +19,7 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("blobs", "ports", "testing"),
     ("limits", "ports", ""),
     ("codec", "proto state", ""),
-    ("engine", "proto state", ""),
+    ("engine", "prompt proto state", ""),
     ("net", "ports proto state", ""),
     ("storage", "ports state", ""),
     ("raft", "codec ports proto state storage", "net testing"),
@@ -46,7 +46,7 @@ const EDGES: &[(&str, &str, &str)] = &[
          upstream",
         "testing",
     ),
-    ("node", "diffusion peer prompt", "client ports proto testing"),
+    ("node", "diffusion imaging peer prompt", "client ports proto testing"),
     ("client", "prompt proto", ""),
     // `clock` has unsafe code, which the simulation forbids: libraries read the system's clock without a port.
     // `proto`: the operator registers model versions that have no files to upload.

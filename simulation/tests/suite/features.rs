@@ -16,6 +16,7 @@ fn plan() -> Plan {
         .map(|key| (1, json!({ "create_key": key })));
     let tasks = [
         (5, json!({ "add_lora": 1 })),
+        (5, json!("add_control_net")),
         (8, json!("close")),
         (9, json!({ "revoke_key": "former_admin" })),
         (40, json!({ "back_up": { "peer": 2, "full": true } })),
@@ -31,6 +32,7 @@ fn plan() -> Plan {
     plan["deeds"] = json!([
         order(12, json!({ "number": 1, "lora": 1, "keep": true, "purge": true, "reuse": true })),
         order(20, json!({ "number": 2, "lora": 0, "input": true, "http": true, "version": 0 })),
+        order(20, json!({ "number": 3, "lora": 1, "control": true })),
         { "at_ms": 12_000, "client": 0, "peer": 1, "deed": "chat", "topic": 1 },
     ]);
     serde_json::from_value(plan).expect("the plan is valid")
@@ -47,6 +49,7 @@ fn every_feature_works_beside_the_others_and_the_run_repeats() {
         "a withdrawn access is refused",
         "another tenant is refused",
         "a job uses a LoRA from a folder",
+        "a job uses a ControlNet",
         "an input is in two regions",
         "a job names its version",
         "a job comes over HTTP",

@@ -14,7 +14,7 @@ use crate::cli::failure::{Exit, Failure};
 pub(super) struct InputImages(BTreeMap<PathBuf, Artifact>);
 
 impl InputImages {
-    /// Adds the image and the mask that `options` name to a request.
+    /// Adds the images that `options` name to a request.
     pub(super) async fn attach(
         &mut self,
         client: &Client,
@@ -26,6 +26,9 @@ impl InputImages {
         }
         if let Some(path) = &options.mask {
             request = request.mask(self.upload(client, path).await?);
+        }
+        if let Some(path) = &options.named.control_image {
+            request = request.control_image(self.upload(client, path).await?);
         }
         Ok(request)
     }

@@ -6,6 +6,7 @@ pub(crate) mod generate;
 mod inputs;
 mod keep;
 mod list;
+mod named_options;
 mod options;
 mod pause_notice;
 mod purge;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use atelier_client::{JobId, JobRequest, Lora};
 use clap::builder::NonEmptyStringValueParser;
 
+use super::named_options::NamedOptions;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::parse::{duration, whole};
 
@@ -122,6 +123,8 @@ pub(crate) struct JobOptions {
     /// Fail an attempt that runs longer than this [default: setting jobs.max_runtime_s]
     #[arg(long, value_name = "TIME", value_parser = whole_seconds)]
     pub(crate) max_runtime: Option<u32>,
+    #[command(flatten)]
+    pub(crate) named: NamedOptions,
 }
 
 impl JobOptions {
@@ -151,7 +154,15 @@ impl JobOptions {
             true => request.warning(INPUT_IGNORED, NEGATIVE_PROMPT_DROPPED),
             false => request.negative_prompt(&self.negative_prompt),
         };
+        for (name, text) in self.named.values() {
+            request = request.option(name, text).expect("it was checked when it was read");
+        }
         self.loras.iter().fold(request, |request, lora| request.lora(&lora.name, lora.weight))
+    }
+
+    /// Lists the files that have to be uploaded.
+    pub(crate) fn input_files(&self) -> impl Iterator<Item = &PathBuf> {
+        [&self.image, &self.mask, &self.named.control_image].into_iter().flatten()
     }
 
     /// Refuses a negative prompt without `--guidance`. clap's own error would advise guidance for

@@ -72,6 +72,8 @@ pub(super) fn table(context: &Context, job: &Job, info: Option<&JobInfo>) -> Res
         let loras = parameters.loras.iter();
         rows.extend(loras.map(|lora| ("lora", format!("{}:{}", lora.name, lora.weight))));
     }
+    rows.extend(info.into_iter().flat_map(JobInfo::options));
+    rows.extend(info.and_then(JobInfo::control_image).map(|it| ("control_image", it.to_owned())));
     let warnings = info.into_iter().flat_map(JobInfo::warnings);
     rows.extend(warnings.map(|warning| ("warning", warning.to_string())));
     for artifact in &job.artifacts {

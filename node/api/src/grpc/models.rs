@@ -1,7 +1,8 @@
-//! The gRPC service `atelier.client.v1.Models`: translates each request to an operation.
+//! The gRPC services `Models` and `ControlNets`: translates each request to an operation.
 
 use crate::Gateway;
 use atelier_proto::client::v1 as wire;
+use atelier_proto::client::v1::control_nets_server::ControlNets;
 use atelier_proto::client::v1::models_server::Models;
 use tonic::{Request, Response, Status};
 
@@ -105,5 +106,31 @@ impl Models for Gateway {
         self.unregister_lora(&self.context_of(&request), request.into_inner())
             .await
             .map(Response::new)
+    }
+}
+
+#[tonic::async_trait]
+impl ControlNets for Gateway {
+    async fn list_control_nets(
+        &self,
+        request: Request<wire::ListControlNetsRequest>,
+    ) -> Result<Response<wire::ControlNetsReply>, Status> {
+        self.read_controlnets(&self.context_of(&request)).await.map(Response::new)
+    }
+
+    async fn add_control_net(
+        &self,
+        request: Request<wire::AddControlNetRequest>,
+    ) -> Result<Response<wire::ControlNetsReply>, Status> {
+        let context = self.context_of(&request);
+        self.register_controlnet(&context, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn remove_control_net(
+        &self,
+        request: Request<wire::RemoveControlNetRequest>,
+    ) -> Result<Response<wire::ControlNetsReply>, Status> {
+        let context = self.context_of(&request);
+        self.unregister_controlnet(&context, request.into_inner()).await.map(Response::new)
     }
 }

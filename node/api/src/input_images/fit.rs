@@ -1,4 +1,4 @@
-//! Fits a job's input image and mask to its output size, and reports what that changes.
+//! Fits a job's input image, mask and control image to its output size, and reports what that changes.
 
 use super::Unreadable;
 use crate::error::not_fetched;
@@ -64,6 +64,25 @@ impl Gateway {
             fitted.warnings.push(warning("strength", message));
         }
         Ok(fitted.warnings)
+    }
+
+    /// Does the same for the control image, after the input image has decided the size.
+    pub(crate) async fn fit_control_image(
+        &self,
+        context: &RequestContext,
+        asked: &mut wire::TextToImage,
+    ) -> Result<Vec<wire::Warning>, Status> {
+        let Some(control) = asked.control.as_mut().filter(|it| !it.image.is_empty()) else {
+            return Ok(Vec::new());
+        };
+        let _turn = self.turn().await?;
+        let image = self.fetch_input(context, "control_image", &control.image).await?;
+        let size = (asked.width, asked.height);
+        let fitted = self.beside(move || fitted(image, None, size)).await?;
+        (asked.width, asked.height) = fitted.size;
+        control.image = self.keep(fitted.image).await?.digest;
+        let renamed = |it| wire::Warning { field: "control_image".to_owned(), ..it };
+        Ok(fitted.warnings.into_iter().map(renamed).collect())
     }
 
     async fn fetch_input(

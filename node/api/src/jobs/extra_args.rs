@@ -5,6 +5,7 @@
 
 use super::request::GenerateRequest;
 use crate::messages::{warning, warnings};
+use atelier_prompt::options;
 use atelier_proto::client::v1 as wire;
 use serde_json::{Map, Value};
 
@@ -64,7 +65,14 @@ fn apply_one(name: &str, value: &Value, to: &mut GenerateRequest, is_guided: boo
         "height" => fill(&mut to.image.height),
         "steps" | "sample_steps" => fill(&mut to.image.steps),
         "batch_count" => Some(value.as_u64()? == u64::from(to.image.images.max(1))),
-        "sample_method" => Some(value == "euler"),
+        "sample_method" => {
+            let name = options::find(&options::SAMPLERS, value.as_str()?)?.name;
+            let sampler = &mut to.image.sampling.get_or_insert_default().sampler;
+            if sampler.is_empty() {
+                name.clone_into(sampler);
+            }
+            Some(sampler == name)
+        }
         "seed" => {
             if to.job.random_seed && value.as_i64() != Some(-1) {
                 to.set_seed(Some(value.as_u64()?));

@@ -5,7 +5,9 @@
 
 use crate::convert::{self, Invalid};
 use crate::{Gateway, RequestContext};
-use atelier_engine::text_to_image::{GUIDANCE_DEFAULT, Guidance, TextToImage};
+use atelier_engine::text_to_image::{
+    GUIDANCE_DEFAULT, Guidance, TextToImage, decode_whole, encode_whole,
+};
 use atelier_proto::client::v1 as wire;
 use atelier_state::features;
 use atelier_state::{State, Submit};
@@ -33,10 +35,12 @@ impl Gateway {
         let mut submit = convert::submit(request, context, self.stamp(state))?;
         if !is_named && self.gets_default_guidance(&submit, state) {
             let guidance = Guidance { scale: GUIDANCE_DEFAULT, negative_prompt: String::new() };
-            let asked = TextToImage::decode(&submit.kind, &submit.parameters);
-            let asked = asked.expect("the parameters were just encoded");
+            let whole = decode_whole(&submit.kind, &submit.parameters);
+            let whole = whole.expect("the parameters were just encoded");
+            let asked = TextToImage::from_wire(whole.clone()).expect("they were just validated");
             let guided = TextToImage { guidance: Some(guidance), ..asked };
-            (submit.kind, submit.parameters) = (guided.kind().into(), guided.encode());
+            let (kind, parameters) = encode_whole(&guided, whole);
+            (submit.kind, submit.parameters) = (kind.into(), parameters);
         }
         Ok(submit)
     }

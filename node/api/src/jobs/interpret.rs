@@ -50,6 +50,7 @@ impl Gateway {
             request.negative_prompt = negative.text;
         }
         self.name_loras(request);
+        self.warn_of_sampling(request);
         self.decide_guidance(request, is_guided)?;
         if request.image.guidance.as_ref().is_some_and(|guidance| guidance.scale != 0.0) {
             request.job.warnings.extend(of_negative);
@@ -68,8 +69,8 @@ impl Gateway {
     fn name_loras(&self, request: &mut GenerateRequest) {
         let (state, mut seen) = (self.view().state, std::collections::BTreeSet::new());
         for lora in &mut request.image.loras {
-            if !state.registry().loras.contains_key(&lora.name) {
-                lora.name = lora_name(&lora.name);
+            if state.registry().lora(&lora.name).is_none() {
+                lora.name = file_stem(&lora.name);
             }
             if !seen.insert(lora.name.to_lowercase()) {
                 request.job.warnings.push(warning("loras", warnings::lora_repeated(&lora.name)));
@@ -154,7 +155,8 @@ fn describe(lost: &Lost) -> Message {
     }
 }
 
-fn lora_name(sent: &str) -> String {
+/// Returns the name of a LoRA or a ControlNet that was sent as a path or a file name.
+pub(crate) fn file_stem(sent: &str) -> String {
     let path = sent.replace('\\', "/");
     let is_known =
         |extension: &str| LORA_EXTENSIONS.iter().any(|it| it.eq_ignore_ascii_case(extension));

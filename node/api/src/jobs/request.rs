@@ -109,9 +109,16 @@ impl GenerateRequest {
 
     /// Whether it leaves steps or size to the model. An input image has a size of its own.
     pub(super) fn needs_defaults(&self) -> bool {
-        let wire::TextToImage { width, height, steps, source, .. } = &self.image;
+        let wire::TextToImage { width, height, steps, .. } = &self.image;
         // A released node stores 0 for a gRPC request, and would refuse its retry as a different one.
-        self.interface != Interface::Grpc
-            && (*steps == 0 || source.is_none() && (*width == 0 || *height == 0))
+        (self.interface != Interface::Grpc
+            || self.image.upscale.is_some()
+            || self.image.control.is_some())
+            && (*steps == 0 || !has_input(&self.image) && (*width == 0 || *height == 0))
     }
+}
+
+/// Whether a request has an input image or a control image.
+pub(super) fn has_input(image: &wire::TextToImage) -> bool {
+    image.source.is_some() || image.control.as_ref().is_some_and(|it| !it.image.is_empty())
 }

@@ -1,5 +1,6 @@
 //! Accepts one job. Batches and retries share this code.
 
+use super::request::has_input;
 use crate::GenerateRequest;
 use crate::convert::{Stamp, or_default};
 use crate::error::{
@@ -8,7 +9,8 @@ use crate::error::{
 use crate::messages::{Message, errors};
 use crate::{Gateway, RequestContext, tenant_for};
 use atelier_artifacts::CacheUsage;
-use atelier_engine::text_to_image::TextToImage;
+use atelier_engine::text_to_image::{TextToImage, decode_whole};
+use atelier_prompt::options;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::submit_request::Parameters;
 use atelier_state::{Command, Job, Refusal, Reply, State, Submit, features};
@@ -78,15 +80,17 @@ impl Gateway {
         Ok(request)
     }
 
-    /// Catches up with the leader if a request names a version or a LoRA, which another node may
-    /// just have changed. Without a leader, the proposal reports the failure.
+    /// Catches up with the leader if a request names a version, a LoRA or a ControlNet, which
+    /// another node may just have changed. Without a leader, the proposal reports the failure.
     pub(crate) async fn catch_up_with_registry(
         &self,
         context: &RequestContext,
         requests: impl IntoIterator<Item = &GenerateRequest>,
     ) {
-        let uses_registry =
-            |it: &GenerateRequest| !it.job.model_version.is_empty() || !it.image.loras.is_empty();
+        let uses_registry = |GenerateRequest { image, job, .. }: &GenerateRequest| {
+            let has_controlnet = options::controls(image).next().is_some();
+            !job.model_version.is_empty() || !image.loras.is_empty() || has_controlnet
+        };
         let is_needed = requests.into_iter().any(uses_registry);
         if is_needed {
             let _ = self.freshen(context).await;
@@ -94,7 +98,7 @@ impl Gateway {
     }
 
     /// Turns a request of any interface into a job: interprets it, resolves its tenant, seed,
-    /// defaults, model version and LoRAs, and fits its input image.
+    /// defaults, model version, LoRAs and options, and fits its input images.
     ///
     /// A retry gets what the first request got, even if the model or a LoRA has changed since.
     ///
@@ -120,6 +124,8 @@ impl Gateway {
         }
         let stored = first.and_then(parameters_of);
         stored.iter().for_each(|stored| request.follow(stored));
+        let whole = first.and_then(|it| decode_whole(&it.submit.kind, &it.submit.parameters).ok());
+        self.resolve_options(&state, &mut request, whole.as_ref()).await?;
         if request.needs_defaults() {
             self.fill_defaults(&mut request.image, stored).await;
         }
@@ -128,6 +134,8 @@ impl Gateway {
         self.resolve_loras(&state, &mut image.loras, first).await?;
         drop(state);
         job.warnings.extend(self.fit(context, &mut image).await?);
+        job.warnings.extend(self.fit_control_image(context, &mut image).await?);
+        job.warnings.extend(super::options::check(&image)?);
         Ok(wire::SubmitRequest { parameters: Some(Parameters::TextToImage(image)), ..job })
     }
 
@@ -154,7 +162,7 @@ impl Gateway {
             }
         };
         image.steps = or_default(image.steps, steps);
-        if image.source.is_none() {
+        if !has_input(image) {
             (image.width, image.height) =
                 (or_default(image.width, width), or_default(image.height, height));
         }

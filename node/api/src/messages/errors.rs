@@ -71,8 +71,21 @@ crate::message_catalog! {
          FILE`, or put it in the model's directory as loras/NAME.safetensors";
     pub(crate) lora_ambiguous(name, candidates) =
         "the LoRA name \"{name}\" is ambiguous; use one of {candidates}";
+    pub(crate) option_invalid(name, expected, got) = "{name}: expected {expected}, got {got}";
+    pub(crate) controlnet_unknown(name, available) =
+        "no ControlNet is called \"{name}\"; use one of {available}, or add it with `atelier \
+         controlnet add NAME FILE`";
+    pub(crate) controlnet_none_added(name) =
+        "no ControlNet is called \"{name}\"; the cluster has none; add one with `atelier \
+         controlnet add NAME FILE`";
+    pub(crate) controlnet_exceeds_memory(needed_gb, available_gb) =
+        "the job's ControlNets need {needed_gb} GB, and no worker has more than {available_gb} GB \
+         beside its model; use a lite ControlNet, or start a worker with --precision q8_0";
 
     // Feature levels.
+    pub(crate) options_need_level(needed, level) =
+        "samplers, ControlNets and upscaling need a cluster of feature level {needed}, and this \
+         one is at {level}";
     pub(crate) feature_level_too_low(level) =
         "the cluster is at feature level {level}, which is too low for this request";
     pub(crate) input_images_need_level(needed, level) =
@@ -333,6 +346,18 @@ crate::message_catalog! {
          `atelier model add`";
     pub(crate) lora_truncated(bytes, expected) =
         "the LoRA is truncated: it has {bytes} of {expected} bytes; download it again";
+    pub(crate) lora_is_controlnet() =
+        "the file is a ControlNet; add it with `atelier controlnet add NAME FILE`";
+    pub(crate) controlnet_too_large(bytes, max) =
+        "the ControlNet has {bytes} bytes, expected at most {max}; add a whole model with \
+         `atelier model add`";
+    pub(crate) controlnet_not_safetensors() =
+        "the ControlNet is not a safetensors file; download it again, or convert it to safetensors";
+    pub(crate) controlnet_without_tensors(tensor) =
+        "the file is not a ControlNet for Z-Image: it lacks the tensor {tensor}; use a \
+         Z-Image-Turbo-Fun-Controlnet file: Union 1.0, 2.0, 2.1 or lite, or Tile";
+    pub(crate) controlnet_truncated(bytes, expected) =
+        "the ControlNet is truncated: it has {bytes} of {expected} bytes; download it again";
     pub(crate) lora_not_registered(name) =
         "no LoRA is registered as \"{name}\"; `atelier lora list` shows the names, and a file in \
          a node's loras/ folder is removed by deleting it";

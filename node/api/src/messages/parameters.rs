@@ -6,6 +6,7 @@ use atelier_engine::text_to_image::{
     Fault, GUIDANCE_MAX, IMAGES_MAX, LORA_WEIGHT_MAX, LORAS_MAX, NEGATIVE_BYTES_MAX,
     PROMPT_BYTES_MAX, ParametersError, SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE, STEPS_MAX, STRENGTH_MIN,
 };
+use atelier_prompt::options::OptionError;
 
 /// Describes a fault of a job's parameters for the client.
 pub fn describe_fault(fault: &Fault) -> Message {
@@ -37,6 +38,11 @@ pub fn describe_fault(fault: &Fault) -> Message {
             errors::invalid_request(error)
         }
     }
+}
+
+/// Describes an invalid sampler, ControlNet or upscale option.
+pub fn describe_option(error: &OptionError) -> Message {
+    errors::option_invalid(&error.name, &error.expected, &error.got)
 }
 
 /// Describes why a name does not select one of the `known` LoRAs.

@@ -35,5 +35,12 @@ crate::message_catalog! {
         "the LoRA {name} takes only a weight; {argument} was ignored";
     pub(crate) lora_in_negative_prompt(name) =
         "the LoRA {name} was ignored: its tag belongs in the prompt";
+    pub(crate) sampling_needs_upgrade() =
+        "Euler and the default schedule and noise were used: others need every node to be upgraded";
+    pub(crate) first_pass_skipped() =
+        "steps, sampler and scheduler were not used: without a strength, the input image is only \
+         upscaled; set upscale_steps, upscale_sampler and upscale_scheduler instead";
+    pub(crate) control_has_no_step() =
+        "the ControlNet has no effect: no step that is run lies between control_start and control_end";
     pub(crate) lora_repeated(name) = "the LoRA {name} is named several times, and its weights add up";
 }

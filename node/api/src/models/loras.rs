@@ -1,13 +1,12 @@
 //! Operations on LoRAs: those in the registry, and the files in each node's `loras/` folder.
 
-mod header;
 mod resolve;
 
 pub(crate) use resolve::LastRefresh;
 
 use crate::error::{internal, refused};
 use crate::messages::errors;
-use crate::models::{excerpt, malformed, not_stored};
+use crate::models::{excerpt, header, malformed, not_stored};
 use crate::{Gateway, RequestContext, beside};
 use atelier_engine::text_to_image::lora_files_from_wire;
 use atelier_ports::model_store::ModelStore;
@@ -43,12 +42,8 @@ impl Gateway {
     pub fn is_other_lora(&self, name: &str, digest: &str) -> bool {
         // Metadata has the name as a prompt wrote it, without the characters that separate hashes.
         let state = self.view().state;
-        let (names, files): (Vec<_>, Vec<&LoraFiles>) = state
-            .registry()
-            .loras
-            .iter()
-            .map(|(name, files)| (name.replace([':', ','], ""), files))
-            .unzip();
+        let written = |(name, files): (&str, LoraFiles)| (name.replace([':', ','], ""), files);
+        let (names, files): (Vec<_>, Vec<_>) = state.registry().named_loras().map(written).unzip();
         let found = atelier_engine::model_files::loras::resolve(name, &names).ok();
         found
             .zip(digest.parse().ok())
@@ -64,6 +59,11 @@ impl Gateway {
         self.measured(context, "AddLora", async {
             let author = self.author(context, request.author)?;
             let files = lora_files_from_wire(request.files).map_err(malformed)?;
+            // The registry's keys of ControlNets have a colon.
+            if request.name.contains(':') {
+                let reason = format!("name: expected no `:`, got {}", excerpt(&request.name));
+                return Err(errors::invalid_request(reason).status(Code::InvalidArgument));
+            }
             let change = RegistryChange::SetLora(request.name, Some(files));
             validate::check(&Command::registry(change.clone(), 0)).map_err(|it| refused(&it))?;
             self.check_lora_files(files).await?;
@@ -86,7 +86,7 @@ impl Gateway {
             let (author, name) = (self.author(context, request.author)?, request.name);
             self.prepare_registry_change(context).await?;
             self.change_registry(context, author, "removing the LoRA", |state| {
-                match state.registry().loras.contains_key(&name) {
+                match state.registry().lora(&name).is_some() {
                     true => Ok(Some(RegistryChange::SetLora(name.clone(), None))),
                     false => {
                         Err(errors::lora_not_registered(excerpt(&name)).status(Code::NotFound))
@@ -109,14 +109,22 @@ impl Gateway {
                 return Err(errors::lora_too_large(bytes, max).status(Code::InvalidArgument));
             }
         }
+        let head = self.uploaded_head(files).await?;
+        let checked = beside(move || header::check(head.as_ref(), files.weights.bytes)).await?;
+        checked.map_err(|message| message.status(Code::InvalidArgument))
+    }
+
+    /// Reads the start of the weights, if all the files are on this node.
+    pub(super) async fn uploaded_head(
+        &self,
+        files: LoraFiles,
+    ) -> Result<impl AsRef<[u8]> + Send + use<>, Status> {
         let store = self.model_store()?;
         if !store.holds(files.blobs().collect()).await {
             return Err(errors::upload_incomplete().status(Code::FailedPrecondition));
         }
         let head = store.read_head(files.weights, header::HEAD_BYTES_MAX).await;
-        let head = head.map_err(|error| internal(format!("reading the LoRA: {error}")))?;
-        let checked = beside(move || header::check(&head, files.weights.bytes)).await?;
-        checked.map_err(|message| message.status(Code::InvalidArgument))
+        head.map_err(|error| internal(format!("reading the uploaded file: {error}")))
     }
 
     async fn library(&self, refresh: bool) -> Library {
@@ -132,8 +140,8 @@ impl Gateway {
             let nodes = nodes.into_iter().map(|node| node.0).collect();
             entries.insert(name, wire::LoraEntry { bytes, nodes, ..Default::default() });
         }
-        for (name, LoraFiles { weights, .. }) in &self.view().state.registry().loras {
-            let entry = entries.entry(name.clone()).or_default();
+        for (name, LoraFiles { weights, .. }) in self.view().state.registry().named_loras() {
+            let entry = entries.entry(name.to_owned()).or_default();
             entry.registered = true;
             (entry.digest, entry.bytes) = (weights.digest.to_string(), weights.bytes);
         }

@@ -14,8 +14,9 @@ use bytes::Bytes;
 use std::time::Duration;
 use tonic::Status;
 
-/// Bytes of the latents of one checkpoint: twice what the largest picture has.
-const LATENT_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Bytes of one checkpoint's state: the largest latents three times, for the latents themselves, a
+/// multistep sampler's history, and the first pass of an upscale.
+const LATENT_BYTES_MAX: usize = 12 * 1024 * 1024;
 const _: () = assert!(LATENT_BYTES_MAX + 64 * 1024 <= MESSAGE_BYTES_MAX);
 
 /// Why a message is no checkpoint.

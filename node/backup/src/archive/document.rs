@@ -1,6 +1,7 @@
 //! `job.json`: how a job's images were made, readable without Atelier.
 
-use atelier_engine::text_to_image::TextToImage;
+use atelier_engine::text_to_image::{TextToImage, decode_whole, option_values};
+use atelier_proto::client::v1 as wire;
 use atelier_raft::codec::{decode_job, encode_job};
 use atelier_state::{Archive, Digest, Job, Warning};
 use base64::Engine;
@@ -12,11 +13,11 @@ use serde_json::{Value, json};
 pub(super) struct Image {
     pub(super) file: String,
     pub(super) digest: Digest,
-    /// `None` for an input image or a mask.
+    /// `None` for an input.
     pub(super) seed: Option<u64>,
 }
 
-/// Lists a job's results, then its input image and its mask.
+/// Lists a job's results, then its input image, its mask and its control image.
 pub(super) fn images(job: &Job) -> Vec<Image> {
     let parameters = parameters(job);
     let first_seed = parameters.as_ref().map_or(0, |parameters| parameters.seed);
@@ -27,7 +28,8 @@ pub(super) fn images(job: &Job) -> Vec<Image> {
     });
     let source = parameters.and_then(|parameters| parameters.source);
     let inputs = source.into_iter().flat_map(|it| [("input", Some(it.image)), ("mask", it.mask)]);
-    let inputs = inputs.filter_map(|(name, digest)| {
+    let control = whole(job).control.map(|control| ("control", control.image.parse().ok()));
+    let inputs = inputs.chain(control).filter_map(|(name, digest)| {
         Some(Image { file: format!("{name}.png"), digest: digest?, seed: None })
     });
     results.chain(inputs).collect()
@@ -56,6 +58,7 @@ pub(super) fn encode(job: &Job, stored: &[Image]) -> Bytes {
     if let Some(parameters) = parameters(job) {
         add_parameters(&mut document, &parameters);
     }
+    add_options(&mut document, job);
     format!("{document:#}\n").into()
 }
 
@@ -78,6 +81,19 @@ fn add_parameters(document: &mut Value, parameters: &TextToImage) {
         json!({ "name": lora.name, "weight": lora.weight, "digest": digest })
     });
     document["loras"] = loras.collect();
+}
+
+fn add_options(document: &mut Value, job: &Job) {
+    let whole = whole(job);
+    for (name, value) in option_values(&whole) {
+        document[name] = value;
+    }
+    let tile = whole.upscale.and_then(|upscale| upscale.control);
+    for (name, control) in [("control_digest", whole.control), ("upscale_control_digest", tile)] {
+        if let Some(file) = control.and_then(|control| control.file) {
+            document[name] = json!(file.digest);
+        }
+    }
 }
 
 /// Reads the job back; `None` if the bytes are not what [`encode`] returns.
@@ -105,4 +121,9 @@ pub(super) fn is_of(bytes: &[u8], job: &Job, stored: &[Image]) -> bool {
 /// `None` for a kind that this version does not know.
 fn parameters(job: &Job) -> Option<TextToImage> {
     TextToImage::decode(&job.submit.kind, &job.submit.parameters).ok()
+}
+
+/// The parameters with their options; empty for a kind that this version does not know.
+fn whole(job: &Job) -> wire::TextToImage {
+    decode_whole(&job.submit.kind, &job.submit.parameters).unwrap_or_default()
 }

@@ -1,7 +1,7 @@
 //! The names of archived objects, and the index that finds them.
 //!
 //! ```text
-//!   results/<tenant>/<job>/<n>.png, input.png, mask.png, job.json
+//!   results/<tenant>/<job>/<n>.png, input.png, mask.png, control.png, job.json
 //!   results/<tenant>/<job>~<version>/…   a later job with the same id
 //!   index/jobs/<job>                     index/images/<digest>
 //!   index/tenants/<tenant>/jobs/<job>    index/tenants/<tenant>/images/<digest>

@@ -243,7 +243,7 @@ fn check_model(parts: &AttemptParts) -> Result<(), EngineError> {
     }
 }
 
-/// Fetches the files of a job's LoRAs.
+/// Fetches the files of a job's LoRAs and ControlNets.
 async fn loras(
     parts: &AttemptParts,
     assignment: &Assignment,
@@ -254,7 +254,8 @@ async fn loras(
         return Ok(BTreeMap::new());
     };
     let fetched = store.fetch(blobs.clone()).await;
-    fetched.map_err(|error| EngineError::Failed(format!("cannot fetch a LoRA: {error}")))?;
+    let failed = |error| EngineError::Failed(format!("cannot fetch a LoRA or ControlNet: {error}"));
+    fetched.map_err(failed)?;
     Ok(blobs.into_iter().map(|blob| (blob.digest, store.path(blob))).collect())
 }
 

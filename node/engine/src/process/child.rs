@@ -7,7 +7,8 @@ use super::keeper::{Keeper, LOADING, Load};
 use super::resource_usage;
 use super::work::Queued;
 use crate::port::{
-    Engine, EngineError, EngineEvent, EngineState, Output, StoredVersion, Vitals, Work,
+    ControlNetCapacity, Engine, EngineError, EngineEvent, EngineState, Output, StoredVersion,
+    Vitals, Work,
 };
 use atelier_state::registry::Manifest;
 use futures_util::future::BoxFuture;
@@ -94,6 +95,7 @@ pub struct ChildEngine {
     state: watch::Receiver<EngineState>,
     /// Of the newest child; 0 before the first.
     pid: Arc<AtomicU32>,
+    capacity: watch::Receiver<Option<ControlNetCapacity>>,
 }
 
 impl ChildEngine {
@@ -109,8 +111,11 @@ impl ChildEngine {
         let pid = Arc::<AtomicU32>::default();
         let (loads, requested) = mpsc::channel(1);
         let has_configured_model = settings.has_configured_model;
-        let engine = ChildEngine { works, loads, has_configured_model, state, pid: pid.clone() };
-        let keeper = Keeper { command, settings, waiting, state: state_writer, pid, stored: None };
+        let (reported, capacity) = watch::channel(None);
+        let engine =
+            ChildEngine { works, loads, has_configured_model, state, pid: pid.clone(), capacity };
+        let (state, capacity) = (state_writer, reported);
+        let keeper = Keeper { command, settings, waiting, state, pid, capacity, stored: None };
         let task = tokio::spawn(keeper.run(requested, shutdown).in_current_span());
         (Arc::new(engine), task)
     }
@@ -177,6 +182,11 @@ impl Engine for ChildEngine {
 
     fn vitals(&self) -> Vitals {
         resource_usage::of(self.pid.load(Ordering::Relaxed))
+    }
+
+    fn controlnet_capacity(&self) -> Option<ControlNetCapacity> {
+        let is_ready = matches!(*self.state.borrow(), EngineState::Ready(_));
+        self.capacity.borrow().filter(|_| is_ready)
     }
 
     fn load(&self, version: StoredVersion) -> BoxFuture<'_, ()> {

@@ -1,8 +1,10 @@
-//! Converts an engine's description and a job's LoRAs to and from engine.v1.
+//! Converts an engine's description and a job's LoRAs and options to and from engine.v1.
 
 use crate::model_files::{FileStamp, ModelFile, ModelFiles};
-use crate::port::{EngineError, EngineInfo, ImageDefaults};
+use crate::port::{EngineError, EngineInfo, ImageDefaults, Work};
 use crate::text_to_image::Lora;
+use atelier_prompt::options;
+use atelier_proto::client::v1 as client;
 use atelier_proto::engine::v1 as wire;
 use atelier_state::Digest;
 use atelier_state::registry::{Blob, LoraFiles, Manifest, ManifestError};
@@ -29,6 +31,7 @@ pub(super) fn ready_to_wire(info: &EngineInfo, self_test: Duration) -> wire::Rea
         self_test_us: u64::try_from(self_test.as_micros()).unwrap_or(u64::MAX),
         family: manifest.map_or("", Manifest::family).to_owned(),
         manifest: entries.collect(),
+        controlnet_capacity: None,
     }
 }
 
@@ -95,6 +98,36 @@ pub(super) fn loras_from_wire(loras: Vec<wire::Lora>) -> (Vec<Lora>, BTreeMap<Di
         Lora { name, weight, files }
     });
     (loras.collect(), paths)
+}
+
+/// Returns a job's options with the files that they name; fails if one is not there.
+pub(super) fn options_to_wire(
+    job: &client::TextToImage,
+    work: &Work,
+) -> Result<Option<wire::Options>, EngineError> {
+    if !options::are_set(job) {
+        return Ok(None);
+    }
+    let missing = |what: String| EngineError::Failed(format!("{what} is not on this node"));
+    let path = |control: &client::Control| {
+        let digest = control.file.clone().unwrap_or_default().digest;
+        let path = digest.parse().ok().and_then(|digest: Digest| work.lora_paths.get(&digest));
+        let path = path.ok_or_else(|| missing(format!("the ControlNet {:?}", control.name)))?;
+        Ok((digest, path.to_string_lossy().into_owned()))
+    };
+    let image = |digest: &String| {
+        let image = digest.parse().ok().and_then(|digest: Digest| work.inputs.0.get(&digest));
+        image.cloned().ok_or_else(|| missing(format!("the control image {digest}")))
+    };
+    let control_image = job.control.as_ref().map(|it| &it.image).filter(|it| !it.is_empty());
+    Ok(Some(wire::Options {
+        sampling: job.sampling.clone(),
+        control: job.control.clone(),
+        control_image: control_image.map(image).transpose()?.unwrap_or_default(),
+        upscale: job.upscale.clone(),
+        skips_first_pass: options::skips_first_pass(job),
+        paths: options::controls(job).map(path).collect::<Result<_, _>>()?,
+    }))
 }
 
 fn blob(digest: &[u8], bytes: u64) -> Option<Blob> {

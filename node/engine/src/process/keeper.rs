@@ -41,6 +41,7 @@ pub(super) struct Keeper {
     pub(super) waiting: mpsc::Receiver<Queued>,
     pub(super) state: watch::Sender<EngineState>,
     pub(super) pid: Arc<AtomicU32>,
+    pub(super) capacity: watch::Sender<Option<wire::ControlNetCapacity>>,
     /// Replaces the configured model.
     pub(super) stored: Option<StoredVersion>,
 }
@@ -255,6 +256,7 @@ impl Keeper {
                 }
                 Reply::Ready(ready) => {
                     let self_test = Duration::from_micros(ready.self_test_us);
+                    self.capacity.send_replace(ready.controlnet_capacity);
                     let info = ready_from_wire(ready, self.stored.is_some());
                     let info = info.map_err(|error| Crash::new(error.to_string()))?;
                     return Ok((info, self_test));

@@ -7,7 +7,8 @@
 use super::resource_usage;
 use crate::gpu::Cards;
 use crate::port::{
-    Engine, EngineError, EngineEvent, EngineState, Output, StoredVersion, Vitals, Work,
+    ControlNetCapacity, Engine, EngineError, EngineEvent, EngineState, Output, StoredVersion,
+    Vitals, Work,
 };
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, join_all};
@@ -144,6 +145,11 @@ impl Engine for Fleet {
                 resource_usage::of_neighbours(self.engines.iter().map(|engine| engine.vitals()))
             }
         }
+    }
+
+    fn controlnet_capacity(&self) -> Option<ControlNetCapacity> {
+        let all: Option<Vec<_>> = self.engines.iter().map(|it| it.controlnet_capacity()).collect();
+        all?.into_iter().max_by_key(|capacity| capacity.available_bytes)
     }
 
     fn load(&self, version: StoredVersion) -> BoxFuture<'_, ()> {

@@ -5,7 +5,7 @@
 
 use super::convert::{loras_from_wire, ready_to_wire};
 use super::frame::{FrameError, read_frame, write_frame};
-use crate::port::{EngineInfo, EngineStep, Output, Point, Preview, StageTimes};
+use crate::port::{ControlNetCapacity, EngineInfo, EngineStep, Output, Point, Preview, StageTimes};
 use crate::text_to_image::{Guidance, Lora};
 use atelier_proto::engine::v1::{
     self as wire, EngineReply, EngineRequest, engine_reply::Reply, engine_request::Request,
@@ -24,6 +24,12 @@ const WORKS_WAITING_MAX: usize = 1;
 /// Orders that end in [`DrawFailure::Numeric`] with none drawn between them; the last one ends the engine. One alone may
 /// be the order's fault, and loading takes long.
 const NUMERIC_FAILURES_MAX: u32 = 3;
+
+/// The sampler, ControlNets and upscale of an order, and the messages within them.
+pub mod options {
+    pub use atelier_proto::client::v1::{Control, Sampling, Upscale};
+    pub use atelier_proto::engine::v1::Options;
+}
 
 /// What is to be drawn; sizes and steps are never 0.
 #[derive(Clone, Debug, PartialEq)]
@@ -128,12 +134,13 @@ pub enum ServeError {
 pub struct EngineServer<W: Write> {
     answers: W,
     self_test: Duration,
+    capacity: Option<ControlNetCapacity>,
 }
 
 impl<W: Write> EngineServer<W> {
     /// Takes the process's standard output. Nothing else may write there.
     pub fn new(answers: W) -> EngineServer<W> {
-        EngineServer { answers, self_test: Duration::ZERO }
+        EngineServer { answers, self_test: Duration::ZERO, capacity: None }
     }
 
     /// Tells how far the model is read.
@@ -150,14 +157,38 @@ impl<W: Write> EngineServer<W> {
         self.self_test = took;
     }
 
-    /// Announces itself, then draws what is asked for until the peer closes the pipe.
+    /// Notes the memory that is left for ControlNets, so that nodes can refuse one that cannot fit.
+    pub fn has_capacity(&mut self, capacity: ControlNetCapacity) {
+        self.capacity = Some(capacity);
+    }
+
+    /// As [`EngineServer::serve_with_options`], for an engine without options: it refuses an order
+    /// that has any.
     ///
-    /// `draw` tells its second argument each step and each picture, and stops when that returns
+    /// # Errors
+    /// As [`ServeError`] tells; end the process then.
+    pub fn serve<R, D>(self, requests: R, ready: &EngineInfo, mut draw: D) -> Result<(), ServeError>
+    where
+        R: Read + Send + 'static,
+        D: FnMut(&DrawOrder, &mut Teller<'_>) -> Result<(), DrawFailure>,
+    {
+        self.serve_with_options(requests, ready, |order, options, tell| {
+            if *options != wire::Options::default() {
+                let reason = "this engine has no samplers, ControlNets or upscaling";
+                return Err(DrawFailure::Refused(reason.to_owned()));
+            }
+            draw(order, tell)
+        })
+    }
+
+    /// Announces itself, then generates what is requested until the node closes the pipe.
+    ///
+    /// `draw` reports each step and each image to its last argument, and stops when that returns
     /// false.
     ///
     /// # Errors
     /// As [`ServeError`] tells; end the process then.
-    pub fn serve<R, D>(
+    pub fn serve_with_options<R, D>(
         mut self,
         requests: R,
         ready: &EngineInfo,
@@ -165,9 +196,11 @@ impl<W: Write> EngineServer<W> {
     ) -> Result<(), ServeError>
     where
         R: Read + Send + 'static,
-        D: FnMut(&DrawOrder, &mut Teller<'_>) -> Result<(), DrawFailure>,
+        D: FnMut(&DrawOrder, &wire::Options, &mut Teller<'_>) -> Result<(), DrawFailure>,
     {
-        answer(&mut self.answers, Reply::Ready(ready_to_wire(ready, self.self_test)))?;
+        let ready = ready_to_wire(ready, self.self_test);
+        let ready = wire::Ready { controlnet_capacity: self.capacity, ..ready };
+        answer(&mut self.answers, Reply::Ready(ready))?;
         let halt = Arc::new(Halt::default());
         let (orders, waiting) = mpsc::sync_channel(WORKS_WAITING_MAX);
         // Not joined: it ends with the pipe, which the peer holds, or with the process.
@@ -177,14 +210,17 @@ impl<W: Write> EngineServer<W> {
         });
         let mut numeric_failures = 0;
         for asked in waiting {
-            let order = match asked.map_err(ServeError::Requests)? {
-                Asked::Draw(order) => order,
+            let (order, options) = match asked.map_err(ServeError::Requests)? {
+                Asked::Draw(order) => *order,
                 Asked::Ping => {
                     answer(&mut self.answers, Reply::Pong(wire::Pong {}))?;
                     continue;
                 }
             };
-            let result = self.draw_one(&order, &halt, &mut draw)?;
+            let result =
+                self.draw_one(&order, &halt, &mut |order: &DrawOrder, tell: &mut Teller<'_>| {
+                    draw(order, &options, tell)
+                })?;
             halt.forget(order.work);
             match &result {
                 Ok(()) => numeric_failures = 0,
@@ -248,7 +284,7 @@ impl<W: Write> EngineServer<W> {
 
 /// What the thread that draws is asked for.
 enum Asked {
-    Draw(Box<DrawOrder>),
+    Draw(Box<(DrawOrder, wire::Options)>),
     /// A sign of life: it would not come from a thread that hangs.
     Ping,
 }
@@ -302,8 +338,9 @@ fn read_requests(
 ) {
     loop {
         let sent = match read_frame::<EngineRequest>(&mut requests) {
-            Ok(Some(EngineRequest { request: Some(Request::Draw(draw)) })) => {
-                orders.send(Ok(Asked::Draw(Box::new(order_from_wire(draw)))))
+            Ok(Some(EngineRequest { request: Some(Request::Draw(mut draw)) })) => {
+                let options = draw.options.take().unwrap_or_default();
+                orders.send(Ok(Asked::Draw(Box::new((order_from_wire(draw), options)))))
             }
             Ok(Some(EngineRequest { request: Some(Request::Ping(_)) })) => {
                 orders.send(Ok(Asked::Ping))

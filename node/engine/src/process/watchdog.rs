@@ -30,6 +30,8 @@ pub(super) struct Patience {
     last: Option<(Instant, u32, u32)>,
     /// When the previous stage or step was reported.
     reported: Option<Instant>,
+    /// The last step of the first pass of an upscale.
+    first_pass_end: Option<u32>,
 }
 
 impl Patience {
@@ -40,7 +42,13 @@ impl Patience {
         // No engine that became ready took longer, whatever it says.
         let silence = silence.max(self_test.min(settings.start_silence).saturating_mul(self_tests));
         let (floor, steps) = (silence_floor, silence_steps);
-        Patience { silence, floor, steps, slowest: None, last: None, reported: None }
+        let (slowest, last, reported, first_pass_end) = (None, None, None, None);
+        Patience { silence, floor, steps, slowest, last, reported, first_pass_end }
+    }
+
+    /// The steps up to `step` predict nothing about the later ones, which are of a larger image.
+    pub(super) fn with_second_pass_after(self, step: u32) -> Patience {
+        Patience { first_pass_end: Some(step), ..self }
     }
 
     /// Returns the silence that is allowed from the last frame on.
@@ -66,6 +74,9 @@ impl Patience {
         {
             let took = now.saturating_duration_since(at);
             self.slowest = Some(self.slowest.map_or(took, |slowest| slowest.max(took)));
+        }
+        if denoises && self.first_pass_end == Some(step.step) {
+            self.slowest = None;
         }
         let another_follows = denoises && step.step < step.steps;
         self.last = another_follows.then_some((now, step.image, step.step));
@@ -115,6 +126,17 @@ mod tests {
         ];
         assert_eq!(silences(&told), [120, 120, 30, 30, 60, 600]);
         assert_eq!(silences(&[("denoise", 1, 5), ("denoise", 2, 5)]), [120, 10], "the floor");
+    }
+
+    #[test]
+    fn the_second_pass_of_an_upscale_is_not_held_to_the_first() {
+        let (mut patience, mut now) = (patience().with_second_pass_after(3), Instant::now());
+        let silences = [(1, 10), (2, 10), (3, 10), (4, 2_000)].map(|(number, ms)| {
+            now += Duration::from_millis(ms);
+            patience.told(&step("denoise", number), now);
+            patience.silence().as_secs()
+        });
+        assert_eq!(silences, [120, 10, 120, 60]);
     }
 
     #[test]

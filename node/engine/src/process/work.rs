@@ -1,14 +1,16 @@
 //! Carries one request through a ready engine process, and checks the order of its replies.
 
 use super::child::ChildSettings;
-use super::convert::lora_to_wire;
+use super::convert::{lora_to_wire, options_to_wire};
 use super::pipes::{Crash, Process};
 use super::watchdog::Patience;
 use crate::port::{
     EngineCheckpoint, EngineError, EngineEvent, EngineInfo, EngineStep, Inputs, Output, Point,
     Preview, Resume, StageTimes, Work,
 };
-use crate::text_to_image::{Guidance, ParametersError, Source, TextToImage};
+use crate::text_to_image::{Guidance, ParametersError, Source, TextToImage, decode_whole};
+use atelier_prompt::options::output_size;
+use atelier_proto::client::v1 as client;
 use atelier_proto::engine::v1::{
     self as wire, EngineRequest, engine_reply::Reply, engine_request::Request,
 };
@@ -29,6 +31,7 @@ pub(super) struct Queued {
     parameters: TextToImage,
     source: Option<wire::Source>,
     loras: Vec<wire::Lora>,
+    options: Option<wire::Options>,
     checkpoint_steps: u32,
     resume: Option<Resume>,
     events: mpsc::Sender<EngineEvent>,
@@ -46,7 +49,9 @@ impl Queued {
         answer: Answer,
     ) -> Result<Queued, EngineError> {
         let refuse = |error: ParametersError| EngineError::Refused(error.to_string());
-        let parameters = TextToImage::decode(&request.kind, &request.parameters).map_err(refuse)?;
+        let whole = decode_whole(&request.kind, &request.parameters).map_err(refuse)?;
+        let options = options_to_wire(&whole, &request)?;
+        let parameters = TextToImage::from_wire(whole).map_err(refuse)?;
         parameters.validate().map_err(refuse)?;
         let source = parameters.source.as_ref().map(|source| begin_from(source, &request.inputs));
         let loras = parameters.loras.iter().map(|lora| lora_to_wire(lora, &request.lora_paths));
@@ -55,6 +60,7 @@ impl Queued {
             source: source.transpose()?,
             loras: loras.collect::<Result<_, _>>()?,
             parameters,
+            options,
             checkpoint_steps: request.checkpoint_steps,
             resume: request.resume,
             events,
@@ -76,26 +82,29 @@ pub(super) async fn carry(
 ) -> Result<(), (Crash, Answer)> {
     work.begun.store(true, Ordering::SeqCst);
     let Queued { events, stop, answer, .. } = work;
-    let Queued { work, parameters, source, loras, checkpoint_steps, resume, .. } = work;
-    let result = if stop.is_cancelled() {
-        Err(EngineError::Stopped)
-    } else {
-        let parameters = parameters.resolve(info);
-        let resume = resume.and_then(|resume| usable(resume, info, &parameters));
-        let mut drawing = Drawing {
-            work,
-            class: info.class.clone(),
-            model: info.model.clone(),
-            next: resume.as_ref().map_or(0, |point| point.image),
-            images: parameters.images,
-            pictures: Vec::new(),
-            events,
-            patience: Patience::new(settings, self_test, parameters.width * parameters.height),
-        };
-        let request = draw_request(work, parameters, source, loras, checkpoint_steps, resume);
-        match drawing.run(process, request, &stop).await {
-            Ok(result) => result,
-            Err(crash) => return Err((crash, answer)),
+    let Queued { work, parameters, source, loras, options, checkpoint_steps, resume, .. } = work;
+    let draw = draw_request(parameters.resolve(info), source, loras, options);
+    let result = match draw {
+        _ if stop.is_cancelled() => Err(EngineError::Stopped),
+        Err(refused) => Err(refused),
+        Ok(draw) => {
+            let resume = resume.and_then(|resume| usable(resume, info, &draw));
+            let mut drawing = Drawing {
+                work,
+                class: info.class.clone(),
+                model: info.model.clone(),
+                next: resume.as_ref().map_or(0, |point| point.image),
+                images: draw.images,
+                pictures: Vec::new(),
+                events,
+                patience: patience(&draw, settings, self_test),
+            };
+            let draw = wire::Draw { work, checkpoint_steps, resume, ..draw };
+            let request = EngineRequest { request: Some(Request::Draw(draw)) };
+            match drawing.run(process, request, &stop).await {
+                Ok(result) => result,
+                Err(crash) => return Err((crash, answer)),
+            }
         }
     };
     // The asker may be gone; then nobody wants the pictures.
@@ -104,11 +113,25 @@ pub(super) async fn carry(
 }
 
 /// Returns where to go on, unless that was told of another engine or lies outside of the work.
-fn usable(resume: Resume, info: &EngineInfo, parameters: &TextToImage) -> Option<Point> {
-    let Resume { class, model, point } = resume;
+fn usable(resume: Resume, info: &EngineInfo, draw: &wire::Draw) -> Option<wire::Point> {
+    let Resume { class, model, point: Point { image, step, latents } } = resume;
     let ours = class == info.class && model == info.model;
-    let within = point.image < parameters.images && point.step <= parameters.steps;
-    (ours && within).then_some(point)
+    let steps = draw.steps + upscale_of(draw).map_or(0, |upscale| upscale.steps);
+    (ours && image < draw.images && step <= steps).then_some(wire::Point { image, step, latents })
+}
+
+fn upscale_of(draw: &wire::Draw) -> Option<&client::Upscale> {
+    draw.options.as_ref()?.upscale.as_ref()
+}
+
+/// Allows for the largest pass, and for ControlNets, which at most double a step.
+fn patience(draw: &wire::Draw, settings: &ChildSettings, self_test: Duration) -> Patience {
+    let (options, upscale) = (draw.options.as_ref(), upscale_of(draw));
+    let pixels = upscale.map_or(draw.width * draw.height, |it| it.width * it.height);
+    let is_controlled = options.is_some_and(|options| !options.paths.is_empty());
+    let patience = Patience::new(settings, self_test, pixels * (1 + u32::from(is_controlled)));
+    let has_two_passes = upscale.is_some() && options.is_some_and(|it| !it.skips_first_pass);
+    if has_two_passes { patience.with_second_pass_after(draw.steps) } else { patience }
 }
 
 /// One piece of work on its way.
@@ -218,37 +241,28 @@ impl Drawing {
     }
 }
 
+/// Returns what the engine is to generate, from parameters whose defaults are filled in.
 fn draw_request(
-    work: u64,
     parameters: TextToImage,
     source: Option<wire::Source>,
     loras: Vec<wire::Lora>,
-    checkpoint_steps: u32,
-    resume: Option<Point>,
-) -> EngineRequest {
+    mut options: Option<wire::Options>,
+) -> Result<wire::Draw, EngineError> {
     let TextToImage { prompt, width, height, steps, seed, images, .. } = parameters;
     let TextToImage { guidance, source: named, .. } = parameters;
-    let resume = resume.map(|Point { image, step, latents }| wire::Point { image, step, latents });
     let guidance = guidance
         .map(|Guidance { scale, negative_prompt }| wire::Guidance { scale, negative_prompt });
     // What was left open has been filled in since the bytes were found.
     let strength = named.map_or(0.0, |source| source.strength);
     let source = source.map(|source| wire::Source { strength, ..source });
-    let draw = wire::Draw {
-        work,
-        prompt,
-        width,
-        height,
-        steps,
-        seed,
-        images,
-        checkpoint_steps,
-        resume,
-        guidance,
-        source,
-        loras,
-    };
-    EngineRequest { request: Some(Request::Draw(draw)) }
+    if let Some(upscale) = options.as_mut().and_then(|options| options.upscale.as_mut()) {
+        let job = client::TextToImage { upscale: Some(upscale.clone()), ..Default::default() };
+        let size = output_size(&job, (width, height));
+        (upscale.width, upscale.height) =
+            size.map_err(|it| EngineError::Refused(it.to_string()))?;
+    }
+    let draw = wire::Draw { prompt, guidance, source, loras, options, ..Default::default() };
+    Ok(wire::Draw { width, height, steps, seed, images, ..draw })
 }
 
 /// The bytes of a picture to begin from.

@@ -1,6 +1,7 @@
 //! A job's LoRAs and their wire format.
 
-use super::{ParametersError, TEXT_TO_IMAGE_4_KIND, TextToImage};
+use super::{ParametersError, TEXT_TO_IMAGE_4_KIND, TEXT_TO_IMAGE_5_KIND, decode_whole};
+use atelier_prompt::options;
 use atelier_proto::client::v1 as wire;
 use atelier_state::Digest;
 use atelier_state::registry::{Blob, LoraFiles};
@@ -31,13 +32,17 @@ impl Lora {
     }
 }
 
-/// Returns the LoRA files that a job's parameters name. Decodes only the kind that has any.
+/// Returns the files of a job's LoRAs and then of its ControlNets, which are stored alike. Decodes
+/// only the kinds that have any.
 pub fn loras_of(kind: &str, parameters: &[u8]) -> Vec<LoraFiles> {
-    if kind != TEXT_TO_IMAGE_4_KIND {
+    if ![TEXT_TO_IMAGE_4_KIND, TEXT_TO_IMAGE_5_KIND].contains(&kind) {
         return Vec::new();
     }
-    let loras = TextToImage::decode(kind, parameters).map(|job| job.loras).unwrap_or_default();
-    loras.into_iter().filter_map(|lora| lora.files).collect()
+    let job = decode_whole(kind, parameters).unwrap_or_default();
+    let loras = job.loras.iter().map(|lora| lora.files.clone());
+    let controlnets = options::controls(&job)
+        .map(|control| Some(wire::LoraFiles { weights: control.file.clone(), config: None }));
+    loras.chain(controlnets).filter_map(|files| lora_files_from_wire(files).ok()).collect()
 }
 
 /// Converts a blob for clients.
@@ -75,6 +80,7 @@ pub fn lora_files_from_wire(files: Option<wire::LoraFiles>) -> Result<LoraFiles,
 
 #[cfg(test)]
 mod tests {
+    use super::super::TextToImage;
     use super::*;
 
     #[test]

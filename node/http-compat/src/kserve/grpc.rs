@@ -4,8 +4,8 @@
 
 use super::tensors::{Tensors, bytes_tensor};
 use super::{
-    Drawn, EXTENSIONS, Form, INPUTS, OUTPUTS, SERVER, Wanted, check, drawn, order, seeds_of,
-    unknown_parameters, version_of, versions_of, warnings_parameter,
+    Drawn, EXTENSIONS, Form, INPUTS, OUTPUTS, SERVER, Wanted, apply_parameters, check, drawn,
+    order, seeds_of, version_of, versions_of, warnings_parameter,
 };
 use crate::HttpState;
 use crate::error::Problem;
@@ -63,7 +63,8 @@ impl Inference {
         let wanted = Wanted::of(&named.collect::<Vec<_>>(), Form::Plain)?;
         let tensors = Tensors::of_message(&request)?;
         let mut order = order(http, tensors, model_version, key)?;
-        order.report_unknown(&unknown_parameters(request.parameters.keys()));
+        let parameters = request.parameters.iter().map(|(name, it)| (name.clone(), to_json(it)));
+        apply_parameters(http, &call, parameters.collect(), &mut order).await?;
         let Drawn { job, pictures, accepted } = drawn(http, &call, order).await?;
         let mut told = HeaderMap::new();
         headers::tell_job(http, &job, &mut told);
@@ -195,5 +196,18 @@ impl GrpcInferenceService for Inference {
         request: Request<wire::ModelInferRequest>,
     ) -> Result<Response<wire::ModelInferResponse>, Status> {
         self.infer(request).await.map_err(|problem| problem.grpc())
+    }
+}
+
+fn to_json(parameter: &wire::InferParameter) -> serde_json::Value {
+    use wire::infer_parameter::ParameterChoice as Choice;
+    match parameter.parameter_choice.clone() {
+        None => serde_json::Value::Null,
+        Some(Choice::BoolParam(flag)) => flag.into(),
+        Some(Choice::Int64Param(number)) => number.into(),
+        Some(Choice::Uint64Param(number)) => number.into(),
+        // As text, since JSON has no NaN.
+        Some(Choice::DoubleParam(number)) => number.to_string().into(),
+        Some(Choice::StringParam(text)) => text.into(),
     }
 }

@@ -4,7 +4,7 @@ use crate::error::Problem;
 use crate::fields::Fields;
 use crate::multipart::Parts;
 use crate::request::HttpRequest;
-use crate::source::{Given, Picture, bytes_of};
+use crate::source::{self, Given, Picture, bytes_of};
 use crate::{HttpState, messages};
 use atelier_engine::text_to_image::check_strength;
 use atelier_imaging::{self as imaging, Error};
@@ -20,6 +20,7 @@ pub(super) struct Edit {
     strength: Option<f64>,
     /// Without a mask, the image's own transparent area is regenerated.
     is_dall_e_2: bool,
+    pub(super) control_image: Option<Picture>,
 }
 
 impl Edit {
@@ -36,14 +37,16 @@ impl Edit {
             let (call, mut fields, body) = HttpRequest::fields_with_pictures(http, request).await?;
             let name = if fields.value("images").is_some() { "images" } else { "image" };
             let (image, mask) = (inline(&mut fields, name), inline(&mut fields, "mask"));
-            let edit = Edit::new(name, image, mask, &mut fields);
+            let control_image = source::picture(&mut fields, "control_image");
+            let edit = Edit { control_image, ..Edit::new(name, image, mask, &mut fields) };
             // Only the hash is held while the job runs.
             let hash = http.gateway.beside(move || Ok(blake3::hash(&body))).await?;
             return Ok((call, edit, fields, Bytes::copy_from_slice(hash.as_bytes())));
         }
         let (call, mut parts) = Parts::read(http, request).await?;
         let (image, mask) = (parts.picture("image")?, parts.picture("mask")?);
-        let edit = Edit::new("image", image, mask, &mut parts.fields);
+        let control_image = parts.picture("control_image")?.map(Picture::Sent);
+        let edit = Edit { control_image, ..Edit::new("image", image, mask, &mut parts.fields) };
         Ok((call, edit, parts.fields, parts.name.into()))
     }
 
@@ -56,7 +59,7 @@ impl Edit {
             fields.out_of_range("strength", error);
         }
         let is_dall_e_2 = fields.value("model").is_some_and(|model| model == "dall-e-2");
-        Edit { image, mask, strength, is_dall_e_2 }
+        Edit { image, mask, strength, is_dall_e_2, control_image: None }
     }
 
     /// Turns OpenAI's mask, whose transparent area is regenerated, into the cluster's.

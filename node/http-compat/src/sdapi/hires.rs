@@ -1,22 +1,26 @@
-//! The hires fix: scales each image up, and refines it with an img2img job.
+//! The hires fix: scales each image up and refines it.
 //!
-//! The key of each job names its [`Place`] in the request. A retry therefore finds the same jobs,
-//! and any node can report the progress of the whole request.
+//! That is the job's own upscale, unless the second pass has other prompts or another aspect ratio,
+//! or the cluster is too old. Then each image gets an img2img job, whose key names its [`Place`] in
+//! the request. A retry therefore finds the same jobs, and any node can report the whole progress.
 
-use super::ignored_params;
 use super::params::{self, Params, flag, frame};
+use super::png_info::Reused;
 use super::response::{Output, decoded, reserve_image};
 use super::results::{Drawn, Place};
+use super::{controlnet, ignored_params, sampling};
 use crate::error::Problem;
 use crate::fields::Fields;
+use crate::generate::read_option;
 use crate::request::HttpRequest;
 use crate::{HttpState, messages};
 use atelier_api::{GenerateRequest, or_default, warning};
-use atelier_engine::text_to_image::{SIDE_MAX, SIDE_MIN};
+use atelier_engine::text_to_image::{SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE};
 use atelier_imaging::to_png;
 use atelier_imaging::webui::{Finish, Frame, Resize, Size};
 use atelier_prompt::escaped;
 use atelier_prompt::infotext::prompt_with_tags;
+use atelier_prompt::options::{SAMPLERS, SCHEDULERS, UPSCALE_STRENGTH_MIN, label_of};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1::Drawer;
 use atelier_state::limits::PRIORITY_MAX;
@@ -34,7 +38,7 @@ pub(super) struct Hires {
     frame: Frame,
     /// 0: the images are only scaled.
     strength: f64,
-    /// The prompt, guidance and steps of its jobs.
+    /// The prompt, guidance, steps, sampler and Tile ControlNet of its jobs.
     order: GenerateRequest,
 }
 
@@ -43,8 +47,10 @@ impl Hires {
     pub(super) fn read(
         http: &HttpState,
         drawer: &Drawer,
+        reused: &Reused,
         fields: &mut Fields,
         params: &mut Params,
+        tile: Option<wire::Control>,
     ) -> Option<Hires> {
         if !flag(fields, "enable_hr", false) {
             return None;
@@ -64,6 +70,9 @@ impl Hires {
         order.job.warnings = ignored_params::of_hires(fields);
         let steps = params::steps(fields, "hr_second_pass_steps", &mut order.job.warnings);
         order.image.steps = or_default(steps, params.order.image.steps);
+        let sampling = order.image.sampling.get_or_insert_default();
+        sampling::read_hires(fields, sampling, &mut order.job.warnings);
+        order.image.control = tile_of(fields, tile);
         let mut own = |name| fields.text(name).filter(|text| !text.is_empty());
         let (prompt, negative_prompt) = (own("hr_prompt"), own("hr_negative_prompt"));
         let renamed =
@@ -79,11 +88,54 @@ impl Hires {
                 params.order.job.warnings.push(warning);
             }
         }
-        Some(Hires { frame, strength: params::strength(fields), order })
+        let hires = Hires { frame, strength: params::strength(fields), order };
+        if http.gateway.has_options() && !reused.is_of_two_jobs() {
+            params.order.image.upscale = hires.as_upscale(params, drawer.steps);
+        }
+        Some(hires)
     }
 
-    /// Runs both passes. An image whose second pass is interrupted or skipped is only scaled.
+    /// Returns the second pass as a part of the first one's job, if it can be that.
+    fn as_upscale(&self, params: &Params, default_steps: u32) -> Option<wire::Upscale> {
+        let (own, first) = (&self.order.image, &params.order.image);
+        let ((width, height), from) = (self.frame.job, frame(params.size).job);
+        let stretch = (width * from.1).abs_diff(height * from.0) / from.0.max(from.1);
+        let fits = (&own.prompt, &own.loras, &own.guidance)
+            == (&first.prompt, &first.loras, &first.guidance)
+            && self.strength >= UPSCALE_STRENGTH_MIN
+            && (width >= from.0 && height >= from.1 && stretch <= SIDE_MULTIPLE);
+        let sampling = own.sampling.clone().unwrap_or_default();
+        fits.then(|| wire::Upscale {
+            factor: 0.0,
+            width,
+            height,
+            strength: self.strength,
+            steps: or_default(own.steps, default_steps),
+            sampler: or_default(sampling.sampler, SAMPLERS[0].name.to_owned()),
+            scheduler: or_default(sampling.scheduler, SCHEDULERS[0].name.to_owned()),
+            control: own.control.clone(),
+        })
+    }
+
+    /// Runs both passes.
     pub(super) async fn generate(
+        &self,
+        http: &HttpState,
+        call: &HttpRequest,
+        params: &Params,
+    ) -> Result<Output, Problem> {
+        if params.order.image.upscale.is_none() {
+            return self.generate_in_jobs(http, call, params).await;
+        }
+        let mut output = Output::from(Drawn::of(http, call, &params.order, None).await?);
+        output.finish(http, call, self.frame.into()).await?;
+        (output.job_params.width, output.job_params.height) = params.size;
+        output.extras = vec![("Hires upscaler", "Lanczos".to_owned())];
+        Ok(output)
+    }
+
+    /// An image whose second pass is interrupted or skipped is only scaled.
+    async fn generate_in_jobs(
         &self,
         http: &HttpState,
         call: &HttpRequest,
@@ -134,7 +186,24 @@ impl Hires {
         output.extras.extend((second.0 != first.0).then_some(("Hires prompt", second.0)));
         let negative = second.1.filter(|text| Some(text) != first.1.as_ref());
         output.extras.extend(negative.map(|text| ("Hires negative prompt", escaped(&text))));
+        output.extras.extend(self.own_sampling(&params.order.image));
         Ok(output)
+    }
+
+    /// Lists the sampler, schedule and ControlNet of the second pass, where they are not the first's.
+    fn own_sampling(&self, first: &wire::TextToImage) -> Vec<(&'static str, String)> {
+        let [own, first] =
+            [&self.order.image, first].map(|it| it.sampling.clone().unwrap_or_default());
+        let pairs = [
+            ("Hires sampler", &SAMPLERS[..], own.sampler, first.sampler),
+            ("Hires schedule type", &SCHEDULERS[..], own.scheduler, first.scheduler),
+        ];
+        let pairs = pairs.into_iter().filter(|(_, _, own, first)| own != first);
+        let pairs = pairs.map(|(key, choices, own, _)| (key, label_of(choices, &own).to_owned()));
+        let tile = self.order.image.control.iter();
+        pairs
+            .chain(tile.map(|it| ("Hires ControlNet", format!("{}:{}", it.name, it.scale))))
+            .collect()
     }
 
     /// Scales an image of the first pass to the size of the second pass's job.
@@ -160,6 +229,7 @@ impl Hires {
         (order.image.width, order.image.height) = self.frame.job;
         order.image.steps = or_default(order.image.steps, first.job_params.steps);
         order.image.images = 1;
+        order.image.control.iter_mut().for_each(|tile| tile.image.clone_from(&image));
         order.image.source =
             Some(wire::Source { image, strength: self.strength, mask: String::new() });
         order.set_seed(Some(first.job_params.seed.wrapping_add(index.into())));
@@ -167,6 +237,18 @@ impl Hires {
         order.set_priority(Some(PRIORITY_MAX.into()));
         order
     }
+}
+
+/// Returns the second pass's ControlNet: that of a unit, or else that of the infotext.
+fn tile_of(fields: &mut Fields, unit: Option<wire::Control>) -> Option<wire::Control> {
+    let mut named = wire::TextToImage::default();
+    read_option(fields, "upscale_control", "control", &mut named);
+    let Some(unit) = unit else { return named.control };
+    if unit.start > 0.0 || (0.01..1.0).contains(&unit.end) || !unit.preprocess.is_empty() {
+        let reason = "a unit without an image applies to the whole second pass, without canny";
+        controlnet::refuse(fields, reason);
+    }
+    Some(wire::Control { name: unit.name, scale: unit.scale, ..Default::default() })
 }
 
 /// Completes `target` from the first pass's aspect ratio, or from `hr_scale` if it is left out.

@@ -5,14 +5,13 @@ use crate::fields::Fields;
 use crate::{HttpState, messages};
 use atelier_api::messages::Message;
 use atelier_api::warning;
-use atelier_prompt::infotext::SAMPLER;
 use atelier_proto::client::v1 as wire;
 use serde_json::{Map, Value};
 
 /// A field that has no effect, and the warning for a request that sets it.
 type Unused = (&'static str, fn() -> Message);
 
-const UNUSED: [Unused; 12] = [
+const UNUSED: [Unused; 11] = [
     ("alwayson_scripts", messages::scripts_ignored),
     ("script_name", messages::scripts_ignored),
     ("styles", messages::styles_ignored),
@@ -20,8 +19,7 @@ const UNUSED: [Unused; 12] = [
     ("tiling", messages::feature_ignored),
     ("refiner_checkpoint", messages::feature_ignored),
     ("latent_mask", messages::feature_ignored),
-    ("scheduler", messages::schedule_ignored),
-    ("s_churn", messages::schedule_ignored),
+    ("s_churn", messages::feature_ignored),
     ("subseed_strength", messages::noise_option_ignored),
     ("seed_resize_from_w", messages::noise_option_ignored),
     ("seed_resize_from_h", messages::noise_option_ignored),
@@ -73,10 +71,6 @@ pub(super) fn warnings(http: &HttpState, fields: &mut Fields) -> Vec<wire::Warni
     if fields.value("mask_round") == Some(&Value::Bool(false)) {
         warnings.push(warning("mask_round", messages::feature_ignored()));
     }
-    let sampler = fields.text("sampler_name").or_else(|| fields.text("sampler_index"));
-    if let Some(sampler) = sampler.filter(|sampler| !sampler.eq_ignore_ascii_case(SAMPLER)) {
-        warnings.push(warning("sampler", messages::sampler_replaced(sampler, SAMPLER)));
-    }
     let Some(Value::Object(overridden)) = fields.value("override_settings") else {
         return warnings;
     };
@@ -86,7 +80,9 @@ pub(super) fn warnings(http: &HttpState, fields: &mut Fields) -> Vec<wire::Warni
         let message = messages::checkpoint_replaced(model, http.gateway.model_name());
         warnings.push(warning("sd_model_checkpoint", message));
     }
-    let ignored: Vec<_> = settings(http, overridden).map(String::as_str).collect();
+    let is_applied = |name: &&str| *name == "randn_source" && overridden[*name] == "CPU";
+    let ignored = settings(http, overridden).map(String::as_str);
+    let ignored: Vec<_> = ignored.filter(|name| !is_applied(name)).collect();
     if !ignored.is_empty() {
         warnings.push(warning("override_settings", messages::settings_ignored(ignored.join(", "))));
     }
@@ -102,8 +98,6 @@ pub(super) fn of_hires(fields: &mut Fields) -> Vec<wire::Warning> {
         warnings.extend(fields.text(name).filter(is_other).map(|it| warning(name, message(it))));
     };
     check("hr_upscaler", "Lanczos", &messages::upscaler_replaced);
-    check("hr_sampler_name", SAMPLER, &|name| messages::sampler_replaced(name, SAMPLER));
-    check("hr_scheduler", "", &|_| messages::schedule_ignored());
     check("hr_checkpoint_name", "", &|_| messages::feature_ignored());
     warnings
 }
@@ -120,12 +114,12 @@ pub(super) fn settings<'a>(
     requested.iter().filter(is_ignored).map(|(name, _)| name)
 }
 
-fn is_nothing(text: &str) -> bool {
+pub(super) fn is_nothing(text: &str) -> bool {
     NOTHING.iter().any(|nothing| nothing.eq_ignore_ascii_case(text))
 }
 
 /// Whether a value asks for something; clients send all fields, most of them as they are by default.
-fn is_set(value: &Value) -> bool {
+pub(super) fn is_set(value: &Value) -> bool {
     match value {
         Value::Null => false,
         Value::Bool(flag) => *flag,

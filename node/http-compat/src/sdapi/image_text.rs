@@ -2,8 +2,10 @@
 //!
 //! SwarmUI's and ComfyUI's JSON is translated to the webui's text.
 
+use atelier_engine::text_to_image::STEPS_MAX;
 use atelier_prompt::embed::{KEYWORD, SIGNATURE};
 use atelier_prompt::infotext::quoted;
+use atelier_prompt::options::{SAMPLERS, find as find_choice};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::io::Cursor;
@@ -16,6 +18,8 @@ const TEXT_BYTES_MAX: usize = 1024 * 1024;
 const GRAPH: &str = "prompt";
 /// The most nodes that a search for one value visits, since a graph may have cycles.
 const VISITS_MAX: usize = 64;
+/// The shift that ComfyUI uses for every Z-Image model unless a node sets one.
+const COMFYUI_SHIFT: u32 = 3;
 
 /// Returns the parameters as the webui's text, and the texts that they were read from.
 pub(super) fn read(file: &[u8]) -> (String, BTreeMap<&'static str, String>) {
@@ -100,8 +104,34 @@ fn of_comfyui(graph: &Map<String, Value>) -> Option<String> {
     let [steps, name, scheduler, cfg] = ["steps", "sampler_name", "scheduler", "cfg"].map(option);
     let denoise = option("denoise").filter(|it| it.as_f64() != Some(1.0));
     let model = of_model(&["unet_name", "ckpt_name"]);
-    let more = [side("width"), side("height"), model, denoise, of_model(&["shift"])];
-    Some(write([text("positive"), negative, steps, name, scheduler, cfg, seed], more, &loras))
+    let default_shift = Value::from(COMFYUI_SHIFT);
+    let shift = of_model(&["shift"]).or(Some(&default_shift));
+    let converted = steps.zip(denoise).and_then(|(steps, denoise)| as_img2img(steps, denoise));
+    let (steps, denoise) =
+        converted.as_ref().map_or((steps, denoise), |it| (Some(&it.0), Some(&it.1)));
+    let more = [side("width"), side("height"), model, denoise, shift];
+    let text = write([text("positive"), negative, steps, name, scheduler, cfg, seed], more, &loras);
+    let control = control_of(graph, sampler).map(|it| format!(", ControlNet: {}", quoted(&it)));
+    Some(text + &control.unwrap_or_default())
+}
+
+/// ComfyUI runs the last `steps` of `steps / denoise`. Returns the steps and the strength that run
+/// the same ones here, unless the schedule would be too long.
+fn as_img2img(steps: &Value, denoise: &Value) -> Option<(Value, Value)> {
+    let steps = steps.as_f64()?;
+    let total = (steps / denoise.as_f64()?).floor();
+    // Half a step less, so that rounding cannot add one.
+    let strength = ((steps - 0.5) / total * 1000.0).round() / 1000.0;
+    (1.0..=f64::from(STEPS_MAX)).contains(&total).then(|| ((total as u32).into(), strength.into()))
+}
+
+/// Returns `NAME:SCALE` of the ControlNet that patches a sampler's model.
+fn control_of(graph: &Map<String, Value>, sampler: &Value) -> Option<String> {
+    let nodes = upstream(graph, sampler, &["guider", "model"]);
+    let patched = nodes.into_iter().find(|inputs| inputs["model_patch"].is_array())?;
+    let name = linked(graph, &patched["model_patch"])?["name"].as_str()?;
+    let scale = find(graph, patched, &["strength"], &[]).and_then(Value::as_f64).unwrap_or(1.0);
+    Some(format!("{}:{scale}", name.trim_end_matches(".safetensors")))
 }
 
 /// Lists a node's inputs, and those of the nodes that the links named in `along` lead to.
@@ -151,7 +181,8 @@ fn write(
         }
     }
     text.extend(plain(negative).map(|negative| format!("\nNegative prompt: {negative}")));
-    let sampler = plain(sampler).filter(|it| it != "euler").unwrap_or_else(|| "Euler".to_owned());
+    let sampler = plain(sampler).unwrap_or_else(|| SAMPLERS[0].name.to_owned());
+    let sampler = find_choice(&SAMPLERS, &sampler).map_or(sampler, |it| it.label.to_owned());
     let pairs = [
         ("Steps", plain(steps)),
         ("Sampler", Some(sampler)),
@@ -165,6 +196,8 @@ fn write(
         ("Model", plain(model)),
         ("Denoising strength", plain(strength)),
         ("Shift", plain(shift)),
+        // Both tools take the noise from torch's CPU generator.
+        ("RNG", Some("CPU".to_owned())),
     ];
     let pairs = pairs.into_iter().filter_map(|(key, it)| Some(format!("{key}: {}", quoted(&it?))));
     format!("{text}\n{}", pairs.collect::<Vec<_>>().join(", "))
@@ -211,10 +244,10 @@ mod tests {
     #[test]
     fn swarmui_and_comfyui_are_translated() {
         let expected = "a cat <lora:ink:0.8>\nSteps: 8, Sampler: Euler, CFG scale: 1, Seed: 7, \
-                        Size: 64x128, Model: z";
+                        Size: 64x128, Model: z, Shift: 3, RNG: CPU";
         let swarm = json!({ "sui_image_params": {
             "prompt": "a cat", "negativeprompt": "", "seed": 7, "steps": 8, "cfgscale": 1, "model": "z",
-            "width": 64, "height": 128, "loras": ["ink"], "loraweights": ["0.8"],
+            "width": 64, "height": 128, "loras": ["ink"], "loraweights": ["0.8"], "sigmashift": 3,
         } });
         assert_eq!(read(&png_with(KEYWORD, &swarm.to_string())).0, expected);
         let graph = json!({
@@ -229,6 +262,23 @@ mod tests {
             "6": { "inputs": { "width": 64, "height": 128, "latent_image": ["6", 0] } },
             "7": { "inputs": { "value": "a cat" } },
         });
+        assert_eq!(read(&png_with(GRAPH, &graph.to_string())).0, expected);
+    }
+
+    #[test]
+    fn a_comfyui_graph_gives_its_sampler_shift_controlnet_and_denoise() {
+        let graph = json!({
+            "1": { "inputs": { "text": "a cat" } },
+            "2": { "inputs": {
+                "seed": 7, "steps": 5, "cfg": 1, "sampler_name": "dpmpp_2m_sde", "scheduler": "beta",
+                "denoise": 0.33, "positive": ["1", 0], "model": ["3", 0],
+            } },
+            "3": { "inputs": { "shift": 4.5, "model": ["4", 0] } },
+            "4": { "inputs": { "strength": 0.8, "model_patch": ["5", 0] } },
+            "5": { "inputs": { "name": "Union.safetensors" } },
+        });
+        let expected = "a cat\nSteps: 15, Sampler: DPM++ 2M SDE, Schedule type: beta, CFG scale: 1, \
+            Seed: 7, Denoising strength: 0.3, Shift: 4.5, RNG: CPU, ControlNet: \"Union:0.8\"";
         assert_eq!(read(&png_with(GRAPH, &graph.to_string())).0, expected);
     }
 }

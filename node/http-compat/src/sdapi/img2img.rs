@@ -4,7 +4,7 @@ use super::params::{self, Params, flag, frame, up_to};
 use super::png_info::Reused;
 use super::response::Output;
 use super::results::Drawn;
-use super::{Name, ignored_params};
+use super::{Name, controlnet, ignored_params};
 use crate::error::{Fault, Problem};
 use crate::fields::Fields;
 use crate::request::{HttpRequest, SMALL_BYTES};
@@ -51,6 +51,15 @@ pub(super) async fn handle(http: &HttpState, request: Request) -> Result<Respons
     let image = init_image(&mut fields, &mut warnings)?;
     let mask = source::picture(&mut fields, "mask");
     let options = Options::read(&mut fields, mask.is_some(), &mut warnings);
+    let units = controlnet::take_units(&mut fields, &mut warnings);
+    let unit = controlnet::only(&mut fields, units);
+    if unit.as_ref().is_some_and(|it| it.image.is_some())
+        && options.inpainting.only_masked.is_some()
+    {
+        let reason = "a control image is not cropped to the mask; set inpaint_full_res to false";
+        controlnet::refuse(&mut fields, reason);
+    }
+    warnings.extend(reused.missing_control_image(unit.is_some()));
     let mut params = Params::read(http, &reused, &mut fields);
     params.end(fields)?;
     let image = bytes_of(http, &call, image).await?.unwrap_or_default();
@@ -68,6 +77,13 @@ pub(super) async fn handle(http: &HttpState, request: Request) -> Result<Respons
             return Ok(output.respond(http, &params));
         }
     };
+    if let Some(unit) = unit {
+        // As in the extension, a unit without an image gets the input image.
+        let own =
+            (unit.image.is_none() && !(unit.inpaints && mask.is_some())).then(|| image.clone());
+        unit.attach(http, &call, frame, &mut params.order.image).await?;
+        http.attach_control_image(&call, own.map(Picture::Sent), &mut params.order.image).await?;
+    }
     let (image, mask) = (Some(Picture::Sent(image)), mask.map(Picture::Sent));
     let given = Given { image, mask, strength: options.strength };
     params.order.image.source = http.source(&mut call, "init_images", given).await?;
@@ -111,7 +127,7 @@ fn init_image(
     Ok(image)
 }
 
-async fn bytes_of(
+pub(super) async fn bytes_of(
     http: &HttpState,
     call: &HttpRequest,
     image: Option<Picture>,
@@ -219,7 +235,7 @@ fn completed(size: Size, own: Size) -> Size {
     (side(width), side(height))
 }
 
-fn unreadable(field: &str, error: imaging::Error) -> Problem {
+pub(super) fn unreadable(field: &str, error: imaging::Error) -> Problem {
     let (field, message) = (field.to_owned(), format!("{field}: {}", Unreadable::from(error)));
     Problem::invalid(vec![Fault { field, message, kind: "value_error" }])
 }

@@ -11,6 +11,7 @@ use crate::job::picture_of;
 use crate::request::HttpRequest;
 use crate::{HttpState, ok};
 use atelier_api::{BETWEEN_JOBS_MS, KeyedJob};
+use atelier_prompt::options::output_size;
 use atelier_proto::client::v1 as wire;
 use atelier_state::{CancelCause, Digest, JobId, PartialResult};
 use axum::Router;
@@ -153,7 +154,8 @@ async fn cancel(
 /// Keeps the preview of a step as a picture.
 async fn preview(http: &HttpState, seen: wire::JobEvent) -> Option<Digest> {
     let asked = picture_of(&seen.job?);
-    http.gateway.put_preview(seen.preview, (asked.width, asked.height)).await
+    let size = output_size(&asked, (asked.width, asked.height)).ok()?;
+    http.gateway.put_preview(seen.preview, size).await
 }
 
 /// What is left of a job that its caller ended early, up to a picture that is lost, since their order tells their seeds; none

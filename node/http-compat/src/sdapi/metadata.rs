@@ -7,8 +7,8 @@ use crate::job::warnings_json;
 use crate::request::HttpRequest;
 use crate::{HttpState, messages, ok};
 use atelier_api::warning;
-use atelier_prompt::infotext::SAMPLER;
 use atelier_prompt::label::hash_of;
+use atelier_prompt::options::{Choice, SAMPLERS, SCHEDULERS};
 use atelier_proto::client::v1 as wire;
 use axum::Router;
 use axum::extract::{Request, State};
@@ -147,27 +147,33 @@ async fn refresh_loras(State(http): State<HttpState>, call: HttpRequest) -> Resp
     }
 }
 
-async fn samplers() -> Response {
-    // The second is the default of clients; the model's own is used in its stead.
-    let sampler =
-        |name: &str, alias: &str| json!({ "name": name, "aliases": [alias], "options": {} });
-    ok(&json!([sampler(SAMPLER, "euler"), sampler("Euler a", "euler_a")]))
+/// Below their feature level, only the default exists.
+fn usable<'a>(http: &HttpState, choices: &'a [Choice]) -> std::slice::Iter<'a, Choice> {
+    if http.gateway.has_options() { choices } else { &choices[..1] }.iter()
 }
 
-async fn schedulers() -> Response {
-    ok(&json!([{
-        "name": "automatic",
-        "label": "Automatic",
-        "aliases": null,
-        "default_rho": -1.0,
-        "need_inner_model": false,
-    }]))
+async fn samplers(State(http): State<HttpState>) -> Response {
+    let sampler = |Choice { name, label, aliases, .. }: &Choice| json!({ "name": label, "aliases": ([&[*name], *aliases].concat()), "options": {} });
+    ok(&usable(&http, &SAMPLERS).map(sampler).collect::<Value>())
+}
+
+async fn schedulers(State(http): State<HttpState>) -> Response {
+    let names = usable(&http, &SCHEDULERS).map(|choice| (choice.name, choice.label));
+    let scheduler = |(name, label)| {
+        json!({
+            "name": name,
+            "label": label,
+            "aliases": null,
+            "default_rho": -1.0,
+            "need_inner_model": false,
+        })
+    };
+    ok(&[("automatic", "Automatic")].into_iter().chain(names).map(scheduler).collect::<Value>())
 }
 
 async fn upscalers() -> Response {
-    ok(&json!([{
-        "name": "None", "model_name": null, "model_path": null, "model_url": null, "scale": 4,
-    }]))
+    let upscaler = |name| json!({ "name": name, "model_name": null, "model_path": null, "model_url": null, "scale": 4 });
+    ok(&json!(["None", "Lanczos"].map(upscaler)))
 }
 
 /// The memory of this peer's machine, and of its first graphics card; without one it is told as the webui does.

@@ -1,7 +1,7 @@
 //! Reads the fields that txt2img and img2img share.
 
 use super::png_info::Reused;
-use super::{ignored_params, metadata};
+use super::{ignored_params, metadata, sampling};
 use crate::error::Problem;
 use crate::fields::Fields;
 use crate::generate::loras;
@@ -52,6 +52,7 @@ impl Params {
         (image.width, image.height) = (side(fields, "width"), side(fields, "height"));
         (image.steps, image.images) = (steps(fields, "steps", &mut warnings), images);
         image.loras = [loras(fields, "loras"), loras(fields, "lora")].concat();
+        sampling::read(fields, image, &mut warnings);
         job.model_version = http.gateway.pin_if_version(metadata::checkpoint(fields));
         (job.keep, job.warnings) = (flag(fields, "keep", false), warnings);
         order.set_seed(fields.seed("seed"));

@@ -6,13 +6,20 @@ use crate::fields::Fields;
 use crate::{HttpState, messages};
 use atelier_api::{GenerateRequest, Interface, warning};
 use atelier_prompt::{infotext, label};
+use atelier_proto::client::v1 as wire;
 use serde_json::{Map, Number, Value, json};
 
 /// Pairs that need no field of their own.
 const INFORMATIVE: [&str; 6] =
     ["Size", "Model", "Model hash", "Lora hashes", "Version", "Hires resize"];
+/// Pairs that describe a ControlNet unit begin so. A request must bring the unit, with its image.
+const OF_UNIT: [&str; 2] = ["ControlNet", "Canny"];
 /// The fields of a request, and their names in the text.
-const NAMES: [(&str, &str); 19] = [
+const NAMES: [(&str, &str); 23] = [
+    ("shift", "Shift"),
+    ("hr_sampler_name", "Hires sampler"),
+    ("hr_scheduler", "Hires schedule type"),
+    ("upscale_control", "Hires ControlNet"),
     ("prompt", "Prompt"),
     ("negative_prompt", "Negative prompt"),
     ("scheduler", "Schedule type"),
@@ -51,6 +58,11 @@ impl Reused {
             fields
                 .fill(field, if field.ends_with("prompt") { json!(text) } else { value_of(text) });
         }
+        // The cluster's default must not change an image that was generated without it.
+        if pairs.contains_key("Seed") {
+            let is_torch = pairs.get("RNG").is_some_and(|source| source == "CPU");
+            fields.fill("noise", json!(if is_torch { "torch" } else { "philox" }));
+        }
         if pairs.contains_key("Hires upscale") || pairs.contains_key("Hires resize") {
             fields.fill("enable_hr", json!(true));
         }
@@ -86,9 +98,21 @@ impl Reused {
         let replaced = hashes.filter_map(|pair| pair.split_once(": "));
         let replaced = replaced.filter(|(name, hash)| http.gateway.is_other_lora(name, hash));
         let replaced = replaced.map(|(name, _)| warning("infotext", messages::lora_replaced(name)));
-        request.job.warnings.extend(other.into_iter().chain(replaced));
-        let is_known =
-            |name: &str| INFORMATIVE.contains(&name) || NAMES.iter().any(|it| it.1 == name);
+        let hashes = self.get("ControlNet hashes").unwrap_or_default().split(", ");
+        let registered = http.gateway.controlnets().controlnets;
+        let controlnets = hashes.filter_map(|pair| pair.split_once(": ")).filter(|(name, hash)| {
+            let own = registered.iter().find(|own| own.name.eq_ignore_ascii_case(name));
+            own.and_then(|own| own.file.as_ref()).is_some_and(|file| file.digest != *hash)
+        });
+        let controlnets =
+            controlnets.map(|(name, _)| warning("infotext", messages::controlnet_replaced(name)));
+        request.job.warnings.extend(other.into_iter().chain(replaced).chain(controlnets));
+        let is_known = |name: &str| {
+            INFORMATIVE.contains(&name)
+                || NAMES.iter().any(|it| it.1 == name)
+                || OF_UNIT.iter().any(|start| name.starts_with(start))
+                || name == "RNG" && self.get(name) == Some("CPU")
+        };
         let unknown = self.pairs.keys().filter(|name| !is_known(name));
         request
             .report_unknown(&unknown.map(|name| format!("infotext: {name}")).collect::<Vec<_>>());
@@ -96,8 +120,22 @@ impl Reused {
 
     /// Whether the image was generated from an input image.
     pub(super) fn needs_input_image(&self) -> bool {
-        self.pairs.contains_key("Denoising strength")
-            && !self.pairs.keys().any(|name| name.starts_with("Hires"))
+        let is_hires = self.pairs.keys().any(|name| name.starts_with("Hires"));
+        self.pairs.contains_key("Hires denoising strength")
+            || self.pairs.contains_key("Denoising strength") && !is_hires
+    }
+
+    /// Returns a warning if the image had a ControlNet in its first pass and the request has none.
+    pub(super) fn missing_control_image(&self, has_unit: bool) -> Option<wire::Warning> {
+        let had_unit = ["ControlNet", "ControlNet 0"].iter().any(|it| self.pairs.contains_key(*it));
+        (had_unit && !has_unit).then(|| warning("infotext", messages::control_image_missing()))
+    }
+
+    /// Whether the image's hires fix was an img2img job, whose steps count differently.
+    pub(super) fn is_of_two_jobs(&self) -> bool {
+        self.get("Hires upscaler") == Some("Lanczos")
+            && self.pairs.contains_key("Hires resize")
+            && !self.pairs.contains_key("Hires sampler")
     }
 }
 
@@ -119,7 +157,7 @@ mod tests {
         Reused::fill(&mut fields);
         let expect = json!({
             "infotext": text, "prompt": "a cat", "negative_prompt": "dogs", "steps": 5, "cfg_scale": 4.5,
-            "seed": u64::MAX, "width": 64, "height": 48,
+            "seed": u64::MAX, "width": 64, "height": 48, "noise": "philox",
         });
         assert_eq!(fields.echo(), expect);
     }

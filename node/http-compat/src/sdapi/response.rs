@@ -9,7 +9,8 @@ use crate::{HttpState, headers, messages, ok};
 use atelier_api::{png_header, warning};
 use atelier_imaging::webui::{Finish, RgbImage, Size};
 use atelier_imaging::{self as imaging, to_png};
-use atelier_prompt::infotext::{self, SAMPLER, strength_of};
+use atelier_prompt::infotext::{self, strength_of};
+use atelier_prompt::options::{SAMPLERS, label_of};
 use atelier_prompt::{embed, label};
 use atelier_proto::client::v1 as wire;
 use axum::http::StatusCode;
@@ -167,7 +168,10 @@ impl Output {
         let seed = |(index, _): &(u32, Bytes)| job.seed.saturating_add((*index).into());
         let seeds: Vec<u64> = self.images.iter().map(seed).collect();
         let first = seeds.first().copied().unwrap_or(job.seed);
-        let (width, height) = self.size_of(self.images.first().map(|(_, png)| png));
+        let (width, height) = match job.upscale {
+            Some(_) => (job.width, job.height),
+            None => self.size_of(self.images.first().map(|(_, png)| png)),
+        };
         json!({
             "prompt": prompt,
             "all_prompts": vec![&prompt; count],
@@ -180,7 +184,7 @@ impl Output {
             "subseed_strength": 0,
             "width": width,
             "height": height,
-            "sampler_name": SAMPLER,
+            "sampler_name": label_of(&SAMPLERS, &job.sampling.clone().unwrap_or_default().sampler),
             "cfg_scale": infotext::cfg_scale(job),
             "steps": job.steps,
             "batch_size": params.batch_size,
@@ -192,7 +196,7 @@ impl Output {
             "sd_vae_hash": null,
             "seed_resize_from_w": 0,
             "seed_resize_from_h": 0,
-            "denoising_strength": self.strength,
+            "denoising_strength": self.strength.or(job.upscale.as_ref().map(|it| it.strength)),
             "index_of_first_image": 0,
             "infotexts": texts,
             "styles": [],

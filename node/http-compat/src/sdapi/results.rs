@@ -157,9 +157,11 @@ impl Drawn {
         let mut next = order.clone();
         next.job.idempotency_key = part_key(order, self.place, part);
         // The input image is the fitted one: the one that was sent is not kept for long.
-        let wire::TextToImage { width, height, steps, seed, source, .. } = self.asked.clone();
+        let wire::TextToImage { width, height, steps, seed, source, control, .. } =
+            self.asked.clone();
         let images = part.end - part.start;
-        next.image = wire::TextToImage { width, height, steps, source, images, ..next.image };
+        next.image =
+            wire::TextToImage { width, height, steps, source, control, images, ..next.image };
         next.set_seed(Some(seed.wrapping_add(part.start.into())));
         // The request has already waited its turn.
         next.set_priority(Some(PRIORITY_MAX.into()));

@@ -5,7 +5,7 @@ use super::params::{Params, frame};
 use super::png_info::Reused;
 use super::response::Output;
 use super::results::Drawn;
-use super::{Name, ignored_params};
+use super::{Name, controlnet, ignored_params};
 use crate::error::Problem;
 use crate::request::HttpRequest;
 use crate::{HttpState, messages};
@@ -15,21 +15,46 @@ use axum::extract::Request;
 use axum::response::Response;
 
 pub(super) async fn handle(http: &HttpState, request: Request) -> Result<Response, Problem> {
-    // Clients send images for scripts, though none is used here.
     let (mut call, mut fields, body) = HttpRequest::fields_with_pictures(http, request).await?;
     let name = Name::read(http, &call, &mut fields, &body)?;
     drop(body);
     ignored_params::accept_aliases(&mut fields);
     let reused = Reused::fill(&mut fields);
     let defaults = http.gateway.model_defaults().await;
+    let mut warnings = Vec::new();
+    let units = controlnet::take_units(&mut fields, &mut warnings);
     let mut params = Params::read(http, &reused, &mut fields);
     if reused.needs_input_image() {
         params.order.job.warnings.push(warning("infotext", messages::input_image_missing()));
     }
-    let hires = Hires::read(http, &defaults, &mut fields, &mut params);
+    // A unit without an image gets the enlarged one, in the second pass.
+    let (first, second): (Vec<_>, Vec<_>) = units.into_iter().partition(|it| it.image.is_some());
+    let (unit, tile) =
+        (controlnet::only(&mut fields, first), controlnet::only(&mut fields, second));
+    let has_tile = tile.is_some();
+    let tile = tile.map(|tile| tile.control);
+    let hires = Hires::read(http, &defaults, &reused, &mut fields, &mut params, tile);
+    match &unit {
+        _ if has_tile && hires.is_none() => {
+            controlnet::refuse(&mut fields, "image: expected the control image, got none");
+        }
+        Some(unit) if hires.is_some() && !unit.passes.0 => {
+            let reason = "a unit for the second pass alone gets the enlarged image; remove its own";
+            controlnet::refuse(&mut fields, reason);
+        }
+        Some(unit) if hires.is_some() && unit.passes.1 && !has_tile => {
+            warnings.push(warning("alwayson_scripts", messages::control_first_pass_only()));
+        }
+        _ => {}
+    }
+    warnings.extend(reused.missing_control_image(unit.is_some()));
+    params.order.job.warnings.extend(warnings);
     params.end(fields)?;
-    call.taken = None;
     params.set_size(frame(params.size));
+    if let Some(unit) = unit {
+        unit.attach(http, &call, frame(params.size), &mut params.order.image).await?;
+    }
+    call.taken = None;
     params.order.job.idempotency_key = name.key(http, &call).await?;
     let output = match hires {
         Some(hires) => hires.generate(http, &call, &params).await?,

@@ -24,7 +24,7 @@ async fn generate(path: &str, mut body: Value) -> (TextToImage, Vec<String>) {
 async fn only_unknown_fields_that_may_change_the_image_are_reported() {
     let body =
         json!({ "shift": 0, "new": false, "empty": [], "save_images": true, "clip_skip": 1 });
-    assert_eq!(generate(SDAPI, body).await.1, ["new", "shift"]);
+    assert_eq!(generate(SDAPI, body).await.1, ["new"]);
     assert_eq!(generate(SDAPI, json!({ "clip_skip": 2 })).await.1, ["clip_skip"]);
     assert_eq!(generate(OPENAI, json!({ "flow_shift": 3, "user": "a" })).await.1, ["flow_shift"]);
     assert!(generate(OPENAI, json!({ "lora": {}, "loras": "" })).await.1.is_empty());

@@ -64,8 +64,7 @@ async fn what_cannot_be_read_is_told_with_what_was_expected() {
     let told = door.send(packed.expect("a call")).await;
     assert_eq!(told.status, StatusCode::UNSUPPORTED_MEDIA_TYPE);
     let long = vec![b' '; 1024 * 1024 + 1];
-    let told =
-        door.send(HttpRequest::post("/v1/images/generations").body(long.into()).expect("a call"));
+    let told = door.send(HttpRequest::post("/sdapi/v1/options").body(long.into()).expect("a call"));
     let told = told.await;
     assert_eq!(told.status, StatusCode::PAYLOAD_TOO_LARGE);
     assert_eq!(door.jobs(), 0);

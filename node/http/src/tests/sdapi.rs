@@ -642,7 +642,9 @@ async fn what_tools_ask_first_is_answered() {
     let other = door.post("/sdapi/v1/options", &json!({ "sd_model_checkpoint": "sdxl" })).await;
     assert!(other.status.is_client_error());
     let names = door.get("/sdapi/v1/samplers").await.json();
-    assert_eq!((&names[0]["name"], &names[1]["name"]), (&json!("Euler"), &json!("Euler a")));
+    assert_eq!((&names[0]["name"], &names[1]), (&json!("Euler"), &Value::Null), "before level 15");
+    let door = door.risen();
+    assert!(door.get("/sdapi/v1/samplers").await.json().to_string().contains("\"Euler a\""));
     for path in ["loras", "sd-vae", "hypernetworks", "prompt-styles", "script-info"] {
         assert_eq!(door.get(&format!("/sdapi/v1/{path}")).await.json(), json!([]), "{path}");
     }

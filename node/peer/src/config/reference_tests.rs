@@ -42,7 +42,7 @@ fn node_keys() -> String {
 
 fn cluster_settings() -> String {
     let weight = settings::field(&format!("{WEIGHT_PREFIX}tenant")).expect("tenants have weights");
-    let mut fields = settings::FIELDS.to_vec();
+    let mut fields = Vec::from_iter(settings::fields().copied());
     fields.push(*weight);
     fields.sort_by_key(|field| field.key);
     let mut text = format!("\n## Cluster settings\n\n{TABLE}");

@@ -20,6 +20,8 @@ import tritonclient.http as triton
 import webuiapi
 from PIL import Image
 
+SAMPLERS = ["Euler", "Res Multistep", "DPM++ 2M", "DPM++ 2M SDE", "Euler a", "LCM"]
+
 
 def jobs(base):
     with urllib.request.urlopen(f"{base}/api/v1/jobs?limit=1") as answer:
@@ -56,7 +58,7 @@ def webui(host, port):
     api.set_options(options)
     assert api.util_get_current_model() == options["sd_model_checkpoint"]
     api.util_set_model(options["sd_model_checkpoint"])
-    assert [one["name"] for one in api.get_samplers()] == ["Euler", "Euler a"]
+    assert [one["name"] for one in api.get_samplers()] == SAMPLERS
     assert api.get_loras() == [] and api.get_hypernetworks() == []
     told = api.txt2img(prompt="a cat", width=72, height=64)
     assert told.image.size == (72, 64), told.info

@@ -120,3 +120,25 @@ async fn langchains_dall_e_wrapper_works_unmodified() {
     peer.stop().await;
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn webuiapis_controlnet_units_work_unmodified() {
+    let Some(python) = python_with("tools") else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let (peer, grpc) = start(directory.path(), painter()).await;
+    let header = r#"{"control_all_x_embedder.2-1.weight":{"shape":[1],"data_offsets":[0,4]}}"#;
+    let file = directory.path().join("union.safetensors");
+    let length = (header.len() as u64).to_le_bytes();
+    std::fs::write(&file, [&length, header.as_bytes(), &[0; 4]].concat()).unwrap();
+    let mut add = Command::new(atelier_testing::program("atelier"));
+    add.args(["--endpoints", &grpc, "controlnet", "add", "union"]).arg(file);
+    let is_added = move || add.output().unwrap().status.success().then_some(());
+    let added = || atelier_testing::eventually("the feature level rises", is_added);
+    tokio::task::spawn_blocking(added).await.unwrap();
+    let address = peer.http_address().unwrap().to_string();
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/python/controlnet.py");
+    let run = move || Command::new(python).arg(script).arg(address).output().unwrap();
+    let output = tokio::task::spawn_blocking(run).await.unwrap();
+    peer.stop().await;
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}

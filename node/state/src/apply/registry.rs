@@ -3,7 +3,8 @@
 use crate::command::ChangeRegistry;
 use crate::limits::{self, REGISTERED_LORAS_MAX, VERSIONS_MAX};
 use crate::registry::{
-    LoraFiles, Manifest, NodeModels, Registry, RegistryChange, RegistryRefusal, Version, VersionId,
+    CONTROLNET_PREFIX, LoraFiles, Manifest, NodeModels, Registry, RegistryChange, RegistryRefusal,
+    Version, VersionId,
 };
 use crate::reply::{LogIndex, Refusal, Reply};
 use crate::roster::NodeId;
@@ -151,14 +152,18 @@ impl Registry {
         if self.loras.get(name) == files.as_ref() {
             return Ok(None);
         }
+        let what = match name.strip_prefix(CONTROLNET_PREFIX) {
+            Some(name) => format!("ControlNet {name}"),
+            None => format!("LoRA {name}"),
+        };
         let Some(files) = files else {
             self.loras.remove(name);
-            return Ok(Some(format!("remove LoRA {name}")));
+            return Ok(Some(format!("remove {what}")));
         };
         self.loras.insert(name.to_owned(), files);
         if self.loras.len() > REGISTERED_LORAS_MAX {
             return Err(RegistryRefusal::LorasFull);
         }
-        Ok(Some(format!("add LoRA {name} ({:.12})", files.weights.digest)))
+        Ok(Some(format!("add {what} ({:.12})", files.weights.digest)))
     }
 }

@@ -1,7 +1,8 @@
 //! The commands that change the registry, and why they are refused.
 
 use super::{
-    LoraFiles, Manifest, NodeModels, ProbeRun, Rollback, RollbackCause, RolloutPlan, VersionId,
+    Blob, CONTROLNET_PREFIX, LoraFiles, Manifest, NodeModels, ProbeRun, Rollback, RollbackCause,
+    RolloutPlan, VersionId,
 };
 use crate::features;
 use crate::limits::{REGISTERED_LORAS_MAX, VERSIONS_MAX};
@@ -57,6 +58,12 @@ pub enum RolloutStep {
 }
 
 impl RegistryChange {
+    /// Returns the change that registers, replaces or removes a ControlNet.
+    pub fn set_controlnet(name: &str, file: Option<Blob>) -> RegistryChange {
+        let files = file.map(|weights| LoraFiles { weights, config: None });
+        RegistryChange::SetLora(format!("{CONTROLNET_PREFIX}{name}"), files)
+    }
+
     /// Returns the feature level that this change needs.
     pub(crate) fn features(&self) -> u32 {
         match self {
@@ -66,6 +73,9 @@ impl RegistryChange {
                 | RolloutStep::DropCanary
                 | RolloutStep::Abort(Rollback { cause: RollbackCause::TimedOut, .. }),
             ) => features::CLUSTER_ID,
+            RegistryChange::SetLora(key, _) if key.starts_with(CONTROLNET_PREFIX) => {
+                features::JOB_OPTIONS
+            }
             _ => features::MODEL_REGISTRY,
         }
     }

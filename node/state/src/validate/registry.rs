@@ -4,7 +4,9 @@ use super::{check_artifact, check_node, count, invalid, length};
 use crate::limits::{
     ERROR_BYTES_MAX, NAME_BYTES_MAX, SOAK_S_MAX, VERSION_NAME_BYTES_MAX, VERSIONS_MAX,
 };
-use crate::registry::{PROBE_MEDIA_TYPE, PROBE_PROMPTS, RegistryChange, RolloutStep};
+use crate::registry::{
+    CONTROLNET_PREFIX, PROBE_MEDIA_TYPE, PROBE_PROMPTS, RegistryChange, RolloutStep,
+};
 use crate::reply::Refusal;
 
 pub(super) fn check(change: &RegistryChange) -> Result<(), Refusal> {
@@ -25,7 +27,8 @@ pub(super) fn check(change: &RegistryChange) -> Result<(), Refusal> {
         }
         RegistryChange::Start(_) => Ok(()),
         RegistryChange::Advance(_, step) => check_step(step),
-        RegistryChange::SetLora(name, _) => {
+        RegistryChange::SetLora(key, _) => {
+            let name = key.strip_prefix(CONTROLNET_PREFIX).unwrap_or(key);
             length("name", name.len(), 1..=NAME_BYTES_MAX)?;
             // A prompt names a LoRA as `<lora:NAME:WEIGHT>`.
             match name.contains(|c: char| c.is_control() || "<>:".contains(c)) {

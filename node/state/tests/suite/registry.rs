@@ -179,6 +179,22 @@ fn full_registry_refuses_new_names_but_replaces_a_lora() {
 }
 
 #[test]
+fn a_controlnet_needs_its_level_and_is_no_lora() {
+    let union = RegistryChange::set_controlnet("union", Some(blob(2)));
+    assert!(matches!(Rig::at_level(14).change(union.clone()), Reply::Refused(_)));
+    let mut rig = Rig::at_level(15);
+    let others = [lora("a", 1), lora("union", 1), lora("z", 1)];
+    others.into_iter().chain([union]).for_each(|change| rig.accept(change));
+    let registry = rig.state.registry();
+    assert_eq!(Vec::from_iter(registry.controlnets()), [("union", blob(2))]);
+    assert_eq!(Vec::from_iter(registry.named_loras().map(|it| it.0)), ["a", "union", "z"]);
+    assert_eq!(registry.lora("controlnet:union"), None);
+    rig.accept(RegistryChange::set_controlnet("union", None));
+    assert_eq!(rig.state.registry().controlnets().count(), 0);
+    assert!(rig.state.registry().lora("union").is_some());
+}
+
+#[test]
 fn retried_changes_succeed_and_change_nothing() {
     let mut rig = Rig::canary(10);
     rig.accept(lora("ink", 1));

@@ -2,6 +2,7 @@
 
 mod access;
 mod disaster;
+mod options;
 mod requests;
 mod restore;
 mod sites;

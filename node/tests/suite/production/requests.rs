@@ -41,21 +41,21 @@ const INTERFACES: [(&str, Interface); 6] = [
     ("KServe", kserve),
 ];
 
-fn call(cluster: &Production, path: &str, body: Option<&Value>) -> Value {
+pub(super) fn call(cluster: &Production, path: &str, body: Option<&Value>) -> Value {
     let (status, body) = cluster.http(STANDBY, &cluster.app_key, path, body);
     assert_eq!(status, 200, "{path}: {}", String::from_utf8_lossy(&body));
     serde_json::from_slice(&body).unwrap()
 }
 
-fn decoded(base64: &Value) -> Vec<u8> {
+pub(super) fn decoded(base64: &Value) -> Vec<u8> {
     STANDARD.decode(base64.as_str().unwrap()).unwrap()
 }
 
-fn newest_job(cluster: &Production) -> Value {
+pub(super) fn newest_job(cluster: &Production) -> Value {
     call(cluster, "/api/v1/jobs?limit=1", None)["jobs"][0].take()
 }
 
-fn native_job(cluster: &Production, mut request: Value) -> (Vec<u8>, Value) {
+pub(super) fn native_job(cluster: &Production, mut request: Value) -> (Vec<u8>, Value) {
     (request["seed"], request["wait"]) = (7.into(), true.into());
     let job = call(cluster, "/api/v1/jobs", Some(&request));
     (cluster.image(WITNESS, job["id"].as_str().unwrap()), job)
@@ -95,12 +95,16 @@ fn batch(cluster: &Production, prompt: &str) -> Outcome {
     (png, warnings)
 }
 
-#[tokio::main]
-async fn library(cluster: &Production, prompt: &str) -> Outcome {
+pub(super) fn client(cluster: &Production) -> Client {
     let tls = Tls { ca: cluster.read("ca.pem").into(), identity: None, domain: None };
     let options = Options { tls: Some(tls), ..Options::default() };
     let key = cluster.app_key.parse().unwrap();
-    let client = Client::connect_with_key([cluster.grpc(PRIMARY)], options, &key).unwrap();
+    Client::connect_with_key([cluster.grpc(PRIMARY)], options, &key).unwrap()
+}
+
+#[tokio::main]
+async fn library(cluster: &Production, prompt: &str) -> Outcome {
+    let client = client(cluster);
     let (job, mut images) = client.run(&JobRequest::new(prompt).seed(7), |_, _| ()).await.unwrap();
     let warnings = job.warnings().iter();
     let warnings =
@@ -114,7 +118,7 @@ fn openai(cluster: &Production, prompt: &str) -> Outcome {
     (decoded(&response["data"][0]["b64_json"]), response["warnings"].take())
 }
 
-fn sdapi(cluster: &Production, request: &Value) -> Outcome {
+pub(super) fn sdapi(cluster: &Production, request: &Value) -> Outcome {
     let mut response = call(cluster, "/sdapi/v1/txt2img", Some(request));
     (decoded(&response["images"][0]), response["warnings"].take())
 }
@@ -129,12 +133,12 @@ fn kserve(cluster: &Production, prompt: &str) -> Outcome {
     (decoded(&response["outputs"][0]["data"][0]), serde_json::from_str(warnings).unwrap())
 }
 
-fn codes(warnings: &Value) -> Vec<&str> {
+pub(super) fn codes(warnings: &Value) -> Vec<&str> {
     warnings.as_array().unwrap().iter().map(|it| it["code"].as_str().unwrap()).collect()
 }
 
 /// Generates an image again from nothing but its metadata.
-fn reproduced(cluster: &Production, png: &[u8]) -> Vec<u8> {
+pub(super) fn reproduced(cluster: &Production, png: &[u8]) -> Vec<u8> {
     let info = call(cluster, "/sdapi/v1/png-info", Some(&json!({ "image": STANDARD.encode(png) })));
     sdapi(cluster, &json!({ "infotext": info["info"] })).0
 }

@@ -17,7 +17,12 @@ fn mixed_versions_agree_on_the_state_and_the_old_backup_restores() {
     };
     let mut kept = vec![keep(&cluster, request("a cat"))];
     let old_backup = back_up(&cluster);
+    let multistep = ["generate", "a cat", "--sampler", "res_multistep", "-o", "multistep.png"];
     for (turn, node) in [STANDBY, WITNESS, PRIMARY].into_iter().enumerate() {
+        // An old worker would use Euler instead.
+        let body = json!({ "prompt": "a cat", "sampler": "res_multistep" });
+        let (status, _) = cluster.http(STANDBY, &cluster.app_key, "/api/v1/jobs", Some(&body));
+        assert!((400..500).contains(&status), "{status} before the upgrade of node {node}");
         let waiting = cluster.submit(PRIMARY, &request("a dog"));
         cluster.upgrade(node);
         assert!(!cluster.image(node, &waiting).is_empty());
@@ -28,6 +33,7 @@ fn mixed_versions_agree_on_the_state_and_the_old_backup_restores() {
         let verified = cluster.cli(&["cluster", "verify"]).ok();
         println!("after the upgrade of node {node}:\n{verified}");
     }
+    eventually("samplers are accepted", || (cluster.cli(&multistep).code == 0).then_some(()));
     for (job, image) in &kept {
         assert_same_image(&cluster.image(STANDBY, job), image);
     }

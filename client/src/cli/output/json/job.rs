@@ -5,6 +5,7 @@ use atelier_client::{
     Warning,
 };
 use serde::Serialize;
+use serde_json::{Map, Value};
 
 use crate::cli::output::text::{filled, rfc3339};
 
@@ -95,6 +96,8 @@ struct ParametersView {
     strength: Option<f64>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     loras: Vec<LoraView>,
+    #[serde(flatten)]
+    options: Map<String, Value>,
 }
 
 #[derive(Debug, Serialize)]
@@ -115,7 +118,16 @@ pub(crate) struct ProgressView {
 
 impl From<&JobInfo> for JobView {
     fn from(job: &JobInfo) -> Self {
-        Self::from(&JobDetails::from(job.clone()))
+        let mut view = Self::from(&JobDetails::from(job.clone()));
+        let typed = |(name, text): (&str, String)| {
+            (name.to_owned(), text.parse().map_or_else(|_| text.into(), Value::Number))
+        };
+        let image = job.control_image().map(|digest| ("control_image".to_owned(), digest.into()));
+        let options: Map<_, _> = job.options().into_iter().map(typed).chain(image).collect();
+        if let Some(parameters) = view.parameters.as_mut().filter(|_| !options.is_empty()) {
+            (parameters.kind, parameters.options) = ("text_to_image/v5", options);
+        }
+        view
     }
 }
 
@@ -220,6 +232,7 @@ impl From<&TextToImage> for ParametersView {
             mask,
             strength,
             loras: loras.collect(),
+            options: Map::new(),
         }
     }
 }

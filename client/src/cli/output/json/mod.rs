@@ -29,7 +29,7 @@ use cluster::{
 };
 use job::{JobView, ProgressView, Seconds};
 use member::{MemberView, StatusView, VotersView};
-use model::{LoraView, ModelsView};
+use model::{ControlNetView, LoraView, ModelsView};
 use queue::{NotPurgedView, QueueView, SettingDifference, SettingView, TrailView, VersionView};
 use region::RegionsView;
 use stale::StaleView;
@@ -103,6 +103,9 @@ pub(crate) enum Body {
     MemberChange(ChangeView),
     Models(Box<ModelsView>),
     Regions(Box<RegionsView>),
+    Controlnets {
+        controlnets: Vec<ControlNetView>,
+    },
     Loras {
         loras: Vec<LoraView>,
     },
@@ -271,10 +274,10 @@ pub(crate) fn value(document: &Document) -> Value {
 }
 
 /// What the things that a document is about are called by other commands: ids of jobs and members, keys of settings,
-/// names of contexts, model versions, LoRAs, regions and API keys.
+/// names of contexts, model versions, LoRAs, ControlNets, regions and API keys.
 /// None where it is about none, as a measurement is.
 pub(crate) fn names(document: &Document) -> Vec<String> {
-    const LISTS: [&str; 12] = [
+    const LISTS: [&str; 13] = [
         "jobs",
         "members",
         "peers",
@@ -285,6 +288,7 @@ pub(crate) fn names(document: &Document) -> Vec<String> {
         "backups",
         "versions",
         "loras",
+        "controlnets",
         "regions",
         "keys",
     ];

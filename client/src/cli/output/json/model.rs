@@ -1,7 +1,9 @@
 //! JSON output for `model` and `lora`. It has the shape of the HTTP API's responses, so times are
 //! milliseconds, and an absent string or id is empty or 0.
 
-use atelier_client::{LoraEntry, ModelVersion, Models, NodeModel, ProbeImage, Rollout};
+use atelier_client::{
+    ControlNetEntry, LoraEntry, ModelVersion, Models, NodeModel, ProbeImage, Rollout,
+};
 use serde::Serialize;
 
 #[derive(Debug, Serialize)]
@@ -193,5 +195,18 @@ impl From<ProbeImage> for ProbeImageView {
 impl From<LoraEntry> for LoraView {
     fn from(LoraEntry { name, registered, digest, bytes, nodes, .. }: LoraEntry) -> Self {
         Self { name, registered, digest: digest.unwrap_or_default(), bytes, nodes }
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct ControlNetView {
+    name: String,
+    digest: String,
+    bytes: u64,
+}
+
+impl From<ControlNetEntry> for ControlNetView {
+    fn from(ControlNetEntry { name, digest, bytes, .. }: ControlNetEntry) -> Self {
+        Self { name, digest, bytes }
     }
 }

@@ -62,9 +62,8 @@ impl Gateway {
     }
 
     async fn lora_files(&self, state: &State, name: &str) -> Result<LoraFiles, Status> {
-        let registered = &state.registry().loras;
-        if let Some(files) = registered.get(name) {
-            return Ok(*files);
+        if let Some(files) = state.registry().lora(name) {
+            return Ok(files);
         }
         let mut known = self.lora_names(state).await;
         if loras::resolve(name, &known).is_err() {
@@ -73,8 +72,8 @@ impl Gateway {
         let found = loras::resolve(name, &known).map_err(|error| {
             describe_unknown_lora(name, &error, &known).status(Code::InvalidArgument)
         })?;
-        match registered.get(&known[found]) {
-            Some(files) => Ok(*files),
+        match state.registry().lora(&known[found]) {
+            Some(files) => Ok(files),
             None => self.model_store()?.import_lora(&known[found]).await.map_err(not_stored),
         }
     }
@@ -104,6 +103,7 @@ impl Gateway {
 }
 
 fn names(state: &State, library: Library) -> Vec<String> {
-    let names = library.into_keys().chain(state.registry().loras.keys().cloned());
+    let registered = state.registry().named_loras().map(|(name, _)| name.to_owned());
+    let names = library.into_keys().chain(registered);
     names.collect::<BTreeSet<_>>().into_iter().collect()
 }

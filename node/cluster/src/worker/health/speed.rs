@@ -5,7 +5,7 @@
 
 use super::probe;
 use atelier_engine::port::{EngineEvent, EngineInfo, Work};
-use atelier_engine::text_to_image::TextToImage;
+use atelier_engine::text_to_image::{TextToImage, decode_whole};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -49,7 +49,10 @@ pub(super) struct Timing {
 
 impl Stopwatch {
     pub(in crate::worker) fn new(request: &Work) -> Stopwatch {
-        let parameters = TextToImage::decode(&request.kind, &request.parameters).ok();
+        // A ControlNet or an upscale makes steps longer, and the worker would count as slow.
+        let whole = decode_whole(&request.kind, &request.parameters).ok();
+        let plain = whole.filter(|job| job.control.is_none() && job.upscale.is_none());
+        let parameters = plain.and_then(|job| TextToImage::from_wire(job).ok());
         Stopwatch { parameters, last: None, steps: 0, elapsed: Duration::ZERO, engine_us: 0 }
     }
 

@@ -34,6 +34,15 @@ pub(crate) struct Takes {
     #[schema(required = true)]
     pub(crate) steps: Option<u32>,
     pub(crate) loras: Vec<String>,
+    /// The first is the default
+    pub(crate) samplers: Vec<String>,
+    /// The first is the default
+    pub(crate) schedulers: Vec<String>,
+    pub(crate) controlnets: Vec<String>,
+    /// Whether a job may have a second pass
+    pub(crate) upscale: bool,
+    /// The noise of a request that names none
+    pub(crate) noise: String,
 }
 
 responses! {

@@ -4,6 +4,7 @@ use super::{Moment, list, non_empty, wire};
 use crate::job::picture_of;
 use crate::links::Links;
 use atelier_prompt::infotext::{as_written, strength_of};
+use atelier_prompt::options;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
@@ -84,8 +85,33 @@ responses! {
         loras: Vec<Lora> = (!params.loras.is_empty()).then(|| list(&params.loras, Lora::new)),
         /// Digest of the input image
         image: String = params.source.as_ref().map(|it| it.image.clone()),
-        strength: f64 = params.source.as_ref().map(strength_of),
+        /// Absent if the input image is only upscaled
+        strength: f64 =
+            params.source.as_ref().filter(|_| !options::skips_first_pass(params)).map(strength_of),
         mask: Mask = params.source.as_ref().map(|it| Mask(non_empty(&it.mask))),
+        /// Absent: euler. This and the following options are as in the request
+        sampler: String = option(params, "sampler"),
+        scheduler: String = option(params, "scheduler"),
+        shift: f64 = option(params, "shift"),
+        /// Absent: philox
+        noise: String = option(params, "noise"),
+        control: String = option(params, "control"),
+        control_start: f64 = option(params, "control_start"),
+        control_end: f64 = option(params, "control_end"),
+        control_preprocess: String = option(params, "control_preprocess"),
+        canny_low: u32 = option(params, "canny_low"),
+        canny_high: u32 = option(params, "canny_high"),
+        /// width and height are those of the first pass
+        upscale: f64 = option(params, "upscale"),
+        upscale_width: u32 = option(params, "upscale_width"),
+        upscale_height: u32 = option(params, "upscale_height"),
+        upscale_strength: f64 = option(params, "upscale_strength"),
+        upscale_steps: u32 = option(params, "upscale_steps"),
+        upscale_sampler: String = option(params, "upscale_sampler"),
+        upscale_scheduler: String = option(params, "upscale_scheduler"),
+        upscale_control: String = option(params, "upscale_control"),
+        /// Digest of the control image, before preprocessing
+        control_image: String = params.control.as_ref().and_then(|it| non_empty(&it.image)),
     };
 
     Image(artifact: &wire::Artifact, job_id: &str, first_seed: u64, index: u64, links: &Links) {
@@ -151,7 +177,7 @@ responses! {
     };
 
     Kept(artifact: &wire::Artifact, size: (u32, u32)) {
-        /// Pass as image or mask when submitting a job
+        /// Pass as image, mask or control_image when submitting a job
         digest: String,
         bytes: u64,
         media_type: String,
@@ -165,6 +191,11 @@ impl Job {
         let events_url = Some(links.public(&format!("/api/v1/jobs/{}/events", job.job_id)));
         Job { events_url, ..Job::new(job, &picture_of(job), links) }
     }
+}
+
+fn option<T: serde::de::DeserializeOwned>(params: &wire::TextToImage, name: &str) -> Option<T> {
+    let (_, value) = options::values(params).into_iter().find(|(own, _)| *own == name)?;
+    serde_json::from_value(value).ok()
 }
 
 fn escaped(text: &str) -> Option<String> {

@@ -27,10 +27,11 @@ const OPEN: &str = "/ /health /livez /readyz /startupz /entrancez /entrancez/act
 /// What a `generate` key may use beyond [`OPEN`]: these RPCs, and the routes that begin so.
 const FOR_TENANTS: &str = "Submit SubmitBatch Await GetJob ListJobs CancelJob RetryJob KeepJob \
     GetArtifact PutArtifact ModelInfer /api/v1/jobs /api/v1/events /api/v1/artifacts /v1/ /v2 \
-    /sdapi/ /internal/";
+    /sdapi/ /internal/ /controlnet/";
 /// What every role may read.
 const FOR_ALL: &str = "Status ListMembers GetModels ListLoras ServerMetadata ModelMetadata \
-    ServerReflectionInfo /openapi.json /api/v1/models /api/v1/loras /api/v1/capabilities";
+    ServerReflectionInfo /openapi.json /api/v1/models /api/v1/loras /api/v1/capabilities \
+    ListControlNets";
 /// What a `view` key may read beyond that.
 const FOR_VIEWERS: &str = "QueueStats GetSettings SettingsHistory DigestAt Trail Examine \
     ListBackups GetRegions /metrics /api/v1/cluster /api/v1/queue /api/v1/regions /api/v1/config \

@@ -44,6 +44,14 @@ export const errors: Record<string, string> = {
   // Feature levels.
   feature_level_too_low: "集群的功能级别是 {level}，不足以处理此请求",
   input_images_need_level: "引导或输入图片需要集群达到功能级别 {needed}，目前是 {level}",
+  option_invalid: "{name} 的值无效：应为 {expected}，实际为 {got}",
+  controlnet_unknown:
+    "没有名为“{name}”的 ControlNet；请使用 {available} 之一，或用 `atelier controlnet add NAME FILE` 添加",
+  controlnet_none_added:
+    "没有名为“{name}”的 ControlNet；集群中还没有 ControlNet，请用 `atelier controlnet add NAME FILE` 添加",
+  controlnet_exceeds_memory:
+    "该任务的 ControlNet 需要 {needed_gb} GB，而工作节点在模型之外最多只剩 {available_gb} GB；请改用 lite 版 ControlNet，或用 --precision q8_0 启动工作节点",
+  options_need_level: "采样器、ControlNet 和放大需要集群达到功能级别 {needed}，目前是 {level}",
   loras_need_level: "LoRA 需要集群达到功能级别 {needed}，目前是 {level}",
   feature_level_rises:
     "所有成员都在运行且支持更高级别后，级别会自动提高：新建的集群请几秒后重试，否则请启动、升级或移除其余成员",
@@ -182,6 +190,14 @@ export const errors: Record<string, string> = {
   lora_without_tensors:
     "文件中没有 lora_A、lora_down 等 LoRA 张量；完整模型请用 `atelier model add` 添加",
   lora_truncated: "LoRA 文件不完整：应有 {expected} 字节，实际只有 {bytes} 字节；请重新下载",
+  lora_is_controlnet: "该文件是 ControlNet；请用 `atelier controlnet add NAME FILE` 添加",
+  controlnet_too_large:
+    "ControlNet 有 {bytes} 字节，上限为 {max}；完整模型请用 `atelier model add` 添加",
+  controlnet_not_safetensors: "ControlNet 不是 safetensors 文件；请重新下载，或转换为 safetensors",
+  controlnet_without_tensors:
+    "该文件不是 Z-Image 的 ControlNet：缺少张量 {tensor}；请使用 Z-Image-Turbo-Fun-Controlnet 文件（Union 1.0、2.0、2.1、lite 或 Tile）",
+  controlnet_truncated:
+    "ControlNet 文件不完整：应有 {expected} 字节，实际只有 {bytes} 字节；请重新下载",
   lora_not_registered:
     "没有注册名为“{name}”的 LoRA；可用 `atelier lora list` 查看名称。节点 loras/ 目录中的文件请直接删除",
   too_many_registered_loras:

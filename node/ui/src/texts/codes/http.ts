@@ -35,13 +35,19 @@ export const http: Record<string, string> = {
     "打开页面所用的域名 {host} 不受信任（可能被用于 DNS 重绑定）；请把它加入每个节点配置的 listen.hosts，或通过节点的 IP 地址打开页面",
 
   // stable-diffusion-webui.
-  scripts_ignored: "未使用：不支持 ControlNet 等脚本",
+  scripts_ignored: "未使用：除 ControlNet 外不支持脚本",
+  control_option_ignored: "ControlNet：未使用 {name}：不支持该选项",
+  control_without_model: "ControlNet：一个已启用的单元未指定模型，因此未使用",
+  control_first_pass_only:
+    "ControlNet 只作用于第一遍；第二遍请添加一个 module 为 tile_resample 且不带图片的单元",
+  control_image_missing: "该图片是用 ControlNet 生成的；请在 ControlNet 单元中发送控制图",
+  controlnet_replaced: "ControlNet {name} 的文件与生成该图片时所用的不同",
   styles_ignored: "未使用：没有保存的风格；请把它们写入提示词",
   feature_ignored: "未使用：不支持此功能",
-  schedule_ignored: "未使用：模型有自己的噪声调度",
+  schedule_ignored: "未使用：不支持该噪声调度；可用的见 /sdapi/v1/schedulers",
   noise_option_ignored: "未使用：噪声只取决于种子和尺寸",
   settings_ignored: "未使用：无法更改 {names}",
-  sampler_replaced: "请求的是 {requested}，实际使用模型自带的 {used}",
+  sampler_replaced: "请求的是 {requested}，实际使用 {used}；可用的见 /sdapi/v1/samplers",
   checkpoint_replaced: "请求的是 {requested}，实际使用集群提供的 {used}",
   lora_replaced: "LoRA {name} 不是生成该图片时所用的文件",
   input_image_missing: "该图片由输入图片生成；请把输入图片发送到 /sdapi/v1/img2img",

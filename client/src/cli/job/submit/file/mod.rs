@@ -54,7 +54,7 @@ pub(super) struct Row {
 impl Row {
     /// Reports an input image or a mask that does not exist.
     fn unreadable_input(&self) -> Option<Failure> {
-        self.options.image.iter().chain(&self.options.mask).find_map(|path| {
+        self.options.input_files().find_map(|path| {
             let error = std::fs::metadata(path).err()?;
             let failure = format!("cannot read {}: {error}", path.display());
             Some(Failure::new(Exit::Usage, failure).of_line(self.number))
@@ -223,7 +223,7 @@ impl Source {
     ) -> Result<Row, String> {
         let (prompt, options) = record.job(&self.defaults)?;
         if let Some(names) = &mut names {
-            options.image.iter().chain(&options.mask).try_for_each(|input| names.protect(input))?;
+            options.input_files().try_for_each(|input| names.protect(input))?;
         }
         let mut files = Vec::new();
         match (record.filename()?, names) {

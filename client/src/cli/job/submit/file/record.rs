@@ -6,6 +6,7 @@
 use std::path::PathBuf;
 
 use atelier_client::{JobId, Lora};
+use atelier_prompt::options;
 use serde_json::{Map, Value};
 
 use crate::cli::job::options::{JobOptions, NEEDS_GUIDANCE, strength};
@@ -34,6 +35,25 @@ pub(super) const FIELDS: &[&str] = &[
     "raw_prompt",
     "cfg_scale",
     "filename",
+    "sampler",
+    "scheduler",
+    "shift",
+    "noise",
+    "control",
+    "control_image",
+    "control_start",
+    "control_end",
+    "control_preprocess",
+    "canny_low",
+    "canny_high",
+    "upscale",
+    "upscale_width",
+    "upscale_height",
+    "upscale_strength",
+    "upscale_steps",
+    "upscale_sampler",
+    "upscale_scheduler",
+    "upscale_control",
 ];
 /// Above 2^53, a float stands for several integers.
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
@@ -81,6 +101,12 @@ impl Record {
         job.max_runtime = self.whole("max_runtime_s", u32::MAX)?.or(job.max_runtime);
         job.keep = self.flag("keep")?.unwrap_or(job.keep);
         job.raw_prompt = self.flag("raw_prompt")?.unwrap_or(job.raw_prompt);
+        let control_image = self.text("control_image")?.filter(|path| !path.is_empty());
+        job.named.control_image = control_image.map(PathBuf::from).or(job.named.control_image);
+        for name in options::NAMES {
+            let Some(text) = self.filled(name).map(options::text_of) else { continue };
+            job.named.set(name, &if self.is_table { with_decimal_points(&text) } else { text })?;
+        }
         if job.image.is_none() && (job.mask.is_some() || job.strength.is_some()) {
             return Err("mask and strength: expected an image as well".to_owned());
         }

@@ -2,13 +2,14 @@
 //!
 //! Source: AUTOMATIC1111/stable-diffusion-webui `scripts/prompts_from_file.py`.
 
+use atelier_prompt::options::{SAMPLERS, SCHEDULERS, find};
 use serde_json::Value;
 
 use super::record::{FIELDS, Record};
 
 /// Options whose product is the number of images.
 const COUNTS: [&str; 2] = ["batch_size", "n_iter"];
-/// Options of the webui that have no equivalent.
+/// Options of the webui that have no equivalent, or none for some of their values.
 const UNSUPPORTED: &[&str] = &[
     "do_not_save_grid",
     "do_not_save_samples",
@@ -18,7 +19,6 @@ const UNSUPPORTED: &[&str] = &[
     "restore_faces",
     "sampler_index",
     "sampler_name",
-    "scheduler",
     "sd_model",
     "seed_resize_from_h",
     "seed_resize_from_w",
@@ -47,6 +47,10 @@ pub(super) fn line(line: &str) -> Result<Record, String> {
     for (at, (name, value)) in options.iter().enumerate() {
         if options[..at].iter().any(|(earlier, _)| earlier == name) {
             return Err(format!("--{name} appears twice"));
+        } else if name == "sampler_name" && find(&SAMPLERS, value).is_some() {
+            record.fields.insert("sampler".to_owned(), value.as_str().into());
+        } else if name == "scheduler" && find(&SCHEDULERS, value).is_none() {
+            record.warnings.push(format!("--scheduler {value} is not supported and is ignored"));
         } else if FIELDS.contains(&name.as_str()) {
             record.fields.insert(name.clone(), value.as_str().into());
         } else if COUNTS.contains(&name.as_str()) {

@@ -1,0 +1,106 @@
+//! Decides a request's sampler, ControlNets and upscale.
+
+use super::request::{GenerateRequest, Interface};
+use super::submit::level_needed;
+use crate::Gateway;
+use crate::messages::{describe_option, errors, warning, warnings};
+use atelier_prompt::infotext::strength_of;
+use atelier_prompt::options::{self, NOISES, OptionError};
+use atelier_proto::client::v1 as wire;
+use atelier_state::{State, features};
+use tonic::{Code, Status};
+
+impl Gateway {
+    /// Whether the cluster's feature level allows samplers, ControlNets and upscaling.
+    pub fn has_options(&self) -> bool {
+        self.view().state.features() >= features::JOB_OPTIONS
+    }
+
+    /// Returns the noise of a request that names none.
+    pub fn default_noise(&self) -> &'static str {
+        NOISES[usize::from(self.view().state.settings().jobs_torch_noise())].name
+    }
+
+    /// Warns a client of the webui whose sampling has to wait for an upgrade. Its transport needs
+    /// the warning before the submission, because such a cluster may not store it with the job.
+    pub(super) fn warn_of_sampling(&self, request: &mut GenerateRequest) {
+        if request.interface == Interface::Webui && !self.has_options() {
+            let sampling = request.image.sampling.clone();
+            let mut image = wire::TextToImage { sampling, ..Default::default() };
+            if options::normalize(&mut image).is_ok() && image.sampling.is_some() {
+                request.job.warnings.push(warning("sampler", warnings::sampling_needs_upgrade()));
+            }
+        }
+    }
+
+    /// Checks the options and fills in their defaults. `first` is the job that the request retries.
+    ///
+    /// # Errors
+    /// INVALID_ARGUMENT for an invalid option, FAILED_PRECONDITION below their feature level, and
+    /// as [`Gateway::resolve_controlnets`].
+    pub(super) async fn resolve_options(
+        &self,
+        state: &State,
+        request: &mut GenerateRequest,
+        first: Option<&wire::TextToImage>,
+    ) -> Result<(), Status> {
+        let GenerateRequest { image, job, interface, .. } = request;
+        let sampling = image.sampling.get_or_insert_default();
+        let names_sampling = !(sampling.sampler.is_empty() && sampling.scheduler.is_empty());
+        if sampling.noise.is_empty() {
+            sampling.noise = match first {
+                Some(first) => first.sampling.clone().unwrap_or_default().noise,
+                None => self.default_noise().to_owned(),
+            };
+        }
+        options::normalize(image).map_err(invalid)?;
+        // The webui's clients always name a sampler, and older nodes replace it by Euler.
+        let is_older = first.map_or(!self.has_options(), |first| !options::are_set(first));
+        if *interface == Interface::Webui && is_older && image.sampling.take().is_some() {
+            let replaced = warning("sampler", warnings::sampling_needs_upgrade());
+            job.warnings.retain(|other| *other != replaced);
+            job.warnings.push(replaced);
+        }
+        if !options::are_set(image) {
+            return Ok(());
+        }
+        level_needed(state, features::JOB_OPTIONS, errors::options_need_level)?;
+        if options::skips_first_pass(image) && (names_sampling || image.steps > 0) {
+            job.warnings.push(warning("upscale", warnings::first_pass_skipped()));
+        }
+        self.resolve_controlnets(state, image, first).await
+    }
+}
+
+/// Checks what depends on a job's size and steps, once they are known.
+pub(super) fn check(image: &wire::TextToImage) -> Result<Option<wire::Warning>, Status> {
+    options::output_size(image, (image.width, image.height)).map_err(invalid)?;
+    let Some(control) = image.control.as_ref().filter(|_| image.steps > 0) else { return Ok(None) };
+    let steps = f64::from(image.steps);
+    let skipped = (steps - steps * image.source.as_ref().map_or(1.0, strength_of)).floor();
+    let first = (control.start * steps - 1e-6).ceil().max(skipped);
+    let end = if control.end == 0.0 { 1.0 } else { control.end };
+    Ok((first / steps >= end).then(|| warning("control", warnings::control_has_no_step())))
+}
+
+fn invalid(error: OptionError) -> Status {
+    describe_option(&error).status(Code::InvalidArgument)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_range_without_a_step_is_reported() {
+        let is_reported = |start, end, strength: Option<f64>| {
+            let control = Some(wire::Control { start, end, ..Default::default() });
+            let source = strength.map(|strength| wire::Source { strength, ..Default::default() });
+            let image = wire::TextToImage { steps: 8, control, source, ..Default::default() };
+            check(&image).expect("valid").is_some()
+        };
+        assert!(!is_reported(0.0, 0.0, None) && !is_reported(0.875, 0.0, None));
+        assert!(is_reported(0.9, 0.0, None) && is_reported(0.26, 0.37, None));
+        assert!(is_reported(0.0, 0.5, Some(0.5)) && !is_reported(0.0, 0.6, Some(0.5)));
+    }
+}

@@ -1,0 +1,144 @@
+//! Operations on ControlNets. Their files are stored as those of LoRAs are.
+
+mod capacity;
+
+pub(crate) use capacity::KnownCapacities;
+
+use crate::error::refused;
+use crate::jobs::file_stem;
+use crate::jobs::submit::level_needed;
+use crate::messages::errors;
+use crate::models::{excerpt, header, malformed, not_stored};
+use crate::{Gateway, RequestContext, beside};
+use atelier_engine::model_files::loras::resolve;
+use atelier_engine::text_to_image::{blob_from_wire, blob_to_wire};
+use atelier_prompt::options;
+use atelier_proto::client::v1 as wire;
+use atelier_state::registry::{Blob, LoraFiles, RegistryChange};
+use atelier_state::{Command, State, features, validate};
+use tonic::{Code, Status};
+
+/// The largest file that can be registered. The largest published one has 13.4 GB in F32.
+const FILE_BYTES_MAX: u64 = 16 << 30;
+
+impl Gateway {
+    /// Lists the ControlNets; needs no leader.
+    pub async fn read_controlnets(
+        &self,
+        context: &RequestContext,
+    ) -> Result<wire::ControlNetsReply, Status> {
+        self.measured(context, "ListControlNets", async {
+            self.catch_up_briefly().await;
+            Ok(self.controlnets())
+        })
+        .await
+    }
+
+    /// Lists the ControlNets of this node's view.
+    pub fn controlnets(&self) -> wire::ControlNetsReply {
+        let entry = |(name, file): (&str, Blob)| wire::ControlNetEntry {
+            name: name.to_owned(),
+            file: Some(blob_to_wire(file)),
+        };
+        let controlnets = self.view().state.registry().controlnets().map(entry).collect();
+        wire::ControlNetsReply { controlnets }
+    }
+
+    /// Registers or replaces a ControlNet whose file was uploaded to this node.
+    pub(crate) async fn register_controlnet(
+        &self,
+        context: &RequestContext,
+        request: wire::AddControlNetRequest,
+    ) -> Result<wire::ControlNetsReply, Status> {
+        self.measured(context, "AddControlNet", async {
+            let author = self.author(context, request.author)?;
+            let file = blob_from_wire(request.file).map_err(malformed)?;
+            let change = RegistryChange::set_controlnet(&request.name, Some(file));
+            validate::check(&Command::registry(change.clone(), 0)).map_err(|it| refused(&it))?;
+            self.count_weights(file).await?;
+            self.prepare_registry_change(context).await?;
+            level_needed(&self.view().state, features::JOB_OPTIONS, errors::options_need_level)?;
+            self.model_store()?.replicate([file].into()).await.map_err(not_stored)?;
+            let what = "adding the ControlNet";
+            self.change_registry(context, author, what, |_| Ok(Some(change.clone()))).await?;
+            Ok(self.controlnets())
+        })
+        .await
+    }
+
+    /// Unregisters a ControlNet. Jobs that were accepted with it keep it.
+    pub(crate) async fn unregister_controlnet(
+        &self,
+        context: &RequestContext,
+        request: wire::RemoveControlNetRequest,
+    ) -> Result<wire::ControlNetsReply, Status> {
+        self.measured(context, "RemoveControlNet", async {
+            let (author, name) = (self.author(context, request.author)?, request.name);
+            self.prepare_registry_change(context).await?;
+            self.change_registry(context, author, "removing the ControlNet", |state| {
+                match state.registry().controlnets().any(|(known, _)| known == name) {
+                    true => Ok(Some(RegistryChange::set_controlnet(&name, None))),
+                    false => Err(unknown(state, &name).status(Code::NotFound)),
+                }
+            })
+            .await?;
+            Ok(self.controlnets())
+        })
+        .await
+    }
+
+    /// Sets the files of a job's ControlNets, replacing any that the client sent.
+    ///
+    /// A retry keeps those of the `first` job, even if a ControlNet was replaced or removed.
+    ///
+    /// # Errors
+    /// INVALID_ARGUMENT for an unknown name, FAILED_PRECONDITION if no worker has the memory.
+    pub(crate) async fn resolve_controlnets(
+        &self,
+        state: &State,
+        image: &mut wire::TextToImage,
+        first: Option<&wire::TextToImage>,
+    ) -> Result<(), Status> {
+        let mut files = Vec::new();
+        for control in options::controls_mut(image) {
+            if !state.registry().controlnets().any(|(name, _)| name == control.name) {
+                control.name = file_stem(&control.name);
+            }
+            let mut earlier = first.into_iter().flat_map(options::controls);
+            control.file = match earlier.find(|earlier| earlier.name == control.name) {
+                Some(earlier) => earlier.file.clone(),
+                None => {
+                    let file = find(state, &control.name)?;
+                    files.extend((!files.contains(&file)).then_some(file));
+                    Some(blob_to_wire(file))
+                }
+            };
+        }
+        self.check_capacity(&files).await
+    }
+
+    /// Checks a file that is on this node, and returns the number of its weights.
+    async fn count_weights(&self, file: Blob) -> Result<u64, Status> {
+        if file.bytes > FILE_BYTES_MAX {
+            let message = errors::controlnet_too_large(file.bytes, FILE_BYTES_MAX);
+            return Err(message.status(Code::InvalidArgument));
+        }
+        let head = self.uploaded_head(LoraFiles { weights: file, config: None }).await?;
+        let checked = beside(move || header::check_controlnet(head.as_ref(), file.bytes)).await?;
+        checked.map_err(|message| message.status(Code::InvalidArgument))
+    }
+}
+
+fn find(state: &State, name: &str) -> Result<Blob, Status> {
+    let (names, files): (Vec<_>, Vec<_>) = state.registry().controlnets().unzip();
+    let found = resolve(name, &names).map(|at| files[at]);
+    found.map_err(|_| unknown(state, name).status(Code::InvalidArgument))
+}
+
+fn unknown(state: &State, name: &str) -> crate::messages::Message {
+    let names: Vec<_> = state.registry().controlnets().map(|(name, _)| name).take(32).collect();
+    match names.is_empty() {
+        true => errors::controlnet_none_added(excerpt(name)),
+        false => errors::controlnet_unknown(excerpt(name), names.join(", ")),
+    }
+}

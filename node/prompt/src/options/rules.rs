@@ -1,0 +1,154 @@
+//! The defaults of the options, and the rules between them.
+
+use super::{NOISES, OptionError, PREPROCESSORS, SAMPLERS, SCHEDULERS, set, text_of, values};
+use atelier_proto::client::v1 as wire;
+use std::ops::RangeInclusive;
+
+/// The lowest strength of an upscale. Its schedule has `steps / strength` steps, of 1,000 at most.
+pub const UPSCALE_STRENGTH_MIN: f64 = 0.05;
+/// The pixels that a side may have.
+pub(super) const SIDES: RangeInclusive<u32> = 64..=2048;
+const SIDE_MULTIPLE: u32 = 16;
+
+/// Whether a job has any option.
+pub fn are_set(image: &wire::TextToImage) -> bool {
+    image.sampling.is_some() || image.control.is_some() || image.upscale.is_some()
+}
+
+/// Lists a job's ControlNets: the first pass's, then the upscale's.
+pub fn controls(image: &wire::TextToImage) -> impl Iterator<Item = &wire::Control> {
+    image.control.iter().chain(image.upscale.iter().flat_map(|upscale| &upscale.control))
+}
+
+/// As [`controls`], to change them.
+pub fn controls_mut(image: &mut wire::TextToImage) -> impl Iterator<Item = &mut wire::Control> {
+    image.control.iter_mut().chain(image.upscale.iter_mut().flat_map(|it| &mut it.control))
+}
+
+/// Whether a job upscales its input image itself, because nothing asks for a change before that.
+pub fn skips_first_pass(image: &wire::TextToImage) -> bool {
+    let is_plain = |source: &wire::Source| source.strength == 0.0 && source.mask.is_empty();
+    image.upscale.is_some()
+        && image.control.is_none()
+        && image.source.as_ref().is_some_and(is_plain)
+}
+
+/// Checks the options and gives them the form that a job stores: our own names, no default of
+/// sampling, and every default of a ControlNet and an upscale. Repeating it changes nothing.
+///
+/// # Errors
+/// The first option that is invalid, or that lacks another one.
+pub fn normalize(image: &mut wire::TextToImage) -> Result<(), OptionError> {
+    for (name, value) in values(image) {
+        set(image, name, &text_of(&value))?;
+    }
+    let clear = |field: &mut String, default: &str| {
+        if field == default {
+            field.clear();
+        }
+    };
+    if let Some(sampling) = &mut image.sampling {
+        clear(&mut sampling.sampler, SAMPLERS[0].name);
+        clear(&mut sampling.scheduler, SCHEDULERS[0].name);
+        clear(&mut sampling.noise, NOISES[0].name);
+    }
+    if let Some(control) = &mut image.control {
+        clear(&mut control.preprocess, PREPROCESSORS[0].name);
+        control.end = if control.end == 1.0 { 0.0 } else { control.end };
+    }
+    image.sampling.take_if(|sampling| *sampling == wire::Sampling::default());
+    image.control.take_if(|control| *control == wire::Control::default());
+    let has_mask = image.source.as_ref().is_some_and(|source| !source.mask.is_empty());
+    image.control.iter_mut().try_for_each(|control| complete_control(control, has_mask))?;
+    image.upscale.iter_mut().try_for_each(complete_upscale)
+}
+
+fn complete_control(control: &mut wire::Control, has_mask: bool) -> Result<(), OptionError> {
+    let is_canny = !control.preprocess.is_empty();
+    if control.name.is_empty() {
+        let expected = "a ControlNet's name beside a control image and its options";
+        return Err(OptionError::new("control", expected, "none"));
+    }
+    if control.image.is_empty() && (is_canny || !has_mask) {
+        let expected = "an image for the ControlNet (a Tile ControlNet belongs in upscale_control)";
+        return Err(OptionError::new("control_image", expected, "none"));
+    }
+    let end = or(control.end, 1.0);
+    if control.start >= end {
+        let expected = format_args!("less than control_end, which is {end}");
+        return Err(OptionError::new("control_start", expected, control.start));
+    }
+    if is_canny {
+        control.canny_low = or(control.canny_low, 100);
+        control.canny_high = or(control.canny_high, 200);
+    } else if control.canny_low > 0 || control.canny_high > 0 {
+        return Err(OptionError::new("control_preprocess", "canny beside its thresholds", "none"));
+    }
+    if control.canny_low > control.canny_high {
+        let expected = format_args!("at most canny_high, which is {}", control.canny_high);
+        return Err(OptionError::new("canny_low", expected, control.canny_low));
+    }
+    Ok(())
+}
+
+/// The defaults are those of ComfyUI's upscaling template.
+fn complete_upscale(upscale: &mut wire::Upscale) -> Result<(), OptionError> {
+    let expected = "a factor, or else upscale_width and upscale_height";
+    match (upscale.factor > 0.0, upscale.width > 0, upscale.height > 0) {
+        (true, false, false) | (false, true, true) => {}
+        (true, ..) => return Err(OptionError::new("upscale", expected, "both")),
+        (false, ..) => return Err(OptionError::new("upscale", expected, "neither")),
+    }
+    for (name, side) in [("upscale_width", upscale.width), ("upscale_height", upscale.height)] {
+        if !side.is_multiple_of(SIDE_MULTIPLE) {
+            return Err(OptionError::new(
+                name,
+                format_args!("a multiple of {SIDE_MULTIPLE}"),
+                side,
+            ));
+        }
+    }
+    if let Some(control) = &upscale.control {
+        let wire::Control { name, scale, file, .. } = control.clone();
+        if name.is_empty()
+            || *control != (wire::Control { name, scale, file, ..Default::default() })
+        {
+            return Err(OptionError::new("upscale_control", "a name and a scale", "other fields"));
+        }
+    }
+    upscale.strength = or(upscale.strength, 0.33);
+    upscale.steps = or(upscale.steps, 5);
+    upscale.sampler = or(std::mem::take(&mut upscale.sampler), "dpmpp_2m_sde".to_owned());
+    upscale.scheduler = or(std::mem::take(&mut upscale.scheduler), "beta".to_owned());
+    Ok(())
+}
+
+/// Returns the size of a job's images, given that of its first pass. A side that is not known yet,
+/// which is 0, stays so.
+///
+/// # Errors
+/// If an upscale would shrink the image, or make it larger than the model can generate.
+pub fn output_size(
+    image: &wire::TextToImage,
+    first: (u32, u32),
+) -> Result<(u32, u32), OptionError> {
+    let Some(upscale) = &image.upscale else { return Ok(first) };
+    let multiple = f64::from(SIDE_MULTIPLE);
+    let scaled = |side| ((f64::from(side) * upscale.factor / multiple).round() * multiple) as u32;
+    let (width, height) = (or(upscale.width, scaled(first.0)), or(upscale.height, scaled(first.1)));
+    let (side_max, from) = (*SIDES.end(), format!("{}x{}", first.0, first.1));
+    if width.max(height) > side_max {
+        let most = (f64::from(side_max * 100) / f64::from(first.0.max(first.1))).floor() / 100.0;
+        let expected = format_args!("at most {most} for {from}, since a side ends at {side_max}");
+        return Err(OptionError::new("upscale", expected, upscale.factor));
+    }
+    if width < first.0 || height < first.1 {
+        let (expected, got) = (format!("a size of at least {from}"), format!("{width}x{height}"));
+        return Err(OptionError::new("upscale", expected, got));
+    }
+    Ok((width, height))
+}
+
+fn or<T: Default + PartialEq>(value: T, default: T) -> T {
+    if value == T::default() { default } else { value }
+}

@@ -1,0 +1,91 @@
+use super::*;
+
+fn job(options: &[(&str, &str)]) -> Result<wire::TextToImage, String> {
+    let mut image = wire::TextToImage::default();
+    for (name, text) in options {
+        match *name {
+            "control_image" => image.control.get_or_insert_default().image = (*text).to_owned(),
+            name => set(&mut image, name, text).map_err(|error| error.to_string())?,
+        }
+    }
+    normalize(&mut image).map_err(|error| error.to_string())?;
+    Ok(image)
+}
+
+fn texts(image: &wire::TextToImage) -> String {
+    let pairs = values(image).into_iter().map(|(name, it)| format!("{name}={}", text_of(&it)));
+    pairs.collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn explicit_defaults_leave_a_job_as_it_was_before_there_were_options() {
+    let defaults = [
+        ("sampler", "Euler"),
+        ("scheduler", "Automatic"),
+        ("noise", "philox"),
+        ("control_start", "0"),
+        ("control_end", "1"),
+        ("control_preprocess", "none"),
+    ];
+    assert_eq!(job(&defaults), Ok(wire::TextToImage::default()));
+}
+
+#[test]
+fn a_job_stores_our_names_and_the_defaults_and_its_values_give_it_again() {
+    let image = job(&[
+        ("sampler", "DPM++ 2M SDE"),
+        ("scheduler", "SGM Uniform"),
+        ("noise", "CPU"),
+        ("control", " union "),
+        ("control_image", "ab"),
+        ("control_preprocess", "canny"),
+        ("upscale", "1.5"),
+        ("upscale_control", "tile:0.85"),
+    ]);
+    let image = image.expect("valid");
+    let expected = "sampler=dpmpp_2m_sde scheduler=sgm_uniform noise=torch control=union:1 \
+        control_preprocess=canny canny_low=100 canny_high=200 upscale=1.5 upscale_strength=0.33 \
+        upscale_steps=5 upscale_sampler=dpmpp_2m_sde upscale_scheduler=beta \
+        upscale_control=tile:0.85";
+    assert_eq!(texts(&image), expected);
+    let mut again = Vec::from_iter(expected.split(' ').filter_map(|pair| pair.split_once('=')));
+    again.push(("control_image", "ab"));
+    assert_eq!(job(&again), Ok(image));
+}
+
+#[test]
+fn an_error_names_the_option_and_what_is_valid() {
+    let check = |options: &[(&str, &str)], expected: &str| {
+        let error = job(options).expect_err(expected);
+        assert!(error.starts_with(expected), "{error}");
+    };
+    check(&[("sampler", "heun")], "sampler: expected one of euler, res_multistep, dpmpp_2m,");
+    check(&[("shift", "NaN")], "shift: expected a number from 0.1 to 20, got \"NaN\"");
+    check(&[("control", "union:0")], "control: expected NAME or NAME:SCALE");
+    check(&[("control", "union")], "control_image: expected an image");
+    check(&[("control_image", "ab")], "control: expected a ControlNet's name");
+    check(&[("upscale_steps", "4")], "upscale: expected a factor");
+    check(&[("upscale", "2"), ("upscale_width", "256")], "upscale: expected a factor");
+    check(&[("upscale_width", "100"), ("upscale_height", "96")], "upscale_width: expected a mul");
+    let controlled = |more| [("control", "union"), ("control_image", "ab"), more];
+    check(&controlled(("control_start", "1")), "control_start: expected less than");
+    check(&controlled(("canny_low", "50")), "control_preprocess: expected canny");
+}
+
+#[test]
+fn values_that_bypass_the_setter_are_checked_too() {
+    for shift in [f64::NAN, f64::INFINITY, -1.0, 21.0] {
+        let sampling = Some(wire::Sampling { shift, ..Default::default() });
+        assert!(normalize(&mut wire::TextToImage { sampling, ..Default::default() }).is_err());
+    }
+}
+
+#[test]
+fn an_upscale_rounds_to_16_pixels_and_names_the_largest_factor() {
+    let size = |factor, first| output_size(&job(&[("upscale", factor)]).expect("valid"), first);
+    assert_eq!(size("1.3", (512, 768)), Ok((672, 992)));
+    assert_eq!(size("2", (1024, 0)), Ok((2048, 0)));
+    let error = size("2", (1328, 1024)).expect_err("too large").to_string();
+    assert!(error.contains("at most 1.54 for 1328x1024"), "{error}");
+    assert_eq!(size("1.54", (1328, 1024)), Ok((2048, 1584)));
+}
