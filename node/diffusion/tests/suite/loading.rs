@@ -133,7 +133,7 @@ fn a_model_that_does_not_fit_is_refused_with_what_would_help() {
 #[test]
 fn a_picture_that_does_not_fit_is_refused_before_it_is_begun() {
     let folder = wide_model();
-    let config = load(folder.path()).config;
+    let config = load(folder.path()).expect("a whole model").config;
     let layout = Layout::of(&config);
     let whole = MemoryPlan::new(&config, &layout, Precision::F32, Placement::Device, [1024; 2]);
     let model = load_within(folder.path(), whole.tiled(&config, Precision::F32).device_bytes());

@@ -134,7 +134,7 @@ fn an_invalid_upscale_is_refused() {
 #[test]
 fn the_largest_upscale_fits_wherever_its_text_to_image_does() {
     let folder = wide_model();
-    let whole = load(folder.path());
+    let whole = load(folder.path()).expect("a whole model");
     let (config, layout) = (&whole.config, Layout::of(&whole.config));
     let plan = MemoryPlan::new(config, &layout, Precision::F32, Placement::Device, [2048; 2]);
     let bytes = plan.tiled(config, Precision::F32).device_bytes();
