@@ -19,8 +19,8 @@ use tonic::metadata::MetadataValue;
 use crate::error::Error;
 use crate::served::model_label;
 use crate::types::{
-    Accepted, Artifact, Event, Guidance, Job, JobId, JobPage, Lora, Member, Phase, Preview,
-    Progress, Role, Source, Stage, Status, TextToImage,
+    Accepted, Artifact, Event, Guidance, Job, JobId, Lora, Member, Phase, Preview, Progress, Role,
+    Source, Stage, Status, TextToImage,
 };
 
 pub(crate) use models::{loras, models};
@@ -137,12 +137,6 @@ pub(crate) fn job(job: wire::Job) -> Result<Job, Error> {
         retry_of: retry_of.map(|text| job_id(&text)).transpose()?,
         parameters,
     })
-}
-
-pub(crate) fn job_page(reply: wire::ListJobsReply) -> Result<JobPage, Error> {
-    let jobs = reply.jobs.into_iter().map(job).collect::<Result<_, _>>()?;
-    let next = Some(reply.next).filter(|next| !next.is_empty());
-    Ok(JobPage { jobs, total: reply.total, next })
 }
 
 pub(crate) fn event(event: wire::JobEvent) -> Result<Event, Error> {

@@ -96,6 +96,18 @@ impl JobInfo {
     }
 }
 
+/// Some of the jobs, newest first.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct JobInfoPage {
+    /// At most as many as were asked for.
+    pub jobs: Vec<JobInfo>,
+    /// How many there are in the asked phases.
+    pub total: u64,
+    /// Where the next page begins; `None` after the last one.
+    pub next: Option<String>,
+}
+
 impl From<JobInfo> for JobDetails {
     fn from(info: JobInfo) -> Self {
         let (archive, path) = (info.archive(), info.path().map(str::to_owned));
@@ -117,5 +129,32 @@ impl Client {
             .call(Kind::Read, request, |mut rpc, request| async move { rpc.get_job(request).await })
             .await?;
         JobInfo::new(reply)
+    }
+
+    /// As [`Client::served_jobs`], and returns [`JobInfo`]s. An empty `model` lists image jobs.
+    ///
+    /// # Errors
+    /// As [`Client::jobs_after`].
+    ///
+    /// # Cancel safety
+    /// Changes nothing.
+    pub async fn job_infos(
+        &self,
+        model: &str,
+        phases: &[Phase],
+        limit: u32,
+        after: &str,
+    ) -> Result<JobInfoPage, Error> {
+        let phases = phases.iter().map(|phase| convert::phase_to_wire(*phase).into()).collect();
+        let (after, served_model) = (after.to_owned(), model.to_owned());
+        let request = wire::ListJobsRequest { phases, limit, after, served_model };
+        let reply =
+            self.call(Kind::Read, request, |mut rpc, request| async move {
+                rpc.list_jobs(request).await
+            })
+            .await?;
+        let jobs = reply.jobs.into_iter().map(JobInfo::new).collect::<Result<_, _>>()?;
+        let next = Some(reply.next).filter(|next| !next.is_empty());
+        Ok(JobInfoPage { jobs, total: reply.total, next })
     }
 }

@@ -77,7 +77,7 @@ pub use client::Client;
 pub use controlnets::{ControlNetEntry, JOB_OPTIONS_LEVEL, check_controlnet_name};
 pub use error::{ArtifactError, ConnectError, Denial, Error, GenerateError, Tried};
 pub use generate::{Generated, Image};
-pub use job_info::JobInfo;
+pub use job_info::{JobInfo, JobInfoPage};
 pub use models::{MODEL_REGISTRY_LEVEL, check_lora_name, check_version_name};
 pub use mute::MutePlan;
 pub use options::{Entropy, Options, Tls};

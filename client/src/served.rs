@@ -2,10 +2,11 @@
 
 use atelier_proto::client::v1 as wire;
 
+use crate::archive::JobDetails;
 use crate::budget::Kind;
 use crate::client::Client;
-use crate::convert;
 use crate::error::Error;
+use crate::job_info::JobInfoPage;
 use crate::types::{Job, JobPage, Member, NodeId, Phase};
 
 /// Precedes a served model's name in [`Member::model`] and [`Job::model`].
@@ -79,15 +80,9 @@ impl Client {
         limit: u32,
         after: &str,
     ) -> Result<JobPage, Error> {
-        let phases = phases.iter().map(|phase| convert::phase_to_wire(*phase).into()).collect();
-        let (after, served_model) = (after.to_owned(), model.to_owned());
-        let request = wire::ListJobsRequest { phases, limit, after, served_model };
-        let reply =
-            self.call(Kind::Read, request, |mut rpc, request| async move {
-                rpc.list_jobs(request).await
-            })
-            .await?;
-        convert::job_page(reply)
+        let JobInfoPage { jobs, total, next } = self.job_infos(model, phases, limit, after).await?;
+        let jobs = jobs.into_iter().map(|info| JobDetails::from(info).job).collect();
+        Ok(JobPage { jobs, total, next })
     }
 }
 

@@ -78,6 +78,9 @@ atelier_api::message_catalog! {
     pub scripts_ignored() = "not used: there are no scripts other than ControlNet";
     pub control_option_ignored(name) = "ControlNet: {name} not used: it is not supported";
     pub control_without_model() = "ControlNet: an enabled unit was not used: it names no model";
+    pub control_unit_differs() =
+        "the ControlNet unit was used as it was sent, but the image had another model, weight, \
+         range or preprocessor";
     pub control_first_pass_only() =
         "the ControlNet was applied to the first pass only; for the second, add a unit with the \
          module tile_resample and no image";

@@ -19,6 +19,7 @@ mod regions;
 mod remote_waiters;
 mod sdapi;
 mod sdapi_images;
+mod sdapi_options;
 mod tenants;
 mod traces;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use atelier_client::{Client, Error, Job, JobId, Phase};
+use atelier_client::{Client, Error, Job, JobId, JobInfo, Phase};
 use futures_util::stream::{self, StreamExt};
 
 use super::list::table;
@@ -23,11 +23,12 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     let client = context.client(PATIENCE_CHANGE)?;
     if let [id] = ids[..] {
-        let job = cancelled(&client, id, dry_run).await?;
+        let (job, known) = cancelled(&client, id, dry_run).await?;
         if !context.output.is_json() {
             return show::table(context, &job, None);
         }
-        context.output.document(&Document::from(Body::Job { job: JobView::from(&job) }))?;
+        let job = JobView::from(&job).with_options(&known);
+        context.output.document(&Document::from(Body::Job { job }))?;
         return Ok(Exit::Ok);
     }
     let ids: BTreeSet<JobId> = ids.into_iter().collect();
@@ -51,10 +52,11 @@ pub(super) async fn run(
         Some(_) => Exit::Partial,
     };
     if context.output.is_json() {
-        let (total, jobs) = (jobs.len() as u64, jobs.iter().map(JobView::from).collect());
+        let views = jobs.iter().map(|(job, known)| JobView::from(job).with_options(known));
+        let (total, jobs) = (jobs.len() as u64, views.collect());
         context.output.document(&Document::from(Body::Jobs { jobs, total, next: None }))?;
     } else {
-        table(context, &jobs)?;
+        table(context, jobs.iter().map(|(job, _)| job))?;
     }
     if left.is_empty() {
         return Ok(exit);
@@ -63,23 +65,25 @@ pub(super) async fn run(
     Err(Failure::new(exit, what).why(left.into_iter().map(|failure| failure.what)))
 }
 
-async fn cancelled(client: &Client, id: JobId, dry_run: bool) -> Result<Job, Failure> {
-    let known = client.job(id).await?;
-    Ok(match known.phase {
+/// Returns the job after its cancellation, and before it.
+async fn cancelled(client: &Client, id: JobId, dry_run: bool) -> Result<(Job, JobInfo), Failure> {
+    let known = client.job_info(id).await?;
+    let job = match known.phase() {
         Phase::Succeeded | Phase::Failed if dry_run => {
-            let message = format!("it has {}", known.phase);
+            let message = format!("it has {}", known.phase());
             return Err(not_cancelled(id, Error::Conflict { message, leader: None }));
         }
         Phase::Queued | Phase::Leased if dry_run => {
             note(&format!("dry run: nothing was changed; job {id} can be cancelled"));
-            known
+            known.summary().clone()
         }
         Phase::Cancelled => {
             note(&format!("job {id} is already cancelled"));
-            known
+            known.summary().clone()
         }
         _ => client.cancel(id).await.map_err(|error| not_cancelled(id, error))?,
-    })
+    };
+    Ok((job, known))
 }
 
 fn not_cancelled(id: JobId, error: Error) -> Failure {

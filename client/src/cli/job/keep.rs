@@ -22,7 +22,11 @@ pub(super) async fn run(context: &Context, ids: Vec<JobId>, undo: bool) -> Resul
         }
     }
     if context.output.is_json() {
-        let (total, jobs) = (changed.len() as u64, changed.iter().map(JobView::from).collect());
+        let (total, mut jobs) = (changed.len() as u64, Vec::new());
+        for details in &changed {
+            let info = client.job_info(details.job.job).await?;
+            jobs.push(JobView::from(details).with_options(&info));
+        }
         context.output.document(&Document::from(Body::Jobs { jobs, total, next: None }))?;
     } else if !changed.is_empty() {
         let rows = changed.iter().map(|it| {

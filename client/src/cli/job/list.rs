@@ -1,6 +1,6 @@
 //! `atelier job list`.
 
-use atelier_client::{Client, Job, JobPage, Phase};
+use atelier_client::{Client, Job, JobInfo, JobInfoPage, Phase};
 
 use super::args::ListArgs;
 use crate::cli::connection::context::Context;
@@ -22,15 +22,15 @@ pub(super) async fn run(context: &Context, args: ListArgs) -> Result<Exit, Failu
     let served = args.served.as_deref().unwrap_or_default();
     let page = match args.all {
         true => every(&reader.client, served, &phases, &args.after).await?,
-        false => reader.client.served_jobs(served, &phases, args.limit, &args.after).await?,
+        false => reader.client.job_infos(served, &phases, args.limit, &args.after).await?,
     };
     if context.output.is_json() {
-        let jobs = page.jobs.iter().map(JobView::from).collect();
+        let jobs = page.jobs.iter().map(JobView::listed).collect();
         let body = Body::Jobs { jobs, total: page.total, next: page.next };
         reader.document(context, body)?;
         return Ok(Exit::Ok);
     }
-    table(context, &page.jobs)?;
+    table(context, page.jobs.iter().map(JobInfo::summary))?;
     if let Some(next) = page.next {
         let told = format!("{} of {}", page.jobs.len(), page.total);
         note(&format!("{told}; continue with --after {next}, or use --all"));
@@ -48,10 +48,10 @@ pub(crate) async fn every(
     served: &str,
     phases: &[Phase],
     after: &str,
-) -> Result<JobPage, Failure> {
-    let mut page = client.served_jobs(served, phases, LIST_MAX, after).await?;
+) -> Result<JobInfoPage, Failure> {
+    let mut page = client.job_infos(served, phases, LIST_MAX, after).await?;
     while let Some(next) = page.next.take() {
-        let more = client.served_jobs(served, phases, LIST_MAX, &next).await?;
+        let more = client.job_infos(served, phases, LIST_MAX, &next).await?;
         page.jobs.extend(more.jobs);
         page.total = more.total;
         // A peer that names the same place again would be asked for ever.
@@ -60,8 +60,11 @@ pub(crate) async fn every(
     Ok(page)
 }
 
-pub(super) fn table(context: &Context, jobs: &[Job]) -> Result<(), Failure> {
-    let rows: Vec<_> = jobs.iter().map(|job| row(context.output, job)).collect();
+pub(super) fn table<'a>(
+    context: &Context,
+    jobs: impl Iterator<Item = &'a Job>,
+) -> Result<(), Failure> {
+    let rows: Vec<_> = jobs.map(|job| row(context.output, job)).collect();
     let header = ["job", "phase", "position", "node", "tenant", "submitted", "prompt"];
     context.output.table(&header, &rows)
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use atelier_client::{Client, Error, Job, JobId, Phase};
+use atelier_client::{Client, Error, JobId, JobInfo, Phase};
 
 use super::args::RetryArgs;
 use super::list::every;
@@ -30,7 +30,7 @@ pub(crate) async fn retry(context: &Context, args: RetryArgs) -> Result<Exit, Fa
                 status => status?.last_log_index,
             };
             let failed = every(&client, "", &[Phase::Failed], "").await?;
-            (failed.jobs.iter().map(|job| job.job).collect(), Some(begun))
+            (failed.jobs.iter().map(JobInfo::id).collect(), Some(begun))
         }
         false => (args.ids, None),
     };
@@ -79,29 +79,32 @@ async fn try_out(context: &Context, client: &Client, args: RetryArgs) -> Result<
     let jobs = match args.all {
         true => {
             let all = every(client, "", &[], "").await?.jobs;
-            let retried: BTreeSet<JobId> = all.iter().filter_map(|job| job.retry_of).collect();
-            let is_left = |job: &Job| job.phase == Phase::Failed && !retried.contains(&job.job);
+            let retried: BTreeSet<JobId> =
+                all.iter().filter_map(|job| job.summary().retry_of).collect();
+            let is_left =
+                |job: &JobInfo| job.phase() == Phase::Failed && !retried.contains(&job.id());
             all.into_iter().filter(is_left).collect()
         }
         false => {
             let mut jobs = Vec::new();
             for id in args.ids {
-                let job = client.job(id).await?;
-                if job.phase != Phase::Failed && lost_images(client, &job).await.is_empty() {
+                let info = client.job_info(id).await?;
+                let job = info.summary();
+                if job.phase != Phase::Failed && lost_images(client, job).await.is_empty() {
                     let what = format!("job {id} is {}, and {RETRYABLE}", job.phase);
                     return Err(Failure::new(Exit::Conflict, what));
                 }
-                jobs.push(job);
+                jobs.push(info);
             }
             jobs
         }
     };
     note("dry run: nothing was changed");
     if context.output.is_json() {
-        let (total, jobs) = (jobs.len() as u64, jobs.iter().map(JobView::from).collect());
+        let (total, jobs) = (jobs.len() as u64, jobs.iter().map(JobView::listed).collect());
         context.output.document(&Document::from(Body::Jobs { jobs, total, next: None }))?;
     } else {
-        jobs.iter().try_for_each(|job| context.output.line(&job.job.to_string()))?;
+        jobs.iter().try_for_each(|job| context.output.line(&job.id().to_string()))?;
     }
     Ok(Exit::Ok)
 }

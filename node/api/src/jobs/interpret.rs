@@ -50,7 +50,6 @@ impl Gateway {
             request.negative_prompt = negative.text;
         }
         self.name_loras(request);
-        self.warn_of_sampling(request);
         self.decide_guidance(request, is_guided)?;
         if request.image.guidance.as_ref().is_some_and(|guidance| guidance.scale != 0.0) {
             request.job.warnings.extend(of_negative);

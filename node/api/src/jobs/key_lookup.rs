@@ -186,6 +186,11 @@ impl Gateway {
         key_of(state.job(job.parse().ok()?).filter(|job| keys.selects(job))?).map(str::to_owned)
     }
 
+    /// Whether a job has this idempotency key, as far as this node knows.
+    pub fn is_key_taken(&self, tenant: &str, key: &str) -> bool {
+        self.view().state.key_owner(tenant, key).is_some()
+    }
+
     /// Returns where a job stands in its request.
     pub fn part_of(&self, job: &wire::Job) -> Part {
         let state = self.view().state;

@@ -21,16 +21,17 @@ impl Gateway {
         NOISES[usize::from(self.view().state.settings().jobs_torch_noise())].name
     }
 
-    /// Warns a client of the webui whose sampling has to wait for an upgrade. Its transport needs
-    /// the warning before the submission, because such a cluster may not store it with the job.
-    pub(super) fn warn_of_sampling(&self, request: &mut GenerateRequest) {
-        if request.interface == Interface::Webui && !self.has_options() {
-            let sampling = request.image.sampling.clone();
-            let mut image = wire::TextToImage { sampling, ..Default::default() };
-            if options::normalize(&mut image).is_ok() && image.sampling.is_some() {
-                request.job.warnings.push(warning("sampler", warnings::sampling_needs_upgrade()));
-            }
-        }
+    /// Returns a warning if a job lacks the sampling that its request names. The job cannot always
+    /// carry it: it may be that of an earlier request, or too old to store warnings.
+    pub fn sampling_dropped(
+        requested: &wire::TextToImage,
+        job: &wire::TextToImage,
+    ) -> Option<wire::Warning> {
+        let sampling = requested.sampling.clone();
+        let mut requested = wire::TextToImage { sampling, ..Default::default() };
+        let is_named = options::normalize(&mut requested).is_ok() && requested.sampling.is_some();
+        let is_dropped = is_named && job.sampling.is_none();
+        is_dropped.then(|| warning("sampler", warnings::sampling_needs_upgrade()))
     }
 
     /// Checks the options and fills in their defaults. `first` is the job that the request retries.
@@ -57,9 +58,7 @@ impl Gateway {
         // The webui's clients always name a sampler, and older nodes replace it by Euler.
         let is_older = first.map_or(!self.has_options(), |first| !options::are_set(first));
         if *interface == Interface::Webui && is_older && image.sampling.take().is_some() {
-            let replaced = warning("sampler", warnings::sampling_needs_upgrade());
-            job.warnings.retain(|other| *other != replaced);
-            job.warnings.push(replaced);
+            job.warnings.push(warning("sampler", warnings::sampling_needs_upgrade()));
         }
         if !options::are_set(image) {
             return Ok(());

@@ -36,7 +36,8 @@ crate::message_catalog! {
     pub(crate) lora_in_negative_prompt(name) =
         "the LoRA {name} was ignored: its tag belongs in the prompt";
     pub(crate) sampling_needs_upgrade() =
-        "Euler and the default schedule and noise were used: others need every node to be upgraded";
+        "Euler and the default schedule and noise were used: not every node is upgraded, or the job \
+         is that of an earlier request with this idempotency key";
     pub(crate) first_pass_skipped() =
         "steps, sampler and scheduler were not used: without a strength, the input image is only \
          upscaled; set upscale_steps, upscale_sampler and upscale_scheduler instead";

@@ -72,15 +72,16 @@ pub(super) fn take_units(fields: &mut Fields, warnings: &mut Vec<wire::Warning>)
     let mut scripts = fields.take(FIELD).unwrap_or_default();
     let script = scripts.as_object_mut().and_then(|scripts| scripts.remove(&name));
     fields.fill(FIELD, scripts);
-    let units = script.and_then(|mut script| Some(script.get_mut("args")?.take()));
-    let units: Vec<Map<String, Value>> = match units.map(serde_json::from_value) {
-        None => Vec::new(),
-        Some(Ok(units)) => units,
-        Some(Err(_)) => {
-            refuse(fields, "args: expected a list of objects, one for each unit");
-            Vec::new()
-        }
-    };
+    let units = script.filter(is_set).map(|mut script| script.get_mut("args").map(Value::take));
+    let units: Vec<Map<String, Value>> =
+        match units.map(|units| serde_json::from_value(units.unwrap_or_default())) {
+            None => Vec::new(),
+            Some(Ok(units)) => units,
+            Some(Err(_)) => {
+                refuse(fields, "args: expected a list of objects, one for each unit");
+                Vec::new()
+            }
+        };
     let read = |unit| {
         let mut unit = Fields::of(unit);
         let read = Unit::read(&mut unit, warnings);
@@ -131,7 +132,8 @@ impl Unit {
         if module == "canny" {
             // Clients send -1 for the default.
             let mut level = |name, default| {
-                unit.float(name).filter(|it| *it >= 1.0).map_or(default, |it| it.min(255.0) as u32)
+                let level = unit.float(name).filter(|it| *it >= 0.0);
+                level.map_or(default, |it| it.clamp(1.0, 255.0) as u32)
             };
             let (a, b) = (level("threshold_a", 100), level("threshold_b", 200));
             (control.canny_low, control.canny_high) = (a.min(b), a.max(b));

@@ -7,7 +7,7 @@
 use super::params::{self, Params, flag, frame};
 use super::png_info::Reused;
 use super::response::{Output, decoded, reserve_image};
-use super::results::{Drawn, Place};
+use super::results::{Drawn, Place, part_key};
 use super::{controlnet, ignored_params, sampling};
 use crate::error::Problem;
 use crate::fields::Fields;
@@ -90,20 +90,26 @@ impl Hires {
         }
         let hires = Hires { frame, strength: params::strength(fields), order };
         if http.gateway.has_options() && !reused.is_of_two_jobs() {
-            params.order.image.upscale = hires.as_upscale(params, drawer.steps);
+            params.order.image.upscale = hires.as_upscale(params, reused, drawer.steps);
         }
         Some(hires)
     }
 
     /// Returns the second pass as a part of the first one's job, if it can be that.
-    fn as_upscale(&self, params: &Params, default_steps: u32) -> Option<wire::Upscale> {
+    fn as_upscale(
+        &self,
+        params: &Params,
+        reused: &Reused,
+        default_steps: u32,
+    ) -> Option<wire::Upscale> {
         let (own, first) = (&self.order.image, &params.order.image);
         let ((width, height), from) = (self.frame.job, frame(params.size).job);
         let stretch = (width * from.1).abs_diff(height * from.0) / from.0.max(from.1);
         let fits = (&own.prompt, &own.loras, &own.guidance)
             == (&first.prompt, &first.loras, &first.guidance)
             && self.strength >= UPSCALE_STRENGTH_MIN
-            && (width >= from.0 && height >= from.1 && stretch <= SIDE_MULTIPLE);
+            && (width >= from.0 && height >= from.1)
+            && (stretch <= SIDE_MULTIPLE || reused.is_of_upscale());
         let sampling = own.sampling.clone().unwrap_or_default();
         fits.then(|| wire::Upscale {
             factor: 0.0,
@@ -122,8 +128,14 @@ impl Hires {
         &self,
         http: &HttpState,
         call: &HttpRequest,
-        params: &Params,
+        params: &mut Params,
     ) -> Result<Output, Problem> {
+        // A retry must find the jobs that its request got before the cluster was upgraded.
+        let count = params.order.image.images;
+        let key = part_key(&params.order, self.first_place(count), &(0..count));
+        if self.strength > 0.0 && http.gateway.is_key_taken(call.tenant(), &key) {
+            params.order.image.upscale = None;
+        }
         if params.order.image.upscale.is_none() {
             return self.generate_in_jobs(http, call, params).await;
         }
@@ -134,6 +146,11 @@ impl Hires {
         Ok(output)
     }
 
+    /// Returns the place of the first pass's job among several; `None` without a second pass.
+    fn first_place(&self, count: u32) -> Option<Place> {
+        (self.strength > 0.0).then_some(Place { offset: 0, total: 2 * count })
+    }
+
     /// An image whose second pass is interrupted or skipped is only scaled.
     async fn generate_in_jobs(
         &self,
@@ -142,7 +159,7 @@ impl Hires {
         params: &Params,
     ) -> Result<Output, Problem> {
         let count = params.order.image.images;
-        let place = (self.strength > 0.0).then_some(Place { offset: 0, total: 2 * count });
+        let place = self.first_place(count);
         let first = Drawn::of(http, call, &params.order, place).await?;
         // Skipped images are missing, and a preview is not worth a second pass.
         let mut continues = place.is_some() && !first.interrupted && !first.is_preview;
@@ -186,7 +203,9 @@ impl Hires {
         output.extras.extend((second.0 != first.0).then_some(("Hires prompt", second.0)));
         let negative = second.1.filter(|text| Some(text) != first.1.as_ref());
         output.extras.extend(negative.map(|text| ("Hires negative prompt", escaped(&text))));
-        output.extras.extend(self.own_sampling(&params.order.image));
+        if http.gateway.has_options() {
+            output.extras.extend(self.own_sampling(&params.order.image));
+        }
         Ok(output)
     }
 

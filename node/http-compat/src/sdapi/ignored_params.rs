@@ -1,6 +1,6 @@
 //! Warns about requested features that this model lacks.
 
-use super::metadata;
+use super::{metadata, sampling};
 use crate::fields::Fields;
 use crate::{HttpState, messages};
 use atelier_api::messages::Message;
@@ -80,7 +80,7 @@ pub(super) fn warnings(http: &HttpState, fields: &mut Fields) -> Vec<wire::Warni
         let message = messages::checkpoint_replaced(model, http.gateway.model_name());
         warnings.push(warning("sd_model_checkpoint", message));
     }
-    let is_applied = |name: &&str| *name == "randn_source" && overridden[*name] == "CPU";
+    let is_applied = |name: &&str| *name == "randn_source" && sampling::sets_torch_noise(fields);
     let ignored = settings(http, overridden).map(String::as_str);
     let ignored: Vec<_> = ignored.filter(|name| !is_applied(name)).collect();
     if !ignored.is_empty() {

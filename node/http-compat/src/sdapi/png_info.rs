@@ -2,9 +2,10 @@
 //!
 //! The text may come from any tool, so whatever cannot be reproduced is reported.
 
+use super::sampling;
 use crate::fields::Fields;
 use crate::{HttpState, messages};
-use atelier_api::{GenerateRequest, Interface, warning};
+use atelier_api::{GenerateRequest, Interface, or_default, warning};
 use atelier_prompt::{infotext, label};
 use atelier_proto::client::v1 as wire;
 use serde_json::{Map, Number, Value, json};
@@ -60,7 +61,8 @@ impl Reused {
         }
         // The cluster's default must not change an image that was generated without it.
         if pairs.contains_key("Seed") {
-            let is_torch = pairs.get("RNG").is_some_and(|source| source == "CPU");
+            let is_torch = sampling::sets_torch_noise(fields)
+                || pairs.get("RNG").is_some_and(|it| it == "CPU");
             fields.fill("noise", json!(if is_torch { "torch" } else { "philox" }));
         }
         if pairs.contains_key("Hires upscale") || pairs.contains_key("Hires resize") {
@@ -125,10 +127,30 @@ impl Reused {
             || self.pairs.contains_key("Denoising strength") && !is_hires
     }
 
-    /// Returns a warning if the image had a ControlNet in its first pass and the request has none.
-    pub(super) fn missing_control_image(&self, has_unit: bool) -> Option<wire::Warning> {
-        let had_unit = ["ControlNet", "ControlNet 0"].iter().any(|it| self.pairs.contains_key(*it));
-        (had_unit && !has_unit).then(|| warning("infotext", messages::control_image_missing()))
+    /// Returns a warning if the image had a ControlNet in its first pass, and the request has none
+    /// or another.
+    pub(super) fn compare_unit(&self, unit: Option<&wire::Control>) -> Option<wire::Warning> {
+        let Some(unit) = unit else {
+            let had_unit = ["ControlNet", "ControlNet 0"].iter().any(|it| self.get(it).is_some());
+            return had_unit.then(|| warning("infotext", messages::control_image_missing()));
+        };
+        let (name, scale) = self.get("ControlNet")?.rsplit_once(':')?;
+        let number = |key| self.get(key).and_then(|text| text.parse::<f64>().ok());
+        let thresholds = [("Canny low", unit.canny_low), ("Canny high", unit.canny_high)];
+        let is_same = name.eq_ignore_ascii_case(&unit.name)
+            && scale.parse() == Ok(unit.scale)
+            && number("ControlNet start").unwrap_or(0.0) == unit.start
+            && number("ControlNet end").unwrap_or(1.0) == or_default(unit.end, 1.0)
+            && self.get("ControlNet preprocessor").unwrap_or_default() == unit.preprocess
+            && thresholds
+                .iter()
+                .all(|&(key, own)| number(key).is_none_or(|it| it == f64::from(own)));
+        (!is_same).then(|| warning("infotext", messages::control_unit_differs()))
+    }
+
+    /// Whether the text is that of a job's own upscale, which may change the aspect ratio.
+    pub(super) fn is_of_upscale(&self) -> bool {
+        self.pairs.contains_key("Hires sampler") && !self.pairs.contains_key("Hires upscaler")
     }
 
     /// Whether the image's hires fix was an img2img job, whose steps count differently.
@@ -147,6 +169,20 @@ fn value_of(text: &str) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_unit_is_compared_with_that_of_the_text() {
+        let text = "a\nSteps: 9, Seed: 1, ControlNet: \"union:0.5\", ControlNet end: 0.5";
+        let body = json!({ "infotext": text }).to_string();
+        let reused = Reused::fill(&mut Fields::read(body.as_bytes()).expect("an object"));
+        let code = |unit| reused.compare_unit(unit).map(|warning| warning.code);
+        let same =
+            wire::Control { name: "union".into(), scale: 0.5, end: 0.5, ..Default::default() };
+        let other = wire::Control { end: 0.0, ..same.clone() };
+        assert_eq!(code(Some(&same)), None);
+        assert_eq!(code(Some(&other)).as_deref(), Some("control_unit_differs"));
+        assert_eq!(code(None).as_deref(), Some("control_image_missing"));
+    }
 
     #[test]
     fn a_call_is_filled_where_it_leaves_something_open() {

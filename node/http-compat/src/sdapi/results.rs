@@ -13,7 +13,7 @@ use crate::error::Problem;
 use crate::generate::succeeded;
 use crate::job::picture_of;
 use crate::request::HttpRequest;
-use atelier_api::{GenerateRequest, Part};
+use atelier_api::{Gateway, GenerateRequest, Part};
 use atelier_proto::client::v1 as wire;
 use atelier_state::limits::PRIORITY_MAX;
 use bytes::Bytes;
@@ -78,6 +78,7 @@ impl Drawn {
         };
         let asked = picture_of(&job);
         let all = 0..asked.images.max(1);
+        let warnings = Gateway::sampling_dropped(&order.image, &asked).into_iter().collect();
         let mut drawn = Drawn {
             accepted,
             job,
@@ -85,7 +86,7 @@ impl Drawn {
             pictures: Vec::new(),
             preview: None,
             is_preview: false,
-            warnings: Vec::new(),
+            warnings,
             place,
             interrupted: false,
             skipped: Vec::new(),
@@ -169,7 +170,7 @@ impl Drawn {
     }
 }
 
-fn part_key(order: &GenerateRequest, place: Option<Place>, part: &Range<u32>) -> String {
+pub(super) fn part_key(order: &GenerateRequest, place: Option<Place>, part: &Range<u32>) -> String {
     let (offset, total) = place.map_or((0, None), |place| (place.offset, Some(place.total)));
     Part::new(offset + part.start, total).key(&order.job.idempotency_key, part.end - part.start)
 }

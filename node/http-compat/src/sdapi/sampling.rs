@@ -15,18 +15,24 @@ const STOCHASTIC: [&str; 3] = ["euler_ancestral", "dpmpp_2m_sde", "lcm"];
 /// Schedules that older clients append to a sampler's name.
 const SUFFIXES: [&str; 3] = [" Karras", " Exponential", " SGM Uniform"];
 
+/// Whether `override_settings` asks for torch's noise, and `noise` for no other.
+pub(super) fn sets_torch_noise(fields: &Fields) -> bool {
+    fields.value("override_settings").is_some_and(|settings| settings["randn_source"] == "CPU")
+        && fields.value("noise").is_none_or(|noise| noise == "torch")
+}
+
 /// Reads the first pass's sampler, schedule, shift and noise.
 pub(super) fn read(
     fields: &mut Fields,
     image: &mut wire::TextToImage,
     warnings: &mut Vec<wire::Warning>,
 ) {
-    let settings = fields.value("override_settings");
-    if settings.is_some_and(|settings| settings["randn_source"] == "CPU") {
+    if sets_torch_noise(fields) {
         fields.fill("noise", "torch".into());
     }
     ["shift", "noise"].into_iter().for_each(|name| read_option(fields, name, name, image));
-    let sampler = fields.text("sampler_name").or_else(|| fields.text("sampler_index"));
+    let sampler = fields.text("sampler_name").filter(|name| !name.is_empty());
+    let sampler = sampler.or_else(|| fields.text("sampler_index"));
     let sampling = image.sampling.get_or_insert_default();
     let names = [("sampler", sampler), ("scheduler", fields.text("scheduler"))];
     apply(names, sampling, warnings);

@@ -31,11 +31,11 @@ pub(super) async fn handle(http: &HttpState, request: Request) -> Result<Respons
     let (first, second): (Vec<_>, Vec<_>) = units.into_iter().partition(|it| it.image.is_some());
     let (unit, tile) =
         (controlnet::only(&mut fields, first), controlnet::only(&mut fields, second));
-    let has_tile = tile.is_some();
+    let (has_tile, tile_has_pass) = (tile.is_some(), tile.as_ref().is_some_and(|it| it.passes.1));
     let tile = tile.map(|tile| tile.control);
     let hires = Hires::read(http, &defaults, &reused, &mut fields, &mut params, tile);
     match &unit {
-        _ if has_tile && hires.is_none() => {
+        _ if has_tile && (hires.is_none() || !tile_has_pass) => {
             controlnet::refuse(&mut fields, "image: expected the control image, got none");
         }
         Some(unit) if hires.is_some() && !unit.passes.0 => {
@@ -47,7 +47,7 @@ pub(super) async fn handle(http: &HttpState, request: Request) -> Result<Respons
         }
         _ => {}
     }
-    warnings.extend(reused.missing_control_image(unit.is_some()));
+    warnings.extend(reused.compare_unit(unit.as_ref().map(|it| &it.control)));
     params.order.job.warnings.extend(warnings);
     params.end(fields)?;
     params.set_size(frame(params.size));
@@ -57,7 +57,7 @@ pub(super) async fn handle(http: &HttpState, request: Request) -> Result<Respons
     call.taken = None;
     params.order.job.idempotency_key = name.key(http, &call).await?;
     let output = match hires {
-        Some(hires) => hires.generate(http, &call, &params).await?,
+        Some(hires) => hires.generate(http, &call, &mut params).await?,
         None => {
             let mut output = Output::from(Drawn::of(http, &call, &params.order, None).await?);
             if params.size != (params.order.image.width, params.order.image.height) {

@@ -368,7 +368,7 @@ async fn a_call_may_carry_pictures_for_scripts() {
     let body = json!({ "prompt": "a cat", "alwayson_scripts": scripts });
     let told = door.drawn(post(DRAW, &body)).await;
     assert!(info(&told)["extra_generation_params"]["alwayson_scripts"].is_string());
-    assert_eq!(told.json()["parameters"], json!({ "prompt": "a cat" }));
+    assert_eq!(told.json()["parameters"], json!({ "prompt": "a cat", "alwayson_scripts": {} }));
 }
 
 #[tokio::test(start_paused = true)]

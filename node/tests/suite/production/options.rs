@@ -167,6 +167,13 @@ fn every_interface_gives_the_same_image() {
         let (own, warnings) = sdapi(&cluster, &with_prompt(webui));
         assert_eq!(codes(&warnings), [""; 0], "{options}");
         assert_eq!(digest(&newest_job(&cluster)), digest(&job), "sdapi: {options}");
+        let json = |arguments: &[&str]| -> Value {
+            let arguments = [&["--format", "json", "job"], arguments].concat();
+            serde_json::from_str(&cluster.cli(&arguments).ok()).unwrap()
+        };
+        let listed = json(&["list", "--limit", "1"])["jobs"][0].clone();
+        let shown = json(&["show", listed["job"].as_str().unwrap()])["job"].clone();
+        assert_eq!(listed["parameters"], shown["parameters"]);
         if options.get("control_image").is_none() {
             for png in [png, own] {
                 reproduced(&cluster, &png);
@@ -195,7 +202,11 @@ fn refusals(cluster: &Production) {
     refused(app, &["generate", PROMPT, "--sampler", "heun"], "one of euler, res_multistep");
     let unknown = ["generate", PROMPT, "--control", "depth", "--control-image", PHOTO];
     refused(app, &unknown, "use one of union");
-    refused(app, &["generate", PROMPT, "--size", "1024", "--upscale", "3"], "at most 2 for");
+    refused(
+        app,
+        &["generate", PROMPT, "--width", "1024", "--height", "1024", "--upscale", "3"],
+        "at most 2 for",
+    );
     refused(app, &["generate", PROMPT, "--lora", "union"], "no LoRA is called");
     refused(app, &["controlnet", "remove", "union"], "admin");
     refused(admin, &["controlnet", "add", "ink", "ink.safetensors"], "not a ControlNet");

@@ -116,18 +116,29 @@ pub(crate) struct ProgressView {
     image: u32,
 }
 
-impl From<&JobInfo> for JobView {
-    fn from(job: &JobInfo) -> Self {
-        let mut view = Self::from(&JobDetails::from(job.clone()));
+impl JobView {
+    /// Shows a job as lists do: without its warnings.
+    pub(crate) fn listed(job: &JobInfo) -> Self {
+        Self::from(job.summary()).with_options(job)
+    }
+
+    /// Adds the sampling, ControlNet and upscale options, which [`Job`] lacks.
+    pub(crate) fn with_options(mut self, job: &JobInfo) -> Self {
         let typed = |(name, text): (&str, String)| {
             (name.to_owned(), text.parse().map_or_else(|_| text.into(), Value::Number))
         };
         let image = job.control_image().map(|digest| ("control_image".to_owned(), digest.into()));
         let options: Map<_, _> = job.options().into_iter().map(typed).chain(image).collect();
-        if let Some(parameters) = view.parameters.as_mut().filter(|_| !options.is_empty()) {
+        if let Some(parameters) = self.parameters.as_mut().filter(|_| !options.is_empty()) {
             (parameters.kind, parameters.options) = ("text_to_image/v5", options);
         }
-        view
+        self
+    }
+}
+
+impl From<&JobInfo> for JobView {
+    fn from(job: &JobInfo) -> Self {
+        Self::from(&JobDetails::from(job.clone())).with_options(job)
     }
 }
 

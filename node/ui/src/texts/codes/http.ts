@@ -38,6 +38,7 @@ export const http: Record<string, string> = {
   scripts_ignored: "未使用：除 ControlNet 外不支持脚本",
   control_option_ignored: "ControlNet：未使用 {name}：不支持该选项",
   control_without_model: "ControlNet：一个已启用的单元未指定模型，因此未使用",
+  control_unit_differs: "已按请求使用 ControlNet 单元，但原图使用的模型、权重、范围或预处理器不同",
   control_first_pass_only:
     "ControlNet 只作用于第一遍；第二遍请添加一个 module 为 tile_resample 且不带图片的单元",
   control_image_missing: "该图片是用 ControlNet 生成的；请在 ControlNet 单元中发送控制图",

@@ -20,7 +20,8 @@ export const warnings: Record<string, string> = {
     "LoRA {name} 对整个模型只有一个权重，实际使用 {weight}；已忽略标签中文本编码器的权重",
   lora_argument_ignored: "LoRA {name} 只接受权重；已忽略 {argument}",
   lora_in_negative_prompt: "已忽略 LoRA {name}：其标签应写在提示词中",
-  sampling_needs_upgrade: "已使用 Euler 以及默认的调度和噪声：其他选项需要先升级所有节点",
+  sampling_needs_upgrade:
+    "已使用 Euler 以及默认的调度和噪声：尚有节点未升级，或该任务属于使用同一幂等键的更早请求",
   first_pass_skipped:
     "未使用 steps、sampler 和 scheduler：未设置强度时只放大输入图片；请改设 upscale_steps、upscale_sampler 和 upscale_scheduler",
   control_has_no_step: "ControlNet 不起作用：control_start 和 control_end 之间没有实际运行的步骤",
