@@ -85,6 +85,18 @@ export function importAdvanced(pairs: Pairs): Imported {
   return { fields, unsupported };
 }
 
+/** Whether the image was generated from an input image. */
+export function needsInputImage(pairs: Pairs): boolean {
+  const isHires = Object.keys(pairs).some((key) => key.startsWith("Hires"));
+  return "Hires denoising strength" in pairs || ("Denoising strength" in pairs && !isHires);
+}
+
+/** Whether the image's hires fix was a separate img2img job, which the form cannot request. */
+export function isOfTwoJobs(pairs: Pairs): boolean {
+  const isResized = pairs["Hires upscaler"] === "Lanczos" && "Hires resize" in pairs;
+  return isResized && !("Hires sampler" in pairs);
+}
+
 /** Returns a job's pairs from `RNG` on, as `Key: value`. `size` is that of its images. */
 export function advancedPairs(job: Job, size: { width: number; height: number }): string[] {
   const fields = advancedOfJob(job);

@@ -2,16 +2,16 @@
 
 import { t } from "../texts";
 import type { Job } from "../wire";
-import { change } from "./form-state";
+import { followImageSize } from "./form-state";
 import { artifactImage, ImageSlot } from "./image-slot";
 import { source } from "./source";
 
 export const control = new ImageSlot("control");
 
-/** Loads a file. Without an input image, the size follows it until another is chosen. */
+/** Loads a file. Without an input image, the size may follow it. */
 export async function chooseControlImage(file: File): Promise<void> {
   const isLoaded = await control.loadFile(file, file.name);
-  if (isLoaded && source.value === null) change({ width: "", height: "", custom: false });
+  if (isLoaded && source.value === null) followImageSize();
 }
 
 /** Loads a job's control image, or removes the current one if the job has none. */

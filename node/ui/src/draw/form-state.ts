@@ -9,6 +9,8 @@ import type { Parameters } from "./parameters";
 const SEEDS = 4_294_967_294;
 
 export const form = stored<Form>("form", "own", formFrom);
+/** The size that was last imported or reused, as a preset's name. */
+const filledSize = stored("form-size", "own", (raw) => (typeof raw === "string" ? raw : ""));
 
 /** Said aloud when the form was filled by something else than typing. */
 export const filledBy = signal("");
@@ -22,8 +24,14 @@ export function change(changes: Partial<Form>): void {
 export function fill(parameters: Parameters, saying: string): void {
   const custom = !PRESETS.includes(presetOf(parameters));
   change({ guided: false, ...parameters, custom, count: "1" });
+  filledSize.value = presetOf(parameters);
   filledBy.value = saying;
   fillings.value += 1;
+}
+
+/** Lets the size follow a newly chosen image, unless the size was imported or reused. */
+export function followImageSize(): void {
+  if (presetOf(form.value) !== filledSize.value) change({ width: "", height: "", custom: false });
 }
 
 export function seedByChance(): string {

@@ -8,10 +8,10 @@ import { signal } from "@preact/signals";
 import { ApiError, pngInfo } from "../api";
 import { t, whyOf } from "../texts";
 import { readAdvanced } from "./advanced";
-import { importAdvanced } from "./advanced-text";
+import { importAdvanced, isOfTwoJobs, needsInputImage } from "./advanced-text";
 import { fill, filledBy } from "./form-state";
 import { fromPng, type Parameters } from "./parameters";
-import { beginFrom, source } from "./source";
+import { beginFrom, removeSource, source } from "./source";
 import { takes, takesKnown } from "./takes";
 
 /** What else can be done with the file that came last. */
@@ -36,15 +36,41 @@ export function say(words: string, other: Offer | null = null): void {
 interface Found {
   parameters: Parameters;
   unsupported: string[];
+  needsInput: boolean;
+  twoJobs: boolean;
 }
 
 async function find(file: File): Promise<Found | null> {
   const png = await pngInfo(await dataUrl(file));
   const parameters = fromPng(png);
-  return parameters && { parameters, unsupported: importAdvanced(png.parameters).unsupported };
+  return parameters && {
+    parameters,
+    unsupported: importAdvanced(png.parameters).unsupported,
+    needsInput: needsInputImage(png.parameters),
+    twoJobs: isOfTwoJobs(png.parameters),
+  };
 }
 
-function fillFrom({ parameters, unsupported }: Found, file: File, other: Offer | null): void {
+/** Asks for the images that a PNG was generated from. */
+function imageNotes({ parameters, needsInput }: Found): string[] {
+  const input = parameters.upscale_only ? t.value.pngNoInputImage : t.value.pngNoImg2imgInput;
+  // Inpainting needs no control image, and the text mentions neither that image nor a mask.
+  const mayHaveNone = needsInput && parameters.control_preprocess === "none";
+  const control = mayHaveNone ? t.value.pngMaybeControlImage : t.value.pngNoControlImage;
+  return [
+    ...(needsInput && source.value === null ? [input] : []),
+    ...(parameters.control === "" ? [] : [control]),
+  ];
+}
+
+/** Replaces the form's parameters. A leftover input image would turn text-to-image into img2img. */
+function importFrom(found: Found, file: File): void {
+  if (!found.needsInput) removeSource();
+  fillFrom(found, file, offerToBegin(file));
+}
+
+function fillFrom(found: Found, file: File, other: Offer | null): void {
+  const { parameters, unsupported, twoJobs } = found;
   // Guidance from a file never sets `guided`: another model's CFG scale would spoil Turbo's images.
   const hasGuidance = parameters.guidance !== "" || parameters.negative !== "";
   const ignored = hasGuidance && takesKnown.value && !takes.value.guidance;
@@ -52,9 +78,9 @@ function fillFrom({ parameters, unsupported }: Found, file: File, other: Offer |
   const sentences = [
     ignored ? t.value.pngReadUnguided(file.name) : t.value.pngRead(file.name),
     ...unsupported.map(t.value.pngUnsupported),
+    ...(twoJobs ? [t.value.pngTwoJobs] : []),
     ...Object.values(readAdvanced(parameters, t.value, context).faults),
-    ...(parameters.control === "" ? [] : [t.value.pngNoControlImage]),
-    ...(parameters.upscale_only && source.value === null ? [t.value.pngNoInputImage] : []),
+    ...imageNotes(found),
   ];
   fill(parameters, sentences.join(" "));
   offer.value = other;
@@ -69,7 +95,7 @@ export async function readPng(file: File): Promise<void> {
   if (!isPng(file)) return say(t.value.pngNotPng(file.name), offerToBegin(file));
   try {
     const parameters = await find(file);
-    if (parameters) fillFrom(parameters, file, offerToBegin(file));
+    if (parameters) importFrom(parameters, file);
     else say(t.value.pngEmpty(file.name), offerToBegin(file));
   } catch (error) {
     say(t.value.pngFailed(error instanceof ApiError ? whyOf(error) : String((error as Error).message)));
@@ -92,7 +118,7 @@ export async function receiveDropped(file: File): Promise<void> {
   if (!takes.value.image) return readPng(file);
   say("");
   const parameters = await parametersOf(file);
-  if (parameters) fillFrom(parameters, file, offerToBegin(file));
+  if (parameters) importFrom(parameters, file);
   else await receiveSource(file, false);
 }
 

@@ -6,7 +6,7 @@
 import { artifactUrl, getPicture } from "../api";
 import { t } from "../texts";
 import type { Job } from "../wire";
-import { change } from "./form-state";
+import { followImageSize } from "./form-state";
 import { artifactImage, ImageSlot } from "./image-slot";
 
 export interface Mask {
@@ -34,10 +34,10 @@ export function settled(): Promise<void> {
   return slot.settled();
 }
 
-/** Begins from a file. The size is the picture's until another is chosen. Says whether it came to that. */
+/** Begins from a file, which the size may follow. Says whether it came to that. */
 export async function beginFrom(file: Blob | Promise<Blob>, name: string): Promise<boolean> {
   const done = await slot.loadFile(file, name);
-  if (done) change({ width: "", height: "", custom: false });
+  if (done) followImageSize();
   return done;
 }
 

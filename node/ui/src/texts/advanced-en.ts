@@ -54,4 +54,10 @@ export const advancedEn = {
   pngUnsupported: (pair: string) => `“${pair}” is not supported, so the image will differ.`,
   pngNoInputImage: "The file is an upscale of another image; choose that one as the input image.",
   pngNoControlImage: "The file does not contain its control image; choose it under ControlNet.",
+  pngNoImg2imgInput:
+    "The file was generated from an input image; choose it, and paint the mask if it had one.",
+  pngMaybeControlImage:
+    "If a control image was used, choose it under ControlNet; inpainting works without one.",
+  pngTwoJobs:
+    "The file's hires fix ran as a separate img2img job. The form upscales in one job, so the image will differ.",
 };
