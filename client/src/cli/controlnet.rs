@@ -56,9 +56,15 @@ pub(crate) async fn run(context: &Context, command: ControlNetCommand) -> Result
         ControlNetCommand::List { stale } => return list(context, stale).await,
         ControlNetCommand::Add { name, file, audit } => {
             let (client, progress) = (upload::client(context)?, upload::progress(context));
+            let before = client.controlnets().await.map_err(refused)?;
             let added = client.add_controlnet(&name, &file, &audit.author(), progress).await;
             let entries = added.map_err(|error| upload::failure(error, refused))?;
-            (entries, format!("added the ControlNet {name}"))
+            let is_replaced = before.iter().any(|old| old.name == name && !entries.contains(old));
+            let text = match is_replaced {
+                true => format!("replaced the ControlNet {name}; earlier jobs keep the old file"),
+                false => format!("added the ControlNet {name}"),
+            };
+            (entries, text)
         }
         ControlNetCommand::Remove { name, audit } => {
             let client = context.client(PATIENCE_CHANGE)?;

@@ -100,7 +100,8 @@ atelier_api::message_catalog! {
     pub lora_replaced(name) =
         "the LoRA {name} is not the file that the image was generated with";
     pub input_image_missing() =
-        "the image was generated from an input image; send that to /sdapi/v1/img2img";
+        "the image was generated from an input image; send that to /sdapi/v1/img2img, or to \
+         /api/v1/jobs if it was also upscaled";
     pub upscaler_replaced(requested) =
         "{requested} requested, Lanczos used, the only upscaler";
     pub steps_reduced(requested, max) =

@@ -332,10 +332,14 @@ async fn takes(http: &HttpState, feature_level: u32) -> Takes {
         let usable = if has_options { choices } else { &choices[..1] };
         usable.iter().map(|choice| choice.name.to_owned()).collect()
     };
+    let controlnets = http.gateway.controlnets().controlnets;
+    let digests =
+        controlnets.iter().filter_map(|it| Some((it.name.clone(), it.file.clone()?.digest)));
     Takes {
+        controlnet_digests: digests.collect(),
         samplers: names(&SAMPLERS),
         schedulers: names(&SCHEDULERS),
-        controlnets: http.gateway.controlnets().controlnets.into_iter().map(|it| it.name).collect(),
+        controlnets: controlnets.into_iter().map(|it| it.name).collect(),
         upscale: has_options,
         noise: http.gateway.default_noise().to_owned(),
         image: feature_level >= features::INPUT_IMAGES,

@@ -5,13 +5,23 @@ use moxcms::{ColorProfile, DataColorSpace, Layout, TransformOptions};
 
 /// Composites an image over white.
 pub fn flatten(image: &DynamicImage) -> RgbImage {
+    flatten_on(image, 255)
+}
+
+/// Composites an edge, pose or depth map over black, which means "nothing" in such a map.
+pub fn flatten_map(image: &DynamicImage) -> RgbImage {
+    flatten_on(image, 0)
+}
+
+fn flatten_on(image: &DynamicImage, grey: u32) -> RgbImage {
     if !image.color().has_alpha() {
         return image.to_rgb8();
     }
     let mut opaque = RgbImage::new(image.width(), image.height());
     for (pixel, from) in opaque.pixels_mut().zip(image.to_rgba8().pixels()) {
         let [colors @ .., alpha] = from.0.map(u32::from);
-        *pixel = Rgb(colors.map(|color| ((color * alpha + 255 * (255 - alpha) + 127) / 255) as u8));
+        *pixel =
+            Rgb(colors.map(|color| ((color * alpha + grey * (255 - alpha) + 127) / 255) as u8));
     }
     opaque
 }

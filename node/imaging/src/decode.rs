@@ -2,7 +2,7 @@
 
 use crate::{Error, color, format};
 use image::metadata::Orientation;
-use image::{DynamicImage, ImageDecoder, ImageReader, Limits};
+use image::{DynamicImage, ImageDecoder, ImageFormat, ImageReader, Limits};
 use std::io::Cursor;
 use std::sync::{Mutex, PoisonError};
 
@@ -38,7 +38,8 @@ pub(crate) struct Decoded {
 }
 
 pub(crate) fn decode_checked(bytes: &[u8]) -> Result<Decoded, Error> {
-    let reader = ImageReader::with_format(Cursor::new(bytes), format::detect(bytes)?);
+    let format = format::detect(bytes)?;
+    let reader = ImageReader::with_format(Cursor::new(bytes), format);
     let mut decoder = reader.into_decoder().map_err(Error::corrupt)?;
     let (width, height) = decoder.dimensions();
     if u64::from(width) * u64::from(height) > INPUT_PIXELS_MAX
@@ -48,6 +49,9 @@ pub(crate) fn decode_checked(bytes: &[u8]) -> Result<Decoded, Error> {
     }
     if width.min(height) < INPUT_SIDE_MIN || width.max(height) > INPUT_SIDE_MAX {
         return Err(Error::SideOutOfRange(width, height));
+    }
+    if format == ImageFormat::Jpeg && is_cut_short(bytes) {
+        return Err(Error::corrupt("unexpected end of file"));
     }
     let mut limits = Limits::default();
     limits.max_alloc = Some(SAMPLE_BYTES_MAX);
@@ -68,6 +72,20 @@ pub(crate) fn decode_checked(bytes: &[u8]) -> Result<Decoded, Error> {
     image.apply_orientation(orientation);
     let is_profile_ignored = profile.is_some_and(|icc| color::to_srgb(&mut image, &icc).is_none());
     Ok(Decoded { image, is_profile_ignored })
+}
+
+/// Whether a JPEG lacks its end marker. The decoder would fill the missing part with grey.
+fn is_cut_short(jpeg: &[u8]) -> bool {
+    const START_OF_SCAN: u8 = 0xda;
+    const END_OF_IMAGE: [u8; 2] = [0xff, 0xd9];
+    // The segments before the first scan may hold a thumbnail, with an end marker of its own.
+    let mut rest = &jpeg[2..];
+    while let &[0xff, marker @ 0xc0..=0xfe, high, low, ..] = rest
+        && marker != START_OF_SCAN
+    {
+        rest = rest.get(2 + usize::from(u16::from_be_bytes([high, low]))..).unwrap_or_default();
+    }
+    !rest.windows(2).any(|pair| pair == END_OF_IMAGE)
 }
 
 /// Averages blocks of pixels. Unlike a Lanczos filter, this needs no floating-point copy.

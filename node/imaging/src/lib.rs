@@ -23,7 +23,7 @@ mod tests;
 mod upload;
 pub mod webui;
 
-pub use color::flatten;
+pub use color::{flatten, flatten_map};
 pub use decode::{INPUT_PIXELS_MAX, INPUT_SIDE_MAX, INPUT_SIDE_MIN, decode};
 pub use edges::canny;
 pub use encode::{mask_to_png, to_jpeg, to_png, to_webp};

@@ -201,3 +201,11 @@ fn an_upload_names_the_tenant_of_its_sender_and_not_that_of_its_file() {
     assert_eq!(crate::tenant_of(&stored(&first, Some("shop"))).as_deref(), Some("shop"));
     assert_eq!(crate::tenant_of(&stored(&first, None)), None);
 }
+
+#[test]
+fn a_truncated_jpeg_is_refused_even_with_a_whole_thumbnail() {
+    let image = RgbImage::from_fn(64, 64, |x, y| Rgb([(x * y) as u8, x as u8, y as u8]));
+    let jpeg = to_jpeg(&image, 95, Some(to_jpeg(&image, 10, None).to_vec()));
+    assert!(decode(&[&jpeg[..], b"a trailer"].concat()).is_ok());
+    assert!(matches!(decode(&jpeg[..jpeg.len() - 300]), Err(Error::Corrupt(_))));
+}

@@ -36,7 +36,8 @@ export function cluster(members: Member[], changes: Partial<Cluster> = {}): Clus
 export function takes(changes: Partial<Takes> = {}): Takes {
   return {
     image: true, guidance: false, keep: false, width: null, height: null, steps: null, loras: [],
-    samplers: ["euler"], schedulers: ["linear"], controlnets: [], upscale: false, noise: "philox", ...changes,
+    samplers: ["euler"], schedulers: ["linear"], controlnets: [], controlnet_digests: {},
+    upscale: false, noise: "philox", ...changes,
   };
 }
 

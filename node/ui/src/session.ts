@@ -45,6 +45,6 @@ export async function signIn(text: string): Promise<boolean> {
 /** Also deletes the prompts and job ids that the browser has stored. */
 export function signOut(): void {
   sessionStorage.clear();
-  for (const name of ["atelier.form", "atelier.open"]) localStorage.removeItem(name);
+  for (const name of ["form", "form-size", "open"]) localStorage.removeItem(`atelier.${name}`);
   location.reload();
 }

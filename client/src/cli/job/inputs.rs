@@ -38,7 +38,17 @@ impl InputImages {
             let bytes = std::fs::read(path).map_err(|error| {
                 Failure::new(Exit::Usage, format!("cannot read {}: {error}", path.display()))
             })?;
-            self.0.insert(path.to_owned(), client.put_artifact(bytes).await?);
+            let stored = client.put_artifact(bytes).await.map_err(|error| {
+                let failure = Failure::from(error);
+                // The node calls every upload `image`.
+                match failure.what.strip_prefix("image: ") {
+                    Some(what) => {
+                        Failure { what: format!("{}: {what}", path.display()), ..failure }
+                    }
+                    None => failure,
+                }
+            })?;
+            self.0.insert(path.to_owned(), stored);
         }
         Ok(&self.0[path])
     }

@@ -77,8 +77,8 @@ impl Gateway {
         };
         let _turn = self.turn().await?;
         let image = self.fetch_input(context, "control_image", &control.image).await?;
-        let size = (asked.width, asked.height);
-        let fitted = self.beside(move || fitted(image, None, size)).await?;
+        let (size, is_map) = ((asked.width, asked.height), control.preprocess.is_empty());
+        let fitted = self.beside(move || fitted_control(image, is_map, size)).await?;
         (asked.width, asked.height) = fitted.size;
         control.image = self.keep(fitted.image).await?.digest;
         let renamed = |it| wire::Warning { field: "control_image".to_owned(), ..it };
@@ -99,6 +99,19 @@ impl Gateway {
             FetchError::Unavailable { .. } | FetchError::Archive { .. } => not_fetched(error),
         })
     }
+}
+
+fn fitted_control(mut image: Bytes, is_map: bool, asked: Size) -> Result<Fitted, Unreadable> {
+    let decoded = imaging::decode(&image)?;
+    let opaque = if is_map { imaging::flatten_map(&decoded) } else { imaging::flatten(&decoded) };
+    if decoded.color().has_alpha() {
+        image = imaging::to_png(&opaque);
+    }
+    let mut fitted = fitted(image, None, asked)?;
+    if opaque.pixels().all(|pixel| pixel == opaque.get_pixel(0, 0)) {
+        fitted.warnings.push(warning("image", errors::control_image_blank()));
+    }
+    Ok(fitted)
 }
 
 fn fitted(image: Bytes, mask: Option<Bytes>, asked: Size) -> Result<Fitted, Unreadable> {
@@ -170,6 +183,21 @@ fn output_size(asked: Size, own: Size) -> Size {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_map_is_put_on_black_and_a_blank_one_is_reported() {
+        let fit = |line: u8, is_map| {
+            let pixel = |x, _| image::Rgba(if x == 9 { [line, line, line, 255] } else { [0; 4] });
+            let mut png = std::io::Cursor::new(Vec::new());
+            let layer = image::RgbaImage::from_fn(64, 64, pixel);
+            layer.write_to(&mut png, image::ImageFormat::Png).expect("a PNG");
+            let fitted = fitted_control(png.into_inner().into(), is_map, (0, 0)).expect("an image");
+            let opaque = crate::input_images::read(&fitted.image).expect("an image");
+            (opaque.get_pixel(0, 0)[0], opaque.get_pixel(9, 0)[0], fitted.warnings.len())
+        };
+        assert_eq!([fit(255, true), fit(0, true)], [(0, 255, 0), (0, 0, 1)]);
+        assert_eq!(fit(0, false), (255, 0, 0));
+    }
 
     #[test]
     fn an_open_size_is_near_that_of_the_image() {

@@ -4,6 +4,7 @@ use super::request::{GenerateRequest, Interface};
 use super::submit::level_needed;
 use crate::Gateway;
 use crate::messages::{describe_option, errors, warning, warnings};
+use atelier_engine::text_to_image::SIDE_MULTIPLE;
 use atelier_prompt::infotext::strength_of;
 use atelier_prompt::options::{self, NOISES, OptionError};
 use atelier_proto::client::v1 as wire;
@@ -72,14 +73,27 @@ impl Gateway {
 }
 
 /// Checks what depends on a job's size and steps, once they are known.
-pub(super) fn check(image: &wire::TextToImage) -> Result<Option<wire::Warning>, Status> {
-    options::output_size(image, (image.width, image.height)).map_err(invalid)?;
-    let Some(control) = image.control.as_ref().filter(|_| image.steps > 0) else { return Ok(None) };
+pub(super) fn check(image: &wire::TextToImage) -> Result<Vec<wire::Warning>, Status> {
+    let (width, height) =
+        options::output_size(image, (image.width, image.height)).map_err(invalid)?;
+    let times = |a: u32, b: u32| u64::from(a) * u64::from(b);
+    // Rounding moves each side by up to half a multiple.
+    let is_stretched = times(width, image.height).abs_diff(times(height, image.width))
+        > times(SIDE_MULTIPLE, image.width.max(image.height));
+    let stretched = (is_stretched && image.width.min(image.height) > 0).then(|| {
+        let from = format!("{}x{}", image.width, image.height);
+        warning("upscale", warnings::upscale_stretches(from, format!("{width}x{height}")))
+    });
+    Ok(stretched.into_iter().chain(idle_control(image)).collect())
+}
+
+fn idle_control(image: &wire::TextToImage) -> Option<wire::Warning> {
+    let control = image.control.as_ref().filter(|_| image.steps > 0)?;
     let steps = f64::from(image.steps);
     let skipped = (steps - steps * image.source.as_ref().map_or(1.0, strength_of)).floor();
     let first = (control.start * steps - 1e-6).ceil().max(skipped);
     let end = if control.end == 0.0 { 1.0 } else { control.end };
-    Ok((first / steps >= end).then(|| warning("control", warnings::control_has_no_step())))
+    (first / steps >= end).then(|| warning("control", warnings::control_has_no_step()))
 }
 
 fn invalid(error: OptionError) -> Status {
@@ -91,12 +105,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_upscale_to_another_shape_is_reported() {
+        let warnings = |width, height| {
+            let upscale = Some(wire::Upscale { width, height, ..Default::default() });
+            let image = wire::TextToImage { width: 96, height: 64, upscale, ..Default::default() };
+            check(&image).expect("valid").len()
+        };
+        assert_eq!([warnings(192, 128), warnings(160, 112), warnings(128, 128)], [0, 0, 1]);
+    }
+
+    #[test]
     fn a_range_without_a_step_is_reported() {
         let is_reported = |start, end, strength: Option<f64>| {
             let control = Some(wire::Control { start, end, ..Default::default() });
             let source = strength.map(|strength| wire::Source { strength, ..Default::default() });
             let image = wire::TextToImage { steps: 8, control, source, ..Default::default() };
-            check(&image).expect("valid").is_some()
+            idle_control(&image).is_some()
         };
         assert!(!is_reported(0.0, 0.0, None) && !is_reported(0.875, 0.0, None));
         assert!(is_reported(0.9, 0.0, None) && is_reported(0.26, 0.37, None));

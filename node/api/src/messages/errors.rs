@@ -236,6 +236,8 @@ crate::message_catalog! {
     pub(crate) mask_stretched(mask, image) =
         "the mask of {mask} was stretched over the input image of {image}; send a mask with the \
          image's aspect ratio";
+    pub(crate) control_image_blank() =
+        "the control image has only one colour; draw a map in light colours on black, or use canny";
     pub(crate) mask_empty() =
         "the mask selects nothing within the output, so nothing is regenerated; paint the area \
          to regenerate white on black";

@@ -41,6 +41,8 @@ crate::message_catalog! {
     pub(crate) first_pass_skipped() =
         "steps, sampler and scheduler were not used: without a strength, the input image is only \
          upscaled; set upscale_steps, upscale_sampler and upscale_scheduler instead";
+    pub(crate) upscale_stretches(from, to) =
+        "the upscale stretches {from} to {to}; use a factor to keep the aspect ratio";
     pub(crate) control_has_no_step() =
         "the ControlNet has no effect: no step that is run lies between control_start and control_end";
     pub(crate) lora_repeated(name) = "the LoRA {name} is named several times, and its weights add up";

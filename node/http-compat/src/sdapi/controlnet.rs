@@ -12,8 +12,8 @@ use crate::request::HttpRequest;
 use crate::source::{self, Picture};
 use crate::{HttpState, messages, ok};
 use atelier_api::warning;
-use atelier_imaging::to_png;
-use atelier_imaging::webui::{Frame, Input, Resize};
+use atelier_imaging::webui::{Frame, Resize};
+use atelier_imaging::{decode, flatten, flatten_map, to_png};
 use atelier_proto::client::v1 as wire;
 use axum::Router;
 use axum::extract::State;
@@ -161,9 +161,11 @@ impl Unit {
         // Without a size, the job gets that of the image.
         if frame.size.0 > 0 && frame.size.1 > 0 {
             let file = bytes_of(http, call, image).await?;
+            let is_map = control.preprocess.is_empty();
             let fit = move |file: bytes::Bytes| {
-                let input = Input::read(&file).map_err(|error| unreadable(FIELD, error))?;
-                Ok::<_, Problem>(Picture::Sent(to_png(&frame.prepare(&input.image, resize).image)))
+                let input = decode(&file).map_err(|error| unreadable(FIELD, error))?;
+                let input = if is_map { flatten_map(&input) } else { flatten(&input) };
+                Ok::<_, Problem>(Picture::Sent(to_png(&frame.prepare(&input, resize).image)))
             };
             image = http.gateway.beside(move || Ok(file.map(fit).transpose())).await??;
         }

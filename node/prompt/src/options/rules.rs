@@ -66,11 +66,14 @@ pub fn normalize(image: &mut wire::TextToImage) -> Result<(), OptionError> {
 fn complete_control(control: &mut wire::Control, has_mask: bool) -> Result<(), OptionError> {
     let is_canny = !control.preprocess.is_empty();
     if control.name.is_empty() {
-        let expected = "a ControlNet's name beside a control image and its options";
+        let expected = "the name of the ControlNet that the control image or option is for";
         return Err(OptionError::new("control", expected, "none"));
     }
     if control.image.is_empty() && (is_canny || !has_mask) {
-        let expected = "an image for the ControlNet (a Tile ControlNet belongs in upscale_control)";
+        let expected = match is_canny {
+            true => "an image for canny to detect edges in",
+            false => "an image for the ControlNet (a Tile ControlNet belongs in upscale_control)",
+        };
         return Err(OptionError::new("control_image", expected, "none"));
     }
     let end = or(control.end, 1.0);
@@ -82,7 +85,11 @@ fn complete_control(control: &mut wire::Control, has_mask: bool) -> Result<(), O
         control.canny_low = or(control.canny_low, 100);
         control.canny_high = or(control.canny_high, 200);
     } else if control.canny_low > 0 || control.canny_high > 0 {
-        return Err(OptionError::new("control_preprocess", "canny beside its thresholds", "none"));
+        return Err(OptionError::new(
+            "control_preprocess",
+            "canny, since its thresholds are set",
+            "none",
+        ));
     }
     if control.canny_low > control.canny_high {
         let expected = format_args!("at most canny_high, which is {}", control.canny_high);
@@ -94,9 +101,12 @@ fn complete_control(control: &mut wire::Control, has_mask: bool) -> Result<(), O
 /// The defaults are those of ComfyUI's upscaling template.
 fn complete_upscale(upscale: &mut wire::Upscale) -> Result<(), OptionError> {
     let expected = "a factor, or else upscale_width and upscale_height";
+    let both = "a number, since the other side is set";
     match (upscale.factor > 0.0, upscale.width > 0, upscale.height > 0) {
         (true, false, false) | (false, true, true) => {}
         (true, ..) => return Err(OptionError::new("upscale", expected, "both")),
+        (false, true, false) => return Err(OptionError::new("upscale_height", both, "none")),
+        (false, false, true) => return Err(OptionError::new("upscale_width", both, "none")),
         (false, ..) => return Err(OptionError::new("upscale", expected, "neither")),
     }
     for (name, side) in [("upscale_width", upscale.width), ("upscale_height", upscale.height)] {

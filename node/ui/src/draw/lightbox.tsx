@@ -18,7 +18,7 @@ import { tiles, type Tile } from "./gallery-state";
 import { fromJob, infotext, modelOf } from "./parameters";
 import { opened, SourcePicture } from "./picture";
 import { beginFromPicture, beginLike } from "./source";
-import { members, takes } from "./takes";
+import { members, replacedControlNets, takes } from "./takes";
 import { Warnings } from "./warnings";
 
 export function Lightbox() {
@@ -50,7 +50,8 @@ function Open({ tile }: { tile: Tile }) {
   const again = () => {
     opened.value = null;
     say("");
-    fill(fromJob(job, index), t.value.formFilled);
+    const replaced = replacedControlNets(Object.entries(job.controlnet_digests ?? {}));
+    fill(fromJob(job, index), [t.value.formFilled, ...replaced].join(" "));
     void beginLike(job);
     void reuseControlImage(job);
   };

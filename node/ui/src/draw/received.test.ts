@@ -8,6 +8,7 @@ import { EMPTY, presetOf } from "./order";
 import { fromJob } from "./parameters";
 import { offer, readPng, receiveSource } from "./received";
 import { removeSource, settled, source } from "./source";
+import { takes } from "./takes";
 
 vi.hoisted(() => {
   const storage = { getItem: () => null, setItem: () => {} };
@@ -107,4 +108,11 @@ it("an import says that a hires fix of two jobs will differ", async () => {
   const twoJobs = { ...HIRES, "Hires upscaler": "Lanczos" };
   expect(await load(twoJobs)).toContain("the image will differ");
   expect(await load({ ...twoJobs, "Hires sampler": "Euler" })).toBe(en.pngRead("a.png"));
+});
+
+it("an import says that a ControlNet was replaced", async () => {
+  takes.value = { ...takes.value, controlnet_digests: { union: "aa", tile: "bb" } };
+  const message = await load({ "ControlNet hashes": "union: aa, tile: cc" });
+  expect(message).toContain(en.controlNetReplaced("tile"));
+  expect(message).not.toContain(en.controlNetReplaced("union"));
 });

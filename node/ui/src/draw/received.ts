@@ -12,7 +12,7 @@ import { importAdvanced, isOfTwoJobs, needsInputImage } from "./advanced-text";
 import { fill, filledBy } from "./form-state";
 import { fromPng, type Parameters } from "./parameters";
 import { beginFrom, removeSource, source } from "./source";
-import { takes, takesKnown } from "./takes";
+import { replacedControlNets, takes, takesKnown } from "./takes";
 
 /** What else can be done with the file that came last. */
 export interface Offer {
@@ -38,6 +38,8 @@ interface Found {
   unsupported: string[];
   needsInput: boolean;
   twoJobs: boolean;
+  /** The name and digest of each ControlNet. */
+  controlNets: string[][];
 }
 
 async function find(file: File): Promise<Found | null> {
@@ -48,6 +50,7 @@ async function find(file: File): Promise<Found | null> {
     unsupported: importAdvanced(png.parameters).unsupported,
     needsInput: needsInputImage(png.parameters),
     twoJobs: isOfTwoJobs(png.parameters),
+    controlNets: png.parameters["ControlNet hashes"]?.split(", ").map((pair) => pair.split(": ")) ?? [],
   };
 }
 
@@ -80,6 +83,7 @@ function fillFrom(found: Found, file: File, other: Offer | null): void {
     ...unsupported.map(t.value.pngUnsupported),
     ...(twoJobs ? [t.value.pngTwoJobs] : []),
     ...Object.values(readAdvanced(parameters, t.value, context).faults),
+    ...replacedControlNets(found.controlNets),
     ...imageNotes(found),
   ];
   fill(parameters, sentences.join(" "));

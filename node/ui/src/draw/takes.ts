@@ -3,12 +3,14 @@
 import { signal } from "@preact/signals";
 import { may } from "../access";
 import { getCapabilities, getCluster } from "../api";
+import { t } from "../texts";
 import type { Member, Takes } from "../wire";
 
 /** Also supplies the fields that older nodes lack. An empty `noise` marks such a node. */
 const NOTHING: Takes = {
   image: false, guidance: false, keep: false, width: null, height: null, steps: null, loras: [],
-  samplers: ["euler"], schedulers: ["linear"], controlnets: [], upscale: false, noise: "",
+  samplers: ["euler"], schedulers: ["linear"], controlnets: [], controlnet_digests: {},
+  upscale: false, noise: "",
 };
 
 /** Nothing is offered until the node has responded. */
@@ -26,4 +28,11 @@ export async function lookWhatIsTaken(): Promise<void> {
   } catch {
     // What was said last holds; an order that is not taken is refused in words.
   }
+}
+
+/** Returns a note for each ControlNet, given as name and digest, whose name now has another file. */
+export function replacedControlNets(used: string[][]): string[] {
+  const current = new Map(Object.entries(takes.value.controlnet_digests));
+  const replaced = used.filter(([name = "", digest]) => (current.get(name) ?? digest) !== digest);
+  return replaced.map(([name = ""]) => t.value.controlNetReplaced(name));
 }

@@ -58,6 +58,8 @@ export const advancedEn = {
     "The file was generated from an input image; choose it, and paint the mask if it had one.",
   pngMaybeControlImage:
     "If a control image was used, choose it under ControlNet; inpainting works without one.",
+  controlNetReplaced: (name: string) =>
+    `The ControlNet ${name} is now another file, so the image will differ.`,
   pngTwoJobs:
     "The file's hires fix ran as a separate img2img job. The form upscales in one job, so the image will differ.",
 };

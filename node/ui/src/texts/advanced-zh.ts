@@ -57,6 +57,8 @@ export const advancedZh: typeof advancedEn = {
   pngNoControlImage: "文件中不含控制图，请在 ControlNet 中选择。",
   pngNoImg2imgInput: "此文件由输入图片生成，请选择那张图片；如果当时用了蒙版，请重新绘制。",
   pngMaybeControlImage: "如果当时用了控制图，请在 ControlNet 中选择；局部重绘可以不用控制图。",
+  controlNetReplaced: (name: string) =>
+    `ControlNet ${name} 现在是另一个文件，生成的图片会有所不同。`,
   pngTwoJobs:
     "此文件的高分辨率修复是单独的图生图任务，而表单在同一个任务中放大，生成的图片会有所不同。",
 };

@@ -17,6 +17,7 @@ const summaries = new Map(
     lora_argument_ignored: "已忽略 LoRA 权重以外的参数",
     lora_in_negative_prompt: "已忽略反向提示词中的 LoRA",
     lora_repeated: "同一 LoRA 出现了多次，其权重会相加",
+    upscale_stretches: "放大改变了图片的宽高比",
     warnings_omitted: "其余警告已省略",
   }),
 );

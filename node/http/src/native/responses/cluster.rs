@@ -39,6 +39,8 @@ pub(crate) struct Takes {
     /// The first is the default
     pub(crate) schedulers: Vec<String>,
     pub(crate) controlnets: Vec<String>,
+    /// The BLAKE3 of each ControlNet's file, by name
+    pub(crate) controlnet_digests: BTreeMap<String, String>,
     /// Whether a job may have a second pass
     pub(crate) upscale: bool,
     /// The noise of a request that names none

@@ -8,6 +8,7 @@ use atelier_prompt::options;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 string_enum! { Phase from wire::Phase {
@@ -112,6 +113,8 @@ responses! {
         upscale_control: String = option(params, "upscale_control"),
         /// Digest of the control image, before preprocessing
         control_image: String = params.control.as_ref().and_then(|it| non_empty(&it.image)),
+        /// The BLAKE3 of the file of each ControlNet that the job uses, by name
+        controlnet_digests: BTreeMap<String, String> = controlnet_digests(params),
     };
 
     Image(artifact: &wire::Artifact, job_id: &str, first_seed: u64, index: u64, links: &Links) {
@@ -196,6 +199,12 @@ impl Job {
 fn option<T: serde::de::DeserializeOwned>(params: &wire::TextToImage, name: &str) -> Option<T> {
     let (_, value) = options::values(params).into_iter().find(|(own, _)| *own == name)?;
     serde_json::from_value(value).ok()
+}
+
+fn controlnet_digests(params: &wire::TextToImage) -> Option<BTreeMap<String, String>> {
+    let digest = |it: &wire::Control| Some((it.name.clone(), it.file.clone()?.digest));
+    let digests: BTreeMap<_, _> = options::controls(params).filter_map(digest).collect();
+    (!digests.is_empty()).then_some(digests)
 }
 
 fn escaped(text: &str) -> Option<String> {

@@ -129,6 +129,7 @@ export const errors: Record<string, string> = {
   color_profile_ignored:
     "输入图片的色彩配置文件是 CMYK 或已损坏，未被应用，颜色可能有偏差；请先转换为 sRGB",
   mask_stretched: "{mask} 的蒙版已拉伸到 {image} 的输入图片上；请使用宽高比与图片相同的蒙版",
+  control_image_blank: "控制图只有一种颜色；请在黑色背景上用浅色绘制，或使用 canny",
   mask_empty:
     "蒙版在输出范围内没有选中任何区域，因此不会重绘；请在黑色背景上把要重绘的区域涂成白色",
   strength_below_one_step:

@@ -51,7 +51,8 @@ export const http: Record<string, string> = {
   sampler_replaced: "请求的是 {requested}，实际使用 {used}；可用的见 /sdapi/v1/samplers",
   checkpoint_replaced: "请求的是 {requested}，实际使用集群提供的 {used}",
   lora_replaced: "LoRA {name} 不是生成该图片时所用的文件",
-  input_image_missing: "该图片由输入图片生成；请把输入图片发送到 /sdapi/v1/img2img",
+  input_image_missing:
+    "该图片由输入图片生成；请把输入图片发送到 /sdapi/v1/img2img，若还经过放大则发送到 /api/v1/jobs",
   upscaler_replaced: "请求的是 {requested}，实际使用唯一的放大算法 Lanczos",
   steps_reduced: "请求了 {requested} 步，实际使用上限 {max} 步",
   first_init_image_used: "只使用了 {count} 张图片中的第一张",

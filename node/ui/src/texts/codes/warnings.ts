@@ -24,6 +24,7 @@ export const warnings: Record<string, string> = {
     "已使用 Euler 以及默认的调度和噪声：尚有节点未升级，或该任务属于使用同一幂等键的更早请求",
   first_pass_skipped:
     "未使用 steps、sampler 和 scheduler：未设置强度时只放大输入图片；请改设 upscale_steps、upscale_sampler 和 upscale_scheduler",
+  upscale_stretches: "放大会把 {from} 拉伸为 {to}；使用倍数可保持宽高比",
   control_has_no_step: "ControlNet 不起作用：control_start 和 control_end 之间没有实际运行的步骤",
   lora_repeated: "LoRA {name} 出现了多次，其权重会相加",
 };
