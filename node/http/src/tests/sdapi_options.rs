@@ -11,8 +11,8 @@ fn request(mut body: Value) -> HttpRequest<Body> {
 
 fn codes(response: &Told) -> Vec<String> {
     assert_eq!(response.status, StatusCode::OK, "{:?}", response.body);
-    let warnings = response.json()["warnings"].as_array().unwrap().clone();
-    warnings.iter().map(|it| it["code"].as_str().unwrap().to_owned()).collect()
+    let warnings = response.json()["warnings"].as_array().expect("a list").clone();
+    warnings.iter().map(|it| it["code"].as_str().expect("a code").to_owned()).collect()
 }
 
 /// Returns the job's parameters as the native API shows them, and the response's warnings.
