@@ -63,7 +63,8 @@ fn an_error_names_the_option_and_what_is_valid() {
     check(&[("shift", "NaN")], "shift: expected a number from 0.1 to 20, got \"NaN\"");
     check(&[("control", "union:0")], "control: expected NAME or NAME:SCALE");
     check(&[("control", "union")], "control_image: expected an image");
-    check(&[("control_image", "ab")], "control: expected a ControlNet's name");
+    check(&[("control_image", "ab")], "control: expected the name of the ControlNet");
+    check(&[("upscale_width", "256")], "upscale_height: expected a number");
     check(&[("upscale_steps", "4")], "upscale: expected a factor");
     check(&[("upscale", "2"), ("upscale_width", "256")], "upscale: expected a factor");
     check(&[("upscale_width", "100"), ("upscale_height", "96")], "upscale_width: expected a mul");
