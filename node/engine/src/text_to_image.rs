@@ -12,7 +12,7 @@ pub use lora::{
     Lora, blob_from_wire, blob_to_wire, lora_files_from_wire, lora_files_to_wire, loras_of,
 };
 pub use validate::{Fault, check_images, check_side, check_strength};
-pub use with_options::{decode_whole, encode_whole, option_values};
+pub use with_options::{decode_whole, encode_whole, option_values, skips_first_pass};
 
 use crate::port::EngineInfo;
 use atelier_proto::client::v1 as wire;

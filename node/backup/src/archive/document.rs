@@ -1,6 +1,6 @@
 //! `job.json`: how a job's images were made, readable without Atelier.
 
-use atelier_engine::text_to_image::{TextToImage, decode_whole, option_values};
+use atelier_engine::text_to_image::{TextToImage, decode_whole, option_values, skips_first_pass};
 use atelier_proto::client::v1 as wire;
 use atelier_raft::codec::{decode_job, encode_job};
 use atelier_state::{Archive, Digest, Job, Warning};
@@ -58,7 +58,7 @@ pub(super) fn encode(job: &Job, stored: &[Image]) -> Bytes {
     if let Some(parameters) = parameters(job) {
         add_parameters(&mut document, &parameters);
     }
-    add_options(&mut document, job);
+    add_options(&mut document, whole(job));
     format!("{document:#}\n").into()
 }
 
@@ -83,8 +83,10 @@ fn add_parameters(document: &mut Value, parameters: &TextToImage) {
     document["loras"] = loras.collect();
 }
 
-fn add_options(document: &mut Value, job: &Job) {
-    let whole = whole(job);
+fn add_options(document: &mut Value, whole: wire::TextToImage) {
+    if let Some(fields) = document.as_object_mut().filter(|_| skips_first_pass(&whole)) {
+        fields.remove("strength");
+    }
     for (name, value) in option_values(&whole) {
         document[name] = value;
     }
@@ -126,4 +128,21 @@ fn parameters(job: &Job) -> Option<TextToImage> {
 /// The parameters with their options; empty for a kind that this version does not know.
 fn whole(job: &Job) -> wire::TextToImage {
     decode_whole(&job.submit.kind, &job.submit.parameters).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_image_that_is_only_upscaled_has_no_strength() {
+        let has_strength = |strength| {
+            let source = Some(wire::Source { strength, ..Default::default() });
+            let upscale = Some(wire::Upscale { factor: 2.0, ..Default::default() });
+            let mut document = json!({ "strength": 0.6 });
+            add_options(&mut document, wire::TextToImage { source, upscale, ..Default::default() });
+            document.get("strength").is_some()
+        };
+        assert!(has_strength(0.6) && !has_strength(0.0));
+    }
 }

@@ -29,7 +29,7 @@ pub fn encode_whole(parameters: &TextToImage, request: wire::TextToImage) -> (&'
     (TEXT_TO_IMAGE_5_KIND, whole.encode_to_vec().into())
 }
 
-pub use options::values as option_values;
+pub use options::{skips_first_pass, values as option_values};
 
 #[cfg(test)]
 mod tests {
