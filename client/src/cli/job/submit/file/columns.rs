@@ -1,6 +1,6 @@
 //! Decides what a column of a table or a key of a JSON object means.
 
-use super::record::FIELDS;
+use super::record::field_names;
 
 /// Other spellings of `filename`.
 const FILENAME: &[&str] = &[
@@ -65,7 +65,7 @@ pub(super) fn column(name: &str, names: &[String]) -> Option<Column> {
     if is_filename(name) || (name == NAME && !names.iter().any(|name| is_filename(name))) {
         return Some(Column::Field("filename"));
     }
-    if let Some(field) = FIELDS.iter().find(|field| **field == name) {
+    if let Some(field) = field_names().find(|field| *field == name) {
         return Some(Column::Field(field));
     }
     let is_note = NOTES.contains(&name.trim_end_matches(['.', ':']).to_lowercase().as_str());
@@ -74,7 +74,7 @@ pub(super) fn column(name: &str, names: &[String]) -> Option<Column> {
 
 /// The error for an unknown name; `kind` is "column" or "field".
 pub(super) fn unknown(kind: &str, title: &str) -> String {
-    let known = FIELDS.join(", ");
+    let known = Vec::from_iter(field_names()).join(", ");
     format!(
         "unknown {kind} `{title}`; rename it to `#{title}` if it is a note, or use one of {known}"
     )

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::Path;
 
-use super::record::FIELDS;
+use super::record::is_field;
 use super::webui;
 
 /// Separators of CSV, in order of preference.
@@ -72,7 +72,7 @@ pub(super) fn is_json_object(line: &str) -> bool {
     let key = rest.split_once(':').map_or("", |(key, _)| key);
     matches!(rest, "" | "}")
         || after_string(rest).is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))
-        || FIELDS.contains(&key.trim_matches(|c: char| !c.is_alphanumeric()))
+        || is_field(key.trim_matches(|c: char| !c.is_alphanumeric()))
 }
 
 /// Whether a line starts a JSON array, unlike the prompt `[cat:dog:0.5]`.
@@ -176,6 +176,6 @@ fn is_header(line: &str) -> bool {
 /// A header that has the prompt and another known column.
 pub(super) fn is_wide_header(line: &str) -> bool {
     let names = names(line);
-    let known = names.iter().filter(|name| FIELDS.contains(&name.as_str()));
+    let known = names.iter().filter(|name| is_field(name));
     known.count() >= 2 && names.iter().any(|name| name == "prompt")
 }

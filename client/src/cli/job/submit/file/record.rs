@@ -11,8 +11,8 @@ use serde_json::{Map, Value};
 
 use crate::cli::job::options::{JobOptions, NEEDS_GUIDANCE, strength};
 
-/// The fields that a row may have.
-pub(super) const FIELDS: &[&str] = &[
+/// The fields of a row other than [`options::NAMES`].
+const FIELDS: &[&str] = &[
     "prompt",
     "width",
     "height",
@@ -35,28 +35,20 @@ pub(super) const FIELDS: &[&str] = &[
     "raw_prompt",
     "cfg_scale",
     "filename",
-    "sampler",
-    "scheduler",
-    "shift",
-    "noise",
-    "control",
     "control_image",
-    "control_start",
-    "control_end",
-    "control_preprocess",
-    "canny_low",
-    "canny_high",
-    "upscale",
-    "upscale_width",
-    "upscale_height",
-    "upscale_strength",
-    "upscale_steps",
-    "upscale_sampler",
-    "upscale_scheduler",
-    "upscale_control",
 ];
 /// Above 2^53, a float stands for several integers.
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
+
+/// Lists the fields that a row may have.
+pub(super) fn field_names() -> impl Iterator<Item = &'static str> {
+    FIELDS.iter().copied().chain(options::NAMES)
+}
+
+/// Whether a row may have this field.
+pub(super) fn is_field(name: &str) -> bool {
+    field_names().any(|field| field == name)
+}
 
 /// The fields of one row, before they are checked.
 #[derive(Default)]

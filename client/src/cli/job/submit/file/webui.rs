@@ -5,7 +5,7 @@
 use atelier_prompt::options::{SAMPLERS, SCHEDULERS, find};
 use serde_json::Value;
 
-use super::record::{FIELDS, Record};
+use super::record::{Record, is_field};
 
 /// Options whose product is the number of images.
 const COUNTS: [&str; 2] = ["batch_size", "n_iter"];
@@ -51,7 +51,7 @@ pub(super) fn line(line: &str) -> Result<Record, String> {
             record.fields.insert("sampler".to_owned(), value.as_str().into());
         } else if name == "scheduler" && find(&SCHEDULERS, value).is_none() {
             record.warnings.push(format!("--scheduler {value} is not supported and is ignored"));
-        } else if FIELDS.contains(&name.as_str()) {
+        } else if is_field(name) {
             record.fields.insert(name.clone(), value.as_str().into());
         } else if COUNTS.contains(&name.as_str()) {
             let count = value.parse::<u32>().ok().filter(|count| *count > 0);
@@ -78,7 +78,7 @@ pub(super) fn line(line: &str) -> Result<Record, String> {
 }
 
 fn is_known(name: &str) -> bool {
-    [FIELDS, &COUNTS, UNSUPPORTED].iter().any(|names| names.contains(&name))
+    is_field(name) || COUNTS.contains(&name) || UNSUPPORTED.contains(&name)
 }
 
 /// Returns `cfg_scale` for `--cfg_scale`, `--cfg-scale` and `--cfg_scale=7`.
