@@ -73,6 +73,9 @@ impl Names {
             Command::Fail(it) | Command::FailExternal(it) => {
                 Asked::Fail { job: self.number(it.job), token: it.token.0, permanent: it.permanent }
             }
+            Command::Decline(job, token) => {
+                Asked::Revoke { job: self.number(*job), token: token.0 }
+            }
             Command::Revoke(it) => Asked::Revoke { job: self.number(it.job), token: it.token.0 },
             Command::Cancel(it) => Asked::Cancel { job: self.number(it.job) },
             Command::Forget(it) => {

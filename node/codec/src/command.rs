@@ -107,6 +107,9 @@ fn later_to_proto(command: &Command) -> Kind {
             Kind::SetArchive(pb::SetArchive { job: job_bytes(*job), archive: *archive as u32 })
         }
         Command::ChangeCluster(change) => cluster::change_to_proto(change),
+        Command::Decline(job, token) => {
+            Kind::Decline(pb::Decline { job: job_bytes(*job), token: token.0 })
+        }
         Command::FailExternal(fail) => Kind::FailExternal(fail_to_proto(fail)),
         Command::OnBehalfOf(caller, command) => Kind::OnBehalfOf(Box::new(pb::OnBehalfOf {
             caller: Some(auth::caller_to_proto(*caller)),
@@ -240,6 +243,7 @@ fn level_14_from_proto(kind: Kind) -> Result<Command, DecodeError> {
             let (node, report) = cluster::storage_from_proto(storage);
             Command::ChangeCluster(ClusterChange::ReportStorage(node, report))
         }
+        Kind::Decline(it) => Command::Decline(job("decline.job", &it.job)?, FencingToken(it.token)),
         Kind::FailExternal(fail) => Command::FailExternal(fail_from_proto(fail)?),
         Kind::OnBehalfOf(outer) => {
             let command = outer.command.ok_or_else(|| DecodeError::missing("command"))?;

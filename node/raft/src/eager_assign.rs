@@ -65,6 +65,7 @@ impl AtOnce {
                 Command::Assign(assign) => *effect.given.entry(assign.node).or_default() += 1,
                 Command::Fail(Fail { job, .. })
                 | Command::FailExternal(Fail { job, .. })
+                | Command::Decline(job, _)
                 | Command::Revoke(Revoke { job, .. }) => {
                     self.note_requeued(&mut effect, *job);
                 }

@@ -67,6 +67,7 @@ impl State {
             Command::Fail(fail) => self.fail(index, fail, false),
             Command::FailExternal(fail) => self.fail(index, fail, true),
             Command::Revoke(revoke) => self.revoke(revoke),
+            Command::Decline(job, token) => self.decline(*job, *token),
             Command::Cancel(cancel) => self.cancel(index, cancel),
             Command::Forget(forget) => Ok(self.forget(forget)),
             Command::AllocateNode(allocate) => self.allocate_node(index, allocate),
@@ -269,6 +270,24 @@ impl State {
             return repeat_or_over(job, job.phase == Phase::Queued);
         }
         self.change(revoke.job, |job| job.phase = Phase::Queued);
+        Ok(Reply::Done)
+    }
+
+    fn decline(&mut self, id: JobId, token: FencingToken) -> Result<Reply, Refusal> {
+        let job = self.job_of_token(id, token)?;
+        if job.submit.queue.is_none() {
+            let text = "job: expected a request for a served model, got an image job";
+            return Err(Refusal::Invalid(text.to_owned()));
+        }
+        let Some(node) = job.lease().map(|lease| lease.node) else {
+            return repeat_or_over(job, job.phase == Phase::Queued);
+        };
+        // The end of a lease clears the set.
+        let mut nodes = self.declined.remove(&id).unwrap_or_default();
+        nodes.retain(|node| self.nodes.contains_key(node));
+        nodes.insert(node);
+        self.change(id, |job| job.phase = Phase::Queued);
+        self.declined.insert(id, nodes);
         Ok(Reply::Done)
     }
 

@@ -73,6 +73,9 @@ pub enum Command {
     FailExternal(Fail),
     /// Applies another command, unless its caller has lost access. Does not nest.
     OnBehalfOf(Caller, Box<Command>),
+    /// Ends a request's lease without counting an attempt, because its worker is overloaded or
+    /// unsuitable. Its next attempt runs on another node. Needs feature level 16.
+    Decline(JobId, FencingToken),
 }
 
 /// Its match is exhaustive, so a new command is added here, and the property tests then demand a
@@ -96,7 +99,7 @@ macro_rules! kinds {
 kinds! {
     Submit Assign Complete Fail Revoke Cancel Forget AllocateNode RegisterNode RemoveNode Release
     Expire ForgetKeys SetSettings SetNode RaiseFeatures Mark NoteAct ChangeRegistry ChangeRegions
-    ChangeAuth SetArchive ChangeCluster FailExternal OnBehalfOf
+    ChangeAuth SetArchive ChangeCluster FailExternal OnBehalfOf Decline
 }
 
 /// Accepts a job.
@@ -397,6 +400,7 @@ impl Command {
     pub fn features(&self) -> u32 {
         let level = |is_first| if is_first { features::FIRST } else { features::SETTINGS };
         match self {
+            Command::Decline(..) => features::SERVED_ROUTING,
             Command::ChangeCluster(_) | Command::FailExternal(_) => features::CLUSTER_ID,
             Command::OnBehalfOf(_, command) => command.features().max(features::CLUSTER_ID),
             Command::Submit(Submit { queue: Some(_), .. })

@@ -77,6 +77,16 @@ impl State {
         if level >= features::CLUSTER_ID {
             encoder.cluster(&self.cluster);
         }
+        if level >= features::SERVED_ROUTING {
+            encoder.list(self.declined.iter(), |out, (job, nodes)| {
+                out.bytes(&job.to_bytes());
+                out.list(nodes.iter(), |out, node| out.number(node.0));
+            });
+            encoder.list(self.reference_models.iter(), |out, (served, label)| {
+                out.text(served);
+                out.text(label);
+            });
+        }
         Digest(*encoder.hasher.finalize().as_bytes())
     }
 

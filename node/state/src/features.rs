@@ -37,5 +37,7 @@ pub const SERVED_MODELS: u32 = 13;
 pub const CLUSTER_ID: u32 = 14;
 /// Samplers, ControlNets, upscaling and the setting `jobs.torch_noise`.
 pub const JOB_OPTIONS: u32 = 15;
+/// Declined requests, and the reference model of each served name.
+pub const SERVED_ROUTING: u32 = 16;
 /// The highest level that this version supports; `RaiseFeatures` beyond it stops a node.
-pub const LATEST: u32 = JOB_OPTIONS;
+pub const LATEST: u32 = SERVED_ROUTING;

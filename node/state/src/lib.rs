@@ -49,6 +49,7 @@ pub mod regions;
 pub mod registry;
 pub mod reply;
 pub mod roster;
+pub mod routing;
 pub mod settings;
 pub mod snapshot;
 pub mod state;

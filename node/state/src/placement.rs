@@ -21,7 +21,7 @@ const SKIPPED_MAX: usize = 512;
 /// Jobs go in serving order, to live nodes that have a free slot and an eligible model version, and
 /// that do not drain. Nodes out of rotation get none, unless all are. A canary gets its share of the
 /// leases and no more; only a cluster's sole worker gets all, if its share is above 0. A paused queue
-/// gives no leases.
+/// gives no leases. A request does not return to a node that was declined for it.
 ///
 /// Among those, a job prefers a node in this order:
 /// 1. It has not failed there: the machine may have been the cause.
@@ -148,6 +148,7 @@ impl<'a> Slots<'a> {
         // The last of equals wins: from the back, that is the least id.
         let open = self.nodes.iter_mut().rev().filter(|free| {
             free.slots > 0
+                && !state.is_declined(id, free.id)
                 && (is_due || !is_canary(free))
                 && job.is_none_or(|job| state.accepts_model(job, &free.node.model))
         });

@@ -17,7 +17,7 @@ use crate::settings::{self, SettingChange, SettingValue, Settings, SettingsRecor
 use crate::state::{FeatureLevel, State};
 use crate::trail::TrailRecord;
 use bytes::Bytes;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A state without its indexes.
@@ -64,6 +64,10 @@ pub struct Snapshot {
     pub served: Vec<QueueRecord>,
     /// Empty below feature level 14.
     pub cluster: Arc<Cluster>,
+    /// The nodes that were declined for each request. Empty below feature level 16.
+    pub declined: BTreeMap<JobId, BTreeSet<NodeId>>,
+    /// The reference model of each served name. Empty below feature level 16.
+    pub reference_models: BTreeMap<Arc<str>, Arc<str>>,
 }
 
 /// Why data is not a state. Nothing is repaired: fetch the snapshot anew from another peer.
@@ -121,6 +125,8 @@ impl State {
             auth: Arc::clone(&self.auth),
             served: self.queue_records(),
             cluster: Arc::clone(&self.cluster),
+            declined: self.declined.clone().into_iter().collect(),
+            reference_models: self.reference_models.clone().into_iter().collect(),
         }
     }
 
@@ -151,6 +157,8 @@ impl State {
             regions: snapshot.regions,
             auth: snapshot.auth,
             cluster: snapshot.cluster,
+            declined: snapshot.declined.into_iter().collect(),
+            reference_models: snapshot.reference_models.into_iter().collect(),
             nodes: snapshot.nodes.into_iter().collect(),
             ..State::default()
         };

@@ -22,6 +22,7 @@ use crate::settings::{Settings, SettingsRecord};
 use crate::trail::TrailRecord;
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet, Vector};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The replicated state. A clone costs O(1) and shares its structure.
@@ -44,6 +45,9 @@ pub struct State {
     pub(crate) regions: Arc<Regions>,
     pub(crate) auth: Arc<Auth>,
     pub(crate) cluster: Arc<Cluster>,
+    // The nodes that were declined for each unfinished request.
+    pub(crate) declined: OrdMap<JobId, BTreeSet<NodeId>>,
+    pub(crate) reference_models: OrdMap<Arc<str>, Arc<str>>,
     // Derived.
     pub(crate) leases: OrdSet<(NodeId, JobId)>,
     // Of image jobs only.
@@ -548,6 +552,9 @@ impl State {
         self.settle(&job);
         if job.phase.is_terminal() {
             self.untrack_in_rollout(id);
+        }
+        if job.submit.queue.is_some() && job.lease().is_none() {
+            self.declined.remove(&id);
         }
         self.jobs.insert(id, job);
     }

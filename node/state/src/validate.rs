@@ -42,7 +42,9 @@ pub fn check(command: &Command) -> Result<(), Refusal> {
         Command::Fail(Fail { job, token, .. }) | Command::FailExternal(Fail { job, token, .. }) => {
             check_holder(*job, *token)
         }
-        Command::Revoke(Revoke { job, token, .. }) => check_holder(*job, *token),
+        Command::Revoke(Revoke { job, token, .. }) | Command::Decline(job, token) => {
+            check_holder(*job, *token)
+        }
         Command::Cancel(cancel) => check_job(cancel.job),
         Command::Forget(forget) => count("jobs", forget.jobs.len(), 0..=FORGET_JOBS_MAX),
         Command::AllocateNode(allocate) => {

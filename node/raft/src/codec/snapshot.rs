@@ -20,7 +20,7 @@ use atelier_codec::{DecodeError, array, check_format, parse};
 use atelier_proto::client::v1::Phase as PhaseNumber;
 use atelier_proto::peer::v1 as pb;
 use atelier_state::{
-    Attempt, Digest, FencingToken, Job, KeyRecord, Lease, LogIndex, Node, NodeId, Phase,
+    Attempt, Digest, FencingToken, Job, JobId, KeyRecord, Lease, LogIndex, Node, NodeId, Phase,
     QueueRecord, SettingValue, SettingsRecord, Snapshot, State, TenantKey, TrailRecord, features,
     limits,
 };
@@ -30,6 +30,7 @@ use prost::Message;
 use prost::encoding::{
     DecodeContext, WireType, decode_key, decode_varint, encode_key, encode_varint, message,
 };
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The name under which the bytes of a snapshot are summed, on disk and on the wire.
@@ -196,7 +197,10 @@ fn tail_to_proto(snapshot: &Snapshot, whole: bool) -> pb::StateSnapshot {
     if !whole {
         return first;
     }
+    let references = snapshot.reference_models.iter();
     pb::StateSnapshot {
+        declined: snapshot.declined.iter().map(declined_to_proto).collect(),
+        reference_models: references.map(|(name, it)| (name.to_string(), it.to_string())).collect(),
         assigned: snapshot.assigned,
         virtual_times: snapshot.virtual_times.to_vec(),
         tenants: snapshot.finish_tags.iter().map(tenant_to_proto).collect(),
@@ -248,6 +252,9 @@ fn state_from_proto(
     state.regions = Arc::new(regions_from_proto(snapshot.regions.unwrap_or_default())?);
     state.registry = Arc::new(registry_from_proto(snapshot.registry.unwrap_or_default())?);
     state.cluster = Arc::new(cluster_from_proto(snapshot.cluster.unwrap_or_default()));
+    state.declined = decode_all(snapshot.declined, declined_from_proto)?.into_iter().collect();
+    let references = snapshot.reference_models.into_iter();
+    state.reference_models = references.map(|(name, label)| (name.into(), label.into())).collect();
     Ok(state)
 }
 
@@ -287,6 +294,16 @@ fn queue_from_proto(queue: pb::QueueRecord) -> Result<QueueRecord, DecodeError> 
         virtual_times: tags("queue.virtual_times", &queue.virtual_times)?,
         finish_tags: queue.tenants.into_iter().map(tenant_from_proto).collect::<Result<_, _>>()?,
     })
+}
+
+fn declined_to_proto((job, nodes): (&JobId, &BTreeSet<NodeId>)) -> pb::DeclinedNodes {
+    pb::DeclinedNodes { job: job_bytes(*job), nodes: nodes.iter().map(|node| node.0).collect() }
+}
+
+fn declined_from_proto(
+    record: pb::DeclinedNodes,
+) -> Result<(JobId, BTreeSet<NodeId>), DecodeError> {
+    Ok((job("declined.job", &record.job)?, record.nodes.into_iter().map(NodeId).collect()))
 }
 
 fn key_to_proto(record: &KeyRecord) -> pb::KeyRecord {

@@ -1,6 +1,7 @@
 //! The roster: who may hold leases.
 
 use crate::command::{AllocateNode, RegisterNode, RemoveNode, SetNode};
+use crate::features;
 use crate::job::{JobId, Phase};
 use crate::limits;
 use crate::mutants::{self, Mutant};
@@ -47,13 +48,19 @@ impl State {
         }
         let is_restarted = known.is_some_and(|known| register.incarnation > known.incarnation);
         let changes_queue = known.is_some_and(|known| register.serves != known.serves);
+        // A restarted worker counts for its last served model until its upstream is ready.
+        let keeps_model = self.features.0 >= features::SERVED_ROUTING
+            && register.serves.is_some()
+            && register.model.is_empty()
+            && !changes_queue;
+        let kept_model = known.filter(|_| keeps_model).map(|known| known.model.clone());
         // What operators said about it holds over its restarts.
         let node = Node {
             address: register.address.clone(),
             incarnation: register.incarnation,
             slots: register.slots,
             class: register.class.clone(),
-            model: register.model.as_str().into(),
+            model: kept_model.unwrap_or_else(|| register.model.as_str().into()),
             witness: register.witness,
             serves: register.serves.clone(),
             draining: known.is_some_and(|known| known.draining),
@@ -67,6 +74,7 @@ impl State {
             self.remove_node_models(register.node);
         }
         self.nodes.insert(register.node, node);
+        self.settle_reference_models();
         assert!(self.nodes.len() <= limits::NODES_MAX);
         Ok(Reply::Done)
     }
@@ -81,6 +89,7 @@ impl State {
         }
         self.revoke_leases_of(remove.node);
         self.nodes.remove(&remove.node);
+        self.settle_reference_models();
         self.remove_node_models(remove.node);
         self.remove_node_health(remove.node);
         self.remove_node_storage(remove.node);

@@ -4,7 +4,7 @@ use super::{Invariant, LEASES_MAX, Violation, ensure};
 use crate::archive::Archive;
 use crate::features;
 use crate::job::Job;
-use crate::limits::{NAME_BYTES_MAX, SERVED_QUEUE_JOBS_MAX, SERVED_QUEUES_MAX};
+use crate::limits::{NAME_BYTES_MAX, NODES_MAX, SERVED_QUEUE_JOBS_MAX, SERVED_QUEUES_MAX};
 use crate::state::State;
 
 pub(super) fn check(state: &State) -> Result<(), Violation> {
@@ -26,10 +26,28 @@ pub(super) fn check(state: &State) -> Result<(), Violation> {
     ensure(names.all(|name| is_name(state, name)), Invariant::S6, || {
         "a node serves a model with an invalid name, or below feature level 13".to_owned()
     })?;
+    check_routing(state)?;
     let has_upstream = |node| state.node(node).is_some_and(|node| node.serves.is_some());
     ensure(!state.registry.nodes.keys().copied().any(has_upstream), Invariant::S10, || {
         "a node with an upstream is in the model registry".to_owned()
     })
+}
+
+fn check_routing(state: &State) -> Result<(), Violation> {
+    let has_level = state.features.0 >= features::SERVED_ROUTING;
+    for (id, nodes) in state.declined.iter() {
+        let is_open = |job: &Job| job.submit.queue.is_some() && !job.phase.is_terminal();
+        let is_valid = state.job(*id).is_some_and(is_open) && nodes.len() <= NODES_MAX;
+        ensure(has_level && is_valid, Invariant::S6, || format!("job {id} has declined nodes"))?;
+    }
+    for served in state.reference_models.keys() {
+        let mut models = state.nodes_of(Some(served)).map(|(_, node)| &node.model);
+        let is_held = models.any(|model| state.is_reference_model(served, model) == Some(true));
+        ensure(has_level && is_held, Invariant::S10, || {
+            format!("no node has the reference model of {served}")
+        })?;
+    }
+    Ok(())
 }
 
 /// Checks that a job runs in its own queue, and that a request has nothing of an image job.

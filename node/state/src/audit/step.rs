@@ -7,10 +7,10 @@ mod rest;
 use super::{Invariant, Violation, ensure, registry, violation};
 use crate::archive::Archive;
 use crate::auth::{Anonymous, Caller};
-use crate::command::{Command, Submit};
+use crate::command::{Command, Revoke, Submit};
 use crate::features;
 use crate::job::{Job, JobId, Phase};
-use crate::lease::FencingToken;
+use crate::lease::{FencingToken, RevokeReason};
 use crate::limits;
 use crate::reply::{LogIndex, Reply};
 use crate::roster::{Node, NodeId};
@@ -33,6 +33,9 @@ pub fn check_step(
     }
     let command = match command.action() {
         Command::FailExternal(fail) => &Command::Fail(fail.clone()),
+        &Command::Decline(job, token) => {
+            &Command::Revoke(Revoke { job, token, reason: RevokeReason::Drained })
+        }
         action => action,
     };
     let step = Step { before, command, reply, after };

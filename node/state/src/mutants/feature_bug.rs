@@ -22,6 +22,9 @@ pub enum FeatureBug {
     WitnessStoresImages,
     ReplacementLosesRegion,
     ChatRestarts,
+    AbortedResponseSucceeds,
+    ContinuationUnprobed,
+    OutageChangesEmbeddings,
 }
 
 impl FeatureBug {

@@ -242,6 +242,7 @@ enum Op {
     Fail(JobId, Token, String, bool),
     FailExternal(JobId, Token, String),
     Revoke(JobId, Token),
+    Decline(JobId, Token),
     OnBehalfOf(Caller, Box<Op>),
     /// The incarnation is the node's, at least 1, plus and minus these.
     Register(RegisterNode, u64, u64),
@@ -290,6 +291,7 @@ impl Op {
                 Command::FailExternal(Fail { job, token, error, permanent: false, finished_ms: 7 })
             }
             Op::OnBehalfOf(caller, op) => Command::OnBehalfOf(caller, op.command(state).into()),
+            Op::Decline(job, token) => Command::Decline(job, token.of(state, job)),
             Op::Revoke(job, token) => {
                 let token = token.of(state, job);
                 Command::Revoke(Revoke { job, token, reason: RevokeReason::Drained })

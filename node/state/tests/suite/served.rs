@@ -129,3 +129,44 @@ fn queues_are_limited_in_number_and_length() {
     assert_eq!(last.last(), Some(&full(SERVED_QUEUE_JOBS_MAX)));
     assert_eq!(state.queued_count(), SERVED_QUEUES_MAX + SERVED_QUEUE_JOBS_MAX - 1);
 }
+
+#[test]
+fn a_declined_node_is_passed_over_until_an_attempt_has_run() {
+    let mut state = cluster(
+        "register n3 serves=chat -> done
+         submit j1 queue=chat -> accepted j1 at 6
+         assign j1 n2 -> token 7
+         decline j1 token=7 -> refused: Unsupported(13)
+         raise 16 -> done
+         decline j1 token=7 -> done
+         decline j1 token=7 -> done",
+    );
+    assert_eq!(placed(&state, 9), [(1, 3)]);
+    assert_eq!(State::from_snapshot(state.to_snapshot()).as_ref(), Ok(&state));
+    apply_audited(&mut state, LogIndex(20), &command("assign j1 n3"));
+    let mut both = state.clone();
+    apply_audited(&mut both, LogIndex(21), &command("decline j1 token=20"));
+    assert_eq!(placed(&both, 9), []);
+    apply_audited(&mut state, LogIndex(21), &command("revoke j1 token=20"));
+    assert_eq!(placed(&state, 9), [(1, 2)]);
+}
+
+#[test]
+fn the_reference_model_changes_only_when_no_member_has_it() {
+    let mut state = check("raise 16 -> done");
+    for (line, expected) in [
+        ("register n3 serves=embed model= slots=0", None),
+        ("register n3 serves=embed model=a", Some("a")),
+        ("register n1 serves=embed model=b", Some("a")),
+        ("register n2 serves=embed model=b", Some("a")),
+        ("register n3 serves=embed model= slots=0 incarnation=2", Some("a")),
+        ("register n3 serves=embed model=b incarnation=2", Some("b")),
+        ("register n1 serves=embed model=c", Some("b")),
+        ("remove n2", Some("b")),
+        ("remove n3", Some("c")),
+        ("register n1 model=c", None),
+    ] {
+        assert_eq!(apply_audited(&mut state, LogIndex(2), &command(line)), Reply::Done);
+        assert_eq!(state.reference_model("embed"), expected, "{line}");
+    }
+}

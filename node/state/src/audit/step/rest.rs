@@ -30,6 +30,8 @@ pub(super) fn is_same(before: &State, after: &State) -> bool {
         && before.regions == after.regions
         && before.auth == after.auth
         && before.cluster == after.cluster
+        && before.declined == after.declined
+        && before.reference_models == after.reference_models
 }
 
 /// Finds the tenants whose finish tags changed: before and after, zeros for one that is not there.

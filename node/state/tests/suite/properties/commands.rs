@@ -52,6 +52,7 @@ fn generators() -> [(&'static str, BoxedStrategy<Op>); Command::KINDS.len()] {
         plain("ChangeCluster", cluster_changes().boxed()),
         ("FailExternal", external.boxed()),
         ("OnBehalfOf", on_behalf.boxed()),
+        ("Decline", (job(), token()).prop_map(|(job, token)| Op::Decline(job, token)).boxed()),
     ]
 }
 
@@ -67,10 +68,12 @@ pub(super) fn steps() -> impl Strategy<Value = Vec<Step>> {
 #[test]
 fn every_command_is_generated_and_accepted() {
     assert_eq!(generators().map(|(kind, _)| kind), Command::KINDS);
-    let (mut missing, mut runner) =
-        (BTreeSet::from_iter(Command::KINDS.iter().copied()), TestRunner::deterministic());
-    for _ in 0..300 {
-        let steps = steps().new_tree(&mut runner).expect("steps are made").current();
+    let mut missing = BTreeSet::from_iter(Command::KINDS.iter().copied());
+    let mut sources = [steps().boxed(), super::served::steps().boxed()]
+        .map(|it| (it, TestRunner::deterministic()));
+    for round in 0..600 {
+        let (steps, runner) = &mut sources[round % 2];
+        let steps = steps.new_tree(runner).expect("steps are made").current();
         play(&steps, |_, (_, command, reply)| {
             if !matches!(reply, Reply::Refused(_)) {
                 missing.remove(command.kind());

@@ -18,6 +18,7 @@ pub(super) fn steps() -> impl Strategy<Value = Vec<Step>> {
                 Op::Complete(job, _, artifacts) if queue(job.0 as u64).is_some() => {
                     artifacts.clear()
                 }
+                Op::Revoke(job, token) if at % 2 == 0 => step.op = Op::Decline(*job, token.clone()),
                 _ => {}
             }
         }
