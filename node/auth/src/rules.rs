@@ -143,6 +143,7 @@ const HTTP: &[(&str, Permission)] = &[
     ("POST /v1/images/generations", Generate),
     ("POST /v1/images/edits", Generate),
     ("POST /v1/chat/completions", Generate),
+    ("POST /v1/completions", Generate),
     ("POST /v1/embeddings", Generate),
     ("POST /v1/audio/speech", Generate),
     ("POST /v2/models/{model}/infer", Generate),

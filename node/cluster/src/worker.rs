@@ -14,6 +14,7 @@
 //! with no slots, so that it is known and heard.
 //!
 //! On shutdown it takes its slots out of the roster, and hands its jobs over with their checkpoints.
+//! Requests for a served model have none, so they first get a grace period to finish.
 //! The proposer must outlive it.
 
 mod attempt;
@@ -46,7 +47,7 @@ use atelier_state::limits;
 use atelier_state::mutants::{self, Mutant};
 use atelier_state::roster::NodeId;
 use attempt::{AttemptParts, Orders};
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use health::Health;
 use heartbeat::Signs;
 use registration::{Registered, Registration};
@@ -146,6 +147,7 @@ pub struct Supervisor {
     // There is no engine, or it will not say anything more.
     engine_is_mute: bool,
     models: Option<Arc<dyn ModelStore>>,
+    grace: Duration,
     registration: Registration,
     registering: JoinSet<Registered>,
     duties: Duties,
@@ -196,6 +198,7 @@ impl Supervisor {
             engine_state,
             engine_is_mute: false,
             models: None,
+            grace: Duration::ZERO,
             registering: JoinSet::new(),
             attempts: JoinSet::new(),
             running: BTreeMap::new(),
@@ -208,6 +211,12 @@ impl Supervisor {
     #[must_use]
     pub fn with_models(self, models: Option<Arc<dyn ModelStore>>) -> Supervisor {
         Supervisor { models, ..self }
+    }
+
+    /// Sets how long running jobs may continue at shutdown before they are handed over.
+    #[must_use]
+    pub fn with_grace(self, grace: Duration) -> Supervisor {
+        Supervisor { grace, ..self }
     }
 
     /// Works until `shutdown`, then drains.
@@ -354,9 +363,14 @@ impl Supervisor {
     /// Gives every running job back: each engine stops at its next step boundary, the checkpoint of
     /// that step goes to another peer, and then the attempt itself proposes Revoke. One that has
     /// its pictures says so instead. The attempts end by themselves; wait for that.
-    fn hand_over_all(&self) {
-        for running in self.running.values() {
-            running.orders.hand_over.cancel();
+    fn hand_over_after(&self, grace: Duration) -> impl Future<Output = ()> + use<> {
+        let orders: Vec<Orders> = self.running.values().map(|it| it.orders.clone()).collect();
+        let grace = (!grace.is_zero()).then(|| self.parts.clock.sleep(grace));
+        async move {
+            if let Some(grace) = grace {
+                grace.await;
+            }
+            orders.iter().for_each(|orders| orders.hand_over.cancel());
         }
     }
 
@@ -393,14 +407,16 @@ impl Supervisor {
         let node = self.settings.node;
         // Without leases nothing is lost when nobody hears the farewell, as where all leave at once.
         let leases = self.view.borrow().state.leases_of(node).count();
-        let patience =
-            if leases == 0 { FAREWELL_MAX.min(self.settings.drain) } else { self.settings.drain };
-        let late = self.parts.clock.sleep(patience);
-        self.hand_over_all();
+        let (grace, timeout) = match leases {
+            0 => (Duration::ZERO, FAREWELL_MAX.min(self.settings.drain)),
+            _ => (self.grace, self.settings.drain),
+        };
+        let late = self.parts.clock.sleep(grace + timeout);
+        let late = join(self.hand_over_after(grace), late);
         tokio::select! {
             biased;
+            _ = late => tracing::warn!(%node, "not drained in time; the leader will notice"),
             () = self.give_back() => tracing::info!(%node, "drained"),
-            () = late => tracing::warn!(%node, "not drained in time; the leader will notice"),
         }
         self.registering.shutdown().await;
         self.attempts.shutdown().await;

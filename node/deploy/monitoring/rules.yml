@@ -188,6 +188,14 @@ groups:
           summary: 'A model rollout is paused or late, and is rolled back at its deadline'
           action: '`atelier doctor` and `atelier model status` show what it waits for.'
 
+      - alert: AtelierServedModelsDiffer
+        expr: max by (job, model) (atelier_served_workers_mismatched) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'The workers of {{ $labels.model }} have different models'
+          action: '`atelier doctor` names the workers and their models.'
+
       - alert: AtelierModelStorageFault
         expr: atelier_model_storage_fault > 0
         for: 5m

@@ -294,6 +294,17 @@ tests:
           - {labels: '{alertname="AtelierBackupOfOtherCluster"}', value: 1}
           - {labels: '{alertname="AtelierRolloutStalled"}', value: 1}
 
+  - name: workers with different models alert once that outlasts a rolling change
+    interval: 1m
+    input_series:
+      - {series: 'atelier_served_workers_mismatched{job="atelier", instance="a", model="embed"}', values: '1x20'}
+      - {series: 'atelier_served_workers_mismatched{job="atelier", instance="a", model="chat"}', values: '1x5 0x15'}
+    promql_expr_test:
+      - expr: 'count by (model) (ALERTS{alertname="AtelierServedModelsDiffer", alertstate="firing"})'
+        eval_time: 18m
+        exp_samples:
+          - {labels: '{model="embed"}', value: 1}
+
   - name: a lasting mismatch, a storage fault and an automatic rollback alert, but a canary does not
     interval: 1m
     input_series:

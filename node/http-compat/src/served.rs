@@ -1,4 +1,4 @@
-//! OpenAI's chat, embeddings and speech endpoints, for the models that workers serve.
+//! OpenAI's completion, embeddings and speech endpoints, for the models that workers serve.
 //!
 //! ```text
 //!   handler ──► Exchange ◄──► Attempts ◄──► relay ◄──► worker ◄──► upstream
@@ -6,13 +6,17 @@
 //! ```
 //!
 //! Only the body goes upstream, never a header. The response's head waits for the first output, so
-//! that an earlier failure has a status code.
+//! that an earlier failure has a status code. An event stream waits only until its first keep-alive.
 
 mod attempts;
 mod exchange;
+mod failure;
+mod read_ahead;
 
 use self::attempts::Attempts;
 use self::exchange::{Exchange, Form};
+use self::failure::Failure;
+use self::read_ahead::ReadAhead;
 use super::error::{Fault, Problem};
 use super::fields::Fields;
 use super::request::{BODY_BYTES_MAX, HttpRequest};
@@ -20,7 +24,8 @@ use super::{HttpState, headers, sse};
 use crate::messages;
 use atelier_api::{RelayOrder, beside};
 use atelier_openai::InvalidRequest;
-use atelier_ports::relay::RELAY_REQUEST_BYTES_MAX;
+use atelier_ports::Clock;
+use atelier_ports::relay::{RELAY_ENDPOINTS, RELAY_REQUEST_BYTES_MAX};
 use atelier_proto::peer::v1::relay_request::Endpoint;
 use axum::Router;
 use axum::body::Body;
@@ -29,19 +34,21 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::post;
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
 
-const ENDPOINTS: [(&str, Endpoint); 3] = [
-    ("/v1/chat/completions", Endpoint::ChatCompletions),
-    ("/v1/embeddings", Endpoint::Embeddings),
-    ("/v1/audio/speech", Endpoint::Speech),
-];
+/// The longest pause in an event stream.
+const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 pub(super) fn router() -> Router<HttpState> {
-    ENDPOINTS.into_iter().fold(Router::new(), |router, (path, endpoint)| {
+    let read_ahead = ReadAhead::default();
+    RELAY_ENDPOINTS.iter().fold(Router::new(), |router, &(path, endpoint)| {
+        let read_ahead = read_ahead.clone();
         let handler = move |State(http): State<HttpState>, request: Request| async move {
             match open(&http, request, path, endpoint).await {
-                Ok(exchange) => respond(exchange).await,
+                Ok(exchange) => respond(&http, exchange, read_ahead).await,
                 Err(problem) => problem.openai(),
             }
         };
@@ -56,9 +63,9 @@ async fn open(
     path: &'static str,
     endpoint: Endpoint,
 ) -> Result<Exchange, Problem> {
-    let (mut call, body) = HttpRequest::read(http, request, RELAY_REQUEST_BYTES_MAX).await?;
+    let (call, body) =
+        HttpRequest::read_without_images(http, request, RELAY_REQUEST_BYTES_MAX).await?;
     let parsed = convert(body, atelier_openai::Request::parse).await?;
-    call.release_turn();
     let mut request = parsed.map_err(|error| {
         let field = if matches!(error, InvalidRequest::Model) { "model" } else { "" };
         let (field, message) = (field.to_owned(), error.to_string());
@@ -85,41 +92,66 @@ async fn open(
     Ok(Exchange::new(http.clone(), call, endpoint, request, attempts))
 }
 
-async fn respond(mut exchange: Exchange) -> Response {
+async fn respond(http: &HttpState, exchange: Exchange, read_ahead: ReadAhead) -> Response {
     let job = exchange.job().to_string();
-    let first = exchange.next().await;
-    let content_type = exchange.content_type().to_owned();
-    let mut response = match first {
-        Err(failure) => failure.response(),
-        Ok(first) => {
-            let first = first.unwrap_or_default();
-            let mut response = Response::new(match exchange.form() {
-                Form::Whole => Body::from(first),
-                Form::Events | Form::Audio => {
-                    Body::from_stream(stream::iter([Ok(first)]).chain(rest(exchange)))
-                }
-            });
-            headers::put(response.headers_mut(), "content-type", content_type);
-            headers::put(response.headers_mut(), "cache-control", "no-store");
-            headers::put(response.headers_mut(), "x-accel-buffering", "no");
-            response
-        }
+    let begun = match exchange.form() {
+        Form::Events => begin_events(http, exchange, read_ahead).await,
+        Form::Whole | Form::Audio => begin_bytes(exchange, read_ahead).await,
     };
+    let mut response = begun.map_or_else(Failure::response, |(content_type, body)| {
+        let mut response = Response::new(body);
+        headers::put(response.headers_mut(), "content-type", content_type);
+        headers::put(response.headers_mut(), "cache-control", "no-store");
+        headers::put(response.headers_mut(), "x-accel-buffering", "no");
+        response
+    });
     headers::put(response.headers_mut(), "x-job-id", &job);
     headers::put(response.headers_mut(), "x-request-id", &job);
     response
 }
 
-/// Streams the remaining output. Audio has no way to report a failure but to abort the body.
-fn rest(exchange: Exchange) -> impl Stream<Item = std::io::Result<Bytes>> + Send {
-    stream::unfold(Some(exchange), |exchange| async move {
-        let mut exchange = exchange?;
-        let last = match exchange.next().await {
-            Ok(output) => return Some((Ok(output?), Some(exchange))),
-            Err(_) if exchange.form() == Form::Audio => Err(std::io::Error::other("audio cut off")),
-            Err(failure) => Ok(sse::event("error", &failure.body()).into()),
+/// Waits for the first event or keep-alive, and returns the media type and the body.
+async fn begin_events(
+    http: &HttpState,
+    exchange: Exchange,
+    read_ahead: ReadAhead,
+) -> Result<(String, Body), Failure> {
+    let content_type = exchange.content_type().to_owned();
+    let parts = read_ahead.spawn(exchange.into_stream());
+    let mut parts = with_keep_alives(parts, http.gateway.clock().clone()).boxed();
+    let first = parts.try_next().await?;
+    let rest = parts.map(|part| part.unwrap_or_else(|it| sse::event("error", &it.body()).into()));
+    Ok((content_type, Body::from_stream(stream::iter(first).chain(rest).map(Ok::<_, Infallible>))))
+}
+
+/// Waits for the first output, and returns the media type and the body.
+async fn begin_bytes(
+    mut exchange: Exchange,
+    read_ahead: ReadAhead,
+) -> Result<(String, Body), Failure> {
+    let first = exchange.next().await?.unwrap_or_default();
+    let content_type = exchange.content_type().to_owned();
+    if exchange.form() == Form::Whole {
+        return Ok((content_type, Body::from(first)));
+    }
+    // Audio has no way to report a failure but to abort the body.
+    let rest = read_ahead.spawn(exchange.into_stream());
+    let rest = rest.map_err(|_| std::io::Error::other("audio cut off"));
+    Ok((content_type, Body::from_stream(stream::iter([Ok(first)]).chain(rest))))
+}
+
+/// Fills each pause with comments. Every part holds whole events.
+fn with_keep_alives(
+    parts: impl Stream<Item = Result<Bytes, Failure>> + Unpin,
+    clock: Arc<dyn Clock>,
+) -> impl Stream<Item = Result<Bytes, Failure>> {
+    stream::unfold((parts, clock), |(mut parts, clock)| async move {
+        let part = tokio::select! {
+            biased;
+            part = parts.next() => part?,
+            () = clock.sleep(KEEP_ALIVE) => Ok(Bytes::from_static(b": keep-alive\n\n")),
         };
-        Some((last, None))
+        Some((part, (parts, clock)))
     })
 }
 

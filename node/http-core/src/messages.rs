@@ -19,8 +19,13 @@ atelier_api::message_catalog! {
 
     // Served models.
     pub served_model_down(model, seconds) =
-        "no worker of \"{model}\" has been available for {seconds} s; check `atelier cluster \
-         status`, or retry later";
+        "no worker of \"{model}\" has been available for {seconds} s; run `atelier doctor`, or \
+         retry later";
+    pub served_model_overloaded(model, detail) =
+        "the servers of \"{model}\" are overloaded: {detail}; retry later";
+    pub served_reference_down(model) =
+        "the available workers of \"{model}\" have another model than its embeddings come from; \
+         run `atelier doctor`, or retry later";
     pub response_interrupted(reason) =
         "the response was interrupted and cannot be continued: {reason}; send the request again";
     pub response_incomplete(job) =

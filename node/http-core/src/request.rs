@@ -136,6 +136,23 @@ impl HttpRequest {
         request: Request,
         bytes_max: usize,
     ) -> Result<(HttpRequest, Bytes), Problem> {
+        let (mut call, body) = HttpRequest::read_without_images(http, request, bytes_max).await?;
+        if let Some(taken) = call.taken.as_mut().filter(|_| body.len() > BODY_BYTES_MAX) {
+            // Only now: who sends slowly must not hold up others who begin from a picture.
+            taken.turn = Some(http.gateway.turn().await?);
+        }
+        Ok((call, body))
+    }
+
+    /// As [`HttpRequest::read`], but a long body does not wait behind input images.
+    ///
+    /// # Errors
+    /// As [`HttpRequest::read`].
+    pub async fn read_without_images(
+        http: &HttpState,
+        request: Request,
+        bytes_max: usize,
+    ) -> Result<(HttpRequest, Bytes), Problem> {
         let (mut call, body) = HttpRequest::split(request);
         if let Some(coding) = call.header("content-encoding").filter(|name| *name != "identity") {
             let text = messages::body_compressed(coding);
@@ -149,14 +166,7 @@ impl HttpRequest {
             }
         };
         let (body, room) = read?;
-        if let Some(room) = room {
-            // Only now: who sends slowly must not hold up others who begin from a picture.
-            let turn = match body.len() > BODY_BYTES_MAX {
-                true => Some(http.gateway.turn().await?),
-                false => None,
-            };
-            call.taken = Some(Taken { _room: room, turn });
-        }
+        call.taken = room.map(|room| Taken { _room: room, turn: None });
         Ok((call, body))
     }
 
@@ -190,11 +200,6 @@ impl HttpRequest {
             http.gateway.beside(move || Ok(Fields::read(&long))).await??
         };
         Ok((call, fields, body))
-    }
-
-    /// Lets other long bodies be parsed; this one's memory stays counted.
-    pub fn release_turn(&mut self) {
-        drop(self.taken.as_mut().and_then(|taken| taken.turn.take()));
     }
 
     pub fn header(&self, name: &str) -> Option<&str> {

@@ -34,6 +34,8 @@ pub struct HttpState {
     pub probes: Probes,
     pub confirmed: probes::entrance::Confirmed,
     open: Arc<Shares>,
+    /// Requests for served models have their own limit, so that neither kind displaces the other.
+    open_served: Arc<Shares>,
     /// For bodies and messages that are not small.
     pub bodies: Intake,
     /// Clients by whose pace a call stays open.
@@ -58,12 +60,22 @@ pub struct Open {
 impl HttpState {
     /// Creates the state that all handlers share.
     pub fn new(gateway: Arc<Gateway>, probes: Probes) -> HttpState {
-        let open = Arc::new(Shares::new(CALLS_MAX, CALLS_OF_ONE));
+        let [open, open_served] = [(); 2].map(|()| Arc::new(Shares::new(CALLS_MAX, CALLS_OF_ONE)));
         let bodies = Intake::new(Senders::Clients, gateway.clock().clone());
         let slow = Pace::new(request::BYTES_A_SECOND);
         let confirmed = probes::entrance::Confirmed::default();
         let (linked_until, origins) = (Arc::default(), AllowedOrigins::default());
-        HttpState { gateway, probes, confirmed, open, bodies, slow, linked_until, origins }
+        HttpState {
+            gateway,
+            probes,
+            confirmed,
+            open,
+            open_served,
+            bodies,
+            slow,
+            linked_until,
+            origins,
+        }
     }
 
     /// Sets the origins that browsers may call from, and the proxies that are trusted.
@@ -76,7 +88,7 @@ impl HttpState {
 
     /// Calls whose answers have not been read yet.
     pub fn open_calls(&self) -> usize {
-        CALLS_MAX - self.open.left()
+        2 * CALLS_MAX - self.open.left() - self.open_served.left()
     }
 
     /// Whether a client may be about to fetch a picture from an address that it was just given.
@@ -100,6 +112,18 @@ impl HttpState {
             self.gateway.clock().sleep(LOOK_AGAIN).await;
         }
         self.enter_now(caller, leave)
+    }
+
+    /// As [`HttpState::enter`], for a request to a served model.
+    ///
+    /// # Errors
+    /// As [`HttpState::enter`].
+    pub async fn enter_served(
+        &self,
+        caller: String,
+        leave: CancellationToken,
+    ) -> Result<Open, Problem> {
+        HttpState { open: self.open_served.clone(), ..self.clone() }.enter(caller, leave).await
     }
 
     pub fn enter_now(&self, caller: String, leave: CancellationToken) -> Result<Open, Problem> {

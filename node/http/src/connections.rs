@@ -40,7 +40,7 @@ use tower::ServiceExt;
 /// asked nothing for longest is closed, so that a probe is always let in.
 const CONNECTIONS_MAX: usize = 4_096;
 /// Were calls able to fill it, nobody would be there to give way.
-const _: () = assert!(CONNECTIONS_MAX >= 2 * CALLS_MAX);
+const _: () = assert!(CONNECTIONS_MAX >= 3 * CALLS_MAX);
 /// For the head of a call to arrive, counted from the connection or the call before; then the connection is closed, and
 /// who had begun one is told so.
 const SILENCE_MAX: Duration = Duration::from_secs(30);

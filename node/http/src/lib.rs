@@ -41,6 +41,7 @@ use atelier_http_core::{
     CALLS_MAX, Open, cors, csrf, error, fields, format, forwarded, generate, headers, job, links,
     messages, ok, probes, query, reply, request, request_budget, source,
 };
+use atelier_ports::relay::RELAY_ENDPOINTS;
 use axum::extract::rejection::RawPathParamsRejection;
 use axum::extract::{ConnectInfo, MatchedPath, RawPathParams, Request, State};
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode, Uri};
@@ -128,6 +129,7 @@ async fn bounded(State(http): State<HttpState>, mut request: Request, next: Next
     let api = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str);
     let asks = [Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method());
     let is_look = asks && LOOKS.contains(&api);
+    let is_served = RELAY_ENDPOINTS.iter().any(|(served, _)| *served == api);
     let leave = request.extensions().get::<Leave>().map(|leave| leave.0.clone());
     let leave = leave.unwrap_or_default();
     let address = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|info| info.0);
@@ -136,6 +138,7 @@ async fn bounded(State(http): State<HttpState>, mut request: Request, next: Next
     let caller = client_name(request.headers(), request.extensions(), client);
     let entered = match is_look {
         true => http.enter_now(caller, leave),
+        false if is_served => http.enter_served(caller, leave).await,
         false => http.enter(caller, leave).await,
     };
     match (entered, unfit(&mut request).await) {

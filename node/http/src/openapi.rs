@@ -307,6 +307,7 @@ pub(super) const ROUTES: &[Route] = &[
         "Pictures",
     ),
     ("post", "/v1/chat/completions", "openai", "Completes a chat", "Relayed", "ChatCompletion"),
+    ("post", "/v1/completions", "openai", "Completes a text", "Relayed", "Completion"),
     ("post", "/v1/embeddings", "openai", "Embeds text", "Relayed", "Embeddings"),
     ("post", "/v1/audio/speech", "openai", "Synthesizes speech", "Relayed", "Audio"),
     ("get", "/v1/models", "openai", "The image model and the served models", "", "Models"),
@@ -432,7 +433,7 @@ fn operation(route: &Route) -> Value {
     if matches!(*body, "Generation" | "Edit") {
         answers[EVENTS] = content("PictureEvents")[EVENTS].take();
     }
-    if *answer == "ChatCompletion" {
+    if matches!(*answer, "ChatCompletion" | "Completion") {
         answers[EVENTS] = content("ChatEvents")[EVENTS].take();
     }
     if *answer == "Inferred" {

@@ -22,16 +22,23 @@ pub const MESSAGE_BYTES_MAX: usize = (12 * 1024 + 64) * 1024;
 /// all are dropped and made anew as they are asked for.
 const LINES_MAX: usize = 4 * NODES_MAX;
 
+/// Relays on one connection. Each stalled stream can hold an eighth of the connection's window.
+const RELAYS_PER_LINE: usize = 4;
+
+/// A relay's place on a connection, until it is dropped.
+pub struct RelayPermit(#[expect(dead_code, reason = "the references are counted")] Arc<()>);
+
 /// The connections of one peer. A line connects again by itself.
 pub struct Lines {
     dial: Arc<dyn Dial>,
     lines: Mutex<BTreeMap<(String, Purpose), Line>>,
+    relay_lines: Mutex<Vec<(String, Line, Arc<()>)>>,
 }
 
 impl Lines {
     /// Makes connections through this port, at the first call to each peer.
     pub fn new(dial: Arc<dyn Dial>) -> Lines {
-        Lines { dial, lines: Mutex::new(BTreeMap::new()) }
+        Lines { dial, lines: Mutex::new(BTreeMap::new()), relay_lines: Mutex::default() }
     }
 
     /// Returns a client of the peer at an address. Call it on the runtime that will use the client.
@@ -90,6 +97,31 @@ impl Lines {
     /// The address is invalid.
     pub fn relay(&self, address: &str) -> Result<RelayClient<Line>, DialError> {
         Ok(RelayClient::new(self.line(address, Purpose::Relay)?))
+    }
+
+    /// As [`Lines::relay`], for one relay. Its connection carries so few others that they cannot
+    /// block it, provided that each keeps its permit while it runs.
+    ///
+    /// # Errors
+    /// The address is invalid.
+    pub fn reserve_relay(
+        &self,
+        address: &str,
+    ) -> Result<(RelayClient<Line>, RelayPermit), DialError> {
+        let mut lines = self.relay_lines.lock().unwrap_or_else(PoisonError::into_inner);
+        if lines.len() >= LINES_MAX {
+            lines.clear();
+        }
+        // The list holds one reference itself.
+        let free = lines.iter().position(|(to, _, permits)| {
+            to == address && Arc::strong_count(permits) <= RELAYS_PER_LINE
+        });
+        if free.is_none() {
+            let line = self.dial.line(address, Purpose::Relay)?;
+            lines.push((address.to_owned(), line, Arc::default()));
+        }
+        let (_, line, permits) = &lines[free.unwrap_or(lines.len() - 1)];
+        Ok((RelayClient::new(line.clone()), RelayPermit(permits.clone())))
     }
 
     fn line(&self, address: &str, purpose: Purpose) -> Result<Line, DialError> {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 /// Bytes of the longest field that is parsed; no option that matters here comes near it.
 const OPTION_BYTES_MAX: usize = 4 * 1024;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Object(BTreeMap<String, Box<RawValue>>);
 
 /// Replaces the `model` of a response; `None` if it is not a JSON object.
@@ -19,9 +19,24 @@ pub fn with_model(response: &[u8], model: &str) -> Option<Vec<u8>> {
     Some(object.to_bytes())
 }
 
+pub(crate) fn without_byte_order_mark(text: &[u8]) -> &[u8] {
+    text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
+}
+
 impl Object {
     pub(crate) fn parse(json: &[u8]) -> serde_json::Result<Object> {
-        serde_json::from_slice(json).map(Object)
+        serde_json::from_slice(without_byte_order_mark(json)).map(Object)
+    }
+
+    /// Walks the names of the fields that are not null.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().filter(|(_, raw)| raw.get() != "null").map(|(name, _)| name.as_str())
+    }
+
+    /// Returns an integer in any form that vLLM and SGLang accept: 2, 2.0 or "2".
+    pub(crate) fn integer(&self, name: &str) -> Option<i64> {
+        let number: f64 = self.raw(name)?.trim_matches('"').trim().parse().ok()?;
+        (number.fract() == 0.0).then_some(number as i64)
     }
 
     /// Returns a field's JSON unless it is absent or null.

@@ -1,30 +1,9 @@
 //! A client's request, and the bodies that its attempts send upstream.
 
 use crate::object::Object;
+use crate::options::{self, CHOICE_COUNTS, TOKEN_COUNTS};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, from_str, json};
-
-/// The names under which OpenAI, vLLM, SGLang and llama.cpp limit a completion's tokens.
-const TOKENS_MAX: [&str; 3] = ["max_tokens", "max_completion_tokens", "n_predict"];
-/// Options that a server would apply to the continuation as if it were a whole response.
-const NOT_CONTINUABLE: [&str; 16] = [
-    "tools",
-    "functions",
-    "logprobs",
-    "n_probs",
-    "echo",
-    "audio",
-    "response_format",
-    "grammar",
-    "json_schema",
-    "regex",
-    "ebnf",
-    "structured_outputs",
-    "guided_json",
-    "guided_regex",
-    "guided_choice",
-    "guided_grammar",
-];
 
 /// The body of a request for a served model.
 #[derive(Clone, Debug)]
@@ -57,6 +36,11 @@ impl Request {
         Ok(Request { fields, model })
     }
 
+    pub(crate) fn of(object: &Value, model: &str) -> Request {
+        let fields = Object::parse(object.to_string().as_bytes()).expect("it is an object");
+        Request { fields, model: model.to_owned() }
+    }
+
     /// Returns the name of the served model.
     pub fn model(&self) -> &str {
         &self.model
@@ -64,7 +48,9 @@ impl Request {
 
     /// Whether the client asked for a stream.
     pub fn streams(&self) -> bool {
-        self.fields.option("stream") == true
+        // vLLM and SGLang accept all of these.
+        let value = self.fields.raw("stream").unwrap_or_default().trim_matches('"');
+        ["true", "1", "1.0", "yes", "on", "t", "y"].iter().any(|it| it.eq_ignore_ascii_case(value))
     }
 
     /// Removes an option that is not meant for the upstream, and returns it; null if absent.
@@ -79,28 +65,32 @@ impl Request {
         self.fields_for(upstream_model).to_bytes()
     }
 
-    /// Returns the number of choices that the response will have.
+    /// Returns the most choices that the response can have.
     pub(crate) fn choices(&self) -> u64 {
-        self.fields.option("n").as_u64().unwrap_or(1).max(1)
+        let each = CHOICE_COUNTS.iter().filter_map(|name| self.count(name)).max().unwrap_or(1);
+        // A list of token ids is one prompt.
+        let list = self.fields.raw("prompt").and_then(|raw| from_str::<Vec<&RawValue>>(raw).ok());
+        let prompts = list.iter().flatten().filter(|it| it.get().starts_with(['"', '[', '{']));
+        each.saturating_mul(prompts.count().max(1) as u64)
     }
 
     /// Whether the options allow a continuation.
     pub(crate) fn allows_continuation(&self) -> bool {
-        let is_off = |name: &&str| {
-            let value = self.fields.option(name);
-            self.fields.raw(name).is_none()
-                || [json!(false), json!(0), json!([]), json!({ "type": "text" })].contains(&value)
-        };
         // Without a generation prompt or a prefill, the model writes the turn's header itself.
-        let has_header =
-            self.is_prefilled() || self.fields.option("add_generation_prompt") != false;
-        self.choices() == 1 && has_header && NOT_CONTINUABLE.iter().all(is_off)
+        let has_header = self.is_prefilled()
+            || self.fields.raw("add_generation_prompt").is_none_or(|value| value == "true");
+        has_header && options::allow_continuation(&self.fields)
     }
 
-    /// Whether so many tokens use up the client's limit.
-    pub(crate) fn is_exhausted_by(&self, tokens: u64) -> bool {
-        let limit = |name: &&str| self.fields.option(name).as_u64();
-        TOKENS_MAX.iter().filter_map(limit).any(|limit| limit <= tokens)
+    /// Whether so many tokens use up the client's limit; `None` if that depends on the server.
+    pub(crate) fn is_exhausted_by(&self, tokens: u64) -> Option<bool> {
+        let is_reached = |name| {
+            self.fields.raw(name).map(|_| self.count(name).is_some_and(|limit| limit <= tokens))
+        };
+        let standard = is_reached("max_completion_tokens").or(is_reached("max_tokens"));
+        let standard = standard.unwrap_or(false);
+        // Only llama.cpp knows `n_predict`, and it prefers that.
+        (is_reached("n_predict").unwrap_or(standard) == standard).then_some(standard)
     }
 
     /// Returns the body that continues `text` of `tokens`; `None` if the messages forbid it.
@@ -111,12 +101,20 @@ impl Request {
         fields.set("add_generation_prompt", false);
         // llama.cpp and vLLM repeat the final message only on request, and SGLang never does.
         fields.set("echo", false);
-        for name in TOKENS_MAX.into_iter().chain(["min_tokens"]) {
-            if let Some(limit) = fields.option(name).as_u64() {
-                fields.set(name, limit.saturating_sub(tokens));
+        for name in TOKEN_COUNTS {
+            match self.count(name).map(|limit| limit.saturating_sub(tokens)) {
+                // A minimum that is met, or a limit that another one overrides.
+                Some(0) => fields.remove(name),
+                Some(left) => fields.set(name, left),
+                None => {}
             }
         }
         Some(fields.to_bytes())
+    }
+
+    /// Returns an option that is a positive integer.
+    fn count(&self, name: &str) -> Option<u64> {
+        self.fields.integer(name)?.try_into().ok().filter(|count| *count > 0)
     }
 
     fn messages_with(&self, text: &str) -> Option<Box<RawValue>> {
@@ -187,7 +185,7 @@ pub(crate) mod tests {
     fn a_continuation_appends_the_text_and_reduces_the_limits() {
         let body = continued(json!({ "max_tokens": 10, "min_tokens": 2, "n_predict": -1 }));
         let expected = json!({
-            "model": "smol.gguf", "stream": true, "max_tokens": 7, "min_tokens": 0, "n_predict": -1,
+            "model": "smol.gguf", "stream": true, "max_tokens": 7, "n_predict": -1,
             "continue_final_message": true, "add_generation_prompt": false, "echo": false,
             "messages": [
                 { "role": "user", "content": "Hi" },
@@ -215,6 +213,10 @@ pub(crate) mod tests {
         let long = "x".repeat(10_000);
         for options in [
             json!({ "n": 2 }),
+            json!({ "n": 2.0 }),
+            json!({ "n_cmpl": "2" }),
+            json!({ "include_reasoning": false }),
+            json!({ "prompt": "A text completion" }),
             json!({ "logprobs": true }),
             json!({ "tools": [{ "type": "function", "description": long }] }),
             json!({ "response_format": { "type": "json_object" } }),

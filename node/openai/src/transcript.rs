@@ -1,18 +1,28 @@
-//! Joins the attempts of a streamed chat completion into one stream.
+//! Joins the attempts of a streamed completion into one stream.
 //!
 //! The client sees one id, one role for each choice, and no text twice. Trailing whitespace is held
 //! back until more text follows: many chat templates trim a message, so a server that is asked to
 //! continue `"one "` may see `"one"` and write the space again.
+//!
+//! Output other than the text of one chat choice passes through, and forbids a continuation.
 
 use crate::Request;
-use crate::sse::Parser;
+use crate::completeness::{Chunk, Defect, Progress, finishes, reported};
+use crate::object::Object;
+use crate::sse::{Event, Parser};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use std::fmt::Write;
 
 /// Bytes of one event; a longer one fails the attempt.
 const EVENT_BYTES_MAX: usize = 1024 * 1024;
 const DONE: &str = "data: [DONE]\n\n";
+/// The fields of a chunk, and of a choice, that a continuation is known to keep correct.
+#[rustfmt::skip]
+const CHUNK_FIELDS: &[&str] = &[
+    "id", "object", "created", "model", "choices", "usage", "system_fingerprint", "service_tier",
+    "obfuscation", "timings", "prompt_progress",
+];
+const CHOICE_FIELDS: &[&str] = &["index", "delta", "finish_reason", "stop_reason", "matched_stop"];
 
 /// What a client has been sent of one streamed chat completion.
 #[derive(Debug)]
@@ -20,11 +30,10 @@ pub struct Transcript {
     model: String,
     choices: u64,
     /// The first chunk's `id` and `created`.
-    identity: Option<(Value, Value)>,
-    /// The choices whose role was sent.
+    identity: Option<[(&'static str, Value); 2]>,
+    /// The choices whose role an earlier attempt has sent.
     introduced: BTreeSet<u64>,
-    /// The choices whose `finish_reason` was sent.
-    finished: BTreeSet<u64>,
+    progress: Progress,
     /// Whether anything but roles was sent.
     has_output: bool,
     /// Whether `text` is all the output, and the request allows a continuation.
@@ -42,6 +51,8 @@ pub struct Transcript {
 #[derive(Debug, Default)]
 struct Attempt {
     parser: Parser,
+    /// The choices whose role it has sent.
+    introduced: BTreeSet<u64>,
     whitespace: String,
     whitespace_tokens: u64,
     /// The tokens of earlier attempts, which this one counts as prompt.
@@ -86,7 +97,7 @@ impl Transcript {
             choices: request.choices(),
             identity: None,
             introduced: BTreeSet::new(),
-            finished: BTreeSet::new(),
+            progress: Progress::default(),
             has_output: false,
             is_continuable: request.allows_continuation(),
             text: String::new(),
@@ -99,16 +110,12 @@ impl Transcript {
 
     /// Returns what can follow if the current attempt ends now.
     pub fn next(&self, request: &Request) -> Next {
-        if !self.has_output {
-            Next::Restart
-        } else if self.is_finished()
-            || (self.is_continuable && request.is_exhausted_by(self.tokens))
-        {
-            Next::Finish
-        } else if self.is_continuable {
-            Next::Continue
-        } else {
-            Next::Fail
+        match request.is_exhausted_by(self.tokens).filter(|_| self.is_continuable) {
+            _ if !self.has_output => Next::Restart,
+            _ if self.is_finished() => Next::Finish,
+            Some(true) => Next::Finish,
+            Some(false) => Next::Continue,
+            None => Next::Fail,
         }
     }
 
@@ -121,6 +128,7 @@ impl Transcript {
             }
             Next::Continue | Next::Finish | Next::Fail => return None,
         };
+        self.introduced.append(&mut self.attempt.introduced);
         self.attempt = Attempt { inherited_tokens: self.tokens, ..Attempt::default() };
         Some(body)
     }
@@ -129,21 +137,49 @@ impl Transcript {
     ///
     /// # Errors
     /// The attempt has failed. What was appended counts as sent, so the caller must still send it.
-    pub fn push(&mut self, bytes: &[u8], out: &mut String) -> Result<(), StreamError> {
-        for data in self.attempt.parser.push(bytes) {
+    pub fn read(&mut self, bytes: &[u8], out: &mut String) -> Result<(), Defect> {
+        for event in self.attempt.parser.push(bytes) {
             if self.is_complete {
                 break;
             }
-            match data.as_slice() {
-                b"[DONE]" => self.complete(Value::Null, out),
-                data if data.len() > EVENT_BYTES_MAX => return Err(StreamError::Malformed),
-                data => self.forward(parse_chunk(data)?, out)?,
+            match (event.name.as_slice(), event.data.as_slice()) {
+                (_, data) if data.len() > EVENT_BYTES_MAX => return Err(Defect::Malformed),
+                (b"error", data) => return Err(reported(data)),
+                (_, data) if data.trim_ascii() == b"[DONE]" => {
+                    self.progress.check_complete()?;
+                    self.complete(Value::Null, out);
+                }
+                (name, data) => match Chunk::parse(data) {
+                    Ok(chunk)
+                        if chunk.fields.names().any(|it| it == "choices" || it == "usage") =>
+                    {
+                        self.forward(chunk, out)?;
+                    }
+                    Ok(_) => self.pass_through(&event, out),
+                    Err(Defect::Malformed) if !name.is_empty() => self.pass_through(&event, out),
+                    Err(defect) => return Err(defect),
+                },
             }
         }
         match self.attempt.parser.pending_bytes() > EVENT_BYTES_MAX {
-            true => Err(StreamError::Malformed),
+            true => Err(Defect::Malformed),
             false => Ok(()),
         }
+    }
+
+    /// As [`Transcript::read`], with a less detailed error.
+    ///
+    /// # Errors
+    /// As [`Transcript::read`].
+    pub fn push(&mut self, bytes: &[u8], out: &mut String) -> Result<(), StreamError> {
+        self.read(bytes, out).map_err(|defect| match defect {
+            Defect::Reported(status @ 400..500, json) if status != 429 => {
+                StreamError::Rejected(status, serde_json::from_slice(&json).unwrap_or_default())
+            }
+            Defect::Reported(..) | Defect::Aborted | Defect::Unfinished => StreamError::Failed,
+            Defect::Echoed => StreamError::Echoed,
+            Defect::Malformed => StreamError::Malformed,
+        })
     }
 
     /// Appends the ending of a response whose [`Transcript::next`] is [`Next::Finish`].
@@ -162,87 +198,107 @@ impl Transcript {
         self.text.len() + self.attempt.whitespace.len() + self.attempt.parser.pending_bytes()
     }
 
+    /// Whether the current attempt has added to the text that the next one would continue.
+    pub fn has_progressed(&self) -> bool {
+        self.tokens > self.attempt.inherited_tokens
+    }
+
+    /// Returns the text that was sent, unless there was other output too.
+    pub(crate) fn into_text(self) -> Option<String> {
+        self.is_continuable.then_some(self.text)
+    }
+
+    /// Without `[DONE]`, only the request shows whether further choices would have followed.
     fn is_finished(&self) -> bool {
-        self.finished.len() as u64 >= self.choices
+        self.progress.check_complete().is_ok() && self.progress.choices() >= self.choices
     }
 
     fn complete(&mut self, finish_reason: Value, out: &mut String) {
-        let content = std::mem::take(&mut self.attempt.whitespace);
-        if !finish_reason.is_null() || !content.is_empty() {
-            let delta = json!({ "content": content });
-            let choice = json!({ "index": 0, "delta": delta, "finish_reason": finish_reason });
-            self.send(json!({ "object": "chat.completion.chunk", "choices": [choice] }), out);
-        }
+        self.flush(finish_reason, out);
         self.is_complete = true;
         out.push_str(DONE);
     }
 
-    fn forward(&mut self, mut chunk: Value, out: &mut String) -> Result<(), StreamError> {
+    /// Sends the held whitespace and the `finish_reason`, if there is either.
+    fn flush(&mut self, finish_reason: Value, out: &mut String) {
+        let content = std::mem::take(&mut self.attempt.whitespace);
+        if !finish_reason.is_null() || !content.is_empty() {
+            let delta = json!({ "content": content });
+            let choice = json!({ "index": 0, "delta": delta, "finish_reason": finish_reason });
+            let mut fields = Object::default();
+            fields.set("object", "chat.completion.chunk");
+            fields.set("choices", [choice]);
+            self.has_output = true;
+            self.send(fields, out);
+        }
+    }
+
+    fn pass_through(&mut self, event: &Event, out: &mut String) {
+        self.flush(Value::Null, out);
+        (self.is_continuable, self.has_output) = (false, true);
+        event.write(out);
+    }
+
+    fn forward(&mut self, chunk: Chunk, out: &mut String) -> Result<(), Defect> {
         if self.looks_like_echo(&chunk) {
-            return Err(StreamError::Echoed);
+            return Err(Defect::Echoed);
         }
-        let choices = chunk.get_mut("choices").and_then(Value::as_array_mut);
-        let mut is_redundant = false;
-        if let Some(choices) = choices.filter(|choices| !choices.is_empty()) {
-            choices.retain_mut(|choice| self.record(choice));
-            is_redundant = choices.is_empty();
+        self.progress.record(&chunk);
+        if self.is_continuable && !is_plain_text(&chunk) {
+            self.flush(Value::Null, out);
+            self.is_continuable = false;
         }
-        if let Some(usage) = chunk.get_mut("usage") {
-            correct_usage(usage, self.attempt.inherited_tokens);
+        let Chunk { mut fields, mut choices } = chunk;
+        if choices.iter_mut().fold(false, |is_changed, it| self.record(it) | is_changed) {
+            fields.set("choices", choices);
         }
-        if !is_redundant {
-            self.send(chunk, out);
+        let mut usage = fields.option("usage");
+        if self.attempt.inherited_tokens > 0 && usage.is_object() {
+            correct_usage(&mut usage, self.attempt.inherited_tokens);
+            fields.set("usage", usage);
         }
+        self.send(fields, out);
         Ok(())
     }
 
     /// Whether a continuation's first text holds all earlier chunks in one, as from a server that
     /// ignores `echo: false`. The model may have written it, so it is refused instead of stripped.
-    fn looks_like_echo(&self, chunk: &Value) -> bool {
-        let content = chunk["choices"][0]["delta"]["content"].as_str().unwrap_or_default();
-        let is_first = self.is_continuable && self.tokens == self.attempt.inherited_tokens;
-        is_first && self.text_chunks > 1 && content.contains(self.text.trim_start())
+    fn looks_like_echo(&self, chunk: &Chunk) -> bool {
+        let content = chunk.choices.first().and_then(|choice| choice["delta"]["content"].as_str());
+        let is_first = self.is_continuable && !self.has_progressed();
+        is_first && self.text_chunks > 1 && content.is_some_and(|it| it.contains(self.text.trim()))
     }
 
-    /// Records and rewrites a choice; false if it only repeats the role.
+    /// Records a choice, and returns whether it was rewritten.
     fn record(&mut self, choice: &mut Value) -> bool {
-        let index = choice["index"].as_u64().unwrap_or(0).min(self.choices - 1);
-        let finishes = !is_empty(&choice["finish_reason"]);
-        if finishes {
-            self.finished.insert(index);
-            self.has_output = true;
-        }
+        let (index, finishes) = (choice["index"].as_u64().unwrap_or(0), finishes(choice));
+        self.has_output |= finishes || has_other_output(choice);
         let Some(delta) = choice.get_mut("delta").and_then(Value::as_object_mut) else {
-            return true;
+            return false;
         };
-        let has_role = delta.get("role").is_some_and(|role| !role.is_null());
-        if has_role && !self.introduced.insert(index) {
-            delta.remove("role");
-            if !finishes && delta.values().all(is_empty) {
-                return false;
-            }
-        }
-        let is_text = |name: &str, value: &Value| name == "content" && value.is_string();
-        if delta.iter().any(|(name, it)| name != "role" && !is_text(name, it) && !is_empty(it)) {
-            (self.is_continuable, self.has_output) = (false, true);
+        let repeats_role = self.introduced.contains(&index) && delta.remove("role").is_some();
+        if delta.get("role").is_some_and(|role| !role.is_null()) {
+            self.attempt.introduced.insert(index);
         }
         let content = delta.get("content").and_then(Value::as_str).unwrap_or_default();
         let sent = self.release(content, finishes);
         self.has_output |= !sent.is_empty();
-        if sent != content {
+        let is_changed = sent != content;
+        if is_changed {
             delta.insert("content".to_owned(), json!(sent));
         }
-        true
+        is_changed || repeats_role
     }
 
     /// Returns the text that can be sent now that `content` has arrived.
     fn release(&mut self, content: &str, finishes: bool) -> String {
-        let Attempt { whitespace, whitespace_tokens, .. } = &mut self.attempt;
-        if finishes || !self.is_continuable {
-            return std::mem::take(whitespace) + content;
+        if !self.is_continuable {
+            return content.to_owned();
         }
-        let (visible, trailing) = content.split_at(content.trim_end().len());
-        if visible.is_empty() {
+        let Attempt { whitespace, whitespace_tokens, .. } = &mut self.attempt;
+        let visible = if finishes { content } else { content.trim_end() };
+        let trailing = &content[visible.len()..];
+        if visible.is_empty() && !finishes {
             whitespace.push_str(trailing);
             *whitespace_tokens += u64::from(!trailing.is_empty());
             return String::new();
@@ -254,30 +310,36 @@ impl Transcript {
         sent
     }
 
-    fn send(&mut self, mut chunk: Value, out: &mut String) {
-        let first = || (chunk["id"].clone(), chunk["created"].clone());
-        (chunk["id"], chunk["created"]) = self.identity.get_or_insert_with(first).clone();
-        chunk["model"] = json!(self.model);
-        write!(out, "data: {chunk}\n\n").expect("a string accepts any text");
+    fn send(&mut self, mut fields: Object, out: &mut String) {
+        let first = || ["id", "created"].map(|name| (name, fields.option(name)));
+        for (name, value) in self.identity.get_or_insert_with(first) {
+            if !value.is_null() {
+                fields.set(name, value.clone());
+            }
+        }
+        fields.set("model", self.model.as_str());
+        Event { name: Vec::new(), data: fields.to_bytes() }.write(out);
     }
 }
 
-fn parse_chunk(data: &[u8]) -> Result<Value, StreamError> {
-    let chunk = serde_json::from_slice(data).ok().filter(Value::is_object);
-    let chunk = chunk.ok_or(StreamError::Malformed)?;
-    if !chunk["error"].is_null() {
-        return Err(match chunk["error"]["code"].as_u64() {
-            Some(status @ 400..500) if status != 429 => StreamError::Rejected(status as u16, chunk),
-            _ => StreamError::Failed,
-        });
-    }
-    // vLLM and SGLang end a generation that they drop with one of these reasons.
-    let is_dropped =
-        |choice: &Value| matches!(choice["finish_reason"].as_str(), Some("abort" | "error"));
-    match chunk["choices"].as_array().is_some_and(|choices| choices.iter().any(is_dropped)) {
-        true => Err(StreamError::Failed),
-        false => Ok(chunk),
-    }
+/// Whether a chunk has no output but the first choice's text, and no unknown field.
+fn is_plain_text(chunk: &Chunk) -> bool {
+    let is_plain = |it: &Value| it["index"].as_u64().unwrap_or(0) == 0 && !has_other_output(it);
+    chunk.fields.names().all(|name| CHUNK_FIELDS.contains(&name))
+        && chunk.choices.len() <= 1
+        && chunk.choices.iter().all(is_plain)
+}
+
+/// Whether a choice has more than a role, a chat's text and an ending.
+fn has_other_output(choice: &Value) -> bool {
+    let has_other = |object: &Value, known: &[&str]| {
+        let mut fields = object.as_object().into_iter().flatten();
+        fields.any(|(name, value)| !known.contains(&name.as_str()) && !is_empty(value))
+    };
+    let delta = &choice["delta"];
+    let known: &[&str] =
+        if delta["content"].is_string() { &["role", "content"] } else { &["role"] };
+    has_other(choice, CHOICE_FIELDS) || has_other(delta, known)
 }
 
 /// Moves the tokens of earlier attempts from the prompt to the completion; the total stays.

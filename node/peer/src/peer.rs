@@ -348,9 +348,14 @@ impl Task {
     }
 
     /// Tells the task to end, and waits for it.
-    async fn end(mut self) {
+    async fn end(self) {
+        self.end_after(Duration::ZERO).await;
+    }
+
+    /// As [`Task::end`], for a task that may first work for a grace period.
+    async fn end_after(mut self, grace: Duration) {
         self.stop.cancel();
-        match tokio::time::timeout(TASK_END_MAX, &mut self.handle).await {
+        match tokio::time::timeout(grace + TASK_END_MAX, &mut self.handle).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::error!(task = self.name, %error, "task died"),
             Err(_) => {
@@ -487,6 +492,8 @@ impl Shared {
             ..SupervisorSettings::new(cluster, node, config.advertised())
         };
         let supervisor = Supervisor::new(parts, settings).with_models(self.model_store(outside));
+        let grace_ms = if config.engine.upstream.is_set() { config.shutdown.hold_ms } else { 0 };
+        let supervisor = supervisor.with_grace(Duration::from_millis(grace_ms));
         Task::spawn("supervisor", |stop| supervisor.run(stop))
     }
 

@@ -3,6 +3,7 @@
 //! The HTTP handler opens a [`Relay`]; each attempt of its job attaches to it, from this node or through
 //! the `Relay` service. `relay.proto` describes the frames.
 
+use atelier_proto::peer::v1::relay_request::Endpoint;
 use atelier_proto::peer::v1::{OriginFrame, RelayAttach, WorkerFrame};
 use futures_util::stream::BoxStream;
 use std::collections::BTreeMap;
@@ -11,6 +12,13 @@ use tokio::sync::mpsc;
 
 /// The job kind of a relayed request.
 pub const RELAY_KIND: &str = "openai/v1";
+/// The relayed paths, which are the same on a node and on an upstream.
+pub const RELAY_ENDPOINTS: &[(&str, Endpoint)] = &[
+    ("/v1/chat/completions", Endpoint::ChatCompletions),
+    ("/v1/completions", Endpoint::Completions),
+    ("/v1/embeddings", Endpoint::Embeddings),
+    ("/v1/audio/speech", Endpoint::Speech),
+];
 /// Bytes of a request's body; larger ones are refused.
 pub const RELAY_REQUEST_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Bytes of a response; a longer one fails.
@@ -64,6 +72,11 @@ impl Relays {
         // If the handler is behind, the frames end without a verdict and the attempt is repeated.
         let _ = relay.try_send(Attachment { attach, frames, worker });
         Some(origin)
+    }
+
+    /// Whether no relay is open.
+    pub fn is_empty(&self) -> bool {
+        self.lock().is_empty()
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, mpsc::Sender<Attachment>>> {

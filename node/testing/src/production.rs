@@ -1,6 +1,7 @@
 //! The production layout: every feature that a real cluster has, set up as the manual describes.
 
 use crate::{Minio, free_ports, lora, program, skip};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -220,6 +221,13 @@ impl Production {
             assert_eq!(ended, None, "{}", self.read(&format!("{node}.log")));
             (self.http(node, "", "/readyz", None).0 == 200).then_some(())
         });
+    }
+
+    /// Shuts a node down with SIGTERM, and waits until it has exited with code 0.
+    pub fn stop(&mut self, node: u64) {
+        let mut child = self.nodes.remove(&node).expect("it runs");
+        kill_process(Pid::from_child(&child), Signal::TERM).expect("it gets the signal");
+        assert!(child.wait().expect("it ends").success());
     }
 
     /// Kills nodes, all before any is waited for. Their engines exit when their pipes close.

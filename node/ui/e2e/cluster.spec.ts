@@ -11,6 +11,20 @@ test("members, queue and plots are shown as they are", smoke, async ({ page }) =
   await expectAccessible(page);
 });
 
+test("the queue panel lists served models", async ({ page }) => {
+  // The demo has no upstream, so its queues are added to the real response.
+  await page.route("**/api/v1/queue*", async (route) => {
+    const idle = { queued: 0, delayed: 0, running: 0, oldest_ms: 0, jobs_max: 1024, slots: 0, nodes: [2] };
+    const served = [{ ...idle, model: "<b>chat</b>", queued: 3, running: 4, slots: 4 }, { ...idle, model: "voice" }];
+    await route.fulfill({ json: { ...(await (await route.fetch()).json()), served } });
+  });
+  await open(page, "#/cluster");
+  await expect(page.locator("#queue tr", { hasText: "<b>chat</b>" })).toContainText("4 of 4 busy");
+  await expect(page.locator("#queue tr", { hasText: "voice" })).toContainText("No ready worker");
+  await expectAccessible(page);
+  await page.unrouteAll({ behavior: "wait" });
+});
+
 test("a job that ends is seen in the plots", async ({ page }) => {
   await open(page, "#/cluster");
   await expect(page.locator("#queue")).toContainText("Succeeded");

@@ -1,4 +1,4 @@
-//! Starts the upstream's server, restarts it with a back-off and logs its output.
+//! Starts the upstream's server, restarts it with a back-off and logs its startup.
 //!
 //! The server runs in its own process group, beside a watchdog that waits on a pipe from the node.
 //! However the node ends, the pipe closes and the watchdog kills the group. A parent-death signal
@@ -7,6 +7,7 @@
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::io;
 use std::process::{ExitStatus, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 use tokio::process::{Child, Command};
@@ -25,13 +26,29 @@ const LAST_OUTPUT_MAX: Duration = Duration::from_millis(200);
 /// Bytes of a logged line; a longer one is split.
 const LINE_BYTES_MAX: u64 = 4096;
 
+/// Lets a server's output into the log only while it starts. Later output can quote prompts, in a
+/// form that no filter could recognise.
+#[derive(Default)]
+pub(crate) struct OutputGate {
+    is_open: AtomicBool,
+}
+
+impl OutputGate {
+    /// Discards the output until the server is restarted.
+    pub(crate) fn close(&self) {
+        if self.is_open.swap(false, Ordering::SeqCst) {
+            tracing::info!("upstream server output is discarded from now on; it can quote prompts");
+        }
+    }
+}
+
 /// Keeps the command running until `stop`. An empty command only waits.
-pub(crate) async fn supervise(command: &[String], stop: &CancellationToken) {
+pub(crate) async fn supervise(command: &[String], gate: &OutputGate, stop: &CancellationToken) {
     let Some((program, arguments)) = command.split_first() else { return stop.cancelled().await };
     let mut backoff = BACKOFF_MIN;
     while !stop.is_cancelled() {
         let started = Instant::now();
-        let ended = run(program, arguments, stop).await;
+        let ended = run(program, arguments, gate, stop).await;
         if started.elapsed() >= BACKOFF_MAX {
             backoff = BACKOFF_MIN;
         }
@@ -50,8 +67,10 @@ pub(crate) async fn supervise(command: &[String], stop: &CancellationToken) {
 async fn run(
     program: &str,
     arguments: &[String],
+    gate: &OutputGate,
     stop: &CancellationToken,
 ) -> io::Result<ExitStatus> {
+    gate.is_open.store(true, Ordering::SeqCst);
     let (mut watchdog, group) = start_watchdog()?;
     let mut server = without_node_variables(program)
         .args(arguments)
@@ -63,7 +82,7 @@ async fn run(
         .spawn()?;
     tracing::info!(program, pid = server.id(), "upstream server started");
     let (stdout, stderr) = (server.stdout.take(), server.stderr.take());
-    let output = futures_util::future::join(log_lines(stdout), log_lines(stderr));
+    let output = futures_util::future::join(log_lines(stdout, gate), log_lines(stderr, gate));
     let ended = async {
         if stop.run_until_cancelled(server.wait()).await.is_none() {
             let _ = kill_process_group(group, Signal::TERM);
@@ -111,11 +130,14 @@ fn without_node_variables(program: &str) -> Command {
     command
 }
 
-async fn log_lines(pipe: Option<impl AsyncRead + Unpin>) {
+async fn log_lines(pipe: Option<impl AsyncRead + Unpin>, gate: &OutputGate) {
     let Some(mut pipe) = pipe.map(BufReader::new) else { return };
     let mut line = Vec::new();
     while let Ok(1..) = (&mut pipe).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await {
-        tracing::info!(line = String::from_utf8_lossy(&line).trim_end(), "upstream server output");
+        if gate.is_open.load(Ordering::SeqCst) {
+            let text = String::from_utf8_lossy(&line);
+            tracing::info!(line = text.trim_end(), "upstream server output");
+        }
         line.clear();
     }
 }
@@ -140,7 +162,10 @@ mod tests {
         let command = ["sh", "-c", SERVER, &path.to_string_lossy()].map(str::to_owned);
         let stop = CancellationToken::new();
         let stopped = stop.clone();
-        let task = tokio::spawn(async move { supervise(&command, &stopped).await });
+        let task =
+            tokio::spawn(
+                async move { supervise(&command, &OutputGate::default(), &stopped).await },
+            );
         let ended = timeout(Duration::from_secs(60), async {
             fifo.read_exact(&mut [0; 3]).await.expect("the restarted server writes");
             drop(writer);

@@ -1,7 +1,7 @@
 //! Runs one attempt: attaches to the origin, forwards its request and returns its verdict.
 
-use crate::health::Target;
-use crate::upstream::describe;
+use crate::transport::describe;
+use crate::upstream::Target;
 use crate::{Origins, Upstream};
 use atelier_engine::port::{Engine, EngineError, EngineEvent, EngineState, Output, Work};
 use atelier_ports::relay::RELAY_KIND;
@@ -9,15 +9,15 @@ use atelier_proto::peer::v1::relay_request::Endpoint;
 use atelier_proto::peer::v1::relay_verdict::Outcome;
 use atelier_proto::peer::v1::worker_frame::Frame;
 use atelier_proto::peer::v1::{
-    OriginFrame, RelayAttach, RelayEnd, RelayHead, RelayTicket, RelayVerdict, WorkerFrame,
-    origin_frame,
+    OriginFrame, RelayAttach, RelayEnd, RelayHead, RelayRequest, RelayTicket, RelayVerdict,
+    WorkerFrame, origin_frame,
 };
 use atelier_state::NodeId;
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt};
 use prost::Message;
-use reqwest::header::CONTENT_TYPE;
+use reqwest::Response;
+use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
 use std::pin::pin;
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
@@ -40,8 +40,14 @@ pub struct UpstreamEngine {
 /// Why a response is incomplete.
 struct Failure {
     reason: String,
-    /// False if no connection was made.
-    was_sent: bool,
+    /// False if the upstream never began the work, so that the request cannot be the cause.
+    was_begun: bool,
+}
+
+impl Failure {
+    fn before_work(reason: impl Into<String>) -> Failure {
+        Failure { reason: reason.into(), was_begun: false }
+    }
 }
 
 impl Engine for UpstreamEngine {
@@ -73,8 +79,10 @@ impl UpstreamEngine {
             cluster: self.origins.cluster.clone(),
             relay: ticket.relay,
             token: token.0,
-            can_continue: target.can_continue,
-            model: target.model.clone(),
+            can_continue: target.can_continue.get() == Some(&true),
+            may_continue: target.can_continue.get() != Some(&false),
+            model: target.listing.model.clone(),
+            label: target.label.clone(),
         };
         let (frames, sent) = mpsc::channel(FRAMES_MAX);
         let sent = ReceiverStream::new(sent);
@@ -83,47 +91,61 @@ impl UpstreamEngine {
             Some(origin_frame::Frame::Request(request)) => request,
             frame => return outcome(Some(OriginFrame { frame })),
         };
-        let path = match request.endpoint() {
-            Endpoint::ChatCompletions => "/v1/chat/completions",
-            Endpoint::Embeddings => "/v1/embeddings",
-            Endpoint::Speech => "/v1/audio/speech",
-            Endpoint::Unspecified => {
-                return Err(EngineError::Refused(
-                    "unknown endpoint; upgrade the worker".to_owned(),
-                ));
-            }
-        };
-        let mut verdict = pin!(origin.next().map(outcome));
-        let forwarded = tokio::select! {
-            biased;
-            early = &mut verdict => return early,
-            forwarded = self.forward(&target, path, request.body, &frames) => forwarded,
-        };
-        let Err(Failure { reason, was_sent }) = forwarded else { return verdict.await };
-        send(&frames, Frame::Failure(reason)).await;
-        // If the upstream is down, the node withdraws its slots before the job is retried.
-        self.upstream.recheck().await;
-        match verdict.await {
-            Err(EngineError::Failed(_)) if !was_sent && self.upstream.target().is_none() => {
-                Err(unavailable())
-            }
-            ended => ended,
+        if request.endpoint() == Endpoint::Unspecified {
+            return Err(EngineError::Refused("unknown endpoint; upgrade the worker".to_owned()));
         }
+        let (mut verdict, mut was_begun) = (pin!(origin.next().map(outcome)), true);
+        let forwarded = async {
+            if let Err(failure) = self.forward(&target, request, &frames).await {
+                was_begun = failure.was_begun;
+                send(&frames, Frame::Failure(failure.reason)).await;
+            }
+        };
+        let ended = tokio::select! {
+            biased;
+            early = &mut verdict => early,
+            () = forwarded => verdict.await,
+        };
+        // If the upstream is down, the node withdraws its slots before the job is retried.
+        let is_retried = matches!(ended, Err(EngineError::Failed(_) | EngineError::Unfit(_)));
+        let is_down = is_retried && !self.upstream.recheck().await;
+        if is_down && !was_begun { Err(unavailable()) } else { ended }
     }
 
     /// Sends the request, and passes the response on as it arrives.
     async fn forward(
         &self,
-        target: &Target,
-        path: &str,
-        body: Bytes,
+        target: &Arc<Target>,
+        request: RelayRequest,
         frames: &mpsc::Sender<WorkerFrame>,
     ) -> Result<(), Failure> {
-        let mut response = self.receive(self.upstream.post(target, path, body)).await?;
-        let content_type = response.headers().get(CONTENT_TYPE).and_then(|it| it.to_str().ok());
-        let content_type = content_type.unwrap_or_default().to_owned();
-        let status = response.status().as_u16().into();
-        send(frames, Frame::Head(RelayHead { status, content_type })).await;
+        let (upstream, endpoint) = (&self.upstream, request.endpoint());
+        if request.is_continuation {
+            let probed = upstream.can_continue(target).await;
+            if !probed.map_err(|cause| Failure::before_work(cause.to_string()))? {
+                send(frames, Frame::CannotContinue(RelayEnd {})).await;
+                return Ok(());
+            }
+        }
+        // A small model can be replaced between two health checks.
+        if endpoint == Endpoint::Embeddings && !upstream.is_unchanged(target).await {
+            return Err(Failure::before_work("the upstream no longer lists its model"));
+        }
+        let mut response = self.receive(upstream.post(target, endpoint, request.body)).await?;
+        let head = head_of(&response);
+        let is_unavailable = match head.status {
+            401 | 403 | 404 => upstream.is_misconfigured(target).await,
+            // From a healthy server it means overload.
+            503 => !upstream.recheck().await,
+            _ => false,
+        };
+        if is_unavailable {
+            return Err(Failure::before_work(format!(
+                "the upstream returned status {}",
+                head.status
+            )));
+        }
+        send(frames, Frame::Head(head)).await;
         while let Some(mut chunk) = self.receive(response.chunk()).await? {
             while !chunk.is_empty() {
                 send(frames, Frame::Data(chunk.split_to(chunk.len().min(DATA_BYTES_MAX)))).await;
@@ -140,13 +162,23 @@ impl UpstreamEngine {
         tokio::select! {
             biased;
             next = next => next.map_err(|error| Failure {
-                was_sent: !error.is_connect(),
+                was_begun: !error.is_connect(),
                 reason: format!("the connection to the upstream failed: {}", describe(error)),
             }),
             () = self.upstream.timed_out() => {
-                Err(Failure { reason: "the upstream timed out".to_owned(), was_sent: true })
+                Err(Failure { reason: "the upstream timed out".to_owned(), was_begun: true })
             }
         }
+    }
+}
+
+fn head_of(response: &Response) -> RelayHead {
+    let header = |name| response.headers().get(name)?.to_str().ok();
+    let retry_after_s = header(RETRY_AFTER).and_then(|seconds| seconds.parse::<f64>().ok());
+    RelayHead {
+        status: response.status().as_u16().into(),
+        content_type: header(CONTENT_TYPE).unwrap_or_default().to_owned(),
+        retry_after_s: retry_after_s.unwrap_or(0.0).ceil() as u32,
     }
 }
 
@@ -165,6 +197,8 @@ fn outcome(last: Option<OriginFrame>) -> Result<(), EngineError> {
     match outcome {
         Outcome::Done => Ok(()),
         Outcome::GiveUp => Err(EngineError::Refused(reason)),
+        Outcome::RetryBlameless => Err(EngineError::Interrupted(reason)),
+        Outcome::Requeue => Err(EngineError::Unfit(reason)),
         Outcome::Retry | Outcome::Unspecified => Err(EngineError::Failed(reason)),
     }
 }

@@ -1,75 +1,89 @@
 //! Checks an upstream's health, and finds its model in its list.
 
-use crate::transport::Transport;
-use crate::upstream::describe;
-use crate::{Continuation, UpstreamSettings};
+use crate::UpstreamSettings;
+use crate::transport::{Transport, Unavailable};
+use reqwest::StatusCode;
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
-use reqwest::{Method, Response, StatusCode};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::path::Path;
 use std::time::Duration;
 
-const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
-/// Bytes of a model list; a longer one fails the check.
-const LIST_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// The `owned_by` values of the servers that continue a final assistant message.
-const CONTINUING_SERVERS: [&str; 3] = ["llamacpp", "vllm", "sglang"];
+/// Above the 20 s for which SGLang's `/health` waits during a long step.
+pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(22);
+/// The `owned_by` values that appear in a worker's class.
+const SERVERS: [&str; 3] = ["llamacpp", "vllm", "sglang"];
 
-/// What requests to a healthy upstream need.
-#[derive(Clone)]
-pub(crate) struct Target {
+/// What a healthy upstream says about its model. When it changes, the upstream is probed again.
+#[derive(PartialEq)]
+pub(crate) struct Listing {
     /// The upstream's own name for the model.
     pub(crate) model: String,
-    /// One of [`CONTINUING_SERVERS`].
+    /// Whether the list has that name; `None` without a list.
+    pub(crate) is_listed: Option<bool>,
+    /// Describes the weights, without what depends on the machine or the context size.
+    pub(crate) weights: String,
+    /// One of [`SERVERS`].
     pub(crate) server: Option<&'static str>,
-    pub(crate) can_continue: bool,
     /// The API key, if there is one.
     pub(crate) headers: HeaderMap,
 }
 
-/// Checks `/health`, or `/v1/models` on a server without it. The error is the cause and its remedy.
-///
-/// A server that stays healthy keeps its `known` model.
+/// Checks `/health` and `/v1/models`, of which a server needs at least one.
 pub(crate) async fn check(
     transport: &Transport,
     settings: &UpstreamSettings,
-    known: Option<&Target>,
-) -> Result<Target, String> {
-    let headers = authorization(&settings.key_file).await?;
-    let get = |path: &str| {
-        let request = transport.request(Method::GET, format!("{}{path}", settings.url));
-        transport.send(request.headers(headers.clone()).timeout(CHECK_TIMEOUT))
-    };
-    let health = get("/health").await.map_err(unreachable)?;
-    let status = health.status();
-    // Reading the body returns the connection to the pool.
-    read(health).await?;
+) -> Result<Listing, Unavailable> {
+    let headers = authorization(&settings.key_file).await.map_err(Unavailable::Misconfigured)?;
+    let (status, _) = transport.fetch(transport.get("/health", &headers), CHECK_TIMEOUT).await?;
     if status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED {
-        return Err(format!("the upstream's /health returned {status}"));
+        return Err(Unavailable::Down(format!("the upstream's /health returned {status}")));
     }
-    if let Some(known) = known.filter(|known| status.is_success() && known.headers == headers) {
-        return Ok(known.clone());
-    }
-    let list = get("/v1/models").await.map_err(unreachable)?;
-    let list = match list.status() {
-        StatusCode::OK => serde_json::from_slice(&read(list).await?).map_err(|_| {
-            "the upstream's /v1/models is not JSON; check engine.upstream".to_owned()
-        })?,
-        // Some speech servers have no list.
-        StatusCode::NOT_FOUND if status.is_success() => Value::Null,
-        refused @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
-            return Err(format!("the upstream returned {refused}; check engine.upstream_key_file"));
-        }
-        other => {
-            return Err(format!(
-                "the upstream's /v1/models returned {other}; check engine.upstream"
-            ));
-        }
-    };
-    target(settings, &list, headers)
+    list(transport, settings, headers, status.is_success()).await
 }
 
-fn target(settings: &UpstreamSettings, list: &Value, headers: HeaderMap) -> Result<Target, String> {
+/// Reads `/v1/models`. If that `is_optional`, 404 counts as an empty list.
+pub(crate) async fn list(
+    transport: &Transport,
+    settings: &UpstreamSettings,
+    headers: HeaderMap,
+    is_optional: bool,
+) -> Result<Listing, Unavailable> {
+    let request = transport.get("/v1/models", &headers);
+    let (status, body) = transport.fetch(request, CHECK_TIMEOUT).await?;
+    check_key(status)?;
+    let list = match status {
+        StatusCode::OK => serde_json::from_slice(&body)
+            .map_err(|_| "the upstream's /v1/models is not JSON; check engine.upstream".to_owned()),
+        // Some speech servers have no list.
+        StatusCode::NOT_FOUND if is_optional => Ok(Value::Null),
+        other => Err(format!("the upstream's /v1/models returned {other}; check engine.upstream")),
+    };
+    listing(settings, &list.map_err(Unavailable::Down)?, headers)
+        .map_err(Unavailable::Misconfigured)
+}
+
+pub(crate) fn check_key(status: StatusCode) -> Result<(), Unavailable> {
+    match status {
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
+            Err(Unavailable::Misconfigured(format!(
+                "the upstream returned {status}; put its API key into engine.upstream_key_file"
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Removes the directories from a model's path. A hub id keeps its owner.
+pub(crate) fn without_directories(name: &str) -> &str {
+    let is_path = name.starts_with(['/', '.']) || name.ends_with(".gguf");
+    name.rsplit('/').find(|part| is_path && !part.is_empty()).unwrap_or(name)
+}
+
+fn listing(
+    settings: &UpstreamSettings,
+    list: &Value,
+    headers: HeaderMap,
+) -> Result<Listing, String> {
     let entries = list["data"].as_array().map_or(&[][..], Vec::as_slice);
     let names: Vec<&str> = entries.iter().filter_map(|entry| entry["id"].as_str()).collect();
     let model = match names[..] {
@@ -83,15 +97,16 @@ fn target(settings: &UpstreamSettings, list: &Value, headers: HeaderMap) -> Resu
             ));
         }
     };
-    let entry = entries.iter().find(|entry| entry["id"] == model).or(entries.first());
-    let is_owner = |server: &&str| entry.is_some_and(|entry| entry["owned_by"] == *server);
-    let server = CONTINUING_SERVERS.into_iter().find(is_owner);
-    let can_continue = match settings.continuation {
-        Continuation::Auto => server.is_some(),
-        Continuation::Always => true,
-        Continuation::Never => false,
-    };
-    Ok(Target { model: model.to_owned(), server, can_continue, headers })
+    let listed = entries.iter().find(|entry| entry["id"] == model);
+    let is_listed = (!names.is_empty()).then_some(listed.is_some());
+    // llama.cpp and SGLang run their only model under any name.
+    let entry = listed.or(entries.first().filter(|_| entries.len() == 1)).unwrap_or(&Value::Null);
+    let server = SERVERS.into_iter().find(|server| entry["owned_by"] == *server);
+    // vLLM has the path behind an alias in `root`, and llama.cpp the sizes in `meta`.
+    let source = entry["root"].as_str().or(entry["id"].as_str()).unwrap_or(model);
+    let sizes = ["n_params", "n_embd", "n_vocab", "size"].map(|name| &entry["meta"][name]);
+    let weights = json!([without_directories(source), sizes]).to_string();
+    Ok(Listing { model: model.to_owned(), is_listed, weights, server, headers })
 }
 
 /// Reads the key at each check, so that it can be rotated without a restart.
@@ -106,19 +121,4 @@ async fn authorization(key_file: &Path) -> Result<HeaderMap, String> {
     let mut value = value.ok_or("engine.upstream_key_file must hold one line with the key")?;
     value.set_sensitive(true);
     Ok(HeaderMap::from_iter([(AUTHORIZATION, value)]))
-}
-
-async fn read(mut response: Response) -> Result<Vec<u8>, String> {
-    let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(unreachable)? {
-        body.extend_from_slice(&chunk);
-        if body.len() > LIST_BYTES_MAX {
-            return Err("the upstream's response is too long; check engine.upstream".to_owned());
-        }
-    }
-    Ok(body)
-}
-
-fn unreachable(error: reqwest::Error) -> String {
-    format!("cannot reach the upstream: {}; start it, or check engine.upstream", describe(error))
 }

@@ -6,8 +6,8 @@
 //!                                                                      └─► command: starts it
 //! ```
 //!
-//! The origin is the node that holds the client's connection. This crate never parses a request or
-//! a response: the origin decides how an attempt ended. The upstream's address comes from the
+//! The origin is the node that holds the client's connection. This crate parses only its own
+//! probes: the origin decides how an attempt ended. The upstream's address comes from the
 //! configuration alone.
 
 #![forbid(unsafe_code)]
@@ -15,6 +15,7 @@
 mod command;
 mod engine;
 mod health;
+mod probe;
 mod relay;
 mod settings;
 mod transport;

@@ -63,11 +63,17 @@ impl Origins {
             EngineError::Interrupted(text)
         };
         let address = (self.address_of)(origin).ok_or_else(|| unreachable("it is not a member"))?;
-        let client = self.lines.relay(&address).map_err(|error| unreachable(&error.to_string()))?;
+        let reserved = self.lines.reserve_relay(&address);
+        let (client, permit) = reserved.map_err(|error| unreachable(&error.to_string()))?;
         let mut client = client.max_decoding_message_size(ORIGIN_FRAME_BYTES_MAX);
         let first = WorkerFrame { frame: Some(Frame::Attach(attach)) };
         match client.attach(stream::iter([first]).chain(frames)).await {
-            Ok(received) => Ok(until_error(received.into_inner()).boxed()),
+            Ok(received) => {
+                let hold = move |_: &OriginFrame| {
+                    let _held = &permit;
+                };
+                Ok(until_error(received.into_inner()).inspect(hold).boxed())
+            }
             Err(status) if status.code() == Code::NotFound => Err(no_client()),
             Err(status) => Err(unreachable(status.message())),
         }

@@ -25,7 +25,7 @@ pub struct UpstreamSettings {
 /// Whether an upstream continues a final assistant message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Continuation {
-    /// If it is llama.cpp, vLLM or SGLang.
+    /// If it passes a probe.
     Auto,
     /// It does.
     Always,
@@ -41,7 +41,7 @@ impl Default for UpstreamSettings {
             model: String::new(),
             key_file: PathBuf::new(),
             continuation: Continuation::Auto,
-            timeout_ms: 300_000,
+            timeout_ms: 600_000,
             command: Vec::new(),
         }
     }

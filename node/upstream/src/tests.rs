@@ -1,5 +1,7 @@
 //! Tests of the engine and the relay against a loopback HTTP server.
 
+mod probes;
+
 use super::*;
 use atelier_engine::port::{Engine, EngineError, EngineState, Output, Work};
 use atelier_net::channel_pool::Lines;
@@ -49,7 +51,8 @@ async fn listen() -> (TcpListener, String) {
 fn listing(owner: &str, names: &[&str]) -> Router {
     let data: Vec<_> = names.iter().map(|id| json!({ "id": id, "owned_by": owner })).collect();
     let list = json!({ "data": data }).to_string();
-    Router::new().route("/v1/models", get(async move || list.clone()))
+    let lookup = Router::new().route("/v1/models/{model}", get(async || "{}"));
+    lookup.route("/v1/models", get(async move || list.clone()))
 }
 
 fn chat(handler: axum::routing::MethodRouter) -> Router {
@@ -107,7 +110,8 @@ impl Rig {
 
 async fn request(relay: &mut Relay, body: Bytes) -> Attachment {
     let attempt = relay.next_attempt().await;
-    let request = RelayRequest { endpoint: Endpoint::ChatCompletions.into(), body };
+    let request =
+        RelayRequest { endpoint: Endpoint::ChatCompletions.into(), body, is_continuation: false };
     let frame = Some(origin_frame::Frame::Request(request));
     attempt.worker.send(OriginFrame { frame }).await.expect("the worker waits");
     attempt
@@ -122,7 +126,7 @@ async fn response(attempt: &mut Attachment) -> (u32, Vec<u8>, Option<String>) {
             Frame::Data(data) => body.extend_from_slice(&data),
             Frame::End(_) => return (status, body, None),
             Frame::Failure(reason) => return (status, body, Some(reason)),
-            Frame::Attach(_) => panic!("a second attach frame"),
+            other => panic!("unexpected frame: {other:?}"),
         }
     }
 }
@@ -146,23 +150,23 @@ fn a_url_may_end_with_v1_and_has_no_credentials() {
 }
 
 #[tokio::test]
-async fn the_model_and_the_ability_to_continue_come_from_the_list() {
-    let found = async |server, model: &str, continuation| {
-        let settings = UpstreamSettings { model: model.into(), continuation, ..Default::default() };
-        let target = Rig::new(server, settings).await.engine.upstream.target()?;
-        Some(format!("{} {}", target.model, target.can_continue))
-    };
+async fn the_model_comes_from_the_list() {
     let no_list = Router::new().route("/health", get(async || ()));
+    let refuses_the_voice = post(async || StatusCode::BAD_REQUEST);
     let cases = [
-        (listing("vllm", &["a", "chat"]), "", Continuation::Auto, Some("chat true")),
-        (listing("sglang", &["a"]), "", Continuation::Never, Some("a false")),
-        (listing("other", &["a", "b"]), "b", Continuation::Always, Some("b true")),
-        (listing("vllm", &["a", "b"]), "", Continuation::Auto, None),
-        (no_list, "", Continuation::Auto, Some("chat false")),
-        (Router::new(), "", Continuation::Auto, None),
+        (listing("vllm", &["a", "chat"]), "", Some("chat")),
+        (listing("sglang", &["a"]), "", Some("a")),
+        (listing("other", &["a", "b"]), "b", Some("b")),
+        (listing("vllm", &["a", "b"]), "", None),
+        (listing("vllm", &["a"]), "unlisted", None),
+        (no_list.clone(), "", None),
+        (no_list.route("/v1/audio/speech", refuses_the_voice), "", Some("chat")),
+        (Router::new(), "", None),
     ];
-    for (server, model, continuation, expected) in cases {
-        assert_eq!(found(server, model, continuation).await.as_deref(), expected);
+    for (server, model, expected) in cases {
+        let settings = UpstreamSettings { model: model.into(), ..Default::default() };
+        let target = Rig::new(server, settings).await.engine.upstream.target();
+        assert_eq!(target.as_ref().map(|it| it.listing.model.as_str()), expected);
     }
 }
 
@@ -190,7 +194,8 @@ async fn the_key_is_sent_and_a_redirect_is_not_followed() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&file, "secret\r\n").expect("it is writable");
     let settings = UpstreamSettings { key_file: file.path().into(), ..Default::default() };
-    let rig = Rig::new(chat(handler), settings).await;
+    let embeddings = post(async || r#"{"data":[]}"#);
+    let rig = Rig::new(chat(handler).route("/v1/embeddings", embeddings), settings).await;
     let (mut relay, running) = (rig.relays.open(RELAY), rig.start(WORKER));
     let mut attempt = request(&mut relay, Bytes::new()).await;
     assert_eq!(response(&mut attempt).await, (303, Vec::new(), None));
@@ -262,4 +267,41 @@ async fn a_worker_of_another_cluster_cannot_attach() {
     let _relay = rig.relays.open(RELAY);
     let error = rig.start(OTHER).await.expect("no panic").expect_err("it is refused");
     assert!(error.to_string().ends_with("the cluster `c`, not `other`"), "{error}");
+}
+
+#[tokio::test]
+async fn relays_that_are_not_read_block_no_other() {
+    let long = post(async || Bytes::from(vec![0; 8 << 20]));
+    let rig = Rig::new(chat(long), UpstreamSettings::default()).await;
+    let mut unread = Vec::new();
+    for round in 0..24 {
+        let (mut relay, _running) = (rig.relays.open(RELAY), rig.start(OTHER));
+        let exchange = async {
+            let mut attempt = request(&mut relay, Bytes::new()).await;
+            match round % 2 {
+                0 => unread.push(attempt),
+                _ => assert_eq!(response(&mut attempt).await.1.len(), 8 << 20),
+            }
+        };
+        tokio::time::timeout(std::time::Duration::from_secs(60), exchange)
+            .await
+            .expect("not blocked");
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_takes_the_worker_out_only_if_its_own_request_is_refused_too() {
+    for (status, is_misconfigured) in [(401, true), (404, true), (404, false)] {
+        let handler = post(async move |body: Bytes| match is_misconfigured || body.is_empty() {
+            true => (StatusCode::from_u16(status).expect("a status"), ""),
+            false => (StatusCode::OK, r#"{"choices":[{"finish_reason":"length"}]}"#),
+        });
+        let rig = Rig::new(chat(handler), UpstreamSettings::default()).await;
+        let (mut relay, running) = (rig.relays.open(RELAY), rig.start(WORKER));
+        let mut attempt = request(&mut relay, Bytes::new()).await;
+        assert_eq!(response(&mut attempt).await.2.is_some(), is_misconfigured);
+        decide(attempt, Outcome::Retry).await;
+        assert_eq!(matches!(running.await, Ok(Err(EngineError::Unfit(_)))), is_misconfigured);
+        assert_eq!(matches!(rig.state(), EngineState::Unfit(_)), is_misconfigured);
+    }
 }

@@ -1,22 +1,75 @@
 //! Sends HTTP requests to an upstream: over sockets, or over a [`Line`] in the simulation.
 
 use atelier_ports::Line;
+use atelier_ports::relay::RELAY_ENDPOINTS;
+use atelier_proto::peer::v1::relay_request::Endpoint;
+use bytes::Bytes;
 use futures_util::future::poll_fn;
 use futures_util::{TryStreamExt, stream};
-use reqwest::{Client, Method, RequestBuilder, Response, StatusCode};
+use reqwest::header::{CONTENT_TYPE, HeaderMap};
+use reqwest::{Client, RequestBuilder, Response, StatusCode};
+use std::error::Error;
+use std::io;
 use std::pin::Pin;
+use std::time::Duration;
 use tonic::body::Body;
 use tonic::codegen::{Body as _, Service, http};
 
+/// Bytes of the response to a check or a probe; a longer one fails it.
+const BODY_BYTES_MAX: usize = 4 * 1024 * 1024;
+
 pub(crate) struct Transport {
+    pub(crate) url: String,
     pub(crate) client: Client,
     /// Replaces the client's connections.
     pub(crate) line: Option<Line>,
 }
 
+/// Why an upstream gets no requests. The text has the cause and its remedy.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Unavailable {
+    #[error("the upstream did not respond in time; check its load, its log and engine.upstream")]
+    Unresponsive,
+    #[error("{0}")]
+    Down(String),
+    /// It runs, but does not accept this worker's requests.
+    #[error("{0}")]
+    Misconfigured(String),
+}
+
 impl Transport {
-    pub(crate) fn request(&self, method: Method, url: String) -> RequestBuilder {
-        self.client.request(method, url)
+    pub(crate) fn get(&self, path: &str, headers: &HeaderMap) -> RequestBuilder {
+        self.client.get(format!("{}{path}", self.url)).headers(headers.clone())
+    }
+
+    pub(crate) fn post(
+        &self,
+        endpoint: Endpoint,
+        headers: &HeaderMap,
+        body: Bytes,
+    ) -> RequestBuilder {
+        let request = self.client.post(format!("{}{}", self.url, path_of(endpoint)));
+        request.header(CONTENT_TYPE, "application/json").headers(headers.clone()).body(body)
+    }
+
+    /// Sends a request of the worker's own, and reads its whole response.
+    pub(crate) async fn fetch(
+        &self,
+        request: RequestBuilder,
+        timeout: Duration,
+    ) -> Result<(StatusCode, Vec<u8>), Unavailable> {
+        let fetched = async {
+            let (mut response, mut body) = (self.send(request).await?, Vec::new());
+            while let Some(chunk) = response.chunk().await? {
+                body.extend_from_slice(&chunk);
+                if body.len() > BODY_BYTES_MAX {
+                    let text = "the upstream's response is too long; check engine.upstream";
+                    return Err(Unavailable::Misconfigured(text.to_owned()));
+                }
+            }
+            Ok((response.status(), body))
+        };
+        tokio::time::timeout(timeout, fetched).await.unwrap_or(Err(Unavailable::Unresponsive))
     }
 
     pub(crate) async fn send(&self, request: RequestBuilder) -> reqwest::Result<Response> {
@@ -37,4 +90,35 @@ impl Transport {
         };
         Ok(response.map(stream).into())
     }
+}
+
+impl From<reqwest::Error> for Unavailable {
+    fn from(error: reqwest::Error) -> Unavailable {
+        // A machine that has vanished from the local network is reported as unreachable.
+        let is_gone = |cause: &(dyn Error + 'static)| {
+            let kind = cause.downcast_ref::<io::Error>().map(io::Error::kind);
+            matches!(kind, Some(io::ErrorKind::HostUnreachable | io::ErrorKind::NetworkUnreachable))
+        };
+        if error.is_timeout() || is_gone(root_cause(&error)) {
+            return Unavailable::Unresponsive;
+        }
+        let cause = describe(error);
+        Unavailable::Down(format!(
+            "cannot reach the upstream: {cause}; start it, or check engine.upstream"
+        ))
+    }
+}
+
+pub(crate) fn path_of(endpoint: Endpoint) -> &'static str {
+    let found = RELAY_ENDPOINTS.iter().find(|(_, known)| *known == endpoint);
+    found.expect("the engine refuses an unknown endpoint").0
+}
+
+/// Returns an error's root cause. It omits the URL, because clients see the text.
+pub(crate) fn describe(error: reqwest::Error) -> String {
+    root_cause(&error.without_url()).to_string()
+}
+
+fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
+    error.source().map_or(error, root_cause)
 }

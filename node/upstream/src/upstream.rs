@@ -1,40 +1,62 @@
 //! The HTTP client of an upstream, and its last known health.
 
-use crate::health::{self, Target};
-use crate::transport::Transport;
-use crate::{UpstreamSettings, command};
+use crate::command::{self, OutputGate};
+use crate::health::{self, Listing};
+use crate::probe::Probe;
+use crate::transport::{Transport, Unavailable, describe};
+use crate::{Continuation, UpstreamSettings};
 use atelier_engine::port::{EngineInfo, EngineState};
 use atelier_ports::Line;
+use atelier_proto::peer::v1::relay_request::Endpoint;
+use atelier_state::mutants::FeatureBug;
 use bytes::Bytes;
-use reqwest::header::CONTENT_TYPE;
 use reqwest::redirect::Policy;
-use reqwest::{Client, Method, Response};
+use reqwest::{Client, Response};
 use std::convert::Infallible;
-use std::error::Error;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{OnceCell, watch};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Below the 5 s after which llama.cpp and uvicorn close an idle connection.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
-/// Time between health checks of a healthy upstream.
+/// Time between health checks of an upstream that is healthy or misconfigured.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Time between health checks of an upstream that is starting or down.
 const RECOVERY_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a request may receive nothing once the health check fails too.
-const UNHEALTHY_SILENCE_MAX: Duration = Duration::from_secs(10);
+/// How long a failed attempt waits for a health check.
+const RECHECK_MAX: Duration = Duration::from_secs(3);
+/// An upstream that responds to no health check for this long is frozen.
+const FROZEN_AFTER: Duration = Duration::from_secs(30);
+// One slow check is not enough.
+const _: () = assert!(FROZEN_AFTER.as_secs() > health::CHECK_TIMEOUT.as_secs());
+/// How long a request to a frozen upstream may receive nothing.
+const FROZEN_SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// An OpenAI-compatible server. It is unavailable until [`Upstream::run`] has checked it.
+/// An OpenAI-compatible server. It is unavailable until [`Upstream::run`] has probed it.
 pub struct Upstream {
     settings: UpstreamSettings,
     transport: Transport,
     state: watch::Sender<EngineState>,
     /// `None` while it is unavailable.
     target: watch::Sender<Option<Arc<Target>>>,
-    /// Held during a check, so that an older result never replaces a newer one.
-    checking: Mutex<()>,
+    is_frozen: watch::Sender<bool>,
+    /// How many immediate checks were requested, and how many of those requests are served.
+    rechecks_wanted: watch::Sender<u64>,
+    rechecks_done: watch::Sender<u64>,
+    /// False once it has refused this worker although it was ready.
+    trusts_lookup: AtomicBool,
+    output: OutputGate,
+}
+
+/// An upstream that has passed its probe.
+pub(crate) struct Target {
+    pub(crate) listing: Listing,
+    /// Identifies the weights.
+    pub(crate) label: String,
+    /// Empty until it is probed.
+    pub(crate) can_continue: OnceCell<bool>,
 }
 
 /// The HTTP client cannot be created, usually because the system has no CA certificates.
@@ -66,17 +88,23 @@ impl Upstream {
             .no_proxy()
             .tcp_nodelay(true)
             .connect_timeout(CONNECT_TIMEOUT)
-            .pool_idle_timeout(IDLE_TIMEOUT);
+            // A server may close a pooled connection just as it is reused. That looks like a crash
+            // during the request, which must not be sent twice.
+            .pool_max_idle_per_host(0);
         if settings.url.starts_with("http:") {
             client = client.tls_certs_only([]);
         }
         let client = client.build().map_err(|error| OpenError(describe(error)))?;
         Ok(Arc::new(Upstream {
-            transport: Transport { client, line },
+            transport: Transport { url: settings.url.clone(), client, line },
             settings,
             state: watch::Sender::new(EngineState::Loading { bytes: 0, total: 0 }),
             target: watch::Sender::new(None),
-            checking: Mutex::default(),
+            is_frozen: watch::Sender::new(false),
+            rechecks_wanted: watch::Sender::new(0),
+            rechecks_done: watch::Sender::new(0),
+            trusts_lookup: AtomicBool::new(true),
+            output: OutputGate::default(),
         }))
     }
 
@@ -86,7 +114,7 @@ impl Upstream {
     /// Dropping the future kills the command.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         tokio::select! {
-            () = command::supervise(&self.settings.command, &stop) => {}
+            () = command::supervise(&self.settings.command, &self.output, &stop) => {}
             never = self.keep_checking() => match never {},
         }
     }
@@ -99,71 +127,140 @@ impl Upstream {
         self.target.borrow().clone()
     }
 
-    /// Sends a request and waits for the head of its response.
+    /// Sends a client's request and waits for the head of its response.
     pub(crate) async fn post(
         &self,
         target: &Target,
-        path: &str,
+        endpoint: Endpoint,
         body: Bytes,
     ) -> reqwest::Result<Response> {
-        let send = || {
-            let request =
-                self.transport.request(Method::POST, format!("{}{path}", self.settings.url));
-            let request = request.header(CONTENT_TYPE, "application/json");
-            self.transport.send(request.headers(target.headers.clone()).body(body.clone()))
-        };
-        match send().await {
-            // The server may have closed a pooled connection just as it was reused.
-            Err(error) if !error.is_connect() => send().await,
-            sent => sent,
-        }
+        self.output.close();
+        self.transport.send(self.transport.post(endpoint, &target.listing.headers, body)).await
     }
 
     /// Returns when a request that has received nothing since the call should be abandoned.
+    ///
+    /// A failed health check is no reason: a server that shuts down may still finish its requests.
     pub(crate) async fn timed_out(&self) {
-        let unhealthy = async {
-            tokio::time::sleep(UNHEALTHY_SILENCE_MAX).await;
-            drop(self.target.subscribe().wait_for(Option::is_none).await);
+        let frozen = async {
+            sleep(FROZEN_SILENCE_MAX).await;
+            drop(self.is_frozen.subscribe().wait_for(|is_frozen| *is_frozen).await);
         };
-        let timeout = Duration::from_millis(self.settings.timeout_ms);
-        let _ = tokio::time::timeout(timeout, unhealthy).await;
+        let _ = timeout(Duration::from_millis(self.settings.timeout_ms), frozen).await;
     }
 
-    /// Checks at once after a failed request, unless the upstream is known to be unavailable.
-    pub(crate) async fn recheck(&self) {
-        let _checking = self.checking.lock().await;
+    /// Returns whether the upstream continues a response, and probes it if that is not known.
+    pub(crate) async fn can_continue(&self, target: &Target) -> Result<bool, Unavailable> {
+        let probe = async || {
+            let passed = self.probe(&target.listing).continuation().await?;
+            tracing::info!(url = self.settings.url, passed, "continuation probed");
+            Ok(passed || FeatureBug::ContinuationUnprobed.is_on())
+        };
+        target.can_continue.get_or_try_init(probe).await.copied()
+    }
+
+    /// Checks at once after a failed request, and returns whether the upstream is still available.
+    pub(crate) async fn recheck(&self) -> bool {
         if self.target().is_some() {
-            self.check().await;
+            self.rechecks_wanted.send_modify(|count| *count += 1);
+            let (wanted, mut done) =
+                (*self.rechecks_wanted.borrow(), self.rechecks_done.subscribe());
+            drop(timeout(RECHECK_MAX, done.wait_for(|done| *done >= wanted)).await);
         }
+        self.target().is_some()
+    }
+
+    /// Returns whether the worker's own setup caused a refusal, and takes the worker out if so.
+    pub(crate) async fn is_misconfigured(&self, target: &Arc<Target>) -> bool {
+        let probed = self.probe(&target.listing).inference().await;
+        let Err(cause @ Unavailable::Misconfigured(_)) = probed else { return false };
+        self.trusts_lookup.store(false, Ordering::Relaxed);
+        self.withdraw(target, &cause);
+        true
+    }
+
+    /// Returns whether the upstream still lists the same model, and takes the worker out if not.
+    pub(crate) async fn is_unchanged(&self, target: &Arc<Target>) -> bool {
+        let headers = target.listing.headers.clone();
+        let cause = match health::list(&self.transport, &self.settings, headers, true).await {
+            Ok(listing) if listing == target.listing => return true,
+            Ok(_) => Unavailable::Down("the upstream has changed its model".to_owned()),
+            Err(cause) => cause,
+        };
+        self.withdraw(target, &cause);
+        false
     }
 
     async fn keep_checking(&self) -> Infallible {
-        let mut target = self.target.subscribe();
+        let (mut rechecks, mut unresponsive_since) = (self.rechecks_wanted.subscribe(), None);
         loop {
-            let checking = self.checking.lock().await;
-            self.check().await;
-            drop(checking);
-            let is_down = async { target.wait_for(Option::is_none).await.is_ok() };
-            if tokio::time::timeout(CHECK_INTERVAL, is_down).await.is_ok() {
-                tokio::time::sleep(RECOVERY_INTERVAL).await;
-            }
+            let (begun, wanted) = (Instant::now(), *rechecks.borrow_and_update());
+            let checked = health::check(&self.transport, &self.settings).await;
+            let is_unresponsive = matches!(checked, Err(Unavailable::Unresponsive));
+            unresponsive_since = is_unresponsive.then(|| unresponsive_since.unwrap_or(begun));
+            let is_frozen = unresponsive_since.is_some_and(|it| it.elapsed() >= FROZEN_AFTER);
+            self.is_frozen.send_replace(is_frozen);
+            let admitted = async { self.admit(checked?).await }.await;
+            let interval = match admitted.inspect_err(|cause| self.publish(Err(cause))) {
+                Ok(()) | Err(Unavailable::Misconfigured(_)) => CHECK_INTERVAL,
+                Err(Unavailable::Down(_) | Unavailable::Unresponsive) => RECOVERY_INTERVAL,
+            };
+            self.rechecks_done.send_replace(wanted);
+            let _ = timeout(interval, rechecks.changed()).await;
         }
     }
 
-    async fn check(&self) {
-        let checked =
-            health::check(&self.transport, &self.settings, self.target().as_deref()).await;
-        let state = match &checked {
+    /// Probes a healthy upstream and makes it the target, unless it is that already.
+    async fn admit(&self, listing: Listing) -> Result<(), Unavailable> {
+        if self.target().is_none_or(|known| known.listing != listing) {
+            let trusts_lookup = self.trusts_lookup.load(Ordering::Relaxed);
+            let proof = self.probe(&listing).readiness(trusts_lookup).await?;
+            let can_continue = OnceCell::new_with(match self.settings.continuation {
+                Continuation::Auto => None,
+                Continuation::Always => Some(true),
+                Continuation::Never => Some(false),
+            });
+            let target = Target { listing, label: proof.label, can_continue };
+            if proof.has_chat {
+                // Without a result, the first continuation repeats the probe.
+                let _ = self.can_continue(&target).await;
+            }
+            self.publish(Ok(target));
+        }
+        self.output.close();
+        Ok(())
+    }
+
+    fn probe<'a>(&'a self, listing: &'a Listing) -> Probe<'a> {
+        Probe { transport: &self.transport, listing }
+    }
+
+    /// Makes the upstream unavailable, unless a newer target has replaced this one.
+    fn withdraw(&self, target: &Arc<Target>, cause: &Unavailable) {
+        if self.target().is_some_and(|current| Arc::ptr_eq(&current, target)) {
+            self.publish(Err(cause));
+        }
+    }
+
+    fn publish(&self, probed: Result<Target, &Unavailable>) {
+        let state = match &probed {
             Ok(target) => EngineState::Ready(EngineInfo {
-                class: format!("upstream/{}", target.server.unwrap_or("other")),
-                model: target.model.clone(),
+                class: format!("upstream/{}", target.listing.server.unwrap_or("other")),
+                model: target.label.clone(),
                 serves: Some(self.settings.serves.as_str().into()),
                 images: None,
                 files: Arc::default(),
             }),
-            Err(reason) => EngineState::Unfit(reason.clone()),
+            Err(cause) => EngineState::Unfit(cause.to_string()),
         };
-        self.target.send_replace(checked.ok().map(Arc::new));
+        // Under the target's lock, so that an attempt and a check cannot leave the two at odds.
+        self.target.send_modify(|target| {
+            *target = probed.ok().map(Arc::new);
+            self.set_state(state);
+        });
+    }
+
+    fn set_state(&self, state: EngineState) {
         if *self.state.borrow() == state {
             return;
         }
@@ -177,11 +274,4 @@ impl Upstream {
         }
         self.state.send_replace(state);
     }
-}
-
-/// Returns an error's root cause. It omits the URL, because clients see the text.
-pub(crate) fn describe(error: reqwest::Error) -> String {
-    let error = error.without_url();
-    let causes = std::iter::successors(Some(&error as &dyn Error), |&error| error.source());
-    causes.last().unwrap_or(&error).to_string()
 }

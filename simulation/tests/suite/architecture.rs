@@ -23,7 +23,7 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("net", "ports proto state", ""),
     ("storage", "ports state", ""),
     ("raft", "codec ports proto state storage", "net testing"),
-    ("upstream", "engine net ports proto state", ""),
+    ("upstream", "engine net openai ports proto state", ""),
     ("artifacts", "engine net ports proto state", ""),
     ("backup", "artifacts blobs engine ports proto raft state storage", "net"),
     ("cluster", "artifacts codec engine net ports proto state", ""),

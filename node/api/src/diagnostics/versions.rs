@@ -15,7 +15,8 @@ use atelier_state::{NodeId, State};
 /// Runs the checks. Only the leader reports the rollout, so that it appears once.
 pub(super) fn check(state: &State, raft: &RaftStatus, now_ms: u64) -> Vec<wire::Finding> {
     let rollout = rollout(state, now_ms).filter(|_| raft.is_leader);
-    let findings = [version(state, raft.node), storage(state.registry(), raft.node), rollout];
+    let version = version(state, raft.node).or_else(|| served_model(state, raft.node));
+    let findings = [version, storage(state.registry(), raft.node), rollout];
     findings.into_iter().flatten().collect()
 }
 
@@ -39,6 +40,19 @@ fn version(state: &State, node: NodeId) -> Option<wire::Finding> {
         (false, false) => text::version_not_adopted(active.manifest.label()),
     };
     Some(passed(check, found))
+}
+
+/// Reports a worker whose upstream has another model than its served name stands for.
+fn served_model(state: &State, id: NodeId) -> Option<wire::Finding> {
+    let node = state.node(id).filter(|node| state.has_other_served_model(node))?;
+    let served = node.serves.as_deref()?;
+    let holders = state.nodes_of(Some(served));
+    let holders =
+        holders.filter(|(_, it)| state.is_reference_model(served, &it.model) == Some(true));
+    let holders = holders.map(|(id, _)| id.to_string()).collect::<Vec<_>>().join(", ");
+    let reference = state.reference_model(served)?;
+    let found = text::served_model_differs(&node.model, served, reference, holders);
+    Some(warning(text::check_model_version(), found, text::fix_served_model()))
 }
 
 fn storage(registry: &Registry, node: NodeId) -> Option<wire::Finding> {

@@ -1,13 +1,12 @@
 //! Submits the jobs of served models, whose requests and responses travel through a relay.
 
 use crate::convert::{self, Invalid};
-use crate::jobs::submit::Capacity;
 use crate::{Gateway, RequestContext, jobs::wait};
 use atelier_ports::relay::{RELAY_KIND, Relay, Relays};
 use atelier_proto::client::v1 as wire;
-use atelier_proto::peer::v1::RelayTicket;
+use atelier_proto::peer::v1::{RelayAttach, RelayTicket};
 use atelier_state::limits::PRIORITY_DEFAULT;
-use atelier_state::{JobId, LogIndex, Submit};
+use atelier_state::{Command, FencingToken, JobId, LogIndex, Submit, features};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use prost::Message;
@@ -18,6 +17,8 @@ use tonic::Status;
 /// The deadline of a request if neither it nor `jobs.deadline_s` sets one. Every such job needs
 /// one, or it would wait for ever once its origin and its workers are gone.
 const DEADLINE_S_DEFAULT: u64 = 30 * 60;
+/// How long a `Decline` may take to commit.
+const DECLINE_MAX: Duration = Duration::from_secs(5);
 
 /// What the cluster needs to know about a request for a served model.
 #[derive(Clone, Debug)]
@@ -75,6 +76,41 @@ impl Gateway {
         workers.any(|(id, _)| state.leased_count_of(id) > 0)
     }
 
+    /// As [`Gateway::is_serving`], without the workers that were declined for a request.
+    pub fn is_serving_for(&self, model: &str, job: JobId) -> bool {
+        let state = self.view().state;
+        let mut workers = state.nodes_of(Some(model));
+        workers.any(|(id, _)| state.leased_count_of(id) > 0 && !state.is_declined(job, id))
+    }
+
+    /// Whether an attempt's worker has the model that a served name's embeddings come from.
+    pub async fn has_reference_model(&self, model: &str, attach: &RelayAttach) -> bool {
+        let is_reference = || self.view().state.is_reference_model(model, &attach.label);
+        if is_reference() != Some(true) {
+            // The worker registered its model before it got the lease.
+            self.catch_up(LogIndex(attach.token)).await;
+        }
+        // Below level 16 there is no reference. A node that lags cannot know that.
+        is_reference().unwrap_or_else(|| self.view().applied.0 >= attach.token)
+    }
+
+    /// Moves a request from its lease to another worker; false if all others were declined too.
+    ///
+    /// Below feature level 16, or without a leader, the lease stays until its worker ends it.
+    pub async fn decline(&self, model: &str, job: JobId, token: u64) -> bool {
+        self.catch_up(LogIndex(token)).await;
+        let state = self.view().state;
+        let workers = state.nodes_of(Some(model));
+        let has_other = workers.filter(|(id, _)| !state.is_declined(job, *id)).count() > 1;
+        if has_other && state.features() >= features::SERVED_ROUTING {
+            let command = Command::Decline(job, FencingToken(token));
+            if let Err(error) = self.parts.proposer.propose_within(command, DECLINE_MAX).await {
+                tracing::debug!(%job, %error, "cannot decline a worker");
+            }
+        }
+        has_other
+    }
+
     /// Opens a relay and prepares its job.
     ///
     /// # Errors
@@ -91,8 +127,6 @@ impl Gateway {
         self.parts.entropy.fill(&mut random);
         let relay = u64::from_be_bytes(random);
         let submit = self.ticket(&context, order, relay)?;
-        let state = self.view().state;
-        Capacity::without_images(&state, self).take(&state, &submit)?;
         let deadline = Duration::from_millis(submit.deadline_ms - submit.submitted_ms);
         let (id, gateway) = (submit.job, self.clone());
         let outcome = async move {

@@ -305,11 +305,6 @@ impl Capacity {
         Capacity { bytes: state.unfinished_bytes(), bytes_max, images, is_disk_full }
     }
 
-    /// For jobs that store no images, which a full image store does not stop.
-    pub(crate) fn without_images(state: &State, gateway: &Gateway) -> Capacity {
-        Capacity { images: None, is_disk_full: false, ..Capacity::beside(state, gateway) }
-    }
-
     /// Takes what a job needs; a repeat of one that has room needs none. Jobs of calls side by side are not seen
     /// here: they pass the bound by what waits for the log at most.
     ///

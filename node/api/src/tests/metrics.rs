@@ -1,5 +1,6 @@
 //! The names and labels of the metrics, which rules and dashboards rely on.
 
+use super::served_queues::register;
 use crate::metrics::{Answer, Metrics, Observed};
 use crate::testing::families;
 use atelier_engine::gpu::{Card, Cards};
@@ -162,10 +163,28 @@ fn every_name_has_help_and_a_type() {
     assert_eq!(told, FAMILIES);
 }
 
+/// The metrics of a cluster whose two workers have different models under one name.
+fn with_served_models() -> String {
+    let (mut state, raft) = (atelier_state::State::new(), RaftStatus::default());
+    let level = atelier_state::features::LATEST;
+    let raise = atelier_state::Command::RaiseFeatures(atelier_state::RaiseFeatures { level });
+    for command in [raise, register(7, "a"), register(8, "b")] {
+        state.apply(LogIndex(1), &command);
+    }
+    let observed = Observed { state: &state, raft: &raft, ready: false, now_ms: 9 };
+    Metrics::new(Path::new("/"), None).render(&observed)
+}
+
+#[test]
+fn a_worker_with_another_served_model_is_counted() {
+    assert!(with_served_models().contains("atelier_served_workers_mismatched{model=\"chat\"} 1"));
+}
+
 /// A rule over a metric that does not exist never fires.
 #[test]
 fn rules_and_dashboard_name_metrics_that_exist() {
-    let families = families(&complete());
+    let mut families = families(&complete());
+    families.extend(self::families(&with_served_models()));
     let shipped = [
         include_str!("../../../deploy/monitoring/rules.yml"),
         include_str!("../../../deploy/monitoring/grafana.json"),

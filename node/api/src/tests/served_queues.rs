@@ -5,19 +5,22 @@ use atelier_proto::peer::v1::RelayTicket;
 use atelier_state::{Cancel, RegisterNode, features};
 use prost::Message;
 
-/// Node 7 serves `chat`. Request 1 is cancelled, and request 2 waits.
-fn with_requests() -> World {
-    let world = world();
-    let register = RegisterNode {
-        node: NodeId(7),
+pub(super) fn register(node: u64, model: &str) -> Command {
+    Command::RegisterNode(RegisterNode {
+        node: NodeId(node),
         address: "http://127.0.0.1:7".to_owned(),
         incarnation: u64::MAX,
         slots: 4,
         class: String::new(),
-        model: "smol".to_owned(),
+        model: model.to_owned(),
         witness: false,
         serves: Some("chat".into()),
-    };
+    })
+}
+
+/// Node 7 serves `chat`. Request 1 is cancelled, and request 2 waits.
+fn with_requests() -> World {
+    let world = world();
     let ticket = RelayTicket { origin: 1, relay: 1, path: "/v1/embeddings".to_owned() };
     let request = |job| {
         let submit = Submit::new(JobId(job), "openai/v1", ticket.encode_to_vec().into());
@@ -25,7 +28,7 @@ fn with_requests() -> World {
     };
     world.log.apply(&[
         Command::RaiseFeatures(RaiseFeatures { level: features::SERVED_MODELS }),
-        Command::RegisterNode(register),
+        register(7, "smol"),
         request(1),
         request(2),
         Command::Cancel(Cancel { job: JobId(1), reason: String::new(), finished_ms: 1 }),
@@ -58,4 +61,14 @@ async fn a_request_cannot_be_retried() {
     let retry = Request::new(wire::RetryJobRequest { job_id: JobId(1).to_string() });
     let refused = with_requests().gateway.retry_job(retry).await.expect_err("it has no body");
     assert!(refused.message().contains("send the request again"), "{refused}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_memory_limit_of_image_jobs_refuses_no_request() {
+    let mut world = with_requests();
+    world.gateway.set_unfinished_bytes_max(0);
+    let order =
+        crate::RelayOrder { model: "chat".to_owned(), path: "", priority: None, deadline_s: 0 };
+    let context = crate::RequestContext::new(crate::Principal::default());
+    assert!(Arc::new(world.gateway).open_relay(context, order).await.is_ok());
 }

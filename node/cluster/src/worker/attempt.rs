@@ -349,7 +349,7 @@ async fn answer_to(
             None
         }
         EngineError::Unfit(reason) => {
-            tracing::warn!(reason, "engine is unfit, the lease goes back");
+            tracing::warn!(reason, "the job returns to the queue");
             Some(revoke(assignment))
         }
         EngineError::Refused(_) => {

@@ -71,7 +71,11 @@ impl Health {
         let is_candidate = rollout.is_some_and(|it| model == Some(&*it.candidate));
         // A job that has failed before is a likelier cause than this node.
         let has_failed = state.job(job).is_none_or(|job| !job.attempts.is_empty());
+        let is_served = state.job(job).is_some_and(|job| job.submit.queue.is_some());
         match result {
+            Err(EngineError::Failed(_)) if is_served => {
+                self.monitor().unblamed.insert(job);
+            }
             Ok(_) => self.record_success(stopwatch, &rules),
             Err(EngineError::Crashed(_) | EngineError::Failed(_))
                 if !is_candidate && !has_failed =>
@@ -86,6 +90,7 @@ impl Health {
         let (now, info) = (self.parts.clock.now(), self.engine_info());
         let mut monitor = self.monitor();
         monitor.breaker.succeeded(now, rules);
+        monitor.unblamed.clear();
         if let Some(info) = info.filter(|info| info.images.is_some()) {
             monitor.speed.record(now, &info, stopwatch.finish(&info));
         }
@@ -105,11 +110,9 @@ impl Health {
         let (state, now) = (self.state(), self.parts.clock.now());
         let may_report = self.is_current(&state, incarnation);
         let mut monitor = self.monitor();
-        monitor.advance(
-            now,
-            self.parts.proposer.accept_times().take(),
-            &Rules::of(state.settings()),
-        );
+        let rules = Rules::of(state.settings());
+        monitor.settle_blame(now, &state, &rules);
+        monitor.advance(now, self.parts.proposer.accept_times().take(), &rules);
         let known = may_report.then(|| state.regions().worker(self.node))?;
         monitor.report(now, known, Peers::of(&state, self.node))
     }

@@ -88,8 +88,9 @@ impl Registration {
         if let Some(info) = ready.clone().next() {
             self.classes.extend(ready.clone().map(|info| info.class.clone()));
             self.serves.clone_from(&info.serves);
-            // The roster's model is an image model's label.
-            self.model = info.images.map(|_| cut(&info.model)).unwrap_or_default();
+            let is_understood = info.images.is_some()
+                || (info.serves.is_some() && view.state.features() >= features::SERVED_ROUTING);
+            self.model = if is_understood { cut(&info.model) } else { String::new() };
         }
         // Leases beyond it stay; an engine that is lost may come back and finish them.
         let slots = ready.map(|_| self.slots).sum::<u32>().min(SLOTS_MAX);
@@ -104,12 +105,14 @@ impl Registration {
             return None;
         }
         let known = view.state.node(self.node);
+        // The roster keeps the last model of an upstream that is not ready yet.
+        let keeps_model = wanted.serves.is_some() && wanted.model.is_empty();
         let is_known = known.is_some_and(|known| {
             known.address == wanted.address
                 && known.incarnation == wanted.incarnation
                 && known.slots == wanted.slots
                 && known.class == wanted.class
-                && *known.model == *wanted.model
+                && (keeps_model || *known.model == *wanted.model)
                 && known.witness == wanted.witness
                 && known.serves == wanted.serves
         });

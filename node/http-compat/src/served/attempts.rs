@@ -1,5 +1,6 @@
 //! Follows the attempts of one relayed job, and cancels the job when its client is gone.
 
+use super::failure::unavailable;
 use crate::error::Problem;
 use crate::generate::succeeded;
 use crate::{HttpState, messages};
@@ -18,6 +19,11 @@ use tonic::{Code, Status};
 
 /// How long a request waits while no worker of its model runs anything; then it gets 503.
 const NO_WORKER_S_MAX: u32 = 60;
+/// The same after an overloaded worker was declined; then it gets 429.
+const OVERLOADED_S_MAX: u32 = 3;
+/// Breaks of a stream that count as no attempt, because each added text. The limit stops a request
+/// that crashes every server.
+const FREE_RETRIES_MAX: u32 = 16;
 /// The interval at which the time limits are checked.
 const TICK: Duration = Duration::from_secs(1);
 /// How long an abandoned attempt stays attached while its job is being cancelled. If it were
@@ -34,10 +40,15 @@ pub(super) struct Attempts {
     outcome: BoxFuture<'static, Result<Option<wire::Job>, Status>>,
     current: Option<Attachment>,
     count: u32,
+    retries: u32,
+    /// What the client gets if the job ends without another attempt. It may quote the request.
+    last_error: Option<Problem>,
     /// By the node's clock. The leader enforces it too, but may be out of reach.
     deadline: Duration,
     tick: BoxFuture<'static, ()>,
     no_worker_s: u32,
+    /// The last worker was declined, and the job waits for another.
+    is_declined: bool,
     /// The job was refused, has ended, or has a final verdict, so it needs no cancelling.
     is_settled: bool,
 }
@@ -63,9 +74,12 @@ impl Attempts {
             outcome: job.outcome,
             current: None,
             count: 0,
+            retries: 0,
+            last_error: None,
             deadline: clock.now() + job.deadline,
             tick: clock.sleep(TICK),
             no_worker_s: 0,
+            is_declined: false,
             is_settled: false,
         }
     }
@@ -107,7 +121,7 @@ impl Attempts {
     pub(super) fn replace(&mut self, attachment: Attachment) {
         self.current = Some(attachment);
         self.count += 1;
-        self.no_worker_s = 0;
+        (self.no_worker_s, self.is_declined) = (0, false);
     }
 
     /// Sends a frame to the current attempt; false if there is none, or its worker is gone.
@@ -120,8 +134,41 @@ impl Attempts {
     pub(super) fn end(&mut self, outcome: Outcome, reason: &str) {
         let verdict = RelayVerdict { outcome: outcome.into(), reason: reason.to_owned() };
         let is_sent = self.send(origin_frame::Frame::Verdict(verdict));
-        self.is_settled |= is_sent && outcome != Outcome::Retry;
+        self.is_settled |= is_sent && matches!(outcome, Outcome::Done | Outcome::GiveUp);
         self.current = None;
+    }
+
+    /// Ends the current attempt as failed. The first failure always counts, so that the job moves
+    /// to another worker and the circuit breaker hears of it.
+    pub(super) fn retry(&mut self, reason: &str, has_progressed: bool) {
+        let is_free = has_progressed && (1..=FREE_RETRIES_MAX).contains(&self.retries);
+        self.end(if is_free { Outcome::Requeue } else { Outcome::Retry }, reason);
+        self.retries += 1;
+        self.last_error = None;
+    }
+
+    /// Sets the client's error for the case that the failed attempt was the last.
+    pub(super) fn explain(&mut self, problem: Problem) {
+        self.last_error = Some(problem);
+    }
+
+    /// Moves the job to another worker, without counting an attempt.
+    ///
+    /// # Errors
+    /// No worker is left.
+    pub(super) async fn decline(&mut self, reason: &str, problem: Problem) -> Result<(), Problem> {
+        // A worker that is merely overloaded can serve the client's retry.
+        let problem = self.last_error.take().filter(is_overload).unwrap_or(problem);
+        let token = self.current.as_ref().map_or(0, |current| current.attach.token);
+        if !self.http.gateway.decline(&self.model, self.job, token).await {
+            self.end(Outcome::GiveUp, reason);
+            return Err(problem);
+        }
+        // This ends the lease if the log has not.
+        self.end(Outcome::RetryBlameless, reason);
+        self.explain(problem);
+        self.is_declined = true;
+        Ok(())
     }
 
     fn check_outcome(&mut self, outcome: Result<Option<wire::Job>, Status>) -> Result<(), Problem> {
@@ -136,7 +183,14 @@ impl Attempts {
             Ok(ended) => ended,
         };
         self.is_settled = true;
-        ended.map(|job| succeeded(&self.http, job)).transpose()?;
+        if let Some(job) = ended {
+            let leases = job.leases;
+            succeeded(&self.http, job).map_err(|problem| {
+                let explains = problem.code == "job_failed" && self.current.is_none();
+                let last = self.last_error.take().filter(|_| explains);
+                last.map_or(problem, |last| last.about(&self.job.to_string(), leases))
+            })?;
+        }
         let text = messages::response_incomplete(self.job);
         Err(Problem::new(StatusCode::BAD_GATEWAY, "job_failed", text))
     }
@@ -144,24 +198,29 @@ impl Attempts {
     fn check_limits(&mut self) -> Result<(), Problem> {
         let gateway = &self.http.gateway;
         self.tick = gateway.clock().sleep(TICK);
-        let is_served = self.current.is_some() || gateway.is_serving(&self.model);
+        let is_served = self.current.is_some() || gateway.is_serving_for(&self.model, self.job);
         self.no_worker_s = if is_served { 0 } else { self.no_worker_s + 1 };
         if gateway.clock().now() >= self.deadline {
             let text = messages::response_deadline_passed(self.job);
             self.end(Outcome::GiveUp, "the deadline has passed");
             return Err(Problem::new(StatusCode::GATEWAY_TIMEOUT, "deadline_missed", text));
         }
-        let text = if gateway.is_closing() {
-            messages::response_node_stopped()
-        } else if self.no_worker_s >= NO_WORKER_S_MAX {
-            messages::served_model_down(&self.model, NO_WORKER_S_MAX)
-        } else {
+        if gateway.is_closing() {
+            return Err(unavailable(messages::response_node_stopped()));
+        }
+        let declined = self.last_error.as_ref().filter(|_| self.is_declined);
+        let limit_s =
+            if declined.is_some_and(is_overload) { OVERLOADED_S_MAX } else { NO_WORKER_S_MAX };
+        if self.no_worker_s < limit_s {
             return Ok(());
-        };
-        let mut problem = Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", text);
-        problem.retry_after_s = Some(1);
-        Err(problem)
+        }
+        let down = || unavailable(messages::served_model_down(&self.model, limit_s));
+        Err(declined.cloned().unwrap_or_else(down))
     }
+}
+
+fn is_overload(problem: &Problem) -> bool {
+    problem.status == StatusCode::TOO_MANY_REQUESTS
 }
 
 impl Drop for Attempts {

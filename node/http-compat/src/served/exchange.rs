@@ -2,10 +2,14 @@
 
 use super::attempts::{Attempts, Event};
 use super::convert;
+use super::failure::{self, Failure};
 use crate::error::Problem;
 use crate::request::{HttpRequest, SMALL_BYTES};
-use crate::{HttpState, headers, messages};
-use atelier_openai::{Next, Request, StreamError, Transcript, with_model};
+use crate::{HttpState, messages};
+use atelier_openai::{
+    Defect, Next, Request, Transcript, check_completion, check_embeddings, check_no_error,
+    with_model,
+};
 use atelier_ports::relay::{Attachment, RELAY_REQUEST_BYTES_MAX, RELAY_RESPONSE_BYTES_MAX};
 use atelier_proto::peer::v1::relay_request::Endpoint;
 use atelier_proto::peer::v1::relay_verdict::Outcome;
@@ -14,14 +18,13 @@ use atelier_proto::peer::v1::{RelayHead, RelayRequest, origin_frame};
 use atelier_state::JobId;
 use atelier_state::mutants::FeatureBug;
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use serde_json::{Value, json};
+use futures_util::{Stream, stream};
 
 /// The steps in which buffered bytes take from the response budget.
 const RESERVE_BYTES: usize = 4 * SMALL_BYTES;
 /// Bytes of an upstream's error that are passed on; the rest is dropped.
-const REJECTION_BYTES_MAX: usize = SMALL_BYTES;
+const ERROR_BYTES_MAX: usize = SMALL_BYTES;
 const JSON: &str = "application/json";
 
 /// One request and what its client has received.
@@ -51,17 +54,10 @@ pub(super) struct Exchange {
 pub(super) enum Form {
     /// JSON, buffered so that any attempt can restart it.
     Whole,
-    /// Chat completion chunks.
+    /// Completion chunks.
     Events,
     /// Opaque bytes, as they arrive.
     Audio,
-}
-
-/// Why a request ends without a complete response.
-pub(super) enum Failure {
-    Own(Problem),
-    /// The upstream's 4xx.
-    Rejected(RelayHead, Bytes),
 }
 
 impl Exchange {
@@ -96,7 +92,9 @@ impl Exchange {
     pub(super) fn form(&self) -> Form {
         match self.endpoint {
             Endpoint::Speech => Form::Audio,
-            Endpoint::ChatCompletions if self.request.streams() => Form::Events,
+            Endpoint::ChatCompletions | Endpoint::Completions if self.request.streams() => {
+                Form::Events
+            }
             _ => Form::Whole,
         }
     }
@@ -131,15 +129,20 @@ impl Exchange {
         }
     }
 
+    /// Returns the remaining parts, of which only the last can be a failure.
+    pub(super) fn into_stream(self) -> impl Stream<Item = Result<Bytes, Failure>> + Send {
+        stream::try_unfold(self, |mut exchange| async move {
+            Ok(exchange.next().await?.map(|part| (part, exchange)))
+        })
+    }
+
     async fn step(&mut self) -> Result<(), Problem> {
         match self.attempts.next().await? {
-            Event::Attached(attachment) => self.begin(attachment),
+            Event::Attached(attachment) => self.begin(attachment).await,
             Event::Detached => self.retry("the worker disconnected"),
             Event::Frame(Frame::Failure(reason)) => self.retry(&reason),
+            Event::Frame(Frame::CannotContinue(_)) => self.decline_continuation().await,
             Event::Frame(Frame::Head(head)) if self.head.is_none() => {
-                if !(200..300).contains(&head.status) && !is_rejection(&head) {
-                    return self.retry(&failure_of(&head));
-                }
                 self.head = Some(head);
                 Ok(())
             }
@@ -149,70 +152,86 @@ impl Exchange {
         }
     }
 
-    fn begin(&mut self, attachment: Attachment) -> Result<(), Problem> {
+    async fn begin(&mut self, attachment: Attachment) -> Result<(), Problem> {
         let attach = attachment.attach.clone();
         self.attempts.replace(attachment);
-        let next = self.after_failure();
-        if matches!(next, Next::Finish | Next::Fail) {
-            return self.retry("the job moved to another worker");
+        let is_continuation = match self.after_failure() {
+            Next::Finish | Next::Fail => return self.retry("the job moved to another worker"),
+            Next::Restart => false,
+            Next::Continue if attach.can_continue || attach.may_continue => true,
+            Next::Continue => return self.decline_continuation().await,
+        };
+        let (gateway, model) = (&self.http.gateway, self.request.model());
+        if self.endpoint == Endpoint::Embeddings
+            && !gateway.has_reference_model(model, &attach).await
+        {
+            let problem = failure::unavailable(messages::served_reference_down(model));
+            return self.attempts.decline("the worker has another model", problem).await;
         }
-        let body = self.transcript.begin(&self.request, &attach.model, attach.can_continue);
+        let body = self.transcript.begin(&self.request, &attach.model, true);
         let body = match FeatureBug::ChatRestarts.is_on() {
             true => Transcript::new(&self.request).begin(&self.request, &attach.model, true),
             false => body,
         };
         let Some(body) = body else {
-            return Err(self.interrupt("the next worker cannot continue this request"));
+            return Err(self.interrupt("servers disagree about the request's last message"));
         };
-        if next == Next::Continue && body.len() > RELAY_REQUEST_BYTES_MAX {
+        if is_continuation && body.len() > RELAY_REQUEST_BYTES_MAX {
             return Err(self.interrupt("the request and the text so far exceed the body limit"));
         }
         (self.head, self.buffer, self.received_bytes) = (None, Vec::new(), 0);
-        let request = RelayRequest { endpoint: self.endpoint.into(), body: body.into() };
+        let (endpoint, body) = (self.endpoint.into(), body.into());
+        let request = RelayRequest { endpoint, body, is_continuation };
         self.attempts.send(origin_frame::Frame::Request(request));
         Ok(())
     }
 
+    async fn decline_continuation(&mut self) -> Result<(), Problem> {
+        let problem = failure::interrupted("no available worker supports continuation");
+        self.attempts.decline("the worker cannot continue a response", problem).await
+    }
+
     async fn receive(&mut self, data: Bytes) -> Result<(), Problem> {
+        let is_buffered = !self.buffer.is_empty() || self.begins_json(&data);
         self.received_bytes += data.len();
         if self.received_bytes > RELAY_RESPONSE_BYTES_MAX {
             self.attempts.end(Outcome::GiveUp, "the response is too large");
             let text = messages::response_too_large(RELAY_RESPONSE_BYTES_MAX);
             return Err(Problem::new(StatusCode::BAD_GATEWAY, "response_too_large", text));
         }
-        if self.head.as_ref().is_some_and(is_rejection) {
-            self.buffer.extend(data.iter().take(REJECTION_BYTES_MAX - self.buffer.len()));
-            return Ok(());
-        }
-        match self.form() {
-            Form::Whole => {
-                self.reserve(self.buffer.len() + data.len()).await?;
-                self.buffer.extend_from_slice(&data);
-            }
-            Form::Events => {
-                self.reserve(self.transcript.held_bytes()).await?;
-                return self.receive_events(&data);
-            }
-            Form::Audio => {
-                self.has_sent_audio |= !data.is_empty();
-                self.output = data;
-            }
+        if self.head.as_ref().is_some_and(is_error) {
+            self.buffer.extend(data.iter().take(ERROR_BYTES_MAX - self.buffer.len()));
+        } else if is_buffered {
+            self.reserve(self.buffer.len() + data.len()).await?;
+            self.buffer.extend_from_slice(&data);
+        } else if self.form() == Form::Events {
+            self.reserve(self.transcript.held_bytes()).await?;
+            return self.receive_events(&data).await;
+        } else {
+            self.has_sent_audio |= !data.is_empty();
+            self.output = data;
         }
         Ok(())
     }
 
-    fn receive_events(&mut self, data: &[u8]) -> Result<(), Problem> {
+    /// Whether the body is JSON that begins here. In place of a stream, that is usually an error.
+    fn begins_json(&self, data: &[u8]) -> bool {
+        let is_json = match self.form() {
+            Form::Whole => true,
+            Form::Events => data.starts_with(b"{"),
+            Form::Audio => self.content_type().starts_with(JSON),
+        };
+        is_json && self.received_bytes == 0
+    }
+
+    async fn receive_events(&mut self, data: &[u8]) -> Result<(), Problem> {
         let mut events = String::new();
-        let pushed = self.transcript.push(data, &mut events);
+        let read = self.transcript.read(data, &mut events);
         self.output = events.into();
-        match pushed {
+        match read {
             _ if self.transcript.is_complete() => self.succeed(),
             Ok(()) => {}
-            Err(StreamError::Rejected(status, body)) => {
-                let head = RelayHead { status: status.into(), content_type: JSON.to_owned() };
-                self.reject(head, body.to_string().into());
-            }
-            Err(error) => return self.retry(&error.to_string()),
+            Err(defect) => return self.handle_defect(defect).await,
         }
         Ok(())
     }
@@ -220,29 +239,58 @@ impl Exchange {
     /// Handles the end of the upstream's body.
     async fn complete(&mut self) -> Result<(), Problem> {
         let body = Bytes::from(std::mem::take(&mut self.buffer));
-        if let Some(head) = self.head.take_if(|head| is_rejection(head)) {
-            self.reject(head, body);
-            return Ok(());
+        if let Some(head) = self.head.take_if(|head| is_error(head)) {
+            return self.handle_error(head, body).await;
         }
-        match self.form() {
-            Form::Events => return self.retry("the upstream's stream ended early"),
-            Form::Audio => {}
-            Form::Whole => {
-                let model = self.request.model().to_owned();
-                let Some(body) = convert(body, move |body| with_model(body, &model)).await? else {
-                    return self.retry("the upstream's response is not a JSON object");
-                };
-                self.output = body.into();
+        if !self.has_sent_audio {
+            let (form, endpoint) = (self.form(), self.endpoint);
+            let model = self.request.model().to_owned();
+            match convert(body, move |body| checked(body, form, endpoint, &model)).await? {
+                Ok(body) => self.output = body.into(),
+                Err(defect) => return self.handle_defect(defect).await,
             }
         }
         self.succeed();
         Ok(())
     }
 
+    async fn handle_defect(&mut self, defect: Defect) -> Result<(), Problem> {
+        let Defect::Reported(status, body) = defect else { return self.retry(&defect.to_string()) };
+        let (status, content_type) = (status.into(), JSON.to_owned());
+        self.handle_error(RelayHead { status, content_type, retry_after_s: 0 }, body.into()).await
+    }
+
+    /// Handles an error that the upstream has reported, by its status or within its response.
+    async fn handle_error(&mut self, head: RelayHead, body: Bytes) -> Result<(), Problem> {
+        let reason = failure::reason_of(&head);
+        let overloaded = failure::overloaded(self.request.model(), &head, &body);
+        match (head.status, self.after_failure()) {
+            (429 | 503, Next::Restart) => return self.attempts.decline(&reason, overloaded).await,
+            // The client could not retry without losing its text, so this waits for the back-off.
+            (429 | 503, Next::Continue) => {
+                self.attempts.end(Outcome::RetryBlameless, &reason);
+                self.attempts.explain(overloaded);
+            }
+            // The worker has ruled out its own key and model, so no other would accept the request.
+            (400..500, _) => {
+                self.attempts.end(Outcome::GiveUp, &reason);
+                self.end = Some(Err(Failure::Rejected(head, body)));
+            }
+            _ => {
+                let with_message = |_| failure::interrupted(&failure::with_message(&head, &body));
+                self.retry(&reason).map_err(with_message)?;
+                self.attempts.explain(failure::job_failed(self.job(), &head, &body));
+            }
+        }
+        Ok(())
+    }
+
     /// Ends the current attempt as failed, and the response too unless another can take over.
     fn retry(&mut self, reason: &str) -> Result<(), Problem> {
         match self.after_failure() {
-            Next::Restart | Next::Continue => self.attempts.end(Outcome::Retry, reason),
+            Next::Restart | Next::Continue => {
+                self.attempts.retry(reason, self.transcript.has_progressed());
+            }
             Next::Fail => return Err(self.interrupt(reason)),
             Next::Finish => {
                 let mut ending = String::new();
@@ -263,16 +311,10 @@ impl Exchange {
         self.end = Some(Ok(()));
     }
 
-    fn reject(&mut self, head: RelayHead, body: Bytes) {
-        let reason = format!("the upstream returned status {}", head.status);
-        self.attempts.end(Outcome::GiveUp, &reason);
-        self.end = Some(Err(Failure::Rejected(head, body)));
-    }
-
     fn interrupt(&mut self, reason: &str) -> Problem {
-        let text = messages::response_interrupted(reason);
-        self.attempts.end(Outcome::GiveUp, &text.to_string());
-        Problem::new(StatusCode::BAD_GATEWAY, "response_interrupted", text)
+        let problem = failure::interrupted(reason);
+        self.attempts.end(Outcome::GiveUp, &problem.message);
+        problem
     }
 
     /// Takes enough of the response budget to keep so many bytes in memory.
@@ -286,48 +328,24 @@ impl Exchange {
     }
 }
 
-impl Failure {
-    /// Returns the response for a failure before any output.
-    pub(super) fn response(self) -> Response {
-        match self {
-            Failure::Own(problem) => problem.openai(),
-            Failure::Rejected(head, body) => {
-                let status = StatusCode::from_u16(head.status as u16);
-                let mut response =
-                    (status.unwrap_or(StatusCode::BAD_REQUEST), body).into_response();
-                headers::put(response.headers_mut(), "content-type", head.content_type);
-                response
-            }
+/// Returns what the client gets of a buffered body, if that is a complete response.
+fn checked(body: &[u8], form: Form, endpoint: Endpoint, model: &str) -> Result<Vec<u8>, Defect> {
+    match (form, endpoint) {
+        _ if body.is_empty() => return Err(Defect::Unfinished),
+        (Form::Events, _) => return check_no_error(body).and(Err(Defect::Unfinished)),
+        (Form::Audio, _) => {
+            return match check_no_error(body) {
+                Err(error @ Defect::Reported(..)) => Err(error),
+                _ => Ok(body.to_vec()),
+            };
         }
+        (Form::Whole, Endpoint::Embeddings) => check_embeddings(body)?,
+        (Form::Whole, _) if FeatureBug::AbortedResponseSucceeds.is_on() => {}
+        (Form::Whole, _) => check_completion(body)?,
     }
-
-    /// Returns the data of an `error` event. OpenAI's libraries raise it for its `error` field.
-    pub(super) fn body(&self) -> Value {
-        match self {
-            Failure::Own(problem) => problem.openai_body(),
-            Failure::Rejected(head, body) => {
-                let parsed = serde_json::from_slice::<Value>(body).ok();
-                parsed.filter(|parsed| parsed["error"]["message"].is_string()).unwrap_or_else(
-                    || {
-                        let message = String::from_utf8_lossy(body);
-                        json!({ "error": { "message": message, "code": head.status } })
-                    },
-                )
-            }
-        }
-    }
+    with_model(body, model).ok_or(Defect::Malformed)
 }
 
-/// Describes a failed attempt without its body, which may quote the request.
-fn failure_of(head: &RelayHead) -> String {
-    let remedy = match head.status {
-        501 => "; enable this endpoint on it, as llama-server's --embeddings does",
-        _ => "",
-    };
-    format!("the upstream returned status {}{remedy}", head.status)
-}
-
-/// Whether the upstream blames the request, so that no other worker would accept it either.
-fn is_rejection(head: &RelayHead) -> bool {
-    (400..500).contains(&head.status) && head.status != 429
+fn is_error(head: &RelayHead) -> bool {
+    !(200..300).contains(&head.status)
 }

@@ -1,5 +1,7 @@
 //! Served models, with the test in the worker's place.
 
+mod faults;
+
 use super::*;
 use atelier_proto::peer::v1::relay_verdict::Outcome;
 use atelier_proto::peer::v1::worker_frame::Frame;
@@ -24,20 +26,24 @@ struct Attempt {
 
 fn serving() -> Door {
     let door = door().risen();
-    door.log.apply(&[Command::RegisterNode(RegisterNode {
-        node: NodeId(1),
-        address: "http://127.0.0.1:1".to_owned(),
-        incarnation: 1,
-        slots: 1,
-        class: String::new(),
-        model: String::new(),
-        witness: false,
-        serves: Some("smol".into()),
-    })]);
+    door.add_worker(1, "own");
     door
 }
 
 impl Door {
+    fn add_worker(&self, node: u64, model: &str) {
+        self.log.apply(&[Command::RegisterNode(RegisterNode {
+            node: NodeId(node),
+            address: "http://127.0.0.1:1".to_owned(),
+            incarnation: 1,
+            slots: 1,
+            class: String::new(),
+            model: model.to_owned(),
+            witness: false,
+            serves: Some("smol".into()),
+        })]);
+    }
+
     /// Waits until the only job matches.
     async fn job_that(&self, matches: impl Fn(&Job) -> bool) -> Job {
         let find = |state: &atelier_state::State| {
@@ -51,8 +57,10 @@ impl Door {
     async fn attach(&self, token: u64, can_continue: bool) -> Attempt {
         let job = self.job_that(|_| true).await;
         let relay = RelayTicket::decode(job.submit.parameters.clone()).expect("a ticket").relay;
-        let model = "own".to_owned();
-        let attach = RelayAttach { relay, token, can_continue, model, ..Default::default() };
+        let state = self.log.view().borrow().state.clone();
+        let worker = state.node(job.last_node.unwrap_or(NodeId(1))).expect("a worker");
+        let (model, label) = ("own".to_owned(), worker.model.to_string());
+        let attach = RelayAttach { relay, token, can_continue, model, label, ..Default::default() };
         let (frames, mut sent) = mpsc::unbounded_channel();
         let sent = stream::poll_fn(move |context| sent.poll_recv(context));
         let sent = sent.map(|frame| WorkerFrame { frame: Some(frame) }).boxed();
@@ -65,7 +73,8 @@ impl Attempt {
     async fn begin(&mut self, status: u32, content_type: &str, body: &str) -> Value {
         let frame = self.origin.recv().await.and_then(|frame| frame.frame);
         let Some(origin_frame::Frame::Request(request)) = frame else { panic!("got {frame:?}") };
-        self.send(Frame::Head(RelayHead { status, content_type: content_type.to_owned() }));
+        let content_type = content_type.to_owned();
+        self.send(Frame::Head(RelayHead { status, content_type, retry_after_s: 7 }));
         self.send(Frame::Data(body.to_owned().into()));
         serde_json::from_slice(&request.body).expect("JSON")
     }
@@ -110,7 +119,7 @@ async fn a_plain_response_restarts_until_it_is_whole_and_names_the_served_model(
     let door = serving();
     let body = json!({ "model": "smol", "input": "secret", "priority": 8 });
     let worker = async {
-        for (token, status, body) in [(1, 429, "{}"), (2, 503, "{}"), (3, 200, "{\"data\":[")] {
+        for (token, status, body) in [(1, 500, "{}"), (2, 200, r#"{"error":{}}"#), (3, 200, "{\"data\":[")] {
             let mut attempt = door.attach(token, false).await;
             attempt.begin(status, "application/json", body).await;
             assert_eq!(attempt.end().await, Some(Outcome::Retry));
@@ -252,7 +261,7 @@ async fn a_cancelled_job_ends_its_request() {
 async fn a_model_is_listed_and_unavailable_while_its_workers_are_down() {
     let door = serving();
     assert_eq!(door.get("/v1/models/smol").await.json()["id"], "smol");
-    let told = door.send(streamed()).await;
+    let told = door.post(CHAT, &json!({ "model": "smol" })).await;
     assert_eq!(told.status, StatusCode::SERVICE_UNAVAILABLE);
     assert_eq!(told.header("x-should-retry"), "true");
     door.job_that(|job| job.phase.is_terminal()).await;

@@ -16,6 +16,7 @@ pub(super) struct Served {
     running: Family<Labels<1>, Gauge>,
     slots: Family<Labels<1>, Gauge>,
     oldest_age: Family<Labels<1>, Gauge>,
+    mismatched: Family<Labels<1>, Gauge>,
     finished: Family<Labels<2>, Counter>,
 }
 
@@ -30,16 +31,21 @@ impl Served {
         let help = "Age of the oldest request that waits for a served model; 0 if there is none";
         let age = self.oldest_age.clone();
         registry.register_with_unit("served_queue_oldest_age", help, Unit::Seconds, age);
+        let help = "Workers of a served model whose upstream has another model than the reference";
+        registry.register("served_workers_mismatched", help, self.mismatched.clone());
         let help = "Finished requests to a served model";
         registry.register("served_requests", help, self.finished.clone());
     }
 
     pub(super) fn scrape(&self, &Observed { state, now_ms, .. }: &Observed<'_>) {
-        let gauges = [&self.queued, &self.running, &self.slots, &self.oldest_age];
+        let gauges = [&self.queued, &self.running, &self.slots, &self.oldest_age, &self.mismatched];
         gauges.iter().for_each(|family| family.clear());
         for queue in atelier_cluster::status::served_queues(state) {
             let age_ms = if queue.queued > 0 { now_ms.saturating_sub(queue.oldest_ms) } else { 0 };
-            let values = [queue.queued, queue.leased, queue.slots.into(), age_ms / 1_000];
+            let workers = state.nodes_of(Some(&queue.model));
+            let mismatched = workers.filter(|(_, it)| state.has_other_served_model(it)).count();
+            let values =
+                [queue.queued, queue.leased, queue.slots.into(), age_ms / 1_000, mismatched as u64];
             let labels = [("model", queue.model)];
             for (family, value) in gauges.iter().zip(values) {
                 family.get_or_create(&labels).set(value as i64);

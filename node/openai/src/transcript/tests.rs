@@ -141,7 +141,9 @@ fn a_server_that_cannot_continue_gets_no_body_after_text() {
 #[test]
 fn held_whitespace_is_sent_before_done_and_nothing_after_it() {
     let mut session = Session::new(json!({}));
-    session.push(&(tokens("a", &["x\n"]) + DONE + &tokens("a", &["late"]))).expect("chunks");
+    session
+        .push(&(tokens("a", &["x\n"]) + &stop("a") + DONE + &tokens("a", &["late"])))
+        .expect("chunks");
     assert_eq!(session.text(), "x\n");
     assert!(session.transcript.is_complete());
 }
@@ -171,4 +173,82 @@ fn an_echo_fails_the_attempt_but_a_model_may_repeat_itself() {
     session.begin().expect("continued");
     session.push(&tokens("c", &[" ha", " ha"])).expect("chunks");
     assert_eq!(session.text(), "ha ha ha ha");
+}
+
+#[test]
+fn a_stream_and_a_buffered_response_are_complete_by_the_same_rule() {
+    let ending = |reasons: Value| {
+        let reasons = reasons.as_array().expect("a list").iter().enumerate();
+        let choice = |(index, reason)| json!({ "index": index, "finish_reason": reason });
+        json!({ "choices": reasons.map(choice).collect::<Value>() })
+    };
+    for (response, is_complete) in [
+        (ending(json!(["stop", "repetition"])), true),
+        (ending(json!(["stop", "abort"])), false),
+        (ending(json!(["stop", null])), false),
+        (ending(json!([])), false),
+        (json!({ "error": "Unauthorized" }), false),
+        (json!({ "object": "error", "code": 503 }), false),
+    ] {
+        let Session { mut transcript, mut out, .. } = Session::new(json!({}));
+        let streamed = transcript.read(format!("data: {response}\n\n{DONE}").as_bytes(), &mut out);
+        assert_eq!(streamed, crate::check_completion(response.to_string().as_bytes()));
+        assert_eq!(
+            (streamed.is_ok(), out.ends_with(DONE)),
+            (is_complete, is_complete),
+            "{response}"
+        );
+    }
+}
+
+#[test]
+fn what_is_not_understood_passes_unchanged_and_is_not_continued() {
+    let chunk =
+        |fields| format!("data: {{{fields},\"created\":1,\"id\":\"a\",\"model\":\"smol\"}}\n\n");
+    for unknown in [
+        "event: status\ndata: searching\n\n".to_owned(),
+        "data: {\"z\":1,\"a\":2}\n\n".to_owned(),
+        chunk(r#""choices":[{"index":1,"delta":{"content":"y "}}]"#),
+        chunk(r#""choices":[{"z":1.10,"delta":{"content":"y "}}]"#),
+        chunk(r#""choices":[{"delta":{"content":[{"text":"y"}]}}]"#),
+        chunk(r#""choices":[],"citations":["b"]"#),
+    ] {
+        let mut session = Session::new(json!({}));
+        session.push(&(tokens("a", &["x\n"]) + &unknown)).expect("events");
+        assert!(session.out.ends_with(&unknown), "{}", session.out);
+        assert!(session.text().starts_with("x\n"));
+        assert_eq!(session.next(), Next::Fail, "{unknown}");
+    }
+}
+
+#[test]
+fn progress_chunks_that_repeat_the_role_are_passed_on() {
+    let chunk = json!({ "choices": [{ "delta": { "role": "assistant" } }], "prompt_progress": {} });
+    let mut session = Session::new(json!({ "return_progress": true }));
+    session.push(&format!("data: {chunk}\n\n").repeat(3)).expect("chunks");
+    assert_eq!((session.chunks().len(), session.next()), (3, Next::Restart));
+}
+
+#[test]
+fn the_token_limit_is_the_one_that_the_servers_apply() {
+    for (limits, next) in [
+        (json!({ "max_tokens": 1, "max_completion_tokens": 5 }), Next::Continue),
+        (json!({ "max_tokens": 5, "max_completion_tokens": 2.0 }), Next::Finish),
+        (json!({ "n_predict": 5 }), Next::Continue),
+        (json!({ "n_predict": 5, "max_tokens": 2 }), Next::Fail),
+    ] {
+        let mut session = Session::new(limits.clone());
+        session.push(&tokens("a", &["a", "b"])).expect("chunks");
+        assert_eq!(session.next(), next, "{limits}");
+    }
+}
+
+#[test]
+fn a_text_completion_is_finished_when_each_prompt_is() {
+    let mut session = Session::new(json!({ "messages": null, "prompt": ["a", "b"] }));
+    for (index, next) in [(0, Next::Fail), (1, Next::Finish)] {
+        let choice = json!({ "index": index, "text": "x", "finish_reason": "stop" });
+        session.push(&event("a", choice)).expect("a chunk");
+        assert_eq!(session.next(), next);
+    }
 }

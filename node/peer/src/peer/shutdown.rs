@@ -9,6 +9,11 @@ use std::time::Duration;
 const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 /// Between two looks at the calls that are still held.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
+/// For the remaining requests of served models to notice the shutdown and report it to their clients.
+const RELAYS_END_MAX: Duration = Duration::from_secs(2);
+/// The shortest pause in a cluster with served models. Their requests keep the port open, and HAProxy
+/// passes each 503 on until its health check has failed, which takes up to 1.2 s.
+const SERVED_PAUSE_MS_MIN: u64 = 2_000;
 
 impl Peer {
     /// Leaves in good order: not ready any more, then no new calls and no leader, then no leases, then no calls at all.
@@ -16,17 +21,23 @@ impl Peer {
         self.draining.send_replace(true);
         tracing::info!("shutting down");
         // It serves as ever meanwhile: a balancer needs a while to look away.
-        self.clock.sleep(Duration::from_millis(self.shutdown.pause_ms)).await;
+        let has_served_models = !self.servers.front.gateway.served_models().is_empty();
+        let pause_ms_min = if has_served_models { SERVED_PAUSE_MS_MIN } else { 0 };
+        self.clock.sleep(Duration::from_millis(self.shutdown.pause_ms.max(pause_ms_min))).await;
         self.leaving.send_replace(true);
         self.hand_over().await;
         // The supervisor gives its leases back through the proposer, which goes through Raft; so
         // whoever is needed ends later.
-        self.supervisor.end().await;
         let (clock, front) = (self.clock.as_ref(), &self.servers.front);
-        let deadline = clock.now() + Duration::from_millis(self.shutdown.hold_ms);
+        let hold = Duration::from_millis(self.shutdown.hold_ms);
+        let deadline = clock.now() + hold;
+        self.supervisor.end_after(hold).await;
         // Our own clients go on at another peer at once. Those of the dialects know one address, and repeat no stream.
-        stay(clock, deadline, || self.awaited.has_calls() && others_draw(&self.raft)).await;
+        let is_relaying = || !front.gateway.relays().is_empty();
+        let awaits_images = || self.awaited.has_calls() && others_draw(&self.raft);
+        stay(clock, deadline, || awaits_images() || is_relaying()).await;
         self.closing.send_replace(true);
+        stay(clock, clock.now() + RELAYS_END_MAX, is_relaying).await;
         // Every call has its answer now, and a large one takes a while to be read.
         stay(clock, deadline, || front.open_calls() > 0 || front.is_linked()).await;
         if let calls @ 1.. = front.open_calls() {

@@ -18,6 +18,8 @@ def main() -> None:
 
     client = connect(1, key)
     passes_on_errors(client)
+    explains_a_500(client)
+    completes_text(client)
     cancels_on_disconnect(client)
     for node in (1, 2, 3):
         completes(connect(node, key))
@@ -48,6 +50,20 @@ def passes_on_errors(client: openai.OpenAI) -> None:
         (attempt,) = ATTEMPTS
         assert error.status_code == 400, error
         assert error.body == json.loads(attempt.response)["error"], error
+
+
+def explains_a_500(client: openai.OpenAI) -> None:
+    """llama.cpp returns 500 for a message without a role, and logs the message."""
+    for model in ["embed"] + ["chat"] * 5:
+        error = refusal(partial(chat, client, model=model, messages=[{"content": "zebra"}]))
+        assert error.status_code == 500 and "zebra" in error.message, error
+
+
+def completes_text(client: openai.OpenAI) -> None:
+    request = {"model": "chat", "prompt": "One, two,", "temperature": 0, "max_tokens": 3}
+    whole = client.completions.create(**request).choices[0].text
+    chunks = client.completions.create(**request, stream=True)
+    assert whole and "".join(chunk.choices[0].text for chunk in chunks) == whole
 
 
 def cancels_on_disconnect(client: openai.OpenAI) -> None:

@@ -65,7 +65,9 @@ class Proxy(Handler):
     def do_POST(self) -> None:
         body = self.body()
         attempt = Attempt(self.upstream, json.loads(body))
-        ATTEMPTS.append(attempt)
+        # The worker's probes are about something else.
+        if b"fruit" in body:
+            ATTEMPTS.append(attempt)
         self.forward(body, attempt)
 
     def forward(self, body: bytes, attempt: Attempt) -> None:

@@ -3,6 +3,7 @@
 //! Each test's Python script has the client, the servers and most assertions. The test owns the
 //! nodes, and acts on them when the script asks.
 
+mod proxied;
 #[path = "../../support/served.rs"]
 mod workers;
 
@@ -18,34 +19,9 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout};
 
-use crate::keys::access::{cli, close, create, succeeds};
+use crate::keys::access::{cli, close, create};
 use crate::support::{Cluster, PATIENCE, Setup, ends, free_ports, picture};
 use workers::serve;
-
-#[tokio::test]
-async fn fifty_kills_in_mid_stream_lose_no_request_and_repeat_no_text() {
-    let Some(llama) = llama_server() else { return };
-    let mut cluster = Cluster::prepare(Setup { engine: false, ..Setup::default() });
-    let ports = free_ports(4);
-    serve(&cluster, 2, "chat", ports[0], "");
-    serve(&cluster, 3, "chat", ports[1], "");
-    let settings = json!({ "llama": llama, "ports": ports });
-    let Some(mut script) = Script::start("kills.py", &cluster, settings) else { return };
-    while let Some(request) = script.next().await {
-        match request.split_once(' ').unwrap_or((&request, "")) {
-            ("start", _) => cluster.start_all(),
-            ("kill", id) => cluster.kill(id.parse().unwrap()),
-            ("configure", _) => {
-                // The defaults give up on a request, and on a worker, that fails this often.
-                let settings =
-                    ["jobs.attempts_max=10", "jobs.backoff_ms_base=0", "health.breaker_failures=0"];
-                succeeds(cli(&cluster, None).args(["config", "set"]).args(settings));
-            }
-            _ => panic!("unknown request: {request}"),
-        }
-        script.reply("");
-    }
-}
 
 #[tokio::test]
 async fn chat_and_embeddings_work_with_api_keys_and_a_supervised_server() {
@@ -81,12 +57,15 @@ async fn chat_and_embeddings_work_with_api_keys_and_a_supervised_server() {
         }
         script.reply(&reply);
     }
+    let log = cluster.log_of(3);
+    assert!(log.contains("upstream server output") && !log.contains("zebra"), "{log}");
+    assert!(!cluster.log_of(2).contains("circuit breaker opened"));
 }
 
 #[tokio::test]
 async fn a_backlog_of_speech_blocks_neither_images_nor_another_model() {
-    if Command::new("espeak-ng").arg("--version").output().is_err() {
-        return skip("espeak-ng is missing", "apt-get install espeak-ng");
+    if !has_espeak() {
+        return;
     }
     let expected = image(&Cluster::start(Setup { peers: 1, ..Setup::default() }).client()).await;
     let mut cluster = Cluster::prepare(Setup::default());
@@ -104,6 +83,11 @@ async fn a_backlog_of_speech_blocks_neither_images_nor_another_model() {
         }
         script.reply("");
     }
+}
+
+fn has_espeak() -> bool {
+    let found = Command::new("espeak-ng").arg("--version").output();
+    found.inspect_err(|_| skip("espeak-ng is missing", "apt-get install espeak-ng")).is_ok()
 }
 
 fn llama_server() -> Option<Vec<String>> {
@@ -138,12 +122,16 @@ struct Script {
 
 impl Script {
     fn start(name: &str, cluster: &Cluster, mut settings: Value) -> Option<Script> {
+        settings["nodes"] = cluster.ids().into_iter().map(|id| cluster.http(id)).collect();
+        Script::with(name, &settings)
+    }
+
+    fn with(name: &str, settings: &Value) -> Option<Script> {
         let environment = Path::new(env!("CARGO_TARGET_TMPDIR")).join("python/tools");
         if !environment.join("installed").exists() {
             skip("the packages of tools.txt are missing", "run `make setup`");
             return None;
         }
-        settings["nodes"] = cluster.ids().into_iter().map(|id| cluster.http(id)).collect();
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/suite/served").join(name);
         let (input, replies) = std::io::pipe().unwrap();
         let mut python = tokio::process::Command::new(environment.join("bin/python3"));

@@ -25,6 +25,7 @@ export function QueuePanel() {
           <Priorities told={told} />
           <h3>{t.value.byTenant}</h3>
           <Tenants told={told} />
+          <ServedModels queues={told.served} />
         </>
       )}
     </Panel>
@@ -94,5 +95,33 @@ function Tenants({ told }: { told: Queue }) {
         </tr>
       ))}
     </Table>
+  );
+}
+
+function ServedModels({ queues }: { queues: Queue["served"] }) {
+  if (queues.length === 0) return null;
+  const now = nowMs.value && clusterNow();
+  const head = (
+    <>
+      <th scope="col">{t.value.model}</th>
+      <th scope="col" class="number">{t.value.queueQueued}</th>
+      <th scope="col" class="number">{t.value.queueRunning}</th>
+      <th scope="col" class="number">{t.value.oldest}</th>
+    </>
+  );
+  return (
+    <>
+      <h3>{t.value.servedModels}</h3>
+      <Table label={t.value.servedModels} head={head}>
+        {queues.map(({ model, queued, running, slots, oldest_ms: oldest }) => (
+          <tr key={model}>
+            <th scope="row">{model}</th>
+            <td class="number">{count(queued, locale.value)}</td>
+            <td class="number">{slots + running > 0 ? t.value.slotsOf(running, slots) : t.value.noReadyWorker}</td>
+            <td class="number">{oldest > 0 ? age(now - oldest) : t.value.none}</td>
+          </tr>
+        ))}
+      </Table>
+    </>
   );
 }

@@ -292,6 +292,8 @@ export const en = {
   queueRoom: (queued: string, most: string) => `${queued} of ${most}`,
   byPriority: "By priority",
   byTenant: "By tenant",
+  servedModels: "Language and speech models",
+  noReadyWorker: "No ready worker",
   oldest: "Longest wait",
   tenant: "Tenant",
   weight: "Weight",

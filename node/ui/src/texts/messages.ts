@@ -37,6 +37,7 @@ export const kinds: Record<string, string> = {
   job_failed: "任务失败",
   deadline_missed: "任务未能在期限内完成",
   response_interrupted: "响应已中断",
+  overloaded: "服务器过载",
   response_too_large: "响应过大",
   internal: "节点内部出错",
 };

@@ -5,7 +5,8 @@ use super::responses::{Responses, Tally};
 use super::speed::Speed;
 use atelier_state::regions::WorkerHealth;
 use atelier_state::settings::Settings;
-use atelier_state::{NodeId, State};
+use atelier_state::{JobId, NodeId, Phase, State};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The shortest time between two reports that change only the cost.
@@ -65,6 +66,8 @@ impl Peers {
 #[derive(Debug, Default)]
 pub(super) struct Monitor {
     pub(super) breaker: Breaker,
+    /// The unfinished requests for a served model that failed here since the last success.
+    pub(super) unblamed: BTreeSet<JobId>,
     pub(super) speed: Speed,
     responses: Responses,
     reported_at: Option<Duration>,
@@ -79,6 +82,18 @@ impl Monitor {
         if rules.failures == 0 {
             self.breaker = Breaker::default();
         }
+    }
+
+    /// Counts the requests that failed here and have succeeded elsewhere. An upstream's status
+    /// cannot show who is at fault: llama.cpp returns 500 for many invalid requests.
+    pub(super) fn settle_blame(&mut self, now: Duration, state: &State, rules: &Rules) {
+        self.unblamed.retain(|id| {
+            let Some(job) = state.job(*id) else { return false };
+            if job.phase == Phase::Succeeded {
+                self.breaker.job_failed(now, *id, rules);
+            }
+            !job.phase.is_terminal()
+        });
     }
 
     /// Returns the report that should replace `known`, if one is due.

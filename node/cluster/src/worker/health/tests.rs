@@ -10,6 +10,10 @@ use atelier_engine::text_to_image::TextToImage;
 use atelier_state::job::JobId;
 use atelier_state::regions::WorkerHealth;
 use atelier_state::settings::Settings;
+use atelier_state::{
+    Assign, Command, Complete, Fail, FencingToken, LogIndex, NodeId, RaiseFeatures, RegisterNode,
+    State, Submit,
+};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -67,6 +71,57 @@ fn five_failures_in_a_row_open_the_breaker_and_four_do_not() {
     monitor.breaker.succeeded(s(0), &rules());
     monitor.breaker.job_failed(s(0), JobId(5), &rules());
     assert!(!health(&mut monitor).breaker_open);
+}
+
+#[test]
+fn a_served_request_counts_only_if_it_succeeds_elsewhere() {
+    for succeeds in [false, true] {
+        let (mut monitor, mut state, node) = (Monitor::default(), State::new(), NodeId(2));
+        let (address, class, model) = ("http://a:1".to_owned(), String::new(), String::new());
+        let serves = Some("chat".into());
+        let register = RegisterNode {
+            node,
+            address,
+            incarnation: 1,
+            slots: 1,
+            class,
+            model,
+            witness: false,
+            serves,
+        };
+        state.apply(LogIndex(1), &Command::RaiseFeatures(RaiseFeatures { level: 13 }));
+        state.apply(LogIndex(1), &Command::RegisterNode(register));
+        for job in (1..=5).map(JobId) {
+            let submit = Submit { queue: Some("chat".into()), ..Submit::new(job, "k", "p".into()) };
+            let (token, finished_ms) = (FencingToken(1), 1);
+            let end = match succeeds {
+                true => Command::Complete(Complete {
+                    job,
+                    token,
+                    artifacts: Vec::new(),
+                    warnings: Vec::new(),
+                    finished_ms,
+                }),
+                false => Command::Fail(Fail {
+                    job,
+                    token,
+                    error: "500".to_owned(),
+                    permanent: true,
+                    finished_ms,
+                }),
+            };
+            monitor.unblamed.insert(job);
+            for command in [
+                Command::Submit(submit),
+                Command::Assign(Assign { job, node, incarnation: 1 }),
+                end,
+            ] {
+                state.apply(LogIndex(1), &command);
+                monitor.settle_blame(s(0), &state, &rules());
+            }
+        }
+        assert_eq!((health(&mut monitor).breaker_open, monitor.unblamed.len()), (succeeds, 0));
+    }
 }
 
 #[test]

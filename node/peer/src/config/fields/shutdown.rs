@@ -9,14 +9,16 @@ pub(super) const FIELDS: &[Field] = &[
         " ms",
         shutdown.pause_ms,
         "The delay between failing /readyz and rejecting requests at shutdown. Use 5000 behind a\n\
-         load balancer, so that its health checks notice first."
+         load balancer, so that its health checks notice first. At least 2000 applies in a\n\
+         cluster with language or speech models."
     ),
     number!(
         "shutdown.hold_ms",
         0..=600_000,
         " ms",
         shutdown.hold_ms,
-        "How long a node that is shutting down keeps HTTP requests open for images that other\n\
-         nodes are generating. Allow for it in the service manager's stop timeout."
+        "How long a node that is shutting down lets language and speech requests finish, and\n\
+         keeps HTTP requests open for images that other nodes are generating.\n\
+         Allow for it in the service manager's stop timeout."
     ),
 ];

@@ -46,8 +46,8 @@ pub(super) const FIELDS: &[Field] = &[
         100..=3_600_000,
         " ms",
         engine.upstream.timeout_ms,
-        "How long the upstream may send nothing before the attempt fails; at most 10 s while its\n\
-         health check fails too. A response that is not streamed must finish within it."
+        "How long the upstream may send nothing before the attempt fails, as long as it responds\n\
+         to health checks. A response that is not streamed must finish within it."
     ),
     text!(
         "engine.continuation",
@@ -55,15 +55,15 @@ pub(super) const FIELDS: &[Field] = &[
         Continuation::parse,
         |continuation: &Continuation| continuation.as_str().to_owned(),
         engine.upstream.continuation,
-        "Whether the upstream can continue a stream that another worker began. auto recognises\n\
-         llama.cpp, vLLM and SGLang."
+        "Whether the upstream can continue a stream that another worker began. auto finds out\n\
+         with two short requests."
     ),
     Field {
         key: "engine.command",
         kind: Kind::Array,
         expected: "an array of a program and its arguments, such as [\"vllm\", \"serve\", \"MODEL\"]",
         doc: "Starts the upstream, without a shell. The node restarts it when it exits, logs its\n\
-              output and stops it when the node ends.",
+              output until it is ready, and stops it when the node ends.",
         set: |config, text| command(text).map(|it| config.engine.upstream.command = it).is_some(),
         get: |config| Value::from(config.engine.upstream.command.clone()).to_string(),
     },

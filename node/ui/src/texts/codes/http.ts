@@ -77,8 +77,11 @@ export const http: Record<string, string> = {
   image_index_not_found:
     "任务 {job} 的状态是 {phase}，有 {count} 张图片，没有序号为 {index} 的图片",
   init_image_missing: "缺少输入图片",
+  served_model_overloaded: "“{model}”的服务器已过载：{detail}；请稍后重试",
+  served_reference_down:
+    "“{model}”当前可用的工作节点所用的模型与其嵌入的来源不同；请运行 `atelier doctor`，或稍后重试",
   served_model_down:
-    "模型“{model}”已有 {seconds} 秒没有可用的工作节点；请查看 `atelier cluster status`，或稍后重试",
+    "模型“{model}”已有 {seconds} 秒没有可用的工作节点；请查看 `atelier doctor`，或稍后重试",
   response_interrupted: "响应已中断且无法继续：{reason}；请重新发送请求",
   response_incomplete: "任务 {job} 在响应完成之前已结束；请重新发送请求",
   response_deadline_passed: "任务 {job} 未在截止时间前完成；请调大 deadline_s，或稍后重试",
