@@ -65,6 +65,7 @@ const FEATURE_PATHS: &[&str] = &[
     "operator add ControlNet", "a job uses a ControlNet",
     "a job exceeds its runtime", "a job names its version", "a job comes over HTTP",
     "a chat response is complete", "a chat response is continued", "a chat response ends with an error",
+    "a buffered chat response is complete", "an embedding is of the reference model", "a worker is declined",
 ];
 
 /// Each feature, and the paths of which one shows that a run has used it.

@@ -51,6 +51,8 @@ pub(super) struct Ledger {
     pub(super) forbidden: Vec<(JobId, String)>,
     /// Times at which the operator impairs a site, or any node. Faults are in the plan.
     pub(super) impaired: Vec<(u64, u64, Option<Site>)>,
+    /// The machine whose model returned the first embedding.
+    pub(super) first_embedder: Option<u64>,
     /// What must end before the cluster has converged.
     pending: Vec<String>,
 }

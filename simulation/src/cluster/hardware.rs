@@ -162,7 +162,9 @@ impl Hardware {
     /// Starts the language model's server for a process, if the machine has one.
     pub(super) fn upstream(&self, life: u64) -> Option<Line> {
         let seed = self.shape.seed ^ (self.id << 24) ^ life;
-        self.serves_chat().then(|| chat::server(self.device.clone(), seed))
+        let ignores_continuation = self.shape.seed.wrapping_add(self.id).is_multiple_of(4);
+        let quirks = chat::Quirks { machine: self.id, ignores_continuation };
+        self.serves_chat().then(|| chat::server(self.device.clone(), seed, quirks))
     }
 
     /// What a process is told.

@@ -52,6 +52,7 @@ impl Served {
                     self.count("a candidate fails a job", is_forgiven);
                 }
             }
+            (Command::Decline(..), Reply::Done) => self.count("a worker is declined", true),
             (Command::ChangeRegistry(it), Reply::Done) => {
                 self.see_change(&it.change, before.registry());
             }

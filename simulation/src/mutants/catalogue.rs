@@ -75,6 +75,12 @@ const FEATURE_BUGS: &[Entry] = &[
         "a replacement without a configured region does not inherit one"),
     feature("chat-restarts", FeatureBug::ChatRestarts,
         "an interrupted chat response starts again instead of continuing"),
+    feature("aborted-response-succeeds", FeatureBug::AbortedResponseSucceeds,
+        "a buffered response that the upstream has aborted is returned as a success"),
+    feature("continuation-unprobed", FeatureBug::ContinuationUnprobed,
+        "a server that fails the continuation probe still gets continuations"),
+    feature("outage-changes-embeddings", FeatureBug::OutageChangesEmbeddings,
+        "another model takes over a name's embeddings while its workers are down"),
 ];
 
 /// The bugs of the queue, the log and the client library. [`all`] also lists the others.
