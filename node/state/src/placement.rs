@@ -21,7 +21,8 @@ const SKIPPED_MAX: usize = 512;
 /// Jobs go in serving order, to live nodes that have a free slot and an eligible model version, and
 /// that do not drain. Nodes out of rotation get none, unless all are. A canary gets its share of the
 /// leases and no more; only a cluster's sole worker gets all, if its share is above 0. A paused queue
-/// gives no leases. A request does not return to a node that was declined for it.
+/// gives no leases. A request does not return to a node that was declined for it, and its last
+/// attempt waits for a node where it has not failed: the free slots may all be on a broken one.
 ///
 /// Among those, a job prefers a node in this order:
 /// 1. It has not failed there: the machine may have been the cause.
@@ -141,6 +142,11 @@ impl<'a> Slots<'a> {
         };
         let attempts = job.map_or(&[][..], |job| &job.attempts);
         let is_new = |free: &Free| attempts.iter().all(|attempt| attempt.node != free.id);
+        let is_last = job.is_some_and(|job| {
+            job.submit.queue.is_some() && attempts.len() + 1 == job.submit.attempts_max as usize
+        });
+        let needs_new =
+            is_last && self.nodes.iter().any(|it| is_new(it) && !state.is_declined(id, it.id));
         let is_canary = |free: &Free| self.share.as_ref().is_some_and(|it| it.canary == free.id);
         let is_due = self.share.as_ref().is_some_and(Share::is_due);
         let fastest = self.nodes.iter().map(|free| free.cost_ns).filter(|cost| *cost > 0).min();
@@ -149,6 +155,7 @@ impl<'a> Slots<'a> {
         let open = self.nodes.iter_mut().rev().filter(|free| {
             free.slots > 0
                 && !state.is_declined(id, free.id)
+                && (!needs_new || is_new(free))
                 && (is_due || !is_canary(free))
                 && job.is_none_or(|job| state.accepts_model(job, &free.node.model))
         });

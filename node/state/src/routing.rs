@@ -1,7 +1,7 @@
 //! Which workers of a served model may run a request, from feature level 16 on.
 //!
 //! Each served name has a *reference model*: the one that was registered first. It changes only when
-//! no member has it any more, so neither an outage nor a new worker changes the name's embeddings.
+//! all its workers have changed to one other model, so neither an outage nor a new worker changes the name's embeddings.
 
 use crate::features;
 use crate::job::JobId;
@@ -29,12 +29,20 @@ pub fn model_label(name: &str, weights: &str, fingerprint: Option<u128>) -> Stri
     }
 }
 
+/// Returns a label's digest and fingerprint.
+fn parts_of(label: &str) -> (&str, Option<u128>) {
+    let version = label.rsplit('@').next().unwrap_or(label);
+    let (digest, signs) = version.split_once('-').unwrap_or((version, ""));
+    (digest, u128::from_str_radix(signs, 16).ok())
+}
+
+fn has_fingerprint(label: &str) -> bool {
+    parts_of(label).1.is_some()
+}
+
+/// Whether nothing that is known of two models differs.
 fn is_same_model(one: &str, other: &str) -> bool {
-    let [(digest, signs), (other_digest, other_signs)] = [one, other].map(|label| {
-        let version = label.rsplit('@').next().unwrap_or(label);
-        let (digest, signs) = version.split_once('-').unwrap_or((version, ""));
-        (digest, u128::from_str_radix(signs, 16).ok())
-    });
+    let [(digest, signs), (other_digest, other_signs)] = [one, other].map(parts_of);
     let distance = signs.zip(other_signs).map_or(0, |(one, other)| (one ^ other).count_ones());
     digest == other_digest && distance <= FINGERPRINT_NOISE_BITS
 }
@@ -45,15 +53,19 @@ impl State {
         self.reference_models.get(served).map(Arc::as_ref)
     }
 
-    /// Whether a label is of a served name's reference model; `None` if the name has none.
+    /// Whether a label is proved to be of a name's reference model; `None` if the name has none.
     pub fn is_reference_model(&self, served: &str, label: &str) -> Option<bool> {
-        Some(is_same_model(self.reference_model(served)?, label))
+        let reference = self.reference_model(served)?;
+        Some(
+            is_same_model(reference, label) && has_fingerprint(reference) == has_fingerprint(label),
+        )
     }
 
-    /// Whether a worker's upstream has another model than the reference of its served name.
+    /// Whether a worker's model is known to differ from the reference of its served name.
     pub fn has_other_served_model(&self, node: &Node) -> bool {
         let served = node.serves.as_deref().filter(|_| !node.model.is_empty());
-        served.and_then(|served| self.is_reference_model(served, &node.model)) == Some(false)
+        let reference = served.and_then(|served| self.reference_model(served));
+        reference.is_some_and(|reference| !is_same_model(reference, &node.model))
     }
 
     /// Whether a node was declined for a request since the request's last attempt.
@@ -68,19 +80,31 @@ impl State {
         }
         let reference = |served: &Arc<str>| {
             let workers = self.nodes_of(Some(served)).map(|(_, node)| node);
-            let workers: Vec<&Node> = workers
+            let labels: Vec<&Arc<str>> = workers
                 .filter(|node| !node.model.is_empty())
                 .filter(|node| node.slots > 0 || !FeatureBug::OutageChangesEmbeddings.is_on())
+                .map(|node| &node.model)
                 .collect();
-            let is_held =
-                |label: &&Arc<str>| workers.iter().any(|it| is_same_model(&it.model, label));
-            let kept = self.reference_models.get(served).filter(is_held);
-            let label = kept.or(workers.first().map(|node| &node.model))?;
+            let label = next_reference(self.reference_models.get(served), &labels)?;
             Some((Arc::clone(served), Arc::clone(label)))
         };
         let names: BTreeSet<_> = self.nodes.values().filter_map(|it| it.serves.as_ref()).collect();
         self.reference_models = names.into_iter().filter_map(reference).collect();
     }
+}
+
+/// Returns a name's reference model, given the current one and the labels of its workers.
+fn next_reference<'a>(
+    current: Option<&'a Arc<str>>,
+    labels: &[&'a Arc<str>],
+) -> Option<&'a Arc<str>> {
+    let Some(&first) = labels.first() else { return current };
+    let all_agree = labels.iter().all(|one| labels.iter().all(|other| is_same_model(one, other)));
+    let is_held = |current: &str| labels.iter().any(|label| is_same_model(label, current));
+    let chosen = current.filter(|current| !all_agree || is_held(current)).unwrap_or(first);
+    // The first fingerprint of that model becomes part of the reference.
+    let mut same = [chosen].into_iter().chain(labels.iter().copied());
+    same.find(|label| has_fingerprint(label) && is_same_model(label, chosen)).or(Some(chosen))
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Runs one attempt: attaches to the origin, forwards its request and returns its verdict.
 
-use crate::transport::describe;
+use crate::transport::{describe, path_of};
 use crate::upstream::Target;
 use crate::{Origins, Upstream};
 use atelier_engine::port::{Engine, EngineError, EngineEvent, EngineState, Output, Work};
@@ -74,6 +74,9 @@ impl UpstreamEngine {
         let (Some(ticket), Some(token)) = (ticket, work.token) else {
             return Err(EngineError::Refused(format!("this node runs only {RELAY_KIND} jobs")));
         };
+        if ticket.path == path_of(Endpoint::Embeddings) {
+            self.upstream.take_fingerprint().await;
+        }
         let target = self.upstream.target().ok_or_else(unavailable)?;
         let attach = RelayAttach {
             cluster: self.origins.cluster.clone(),
@@ -82,7 +85,7 @@ impl UpstreamEngine {
             can_continue: target.can_continue.get() == Some(&true),
             may_continue: target.can_continue.get() != Some(&false),
             model: target.listing.model.clone(),
-            label: target.label.clone(),
+            label: target.label(),
         };
         let (frames, sent) = mpsc::channel(FRAMES_MAX);
         let sent = ReceiverStream::new(sent);
@@ -107,8 +110,11 @@ impl UpstreamEngine {
             () = forwarded => verdict.await,
         };
         // If the upstream is down, the node withdraws its slots before the job is retried.
-        let is_retried = matches!(ended, Err(EngineError::Failed(_) | EngineError::Unfit(_)));
-        let is_down = is_retried && !self.upstream.recheck().await;
+        let has_failed = matches!(
+            ended,
+            Err(EngineError::Failed(_) | EngineError::Crashed(_) | EngineError::Unfit(_))
+        );
+        let is_down = has_failed && !self.upstream.recheck().await;
         if is_down && !was_begun { Err(unavailable()) } else { ended }
     }
 
@@ -198,6 +204,7 @@ fn outcome(last: Option<OriginFrame>) -> Result<(), EngineError> {
         Outcome::Done => Ok(()),
         Outcome::GiveUp => Err(EngineError::Refused(reason)),
         Outcome::RetryBlameless => Err(EngineError::Interrupted(reason)),
+        Outcome::Broken => Err(EngineError::Crashed(reason)),
         Outcome::Requeue => Err(EngineError::Unfit(reason)),
         Outcome::Retry | Outcome::Unspecified => Err(EngineError::Failed(reason)),
     }

@@ -14,7 +14,7 @@ pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(22);
 const SERVERS: [&str; 3] = ["llamacpp", "vllm", "sglang"];
 
 /// What a healthy upstream says about its model. When it changes, the upstream is probed again.
-#[derive(PartialEq)]
+#[derive(Clone, PartialEq)]
 pub(crate) struct Listing {
     /// The upstream's own name for the model.
     pub(crate) model: String,
@@ -66,7 +66,7 @@ pub(crate) fn check_key(status: StatusCode) -> Result<(), Unavailable> {
     match status {
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
             Err(Unavailable::Misconfigured(format!(
-                "the upstream returned {status}; put its API key into engine.upstream_key_file"
+                "the upstream returned {status}; check the API key in engine.upstream_key_file"
             )))
         }
         _ => Ok(()),
@@ -104,7 +104,9 @@ fn listing(
     let server = SERVERS.into_iter().find(|server| entry["owned_by"] == *server);
     // vLLM has the path behind an alias in `root`, and llama.cpp the sizes in `meta`.
     let source = entry["root"].as_str().or(entry["id"].as_str()).unwrap_or(model);
-    let sizes = ["n_params", "n_embd", "n_vocab", "size"].map(|name| &entry["meta"][name]);
+    // Its router, whose entries have a `status`, has them only while the model is loaded.
+    let meta = if entry["status"].is_null() { &entry["meta"] } else { &Value::Null };
+    let sizes = ["n_params", "n_embd", "n_vocab", "size"].map(|name| &meta[name]);
     let weights = json!([without_directories(source), sizes]).to_string();
     Ok(Listing { model: model.to_owned(), is_listed, weights, server, headers })
 }

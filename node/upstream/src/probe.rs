@@ -6,7 +6,6 @@ use crate::health::{CHECK_TIMEOUT, Listing, check_key, without_directories};
 use crate::transport::{Transport, Unavailable, path_of};
 use atelier_openai::{ContinuationProbe, Defect, check_completion, check_embeddings, fingerprint};
 use atelier_proto::peer::v1::relay_request::Endpoint;
-use atelier_state::routing::model_label;
 use reqwest::StatusCode;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -23,11 +22,13 @@ pub(crate) struct Probe<'a> {
 }
 
 /// What a successful probe has found.
+#[derive(Clone)]
 pub(crate) struct Proof {
-    /// Identifies the weights.
-    pub(crate) label: String,
-    /// Whether a chat request has succeeded.
-    pub(crate) has_chat: bool,
+    /// Describes the weights.
+    pub(crate) weights: String,
+    pub(crate) fingerprint: Option<u128>,
+    /// Where a request has succeeded, if one was needed.
+    pub(crate) endpoint: Option<Endpoint>,
 }
 
 impl Probe<'_> {
@@ -35,8 +36,12 @@ impl Probe<'_> {
     ///
     /// With `trusts_lookup`, a server that needs no key may prove it by returning the model under
     /// its name, which loads no model on a server that loads on demand. llama.cpp and vLLM have no
-    /// such route.
-    pub(crate) async fn readiness(&self, trusts_lookup: bool) -> Result<Proof, Unavailable> {
+    /// such route. A server that `was_ready` with the same listing may also be overloaded.
+    pub(crate) async fn readiness(
+        &self,
+        trusts_lookup: bool,
+        was_ready: bool,
+    ) -> Result<Proof, Unavailable> {
         let Listing { model, is_listed, weights, server, headers } = self.listing;
         // SGLang lists only its alias.
         let info = match server {
@@ -44,18 +49,29 @@ impl Probe<'_> {
             _ => Value::Null,
         };
         let weights = info["model_path"].as_str().map_or(weights.as_str(), without_directories);
-        let needs_fingerprint = info["is_generation"] == false;
         let is_found = trusts_lookup
             && headers.is_empty()
             && *is_listed == Some(true)
-            && !needs_fingerprint
             && self.get(&format!("/v1/models/{model}")).await?.is_some();
+        let proof = Proof { weights: weights.to_owned(), fingerprint: None, endpoint: None };
         if is_found {
-            return Ok(Proof { label: model_label(model, weights, None), has_chat: false });
+            return Ok(proof);
         }
-        let (endpoint, response) = self.inference().await?;
-        let label = model_label(model, weights, fingerprint(&response));
-        Ok(Proof { label, has_chat: endpoint == Endpoint::ChatCompletions })
+        match self.inference().await {
+            Ok((endpoint, response)) => {
+                Ok(Proof { fingerprint: fingerprint(&response), endpoint: Some(endpoint), ..proof })
+            }
+            Err(Unavailable::Overloaded(_)) if was_ready => Ok(proof),
+            Err(cause) => Err(cause),
+        }
+    }
+
+    /// Adds the fingerprint to a proof; `None` if the upstream returns no embedding.
+    pub(crate) async fn embedding(&self, proof: Proof) -> Option<Proof> {
+        let [(endpoint, body), ..] = minimal_requests(&self.listing.model);
+        let (_, response) = self.post(endpoint, body.to_string().into()).await.ok()?;
+        check_embeddings(&response).ok()?;
+        Some(Proof { fingerprint: fingerprint(&response), endpoint: Some(endpoint), ..proof })
     }
 
     /// Sends a minimal request to each endpoint, and returns the first response that succeeds.
@@ -76,10 +92,12 @@ impl Probe<'_> {
                 (Endpoint::Speech, 200) => !has_broken_chat || !response.starts_with(b"{"),
                 // The voices are unknown, so a speech server may refuse these after its key check.
                 (Endpoint::Speech, 400 | 422 | 500) => {
-                    !has_broken_chat && self.listing.is_listed != Some(false)
+                    !has_broken_chat
+                        && self.listing.is_listed != Some(false)
+                        && !names_only_the_model(&response)
                 }
                 (_, 200) => check_completion(&response).is_ok(),
-                (_, 429 | 503) => return Err(failed(status)),
+                (_, 429 | 503) => return Err(Unavailable::Overloaded(status)),
                 _ => false,
             };
             if is_proof {
@@ -117,7 +135,9 @@ impl Probe<'_> {
         match self.post(Endpoint::ChatCompletions, body).await? {
             (StatusCode::OK, response) => Ok(Some(response)),
             (StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY, _) => Ok(None),
-            (status, _) => Err(failed(status)),
+            (status, _) => {
+                Err(Unavailable::Down(format!("the upstream returned {status} for a test request")))
+            }
         }
     }
 
@@ -155,6 +175,8 @@ fn minimal_requests(model: &str) -> [(Endpoint, Value); 5] {
     ]
 }
 
-fn failed(status: StatusCode) -> Unavailable {
-    Unavailable::Down(format!("the upstream returned {status} for a test request"))
+/// Whether a speech server's error is about the field `model`, and not about `voice`.
+fn names_only_the_model(error: &[u8]) -> bool {
+    let error = String::from_utf8_lossy(error).to_lowercase();
+    error.contains("model") && !error.contains("voice")
 }

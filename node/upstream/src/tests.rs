@@ -153,6 +153,7 @@ fn a_url_may_end_with_v1_and_has_no_credentials() {
 async fn the_model_comes_from_the_list() {
     let no_list = Router::new().route("/health", get(async || ()));
     let refuses_the_voice = post(async || StatusCode::BAD_REQUEST);
+    let refuses_the_model = post(async || (StatusCode::BAD_REQUEST, "invalid_model"));
     let cases = [
         (listing("vllm", &["a", "chat"]), "", Some("chat")),
         (listing("sglang", &["a"]), "", Some("a")),
@@ -160,6 +161,7 @@ async fn the_model_comes_from_the_list() {
         (listing("vllm", &["a", "b"]), "", None),
         (listing("vllm", &["a"]), "unlisted", None),
         (no_list.clone(), "", None),
+        (no_list.clone().route("/v1/audio/speech", refuses_the_model), "", None),
         (no_list.route("/v1/audio/speech", refuses_the_voice), "", Some("chat")),
         (Router::new(), "", None),
     ];

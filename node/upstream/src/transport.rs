@@ -30,6 +30,8 @@ pub(crate) struct Transport {
 pub(crate) enum Unavailable {
     #[error("the upstream did not respond in time; check its load, its log and engine.upstream")]
     Unresponsive,
+    #[error("the upstream returned {0} for a test request; check its load")]
+    Overloaded(StatusCode),
     #[error("{0}")]
     Down(String),
     /// It runs, but does not accept this worker's requests.

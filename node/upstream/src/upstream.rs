@@ -2,13 +2,14 @@
 
 use crate::command::{self, OutputGate};
 use crate::health::{self, Listing};
-use crate::probe::Probe;
+use crate::probe::{Probe, Proof};
 use crate::transport::{Transport, Unavailable, describe};
 use crate::{Continuation, UpstreamSettings};
 use atelier_engine::port::{EngineInfo, EngineState};
 use atelier_ports::Line;
 use atelier_proto::peer::v1::relay_request::Endpoint;
 use atelier_state::mutants::FeatureBug;
+use atelier_state::routing::model_label;
 use bytes::Bytes;
 use reqwest::redirect::Policy;
 use reqwest::{Client, Response};
@@ -21,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time between health checks of an upstream that is healthy or misconfigured.
+/// Time between health checks of an upstream that is running.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Time between health checks of an upstream that is starting or down.
 const RECOVERY_INTERVAL: Duration = Duration::from_millis(250);
@@ -51,12 +52,19 @@ pub struct Upstream {
 }
 
 /// An upstream that has passed its probe.
+#[derive(Clone)]
 pub(crate) struct Target {
     pub(crate) listing: Listing,
-    /// Identifies the weights.
-    pub(crate) label: String,
+    proof: Proof,
     /// Empty until it is probed.
     pub(crate) can_continue: OnceCell<bool>,
+}
+
+impl Target {
+    /// Identifies the weights.
+    pub(crate) fn label(&self) -> String {
+        model_label(&self.listing.model, &self.proof.weights, self.proof.fingerprint)
+    }
 }
 
 /// The HTTP client cannot be created, usually because the system has no CA certificates.
@@ -159,6 +167,16 @@ impl Upstream {
         target.can_continue.get_or_try_init(probe).await.copied()
     }
 
+    /// Requests the embedding that identifies the model, unless the readiness probe has.
+    pub(crate) async fn take_fingerprint(&self) {
+        let lacks_it = |target: &Arc<Target>| target.proof.endpoint != Some(Endpoint::Embeddings);
+        if let Some(target) = self.target().filter(lacks_it)
+            && let Some(proof) = self.probe(&target.listing).embedding(target.proof.clone()).await
+        {
+            self.replace(&target, Ok(Target { proof, ..Target::clone(&target) }));
+        }
+    }
+
     /// Checks at once after a failed request, and returns whether the upstream is still available.
     pub(crate) async fn recheck(&self) -> bool {
         if self.target().is_some() {
@@ -175,7 +193,7 @@ impl Upstream {
         let probed = self.probe(&target.listing).inference().await;
         let Err(cause @ Unavailable::Misconfigured(_)) = probed else { return false };
         self.trusts_lookup.store(false, Ordering::Relaxed);
-        self.withdraw(target, &cause);
+        self.replace(target, Err(&cause));
         true
     }
 
@@ -187,12 +205,13 @@ impl Upstream {
             Ok(_) => Unavailable::Down("the upstream has changed its model".to_owned()),
             Err(cause) => cause,
         };
-        self.withdraw(target, &cause);
+        self.replace(target, Err(&cause));
         false
     }
 
     async fn keep_checking(&self) -> Infallible {
         let (mut rechecks, mut unresponsive_since) = (self.rechecks_wanted.subscribe(), None);
+        let mut last_ready = None;
         loop {
             let (begun, wanted) = (Instant::now(), *rechecks.borrow_and_update());
             let checked = health::check(&self.transport, &self.settings).await;
@@ -200,9 +219,11 @@ impl Upstream {
             unresponsive_since = is_unresponsive.then(|| unresponsive_since.unwrap_or(begun));
             let is_frozen = unresponsive_since.is_some_and(|it| it.elapsed() >= FROZEN_AFTER);
             self.is_frozen.send_replace(is_frozen);
-            let admitted = async { self.admit(checked?).await }.await;
+            let admitted = async { self.admit(checked?, &mut last_ready).await }.await;
             let interval = match admitted.inspect_err(|cause| self.publish(Err(cause))) {
-                Ok(()) | Err(Unavailable::Misconfigured(_)) => CHECK_INTERVAL,
+                Ok(()) | Err(Unavailable::Misconfigured(_) | Unavailable::Overloaded(_)) => {
+                    CHECK_INTERVAL
+                }
                 Err(Unavailable::Down(_) | Unavailable::Unresponsive) => RECOVERY_INTERVAL,
             };
             self.rechecks_done.send_replace(wanted);
@@ -211,17 +232,21 @@ impl Upstream {
     }
 
     /// Probes a healthy upstream and makes it the target, unless it is that already.
-    async fn admit(&self, listing: Listing) -> Result<(), Unavailable> {
+    async fn admit(&self, listing: Listing, last: &mut Option<Listing>) -> Result<(), Unavailable> {
         if self.target().is_none_or(|known| known.listing != listing) {
             let trusts_lookup = self.trusts_lookup.load(Ordering::Relaxed);
-            let proof = self.probe(&listing).readiness(trusts_lookup).await?;
+            let proof = self
+                .probe(&listing)
+                .readiness(trusts_lookup, last.as_ref() == Some(&listing))
+                .await?;
+            *last = Some(listing.clone());
             let can_continue = OnceCell::new_with(match self.settings.continuation {
                 Continuation::Auto => None,
                 Continuation::Always => Some(true),
                 Continuation::Never => Some(false),
             });
-            let target = Target { listing, label: proof.label, can_continue };
-            if proof.has_chat {
+            let target = Target { listing, proof, can_continue };
+            if target.proof.endpoint == Some(Endpoint::ChatCompletions) {
                 // Without a result, the first continuation repeats the probe.
                 let _ = self.can_continue(&target).await;
             }
@@ -235,10 +260,10 @@ impl Upstream {
         Probe { transport: &self.transport, listing }
     }
 
-    /// Makes the upstream unavailable, unless a newer target has replaced this one.
-    fn withdraw(&self, target: &Arc<Target>, cause: &Unavailable) {
+    /// Publishes a result about a target, unless a newer one has replaced it.
+    fn replace(&self, target: &Arc<Target>, probed: Result<Target, &Unavailable>) {
         if self.target().is_some_and(|current| Arc::ptr_eq(&current, target)) {
-            self.publish(Err(cause));
+            self.publish(probed);
         }
     }
 
@@ -246,7 +271,7 @@ impl Upstream {
         let state = match &probed {
             Ok(target) => EngineState::Ready(EngineInfo {
                 class: format!("upstream/{}", target.listing.server.unwrap_or("other")),
-                model: target.label.clone(),
+                model: target.label(),
                 serves: Some(self.settings.serves.as_str().into()),
                 images: None,
                 files: Arc::default(),

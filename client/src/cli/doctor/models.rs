@@ -42,9 +42,16 @@ pub(super) fn compare(members: &[Member], registry: Option<&Models>) -> CheckVie
 
 /// Returns one finding for each served model.
 pub(super) fn served(members: &[Member]) -> Vec<CheckView> {
+    let has_standby = regions_of(members.iter().filter(|it| !it.witness)).len() > 1;
     let finding = |model: &str| {
         let is_ready = |it: &&Member| it.served_model() == Some(model) && it.alive && !it.draining;
         let slots: u32 = members.iter().filter(is_ready).map(|member| member.slots).sum();
+        let own = regions_of(members.iter().filter(is_ready).filter(|it| it.slots > 0));
+        if let Some(region) = own.first().filter(|_| own.len() == 1 && has_standby) {
+            let found = format!("{model} is lost with region {region}; slots: {slots}");
+            let fix = "run a worker for it in another region";
+            return check(None, "served model", FindingLevel::Warn, found, fix);
+        }
         if slots > 0 {
             let found = format!("{model} is served; slots: {slots}");
             return check(None, "served model", FindingLevel::Ok, found, "");
@@ -54,6 +61,10 @@ pub(super) fn served(members: &[Member]) -> Vec<CheckView> {
     };
     let models: BTreeSet<&str> = members.iter().filter_map(Member::served_model).collect();
     models.into_iter().map(finding).collect()
+}
+
+fn regions_of<'a>(members: impl Iterator<Item = &'a Member>) -> BTreeSet<&'a String> {
+    members.filter_map(|member| member.labels.get("region")).collect()
 }
 
 /// Returns the finding if the registry explains the difference or names the files.
@@ -99,6 +110,19 @@ mod tests {
         let members: Vec<_> = (1..).zip(all).map(|(node, model)| member(node, model)).collect();
         let CheckView { level, found, .. } = compare(&members, registry);
         (level, found)
+    }
+
+    #[test]
+    fn a_served_model_should_be_in_two_regions_if_the_cluster_is() {
+        let level = |model: &str, region: &str| {
+            let placed = |node, model: &str, region: &str| Member {
+                labels: [("region".to_owned(), region.to_owned())].into(),
+                ..member(node, model)
+            };
+            served(&[placed(1, "upstream:chat", "north"), placed(2, model, region)])[0].level
+        };
+        assert_eq!(level("toy@a", "south"), "warn");
+        assert_eq!([level("upstream:chat", "south"), level("toy@a", "north")], ["ok", "ok"]);
     }
 
     #[test]

@@ -46,12 +46,8 @@ fn version(state: &State, node: NodeId) -> Option<wire::Finding> {
 fn served_model(state: &State, id: NodeId) -> Option<wire::Finding> {
     let node = state.node(id).filter(|node| state.has_other_served_model(node))?;
     let served = node.serves.as_deref()?;
-    let holders = state.nodes_of(Some(served));
-    let holders =
-        holders.filter(|(_, it)| state.is_reference_model(served, &it.model) == Some(true));
-    let holders = holders.map(|(id, _)| id.to_string()).collect::<Vec<_>>().join(", ");
     let reference = state.reference_model(served)?;
-    let found = text::served_model_differs(&node.model, served, reference, holders);
+    let found = text::served_model_differs(&node.model, served, reference);
     Some(warning(text::check_model_version(), found, text::fix_served_model()))
 }
 

@@ -3,6 +3,7 @@
 use crate::convert::{self, Invalid};
 use crate::{Gateway, RequestContext, jobs::wait};
 use atelier_ports::relay::{RELAY_KIND, Relay, Relays};
+use atelier_ports::view::View;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1::{RelayAttach, RelayTicket};
 use atelier_state::limits::PRIORITY_DEFAULT;
@@ -17,8 +18,8 @@ use tonic::Status;
 /// The deadline of a request if neither it nor `jobs.deadline_s` sets one. Every such job needs
 /// one, or it would wait for ever once its origin and its workers are gone.
 const DEADLINE_S_DEFAULT: u64 = 30 * 60;
-/// How long a `Decline` may take to commit.
-const DECLINE_MAX: Duration = Duration::from_secs(5);
+/// How long a request waits for a command about its worker to commit.
+const COMMIT_MAX: Duration = Duration::from_secs(5);
 
 /// What the cluster needs to know about a request for a served model.
 #[derive(Clone, Debug)]
@@ -85,13 +86,29 @@ impl Gateway {
 
     /// Whether an attempt's worker has the model that a served name's embeddings come from.
     pub async fn has_reference_model(&self, model: &str, attach: &RelayAttach) -> bool {
-        let is_reference = || self.view().state.is_reference_model(model, &attach.label);
-        if is_reference() != Some(true) {
-            // The worker registered its model before it got the lease.
-            self.catch_up(LogIndex(attach.token)).await;
+        // The worker's own registration can change the reference, and may still be under way.
+        let is_decided = |View { state, applied }: &View| {
+            let is_registered =
+                || state.nodes_of(Some(model)).any(|(_, it)| *it.model == attach.label);
+            state.is_reference_model(model, &attach.label) == Some(true)
+                || (applied.0 >= attach.token
+                    && (state.features() < features::SERVED_ROUTING || is_registered()))
+        };
+        let mut view = self.parts.log.view();
+        tokio::select! {
+            biased;
+            _ = view.wait_for(is_decided) => {}
+            () = self.parts.clock.sleep(COMMIT_MAX) => return false,
         }
-        // Below level 16 there is no reference. A node that lags cannot know that.
-        is_reference().unwrap_or_else(|| self.view().applied.0 >= attach.token)
+        self.view().state.is_reference_model(model, &attach.label) != Some(false)
+    }
+
+    /// Whether this node is shutting down while a request waits for a model without slots.
+    pub fn is_leaving_without_worker(&self, model: &str, job: JobId) -> bool {
+        let state = self.view().state;
+        self.check_stays().is_err()
+            && state.job(job).is_some_and(|job| job.lease().is_none())
+            && state.nodes_of(Some(model)).all(|(_, node)| node.slots == 0)
     }
 
     /// Moves a request from its lease to another worker; false if all others were declined too.
@@ -104,7 +121,7 @@ impl Gateway {
         let has_other = workers.filter(|(id, _)| !state.is_declined(job, *id)).count() > 1;
         if has_other && state.features() >= features::SERVED_ROUTING {
             let command = Command::Decline(job, FencingToken(token));
-            if let Err(error) = self.parts.proposer.propose_within(command, DECLINE_MAX).await {
+            if let Err(error) = self.parts.proposer.propose_within(command, COMMIT_MAX).await {
                 tracing::debug!(%job, %error, "cannot decline a worker");
             }
         }

@@ -167,13 +167,13 @@ crate::message_catalog! {
     pub(crate) fix_engine_loading() = "wait; large models take minutes";
     pub(crate) fix_engine_unfit() =
         "see the engine's errors in the node's log, and check that the model directory is \
-         complete, or that the server at engine.upstream is running";
-    pub(crate) served_model_differs(own, served, reference, nodes) =
-        "its upstream has the model {own}, but {served} is {reference} on node {nodes}; this \
+         complete, or that the server at engine.upstream runs and accepts this node's key and model";
+    pub(crate) served_model_differs(own, served, reference) =
+        "its upstream has the model {own}, but {served} stands for {reference}; this \
          worker gets no embedding requests";
     pub(crate) fix_served_model() =
-        "load the same model under the same name on each server, or give this worker another \
-         engine.serves, or remove the members with the outdated model";
+        "load the same model with the same name and pooling on each server, or give this worker \
+         another engine.serves, or remove the members with the outdated model";
     pub(crate) device_gpu(kinds) = "{kinds}";
     pub(crate) device_cpu(kinds) = "CPU: {kinds}";
     pub(crate) device_gpus_unused(count) = "CPU, although this machine has GPUs ({count})";

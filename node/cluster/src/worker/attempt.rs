@@ -19,6 +19,7 @@ use atelier_engine::port::{
 use atelier_engine::text_to_image::{loras_of, pictures_of};
 use atelier_ports::Clock;
 use atelier_ports::model_store::ModelStore;
+use atelier_ports::relay::RELAY_KIND;
 use atelier_ports::view::View;
 use atelier_state::command::{Command, Complete, Fail, Revoke};
 use atelier_state::job::{ArtifactRef, Digest};
@@ -360,7 +361,10 @@ async fn answer_to(
             tracing::warn!(%error, "attempt failed");
             // For the next attempt, here or elsewhere.
             checkpointer.settle().await;
-            Some(fail(parts, assignment, &error.to_string(), false))
+            // An upstream's crash is that of a stream which cannot be continued.
+            let is_final =
+                assignment.kind == RELAY_KIND && matches!(error, EngineError::Crashed(_));
+            Some(fail(parts, assignment, &error.to_string(), is_final))
         }
     }
 }

@@ -19,8 +19,10 @@ use tonic::{Code, Status};
 
 /// How long a request waits while no worker of its model runs anything; then it gets 503.
 const NO_WORKER_S_MAX: u32 = 60;
-/// The same after an overloaded worker was declined; then it gets 429.
+/// How long a request waits for another worker after an overloaded one; then it gets 429.
 const OVERLOADED_S_MAX: u32 = 3;
+/// The longest pause that an overloaded upstream can impose on a continuation at a time.
+const POSTPONE_S_MAX: u32 = 5;
 /// Breaks of a stream that count as no attempt, because each added text. The limit stops a request
 /// that crashes every server.
 const FREE_RETRIES_MAX: u32 = 16;
@@ -134,7 +136,8 @@ impl Attempts {
     pub(super) fn end(&mut self, outcome: Outcome, reason: &str) {
         let verdict = RelayVerdict { outcome: outcome.into(), reason: reason.to_owned() };
         let is_sent = self.send(origin_frame::Frame::Verdict(verdict));
-        self.is_settled |= is_sent && matches!(outcome, Outcome::Done | Outcome::GiveUp);
+        self.is_settled |=
+            is_sent && matches!(outcome, Outcome::Done | Outcome::GiveUp | Outcome::Broken);
         self.current = None;
     }
 
@@ -145,6 +148,20 @@ impl Attempts {
         self.end(if is_free { Outcome::Requeue } else { Outcome::Retry }, reason);
         self.retries += 1;
         self.last_error = None;
+    }
+
+    /// Ends a continuation whose upstream is overloaded. The first time, the job moves to another
+    /// worker. Then it waits, because its client cannot retry without losing the text.
+    pub(super) async fn postpone(&mut self, reason: &str, problem: Problem) {
+        let waits =
+            self.last_error.as_ref().is_some_and(is_overload) && self.retries <= FREE_RETRIES_MAX;
+        if waits {
+            let seconds = problem.retry_after_s.unwrap_or(1).min(POSTPONE_S_MAX);
+            self.http.gateway.clock().sleep(Duration::from_secs(seconds.into())).await;
+        }
+        self.end(if waits { Outcome::Requeue } else { Outcome::RetryBlameless }, reason);
+        self.retries += 1;
+        self.explain(problem);
     }
 
     /// Sets the client's error for the case that the failed attempt was the last.
@@ -198,19 +215,23 @@ impl Attempts {
     fn check_limits(&mut self) -> Result<(), Problem> {
         let gateway = &self.http.gateway;
         self.tick = gateway.clock().sleep(TICK);
-        let is_served = self.current.is_some() || gateway.is_serving_for(&self.model, self.job);
+        let is_overloaded = self.is_declined && self.last_error.as_ref().is_some_and(is_overload);
+        let is_served = self.current.is_some()
+            || (!is_overloaded && gateway.is_serving_for(&self.model, self.job));
         self.no_worker_s = if is_served { 0 } else { self.no_worker_s + 1 };
         if gateway.clock().now() >= self.deadline {
             let text = messages::response_deadline_passed(self.job);
             self.end(Outcome::GiveUp, "the deadline has passed");
             return Err(Problem::new(StatusCode::GATEWAY_TIMEOUT, "deadline_missed", text));
         }
-        if gateway.is_closing() {
+        // Another node can wait for this one's worker to return.
+        let is_stranded =
+            self.count == 0 && gateway.is_leaving_without_worker(&self.model, self.job);
+        if gateway.is_closing() || is_stranded {
             return Err(unavailable(messages::response_node_stopped()));
         }
         let declined = self.last_error.as_ref().filter(|_| self.is_declined);
-        let limit_s =
-            if declined.is_some_and(is_overload) { OVERLOADED_S_MAX } else { NO_WORKER_S_MAX };
+        let limit_s = if is_overloaded { OVERLOADED_S_MAX } else { NO_WORKER_S_MAX };
         if self.no_worker_s < limit_s {
             return Ok(());
         }

@@ -156,7 +156,8 @@ impl Exchange {
         let attach = attachment.attach.clone();
         self.attempts.replace(attachment);
         let is_continuation = match self.after_failure() {
-            Next::Finish | Next::Fail => return self.retry("the job moved to another worker"),
+            Next::Finish => return self.retry("the job moved to another worker"),
+            Next::Fail => return Err(self.interrupt("the job moved to another worker")),
             Next::Restart => false,
             Next::Continue if attach.can_continue || attach.may_continue => true,
             Next::Continue => return self.decline_continuation().await,
@@ -266,19 +267,19 @@ impl Exchange {
         let overloaded = failure::overloaded(self.request.model(), &head, &body);
         match (head.status, self.after_failure()) {
             (429 | 503, Next::Restart) => return self.attempts.decline(&reason, overloaded).await,
-            // The client could not retry without losing its text, so this waits for the back-off.
-            (429 | 503, Next::Continue) => {
-                self.attempts.end(Outcome::RetryBlameless, &reason);
-                self.attempts.explain(overloaded);
-            }
+            (429 | 503, Next::Continue) => self.attempts.postpone(&reason, overloaded).await,
             // The worker has ruled out its own key and model, so no other would accept the request.
             (400..500, _) => {
                 self.attempts.end(Outcome::GiveUp, &reason);
                 self.end = Some(Err(Failure::Rejected(head, body)));
             }
+            // The request may be the cause, so this does not count against the worker.
+            (_, Next::Fail) => {
+                self.attempts.end(Outcome::GiveUp, &reason);
+                return Err(failure::interrupted(&failure::with_message(&head, &body)));
+            }
             _ => {
-                let with_message = |_| failure::interrupted(&failure::with_message(&head, &body));
-                self.retry(&reason).map_err(with_message)?;
+                self.retry(&reason)?;
                 self.attempts.explain(failure::job_failed(self.job(), &head, &body));
             }
         }
@@ -291,7 +292,10 @@ impl Exchange {
             Next::Restart | Next::Continue => {
                 self.attempts.retry(reason, self.transcript.has_progressed());
             }
-            Next::Fail => return Err(self.interrupt(reason)),
+            Next::Fail => {
+                self.attempts.end(Outcome::Broken, reason);
+                return Err(failure::interrupted(reason));
+            }
             Next::Finish => {
                 let mut ending = String::new();
                 self.transcript.finish(&mut ending);

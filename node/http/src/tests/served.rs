@@ -214,7 +214,7 @@ async fn an_upstream_rejection_is_passed_on_with_its_body() {
 async fn audio_restarts_only_before_its_first_byte() {
     let door = serving();
     let worker = async {
-        for (token, audio, verdict) in [(1, "", Outcome::Retry), (2, "RIFF", Outcome::GiveUp)] {
+        for (token, audio, verdict) in [(1, "", Outcome::Retry), (2, "RIFF", Outcome::Broken)] {
             let mut attempt = door.attach(token, true).await;
             attempt.begin(200, "audio/wav", audio).await;
             assert_eq!(attempt.fail().await, Some(verdict));

@@ -41,10 +41,8 @@ fn check_routing(state: &State) -> Result<(), Violation> {
         ensure(has_level && is_valid, Invariant::S6, || format!("job {id} has declined nodes"))?;
     }
     for served in state.reference_models.keys() {
-        let mut models = state.nodes_of(Some(served)).map(|(_, node)| &node.model);
-        let is_held = models.any(|model| state.is_reference_model(served, model) == Some(true));
-        ensure(has_level && is_held, Invariant::S10, || {
-            format!("no node has the reference model of {served}")
+        ensure(has_level && state.nodes_of(Some(served)).next().is_some(), Invariant::S6, || {
+            format!("{served} has a reference model and no node")
         })?;
     }
     Ok(())

@@ -152,7 +152,7 @@ fn a_declined_node_is_passed_over_until_an_attempt_has_run() {
 }
 
 #[test]
-fn the_reference_model_changes_only_when_no_member_has_it() {
+fn the_reference_model_changes_only_when_all_workers_have_changed() {
     let mut state = check("raise 16 -> done");
     for (line, expected) in [
         ("register n3 serves=embed model= slots=0", None),
@@ -160,6 +160,7 @@ fn the_reference_model_changes_only_when_no_member_has_it() {
         ("register n1 serves=embed model=b", Some("a")),
         ("register n2 serves=embed model=b", Some("a")),
         ("register n3 serves=embed model= slots=0 incarnation=2", Some("a")),
+        ("register n3 serves=embed model=typo incarnation=2", Some("a")),
         ("register n3 serves=embed model=b incarnation=2", Some("b")),
         ("register n1 serves=embed model=c", Some("b")),
         ("remove n2", Some("b")),
@@ -169,4 +170,31 @@ fn the_reference_model_changes_only_when_no_member_has_it() {
         assert_eq!(apply_audited(&mut state, LogIndex(2), &command(line)), Reply::Done);
         assert_eq!(state.reference_model("embed"), expected, "{line}");
     }
+}
+
+#[test]
+fn the_first_fingerprint_joins_the_reference_and_is_then_required() {
+    let state = check(
+        "raise 16 -> done
+         register n1 serves=embed model=m@a -> done
+         register n3 serves=embed model=m@a-ffff -> done
+         register n2 serves=embed model=m@a-0 -> done",
+    );
+    let admitted = ["m@a", "m@a-0", "m@a-fffe"].map(|it| state.is_reference_model("embed", it));
+    assert_eq!(admitted, [false, false, true].map(Some));
+}
+
+#[test]
+fn the_last_attempt_of_a_request_waits_for_a_worker_where_it_has_not_failed() {
+    let state = cluster(
+        "register n3 serves=chat -> done
+         submit j1 queue=chat -> accepted j1 at 6
+         assign j1 n3 -> token 7
+         submit j2 queue=chat attempts=2 -> accepted j2 at 8
+         assign j2 n2 -> token 9
+         fail j2 token=9 -> done
+         release j2 -> done",
+    );
+    assert_eq!(placed(&state, 9), []);
+    assert_eq!(place(&state, &BTreeSet::from([NodeId(2)]), 9).len(), 1, "no other one is alive");
 }

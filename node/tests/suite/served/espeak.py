@@ -1,12 +1,14 @@
 """A small speech server that runs espeak-ng."""
 
 import json
+import select
 import subprocess
 import threading
 
 from harness import Handler
 
 held: list[str] = []
+abandoned: list[str] = []
 released = threading.Event()
 
 
@@ -31,7 +33,9 @@ class Speech(Handler):
             return self.respond(400, "application/json", b'{"error": {"message": "unknown voice"}}')
         if request["input"].startswith("Hold"):
             held.append(request["input"])
-            released.wait()
+            while not released.wait(0.05):
+                if select.select([self.connection], [], [], 0)[0]:
+                    return abandoned.append(request["input"])
         self.respond(200, "audio/wav", espeak(request["input"]))
 
     def respond(self, status: int, content_type: str, body: bytes) -> None:

@@ -20,6 +20,7 @@ export function QueuePanel() {
     <Panel id="queue" title={t.value.queueTitle} source={queue} aside={aside}>
       {(told) => (
         <>
+          {told.served.length > 0 && <h3>{t.value.imageJobs}</h3>}
           <Counts told={told} />
           <h3>{t.value.byPriority}</h3>
           <Priorities told={told} />

@@ -292,6 +292,7 @@ export const en = {
   queueRoom: (queued: string, most: string) => `${queued} of ${most}`,
   byPriority: "By priority",
   byTenant: "By tenant",
+  imageJobs: "Image jobs",
   servedModels: "Language and speech models",
   noReadyWorker: "No ready worker",
   oldest: "Longest wait",

@@ -316,6 +316,7 @@ export const zh: Texts = {
   queueRoom: (queued, most) => `${queued} / ${most}`,
   byPriority: "按优先级",
   byTenant: "按租户",
+  imageJobs: "图像任务",
   servedModels: "语言和语音模型",
   noReadyWorker: "没有就绪的工作节点",
   oldest: "最长等待",

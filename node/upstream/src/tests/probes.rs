@@ -55,10 +55,12 @@ async fn continuation_depends_on_what_the_server_does_and_not_on_its_name() {
 
 #[tokio::test(start_paused = true)]
 async fn models_with_one_name_differ_by_their_embeddings() {
-    let label =
-        async |vector| checked(embedder(vector)).await.target().expect("ready").label.clone();
+    let label = async |vector| checked(embedder(vector)).await.target().expect("ready").label();
     assert_eq!(label([1, -1]).await, label([2, -3]).await);
     assert_ne!(label([1, -1]).await, label([-1, 1]).await);
+    let looked_up = checked(embedder([1, -1]).route("/v1/models/own", get(async || "{}"))).await;
+    looked_up.take_fingerprint().await;
+    assert_eq!(looked_up.target().expect("ready").label(), label([1, -1]).await);
 }
 
 #[tokio::test(start_paused = true)]

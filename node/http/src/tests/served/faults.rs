@@ -180,3 +180,21 @@ async fn open_requests_for_images_refuse_no_chat() {
     assert_eq!(door.get("/api/v1/queue").await.status, StatusCode::SERVICE_UNAVAILABLE);
     assert_eq!(door.send(streamed()).await.status, StatusCode::OK);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_continuation_waits_out_an_overload() {
+    let door = serving();
+    let worker = async {
+        for (token, status, body, verdict) in [
+            (1, 200, chunk("One"), Outcome::Retry),
+            (2, 429, String::new(), Outcome::RetryBlameless),
+            (3, 429, String::new(), Outcome::Requeue),
+            (4, 200, format!("{STOP}{DONE}"), Outcome::Done),
+        ] {
+            let mut attempt = door.attach(token, true).await;
+            attempt.begin(status, EVENTS, &body).await;
+            assert_eq!(attempt.end().await, Some(verdict));
+        }
+    };
+    assert!(text_of(&tokio::join!(door.send(streamed()), worker).0).ends_with(DONE));
+}

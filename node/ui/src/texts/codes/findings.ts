@@ -120,11 +120,11 @@ export const findings: Record<string, string> = {
   fix_engine_starting: "若持续如此，说明引擎在反复崩溃：请在节点日志中查看其错误",
   fix_engine_loading: "请稍候；大模型需要几分钟",
   fix_engine_unfit:
-    "请在节点日志中查看引擎的错误，并检查模型目录是否完整，或 engine.upstream 的服务是否在运行",
+    "请在节点日志中查看引擎的错误，并检查模型目录是否完整，或 engine.upstream 的服务是否在运行并接受此节点的密钥和模型",
   served_model_differs:
-    "其上游的模型是 {own}，但 {served} 在节点 {nodes} 上是 {reference}；此工作节点不会收到嵌入请求",
+    "其上游的模型是 {own}，但 {served} 对应的是 {reference}；此工作节点不会收到嵌入请求",
   fix_served_model:
-    "请在每台服务器上以相同名称加载同一模型，或为此节点设置另一个 engine.serves，或移除模型已过时的成员",
+    "请在每台服务器上以相同的名称和池化方式加载同一模型，或为此节点设置另一个 engine.serves，或移除模型已过时的成员",
   device_gpu: "显卡：{kinds}",
   device_cpu: "处理器：{kinds}",
   device_gpus_unused: "使用处理器，尽管这台机器有 {count} 块显卡",
