@@ -49,10 +49,11 @@ pub fn skip(missing: &str, remedy: &str) {
     file.and_then(|mut file| file.write_all(report.as_bytes())).expect("the list is writable");
 }
 
-/// Returns `target/<profile>`, whose directory `deps` holds the running test.
+/// Returns `target/<profile>`, which holds the running program, or in `deps` the running test.
 fn build_directory() -> PathBuf {
     let test = env::current_exe().expect("the running test has a path");
-    test.ancestors().nth(2).expect("a test is in target/<profile>/deps").to_owned()
+    let mut directories = test.ancestors().skip(1);
+    directories.find(|it| !it.ends_with("deps")).expect("it is in a directory").to_owned()
 }
 
 /// Reserves TCP ports on loopback until this process ends.

@@ -173,6 +173,12 @@ impl Production {
         fs::write(self.path(name), content).expect("the file is written");
     }
 
+    /// Returns a node's HTTP URL.
+    #[must_use]
+    pub fn url(&self, node: u64) -> String {
+        format!("https://127.0.0.1:{}", self.ports[node as usize - 1])
+    }
+
     /// Returns a node's gRPC URL.
     #[must_use]
     pub fn grpc(&self, node: u64) -> String {
@@ -275,7 +281,7 @@ impl Production {
         let mut curl = Command::new("curl");
         curl.args(["-s", "--noproxy", "*", "--max-time", "600", "-w", "%{http_code}", "--cacert"]);
         curl.arg(self.path("ca.pem"))
-            .arg(format!("https://127.0.0.1:{}{path}", self.ports[node as usize - 1]));
+            .arg(self.url(node) + path);
         if !key.is_empty() {
             curl.args(["-H", &format!("Authorization: Bearer {key}")]);
         }

@@ -6,7 +6,8 @@ function words(name: string, example: string): string[] {
   return found;
 }
 
-export const peers = words("PEERS", "http://127.0.0.1:7860 http://127.0.0.1:7870");
+/** Empty without PEERS, which the tests in the production layout do not need. */
+export const peers = "PEERS" in process.env ? words("PEERS", "http://127.0.0.1:7860 http://127.0.0.1:7870") : [];
 
 /** Process ids by node. */
 export function pidsByNode(): Map<number, number> {

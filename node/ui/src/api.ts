@@ -12,7 +12,7 @@ import type {
 } from "./wire";
 
 /** Puts a path below the page's own, since a proxy may serve both under a prefix. */
-function underPrefix(path: string): string {
+export function underPrefix(path: string): string {
   return (globalThis.location?.pathname ?? "").replace(/\/+[^/]*$/, "").replace(/^\/+/, "/") + path;
 }
 
@@ -95,7 +95,7 @@ export function retryAfter(header: string | null): number | null {
 
 type Options = RequestInit & { headers?: Record<string, string> };
 
-async function call<T>(path: string, options: Options = {}, within = READ_MS_MAX): Promise<T> {
+export async function call<T>(path: string, options: Options = {}, within = READ_MS_MAX): Promise<T> {
   let response: Response;
   let text: string;
   try {
@@ -129,7 +129,7 @@ async function call<T>(path: string, options: Options = {}, within = READ_MS_MAX
   throw new ApiError(refusal, messageOf(body, response.status), response.status, wait, codeOf(body), detailsOf(body));
 }
 
-function send<T>(method: string, path: string, body: unknown, headers: Record<string, string> = {}): Promise<T> {
+export function send<T>(method: string, path: string, body: unknown, headers: Record<string, string> = {}): Promise<T> {
   const all = { "content-type": "application/json", ...headers };
   return call<T>(path, { method, headers: all, body: JSON.stringify(body) }, WRITE_MS_MAX);
 }

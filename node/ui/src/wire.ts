@@ -2,7 +2,7 @@
 
 import type { components } from "./openapi";
 
-type Schemas = components["schemas"];
+export type Schemas = components["schemas"];
 
 /** Seeds have 64 bits, so they are strings here: see `parse` in api.ts. */
 export type Picture = Omit<Schemas["Image"], "seed"> & { seed: string };

@@ -26,7 +26,13 @@ pub(crate) enum DeployCommand {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Balancer {
     /// Print an nginx configuration
-    Nginx(ProxyArgs),
+    Nginx {
+        #[command(flatten)]
+        args: ProxyArgs,
+        /// Serve the APIs and the web UI under this path, such as /images
+        #[arg(long, value_name = "PATH", value_parser = super::proxy::path_prefix)]
+        prefix: Option<String>,
+    },
     /// Print an HAProxy configuration
     Haproxy(ProxyArgs),
     /// Print one node's keepalived configuration for a virtual IP address

@@ -40,11 +40,11 @@ async fn balancer(context: &Context, command: Balancer) -> Result<Exit, Failure>
     // A node uses TLS on both of its ports or on neither.
     let tls = context.connection.tls.absolute()?;
     let ca = tls.ca();
-    if let (Balancer::Nginx(args) | Balancer::Haproxy(args), Some(_)) = (&command, ca) {
+    if let (Balancer::Nginx { args, .. } | Balancer::Haproxy(args), Some(_)) = (&command, ca) {
         proxy::warn_if_unencrypted(args);
     }
     let text = match command {
-        Balancer::Nginx(args) => proxy::nginx(&backends, &args, ca)?,
+        Balancer::Nginx { args, prefix } => proxy::nginx(&backends, &args, ca, prefix.as_deref())?,
         Balancer::Haproxy(args) => proxy::haproxy(&backends, &args, ca)?,
         Balancer::Keepalived(args) => keepalived::render(&backends, &args, ca.is_some()).await?,
         Balancer::Gdnsd { listen } => gdnsd::render(&backends, listen, ca.is_some()).await?,

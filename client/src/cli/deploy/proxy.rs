@@ -13,6 +13,7 @@ pub(super) fn nginx(
     backends: &[Backend],
     args: &ProxyArgs,
     ca: Option<&Path>,
+    prefix: Option<&str>,
 ) -> Result<String, Failure> {
     let listen = match args.listen_pem.as_deref().map(plain_path).transpose()? {
         None => args.listen.to_string(),
@@ -35,9 +36,33 @@ pub(super) fn nginx(
     Ok(include_str!("nginx.conf")
         .replace("{{listen}}", &listen)
         .replace("{{scheme}}", if ca.is_some() { "https" } else { "http" })
+        .replace("{{prefix}}", &prefix.map(strip_prefix).unwrap_or_default())
         .replace("{{verify}}", &verify.unwrap_or_default())
         .replace("{{entrances}}", &servers("fail_timeout=5s"))
         .replace("{{nodes}}", &servers("max_fails=0")))
+}
+
+/// Returns the nginx directives that serve only the paths under a prefix, and remove it.
+fn strip_prefix(prefix: &str) -> String {
+    format!(
+        "        absolute_redirect off;
+        rewrite ^{prefix}$ {prefix}/ redirect;
+        if ($request_uri !~ ^{prefix}/) {{
+            return 404;
+        }}
+        rewrite ^{prefix}(/.*)$ $1;
+        proxy_set_header X-Forwarded-Prefix {prefix};\n\n"
+    )
+}
+
+/// Parses a path prefix. Its characters have no special meaning in nginx or in a URL.
+pub(super) fn path_prefix(text: &str) -> Result<String, &'static str> {
+    let path = text.trim_matches('/');
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_".contains(it);
+    if path.len() > 100 || path.split('/').any(|it| it.is_empty() || !it.chars().all(is_plain)) {
+        return Err("expected a path such as /images, of at most 100 letters, digits, - and _");
+    }
+    Ok(format!("/{path}"))
 }
 
 /// `ca` verifies the nodes' certificates; `None` if they serve plain HTTP.

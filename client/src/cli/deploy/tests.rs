@@ -33,7 +33,7 @@ fn the_shipped_nginx_configuration_is_the_one_generated_for_the_demo() {
         address: format!("http://127.0.0.1:{}", 7851 + 10 * node),
         ..member(node, &[])
     });
-    let generated = proxy::nginx(&backend::of(&demo, None).unwrap(), LISTEN, None).unwrap();
+    let generated = proxy::nginx(&backend::of(&demo, None).unwrap(), LISTEN, None, None).unwrap();
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/deploy/nginx.conf");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(&path, &generated).unwrap();
@@ -65,7 +65,7 @@ async fn a_region_name_stays_in_its_comment() {
     let members = [1, 2].map(|node| member(node, &[("region", region)]));
     let backends = backend::of(&members, Some(region)).unwrap();
     for text in [
-        proxy::nginx(&backends, LISTEN, None),
+        proxy::nginx(&backends, LISTEN, None, None),
         proxy::haproxy(&backends, LISTEN, None),
         keepalived::render(&backends, &vip(1, &[]), false).await,
         gdnsd::render(&backends, None, false).await,
@@ -84,7 +84,7 @@ fn an_invalid_address_or_path_is_rejected() {
     }
     let backends = backend::of(&[member(1, &[])], None).unwrap();
     assert!(proxy::haproxy(&backends, LISTEN, Some(Path::new("/a b"))).is_err());
-    assert!(proxy::nginx(&backends, LISTEN, Some(Path::new("/a;b"))).is_err());
+    assert!(proxy::nginx(&backends, LISTEN, Some(Path::new("/a;b")), None).is_err());
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn proxies_verify_tls_nodes_and_can_serve_https() {
     let backends = backend::of(&[member(1, &[])], None).unwrap();
     let args = ProxyArgs { listen: LISTEN.listen, listen_pem: Some("/proxy.pem".into()) };
     let ca = Some(Path::new("/ca.pem"));
-    let nginx = proxy::nginx(&backends, &args, ca).unwrap();
+    let nginx = proxy::nginx(&backends, &args, ca, None).unwrap();
     for line in ["7800 ssl;", "proxy_ssl_verify on;", "proxy_ssl_trusted_certificate /ca.pem;"] {
         assert!(nginx.contains(line), "{line}");
     }
@@ -118,4 +118,14 @@ async fn a_shared_address_needs_two_nodes_with_one_port() {
     }
     assert!(keepalived::render(&backends, &vip(1, &[2]), false).await.is_ok());
     assert!(gdnsd::render(&backends, None, false).await.unwrap_err().what.contains("same port"));
+}
+
+#[test]
+fn a_path_prefix_is_normalized_and_cannot_add_directives() {
+    for text in ["ai/images", "/ai/images", "/ai/images/"] {
+        assert_eq!(proxy::path_prefix(text).as_deref(), Ok("/ai/images"));
+    }
+    for text in ["", "/", "/a//b", "/a b", "/a;b", "/$host", "/../a", "https://host/a"] {
+        assert!(proxy::path_prefix(text).is_err(), "{text}");
+    }
 }

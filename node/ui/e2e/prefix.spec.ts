@@ -1,0 +1,17 @@
+import { expect, test } from "./production";
+import { smoke } from "./test";
+
+test(
+  "nginx serves the UI and the API only under its prefix",
+  smoke,
+  async ({ page, cluster, signIn, api, request }) => {
+    await page.goto(cluster.proxy);
+    await expect(page).toHaveURL(`${cluster.proxy}/`);
+    await signIn(page, "generate");
+    const order = { prompt: "a cat", steps: 1, wait: true };
+    const { url } = (await (await api("generate", "/api/v1/jobs", order)).json()).images[0];
+    expect(url).toMatch(/^\/atelier\/api\//);
+    expect((await request.get(new URL(url, cluster.proxy).href)).status()).toBe(200);
+    expect((await request.get(new URL("/livez", cluster.proxy).href)).status()).toBe(404);
+  },
+);
