@@ -1,4 +1,4 @@
-import type { Page } from "@playwright/test";
+import type { Locator, Page } from "@playwright/test";
 import type { Takes } from "../src/wire";
 import { peers } from "./peers";
 import { drop, follow, png } from "./pictures";
@@ -7,7 +7,8 @@ import { expect, expectAccessible, open, order, smoke, state, test, unheard } fr
 const SKY = png(96, 64, [90, 140, 220]);
 
 const field = (page: Page, label: string) => page.getByLabel(label, { exact: true });
-const button = (page: Page, name: string) => page.getByRole("button", { name, exact: true });
+const button = (within: Page | Locator, name: string) =>
+  within.getByRole("button", { name, exact: true });
 const section = (page: Page, title: string) => page.locator("summary", { hasText: title });
 
 /** Overrides capabilities: the demo has no ControlNet, and cannot run at an older level. */
@@ -48,7 +49,7 @@ test("a sampler and an upscale are sent, shown and reused", smoke, async ({ page
   await field(page, "Upscale").selectOption("off");
   await row.getByRole("button", { name: `Enlarge “${prompt}”` }).click();
   await expect(page.getByRole("dialog")).toContainText("Res Multistep");
-  await button(page, "Reuse parameters").click();
+  await button(page.getByRole("dialog"), "Reuse parameters").click();
   await button(page, "Generate").click();
   await expect.poll(() => asked.orders[1]).toMatchObject({ ...sent, upscale_steps: 2 });
 });
@@ -59,7 +60,7 @@ test("a finished image is upscaled without a first pass", async ({ page }) => {
   const prompt = unheard("enlarged");
   const row = await order(page, { prompt, steps: 2 });
   await row.getByRole("button", { name: `Enlarge “${prompt}”` }).click();
-  await button(page, "Upscale …").click();
+  await button(page.getByRole("dialog"), "Upscale …").click();
   await expect(page.getByLabel("Upscale only")).toBeChecked();
   await expect(page.getByRole("slider")).toBeHidden();
   await button(page, "Generate").click();

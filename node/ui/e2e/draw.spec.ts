@@ -1,4 +1,5 @@
 import { readFile } from "node:fs/promises";
+import { peers } from "./peers";
 import { expect, expectAccessible, expectNoSidewaysScroll, open, order, smoke, state, test, unheard } from "./test";
 
 test("a picture is drawn, opens large, and can be had again", smoke, async ({ page }) => {
@@ -21,7 +22,7 @@ test("a picture is drawn, opens large, and can be had again", smoke, async ({ pa
   await expect(dialog.getByText("Copied")).toBeVisible();
 
   const download = page.waitForEvent("download");
-  await dialog.getByRole("link", { name: "Download" }).click();
+  await dialog.getByRole("button", { name: "Download" }).click();
   const path = await (await download).path();
 
   await dialog.getByRole("button", { name: "Reuse parameters" }).click();
@@ -42,8 +43,8 @@ test("steps and previews are seen, and a reload loses nothing", smoke, async ({ 
   const prompt = unheard("steps");
   await open(page);
   let row = await order(page, { prompt, steps: 50, count: 12 });
-  await expect(state(row)).toHaveText(/On node \d+, step \d+ of 50, image \d+ of 12/);
-  await expect(row.getByRole("img", { name: `Preview of “${prompt}”` })).toBeVisible();
+  await expect(state(row)).toHaveText(/On node \d+, step \d+ of 50 · \d+ of 12 done/);
+  await expect(page.getByRole("img", { name: `Preview of “${prompt}”` })).toBeVisible();
   // At once: a job that has ended by then stands in the gallery alone.
   await page.reload();
   row = page.locator("li[data-job]", { hasText: prompt });
@@ -66,7 +67,7 @@ test("the keyboard alone draws, and another tab shows the job", smoke, async ({ 
   await expect(page.locator("li[data-job]", { hasText: prompt })).toBeVisible();
   await expect(other.locator("li[data-job]", { hasText: prompt })).toBeVisible();
   await page.locator("li[data-job]", { hasText: prompt }).getByRole("button", { name: "Cancel" }).click();
-  await expect(other.locator("li[data-job]", { hasText: prompt }).locator(".job-state")).toHaveText("Cancelled");
+  await expect(other.locator("li[data-job]", { hasText: prompt }).locator(".job-state")).toHaveText(/^Cancelled/);
 });
 
 test("a job is cancelled while it is drawn, and another goes on", async ({ page }) => {
@@ -77,36 +78,31 @@ test("a job is cancelled while it is drawn, and another goes on", async ({ page 
   const leftRow = await order(page, { prompt: left, steps: 50, count: 16 });
   await expect(state(leftRow)).toHaveText(/step/);
   await leftRow.getByRole("button", { name: "Cancel" }).click();
-  await expect(state(leftRow)).toHaveText("Cancelled");
+  await expect(state(leftRow)).toHaveText(/^Cancelled/);
   await expect(state(keptRow)).toHaveText(/^Done/, { timeout: 60_000 });
   await page.getByRole("button", { name: "Clear finished" }).click();
   await expect(page.getByText("You have no active jobs.")).toBeVisible();
 });
 
-test("every peer shows the same gallery, and finds by prompt", smoke, async ({ page }) => {
+test("every peer shows the same recent images", smoke, async ({ page }) => {
   const prompt = unheard("gallery");
   await open(page);
   const row = await order(page, { prompt });
   await expect(state(row)).toHaveText(/^Done/);
-  const gallery = page.getByRole("region", { name: "Gallery" });
-  const titles = () => gallery.locator(".tile").evaluateAll((tiles) => tiles.map((tile) => tile.getAttribute("title")));
+  const gallery = page.getByRole("region", { name: "Recent images" });
+  const titles = () => gallery.getByRole("button").evaluateAll((tiles) => tiles.map((tile) => tile.getAttribute("title")));
   await page.reload();
-  await expect(gallery.locator(".tile").first()).toHaveAttribute("title", prompt);
+  await expect(gallery.getByRole("button").first()).toHaveAttribute("title", prompt);
   const here = await titles();
   await open(page, "", 1);
-  await expect(gallery.locator(".tile").first()).toHaveAttribute("title", prompt);
+  await expect(gallery.getByRole("button").first()).toHaveAttribute("title", prompt);
   await expect.poll(titles).toEqual(here);
-  await gallery.getByLabel("Search prompts").fill(prompt.toUpperCase());
-  await expect(gallery.locator(".tile")).toHaveCount(1);
-  await gallery.getByLabel("Search prompts").fill("no such prompt anywhere");
-  await expect(gallery.getByText("No prompt matches.")).toBeVisible();
 });
 
 test("whoever changes the peer finds the own job there, and follows it", async ({ page }) => {
   const prompt = unheard("changed peer");
-  await open(page);
-  const row = await order(page, { prompt, steps: 50, count: 16 });
-  await expect(state(row)).toHaveText(/step/);
+  await page.request.post(`${peers[0]}/api/v1/jobs`, { data: { prompt, steps: 50, count: 16 } });
+  const row = page.locator("li[data-job]", { hasText: prompt });
   await open(page, "", 1);
   await page.getByText(/^Other active jobs: \d+$/).click();
   await page.getByRole("button", { name: `Follow: ${prompt}` }).click();
@@ -241,7 +237,7 @@ test.describe("in Chinese", () => {
     await page.getByRole("button", { name: "切换到英文" }).click();
     await page.reload();
     await expect(page.locator("html")).toHaveAttribute("lang", "en");
-    await expect(page.getByRole("heading", { name: "Gallery" })).toBeVisible();
+    await expect(page.getByRole("heading", { name: "Your jobs" })).toBeVisible();
   });
 
   test("a refusal is Chinese, with its bound; one that is too new keeps the peer's words", async ({ page, tolerate }) => {
@@ -282,7 +278,8 @@ test.describe("on a phone", () => {
     await expect(page.getByRole("heading", { name: "Members" })).toBeVisible();
     await expectNoSidewaysScroll(page);
     // Nor does a table hide its buttons at the side.
-    for (const name of ["Drain: node 1", "Change: queue.jobs_max"]) {
+    for (const [hash, name] of [["#/settings", "Change: queue.jobs_max"], ["#/cluster", "Drain: node 1"]] as const) {
+      await open(page, hash);
       const button = page.getByRole("button", { name });
       await button.scrollIntoViewIfNeeded();
       const box = await button.boundingBox();
@@ -298,6 +295,6 @@ test.describe("on a phone", () => {
 test("the dark scheme has enough contrast", async ({ page }) => {
   await page.emulateMedia({ colorScheme: "dark" });
   await open(page);
-  await expect(page.getByRole("heading", { name: "Gallery" })).toBeVisible();
+  await expect(page.getByRole("heading", { name: "Your jobs" })).toBeVisible();
   await expectAccessible(page);
 });

@@ -1,6 +1,6 @@
 import type { Locator } from "@playwright/test";
 import { peers, pidsByNode } from "./peers";
-import { expect, open, order, smoke, state, test, unheard } from "./test";
+import { expect, open, smoke, state, test, unheard } from "./test";
 
 /** Not so after an earlier try: a peer that was killed comes back as another process. */
 function runs(pid: number | undefined): boolean {
@@ -23,7 +23,15 @@ test("a worker is killed while it draws, and its job ends on another node", smok
   // As many jobs as there are nodes: one of them is drawn by a node that does not serve this page.
   const rows: Locator[] = [];
   for (let job = 0; job < pids.size; job += 1) {
-    rows.push(await order(page, { prompt: unheard(`worker loss ${job}`), steps: 50, count: 16 }));
+    // The form would split this into 16 jobs, each too short to be interrupted reliably.
+    const data = { prompt: unheard(`worker loss ${job}`), steps: 50, count: 16 };
+    await page.request.post(`${peers[0]}/api/v1/jobs`, { data });
+    rows.push(page.locator("li[data-job]", { hasText: data.prompt }));
+  }
+  await page.reload();
+  await page.getByText(/^Other active jobs/).click();
+  for (let job = 0; job < pids.size; job += 1) {
+    await page.getByRole("button", { name: `Follow: worker loss ${job}` }).click();
   }
   const drawnElsewhere = async () => {
     for (const row of rows) {

@@ -37,7 +37,8 @@ export function takes(changes: Partial<Takes> = {}): Takes {
   return {
     image: true, guidance: false, keep: false, width: null, height: null, steps: null, loras: [],
     samplers: ["euler"], schedulers: ["linear"], controlnets: [], controlnet_digests: {},
-    upscale: false, noise: "philox", ...changes,
+    upscale: false, noise: "philox", paused: false, retention_age_s: 0, retention_jobs: 0, model: null, version_names: {},
+    ...changes,
   };
 }
 

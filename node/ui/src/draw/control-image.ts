@@ -9,13 +9,18 @@ import { source } from "./source";
 export const control = new ImageSlot("control");
 
 /** Loads a file. Without an input image, the size may follow it. */
-export async function chooseControlImage(file: File): Promise<void> {
-  const isLoaded = await control.loadFile(file, file.name);
+export async function chooseControlImage(
+  file: Blob | Promise<Blob>,
+  name = file instanceof File ? file.name : "",
+): Promise<void> {
+  const isLoaded = await control.loadFile(file, name);
   if (isLoaded && source.value === null) followImageSize();
 }
 
 /** Loads a job's control image, or removes the current one if the job has none. */
-export function reuseControlImage({ control_image: digest }: Job): Promise<boolean> {
+export function reuseControlImage({
+  control_image: digest,
+}: Pick<Job, "control_image">): Promise<boolean> {
   control.image.value = null;
   const work = async () => (digest ? artifactImage(digest, t.value.controlImageOfJob) : null);
   return control.load(work, () => t.value.controlImageGone);

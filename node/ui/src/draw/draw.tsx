@@ -1,26 +1,24 @@
-/** The page that draws: the form, the jobs in work, the gallery. Pictures can be dropped anywhere, and pasted. */
+/** The Generate page: the form, the current image and the jobs. Images can be dropped anywhere, and pasted. */
 
+import { effect, untracked } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
-import { whileVisible } from "../parts/visible";
+import { may } from "../access";
 import { t } from "../texts";
 import { chooseControlImage, control } from "./control-image";
 import { OrderForm } from "./form";
-import { Gallery } from "./gallery";
-import { JobRows } from "./job-rows";
-import { Lightbox } from "./lightbox";
 import { pastedPicture, receiveDropped, receiveSource } from "./received";
+import { Results } from "./results";
 import { startSource } from "./source";
-import { lookWhatIsTaken, takes } from "./takes";
-
-/** An upgrade ends some time; nobody waits for it at the second. */
-const TAKES_MS = 10_000;
+import { resumeSubmissions } from "./submission";
+import { takes, watchCapabilities } from "./takes";
 
 startSource();
 control.start();
+watchCapabilities();
+effect(() => (may("generate") ? untracked(resumeSubmissions) : undefined));
 
 export function DrawPage() {
   const [isOver, setOver] = useState(false);
-  useEffect(() => whileVisible(() => void lookWhatIsTaken(), TAKES_MS), []);
   useEffect(() => {
     const paste = (event: ClipboardEvent) => {
       const picture = takes.value.image ? pastedPicture(event.clipboardData, event.target) : null;
@@ -55,12 +53,8 @@ export function DrawPage() {
     >
       <h1 class="visually-hidden">{t.value.tabDraw}</h1>
       <OrderForm />
-      <div class="results">
-        <JobRows />
-        <Gallery />
-      </div>
+      <Results />
       {isOver && <p class="drop" aria-hidden="true">{takes.value.image ? t.value.dropHereOrField : t.value.dropHere}</p>}
-      <Lightbox />
     </div>
   );
 }

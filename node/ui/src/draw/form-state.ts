@@ -14,6 +14,8 @@ const filledSize = stored("form-size", "own", (raw) => (typeof raw === "string" 
 
 /** Said aloud when the form was filled by something else than typing. */
 export const filledBy = signal("");
+/** Why the reused parameters will not reproduce their image. */
+export const reuseWarnings = signal<string[]>([]);
 /** Counts fillings, so that the prompt is focused after each. */
 export const fillings = signal(0);
 
@@ -26,6 +28,7 @@ export function fill(parameters: Parameters, saying: string): void {
   change({ guided: false, ...parameters, custom, count: "1" });
   filledSize.value = presetOf(parameters);
   filledBy.value = saying;
+  reuseWarnings.value = [];
   fillings.value += 1;
 }
 

@@ -10,8 +10,9 @@ import { isUpscaleOnly } from "./advanced";
 import { AdvancedSections } from "./advanced-sections";
 import { control } from "./control-image";
 import { Field, NumberField } from "./fields";
-import { change, filledBy, fillings, form, seedByChance } from "./form-state";
-import { draw, rows } from "./jobs";
+import { change, filledBy, fillings, form, reuseWarnings, seedByChance } from "./form-state";
+import { showNewResults } from "./current-image";
+import { jobsOfBatch, rows } from "./jobs";
 import { LoraField } from "./lora-field";
 import { orderOf, PRESETS, presetOf, type Faults, type Form } from "./order";
 import {
@@ -20,6 +21,7 @@ import {
 import { offer, readPng } from "./received";
 import { SourceField } from "./source-field";
 import { settled, source, type Source } from "./source";
+import { generate } from "./submission";
 import { takes, takesKnown } from "./takes";
 
 const CUSTOM = "custom";
@@ -50,8 +52,10 @@ export function OrderForm() {
     filledBy.value = "";
     offer.value = null;
     const first = Object.keys(read.faults)[0];
-    if (first) focusField(first);
-    else await draw(read.order, source.value, controlImage);
+    if (first) return focusField(first);
+    reuseWarnings.value = [];
+    showNewResults();
+    await generate(read.order, source.value, controlImage);
   };
 
   return (
@@ -101,6 +105,7 @@ export function OrderForm() {
           <PngButton />
         </div>
         <p class="hint" role="status">{filledBy.value}</p>
+        {reuseWarnings.value.length > 0 && <p class="callout warn" role="alert">{reuseWarnings.value.join(" ")}</p>}
         <OfferButton />
       </div>
     </form>
@@ -210,7 +215,7 @@ function SeedField({ fault }: { fault: string | undefined }) {
   const isLocked = form.value.seed !== "";
   const lock = () => {
     // What was drawn last is what one most likely wants to keep.
-    const last = rows.value.find((row) => row.job !== null)?.job?.seed;
+    const last = jobsOfBatch(rows.value.find((row) => row.job !== null)?.batch ?? "")[0]?.job?.seed;
     change({ seed: isLocked ? "" : (last ?? seedByChance()) });
   };
   return (

@@ -28,3 +28,8 @@ it("bad weights, too many LoRAs and a prompt of only tags are faults", () => {
   expect(faults(`a cat${"<lora:ink>".repeat(5)}`).loras).toBe("At most 4 LoRAs.");
   expect(faults("<lora:ink>").prompt).toBe(en.faultPrompt);
 });
+
+it("an escaped tag is text", () => {
+  expect(faults(String.raw`\<lora:ink:much>`)).toEqual({});
+  expect(lorasOf(String.raw`\<lora:a:1> \\<lora:b:2>`)).toEqual([{ name: "b", weight: "2" }]);
+});

@@ -9,7 +9,8 @@ import type { Texts } from "../texts/en";
 export const LORAS_MAX = 4;
 export const WEIGHT_MAX = 10;
 
-const TAG = / ?<lora:([^:>]*)(?::([^>]*))?>/g;
+/** After an odd number of backslashes, a tag is escaped. */
+const TAG = / ?(?<=(?:^|[^\\])(?:\\\\)*)<lora:([^:>]*)(?::([^>]*))?>/g;
 
 export interface LoraTag {
   name: string;

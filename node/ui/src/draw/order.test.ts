@@ -10,11 +10,11 @@ it("what is left open is left out of the order", () => {
 });
 
 it("everything that is typed is in the order, and comes back from it", () => {
-  const typed = form({ width: "832", height: "1248", steps: "9", seed: "18446744073709551615", count: "4", priority: "0" });
+  const typed = form({ width: "832", height: "1248", steps: "9", seed: "18446744073709551612", count: "4", priority: "0" });
   const { order, faults } = orderOf(typed, en, plain);
   expect(faults).toEqual({});
   expect(order).toEqual({
-    prompt: "a cat", width: 832, height: 1_248, steps: 9, seed: "18446744073709551615", count: 4, priority: 0,
+    prompt: "a cat", width: 832, height: 1_248, steps: 9, seed: "18446744073709551612", count: 4, priority: 0,
   });
   expect(formOf(order)).toEqual(typed);
 });
@@ -53,4 +53,14 @@ it("strength and guidance have their ranges", () => {
   expect(faults.guidance).toBe("Guidance: a number from 0 to 30.");
   expect(faults.negative).toContain("Negative prompt: at most 4096 bytes");
   expect(orderOf(form({ strength: "" }), en, { source: true, guidance: true }).order.strength).toBe(0.6);
+});
+
+it("the last seed of a batch must fit into 64 bits", () => {
+  const fault = (count: string) => orderOf(form({ seed: "18446744073709551614", count }), en, plain).faults.seed;
+  expect(fault("2")).toBeUndefined();
+  expect(fault("3")).toContain("18446744073709551613");
+});
+
+it("a prompt is trimmed as the server trims it", () => {
+  expect(orderOf(form({ prompt: " \ufeffa cat\n" }), en, plain).order.prompt).toBe("\ufeffa cat");
 });

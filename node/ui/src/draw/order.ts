@@ -71,7 +71,7 @@ export function orderOf(form: Form, t: Texts, besides: Besides): { order: Order;
 
 function readBasic(form: Form, t: Texts, besides: Besides): { order: Order; faults: Faults } {
   const faults: Faults = {};
-  const order: Order = { prompt: form.prompt.trim() };
+  const order: Order = { prompt: trimmed(form.prompt) };
   const long = (text: string, name: string, most: number) => {
     // The bound is of bytes: a Chinese sign has three.
     const bytes = new TextEncoder().encode(text).length;
@@ -101,6 +101,8 @@ function readBasic(form: Form, t: Texts, besides: Besides): { order: Order; faul
   const seed = form.seed.trim();
   if (/^\d{1,20}$/.test(seed)) order.seed = seed;
   else if (seed !== "") faults.seed = t.faultSeed;
+  const seedMax = 2n ** 64n - BigInt(order.count ?? 1);
+  if (BigInt(order.seed ?? 0) > seedMax) faults.seed = t.faultSeedMax(String(seedMax));
   const number = (name: "strength" | "guidance", least: number, most: number) => {
     const value = form[name].trim() === "" ? undefined : Number(form[name]);
     if (value === undefined || (value >= least && value <= most)) return value;
@@ -112,11 +114,16 @@ function readBasic(form: Form, t: Texts, besides: Besides): { order: Order; faul
   if (!besides.guidance && !form.guided) return { order, faults };
   const guidance = number("guidance", 0, GUIDANCE_MAX);
   if (guidance !== undefined) order.guidance = guidance;
-  const negative = form.negative.trim();
+  const negative = trimmed(form.negative);
   if (negative !== "") order.negative_prompt = negative;
   const tooLong = long(negative, t.negative, NEGATIVE_BYTES_MAX);
   if (tooLong) faults.negative = tooLong;
   return { order, faults };
+}
+
+/** Trims as the server does. `trim` would also remove a byte order mark, which the model reads. */
+function trimmed(text: string): string {
+  return text.replace(/^\p{White_Space}+|\p{White_Space}+$/gu, "");
 }
 
 function whole(text: string): number | null {

@@ -1,9 +1,9 @@
 import { expect, it } from "vitest";
-import { job, member } from "../fixtures";
+import { job } from "../fixtures";
 import { en } from "../texts/en";
 import { NO_ADVANCED } from "./advanced";
 import { EMPTY, orderOf } from "./order";
-import { fromJob, fromPng, infotext, modelOf, nearestSide } from "./parameters";
+import { fromJob, fromPng, infotext, nearestSide } from "./parameters";
 
 const plain = { ...NO_ADVANCED, noise: "philox" };
 const unguided = { negative: "", guidance: "", ...plain };
@@ -34,14 +34,6 @@ it("guidance is counted from 1 in the text, as the peer and the webui have it", 
     const text = infotext(job({ guidance }), 0, 0, 0, "");
     expect(read(/CFG scale: ([\d.]+)/.exec(text)?.[1] ?? "")).toBe(String(guidance));
   }
-});
-
-it("the model is that of whoever drew, else of any", () => {
-  const members = [member(1, { model: "" }), member(2, { model: "z-image@aa" }), member(3, { model: "other@bb" })];
-  const told = [0, 1, 2, 3].map((node) => modelOf(job({ node }), members));
-  expect(told).toEqual(["z-image@aa", "z-image@aa", "z-image@aa", "other@bb"]);
-  expect(modelOf(job({ node: 3, model: "z-image@cc" }), members)).toBe("z-image@cc");
-  expect(modelOf(job(), [])).toBe("");
 });
 
 it("a picture without parameters fills nothing", () => {

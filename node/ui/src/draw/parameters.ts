@@ -1,7 +1,7 @@
 /** How a picture was drawn, as text and back. Pure. The text is what the peer puts into its PNGs. */
 
 import { model } from "../format";
-import type { Job, Member, PngInfo } from "../wire";
+import type { Job, PngInfo } from "../wire";
 import { advancedOfJob, type Advanced } from "./advanced";
 import { advancedPairs, displayName, importAdvanced } from "./advanced-text";
 
@@ -110,13 +110,6 @@ export function fromJob(job: Job, index: number): Parameters {
     ...strengthFrom(text(job.strength ?? 0)),
     ...advancedOfJob(job),
   };
-}
-
-/** Name and digest of the model that drew a job; where the job does not say, that of its worker, or of any peer. */
-export function modelOf(job: Job, members: Member[]): string {
-  const draw = members.filter((member) => member.model !== "");
-  const drew = draw.find((member) => member.node === job.node) ?? draw[0];
-  return job.model ?? drew?.model ?? "";
 }
 
 /**

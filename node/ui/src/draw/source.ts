@@ -47,7 +47,7 @@ export function beginFromPicture(url: string, name: string): Promise<boolean> {
 }
 
 /** Begins from the very bytes that a job began from, or from none where it did not. */
-export function beginLike(job: Job): Promise<boolean> {
+export function beginLike(job: Pick<Job, "image" | "mask">): Promise<boolean> {
   const { image, mask } = job;
   source.value = null;
   const load = async () => {

@@ -1,32 +1,42 @@
 /** What a job may request, which depends on the model and on whether an upgrade is in progress. */
 
-import { signal } from "@preact/signals";
-import { may } from "../access";
-import { getCapabilities, getCluster } from "../api";
+import { effect, signal, untracked } from "@preact/signals";
+import { caller } from "../access";
+import { getCapabilities } from "../api";
+import { whileVisible } from "../parts/visible";
 import { t } from "../texts";
-import type { Member, Takes } from "../wire";
+import type { Takes } from "../wire";
+
+const REFRESH_MS = 5_000;
 
 /** Also supplies the fields that older nodes lack. An empty `noise` marks such a node. */
 const NOTHING: Takes = {
   image: false, guidance: false, keep: false, width: null, height: null, steps: null, loras: [],
   samplers: ["euler"], schedulers: ["linear"], controlnets: [], controlnet_digests: {},
-  upscale: false, noise: "",
+  upscale: false, noise: "", paused: false, retention_age_s: 0, retention_jobs: 0, model: null, version_names: {},
 };
 
 /** Nothing is offered until the node has responded. */
 export const takes = signal(NOTHING);
-/** Who may have drawn a picture. */
-export const members = signal<Member[]>([]);
 /** A peer has said it. Before, nothing is known to be refused. */
 export const takesKnown = signal(false);
 
-export async function lookWhatIsTaken(): Promise<void> {
+/** Keeps the capabilities fresh while the caller has a role. Called once. */
+export function watchCapabilities(): void {
+  const poll = () => whileVisible(() => void lookWhatIsTaken(), REFRESH_MS);
+  effect(() => (caller.value?.role ? untracked(poll) : undefined));
+}
+
+/** Returns whether the node responded. */
+export async function lookWhatIsTaken(): Promise<boolean> {
   try {
-    takes.value = { ...NOTHING, ...(await getCapabilities()) };
+    const read = { ...NOTHING, ...(await getCapabilities()) };
+    if (JSON.stringify(read) !== JSON.stringify(takes.peek())) takes.value = read;
     takesKnown.value = true;
-    if (may("view")) members.value = (await getCluster()).members;
+    return true;
   } catch {
     // What was said last holds; an order that is not taken is refused in words.
+    return false;
   }
 }
 

@@ -94,3 +94,11 @@ it("shares of several pictures rise to below one until the job has ended", () =>
   expect(at(1, 8, "decode")).toBe(0.99);
   expect(share(track("01J", job({ phase: "succeeded" })))).toBe(1);
 });
+
+it("progress never falls between images or when the job moves", () => {
+  const two = { ...running(2, 5), count: 2 };
+  const encoding = { job: two, progress: progress({ image: 1, step: 0, stage: "encode" }) };
+  expect(share(merge(track("01J"), encoding, 2))).toBe(0.5);
+  const known = merge(track("01J"), { job: two, progress: progress({ image: 1, step: 4 }) }, 2);
+  expect(share(merge(known, { job: { ...two, node: 3, token: 8 }, progress: null }, 3))).toBe(0.75);
+});

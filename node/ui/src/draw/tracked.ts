@@ -23,6 +23,10 @@ export interface Told {
 
 export interface Tracked {
   id: string;
+  /** Shared by the jobs of one submission of the form. */
+  batch: string;
+  /** The highest progress so far, from 0 to 1. */
+  reached: number;
   /** null: not told yet. */
   job: Job | null;
   progress: Progress | null;
@@ -36,8 +40,8 @@ export interface Tracked {
   gone: boolean;
 }
 
-export function track(id: string, job: Job | null = null): Tracked {
-  const empty = { id, job: null, progress: null, preview: null, nodes: [], index: 0, gone: false };
+export function track(id: string, job: Job | null = null, batch = id): Tracked {
+  const empty = { id, batch, reached: 0, job: null, progress: null, preview: null, nodes: [], index: 0, gone: false };
   return job ? merge(empty, { job, progress: null }, job.log_index) : empty;
 }
 
@@ -74,6 +78,7 @@ export function merge(known: Tracked, told: Told, index: number): Tracked {
   return {
     ...known,
     job,
+    reached: Math.max(known.reached, progress && !isOld ? shareAt(progress, job.count) : 0),
     progress: progress !== null && !isOld ? progress : sameAttempt ? known.progress : null,
     preview: hasEnded(job) ? null : (told.preview ?? known.preview),
     nodes: moved ? [...known.nodes, job.node] : known.nodes,
@@ -81,13 +86,14 @@ export function merge(known: Tracked, told: Told, index: number): Tracked {
   };
 }
 
-/** How much is done, from 0 to 1. */
+/** How much is done, from 0 to 1. It never decreases. */
 export function share(tracked: Tracked): number {
-  const { job, progress } = tracked;
-  if (job?.phase === "succeeded") return 1;
-  if (!job || !progress || progress.stage === "encode" || progress.steps === 0) return 0;
-  const drawn = progress.stage === "denoise" ? progress.step / progress.steps : 1;
-  return Math.min((progress.image + drawn) / Math.max(job.count, 1), 0.99);
+  return isOver(tracked) ? 1 : tracked.reached;
+}
+
+function shareAt({ stage, image, step, steps }: Progress, images: number): number {
+  const ofImage = stage === "denoise" ? step / Math.max(steps, 1) : Number(stage === "decode");
+  return Math.min((image + ofImage) / Math.max(images, 1), 0.99);
 }
 
 /** The state in words. */

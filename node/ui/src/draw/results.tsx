@@ -1,0 +1,72 @@
+/** The space beside the form: the current image, the recent images and the job cards. */
+
+import { t } from "../texts";
+import { ViewerDialog } from "../viewer/dialog";
+import { PreviewViewer, Viewer } from "../viewer/viewer";
+import { batchStatus } from "./batch";
+import { activeBatch, batches, currentImage, livePreview, picked } from "./current-image";
+import { tiles } from "./gallery-state";
+import { BatchProgress, JobCards } from "./job-cards";
+import { opened } from "./picture";
+import { RecentImages } from "./recent-images";
+import { takes } from "./takes";
+import "./results.css";
+
+export function Results() {
+  return (
+    <>
+      <div id="results" class="results">
+        <Status />
+        <section class="current-image" aria-label={t.value.currentImage}>
+          <CurrentImage />
+        </section>
+        <RecentImages />
+        <JobCards />
+      </div>
+      <ViewerDialog tiles={tiles.value} />
+    </>
+  );
+}
+
+function CurrentImage() {
+  if (livePreview.value) return <PreviewViewer {...livePreview.value} />;
+  const tile = currentImage.value;
+  if (!tile) return <p class="viewer-image empty">{t.value.currentImageNone}</p>;
+  // Acting on an image picks it, so that a new result cannot replace it during a confirmation.
+  return (
+    <Viewer
+      tile={tile}
+      enlarge={() => (opened.value = tile)}
+      onAction={() => (picked.value = tile)}
+    />
+  );
+}
+
+function Status() {
+  const batch = activeBatch.value;
+  const toggle = () => (picked.value = picked.value ? null : (currentImage.value ?? null));
+  return (
+    <div class="results-status">
+      <div role="status">
+        {takes.value.paused && <p class="callout warn">{t.value.generatePaused}</p>}
+      </div>
+      <div class="joined">
+        {batches.value[0]?.submission?.problem ? (
+          <p class="fault">{t.value.batchProblem}</p>
+        ) : (
+          <p class="hint">{batch && batchStatus(batch, t.value)}</p>
+        )}
+        <label class="check">
+          <input
+            type="checkbox"
+            checked={!picked.value}
+            disabled={!currentImage.value}
+            onChange={toggle}
+          />
+          {t.value.followResults}
+        </label>
+      </div>
+      {batch && <BatchProgress key={batch.key} batch={batch} />}
+    </div>
+  );
+}

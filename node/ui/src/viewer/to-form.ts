@@ -1,0 +1,72 @@
+/** The actions that put an image or its parameters into the form, from any page. */
+
+import { call, getPicture } from "../api";
+import { NO_ADVANCED } from "../draw/advanced";
+import { chooseControlImage, control, reuseControlImage } from "../draw/control-image";
+import { change, fill, fillings, form, reuseWarnings } from "../draw/form-state";
+import type { Tile } from "../draw/gallery-state";
+import { fromJob } from "../draw/parameters";
+import { opened } from "../draw/picture";
+import { say } from "../draw/received";
+import { beginFromPicture, beginLike, sourceProblem } from "../draw/source";
+import { lookWhatIsTaken, takes } from "../draw/takes";
+import { fileName } from "../gallery/file-name";
+import { t } from "../texts";
+import type { Job, Schemas } from "../wire";
+import { changesSince } from "./reproducibility";
+
+/** Replaces everything in the form that affects the image, and warns if that is not enough. */
+export async function reuseParameters({ job, index }: Tile): Promise<void> {
+  openForm();
+  fill(fromJob(job, index), t.value.formFilled);
+  const filling = fillings.value;
+  const [changes] = await Promise.all([checkCluster(job), beginLike(job), reuseControlImage(job)]);
+  if (fillings.value !== filling) return;
+  const lacksImage = sourceProblem.value !== "" || control.problem.value !== "";
+  reuseWarnings.value = lacksImage ? [...changes, t.value.reuseImageGone] : changes;
+}
+
+export async function sendToInput(tile: Tile): Promise<void> {
+  openForm();
+  change({ upscale_only: false });
+  const name = fileName(tile);
+  if (await beginFromPicture(tile.picture.url, name)) say(t.value.sourceTaken(name));
+  fillings.value += 1;
+}
+
+export async function sendToControl(tile: Tile): Promise<void> {
+  openForm();
+  change({
+    upscale_only: false,
+    control: form.value.control || (takes.value.controlnets[0] ?? ""),
+  });
+  const name = fileName(tile);
+  await chooseControlImage(getPicture(tile.picture.url), name);
+  if (control.problem.value === "") say(t.value.controlImageTaken(name));
+  fillings.value += 1;
+}
+
+/** Fills the form to upscale an image, with its prompt and seed. */
+export async function sendToUpscale(tile: Tile, factor: number): Promise<void> {
+  openForm();
+  if (!(await beginFromPicture(tile.picture.url, fileName(tile)))) return;
+  const upscale = { upscale_by: "factor", upscale: String(factor), upscale_only: true };
+  const parameters = { ...fromJob(tile.job, tile.index), ...NO_ADVANCED, ...upscale };
+  fill({ ...parameters, width: "", height: "" }, t.value.upscaleReady);
+}
+
+function openForm(): void {
+  opened.value = null;
+  reuseWarnings.value = [];
+  say("");
+  if (location.hash !== "") location.hash = "#/";
+}
+
+async function checkCluster(job: Job): Promise<string[]> {
+  const [isFresh, list] = await Promise.all([
+    lookWhatIsTaken(),
+    job.loras?.length ? call<Schemas["Loras"]>("/api/v1/loras").catch(() => null) : { loras: [] },
+  ]);
+  if (!isFresh || !list) return [t.value.reuseUnchecked];
+  return changesSince(job, takes.value, list.loras, t.value);
+}

@@ -1,0 +1,97 @@
+/** An image with its actions and details. The parent's grid arranges these three parts. */
+
+import type { ComponentChildren } from "preact";
+import { clusterNow } from "../api";
+import type { Tile } from "../draw/gallery-state";
+import { Warnings } from "../draw/warnings";
+import { bytes, moment, span } from "../format";
+import { Expiry } from "../gallery/expiry";
+import { tileKey } from "../gallery/tiles";
+import { locale, t } from "../texts";
+import type { Job } from "../wire";
+import { Actions } from "./actions";
+import { useFullImage } from "./image";
+import type { Subject } from "./parameter-rows";
+import { JobParameters } from "./parameters";
+import "./viewer.css";
+
+interface Props {
+  tile: Tile;
+  /** Handles a click on the image, which otherwise opens the file. */
+  enlarge?: () => void;
+  /** Called before any action. */
+  onAction?: () => void;
+}
+
+export function Viewer({ tile, enlarge, onAction }: Props) {
+  const { job, picture } = tile;
+  const { element, src, size } = useFullImage(tile);
+  return (
+    <>
+      {enlarge ? (
+        <button type="button" class="viewer-image" title={t.value.viewerEnlarge} onClick={enlarge}>
+          {element}
+        </button>
+      ) : (
+        <a class="viewer-image" href={src ?? picture.url} target="_blank" rel="noopener" title={t.value.pixels}>
+          {element}
+        </a>
+      )}
+      <fieldset
+        class="viewer-actions"
+        aria-label={t.value.pictureActions}
+        onClickCapture={onAction}
+      >
+        <Actions key={tileKey(tile)} tile={tile} size={size} />
+      </fieldset>
+      <Details job={job} seed={picture.seed} size={size}>
+        <dt>{t.value.viewerFileSize}</dt>
+        <dd>{bytes(picture.bytes)}</dd>
+        {job.node > 0 && (
+          <>
+            <dt>{t.value.drawnBy}</dt>
+            <dd>{t.value.nodeName(job.node)}</dd>
+          </>
+        )}
+        <dt>{t.value.took}</dt>
+        <dd>{span(job.finished_ms - job.submitted_ms)}</dd>
+        <dt>{t.value.finished}</dt>
+        <dd>{moment(job.finished_ms, clusterNow(), locale.value)}</dd>
+        <dt>{t.value.viewerRetention}</dt>
+        <dd>
+          <Expiry job={job} />
+        </dd>
+      </Details>
+    </>
+  );
+}
+
+/** Takes the viewer's place while a job is running. */
+export function PreviewViewer({ job, src }: { job: Job; src: string }) {
+  return (
+    <>
+      <div class="viewer-image">
+        <img src={src} alt={t.value.previewAlt(job.prompt)} />
+      </div>
+      <Details job={job} />
+    </>
+  );
+}
+
+function Details({ children, ...subject }: Subject & { children?: ComponentChildren }) {
+  const { job } = subject;
+  return (
+    <div class="viewer-details">
+      <Warnings job={job} />
+      <JobParameters {...subject}>
+        {children}
+        <dt>{t.value.jobId}</dt>
+        <dd>
+          <a class="code" href={`#/jobs/${encodeURIComponent(job.id)}`}>
+            {job.id}
+          </a>
+        </dd>
+      </JobParameters>
+    </div>
+  );
+}
