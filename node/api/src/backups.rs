@@ -5,9 +5,48 @@ use crate::messages::errors;
 use crate::{Gateway, RequestContext};
 use atelier_ports::backups::StoredBackup;
 use atelier_proto::client::v1 as wire;
+use std::time::Duration;
 use tonic::{Code, Status};
 
+/// How long a request waits for its backup. The generated proxies resend a request after 20 s.
+const BACKUP_WAIT_MAX: Duration = Duration::from_secs(10);
+/// How long it waits for a list: beyond the retries of a refused connection, which name the cause.
+const LIST_WAIT_MAX: Duration = Duration::from_secs(15);
+
 impl Gateway {
+    /// Backs up to object storage. Returns `None` if the backup continues beyond a few seconds.
+    pub async fn back_up_to_storage(
+        &self,
+        context: &RequestContext,
+        is_full: bool,
+    ) -> Result<Option<wire::StoredBackup>, Status> {
+        let begun = self.parts.clock.now();
+        let ticket = self.queue_backup(context, is_full).await?.ticket;
+        loop {
+            let backup = self.await_backup(context, ticket).await?.backup;
+            if backup.is_some() || self.parts.clock.now() >= begun + BACKUP_WAIT_MAX {
+                return Ok(backup);
+            }
+        }
+    }
+
+    /// Lists the backups in object storage and those in this node's directory. Each can fail alone.
+    pub async fn read_all_backups(
+        &self,
+        context: &RequestContext,
+    ) -> (Result<wire::ListBackupsReply, Status>, Result<wire::ListBackupsReply, Status>) {
+        let list = |in_storage| async move {
+            tokio::select! {
+                biased;
+                listed = self.read_backups(context, in_storage) => listed,
+                () = self.parts.clock.sleep(LIST_WAIT_MAX) => {
+                    Err(failed("listing the backups timed out; run `atelier doctor`".to_owned()))
+                }
+            }
+        };
+        tokio::join!(list(true), list(false))
+    }
+
     /// Queues a backup to object storage on this node.
     pub(crate) async fn queue_backup(
         &self,

@@ -13,7 +13,7 @@ pub(super) use queue::{
 pub(super) use settings::{labels, setting_changes, settings, settings_history, trail};
 
 use crate::messages::{Message, describe_fault, invalid_request};
-use crate::{RequestContext, Trace};
+use crate::{JobFilter, RequestContext, Trace};
 use atelier_auth::Identity;
 use atelier_engine::port::Vitals;
 use atelier_engine::text_to_image::{TextToImage, decode_whole, encode_whole};
@@ -314,6 +314,7 @@ pub(crate) fn list_jobs(
     state: &State,
     identity: &Identity,
     request: &wire::ListJobsRequest,
+    filter: &JobFilter,
 ) -> Result<wire::ListJobsReply, Invalid> {
     let mut faults = Vec::new();
     let limit = match request.limit as usize {
@@ -347,8 +348,8 @@ pub(crate) fn list_jobs(
     }
     let served = Some(request.served_model.as_str()).filter(|model| !model.is_empty());
     Ok(match queue::ended_alone(&asked) {
-        true => queue::list_ended(state, identity, served, &asked, limit, after),
-        false => list_arrived(state, identity, served, &asked, limit, after),
+        true => queue::list_ended(state, identity, filter, served, &asked, limit, after),
+        false => list_arrived(state, identity, filter, served, &asked, limit, after),
     })
 }
 
@@ -356,6 +357,7 @@ pub(crate) fn list_jobs(
 fn list_arrived(
     state: &State,
     identity: &Identity,
+    filter: &JobFilter,
     served: Option<&str>,
     asked: &BTreeSet<i32>,
     limit: usize,
@@ -372,8 +374,9 @@ fn list_arrived(
     // Only the newest `limit` are kept while walking, so that the answer's cost has a bound.
     let mut newest = BTreeMap::new();
     let (mut total, mut more) = (0, false);
-    for (_, found) in
-        state.jobs().filter(|(_, job)| matches(job) && identity.sees(&job.submit.tenant))
+    for (_, found) in state
+        .jobs()
+        .filter(|(_, job)| matches(job) && identity.sees(&job.submit.tenant) && filter.matches(job))
     {
         total += 1;
         if found.sequence >= before {

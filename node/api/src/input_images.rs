@@ -118,6 +118,18 @@ impl Gateway {
         self.by(&self.turns.writers, work).await
     }
 
+    /// Returns an image as a JPEG in which no side exceeds `side_max`.
+    ///
+    /// # Errors
+    /// As [`Gateway::rewritten`].
+    pub async fn thumbnail(&self, image: Bytes, side_max: u32) -> Result<Bytes, Status> {
+        const QUALITY: u8 = 85;
+        self.rewritten(move || {
+            Ok(imaging::to_jpeg(&imaging::thumbnail(read(&image)?, side_max), QUALITY, None))
+        })
+        .await
+    }
+
     async fn by<T: Send + 'static>(
         &self,
         hands: &Shares,

@@ -2,10 +2,13 @@
 
 pub(crate) mod archive;
 pub(crate) mod artifacts;
+mod delete;
 mod extra_args;
+mod filter;
 pub(crate) mod guidance;
 mod hold;
 mod interpret;
+mod kept;
 mod key_lookup;
 pub(crate) mod notifier;
 mod options;
@@ -17,10 +20,13 @@ pub(crate) mod submit;
 pub(crate) mod wait;
 pub(crate) mod watch;
 
+pub use delete::DeletedJobs;
 pub use extra_args::loras_from_json;
+pub use filter::JobFilter;
 pub use hold::JobWaiter;
 pub use interpret::FieldFault;
 pub(crate) use interpret::file_stem;
+pub use kept::KeptJobs;
 pub use key_lookup::{BETWEEN_JOBS_MS, KeyedJob, Keys, Part};
 pub use request::{GenerateRequest, Interface};
 

@@ -53,8 +53,8 @@ pub use diagnostics::{Examined, SharedConfig};
 pub use jobs::notifier::JobNotifier;
 pub use jobs::served::{RelayOrder, RelayedJob};
 pub use jobs::{
-    BETWEEN_JOBS_MS, FieldFault, GenerateRequest, Interface, JobWaiter, KeyedJob, Keys, Part,
-    loras_from_json,
+    BETWEEN_JOBS_MS, DeletedJobs, FieldFault, GenerateRequest, Interface, JobFilter, JobWaiter,
+    KeptJobs, KeyedJob, Keys, Part, loras_from_json,
 };
 pub use members::leader::Leader;
 pub use messages::warning;

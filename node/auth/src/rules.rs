@@ -126,6 +126,7 @@ const HTTP: &[(&str, Permission)] = &[
     ("GET /sdapi/v1/sd-modules", Any),
     // Jobs and images. The operations confine a caller to its tenant.
     ("GET /api/v1/jobs", Generate),
+    ("GET /api/v1/kept", Generate),
     ("GET /api/v1/jobs/{id}", Generate),
     ("GET /api/v1/jobs/{id}/events", Generate),
     ("GET /api/v1/jobs/{id}/images/{index}", Generate),
@@ -135,6 +136,7 @@ const HTTP: &[(&str, Permission)] = &[
     ("GET /internal/pendingTasks", Generate),
     ("DELETE /api/v1/jobs/{id}", Generate),
     ("POST /api/v1/jobs", Generate),
+    ("POST /api/v1/jobs/delete", Generate),
     ("POST /api/v1/jobs/{id}/cancel", Generate),
     ("POST /api/v1/jobs/{id}/keep", Generate),
     ("DELETE /api/v1/jobs/{id}/keep", Generate),
@@ -170,6 +172,7 @@ const HTTP: &[(&str, Permission)] = &[
     ("GET /api/v1/config", View),
     ("GET /api/v1/config/history", View),
     ("GET /api/v1/trail", View),
+    ("GET /api/v1/backups", View),
     ("GET /api/v1/findings", View),
     ("GET /sdapi/v1/memory", View),
     // Routine maintenance.
@@ -183,6 +186,7 @@ const HTTP: &[(&str, Permission)] = &[
     ("POST /api/v1/models/rollout", Admin),
     ("POST /api/v1/models/promote", Admin),
     ("POST /api/v1/models/rollback", Admin),
+    ("POST /api/v1/backups", Admin),
     ("POST /api/v1/keys", Admin),
     ("GET /api/v1/keys", Admin),
     ("DELETE /api/v1/keys/{name}", Admin),

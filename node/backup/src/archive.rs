@@ -10,6 +10,7 @@
 
 mod document;
 mod layout;
+mod listing;
 mod read;
 mod schedule;
 #[cfg(test)]
@@ -25,6 +26,7 @@ use atelier_ports::{Clock, RaftStatus};
 use atelier_state::{Archive, Command, Job, SetArchive};
 use futures_util::future::{BoxFuture, join_all};
 use layout::Writer;
+use listing::Listings;
 use schedule::Schedule;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -58,6 +60,7 @@ pub struct ArchiverParts {
 pub struct Archiver {
     parts: ArchiverParts,
     schedule: Mutex<Schedule>,
+    listings: Listings,
     /// The cluster's name with its lineage.
     cluster: String,
 }
@@ -82,7 +85,12 @@ impl From<BlobError> for Failure {
 impl Archiver {
     /// Creates the archiver of a node that has object storage.
     pub fn new(parts: ArchiverParts) -> Archiver {
-        Archiver { parts, schedule: Mutex::default(), cluster: String::new() }
+        Archiver {
+            parts,
+            schedule: Mutex::default(),
+            listings: Listings::default(),
+            cluster: String::new(),
+        }
     }
 
     /// Sets the cluster's name with its lineage, which tells its results from a restored copy's.

@@ -14,6 +14,7 @@
 mod access;
 mod admin;
 mod artifact;
+mod backups;
 mod connections;
 mod keys;
 mod models;
@@ -79,6 +80,7 @@ pub fn router(http: HttpState) -> Router {
         .merge(admin::router())
         .merge(models::router())
         .merge(regions::router())
+        .merge(backups::router())
         .merge(keys::router())
         .merge(atelier_http_compat::router())
         .merge(openapi::router())

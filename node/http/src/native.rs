@@ -1,47 +1,47 @@
 //! `/api/v1`, the native REST API: jobs, their events and images, the cluster and the queue.
 
+mod images;
+mod lists;
 pub(crate) mod responses;
 
-use super::artifact::{self, Entity};
 use super::error::{Fault, Problem};
 use super::fields::Fields;
-use super::format::Format;
 use super::generate::{self, succeeded};
 use super::headers::{self, tell_job, tell_replayed};
-use super::job::{self, phase_of};
 use super::openapi;
 use super::query::Query;
-use super::request::{HttpRequest, PICTURE_BODY_BYTES_MAX, digits};
+use super::request::HttpRequest;
 use super::source::{self, Given};
 use super::sse::{self, JOBS_MAX};
-use super::{HttpState, Open, ok, reply};
-use crate::messages;
-use atelier_api::{GenerateRequest, Interface, png_header};
+use super::{HttpState, ok, reply};
+use atelier_api::{GenerateRequest, Interface};
 use atelier_prompt::options::{Choice, SAMPLERS, SCHEDULERS};
 use atelier_proto::client::v1 as wire;
 use atelier_state::{CancelCause, features};
+use axum::Router;
 use axum::extract::{Path, Request, State};
 use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::Response;
 use axum::routing::{get, post};
-use axum::{Extension, Router};
 use responses::cluster::{Cluster, Queue, Takes};
-use responses::jobs::{Accepted, Job, Jobs, Kept};
+use responses::jobs::{Accepted, Job};
 
 type Answer = Result<Response, Problem>;
 
 pub(super) fn router() -> Router<HttpState> {
     Router::new()
-        .route("/api/v1/jobs", get(list).post(submit))
+        .route("/api/v1/jobs", get(lists::jobs).post(submit))
+        .route("/api/v1/jobs/delete", post(lists::delete))
+        .route("/api/v1/kept", get(lists::kept))
         .route("/api/v1/jobs/{id}", get(one).delete(cancel))
         .route("/api/v1/jobs/{id}/cancel", post(cancel))
         .route("/api/v1/jobs/{id}/keep", post(keep).delete(keep))
         .route("/api/v1/jobs/{id}/retry", post(retry))
         .route("/api/v1/jobs/{id}/events", get(events))
-        .route("/api/v1/jobs/{id}/images/{index}", get(image))
+        .route("/api/v1/jobs/{id}/images/{index}", get(images::image))
         .route("/api/v1/events", get(all_events))
-        .route("/api/v1/artifacts", post(put))
-        .route("/api/v1/artifacts/{digest}", get(bytes))
+        .route("/api/v1/artifacts", post(images::put))
+        .route("/api/v1/artifacts/{digest}", get(images::bytes))
         .route("/api/v1/capabilities", get(capabilities))
         .route("/api/v1/cluster", get(cluster))
         .route("/api/v1/queue", get(queue))
@@ -121,40 +121,6 @@ fn generate_request(http: &HttpState, fields: &mut Fields) -> GenerateRequest {
     request
 }
 
-async fn list(State(http): State<HttpState>, call: HttpRequest, uri: Uri) -> Answer {
-    let query = Query::of(&uri)?;
-    let mut faults = Vec::new();
-    let mut fault = |field: &str, message: String| {
-        faults.push(Fault { field: field.to_owned(), message, kind: "value_error" });
-    };
-    let mut phases = Vec::new();
-    for name in query.all("phase").flat_map(|names| names.split(',')) {
-        match phase_of(name) {
-            Some(phase) => phases.push(i32::from(phase)),
-            None => {
-                let expected = "expected queued, running, succeeded, failed or cancelled";
-                fault("phase", format!("phase: {expected}, got {name:?}"));
-            }
-        }
-    }
-    let limit = match query.get("limit").map(str::parse) {
-        None => 0,
-        Some(Ok(limit)) => limit,
-        Some(Err(_)) => {
-            fault("limit", "limit: expected a number from 1 to 1000".to_owned());
-            0
-        }
-    };
-    if !faults.is_empty() {
-        return Err(Problem::invalid(faults));
-    }
-    let after = query.get("after").unwrap_or_default().to_owned();
-    let served_model = query.get("served_model").unwrap_or_default().to_owned();
-    let request = wire::ListJobsRequest { phases, limit, after, served_model };
-    let listed = http.gateway.read_jobs(&call.read_context(&query), request).await?.into_inner();
-    Ok(ok(&Jobs::new(&listed, &http.links(&call.identity))))
-}
-
 async fn one(
     State(http): State<HttpState>,
     Path(job_id): Path<String>,
@@ -227,91 +193,6 @@ async fn all_events(State(http): State<HttpState>, request: Request) -> Answer {
     sse::events(&http, call, &jobs, query.says("previews")).await
 }
 
-/// Takes a picture to begin from.
-async fn put(State(http): State<HttpState>, request: Request) -> Answer {
-    let (call, body) = HttpRequest::read(&http, request, PICTURE_BODY_BYTES_MAX).await?;
-    let (kept, size) = http.gateway.store_image(&call.context(), body).await?;
-    let location =
-        http.links(&call.identity).signed(&format!("/api/v1/artifacts/{}", kept.digest), "");
-    let mut response = reply(StatusCode::CREATED, &Kept::new(&kept, size));
-    let location = HeaderValue::try_from(location).ok();
-    response.headers_mut().extend(location.map(|location| (header::LOCATION, location)));
-    Ok(response)
-}
-
-async fn bytes(
-    State(http): State<HttpState>,
-    Extension(open): Extension<Open>,
-    Path(digest): Path<String>,
-    uri: Uri,
-    call: HttpRequest,
-) -> Answer {
-    let format = format(&Query::of(&uri)?)?;
-    http.take_room(&open, http.gateway.artifact_bytes(&digest).await).await?;
-    let bytes = http.picture(&call, &digest).await?;
-    let Some(format) = format.filter(|format| *format != Format::Png) else {
-        let media_type = media_type(&http, &digest, &bytes);
-        return Ok(artifact::serve(Entity { bytes, media_type, tag: digest }, &call.headers));
-    };
-    let tag = format!("{digest}-{}", format.label());
-    let bytes = format.of(&http, bytes, None).await?;
-    let media_type = format.media_type().to_owned();
-    Ok(artifact::serve(Entity { bytes, media_type, tag }, &call.headers))
-}
-
-/// The format that a query asks for.
-fn format(query: &Query) -> Result<Option<Format>, Problem> {
-    let Some(name) = query.get("format") else { return Ok(None) };
-    let quality = query.get("quality").map(|text| {
-        text.parse().ok().filter(|quality| (1..=100).contains(quality)).ok_or_else(|| {
-            let message = format!("quality: expected 1 to 100, got {text:?}");
-            let fault = Fault { field: "quality".to_owned(), message, kind: "value_error" };
-            Problem::invalid(vec![fault])
-        })
-    });
-    let format = Format::named(name, quality.transpose()?);
-    format.map(Some).ok_or_else(|| {
-        let message = format!("format: expected png, jpeg or webp, got {name:?}");
-        let fault = Fault { field: "format".to_owned(), message, kind: "value_error" };
-        Problem::invalid(vec![fault])
-    })
-}
-
-/// A picture of a job by its number, with the text that says how to draw it again.
-async fn image(
-    State(http): State<HttpState>,
-    Extension(open): Extension<Open>,
-    Path((job_id, index)): Path<(String, String)>,
-    uri: Uri,
-    call: HttpRequest,
-) -> Answer {
-    let query = Query::of(&uri)?;
-    let format = format(&query)?.unwrap_or(Format::Png);
-    // The pictures of a job that has ended are what they are, whoever leads.
-    let context = call.read_context(&query);
-    let found = match http.gateway.read_job_locally(&context, &job_id).await {
-        Ok(job) if job::is_terminal(job.phase()) => job,
-        _ => http.gateway.read_job(&context, &job_id).await?,
-    };
-    let at: Option<u32> = index.parse().ok();
-    let Some((at, named)) = at.and_then(|at| Some((at, found.artifacts.get(at as usize)?))) else {
-        let (id, count) = (&found.job_id, found.artifacts.len());
-        let phase = job::phase_name(found.phase());
-        let text = messages::image_index_not_found(id, phase, count, index);
-        return Err(Problem::not_found(text));
-    };
-    http.take_room(&open, named.bytes).await?;
-    let bytes = http.picture(&call, &named.digest).await?;
-    let text = http.gateway.image_parameters(&found, at, &bytes);
-    let bytes = format.of(&http, bytes, Some(&text)).await?;
-    let media_type = format.media_type().to_owned();
-    // The text follows from the job, so the two digests name these bytes.
-    let tag = format!("{}-{}-{}", named.digest, digits(text.as_bytes()), format.label());
-    let mut response = artifact::serve(Entity { bytes, media_type, tag }, &call.headers);
-    tell_job(&http, &found, response.headers_mut());
-    Ok(response)
-}
-
 async fn cluster(State(http): State<HttpState>, call: HttpRequest) -> Answer {
     let status = http.gateway.read_status(&call.context()).await?;
     let takes = takes(&http, status.features).await;
@@ -335,7 +216,16 @@ async fn takes(http: &HttpState, feature_level: u32) -> Takes {
     let controlnets = http.gateway.controlnets().controlnets;
     let digests =
         controlnets.iter().filter_map(|it| Some((it.name.clone(), it.file.clone()?.digest)));
+    let state = http.gateway.view().state;
+    let versions = state.registry().versions.iter().filter(|version| !version.name.is_empty());
     Takes {
+        paused: state.paused(),
+        retention_age_s: state.settings().retention_age_s(),
+        retention_jobs: state.settings().retention_jobs(),
+        model: Some(http.gateway.active_model()).filter(|label| !label.is_empty()),
+        version_names: versions
+            .map(|it| (it.manifest.label().to_string(), it.name.clone()))
+            .collect(),
         controlnet_digests: digests.collect(),
         samplers: names(&SAMPLERS),
         schedulers: names(&SCHEDULERS),
@@ -357,12 +247,7 @@ async fn queue(State(http): State<HttpState>, call: HttpRequest, uri: Uri) -> An
     Ok(ok(&Queue::new(&http.gateway.read_queue(&context).await?)))
 }
 
-/// What the job that has it calls an artifact. One that no job has as its result is a picture to begin from.
-fn media_type(http: &HttpState, digest: &str, bytes: &[u8]) -> String {
-    let known = http.gateway.media_type(digest);
-    let unnamed = match png_header::size_of(bytes) {
-        Some(_) => "image/png",
-        None => "application/octet-stream",
-    };
-    known.unwrap_or_else(|| unnamed.to_owned())
+fn invalid(field: &str, reason: &str) -> Problem {
+    let message = format!("{field}: {reason}");
+    Problem::invalid(vec![Fault { field: field.to_owned(), message, kind: "value_error" }])
 }

@@ -25,6 +25,8 @@ const PREVIEWS: Parameter =
 
 const FORMAT: Parameter = ("format", "string", "png, jpeg or webp; by default the stored bytes");
 const QUALITY: Parameter = ("quality", "integer", "JPEG quality, 1 to 100");
+const THUMBNAIL: Parameter =
+    ("thumbnail", "integer", "Returns a JPEG with no side above this, 16 to 1024 pixels");
 
 /// What a stream answers with.
 const EVENTS: &str = "text/event-stream";
@@ -42,14 +44,26 @@ const QUERIES: &[(&str, &[Parameter])] = &[
             ("limit", "integer", "1 to 1000 jobs"),
             ("after", "string", "The next cursor of the previous page"),
             ("served_model", "string", "List the requests to this model instead of image jobs"),
+            ("tenant", "string", "Only this tenant's jobs"),
+            ("node", "integer", "Only jobs that this node runs or ran last"),
+            ("search", "string", "Only jobs whose prompt contains this text, in any case"),
+            STALE,
+        ],
+    ),
+    (
+        "/api/v1/kept",
+        &[
+            ("limit", "integer", "1 to 100 jobs; by default 50"),
+            ("after", "string", "The next cursor of the previous page"),
+            ("purged", "boolean", "Only those that /api/v1/jobs no longer lists"),
             STALE,
         ],
     ),
     ("/api/v1/jobs/{id}", &[STALE]),
     ("/api/v1/jobs/{id}/events", &[PREVIEWS]),
-    ("/api/v1/jobs/{id}/images/{index}", &[FORMAT, QUALITY, STALE]),
+    ("/api/v1/jobs/{id}/images/{index}", &[FORMAT, QUALITY, THUMBNAIL, STALE]),
     ("/api/v1/events", &[("jobs", "string", "1 to 64 comma-separated job ids"), PREVIEWS]),
-    ("/api/v1/artifacts/{digest}", &[FORMAT, QUALITY]),
+    ("/api/v1/artifacts/{digest}", &[FORMAT, QUALITY, THUMBNAIL]),
     ("/api/v1/queue", &[STALE]),
     ("/api/v1/keys", &[STALE]),
     ("/api/v1/config", &[STALE]),
@@ -76,6 +90,15 @@ pub(super) const ROUTES: &[Route] = &[
         "Job",
     ),
     ("get", "/api/v1/jobs", "jobs", "Lists jobs, newest first", "", "Jobs"),
+    ("get", "/api/v1/kept", "jobs", "Lists kept jobs, including purged ones", "", "KeptJobs"),
+    (
+        "post",
+        "/api/v1/jobs/delete",
+        "jobs",
+        "Deletes finished jobs that are not kept, with their images",
+        "JobIds",
+        "DeletedJobs",
+    ),
     ("get", "/api/v1/jobs/{id}", "jobs", "Reads a job", "", "Job"),
     ("delete", "/api/v1/jobs/{id}", "jobs", "Cancels a job", "", "Job"),
     ("post", "/api/v1/jobs/{id}/cancel", "jobs", "Cancels a job", "", "Job"),
@@ -170,6 +193,15 @@ pub(super) const ROUTES: &[Route] = &[
         "Transfers leadership to a given voter, or to the most up-to-date one",
         "Transfer",
         "Leader",
+    ),
+    ("get", "/api/v1/backups", "cluster", "Lists backups", "", "Backups"),
+    (
+        "post",
+        "/api/v1/backups",
+        "cluster",
+        "Backs up to object storage; 202 if it continues after 10 s",
+        "BackupRequest",
+        "StartedBackup",
     ),
     ("get", "/api/v1/auth/whoami", "keys", "The caller's key and role", "", "Caller"),
     ("get", "/api/v1/keys", "keys", "Lists API keys by name", "", "Keys"),

@@ -29,5 +29,5 @@ pub use edges::canny;
 pub use encode::{mask_to_png, to_jpeg, to_png, to_webp};
 pub use error::Error;
 pub use mask::{mask, mask_of_transparency, selects_nothing};
-pub use resize::{Crop, cover, cover_mask};
+pub use resize::{Crop, cover, cover_mask, thumbnail};
 pub use upload::{Header, header, normalize, tenant_of};

@@ -1,7 +1,7 @@
 //! Fits an image to another size without stretching it.
 
 use image::imageops::{self, FilterType};
-use image::{GrayImage, RgbImage};
+use image::{DynamicImage, GrayImage, RgbImage};
 
 /// The centred part of an image that has the aspect ratio of a target size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +39,14 @@ pub fn cover(image: &RgbImage, size: (u32, u32)) -> RgbImage {
     let (x, y) = crop.corner();
     let part = imageops::crop_imm(image, x, y, crop.width, crop.height).to_image();
     imageops::resize(&part, size.0, size.1, FilterType::Lanczos3)
+}
+
+/// Scales an image down until no side exceeds `side_max`. A smaller image stays as it is.
+pub fn thumbnail(image: RgbImage, side_max: u32) -> RgbImage {
+    if image.width().max(image.height()) <= side_max {
+        return image;
+    }
+    DynamicImage::from(image).thumbnail(side_max, side_max).into_rgb8()
 }
 
 /// Does to a mask what [`cover`] does to its image, which has `image_size`.

@@ -2,6 +2,7 @@
 
 use atelier_state::{Digest, Job, JobId};
 use futures_util::future::BoxFuture;
+use std::sync::Arc;
 
 /// The archive of kept results, as one node reaches it. Every read ends within a few seconds.
 pub trait ArchiveService: Send + Sync + 'static {
@@ -23,6 +24,21 @@ pub trait ArchiveService: Send + Sync + 'static {
     fn owns_image(&self, image: Digest) -> BoxFuture<'_, Result<bool, ArchiveError>> {
         let _ = image;
         Box::pin(std::future::ready(Ok(true)))
+    }
+
+    /// Lists the ids in the archive's index in ascending order, of one tenant if it is given.
+    ///
+    /// They include those of other clusters in the same storage, which [`ArchiveService::job`] does
+    /// not find. No job that was purged before the call is missing, unless `may_be_stale` allows
+    /// the list to be a minute old.
+    fn job_ids<'a>(
+        &'a self,
+        tenant: Option<&'a str>,
+        may_be_stale: bool,
+    ) -> BoxFuture<'a, Result<Arc<[JobId]>, ArchiveError>> {
+        let _ = (tenant, may_be_stale);
+        let reason = "this archive cannot be listed".to_owned();
+        Box::pin(std::future::ready(Err(ArchiveError::Unavailable(reason))))
     }
 
     /// Returns why this node last failed to archive a job that still awaits archiving.

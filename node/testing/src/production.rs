@@ -280,8 +280,7 @@ impl Production {
     pub fn http(&self, node: u64, key: &str, path: &str, body: Option<&Value>) -> (u16, Vec<u8>) {
         let mut curl = Command::new("curl");
         curl.args(["-s", "--noproxy", "*", "--max-time", "600", "-w", "%{http_code}", "--cacert"]);
-        curl.arg(self.path("ca.pem"))
-            .arg(self.url(node) + path);
+        curl.arg(self.path("ca.pem")).arg(self.url(node) + path);
         if !key.is_empty() {
             curl.args(["-H", &format!("Authorization: Bearer {key}")]);
         }

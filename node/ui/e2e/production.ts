@@ -18,7 +18,7 @@ export interface Cluster {
   admin_key: string;
   /** Of the tenant `app`. */
   generate_key: string;
-  node(action: "kill" | "stop" | "start", id: number): Promise<void>;
+  node(action: "kill" | "stop" | "start", id: number | "storage"): Promise<void>;
   /** Runs `atelier` with the admin key, expects success, and returns its output. */
   cli(...args: string[]): Promise<string>;
 }

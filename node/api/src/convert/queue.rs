@@ -1,6 +1,7 @@
 //! Converts batches, retries, purges and queue statistics.
 
 use super::{Invalid, Stamp, TENANT_DEFAULT, job_id};
+use crate::JobFilter;
 use crate::auth::tenancy::sees_everything;
 use atelier_auth::Identity;
 use atelier_cluster::proposer::COMMANDS_TOGETHER_MAX;
@@ -211,6 +212,7 @@ pub(super) fn ended_alone(asked: &BTreeSet<i32>) -> bool {
 pub(super) fn list_ended(
     state: &State,
     identity: &Identity,
+    filter: &JobFilter,
     served: Option<&str>,
     asked: &BTreeSet<i32>,
     limit: usize,
@@ -231,7 +233,7 @@ pub(super) fn list_ended(
             })),
             None => ended_in(state, phase),
         };
-        ended.filter(|(_, job)| identity.sees(&job.submit.tenant))
+        ended.filter(|(_, job)| identity.sees(&job.submit.tenant) && filter.matches(job))
     };
     let newest = phases().flat_map(|phase| {
         let behind = visible(phase).rev().skip_while(|(_, ended)| !is_behind(ended));
@@ -244,7 +246,8 @@ pub(super) fn list_ended(
     newest.truncate(limit);
     let last = newest.last().filter(|_| more);
     let next = last.map_or_else(String::new, |last| After::Ended(place(last)).to_string());
-    let count = |phase| match sees_everything(identity) && served.is_none() {
+    let is_unfiltered = served.is_none() && *filter == JobFilter::default();
+    let count = |phase| match sees_everything(identity) && is_unfiltered {
         true => ended_count(state, phase),
         false => visible(phase).count(),
     };

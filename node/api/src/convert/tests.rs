@@ -195,7 +195,8 @@ fn jobs_are_listed_newest_first_within_the_limit() {
         after: String::new(),
         served_model: String::new(),
     };
-    let listed = list_jobs(&state, &Identity::Node, &request).expect("valid");
+    let listed =
+        list_jobs(&state, &Identity::Node, &request, &JobFilter::default()).expect("valid");
     let ids: Vec<String> = listed.jobs.iter().map(|job| job.job_id.clone()).collect();
     assert_eq!(ids, [JobId(5).to_string(), JobId(4).to_string()]);
     assert_eq!(listed.total, 5);
@@ -206,7 +207,10 @@ fn jobs_are_listed_newest_first_within_the_limit() {
         after: String::new(),
         served_model: String::new(),
     };
-    assert_eq!(list_jobs(&state, &Identity::Node, &none).expect("valid").total, 0);
+    assert_eq!(
+        list_jobs(&state, &Identity::Node, &none, &JobFilter::default()).expect("valid").total,
+        0
+    );
     let wrong = wire::ListJobsRequest {
         phases: vec![9],
         limit: 1001,
@@ -214,7 +218,9 @@ fn jobs_are_listed_newest_first_within_the_limit() {
         served_model: String::new(),
     };
     assert_eq!(
-        list_jobs(&state, &Identity::Node, &wrong).expect_err("refused").texts(),
+        list_jobs(&state, &Identity::Node, &wrong, &JobFilter::default())
+            .expect_err("refused")
+            .texts(),
         [
             "limit 1001: expected 1 to 1000, or 0 for 100",
             "phase 9: expected queued, leased, succeeded, failed or cancelled (1 to 5)",
@@ -229,7 +235,8 @@ fn walked(state: &State, phases: &[wire::Phase], limit: u32) -> (Vec<String>, us
     loop {
         let phases = phases.iter().map(|phase| i32::from(*phase)).collect();
         let request = wire::ListJobsRequest { phases, limit, after, served_model: String::new() };
-        let page = list_jobs(state, &Identity::Node, &request).expect("valid");
+        let page =
+            list_jobs(state, &Identity::Node, &request, &JobFilter::default()).expect("valid");
         assert!(page.jobs.len() <= limit as usize);
         told.extend(page.jobs.into_iter().map(|job| job.job_id));
         pages += 1;
@@ -278,7 +285,10 @@ fn a_list_goes_on_page_by_page_until_every_job_is_told_once() {
             after: after.to_owned(),
             served_model: String::new(),
         };
-        assert!(list_jobs(&state, &Identity::Node, &request).is_err(), "{after}");
+        assert!(
+            list_jobs(&state, &Identity::Node, &request, &JobFilter::default()).is_err(),
+            "{after}"
+        );
     }
 }
 

@@ -131,7 +131,7 @@ impl Gateway {
     }
 }
 
-fn not_read(error: ArchiveError) -> Status {
+pub(super) fn not_read(error: ArchiveError) -> Status {
     match error {
         ArchiveError::Unavailable(reason) => {
             storage_unavailable(errors::archive_unavailable(reason))

@@ -6,7 +6,7 @@ use crate::jobs::submit::Capacity;
 use crate::messages::errors;
 use crate::models::check_served;
 use crate::{Gateway, RequestContext, not_found, visible_job};
-use crate::{Listed, beside};
+use crate::{JobFilter, Listed, beside};
 use atelier_cluster::proposer::ProposeFailure;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::batch_outcome::Outcome;
@@ -23,9 +23,19 @@ impl Gateway {
         context: &RequestContext,
         request: wire::ListJobsRequest,
     ) -> Result<Listed<wire::ListJobsReply>, Status> {
+        self.search_jobs(context, request, JobFilter::default()).await
+    }
+
+    /// Lists the jobs that the caller may see and that match a filter, newest first.
+    pub async fn search_jobs(
+        &self,
+        context: &RequestContext,
+        request: wire::ListJobsRequest,
+        filter: JobFilter,
+    ) -> Result<Listed<wire::ListJobsReply>, Status> {
         let list = async {
             let (state, identity) = (self.view().state, context.principal.identity.clone());
-            beside(move || convert::list_jobs(&state, &identity, &request))
+            beside(move || convert::list_jobs(&state, &identity, &request, &filter))
                 .await?
                 .map_err(Status::from)
         };
@@ -234,6 +244,6 @@ impl Gateway {
     }
 }
 
-fn act_of(purged: usize) -> String {
+pub(super) fn act_of(purged: usize) -> String {
     format!("purge {purged} of the jobs that have ended")
 }

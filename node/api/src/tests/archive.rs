@@ -107,6 +107,11 @@ async fn a_purged_job_and_its_image_are_served_to_its_tenant_from_the_archive() 
         damaged.message().contains("damaged") && !damaged.message().contains(&name),
         "{damaged}"
     );
+
+    let list = || world.gateway.read_kept_jobs(&ada, None, None, false);
+    assert_eq!(list().await.expect("listed").jobs, [before]);
+    blobs.put(&format!("results/ada/{id}/job.json"), "{}".into()).await.expect("memory takes it");
+    assert_eq!(list().await.expect("listed").damaged, [job]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -29,11 +29,10 @@ pub(super) enum Key {
 impl Key {
     /// Returns the name of its index object, in a tenant's index or in the shared one.
     pub(super) fn name(self, tenant: Option<&str>) -> String {
-        let scope =
-            tenant.map_or_else(String::new, |it| format!("tenants/{}/", tenant_segment(it)));
+        let index = index(tenant);
         match self {
-            Key::Job(job) => format!("index/{scope}jobs/{job}"),
-            Key::Image(digest) => format!("index/{scope}images/{digest}"),
+            Key::Job(job) => format!("{index}/jobs/{job}"),
+            Key::Image(digest) => format!("{index}/images/{digest}"),
         }
     }
 
@@ -44,6 +43,11 @@ impl Key {
             Key::Image(digest) => format!("index/runs/{digest}"),
         }
     }
+}
+
+/// Returns the directory of a tenant's index, or of the shared one.
+pub(super) fn index(tenant: Option<&str>) -> String {
+    tenant.map_or_else(|| "index".to_owned(), |it| format!("index/tenants/{}", tenant_segment(it)))
 }
 
 /// The content of an index object.

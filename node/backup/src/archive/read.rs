@@ -8,6 +8,7 @@ use atelier_ports::blobs::{BlobError, BlobFault};
 use atelier_state::{Digest, Job, JobId};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a client waits for one small object.
@@ -46,6 +47,14 @@ impl ArchiveService for Archiver {
         Box::pin(async move { Ok(self.find(Key::Image(image), None).await?.is_some()) })
     }
 
+    fn job_ids<'a>(
+        &'a self,
+        tenant: Option<&'a str>,
+        may_be_stale: bool,
+    ) -> BoxFuture<'a, Result<Arc<[JobId]>, ArchiveError>> {
+        Box::pin(self.list_ids(tenant, may_be_stale))
+    }
+
     fn failure(&self) -> Option<String> {
         self.schedule().failure()
     }
@@ -60,25 +69,29 @@ impl Archiver {
         if has_run == Some(false) && writer.predates_runs() {
             return Ok(Some(name));
         }
-        let runs = self.read(self.parts.blobs.list(&key.runs())).await?;
+        let runs = self.read(self.parts.blobs.list(&key.runs()), READ_MAX).await?;
         let run = writer.first_run(runs.into_iter().map(|it| it.name).collect(), tenant);
         // A damaged index object is reported, not taken for an absent one.
         Ok(run.or((has_run.is_none() && writer.predates_runs()).then_some(name)))
     }
 
     async fn get(&self, name: &str) -> Result<Option<Bytes>, ArchiveError> {
-        self.read(self.parts.blobs.get(name)).await
+        self.read(self.parts.blobs.get(name), READ_MAX).await
     }
 
     /// Clients get the cause of a failure, but not the storage's address or its response.
-    async fn read<T>(&self, call: BoxFuture<'_, Result<T, BlobError>>) -> Result<T, ArchiveError> {
+    pub(super) async fn read<T>(
+        &self,
+        call: BoxFuture<'_, Result<T, BlobError>>,
+        timeout: Duration,
+    ) -> Result<T, ArchiveError> {
         let read = tokio::select! {
             biased;
             read = call => read.map_err(|error| {
                 tracing::debug!(%error, "cannot read the archive");
                 error.cause
             }),
-            () = self.parts.clock.sleep(READ_MAX) => Err(BlobFault::Unreachable),
+            () = self.parts.clock.sleep(timeout) => Err(BlobFault::Unreachable),
         };
         read.map_err(|cause| ArchiveError::Unavailable(cause.to_string()))
     }

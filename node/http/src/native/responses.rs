@@ -62,6 +62,7 @@ macro_rules! string_enum {
 }
 
 pub(crate) mod admin;
+pub(crate) mod backups;
 pub(crate) mod cluster;
 pub(crate) mod jobs;
 pub(crate) mod models;
@@ -76,14 +77,18 @@ pub(crate) mod models;
     admin::Keys,
     admin::NewKey,
     admin::Trail,
+    backups::Backups,
+    backups::StartedBackup,
     cluster::Cluster,
     cluster::Leader,
     cluster::Queue,
     cluster::Regions,
     jobs::Accepted,
+    jobs::DeletedJobs,
     jobs::JobEvent,
     jobs::Jobs,
     jobs::Kept,
+    jobs::KeptJobs,
     models::Loras,
     models::Registry,
 )))]

@@ -2,7 +2,8 @@
 //!
 //! It prints its URLs and keys as one line of JSON. It then reads a command from each line of standard
 //! input, and responds with one line: `["kill", NODE]`, `["stop", NODE]`, `["start", NODE]` or
-//! `["cli", ARGUMENT...]`. At the end of the input, it stops its processes and deletes its files.
+//! `["cli", ARGUMENT...]`. `"storage"` in place of a node kills or starts MinIO. At the end of the input,
+//! it stops its processes and deletes its files.
 
 use atelier_testing::{Model, Production, eventually, free_ports, write_controlnet};
 use rustix::process::{Pid, Signal, kill_process};
@@ -40,6 +41,8 @@ fn main() {
 fn run(cluster: &mut Production, command: &[&str]) -> Value {
     let id = |node: &str| node.parse().expect("a node id");
     match command {
+        ["kill", "storage"] => cluster.minio.kill(),
+        ["start", "storage"] => cluster.minio.restart(),
         ["kill", node] => cluster.kill(&[id(node)]),
         ["stop", node] => cluster.stop(id(node)),
         ["start", node] => {

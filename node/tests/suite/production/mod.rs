@@ -2,6 +2,7 @@
 
 mod access;
 mod disaster;
+mod gallery;
 mod options;
 mod requests;
 mod restore;

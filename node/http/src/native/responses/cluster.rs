@@ -45,6 +45,17 @@ pub(crate) struct Takes {
     pub(crate) upscale: bool,
     /// The noise of a request that names none
     pub(crate) noise: String,
+    /// Whether the queue is paused: jobs are accepted, but none starts
+    pub(crate) paused: bool,
+    /// A job that is not kept is deleted this long after it has finished
+    pub(crate) retention_age_s: u64,
+    /// With more finished jobs in the cluster, the oldest are deleted sooner
+    pub(crate) retention_jobs: usize,
+    /// The active version's label; null: no node has loaded a model yet
+    #[schema(required = true)]
+    pub(crate) model: Option<String>,
+    /// The name of each registered version, by its label
+    pub(crate) version_names: BTreeMap<String, String>,
 }
 
 responses! {

@@ -84,6 +84,8 @@ responses! {
         negative_prompt_escaped: String =
             params.guidance.as_ref().and_then(|it| escaped(&it.negative_prompt)),
         loras: Vec<Lora> = (!params.loras.is_empty()).then(|| list(&params.loras, Lora::new)),
+        /// The BLAKE3 of the weights of each LoRA that the job uses, by name
+        lora_digests: BTreeMap<String, String> = lora_digests(params),
         /// Digest of the input image
         image: String = params.source.as_ref().map(|it| it.image.clone()),
         /// Absent if the input image is only upscaled
@@ -149,10 +151,29 @@ responses! {
 
     Jobs(page: &wire::ListJobsReply, links: &Links) {
         jobs: Vec<Job> = list(&page.jobs, |job| Job::with_events_url(job, links)),
-        /// Number of jobs in the requested phases
+        /// Number of jobs that match the query
         total: u64,
         /// Pass as after to get the next page; null on the last page
         next: Option<String> = non_empty(&page.next),
+    };
+
+    KeptJobs(page: &atelier_api::KeptJobs, links: &Links) {
+        /// By descending id. A page that is not the last may be short or empty
+        jobs: Vec<Job> = list(&page.jobs, |job| Job::new(job, &picture_of(job), links)),
+        /// The jobs of this page whose record in object storage is damaged
+        damaged: Vec<String> = list(&page.damaged, ToString::to_string),
+        /// Pass as after to get the next page; null on the last page
+        next: Option<String> = page.next.map(|id| id.to_string()),
+    };
+
+    DeletedJobs(outcome: &atelier_api::DeletedJobs) {
+        deleted: Vec<String> = list(&outcome.deleted, ToString::to_string),
+        /// Not deleted, because they are kept
+        kept: Vec<String> = list(&outcome.kept, ToString::to_string),
+        /// Not deleted; cancel them first
+        unfinished: Vec<String> = list(&outcome.unfinished, ToString::to_string),
+        /// Unknown, deleted before, or kept and only in object storage
+        missing: Vec<String> = list(&outcome.missing, ToString::to_string),
     };
 
     Accepted(job_id: &str, index: u64) { id: String = job_id.to_owned(), log_index: u64 = index, };
@@ -199,6 +220,12 @@ impl Job {
 fn option<T: serde::de::DeserializeOwned>(params: &wire::TextToImage, name: &str) -> Option<T> {
     let (_, value) = options::values(params).into_iter().find(|(own, _)| *own == name)?;
     serde_json::from_value(value).ok()
+}
+
+fn lora_digests(params: &wire::TextToImage) -> Option<BTreeMap<String, String>> {
+    let digest = |it: &wire::Lora| Some((it.name.clone(), it.files.clone()?.weights?.digest));
+    let digests: BTreeMap<_, _> = params.loras.iter().filter_map(digest).collect();
+    (!digests.is_empty()).then_some(digests)
 }
 
 fn controlnet_digests(params: &wire::TextToImage) -> Option<BTreeMap<String, String>> {

@@ -1,0 +1,32 @@
+//! Narrows a list of jobs.
+
+use atelier_engine::text_to_image::decode_whole;
+use atelier_state::{Job, NodeId};
+
+/// Conditions that all listed jobs meet. The default has none.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct JobFilter {
+    tenant: Option<String>,
+    node: Option<NodeId>,
+    /// In lowercase.
+    search: Option<String>,
+}
+
+impl JobFilter {
+    /// Selects jobs by tenant, by the node that last ran them, and by a part of the prompt in any case.
+    #[must_use]
+    pub fn new(tenant: Option<&str>, node: Option<u64>, search: Option<&str>) -> JobFilter {
+        let (tenant, search) = (tenant.map(str::to_owned), search.map(str::to_lowercase));
+        JobFilter { tenant, node: node.map(NodeId), search }
+    }
+
+    pub(crate) fn matches(&self, job: &Job) -> bool {
+        let has_text = |text: &str| {
+            let parameters = decode_whole(&job.submit.kind, &job.submit.parameters);
+            parameters.is_ok_and(|it| it.prompt.to_lowercase().contains(text))
+        };
+        self.tenant.as_deref().is_none_or(|tenant| *job.submit.tenant == *tenant)
+            && self.node.is_none_or(|node| job.last_node == Some(node))
+            && self.search.as_deref().is_none_or(has_text)
+    }
+}

@@ -1,0 +1,135 @@
+//! Uploads and downloads of images.
+
+use super::responses::jobs::Kept;
+use super::{Answer, invalid};
+use crate::artifact::{self, Entity};
+use crate::error::{Fault, Problem};
+use crate::format::Format;
+use crate::headers::tell_job;
+use crate::query::Query;
+use crate::request::{HttpRequest, PICTURE_BODY_BYTES_MAX, digits};
+use crate::{HttpState, Open, job, messages, reply};
+use atelier_api::png_header;
+use axum::Extension;
+use axum::extract::{Path, Request, State};
+use axum::http::{HeaderValue, StatusCode, Uri, header};
+
+/// Takes a picture to begin from.
+pub(super) async fn put(State(http): State<HttpState>, request: Request) -> Answer {
+    let (call, body) = HttpRequest::read(&http, request, PICTURE_BODY_BYTES_MAX).await?;
+    let (kept, size) = http.gateway.store_image(&call.context(), body).await?;
+    let location =
+        http.links(&call.identity).signed(&format!("/api/v1/artifacts/{}", kept.digest), "");
+    let mut response = reply(StatusCode::CREATED, &Kept::new(&kept, size));
+    let location = HeaderValue::try_from(location).ok();
+    response.headers_mut().extend(location.map(|location| (header::LOCATION, location)));
+    Ok(response)
+}
+
+pub(super) async fn bytes(
+    State(http): State<HttpState>,
+    Extension(open): Extension<Open>,
+    Path(digest): Path<String>,
+    uri: Uri,
+    call: HttpRequest,
+) -> Answer {
+    let query = Query::of(&uri)?;
+    let format = format(&query)?;
+    http.take_room(&open, http.gateway.artifact_bytes(&digest).await).await?;
+    if let Some(side) = thumbnail_side(&query)? {
+        return thumbnail(&http, &call, &digest, side).await;
+    }
+    let bytes = http.picture(&call, &digest).await?;
+    let Some(format) = format.filter(|format| *format != Format::Png) else {
+        let media_type = media_type(&http, &digest, &bytes);
+        return Ok(artifact::serve(Entity { bytes, media_type, tag: digest }, &call.headers));
+    };
+    let tag = format!("{digest}-{}", format.label());
+    let bytes = format.of(&http, bytes, None).await?;
+    let media_type = format.media_type().to_owned();
+    Ok(artifact::serve(Entity { bytes, media_type, tag }, &call.headers))
+}
+
+/// The format that a query asks for.
+fn format(query: &Query) -> Result<Option<Format>, Problem> {
+    let Some(name) = query.get("format") else { return Ok(None) };
+    let quality = query.get("quality").map(|text| {
+        text.parse().ok().filter(|quality| (1..=100).contains(quality)).ok_or_else(|| {
+            let message = format!("quality: expected 1 to 100, got {text:?}");
+            let fault = Fault { field: "quality".to_owned(), message, kind: "value_error" };
+            Problem::invalid(vec![fault])
+        })
+    });
+    let format = Format::named(name, quality.transpose()?);
+    format.map(Some).ok_or_else(|| {
+        let message = format!("format: expected png, jpeg or webp, got {name:?}");
+        let fault = Fault { field: "format".to_owned(), message, kind: "value_error" };
+        Problem::invalid(vec![fault])
+    })
+}
+
+/// A picture of a job by its number, with the text that says how to draw it again.
+pub(super) async fn image(
+    State(http): State<HttpState>,
+    Extension(open): Extension<Open>,
+    Path((job_id, index)): Path<(String, String)>,
+    uri: Uri,
+    call: HttpRequest,
+) -> Answer {
+    let query = Query::of(&uri)?;
+    let format = format(&query)?.unwrap_or(Format::Png);
+    // The pictures of a job that has ended are what they are, whoever leads.
+    let context = call.read_context(&query);
+    let found = match http.gateway.read_job_locally(&context, &job_id).await {
+        Ok(job) if job::is_terminal(job.phase()) => job,
+        _ => http.gateway.read_job(&context, &job_id).await?,
+    };
+    let at: Option<u32> = index.parse().ok();
+    let Some((at, named)) = at.and_then(|at| Some((at, found.artifacts.get(at as usize)?))) else {
+        let (id, count) = (&found.job_id, found.artifacts.len());
+        let phase = job::phase_name(found.phase());
+        let text = messages::image_index_not_found(id, phase, count, index);
+        return Err(Problem::not_found(text));
+    };
+    http.take_room(&open, named.bytes).await?;
+    if let Some(side) = thumbnail_side(&query)? {
+        return thumbnail(&http, &call, &named.digest, side).await;
+    }
+    let bytes = http.picture(&call, &named.digest).await?;
+    let text = http.gateway.image_parameters(&found, at, &bytes);
+    let bytes = format.of(&http, bytes, Some(&text)).await?;
+    let media_type = format.media_type().to_owned();
+    // The text follows from the job, so the two digests name these bytes.
+    let tag = format!("{}-{}-{}", named.digest, digits(text.as_bytes()), format.label());
+    let mut response = artifact::serve(Entity { bytes, media_type, tag }, &call.headers);
+    tell_job(&http, &found, response.headers_mut());
+    Ok(response)
+}
+
+/// What the job that has it calls an artifact. One that no job has as its result is a picture to begin from.
+fn media_type(http: &HttpState, digest: &str, bytes: &[u8]) -> String {
+    let known = http.gateway.media_type(digest);
+    let unnamed = match png_header::size_of(bytes) {
+        Some(_) => "image/png",
+        None => "application/octet-stream",
+    };
+    known.unwrap_or_else(|| unnamed.to_owned())
+}
+
+/// Returns the longer side of the thumbnail that a query asks for.
+fn thumbnail_side(query: &Query) -> Result<Option<u32>, Problem> {
+    let Some(text) = query.get("thumbnail") else { return Ok(None) };
+    if query.get("format").or(query.get("quality")).is_some() {
+        return Err(invalid("thumbnail", "it is always a JPEG; leave out format and quality"));
+    }
+    match text.parse() {
+        Ok(side @ 16..=1024) => Ok(Some(side)),
+        _ => Err(invalid("thumbnail", &format!("expected 16 to 1024 pixels, got {text:?}"))),
+    }
+}
+
+async fn thumbnail(http: &HttpState, call: &HttpRequest, digest: &str, side: u32) -> Answer {
+    let bytes = http.gateway.thumbnail(http.picture(call, digest).await?, side).await?;
+    let (media_type, tag) = ("image/jpeg".to_owned(), format!("{digest}-thumbnail-{side}"));
+    Ok(artifact::serve(Entity { bytes, media_type, tag }, &call.headers))
+}
