@@ -1,22 +1,39 @@
 /** The frame: the name, the tabs, the language, and the page that the address names. */
 
 import { computed, effect, untracked } from "@preact/signals";
-import { caller, may } from "./access";
+import type { ComponentType } from "preact";
+import { useLayoutEffect } from "preact/hooks";
+import { caller, may, type Permission } from "./access";
 import { reachable, servedBy } from "./api";
 import { ClusterPage } from "./cluster/cluster";
+import { SettingsPage } from "./cluster/settings-page";
 import { DrawPage } from "./draw/draw";
 import { rows, startJobs } from "./draw/jobs";
 import { isOver } from "./draw/tracked";
-import { route, type Route } from "./route";
+import { GalleryPage } from "./gallery/page";
+import { JobsPage } from "./jobs/page";
+import { route, routeId, ROUTES, type Route } from "./route";
 import { startSession } from "./session";
 import { Account, SignIn, wantsSignIn } from "./sign-in";
 import { language, t } from "./texts";
 
-/** The page that the address names, unless the role allows only the other one. */
-const page = computed<Route>(() => {
-  if (may("generate") === may("view")) return route.value;
-  return may("generate") ? "draw" : "cluster";
-});
+interface Page {
+  title: "tabDraw" | "tabGallery" | "tabJobs" | "tabCluster" | "tabSettings";
+  needs: Permission;
+  View: ComponentType;
+  fullWidth?: boolean;
+}
+
+const PAGES: Record<Route, Page> = {
+  draw: { title: "tabDraw", needs: "generate", View: DrawPage, fullWidth: true },
+  gallery: { title: "tabGallery", needs: "generate", View: GalleryPage, fullWidth: true },
+  jobs: { title: "tabJobs", needs: "generate", View: JobsPage },
+  cluster: { title: "tabCluster", needs: "view", View: ClusterPage },
+  settings: { title: "tabSettings", needs: "view", View: SettingsPage },
+};
+
+/** A role that cannot generate starts on the Cluster page. */
+const page = computed<Route>(() => (route.value === "draw" && may("view") && !may("generate") ? "cluster" : route.value));
 
 void startSession();
 let followsJobs = false;
@@ -27,18 +44,18 @@ effect(() => {
 });
 effect(() => {
   const open = rows.value.filter((row) => !isOver(row)).length;
-  document.title = `${open > 0 ? `(${open}) ` : ""}${page.value === "draw" ? t.value.tabDraw : t.value.tabCluster} – Atelier`;
+  document.title = `${open > 0 ? `(${open}) ` : ""}${t.value[PAGES[page.value].title]} – Atelier`;
 });
 
 export function App() {
+  useLayoutEffect(() => void scrollTo(0, 0), [page.value, routeId.value]);
   return (
     <>
       <a class="skip" href="#main" onClick={skip}>{t.value.skip}</a>
       <header class="top">
         <span class="name">Atelier</span>
         <nav aria-label={t.value.tabs}>
-          {may("generate") && <Tab to="draw" href="#/" text={t.value.tabDraw} />}
-          {may("view") && <Tab to="cluster" href="#/cluster" text={t.value.tabCluster} />}
+          {ROUTES.filter((to) => may(PAGES[to].needs)).map((to) => <Tab key={to} to={to} />)}
         </nav>
         <span class="served">{servedBy.value > 0 ? t.value.answeredBy(servedBy.value) : ""}</span>
         <Account />
@@ -53,7 +70,7 @@ export function App() {
         </button>
       </header>
       <div role="status">{!reachable.value && <p class="banner">{t.value.unreachable}</p>}</div>
-      <main id="main" tabIndex={-1}><Content /></main>
+      <main id="main" class={PAGES[page.value].fullWidth ? "full-width" : ""} tabIndex={-1}><Content /></main>
     </>
   );
 }
@@ -61,7 +78,14 @@ export function App() {
 function Content() {
   if (caller.value === null) return <p class="empty">{t.value.loading}</p>;
   if (!caller.value.role || wantsSignIn.value) return <SignIn />;
-  return page.value === "draw" ? <DrawPage /> : <ClusterPage />;
+  const { title, needs, View } = PAGES[page.value];
+  if (may(needs)) return <View />;
+  return (
+    <div class="panel sign-in">
+      <h1>{t.value[title]}</h1>
+      <p>{t.value.pageForbidden(caller.value.role, needs)}</p>
+    </div>
+  );
 }
 
 /** The hash names the tab, so that the link's own would leave it. */
@@ -70,8 +94,10 @@ function skip(event: Event): void {
   document.getElementById("main")?.focus();
 }
 
-function Tab({ to, href, text }: { to: Route; href: string; text: string }) {
+function Tab({ to }: { to: Route }) {
   return (
-    <a href={href} aria-current={page.value === to ? "page" : undefined}>{text}</a>
+    <a href={to === "draw" ? "#/" : `#/${to}`} aria-current={page.value === to ? "page" : undefined}>
+      {t.value[PAGES[to].title]}
+    </a>
   );
 }

@@ -6,6 +6,9 @@ import { needsKey } from "./parts/image-url";
 import { signIn, signOut, startSession } from "./session";
 
 const storage = new Map<string, string>();
+const local = new Map<string, string>();
+const storedKeys = () =>
+  [...storage.values(), ...local.values()].filter((value) => value.startsWith("atk_"));
 const reload = vi.fn();
 
 function responds(status: number, body: BodyInit) {
@@ -17,18 +20,25 @@ function responds(status: number, body: BodyInit) {
 }
 
 beforeEach(() => {
-  const fake = {
+  const fake = (storage: Map<string, string>) => ({
     getItem: (name: string) => storage.get(name) ?? null,
     setItem: (name: string, value: string) => storage.set(name, value),
     removeItem: (name: string) => storage.delete(name),
-    clear: () => storage.clear(),
-  };
-  vi.stubGlobal("sessionStorage", fake);
-  vi.stubGlobal("localStorage", { removeItem: () => {} });
+  });
+  vi.stubGlobal("sessionStorage", fake(storage));
+  vi.stubGlobal("localStorage", fake(local));
+  vi.stubGlobal("addEventListener", vi.fn());
+  vi.stubGlobal(
+    "BroadcastChannel",
+    class {
+      postMessage = vi.fn();
+    },
+  );
   vi.stubGlobal("location", { reload });
   apiKey.value = "";
   caller.value = null;
   storage.clear();
+  local.clear();
   reload.mockClear();
 });
 afterEach(() => vi.unstubAllGlobals());
@@ -43,13 +53,13 @@ it("only a key that the node accepts is kept, until sign-out", async () => {
     true,
   ]);
   responds(200, '{"role":"view"}');
-  expect([await signIn(" atk_1_2\n"), ...storage.values()]).toEqual([true, "atk_1_2"]);
+  expect([await signIn(" atk_1_2\n"), ...storedKeys()]).toEqual([true, "atk_1_2"]);
   signOut();
-  expect([storage.size, reload.mock.calls.length]).toEqual([0, 2]);
+  expect([storedKeys().length, reload.mock.calls.length]).toEqual([0, 2]);
 });
 
 it("the stored key is sent as Bearer, and a 401 returns to sign-in", async () => {
-  storage.set("atelier.key", "atk_1_2");
+  local.set("atelier.session.key:/", "atk_1_2");
   const fetch = responds(200, '{"role":"view"}');
   await startSession();
   await getPicture("/image?key=1&expires=2&signature=3");
@@ -60,7 +70,7 @@ it("the stored key is sent as Bearer, and a 401 returns to sign-in", async () =>
   ]);
   responds(401, "{}");
   await expect(getCluster()).rejects.toThrow();
-  expect([may("view"), keyRejected.value, storage.size]).toEqual([false, true, 0]);
+  expect([may("view"), keyRejected.value, storedKeys().length]).toEqual([false, true, 0]);
 });
 
 it("a node without whoami is open", async () => {

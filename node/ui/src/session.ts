@@ -1,19 +1,61 @@
-/** Signing in and out. The key is kept in the tab's session storage, and nowhere else. */
+/** Signing in and out. The tabs of one cluster share the key, and sign out together. */
 
 import { effect } from "@preact/signals";
 import { apiKey, caller } from "./access";
 import { ApiError, whoAmI } from "./api";
+import { currentEpoch, dropKey, endEpoch, loadKey, scoped, storeKey } from "./session-store";
 
-const STORED_KEY = "atelier.key";
 const RETRY_MS = 2_000;
+/** How long a new tab waits for a key before it starts without one. A later offer reloads it. */
+const OFFER_WAIT_MS = 200;
 
-/** Restores the tab's key and asks for its role, until the node responds. Called once. */
+/** Offers a key to the other tabs, or with an empty key asks for one. */
+interface TabMessage {
+  key: string;
+  epoch: string;
+}
+
+/** Finds a key in storage or in another tab, and asks for its role until the node responds. Called once. */
 export async function startSession(): Promise<void> {
-  apiKey.value = sessionStorage.getItem(STORED_KEY) ?? "";
+  const epoch = currentEpoch();
+  // pageshow: a page in the back/forward cache misses storage events.
+  for (const event of ["storage", "pageshow"])
+    addEventListener(event, () => currentEpoch() !== epoch && location.reload());
+
+  const tabs = new BroadcastChannel(scoped("tabs"));
+  const key = loadKey() || (await requestKey(tabs, epoch));
+  if (key) storeKey(key);
+  apiKey.value = key;
   effect(() => {
-    if (apiKey.value === "") sessionStorage.removeItem(STORED_KEY);
+    if (apiKey.value === "") dropKey(key);
   });
+  shareKey(tabs, epoch);
   await identify();
+}
+
+function requestKey(tabs: BroadcastChannel, epoch: string): Promise<string> {
+  return new Promise((resolve) => {
+    tabs.onmessage = ({ data }: MessageEvent<TabMessage>) => {
+      if (data.key && data.epoch === epoch) resolve(data.key);
+    };
+    tabs.postMessage({ key: "", epoch });
+    setTimeout(() => resolve(""), OFFER_WAIT_MS);
+  });
+}
+
+/** Offers this tab's key once the node has accepted it, and on request. Without one, takes an offer. */
+function shareKey(tabs: BroadcastChannel, epoch: string): void {
+  const offer = () => {
+    if (caller.value?.key && apiKey.value) tabs.postMessage({ key: apiKey.value, epoch });
+  };
+  effect(offer);
+  tabs.onmessage = ({ data }: MessageEvent<TabMessage>) => {
+    if (data.epoch !== epoch) return;
+    if (!data.key) return offer();
+    if (apiKey.value) return;
+    storeKey(data.key);
+    location.reload();
+  };
 }
 
 async function identify(): Promise<void> {
@@ -28,7 +70,7 @@ async function identify(): Promise<void> {
 }
 
 /** Returns false if the key is not valid. Reloading drops everything that an earlier key has loaded. */
-export async function signIn(text: string): Promise<boolean> {
+export async function signIn(text: string, remember = false): Promise<boolean> {
   const key = text.trim();
   if (!/^atk_\w+$/.test(key)) return false;
   try {
@@ -37,14 +79,12 @@ export async function signIn(text: string): Promise<boolean> {
     if (error instanceof ApiError && error.status === 401) return false;
     throw error;
   }
-  sessionStorage.setItem(STORED_KEY, key);
+  storeKey(key, remember);
   location.reload();
   return true;
 }
 
-/** Also deletes the prompts and job ids that the browser has stored. */
 export function signOut(): void {
-  sessionStorage.clear();
-  for (const name of ["form", "form-size", "open"]) localStorage.removeItem(`atelier.${name}`);
+  endEpoch();
   location.reload();
 }

@@ -11,13 +11,15 @@ import { t, whyOf } from "./texts";
 /** Whether an anonymous user has asked for the form. */
 export const wantsSignIn = signal(false);
 
+const remember = signal(false);
+
 export function SignIn() {
   const [key, setKey] = useState("");
   const [problem, setProblem] = useState<ApiError | "invalid" | null>(null);
   const submit = async (event: Event) => {
     event.preventDefault();
     try {
-      setProblem((await signIn(key)) ? null : "invalid");
+      setProblem((await signIn(key, remember.value)) ? null : "invalid");
     } catch (error) {
       setProblem(error instanceof ApiError ? error : new ApiError("unreachable", String(error)));
     }
@@ -38,6 +40,7 @@ export function SignIn() {
           onInput={(event) => setKey(event.currentTarget.value)}
         />
       </div>
+      <Remember />
       {!isSecureContext && <p class="problem">{t.value.keyUnencrypted}</p>}
       {problem && (
         <p class="problem" role="alert">
@@ -55,6 +58,19 @@ export function SignIn() {
         )}
       </div>
     </form>
+  );
+}
+
+function Remember() {
+  return (
+    <label class="check">
+      <input
+        type="checkbox"
+        checked={remember.value}
+        onChange={(event) => (remember.value = event.currentTarget.checked)}
+      />
+      {t.value.rememberKey}
+    </label>
   );
 }
 

@@ -51,3 +51,23 @@ export function promoteRollout(why: string): string {
 export function rollBack(why: string): string {
   return line("model", "rollback", ...reason(why));
 }
+
+export function changeJob(action: "cancel" | "retry" | "keep", id: string): string {
+  return line("job", action, id);
+}
+
+export function backUp(full: boolean): string {
+  return line("cluster", "backup", ...(full ? ["--full"] : []));
+}
+
+/** The inputs for a new key. An empty `tenant` or `days` selects the default. */
+export type KeyDraft = Record<"name" | "role" | "tenant" | "days", string>;
+
+export function createKey({ name, role, tenant, days }: KeyDraft, why: string): string {
+  const options = [...(tenant ? ["--tenant", quoted(tenant)] : []), ...(days ? ["--expires", `${Number(days)}d`] : [])];
+  return line("key", "create", quoted(name || "NAME"), "--role", role, ...options, ...reason(why));
+}
+
+export function revokeKey(name: string): string {
+  return line("key", "revoke", quoted(name));
+}

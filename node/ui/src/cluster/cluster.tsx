@@ -1,23 +1,25 @@
-/** The cluster page: problems, members, regions, models, queue, plots, settings and audit log. */
+/** The cluster page: problems, members, regions, models, queue, plots, backups, keys and audit log. */
 
-import { useEffect } from "preact/hooks";
 import { may } from "../access";
-import { whileVisible } from "../parts/visible";
 import { t } from "../texts";
 import { AttentionPanel } from "./attention-panel";
-import { ConfigPanel, HistoryPanel } from "./config-panel";
+import { BackupsPanel } from "./backups-panel";
 import { Confirmation } from "./confirm";
+import { KeysPanel } from "./keys-panel";
 import { MembersPanel } from "./members-panel";
 import { ModelsPanel } from "./models-panel";
 import { PlotsPanel } from "./plots-panel";
 import { QueuePanel } from "./queue-panel";
 import { RegionsPanel } from "./regions-panel";
-import { everyMs, tick } from "./state";
+import { backups, cluster, ended, findings, keys, models, queue, regions, running, trail, useSources } from "./state";
 import { Summary } from "./summary";
 import { TrailPanel } from "./trail-panel";
 
 export function ClusterPage() {
-  useEffect(() => whileVisible(tick, everyMs), []);
+  useSources([
+    cluster, models, regions, queue, trail, findings, backups,
+    may("generate") && running, may("generate") && ended, may("admin") && keys,
+  ]);
   return (
     <div class="cluster">
       <h1 class="visually-hidden">{t.value.clusterTitle}</h1>
@@ -30,11 +32,11 @@ export function ClusterPage() {
         <QueuePanel />
         {may("generate") && <PlotsPanel />}
       </div>
-      <ConfigPanel />
       <div class="halves">
-        <HistoryPanel />
-        <TrailPanel />
+        <BackupsPanel />
+        {may("admin") && <KeysPanel />}
       </div>
+      <TrailPanel />
       <Confirmation />
     </div>
   );

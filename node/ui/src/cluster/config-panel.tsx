@@ -12,6 +12,7 @@ import { config, history } from "./state";
 
 export function ConfigPanel() {
   const [onlyChanged, setOnlyChanged] = useState(false);
+  const [search, setSearch] = useState("");
   const told = config.seen.value.data;
   const aside = (
     <>
@@ -20,31 +21,43 @@ export function ConfigPanel() {
         <input type="checkbox" checked={onlyChanged} onChange={(event) => setOnlyChanged(event.currentTarget.checked)} />
         {t.value.onlyChanged}
       </label>
+      <input type="search" class="settings-search" aria-label={t.value.searchSettings} placeholder={t.value.searchSettings}
+        value={search} onInput={(event) => setSearch(event.currentTarget.value)} />
     </>
   );
   return (
     <Panel id="config" title={t.value.configTitle} source={config} aside={aside}>
       {(told) => {
-        const shown = told.settings.filter((setting) => !onlyChanged || setting.value !== setting.default);
-        if (shown.length === 0) return <p class="empty">{t.value.allDefault}</p>;
-        return (
-          <Table label={t.value.configTitle} head={<Head />} listed>
-            {shown.map((setting) => <Row key={setting.key} told={told} setting={setting} />)}
-          </Table>
-        );
+        const shown = told.settings.filter((one) => matches(one, search) && (!onlyChanged || one.value !== one.default));
+        if (shown.length === 0) return <p class="empty">{search ? t.value.noSettingFound : t.value.allDefault}</p>;
+        return [...new Set(shown.map(groupOf))].map((group) => (
+          <div key={group}>
+            <h3>{group}</h3>
+            <Table label={group} head={<Head />} listed>
+              {shown.filter((one) => groupOf(one) === group).map((one) => <Row key={one.key} told={told} setting={one} />)}
+            </Table>
+          </div>
+        ));
       }}
     </Panel>
   );
+}
+
+function groupOf({ key }: Setting): string {
+  return t.value.settingGroup(key.split(".")[0] ?? key);
+}
+
+function matches(setting: Setting, search: string): boolean {
+  const text = [setting.key, groupOf(setting), t.value.settingAbout(setting.key) ?? setting.about].join(" ").toLowerCase();
+  return search.toLowerCase().split(/\s+/).every((part) => text.includes(part));
 }
 
 function Head() {
   return (
     <>
       <th scope="col">{t.value.key}</th>
-      <th scope="col" class="number">{t.value.value}</th>
-      <th scope="col" class="number spare">{t.value.defaultValue}</th>
+      <th scope="col">{t.value.value}</th>
       <th scope="col" class="spare">{t.value.range}</th>
-      <th scope="col">{t.value.about}</th>
       <th scope="col" class="acts">{t.value.actions}</th>
     </>
   );
@@ -55,14 +68,16 @@ function Row({ told, setting }: { told: Config; setting: Setting }) {
   const isFlag = typeof setting.default === "boolean";
   return (
     <tr>
-      <th scope="row" class="code">{setting.key}</th>
-      <td class="number fixed" data-name={t.value.value}>
+      <th scope="row">
+        <span class="code">{setting.key}</span>
+        <p class="hint">{t.value.settingAbout(setting.key) ?? setting.about}</p>
+      </th>
+      <td>
         {shown(setting.value)} {t.value.unit(setting.unit)}
-        <span class={`tag ${isDefault ? "" : "warn"}`}>{isDefault ? t.value.isDefault : t.value.isChanged}</span>
+        {!isDefault && <span class="tag warn">{t.value.isChanged}</span>}
+        {!isDefault && <p class="hint">{t.value.defaultValue}: {shown(setting.default)}</p>}
       </td>
-      <td class="number spare">{shown(setting.default)}</td>
-      <td class="fixed spare">{isFlag ? t.value.none : `${shown(setting.least)} … ${shown(setting.most)}`}</td>
-      <td class="about" data-name={t.value.about}>{t.value.settingAbout(setting.key) ?? setting.about}</td>
+      <td class="hint spare">{isFlag ? t.value.none : `${shown(setting.least)} … ${shown(setting.most)}`}</td>
       <td class="acts">
         {may("admin") && (
           <button type="button" class="quiet" aria-label={`${t.value.change}: ${setting.key}`}

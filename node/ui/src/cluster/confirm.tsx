@@ -1,6 +1,7 @@
 /** Asks before an act: what it does, why it is done, and how the command line does the same. */
 
-import { useState } from "preact/hooks";
+import { useLayoutEffect, useState } from "preact/hooks";
+import { caller } from "../access";
 import { ApiError } from "../api";
 import { count } from "../format";
 import { CopyButton, copyText } from "../parts/copy";
@@ -12,6 +13,8 @@ import { asked, type Act } from "./acts";
 import { refreshAll } from "./state";
 
 export function Confirmation() {
+  // The Back button can leave the page while the dialog is open.
+  useLayoutEffect(() => () => void (asked.value = null), []);
   const act = asked.value;
   return act && <Asking key={act} act={act} />;
 }
@@ -32,7 +35,7 @@ function Asking({ act }: { act: Act }) {
       setProblem(error instanceof ApiError ? error : new ApiError("unreachable", String(error)));
     }
     setRunning(false);
-    refreshAll();
+    if (caller.value?.role) refreshAll();
   };
   return (
     <Dialog title={act.title} onClose={close}>

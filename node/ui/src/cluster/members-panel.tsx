@@ -2,6 +2,7 @@
 
 import { may } from "../access";
 import { bytes, count, engineName, model } from "../format";
+import { JobsLink } from "../jobs/link";
 import { locale, t } from "../texts";
 import type { Cluster, Member } from "../wire";
 import { askDrain, askTransfer } from "./acts";
@@ -21,7 +22,7 @@ export function MembersPanel() {
     <button type="button" onClick={() => askTransfer(told, 0)}>{t.value.transferAny}</button>
   );
   return (
-    <Panel id="members" title={t.value.membersTitle} source={cluster} aside={aside}>
+    <Panel id="members" title={t.value.membersTitle} source={cluster} aside={aside} folds>
       {(told) => {
         const placed = told.members.some(placeOf);
         return (
@@ -60,7 +61,9 @@ function Row({ told, member, placed }: { told: Cluster; member: Member; placed: 
   const examined = findings.seen.value.data?.peers?.find(({ node }) => node === member.node);
   return (
     <tr>
-      <th scope="row" class="number" data-name={t.value.member}>{member.node}</th>
+      <th scope="row" class="number" data-name={t.value.member}>
+        <JobsLink node={String(member.node)} served_model={member.serves ?? ""}>{member.node}</JobsLink>
+      </th>
       <td class="fixed" data-name={t.value.state}>
         <Liveness told={told} member={member} />
         {member.draining && <span class="tag">{t.value.draining}</span>}
@@ -126,7 +129,9 @@ function Draws({ member }: { member: Member }) {
   const jobs = running.seen.value.data?.jobs.filter((job) => job.node === member.node) ?? [];
   return (
     <>
-      <span class="fixed" title={t.value.slotsOf(member.leases, member.slots)}>{member.leases} / {member.slots}</span>
+      <JobsLink phase="running" node={String(member.node)} served_model={member.serves ?? ""}>
+        <span class="fixed" title={t.value.slotsOf(member.leases, member.slots)}>{member.leases} / {member.slots}</span>
+      </JobsLink>
       {jobs[0] && <span class="one-line" title={jobs.map((job) => job.prompt).join("\n")}>{jobs[0].prompt}</span>}
     </>
   );

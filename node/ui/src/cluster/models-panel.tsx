@@ -19,7 +19,7 @@ export function ModelsPanel() {
   const current = models.seen.value.data;
   const aside = current?.active && <span class="hint">{policy(current)}</span>;
   return (
-    <Panel id="models" title={t.value.modelsTitle} source={models} aside={aside}>
+    <Panel id="models" title={t.value.modelsTitle} source={models} aside={aside} folds>
       {(current) => <Content current={current} />}
     </Panel>
   );

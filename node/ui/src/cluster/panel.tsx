@@ -1,37 +1,69 @@
 /** A part of the cluster page: its title, and what there is instead of what could not be asked. */
 
+import { signal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { age } from "../format";
+import { Icon } from "../parts/icon";
 import { Problem } from "../parts/problem";
 import { t, whyOf } from "../texts";
 import { nowMs, type Source } from "./state";
 
-interface Props<T> {
+const phone = matchMedia("(max-width: 560px)");
+const isPhone = signal(phone.matches);
+phone.addEventListener("change", () => (isPhone.value = phone.matches));
+/** By section id, so that a section is still open after a visit to another page. */
+const unfolded = signal<Record<string, boolean>>({});
+
+interface Heading {
   id: string;
   title: string;
-  source: Source<T>;
   /** Beside the title. */
   aside?: ComponentChildren;
+  /** On a phone, shows only the title until it is tapped. */
+  folds?: boolean;
+}
+
+interface Content<T> {
+  source: Source<T>;
   children: (data: T) => ComponentChildren;
 }
 
-export function Panel<T>({ id, title, source, aside, children }: Props<T>) {
-  const { data, atMs, problem } = source.seen.value;
+export function Panel<T>({ source, aside, children, ...heading }: Heading & Content<T>) {
   return (
-    <section class="panel" id={id} aria-labelledby={`${id}-title`}>
+    <Section {...heading} aside={source.seen.value.data !== null && aside}>
+      <Loaded source={source}>{children}</Loaded>
+    </Section>
+  );
+}
+
+export function Section({ id, title, aside, folds, children }: Heading & { children: ComponentChildren }) {
+  const canFold = folds && isPhone.value;
+  const isOpen = !canFold || unfolded.value[id] === true;
+  const toggle = () => (unfolded.value = { ...unfolded.value, [id]: !isOpen });
+  return (
+    <section class={`panel ${canFold ? "folds" : ""}`} id={id} aria-labelledby={`${id}-title`}>
       <div class="section-head">
-        <h2 id={`${id}-title`}>{title}</h2>
-        {data && problem && <span class="bad">{t.value.staleFor(age(nowMs.value - atMs))}</span>}
-        {data && aside}
+        <h2 id={`${id}-title`}>
+          {canFold ? <button type="button" aria-expanded={isOpen} onClick={toggle}><Icon name="next" />{title}</button> : title}
+        </h2>
+        {isOpen && aside}
       </div>
-      {data && children(data)}
-      {!data && problem?.refusal === "missing" && <p class="empty">{t.value.missing}</p>}
-      {!data && problem && problem.refusal !== "missing" && (
-        <Problem text={t.value.failedToLoad(whyOf(problem))} error={problem} />
-      )}
-      {!data && !problem && <p class="empty">{t.value.loading}</p>}
+      {isOpen && children}
     </section>
   );
+}
+
+/** Shows a source's data, or why there is none. */
+export function Loaded<T>({ source, children }: Content<T>) {
+  const { data, atMs, problem } = source.seen.value;
+  if (data) return <>{problem && <p class="bad">{t.value.staleFor(age(nowMs.value - atMs))}</p>}{children(data)}</>;
+  if (!problem) return <p class="empty">{t.value.loading}</p>;
+  if (problem.refusal === "missing") return <p class="empty">{t.value.missing}</p>;
+  return <Problem text={t.value.failedToLoad(whyOf(problem))} error={problem} />;
+}
+
+export function Columns({ names }: { names: string[] }) {
+  return <>{names.map((name) => <th key={name} scope="col">{name}</th>)}</>;
 }
 
 interface TableProps {

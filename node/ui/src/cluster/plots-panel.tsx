@@ -4,6 +4,7 @@ import { useEffect, useRef } from "preact/hooks";
 import uPlot from "uplot";
 import { rate, span } from "../format";
 import { language, locale, t } from "../texts";
+import { Section } from "./panel";
 import type { Point } from "./rates";
 import { points } from "./state";
 
@@ -29,8 +30,7 @@ export function PlotsPanel() {
       return ms === null ? null : ms / 1_000;
     });
   return (
-    <section class="panel" aria-labelledby="plots-title">
-      <div class="section-head"><h2 id="plots-title">{t.value.plotsTitle}</h2></div>
+    <Section id="plots" title={t.value.plotsTitle} folds>
       <Plot
         title={t.value.plotRate}
         summary={told === null ? t.value.none : `${t.value.now}: ${rate(told, locale.value)}`}
@@ -48,7 +48,7 @@ export function PlotsPanel() {
         ]}
       />
       <p class="hint">{t.value.plotsHint}</p>
-    </section>
+    </Section>
   );
 }
 

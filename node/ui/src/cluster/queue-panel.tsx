@@ -3,8 +3,9 @@
 import { may } from "../access";
 import { clusterNow } from "../api";
 import { age, count } from "../format";
+import { JobsLink } from "../jobs/link";
 import { locale, t } from "../texts";
-import type { Queue } from "../wire";
+import type { Phase, Queue } from "../wire";
 import { askPause } from "./acts";
 import { Panel, Table } from "./panel";
 import { nowMs, queue } from "./state";
@@ -35,17 +36,19 @@ export function QueuePanel() {
 
 function Counts({ told }: { told: Queue }) {
   const number = (value: number) => count(value, locale.value);
-  const pairs: [string, string][] = [
-    [t.value.queueQueued, t.value.queueRoom(number(told.queued), number(told.jobs_max))],
+  const pairs: [name: string, value: string, phase?: Phase][] = [
+    [t.value.queueQueued, t.value.queueRoom(number(told.queued), number(told.jobs_max)), "queued"],
     [t.value.queueDelayed, number(told.delayed)],
-    [t.value.queueRunning, number(told.running)],
-    [t.value.queueSucceeded, number(told.succeeded)],
-    [t.value.queueFailed, number(told.failed)],
-    [t.value.queueCancelled, number(told.cancelled)],
+    [t.value.queueRunning, number(told.running), "running"],
+    [t.value.queueSucceeded, number(told.succeeded), "succeeded"],
+    [t.value.queueFailed, number(told.failed), "failed"],
+    [t.value.queueCancelled, number(told.cancelled), "cancelled"],
   ];
   return (
     <dl class="summary">
-      {pairs.map(([name, value]) => <div key={name}><dt>{name}</dt><dd>{value}</dd></div>)}
+      {pairs.map(([name, value, phase]) => (
+        <div key={name}><dt>{name}</dt><dd>{phase ? <JobsLink phase={phase}>{value}</JobsLink> : value}</dd></div>
+      ))}
     </dl>
   );
 }
@@ -89,9 +92,9 @@ function Tenants({ told }: { told: Queue }) {
     <Table label={t.value.byTenant} head={head}>
       {told.tenants.map((one) => (
         <tr key={one.tenant}>
-          <th scope="row">{one.tenant}</th>
-          <td class="number">{count(one.queued, locale.value)}</td>
-          <td class="number">{count(one.running, locale.value)}</td>
+          <th scope="row"><JobsLink tenant={one.tenant}>{one.tenant}</JobsLink></th>
+          <td class="number"><JobsLink tenant={one.tenant} phase="queued">{count(one.queued, locale.value)}</JobsLink></td>
+          <td class="number"><JobsLink tenant={one.tenant} phase="running">{count(one.running, locale.value)}</JobsLink></td>
           <td class="number">{one.weight}</td>
         </tr>
       ))}
@@ -116,9 +119,13 @@ function ServedModels({ queues }: { queues: Queue["served"] }) {
       <Table label={t.value.servedModels} head={head}>
         {queues.map(({ model, queued, running, slots, oldest_ms: oldest }) => (
           <tr key={model}>
-            <th scope="row">{model}</th>
-            <td class="number">{count(queued, locale.value)}</td>
-            <td class="number">{slots + running > 0 ? t.value.slotsOf(running, slots) : t.value.noReadyWorker}</td>
+            <th scope="row"><JobsLink served_model={model}>{model}</JobsLink></th>
+            <td class="number"><JobsLink served_model={model} phase="queued">{count(queued, locale.value)}</JobsLink></td>
+            <td class="number">
+              {slots + running > 0
+                ? <JobsLink served_model={model} phase="running">{t.value.slotsOf(running, slots)}</JobsLink>
+                : t.value.noReadyWorker}
+            </td>
             <td class="number">{oldest > 0 ? age(now - oldest) : t.value.none}</td>
           </tr>
         ))}

@@ -5,7 +5,7 @@ import { moment, span } from "../format";
 import { locale, t } from "../texts";
 import type { Region, Regions } from "../wire";
 import { rolloutInProgress } from "./models";
-import { Panel, Table } from "./panel";
+import { Columns, Panel, Table } from "./panel";
 import { DRILL_DAYS_MAX, isDrillDue, regionWarnings } from "./regions";
 import { models, regions } from "./state";
 
@@ -19,7 +19,7 @@ export function RegionsPanel() {
     </span>
   );
   return (
-    <Panel id="regions" title={t.value.regionsTitle} source={regions} aside={aside}>
+    <Panel id="regions" title={t.value.regionsTitle} source={regions} aside={aside} folds>
       {(current) => <Content current={current} />}
     </Panel>
   );
@@ -70,13 +70,8 @@ function LastDrill({ current }: { current: Regions }) {
 function RegionTable({ current }: { current: Regions }) {
   const { regionName, state, regionNodes, regionVoters, regionReadySlots, regionRunning } = t.value;
   const names = [regionName, state, regionNodes, regionVoters, regionReadySlots, regionRunning];
-  const head = names.map((name) => (
-    <th key={name} scope="col">
-      {name}
-    </th>
-  ));
   return (
-    <Table label={t.value.regionsTitle} head={head} listed>
+    <Table label={t.value.regionsTitle} head={<Columns names={names} />} listed>
       {current.regions.map((region) => (
         <RegionRow key={region.name} current={current} region={region} />
       ))}
@@ -104,7 +99,7 @@ function RegionRow({ current, region }: { current: Regions; region: Region }) {
           {region.healthy ? texts.regionHealthy : fault}
         </span>
       </td>
-      <td data-name={texts.regionNodes}>{region.nodes.join(texts.comma)}</td>
+      <td data-name={texts.regionNodes}>{region.nodes.map(texts.nodeName).join(texts.comma)}</td>
       <td data-name={texts.regionVoters}>{region.voters}</td>
       <td data-name={texts.regionReadySlots}>{region.ready_slots}</td>
       <td data-name={texts.regionRunning}>{region.leases}</td>

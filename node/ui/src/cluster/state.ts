@@ -1,17 +1,20 @@
 /** What the cluster page knows, asked for again while somebody looks at it. */
 
 import { effect, signal, untracked, type Signal } from "@preact/signals";
-import { may } from "../access";
+import { useEffect } from "preact/hooks";
 import {
-  ApiError, getCluster, getConfig, getFindings, getHistory, getModels, getQueue, getRegions, getTrail,
+  ApiError, call, getCluster, getConfig, getFindings, getHistory, getModels, getQueue, getRegions, getTrail,
   listJobs,
 } from "../api";
+import { whileVisible } from "../parts/visible";
+import type { Schemas } from "../wire";
 import { earlier, pointOf, withPoint, type Look, type Point } from "./rates";
 
 const TICK_MS = 2_000;
 const TRAIL_RECORDS = 100;
 const ENDED_JOBS = 50;
 const RUNNING_JOBS = 200;
+const BACKUPS_TIMEOUT_MS = 60_000;
 
 export interface Seen<T> {
   /** The newest answer. */
@@ -32,7 +35,7 @@ export class Source<T> {
 
   constructor(
     private readonly get: () => Promise<T>,
-    private readonly everyMs: number,
+    private readonly everyMs: number | ((seen: Seen<T>) => number),
   ) {}
 
   /** Takes what an act answered. */
@@ -71,8 +74,9 @@ export class Source<T> {
   }
 
   tick(): void {
+    const everyMs = typeof this.everyMs === "number" ? this.everyMs : this.everyMs(this.seen.peek());
     // A tick is never quite on time; without slack every other one would be missed.
-    if (Date.now() - this.askedMs >= this.everyMs - TICK_MS / 2) void this.refresh();
+    if (this.askedMs === 0 || Date.now() - this.askedMs >= everyMs - TICK_MS / 2) void this.refresh();
   }
 }
 
@@ -88,23 +92,32 @@ export const config = new Source(getConfig, 4_000);
 export const history = new Source(getHistory, 4_000);
 /** Each look makes every peer sync its disk and hash what changed, so it is not asked for all the time. */
 export const findings = new Source(getFindings, 20_000);
-
-const all = [cluster, models, regions, queue, trail, config, history, findings];
+/** Each request lists the bucket. */
+export const backups = new Source(() => call<Schemas["Backups"]>("/api/v1/backups", {}, BACKUPS_TIMEOUT_MS), 30_000);
+export const keys = new Source(() => call<Schemas["Keys"]>("/api/v1/keys?stale=1"), 4_000);
 
 /** Now, for ages; moves with each tick. */
 export const nowMs = signal(Date.now());
 
-export function tick(): void {
-  nowMs.value = Date.now();
-  for (const source of all) source.tick();
-  if (may("generate")) for (const source of [running, ended]) source.tick();
-}
+type Polled = Pick<Source<unknown>, "tick" | "renew">;
+/** The sources of the open page. */
+let polled: Polled[] = [];
 
-export const everyMs = TICK_MS;
+/** Polls a page's sources while it is visible. `false` stands for one that the role may not read. */
+export function useSources(sources: (Polled | false)[]): void {
+  useEffect(() => {
+    const own = sources.filter((source) => source !== false);
+    polled = own;
+    return whileVisible(() => {
+      nowMs.value = Date.now();
+      for (const source of own) source.tick();
+    }, TICK_MS);
+  }, sources);
+}
 
 /** After an act its effect is to be seen at once. */
 export function refreshAll(): void {
-  for (const source of [cluster, models, regions, queue, trail, config, history]) source.renew();
+  for (const source of polled) if (source !== findings) source.renew();
 }
 
 export const points = signal<Point[]>([]);

@@ -11,7 +11,7 @@ export function TrailPanel() {
     <th key={name} scope="col">{name}</th>
   ));
   return (
-    <Panel id="trail" title={t.value.trailTitle} source={trail}>
+    <Panel id="trail" title={t.value.trailTitle} source={trail} folds>
       {({ records }) =>
         records.length === 0 ? (
           <p class="empty">{t.value.trailNone}</p>

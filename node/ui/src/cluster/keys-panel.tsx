@@ -1,0 +1,107 @@
+/** The cluster's API keys, and the secret of a key that was just created. */
+
+import { caller } from "../access";
+import { clusterNow } from "../api";
+import { moment } from "../format";
+import { JobsLink } from "../jobs/link";
+import { CopyButton, copyText } from "../parts/copy";
+import { locale, t } from "../texts";
+import type { Schemas } from "../wire";
+import { askCreateKey, askRevokeKey, createdKeys, dismissSecret } from "./key-actions";
+import { Columns, Panel, Table } from "./panel";
+import { keys } from "./state";
+
+export function KeysPanel() {
+  const texts = t.value;
+  const names = [
+    texts.keyName,
+    texts.role,
+    texts.tenant,
+    texts.keyCreated,
+    texts.keyExpires,
+    texts.actions,
+  ];
+  const aside = (
+    <button type="button" onClick={askCreateKey}>
+      {texts.keyCreate}
+    </button>
+  );
+  return (
+    <Panel id="keys" title={texts.keysTitle} source={keys} aside={aside} folds>
+      {({ keys, anonymous }) => (
+        <>
+          {createdKeys.value.map((key) => (
+            <Secret key={key.id} created={key} />
+          ))}
+          {keys.length === 0 ? (
+            <p class="empty">{texts.keysNone}</p>
+          ) : (
+            <Table label={texts.keysTitle} head={<Columns names={names} />} listed>
+              {keys.map((key) => (
+                <Row key={key.id} entry={key} />
+              ))}
+            </Table>
+          )}
+          {anonymous !== "none" && (
+            <p class="callout warn">
+              {texts.anonymousRole(anonymous)} <code class="code">atelier auth anonymous none</code>
+            </p>
+          )}
+        </>
+      )}
+    </Panel>
+  );
+}
+
+/** Not a dialog, which a stray click or Escape would close before the secret is copied. */
+function Secret({ created }: { created: Schemas["NewKey"] }) {
+  return (
+    <div class="callout warn" ref={reveal}>
+      <strong role="alert">{t.value.keyShownOnce(created.name)}</strong>
+      <span class="joined">
+        <code class="line">{created.key}</code>
+        <CopyButton label={t.value.copy} copy={() => copyText(created.key)} />
+        <button type="button" onClick={() => dismissSecret(created.name)}>
+          {t.value.dismiss}
+        </button>
+      </span>
+    </div>
+  );
+}
+
+function reveal(element: HTMLElement | null): void {
+  element?.scrollIntoView({ block: "nearest" });
+}
+
+function Row({ entry }: { entry: Schemas["Key"] }) {
+  const { name, role, tenant, created_ms, expires_ms } = entry;
+  const texts = t.value;
+  const now = clusterNow();
+  return (
+    <tr>
+      <th scope="row" data-name={texts.keyName}>
+        {name}
+        {caller.value?.key?.name === name && <span class="tag strong">{texts.keyOwn}</span>}
+      </th>
+      <td data-name={texts.role}>{role}</td>
+      <td data-name={texts.tenant}>
+        {tenant ? <JobsLink tenant={tenant}>{tenant}</JobsLink> : texts.none}
+      </td>
+      <td data-name={texts.keyCreated}>{moment(created_ms, now, locale.value)}</td>
+      <td data-name={texts.keyExpires}>
+        {expires_ms > 0 ? moment(expires_ms, now, locale.value) : texts.keyNever}
+        {expires_ms > 0 && expires_ms <= now && <span class="tag fail">{texts.keyExpired}</span>}
+      </td>
+      <td class="acts">
+        <button
+          type="button"
+          class="quiet"
+          aria-label={`${texts.keyRevoke}: ${name}`}
+          onClick={() => askRevokeKey(name)}
+        >
+          {texts.keyRevoke}
+        </button>
+      </td>
+    </tr>
+  );
+}

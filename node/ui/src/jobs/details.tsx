@@ -1,0 +1,137 @@
+/** The page of one job: its state, timeline, images and parameters. */
+
+import type { ComponentChildren } from "preact";
+import { useMemo } from "preact/hooks";
+import { clusterNow, getJob } from "../api";
+import { Confirmation } from "../cluster/confirm";
+import { Loaded, Section } from "../cluster/panel";
+import { type Seen, Source, useSources } from "../cluster/state";
+import { PictureButton } from "../draw/picture";
+import { Warnings } from "../draw/warnings";
+import { age, moment } from "../format";
+import { Expiry } from "../gallery/expiry";
+import { tilesOf } from "../gallery/tiles";
+import { CopyButton, copyText } from "../parts/copy";
+import { locale, t } from "../texts";
+import { ViewerDialog } from "../viewer/dialog";
+import { JobParameters } from "../viewer/parameters";
+import type { Job } from "../wire";
+import { JobActions } from "./actions";
+import { JobsLink } from "./link";
+import { Status } from "./status";
+import { Timeline } from "./timeline";
+
+const ACTIVE_REFRESH_MS = 2_000;
+/** Reading a purged or unknown job costs a request to the bucket. */
+const SETTLED_REFRESH_MS = 30_000;
+
+export function JobDetails({ id }: { id: string }) {
+  const source = useMemo(() => new Source(() => getJob(id), refreshMs), [id]);
+  useSources([source]);
+  const { data, problem } = source.seen.value;
+  const isGone = problem?.status === 404;
+  return (
+    <div class="cluster job-details">
+      <div class="section-head">
+        <h1>
+          <a href="#/jobs">{t.value.tabJobs}</a> / <span class="code">{id}</span>
+        </h1>
+        <CopyButton label={t.value.copyJobId} copy={() => copyText(id)} />
+        {data && !isGone && <JobActions job={data} />}
+      </div>
+      {isGone ? (
+        <p class="problem" role="alert">
+          {t.value.jobNotFound}
+        </p>
+      ) : (
+        <Loaded source={source}>{(job) => <Content job={job} />}</Loaded>
+      )}
+      <Confirmation />
+    </div>
+  );
+}
+
+function refreshMs({ data, problem }: Seen<Job>): number {
+  const isSettled = problem
+    ? [400, 404].includes(problem.status)
+    : data && data.finished_ms > 0 && data.archive !== "pending";
+  return isSettled ? SETTLED_REFRESH_MS : ACTIVE_REFRESH_MS;
+}
+
+function Content({ job }: { job: Job }) {
+  const tiles = tilesOf(job);
+  return (
+    <>
+      <Summary job={job} />
+      <Warnings job={job} />
+      <div class="halves">
+        <div class="cluster">
+          <Section id="job-timeline" title={t.value.jobTimeline}>
+            <Timeline job={job} />
+          </Section>
+          {tiles.length > 0 && (
+            <Section id="job-images" title={t.value.jobImages} aside={<Expiry job={job} />}>
+              <div class="job-images">
+                {tiles.map((tile) => (
+                  <PictureButton key={tile.index} tile={tile} />
+                ))}
+              </div>
+            </Section>
+          )}
+        </div>
+        {!job.served_model && (
+          <Section id="job-parameters" title={t.value.jobParametersTitle}>
+            <JobParameters job={job} />
+          </Section>
+        )}
+      </div>
+      <ViewerDialog tiles={tiles} />
+    </>
+  );
+}
+
+function Summary({ job }: { job: Job }) {
+  const texts = t.value;
+  const model = job.served_model ?? "";
+  const fact = (name: string, value: ComponentChildren) => (
+    <div>
+      <dt>{name}</dt>
+      <dd>{value}</dd>
+    </div>
+  );
+  return (
+    <dl class="summary">
+      {fact(
+        texts.jobPhase,
+        <span role="status">
+          <Status of={job.phase} />
+        </span>,
+      )}
+      {fact(
+        texts.tenant,
+        <JobsLink tenant={job.tenant} served_model={model}>
+          {job.tenant}
+        </JobsLink>,
+      )}
+      {model && fact(texts.servedModel, <JobsLink served_model={model}>{model}</JobsLink>)}
+      {job.path && fact(texts.jobEndpoint, job.path)}
+      {fact(texts.priority, job.priority)}
+      {fact(texts.jobAttempts, job.attempt)}
+      {job.deadline_ms > 0 &&
+        fact(texts.jobDeadline, moment(job.deadline_ms, clusterNow(), locale.value))}
+      {job.max_runtime_s > 0 && fact(texts.jobRuntimeLimit, age(job.max_runtime_s * 1_000))}
+      {job.archive !== "none" &&
+        fact(
+          texts.objectStorage,
+          job.archive === "archived" ? texts.archived : texts.archivePending,
+        )}
+      {job.retry_of &&
+        fact(
+          texts.jobRetryOf,
+          <a class="code" href={`#/jobs/${job.retry_of}`}>
+            {job.retry_of}
+          </a>,
+        )}
+    </dl>
+  );
+}

@@ -1,0 +1,136 @@
+/** English texts for jobs, backups, keys and settings. */
+
+const OUTCOMES: Record<string, string> = {
+  queued: "Queued",
+  running: "Running",
+  succeeded: "Succeeded",
+  failed: "Failed",
+  cancelled: "Cancelled",
+  interrupted: "Interrupted",
+};
+
+const ROLES: Record<string, string> = {
+  generate: "The jobs and images of its own tenant.",
+  view: "The cluster's status and settings, but no prompts or images.",
+  operate: "The cluster's status, all tenants' jobs, pausing the queue and draining nodes.",
+  admin: "Everything, including settings, models and keys.",
+};
+
+const SETTING_GROUPS: Record<string, string> = {
+  archive: "Archive",
+  health: "Worker health",
+  jobs: "Jobs",
+  models: "Models",
+  queue: "Queue",
+  regions: "Regions",
+  retention: "Retention",
+};
+
+export const clusterEn = {
+  tabGallery: "Gallery",
+  tabJobs: "Jobs",
+  tabSettings: "Settings",
+  pageForbidden: (role: string, needed: string) =>
+    `The role ${role} cannot open this page. Sign in with a ${needed}, operate or admin key.`,
+
+  // The job table.
+  showJobs: "Show these jobs",
+  filterSearch: "Prompt or job id",
+  filterAny: "any",
+  filterImageJobs: "none (image jobs)",
+  servedModel: "Served model",
+  clearFilters: "Clear filters",
+  autoRefresh: "Auto-refresh",
+  refreshNow: "Refresh",
+  noJobsFound: "No jobs found.",
+  jobPages: "Pages of jobs",
+  jobPageOf: (page: number, total: string) =>
+    `Page ${page}, ${total} ${total === "1" ? "job" : "jobs"} in total`,
+  jobPhase: "Phase",
+  outcomeName: (outcome: string) => OUTCOMES[outcome] ?? "Unknown",
+  jobEndpoint: "Endpoint",
+  jobAttempts: "Attempts",
+  jobSubmitted: "Submitted",
+
+  // The job page.
+  copyJobId: "Copy id",
+  jobNotFound:
+    "Job not found. It was deleted, has expired or belongs to another tenant. Check the id and your key.",
+  jobTimeline: "Timeline",
+  jobImages: "Images",
+  jobParametersTitle: "Parameters",
+  jobDeadline: "Deadline",
+  jobRuntimeLimit: "Limit per attempt",
+  jobRetryOf: "Retry of",
+  attemptTitle: (number: number) => (number > 0 ? `Attempt ${number}` : "Earlier attempt"),
+  attemptInterrupted: "The worker was lost or released the job, which returned to the queue.",
+  interruptedHint:
+    "An interrupted attempt does not count as a failure. The cluster does not keep its node, time or order.",
+  nextAttemptAt: (time: string) => `The next attempt starts at ${time} or later.`,
+  jobCancel: "Cancel job",
+  jobRetry: "Retry job",
+  jobKeep: "Keep job",
+  effectJobCancel: "The job stops and returns no results.",
+  effectJobRetry:
+    "Submits a new job with the same parameters and seed. If this job was already retried, opens that retry.",
+  effectJobKeep:
+    "Archives all of the job's images in object storage. Atelier never deletes archived images.",
+
+  // Backups.
+  backupsTitle: "Backups",
+  objectStorage: "Object storage",
+  backupDirectory: (node: number) => `Directory of node ${node}`,
+  backupDirectoryHint: "To back up to the directories now, run",
+  backupsNotConfigured: (node: number) => `Node ${node} has no backups configured.`,
+  backupsSetup:
+    "Add a bucket to every node's configuration, or a directory to that of two nodes, and restart them. For other providers and encryption, see docs/backup-and-recovery.md.",
+  backupNewest: (age: string) => `The newest complete backup is ${age} old.`,
+  backupsNone: "There is no complete backup.",
+  backupsFaulty: (count: number) =>
+    `Incomplete or damaged: ${count}. If no newer one is complete, start any stopped nodes and make a full backup.`,
+  backupKind: "Type",
+  backupFull: "full",
+  backupIncremental: "incremental",
+  backupEncrypted: "encrypted",
+  backupContents: "Contents",
+  backupHolds: (size: string, images: string) =>
+    `${size} state, ${images} ${images === "1" ? "image" : "images"}`,
+  backupComplete: "complete",
+  backupIncomplete: "incomplete",
+  backupDamaged: "damaged",
+  backupLacks: (images: number, files: number) =>
+    `Missing images: ${images}, model files: ${files}`,
+  backupCopyPlace: "Copy location",
+  backUpNow: "Back up now",
+  backupMakeFull: "Full backup: upload every image again",
+  effectBackup:
+    "Backs up the cluster to object storage while jobs continue. The command below also backs up to directories.",
+  backupPending:
+    "The backup has started, and will be listed when it is done. A failure appears under “Needs attention”.",
+
+  // Keys.
+  keysTitle: "API keys",
+  keysNone: "No keys yet.",
+  anonymousRole: (role: string) =>
+    `Callers without a key have the role ${role}. To require a key, run`,
+  keyName: "Name",
+  keyCreated: "Created",
+  keyExpires: "Expires",
+  keyExpired: "expired",
+  keyNever: "never",
+  keyOwn: "your key",
+  keyCreate: "Create key",
+  keyDays: "Expires after (days)",
+  roleAllows: (role: string) => ROLES[role] ?? "Unknown role.",
+  keyShownOnce: (name: string) => `Copy the key ${name} now. It cannot be shown again.`,
+  keyRevoke: "Revoke",
+  confirmRevoke: (name: string) => `Revoke the key ${name}?`,
+  effectRevoke: "The key stops working, and its requests in progress end. This cannot be undone.",
+  effectRevokeOwn:
+    "You are signed in with this key. You will be signed out, and need another key to sign in.",
+
+  // Settings.
+  searchSettings: "Search settings",
+  noSettingFound: "No setting matches.",
+  settingGroup: (prefix: string) => SETTING_GROUPS[prefix] ?? "Other",
+};

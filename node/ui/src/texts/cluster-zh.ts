@@ -1,0 +1,127 @@
+/** Chinese texts for jobs, backups, keys and settings. */
+
+import type { clusterEn } from "./cluster-en";
+
+const OUTCOMES: Record<string, string> = {
+  queued: "排队中",
+  running: "运行中",
+  succeeded: "已成功",
+  failed: "已失败",
+  cancelled: "已取消",
+  interrupted: "已中断",
+};
+
+const ROLES: Record<string, string> = {
+  generate: "本租户的任务和图片。",
+  view: "集群状态和设置，不含提示词和图片。",
+  operate: "集群状态、所有租户的任务、暂停队列和排空节点。",
+  admin: "全部权限，包括设置、模型和密钥。",
+};
+
+const SETTING_GROUPS: Record<string, string> = {
+  archive: "归档",
+  health: "工作节点健康",
+  jobs: "任务",
+  models: "模型",
+  queue: "队列",
+  regions: "区域",
+  retention: "保留期限",
+};
+
+export const clusterZh: typeof clusterEn = {
+  tabGallery: "图库",
+  tabJobs: "任务",
+  tabSettings: "设置",
+  pageForbidden: (role, needed) =>
+    `角色 ${role} 无法打开此页面。请使用 ${needed}、operate 或 admin 密钥登录。`,
+
+  // The job table.
+  showJobs: "查看这些任务",
+  filterSearch: "提示词或任务 ID",
+  filterAny: "不限",
+  filterImageJobs: "无（图片任务）",
+  servedModel: "托管模型",
+  clearFilters: "清除筛选",
+  autoRefresh: "自动刷新",
+  refreshNow: "刷新",
+  noJobsFound: "未找到任务。",
+  jobPages: "任务分页",
+  jobPageOf: (page, total) => `第 ${page} 页，共 ${total} 个任务`,
+  jobPhase: "阶段",
+  outcomeName: (outcome) => OUTCOMES[outcome] ?? "未知",
+  jobEndpoint: "接口",
+  jobAttempts: "尝试次数",
+  jobSubmitted: "提交",
+
+  // The job page.
+  copyJobId: "复制 ID",
+  jobNotFound: "未找到任务。它已被删除、已过期或属于其他租户。请检查 ID 和密钥。",
+  jobTimeline: "时间线",
+  jobImages: "图片",
+  jobParametersTitle: "参数",
+  jobDeadline: "截止时间",
+  jobRuntimeLimit: "单次尝试时限",
+  jobRetryOf: "重试自",
+  attemptTitle: (number) => (number > 0 ? `第 ${number} 次尝试` : "较早的尝试"),
+  attemptInterrupted: "工作节点失联或释放了任务，任务已重新排队。",
+  interruptedHint: "中断的尝试不计为失败。集群不保留其节点、时间和顺序。",
+  nextAttemptAt: (time) => `下次尝试最早于 ${time} 开始。`,
+  jobCancel: "取消任务",
+  jobRetry: "重试任务",
+  jobKeep: "保留任务",
+  effectJobCancel: "任务将停止，且不返回结果。",
+  effectJobRetry: "以相同的参数和种子提交新任务。若已重试过，则打开那次重试。",
+  effectJobKeep: "将任务的全部图片归档到对象存储。Atelier 不会删除已归档的图片。",
+
+  // Backups.
+  backupsTitle: "备份",
+  objectStorage: "对象存储",
+  backupDirectory: (node) => `节点 ${node} 的目录`,
+  backupDirectoryHint: "要立即备份到目录，请运行",
+  backupsNotConfigured: (node) => `节点 ${node} 未配置备份。`,
+  backupsSetup:
+    "请在每个节点的配置中添加存储桶，或在两个节点的配置中添加目录，然后重启。其他服务商和加密方式见 docs/backup-and-recovery.md。",
+  backupNewest: (age) => `最新的完整备份在 ${age} 前。`,
+  backupsNone: "没有完整的备份。",
+  backupsFaulty: (count) =>
+    `${count} 个备份不完整或已损坏。若没有更新的完整备份，请启动已停止的节点并做全量备份。`,
+  backupKind: "类型",
+  backupFull: "全量",
+  backupIncremental: "增量",
+  backupEncrypted: "已加密",
+  backupContents: "内容",
+  backupHolds: (size, images) => `状态 ${size}，${images} 张图片`,
+  backupComplete: "完整",
+  backupIncomplete: "不完整",
+  backupDamaged: "已损坏",
+  backupLacks: (images, files) => `缺少 ${images} 张图片、${files} 个模型文件`,
+  backupCopyPlace: "复制位置",
+  backUpNow: "立即备份",
+  backupMakeFull: "全量备份：重新上传所有图片",
+  effectBackup: "将集群备份到对象存储，任务不受影响。下方命令还会备份到目录。",
+  backupPending: "备份已开始，完成后会列在此处。若失败，会显示在页面顶部。",
+
+  // Keys.
+  keysTitle: "API 密钥",
+  keysNone: "还没有密钥。",
+  anonymousRole: (role) => `没有密钥的调用者拥有 ${role} 角色。要强制使用密钥，请运行`,
+  keyName: "名称",
+  keyCreated: "创建时间",
+  keyExpires: "过期时间",
+  keyExpired: "已过期",
+  keyNever: "永不",
+  keyOwn: "你的密钥",
+  keyCreate: "创建密钥",
+  keyDays: "有效天数",
+  roleAllows: (role) => ROLES[role] ?? "未知角色。",
+  keyShownOnce: (name) => `请立即复制密钥 ${name}，之后无法再次显示。`,
+  keyRevoke: "吊销",
+  confirmRevoke: (name) => `吊销密钥 ${name}？`,
+  effectRevoke: "密钥将失效，其进行中的请求会终止。此操作无法撤销。",
+  effectRevokeOwn: "你正在使用此密钥。吊销后将退出登录，需要其他密钥才能再次登录。",
+
+  // Settings.
+  searchSettings: "搜索设置",
+  noSettingFound: "没有匹配的设置。",
+  settingGroup: (prefix) => SETTING_GROUPS[prefix] ?? "其他",
+};
