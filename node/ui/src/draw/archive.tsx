@@ -1,20 +1,18 @@
-/** The button that keeps a job's results, and the badge of a kept job. */
+/** The button that keeps a job's results. */
 
 import { useEffect, useState } from "preact/hooks";
-import { ApiError, getJob, keepJob } from "../api";
+import { type ApiError, getJob, keepJob } from "../api";
+import { asApiError } from "../gallery/requests";
 import { whileVisible } from "../parts/visible";
 import { t, whyOf } from "../texts";
 import type { Job } from "../wire";
+import { picked } from "./current-image";
 import { addToGallery } from "./gallery-state";
+import { opened } from "./picture";
 import { takes } from "./takes";
 
 /** How often an open job that awaits archiving is read again. */
 const REFRESH_MS = 2_000;
-
-export function ArchiveBadge({ job }: { job: Job }) {
-  if (job.archive === "archived") return <span class="tag strong">{t.value.archived}</span>;
-  return job.archive === "pending" ? <span class="tag">{t.value.archivePending}</span> : null;
-}
 
 /** Give it the job's id as its key. */
 export function Keep({ job: first }: { job: Job }) {
@@ -23,10 +21,13 @@ export function Keep({ job: first }: { job: Job }) {
   const update = (read: Job) => {
     setJob(read);
     addToGallery(read);
+    for (const shown of [opened, picked]) {
+      if (shown.value?.job.id === read.id) shown.value = { ...shown.value, job: read };
+    }
   };
   const isPending = job.archive === "pending";
   useEffect(() => {
-    // After a failed read, the badge stays as it is until the next one.
+    // After a failed read, the state stays as it is until the next one.
     const refresh = () => void getJob(job.id).then(update, () => {});
     return isPending ? whileVisible(refresh, REFRESH_MS) : undefined;
   }, [isPending, job.id]);
@@ -35,9 +36,7 @@ export function Keep({ job: first }: { job: Job }) {
     try {
       update(await keepJob(job.id));
     } catch (failure) {
-      setError(
-        failure instanceof ApiError ? failure : new ApiError("unreachable", String(failure)),
-      );
+      setError(asApiError(failure));
     }
   };
   return (
@@ -47,7 +46,6 @@ export function Keep({ job: first }: { job: Job }) {
           {t.value.keep}
         </button>
       )}
-      <ArchiveBadge job={job} />
       {error && (
         <span class="fault" role="alert">
           {t.value.notKept(whyOf(error))}

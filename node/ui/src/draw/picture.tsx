@@ -3,9 +3,9 @@
 import { signal } from "@preact/signals";
 import { useState } from "preact/hooks";
 import { artifactUrl } from "../api";
+import { THUMBNAIL_SIDE } from "../gallery/tiles";
 import { useImageUrl } from "../parts/image-url";
 import { t } from "../texts";
-import { ArchiveBadge } from "./archive";
 import type { Tile } from "./gallery-state";
 
 /** A banner, or a column, is cut where it would leave the others no room. */
@@ -16,7 +16,7 @@ export const opened = signal<Tile | null>(null);
 
 export function PictureButton({ tile }: { tile: Tile }) {
   const { job, picture } = tile;
-  const { src, isLost, onError } = useImageUrl(picture.url);
+  const { src, isLost, onError } = useImageUrl(picture.url, THUMBNAIL_SIDE);
   // A job of the model's default size does not name it; the picture does, once it is there.
   const [shape, setShape] = useState(job.width > 0 && job.height > 0 ? job.width / job.height : 1);
   const ratio = Math.min(Math.max(shape, SHAPE_MIN), 1 / SHAPE_MIN);
@@ -29,7 +29,7 @@ export function PictureButton({ tile }: { tile: Tile }) {
         <img src={src} alt="" loading="lazy" decoding="async" onError={onError}
           onLoad={({ currentTarget: { naturalWidth, naturalHeight } }) => setShape(naturalWidth / naturalHeight)} />
       )}
-      <ArchiveBadge job={job} />
+      {job.archive !== "none" && <span class="tag strong">{t.value.galleryKept}</span>}
     </button>
   );
 }

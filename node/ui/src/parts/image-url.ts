@@ -14,15 +14,19 @@ export function needsKey(url: string, nowMs: number): boolean {
 
 /**
  * Uses the URL itself if it can, and otherwise downloads the image with the key. `src` is undefined meanwhile.
- * A newer signature for the same image does not load it again.
+ * A newer signature for the same image does not load it again. `thumbnailSide` requests a
+ * JPEG of at most that many pixels a side.
  */
-export function useImageUrl(url: string): {
+export function useImageUrl(
+  url: string,
+  thumbnailSide?: number,
+): {
   src: string | undefined;
   isLost: boolean;
   onError: () => void;
 } {
-  const path = url.split("?")[0] ?? "";
-  const first = useMemo(() => url, [path]);
+  const path = withThumbnail(url.split("?")[0] ?? "", thumbnailSide);
+  const first = useMemo(() => withThumbnail(url, thumbnailSide), [path]);
   const [failed, setFailed] = useState("");
   const [fetched, setFetched] = useState<{ path: string; src: string | null } | null>(null);
   const hasKey = apiKey.value !== "";
@@ -49,4 +53,8 @@ export function useImageUrl(url: string): {
   if (!fetches) return { src: first, isLost: failed === path, onError };
   const src = fetched?.path === path ? fetched.src : undefined;
   return { src: src ?? undefined, isLost: src === null, onError };
+}
+
+function withThumbnail(url: string, side: number | undefined): string {
+  return url && side ? `${url}${url.includes("?") ? "&" : "?"}thumbnail=${side}` : url;
 }

@@ -1,0 +1,93 @@
+/** One image of the grid, with its checkbox, prompt and expiry. */
+
+import { useEffect, useState } from "preact/hooks";
+import type { Tile } from "../draw/gallery-state";
+import { opened } from "../draw/picture";
+import { useImageUrl } from "../parts/image-url";
+import { t } from "../texts";
+import { Expiry } from "./expiry";
+import { selected, selectedKeys, selectRange, toggle } from "./state";
+import { THUMBNAIL_SIDE, tileKey } from "./tiles";
+import type { Layout } from "./window";
+
+/** A cell that scrolls past in less time requests no thumbnail. */
+const SETTLE_MS = 100;
+
+interface Props {
+  tile: Tile;
+  position: number;
+  /** -1: unknown. */
+  total: number;
+  layout: Layout;
+  isActive: boolean;
+  isSelected: boolean;
+  onFocus: (position: number) => void;
+}
+
+export function Cell({ tile, position, total, layout, isActive, isSelected, onFocus }: Props) {
+  const { job, picture } = tile;
+  return (
+    <li
+      class={isSelected ? "gallery-cell selected" : "gallery-cell"}
+      style={placement(position, layout)}
+      aria-posinset={position + 1}
+      aria-setsize={total}
+      onFocusIn={() => onFocus(position)}
+    >
+      <button
+        type="button"
+        tabIndex={isActive ? 0 : -1}
+        title={job.prompt}
+        aria-label={t.value.openPicture(job.prompt)}
+        onClick={(event) => onImageClick(event, tile)}
+      >
+        <Thumbnail url={picture.url} />
+      </button>
+      <label>
+        <input
+          type="checkbox"
+          tabIndex={-1}
+          checked={isSelected}
+          aria-label={t.value.gallerySelectImage(job.prompt, picture.seed)}
+          onClick={(event) => onCheck(event, event.currentTarget, tile)}
+        />
+      </label>
+      <p>{job.prompt}</p>
+      <Expiry job={job} />
+    </li>
+  );
+}
+
+function placement(position: number, { columns, rowHeight }: Layout) {
+  return {
+    top: `${Math.floor(position / columns) * rowHeight}px`,
+    left: `${((position % columns) * 100) / columns}%`,
+    width: `${100 / columns}%`,
+    height: `${rowHeight}px`,
+  };
+}
+
+function onImageClick(event: MouseEvent, tile: Tile): void {
+  const isTap = event instanceof PointerEvent && event.pointerType === "touch";
+  if (event.shiftKey) selectRange(tile);
+  else if (event.ctrlKey || event.metaKey || (isTap && selected.value.length > 0)) toggle(tile);
+  else opened.value = tile;
+}
+
+function onCheck(event: MouseEvent, checkbox: HTMLInputElement, tile: Tile): void {
+  if (event.shiftKey) selectRange(tile);
+  else toggle(tile);
+  // The browser has unchecked a selected image, even if it ends a range and so stays selected.
+  checkbox.checked = selectedKeys.value.has(tileKey(tile));
+}
+
+function Thumbnail({ url }: { url: string }) {
+  const [isSettled, setSettled] = useState(false);
+  useEffect(() => {
+    const timer = setTimeout(() => setSettled(true), SETTLE_MS);
+    return () => clearTimeout(timer);
+  }, []);
+  const { src, isLost, onError } = useImageUrl(isSettled ? url : "", THUMBNAIL_SIDE);
+  if (isSettled && isLost) return <span class="hint">{t.value.pictureGone}</span>;
+  return src ? <img src={src} alt="" decoding="async" draggable={false} onError={onError} /> : null;
+}

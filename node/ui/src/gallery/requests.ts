@@ -1,0 +1,37 @@
+/** The gallery's API requests. */
+
+import { ApiError, call, send } from "../api";
+import type { Job, Schemas } from "../wire";
+
+/** Longer than the node's own timeout for the bucket, so that its error arrives. */
+const KEPT_TIMEOUT_MS = 40_000;
+
+export interface Page {
+  jobs: Job[];
+  next: string | null;
+  /** Only in the list of succeeded jobs. */
+  total?: number;
+  /** Ids of unreadable entries; only in the list of kept jobs. */
+  damaged?: string[];
+}
+
+export function listSucceeded(search: string, after: string | null, limit: number): Promise<Page> {
+  const query = new URLSearchParams({ phase: "succeeded", limit: String(limit), stale: "1" });
+  if (search) query.set("search", search);
+  if (after) query.set("after", after);
+  return call(`/api/v1/jobs?${query}`);
+}
+
+export function listKept(after: string | null, limit: number): Promise<Page> {
+  const query = new URLSearchParams({ limit: String(limit), stale: "1" });
+  if (after) query.set("after", after);
+  return call(`/api/v1/kept?${query}`, {}, KEPT_TIMEOUT_MS);
+}
+
+export function deleteJobs(ids: string[]): Promise<Schemas["DeletedJobs"]> {
+  return send("POST", "/api/v1/jobs/delete", { ids });
+}
+
+export function asApiError(error: unknown): ApiError {
+  return error instanceof ApiError ? error : new ApiError("unreachable", String(error));
+}
