@@ -40,7 +40,7 @@ SUITE = cargo test --locked --workspace --test suite
 # The benchmarks start the release programs.
 BENCH = $(BUILD) --release && cargo bench --locked --workspace --bench
 
-.PHONY: help tools demo drill disaster package page page-test setup test lint test-full test-crate check simulate reproduce mutants coverage parity card gpu-report bench bench-failover bench-region bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-queue storage upgrade bench-storage bench-endurance bench-doors bench-http bench-keys bench-log bench-models bench-bucket bench-served
+.PHONY: help tools demo drill disaster package page page-test python-test setup test lint test-full test-crate check simulate reproduce mutants coverage parity card gpu-report bench bench-failover bench-region bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-queue storage upgrade bench-storage bench-endurance bench-doors bench-http bench-keys bench-log bench-models bench-bucket bench-served
 
 help: ## List the targets.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -59,7 +59,7 @@ drill: tools $(PAGE) ## Start two regions and a witness, and rehearse the loss o
 	@$(BUILD) $(if $(CUDA),--release)
 	@.ci/drill "$(TARGET)/$(if $(CUDA),release,debug)" "$$MODEL" demo/drill.html --for "$${FOR:-20s}"
 
-package: tools $(PAGE) ## Build a tarball and a Debian package in target/package/.
+package: tools $(PAGE) ## Build a tarball, a Debian package and the Python wheel in target/package/.
 	@$(BUILD) --release
 	@.ci/package
 
@@ -77,6 +77,11 @@ page-test: tools ## Unit tests of the page, and a browser at three peers: make p
 	@.ci/page unit
 	@$(BUILD)
 	@.ci/page e2e $(if $(ALL),all)
+
+python-test: tools ## The Python client's tests: make python-test ONLY=failover
+	@.ci/setup
+	@cargo build --locked --workspace --bins
+	@.ci/python-client -k "$(ONLY)"
 
 setup: tools ## Install what the tests need; Debian packages need root.
 	@.ci/setup

@@ -1,0 +1,60 @@
+"""The Python client of Atelier. Start with `Client` or `AsyncClient`."""
+
+from ._async_client import AsyncClient
+from ._client import Client
+from ._errors import (
+    AtelierError,
+    AuthenticationError,
+    ConfigurationError,
+    ConflictError,
+    InvalidRequestError,
+    JobCancelledError,
+    JobError,
+    JobFailedError,
+    NotFoundError,
+    PermissionDeniedError,
+    QueueFullError,
+    UnavailableError,
+    UnknownOutcomeError,
+    WaitTimeoutError,
+)
+from ._image import Image
+from ._inputs import ImageInput
+from ._models import DeletedJobs, Event, FailedAttempt, Job, JobWarning, Phase, Progress, Upload
+from ._request import Options, Request, new_job_id
+from ._warnings import AtelierWarning
+
+__version__ = "0.1.0"
+
+__all__ = [
+    "AsyncClient",
+    "AtelierError",
+    "AtelierWarning",
+    "AuthenticationError",
+    "Client",
+    "ConfigurationError",
+    "ConflictError",
+    "DeletedJobs",
+    "Event",
+    "FailedAttempt",
+    "Image",
+    "ImageInput",
+    "InvalidRequestError",
+    "Job",
+    "JobCancelledError",
+    "JobError",
+    "JobFailedError",
+    "JobWarning",
+    "NotFoundError",
+    "Options",
+    "PermissionDeniedError",
+    "Phase",
+    "Progress",
+    "QueueFullError",
+    "Request",
+    "UnavailableError",
+    "UnknownOutcomeError",
+    "Upload",
+    "WaitTimeoutError",
+    "new_job_id",
+]

@@ -1,0 +1,232 @@
+"""The public operations. `Client` runs the same code, so it may await only its `Runner`."""
+
+import asyncio
+from collections.abc import AsyncGenerator, Iterable
+from functools import partial
+from time import monotonic
+from typing import Any, Literal, overload
+
+from typing_extensions import Self, Unpack
+
+from ._batch import Batch
+from ._config import CA, authorization, base_urls, tls_context
+from ._errors import ConfigurationError
+from ._inputs import ImageInput, read_image
+from ._jobs import Jobs, within
+from ._models import DeletedJobs, Event, Job, Phase, Upload, parse
+from ._request import Options, Request, check_size, id_of, prepare
+from ._retry import Nodes
+from ._runtime import Runner, clean_up
+from ._transport import Transport
+from ._warnings import AtelierWarning, Reporter, warn
+
+_PAGE_JOBS = 100
+_DELETE_JOBS_MAX = 1000
+
+
+class AsyncClient:
+    """The asyncio form of `Client`, with the same arguments and methods."""
+
+    _blocking = False
+
+    def __init__(
+        self,
+        urls: str | Iterable[str] | None = None,
+        *,
+        api_key: str | None = None,
+        ca: CA | None = None,
+        retry_timeout: float = 60,
+    ) -> None:
+        if not retry_timeout >= 0:
+            raise ConfigurationError(f"retry_timeout {retry_timeout}: expected 0 or more seconds")
+        nodes = Nodes(base_urls(urls), retry_timeout)
+        self._transport = Transport(nodes, authorization(api_key), tls_context(ca))
+        self._jobs = Jobs(self._transport)
+        self._runner = Runner(blocking=self._blocking)
+        self._reporter = Reporter()
+
+    async def generate(
+        self,
+        prompt: str,
+        *,
+        progress: bool = False,
+        timeout: float | None = None,
+        download: bool = True,
+        **options: Unpack[Options],
+    ) -> Job:
+        """Submits a job and returns it with its images, as `submit` and `wait` do.
+
+        Ctrl-C or cancelling the task cancels the job, unless it has an `id` or `idempotency_key`.
+        """
+        submission = await self._runner.run(asyncio.to_thread(prepare, prompt, options, {}))
+        wait = partial(self._jobs.wait, progress=progress, timeout=timeout, download=download)
+        job = await self._runner.run(self._jobs.generate(submission, wait, waits_if_full=False))
+        return self._reporter.report(job)
+
+    async def submit(self, prompt: str, **options: Unpack[Options]) -> Job:
+        """Returns a new job as soon as it is durable. Retries never create a second one.
+
+        Raises:
+            QueueFullError: There was no capacity within `retry_timeout`.
+            UnknownOutcomeError: The job may exist. Repeat the call with `id=error.job_id`.
+        """
+        submission = await self._runner.run(asyncio.to_thread(prepare, prompt, options, {}))
+        return self._reporter.report(await self._runner.run(self._jobs.submit(submission)))
+
+    async def wait(
+        self,
+        job: Job | str,
+        *,
+        progress: bool = False,
+        timeout: float | None = None,
+        download: bool = True,
+    ) -> Job:
+        """Returns the job once it has succeeded. Without `download`, images load on first use.
+
+        Raises:
+            JobFailedError, JobCancelledError: The job ended without images.
+            WaitTimeoutError: It has not finished after `timeout` seconds, and continues.
+        """
+        waiting = self._jobs.wait(id_of(job), progress=progress, timeout=timeout, download=download)
+        return self._reporter.report(await self._runner.run(waiting))
+
+    async def watch(
+        self, job: Job | str, *, previews: bool = False, timeout: float | None = None
+    ) -> AsyncGenerator[Event, None]:
+        """Yields the job's current state and then its changes, up to the final one.
+
+        A failed or cancelled job is an event, not an error. Leaving early does not affect the job.
+        """
+        job_id, started = id_of(job), monotonic()
+        events = self._jobs.watch(job_id, previews=previews)
+        try:
+            while True:
+                left = None if timeout is None else started + timeout - monotonic()
+                event = await self._runner.run(within(left, job_id, lambda: anext(events)))
+                self._reporter.report(event.job)
+                yield event
+                if event.type in ("completed", "failed", "cancelled"):
+                    return
+        finally:
+            clean_up(events.aclose)
+
+    @overload
+    def map(
+        self,
+        items: Iterable[str | Request],
+        *,
+        concurrency: int = 16,
+        progress: bool = False,
+        download: bool = True,
+        return_exceptions: Literal[False] = False,
+        **options: Unpack[Options],
+    ) -> AsyncGenerator[Job, None]: ...
+
+    @overload
+    def map(
+        self,
+        items: Iterable[str | Request],
+        *,
+        concurrency: int = 16,
+        progress: bool = False,
+        download: bool = True,
+        return_exceptions: bool,
+        **options: Unpack[Options],
+    ) -> AsyncGenerator[Job | Exception, None]: ...
+
+    def map(
+        self,
+        items: Iterable[str | Request],
+        *,
+        concurrency: int = 16,
+        progress: bool = False,
+        download: bool = True,
+        return_exceptions: bool = False,
+        **options: Unpack[Options],
+    ) -> AsyncGenerator[Job | Exception, None]:
+        """Generates one job for each item, and yields the jobs in order. See `Client.map`."""
+        wait = partial(self._jobs.wait, progress=False, timeout=None, download=download)
+        generate = partial(self._jobs.generate, wait=wait, waits_if_full=True)
+        batch = Batch(self._runner, self._reporter, generate, items, options, concurrency)
+        return batch.results(progress, return_exceptions)
+
+    async def get(self, job: Job | str) -> Job:
+        """Returns the job's current state."""
+        return await self._runner.run(self._jobs.call("GET", id_of(job)))
+
+    async def cancel(self, job: Job | str) -> Job:
+        """Cancels a job. Raises `ConflictError` if it has already succeeded or failed."""
+        return await self._runner.run(self._jobs.call("POST", id_of(job), "/cancel"))
+
+    async def keep(self, job: Job | str, *, undo: bool = False) -> Job:
+        """Archives a job's images in object storage. `undo` works until they are archived."""
+        method = "DELETE" if undo else "POST"
+        return await self._runner.run(self._jobs.call(method, id_of(job), "/keep"))
+
+    async def delete(self, jobs: Job | str | Iterable[Job | str]) -> DeletedJobs:
+        """Deletes finished jobs that are not kept, with their images.
+
+        If a response is lost and the request resent, its jobs are reported as `missing`.
+        """
+        ids = [id_of(job) for job in ([jobs] if isinstance(jobs, Job | str) else jobs)]
+        result = DeletedJobs([], [], [], [])
+        for start in range(0, len(ids), _DELETE_JOBS_MAX):
+            body = {"ids": ids[start : start + _DELETE_JOBS_MAX]}
+            response = await self._request("POST", "/jobs/delete", json=body)
+            for outcome, collected in vars(result).items():
+                collected.extend(response[outcome])
+        return result
+
+    async def list(
+        self,
+        *,
+        phase: Phase | Iterable[Phase] | None = None,
+        tenant: str | None = None,
+        node: int | None = None,
+        search: str | None = None,
+        kept: bool = False,
+        purged: bool = False,
+    ) -> AsyncGenerator[Job, None]:
+        """Yields jobs, newest first, and reads further pages as needed.
+
+        `search` is a part of the prompt, in any case. `kept` lists the kept jobs instead, and
+        `purged` those of them that are only in object storage; neither takes a filter.
+        """
+        phases = phase if phase is None or isinstance(phase, str) else ",".join(phase)
+        filters = {"phase": phases, "tenant": tenant, "node": node, "search": search}
+        path, params = "/jobs", {name: it for name, it in filters.items() if it is not None}
+        if kept or purged:
+            if params:
+                raise TypeError(f"kept jobs cannot be filtered; remove {', '.join(params)}")
+            path, params = "/kept", {"purged": purged}
+        while True:
+            page = await self._request("GET", path, params={**params, "limit": _PAGE_JOBS})
+            for job_id in page.get("damaged", []):
+                message = f"kept job {job_id} is not listed: its record in storage is damaged"
+                warn(AtelierWarning(message, "kept_job_damaged", job_id=job_id))
+            for data in page["jobs"]:
+                yield self._jobs.parse(data)
+            if page["next"] is None:
+                return
+            params["after"] = page["next"]
+
+    async def upload(self, image: ImageInput) -> Upload:
+        """Stores an input image for many jobs. It expires after ten minutes if no job uses it."""
+        content = await self._runner.run(asyncio.to_thread(read_image, "image", image))
+        return parse(Upload, await self._request("POST", "/artifacts", content=check_size(content)))
+
+    async def close(self) -> None:
+        """Interrupts the calls in progress and closes the connections. Images stay readable."""
+        await self._runner.close(self._transport.close)
+
+    async def _request(self, method: str, path: str, **options: Any) -> Any:
+        return await self._runner.run(self._transport.request(method, path, **options))
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    def __repr__(self) -> str:
+        return f"{'Client' if self._blocking else 'AsyncClient'}({self._transport.nodes.urls})"

@@ -1,0 +1,124 @@
+"""Generated images and previews."""
+
+import asyncio
+import builtins
+import io
+import os
+import secrets
+import struct
+from collections.abc import Callable, Coroutine
+from pathlib import Path
+from typing import Any
+
+import PIL.Image
+from PIL import ExifTags, TiffTags
+
+from ._errors import AtelierError
+from ._runtime import Runner, complete
+
+Download = Callable[[], Coroutine[Any, Any, bytes]]
+
+_FORMATS = {".png": "PNG", ".jpg": "JPEG", ".jpeg": "JPEG", ".webp": "WEBP"}
+
+
+class Image:
+    """A PNG, which displays in a notebook and stays readable after its client is closed.
+
+    `generate`, `wait` and `map` return images that are in memory. Others are downloaded on first
+    use; in asynchronous code, await `aread` or `asave` for that.
+
+    Attributes:
+        seed: The seed of this image.
+        digest: The BLAKE3 of the PNG without its metadata; `None` for a preview.
+    """
+
+    def __init__(self, source: bytes | Download, seed: int, digest: str | None = None) -> None:
+        self._source: bytes | Download | None = source
+        self.seed = seed
+        self.digest = digest
+
+    @property
+    def bytes(self) -> builtins.bytes:
+        """The PNG file, with the generation parameters as metadata."""
+        return complete(self._read(Runner(blocking=True)))
+
+    def pil(self) -> PIL.Image.Image:
+        """Returns a new Pillow image. Its `info["parameters"]` has the generation parameters."""
+        image = PIL.Image.open(io.BytesIO(self.bytes))
+        image.load()
+        return image
+
+    def save(self, path: str | os.PathLike[str], *, quality: int | None = None) -> Path:
+        """Writes a .png, .jpg or .webp file atomically, with the metadata, and returns its path.
+
+        `quality` is 1 to 100. Without it, a JPEG has 95 and a WebP is lossless.
+        """
+        target = Path(path).expanduser()
+        kind = _FORMATS.get(target.suffix.lower())
+        if kind is None:
+            raise ValueError(f"cannot save {target.name!r}; use the extension .png, .jpg or .webp")
+        if quality is not None and (kind == "PNG" or not 1 <= quality <= 100):
+            raise ValueError(f"quality {quality}: expected 1 to 100, and a .jpg or .webp file")
+        _replace(target, self.bytes if kind == "PNG" else _convert(self.pil(), kind, quality))
+        return target
+
+    async def aread(self) -> builtins.bytes:
+        """Returns `bytes` without blocking the event loop."""
+        return await self._read(Runner(blocking=False))
+
+    async def asave(self, path: str | os.PathLike[str], *, quality: int | None = None) -> Path:
+        """Does what `save` does without blocking the event loop."""
+        await self.aread()
+        return await asyncio.to_thread(self.save, path, quality=quality)
+
+    async def _read(self, runner: Runner) -> builtins.bytes:
+        source = self._source
+        if source is None:
+            raise AtelierError("the image was copied before its download; call client.wait(job)")
+        if not isinstance(source, bytes):
+            source = self._source = await runner.run(source())
+        return source
+
+    def __getstate__(self) -> dict[str, Any]:
+        # A pending download holds the API key.
+        return {**vars(self), "_source": self._source if isinstance(self._source, bytes) else None}
+
+    def __repr__(self) -> str:
+        return f"Image(seed={self.seed}, digest={self.digest!r})"
+
+    def _repr_png_(self) -> builtins.bytes:
+        return self.bytes
+
+
+def _convert(image: PIL.Image.Image, kind: str, quality: int | None) -> bytes:
+    exif = _exif(image.info["parameters"]) if "parameters" in image.info else b""
+    file = io.BytesIO()
+    image.convert("RGB").save(file, kind, exif=exif, quality=quality or 95, lossless=not quality)
+    return file.getvalue()
+
+
+def _exif(parameters: str) -> bytes:
+    """Encodes a UserComment. Pillow would give it the type BYTE, which readers ignore."""
+    comment = b"UNICODE\0" + parameters.encode("utf-16-be")
+    # A directory of 18 bytes: the number of entries, then tag, type, count and offset, then 0.
+    directory = struct.Struct(">HHHIII")
+    root = directory.pack(1, ExifTags.IFD.Exif, TiffTags.LONG, 1, 8 + 18, 0)
+    exif = directory.pack(1, ExifTags.Base.UserComment, TiffTags.UNDEFINED, len(comment), 8 + 36, 0)
+    return b"Exif\0\0" + struct.pack(">2sHI", b"MM", 42, 8) + root + exif + comment
+
+
+def _replace(path: Path, content: bytes) -> None:
+    target = path.resolve()
+    partial = target.with_name(f".{secrets.token_hex(8)}.partial")
+    try:
+        with partial.open("xb") as file:
+            if target.exists():
+                partial.chmod(target.stat().st_mode)
+            file.write(content)
+            file.flush()
+            os.fsync(file.fileno())
+        partial.replace(target)
+    except OSError as error:
+        raise OSError(error.errno, error.strerror, str(path)) from None
+    finally:
+        partial.unlink(missing_ok=True)

@@ -1,0 +1,149 @@
+"""The life of a job: submit, follow, download, and cancel if abandoned.
+
+Runs on the background loop.
+"""
+
+import asyncio
+import base64
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
+from contextlib import aclosing, contextmanager, suppress
+from functools import partial
+from typing import Any, TypeVar, cast
+
+from . import _errors as errors
+from ._image import Image
+from ._models import Event, EventType, FailedAttempt, Job, JobWarning, Progress, parse
+from ._progress import step_bar
+from ._request import Submission
+from ._retry import logger
+from ._transport import Transport
+from ._watch import Watch
+
+T = TypeVar("T")
+
+# Long enough to get past one frozen node.
+_ABANDON_TIMEOUT_S = 15.0
+
+
+class Jobs:
+    def __init__(self, transport: Transport) -> None:
+        self._transport = transport
+
+    async def generate(
+        self, submission: Submission, wait: Callable[[str], Awaitable[Job]], *, waits_if_full: bool
+    ) -> Job:
+        """Submits a job and waits for it. If that is cancelled, so is the job."""
+        try:
+            return await wait((await self.submit(submission, waits_if_full=waits_if_full)).id)
+        except asyncio.CancelledError:
+            if not submission.is_named and self._transport.nodes.is_verified:
+                await self._abandon(submission.id)
+            raise
+
+    async def _abandon(self, job_id: str) -> None:
+        try:
+            with suppress(errors.NotFoundError, errors.ConflictError):
+                await asyncio.wait_for(self.call("POST", job_id, "/cancel"), _ABANDON_TIMEOUT_S)
+        except (errors.AtelierError, asyncio.TimeoutError) as error:
+            logger.warning("could not cancel job %s: %r", job_id, error)
+
+    async def submit(self, submission: Submission, *, waits_if_full: bool = False) -> Job:
+        headers = {
+            "Content-Type": "application/json",
+            "Idempotency-Key": submission.idempotency_key,
+        }
+        try:
+            data = await self._transport.request(
+                "POST",
+                "/jobs",
+                content=submission.body,
+                headers=headers,
+                waits_if_full=waits_if_full,
+            )
+        except errors.UnknownOutcomeError as error:
+            error.job_id = submission.id
+            error.args = (f"{error}\nrepeat the call with id={submission.id!r}",)
+            raise
+        if data["submitted_ms"]:
+            return self.parse(data)
+        # The node returned only the id: it is behind, or the job no longer exists.
+        try:
+            return await self.call("GET", data["id"])
+        except errors.NotFoundError as error:
+            error.args = (f"job {data['id']} has run and was deleted; use a new id or key",)
+            raise
+
+    async def wait(
+        self, job_id: str, *, progress: bool, timeout: float | None, download: bool
+    ) -> Job:
+        job = await within(timeout, job_id, lambda: self._follow(job_id, progress))
+        if job.phase != "succeeded":
+            kind = errors.JobFailedError if job.phase == "failed" else errors.JobCancelledError
+            error = kind(f"job {job.id} {job.phase}: {job.error}", job_id=job.id)
+            error.job = job
+            raise error
+        if download:
+            for image in job.images:
+                await image.aread()
+        return job
+
+    async def _follow(self, job_id: str, progress: bool) -> Job:
+        with step_bar(progress) as show:
+            async with aclosing(self.watch(job_id, previews=False)) as events:
+                async for event in events:
+                    show(event)
+        return event.job
+
+    async def watch(self, job_id: str, *, previews: bool) -> AsyncGenerator[Event, None]:
+        with _about(job_id):
+            async with aclosing(Watch(self._transport, job_id, previews).events()) as events:
+                async for name, data in events:
+                    yield self._parse_event(name, data)
+
+    async def call(self, method: str, job_id: str, action: str = "") -> Job:
+        with _about(job_id):
+            return self.parse(await self._transport.request(method, f"/jobs/{job_id}{action}"))
+
+    async def _download(self, job_id: str, index: int) -> bytes:
+        # The URL in the response is not used, because its signature expires.
+        path = f"/jobs/{job_id}/images/{index}"
+        with _about(job_id):
+            return cast(bytes, await self._transport.request("GET", path, "image/png"))
+
+    def parse(self, data: Any) -> Job:
+        return parse(
+            Job,
+            data,
+            images=[
+                Image(partial(self._download, data["id"], index), it["seed"], it["digest"])
+                for index, it in enumerate(data["images"])
+            ],
+            warnings=[parse(JobWarning, it) for it in data["warnings"]],
+            failed_attempts=[parse(FailedAttempt, it) for it in data["failed_attempts"]],
+            loras={it["name"]: it.get("weight", 1.0) for it in data.get("loras", [])},
+        )
+
+    def _parse_event(self, name: str, data: Any) -> Event:
+        job, preview = self.parse(data["job"]), None
+        progress = parse(Progress, data["progress"]) if data.get("progress") else None
+        if progress and data.get("preview"):
+            png = base64.b64decode(data["preview"].partition(",")[2])
+            preview = Image(png, (job.seed + progress.image) % 2**64)
+        return Event(cast(EventType, name), job, progress, preview)
+
+
+async def within(timeout: float | None, job_id: str, wait: Callable[[], Awaitable[T]]) -> T:
+    try:
+        return await asyncio.wait_for(wait(), timeout)
+    except asyncio.TimeoutError:
+        message = f"timed out waiting for job {job_id}, which continues; wait again or cancel it"
+        raise errors.WaitTimeoutError(message, job_id=job_id) from None
+
+
+@contextmanager
+def _about(job_id: str) -> Iterator[None]:
+    try:
+        yield
+    except errors.AtelierError as error:
+        error.job_id = job_id
+        raise

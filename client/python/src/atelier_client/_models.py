@@ -1,0 +1,173 @@
+"""What the server returns. Fields have the names and meanings of its OpenAPI document."""
+
+import base64
+import dataclasses
+import html
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any, Literal, TypeVar
+
+from ._errors import AtelierError
+from ._image import Image
+
+T = TypeVar("T")
+
+Phase = Literal["queued", "running", "succeeded", "failed", "cancelled", "unknown"]
+EventType = Literal[
+    "queued", "started", "step", "retrying", "restarted", "completed", "failed", "cancelled"
+]
+
+
+@dataclass(frozen=True)
+class JobWarning:
+    """A part of the request that was not applied as sent."""
+
+    code: str
+    field: str
+    message: str
+
+
+@dataclass(frozen=True)
+class FailedAttempt:
+    """An execution of a job that ended with an error."""
+
+    node: int
+    token: int
+    error: str
+    failed_ms: int
+
+
+@dataclass(frozen=True, kw_only=True, eq=False, repr=False)
+class Job:
+    """A snapshot of a job. Times are milliseconds since 1970, or 0 for never."""
+
+    id: str
+    phase: Phase
+    images: list[Image]
+    warnings: list[JobWarning]
+    error: str
+    position: int
+    """1 for the next job in the queue; 0 if it is not queued."""
+    archive: Literal["none", "pending", "archived"]
+    """Whether the job is kept, and whether its images are in object storage yet."""
+    model: str | None
+    tenant: str
+    priority: int
+    node: int
+    attempt: int
+    failed_attempts: list[FailedAttempt]
+    retry_of: str
+    token: int
+    log_index: int
+    submitted_ms: int
+    finished_ms: int
+    retry_at_ms: int
+    deadline_ms: int
+    max_runtime_s: int
+
+    prompt: str
+    seed: int
+    count: int
+    width: int
+    height: int
+    steps: int
+    prompt_escaped: str | None = None
+    """What to submit to get `prompt` again, if that differs from it."""
+    negative_prompt: str | None = None
+    negative_prompt_escaped: str | None = None
+    guidance: float | None = None
+    loras: dict[str, float] = field(default_factory=dict)
+    lora_digests: dict[str, str] = field(default_factory=dict)
+    sampler: str | None = None
+    scheduler: str | None = None
+    shift: float | None = None
+    noise: str | None = None
+    image: str | None = None
+    """The digest of the input image. The results are in `images`."""
+    mask: str | None = None
+    strength: float | None = None
+    control: str | None = None
+    control_image: str | None = None
+    control_start: float | None = None
+    control_end: float | None = None
+    control_preprocess: str | None = None
+    controlnet_digests: dict[str, str] = field(default_factory=dict)
+    canny_low: int | None = None
+    canny_high: int | None = None
+    upscale: float | None = None
+    upscale_width: int | None = None
+    upscale_height: int | None = None
+    upscale_strength: float | None = None
+    upscale_steps: int | None = None
+    upscale_sampler: str | None = None
+    upscale_scheduler: str | None = None
+    upscale_control: str | None = None
+
+    @property
+    def finished(self) -> bool:
+        """Whether the job has succeeded, failed or been cancelled."""
+        return self.phase in ("succeeded", "failed", "cancelled")
+
+    def __repr__(self) -> str:
+        return (
+            f"Job(id={self.id!r}, phase={self.phase!r}, prompt={self.prompt!r}, seed={self.seed})"
+        )
+
+    def _repr_html_(self) -> str:
+        images = " ".join(
+            f'<img alt="{html.escape(self.prompt)}" '
+            f'src="data:image/png;base64,{base64.b64encode(image.bytes).decode()}">'
+            for image in self.images
+        )
+        caption = f"{self.prompt}\n{self.id}, seed {self.seed}, {self.phase}\n{self.error}".strip()
+        # Notebooks typeset text between dollar signs, except in <pre>.
+        return f"<div>{images}<pre>{html.escape(caption)}</pre></div>"
+
+
+@dataclass(frozen=True)
+class Progress:
+    """The position within an attempt. `image` counts from 0, and `step` from 1 for each image."""
+
+    stage: Literal["encode", "denoise", "decode"]
+    image: int
+    step: int
+    steps: int
+    node: int
+    token: int
+
+
+@dataclass(frozen=True)
+class Event:
+    """A change of a job. `job.position` is its place in the queue."""
+
+    type: EventType
+    job: Job
+    progress: Progress | None = None
+    preview: Image | None = None
+
+
+@dataclass(frozen=True)
+class Upload:
+    """An input image that the cluster has. `Upload(job.image)` refers to a job's input."""
+
+    digest: str
+
+
+@dataclass(frozen=True)
+class DeletedJobs:
+    """The ids of the jobs that were deleted, and of the others by reason."""
+
+    deleted: list[str]
+    kept: list[str]
+    unfinished: list[str]
+    missing: list[str]
+
+
+def parse(model: type[T], data: Mapping[str, Any], **parsed: Any) -> T:
+    """Builds a dataclass, ignoring the fields that a newer server has added."""
+    assert dataclasses.is_dataclass(model)
+    known = {it.name: data[it.name] for it in dataclasses.fields(model) if it.name in data}
+    try:
+        return model(**known | parsed)
+    except TypeError as error:
+        raise AtelierError(f"unexpected response ({error}); check the server's version") from None

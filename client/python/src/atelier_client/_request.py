@@ -1,0 +1,169 @@
+"""The options of a job, and the request that they become. The server checks their values."""
+
+import base64
+import difflib
+import json
+import re
+import secrets
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, Literal, TypedDict
+
+from ._errors import InvalidRequestError
+from ._inputs import ImageInput, read_image
+from ._models import Job, Upload
+
+_CROCKFORD = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
+_ULID = re.compile(f"[0-7][{_CROCKFORD}]{{25}}")
+_BODY_BYTES_MAX = 64 << 20
+
+
+class Options(TypedDict, total=False):
+    """The keyword arguments of `generate`, `submit` and `map`. `None` selects the default."""
+
+    seed: int | None
+    """0 to 2**64 - 1; random by default. Image i of a job uses seed + i."""
+    count: int | None
+    width: int | None
+    height: int | None
+    steps: int | None
+    guidance: float | None
+    negative_prompt: str | None
+    raw_prompt: bool | None
+    """Turns off prompt syntax, such as LoRA tags."""
+    loras: Mapping[str, float] | None
+    """Weights by name."""
+    model_version: str | None
+    sampler: str | None
+    scheduler: str | None
+    shift: float | None
+    noise: Literal["philox", "torch"] | None
+
+    image: ImageInput | Upload | None
+    mask: ImageInput | Upload | None
+    """Light areas are regenerated; with transparency, opaque areas are."""
+    strength: float | None
+
+    control: str | None
+    """A ControlNet, as NAME or NAME:SCALE."""
+    control_image: ImageInput | Upload | None
+    control_start: float | None
+    control_end: float | None
+    control_preprocess: Literal["none", "canny"] | None
+    canny_low: int | None
+    canny_high: int | None
+
+    upscale: float | None
+    upscale_width: int | None
+    upscale_height: int | None
+    upscale_strength: float | None
+    upscale_steps: int | None
+    upscale_sampler: str | None
+    upscale_scheduler: str | None
+    upscale_control: str | None
+
+    priority: int | None
+    """0 to 9; higher runs first."""
+    tenant: str | None
+    deadline_s: int | None
+    max_runtime_s: int | None
+    keep: bool | None
+    """Archives the images in object storage."""
+    id: str | None
+    """A ULID, as from `new_job_id`. Repeating the request with it returns the same job."""
+    idempotency_key: str | None
+    """The same as `id`, with a name of your choice."""
+
+
+class Request(Options):
+    """An item of `map`: a prompt with options of its own."""
+
+    prompt: str
+
+
+@dataclass(frozen=True, repr=False)
+class Submission:
+    """An encoded request, which is identical in every attempt."""
+
+    id: str
+    idempotency_key: str
+    body: bytes
+    # The caller chose the id or key, so it can resume the job, and others may be waiting for it.
+    is_named: bool
+
+
+def new_job_id() -> str:
+    """Returns a new ULID: 48 bits of time in milliseconds, then 80 random bits."""
+    value = (time.time_ns() // 1_000_000) << 80 | secrets.randbits(80)
+    return "".join(_CROCKFORD[value >> shift & 31] for shift in range(125, -1, -5))
+
+
+def id_of(job: Job | str) -> str:
+    if isinstance(job, Job):
+        return job.id
+    if not isinstance(job, str) or not _ULID.fullmatch(job.upper()):
+        raise InvalidRequestError(f"expected a job or its id, a ULID of 26 characters, got {job!r}")
+    return job.upper()
+
+
+def prepare(prompt: object, options: Mapping[str, Any], shared: Mapping[str, Any]) -> Submission:
+    """Builds a submission. `options` override `shared`, which `encode_options` returned."""
+    if not isinstance(prompt, str):
+        raise TypeError(f"prompt: expected a string, got {type(prompt).__name__}")
+    merged = {**shared, **encode_options(options), "prompt": prompt}
+    fields = {name: value for name, value in merged.items() if value is not None}
+    is_named = "id" in fields or "idempotency_key" in fields
+    job_id = fields["id"] = id_of(fields.get("id", new_job_id()))
+    # Always send a key. Without one, the node derives the key and the random seed from a proxy's
+    # request id, which differs in a resend. A key also outlives the deletion of its job.
+    key = fields.pop("idempotency_key", job_id)
+    if not isinstance(key, str) or not re.fullmatch("[!#-~]{1,128}", key):
+        raise InvalidRequestError(
+            "idempotency_key: expected 1 to 128 ASCII characters without spaces or double quotes"
+        )
+    body = json.dumps(fields, default=_scalar, allow_nan=False).encode()
+    return Submission(job_id, key, check_size(body), is_named)
+
+
+def check_size(body: bytes) -> bytes:
+    # A node closes the connection instead of reading such a body, which looks like a crash.
+    if len(body) > _BODY_BYTES_MAX:
+        raise InvalidRequestError("the request exceeds 64 MiB; scale its images down")
+    return body
+
+
+def check_names(options: Mapping[str, Any]) -> None:
+    for name in options:
+        if name not in Options.__annotations__:
+            similar = difflib.get_close_matches(str(name), Options.__annotations__, n=1)
+            hint = f"did you mean {similar[0]!r}?" if similar else "see atelier_client.Options"
+            raise TypeError(f"unknown option {name!r}; {hint}")
+
+
+def encode_options(options: Mapping[str, Any]) -> dict[str, Any]:
+    check_names(options)
+    return {name: None if it is None else _encode(name, it) for name, it in options.items()}
+
+
+def _encode(name: str, value: Any) -> Any:
+    if name in ("image", "mask", "control_image"):
+        if not isinstance(value, Upload):
+            return base64.b64encode(read_image(name, value)).decode()
+        if not value.digest:
+            raise InvalidRequestError(f"{name}: the Upload has no digest; pass an image")
+        return value.digest
+    if name == "loras":
+        if not isinstance(value, Mapping):
+            raise TypeError(f"loras: expected weights by name, as in {{'ink': 0.8}}, got {value!r}")
+        return [{"name": lora, "weight": weight} for lora, weight in value.items()]
+    if isinstance(value, float) and value != value:
+        raise InvalidRequestError(f"{name} is NaN; pass None for the default")
+    return value
+
+
+def _scalar(value: Any) -> Any:
+    """Converts NumPy's and PyTorch's numbers."""
+    if hasattr(value, "item"):
+        return value.item()
+    raise TypeError(f"expected a number, a string or a boolean as an option, got {value!r}")

@@ -1,0 +1,150 @@
+"""Runs the package's I/O on one background event loop.
+
+Blocking and asynchronous callers differ only in how they wait for a `Task`. They therefore share
+all logic, and a client works from any thread or event loop, including a notebook's.
+"""
+
+import asyncio
+import atexit
+import os
+import sys
+import threading
+from collections.abc import Callable, Coroutine, Iterable
+from concurrent import futures
+from typing import Any, Generic, TypeVar, cast
+
+T = TypeVar("T")
+
+_THREAD_NAME = "atelier-client"
+# By process id, because a forked child does not inherit the loop's thread.
+_loops: dict[int, asyncio.AbstractEventLoop] = {}
+_unfinished: "dict[Task[Any], Runner]" = {}
+
+
+class Task(Generic[T]):
+    """A coroutine on the background loop. `finished` is set only after it has cleaned up."""
+
+    def __init__(self, coroutine: Coroutine[Any, Any, T]) -> None:
+        self.finished: futures.Future[None] = futures.Future()
+        self.finished.set_running_or_notify_cancel()
+        self.pid = os.getpid()
+        self._is_cancelled = False
+        _loop().call_soon_threadsafe(self._start, coroutine)
+
+    def _start(self, coroutine: Coroutine[Any, Any, T]) -> None:
+        self._task = asyncio.create_task(coroutine)
+        self._task.add_done_callback(self._finish)
+
+    def _finish(self, task: asyncio.Task[T]) -> None:
+        if not task.cancelled():
+            task.exception()  # Otherwise asyncio logs the errors of abandoned tasks.
+        self.finished.set_result(None)
+
+    def cancel(self) -> None:
+        # A second cancellation would interrupt the cleanup.
+        if not self._is_cancelled:
+            self._is_cancelled = True
+            _loop().call_soon_threadsafe(lambda: self._task.cancel())
+
+    def result(self) -> T:
+        if self._task.cancelled():
+            raise RuntimeError("the client was closed during the call")
+        return self._task.result()
+
+
+class Runner:
+    """Starts tasks and waits for them. With `blocking`, its coroutines never suspend."""
+
+    def __init__(self, *, blocking: bool) -> None:
+        self._blocking = blocking
+        self._is_closed = False
+
+    async def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+        task = self.start(coroutine)
+        try:
+            await self.wait(task)
+        finally:
+            await self.stop([task])
+        return task.result()
+
+    def start(self, coroutine: Coroutine[Any, Any, T]) -> Task[T]:
+        if self._is_closed:
+            coroutine.close()
+            raise RuntimeError("the client is closed; iterate over results inside its `with` block")
+        task = Task(coroutine)
+        _unfinished[task] = self
+        task.finished.add_done_callback(lambda _: _unfinished.pop(task))
+        return task
+
+    async def wait(self, task: Task[Any]) -> None:
+        while not task.finished.done():
+            if self._blocking:
+                # On Windows, Ctrl-C does not interrupt a wait.
+                futures.wait([task.finished], timeout=0.2)
+            else:
+                await asyncio.wrap_future(task.finished)
+
+    async def stop(self, tasks: Iterable[Task[Any]]) -> None:
+        """Cancels tasks and waits for their cleanup."""
+        running = [it for it in tasks if it.pid == os.getpid() and not it.finished.done()]
+        for task in running:
+            task.cancel()
+        # The garbage collector may close an iterator where the loop cannot make progress.
+        if not sys.is_finalizing() and threading.current_thread().name != _THREAD_NAME:
+            for task in running:
+                await self.wait(task)
+
+    async def close(self, release: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        """Refuses new tasks, stops the running ones, and then runs `release`."""
+        self._is_closed = True
+        await self.stop(task for task, runner in _unfinished.copy().items() if runner is self)
+        await self.wait(Task(release()))
+
+
+def complete(coroutine: Coroutine[Any, Any, T]) -> T:
+    """Runs a coroutine that waits only through a blocking `Runner`, in the calling thread."""
+    try:
+        coroutine.send(None)
+    except StopIteration as stop:
+        return cast(T, stop.value)
+    raise AssertionError("a blocking call was suspended")
+
+
+def clean_up(close: Callable[[], Coroutine[Any, Any, None]]) -> None:
+    """Runs `close` in the background without waiting, which is safe in a finalizer."""
+    if not sys.is_finalizing():
+        Task(close())
+
+
+class _ThreadPerCall(futures.ThreadPoolExecutor):
+    """Unlike a pool, still resolves host names after the main thread has ended."""
+
+    def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> futures.Future[T]:
+        future: futures.Future[T] = futures.Future()
+        future.set_running_or_notify_cancel()
+
+        def call() -> None:
+            try:
+                future.set_result(fn(*args, **kwargs))
+            except BaseException as error:
+                future.set_exception(error)
+
+        threading.Thread(target=call, name=_THREAD_NAME, daemon=True).start()
+        return future
+
+
+def _loop() -> asyncio.AbstractEventLoop:
+    pid = os.getpid()
+    if pid not in _loops:
+        loop = asyncio.new_event_loop()
+        loop.set_default_executor(_ThreadPerCall())
+        if _loops.setdefault(pid, loop) is loop:
+            threading.Thread(target=loop.run_forever, name=_THREAD_NAME, daemon=True).start()
+        else:
+            loop.close()
+    return _loops[pid]
+
+
+@atexit.register
+def _stop_at_exit() -> None:
+    complete(Runner(blocking=True).stop(_unfinished.copy()))

@@ -1,0 +1,111 @@
+"""Sends requests to the configured URLs, and nowhere else. Runs on the background loop."""
+
+import asyncio
+import os
+import ssl
+import weakref
+from collections.abc import AsyncIterator, Coroutine
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from typing import Any
+
+import httpx
+
+from ._errors import AtelierError, UnavailableError
+from ._failures import from_response
+from ._retry import Attempts, Nodes
+from ._runtime import clean_up
+
+_IDLE_CONNECTIONS_MAX = 32
+_INTERRUPT_DELAY_S_MAX = 10.0
+_JSON = "application/json"
+
+
+class Transport:
+    def __init__(self, nodes: Nodes, headers: httpx.Headers, tls: ssl.SSLContext) -> None:
+        self.nodes = nodes
+        self._headers = headers
+        self._tls = tls
+        self._idle_max = _IDLE_CONNECTIONS_MAX
+        # By process id: a forked child must neither use nor close its parent's connections.
+        pools: dict[int, httpx.AsyncClient] = {}
+        self._pools = pools
+        weakref.finalize(self, clean_up, lambda: _close(pools)).atexit = False
+
+    async def request(
+        self,
+        method: str,
+        path: str,
+        expect: str = _JSON,
+        *,
+        waits_if_full: bool = False,
+        **options: Any,
+    ) -> Any:
+        """Sends an idempotent request until a node serves it, and returns the JSON or bytes."""
+        writes = method != "GET"
+        if writes and not self.nodes.is_verified:
+            # A write to a wrong port would be reported as an unknown outcome.
+            await self.request("GET", "/capabilities")
+        attempts = Attempts(self.nodes, writes=writes, waits_if_full=waits_if_full)
+        while True:
+            attempt = _read(self.open(attempts, method, path, expect, **options), expect)
+            try:
+                return await (_uninterrupted(attempt) if writes else attempt)
+            except (AtelierError, httpx.RequestError) as failure:
+                pause = attempts.failed(failure)
+            await asyncio.sleep(pause)
+
+    @asynccontextmanager
+    async def open(
+        self, attempts: Attempts, method: str, path: str, expect: str, **options: Any
+    ) -> AsyncIterator[httpx.Response]:
+        """Makes one attempt, and yields its response before the body is read."""
+        url = f"{attempts.url}/api/v1{path}"
+        async with self._pool().stream(
+            method, url, timeout=attempts.timeout, **options
+        ) as response:
+            media_type = response.headers.get("Content-Type", "")
+            if not response.is_success or not media_type.startswith(expect):
+                await response.aread()
+                raise from_response(response)
+            self.nodes.is_verified = True
+            yield response
+
+    async def close(self) -> None:
+        """Closes the connections. Later requests, such as an image's, leave none open."""
+        self._idle_max = 0
+        await _close(self._pools)
+
+    def _pool(self) -> httpx.AsyncClient:
+        if os.getpid() not in self._pools:
+            # Each watch holds a connection, so with a limit they could starve a cancellation.
+            limits = httpx.Limits(max_connections=None, max_keepalive_connections=self._idle_max)
+            self._pools[os.getpid()] = httpx.AsyncClient(
+                headers=self._headers, verify=self._tls, limits=limits, follow_redirects=False
+            )
+        return self._pools[os.getpid()]
+
+
+async def _read(request: AbstractAsyncContextManager[httpx.Response], expect: str) -> Any:
+    async with request as response:
+        content = await response.aread()
+    try:
+        return response.json() if expect == _JSON else content
+    except ValueError:
+        raise UnavailableError("the response is incomplete or not JSON") from None
+
+
+async def _uninterrupted(attempt: Coroutine[Any, Any, Any]) -> Any:
+    """Delays a cancellation, so that cancelling a job cannot overtake its submission."""
+    task = asyncio.create_task(attempt)
+    try:
+        await asyncio.wait([task])
+    except asyncio.CancelledError:
+        with suppress(AtelierError, httpx.RequestError, asyncio.TimeoutError):
+            await asyncio.wait_for(task, _INTERRUPT_DELAY_S_MAX)
+        raise
+    return task.result()
+
+
+async def _close(pools: dict[int, httpx.AsyncClient]) -> None:
+    if pool := pools.pop(os.getpid(), None):
+        await pool.aclose()

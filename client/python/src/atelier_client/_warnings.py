@@ -1,0 +1,48 @@
+"""Reports the server's warnings as Python warnings."""
+
+import inspect
+import threading
+import warnings
+from collections import OrderedDict
+
+from ._models import Job, JobWarning
+
+# Beyond this the oldest is forgotten, and may be reported again.
+_REMEMBERED_MAX = 10_000
+
+
+class AtelierWarning(UserWarning):
+    """A job runs, but not exactly as requested. `code` is stable; `field` names the option."""
+
+    def __init__(self, message: str, code: str = "", field: str = "", job_id: str = "") -> None:
+        super().__init__(message)
+        self.code = code
+        self.field = field
+        self.job_id = job_id
+
+
+class Reporter:
+    """Reports each warning of a job once, however many responses repeat it."""
+
+    def __init__(self) -> None:
+        self._reported: OrderedDict[tuple[str, JobWarning], None] = OrderedDict()
+        self._lock = threading.Lock()
+
+    def report(self, job: Job) -> Job:
+        for it in job.warnings:
+            with self._lock:
+                if (job.id, it) in self._reported:
+                    continue
+                self._reported[job.id, it] = None
+                if len(self._reported) > _REMEMBERED_MAX:
+                    self._reported.popitem(last=False)
+            warn(AtelierWarning(it.message, it.code, it.field, job.id))
+        return job
+
+
+def warn(warning: AtelierWarning) -> None:
+    """Issues a warning at the line of the user's code that called the package."""
+    frame, level = inspect.currentframe(), 1
+    while frame and frame.f_globals.get("__package__") in (__package__, "asyncio"):
+        frame, level = frame.f_back, level + 1
+    warnings.warn(warning, stacklevel=level)
