@@ -1,6 +1,6 @@
 import { readFile } from "node:fs/promises";
 import { peers } from "./peers";
-import { expect, expectAccessible, expectNoSidewaysScroll, open, order, smoke, state, test, unheard } from "./test";
+import { expect, expectAccessible, expectNoSidewaysScroll, LATE_CANCEL, open, order, smoke, state, test, unheard } from "./test";
 
 test("a picture is drawn, opens large, and can be had again", smoke, async ({ page }) => {
   const prompt = unheard("a cat on a blue background");
@@ -54,7 +54,8 @@ test("steps and previews are seen, and a reload loses nothing", smoke, async ({ 
   await expect(row.locator(".tile")).toHaveCount(12);
 });
 
-test("the keyboard alone draws, and another tab shows the job", smoke, async ({ page, context }) => {
+test("the keyboard alone draws, and another tab shows the job", smoke, async ({ page, context, tolerate }) => {
+  tolerate(LATE_CANCEL);
   const prompt = unheard("keyboard");
   await open(page);
   await page.getByLabel("Steps", { exact: true }).fill("50");
@@ -70,7 +71,8 @@ test("the keyboard alone draws, and another tab shows the job", smoke, async ({ 
   await expect(other.locator("li[data-job]", { hasText: prompt }).locator(".job-state")).toHaveText(/^Cancelled/);
 });
 
-test("a job is cancelled while it is drawn, and another goes on", async ({ page }) => {
+test("a job is cancelled while it is drawn, and another goes on", async ({ page, tolerate }) => {
+  tolerate(LATE_CANCEL);
   await open(page);
   const kept = unheard("kept");
   const left = unheard("cancelled");
@@ -275,7 +277,7 @@ test.describe("on a phone", () => {
     await expectNoSidewaysScroll(page);
     await page.keyboard.press("Escape");
     await open(page, "#/cluster");
-    await expect(page.getByRole("heading", { name: "Members" })).toBeVisible();
+    await page.getByRole("button", { name: "Members" }).click();
     await expectNoSidewaysScroll(page);
     // Nor does a table hide its buttons at the side.
     for (const [hash, name] of [["#/settings", "Change: queue.jobs_max"], ["#/cluster", "Drain: node 1"]] as const) {
@@ -285,6 +287,7 @@ test.describe("on a phone", () => {
       const box = await button.boundingBox();
       expect(box && box.x >= 0 && box.x + box.width <= 360, name).toBe(true);
     }
+    await page.getByRole("button", { name: "Audit log" }).click();
     await expect(page.locator("#trail tbody tr").first()).toBeVisible();
     const tables = page.locator(".scrolls");
     expect(await tables.evaluateAll((all) => all.filter((one) => one.scrollWidth > one.clientWidth).length)).toBe(0);

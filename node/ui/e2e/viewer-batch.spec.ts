@@ -1,7 +1,7 @@
 import type { Page, Route } from "@playwright/test";
 import { png } from "./pictures";
 import { expect, ROLES, test } from "./production";
-import { order, smoke, state, unheard } from "./test";
+import { LATE_CANCEL, order, smoke, state, unheard } from "./test";
 import { button, field, generate, jobsWith, runJob, SLOW } from "./viewer";
 
 test.describe.configure({ timeout: 300_000 });
@@ -107,6 +107,29 @@ for (const role of ROLES) {
       await expect
         .poll(() => jobsWith(api, prompt))
         .toMatchObject([1, 2, 3, 4].map((seed) => ({ seed, phase: "cancelled" })));
+    });
+
+    test("a job that finishes before Cancel arrives is no error", async ({
+      page,
+      signIn,
+      cluster,
+      tolerate,
+    }) => {
+      tolerate(LATE_CANCEL);
+      const held: Route[] = [];
+      await signIn(page, role);
+      await page.route("**/api/v1/jobs/*", (route) =>
+        route.request().method() === "DELETE" ? held.push(route) : route.fallback(),
+      );
+      const card = await order(page, { prompt: unheard("late"), steps: 2 });
+      await button(card, "Cancel").click();
+      await cluster.cli("queue", "resume");
+      await expect(state(card)).toHaveText(/^Done/, SLOW);
+      const conflict = page.waitForResponse((response) => response.status() === 409);
+      await held[0]?.continue();
+      await (await conflict).finished();
+      await button(card, "Dismiss").click();
+      await expect(page.getByText("Could not cancel")).toBeHidden();
     });
 
     test("Cancel also stops a job that is being submitted", async ({ page, signIn, api }) => {

@@ -8,8 +8,8 @@ import { button, current, field, generate, openInGallery, parameter, runJob, SLO
 
 test.describe.configure({ timeout: 400_000 });
 
-const image = png(64, 64, [90, 140, 220]).toString("base64");
-const mask = png(64, 64, [200, 200, 200]).toString("base64");
+const image = png(75, 70, [90, 140, 220]).toString("base64");
+const mask = png(75, 70, [200, 200, 200]).toString("base64");
 const loras = [{ name: "ink", weight: 0.35 }];
 const NO_SIZE = { width: undefined, height: undefined, steps: undefined };
 
@@ -44,6 +44,7 @@ const REQUESTS: Record<string, object> = {
   "ControlNet inpainting": { control: "union", image, mask },
   "an upscale": { upscale: 1.5, upscale_steps: 2, upscale_control: "union:0.5", count: 3 },
   "an upscaled input image": { image, upscale_width: 96, upscale_height: 96, ...NO_SIZE },
+  "a width without a height": { height: undefined },
   "the third image of a job": { count: 3 },
   "a 19-digit seed": { seed: "9223372036854775809", count: 3 },
 };

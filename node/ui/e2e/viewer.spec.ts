@@ -1,5 +1,13 @@
 import { expect, ROLES, test } from "./production";
-import { expectAccessible, expectNoSidewaysScroll, order, smoke, state, unheard } from "./test";
+import {
+  expectAccessible,
+  expectNoSidewaysScroll,
+  LATE_CANCEL,
+  order,
+  smoke,
+  state,
+  unheard,
+} from "./test";
 import {
   button,
   current,
@@ -51,7 +59,9 @@ for (const role of ROLES) {
     signIn,
     api,
     cluster,
+    tolerate,
   }) => {
+    tolerate(LATE_CANCEL);
     const old = await runJob(api, role, { prompt: unheard("picked"), seed: 1 });
     const prompt = unheard("followed");
     await signIn(page, role);

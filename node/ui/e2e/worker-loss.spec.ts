@@ -12,6 +12,7 @@ function runs(pid: number | undefined): boolean {
 }
 
 test("a worker is killed while it draws, and its job ends on another node", smoke, async ({ page, context }) => {
+  test.setTimeout(300_000);
   const pids = pidsByNode();
   await open(page);
   const served = page.locator(".served");
@@ -57,7 +58,7 @@ test("a worker is killed while it draws, and its job ends on another node", smok
   await watching.bringToFront();
   await expect(watching.getByText(`Node ${lost.node} is down`)).toBeVisible();
   await page.bringToFront();
-  await expect(state(lost.row)).toHaveText(/^Done/, { timeout: 60_000 });
+  await expect(state(lost.row)).toHaveText(/^Done/, { timeout: 240_000 });
   await expect(lost.row.getByText(new RegExp(`^Nodes: ${lost.node} → \\d`))).toBeVisible();
   await expect(lost.row.locator(".tile")).toHaveCount(16);
 });

@@ -124,7 +124,9 @@ export async function cancel(id: string): Promise<void> {
     const job = await cancelJob(id);
     told(id, { job, progress: null }, tracked.value.get(id)?.index ?? 0);
   } catch (error) {
-    cancelProblem.value = error instanceof ApiError ? error : null;
+    // In a batch, it is common that one job finishes before its cancellation arrives.
+    if (error instanceof ApiError && error.status === 409) await ask([id]);
+    else cancelProblem.value = error instanceof ApiError ? error : null;
   }
   const left = new Set(cancelling.value);
   left.delete(id);

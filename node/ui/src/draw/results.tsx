@@ -3,7 +3,7 @@
 import { t } from "../texts";
 import { ViewerDialog } from "../viewer/dialog";
 import { PreviewViewer, Viewer } from "../viewer/viewer";
-import { batchStatus } from "./batch";
+import { batchStatus, leadingJob } from "./batch";
 import { activeBatch, batches, currentImage, livePreview, picked } from "./current-image";
 import { tiles } from "./gallery-state";
 import { BatchProgress, JobCards } from "./job-cards";
@@ -44,6 +44,7 @@ function CurrentImage() {
 
 function Status() {
   const batch = activeBatch.value;
+  const failure = latestFailure();
   const toggle = () => (picked.value = picked.value ? null : (currentImage.value ?? null));
   return (
     <div class="results-status">
@@ -51,8 +52,8 @@ function Status() {
         {takes.value.paused && <p class="callout warn">{t.value.generatePaused}</p>}
       </div>
       <div class="joined">
-        {batches.value[0]?.submission?.problem ? (
-          <p class="fault">{t.value.batchProblem}</p>
+        {failure ? (
+          <p class="fault">{failure}</p>
         ) : (
           <p class="hint">{batch && batchStatus(batch, t.value)}</p>
         )}
@@ -69,4 +70,11 @@ function Status() {
       {batch && <BatchProgress key={batch.key} batch={batch} />}
     </div>
   );
+}
+
+/** Explains why the current image is not the one that was requested last. */
+function latestFailure(): string {
+  const latest = batches.value[0];
+  if (latest?.submission?.problem) return t.value.batchProblem;
+  return latest && leadingJob(latest)?.job?.phase === "failed" ? batchStatus(latest, t.value) : "";
 }

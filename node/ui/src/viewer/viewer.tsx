@@ -33,7 +33,13 @@ export function Viewer({ tile, enlarge, onAction }: Props) {
           {element}
         </button>
       ) : (
-        <a class="viewer-image" href={src ?? picture.url} target="_blank" rel="noopener" title={t.value.pixels}>
+        <a
+          class="viewer-image"
+          href={src ?? picture.url}
+          target="_blank"
+          rel="noopener"
+          title={t.value.pixels}
+        >
           {element}
         </a>
       )}
