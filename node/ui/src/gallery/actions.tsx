@@ -1,5 +1,6 @@
 /** The bar of actions on the selection, and their keyboard shortcuts. */
 
+import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import { bytes } from "../format";
 import { t } from "../texts";
@@ -11,7 +12,8 @@ import { hasStorage, isSelectingAll, library, select, selectAll, selected } from
 import { running } from "./task";
 import { downloadImages, PART_BYTES } from "./zip";
 
-export function Actions() {
+/** `children` are notices, which stay in view here and do not move the grid. */
+export function Actions({ children }: { children: ComponentChildren }) {
   const bar = useRef<HTMLElement>(null);
   useEffect(() => {
     const onKey = (event: KeyboardEvent) => handleShortcut(event, bar.current);
@@ -20,6 +22,7 @@ export function Actions() {
   }, []);
   return (
     <section ref={bar} class="gallery-actions" aria-label={t.value.gallerySelection}>
+      {children}
       <TaskProgress />
       <TaskReport />
       <div class="gallery-controls">
@@ -31,10 +34,9 @@ export function Actions() {
 }
 
 function Selection() {
-  const { tiles, live, kept } = library.value;
+  const { tiles } = library.value;
   const count = selected.value.length;
   const size = bytes(selected.value.reduce((sum, tile) => sum + tile.picture.bytes, 0));
-  const isIncomplete = [live, kept].some((feed) => feed.error.value || feed.isFull);
   return (
     <div class="buttons">
       <button type="button" disabled={tiles.value.length === 0} onClick={() => void selectAll()}>
@@ -50,7 +52,6 @@ function Selection() {
       ) : (
         <span class="hint gallery-keys">{t.value.galleryKeys}</span>
       )}
-      {isIncomplete && <span class="fault">{t.value.galleryIncomplete}</span>}
     </div>
   );
 }

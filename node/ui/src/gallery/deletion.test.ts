@@ -27,3 +27,12 @@ it("a failed request does not stop the next, and every job is accounted for", as
     "Kept images are not deleted.",
   ]);
 });
+
+it("a refusal for one tenant does not affect another's jobs", async () => {
+  vi.mocked(deleteJobs).mockImplementation(async (ids) => {
+    if (ids.includes("2")) throw new Error("forbidden");
+    return { deleted: ids, missing: [], kept: [], unfinished: [] };
+  });
+  const result = await deleteAll([finishedJob(1), finishedJob(2, { tenant: "other" })]);
+  expect([result.gone, result.failures.length]).toEqual([["1"], 1]);
+});

@@ -35,7 +35,7 @@ export async function deleteAll(jobs: Job[]): Promise<Report & { gone: string[] 
   const deleted: Job[] = [];
   const missing: Job[] = [];
   const failures: Failure[] = [];
-  for (const group of chunks(jobs, REQUEST_JOBS_MAX)) {
+  for (const group of requestGroups(jobs)) {
     const among = (ids: string[]) => group.filter((job) => ids.includes(job.id));
     const refused = (ids: string[], reason: string) =>
       among(ids)
@@ -55,4 +55,12 @@ export async function deleteAll(jobs: Job[]): Promise<Report & { gone: string[] 
   if (missing.length > 0) summary.push(t.value.galleryAlreadyGone(imageCount(missing)));
   const gone = [...deleted, ...missing].map((job) => job.id);
   return { summary: summary.join(" "), failures, gone };
+}
+
+/** One tenant a request, because a single forbidden job fails the whole request. */
+function* requestGroups(jobs: Job[]): Generator<Job[]> {
+  for (const tenant of new Set(jobs.map((job) => job.tenant))) {
+    const owned = jobs.filter((job) => job.tenant === tenant);
+    yield* chunks(owned, REQUEST_JOBS_MAX);
+  }
 }

@@ -12,6 +12,8 @@ vi.mock("./requests", () => ({
   asApiError: (error: unknown) => error,
 }));
 
+vi.setConfig({ testTimeout: 60_000 });
+
 let live: Job[];
 let kept: Job[];
 

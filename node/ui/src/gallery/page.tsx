@@ -30,12 +30,13 @@ export function GalleryPage() {
         <Search />
       </div>
       <Retention />
-      <Problems />
       <Grid key={`${current.view} ${current.search}`} library={current} />
       <p class="empty" role="status">
         {endText()}
       </p>
-      <Actions />
+      <Actions>
+        <Problems />
+      </Actions>
       <ViewerDialog tiles={tiles} />
     </div>
   );

@@ -11,7 +11,6 @@ export const galleryEn = {
   galleryCount: (n: number, more: boolean) => `${images(n)}${more ? " loaded" : ""}`,
   galleryNoneKept: "No kept images yet. Select images under All and choose Keep.",
   galleryFull: "The gallery has reached its size limit. Search to find older images.",
-  galleryIncomplete: "The list is incomplete.",
   galleryKeptFailed: (why: string) =>
     `Some kept images may be missing from this list. Retrying. Cause: ${why}`,
   galleryDamaged: (n: number, ids: string) =>

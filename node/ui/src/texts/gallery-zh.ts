@@ -13,7 +13,6 @@ export const galleryZh: typeof galleryEn = {
   galleryCount: (n, more) => `${more ? "已加载 " : ""}${images(n)}`,
   galleryNoneKept: "还没有保留的图片。请在“全部”中选择图片，然后点“保留”。",
   galleryFull: "画廊已达到数量上限。请通过搜索查找更早的图片。",
-  galleryIncomplete: "列表不完整。",
   galleryKeptFailed: (why) => `列表中可能缺少部分已保留的图片，正在重试。原因：${why}`,
   galleryDamaged: (n, ids) =>
     `对象存储中有 ${n} 个已保留的任务损坏，无法显示，包括 ${ids}。请联系管理员恢复其文件。`,
