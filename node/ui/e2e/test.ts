@@ -38,6 +38,9 @@ export { expect };
 /** Marks the few that CI runs: together they take a minute, two on a busy machine. */
 export const smoke = { tag: "@smoke" };
 
+/** What the console logs when a job of a batch finishes just before it is cancelled. */
+export const LATE_CANCEL = /status of 409.*\/jobs\/\w+$/;
+
 function listen(page: Page, complaints: string[]): void {
   page.on("pageerror", (error) => complaints.push(`page error: ${error.message}`));
   page.on("console", (message) => {

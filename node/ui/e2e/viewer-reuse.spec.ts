@@ -185,5 +185,6 @@ test("reuse reports another active model version to both roles", async ({
     }
   } finally {
     await cluster.cli("model", "rollback", "--wait");
+    await cluster.cli("config", "set", "models.slowdown_percent_max=default");
   }
 });
