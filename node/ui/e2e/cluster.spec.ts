@@ -22,7 +22,17 @@ test("the queue panel lists served models", async ({ page }) => {
   await expect(page.locator("#queue tr", { hasText: "<b>chat</b>" })).toContainText("4 of 4 busy");
   await expect(page.locator("#queue tr", { hasText: "voice" })).toContainText("No ready worker");
   await expectAccessible(page);
+  await page.getByRole("link", { name: "voice" }).click();
+  await expect(page.getByLabel("Served model")).toHaveValue("voice");
+  await expect(page.getByText("No jobs found.")).toBeVisible();
   await page.unrouteAll({ behavior: "wait" });
+});
+
+test("a cluster without backups or keys explains how to set them up", async ({ page }) => {
+  await open(page, "#/cluster");
+  await expect(page.locator("#backups")).toContainText("[storage]");
+  await expect(page.getByRole("button", { name: "Back up now" })).toBeHidden();
+  await expect(page.locator("#keys")).toContainText("Callers without a key have the role admin");
 });
 
 test("a job that ends is seen in the plots", async ({ page }) => {
@@ -38,7 +48,7 @@ test("a job that ends is seen in the plots", async ({ page }) => {
 });
 
 test("a setting is changed with a reason, told in the history and the event log, and taken back", smoke, async ({ page }) => {
-  await open(page, "#/cluster");
+  await open(page, "#/settings");
   const row = page.locator("#config tbody tr", { hasText: "queue.jobs_max" });
   await expect(row).toContainText("100,000");
   await page.getByRole("button", { name: "Change: queue.jobs_max" }).click();
@@ -57,7 +67,6 @@ test("a setting is changed with a reason, told in the history and the event log,
   const last = page.locator("#history .versions > li").first();
   await expect(last).toContainText(why);
   await expect(last).toContainText("queue.jobs_max: default → 7000");
-  await expect(page.locator("#trail tbody tr", { hasText: why })).toHaveCount(1);
   await expectAccessible(page);
 
   await last.getByRole("button", { name: "Revert" }).click();
@@ -66,6 +75,8 @@ test("a setting is changed with a reason, told in the history and the event log,
   await expect(dialog).toBeHidden();
   await expect(row).not.toContainText("changed");
   await expect(last).toContainText("queue.jobs_max: 7000 → default");
+  await open(page, "#/cluster");
+  await expect(page.locator("#trail tbody tr", { hasText: why })).toHaveCount(1);
 });
 
 test("what somebody else changed meanwhile is not taken back", async ({ page, tolerate }) => {
@@ -75,7 +86,7 @@ test("what somebody else changed meanwhile is not taken back", async ({ page, to
     expect(told.status()).toBe(200);
   };
   await set(5_000);
-  await open(page, "#/cluster");
+  await open(page, "#/settings");
   await page.getByRole("button", { name: "Revert" }).click();
   const dialog = page.getByRole("dialog");
   await expect(dialog).toContainText("queue.jobs_max: 5000 → ");
@@ -90,8 +101,8 @@ test("what somebody else changed meanwhile is not taken back", async ({ page, to
 test.describe("on a tablet", () => {
   test.use({ viewport: { width: 820, height: 1_000 } });
   test("a table that is wider than the window keeps its buttons in sight", async ({ page }) => {
-    await open(page, "#/cluster");
-    for (const name of ["Drain: node 1", "Change: queue.jobs_max"]) {
+    for (const [hash, name] of [["#/cluster", "Drain: node 1"], ["#/settings", "Change: queue.jobs_max"]] as const) {
+      await open(page, hash);
       const box = await page.getByRole("button", { name }).boundingBox();
       expect(box && box.x + box.width <= 820, name).toBe(true);
     }
@@ -101,8 +112,8 @@ test.describe("on a tablet", () => {
 test("what a peer finds needs a person", async ({ page }) => {
   // Real ones here have room on their disks.
   const findings = [
-    { check: "disk", level: "warn", found: "4.0 GiB free", fix: "make room" },
-    { check: "raft", level: "ok", found: "leads", fix: "" },
+    { node: 1, check: "disk", level: "warn", found: "4.0 GiB free", fix: "make room" },
+    { node: 1, check: "raft", level: "ok", found: "leads", fix: "" },
   ];
   await page.route("**/api/v1/findings", (route) =>
     route.fulfill({ json: { node: 1, wall_ms: Date.now(), findings }, headers: { "x-served-by": "1" } }),
@@ -142,8 +153,9 @@ test("a peer of an older version is told as one", async ({ page, tolerate }) => 
   }
   await open(page, "#/cluster");
   await expect(page.locator("#trail")).toContainText("This node's version does not report this");
-  await expect(page.locator("#history")).toContainText("This node's version does not report this");
   await expect(page.getByRole("region", { name: "Members" }).first()).toBeVisible();
+  await open(page, "#/settings");
+  await expect(page.locator("#history")).toContainText("This node's version does not report this");
 });
 
 test("the queue is paused and resumed", async ({ page }) => {
@@ -157,6 +169,7 @@ test("the queue is paused and resumed", async ({ page }) => {
   await page.locator("#queue").getByRole("button", { name: "Resume" }).click();
   await dialog.getByRole("button", { name: "Confirm" }).click();
   await expect(page.getByText("The queue is paused: jobs are accepted but not started")).toBeHidden();
+  await open(page, "#/settings");
   await expect(page.locator("#history")).toContainText("queue.paused");
 });
 

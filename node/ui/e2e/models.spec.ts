@@ -88,6 +88,7 @@ test("a version is rolled out, compared, promoted and rolled back", async ({ pag
   await expect(nodes.filter({ hasText: "v1" })).toHaveCount(peers.length);
 
   await page.setViewportSize({ width: 375, height: 700 });
+  await panel.getByRole("button", { expanded: false }).click();
   await page.getByRole("button", { name: "Switch to Chinese" }).click();
   await expect(panel).toContainText("发布：从 v2 到 v1");
   await expectNoSidewaysScroll(page);

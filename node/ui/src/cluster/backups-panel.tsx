@@ -119,7 +119,7 @@ function Row({ backup }: { backup: Backup }) {
         {backup.encrypted && <span class="tag">{texts.backupEncrypted}</span>}
       </td>
       <td data-name={texts.backupContents}>{backup.damage ? texts.none : contents}</td>
-      <td>
+      <td class="acts">
         <CopyButton label={texts.backupCopyPlace} copy={() => copyText(backup.place)} />
       </td>
     </tr>

@@ -21,7 +21,7 @@ export function ConfigPanel() {
         <input type="checkbox" checked={onlyChanged} onChange={(event) => setOnlyChanged(event.currentTarget.checked)} />
         {t.value.onlyChanged}
       </label>
-      <input type="search" class="settings-search" aria-label={t.value.searchSettings} placeholder={t.value.searchSettings}
+      <input type="search" class="search" aria-label={t.value.searchSettings} placeholder={t.value.searchSettings}
         value={search} onInput={(event) => setSearch(event.currentTarget.value)} />
     </>
   );

@@ -30,7 +30,8 @@ function Asking({ act }: { act: Act }) {
     setProblem(null);
     try {
       await act.run(why.trim(), chosen);
-      close();
+      // Another dialog may have been opened during a slow request.
+      if (asked.value === act) close();
     } catch (error) {
       setProblem(error instanceof ApiError ? error : new ApiError("unreachable", String(error)));
     }

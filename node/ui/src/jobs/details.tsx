@@ -1,12 +1,12 @@
 /** The page of one job: its state, timeline, images and parameters. */
 
 import type { ComponentChildren } from "preact";
-import { useMemo } from "preact/hooks";
+import { useEffect, useMemo } from "preact/hooks";
 import { clusterNow, getJob } from "../api";
 import { Confirmation } from "../cluster/confirm";
 import { Loaded, Section } from "../cluster/panel";
 import { type Seen, Source, useSources } from "../cluster/state";
-import { PictureButton } from "../draw/picture";
+import { opened, PictureButton } from "../draw/picture";
 import { Warnings } from "../draw/warnings";
 import { age, moment } from "../format";
 import { Expiry } from "../gallery/expiry";
@@ -28,6 +28,9 @@ const SETTLED_REFRESH_MS = 30_000;
 export function JobDetails({ id }: { id: string }) {
   const source = useMemo(() => new Source(() => getJob(id), refreshMs), [id]);
   useSources([source]);
+  // The viewer can keep or delete the job, so it is read again when the viewer closes.
+  const isViewing = opened.value !== null;
+  useEffect(() => (isViewing ? () => source.renew() : undefined), [isViewing, source]);
   const { data, problem } = source.seen.value;
   const isGone = problem?.status === 404;
   return (
@@ -71,7 +74,7 @@ function Content({ job }: { job: Job }) {
           </Section>
           {tiles.length > 0 && (
             <Section id="job-images" title={t.value.jobImages} aside={<Expiry job={job} />}>
-              <div class="job-images">
+              <div class="job-outputs">
                 {tiles.map((tile) => (
                   <PictureButton key={tile.index} tile={tile} />
                 ))}
