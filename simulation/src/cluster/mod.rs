@@ -31,6 +31,7 @@ pub(crate) mod engine;
 pub(crate) mod eye;
 mod features;
 mod files;
+mod gallery;
 pub(crate) mod hardware;
 mod harm;
 mod host;

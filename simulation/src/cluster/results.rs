@@ -111,6 +111,7 @@ pub(super) async fn judge(context: &Context, members: &[u64]) -> Result<(), Brok
         read.unwrap_or(Err("no response".to_owned()))
             .map_err(|why| unreadable(result, machine, &why))?;
         check_privacy(context, result, machine).await?;
+        super::gallery::check(context, result, machine).await?;
     }
     Ok(())
 }

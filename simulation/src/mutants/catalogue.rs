@@ -57,6 +57,8 @@ const FEATURE_BUGS: &[Entry] = &[
         "a job with the id of an archived one replaces its files"),
     feature("unarchived-image-evicted", FeatureBug::UnarchivedImageEvicted,
         "a full image store deletes images that are not archived"),
+    feature("purged-job-unlisted", FeatureBug::PurgedJobUnlisted,
+        "the list of kept jobs leaves out those that are only in the bucket"),
     feature("restart-reopens-cluster", FeatureBug::RestartReopensCluster,
         "a restarted node trusts a state that lacks the last change of access"),
     feature("revoked-key-writes", FeatureBug::RevokedKeyWrites,

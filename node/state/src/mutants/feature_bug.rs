@@ -25,6 +25,7 @@ pub enum FeatureBug {
     AbortedResponseSucceeds,
     ContinuationUnprobed,
     OutageChangesEmbeddings,
+    PurgedJobUnlisted,
 }
 
 impl FeatureBug {
