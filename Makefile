@@ -75,7 +75,7 @@ node/ui/dist/index.html: node/ui/package-lock.json node/ui/index.html node/ui/vi
 page-test: tools ## Unit tests of the page, and a browser at three peers: make page-test, or ALL=1 for every test
 	@.ci/setup full
 	@.ci/page unit
-	@$(BUILD)
+	@$(BUILD) --bin production-layout --bin checkpoint
 	@.ci/page e2e $(if $(ALL),all)
 
 python-test: tools ## The Python client's tests: make python-test ONLY=failover

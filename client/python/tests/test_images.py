@@ -73,6 +73,7 @@ def test_every_kind_of_input_gives_the_same_image(client, job, tmp_path):
         ("RGBA", "webp", 8),
     ],
 )
+@pytest.mark.filterwarnings("ignore:.*EXIF orientation")
 def test_a_pil_image_equals_its_file(client, job, tmp_path, mode, extension, orientation):
     source, path, exif = job.images[0].pil(), tmp_path / f"input.{extension}", PIL.Image.Exif()
     source.putalpha(source.convert("L"))
@@ -118,3 +119,10 @@ def test_a_pickled_job_has_its_downloaded_images_and_no_key(cluster, client):
     assert first.bytes == content and cluster.key.encode() not in pickled
     with pytest.raises(atelier.AtelierError, match="before its download"):
         second.pil()
+
+
+def test_an_edited_image_with_an_orientation_gets_a_warning(client):
+    image = PIL.Image.new("RGB", (64, 128))
+    image.getexif()[ExifTags.Base.Orientation] = 6
+    with pytest.warns(UserWarning, match="exif_transpose"):
+        client.upload(image)

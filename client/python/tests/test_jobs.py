@@ -138,3 +138,9 @@ def test_ids_begin_with_the_time(monkeypatch):
     first, second = atelier.new_job_id(), atelier.new_job_id()
     assert first[:10] == second[:10] == "100000000Z"
     assert first != second
+
+
+@pytest.mark.parametrize("name", ["phase", "tenant", "search"])
+def test_an_empty_filter_is_refused(client, name):
+    with pytest.raises(ValueError, match=name):
+        next(client.list(**{name: ""}))

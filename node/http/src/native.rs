@@ -52,7 +52,9 @@ async fn submit(State(http): State<HttpState>, request: Request) -> Answer {
     let given = Given::read(&mut fields);
     let control_image = source::picture(&mut fields, "control_image");
     let mut order = generate_request(&http, &mut fields);
-    order.job.idempotency_key = call.key(&body)?.unwrap_or_default();
+    // A proxy gives each of a client's retries a new request id, which would conflict with the job's id.
+    let key = if order.job.job_id.is_empty() { call.key(&body) } else { call.idempotency_key() };
+    order.job.idempotency_key = key?.unwrap_or_default();
     let waits = fields.flag("wait").unwrap_or(false);
     fields.only(&openapi::fields_of("Order"));
     fields.end()?;
@@ -216,16 +218,13 @@ async fn takes(http: &HttpState, feature_level: u32) -> Takes {
     let controlnets = http.gateway.controlnets().controlnets;
     let digests =
         controlnets.iter().filter_map(|it| Some((it.name.clone(), it.file.clone()?.digest)));
-    let state = http.gateway.view().state;
-    let versions = state.registry().versions.iter().filter(|version| !version.name.is_empty());
+    let (retention_age, retention_jobs) = http.gateway.retention();
     Takes {
-        paused: state.paused(),
-        retention_age_s: state.settings().retention_age_s(),
-        retention_jobs: state.settings().retention_jobs(),
+        paused: http.gateway.is_paused(),
+        retention_age_s: retention_age.as_secs(),
+        retention_jobs,
         model: Some(http.gateway.active_model()).filter(|label| !label.is_empty()),
-        version_names: versions
-            .map(|it| (it.manifest.label().to_string(), it.name.clone()))
-            .collect(),
+        version_names: http.gateway.version_names(),
         controlnet_digests: digests.collect(),
         samplers: names(&SAMPLERS),
         schedulers: names(&SCHEDULERS),

@@ -537,8 +537,9 @@ fn parameters((method, path, tag, _, body, answer): &Route) -> Vec<Value> {
     let queries = queries.flat_map(|(_, parameters)| *parameters).map(in_query);
     let mut parameters: Vec<Value> = names.map(in_path).chain(queries).collect();
     let draws = ["/sdapi/v1/txt2img", "/sdapi/v1/img2img"].contains(path);
-    let submits =
-        *method == "post" && ["jobs", "openai", "kserve"].contains(tag) && *body != "Bytes";
+    let submits = *method == "post"
+        && ["jobs", "openai", "kserve"].contains(tag)
+        && !["Bytes", "JobIds"].contains(body);
     if draws || (submits && !body.is_empty()) {
         let applies = |name: &str| *body != "Relayed" || name != "Idempotency-Key";
         for (name, about) in HEADERS.iter().filter(|(name, _)| applies(name)) {

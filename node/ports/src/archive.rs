@@ -29,14 +29,12 @@ pub trait ArchiveService: Send + Sync + 'static {
     /// Lists the ids in the archive's index in ascending order, of one tenant if it is given.
     ///
     /// They include those of other clusters in the same storage, which [`ArchiveService::job`] does
-    /// not find. No job that was purged before the call is missing, unless `may_be_stale` allows
-    /// the list to be a minute old.
+    /// not find. No job that was purged before the call is missing.
     fn job_ids<'a>(
         &'a self,
         tenant: Option<&'a str>,
-        may_be_stale: bool,
     ) -> BoxFuture<'a, Result<Arc<[JobId]>, ArchiveError>> {
-        let _ = (tenant, may_be_stale);
+        let _ = tenant;
         let reason = "this archive cannot be listed".to_owned();
         Box::pin(std::future::ready(Err(ArchiveError::Unavailable(reason))))
     }

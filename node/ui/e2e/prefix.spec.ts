@@ -15,3 +15,11 @@ test(
     expect((await request.get(new URL("/livez", cluster.proxy).href)).status()).toBe(404);
   },
 );
+
+test("a job id that is resent through nginx is the same job", smoke, async ({ api }) => {
+  const order = { id: "01ARZ3NDEKTSV4RRFFQ69G5FAV", prompt: "a cat", steps: 1 };
+  const { id, seed, log_index } = await (await api("generate", "/api/v1/jobs", order)).json();
+  expect(id).toBe(order.id);
+  const repeat = await api("generate", "/api/v1/jobs", order);
+  expect(await repeat.json()).toMatchObject({ id, seed, log_index });
+});

@@ -72,7 +72,10 @@ async function clutterForm(page: Page): Promise<void> {
     upscale_strength: "0.9",
     upscale_only: true,
   };
-  await page.evaluate((text) => localStorage.setItem("atelier.form", text), JSON.stringify(form));
+  await page.evaluate(
+    (text) => localStorage.setItem("atelier.form/atelier", text),
+    JSON.stringify(form),
+  );
   await page.reload();
   const file = { name: "old.png", mimeType: "image/png", buffer: png(96, 64, [200, 0, 0]) };
   await page.locator('input[data-for="source"]').setInputFiles(file);

@@ -6,9 +6,10 @@
  */
 
 import { newKey, underPrefix } from "./api";
+import { storageName } from "./stored";
 
 /** Adds the path prefix to a name, because the clusters behind one host share its storage. */
-export function scoped(name: "key" | "epoch" | "tabs"): string {
+export function scoped(name: "key" | "name" | "epoch" | "tabs"): string {
   return `atelier.session.${name}:${underPrefix("/")}`;
 }
 
@@ -36,7 +37,8 @@ export function dropKey(key: string): void {
 /** Invalidates the key of every tab, and deletes the stored prompts and job ids. */
 export function endEpoch(): void {
   localStorage.removeItem(scoped("key"));
-  for (const name of ["form", "form-size", "open"]) localStorage.removeItem(`atelier.${name}`);
+  localStorage.removeItem(scoped("name"));
+  for (const name of ["form", "form-size", "open"]) localStorage.removeItem(storageName(name));
   localStorage.setItem(scoped("epoch"), newKey());
   clearTab();
 }

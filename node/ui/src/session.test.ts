@@ -114,3 +114,14 @@ it("events are reassembled from chunks", async () => {
   await new Promise<void>((resolve) => (source.onerror = resolve));
   expect(heard.map(({ data, lastEventId }) => [data, lastEventId])).toEqual([["{}", "9-1"]]);
 });
+
+it("signing in under another name deletes the stored form", async () => {
+  const formAfter = async (name: string) => {
+    local.set("atelier.form", "{}");
+    responds(200, JSON.stringify({ key: { name } }));
+    await signIn("atk_1_2");
+    return local.get("atelier.form");
+  };
+  await formAfter("app");
+  expect([await formAfter("app"), await formAfter("shop")]).toEqual(["{}", undefined]);
+});

@@ -3,6 +3,7 @@
 import { effect } from "@preact/signals";
 import { apiKey, caller } from "./access";
 import { ApiError, whoAmI } from "./api";
+import { clearKept } from "./draw/kept";
 import { currentEpoch, dropKey, endEpoch, loadKey, scoped, storeKey } from "./session-store";
 
 const RETRY_MS = 2_000;
@@ -73,12 +74,19 @@ async function identify(): Promise<void> {
 export async function signIn(text: string, remember = false): Promise<boolean> {
   const key = text.trim();
   if (!/^atk_\w+$/.test(key)) return false;
+  let name: string;
   try {
-    await whoAmI(key);
+    name = (await whoAmI(key)).key?.name ?? "";
   } catch (error) {
     if (error instanceof ApiError && error.status === 401) return false;
     throw error;
   }
+  // The holder of a revoked or expired key could not sign out.
+  if ((localStorage.getItem(scoped("name")) ?? name) !== name) {
+    await clearKept();
+    endEpoch();
+  }
+  localStorage.setItem(scoped("name"), name);
   storeKey(key, remember);
   location.reload();
   return true;

@@ -1,6 +1,12 @@
 /** Signals that are remembered by the browser. */
 
 import { effect, signal, type Signal } from "@preact/signals";
+import { underPrefix } from "./api";
+
+/** Adds the path prefix, because the clusters behind one host share its storage. */
+export function storageName(key: string): string {
+  return `atelier.${key}${underPrefix("")}`;
+}
 
 /**
  * `read` gets whatever is stored, by any version of this page, and has to make sense of it. What is `shared` follows
@@ -8,7 +14,7 @@ import { effect, signal, type Signal } from "@preact/signals";
  * outlives its reloads alone.
  */
 export function stored<T>(key: string, shared: "shared" | "own" | "tab", read: (raw: unknown) => T): Signal<T> {
-  const name = `atelier.${key}`;
+  const name = storageName(key);
   const load = (text: string | null): T => {
     try {
       return read(text === null ? undefined : JSON.parse(text));

@@ -194,6 +194,8 @@ class AsyncClient:
         """
         phases = phase if phase is None or isinstance(phase, str) else ",".join(phase)
         filters = {"phase": phases, "tenant": tenant, "node": node, "search": search}
+        if empty := [name for name, it in filters.items() if it == ""]:
+            raise ValueError(f"{empty[0]} is empty; leave it out to list all jobs")
         path, params = "/jobs", {name: it for name, it in filters.items() if it is not None}
         if kept or purged:
             if params:
@@ -204,8 +206,11 @@ class AsyncClient:
             for job_id in page.get("damaged", []):
                 message = f"kept job {job_id} is not listed: its record in storage is damaged"
                 warn(AtelierWarning(message, "kept_job_damaged", job_id=job_id))
-            for data in page["jobs"]:
-                yield self._jobs.parse(data)
+            for job in map(self._jobs.parse, page["jobs"]):
+                # A node of an earlier version ignores these filters.
+                has_text = (search or "").lower() in job.prompt.lower()
+                if has_text and tenant in (None, job.tenant) and node in (None, job.node):
+                    yield job
             if page["next"] is None:
                 return
             params["after"] = page["next"]

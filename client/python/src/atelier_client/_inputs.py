@@ -10,6 +10,7 @@ from PIL import ExifTags
 
 from ._errors import InvalidRequestError
 from ._image import Image
+from ._warnings import AtelierWarning, warn
 
 ImageInput = str | os.PathLike[str] | bytes | bytearray | memoryview | PIL.Image.Image | Image
 
@@ -67,6 +68,12 @@ def _orientation(image: PIL.Image.Image) -> int:
 def _encode(name: str, image: PIL.Image.Image) -> bytes:
     """Writes a PNG. The server applies its orientation and colour profile, as for any file."""
     image.load()  # Loading a TIFF applies and removes its orientation.
+    if _orientation(image) != 1:
+        message = (
+            f"{name} is turned according to its EXIF orientation; "
+            "apply PIL.ImageOps.exif_transpose before you edit it"
+        )
+        warn(AtelierWarning(message, "exif_orientation_applied", name))
     exif = PIL.Image.Exif()
     exif[ExifTags.Base.Orientation] = _orientation(image)
     file = io.BytesIO()

@@ -29,16 +29,17 @@ impl Gateway {
     /// Deletes finished jobs that are not kept. Repeating the request is safe.
     ///
     /// # Errors
-    /// Only an admin may delete without a key, or another tenant's job. Nothing is deleted otherwise.
+    /// Only an admin may delete without a tenant, or another tenant's job. Nothing is deleted otherwise.
     pub async fn delete_jobs(
         &self,
         context: &RequestContext,
         ids: &[String],
     ) -> Result<DeletedJobs, Status> {
         self.measured(context, "DeleteJobs", async {
-            // Anonymous callers share one tenant, so none of them owns a job.
-            let has_key = context.principal.identity.key().is_some();
-            context.require(if has_key { Permission::Generate } else { Permission::Admin })?;
+            // Callers without a tenant share the default one, so none of them owns a job.
+            let is_owner =
+                context.principal.identity.key().is_some_and(|key| !key.tenant.is_empty());
+            context.require(if is_owner { Permission::Generate } else { Permission::Admin })?;
             let ids = parse_ids(ids)?;
             self.freshen(context).await?;
             let (mut outcome, foreign) = self.plan_deletion(context, ids);

@@ -6,7 +6,8 @@ use crate::{Gateway, RequestContext, beside, visible_job};
 use atelier_auth::{Identity, Permission};
 use atelier_ports::archive::ArchiveError;
 use atelier_proto::client::v1 as wire;
-use atelier_state::{Archive, JobId, State};
+use atelier_state::mutants::FeatureBug;
+use atelier_state::{Archive, Digest, Job, JobId, State};
 use futures_util::{StreamExt, stream};
 use std::sync::Arc;
 use tonic::Status;
@@ -47,7 +48,7 @@ impl Gateway {
             // The state comes first: a job that is purged meanwhile is then in both.
             let (state, identity) = (self.view().state, &context.principal.identity);
             let archived = match &self.parts.archive {
-                Some(archive) => archive.job_ids(identity.confined_to(), after.is_some()).await,
+                Some(archive) => archive.job_ids(identity.confined_to()).await,
                 None => Ok(Arc::default()),
             };
             let archived = archived.map_err(not_read)?;
@@ -77,6 +78,11 @@ impl Gateway {
         let read = |id| async move {
             match (visible_job(state, identity, id), &self.parts.archive) {
                 (None, Some(archive)) => (id, archive.job(id, identity.confined_to()).await),
+                // A restore can bring a job back as it was before it was kept.
+                (Some(job), Some(archive)) if job.archive == Archive::NotKept => {
+                    let found = archive.job(id, Some(&job.submit.tenant)).await;
+                    (id, found.map(|found| found.filter(|it| digests(it).eq(digests(job)))))
+                }
                 (job, _) => (id, Ok(job.cloned())),
             }
         };
@@ -93,6 +99,10 @@ impl Gateway {
     }
 }
 
+fn digests(job: &Job) -> impl Iterator<Item = Digest> {
+    job.artifacts.iter().map(|image| image.digest)
+}
+
 fn page_size(limit: Option<u32>) -> Result<usize, Invalid> {
     match limit.unwrap_or(PAGE_JOBS_DEFAULT) {
         limit @ 1..=PAGE_JOBS_MAX => Ok(limit as usize),
@@ -100,12 +110,16 @@ fn page_size(limit: Option<u32>) -> Result<usize, Invalid> {
     }
 }
 
-/// A job in the state hides an archived one with its id, as it does in every other read.
+/// A job in the state hides a different archived one with its id, as it does in every other read.
 fn kept_ids(state: &State, caller: &Identity, archived: &[JobId], only_purged: bool) -> Vec<JobId> {
-    let is_purged = |id: &JobId| visible_job(state, caller, *id).is_none();
+    let is_purged = |id: &JobId| {
+        visible_job(state, caller, *id).is_none() && !FeatureBug::PurgedJobUnlisted.is_on()
+    };
     let mut ids: Vec<JobId> = archived.iter().copied().filter(is_purged).collect();
     if !only_purged {
-        let kept = state.succeeded().filter(|(_, job)| job.archive != Archive::NotKept);
+        let kept = state.succeeded().filter(|(id, job)| {
+            job.archive != Archive::NotKept || archived.binary_search(id).is_ok()
+        });
         ids.extend(kept.filter(|(_, job)| caller.sees(&job.submit.tenant)).map(|(id, _)| *id));
     }
     ids

@@ -42,6 +42,17 @@ impl Gateway {
         self.listed(context, "ListJobs", list).await
     }
 
+    /// Whether the queue is paused, according to this node's state.
+    pub fn is_paused(&self) -> bool {
+        self.view().state.paused()
+    }
+
+    /// Returns how long finished jobs are retained, and how many.
+    pub fn retention(&self) -> (Duration, usize) {
+        let state = self.view().state;
+        (Duration::from_secs(state.settings().retention_age_s()), state.settings().retention_jobs())
+    }
+
     /// Reads the queue's statistics.
     pub async fn read_queue(
         &self,

@@ -6,6 +6,7 @@ use atelier_engine::port::EngineState;
 use atelier_prompt::label::{BASE, DISTILLED, name_of};
 use atelier_proto::client::v1 as wire;
 use atelier_state::NodeId;
+use std::collections::BTreeMap;
 
 /// The fewest digits of an id that name a version.
 const DIGITS_MIN: usize = 8;
@@ -28,6 +29,13 @@ impl Gateway {
     /// Returns the active version's family; empty until a node has loaded a model.
     pub fn model_name(&self) -> String {
         name_of(&self.active_model()).to_owned()
+    }
+
+    /// Returns the name of each registered version, by its label.
+    pub fn version_names(&self) -> BTreeMap<String, String> {
+        let state = self.view().state;
+        let named = state.registry().versions.iter().filter(|version| !version.name.is_empty());
+        named.map(|it| (it.manifest.label().to_string(), it.name.clone())).collect()
     }
 
     /// Lists the image model's family, its versions' labels and registered names, and served models.

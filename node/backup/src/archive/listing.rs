@@ -1,7 +1,7 @@
 //! Lists the ids of archived jobs.
 //!
 //! S3 lists names only in ascending order, so finding the newest takes the whole index. A listing is
-//! therefore reused for the pages that follow.
+//! therefore reused until the next purge.
 
 use super::{Archiver, layout};
 use atelier_ports::archive::ArchiveError;
@@ -37,14 +37,13 @@ impl Archiver {
     pub(super) async fn list_ids(
         &self,
         tenant: Option<&str>,
-        may_be_stale: bool,
     ) -> Result<Arc<[JobId]>, ArchiveError> {
         let directory = format!("{}/jobs", layout::index(tenant));
         let begun = self.parts.clock.now();
         let purged = self.parts.view.borrow().state.forgotten_count();
         let is_usable = |it: &&Listing| {
             let is_recent = begun.saturating_sub(it.begun) < REUSE_MAX;
-            it.directory == directory && is_recent && (may_be_stale || it.purged == purged)
+            it.directory == directory && is_recent && it.purged == purged
         };
         if let Some(listing) = self.listings.lock().iter().find(is_usable) {
             return Ok(listing.ids.clone());

@@ -50,9 +50,8 @@ impl ArchiveService for Archiver {
     fn job_ids<'a>(
         &'a self,
         tenant: Option<&'a str>,
-        may_be_stale: bool,
     ) -> BoxFuture<'a, Result<Arc<[JobId]>, ArchiveError>> {
-        Box::pin(self.list_ids(tenant, may_be_stale))
+        Box::pin(self.list_ids(tenant))
     }
 
     fn failure(&self) -> Option<String> {

@@ -37,7 +37,7 @@ fn kept_jobs_stay_listed_after_a_purge_and_a_restore() {
     let other = new_key(&cluster, "generate");
     assert!(listed(&cluster, &app, "kept?").is_empty());
     let [first, second] = ["a cat", "a dog"].map(|prompt| keep(&cluster, request(prompt)).0);
-    finished(&cluster, &request("not kept"));
+    let kept_later = finished(&cluster, &request("a cow"));
     cluster.cli(&["job", "purge", &second, "--yes"]).ok();
     for key in [&app, &admin] {
         assert_eq!(listed(&cluster, key, "kept?"), [&*second, &first]);
@@ -52,10 +52,12 @@ fn kept_jobs_stay_listed_after_a_purge_and_a_restore() {
         (newest["images"].as_u64()? > 0).then(|| newest["place"].as_str().unwrap().to_owned())
     });
     let (after_backup, _) = keep(&cluster, request("a fox"));
+    cluster.cli(&["job", "keep", &kept_later]).ok();
+    cluster.until_job(PRIMARY, &kept_later, |job| job["archive"] == "archived");
     cluster.lose_all_disks();
     restore(&cluster, &backup, &[]).ok();
     start_restored(&mut cluster);
-    assert_eq!(listed(&cluster, &app, "kept?"), [after_backup, second, first]);
+    assert_eq!(listed(&cluster, &app, "kept?"), [after_backup, kept_later, second, first]);
 
     cluster.minio.kill();
     assert_eq!(call(&cluster, &app, "kept", None).0, 503);
@@ -70,12 +72,16 @@ fn only_its_tenant_or_an_admin_deletes_a_job_and_never_a_kept_or_unfinished_one(
     // All three have the same image.
     let [first, twin] = [(); 2].map(|()| finished(&cluster, &request("a cat")));
     let (kept, image) = keep(&cluster, request("a cat"));
+    let by_admin = call(&cluster, admin, "jobs", Some(json!({ "prompt": "a", "wait": true }))).1;
     cluster.cli(&["queue", "pause"]).ok();
     let queued = cluster.submit(PRIMARY, &request("a dog"));
 
     assert_eq!(delete(&new_key(&cluster, "generate"), &[&first]).1["missing"], json!([first]));
     for role in ["view", "operate"] {
-        assert_eq!(delete(&new_key(&cluster, role), &[&first]).0, 403, "{role}");
+        let key = new_key(&cluster, role);
+        for id in [&*first, by_admin["id"].as_str().unwrap()] {
+            assert_eq!(delete(&key, &[id]).0, 403, "{role}");
+        }
     }
     cluster.cli(&["auth", "anonymous", "generate", "--yes"]).ok();
     eventually("it is open", || (call(&cluster, "", "jobs", None).0 == 200).then_some(()));

@@ -1,6 +1,8 @@
 /** Values that outlive a reload and are too large for localStorage: the form's images. */
 
-const NAME = "atelier";
+import { underPrefix } from "../api";
+
+const NAME = `atelier${underPrefix("")}`;
 const STORE = "form";
 
 function opened(): Promise<IDBDatabase> {

@@ -27,6 +27,8 @@ const SETTING_GROUPS: Record<string, string> = {
 };
 
 export const clusterEn = {
+  archivePending: "To be archived",
+  archived: "Archived",
   tabGallery: "Gallery",
   tabJobs: "Jobs",
   tabSettings: "Settings",

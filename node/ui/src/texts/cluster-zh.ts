@@ -29,6 +29,8 @@ const SETTING_GROUPS: Record<string, string> = {
 };
 
 export const clusterZh: typeof clusterEn = {
+  archivePending: "待归档",
+  archived: "已归档",
   tabGallery: "图库",
   tabJobs: "任务",
   tabSettings: "设置",

@@ -3,15 +3,21 @@
 import { ordinal } from "../format";
 import type { Detail } from "../wire";
 import { advancedEn } from "./advanced-en";
+import { galleryEn } from "./gallery-en";
+import { clusterEn } from "./cluster-en";
 import { modelsEn } from "./models-en";
 import { regionsEn } from "./regions-en";
 import { signInEn } from "./sign-in-en";
+import { viewerEn } from "./viewer-en";
 
 export const en = {
   ...advancedEn,
   ...modelsEn,
   ...regionsEn,
   ...signInEn,
+  ...clusterEn,
+  ...galleryEn,
+  ...viewerEn,
 
   // The frame of the page.
   skip: "Skip to content",
@@ -181,10 +187,7 @@ export const en = {
   galleryTitle: "Gallery",
   galleryNone: "No images yet.",
   galleryNoMatch: "No prompt matches.",
-  galleryNoMatchYet: (looked: string) => `No match among the newest ${looked} jobs. “More” searches older ones.`,
-  galleryTotal: (count: string) => (count === "1" ? "1 job" : `${count} jobs`),
   search: "Search prompts",
-  more: "More",
   openPicture: (prompt: string) => `Enlarge “${prompt}”`,
   pictureGone: "This image is not available on any node right now.",
   pictureActions: "Image actions",
@@ -194,8 +197,6 @@ export const en = {
   download: "Download",
   keep: "Keep",
   keepHint: "Archive this job's images in object storage, so that they outlast the retention",
-  archivePending: "To be archived",
-  archived: "Archived",
   notKept: (why: string) => `The job was not kept: ${why}`,
   copyPicture: "Copy image",
   copyParameters: "Copy parameters",
@@ -321,7 +322,6 @@ export const en = {
   value: "Value",
   defaultValue: "Default",
   range: "Range",
-  about: "Description",
   unit: (unit: string): string => unit,
   /** None where the peer's own words are the text. */
   settingAbout: (_key: string): string | undefined => undefined,

@@ -3,10 +3,13 @@
 import { advancedZh } from "./advanced-zh";
 import type { Texts } from "./en";
 import { findingInChinese, refusalInChinese } from "./messages";
+import { galleryZh } from "./gallery-zh";
+import { clusterZh } from "./cluster-zh";
 import { modelsZh } from "./models-zh";
 import { regionsZh } from "./regions-zh";
 import { signInZh } from "./sign-in-zh";
 import { actionInChinese, failureInChinese } from "./stored";
+import { viewerZh } from "./viewer-zh";
 import { warningInChinese } from "./warnings";
 
 /** What the settings are; the peers say it in English, also of one that is too new to stand here. */
@@ -58,6 +61,9 @@ export const zh: Texts = {
   ...modelsZh,
   ...regionsZh,
   ...signInZh,
+  ...clusterZh,
+  ...galleryZh,
+  ...viewerZh,
 
   skip: "跳到内容",
   tabs: "页面",
@@ -212,10 +218,7 @@ export const zh: Texts = {
   galleryTitle: "画廊",
   galleryNone: "还没有图片。",
   galleryNoMatch: "没有匹配的提示词。",
-  galleryNoMatchYet: (looked) => `最新的 ${looked} 个中没有匹配；点“更多”继续查找。`,
-  galleryTotal: (count) => `${count} 个任务`,
   search: "搜索提示词",
-  more: "更多",
   openPicture: (prompt) => `放大“${prompt}”`,
   pictureGone: "目前没有节点能提供这张图片。",
   pictureActions: "对图片的操作",
@@ -225,8 +228,6 @@ export const zh: Texts = {
   download: "下载",
   keep: "保留",
   keepHint: "把此任务的图片归档到对象存储，保留期过后仍可读取",
-  archivePending: "待归档",
-  archived: "已归档",
   notKept: (why) => `未能保留该任务：${why}`,
   copyPicture: "复制图片",
   copyParameters: "复制参数",
@@ -343,7 +344,6 @@ export const zh: Texts = {
   value: "值",
   defaultValue: "默认",
   range: "范围",
-  about: "说明",
   unit: (unit) => units[unit] ?? unit,
   settingAbout: (key) => settings[["queue.weight", "archive.keep"].find((it) => key.startsWith(`${it}.`)) ?? key],
   isDefault: "默认",
