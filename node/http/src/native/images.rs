@@ -78,7 +78,7 @@ pub(super) async fn image(
 ) -> Answer {
     let query = Query::of(&uri)?;
     let format = format(&query)?.unwrap_or(Format::Png);
-    // The pictures of a job that has ended are what they are, whoever leads.
+    // A finished job's images never change, so reading them needs no leader.
     let context = call.read_context(&query);
     let found = match http.gateway.read_job_locally(&context, &job_id).await {
         Ok(job) if job::is_terminal(job.phase()) => job,

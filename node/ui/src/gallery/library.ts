@@ -105,7 +105,7 @@ export class Library {
     const isPartial = this.view === "all" && this.live.next.value && !this.live.error.value;
     const oldestMs = isPartial ? (live.at(-1)?.job.finished_ms ?? 0) : 0;
     const search = this.search.toLowerCase();
-    // A node of an earlier version ignores the search.
+    // During a rolling upgrade, a node may ignore the search.
     const found = live.filter(({ job }) => job.prompt.toLowerCase().includes(search));
     const latest = new Map(found.map((entry) => [entry.job.id, entry]));
     for (const entry of [...this.purged.value, ...this.kept.entries.value]) {
