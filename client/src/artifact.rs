@@ -26,17 +26,17 @@ enum Got {
 }
 
 impl Client {
-    /// Fetches an artifact from whichever peer has it, and checks its length and BLAKE3 digest.
+    /// Fetches an artifact from any node that has it, and checks its length and BLAKE3 digest.
     ///
-    /// A peer without it, with a damaged copy or with a failing disk makes the others be asked.
+    /// If a node lacks it, or has a damaged copy or a failing disk, the others are tried.
     ///
     /// # Errors
-    /// - [`ArtifactError::Digest`], [`ArtifactError::Length`]: no peer has a sound copy.
-    /// - [`ArtifactError::Call`] with [`crate::Error::NotFound`]: no peer has it, or not any more.
+    /// - [`ArtifactError::Digest`], [`ArtifactError::Length`]: no node has an intact copy.
+    /// - [`ArtifactError::Call`] with [`crate::Error::NotFound`]: no node has it, or not any more.
     /// - [`ArtifactError::Call`] with another: as for any read.
     ///
     /// # Cancel safety
-    /// Changes nothing; what came is thrown away.
+    /// Changes nothing; received bytes are discarded.
     pub async fn artifact(&self, wanted: &Artifact) -> Result<Vec<u8>, ArtifactError> {
         let mut budget = Budget::new(Kind::Read, self.options(), Instant::now());
         let mut endpoint = self.pool().choose(Wish::Any, Instant::now());
@@ -80,12 +80,13 @@ impl Client {
         matches!(opened, Ok(Err(status)) if status.code() == Code::NotFound)
     }
 
-    /// Sends a picture that jobs may begin from, and names it: a PNG, JPEG or WebP of at most 64 MiB and 4,096 pixels a
-    /// side. It is kept, as a PNG, as long as a job names it, and for ten minutes where none does.
+    /// Uploads an input image for later jobs: a PNG, JPEG or WebP of at most 64 MiB and 50
+    /// megapixels. It is stored as a PNG while a job references it, or else for ten minutes.
     ///
     /// # Errors
-    /// - [`Error::Invalid`]: it is no such picture.
-    /// - [`Error::Unavailable`] and [`Error::UnknownChange`]: send it again; it is kept once.
+    /// - [`Error::Invalid`]: the format or size is not supported.
+    /// - [`Error::Unavailable`] and [`Error::UnknownChange`]: send it again; it is stored only
+    ///   once.
     ///
     /// # Cancel safety
     /// When dropped it may be kept for ten minutes.

@@ -52,7 +52,7 @@ impl Client {
     /// - [`Error::AlreadyExists`]: another key has the name.
     /// - [`Error::Invalid`]: the name or the tenant is not valid.
     /// - [`Error::Conflict`]: the cluster is below [`API_KEYS_LEVEL`].
-    /// - [`Error::UnknownChange`]: repeat it with the same key.
+    /// - [`Error::UnknownChange`]: retry it with the same key.
     pub async fn create_key(
         &self,
         key: &ApiKey,
@@ -69,7 +69,7 @@ impl Client {
     /// # Errors
     /// - [`Error::NotFound`]: no key has the name, perhaps because an earlier attempt revoked it.
     /// - [`Error::Conflict`]: it is the last permanent admin key of a closed cluster.
-    /// - [`Error::UnknownChange`]: repeat it.
+    /// - [`Error::UnknownChange`]: retry it.
     pub async fn revoke_key(&self, name: &str, author: &Author) -> Result<KeyInfo, Error> {
         let Author { who, why, .. } = author.clone();
         let request = wire::RevokeKeyRequest { name: name.to_owned(), who, why };
@@ -91,7 +91,7 @@ impl Client {
     ///
     /// # Errors
     /// - [`Error::Conflict`]: closing would lock out the caller or a member.
-    /// - [`Error::UnknownChange`]: repeat it.
+    /// - [`Error::UnknownChange`]: retry it.
     pub async fn set_anonymous(
         &self,
         level: AnonymousAccess,

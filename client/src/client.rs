@@ -40,9 +40,9 @@ const LEARN_EVERY: Duration = Duration::from_secs(10);
 /// A caller that may not list the members asks again this rarely, in case the policy has changed.
 const LEARN_EVERY_DENIED: Duration = Duration::from_secs(600);
 
-/// Speaks with a cluster through any of its peers.
+/// A client that reaches a cluster through any of its nodes.
 ///
-/// Cheap to clone; all clones share their connections. Calls may run side by side.
+/// Cheap to clone; all clones share their connections. Requests may run concurrently.
 #[derive(Clone, Debug)]
 pub struct Client {
     shared: Arc<Shared>,
@@ -72,11 +72,11 @@ struct Shared {
 }
 
 impl Client {
-    /// Makes a client of the cluster that has peers at these addresses, `http://host:port` or
-    /// `host:port`; `https` with [`Options::tls`]. Connects to nobody yet. Must be called inside a tokio runtime.
+    /// Creates a client for the nodes at these addresses: `http://host:port`, `host:port`, or
+    /// `https` with [`Options::tls`]. Connects on first use. Must be called inside a tokio runtime.
     ///
     /// # Errors
-    /// [`ConnectError`] when there is no address, too many, or one that is none.
+    /// [`ConnectError`] if there is no address, too many, or an invalid one.
     pub fn connect(
         endpoints: impl IntoIterator<Item = impl AsRef<str>>,
         options: Options,
@@ -101,7 +101,7 @@ impl Client {
         Self::with_dialer(endpoints, options, move |address| Ok(key.authorize(dial(address)?)))
     }
 
-    /// The same over lines that the caller makes, as a simulated network does.
+    /// Creates a client over connections that the caller provides, such as a simulated network's.
     ///
     /// # Errors
     /// As [`Client::connect`], and what `dial` itself returns.
@@ -202,21 +202,21 @@ impl Client {
         Ok(request)
     }
 
-    /// The addresses that this client knows by now, given ones first.
+    /// Returns the addresses that this client knows, the configured ones first.
     pub fn endpoints(&self) -> Vec<String> {
         self.pool().endpoints().into_iter().map(|endpoint| endpoint.address).collect()
     }
 
     /// Submits a job and returns when the cluster holds it in its log.
     ///
-    /// Repeats under the same id until it is answered, so the job is accepted once at most. What
-    /// the clones of a client submit at the same time shares a call, and each has its own outcome.
+    /// Retries with the same id until it gets a response, so the job is accepted at most once.
+    /// Concurrent submissions from a client's clones are batched, and each has its own outcome.
     ///
     /// # Errors
     /// - [`Error::UnknownOutcome`]: it may be accepted; submit the same value again.
     /// - [`Error::Unavailable`]: it is certainly not accepted; try later.
     /// - [`Error::Full`]: the queue was full until the deadline; try after `retry_after`.
-    /// - [`Error::Invalid`], [`Error::AlreadyExists`]: mend the request, or use another key.
+    /// - [`Error::Invalid`], [`Error::AlreadyExists`]: fix the request, or use another key.
     ///
     /// # Cancel safety
     /// When dropped the outcome is unknown: submit the same value again.
@@ -254,11 +254,11 @@ impl Client {
         self.submit_request(&submission.into()).await
     }
 
-    /// Reads one job, as the peer that answers sees it.
+    /// Reads one job, as the responding node sees it.
     ///
     /// # Errors
-    /// [`Error::NotFound`] when that peer knows no such job, [`Error::Unavailable`] and
-    /// [`Error::Deadline`] when none answers.
+    /// [`Error::NotFound`] when that node knows no such job, [`Error::Unavailable`] and
+    /// [`Error::Deadline`] when none responds.
     ///
     /// # Cancel safety
     /// Changes nothing.
@@ -277,11 +277,11 @@ impl Client {
         self.job_details(job).await.map(|details| (details.job, details.warnings))
     }
 
-    /// Lists image jobs of these phases, of all when none is named, newest first. A limit of 0 is
-    /// 100; the most is 1000.
+    /// Lists image jobs in these phases, or in all if none is given, newest first. A limit of 0
+    /// means 100; the maximum is 1000.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] and [`Error::Deadline`] when no peer answers.
+    /// [`Error::Unavailable`] and [`Error::Deadline`] when no node responds.
     ///
     /// # Cancel safety
     /// Changes nothing.
@@ -289,14 +289,14 @@ impl Client {
         self.jobs_after(phases, limit, "").await
     }
 
-    /// As [`Client::jobs`], behind the last job of an earlier page: `after` is its
-    /// [`next`](JobPage::next), of a list of the same phases; empty for the first page.
+    /// As [`Client::jobs`], continuing after an earlier page. `after` is that page's
+    /// [`next`](JobPage::next), for the same phases; it is empty for the first page.
     ///
-    /// A job that comes meanwhile shifts nothing; one that changes its phase may be missed, or told
-    /// twice.
+    /// New jobs do not shift the pages. A job that changes phase may be missed or returned twice.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for what no page of these phases has named, else as [`Client::jobs`].
+    /// [`Error::Invalid`] if `after` is not from a page of these phases; otherwise as
+    /// [`Client::jobs`].
     ///
     /// # Cancel safety
     /// Changes nothing.
@@ -309,8 +309,8 @@ impl Client {
         self.served_jobs("", phases, limit, after).await
     }
 
-    /// Cancels a job, and returns it as it is then. One that is cancelled already stays so: of
-    /// several callers at the same time all are answered with the cancelled job.
+    /// Cancels a job and returns it. Cancelling a cancelled job succeeds, so concurrent callers all
+    /// get the cancelled job.
     ///
     /// # Errors
     /// - [`Error::NotFound`]: no such job.
@@ -348,10 +348,10 @@ impl Client {
         None
     }
 
-    /// Asks the first peer that answers how it is.
+    /// Returns the status of the first node that responds.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] and [`Error::Deadline`] when no peer answers.
+    /// [`Error::Unavailable`] and [`Error::Deadline`] when no node responds.
     ///
     /// # Cancel safety
     /// Changes nothing.

@@ -43,10 +43,10 @@ impl Client {
     /// Removes a ControlNet, and returns the remaining ones. Accepted jobs keep it.
     ///
     /// # Errors
-    /// [`Error::UnknownChange`]: repeat it.
+    /// [`Error::UnknownChange`]: retry it.
     ///
     /// # Cancel safety
-    /// When dropped the outcome is unknown: repeat it.
+    /// When dropped the outcome is unknown: retry it.
     pub async fn remove_controlnet(
         &self,
         name: &str,

@@ -7,21 +7,21 @@ use tonic::Code;
 
 use crate::types::{Job, JobId};
 
-/// A client could not be made: an address cannot be dialled.
+/// A client could not be created from these addresses and options.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
-    /// There was no address at all.
+    /// No address was given.
     #[error("no endpoint was given; expected at least one such as http://127.0.0.1:7861")]
     NoEndpoints,
-    /// More addresses than a client holds.
+    /// More addresses than a client supports.
     #[error("{got} endpoints were given; the limit is {max}")]
     TooManyEndpoints {
-        /// How many came.
+        /// The number given.
         got: usize,
-        /// How many fit.
+        /// The limit.
         max: usize,
     },
-    /// Not an address of gRPC.
+    /// Not a valid gRPC address.
     #[error("{address:?} is not an endpoint ({reason}); expected http://host:port")]
     Address {
         /// As given.
@@ -39,12 +39,12 @@ pub enum ConnectError {
     },
 }
 
-/// One endpoint that was asked in vain.
+/// A failed attempt at one endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tried {
     /// Its address.
     pub address: String,
-    /// What came of it, the last time.
+    /// The last error from it.
     pub why: String,
 }
 
@@ -67,13 +67,13 @@ fn action(change: &str) -> &str {
     }
 }
 
-/// A call to the cluster failed.
+/// A request to the cluster failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The request is wrong; mend it.
+    /// The request is wrong; fix it.
     #[error("{message}")]
     Invalid {
-        /// What was expected, what came, what to do.
+        /// What is wrong, and how to fix it.
         message: String,
     },
     /// No such job, member or artifact.
@@ -87,7 +87,7 @@ pub enum Error {
     Conflict {
         /// Which state.
         message: String,
-        /// Who leads, where it is known.
+        /// The leader's address, if known.
         leader: Option<String>,
     },
     /// The same idempotency key came with another request; use another key.
@@ -96,38 +96,38 @@ pub enum Error {
         /// Which job has the key.
         message: String,
     },
-    /// A bound is reached, and was until the deadline; come back later.
+    /// A limit was reached until the deadline; retry later.
     #[error("{message}")]
     Full {
-        /// Which bound.
+        /// Which limit.
         message: String,
-        /// When to come back, if the cluster said so.
+        /// How long to wait before a retry, if the cluster reported it.
         retry_after: Option<Duration>,
     },
-    /// No endpoint could serve the call, and certainly nothing was done; try again later.
+    /// No endpoint could serve the request, and nothing was changed; retry later.
     #[error(
         "no node could serve the request and nothing was changed; retry later: {}",
         list(.tried)
     )]
     Unavailable {
-        /// Every endpoint that was asked.
+        /// Every endpoint that was tried.
         tried: Vec<Tried>,
-        /// Who leads, where it is known.
+        /// The leader's address, if known.
         leader: Option<String>,
     },
-    /// No endpoint is answered by a leader with its quorum, and nothing was sent; only with
-    /// [`crate::Options::leader_confirmed`]. Without it a read takes one peer's word.
+    /// No endpoint could confirm a leader with a quorum, and nothing was sent. Occurs only with
+    /// [`crate::Options::leader_confirmed`]; without it, a read trusts one node's state.
     #[error("no leader with a quorum was found; nothing was changed: {}", list(.tried))]
     NoLeader {
-        /// Every endpoint that was asked.
+        /// Every endpoint that was tried.
         tried: Vec<Tried>,
-        /// Who leads, where it is known.
+        /// The leader's address, if known.
         leader: Option<String>,
     },
-    /// A read was not answered in time; nothing was to be changed by it.
+    /// A read timed out. Nothing was changed.
     #[error("the request timed out; increase the deadline or retry: {}", list(.tried))]
     Deadline {
-        /// Every endpoint that was asked.
+        /// Every endpoint that was tried.
         tried: Vec<Tried>,
     },
     /// The job may have been accepted or not; submit again under the same id.
@@ -136,12 +136,12 @@ pub enum Error {
         list(.tried)
     )]
     UnknownOutcome {
-        /// The id to submit again with: the job is then accepted once, whatever happened.
+        /// The id to retry with, so that the job is accepted only once.
         job: JobId,
-        /// Every endpoint that was asked.
+        /// Every endpoint that was tried.
         tried: Vec<Tried>,
     },
-    /// A change may have happened or not; look before doing it again.
+    /// A change may or may not have been applied; check before retrying.
     #[error(
         "outcome unknown: the request to {} may have taken effect; check before retrying: {}",
         action(.change),
@@ -150,23 +150,23 @@ pub enum Error {
     UnknownChange {
         /// Which change.
         change: &'static str,
-        /// Every endpoint that was asked.
+        /// Every endpoint that was tried.
         tried: Vec<Tried>,
     },
-    /// The peer answered what this client cannot read: their versions differ too much.
+    /// The client cannot decode the node's response: their versions differ too much.
     #[error("cannot parse the response; compare the client and server versions: {what}")]
     Malformed {
-        /// Expected and got.
+        /// What was expected and what was received.
         what: String,
     },
     /// The node failed, or it denied the request: see [`Error::denial`].
     #[error("{}: {message}", internal(.address, .code))]
     Internal {
-        /// Who.
+        /// The node's address.
         address: String,
         /// The name of the gRPC status.
         code: String,
-        /// What it says.
+        /// The node's error message.
         message: String,
     },
 }
@@ -208,7 +208,7 @@ impl Error {
         }
     }
 
-    /// The leader's address, where the cluster named it.
+    /// Returns the leader's address, if the cluster reported it.
     pub fn leader(&self) -> Option<&str> {
         match self {
             Self::Conflict { leader, .. }
@@ -222,32 +222,32 @@ impl Error {
 /// An artifact could not be fetched.
 #[derive(Debug, thiserror::Error)]
 pub enum ArtifactError {
-    /// No peer could be asked, or none has it.
+    /// No node could be reached, or none has it.
     #[error(transparent)]
     Call(#[from] Error),
-    /// The bytes are not those that the digest names; they were thrown away.
+    /// The bytes do not match the digest, and were discarded.
     #[error("artifact {digest} from {address} is corrupt: its digest is {got}; it was discarded")]
     Digest {
-        /// Asked for.
+        /// The requested digest.
         digest: String,
-        /// Of what came.
+        /// The digest of the received bytes.
         got: String,
-        /// From whom.
+        /// The node that sent them.
         address: String,
     },
-    /// Fewer or more bytes than the job names; they were thrown away.
+    /// The length differs from the one in the job, and the bytes were discarded.
     #[error(
         "artifact {digest} has {expected} bytes, but {got} came from {address}; they were \
          discarded"
     )]
     Length {
-        /// Asked for.
+        /// The requested digest.
         digest: String,
-        /// As the job names it.
+        /// The length in the job.
         expected: u64,
-        /// As it came; counting stops beyond the bound.
+        /// The received length; counting stops once it exceeds the limit.
         got: u64,
-        /// From whom.
+        /// The node that sent them.
         address: String,
     },
 }
@@ -261,32 +261,32 @@ fn after(attempts: u32) -> String {
     }
 }
 
-/// A job was submitted and its pictures are not here.
+/// A job did not yield its images.
 #[derive(Debug, thiserror::Error)]
 pub enum GenerateError {
     /// The job could not be submitted.
     #[error(transparent)]
     Submit(Error),
-    /// The job was accepted and lost from sight; it goes on, and can be watched again.
+    /// The job was accepted, but watching it failed. It continues, and can be watched again.
     #[error("could not follow job {job}: {source}")]
     Watch {
         /// The job.
         job: JobId,
-        /// Why.
+        /// The cause.
         source: Error,
     },
-    /// The job is done and its picture could not be fetched; it can be fetched again.
+    /// The job is done and its image could not be fetched; it can be fetched again.
     #[error("job {job} succeeded, but its image could not be fetched: {source}")]
     Fetch {
         /// The job.
         job: JobId,
-        /// Why.
+        /// The cause.
         source: ArtifactError,
     },
-    /// The cluster gave the job up.
+    /// The job failed permanently.
     #[error("job {} failed{}: {}", .0.job, after(.0.attempts), .0.error)]
     Failed(Box<Job>),
-    /// Somebody cancelled the job.
+    /// The job was cancelled.
     #[error("job {} was cancelled", .0.job)]
     Cancelled(Box<Job>),
 }

@@ -7,28 +7,28 @@ use crate::job_info::JobInfo;
 use crate::request::JobRequest;
 use crate::types::{Accepted, Artifact, Event, Job, JobId, Phase, Submission, Warning};
 
-/// A job that succeeded, with its bytes.
+/// A job that succeeded, with its images.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Generated {
     /// How it was accepted.
     pub accepted: Accepted,
-    /// The job at its end; [`Job::node`] drew it.
+    /// The finished job; [`Job::node`] ran it.
     pub job: Job,
     /// One for each artifact, in order.
     pub images: Vec<Image>,
 }
 
-/// Bytes that were found to be what their digest names.
+/// An image whose bytes match its digest.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Image {
-    /// Their name.
+    /// Its digest, length and media type.
     pub artifact: Artifact,
-    /// The encoded picture.
+    /// The encoded image.
     pub bytes: Vec<u8>,
 }
 
 impl Client {
-    /// Submits a job, tells of each change, and returns its pictures.
+    /// Submits a job, reports each change, and returns its images.
     ///
     /// submit → watch → fetch. May be called again with the same submission after any error or
     /// when dropped: it is one job, and a finished one is only fetched.
@@ -36,10 +36,10 @@ impl Client {
     /// # Errors
     /// - [`GenerateError::Submit`]: as [`Client::submit`].
     /// - [`GenerateError::Watch`], [`GenerateError::Fetch`]: the job is accepted; call again.
-    /// - [`GenerateError::Failed`], [`GenerateError::Cancelled`]: it is over without a picture.
+    /// - [`GenerateError::Failed`], [`GenerateError::Cancelled`]: it ended without an image.
     ///
     /// # Cancel safety
-    /// When dropped the job goes on in the cluster; call again, or cancel the job.
+    /// When dropped the job continues in the cluster; call again, or cancel the job.
     pub async fn generate(
         &self,
         submission: &Submission,
@@ -63,7 +63,7 @@ impl Client {
         Ok((job, images))
     }
 
-    /// Waits for the end of an accepted job, and tells of each change meanwhile.
+    /// Waits for an accepted job to end, and reports each change.
     ///
     /// # Errors
     /// As [`Client::generate`], without those of submit and fetch.
@@ -95,7 +95,8 @@ impl Client {
         Ok((job, warnings))
     }
 
-    /// As [`Client::finish`], with its errors and cancel safety, and reports the job as a [`JobInfo`].
+    /// As [`Client::finish`], with its errors and cancel safety, and reports the job as a
+    /// [`JobInfo`].
     pub async fn follow(
         &self,
         job: JobId,
@@ -117,13 +118,13 @@ impl Client {
         Err(GenerateError::Watch { job, source: Error::Malformed { what } })
     }
 
-    /// Fetches all pictures of a job that succeeded.
+    /// Fetches all images of a job that succeeded.
     ///
     /// # Errors
     /// [`GenerateError::Fetch`], as [`Client::artifact`].
     ///
     /// # Cancel safety
-    /// Changes nothing; what came is thrown away.
+    /// Changes nothing; received bytes are discarded.
     pub async fn fetch(&self, job: &Job) -> Result<Vec<Image>, GenerateError> {
         let mut images = Vec::with_capacity(job.artifacts.len());
         for artifact in &job.artifacts {

@@ -96,13 +96,13 @@ impl JobInfo {
     }
 }
 
-/// Some of the jobs, newest first.
+/// A page of jobs, newest first.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct JobInfoPage {
     /// At most as many as were asked for.
     pub jobs: Vec<JobInfo>,
-    /// How many there are in the asked phases.
+    /// How many there are in the requested phases.
     pub total: u64,
     /// Where the next page begins; `None` after the last one.
     pub next: Option<String>,

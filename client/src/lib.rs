@@ -1,21 +1,21 @@
-//! Client library of an Atelier cluster: one job id, any peer, the picture in the end.
+//! The client library for an Atelier cluster: submit a job to any node and fetch its images.
 //!
 //! ```text
 //!   caller ──► Client ──► generate ──┬─► submit ─┐
-//!                │                   ├─► watch ──┤      pool                    any peer
+//!                │                   ├─► watch ──┤      pool                    any node
 //!                │                   └─► fetch ──┤   ┌───────────┐
-//!                └── job jobs cancel members … ──┴──►│ endpoint  │── client.v1 ──► peer 1
-//!                                          ▲         │ endpoint  │── client.v1 ──► peer 2
-//!                                        budget      │ endpoint  │── client.v1 ──► peer 3
+//!                └── job jobs cancel members … ──┴──►│ endpoint  │── client.v1 ──► node 1
+//!                                          ▲         │ endpoint  │── client.v1 ──► node 2
+//!                                        budget      │ endpoint  │── client.v1 ──► node 3
 //!                            (when to try again)     └───────────┘
 //! ```
 //!
-//! - The id of a job is made here, before the first attempt, so a repeated submit is the same job.
-//! - `pool` knows addresses and holds one lazy channel to each; `balancer` says whom to ask first and
-//!   `breaker` whom to leave alone; `budget` decides whether and when a call is tried again. All
-//!   three do without IO and clock; `client` moves bytes between them.
-//! - `watch` outlives the peer that it began on, and never goes backwards.
-//! - Bytes are given out only after their BLAKE3 digest and length were found right.
+//! - The id of a job is made here, before the first attempt, so a retried submit is the same job.
+//! - `pool` knows addresses and holds one lazy channel to each; `balancer` picks the node to try
+//!   first and `breaker` the nodes to avoid; `budget` decides whether and when a request is
+//!   retried. None of the three does IO or reads a clock; `client` moves bytes between them.
+//! - `watch` survives the loss of its node, and never goes backwards.
+//! - Bytes are returned only after their BLAKE3 digest and length are verified.
 //! - Generated types are never public: `convert` translates them, and [`JobRequest`] and
 //!   [`JobInfo`] wrap them.
 //!

@@ -9,10 +9,10 @@ use crate::error::Error;
 use crate::types::{Member, MemberChange, NodeId};
 
 impl Client {
-    /// Lists the members as the peer that answers knows them.
+    /// Lists the members as the responding node knows them.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] and [`Error::Deadline`] when no peer answers.
+    /// [`Error::Unavailable`] and [`Error::Deadline`] when no node responds.
     ///
     /// # Cancel safety
     /// Changes nothing.
@@ -26,11 +26,11 @@ impl Client {
         convert::members(self.call(kind, request, send).await?.members)
     }
 
-    /// Adds a learner at an address under a new id; its process is to be started with that id. `why` is for whoever
-    /// reads the cluster's trail later, and may be empty.
+    /// Adds a learner at an address under a new id; start its process with that id. `why` is the
+    /// reason for the audit log, and may be empty.
     ///
     /// # Errors
-    /// - [`Error::Conflict`]: the address is taken, or another change of members is under way.
+    /// - [`Error::Conflict`]: the address is taken, or another membership change is under way.
     /// - [`Error::UnknownChange`]: list the members before adding again, or there may be two.
     ///
     /// # Cancel safety
@@ -49,7 +49,8 @@ impl Client {
     ///
     /// # Errors
     /// - [`Error::NotFound`]: no such member.
-    /// - [`Error::Conflict`]: it lags, there would be two voters, too few voters answer, or another change is under way.
+    /// - [`Error::Conflict`]: it lags, there would be two voters, too few voters respond, or
+    ///   another change is under way.
     /// - [`Error::UnknownChange`]: list the members to see its role.
     ///
     /// # Cancel safety
@@ -72,7 +73,8 @@ impl Client {
     ///
     /// # Errors
     /// - [`Error::NotFound`]: no such member.
-    /// - [`Error::Conflict`]: the rest would have no quorum or be two voters, or another change is under way.
+    /// - [`Error::Conflict`]: the rest would have no quorum or be two voters, or another change is
+    ///   under way.
     /// - [`Error::UnknownChange`]: list the members to see whether it is gone.
     ///
     /// # Cancel safety

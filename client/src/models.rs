@@ -41,10 +41,10 @@ impl Client {
     /// # Errors
     /// - [`Error::Invalid`]: see [`check_version_name`].
     /// - [`Error::Conflict`], [`Error::AlreadyExists`]: the registry refuses it.
-    /// - [`Error::UnknownChange`]: repeat it.
+    /// - [`Error::UnknownChange`]: retry it.
     ///
     /// # Cancel safety
-    /// When dropped the outcome is unknown: repeat it.
+    /// When dropped the outcome is unknown: retry it.
     pub async fn adopt_model(&self, name: &str, author: &Author) -> Result<Models, Error> {
         check_version_name(name)?;
         let author = Some(convert::author_to_wire(author));
@@ -58,10 +58,10 @@ impl Client {
     ///
     /// # Errors
     /// - [`Error::Conflict`]: it is active, or is the candidate of a rollout.
-    /// - [`Error::UnknownChange`]: repeat it.
+    /// - [`Error::UnknownChange`]: retry it.
     ///
     /// # Cancel safety
-    /// When dropped the outcome is unknown: repeat it.
+    /// When dropped the outcome is unknown: retry it.
     pub async fn remove_model(&self, name: &str, author: &Author) -> Result<Models, Error> {
         let author = Some(convert::author_to_wire(author));
         let request = wire::RemoveModelRequest { name: name.to_owned(), author };
@@ -149,10 +149,10 @@ impl Client {
     /// Removes a LoRA from the registry, and returns the remaining ones. Accepted jobs keep it.
     ///
     /// # Errors
-    /// [`Error::UnknownChange`]: repeat it.
+    /// [`Error::UnknownChange`]: retry it.
     ///
     /// # Cancel safety
-    /// When dropped the outcome is unknown: repeat it.
+    /// When dropped the outcome is unknown: retry it.
     pub async fn remove_lora(&self, name: &str, author: &Author) -> Result<Vec<LoraEntry>, Error> {
         let author = Some(convert::author_to_wire(author));
         let request = wire::RemoveLoraRequest { name: name.to_owned(), author };

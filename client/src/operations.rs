@@ -12,11 +12,12 @@ use crate::types::{
 };
 
 impl Client {
-    /// Takes a voter's vote away; it goes on as a learner.
+    /// Makes a voter a learner.
     ///
     /// # Errors
     /// - [`Error::NotFound`]: no such member.
-    /// - [`Error::Conflict`]: the other voters would have no quorum, or another change is under way.
+    /// - [`Error::Conflict`]: the other voters would have no quorum, or another change is under
+    ///   way.
     /// - [`Error::UnknownChange`]: list the members to see its role.
     ///
     /// # Cancel safety
@@ -35,14 +36,15 @@ impl Client {
         convert::member(reply)
     }
 
-    /// Puts a new member into another's place, by one change once it has caught up. Give it time:
-    /// the newcomer's process may have to be started first. A repeat goes on where the first
-    /// stopped.
+    /// Replaces a member in one change, once the new member has caught up. Allow a long deadline:
+    /// the new member's process may have to be started first. A retry continues where the first
+    /// attempt stopped.
     ///
     /// # Errors
     /// - [`Error::NotFound`]: no such member.
-    /// - [`Error::Conflict`]: the newcomer has not caught up, too few voters answer, or another change is under way.
-    /// - [`Error::UnknownChange`]: list the members, and repeat where they are not as they should.
+    /// - [`Error::Conflict`]: the new member has not caught up, too few voters respond, or another
+    ///   change is under way.
+    /// - [`Error::UnknownChange`]: list the members, and retry if they are unchanged.
     ///
     /// # Cancel safety
     /// When dropped the outcome is unknown: list the members.
@@ -62,13 +64,12 @@ impl Client {
         convert::member(reply)
     }
 
-    /// Changes what the cluster knows of a member: whether it drains, and its labels. A repeat does
-    /// no harm.
+    /// Changes whether a member is draining, and its labels. Safe to retry.
     ///
     /// # Errors
     /// - [`Error::NotFound`]: no such member.
-    /// - [`Error::Conflict`]: not every peer understands this yet; upgrade them all first.
-    /// - [`Error::UnknownChange`]: repeat it.
+    /// - [`Error::Conflict`]: not every node understands this yet; upgrade them all first.
+    /// - [`Error::UnknownChange`]: retry it.
     ///
     /// # Cancel safety
     /// When dropped the outcome is unknown: list the members.
@@ -82,11 +83,11 @@ impl Client {
         convert::member(reply)
     }
 
-    /// Hands the lead over, to the voter that has come furthest where none is named, and returns
-    /// who leads then.
+    /// Transfers leadership and returns the new leader. The default target is the voter with the
+    /// most up-to-date log.
     ///
     /// # Errors
-    /// - [`Error::Conflict`]: it is no voter, lags, or there is no other one.
+    /// - [`Error::Conflict`]: the target is not a voter or lags, or there is no other voter.
     /// - [`Error::UnknownChange`]: ask for the status to learn who leads.
     ///
     /// # Cancel safety
@@ -101,13 +102,13 @@ impl Client {
         Ok(reply.leader)
     }
 
-    /// Makes the peer that answers take a snapshot. Connect to that peer alone to choose it.
+    /// Makes the responding node take a snapshot. To choose the node, connect only to it.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] and [`Error::Deadline`] when it does not answer.
+    /// [`Error::Unavailable`] and [`Error::Deadline`] when it does not respond.
     ///
     /// # Cancel safety
-    /// When dropped the snapshot is taken all the same.
+    /// When dropped the snapshot is still taken.
     pub async fn take_snapshot(&self) -> Result<Snapshot, Error> {
         let reply = self
             .call(Kind::Local, wire::TakeSnapshotRequest {}, |mut rpc, request| async move {
@@ -117,15 +118,16 @@ impl Client {
         Ok(Snapshot { log_index: reply.log_index, bytes: reply.bytes })
     }
 
-    /// Makes the peer that answers back the cluster up; none where its configuration has no `backup.directory`.
-    /// Connect to that peer alone to choose it. Give it time: the first backup copies every picture.
+    /// Makes the responding node back up the cluster; `None` if it has no `backup.directory`. To
+    /// choose the node, connect only to it. Allow a long deadline: the first backup copies every
+    /// image.
     ///
     /// # Errors
-    /// - [`Error::Conflict`]: it could not; the text says what to mend.
-    /// - [`Error::Unavailable`] and [`Error::Deadline`] when it does not answer.
+    /// - [`Error::Conflict`]: the backup failed; the text says what to fix.
+    /// - [`Error::Unavailable`] and [`Error::Deadline`] when it does not respond.
     ///
     /// # Cancel safety
-    /// When dropped the backup is made all the same.
+    /// When dropped the backup is still made.
     pub async fn back_up(&self) -> Result<Option<Backup>, Error> {
         let reply = self
             .call(Kind::Local, wire::BackUpRequest {}, |mut rpc, request| async move {
@@ -136,13 +138,14 @@ impl Client {
         Ok((!place.is_empty()).then_some(Backup { place, log_index, bytes, pictures, missing }))
     }
 
-    /// Puts a mark into the log, at which the peers' states can be compared; returns its index.
+    /// Appends a mark to the log, at which the nodes' states can be compared, and returns its
+    /// index.
     ///
     /// # Errors
-    /// As [`Client::transfer_leader`]; a mark too many does no harm.
+    /// As [`Client::transfer_leader`]; an extra mark is harmless.
     ///
     /// # Cancel safety
-    /// When dropped there may be a mark that nobody asks for.
+    /// When dropped there may be an unused mark.
     pub async fn place_mark(&self) -> Result<u64, Error> {
         let reply = self
             .call(Kind::Read, wire::PlaceMarkRequest {}, |mut rpc, request| async move {
@@ -152,12 +155,12 @@ impl Client {
         Ok(reply.log_index)
     }
 
-    /// Asks the peer that answers for the digest of its state at a mark; it waits until it has
-    /// come that far. Connect to that peer alone to choose it.
+    /// Returns the responding node's state digest at a mark, once it has applied that index. To
+    /// choose the node, connect only to it.
     ///
     /// # Errors
-    /// [`Error::NotFound`] when it came past the mark by a snapshot, or too many were placed since:
-    /// place another one.
+    /// [`Error::NotFound`] if the node skipped the mark by installing a snapshot, or too many were
+    /// placed since: place another one.
     ///
     /// # Cancel safety
     /// Changes nothing.
@@ -171,11 +174,11 @@ impl Client {
         Ok(MarkDigest { node: reply.node, state_digest: reply.state_digest })
     }
 
-    /// Asks the peer that answers what it finds out about itself and its way to the others. Connect
-    /// to that peer alone to choose it.
+    /// Runs the responding node's checks of itself and of its connections to the other nodes. To
+    /// choose the node, connect only to it.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] and [`Error::Deadline`] when it does not answer.
+    /// [`Error::Unavailable`] and [`Error::Deadline`] when it does not respond.
     ///
     /// # Cancel safety
     /// Changes nothing.

@@ -13,61 +13,62 @@ use crate::error::ConnectError;
 use crate::pool;
 use crate::retry::OnRepeat;
 
-/// Bounds on waiting and repeating; the defaults suit a cluster in one region.
+/// Timeouts, retries and connection settings. The defaults suit a cluster in one region.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// How long a connection may take to come up. 1 s; more on a slow network. A peer that lets a
-    /// submission wait, and does not even say within this time how it is, is left for another one.
+    /// The connection timeout. Default: 1 s; raise it on a slow network. If a submission is pending
+    /// and its node does not report its status within this time, another node is tried.
     pub connect_timeout: Duration,
-    /// How long one peer may take to answer before another is asked. 10 s: an election fits in.
+    /// How long one node may take to respond before another is tried. Default: 10 s, which covers
+    /// an election.
     pub attempt_timeout: Duration,
-    /// How long a call may take with all its repeats. 30 s. What happens at the brim is the
-    /// error [`crate::Error::Unavailable`], or [`crate::Error::UnknownOutcome`].
+    /// How long a request may take, including retries. Default: 30 s. It then fails with
+    /// [`crate::Error::Unavailable`] or [`crate::Error::UnknownOutcome`].
     pub deadline: Duration,
-    /// How long a watch may take; `None`, the default, for as long as the job does.
+    /// How long a watch may take. Default: `None`, for no limit.
     pub watch_deadline: Option<Duration>,
-    /// After so long without news a watch is opened anew on the next endpoint, 10 s: a peer cut
-    /// off from the others keeps its connection to us and learns nothing.
+    /// A watch without events for this long is reopened on the next endpoint, because a partitioned
+    /// node keeps the connection open but learns nothing. Default: 10 s.
     pub watch_silence: Duration,
-    /// Whether watches are told of previews, [`crate::Event::preview`]. No. Who asks for them reads
-    /// every watch on, or drops it: previews that wait for their reader fill the connection.
+    /// Whether watches receive previews in [`crate::Event::preview`]. Default: false. If set, keep
+    /// reading each watch or drop it: unread previews fill the connection.
     pub previews: bool,
-    /// Repeats of one call at most, beyond the first attempt. 64. A watch is not bound by it.
+    /// The maximum number of retries after the first attempt. Default: 64. Does not apply to
+    /// watches.
     pub retries_max: u32,
-    /// The first pause before a repeat is at most this. 50 ms.
+    /// The maximum pause before the first retry. Default: 50 ms.
     pub backoff_min: Duration,
-    /// The pause doubles with every round over the endpoints up to this. 1 s.
+    /// The pause doubles after each round over the endpoints, up to this. Default: 1 s.
     pub backoff_max: Duration,
-    /// An HTTP/2 ping is sent this often, also while idle. 2 s.
+    /// The interval between HTTP/2 pings, also while idle. Default: 2 s.
     pub keep_alive_interval: Duration,
-    /// A peer that does not answer a ping for so long is taken for dead. 2 s.
+    /// A node that does not respond to a ping within this time counts as dead. Default: 2 s.
     pub keep_alive_timeout: Duration,
-    /// Whether a client asks the peers who else is there and who leads: then it outlives the
-    /// endpoints that it was given, and sends to the leader what goes through the log. Yes.
+    /// Whether the client discovers the members and the leader. It then survives the loss of the
+    /// configured endpoints, and sends writes to the leader. Default: true.
     pub learn_members: bool,
-    /// Whether a call goes only to a peer that a leader with its quorum answers. No. A peer that is
-    /// cut off, or was removed and runs on, else tells reads what it has, however old, and holds
-    /// changes until their time is over. Costs a question before each call, answered from memory:
-    /// for operators and tools, not for a service. Where no endpoint is answered by a leader the
-    /// error is [`crate::Error::NoLeader`], and nothing was sent. Watches and waits are not bound
-    /// by it.
+    /// Whether requests go only to a node that has confirmed a leader with a quorum. Default:
+    /// false. Otherwise a partitioned or removed node may serve stale reads, and holds writes until
+    /// they time out. This costs one extra request each time, served from memory, so it suits
+    /// operators' tools rather than services. If no endpoint confirms a leader, the error is
+    /// [`crate::Error::NoLeader`] and nothing was sent. Does not apply to watches and waits.
     pub leader_confirmed: bool,
-    /// Whether a read takes what a peer knows that follows no leader, however old. No: such a peer
-    /// refuses, and another one is asked. For whoever looks at a cluster that is in trouble.
+    /// Whether a node without a leader may serve reads, however stale. Use it to inspect a failing
+    /// cluster. Default: false; such a node refuses, and another one is tried.
     pub stale_reads: bool,
-    /// Where the caller stands: a call that any peer answers as well goes to one whose label
-    /// `region` is this, as long as one answers. `None`, the default, has no preference, and so
-    /// has a region of which there is no member. Known from the members, so from the second call
-    /// on, and only with [`Options::learn_members`].
+    /// The caller's region. Requests that any node can serve go to a node with this `region` label,
+    /// while one responds. `None`, the default, or a region without members means no preference.
+    /// Takes effect from the second request on, and only with [`Options::learn_members`].
     pub region: Option<String>,
-    /// Who the cluster's trail names for changes of members. Empty, the default: the address that the call came from.
+    /// The name that the audit log records for membership changes. Default: empty, for the caller's
+    /// address.
     pub who: String,
-    /// Speaks TLS with every endpoint; `None`, the default, speaks plain HTTP/2.
+    /// Uses TLS with every endpoint. Default: `None`, for unencrypted HTTP/2.
     pub tls: Option<Tls>,
-    /// Who hears that a call waits and why, so that somebody who waits for it need not guess. Nobody.
-    /// Watches and waits tell by their events instead.
+    /// A callback before each retry, to show the user why a request is waiting. Default: none.
+    /// Watches and waits report through their events instead.
     pub on_repeat: OnRepeat,
-    /// Where the jitter of pauses comes from.
+    /// The random source for back-off jitter.
     pub entropy: Entropy,
 }
 
@@ -98,12 +99,13 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Makes a line to an address as [`Client::connect`](crate::Client::connect) does, with these bounds and this
-    /// TLS, over connections that the caller makes of `host:port`: through a proxy, a Unix socket or a simulated
-    /// network. For [`Client::with_dialer`](crate::Client::with_dialer).
+    /// Creates a connection as [`Client::connect`](crate::Client::connect) does, with these
+    /// timeouts and TLS settings, over a transport to `host:port` that the caller provides: a
+    /// proxy, a Unix socket or a simulated network. For
+    /// [`Client::with_dialer`](crate::Client::with_dialer).
     ///
     /// # Errors
-    /// [`ConnectError`] when the address is none, or the certificates are not.
+    /// [`ConnectError`] if the address or the certificates are invalid.
     pub fn line_over<C, F, IO>(&self, address: &str, connect: C) -> Result<Line, ConnectError>
     where
         C: Fn(String) -> F + Send + 'static,
@@ -114,14 +116,14 @@ impl Options {
     }
 }
 
-/// Whom to trust, and how to prove who this is. All are PEM.
+/// The trusted CAs and the client's identity, all in PEM.
 #[derive(Clone)]
 pub struct Tls {
-    /// Certificates of the authorities that vouch for the peers.
+    /// The certificates of the CAs that signed the nodes' certificates.
     pub ca: Vec<u8>,
-    /// Our own certificate with its chain, and its private key, where the peers ask for one.
+    /// The client's certificate chain and private key, for mutual TLS.
     pub identity: Option<(Vec<u8>, Vec<u8>)>,
-    /// The name that the peers' certificates bear; `None` for the host of each address.
+    /// The name in the nodes' certificates; `None` for the host of each address.
     pub domain: Option<String>,
 }
 
@@ -132,7 +134,7 @@ impl fmt::Debug for Tls {
     }
 }
 
-/// A source of random numbers, so that a simulated world can bring its own.
+/// A source of random numbers, which a simulation can replace.
 #[derive(Clone)]
 pub struct Entropy(Arc<dyn Fn() -> u64 + Send + Sync>);
 
@@ -142,12 +144,12 @@ impl Entropy {
         Self(Arc::new(draw))
     }
 
-    /// Takes numbers from the keys that the standard library draws from the operating system.
+    /// Takes numbers from the random keys that the standard library gets from the operating system.
     pub fn os() -> Self {
         Self::from_fn(|| std::hash::RandomState::new().build_hasher().finish())
     }
 
-    /// Draws one number.
+    /// Returns one random number.
     pub fn draw(&self) -> u64 {
         (self.0)()
     }

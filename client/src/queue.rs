@@ -9,14 +9,14 @@ use crate::error::Error;
 use crate::request::JobRequest;
 use crate::types::{Accepted, Author, BatchOutcome, JobId, Phase, Purged, QueueStats, Submission};
 
-/// Jobs that one batch may hold; more are refused.
+/// The maximum number of jobs in a batch.
 pub const BATCH_JOBS_MAX: usize = 1_000;
 
 impl Client {
-    /// Submits up to [`BATCH_JOBS_MAX`] jobs by one call; each has its own outcome, in order.
+    /// Submits up to [`BATCH_JOBS_MAX`] jobs in one request; each has its own outcome, in order.
     ///
-    /// Repeats under the same ids until it is answered, so each job is accepted once at most. One
-    /// that is refused leaves the others as they are.
+    /// Retries with the same ids until it gets a response, so each job is accepted at most once. A
+    /// refused job does not affect the others.
     ///
     /// # Errors
     /// - [`Error::Invalid`]: too many jobs; nothing was submitted.
@@ -73,7 +73,7 @@ impl Client {
         convert::batch_outcomes(requests, reply)
     }
 
-    /// Submits a failed job again as a new one. A repeat answers the same new job.
+    /// Submits a failed job again as a new one. Repeating the request returns the same new job.
     ///
     /// # Errors
     /// - [`Error::NotFound`]: no such job.
@@ -93,12 +93,12 @@ impl Client {
         convert::accepted(&reply)
     }
 
-    /// Forgets jobs that are over, by their ids; at most 1,000. Those that are not over, or not
-    /// known, are left alone and not counted.
+    /// Deletes up to 1,000 finished jobs by id. Unfinished and unknown jobs are skipped, and not
+    /// counted.
     ///
     /// # Errors
     /// - [`Error::Invalid`]: too many.
-    /// - [`Error::UnknownChange`]: they may be forgotten; purge them again.
+    /// - [`Error::UnknownChange`]: they may have been deleted; purge them again.
     ///
     /// # Cancel safety
     /// When dropped the outcome is unknown: purge them again.
@@ -109,10 +109,11 @@ impl Client {
         self.do_purge(Kind::Repeatable("purge jobs"), request).await
     }
 
-    /// Forgets jobs of terminal phases, oldest first, at most `limit` (0 is 1,000, the most).
+    /// Deletes up to `limit` jobs in terminal phases, oldest first. 0 means 1,000, the maximum.
     ///
     /// # Errors
-    /// [`Error::UnknownChange`]: up to `limit` jobs may be forgotten; another call forgets the next ones.
+    /// [`Error::UnknownChange`]: up to `limit` jobs may have been deleted; another call deletes the
+    /// next ones.
     ///
     /// # Cancel safety
     /// When dropped the outcome is unknown; what is left can be listed.
@@ -135,10 +136,10 @@ impl Client {
         Ok(convert::purged(reply))
     }
 
-    /// Tells how full the queue is and who fills it, as the peer that answers sees it.
+    /// Returns the queue's counts by phase, priority and tenant, as the responding node sees them.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] and [`Error::Deadline`] when no peer answers.
+    /// [`Error::Unavailable`] and [`Error::Deadline`] when no node responds.
     ///
     /// # Cancel safety
     /// Changes nothing.

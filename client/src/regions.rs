@@ -42,10 +42,10 @@ impl Client {
     /// # Errors
     /// - [`Error::NotFound`]: no member is in that region.
     /// - [`Error::Conflict`]: it is not healthy, or the cluster is below [`REGIONS_LEVEL`].
-    /// - [`Error::UnknownChange`]: repeat it.
+    /// - [`Error::UnknownChange`]: retry it.
     ///
     /// # Cancel safety
-    /// When dropped the outcome is unknown: repeat it.
+    /// When dropped the outcome is unknown: retry it.
     pub async fn set_primary_region(
         &self,
         region: Option<&str>,
@@ -68,10 +68,10 @@ impl Client {
     /// # Errors
     /// - [`Error::NotFound`]: no member is in that region.
     /// - [`Error::Conflict`]: no region is primary, or this one is unhealthy and `force` is false.
-    /// - [`Error::UnknownChange`]: repeat it.
+    /// - [`Error::UnknownChange`]: retry it.
     ///
     /// # Cancel safety
-    /// When dropped the outcome is unknown: repeat it.
+    /// When dropped the outcome is unknown: retry it.
     pub async fn switch_region(
         &self,
         region: Option<&str>,
@@ -93,10 +93,10 @@ impl Client {
     /// # Errors
     /// - [`Error::Invalid`]: the target is empty or too long.
     /// - [`Error::Conflict`]: the cluster is below [`REGIONS_LEVEL`].
-    /// - [`Error::UnknownChange`]: repeat it.
+    /// - [`Error::UnknownChange`]: retry it.
     ///
     /// # Cancel safety
-    /// When dropped the outcome is unknown: repeat it.
+    /// When dropped the outcome is unknown: retry it.
     pub async fn record_drill(
         &self,
         target: &str,

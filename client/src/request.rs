@@ -146,7 +146,8 @@ impl JobRequest {
         self
     }
 
-    /// Sets the ControlNet's image, as [`Client::put_artifact`](crate::Client::put_artifact) returned it.
+    /// Sets the ControlNet's image, as [`Client::put_artifact`](crate::Client::put_artifact)
+    /// returned it.
     pub fn control_image(mut self, image: &Artifact) -> Self {
         self.image.control.get_or_insert_default().image.clone_from(&image.digest);
         self

@@ -6,28 +6,28 @@ use std::time::Duration;
 
 use crate::error::Tried;
 
-/// A call was not served, waits, and is then tried again.
+/// A request that failed and is about to be retried.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Repeat {
-    /// Who was asked last, and what came of it; of a full queue its bound.
+    /// The last endpoint tried and its error, which names the limit if the queue is full.
     pub last: Tried,
-    /// Whether a bound is reached, so that the call waits for room. Else nobody could serve it yet,
-    /// as during an election.
+    /// Whether the request waits for capacity. If not, no node could serve it, as during an
+    /// election.
     pub full: bool,
     /// How long until the next attempt.
     pub pause: Duration,
-    /// How long the call has taken so far.
+    /// How long the request has taken so far.
     pub spent: Duration,
-    /// How much longer it is tried; then it ends with its error.
+    /// The time left until the request fails.
     pub left: Duration,
 }
 
-/// Hears of each [`Repeat`] as its pause begins; the call waits for it, so it must not block.
+/// A callback for each [`Repeat`], run as the pause begins. It must not block.
 #[derive(Clone)]
 pub struct OnRepeat(Arc<dyn Fn(&Repeat) + Send + Sync>);
 
 impl OnRepeat {
-    /// Tells a function.
+    /// Creates the callback from a function.
     pub fn from_fn(hear: impl Fn(&Repeat) + Send + Sync + 'static) -> Self {
         Self(Arc::new(hear))
     }

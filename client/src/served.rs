@@ -66,7 +66,8 @@ impl Client {
         Ok(reply.served.into_iter().map(queue).collect())
     }
 
-    /// As [`Client::jobs_after`], for the requests to a served model; an empty `model` lists image jobs.
+    /// As [`Client::jobs_after`], for the requests to a served model; an empty `model` lists image
+    /// jobs.
     ///
     /// # Errors
     /// As [`Client::jobs_after`].

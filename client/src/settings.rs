@@ -9,10 +9,10 @@ use crate::error::Error;
 use crate::types::{Author, SettingChange, Settings, SettingsVersion, TrailRecord};
 
 impl Client {
-    /// Reads all settings, as the peer that answers knows them.
+    /// Reads all settings, as the responding node knows them.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] and [`Error::Deadline`] when no peer answers.
+    /// [`Error::Unavailable`] and [`Error::Deadline`] when no node responds.
     ///
     /// # Cancel safety
     /// Changes nothing.
@@ -26,14 +26,14 @@ impl Client {
         convert::settings(reply)
     }
 
-    /// Changes settings, all of them or none, and returns all as they are then. They hold on every
-    /// peer as soon as it has applied the change, without a restart.
+    /// Changes settings atomically, and returns all settings. The change takes effect on each node
+    /// as soon as that node applies it, without a restart.
     ///
-    /// With an expected version the change is made only if nobody changed anything since.
+    /// With an expected version the change is made only if the settings still have that version.
     ///
     /// # Errors
     /// - [`Error::Invalid`]: no such setting, or a value it does not take.
-    /// - [`Error::Conflict`]: the version is another one by now; read the settings again.
+    /// - [`Error::Conflict`]: the version has changed; read the settings again.
     /// - [`Error::UnknownChange`]: read the settings before changing them again.
     ///
     /// # Cancel safety
@@ -74,7 +74,7 @@ impl Client {
         convert::history(reply)
     }
 
-    /// Reads the administrative acts that the cluster remembers, newest first; 0 for all.
+    /// Reads the audit log, newest first. A limit of 0 returns all records.
     ///
     /// # Errors
     /// As [`Client::settings`].

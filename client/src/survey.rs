@@ -17,45 +17,45 @@ use crate::types::{Member, NodeId, Status};
 /// A peer that is well answers a status in a millisecond; more than this is an answer as well.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What one address said.
+/// The response from one address.
 #[derive(Debug)]
 pub struct Answer {
-    /// Who was asked.
+    /// The address.
     pub address: String,
-    /// What it said.
+    /// Its status, or the error.
     pub status: Result<Status, Error>,
 }
 
-/// What all of them said.
+/// The responses of all nodes.
 #[derive(Debug)]
 pub struct Survey {
     /// One for each address asked, given endpoints first, then members learned from them.
     pub answers: Vec<Answer>,
-    /// The members, as the peer with the newest state knows them; empty when none answered. Who is
-    /// alive is the leader's opinion. Where no leader with its quorum confirms it, whoever answered
-    /// is alive, and nobody leads.
+    /// The members, from the node with the newest state; empty if none responded. Liveness is the
+    /// leader's view. Without a confirmed leader, the nodes that responded count as alive, and none
+    /// is marked as the leader.
     pub members: Vec<Member>,
 }
 
 impl Survey {
-    /// The peers' own accounts.
+    /// Returns the status of each node that responded.
     pub fn statuses(&self) -> impl Iterator<Item = &Status> {
         self.answers.iter().filter_map(|answer| answer.status.as_ref().ok())
     }
 
-    /// The account of one peer of itself, if it answered.
+    /// Returns one node's status, if it responded.
     pub fn of(&self, node: NodeId) -> Option<&Status> {
         self.statuses().find(|status| status.node == node)
     }
 
-    /// Who leads with its quorum. Right after a leader's death the others still name it: that is
-    /// nobody.
+    /// Returns the leader, if it has a quorum. A dead leader that the other nodes still name does
+    /// not count.
     pub fn leader(&self) -> Option<NodeId> {
         self.members.iter().find(|member| member.leader).map(|member| member.node)
     }
 
-    /// Whether peers at an equal applied index have an equal state: `None` when no two of them
-    /// stand at the same index, so that nothing can be said.
+    /// Returns whether nodes at the same applied index have the same state; `None` if no two are at
+    /// the same index.
     pub fn consistent(&self) -> Option<bool> {
         let all: Vec<_> = self.statuses().filter(|one| !one.state_digest.is_empty()).collect();
         let mut verdict = None;
@@ -74,7 +74,7 @@ impl Survey {
 impl Client {
     /// Asks every endpoint that this client knows, and every member that they name.
     ///
-    /// Never fails: a peer that does not answer is an answer too.
+    /// Never fails: an unresponsive node is reported as an error in its entry.
     ///
     /// # Cancel safety
     /// Changes nothing.

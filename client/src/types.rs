@@ -39,20 +39,20 @@ pub use settings::{
 };
 pub use warning::Warning;
 
-/// Names one peer of the cluster; never 0.
+/// A node's id; never 0.
 pub type NodeId = u64;
 
-/// Names one job, on every peer and for every repeat of its submission.
+/// A job's id, the same on every node and for every retry of its submission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct JobId(Ulid);
 
 impl JobId {
-    /// Makes a new id from this moment and the entropy of the operating system.
+    /// Creates an id from the current time and the operating system's random source.
     pub fn generate() -> Self {
         Self(Ulid::generate())
     }
 
-    /// Makes an id from parts, for worlds that own their clock and their randomness.
+    /// Creates an id from parts, for simulations with their own clock and random source.
     pub const fn from_parts(unix_ms: u64, random: u128) -> Self {
         Self(Ulid::from_parts(unix_ms, random))
     }
@@ -109,10 +109,10 @@ enum Misread {
     Zero,
 }
 
-/// Parameters of a picture. A zero leaves the choice to the model.
+/// The parameters of an image job. A zero selects the model's default.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TextToImage {
-    /// What to draw.
+    /// What to generate.
     pub prompt: String,
     /// Pixels, a multiple of 16; 0 for the model's default.
     pub width: u32,
@@ -120,16 +120,16 @@ pub struct TextToImage {
     pub height: u32,
     /// Denoise steps; 0 for the model's default.
     pub steps: u32,
-    /// Image `i` is drawn from `seed + i`.
+    /// Image `i` uses `seed + i`.
     pub seed: u64,
     /// How many images; at least 1.
     pub images: u32,
     /// In a submission, `None` is the model's default: 5 for the base model, none for Turbo. In a
     /// job, `None` is no guidance.
     pub guidance: Option<Guidance>,
-    /// A picture to begin from; `None` for noise alone.
+    /// The input image (img2img); `None` for text-to-image.
     pub source: Option<Source>,
-    /// Changes of the model for this job alone, at most 4.
+    /// The LoRAs for this job, at most 4.
     pub loras: Vec<Lora>,
 }
 
@@ -158,25 +158,27 @@ impl FromStr for Lora {
 /// Classifier-free guidance, for models that were not distilled. It doubles the cost of a step.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Guidance {
-    /// 0 for none, at most 30; the number of ComfyUI and of stable-diffusion-webui less 1.
+    /// 0 for none, at most 30; the CFG scale of ComfyUI and stable-diffusion-webui minus 1.
     pub scale: f32,
-    /// What the picture is led away from; may be empty.
+    /// What the image should not show; may be empty.
     pub negative_prompt: String,
 }
 
-/// A picture to begin from. [`Client::put_artifact`](crate::Client::put_artifact) makes the digests.
+/// The input image of img2img or inpainting. [`Client::put_artifact`](crate::Client::put_artifact)
+/// returns the digests.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Source {
     /// Digest of the image. It is cropped to the output's aspect ratio and scaled to its size.
     pub image: String,
-    /// How much is drawn anew, 0.001 to 1; `None` for 0.6.
+    /// The denoising strength, 0.001 to 1; `None` for 0.6.
     pub strength: Option<f64>,
-    /// Digest of a picture of where: what is light is drawn anew, what is dark stays; `None` for all of it.
+    /// Digest of the mask: light areas are regenerated, dark areas are kept. `None` regenerates the
+    /// whole image.
     pub mask: Option<String>,
 }
 
 impl Source {
-    /// All of a picture, drawn anew by the default strength.
+    /// Uses an image without a mask, at the default strength.
     pub fn new(image: &Artifact) -> Self {
         Self { image: image.digest.clone(), strength: None, mask: None }
     }
@@ -202,11 +204,11 @@ impl TextToImage {
 /// One job to submit. The same value may be submitted any number of times: it stays one job.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Submission {
-    /// Made once per wish, not once per attempt.
+    /// The job's id. Create it once, and reuse it for every retry.
     pub job: JobId,
-    /// Whose job it is; empty for "default".
+    /// The tenant that owns the job; empty for "default".
     pub tenant: String,
-    /// The caller's own key: the first job under it answers for all. Empty for none.
+    /// The deduplication key: a later submission with it returns the first job. Empty for none.
     pub idempotency_key: String,
     /// 0 to 9, higher goes first; `None` for the cluster's default.
     pub priority: Option<u8>,
@@ -217,7 +219,7 @@ pub struct Submission {
     pub deadline_s: Option<u32>,
     /// Seconds that one attempt may take; `None` for the cluster's setting.
     pub max_runtime_s: Option<u32>,
-    /// What to draw.
+    /// What to generate.
     pub parameters: TextToImage,
 }
 
@@ -240,15 +242,15 @@ impl Submission {
 /// The cluster holds the job: it is in the replicated log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Accepted {
-    /// The job that answers. Another than was submitted when its idempotency key was known.
+    /// The job's id. It differs from the submitted one if the idempotency key was already used.
     pub job: JobId,
     /// The job had been accepted before.
     pub duplicate: bool,
-    /// Where in the log it was accepted.
+    /// The log index at which it was accepted.
     pub log_index: u64,
 }
 
-/// Where a job is in its life.
+/// The phase of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Phase {
     /// Waits for a worker.
@@ -257,9 +259,9 @@ pub enum Phase {
     Leased,
     /// Its artifacts can be fetched.
     Succeeded,
-    /// Given up after the attempts that it may have.
+    /// Failed permanently.
     Failed,
-    /// Somebody cancelled it.
+    /// It was cancelled.
     Cancelled,
 }
 
@@ -291,7 +293,7 @@ impl fmt::Display for Phase {
     }
 }
 
-/// Immutable bytes, named by what they are.
+/// An immutable file, identified by its digest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Artifact {
     /// BLAKE3, 64 lower-case hexadecimal digits.
@@ -302,30 +304,30 @@ pub struct Artifact {
     pub media_type: String,
 }
 
-/// A job as one peer sees it.
+/// A job as one node sees it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Job {
     /// Its id.
     pub job: JobId,
-    /// Where it is in its life.
+    /// Its phase.
     pub phase: Phase,
-    /// Whose it is.
+    /// The tenant that owns it.
     pub tenant: String,
     /// 0 to 9, higher goes first.
     pub priority: u32,
-    /// Wall clock of the accepting peer, milliseconds since 1970; for display only.
+    /// Wall clock of the accepting node, milliseconds since 1970; for display only.
     pub submitted_ms: u64,
     /// The same at its end; `None` while not terminal.
     pub finished_ms: Option<u64>,
-    /// Where in the log it was accepted.
+    /// The log index at which it was accepted.
     pub log_index: u64,
     /// Failed attempts.
     pub attempts: u32,
     /// How often it was assigned to a worker.
     pub leases: u32,
-    /// Who draws it, or drew it.
+    /// The node that runs or ran it.
     pub node: Option<NodeId>,
-    /// Name and digest of the model that draws it, or drew it; empty where that is not known.
+    /// Name and digest of the model that runs or ran it; empty if unknown.
     pub model: String,
     /// Fencing token of the current or last lease; 0 for none.
     pub token: u64,
@@ -337,31 +339,31 @@ pub struct Job {
     pub artifacts: Vec<Artifact>,
     /// Every failed attempt, oldest first.
     pub failed_attempts: Vec<FailedAttempt>,
-    /// It waits for this moment after a failed attempt, milliseconds since 1970.
+    /// When its back-off after a failed attempt ends, in milliseconds since 1970.
     pub retry_at_ms: Option<u64>,
     /// It is failed when it has not ended by then, milliseconds since 1970.
     pub deadline_ms: Option<u64>,
     /// Seconds that one attempt may take.
     pub max_runtime_s: Option<u32>,
-    /// The failed job that this one repeats.
+    /// The failed job that this one retries.
     pub retry_of: Option<JobId>,
-    /// What is drawn; `None` for a kind that this client does not know.
+    /// Its parameters; `None` for a kind that this client does not know.
     pub parameters: Option<TextToImage>,
 }
 
-/// Some of the jobs, newest first.
+/// A page of jobs, newest first.
 #[derive(Clone, Debug, PartialEq)]
 pub struct JobPage {
     /// At most as many as were asked for.
     pub jobs: Vec<Job>,
-    /// How many there are in the asked phases.
+    /// How many there are in the requested phases.
     pub total: u64,
-    /// Where the next page begins, for [`Client::jobs_after`](crate::Client::jobs_after); nothing
-    /// behind the last one.
+    /// Where the next page begins, for [`Client::jobs_after`](crate::Client::jobs_after); `None`
+    /// after the last page.
     pub next: Option<String>,
 }
 
-/// What a worker is at. The order is that of one image.
+/// A stage of generating one image, in order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
     /// The prompt becomes embeddings.
@@ -386,14 +388,14 @@ impl Stage {
     }
 }
 
-/// The running attempt's newest step. Went round the log: it may be missing, never wrong.
+/// The running attempt's latest step. It bypasses the log, so it may be missing but is never wrong.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// Who draws.
+    /// The node that runs the attempt.
     pub node: NodeId,
     /// Fencing token of the attempt.
     pub token: u64,
-    /// What it is at.
+    /// The current stage.
     pub stage: Stage,
     /// 1 to `steps`; 0 outside of denoising.
     pub step: u32,
@@ -401,11 +403,11 @@ pub struct Progress {
     pub steps: u32,
     /// Which image, from 0.
     pub image: u32,
-    /// Spent so far from prompt to embeddings, all images together; zero where the worker tells none.
+    /// Time spent encoding prompts so far, for all images; zero if the worker does not report it.
     pub encode: Duration,
-    /// The same from noise to latents.
+    /// Time spent denoising so far.
     pub denoise: Duration,
-    /// The same from latents to a file's bytes.
+    /// Time spent turning latents into image files so far.
     pub decode: Duration,
 }
 
@@ -414,20 +416,19 @@ pub struct Progress {
 pub struct Event {
     /// The job after the change.
     pub job: Job,
-    /// Where the log stood at the peer that told.
+    /// The log index that the reporting node had applied.
     pub log_index: u64,
     /// Absent before an attempt's first step.
     pub progress: Option<Progress>,
-    /// What the picture of [`Self::progress`] will be; only where [`crate::Options::previews`] asks
-    /// for it. Told once, with the first event of its step; a watch that is slow misses some.
+    /// A preview of the image in [`Self::progress`], if [`crate::Options::previews`] is set. Sent
+    /// once, with the first event of its step; a slow watcher misses some.
     pub preview: Option<Preview>,
 }
 
-/// A small picture of what a picture will be: its colours and shapes, not its details. For display
-/// only.
+/// A small preview of an image, with its colours and shapes but no detail. For display only.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Preview {
-    /// A PNG of an eighth of the picture's size.
+    /// A PNG of an eighth of the image's size.
     pub png: Vec<u8>,
 }
 
@@ -438,12 +439,12 @@ impl fmt::Debug for Preview {
     }
 }
 
-/// What one peer says of itself and of the cluster.
+/// One node's view of itself and of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// Who answers.
+    /// The responding node.
     pub node: NodeId,
-    /// Who leads, as far as it knows.
+    /// The leader, if this node knows one.
     pub leader: Option<NodeId>,
     /// Its Raft term.
     pub term: u64,
@@ -455,23 +456,23 @@ pub struct Status {
     pub applied_index: u64,
     /// Jobs that wait.
     pub queued: u64,
-    /// Jobs that are being drawn.
+    /// Jobs that are running.
     pub leased: u64,
-    /// Jobs that are over and not yet forgotten.
+    /// Finished jobs that have not been purged.
     pub terminal: u64,
     /// Of the daemon.
     pub version: String,
-    /// Equal on all peers at an equal applied index.
+    /// Equal on all nodes at an equal applied index.
     pub state_digest: String,
     /// The members as it sees them.
     pub members: Vec<Member>,
-    /// The cluster's feature level: what every peer understands.
+    /// The cluster's feature level: what every node understands.
     pub features: u32,
-    /// Whether no job is given to anybody.
+    /// Whether the queue is paused.
     pub paused: bool,
     /// The cluster's name, with its lineage after a recovery.
     pub cluster: String,
-    /// It takes no part any more, as after its disk was emptied.
+    /// Whether the node has stopped taking part, for example after its disk was wiped.
     pub stopped: bool,
 }
 
@@ -494,22 +495,22 @@ impl Role {
     }
 }
 
-/// One peer of the cluster.
+/// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     /// Its id.
     pub node: NodeId,
-    /// Of gRPC, `http://host:port`.
+    /// Its gRPC address, `http://host:port`.
     pub address: String,
     /// Voter or learner.
     pub role: Role,
     /// Whether it leads.
     pub leader: bool,
-    /// Heard from within the lease time, in the leader's opinion.
+    /// Whether the leader has heard from it within the lease time.
     pub alive: bool,
-    /// Jobs that it may draw at a time; 0 while no engine is ready.
+    /// Jobs that it can run at a time; 0 while no engine is ready.
     pub slots: u32,
-    /// Jobs that it draws.
+    /// Jobs that it is running.
     pub leases: u32,
     /// Its determinism class: build, backend, device kind.
     pub engine: String,
@@ -517,11 +518,11 @@ pub struct Member {
     pub model: String,
     /// What the leader knows to be on its disk; `None` when not known.
     pub matched_index: Option<u64>,
-    /// Whether it votes and never draws.
+    /// Whether it is a witness, which votes but runs no jobs.
     pub witness: bool,
     /// Whether it gets no new jobs.
     pub draining: bool,
-    /// What operators say about it; `region` and `zone` have a meaning.
+    /// Its labels; the cluster interprets `region` and `zone`.
     pub labels: BTreeMap<String, String>,
     /// The highest feature level that its process understands; 0 where not known.
     pub features: u32,

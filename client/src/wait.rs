@@ -70,16 +70,16 @@ struct Wait {
 }
 
 impl Client {
-    /// Waits for the end of an accepted job, and returns the job as it is then.
+    /// Waits for an accepted job to end, and returns it.
     ///
-    /// It tells nothing meanwhile: [`Client::watch`] does. All waits of a client share one stream,
-    /// so thousands of them cost little, and go on when their peer dies.
+    /// It reports no progress; use [`Client::watch`] for that. All waits of a client share one
+    /// stream, so thousands of them cost little, and they continue if their node dies.
     ///
     /// # Errors
-    /// - [`Error::NotFound`]: the job was forgotten.
+    /// - [`Error::NotFound`]: the job was purged.
     /// - [`Error::Deadline`]: it took longer than [`crate::Options::watch_deadline`].
-    /// - [`Error::Full`]: 10,000 jobs are waited for, the bound.
-    /// - [`Error::Malformed`]: a peer speaks something else.
+    /// - [`Error::Full`]: the limit of 10,000 concurrent waits is reached.
+    /// - [`Error::Malformed`]: a node's response is not understood.
     ///
     /// # Cancel safety
     /// Changes nothing.

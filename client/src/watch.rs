@@ -47,10 +47,10 @@ pub struct Watch {
 }
 
 impl Client {
-    /// Watches a job: its present state first, then each change, until it is terminal.
+    /// Watches a job: its current state first, then each change, until it ends.
     ///
-    /// When the peer dies or knows nothing new for long, the next one is asked; nothing is told
-    /// twice.
+    /// If the node dies or sends nothing for too long, the watch moves to the next one. No event is
+    /// delivered twice.
     pub fn watch(&self, job: JobId) -> Watch {
         let now = Instant::now();
         let others = u32::try_from(self.pool().len()).unwrap_or(u32::MAX).saturating_sub(1);
@@ -82,12 +82,12 @@ impl Watch {
     /// Waits for the next event; `None` after the terminal one and after an error.
     ///
     /// # Errors
-    /// - [`Error::NotFound`]: no peer knows the job.
+    /// - [`Error::NotFound`]: no node knows the job.
     /// - [`Error::Deadline`]: the watch took longer than [`crate::Options::watch_deadline`].
-    /// - [`Error::Malformed`], [`Error::Internal`]: a peer speaks something else.
+    /// - [`Error::Malformed`], [`Error::Internal`]: a node's response is not understood.
     ///
     /// # Cancel safety
-    /// Safe: nothing is lost, the next call goes on where this one was dropped.
+    /// Safe: nothing is lost, the next call continues where this one was dropped.
     pub async fn next(&mut self) -> Option<Result<Event, Error>> {
         while !self.over {
             match self.advance().await {

@@ -4,28 +4,28 @@ use std::collections::BTreeMap;
 
 use super::NodeId;
 
-/// A change of what the cluster knows of a member; what is left out stays as it is.
+/// A change to a member. Omitted properties are unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberUpdate {
     /// Whether it gets no new jobs.
     pub draining: Option<bool>,
     /// Labels to set. `region` and `zone` have a meaning.
     pub labels_set: BTreeMap<String, String>,
-    /// Labels to take away.
+    /// Labels to remove.
     pub labels_removed: Vec<String>,
-    /// For whoever reads the trail of the cluster later; may be empty.
+    /// The reason, for the audit log; may be empty.
     pub why: String,
 }
 
-/// How a change of members is asked for. A text alone is its reason.
+/// The options of a membership change. A string converts to one with only a reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MemberChange<'a> {
-    /// For whoever reads the trail of the cluster later; may be empty.
+    /// The reason, for the audit log; may be empty.
     pub why: &'a str,
-    /// Make it though too few voters answer to agree upon it. It then waits in the log until more do, and so does every
-    /// later write.
+    /// Proceeds even if too few voters respond to commit the change. It then waits in the log until
+    /// more do, and so does every later write.
     pub force: bool,
-    /// Make it though it leaves two voters, who tolerate no failure. Else that is refused.
+    /// Allows a result of two voters, which tolerates no failure. Otherwise that is refused.
     pub accept_two_voters: bool,
 }
 
@@ -35,65 +35,65 @@ impl<'a> From<&'a str> for MemberChange<'a> {
     }
 }
 
-/// Who takes a member's place.
+/// The new member of a replacement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Replacement {
-    /// A peer that is to be started at this address.
+    /// A node that will be started at this address.
     Address(String),
-    /// A learner that is there already.
+    /// An existing learner.
     Learner(NodeId),
 }
 
-/// A snapshot that one peer took.
+/// A snapshot that one node took.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Snapshot {
-    /// Where it stands in the log.
+    /// The last log index that it includes.
     pub log_index: u64,
-    /// How large it is.
+    /// Its size.
     pub bytes: u64,
 }
 
-/// A backup of the cluster that one peer made.
+/// A backup of the cluster that one node made.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backup {
-    /// The file, as that peer sees it.
+    /// The file's path on that node.
     pub place: String,
-    /// The entry that its state is of.
+    /// The last log index that it includes.
     pub log_index: u64,
-    /// How large the file is.
+    /// The file's size.
     pub bytes: u64,
-    /// Pictures that belong to it.
+    /// Images that belong to it.
     pub pictures: u64,
-    /// Of these, pictures that no peer could give.
+    /// Of these, images that no node could provide.
     pub missing: u64,
 }
 
-/// What one peer's state is at a mark.
+/// One node's state digest at a mark.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MarkDigest {
-    /// Who says so.
+    /// The node.
     pub node: NodeId,
-    /// Equal on all peers, or one of them has another history.
+    /// Equal on all nodes unless one has diverged.
     pub state_digest: String,
 }
 
-/// What a peer finds out about itself and its way to the others.
+/// A node's checks of itself and of its connections to the other nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Examination {
-    /// Who was asked.
+    /// The node.
     pub node: NodeId,
-    /// One a check.
+    /// One per check.
     pub findings: Vec<Finding>,
-    /// Its clock when it answered, milliseconds since 1970.
+    /// Its clock when it responded, milliseconds since 1970.
     pub wall_ms: u64,
 }
 
 /// What one check found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// What was looked at.
+    /// The check's name.
     pub check: String,
-    /// How bad it is.
+    /// Its severity.
     pub level: FindingLevel,
     /// What was found.
     pub found: String,
@@ -101,12 +101,12 @@ pub struct Finding {
     pub fix: String,
 }
 
-/// How bad a finding is.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FindingLevel {
-    /// As it should be.
+    /// No problem.
     Ok,
-    /// It works, and somebody should look.
+    /// It works, but needs attention.
     Warn,
     /// It does not work.
     Fail,

@@ -5,7 +5,7 @@ use super::{Accepted, JobId, NodeId};
 /// Why an attempt at a job failed, where and when.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailedAttempt {
-    /// Who drew; `None` where the cluster no longer knows.
+    /// The node that ran it; `None` if the cluster no longer knows.
     pub node: Option<NodeId>,
     /// Fencing token of the attempt; 0 where the cluster no longer knows.
     pub token: u64,
@@ -15,12 +15,12 @@ pub struct FailedAttempt {
     pub failed_ms: Option<u64>,
 }
 
-/// What became of one job of a batch.
+/// The outcome of one job in a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BatchOutcome {
-    /// The cluster holds it.
+    /// The job was accepted.
     Accepted(Accepted),
-    /// It was refused; the others of the batch are not touched by that.
+    /// The job was refused. The rest of the batch is unaffected.
     Refused(BatchRefusal),
 }
 
@@ -29,26 +29,26 @@ pub enum BatchOutcome {
 pub struct BatchRefusal {
     /// The job, as it was submitted.
     pub job: JobId,
-    /// What may be done about it.
+    /// The kind of error.
     pub kind: RefusalKind,
-    /// What was expected, what came, what to do.
+    /// What is wrong, and how to fix it.
     pub message: String,
 }
 
-/// What may be done about a refusal.
+/// The kind of a refusal, which determines what to do next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RefusalKind {
-    /// Mend the request.
+    /// Fix the request.
     Invalid,
     /// The same idempotency key came with another request; use another key.
     AlreadyExists,
-    /// A bound is reached; come back later.
+    /// A limit is reached; retry later.
     Full,
-    /// Nobody knows whether it was accepted; submit it again under the same id.
+    /// The outcome is unknown; submit it again with the same id.
     Unknown,
     /// It was not accepted; submit it again.
     Unavailable,
-    /// Something else; the message tells.
+    /// Another error; see the message.
     Other,
 }
 
@@ -66,33 +66,33 @@ impl RefusalKind {
     }
 }
 
-/// What came of a purge.
+/// The result of a purge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Purged {
-    /// How many jobs are forgotten now.
+    /// How many jobs were deleted.
     pub purged: u32,
-    /// How many of the asked phases are still there.
+    /// How many jobs remain in the requested phases.
     pub left: u64,
 }
 
-/// How full the queue is, and who fills it.
+/// The queue's counts by phase, priority and tenant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueStats {
-    /// Jobs that wait, those that wait for their back-off too.
+    /// Queued jobs, including those in back-off.
     pub queued: u64,
     /// Of these, how many wait for their back-off.
     pub delayed: u64,
-    /// Jobs that are being drawn.
+    /// Jobs that are running.
     pub leased: u64,
-    /// Jobs that succeeded and are remembered.
+    /// Retained jobs that succeeded.
     pub succeeded: u64,
-    /// The dead letters.
+    /// Retained jobs that failed (the dead letters).
     pub failed: u64,
-    /// Jobs that were cancelled and are remembered.
+    /// Retained jobs that were cancelled.
     pub cancelled: u64,
-    /// Jobs that were forgotten, ever.
+    /// The total number of purged jobs.
     pub forgotten: u64,
-    /// Nothing is given out.
+    /// Whether the queue is paused.
     pub paused: bool,
     /// One for each priority in which a job waits, highest first.
     pub priorities: Vec<PriorityStats>,
@@ -100,7 +100,7 @@ pub struct QueueStats {
     pub tenants: Vec<TenantStats>,
     /// How many jobs may wait.
     pub jobs_max: u64,
-    /// How many jobs of one tenant may wait and run; `None` for no bound of its own.
+    /// How many jobs of one tenant may wait and run; `None` for no separate limit.
     pub tenant_jobs_max: Option<u64>,
 }
 
@@ -122,7 +122,7 @@ pub struct TenantStats {
     pub tenant: String,
     /// How many wait.
     pub queued: u64,
-    /// How many are being drawn.
+    /// How many are running.
     pub leased: u64,
     /// Its share, compared with the other tenants' weights.
     pub weight: u64,

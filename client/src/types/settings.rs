@@ -7,7 +7,7 @@ use std::fmt;
 pub enum SettingValue {
     /// A whole number in the setting's unit.
     Number(u64),
-    /// Yes or no.
+    /// A boolean.
     Flag(bool),
 }
 
@@ -25,13 +25,13 @@ impl fmt::Display for SettingValue {
 pub struct Setting {
     /// Its name, such as `queue.jobs_max`.
     pub key: String,
-    /// What holds.
+    /// The current value.
     pub value: SettingValue,
-    /// What would hold if nobody had set it.
+    /// The default value.
     pub default: SettingValue,
-    /// The least number it takes; 0 for a flag.
+    /// The minimum; 0 for a flag.
     pub least: u64,
-    /// The largest number it takes; 1 for a flag.
+    /// The maximum; 1 for a flag.
     pub most: u64,
     /// Such as `jobs` or `ms`; empty for none.
     pub unit: String,
@@ -44,9 +44,10 @@ pub struct Setting {
 /// All settings at one version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Rises by one with every change; show it to change only what was seen.
+    /// Increases by one with every change. Pass it as the expected version to detect concurrent
+    /// changes.
     pub version: u64,
-    /// By key.
+    /// Sorted by key.
     pub settings: Vec<Setting>,
 }
 
@@ -59,14 +60,14 @@ pub struct SettingChange {
     pub value: Option<SettingValue>,
 }
 
-/// Who asks for an administrative change, and why. For whoever reads it later.
+/// The author and reason of an admin action, for the audit log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Author {
-    /// Empty for the address that the peer sees.
+    /// Empty for the address that the node sees.
     pub who: String,
     /// The reason; may be empty.
     pub why: String,
-    /// When, milliseconds since 1970 by the accepting peer's clock; 0 in a request.
+    /// When, milliseconds since 1970 by the accepting node's clock; 0 in a request.
     pub at_ms: u64,
 }
 
@@ -75,18 +76,18 @@ pub struct Author {
 pub struct SettingsVersion {
     /// The version that it made.
     pub version: u64,
-    /// What held before, for the keys that it changed; `None` for a default.
+    /// The previous values of the changed keys; `None` for a default.
     pub before: Vec<SettingChange>,
-    /// What held after it.
+    /// The new values.
     pub after: Vec<SettingChange>,
     /// Whose change it was.
     pub author: Author,
 }
 
-/// An administrative act that the cluster remembers.
+/// A record of the audit log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TrailRecord {
-    /// Where in the log it stands.
+    /// Its log index.
     pub log_index: u64,
     /// What was done, in one line.
     pub act: String,

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// A part of a request that was not applied as sent. The job runs all the same.
+/// A part of a request that was not applied as sent. The job still runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Warning {
