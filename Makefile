@@ -45,11 +45,11 @@ BENCH = $(BUILD) --release && cargo bench --locked --workspace --bench
 help: ## List the targets.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-tools: ## Name what a build needs and this machine lacks.
+tools: ## List the build tools that are missing on this machine.
 	@command -v cc >/dev/null || { echo "a C linker is missing; run: apt-get install -y build-essential" >&2; exit 1; }
 	@command -v cargo >/dev/null || { echo "cargo is missing; install Rust 1.95 or newer from your distribution or rustup" >&2; exit 1; }
 
-demo: tools $(PAGE) ## Build, start three peers, draw a picture: make demo PROMPT="a dog" SEED=7 MODEL=DIR SIZE=256 STEPS=8 PRECISION=q8_0 PEERS=3
+demo: tools $(PAGE) ## Build, start three nodes and generate an image: make demo PROMPT="a dog" SEED=7 MODEL=DIR SIZE=256 STEPS=8 PRECISION=q8_0 PEERS=3
 	@echo "building (the first time takes minutes, later ones seconds) $(if $(CUDA),with CUDA,for the CPU)"
 	@$(BUILD) $(if $(CUDA),--release)
 	@"$(TARGET)/$(if $(CUDA),release,debug)/atelier" demo --model "$$MODEL" --prompt "$$PROMPT" --seed "$$SEED" --directory demo \
@@ -63,7 +63,7 @@ package: tools $(PAGE) ## Build a tarball, a Debian package and the Python wheel
 	@$(BUILD) --release
 	@.ci/package
 
-page: $(PAGE) ## Build the web page, where npm is here.
+page: $(PAGE) ## Build the web UI, if npm is installed.
 	@[ -n "$(PAGE)" ] || echo "npm is not here: programs are built with the plain page; apt-get install -y nodejs npm"
 
 node/ui/dist/index.html: node/ui/package-lock.json node/ui/index.html node/ui/vite.config.ts node/http/tests/golden/openapi.json \
@@ -72,7 +72,7 @@ node/ui/dist/index.html: node/ui/package-lock.json node/ui/index.html node/ui/vi
 	@(cd node/ui && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error && npm run --silent build) \
 		|| echo "the page could not be built, so the program gets the plain one; docs/development.md has what it needs" >&2
 
-page-test: tools ## Unit tests of the page, and a browser at three peers: make page-test, or ALL=1 for every test
+page-test: tools ## Run the web UI's unit tests, and browser tests against three nodes: make page-test, or ALL=1 for every test
 	@.ci/setup full
 	@.ci/page unit
 	@$(BUILD) --bin production-layout --bin checkpoint
@@ -101,18 +101,18 @@ test-crate: tools ## The tests of one crate, reusing the build of make test: mak
 check: tools ## Type-check the cluster, without burn.
 	@cargo check --locked
 
-simulate: tools ## Random worlds: make simulate SEEDS=1000, MINUTES=60, RIG=cluster SEEDS=100, RIG=wire SEEDS=20, RIG=process SEEDS=5
+simulate: tools ## Run random fault simulations: make simulate SEEDS=1000, MINUTES=60, RIG=cluster SEEDS=100, RIG=wire SEEDS=20, RIG=process SEEDS=5
 	@[ "$(RIG)" != process ] || cargo build --release --locked -q -p atelier-node
 	@$(SIMULATION) run --rig "$(RIG)" $(if $(MINUTES),--minutes "$(MINUTES)",--seeds "$(SEEDS)")
 
-reproduce: tools ## One world again, step by step: make reproduce SEED=7
+reproduce: tools ## Replay one simulation step by step: make reproduce SEED=7
 	@[ "$(RIG)" != process ] || cargo build --release --locked -q -p atelier-node
 	@$(SIMULATION) reproduce --rig "$(RIG)" --seed "$(SEED)"
 
-mutants: tools ## Plant bugs in the product, one at a time; each must be found: make mutants ONLY=lost-wakeup
+mutants: tools ## Inject known bugs one at a time, and check that each is detected: make mutants ONLY=lost-wakeup
 	@cargo run --profile simulation --locked -p atelier-simulation --features mutants -- mutants $(ONLY:%=--only %)
 
-coverage: tools ## Which faults and paths the seeds reach: make coverage RIG=cluster SEEDS=100
+coverage: tools ## Report which faults and code paths the simulation reaches: make coverage RIG=cluster SEEDS=100
 	@$(SIMULATION) coverage --rig "$(RIG)" --seeds "$(SEEDS)"
 
 disaster: tools ## Lose a site and then every disk, with a generated full-size checkpoint; needs 40 GB of disk.
@@ -122,49 +122,49 @@ disaster: tools ## Lose a site and then every disk, with a generated full-size c
 		"$(TARGET)/debug/checkpoint" generate "$$model/z-image" --format gguf --quantization q4_k_m && \
 		CI=true FULL_SIZE_MODEL="$$model/z-image" $(SUITE) production::disaster:: -- --nocapture
 
-power-cut: tools ## Cut the power of three peers' disks again and again, as root: make power-cut CUTS=20
+power-cut: tools ## Simulate repeated power cuts on three nodes' disks; needs root: make power-cut CUTS=20
 	@POWER_CUTS="$(CUTS)" $(SUITE) power_cut:: -- --nocapture
 
-kills: tools ## Kill peers with -9 at random times, also while they start: make kills ROUNDS=200
+kills: tools ## Kill nodes with SIGKILL at random times, including during startup: make kills ROUNDS=200
 	@ROUNDS="$(ROUNDS)" $(SUITE) kills:: -- --nocapture
 
 resume: tools ## Kill workers at random steps; plain, multistep, controlled and upscaled images must stay the same: make resume KILLS=50
 	@KILLS="$(KILLS)" $(SUITE) resume:: -- --nocapture
 
-soak: tools ## Cancel jobs at random moments and measure what is left: make soak CANCELS=1000
+soak: tools ## Cancel jobs at random times and check for leaks: make soak CANCELS=1000
 	@CANCELS="$(CANCELS)" $(SUITE) cancel:: -- --nocapture
 
-storage: tools ## Kill and damage one store again and again: make storage ROUNDS=200
+storage: tools ## Repeatedly kill and corrupt one node's store: make storage ROUNDS=200
 	@ATELIER_TEST_ROUNDS="$(ROUNDS)" cargo test --locked --workspace --test raft -- --nocapture --test-threads 1 kill:: power:: damage::
 
 parity: tools ## Compare the model with golden tensors: make parity GOLDEN=DIR OUT=DIR
 	@cargo build --locked --workspace --bin parity
 	@"$(TARGET)/debug/parity" "$(GOLDEN)" "$(OUT)"
 
-card: tools ## Kernels, parity and memory of the CUDA engine; on a simulated card where there is none.
+card: tools ## Test the CUDA engine's kernels, parity and memory; uses a simulated GPU if there is no real one.
 	@.ci/card
 
 gpu-report: tools ## Run the GPU checklist and write target/gpu-report.md: make gpu-report MODEL=DIR
 	@$(if $(filter file,$(origin MODEL)),MODEL=) FULL="$(FULL)" .ci/card report
 
-acceptance: tools ## Draw 100 fixed prompts with the bundled model and judge them.
+acceptance: tools ## Generate and score 100 fixed prompts with the bundled model.
 	@cargo test --locked -p atelier-diffusion -p workspace-hack --test suite acceptance:: -- --nocapture
 
 upgrade: tools ## Upgrade a cluster under load from each release, or from a commit: make upgrade PREVIOUS=HEAD~1
 	@.ci/upgrade $(PREVIOUS)
 
-bench: tools ## Measure; writes docs/benchmarks.md beside the machine's own limits.
+bench: tools ## Benchmark the cluster against the machine's own limits; writes docs/benchmarks.md.
 	@export ONLY="$(ONLY)"; $(BENCH) cluster
 	@[ -n "$(ONLY)" ] || $(MAKE) --no-print-directory bench-failover
 
-bench-failover: tools ## Lose the leader 60 times in three ways: make bench-failover RUNS=20
+bench-failover: tools ## Measure 60 leader failovers of three kinds: make bench-failover RUNS=20
 	@$(BENCH) failover
 
-bench-region: tools ## Lose the primary region at 30 ms round trip, then through each load balancer: make bench-region RUNS=20
+bench-region: tools ## Measure region failover at a 30 ms round trip, and through each load balancer: make bench-region RUNS=20
 	@$(BENCH) region
 	@$(BENCH) entrance
 
-bench-engine: tools ## Each stage beside PyTorch, on the CPU and on a GPU if there is one: make bench-engine PYTHON=python3 ONLY=full LAYERS=4
+bench-engine: tools ## Compare each stage with PyTorch, on the CPU and on a GPU if there is one: make bench-engine PYTHON=python3 ONLY=full LAYERS=4
 ifeq ($(ONLY),full)
 	@cargo build --release --locked --workspace --bin checkpoint --example stages
 	@"$(PYTHON)" node/bench/python/full.py --programs "$(BIN)" --directory "$(BIN)" $(LAYERS:%=--layers %)
@@ -179,39 +179,39 @@ else
 endif
 endif
 
-bench-queue: tools ## The queue beside etcd, RabbitMQ and NATS; adds its section to docs/benchmarks.md.
+bench-queue: tools ## Compare the queue with etcd, RabbitMQ and NATS; writes its section of docs/benchmarks.md.
 	@$(BENCH) queue
 
-bench-keys: tools ## The queue with API keys beside an open cluster, and the time that a revocation takes: make bench-keys PAIRS=11
+bench-keys: tools ## Measure the cost of API keys, and the time that a revocation takes: make bench-keys PAIRS=11
 	@export PAIRS="$(PAIRS)"; $(BENCH) keys
 
 bench-doors: bench-http
 
-bench-log: tools ## Entries a second of one log beside a plain file, and of three Raft nodes.
+bench-log: tools ## Measure entries per second of one log, of a plain file and of three Raft nodes.
 	@$(BENCH) log
 
-bench-models: tools ## Move a model version to two nodes, beside a plain copy; needs 4 x GB of disk: make bench-models GB=5
+bench-models: tools ## Compare a model's transfer to two nodes with a plain copy; needs 4 x GB of disk: make bench-models GB=5
 	@export GB="$(GB)"; $(BENCH) models
 
 bench-bucket: tools ## Memory of a large backup to MinIO, and submits while it hangs; needs 2 x GB of disk: make bench-bucket GB=5 PAIRS=15
 	@export GB="$(GB)" PAIRS="$(PAIRS)"; $(BENCH) bucket
 
-bench-served: tools ## Throughput and first token of llama.cpp through the cluster, beside the server alone: make bench-served STREAMS=8 PAIRS=5
+bench-served: tools ## Compare llama.cpp's throughput and first token through the cluster and directly: make bench-served STREAMS=8 PAIRS=5
 	@export STREAMS="$(STREAMS)" PAIRS="$(PAIRS)"; $(BENCH) served
 
-bench-http: tools ## HTTP beside nginx and the engine alone, and what three peers draw beside one.
+bench-http: tools ## Compare HTTP with nginx and the engine alone, and three nodes' throughput with one's.
 	@$(BENCH) http
 
-bench-endurance: tools ## Hours of load, 100,000 waiting, 1,000,000 kept: make bench-endurance ONLY=half-load MINUTES=10
+bench-endurance: tools ## Measure hours of load, 100,000 queued jobs and 1,000,000 retained jobs: make bench-endurance ONLY=half-load MINUTES=10
 	@export ONLY="$(ONLY)" MINUTES="$(MINUTES)" RATE="$(RATE)" JOBS="$(JOBS)"; $(BENCH) endurance
 
-bench-storage: tools ## Disk, memory and restart of one peer's store after many jobs: make bench-storage JOBS=1000000
+bench-storage: tools ## Measure the disk use, memory and restart time of one node's store after many jobs: make bench-storage JOBS=1000000
 	@export JOBS="$(JOBS)"; $(BENCH) storage
 
-bench-clean: tools ## Minutes of make demo and make test in a fresh clone.
+bench-clean: tools ## Time make demo and make test in a fresh clone.
 	@.ci/clean
 
-verify: test lint ## The gate before a change lands; changes nothing.
+verify: test lint ## Run the tests and lints that a change must pass; modifies no files.
 	@cargo doc --locked --no-deps -q
 
 fix: ## Format and apply lint suggestions; changes files.
