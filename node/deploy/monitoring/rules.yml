@@ -57,10 +57,24 @@ groups:
           summary: 'Node {{ $labels.peer }} is {{ $value | humanize }} log entries behind'
           action: 'Check its disk and network. If it does not catch up, run `atelier member replace`.'
 
+      - alert: AtelierNoWorkers
+        # A fleet that scales from zero needs a machine, the container image and the model.
+        expr: |
+          max by (job) (atelier_queue_depth) > 0
+            and max by (job) (atelier_slots_ready) == 0
+            unless max by (job) (atelier_queue_paused) > 0
+        for: 15m
+        labels: {severity: page}
+        annotations:
+          summary: 'Jobs have waited for 15 minutes, and no worker is ready'
+          action: 'Check the autoscaler, whether GPU machines are available, and the logs of new workers. `atelier doctor` shows engines that cannot start.'
+
       - alert: AtelierQueueOld
+        # The first worker gets the same 15 minutes to start as above.
         expr: |
           max by (job) (atelier_queue_oldest_age_seconds) > 300
             unless max by (job) (atelier_queue_paused) > 0
+            unless (max by (job) (atelier_slots_ready) == 0 and max by (job) (atelier_queue_oldest_age_seconds) < 900)
         for: 2m
         labels: {severity: page}
         annotations:

@@ -369,3 +369,60 @@ tests:
       - expr: 'count by (job) (ALERTS{alertname="AtelierDrillOverdue", alertstate="firing"})'
         eval_time: 65m
         exp_samples: [{labels: '{job="atelier"}', value: 1}]
+
+  - name: waiting jobs without a worker alert, but a cold start and a paused queue do not
+    interval: 1m
+    input_series:
+      - {series: 'atelier_queue_depth{job="atelier", instance="a", priority="5"}', values: '2x20'}
+      - {series: 'atelier_queue_oldest_age_seconds{job="atelier", instance="a"}', values: '0+60x20'}
+      - {series: 'atelier_slots_ready{job="atelier", instance="a"}', values: '0x20'}
+      - {series: 'atelier_queue_paused{job="atelier", instance="a"}', values: '0x20'}
+      - {series: 'atelier_queue_depth{job="cold", instance="a", priority="5"}', values: '2x11 0x8'}
+      - {series: 'atelier_queue_oldest_age_seconds{job="cold", instance="a"}', values: '0+60x11 0x8'}
+      - {series: 'atelier_slots_ready{job="cold", instance="a"}', values: '0x10 1x9'}
+      - {series: 'atelier_queue_paused{job="cold", instance="a"}', values: '0x20'}
+      - {series: 'atelier_queue_depth{job="paused", instance="a", priority="5"}', values: '2x20'}
+      - {series: 'atelier_queue_oldest_age_seconds{job="paused", instance="a"}', values: '0+60x20'}
+      - {series: 'atelier_slots_ready{job="paused", instance="a"}', values: '0x20'}
+      - {series: 'atelier_queue_paused{job="paused", instance="a"}', values: '1x20'}
+    promql_expr_test:
+      - {expr: 'count_over_time(ALERTS{alertname=~"AtelierNoWorkers|AtelierQueueOld", alertstate="firing"}[14m])', eval_time: 14m, exp_samples: []}
+      - expr: 'count by (alertname, job) (ALERTS{alertname=~"AtelierNoWorkers|AtelierQueueOld", alertstate="firing"})'
+        eval_time: 18m
+        exp_samples:
+          - {labels: '{alertname="AtelierNoWorkers", job="atelier"}', value: 1}
+          - {labels: '{alertname="AtelierQueueOld", job="atelier"}', value: 1}
+
+  - name: no alert fires for a fleet that is scaled to zero with an empty queue
+    interval: 1m
+    input_series:
+      - {series: 'up{job="atelier", instance="a"}', values: '1x90'}
+      - {series: 'atelier_ready{job="atelier", instance="a"}', values: '1x90'}
+      - {series: 'atelier_raft_is_voter{job="atelier", instance="a"}', values: '1x90'}
+      - {series: 'up{job="atelier", instance="b"}', values: '1x90'}
+      - {series: 'atelier_ready{job="atelier", instance="b"}', values: '1x90'}
+      - {series: 'atelier_raft_is_voter{job="atelier", instance="b"}', values: '1x90'}
+      - {series: 'up{job="atelier", instance="c"}', values: '1x90'}
+      - {series: 'atelier_ready{job="atelier", instance="c"}', values: '1x90'}
+      - {series: 'atelier_raft_is_voter{job="atelier", instance="c"}', values: '1x90'}
+      - {series: 'atelier_raft_is_leader{job="atelier", instance="a"}', values: '1x90'}
+      - {series: 'atelier_raft_members{job="atelier", instance="a", role="voter"}', values: '3x90'}
+      - {series: 'atelier_raft_members{job="atelier", instance="a", role="learner"}', values: '2x5 0x84'}
+      - {series: 'atelier_ephemeral_workers{job="atelier", instance="a"}', values: '2x5 0x84'}
+      - {series: 'atelier_slots_ready{job="atelier", instance="a"}', values: '2x5 0x84'}
+      - {series: 'atelier_queue_depth{job="atelier", instance="a", priority="5"}', values: '4x3 0x86'}
+      - {series: 'atelier_queue_oldest_age_seconds{job="atelier", instance="a"}', values: '20x3 0x86'}
+      - {series: 'atelier_queue_paused{job="atelier", instance="a"}', values: '0x90'}
+      - {series: 'atelier_engine_state{job="atelier", instance="a", state="none"}', values: '1x90'}
+      - {series: 'atelier_engine_state{job="atelier", instance="a", state="unfit"}', values: '0x90'}
+      - {series: 'atelier_model_version_mismatch{job="atelier", instance="a"}', values: '0x90'}
+      - {series: 'atelier_worker_in_rotation{job="atelier", instance="a"}', values: '1x90'}
+      - {series: 'atelier_jobs_total{job="atelier", instance="a", outcome="succeeded"}', values: '0+10x4 40x85'}
+      - {series: 'atelier_jobs_total{job="atelier", instance="a", outcome="failed"}', values: '0x90'}
+      - {series: 'atelier_job_duration_seconds_sum{job="atelier", instance="a", outcome="succeeded"}', values: '0+10x4 40x85'}
+      - {series: 'atelier_job_duration_seconds_count{job="atelier", instance="a", outcome="succeeded"}', values: '0+10x4 40x85'}
+      - {series: 'atelier_region_active{job="atelier", instance="a", region="north", role="primary"}', values: '1x90'}
+      # Absent while the primary region has no ready slot.
+      - {series: 'atelier_standby_capacity_ratio{job="atelier", instance="a", primary="north"}', values: '1x5 stale'}
+    promql_expr_test:
+      - {expr: 'count_over_time(ALERTS{alertstate="firing"}[90m])', eval_time: 90m, exp_samples: []}

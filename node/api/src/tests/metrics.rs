@@ -9,7 +9,9 @@ use atelier_engine::port::EngineState;
 use atelier_engine::testing::PaperEngine;
 use atelier_net::tls::Ending;
 use atelier_ports::RaftStatus;
+use atelier_proto::peer::v1::RelayTicket;
 use atelier_state::{LogIndex, NodeId, State};
+use prost::Message as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
@@ -163,16 +165,22 @@ fn every_name_has_help_and_a_type() {
     assert_eq!(told, FAMILIES);
 }
 
-/// The metrics of a cluster whose two workers have different models under one name.
+/// The metrics of a cluster whose two workers have different models under one name, after a
+/// request has ended.
 fn with_served_models() -> String {
-    let (mut state, raft) = (atelier_state::State::new(), RaftStatus::default());
-    let level = atelier_state::features::LATEST;
-    let raise = atelier_state::Command::RaiseFeatures(atelier_state::RaiseFeatures { level });
-    for command in [raise, register(7, "a"), register(8, "b")] {
-        state.apply(LogIndex(1), &command);
+    use atelier_state::{Cancel, Command, JobId, RaiseFeatures, Submit};
+    let (mut state, raft) = (State::new(), RaftStatus::default());
+    let raise = Command::RaiseFeatures(RaiseFeatures { level: atelier_state::features::LATEST });
+    let ticket = RelayTicket { origin: 1, relay: 1, path: "/v1/embeddings".to_owned() };
+    let submit = Submit::new(JobId(1), "openai/v1", ticket.encode_to_vec().into());
+    let submit = Command::Submit(Submit { queue: Some("chat".into()), ..submit });
+    let cancel = Command::Cancel(Cancel { job: JobId(1), reason: String::new(), finished_ms: 1 });
+    for (index, command) in (1..).zip([raise, register(7, "a"), register(8, "b"), submit, cancel]) {
+        state.apply(LogIndex(index), &command);
     }
-    let observed = Observed { state: &state, raft: &raft, ready: false, now_ms: 9 };
-    Metrics::new(Path::new("/"), None).render(&observed)
+    let metrics = Metrics::new(Path::new("/"), None);
+    metrics.count_from(LogIndex(0));
+    metrics.render(&Observed { state: &state, raft: &raft, ready: false, now_ms: 9 })
 }
 
 #[test]
@@ -180,27 +188,45 @@ fn a_worker_with_another_served_model_is_counted() {
     assert!(with_served_models().contains("atelier_served_workers_mismatched{model=\"chat\"} 1"));
 }
 
-/// A rule over a metric that does not exist never fires.
+/// The names that a query can select, with the suffixes of each metric's type.
+fn series_names() -> BTreeSet<String> {
+    let mut names = BTreeSet::from(["up".to_owned()]);
+    for (family, kind) in families(&complete()).into_iter().chain(families(&with_served_models())) {
+        let suffixes: &[&str] = match kind.as_str() {
+            "counter" => &["_total"],
+            "histogram" => &["_bucket", "_count", "_sum"],
+            "info" => &["_info"],
+            _ => &[""],
+        };
+        names.extend(suffixes.iter().map(|suffix| format!("{family}{suffix}")));
+    }
+    names
+}
+
+/// The words that begin with `atelier_`, or that a label selector follows.
+fn metrics_named(text: &str) -> Vec<&str> {
+    let is_boundary = |letter: char| !letter.is_ascii_alphanumeric() && letter != '_';
+    let words = text.split_inclusive(is_boundary);
+    let named = words.filter(|word| word.starts_with("atelier_") || word.ends_with('{'));
+    named.map(|word| word.trim_end_matches(is_boundary)).filter(|name| !name.is_empty()).collect()
+}
+
+/// A rule over a metric that does not exist never fires, and a panel stays empty.
 #[test]
 fn rules_and_dashboard_name_metrics_that_exist() {
-    let mut families = families(&complete());
-    families.extend(self::families(&with_served_models()));
-    let shipped = [
-        include_str!("../../../deploy/monitoring/rules.yml"),
-        include_str!("../../../deploy/monitoring/grafana.json"),
-    ];
-    for text in shipped {
-        let words = text.split(|c: char| !c.is_ascii_lowercase() && c != '_');
-        let named = words.filter(|word| word.starts_with("atelier_"));
-        let mut count = 0;
-        for name in named {
-            let of_family = ["_total", "_sum", "_count", "_bucket", ""].into_iter();
-            let mut families_named = of_family.filter_map(|ending| name.strip_suffix(ending));
-            assert!(families_named.any(|it| families.contains_key(it)), "no metric {name}");
-            count += 1;
-        }
-        assert!(count > 10, "the file names {count} metrics");
+    let dashboard = include_str!("../../../deploy/monitoring/grafana.json");
+    let mut queries = vec![include_str!("../../../deploy/monitoring/rules.yml")];
+    queries.extend(dashboard.split("\"expr\":").skip(1).filter_map(|rest| rest.lines().next()));
+    queries.extend(dashboard.lines().filter(|line| line.contains("label_values(")));
+    assert!(queries.len() > 70, "only {} queries were found", queries.len());
+    let names = series_names();
+    let mut unknown = BTreeSet::new();
+    for query in queries {
+        let named = metrics_named(query);
+        assert!(!named.is_empty(), "no metric in {query}");
+        unknown.extend(named.into_iter().filter(|name| !names.contains(*name)));
     }
+    assert!(unknown.is_empty(), "no such metrics: {unknown:?}");
 }
 
 #[test]
