@@ -76,6 +76,13 @@ pub(crate) struct Start {
     /// Become a voter after joining and catching up (promote).
     #[arg(long)]
     promote: bool,
+    /// Join as a worker that never votes and is removed when it ends (ephemeral). In a cluster with
+    /// TLS, use --join https://…; no certificate is needed.
+    #[arg(long)]
+    ephemeral: bool,
+    /// This node's site (region). An ephemeral worker defaults to that of the node it joins through.
+    #[arg(long, value_name = "NAME")]
+    region: Option<String>,
     /// HTTP listen address (listen.http).
     #[arg(long, value_name = "ADDRESS")]
     http: Option<String>,
@@ -288,6 +295,7 @@ impl Start {
         let join = self.join.as_ref().map(|_| "true".to_owned());
         let join_through = self.join.clone().filter(|url| !url.is_empty());
         let promote = self.promote.then(|| "true".to_owned());
+        let ephemeral = self.ephemeral.then(|| "true".to_owned());
         let no_engine = self.no_engine.then(|| "false".to_owned());
         let flags = [
             ("--node", "node", &self.node),
@@ -298,6 +306,8 @@ impl Start {
             ("--join", "join_through", &join_through),
             ("--token", "cluster_token", &self.token),
             ("--promote", "promote", &promote),
+            ("--ephemeral", "ephemeral", &ephemeral),
+            ("--region", "region", &self.region),
             ("--http", "listen.http", &self.http),
             ("--grpc", "listen.grpc", &self.grpc),
             ("--advertise", "listen.advertise", &self.advertise),

@@ -178,12 +178,8 @@ mod tests {
     #[test]
     fn files_are_bounded_by_bytes_and_by_count() {
         let directory = std::env::temp_dir().join(format!("atelier-log-{}", std::process::id()));
-        let config = Config {
-            log_directory: directory.clone(),
-            log_file_mib: 1,
-            log_files: 3,
-            ..Config::default()
-        };
+        let mut config = Config::default();
+        (config.log_directory, config.log_file_mib, config.log_files) = (directory.clone(), 1, 3);
         let own = own(&directory).expect("nobody else logs there");
         let other = super::own(&directory).expect_err("it is taken").to_string();
         assert!(other.contains("of its own"), "{other}");

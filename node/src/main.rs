@@ -31,7 +31,7 @@ mod verify;
 use anyhow::{Context, Result};
 use atelier_diffusion::LoadSettings;
 use atelier_peer::config::{Config, Faults, Sources};
-use atelier_peer::peer::{Instruments, RunError, Signals, run};
+use atelier_peer::peer::{Instruments, RunError, Signals, claim_directory, run};
 use clap::Parser;
 use cli::{Cli, Command, Engine, Start};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -79,10 +79,11 @@ fn start(arguments: &Start) -> Result<ExitCode> {
     if arguments.print_config {
         return Ok(print_config(&sources));
     }
-    let config = match Config::load_for_start(&sources) {
+    let mut config = match Config::load_for_start(&sources) {
         Ok(config) => config,
         Err(faults) => return Ok(misconfigured(&faults)),
     };
+    let _directory = claim_directory(&mut config)?;
     let log = logging::start(&config)?;
     allow_open_files();
     let places = devices::places(&config)?;

@@ -61,14 +61,12 @@ impl Rehearsal {
         let bind = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("no free port");
         let (ports, mut token) = ([bind()?, bind()?], [0; 16]);
         entropy.fill(&mut token);
-        let mut config = Config {
-            node: backup.head.node.0,
-            cluster: base_of(&backup.head.cluster).to_owned(),
-            data: directory.join("data"),
-            cluster_token: format!("{:032x}", u128::from_be_bytes(token)),
-            engine: live.engine.clone(),
-            ..Config::default()
-        };
+        let mut config = Config::default();
+        config.node = backup.head.node.0;
+        config.cluster = base_of(&backup.head.cluster).to_owned();
+        config.data = directory.join("data");
+        config.cluster_token = format!("{:032x}", u128::from_be_bytes(token));
+        config.engine = live.engine.clone();
         (config.listen.http, config.listen.grpc) = (ports[0].local_addr()?, ports[1].local_addr()?);
         let has_model = url_of(&backup.path).is_some() && backup.state.registry().active.is_some();
         let skipped = if !live.engine.generates_images() {

@@ -4,9 +4,11 @@
 pub const LEADER: &str = "atelier-leader";
 /// On an error: the seconds to wait before a retry.
 pub const RETRY_AFTER: &str = "retry-after";
-/// On RESOURCE_EXHAUSTED: which limit was reached, `tenant` or `queue`.
+/// On RESOURCE_EXHAUSTED: which limit was reached, `tenant`, `queue` or `key`.
 pub const BOUND: &str = "atelier-bound";
 /// On a read, with any value: the node may respond without contacting the leader.
 pub const STALE: &str = "atelier-stale";
 /// On UNAVAILABLE, with any value: object storage failed, so an election will not end the failure.
 pub const STORAGE: &str = "atelier-storage";
+/// The label with the value `true` that a node reports for an ephemeral worker. Operators cannot set it.
+pub const EPHEMERAL_LABEL: &str = "atelier/ephemeral";

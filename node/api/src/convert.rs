@@ -20,6 +20,7 @@ use atelier_engine::text_to_image::{TextToImage, decode_whole, encode_whole};
 use atelier_ports::RaftStatus;
 use atelier_ports::traces::{Context, STATE_BYTES_MAX};
 use atelier_proto::client::v1 as wire;
+use atelier_proto::metadata::EPHEMERAL_LABEL;
 use atelier_state::limits::{NAME_BYTES_MAX, PRIORITY_DEFAULT, PRIORITY_MAX, TEXT_BYTES_MAX};
 use atelier_state::{
     Archive, ArtifactRef, Attempt, CancelCause, Digest, Job, JobId, NodeId, Phase, State, Submit,
@@ -265,12 +266,25 @@ pub(crate) fn job(job: &Job, position: u64) -> wire::Job {
         warnings: job.warnings().map(warning_to_wire).collect(),
         served_model: job.submit.queue.as_deref().unwrap_or_default().to_owned(),
         path: served::path(job),
+        waiting_reason: String::new(),
         archive: i32::from(match job.archive {
             Archive::NotKept => wire::ArchiveState::Unspecified,
             Archive::Pending => wire::ArchiveState::Pending,
             Archive::Archived => wire::ArchiveState::Archived,
         }),
     }
+}
+
+/// As [`job`], with the reason why a queued job cannot start.
+pub(crate) fn job_in(state: &State, found: &Job, position: u64) -> wire::Job {
+    let reason = match found.phase {
+        Phase::Queued if state.paused() => "paused",
+        Phase::Queued if state.ready_workers(found.submit.queue.as_deref()).next().is_none() => {
+            "no_worker"
+        }
+        _ => "",
+    };
+    wire::Job { waiting_reason: reason.to_owned(), ..job(found, position) }
 }
 
 fn failed_attempt(attempt: &Attempt) -> wire::FailedAttempt {
@@ -391,7 +405,7 @@ fn list_arrived(
     let last = newest.keys().next().filter(|_| more).copied();
     let next = last.map_or_else(String::new, |last| queue::After::Sequence(last).to_string());
     let place = |found: &Job| position(state, found.id());
-    let jobs = newest.values().rev().map(|found| job(found, place(found))).collect();
+    let jobs = newest.values().rev().map(|found| job_in(state, found, place(found))).collect();
     wire::ListJobsReply { jobs, total, next }
 }
 
@@ -433,6 +447,9 @@ pub(crate) fn member(
     let known = state.node(node);
     let address = status.addresses.get(&node).cloned();
     let opinion = opinions.get(&node).copied().unwrap_or_default();
+    let mut labels = known.map(|n| n.labels.clone()).unwrap_or_default();
+    labels.remove(EPHEMERAL_LABEL);
+    labels.extend(state.is_ephemeral(node).then(|| (EPHEMERAL_LABEL.into(), "true".into())));
     wire::Member {
         node: node.0,
         address: address.or_else(|| known.map(|n| n.address.clone())).unwrap_or_default(),
@@ -448,7 +465,7 @@ pub(crate) fn member(
         matched_index: opinion.matched,
         witness: known.is_some_and(|n| n.witness),
         draining: known.is_some_and(|n| n.draining),
-        labels: known.map(|n| n.labels.clone()).unwrap_or_default(),
+        labels,
         features: opinion.features,
         memory_bytes: opinion.vitals.memory,
         memory_total_bytes: opinion.vitals.memory_total,

@@ -106,7 +106,7 @@ impl Gateway {
 
     /// What each member finds, this peer first. One that does not answer is a finding itself.
     pub(super) async fn examine_all(&self) -> Vec<wire::ExamineReply> {
-        let status = self.raft_status();
+        let status = self.examined_members();
         let others = status.addresses.iter().filter(|(node, _)| **node != status.node);
         let others = others.take(NODES_MAX).map(|(node, address)| self.ask_other(*node, address));
         let (own, others) = tokio::join!(self.examine_self(), join_all(others));
@@ -114,6 +114,13 @@ impl Gateway {
         all.extend(others);
         tell_silent_once(&mut all);
         all
+    }
+
+    /// Returns Raft's status without the addresses of ephemeral workers, whose absence is no fault.
+    fn examined_members(&self) -> RaftStatus {
+        let (mut status, state) = (self.raft_status(), self.view().state);
+        status.addresses.retain(|node, _| !state.is_ephemeral(*node));
+        status
     }
 
     /// Lets another member examine itself.
@@ -138,7 +145,7 @@ impl Gateway {
 
     /// Looks at everything, the others side by side.
     pub(super) async fn examine_self(&self) -> wire::ExamineReply {
-        let status = self.raft_status();
+        let status = self.examined_members();
         let engine = self.parts.examined.engine.as_ref();
         let engines = engine.map_or_else(Vec::new, |engine| engine.engines());
         let others = status.addresses.iter().filter(|(node, _)| **node != status.node);

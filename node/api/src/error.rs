@@ -13,6 +13,7 @@ use atelier_proto::metadata::{BOUND, LEADER, RETRY_AFTER, STORAGE};
 use atelier_state::Refusal;
 use atelier_state::limits::{NODES_MAX, REGISTERED_LORAS_MAX, VERSIONS_MAX};
 use atelier_state::registry::RegistryRefusal;
+use atelier_state::usage::KeyLimit;
 use std::sync::Arc;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
@@ -68,6 +69,7 @@ pub(crate) fn refused(refusal: &Refusal) -> Status {
         Refusal::QueueFull(_) | Refusal::TenantsFull(_) | Refusal::TenantFull(_) => {
             (Code::ResourceExhausted, Some(RETRY_FULL_S))
         }
+        Refusal::KeyLimitReached { retry_after_s, .. } => (Code::ResourceExhausted, Some(*retry_after_s)),
         Refusal::Registry(refusal) => (of_registry(*refusal).0, None),
         Refusal::RosterFull => (Code::ResourceExhausted, None),
         Refusal::IdempotencyConflict(_) => (Code::AlreadyExists, None),
@@ -90,6 +92,7 @@ pub(crate) fn refused(refusal: &Refusal) -> Status {
     let bound = match refusal {
         Refusal::QueueFull(_) | Refusal::TenantsFull(_) => "queue",
         Refusal::TenantFull(_) => "tenant",
+        Refusal::KeyLimitReached { .. } => "key",
         _ => return status,
     };
     status.metadata_mut().insert(BOUND, MetadataValue::from_static(bound));
@@ -121,6 +124,10 @@ fn describe(refusal: &Refusal) -> Messages {
                 .into();
         }
         Refusal::AccessRevoked => errors::access_revoked(),
+        Refusal::KeyLimitReached { kind, limit, retry_after_s } => match kind {
+            KeyLimit::JobsPerMinute => errors::key_jobs_limit(limit, retry_after_s),
+            _ => errors::key_images_limit(limit, retry_after_s),
+        },
         _ => errors::invalid_request(refusal),
     };
     message.into()

@@ -2,6 +2,7 @@
 
 mod auth;
 mod backups;
+mod fleet;
 mod models;
 mod regions;
 

@@ -84,7 +84,7 @@ impl Gateway {
     /// Returns a job from the local view, without waiting.
     pub fn job_in_view(&self, id: &str) -> Option<wire::Job> {
         let (id, state) = (id.parse().ok()?, self.view().state);
-        Some(convert::job(state.job(id)?, convert::position(&state, id)))
+        Some(convert::job_in(&state, state.job(id)?, convert::position(&state, id)))
     }
 
     /// Whether a job that the caller may see has ended, according to the local view.
@@ -201,7 +201,7 @@ impl Gateway {
             found => found?,
         };
         let found = view.state.job(job).ok_or_else(|| super::not_found(job))?;
-        Ok(convert::job(found, convert::position(&view.state, job)))
+        Ok(convert::job_in(&view.state, found, convert::position(&view.state, job)))
     }
 
     /// Cancels a job.

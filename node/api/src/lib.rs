@@ -37,6 +37,7 @@ mod settings;
 #[allow(missing_docs)]
 pub mod testing;
 pub mod traced;
+mod usage;
 
 /// Reads the size of a PNG from its header, without decoding the image.
 pub mod png_header {

@@ -1,6 +1,7 @@
 //! Lists and changes the members of the cluster.
 
 pub(crate) mod admin;
+mod ephemeral;
 pub(crate) mod leader;
 pub(crate) mod linearizable_read;
 pub(crate) mod status;
@@ -123,7 +124,9 @@ impl Gateway {
     /// A newcomer that was let in and has not come yet: it asks again.
     fn awaited_at(&self, address: &str) -> Option<NodeId> {
         let (status, state) = (self.raft_status(), self.view().state);
-        let came = |node: &NodeId| state.node(*node).is_none_or(Node::is_registered);
+        let came = |node: &NodeId| {
+            state.is_ephemeral(*node) || state.node(*node).is_none_or(Node::is_registered)
+        };
         let mut learners = status.learners.iter().copied();
         learners
             .find(|node| status.addresses.get(node).is_some_and(|at| at == address) && !came(node))
@@ -140,7 +143,10 @@ impl Gateway {
         }
         let node = match announced(&self.view().state, &address) {
             Some(node) => node,
-            None => self.allocate(address.clone(), deadline).await?,
+            None => {
+                let allocate = Command::AllocateNode(AllocateNode { address: address.clone() });
+                self.allocate(allocate, &address, deadline).await?
+            }
         };
         let act = format!("add node {node} at {address}");
         let change = Change::AddLearner(node, address);
@@ -150,9 +156,13 @@ impl Gateway {
         self.member_once(node, |status| status.learners.contains(&node)).await
     }
 
-    async fn allocate(&self, address: String, deadline: Duration) -> Result<NodeId, Status> {
+    async fn allocate(
+        &self,
+        command: Command,
+        address: &str,
+        deadline: Duration,
+    ) -> Result<NodeId, Status> {
         let what = format!("the id for {address}");
-        let command = Command::AllocateNode(AllocateNode { address });
         // An id is the index of its entry, so of the requests in one entry only the first gets one.
         let mut attempts = 1..atelier_state::limits::NODES_MAX;
         let (_, reply) = loop {
@@ -256,7 +266,8 @@ impl Gateway {
         let (status, state, opinions) =
             (self.raft_status(), self.view().state, self.opinions().await);
         let is_alive = |node: &NodeId| opinions.get(node).is_some_and(|opinion| opinion.alive);
-        let Some(address) = status.addresses.get(&leaves).filter(|_| is_alive(&leaves)) else {
+        let has_images = is_alive(&leaves) && !state.is_ephemeral(leaves);
+        let Some(address) = status.addresses.get(&leaves).filter(|_| has_images) else {
             return Ok(());
         };
         let is_leaving = |node| state.node(node).is_some_and(|node| node.draining);
@@ -356,5 +367,5 @@ impl Gateway {
 /// A node that was allocated for an address and has not come there yet; to add it again changes nothing.
 fn announced(state: &State, address: &str) -> Option<NodeId> {
     let mut nodes = state.nodes().filter(|(_, node)| node.address == address);
-    nodes.find(|(_, node)| !node.is_registered()).map(|(id, _)| id)
+    nodes.find(|(id, node)| !node.is_registered() && !state.is_ephemeral(*id)).map(|(id, _)| id)
 }

@@ -82,6 +82,9 @@ impl Gateway {
                 return Err(errors::upload_incomplete().status(Code::FailedPrecondition));
             }
             let alive = self.prepare_registry_change(context).await?;
+            if self.view().state.is_ephemeral(self.raft_status().node) {
+                self.model_store()?.replicate(manifest.blobs()).await.map_err(not_stored)?;
+            }
             self.change_registry(context, author, "adding the model version", |state| {
                 addition(state.registry(), &request.name, &manifest, false).map(Some)
             })

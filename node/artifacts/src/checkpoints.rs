@@ -177,7 +177,7 @@ impl Checkpoints {
         None
     }
 
-    /// Lists the other members: this region's first, then voters before learners, each from this
+    /// Lists the other members: permanent ones first, of those this region's, then voters before learners, each from this
     /// node's successor on, so that every worker has another one. Those that may not respond are last.
     fn candidates(&self) -> Vec<Candidate> {
         let status = self.parts.status.borrow().clone();
@@ -187,7 +187,9 @@ impl Checkpoints {
             nodes.extend(group.iter().filter(|node| **node > status.node));
             nodes.extend(group.iter().filter(|node| **node < status.node));
         }
-        nodes.sort_by_key(|node| state.region_of(*node) != state.region_of(status.node));
+        nodes.sort_by_key(|node| {
+            (state.is_ephemeral(*node), state.region_of(*node) != state.region_of(status.node))
+        });
         self.peers.rank(self.parts.clock.now(), (&status, &state), nodes)
     }
 

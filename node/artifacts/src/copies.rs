@@ -16,9 +16,14 @@ use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 /// Copies that survive the loss of one machine. Below this, even unresponsive peers are waited for.
 const COPIES_SAFE: usize = 2;
+/// How often an ephemeral worker asks a responsive node again that has not taken a copy.
+const RETRIES_MAX: u32 = 5;
+/// The pause before the first of those retries; each further one is longer by as much.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Where an artifact should be stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,26 +31,25 @@ pub(crate) struct Goal {
     pub(crate) copies: usize,
     /// The region of each labelled member; empty unless the labels name at least two regions.
     pub(crate) regions: BTreeMap<NodeId, String>,
-    /// They get no copies, and those that they have from earlier releases do not count.
-    pub(crate) witnesses: BTreeSet<NodeId>,
+    /// Witnesses and ephemeral workers. They get no copies, and those that they have do not count.
+    pub(crate) excluded: BTreeSet<NodeId>,
 }
 
 impl Goal {
     pub(crate) fn new(copies: usize, status: &RaftStatus, state: &State) -> Goal {
-        let is_witness = |node: &NodeId| stores_no_images(state, *node);
-        let (witnesses, others): (BTreeSet<_>, BTreeSet<_>) =
-            status.addresses.keys().copied().partition(is_witness);
+        let (excluded, others): (BTreeSet<_>, BTreeSet<_>) =
+            status.addresses.keys().partition(|node| stores_no_images(state, **node));
         let labelled = |node: &NodeId| Some((*node, state.region_of(*node)?.to_owned()));
         let mut regions: BTreeMap<_, _> = others.iter().filter_map(labelled).collect();
         if BTreeSet::from_iter(regions.values()).len() < 2 || mutants::is(Mutant::CopyInSameRegion)
         {
             regions.clear();
         }
-        Goal { copies: copies.min(others.len().max(1)).min(HOLDERS_MAX), regions, witnesses }
+        Goal { copies: copies.min(others.len().max(1)).min(HOLDERS_MAX), regions, excluded }
     }
 
     fn count(&self, holders: &[NodeId]) -> usize {
-        holders.iter().filter(|node| !self.witnesses.contains(node)).count()
+        holders.iter().filter(|node| !self.excluded.contains(node)).count()
     }
 
     pub(crate) fn is_met(&self, holders: &[NodeId]) -> bool {
@@ -87,6 +91,32 @@ impl Artifacts {
     pub(crate) fn goal(&self, status: &RaftStatus) -> Goal {
         let copies = self.settings.copies.min(status.voters.len().max(1));
         Goal::new(copies, status, &self.parts.view.borrow().state)
+    }
+
+    /// As [`Artifacts::copy`], for a new artifact. An ephemeral worker keeps no copy to repair from,
+    /// and many send to the same few nodes at once, so it retries; until cancelled if no node has one.
+    pub(crate) async fn copy_first(
+        &self,
+        digest: Digest,
+        bytes: &Bytes,
+        status: &RaftStatus,
+        goal: &Goal,
+        holders: &mut Vec<NodeId>,
+    ) {
+        let is_ephemeral = self.parts.view.borrow().state.is_ephemeral(status.node);
+        for retry in 1.. {
+            self.copy(digest, bytes, status, goal, holders).await;
+            if !is_ephemeral || goal.is_met(holders) {
+                return;
+            }
+            let mut responsive = self.candidates_for_copies(status, 0);
+            responsive.retain(|it| !it.is_unresponsive);
+            let can_improve = retry <= RETRIES_MAX && goal.next(holders, &responsive).is_some();
+            if !can_improve && !holders.is_empty() {
+                return;
+            }
+            self.parts.clock.sleep(RETRY_PAUSE * retry).await;
+        }
     }
 
     /// Sends copies until the goal is met or no candidate is left, and adds each to `holders`.
@@ -140,14 +170,14 @@ impl Artifacts {
         }
     }
 
-    /// Lists the other members but witnesses: voters, then learners, and last those that may not
+    /// Lists the other members that store images: voters, then learners, and last those that may not
     /// respond. Each `turn` starts at another one, so that copies spread.
     pub(crate) fn candidates_for_copies(&self, status: &RaftStatus, turn: usize) -> Vec<Candidate> {
         let state = self.parts.view.borrow().state.clone();
-        let is_witness = |node: &NodeId| stores_no_images(&state, *node);
+        let stores = |node: &NodeId| !stores_no_images(&state, *node);
         let mut nodes = Vec::new();
         for group in [&status.voters, &status.learners] {
-            let others = group.iter().filter(|node| **node != status.node && !is_witness(node));
+            let others = group.iter().filter(|node| **node != status.node && stores(node));
             let others: Vec<NodeId> = others.copied().collect();
             nodes.extend((0..others.len()).map(|place| others[(place + turn) % others.len()]));
         }

@@ -23,10 +23,10 @@ impl Artifacts {
         let here: BTreeSet<Digest> = here.into_iter().map(|(digest, _)| digest).collect();
         let inputs = self.inputs_among(here.clone()).await;
         self.locate(&Vec::from_iter(inputs.iter().copied()), &status).await;
-        let (goal, witnesses) =
-            (Goal { copies: COPIES, ..Goal::default() }, self.goal(&status).witnesses);
+        let (goal, excluded) =
+            (Goal { copies: COPIES, ..Goal::default() }, self.goal(&status).excluded);
         let stays = |node: &NodeId| {
-            *node != status.node && staying.contains(node) && !witnesses.contains(node)
+            *node != status.node && staying.contains(node) && !excluded.contains(node)
         };
         let mut alone = 0;
         for digest in here {

@@ -82,8 +82,8 @@ impl Artifacts {
         let holders = state.artifact_refs(&digest).take(HOLDERS_MAX).flat_map(|it| &it.holders);
         let mut nodes: Vec<NodeId> = holders.copied().collect();
         nodes.sort_by_key(|node| state.region_of(*node) != state.region_of(status.node));
-        nodes.extend(status.addresses.keys());
-        nodes.extend(state.nodes().map(|(node, _)| node));
+        let others = status.addresses.keys().copied().chain(state.nodes().map(|(node, _)| node));
+        nodes.extend(others.filter(|node| !state.is_ephemeral(*node)));
         self.peers.rank(self.parts.clock.now(), (&status, &state), nodes)
     }
 }

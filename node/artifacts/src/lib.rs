@@ -251,7 +251,7 @@ impl Artifacts {
         let mut holders = Vec::new();
         match &kept_here {
             Ok(()) => holders.push(status.node),
-            Err(_) if self.is_witness() => {}
+            Err(_) if self.stores_none() => {}
             Err(error) => {
                 tracing::error!(node = %status.node, %digest, %error, "cannot keep an artifact here, others shall");
             }
@@ -263,7 +263,7 @@ impl Artifacts {
         let late = self.parts.clock.sleep(self.settings.copy_deadline);
         tokio::select! {
             biased;
-            () = self.copy(digest, &bytes, &status, &goal, &mut holders) => {}
+            () = self.copy_first(digest, &bytes, &status, &goal, &mut holders) => {}
             () = late => {}
         }
         if holders.len() < wanted {

@@ -159,6 +159,13 @@ impl ModelStore for Models {
         Box::pin(self.fetch_missing(blobs))
     }
 
+    fn copy_to_permanent_nodes(
+        &self,
+        blobs: BTreeSet<Blob>,
+    ) -> BoxFuture<'_, Result<(), ModelStoreError>> {
+        Box::pin(self.replicate(blobs))
+    }
+
     fn path(&self, blob: Blob) -> PathBuf {
         self.store.blob_path(blob.digest)
     }

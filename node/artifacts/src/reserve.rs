@@ -1,4 +1,4 @@
-//! Keeps images out of the disk space that the log needs, and off witnesses.
+//! Keeps images out of the disk space that the log needs, and off witnesses and ephemeral workers.
 //!
 //! A node whose log cannot be written loses its vote, which is worse than one copy fewer.
 
@@ -16,27 +16,29 @@ const RESERVE_BYTES_MAX: u64 = 512 << 20;
 /// Between two looks at the free space.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 
-/// Whether a node is a witness.
+/// Whether a node is a witness or an ephemeral worker.
 pub(crate) fn stores_no_images(state: &State, node: NodeId) -> bool {
-    state.node(node).is_some_and(|node| node.witness) && !FeatureBug::WitnessStoresImages.is_on()
+    let is_witness = state.node(node).is_some_and(|node| node.witness);
+    is_witness && !FeatureBug::WitnessStoresImages.is_on()
+        || state.is_ephemeral(node) && !FeatureBug::EphemeralCopyCounts.is_on()
 }
 
 impl Artifacts {
     /// Whether the disk has no space for images beyond the log's reserve. Reads no disk.
     pub fn is_at_reserve(&self) -> bool {
-        self.is_at_reserve.load(Ordering::Relaxed) && !self.is_witness()
+        self.is_at_reserve.load(Ordering::Relaxed) && !self.stores_none()
     }
 
-    pub(crate) fn is_witness(&self) -> bool {
+    pub(crate) fn stores_none(&self) -> bool {
         let node = self.parts.status.borrow().node;
         stores_no_images(&self.parts.view.borrow().state, node)
     }
 
-    /// Stores an artifact on this node, unless it is a witness or lacks the space.
+    /// Stores an artifact on this node, unless it stores none or lacks the space.
     pub(crate) async fn store(&self, digest: Digest, bytes: Bytes) -> Result<(), ShelfError> {
         let shelf = &self.parts.shelf;
-        let error = if self.is_witness() {
-            "a witness stores no images"
+        let error = if self.stores_none() {
+            "it is a witness or an ephemeral worker, and no other node has taken the image"
         } else if self.spare_bytes().await.is_some_and(|spare| spare < bytes.len() as u64)
             && shelf.length(digest).await?.is_none()
         {

@@ -47,9 +47,10 @@ struct Shared {
     clock: Arc<dyn Clock>,
     /// The policy from the node's configuration.
     initial: Option<Arc<Auth>>,
-    /// Compares in constant time.
-    node_credential: Option<blake3::Hash>,
-    signer: Signer,
+    /// One for each token. They compare in constant time.
+    node_credentials: Vec<blake3::Hash>,
+    /// The first signs, and each verifies.
+    signers: Vec<Signer>,
     /// When the state was last known to be current; `None` until that happens after the start.
     caught_up_at: Mutex<Option<Duration>>,
     started_empty: bool,
@@ -110,14 +111,21 @@ impl Attempt<'_> {
 impl Authenticator {
     /// Creates the authenticator of a node that is starting.
     pub fn new(parts: AuthenticatorParts<'_>) -> Authenticator {
+        Authenticator::with_secondary_token(parts, "")
+    }
+
+    /// As [`Authenticator::new`], and also accepts what derives from a second token, unless it is empty.
+    pub fn with_secondary_token(parts: AuthenticatorParts<'_>, secondary: &str) -> Authenticator {
         let AuthenticatorParts { view, clock, cluster_token, admin_key } = parts;
-        let credential = (!cluster_token.is_empty()).then(|| node_credential(cluster_token));
+        let secondary = Some(secondary).filter(|token| !token.is_empty());
+        let tokens = || [cluster_token].into_iter().chain(secondary);
+        let credentials = tokens().filter(|token| !token.is_empty()).map(node_credential);
         let started_empty = view.borrow().state.applied().0 == 0;
         let is_trusted = FeatureBug::RestartReopensCluster.is_on() && !started_empty;
         Authenticator(Arc::new(Shared {
             initial: admin_key.map(|key| Arc::new(Auth::closed_with(first_admin(key)))),
-            node_credential: credential.and_then(|hex| blake3::Hash::from_hex(hex).ok()),
-            signer: Signer::new(cluster_token),
+            node_credentials: credentials.flat_map(blake3::Hash::from_hex).collect(),
+            signers: tokens().map(Signer::new).collect(),
             caught_up_at: Mutex::new(is_trusted.then(|| clock.now())),
             started_empty,
             has_asked_peers: AtomicBool::new(false),
@@ -213,7 +221,11 @@ impl Authenticator {
             Credential::Key(fingerprint) if fingerprint.hash != key.hash.0 => Err(Denial::WrongKey),
             Credential::Signed(signature)
                 if !attempt.rule.accepts_signature()
-                    || !self.0.signer.verify(signature, key, attempt.path, now_ms) =>
+                    || !self
+                        .0
+                        .signers
+                        .iter()
+                        .any(|it| it.verify(signature, key, attempt.path, now_ms)) =>
             {
                 Err(Denial::BadSignature)
             }
@@ -267,7 +279,7 @@ impl Authenticator {
 
     /// Returns the query string, with its `?`, that signs a path; empty for callers without a key.
     pub fn sign(&self, identity: &Identity, path: &str) -> String {
-        let sign = |key: &Arc<ApiKey>| self.0.signer.sign(key, path, self.0.clock.wall_ms());
+        let sign = |key: &Arc<ApiKey>| self.0.signers[0].sign(key, path, self.0.clock.wall_ms());
         identity.key().map(sign).unwrap_or_default()
     }
 
@@ -294,13 +306,12 @@ impl Authenticator {
 
     /// Whether this node has a cluster token.
     pub fn has_token(&self) -> bool {
-        self.0.node_credential.is_some()
+        !self.0.node_credentials.is_empty()
     }
 
-    /// Whether a text is the credential derived from this node's cluster token.
+    /// Whether a text is the credential derived from one of this node's cluster tokens.
     pub fn is_node_credential(&self, text: &str) -> bool {
-        let matches = |own| blake3::Hash::from_hex(text).is_ok_and(|given| given == own);
-        self.0.node_credential.is_some_and(matches)
+        blake3::Hash::from_hex(text).is_ok_and(|given| self.0.node_credentials.contains(&given))
     }
 
     /// Records that the applied state has reached the leader's read index.

@@ -164,6 +164,8 @@ const HTTP: &[(&str, Permission)] = &[
     ("POST /sdapi/v1/refresh-checkpoints", Generate),
     ("POST /sdapi/v1/refresh-vae", Generate),
     ("POST /sdapi/v1/refresh-loras", Generate),
+    // The operation confines a caller to its tenant, and needs a current policy.
+    ("GET /api/v1/usage", Any),
     // The cluster's status.
     ("GET /metrics", View),
     ("GET /api/v1/cluster", View),
@@ -174,6 +176,7 @@ const HTTP: &[(&str, Permission)] = &[
     ("GET /api/v1/trail", View),
     ("GET /api/v1/backups", View),
     ("GET /api/v1/findings", View),
+    ("GET /api/v1/scaling", View),
     ("GET /sdapi/v1/memory", View),
     // Routine maintenance.
     ("POST /api/v1/queue/pause", Operate),
@@ -239,6 +242,8 @@ const RPCS: &[(&str, Permission)] = &[
     ("/atelier.client.v1.Backups/StartBackup", Admin),
     ("/atelier.client.v1.Backups/WaitBackup", Admin),
     ("/atelier.client.v1.Backups/ListBackups", View),
+    ("/atelier.client.v1.Fleet/GetScaling", View),
+    ("/atelier.client.v1.Fleet/GetUsage", Any),
     ("/atelier.client.v1.Models/GetModels", Any),
     ("/atelier.client.v1.Models/ListLoras", Any),
     ("/atelier.client.v1.Models/AdoptModel", Admin),

@@ -13,9 +13,10 @@ mod probes;
 
 use crate::proposer::Proposer;
 use atelier_artifacts::Artifacts;
-use atelier_engine::port::Engine;
+use atelier_engine::port::{Engine, EngineState, ImageDefaults};
 use atelier_ports::model_store::{ModelStore, ModelStoreError};
 use atelier_ports::{Clock, Log};
+use atelier_state::fleet::{FleetChange, ModelDefaults};
 use atelier_state::registry::{Manifest, NodeModels, RegistryChange, StorageFault, VersionId};
 use atelier_state::{Command, NodeId, Reply, State, features, limits};
 use std::collections::BTreeSet;
@@ -53,6 +54,8 @@ struct Findings {
     own: Option<Manifest>,
     /// False while the configured model loads for the first time: its files need not be fetched.
     may_fetch: bool,
+    /// Whether permanent nodes have the files of `own`. Only an ephemeral worker finds out.
+    is_own_copied: bool,
     /// `None` before the first check.
     stored: Option<BTreeSet<VersionId>>,
     load_fault: Option<StorageFault>,
@@ -73,7 +76,7 @@ impl ModelLoops {
         let generate = async {
             match engine {
                 Some(engine) => tokio::join!(loader::run(&shared, engine), prefetch::run(&shared)),
-                None => std::future::pending().await,
+                None => (prefetch::run_without_engine(&shared).await, ()),
             }
         };
         tokio::select! {
@@ -82,6 +85,7 @@ impl ModelLoops {
             _ = generate => {}
             () = prefetch::collect(&shared) => {}
             () = shared.report() => {}
+            () = shared.copy_own_model() => {}
         }
     }
 }
@@ -121,7 +125,10 @@ impl Shared {
 
     /// Proposes a change and waits until the view shows it. A failure is retried by the caller's loop.
     async fn propose(&self, change: RegistryChange) {
-        let command = Command::registry(change, self.parts.clock.wall_ms());
+        self.propose_command(Command::registry(change, self.parts.clock.wall_ms())).await;
+    }
+
+    async fn propose_command(&self, command: Command) {
         match self.parts.proposer.propose(command).await {
             Ok((index, reply)) => {
                 // The log is gone only at shutdown.
@@ -139,14 +146,64 @@ impl Shared {
         loop {
             if let Some(state) = self.current_state().filter(|state| state.node(node).is_some()) {
                 let known = state.registry().nodes.get(&node).cloned();
+                let defaults = self.unreported_defaults(&state);
+                let mut models = self.models(known.as_ref());
+                // A reported model can become active, so it must not exist on this worker alone.
+                if state.is_ephemeral(node) && !self.findings().is_own_copied {
+                    let is_unknown =
+                        |own: &mut Manifest| state.registry().version(own.id()).is_none();
+                    models.iter_mut().for_each(|models| drop(models.own.take_if(is_unknown)));
+                }
                 drop(state);
-                let models = self.models(known.as_ref());
                 if models != known {
                     self.propose(RegistryChange::Report(node, models)).await;
+                }
+                if let Some(change) = defaults {
+                    self.propose_command(Command::ChangeFleet(change)).await;
                 }
             }
             self.parts.clock.sleep(POLL).await;
         }
+    }
+
+    /// Returns the defaults of the loaded version if the state lacks them. Nodes need them to accept
+    /// jobs while no worker runs.
+    fn unreported_defaults(&self, state: &State) -> Option<FleetChange> {
+        let EngineState::Ready(info) = self.parts.engine.as_ref()?.ready().borrow().clone() else {
+            return None;
+        };
+        let ImageDefaults { width, height, steps, guided } = info.images?;
+        let label = state.registry().version(info.files.manifest.as_ref()?.id())?.manifest.label();
+        let is_missing =
+            state.features() >= features::FLEET && !state.fleet().defaults.contains_key(&**label);
+        let defaults = ModelDefaults::new(width, height, steps, guided);
+        is_missing.then(|| FleetChange::SetDefaults(label.to_string(), defaults))
+    }
+
+    /// Copies an ephemeral worker's configured model to permanent nodes if it may become active.
+    /// Never returns.
+    async fn copy_own_model(&self) {
+        loop {
+            let (state, own) = (self.state(), self.findings().own.clone());
+            let own = own.filter(|own| {
+                let registry = state.registry();
+                let is_new = !registry.pinned && registry.version(own.id()).is_none();
+                state.is_ephemeral(self.parts.node) && is_new
+            });
+            drop(state);
+            if let Some(own) = own {
+                match self.parts.store.copy_to_permanent_nodes(own.blobs()).await {
+                    Ok(()) => break,
+                    Err(error) => {
+                        tracing::info!(%error, "copying the model to the permanent nodes")
+                    }
+                }
+                self.parts.clock.sleep(RETRY).await;
+            }
+            self.parts.clock.sleep(POLL).await;
+        }
+        self.findings().is_own_copied = true;
+        std::future::pending().await
     }
 
     /// Returns what to report. What this process does not know yet stays as the last one reported it.

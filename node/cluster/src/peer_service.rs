@@ -21,10 +21,10 @@ use atelier_proto::peer::v1::peer_server::{Peer, PeerServer};
 use atelier_proto::peer::v1::{
     BeatReply, BeatRequest, ChangeMembersReply, ChangeMembersRequest, Drawer, EntrustReply,
     EntrustRequest, FetchArtifactChunk, FetchArtifactRequest, FetchCheckpointReply,
-    FetchCheckpointRequest, GreetReply, GreetRequest, InheritReply, InheritRequest, JoinReply,
-    JoinRequest, LivenessReply, LivenessRequest, PeerLiveness, ProgressReply, ProposeReply,
-    ProposeRequest, PutArtifactChunk, PutArtifactReply, PutCheckpointReply, PutCheckpointRequest,
-    RunningLease, Vitals as WireVitals, WatchProgressRequest,
+    FetchCheckpointRequest, GreetReply, GreetRequest, InheritReply, InheritRequest, JoinFleet,
+    JoinReply, JoinRequest, LivenessReply, LivenessRequest, PeerLiveness, ProgressReply,
+    ProposeReply, ProposeRequest, PutArtifactChunk, PutArtifactReply, PutCheckpointReply,
+    PutCheckpointRequest, RunningLease, Vitals as WireVitals, WatchProgressRequest,
 };
 use atelier_state::LogIndex;
 use atelier_state::job::{Digest, JobId};
@@ -93,6 +93,18 @@ pub trait Door: Send + Sync + 'static {
         token: &'a str,
         address: &'a str,
     ) -> BoxFuture<'a, Result<NodeId, Status>>;
+
+    /// As [`Door::let_in`], for an ephemeral worker.
+    ///
+    /// # Errors
+    /// As [`Door::let_in`]; by default UNIMPLEMENTED.
+    fn let_in_ephemeral<'a>(
+        &'a self,
+        _token: &'a str,
+        _worker: JoinFleet,
+    ) -> BoxFuture<'a, Result<NodeId, Status>> {
+        Box::pin(async { Err(Status::unimplemented("this node admits no ephemeral workers")) })
+    }
 }
 
 /// The service. Mount it with [`PeerService::server`].
@@ -387,7 +399,7 @@ impl Peer for PeerService {
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinReply>, Status> {
-        let JoinRequest { token, address, features } = request.into_inner();
+        let JoinRequest { token, address, features, ephemeral } = request.into_inner();
         let Some(door) = &self.parts.door else {
             return Err(Status::failed_precondition(
                 "this cluster has no token; set cluster_token on its nodes, or use `atelier member add`",
@@ -403,8 +415,12 @@ impl Peer for PeerService {
                  that the members run"
             )));
         }
-        let node = door.let_in(&token, &address).await?;
-        Ok(Response::new(JoinReply { cluster: self.parts.cluster.clone(), node: node.0 }))
+        let NodeId(node) = match ephemeral {
+            Some(worker) => door.let_in_ephemeral(&token, worker).await?,
+            None => door.let_in(&token, &address).await?,
+        };
+        let (cluster, shared_config) = (self.parts.cluster.clone(), self.shared_config.clone());
+        Ok(Response::new(JoinReply { cluster, node, shared_config }))
     }
 
     async fn liveness(

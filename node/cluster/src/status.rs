@@ -1,6 +1,7 @@
 //! Figures that follow from the state, which operations and metrics both report.
 
 pub mod mismatch;
+pub mod scaling;
 pub mod standby;
 
 use atelier_proto::client::v1 as wire;

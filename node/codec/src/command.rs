@@ -4,10 +4,13 @@
 //! keeps its bytes and its format, so that both can run in one cluster.
 
 use super::records::{author_from_proto, author_to_proto, change_from_proto, change_to_proto};
-use super::{COMMAND_FORMAT, DecodeError, array, auth, check_format, cluster, regions, registry};
+use super::{
+    COMMAND_FORMAT, DecodeError, array, auth, check_format, cluster, fleet, regions, registry,
+};
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::command::Command as Kind;
 use atelier_state::cluster::ClusterChange;
+use atelier_state::fleet::FleetChange;
 use atelier_state::{
     AllocateNode, Archive, ArtifactRef, Assign, Author, Cancel, ChangeAuth, ChangeRegions,
     ChangeRegistry, Command, Complete, Digest, Expire, Fail, FencingToken, Forget, ForgetKeys,
@@ -113,6 +116,11 @@ fn later_to_proto(command: &Command) -> Kind {
         Command::FailExternal(fail) => Kind::FailExternal(fail_to_proto(fail)),
         Command::OnBehalfOf(caller, command) => Kind::OnBehalfOf(Box::new(pb::OnBehalfOf {
             caller: Some(auth::caller_to_proto(*caller)),
+            command: Some(Box::new(command_to_proto(command))),
+        })),
+        Command::ChangeFleet(change) => fleet::change_to_proto(change),
+        Command::Metered(consumed, command) => Kind::Metered(Box::new(pb::Metered {
+            consumed: fleet::consumption_to_proto(*consumed),
             command: Some(Box::new(command_to_proto(command))),
         })),
         other => crate::without_encoding(other),
@@ -249,6 +257,18 @@ fn level_14_from_proto(kind: Kind) -> Result<Command, DecodeError> {
             let command = outer.command.ok_or_else(|| DecodeError::missing("command"))?;
             let caller = auth::caller_from_proto(outer.caller)?;
             Command::OnBehalfOf(caller, Box::new(command_from_proto(*command)?))
+        }
+        Kind::JoinFleet(pb::JoinFleet { address, region, nonce }) => {
+            Command::ChangeFleet(FleetChange::Join { address, region, nonce })
+        }
+        Kind::SetDefaults(defaults) => {
+            let (label, defaults) = fleet::defaults_from_proto(defaults);
+            Command::ChangeFleet(FleetChange::SetDefaults(label, defaults))
+        }
+        Kind::Metered(outer) => {
+            let command = outer.command.ok_or_else(|| DecodeError::missing("command"))?;
+            let consumed = fleet::consumption_from_proto(outer.consumed);
+            Command::Metered(consumed, Box::new(command_from_proto(*command)?))
         }
         _ => return Err(DecodeError::missing("command").newer()),
     })

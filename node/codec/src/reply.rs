@@ -5,6 +5,7 @@ use super::command::{job, job_bytes};
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::RefusalKind as Kind;
 use atelier_proto::peer::v1::reply::Reply as Body;
+use atelier_state::usage::KeyLimit;
 use atelier_state::{FencingToken, JobId, LogIndex, NodeId, Refusal, Reply, limits};
 
 /// What a full queue is full of, where that is not jobs. Earlier versions read over it, and would not know a kind of its own.
@@ -80,12 +81,20 @@ fn refusal_to_proto(refusal: &Refusal) -> pb::Refused {
             pb::Refused { number: *refusal as u64, ..plain(Kind::Registry) }
         }
         Refusal::AccessRevoked => plain(Kind::AccessRevoked),
+        &Refusal::KeyLimitReached { kind, limit, retry_after_s } => {
+            let kind = match kind {
+                KeyLimit::JobsPerMinute => Kind::JobsPerMinute,
+                _ => Kind::ImagesPerDay,
+            };
+            pb::Refused { number: limit, retry_after_s, ..plain(kind) }
+        }
         other => pb::Refused { detail: other.to_string(), ..plain(Kind::Invalid) },
     }
 }
 
 fn refusal_from_proto(refused: pb::Refused) -> Result<Refusal, DecodeError> {
-    let number = refused.number;
+    let (number, retry_after_s) = (refused.number, refused.retry_after_s);
+    let key_limit = |kind| Refusal::KeyLimitReached { kind, limit: number, retry_after_s };
     Ok(match Kind::try_from(refused.kind).unwrap_or_default() {
         Kind::Unspecified => {
             return Err(DecodeError::new(
@@ -102,6 +111,8 @@ fn refusal_from_proto(refused: pb::Refused) -> Result<Refusal, DecodeError> {
             let job = job.map_err(|e| DecodeError::new("refused.detail", e.to_string()))?;
             Refusal::IdempotencyConflict(job)
         }
+        Kind::JobsPerMinute => key_limit(KeyLimit::JobsPerMinute),
+        Kind::ImagesPerDay => key_limit(KeyLimit::ImagesPerDay),
         Kind::UnknownJob => Refusal::UnknownJob,
         Kind::StaleToken => Refusal::StaleToken(FencingToken(number)),
         Kind::NotQueued => Refusal::NotQueued,

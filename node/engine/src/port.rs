@@ -32,6 +32,10 @@ pub const ENGINE_EVENTS_MAX: usize = 64;
 /// they show; a longer one is dropped where it enters, and its step is told without.
 pub const PREVIEW_BYTES_MAX: usize = 64 * 1024;
 
+/// The stage of the only step that a served model's engine reports. Its `steps` are the tokens of the
+/// whole response.
+pub const TOKENS_STAGE: &str = "tokens";
+
 thread_local! {
     /// The last engine type that used the default [`Engine::draw`] on this thread. Never reset,
     /// because it stays true of that type.

@@ -5,12 +5,14 @@
 //! bytes.
 
 mod lora;
+mod pixel_steps;
 mod validate;
 mod with_options;
 
 pub use lora::{
     Lora, blob_from_wire, blob_to_wire, lora_files_from_wire, lora_files_to_wire, loras_of,
 };
+pub use pixel_steps::pixel_steps;
 pub use validate::{Fault, check_images, check_side, check_strength};
 pub use with_options::{decode_whole, encode_whole, option_values, skips_first_pass};
 

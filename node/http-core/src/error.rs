@@ -225,7 +225,7 @@ impl Problem {
             "not_found" => Code::NotFound,
             "failed_precondition" => Code::FailedPrecondition,
             "idempotency_conflict" => Code::AlreadyExists,
-            "tenant_full" | "full" | "busy" => Code::ResourceExhausted,
+            "tenant_full" | "rate_limited" | "full" | "busy" => Code::ResourceExhausted,
             "unavailable" => Code::Unavailable,
             "outcome_unknown" | "timeout" | "deadline_missed" => Code::DeadlineExceeded,
             "cancelled" => Code::Cancelled,
@@ -275,6 +275,7 @@ impl From<Status> for Problem {
         let text = |key| status.metadata().get(key).and_then(|value| value.to_str().ok());
         let bound = match text(BOUND) {
             Some("tenant") => Some("tenant"),
+            Some("key") => Some("key"),
             Some(_) => Some("queue"),
             None => None,
         };
@@ -287,6 +288,9 @@ impl From<Status> for Problem {
             Code::AlreadyExists => (StatusCode::UNPROCESSABLE_ENTITY, "idempotency_conflict"),
             Code::ResourceExhausted if bound == Some("tenant") => {
                 (StatusCode::TOO_MANY_REQUESTS, "tenant_full")
+            }
+            Code::ResourceExhausted if bound == Some("key") => {
+                (StatusCode::TOO_MANY_REQUESTS, "rate_limited")
             }
             Code::ResourceExhausted => (StatusCode::SERVICE_UNAVAILABLE, "full"),
             Code::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),

@@ -23,6 +23,7 @@ mod openapi;
 mod options;
 mod regions;
 mod sse;
+mod usage;
 mod web_ui;
 
 pub use access::authorize_grpc;
@@ -82,6 +83,7 @@ pub fn router(http: HttpState) -> Router {
         .merge(regions::router())
         .merge(backups::router())
         .merge(keys::router())
+        .merge(usage::router())
         .merge(atelier_http_compat::router())
         .merge(openapi::router())
         .merge(web_ui::router())

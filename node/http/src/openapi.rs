@@ -59,6 +59,16 @@ const QUERIES: &[(&str, &[Parameter])] = &[
             STALE,
         ],
     ),
+    (
+        "/api/v1/usage",
+        &[
+            ("since", "string", "A date such as 2026-12-01, or days up to today; by default 30d"),
+            ("until", "string", "The last day, as a date; by default today"),
+            ("tenant", "string", "Only this tenant"),
+            ("daily", "boolean", "One row for each day and tenant"),
+            STALE,
+        ],
+    ),
     ("/api/v1/jobs/{id}", &[STALE]),
     ("/api/v1/jobs/{id}/events", &[PREVIEWS]),
     ("/api/v1/jobs/{id}/images/{index}", &[FORMAT, QUALITY, THUMBNAIL, STALE]),
@@ -194,6 +204,8 @@ pub(super) const ROUTES: &[Route] = &[
         "Transfer",
         "Leader",
     ),
+    ("get", "/api/v1/scaling", "cluster", "The slots that the backlog needs", "", "Scaling"),
+    ("get", "/api/v1/usage", "cluster", "The usage of each tenant", "", "Usage"),
     ("get", "/api/v1/backups", "cluster", "Lists backups", "", "Backups"),
     (
         "post",

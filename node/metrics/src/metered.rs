@@ -3,7 +3,7 @@
 use super::metrics::Metrics;
 use atelier_engine::port::{
     ControlNetCapacity, ENGINE_EVENTS_MAX, Engine, EngineError, EngineEvent, EngineState,
-    EngineStep, Output, Vitals, Work,
+    EngineStep, Output, TOKENS_STAGE, Vitals, Work,
 };
 use atelier_ports::blob_store::{Shelf, ShelfError};
 use atelier_ports::{Batch, Clock, Store, StoreError, Tree};
@@ -38,7 +38,9 @@ impl Engine for MeteredEngine {
         let mut drawn = self.inner.run(request, tap, stop);
         Box::pin(async move {
             let mut pass_on = |event: EngineEvent| {
-                if let EngineEvent::Step(step) = &event {
+                if let EngineEvent::Step(step) = &event
+                    && step.stage != TOKENS_STAGE
+                {
                     stages.step(step, self.clock.now(), &self.metrics);
                 }
                 // A listener that is slow loses events, as the port says.

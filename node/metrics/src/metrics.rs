@@ -1,12 +1,13 @@
 //! Defines and collects the Prometheus metrics.
 //!
-//! Owns a registry per peer, no global. Labels are bounded: never a prompt, a job or a tenant. What
+//! Owns a registry per peer, no global. Labels are bounded: never a prompt or a job. What
 //! the view and the Raft status know is read at each scrape; only events are counted as they
 //! happen.
 
 mod archive;
 mod attempts;
 mod backups;
+mod fleet;
 mod gpu;
 mod outputs;
 mod regions;
@@ -63,6 +64,7 @@ pub struct Metrics {
     /// None where nobody can tell of graphics cards.
     cards: Option<Arc<dyn Cards>>,
     scraped: Scraped,
+    scraping: Mutex<()>,
     cursor: Mutex<Cursor>,
 }
 
@@ -110,6 +112,7 @@ struct Scraped {
     archive: archive::Backlog,
     backups: backups::BackupNotices,
     served: served::Served,
+    fleet: fleet::Fleet,
     members: Family<Role, Gauge>,
 }
 
@@ -231,6 +234,7 @@ impl Metrics {
             data: data.to_owned(),
             cards,
             scraped: Scraped::default(),
+            scraping: Mutex::default(),
             cursor: Mutex::default(),
         };
         let version = vec![("version", env!("CARGO_PKG_VERSION"))];
@@ -338,6 +342,7 @@ impl Metrics {
         scraped.archive.register(registry);
         scraped.backups.register(registry);
         scraped.served.register(registry);
+        scraped.fleet.register(registry);
     }
 
     fn register_raft(&mut self) {
@@ -476,6 +481,8 @@ impl Metrics {
 
     /// Writes all metrics in the OpenMetrics text format.
     pub fn render(&self, observed: &Observed<'_>) -> String {
+        // A scrape that clears the series of another would make it report a part of a total.
+        let _turn = self.scraping.lock().unwrap_or_else(PoisonError::into_inner);
         self.scrape_jobs(observed);
         self.scrape_peer(observed);
         self.scraped.versions.scrape(observed);
@@ -483,6 +490,7 @@ impl Metrics {
         self.scraped.archive.scrape(observed);
         self.scraped.backups.scrape();
         self.scraped.served.scrape(observed);
+        self.scraped.fleet.scrape(observed);
         let mut text = String::new();
         text::encode(&mut text, &self.registry).expect("a String takes every write");
         text
@@ -608,7 +616,9 @@ impl Metrics {
         scraped.applied_index.set(raft.applied.0 as i64);
         scraped.snapshot_index.set(raft.snapshot.0 as i64);
         scraped.follower_lag.clear();
-        for (peer, matched) in &raft.matched {
+        // Each ephemeral worker would start a new series.
+        for (peer, matched) in raft.matched.iter().filter(|it| !observed.state.is_ephemeral(*it.0))
+        {
             let lag = raft.last_log.0.saturating_sub(matched.0);
             scraped.follower_lag.get_or_create(&Peer { peer: peer.0 }).set(lag as i64);
         }

@@ -13,6 +13,7 @@ mod defects;
 mod dial;
 mod files;
 mod plain;
+mod token;
 
 pub use credentials::TlsError;
 pub use dial::TlsDial;
@@ -20,12 +21,13 @@ pub use files::TlsFiles;
 
 pub use credentials::Ending;
 
-use credentials::{Credentials, Sources};
+use credentials::{Configs, Credentials, Sources};
 use defects::{Defect, defects};
 use futures_util::{Stream, StreamExt};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use token::{TokenIdentities, TokenIdentity};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::pki_types::UnixTime;
@@ -42,11 +44,14 @@ const HANDSHAKE_RECORD: u8 = 22;
 /// The credentials of this peer, as new as their files.
 pub struct Tls {
     files: TlsFiles,
+    tokens: TokenIdentities,
     held: Mutex<Held>,
 }
 
 struct Held {
-    credentials: Arc<Credentials>,
+    /// `None` on a node that has only its token's identity.
+    credentials: Option<Arc<Credentials>>,
+    configs: Configs,
     /// Why newer files are not taken.
     refused: Option<String>,
 }
@@ -66,12 +71,38 @@ impl Tls {
     /// # Errors
     /// [`TlsError`] when they do not fit; it names the setting to correct.
     pub fn open(files: &TlsFiles) -> Result<Option<Arc<Tls>>, TlsError> {
+        Tls::open_with_tokens(files, &[])
+    }
+
+    /// As [`Tls::open`], and also connects with the ephemeral workers that know one of these cluster
+    /// tokens. A node that requires client certificates does not: a token must not replace one.
+    ///
+    /// # Errors
+    /// As [`Tls::open`].
+    pub fn open_with_tokens(
+        files: &TlsFiles,
+        tokens: &[&str],
+    ) -> Result<Option<Arc<Tls>>, TlsError> {
         if !files.are_named() {
             return Ok(None);
         }
-        let credentials = Arc::new(Credentials::of(Sources::read(files)?)?);
-        let held = Mutex::new(Held { credentials, refused: None });
-        Ok(Some(Arc::new(Tls { files: files.clone(), held })))
+        let is_allowed = files.client_certificate_optional || files.ca.as_os_str().is_empty();
+        let tokens = identities(if is_allowed { tokens } else { &[] });
+        let credentials = Arc::new(Credentials::of(Sources::read(files)?, &tokens)?);
+        let configs = credentials.configs.clone();
+        let held = Mutex::new(Held { credentials: Some(credentials), configs, refused: None });
+        Ok(Some(Arc::new(Tls { files: files.clone(), tokens, held })))
+    }
+
+    /// Creates the TLS of an ephemeral worker without files. It presents the first token's identity,
+    /// and accepts that of each. Blocks.
+    ///
+    /// # Panics
+    /// Without a token.
+    pub fn of_tokens(tokens: &[&str]) -> Arc<Tls> {
+        let tokens = identities(tokens);
+        let held = Held { credentials: None, configs: Configs::of_tokens(&tokens), refused: None };
+        Arc::new(Tls { files: TlsFiles::default(), tokens, held: Mutex::new(held) })
     }
 
     /// Takes new files where there are any. Those that do not fit are told of once, and the credentials from before are
@@ -85,7 +116,8 @@ impl Tls {
     /// A certificate is refused for a defect that the present one lacks. Others are tolerated: a
     /// single node may have a public certificate, and `tls.ca` only for its clients.
     pub fn renew_at(&self, address: Option<&str>) {
-        let (held, host, now) = (self.credentials(), address.map(dial::host_of), UnixTime::now());
+        let Some(held) = self.credentials() else { return };
+        let (host, now) = (address.map(dial::host_of), UnixTime::now());
         let accept = |new: Credentials| {
             let tolerated = defects(&held, host, now);
             let is_new = |it: &Defect| *it == Defect::Expired || !tolerated.contains(it);
@@ -97,13 +129,14 @@ impl Tls {
         let read = Sources::read(&self.files);
         let renewed = read.and_then(|sources| match sources == held.sources {
             true => Ok(None),
-            false => Credentials::of(sources).and_then(accept),
+            false => Credentials::of(sources, &self.tokens).and_then(accept),
         });
         let mut held = self.held();
         held.refused = match renewed {
             Ok(None) => None,
             Ok(Some(credentials)) => {
-                held.credentials = Arc::new(credentials);
+                held.configs = credentials.configs.clone();
+                held.credentials = Some(Arc::new(credentials));
                 tracing::info!("new certificates are shown from now on");
                 None
             }
@@ -119,14 +152,14 @@ impl Tls {
 
     /// Returns why other nodes would reject the certificate in use at an address.
     pub fn defects_at(&self, address: &str) -> Vec<TlsError> {
-        let held = self.credentials();
+        let Some(held) = self.credentials() else { return Vec::new() };
         let found = defects(&held, Some(dial::host_of(address)), UnixTime::now());
         found.into_iter().map(|defect| held.fault(defect)).collect()
     }
 
     /// When the certificates in use end, by setting.
     pub fn endings(&self) -> Vec<Ending> {
-        self.credentials().endings.clone()
+        self.credentials().map_or_else(Vec::new, |it| it.endings.clone())
     }
 
     /// Why newer files are not taken; `None` where those in use are the newest.
@@ -147,12 +180,11 @@ impl Tls {
                 plain::refuse(socket).await;
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "it speaks no TLS"));
             }
-            let credentials = self.credentials();
             let config = match port {
-                Port::Http => &credentials.http,
-                Port::Grpc => &credentials.grpc,
+                Port::Http => self.held().configs.http.clone(),
+                Port::Grpc => self.held().configs.grpc.clone(),
             };
-            TlsAcceptor::from(config.clone()).accept(socket).await
+            TlsAcceptor::from(config).accept(socket).await
         };
         tokio::time::timeout(HANDSHAKE_MAX, accepted).await?
     }
@@ -176,13 +208,17 @@ impl Tls {
         sockets.map(accept).buffer_unordered(HANDSHAKES_MAX)
     }
 
-    fn credentials(&self) -> Arc<Credentials> {
+    fn credentials(&self) -> Option<Arc<Credentials>> {
         self.held().credentials.clone()
     }
 
     fn held(&self) -> MutexGuard<'_, Held> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn identities(tokens: &[&str]) -> TokenIdentities {
+    tokens.iter().filter(|token| !token.is_empty()).map(|token| TokenIdentity::of(token)).collect()
 }
 
 #[cfg(test)]

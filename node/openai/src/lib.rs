@@ -18,10 +18,12 @@ mod options;
 mod probe;
 mod request;
 mod sse;
+mod tokens;
 mod transcript;
 
 pub use completeness::{Defect, check_completion, check_embeddings, check_no_error, error_message};
 pub use object::with_model;
 pub use probe::{ContinuationProbe, fingerprint};
 pub use request::{InvalidRequest, Request};
+pub use tokens::response_tokens;
 pub use transcript::{Next, StreamError, Transcript};

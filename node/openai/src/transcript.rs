@@ -10,6 +10,7 @@ use crate::Request;
 use crate::completeness::{Chunk, Defect, Progress, finishes, reported};
 use crate::object::Object;
 use crate::sse::{Event, Parser};
+use crate::tokens::reported_tokens;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -43,6 +44,8 @@ pub struct Transcript {
     tokens: u64,
     /// The chunks that `text` was sent in.
     text_chunks: u64,
+    /// The chunks with any output, of all attempts.
+    output_chunks: u64,
     is_complete: bool,
     attempt: Attempt,
 }
@@ -57,6 +60,8 @@ struct Attempt {
     whitespace_tokens: u64,
     /// The tokens of earlier attempts, which this one counts as prompt.
     inherited_tokens: u64,
+    /// The server's last count of prompt and completion tokens.
+    reported_tokens: Option<u64>,
 }
 
 /// What can follow an attempt that failed.
@@ -103,6 +108,7 @@ impl Transcript {
             text: String::new(),
             tokens: 0,
             text_chunks: 0,
+            output_chunks: 0,
             is_complete: false,
             attempt: Attempt::default(),
         }
@@ -193,6 +199,12 @@ impl Transcript {
         self.is_complete
     }
 
+    /// Returns the prompt and completion tokens that the server has counted. If it reports none, each
+    /// chunk of output counts as one token.
+    pub fn total_tokens(&self) -> u64 {
+        self.attempt.reported_tokens.unwrap_or(self.output_chunks)
+    }
+
     /// Returns the bytes that it keeps in memory.
     pub fn held_bytes(&self) -> usize {
         self.text.len() + self.attempt.whitespace.len() + self.attempt.parser.pending_bytes()
@@ -244,6 +256,10 @@ impl Transcript {
             return Err(Defect::Echoed);
         }
         self.progress.record(&chunk);
+        let has_text = |it: &Value| !is_empty(&it["delta"]["content"]) || has_other_output(it);
+        self.output_chunks += chunk.choices.iter().filter(|it| has_text(it)).count() as u64;
+        self.attempt.reported_tokens =
+            reported_tokens(&chunk.fields).or(self.attempt.reported_tokens);
         if self.is_continuable && !is_plain_text(&chunk) {
             self.flush(Value::Null, out);
             self.is_continuable = false;

@@ -5,6 +5,7 @@
 //! them, and all faults are told at once. It must not know what the settings are used for.
 
 mod devices;
+mod ephemeral;
 mod fields;
 mod hub_id;
 mod sources;
@@ -45,6 +46,7 @@ const SHARED_KEYS: [&str; 11] = [
 /// Everything that one peer is told from outside. Each field's unit, range and reason to change it
 /// stand in `config/fields/`, from where `atelierd start --print-config` prints them.
 #[derive(Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Config {
     /// This peer's id; never reused for another machine or an emptied disk.
     pub node: u64,
@@ -58,8 +60,14 @@ pub struct Config {
     pub accept_two_voters: bool,
     /// Whom to ask to be let in, `http://host:port`; empty for nobody.
     pub join_through: String,
+    /// Whether `join_through` was given as `https://`.
+    pub joins_with_tls: bool,
     /// What opens the cluster to newcomers; empty where only operators add members.
     pub cluster_token: String,
+    /// A second token that is accepted during a rotation; empty for none.
+    pub cluster_token_secondary: String,
+    /// Join as a worker that never votes, stores nothing for the cluster, and is removed when it ends.
+    pub ephemeral: bool,
     /// Ask for a vote as soon as this peer has caught up.
     pub promote: bool,
     /// Vote and never draw, and lead no longer than needed.
@@ -309,6 +317,9 @@ impl Default for Config {
             accept_two_voters: false,
             join_through: String::new(),
             cluster_token: String::new(),
+            joins_with_tls: false,
+            cluster_token_secondary: String::new(),
+            ephemeral: false,
             promote: false,
             witness: false,
             region: String::new(),
@@ -471,7 +482,7 @@ impl Config {
     pub fn effective(&self) -> String {
         let value = |field: &fields::Field| match field.key {
             // Whoever reads the log must not be able to join.
-            sources::SECRET if !self.cluster_token.is_empty() => "(secret)".to_owned(),
+            key if self.has_secret(key) => "(secret)".to_owned(),
             // Arguments may include the upstream's API key.
             "engine.command" if !self.engine.upstream.command.is_empty() => "(set)".to_owned(),
             _ => (field.get)(self),
@@ -514,9 +525,7 @@ impl Config {
                 "node" if self.node == 0 => ("# ", (field.get)(self)),
                 // Its default depends on other keys, which the reader may still set.
                 "backup.storage" if self.backup.storage.is_none() => ("# ", (field.get)(self)),
-                sources::SECRET if !self.cluster_token.is_empty() => {
-                    ("# ", "(set, but not shown)".to_owned())
-                }
+                key if self.has_secret(key) => ("# ", "(set, but not shown)".to_owned()),
                 _ => ("", (field.get)(self)),
             };
             let _ = writeln!(text, "\n# Expected: {}.\n{unset}{name} = {value}", field.expected);
@@ -534,7 +543,7 @@ impl Config {
                 faults.push(Fault::relation(key, expected, got));
             }
         };
-        if self.node == 0 && !means_to_join {
+        if self.node == 0 && !means_to_join && !self.ephemeral {
             let expected = "this node's id, unique in the cluster (such as node = 1, or --node 1)";
             fault("node", expected, "nothing".to_owned());
         }
@@ -558,7 +567,7 @@ impl Config {
             let expected = "false because witness is true: a witness runs no engine";
             fault("engine.enabled", expected, "true".to_owned());
         }
-        let joins = self.join || !self.join_through.is_empty();
+        let joins = self.join || !self.join_through.is_empty() || self.ephemeral;
         let uses_active_version =
             self.engine.paths().next().is_none() && (joins || self.has_stored_model());
         if self.engine.generates_images() && !self.engine.names_a_model() && !uses_active_version {
@@ -574,7 +583,9 @@ impl Config {
             let expected = format!("auto or {0} because engine.backend is {0}", backend.as_str());
             fault("engine.devices", &expected, devices.text());
         }
-        if self.advertised().contains("//0.0.0.0:") || self.advertised().contains("//[::]:") {
+        let is_wildcard = ["//0.0.0.0:", "//[::]:"].iter().any(|it| self.advertised().contains(it));
+        // An ephemeral worker finds its own address.
+        if is_wildcard && !(self.ephemeral && self.listen.advertise.is_empty()) {
             let (why, got) = match self.listen.advertise.as_str() {
                 "" => ("because listen.grpc is a wildcard address", "nothing"),
                 given => ("not a wildcard address", given),
@@ -583,6 +594,7 @@ impl Config {
             fault("listen.advertise", &expected, got.to_owned());
         }
         self.check_upstream(&mut fault);
+        self.check_ephemeral(&mut fault);
         self.check_backup(&mut fault);
         self.check_token(&mut fault);
         self.check_tls(&mut fault);
@@ -592,7 +604,8 @@ impl Config {
     /// Whether this node backs up to object storage.
     #[must_use]
     pub fn backs_up_to_storage(&self) -> bool {
-        self.storage.is_some() && self.backup.storage.unwrap_or(!self.backup.has_directory())
+        let is_enabled = self.backup.storage.unwrap_or(!self.backup.has_directory());
+        self.storage.is_some() && is_enabled && !self.ephemeral
     }
 
     /// Whether the data directory holds a model version, as after a restore from object storage.
@@ -613,7 +626,23 @@ impl Config {
         }
     }
 
+    /// Returns the token that this node presents, and the second one that it accepts.
+    pub(crate) fn tokens(&self) -> [&str; 2] {
+        [&self.cluster_token, &self.cluster_token_secondary]
+    }
+
+    fn has_secret(&self, key: &str) -> bool {
+        sources::SECRETS
+            .iter()
+            .zip(self.tokens())
+            .any(|(it, token)| *it == key && !token.is_empty())
+    }
+
     fn check_token(&self, fault: &mut impl FnMut(&str, &str, String)) {
+        if !self.cluster_token_secondary.is_empty() && self.cluster_token.is_empty() {
+            let expected = "a token, because cluster_token_secondary is set";
+            fault("cluster_token", expected, "nothing".to_owned());
+        }
         if self.auth.admin_key.is_some() && self.cluster_token.is_empty() {
             let expected = "the cluster's token (--token), because auth.admin_key is set";
             fault("cluster_token", expected, "nothing".to_owned());

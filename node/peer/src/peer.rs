@@ -19,6 +19,8 @@ mod bootstrap;
 mod certificates;
 mod credential_dial;
 mod environment;
+mod ephemeral;
+mod expiry;
 mod first_start;
 mod gateway;
 mod grpc_health;
@@ -39,6 +41,7 @@ mod votes;
 pub use atelier_net::grpc_server::grpc_server;
 pub use bootstrap::OriginError;
 pub use environment::{Instruments, Outside};
+pub use ephemeral::claim_directory;
 pub use liveness_probe::{Others, majority_beside, others_of_survivor, running_cluster};
 pub use restore::{replace_keys, restore, restore_all};
 pub use run::{Place, RunError, Signals, run};
@@ -160,6 +163,8 @@ pub struct Peer {
     /// Leader loops, collector and observer.
     loops: Vec<Task>,
     proposer: Task,
+    /// `None` on a permanent node.
+    departure: Option<ephemeral::Departure>,
 }
 
 /// A task, the token that ends it, and its name for the log.
@@ -231,10 +236,13 @@ impl Peer {
         loops.extend(shared.start_model_loops(config, &outside, proposer.clone()));
         loops.push(shared.start_first_start(config, &outside, proposer.clone(), forming));
         loops.push(shared.start_vote_keeper(config, &outside, &raft, proposer.clone()));
+        loops.push(shared.start_expiry(&outside, &raft, proposer.clone()));
+        let departure = shared.departure(config, &outside, proposer.clone());
         let (given_up, given_up_seen) = watch::channel(None);
         loops.push(shared.start_standing(config, &outside, &raft, given_up));
         let archiver = shared.archiver(&config.cluster, &outside, proposer.clone());
-        loops.extend(archiver.clone().map(|it| Task::spawn("archiver", |stop| it.run(stop))));
+        let archives = archiver.clone().filter(|_| !config.ephemeral);
+        loops.extend(archives.map(|it| Task::spawn("archiver", |stop| it.run(stop))));
         let (upkeep, leaves) = (Arc::new(raft.clone()), [&leaving, &closing]);
         let gateway = shared.gateway(config, &outside, proposer, leaves, upkeep, archiver);
         let gateway = Arc::new(gateway.with_mute(mute));
@@ -273,6 +281,7 @@ impl Peer {
             supervisor,
             loops,
             proposer: proposer_task,
+            departure,
         })
     }
 
@@ -574,6 +583,7 @@ impl Shared {
             others: bootstrap::others_of(config),
             promote: config.promote,
             store: outside.store.clone(),
+            is_ephemeral: config.ephemeral,
             admitted: self.admitted.clone(),
             given_up,
         })

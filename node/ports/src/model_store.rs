@@ -26,6 +26,17 @@ pub trait ModelStore: Send + Sync + 'static {
     /// Safe: the next call resumes.
     fn fetch(&self, blobs: BTreeSet<Blob>) -> BoxFuture<'_, Result<(), ModelStoreError>>;
 
+    /// Has permanent nodes fetch files that are here, in two regions if it can.
+    ///
+    /// # Errors
+    /// The copies are not complete yet. They continue, so call it again.
+    fn copy_to_permanent_nodes(
+        &self,
+        _blobs: BTreeSet<Blob>,
+    ) -> BoxFuture<'_, Result<(), ModelStoreError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     /// Returns the absolute path that a file has once it is here.
     fn path(&self, blob: Blob) -> PathBuf;
 

@@ -1,6 +1,7 @@
 //! Implements the membership port for the Raft node.
 
 use crate::{ChangeMembersError, RaftNode, TransferError};
+use atelier_ports::Log;
 use atelier_ports::members::{Members, MembersError};
 use atelier_state::NodeId;
 use futures_util::future::BoxFuture;
@@ -24,7 +25,10 @@ impl Members for RaftNode {
     }
 
     fn promote(&self, node: NodeId) -> BoxFuture<'_, Result<(), MembersError>> {
-        Box::pin(async move { RaftNode::promote(self, node).await.map_err(told) })
+        Box::pin(async move {
+            check_permanent(self, node)?;
+            RaftNode::promote(self, node).await.map_err(told)
+        })
     }
 
     fn remove(&self, node: NodeId) -> BoxFuture<'_, Result<(), MembersError>> {
@@ -36,7 +40,10 @@ impl Members for RaftNode {
     }
 
     fn replace(&self, leaves: NodeId, comes: NodeId) -> BoxFuture<'_, Result<(), MembersError>> {
-        Box::pin(async move { RaftNode::replace(self, leaves, comes).await.map_err(told) })
+        Box::pin(async move {
+            check_permanent(self, comes)?;
+            RaftNode::replace(self, leaves, comes).await.map_err(told)
+        })
     }
 
     fn transfer(
@@ -52,6 +59,16 @@ impl Members for RaftNode {
             transferred.map_err(not_transferred)
         })
     }
+}
+
+/// A worker is marked in the state before it becomes a learner, so a leader never misses the mark.
+fn check_permanent(raft: &RaftNode, node: NodeId) -> Result<(), MembersError> {
+    if !raft.view().borrow().state.is_ephemeral(node) {
+        return Ok(());
+    }
+    Err(MembersError::Refused(format!(
+        "node {node} is an ephemeral worker, which never votes; start a node without --ephemeral"
+    )))
 }
 
 fn told(error: ChangeMembersError) -> MembersError {

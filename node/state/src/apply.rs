@@ -25,13 +25,16 @@
 mod archive;
 mod auth;
 mod cluster;
+mod fleet;
 mod nodes;
 mod records;
 mod regions;
 mod registry;
 mod rollout;
 mod submit;
+mod usage;
 
+use crate::auth::Caller;
 use crate::command::{Assign, Cancel, Command, Complete, Expire, Fail, Forget, Release, Revoke};
 use crate::features;
 use crate::job::{Attempt, Job, JobId, Phase};
@@ -42,6 +45,7 @@ use crate::registry::RegistryRefusal;
 use crate::reply::{LogIndex, Refusal, Reply};
 use crate::roster::NodeId;
 use crate::state::State;
+use crate::usage::Consumption;
 use crate::validate;
 use std::sync::Arc;
 
@@ -63,7 +67,12 @@ impl State {
         match command {
             Command::Submit(submit) => self.submit(index, submit),
             Command::Assign(assign) => self.assign(index, assign),
-            Command::Complete(complete) => self.complete(index, complete),
+            Command::Complete(complete) => self.complete(index, complete, Consumption::default()),
+            Command::Metered(consumed, command) => match &**command {
+                Command::Complete(complete) => self.complete(index, complete, *consumed),
+                _ => unreachable!("it was validated"),
+            },
+            Command::ChangeFleet(change) => self.change_fleet(index, change),
             Command::Fail(fail) => self.fail(index, fail, false),
             Command::FailExternal(fail) => self.fail(index, fail, true),
             Command::Revoke(revoke) => self.revoke(revoke),
@@ -89,9 +98,10 @@ impl State {
             Command::OnBehalfOf(_, command) if mutants::FeatureBug::RevokedKeyWrites.is_on() => {
                 self.execute(index, command)
             }
-            Command::OnBehalfOf(caller, command) => match self.auth.admits(*caller) {
-                true => self.execute(index, command),
-                false => Err(Refusal::AccessRevoked),
+            Command::OnBehalfOf(caller, command) => match (caller, &**command) {
+                _ if !self.auth.admits(*caller) => Err(Refusal::AccessRevoked),
+                (Caller::Key(key), Command::Submit(it)) => self.submit_with_key(index, *key, it),
+                _ => self.execute(index, command),
             },
         }
     }
@@ -173,7 +183,12 @@ impl State {
         if has_slot { Ok(()) } else { Err(Refusal::NoSlot) }
     }
 
-    fn complete(&mut self, index: LogIndex, complete: &Complete) -> Result<Reply, Refusal> {
+    fn complete(
+        &mut self,
+        index: LogIndex,
+        complete: &Complete,
+        consumed: Consumption,
+    ) -> Result<Reply, Refusal> {
         // A job that was purged may have been of either kind.
         let may_be_served =
             self.features.0 >= features::SERVED_MODELS && complete.artifacts.is_empty();
@@ -186,6 +201,7 @@ impl State {
             let is_repeat = job.phase == Phase::Succeeded && job.artifacts == complete.artifacts;
             return repeat_or_over(job, is_repeat);
         }
+        self.count_usage(complete, consumed);
         self.count_rollout_success(index, complete.job, complete.finished_ms);
         self.change(complete.job, |job| {
             job.artifacts = complete.artifacts.clone();

@@ -5,6 +5,7 @@
 //! calls neither. Nothing here shares code with `apply` or with the functions that keep the
 //! indexes, so that one mistake cannot hide behind itself.
 
+mod fleet;
 mod jobs;
 mod queues;
 mod records;

@@ -4,6 +4,7 @@ use crate::archive::Archive;
 use crate::auth::{AuthChange, Caller};
 use crate::cluster::ClusterChange;
 use crate::features;
+use crate::fleet::FleetChange;
 use crate::job::{ArtifactRef, JobId};
 use crate::lease::{FencingToken, RevokeReason};
 use crate::limits::PRIORITY_DEFAULT;
@@ -14,6 +15,7 @@ use crate::roster::NodeId;
 use crate::settings::{self, SettingChange};
 use crate::state::State;
 use crate::trail::Author;
+use crate::usage::Consumption;
 use crate::warning::{self, Warning};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -76,6 +78,10 @@ pub enum Command {
     /// Ends a request's lease without counting an attempt, because its worker is overloaded or
     /// unsuitable. Its next attempt runs on another node. Needs feature level 16.
     Decline(JobId, FencingToken),
+    /// Admits an ephemeral worker, or records a version's defaults. From here on feature level 17.
+    ChangeFleet(FleetChange),
+    /// A `Complete`, with what its attempt has consumed.
+    Metered(Consumption, Box<Command>),
 }
 
 /// Its match is exhaustive, so a new command is added here, and the property tests then demand a
@@ -99,7 +105,7 @@ macro_rules! kinds {
 kinds! {
     Submit Assign Complete Fail Revoke Cancel Forget AllocateNode RegisterNode RemoveNode Release
     Expire ForgetKeys SetSettings SetNode RaiseFeatures Mark NoteAct ChangeRegistry ChangeRegions
-    ChangeAuth SetArchive ChangeCluster FailExternal OnBehalfOf Decline
+    ChangeAuth SetArchive ChangeCluster FailExternal OnBehalfOf Decline ChangeFleet Metered
 }
 
 /// Accepts a job.
@@ -387,10 +393,10 @@ impl Command {
         }
     }
 
-    /// Returns the command without its caller.
+    /// Returns the command without its caller or its consumption.
     pub fn action(&self) -> &Command {
         match self {
-            Command::OnBehalfOf(_, command) => command,
+            Command::OnBehalfOf(_, command) | Command::Metered(_, command) => command.action(),
             command => command,
         }
     }
@@ -400,6 +406,7 @@ impl Command {
     pub fn features(&self) -> u32 {
         let level = |is_first| if is_first { features::FIRST } else { features::SETTINGS };
         match self {
+            Command::ChangeFleet(_) | Command::Metered(..) => features::FLEET,
             Command::Decline(..) => features::SERVED_ROUTING,
             Command::ChangeCluster(_) | Command::FailExternal(_) => features::CLUSTER_ID,
             Command::OnBehalfOf(_, command) => command.features().max(features::CLUSTER_ID),

@@ -7,6 +7,7 @@
 
 mod auth;
 mod cluster;
+mod fleet;
 mod regions;
 mod registry;
 
@@ -86,6 +87,10 @@ impl State {
                 out.text(served);
                 out.text(label);
             });
+        }
+        if level >= features::FLEET {
+            encoder.fleet(&self.fleet);
+            encoder.usage(&self.usage);
         }
         Digest(*encoder.hasher.finalize().as_bytes())
     }

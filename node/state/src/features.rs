@@ -39,5 +39,7 @@ pub const CLUSTER_ID: u32 = 14;
 pub const JOB_OPTIONS: u32 = 15;
 /// Declined requests, and the reference model of each served name.
 pub const SERVED_ROUTING: u32 = 16;
+/// Ephemeral workers, stored model defaults, usage, and the limits of API keys.
+pub const FLEET: u32 = 17;
 /// The highest level that this version supports; `RaiseFeatures` beyond it stops a node.
-pub const LATEST: u32 = SERVED_ROUTING;
+pub const LATEST: u32 = FLEET;

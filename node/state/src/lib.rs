@@ -37,6 +37,7 @@ pub mod command;
 pub mod digest;
 mod fair;
 pub mod features;
+pub mod fleet;
 pub mod job;
 pub mod keys;
 pub mod lease;
@@ -54,6 +55,7 @@ pub mod settings;
 pub mod snapshot;
 pub mod state;
 pub mod trail;
+pub mod usage;
 pub mod validate;
 pub mod warning;
 

@@ -5,6 +5,7 @@ use crate::lease::FencingToken;
 use crate::limits;
 use crate::registry::RegistryRefusal;
 use crate::roster::NodeId;
+use crate::usage::KeyLimit;
 
 /// The position of an entry in the replicated log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -103,6 +104,16 @@ pub enum Refusal {
     /// The caller's key was revoked, or anonymous access was restricted, before this command.
     #[error("the caller's access was revoked")]
     AccessRevoked,
+    /// The job would exceed a limit of the caller's key.
+    #[error("the key has reached its limit of {limit} ({kind:?}); retry in {retry_after_s} s")]
+    KeyLimitReached {
+        /// Which limit.
+        kind: KeyLimit,
+        /// Its value.
+        limit: u64,
+        /// The time until its next period.
+        retry_after_s: u64,
+    },
     /// The model registry does not allow it.
     #[error(transparent)]
     Registry(#[from] RegistryRefusal),

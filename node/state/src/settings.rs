@@ -5,10 +5,12 @@
 //! configuration.
 
 mod archive;
+mod fleet;
 mod health;
 mod rollout;
 
 pub use archive::KEEP_PREFIX;
+pub(crate) use fleet::limited_key;
 
 use crate::features;
 use crate::limits;
@@ -239,12 +241,15 @@ static FIELDS_TABLE: [Field; FIELDS.len()] = FIELDS;
 
 /// Walks the table, without the settings of single tenants.
 pub fn fields() -> impl Iterator<Item = &'static Field> {
-    FIELDS_TABLE.iter().chain(&rollout::FIELDS).chain([&TORCH_NOISE])
+    FIELDS_TABLE.iter().chain(&rollout::FIELDS).chain([&TORCH_NOISE]).chain(&fleet::FIELDS)
 }
 
 /// Returns the feature level that introduced a setting. An older node would refuse its key.
 pub fn level_of(key: &str) -> u32 {
     match field(key) {
+        Some(field) if fleet::FIELDS.contains(field) || limited_key(key).is_some() => {
+            features::FLEET
+        }
         Some(field) if field.key == TORCH_NOISE.key => features::JOB_OPTIONS,
         Some(field) if rollout::FIELDS.contains(field) => features::CLUSTER_ID,
         Some(field) if field.key.starts_with("archive.") => features::ARCHIVE,
@@ -256,9 +261,11 @@ pub fn level_of(key: &str) -> u32 {
     }
 }
 
-/// Finds the row of a key; the tenants share one row for each of their settings.
+/// Finds the row of a key; tenants and API keys share one row for each of their settings.
 pub fn field(key: &str) -> Option<&'static Field> {
-    for (prefix, field) in [(WEIGHT_PREFIX, &WEIGHT_FIELD), (KEEP_PREFIX, &archive::KEEP)] {
+    let of_tenants = [(WEIGHT_PREFIX, &WEIGHT_FIELD), (KEEP_PREFIX, &archive::KEEP)];
+    let of_keys = fleet::LIMITS.iter().map(|(prefix, field)| (*prefix, field));
+    for (prefix, field) in of_tenants.into_iter().chain(of_keys) {
         if let Some(tenant) = key.strip_prefix(prefix) {
             return (1..=limits::NAME_BYTES_MAX).contains(&tenant.len()).then_some(field);
         }
@@ -475,6 +482,14 @@ impl Settings {
         if values.keys().filter(|key| key.starts_with(KEEP_PREFIX)).count() > limits::TENANTS_MAX {
             let most = limits::TENANTS_MAX;
             return Err(format!("changes: expected at most {most} tenants whose jobs are kept"));
+        }
+        if values.keys().filter(|key| key.starts_with(fleet::LIMITS_PREFIX)).count()
+            > fleet::LIMITS_MAX
+        {
+            let most = fleet::LIMITS_MAX;
+            return Err(format!(
+                "changes: expected at most {most} limits; unset those of revoked keys"
+            ));
         }
         let (after, author) = (changes.to_vec(), author.clone());
         self.history.push_back(Arc::new(SettingsRecord { version, before, after, author }));

@@ -4,6 +4,7 @@ use crate::audit::{self, Invariant, Violation};
 use crate::auth::Auth;
 use crate::cluster::Cluster;
 use crate::fair::PRIORITIES;
+use crate::fleet::Fleet;
 use crate::job::{Job, JobId, Phase};
 use crate::keys::KeyRecord;
 use crate::limits::{FEATURES, FEATURES_FIRST, PRIORITY_MAX};
@@ -16,6 +17,7 @@ use crate::roster::{Node, NodeId};
 use crate::settings::{self, SettingChange, SettingValue, Settings, SettingsRecord};
 use crate::state::{FeatureLevel, State};
 use crate::trail::TrailRecord;
+use crate::usage::Usage;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -68,6 +70,10 @@ pub struct Snapshot {
     pub declined: BTreeMap<JobId, BTreeSet<NodeId>>,
     /// The reference model of each served name. Empty below feature level 16.
     pub reference_models: BTreeMap<Arc<str>, Arc<str>>,
+    /// Empty below feature level 17.
+    pub fleet: Arc<Fleet>,
+    /// Empty below feature level 17.
+    pub usage: Usage,
 }
 
 /// Why data is not a state. Nothing is repaired: fetch the snapshot anew from another peer.
@@ -125,6 +131,8 @@ impl State {
             auth: Arc::clone(&self.auth),
             served: self.queue_records(),
             cluster: Arc::clone(&self.cluster),
+            fleet: Arc::clone(&self.fleet),
+            usage: self.usage.clone(),
             declined: self.declined.clone().into_iter().collect(),
             reference_models: self.reference_models.clone().into_iter().collect(),
         }
@@ -157,6 +165,8 @@ impl State {
             regions: snapshot.regions,
             auth: snapshot.auth,
             cluster: snapshot.cluster,
+            fleet: snapshot.fleet,
+            usage: snapshot.usage,
             declined: snapshot.declined.into_iter().collect(),
             reference_models: snapshot.reference_models.into_iter().collect(),
             nodes: snapshot.nodes.into_iter().collect(),

@@ -8,6 +8,7 @@ use crate::auth::Auth;
 use crate::cluster::Cluster;
 use crate::command::{Submit, TenantKey};
 use crate::features;
+use crate::fleet::Fleet;
 use crate::job::{ArtifactRef, Digest, Job, JobId, Phase};
 use crate::keys::{KeyRecord, Keys};
 use crate::lease::Lease;
@@ -20,6 +21,7 @@ use crate::reply::LogIndex;
 use crate::roster::{Node, NodeId};
 use crate::settings::{Settings, SettingsRecord};
 use crate::trail::TrailRecord;
+use crate::usage::Usage;
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet, Vector};
 use std::collections::BTreeSet;
@@ -48,6 +50,8 @@ pub struct State {
     // The nodes that were declined for each unfinished request.
     pub(crate) declined: OrdMap<JobId, BTreeSet<NodeId>>,
     pub(crate) reference_models: OrdMap<Arc<str>, Arc<str>>,
+    pub(crate) fleet: Arc<Fleet>,
+    pub(crate) usage: Usage,
     // Derived.
     pub(crate) leases: OrdSet<(NodeId, JobId)>,
     // Of image jobs only.

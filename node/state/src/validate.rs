@@ -10,6 +10,7 @@ use crate::cluster::ClusterChange;
 use crate::command::{
     Command, Complete, Fail, RegisterNode, RemoveNode, Revoke, SetNode, SetSettings, Submit,
 };
+use crate::fleet::FleetChange;
 use crate::job::{ArtifactRef, JobId};
 use crate::lease::FencingToken;
 use crate::limits::{
@@ -79,6 +80,17 @@ pub fn check(command: &Command) -> Result<(), Refusal> {
             check_author(&command.author)
         }
         Command::ChangeCluster(change) => check_cluster(change),
+        Command::ChangeFleet(FleetChange::Join { address, region, .. }) => {
+            length("address", address.len(), 1..=TEXT_BYTES_MAX)?;
+            length("region", region.len(), 0..=NAME_BYTES_MAX)
+        }
+        Command::ChangeFleet(FleetChange::SetDefaults(label, _)) => {
+            length("label", label.len(), 1..=TEXT_BYTES_MAX)
+        }
+        Command::Metered(_, command) => match **command {
+            Command::Complete(_) => check(command),
+            _ => Err(invalid("command", "Complete", command.kind())),
+        },
         Command::OnBehalfOf(_, command) => match **command {
             Command::OnBehalfOf(..) => Err(invalid("caller", "one", "several")),
             _ => check(command),

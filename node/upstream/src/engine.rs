@@ -3,7 +3,10 @@
 use crate::transport::{describe, path_of};
 use crate::upstream::Target;
 use crate::{Origins, Upstream};
-use atelier_engine::port::{Engine, EngineError, EngineEvent, EngineState, Output, Work};
+use atelier_engine::port::{
+    Engine, EngineError, EngineEvent, EngineState, EngineStep, Output, StageTimes, TOKENS_STAGE,
+    Work,
+};
 use atelier_ports::relay::RELAY_KIND;
 use atelier_proto::peer::v1::relay_request::Endpoint;
 use atelier_proto::peer::v1::relay_verdict::Outcome;
@@ -54,12 +57,17 @@ impl Engine for UpstreamEngine {
     fn run(
         &self,
         work: Work,
-        _events: mpsc::Sender<EngineEvent>,
+        events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
     ) -> BoxFuture<'_, Result<Vec<Output>, EngineError>> {
         Box::pin(async move {
             let ended = stop.run_until_cancelled(self.attempt(work)).await;
-            ended.unwrap_or(Err(EngineError::Stopped)).map(|()| Vec::new())
+            let steps = ended.unwrap_or(Err(EngineError::Stopped))?.try_into().unwrap_or(u32::MAX);
+            let (stage, spent) = (TOKENS_STAGE.to_owned(), StageTimes::default());
+            let step = EngineStep { stage, image: 0, step: steps, steps, spent, preview: None };
+            // It is the only event, so the channel has capacity for it.
+            let _ = events.try_send(EngineEvent::Step(step));
+            Ok(Vec::new())
         })
     }
 
@@ -69,7 +77,8 @@ impl Engine for UpstreamEngine {
 }
 
 impl UpstreamEngine {
-    async fn attempt(&self, work: Work) -> Result<(), EngineError> {
+    /// Returns the tokens of the response.
+    async fn attempt(&self, work: Work) -> Result<u64, EngineError> {
         let ticket = RelayTicket::decode(work.parameters).ok().filter(|_| work.kind == RELAY_KIND);
         let (Some(ticket), Some(token)) = (ticket, work.token) else {
             return Err(EngineError::Refused(format!("this node runs only {RELAY_KIND} jobs")));
@@ -194,14 +203,14 @@ async fn send(frames: &mpsc::Sender<WorkerFrame>, frame: Frame) {
 }
 
 /// Converts the origin's last frame to the attempt's result.
-fn outcome(last: Option<OriginFrame>) -> Result<(), EngineError> {
+fn outcome(last: Option<OriginFrame>) -> Result<u64, EngineError> {
     let Some(origin_frame::Frame::Verdict(verdict)) = last.and_then(|last| last.frame) else {
         let reason = "the connection to the node that accepted the request was closed";
         return Err(EngineError::Interrupted(reason.to_owned()));
     };
-    let (outcome, RelayVerdict { reason, .. }) = (verdict.outcome(), verdict);
+    let (outcome, RelayVerdict { reason, tokens, .. }) = (verdict.outcome(), verdict);
     match outcome {
-        Outcome::Done => Ok(()),
+        Outcome::Done => Ok(tokens),
         Outcome::GiveUp => Err(EngineError::Refused(reason)),
         Outcome::RetryBlameless => Err(EngineError::Interrupted(reason)),
         Outcome::Broken => Err(EngineError::Crashed(reason)),

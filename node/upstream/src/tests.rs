@@ -132,7 +132,7 @@ async fn response(attempt: &mut Attachment) -> (u32, Vec<u8>, Option<String>) {
 }
 
 async fn decide(attempt: Attachment, outcome: Outcome) {
-    let verdict = RelayVerdict { outcome: outcome.into(), reason: "why".to_owned() };
+    let verdict = RelayVerdict { outcome: outcome.into(), reason: "why".to_owned(), tokens: 0 };
     let frame = Some(origin_frame::Frame::Verdict(verdict));
     attempt.worker.send(OriginFrame { frame }).await.expect("the worker waits");
 }

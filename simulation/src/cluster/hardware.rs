@@ -12,7 +12,7 @@ use super::plan::Shape;
 use super::sites::{LEARNER, Site};
 use super::versions;
 use crate::world::{Failure, SimulatedDisk, SimulatedEntropy};
-use atelier_peer::config::{Config, EngineSettings, Jobs, Listen, Member, RaftTimers};
+use atelier_peer::config::{Config, Member, RaftTimers};
 use atelier_peer::peer::{Instruments, Outside};
 use atelier_peer::ports::shelf::{MemoryShelf, Shelf};
 use atelier_peer::ports::{Dial, Line, Tree};
@@ -199,39 +199,34 @@ impl Hardware {
     }
 
     fn basic_config(&self, life: u64) -> Config {
-        let Config { listen, raft, jobs, engine, .. } = Config::default();
+        let mut config = Config::default();
         let member = |id| Member { id, address: address(id) };
         let is_spare = self.id > self.shape.peers;
         // It asks another one with each start, so that one that is down or gone keeps it out for a while only.
         let through = 1 + life % self.shape.peers;
         let heartbeat_ms = match self.shape.heartbeat_ms {
-            0 => raft.heartbeat_ms,
+            0 => config.raft.heartbeat_ms,
             drawn => drawn,
         };
-        Config {
-            node: if is_spare { 0 } else { self.id },
-            cluster: CLUSTER.to_owned(),
-            join_through: if is_spare { address(through) } else { String::new() },
-            witness: self.site() == Some(Site::Witness),
-            cluster_token: "a-token-of-the-simulation".to_owned(),
-            listen: Listen { advertise: address(self.id), ..listen },
-            peers: if is_spare { Vec::new() } else { (1..=self.shape.peers).map(member).collect() },
-            // The engine comes from outside.
-            engine: EngineSettings { enabled: false, ..engine },
-            raft: RaftTimers {
-                heartbeat_ms,
-                election_ms_min: 10 * heartbeat_ms / 3,
-                election_ms_max: 6 * heartbeat_ms,
-                snapshot_entries: self.shape.snapshot_entries,
-                entries_kept: self.shape.snapshot_entries,
-            },
-            jobs: Jobs {
-                lease_ms: self.shape.lease_ms,
-                checkpoint_steps: self.shape.checkpoint_steps,
-                ..jobs
-            },
-            ..Config::default()
-        }
+        config.node = if is_spare { 0 } else { self.id };
+        config.cluster = CLUSTER.to_owned();
+        config.join_through = if is_spare { address(through) } else { String::new() };
+        config.witness = self.site() == Some(Site::Witness);
+        config.cluster_token = "a-token-of-the-simulation".to_owned();
+        config.listen.advertise = address(self.id);
+        config.peers = (1..=self.shape.peers).filter(|_| !is_spare).map(member).collect();
+        // The engine comes from outside.
+        config.engine.enabled = false;
+        config.raft = RaftTimers {
+            heartbeat_ms,
+            election_ms_min: 10 * heartbeat_ms / 3,
+            election_ms_max: 6 * heartbeat_ms,
+            snapshot_entries: self.shape.snapshot_entries,
+            entries_kept: self.shape.snapshot_entries,
+        };
+        config.jobs.lease_ms = self.shape.lease_ms;
+        config.jobs.checkpoint_steps = self.shape.checkpoint_steps;
+        config
     }
 
     /// Makes the world of a process.

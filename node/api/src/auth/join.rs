@@ -3,6 +3,7 @@
 use crate::messages::errors;
 use crate::{DEADLINE_DEFAULT, Gateway};
 use atelier_cluster::peer_service::Door;
+use atelier_proto::peer::v1::JoinFleet;
 use atelier_state::{Author, NodeId};
 use axum::http::Uri;
 use futures_util::future::BoxFuture;
@@ -11,14 +12,30 @@ use tonic::{Code, Status};
 
 /// The gateway behind a door that a token opens.
 pub struct JoinAuth {
-    token: blake3::Hash,
+    tokens: Vec<blake3::Hash>,
     gateway: Arc<Gateway>,
 }
 
 impl JoinAuth {
     /// Accepts join requests that present this token.
     pub fn new(token: &str, gateway: Arc<Gateway>) -> JoinAuth {
-        JoinAuth { token: blake3::hash(token.as_bytes()), gateway }
+        JoinAuth { tokens: vec![blake3::hash(token.as_bytes())], gateway }
+    }
+
+    /// Also accepts this token, unless it is empty.
+    #[must_use]
+    pub fn with_secondary_token(mut self, token: &str) -> JoinAuth {
+        self.tokens.extend((!token.is_empty()).then(|| blake3::hash(token.as_bytes())));
+        self
+    }
+
+    fn check(&self, token: &str, address: &str) -> Result<(), Status> {
+        // Hashes compare in constant time, so that the time tells nothing of the token.
+        if !self.tokens.contains(&blake3::hash(token.as_bytes())) {
+            tracing::warn!(address, "a node with another token asked to join");
+            return Err(errors::join_token_wrong().status(Code::Unauthenticated));
+        }
+        self.check_reach(address)
     }
 
     /// Refuses an address that means another machine to each of the members.
@@ -46,12 +63,7 @@ impl Door for JoinAuth {
         address: &'a str,
     ) -> BoxFuture<'a, Result<NodeId, Status>> {
         Box::pin(async move {
-            // Hashes compare in constant time, so that the time tells nothing of the token.
-            if blake3::hash(token.as_bytes()) != self.token {
-                tracing::warn!(address, "a peer with another token asked to join");
-                return Err(errors::join_token_wrong().status(Code::Unauthenticated));
-            }
-            self.check_reach(address)?;
+            self.check(token, address)?;
             // Whoever knows the token may act; nobody else is known.
             let who = "the holder of the token".to_owned();
             let author =
@@ -59,6 +71,17 @@ impl Door for JoinAuth {
             let member = self.gateway.let_in(address, author, DEADLINE_DEFAULT).await?;
             tracing::info!(node = member.node, address, "a peer joins by the token");
             Ok(NodeId(member.node))
+        })
+    }
+
+    fn let_in_ephemeral<'a>(
+        &'a self,
+        token: &'a str,
+        worker: JoinFleet,
+    ) -> BoxFuture<'a, Result<NodeId, Status>> {
+        Box::pin(async move {
+            self.check(token, &worker.address)?;
+            self.gateway.add_ephemeral(worker, DEADLINE_DEFAULT).await
         })
     }
 }

@@ -2,6 +2,7 @@
 
 use super::Invalid;
 use atelier_proto::client::v1 as wire;
+use atelier_proto::metadata::EPHEMERAL_LABEL;
 use atelier_state::limits::SETTINGS_CHANGES_MAX;
 use atelier_state::settings::check;
 use atelier_state::{
@@ -37,6 +38,11 @@ pub(crate) fn setting_changes(
 /// Names what came.
 pub(crate) fn labels(labels: &BTreeMap<String, String>) -> Result<(), Invalid> {
     let is_plain = |text: &String| !text.chars().any(char::is_control);
+    if labels.contains_key(EPHEMERAL_LABEL) {
+        let fault =
+            format!("label {EPHEMERAL_LABEL}: it is set by starting a node with --ephemeral");
+        return Err(Invalid::of(vec![fault]));
+    }
     let faults: Vec<String> = labels
         .iter()
         .filter(|(key, value)| !is_plain(key) || !is_plain(value))

@@ -156,7 +156,7 @@ impl Following {
             self.pause = FOLLOW_PAUSE;
         }
         let position = self.position_of(&view, job);
-        let job = convert::job(job, position);
+        let job = convert::job_in(&view.state, job, position);
         let progress = self.newest.clone();
         Ok(wire::JobEvent { job: Some(job), progress, ..wire::JobEvent::default() })
     }

@@ -123,6 +123,11 @@ crate::message_catalog! {
          none left";
     pub(crate) tenant_full(limit) =
         "the tenant has {limit} unfinished jobs, which is its quota; retry later";
+    pub(crate) key_jobs_limit(limit, seconds) =
+        "the API key has reached its limit of {limit} jobs a minute; retry in {seconds} s";
+    pub(crate) key_images_limit(limit, seconds) =
+        "the job would exceed the API key's limit of {limit} images a day; the next day (UTC) \
+         begins in {seconds} s";
     pub(crate) too_many_proposals() = "too many writes are waiting for the Raft log; retry later";
     pub(crate) response_budget_full(limit_kib) =
         "this node is already sending {limit_kib} KiB of responses, which is its limit; retry \
@@ -438,6 +443,17 @@ crate::message_catalog! {
     pub(crate) node_draining() = "the node is being drained; resume it first";
     pub(crate) too_many_nodes(limit) =
         "the cluster has {limit} nodes, which is the limit; remove one first";
+    pub(crate) ephemeral_needs_level(needed, level) =
+        "ephemeral workers need a cluster of feature level {needed}, and this one is at {level}";
+    pub(crate) usage_needs_level(needed, level) =
+        "usage is counted from feature level {needed} on, and this cluster is at {level}";
+    pub(crate) usage_day_invalid(field, got) =
+        "{field}: expected a date such as 2026-12-01, or for since a number of days such as 30d, \
+         got {got}";
+    pub(crate) usage_range_empty(since, until) =
+        "since ({since}) is after until ({until}); swap them";
+    pub(crate) usage_of_other_tenant(tenant) =
+        "this API key may read only the usage of its own tenant, {tenant}";
     pub(crate) address_in_use(node, address) =
         "node {node} listens at {address}; remove it first, or use another address";
     pub(crate) address_in_use_by_live_node(node, address) =

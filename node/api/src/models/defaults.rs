@@ -1,10 +1,11 @@
-//! Describes the served model. A node that has not loaded it queries one that has.
+//! Describes the served model. A node that has not loaded it reads the state, or queries one that has.
 
 use crate::Gateway;
 use atelier_cluster::peer_service::drawer_to_wire;
 use atelier_engine::port::{EngineInfo, EngineState};
 use atelier_ports::Purpose;
 use atelier_proto::peer::v1::{Drawer, GreetRequest};
+use atelier_state::fleet::ModelDefaults;
 use atelier_state::{Node, features};
 use futures_util::future::select_ok;
 use std::sync::{Mutex, PoisonError};
@@ -41,6 +42,12 @@ impl Gateway {
         if let Some(info) = self.serving_engine() {
             return drawer_to_wire(&info);
         }
+        let state = self.view().state;
+        if let Some(stored) = state.active_defaults().filter(|_| !state.allows_mixed_versions()) {
+            let ModelDefaults { width, height, steps, guided, .. } = stored;
+            return Drawer { width, height, steps, guided, loras: Vec::new() };
+        }
+        drop(state);
         let newest = self.newest();
         let known = self.known.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if let Some((_, drawer)) = known.filter(|(known, _)| *known == newest) {

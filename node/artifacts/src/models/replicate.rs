@@ -29,7 +29,8 @@ impl Models {
     /// are left out; they fetch what jobs need when they return.
     ///
     /// # Errors
-    /// The files cannot be fetched to this node, or are still being copied after 10 s.
+    /// The files cannot be fetched to this node, or are still being copied after 10 s. On an
+    /// ephemeral worker, also if no permanent node has taken them.
     ///
     /// # Cancel safety
     /// The work continues if the caller is dropped.
@@ -53,18 +54,19 @@ impl Models {
         }
         let mut copy = pin!(async {
             let begun = self.parts.clock.now();
-            let (is_safe, now) = (self.copy_to_peers(&blobs).await, self.parts.clock.now());
+            let (is_safe, now) = (self.copy_to_peers(&blobs).await?, self.parts.clock.now());
             // A missing copy is tried again soon. A slow failure lets the waiting callers pass first.
             let until = now + if is_safe { REMEMBERED } else { WAIT.min(now - begun) };
             lock(&self.replicated).extend(blobs.iter().map(|blob| (*blob, until)));
+            Ok(())
         });
         tokio::select! {
             biased;
-            () = &mut copy => drop(done.send(Ok(()))),
+            copied = &mut copy => drop(done.send(copied)),
             () = self.parts.clock.sleep(WAIT) => {
                 let text = "the files are still being copied to another node; retry";
                 let _ = done.send(Err(unavailable(text.to_owned())));
-                copy.await;
+                drop(copy.await);
             }
         }
     }
@@ -76,7 +78,7 @@ impl Models {
     }
 
     /// Returns whether the files have all the copies that they need.
-    async fn copy_to_peers(&self, blobs: &BTreeSet<Blob>) -> bool {
+    async fn copy_to_peers(&self, blobs: &BTreeSet<Blob>) -> Result<bool, ModelStoreError> {
         let files = blobs.iter().copied().map(blob_to_wire).collect();
         let request = ReplicateRequest { cluster: self.parts.cluster.clone(), files };
         let bytes: u64 = blobs.iter().map(|blob| blob.bytes).sum();
@@ -88,9 +90,10 @@ impl Models {
             goal.regions.clear();
         }
         peers.retain(|peer| {
-            !goal.witnesses.contains(&peer.node)
+            !goal.excluded.contains(&peer.node)
                 && !state.regions().unresponsive.contains(&peer.node)
         });
+        let is_ephemeral = goal.excluded.contains(&status.node) && state.is_ephemeral(status.node);
         drop(state);
         let mut candidates: Vec<_> =
             peers.iter().map(|it| Candidate::responsive(it.node)).collect();
@@ -105,6 +108,11 @@ impl Models {
                 }
             }
         }
-        goal.is_met(&holders)
+        if is_ephemeral && holders.len() == 1 {
+            let text =
+                "no permanent node has taken the files; check their disks with `atelier doctor`";
+            return Err(unavailable(text.to_owned()));
+        }
+        Ok(goal.is_met(&holders))
     }
 }

@@ -30,8 +30,21 @@ struct Streak {
 
 /// Returns why a region cannot serve; `None` if it has a live worker in rotation with a ready engine.
 ///
-/// A node that is loading another version for a rollout counts as ready.
+/// A node that is loading another version for a rollout counts as ready. Ephemeral workers take no
+/// clients and may be scaled to zero, so a region that relies on them needs a live permanent node instead.
 pub fn region_fault(state: &State, alive: &BTreeSet<NodeId>, region: &str) -> Option<SwitchCause> {
+    if state.fleet().is_used {
+        let permanent = || {
+            let nodes = state.nodes().filter(|(id, _)| !state.is_ephemeral(*id));
+            nodes.filter(|(_, node)| node.region() == Some(region))
+        };
+        if !permanent().any(|(id, node)| alive.contains(&id) && node.is_open()) {
+            return Some(SwitchCause::Unhealthy);
+        }
+        if !permanent().any(|(id, _)| state.registry().nodes.contains_key(&id)) {
+            return None;
+        }
+    }
     let rollout = state.registry().rollout_in_progress();
     let workers = alive.iter().filter(|id| {
         let is_switching = rollout.is_some_and(|rollout| rollout.switched.contains(id));

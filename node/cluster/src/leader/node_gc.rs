@@ -18,6 +18,9 @@ pub(super) const ROUND_MAX: usize = 4;
 /// For how long an id is held for a newcomer that is no member yet. The two are steps of one call, of seconds.
 const NEWCOMER_WAIT: Duration = Duration::from_secs(60 * 60);
 
+/// The same for an ephemeral worker, whose id nobody keeps for later.
+const EPHEMERAL_WAIT: Duration = Duration::from_secs(30);
+
 /// The sweeper of one leadership.
 #[derive(Debug, Default)]
 pub(super) struct Sweeper {
@@ -45,7 +48,11 @@ impl Sweeper {
         }
         let wait = |node: NodeId| {
             let was_member = view.state.node(node).is_some_and(Node::is_registered);
-            if was_member { lease } else { NEWCOMER_WAIT }
+            match was_member {
+                true => lease,
+                false if view.state.is_ephemeral(node) => EPHEMERAL_WAIT,
+                false => NEWCOMER_WAIT,
+            }
         };
         let due =
             self.since.iter().filter(|(node, since)| now.saturating_sub(**since) > wait(**node));

@@ -11,6 +11,7 @@ use atelier_state::registry::{
     StorageFaultKind, VersionId,
 };
 use atelier_state::{LogIndex, NodeId, State, features};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -32,6 +33,8 @@ pub(super) struct Rollouts {
     phase: Option<((LogIndex, u64), Duration)>,
     /// Since when no worker but the canary has been serving.
     alone_since: Option<Duration>,
+    /// Since when the rollout has been waiting for each ephemeral worker.
+    awaited_since: BTreeMap<NodeId, Duration>,
 }
 
 /// A rollout, and the nodes that take part in it.
@@ -48,7 +51,8 @@ struct Round<'a> {
 
 /// Chooses the node that tries a candidate first: the last one that is serving in the active region.
 ///
-/// Placement prefers low ids, so the last node is the least likely to be busy. In a cluster of
+/// Placement prefers low ids, so the last node is the least likely to be busy. A permanent node is
+/// preferred to an ephemeral worker, and of those the oldest, which an autoscaler stops last. In a cluster of
 /// several workers there is no canary while it would leave none on the stable version.
 pub fn choose_canary(state: &State, alive: &BTreeSet<NodeId>) -> Option<NodeId> {
     let able: Vec<NodeId> = alive.iter().copied().filter(|node| takes_part(state, *node)).collect();
@@ -57,7 +61,10 @@ pub fn choose_canary(state: &State, alive: &BTreeSet<NodeId>) -> Option<NodeId> 
     if state.has_several_workers() && (able.len() == 1 || serving == 1) {
         return None;
     }
-    able.into_iter().max_by_key(|node| (is_serving(state, *node), state.is_in_active_region(*node)))
+    able.into_iter().max_by_key(|node| {
+        let lifetime = if state.is_ephemeral(*node) { Reverse(node.0) } else { Reverse(0) };
+        (is_serving(state, *node), state.is_in_active_region(*node), lifetime)
+    })
 }
 
 impl Rollouts {
@@ -81,7 +88,7 @@ impl Rollouts {
         }
         let rollout = registry.rollout_in_progress()?;
         let present = self.seen_within(at.now, ABSENCE_MAX).filter(|it| takes_part(state, *it));
-        let present: BTreeSet<NodeId> = present.collect();
+        let present = self.without_late_workers(at.now, state, rollout, present.collect());
         let alive = &liveness.alive(at.now, state) & &present;
         let round = Round { state, rollout, present, alive, elapsed: self.elapsed(at, rollout) };
         let is_alone = rollout.canary.is_some() && round.stable_nodes().next().is_none();
@@ -89,6 +96,32 @@ impl Rollouts {
         let is_stranded = self.alone_since.is_some_and(|it| at.now.saturating_sub(it) > ALONE_MAX);
         let step = round.step(is_stranded).or_else(|| round.time_out())?;
         Some(RegistryChange::Advance(rollout.number, step))
+    }
+
+    /// Leaves out the ephemeral workers that have kept the rollout waiting for `members.ephemeral_ttl_s`.
+    /// Each takes part again once it is ready, or loads the active version by itself.
+    fn without_late_workers(
+        &mut self,
+        now: Duration,
+        state: &State,
+        rollout: &Rollout,
+        mut present: BTreeSet<NodeId>,
+    ) -> BTreeSet<NodeId> {
+        let is_awaited = |node: &&NodeId| match rollout.phase {
+            _ if !state.is_ephemeral(**node) => false,
+            RolloutPhase::Switching if rollout.switched.contains(node) => {
+                !is_serving(state, **node)
+            }
+            RolloutPhase::Fetching | RolloutPhase::Switching => {
+                !state.registry().nodes[node].stored.contains(&rollout.plan.to)
+            }
+            _ => false,
+        };
+        let since = |node: &NodeId| (*node, *self.awaited_since.get(node).unwrap_or(&now));
+        self.awaited_since = present.iter().filter(is_awaited).map(since).collect();
+        let ttl = Duration::from_secs(state.settings().members_ephemeral_ttl_s());
+        present.retain(|node| self.awaited_since.get(node).is_none_or(|it| now - *it < ttl));
+        present
     }
 
     fn seen_within(&self, now: Duration, limit: Duration) -> impl Iterator<Item = NodeId> {
@@ -243,10 +276,14 @@ impl Round<'_> {
     }
 }
 
-/// Returns the version that more nodes have than any other, unless it is already active.
+/// Returns the version that more nodes have than any other, unless it is already active. Ephemeral
+/// workers count only where no permanent node has a model of its own.
 fn majority(state: &State, voters: impl Iterator<Item = NodeId>) -> Option<VersionId> {
     let registry = state.registry();
     let mut votes = BTreeMap::<VersionId, usize>::new();
+    let is_decided_by_permanent =
+        registry.nodes.iter().any(|(node, it)| it.own.is_some() && !state.is_ephemeral(*node));
+    let voters = voters.filter(|node| !(is_decided_by_permanent && state.is_ephemeral(*node)));
     for own in voters.filter_map(|node| registry.nodes[&node].own.as_ref()) {
         *votes.entry(own.id()).or_default() += 1;
     }

@@ -20,6 +20,23 @@ pub(super) async fn run(shared: &Shared) {
     tokio::join!(fetch_registered(shared), fetch_loras_of_jobs(shared));
 }
 
+/// Keeps the same files on a permanent node without an engine, once the cluster cannot count on
+/// its workers to have them. Never returns.
+pub(super) async fn run_without_engine(shared: &Shared) {
+    let is_needed = |state: &State| {
+        let node = shared.parts.node;
+        let may_store = state.node(node).is_some_and(|it| it.is_registered() && !it.witness);
+        may_store && !state.is_ephemeral(node) && state.has_transient_workers()
+    };
+    shared.findings().may_fetch = true;
+    loop {
+        if is_needed(&shared.state()) {
+            shared.run_while(is_needed, run(shared)).await;
+        }
+        shared.parts.clock.sleep(POLL).await;
+    }
+}
+
 /// A LoRA from one node's folder has two copies when its job is accepted. This replaces lost ones.
 async fn fetch_loras_of_jobs(shared: &Shared) {
     let clock = &shared.parts.clock;
@@ -50,6 +67,8 @@ async fn fetch_registered(shared: &Shared) {
             clock.sleep(POLL).await;
             continue;
         };
+        // A node with an engine has an unnamed version as its own model, or loads it as its target.
+        let by_urgency = |registry: &Registry| by_urgency(registry, shared.parts.engine.is_none());
         let versions = by_urgency(&registry);
         let is_unchanged = |state: &State| {
             by_urgency(state.registry()) == versions && state.registry().loras == registry.loras
@@ -63,10 +82,10 @@ async fn fetch_registered(shared: &Shared) {
     }
 }
 
-/// Lists the named versions: the active one, the candidate, then the others from the newest.
-fn by_urgency(registry: &Registry) -> Vec<Manifest> {
+/// Lists the versions to fetch: the active one, the candidate, then the others from the newest.
+fn by_urgency(registry: &Registry, with_unnamed: bool) -> Vec<Manifest> {
     let candidate = registry.rollout_in_progress().map(|rollout| rollout.plan.to);
-    let named = registry.versions.iter().rev().filter(|version| !version.name.is_empty());
+    let named = registry.versions.iter().rev().filter(|it| with_unnamed || !it.name.is_empty());
     let mut manifests: Vec<Manifest> = named.map(|version| version.manifest.clone()).collect();
     manifests.sort_by_key(|it| (Some(it.id()) != registry.active, Some(it.id()) != candidate));
     manifests

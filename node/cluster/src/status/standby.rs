@@ -13,9 +13,11 @@ pub fn ready_slots(state: &State, id: NodeId) -> u32 {
 }
 
 /// Returns the standby's ready slots divided by the primary's; `None` if the primary has none.
+///
+/// Ephemeral workers are left out: a standby starts its own when it needs them.
 pub fn capacity_ratio(state: &State, alive: impl Iterator<Item = NodeId>) -> Option<f64> {
     let (mut primary, mut standby) = (0.0, 0.0);
-    for node in alive {
+    for node in alive.filter(|node| !state.is_ephemeral(*node)) {
         let sum = if is_primary(state, node) { &mut primary } else { &mut standby };
         *sum += f64::from(ready_slots(state, node));
     }

@@ -7,6 +7,7 @@
 use super::Assignment;
 use super::checkpointer::Checkpointer;
 use super::health::{Health, Stopwatch};
+use super::meter::{self, Meter};
 use crate::progress::{ProgressBoard, ProgressWriter};
 use crate::proposer::{ProposeFailure, Proposer};
 use crate::traces::{Attempt, Tracer};
@@ -25,6 +26,7 @@ use atelier_state::command::{Command, Complete, Fail, Revoke};
 use atelier_state::job::{ArtifactRef, Digest};
 use atelier_state::lease::RevokeReason;
 use atelier_state::reply::{Refusal, Reply};
+use atelier_state::usage::Consumption;
 use atelier_state::{Warning, features, warning};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -124,16 +126,23 @@ async fn work(
     trace: &mut Option<Attempt>,
 ) -> Ended {
     let (mut checkpointer, teller) = Checkpointer::new(parts, assignment);
-    let mut has_inputs = false;
+    // Set once the engine has run.
+    let mut consumed = None;
     let drawn =
-        draw(parts, assignment, orders, &mut checkpointer, teller, trace, &mut has_inputs).await;
-    let is_engine_fault = has_inputs && blames_the_model(parts, assignment, drawn.as_ref().err());
+        draw(parts, assignment, orders, &mut checkpointer, teller, trace, &mut consumed).await;
+    let is_engine_fault =
+        consumed.is_some() && blames_the_model(parts, assignment, drawn.as_ref().err());
     let drawn = check_model(parts).and(drawn);
     parts.clock.settled().await;
     let answer = answer_to(parts, assignment, drawn, orders, &mut checkpointer).await;
     let mut answer = match answer {
         Some(Command::Fail(fail)) if !is_engine_fault => {
             Command::fail_external(fail, &parts.view.borrow().state)
+        }
+        Some(complete @ Command::Complete(_))
+            if parts.view.borrow().state.features() >= features::FLEET =>
+        {
+            Command::Metered(consumed.unwrap_or_default(), Box::new(complete))
         }
         Some(answer) => answer,
         None => return Ended::Stopped,
@@ -160,7 +169,7 @@ async fn draw(
     checkpointer: &mut Checkpointer<'_>,
     teller: watch::Sender<Option<EngineCheckpoint>>,
     trace: &mut Option<Attempt>,
-    has_inputs: &mut bool,
+    consumed: &mut Option<Consumption>,
 ) -> Result<Vec<Output>, EngineError> {
     let progress = parts.board.begin(assignment.job, assignment.token);
     let mut away = pin!(away(parts));
@@ -179,7 +188,6 @@ async fn draw(
         () = orders.hand_over.cancelled() => return Err(EngineError::Stopped),
         inputs = inputs => inputs?,
     };
-    *has_inputs = true;
     let (events, mut told) = mpsc::channel(ENGINE_EVENTS_MAX);
     let request = Work {
         work: parts.work,
@@ -191,7 +199,12 @@ async fn draw(
         resume,
         lora_paths,
     };
-    let mut stopwatch = Stopwatch::new(&request);
+    let (mut stopwatch, mut meter) = (Stopwatch::new(&request), Meter::start(parts.clock.now()));
+    let mut observe = |event: EngineEvent| {
+        stopwatch.observe(parts.clock.now(), &event);
+        meter.observe(&event);
+        take(event, &progress, &teller, trace);
+    };
     let halt = orders.stop.child_token();
     let mut drawn = parts.engine.run(request, events, halt.clone());
     let mut carrying = pin!(checkpointer.carry());
@@ -206,8 +219,7 @@ async fn draw(
             biased;
             Some(event) = told.recv() => {
                 has_begun = true;
-                stopwatch.observe(parts.clock.now(), &event);
-                take(event, &progress, &teller, trace);
+                observe(event);
             }
             result = &mut drawn => break result,
             never = &mut carrying => match never {},
@@ -216,10 +228,10 @@ async fn draw(
         }
     };
     // The last step and the result may have come together.
-    while let Ok(event) = told.try_recv() {
-        stopwatch.observe(parts.clock.now(), &event);
-        take(event, &progress, &teller, trace);
-    }
+    std::iter::from_fn(|| told.try_recv().ok()).for_each(observe);
+    let engine = parts.engine.ready().borrow().clone();
+    let size = meter::size_of(&assignment.kind, &assignment.parameters, &engine);
+    *consumed = Some(meter.finish(parts.clock.now(), size));
     parts.health.record_attempt(assignment.job, parts.model.as_deref(), &result, stopwatch);
     result
 }

@@ -134,7 +134,16 @@ impl Attempts {
 
     /// Ends the current attempt. The reason is stored with the job, so it must quote no content.
     pub(super) fn end(&mut self, outcome: Outcome, reason: &str) {
-        let verdict = RelayVerdict { outcome: outcome.into(), reason: reason.to_owned() };
+        self.conclude(outcome, reason, 0);
+    }
+
+    /// Ends the current attempt as the one that completed a response of so many tokens.
+    pub(super) fn succeed(&mut self, tokens: u64) {
+        self.conclude(Outcome::Done, "", tokens);
+    }
+
+    fn conclude(&mut self, outcome: Outcome, reason: &str, tokens: u64) {
+        let verdict = RelayVerdict { outcome: outcome.into(), reason: reason.to_owned(), tokens };
         let is_sent = self.send(origin_frame::Frame::Verdict(verdict));
         self.is_settled |=
             is_sent && matches!(outcome, Outcome::Done | Outcome::GiveUp | Outcome::Broken);

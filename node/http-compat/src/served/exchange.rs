@@ -8,7 +8,7 @@ use crate::request::{HttpRequest, SMALL_BYTES};
 use crate::{HttpState, messages};
 use atelier_openai::{
     Defect, Next, Request, Transcript, check_completion, check_embeddings, check_no_error,
-    with_model,
+    response_tokens, with_model,
 };
 use atelier_ports::relay::{Attachment, RELAY_REQUEST_BYTES_MAX, RELAY_RESPONSE_BYTES_MAX};
 use atelier_proto::peer::v1::relay_request::Endpoint;
@@ -230,7 +230,7 @@ impl Exchange {
         let read = self.transcript.read(data, &mut events);
         self.output = events.into();
         match read {
-            _ if self.transcript.is_complete() => self.succeed(),
+            _ if self.transcript.is_complete() => self.succeed(self.transcript.total_tokens()),
             Ok(()) => {}
             Err(defect) => return self.handle_defect(defect).await,
         }
@@ -243,15 +243,19 @@ impl Exchange {
         if let Some(head) = self.head.take_if(|head| is_error(head)) {
             return self.handle_error(head, body).await;
         }
+        let mut tokens = 0;
         if !self.has_sent_audio {
             let (form, endpoint) = (self.form(), self.endpoint);
             let model = self.request.model().to_owned();
-            match convert(body, move |body| checked(body, form, endpoint, &model)).await? {
-                Ok(body) => self.output = body.into(),
+            let read = move |body: &[u8]| {
+                checked(body, form, endpoint, &model).map(|it| (it.into(), response_tokens(body)))
+            };
+            match convert(body, read).await? {
+                Ok(read) => (self.output, tokens) = read,
                 Err(defect) => return self.handle_defect(defect).await,
             }
         }
-        self.succeed();
+        self.succeed(tokens);
         Ok(())
     }
 
@@ -300,7 +304,7 @@ impl Exchange {
                 let mut ending = String::new();
                 self.transcript.finish(&mut ending);
                 self.output = [&self.output, ending.as_bytes()].concat().into();
-                self.succeed();
+                self.succeed(self.transcript.total_tokens());
             }
         }
         Ok(())
@@ -310,8 +314,8 @@ impl Exchange {
         if self.has_sent_audio { Next::Fail } else { self.transcript.next(&self.request) }
     }
 
-    fn succeed(&mut self) {
-        self.attempts.end(Outcome::Done, "");
+    fn succeed(&mut self, tokens: u64) {
+        self.attempts.succeed(tokens);
         self.end = Some(Ok(()));
     }
 

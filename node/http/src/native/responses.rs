@@ -66,6 +66,7 @@ pub(crate) mod backups;
 pub(crate) mod cluster;
 pub(crate) mod jobs;
 pub(crate) mod models;
+pub(crate) mod usage;
 
 /// The top-level responses. The types that they contain are collected automatically.
 #[derive(OpenApi)]
@@ -91,6 +92,8 @@ pub(crate) mod models;
     jobs::KeptJobs,
     models::Loras,
     models::Registry,
+    usage::Scaling,
+    usage::Usage,
 )))]
 struct Responses;
 

@@ -67,6 +67,6 @@ impl Regions {
 }
 
 /// The encoder does not escape label values.
-fn escaped(value: &str) -> String {
+pub(super) fn escaped(value: &str) -> String {
     value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }

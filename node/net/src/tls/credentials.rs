@@ -1,6 +1,7 @@
 //! Reads and validates certificates, and builds the TLS configurations.
 
 use super::TlsFiles;
+use super::token::{Resolver, TokenIdentities, Verifier};
 use std::fmt::Display;
 use std::fs::File;
 use std::io::Read;
@@ -12,6 +13,7 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::server::{ServerConfig, WebPkiClientVerifier};
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{Error, RootCertStore};
 use x509_parser::parse_x509_certificate;
 
@@ -65,6 +67,12 @@ pub(super) struct Credentials {
     pub(super) chain: Vec<CertificateDer<'static>>,
     /// Empty without `tls.ca`.
     pub(super) roots: RootCertStore,
+    pub(super) configs: Configs,
+}
+
+/// The TLS configurations of a node.
+#[derive(Clone)]
+pub(super) struct Configs {
     pub(super) http: Arc<ServerConfig>,
     pub(super) grpc: Arc<ServerConfig>,
     /// For connections to other peers.
@@ -85,7 +93,7 @@ impl Sources {
 
 impl Credentials {
     /// Checks the files one by one, and whether key and certificate belong together.
-    pub(super) fn of(sources: Sources) -> Result<Credentials, TlsError> {
+    pub(super) fn of(sources: Sources, tokens: &TokenIdentities) -> Result<Credentials, TlsError> {
         let Sources { certificate, key, ca, client_certificate_optional } = &sources;
         let (chain, ending) = certificate.certificates()?;
         let secret = key.private_key()?;
@@ -110,22 +118,15 @@ impl Credentials {
             }
             None => WebPkiClientVerifier::no_client_auth(),
         };
-        let shown = Shown { provider, chain, secret };
         let unfit = |error| match error {
             Error::InconsistentKeys(_) => key.fault("it is not the key of tls.certificate"),
             error => certificate.fault(error),
         };
-        Ok(Credentials {
-            http: shown
-                .server(WebPkiClientVerifier::no_client_auth(), b"http/1.1")
-                .map_err(unfit)?,
-            grpc: shown.server(clients, b"h2").map_err(unfit)?,
-            peers: shown.client(roots.clone()).map_err(unfit)?,
-            chain: shown.chain,
-            roots,
-            endings,
-            sources,
-        })
+        let own =
+            Arc::new(CertifiedKey::from_der(chain.clone(), secret, &provider).map_err(unfit)?);
+        let shown = Shown { provider, own, tokens: tokens.clone() };
+        let configs = shown.configs(clients, roots.clone(), true).map_err(unfit)?;
+        Ok(Credentials { configs, chain, roots, endings, sources })
     }
 
     /// Returns an error about `tls.certificate`.
@@ -138,30 +139,60 @@ impl Credentials {
 struct Shown {
     /// Named, not the process's: a second one that a dependency brings would make rustls choose, which it does not.
     provider: Arc<CryptoProvider>,
-    chain: Vec<CertificateDer<'static>>,
-    secret: PrivateKeyDer<'static>,
+    own: Arc<CertifiedKey>,
+    tokens: TokenIdentities,
+}
+
+impl Configs {
+    /// Returns the configurations of a node that has only the identity of its first token.
+    pub(super) fn of_tokens(tokens: &TokenIdentities) -> Configs {
+        let (provider, own) = (Arc::new(ring::default_provider()), tokens[0].key.clone());
+        let shown = Shown { provider, own, tokens: tokens.clone() };
+        // As a client it presents nothing, because other nodes would reject what their CA has not signed.
+        let configs =
+            shown.configs(WebPkiClientVerifier::no_client_auth(), RootCertStore::empty(), false);
+        configs.expect("the provider supports the default versions")
+    }
 }
 
 impl Shown {
+    fn configs(
+        &self,
+        clients: Arc<dyn ClientCertVerifier>,
+        roots: RootCertStore,
+        has_client_certificate: bool,
+    ) -> Result<Configs, Error> {
+        let algorithms = self.provider.signature_verification_algorithms;
+        let verifier = Arc::new(Verifier { roots, tokens: self.tokens.clone(), algorithms });
+        let peers = ClientConfig::builder_with_provider(self.provider.clone())
+            .with_safe_default_protocol_versions()?
+            .dangerous()
+            .with_custom_certificate_verifier(verifier);
+        let mut peers = match has_client_certificate {
+            true => {
+                peers.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(self.own.clone())))
+            }
+            false => peers.with_no_client_auth(),
+        };
+        peers.alpn_protocols = vec![b"h2".to_vec()];
+        Ok(Configs {
+            http: self.server(WebPkiClientVerifier::no_client_auth(), b"http/1.1")?,
+            grpc: self.server(clients, b"h2")?,
+            peers: Arc::new(peers),
+        })
+    }
+
     fn server(
         &self,
         clients: Arc<dyn ClientCertVerifier>,
         protocol: &[u8],
     ) -> Result<Arc<ServerConfig>, Error> {
+        let resolver = Resolver { own: self.own.clone(), tokens: self.tokens.clone() };
         let mut config = ServerConfig::builder_with_provider(self.provider.clone())
             .with_safe_default_protocol_versions()?
             .with_client_cert_verifier(clients)
-            .with_single_cert(self.chain.clone(), self.secret.clone_key())?;
+            .with_cert_resolver(Arc::new(resolver));
         config.alpn_protocols = vec![protocol.to_vec()];
-        Ok(Arc::new(config))
-    }
-
-    fn client(&self, roots: RootCertStore) -> Result<Arc<ClientConfig>, Error> {
-        let mut config = ClientConfig::builder_with_provider(self.provider.clone())
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots)
-            .with_client_auth_cert(self.chain.clone(), self.secret.clone_key())?;
-        config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(Arc::new(config))
     }
 }

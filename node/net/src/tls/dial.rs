@@ -10,6 +10,11 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 
+const CHECK_CERTIFICATES: &str =
+    "do both peers have tls.certificate, for the name that is dialled, and the same tls.ca?";
+const CHECK_TOKEN: &str = "check that the token is the cluster's, and that the node has TLS with \
+                           tls.client_certificate_optional = true; without TLS, join through http://";
+
 /// [`TonicDial`] over TLS. Addresses are the same `http://host:port`: what a roster says does not decide whether a
 /// connection is secret.
 pub struct TlsDial(pub Arc<Tls>);
@@ -38,14 +43,17 @@ impl Tls {
         (error.kind() == io::ErrorKind::InvalidData).then(|| error.to_string())
     }
 
-    /// Connects to a peer at `host:port` whose certificate bears that host's name.
+    /// Connects to a peer at `host:port` whose certificate names that host, or is a token's.
     async fn connect(&self, place: &str) -> io::Result<TlsStream<TcpStream>> {
         let socket = TcpStream::connect(place).await?;
         socket.set_nodelay(true)?;
-        let name = ServerName::try_from(host_of(place).to_owned()).map_err(io::Error::other)?;
-        let connector = TlsConnector::from(self.credentials().peers.clone());
+        let (name, what) = match self.credentials() {
+            Some(_) => (host_of(place), CHECK_CERTIFICATES),
+            None => (self.tokens[0].server_name.as_str(), CHECK_TOKEN),
+        };
+        let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
+        let connector = TlsConnector::from(self.held().configs.peers.clone());
         connector.connect(name, socket).await.map_err(|error| {
-            let what = "do both peers have tls.certificate, for the name that is dialled, and the same tls.ca?";
             io::Error::new(error.kind(), format!("no TLS with {place}: {error}; {what}"))
         })
     }

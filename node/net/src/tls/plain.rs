@@ -13,8 +13,8 @@ use tokio::net::TcpStream;
 use tonic::Status;
 
 /// For gRPC: other peers, and clients.
-const GRPC: &str = "this port speaks TLS; a client needs the certificate of the authority (atelier --ca FILE), a peer \
-                    tls.certificate, tls.key and tls.ca";
+const GRPC: &str = "this port speaks TLS; a client needs the CA certificate (atelier --ca FILE), a node needs \
+                    tls.certificate, tls.key and tls.ca, and an ephemeral worker joins through https://";
 const HTTP: &str = "{\"error\":{\"code\":\"tls\",\"message\":\"this port speaks TLS; begin the address with https\"}}";
 
 /// Refuses whatever is asked, until the client leaves or the caller has waited long enough.

@@ -151,22 +151,22 @@ fn renewed_files_are_taken_once_they_fit() {
     let (directory, authority) = (tempfile::tempdir().expect("a directory"), authority());
     let files = write(directory.path(), &authority);
     let tls = open(&files);
-    let first = tls.credentials();
+    let first = tls.credentials().expect("it has files");
     tls.renew();
-    assert!(Arc::ptr_eq(&first, &tls.credentials()), "nothing is new");
+    assert!(Arc::ptr_eq(&first, &tls.credentials().expect("it has files")), "nothing is new");
 
     let old_key = std::fs::read(&files.key).expect("it is there");
     write(directory.path(), &authority);
     let new_key = std::fs::read(&files.key).expect("it is there");
     std::fs::write(&files.key, old_key).expect("written");
     tls.renew();
-    assert!(Arc::ptr_eq(&first, &tls.credentials()), "half of it is new");
+    assert!(Arc::ptr_eq(&first, &tls.credentials().expect("it has files")), "half of it is new");
     let refused = tls.refused().expect("that is told");
     assert!(refused.ends_with("it is not the key of tls.certificate"), "{refused}");
 
     std::fs::write(&files.key, new_key).expect("written");
     tls.renew();
-    assert!(!Arc::ptr_eq(&first, &tls.credentials()));
+    assert!(!Arc::ptr_eq(&first, &tls.credentials().expect("it has files")));
     assert_eq!(tls.refused(), None);
 }
 
@@ -175,12 +175,13 @@ fn a_renewal_that_other_nodes_would_reject_is_refused_with_its_cause() {
     let (directory, ours) = (tempfile::tempdir().expect("a directory"), authority());
     let files = write(directory.path(), &ours);
     let (tls, address) = (open(&files), "http://127.0.0.1:7861");
-    let first = tls.credentials();
+    let first = tls.credentials().expect("it has files");
     let is_refused = |cause: &str| {
         tls.renew_at(Some(address));
         let refused = tls.refused().unwrap_or_default();
         assert!(
-            refused.contains(cause) && Arc::ptr_eq(&first, &tls.credentials()),
+            refused.contains(cause)
+                && Arc::ptr_eq(&first, &tls.credentials().expect("it has files")),
             "{cause}: {refused}"
         );
     };
@@ -215,4 +216,49 @@ fn files_that_do_not_fit_are_named() {
     let swapped = TlsFiles { key: files.certificate.clone(), ..files };
     assert!(refused(swapped).contains("expected a private key in PEM"));
     assert!(Tls::open(&TlsFiles::default()).expect("nothing to read").is_none());
+}
+
+const TOKEN: &str = "the-token-of-this-cluster";
+const NEXT_TOKEN: &str = "the-next-token-of-this-cluster";
+
+fn node_with_tokens(authority: &Authority, is_optional: bool, tokens: &[&str]) -> Arc<Tls> {
+    let directory = tempfile::tempdir().expect("a directory");
+    let files = write(directory.path(), authority);
+    let files = TlsFiles { client_certificate_optional: is_optional, ..files };
+    Tls::open_with_tokens(&files, tokens).expect("they fit").expect("they are named")
+}
+
+/// Whether each can call the other.
+async fn connects(one: &Arc<Tls>, other: &Arc<Tls>) -> [bool; 2] {
+    let (one_at, other_at) = (served(one.clone()).await, served(other.clone()).await);
+    [
+        ask(&TlsDial(one.clone()), &other_at).await.is_ok(),
+        ask(&TlsDial(other.clone()), &one_at).await.is_ok(),
+    ]
+}
+
+#[tokio::test]
+async fn a_worker_needs_only_one_of_the_tokens() {
+    let authority = authority();
+    let node = node_with_tokens(&authority, true, &[TOKEN, NEXT_TOKEN]);
+    let (old, new) = (Tls::of_tokens(&[TOKEN, ""]), Tls::of_tokens(&[NEXT_TOKEN]));
+    assert_eq!(connects(&old, &node).await, [true; 2]);
+    assert_eq!(connects(&new, &node).await, [true; 2]);
+    assert_eq!(connects(&old, &old).await, [true; 2]);
+    assert_eq!(connects(&old, &new).await, [false; 2]);
+    assert_eq!(
+        connects(&peer(&authority).1, &node).await,
+        [true; 2],
+        "others get its own certificate"
+    );
+}
+
+#[tokio::test]
+async fn a_token_replaces_neither_another_token_nor_a_required_certificate() {
+    let (authority, worker) = (authority(), Tls::of_tokens(&[TOKEN]));
+    let other = node_with_tokens(&authority, true, &[NEXT_TOKEN]);
+    assert_eq!(connects(&worker, &other).await, [false; 2]);
+    let why = worker.rejects(&served(other).await).await.expect("it is rejected");
+    assert!(why.contains("check that the token"), "{why}");
+    assert_eq!(connects(&worker, &node_with_tokens(&authority, false, &[TOKEN])).await, [false; 2]);
 }

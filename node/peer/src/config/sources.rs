@@ -25,8 +25,8 @@ const FOREIGN: &[&str] = &[
     "ATELIER_REGION",
     "ATELIER_TIMEOUT",
 ];
-/// The key whose value is never told.
-pub(super) const SECRET: &str = "cluster_token";
+/// The keys whose values are never shown.
+pub(super) const SECRETS: [&str; 2] = ["cluster_token", "cluster_token_secondary"];
 
 /// The client's name for the model directory, which `atelier demo` reads, means the same here; its
 /// full name outranks it.
@@ -118,7 +118,8 @@ impl Fault {
 
     fn value(field: &Field, got: &str, origin: &str) -> Self {
         // An invalid fingerprint may be the key itself, and a URL may have keys before an `@`.
-        let is_secret = [SECRET, "auth.admin_key", "storage.credentials"].contains(&field.key)
+        let is_secret = SECRETS.contains(&field.key)
+            || ["auth.admin_key", "storage.credentials"].contains(&field.key)
             || got.to_ascii_uppercase().contains("AGE-SECRET-KEY-")
             || ["storage.url", "storage.endpoint", "engine.upstream"].contains(&field.key)
                 && got.contains(['@', '?', '…']);

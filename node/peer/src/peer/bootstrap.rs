@@ -200,6 +200,9 @@ pub(super) async fn settle(config: &Config, outside: &Outside) -> Result<Config,
             let reply = join(&lines, &config, outside).await?;
             tracing::info!(node = reply.node, cluster = reply.cluster, "joined the cluster");
             (config.node, config.cluster) = (reply.node, reply.cluster);
+            if config.ephemeral {
+                config.adopt(&reply.shared_config);
+            }
         }
         None if config.node == 0 && config.is_single_node() => {
             config.node = SINGLE_NODE;
@@ -242,10 +245,12 @@ pub(super) fn check_founders(config: &Config) -> Result<(), OriginError> {
     }
 }
 
-/// Where the others of a configuration are dialled.
+/// Where the others of a configuration are dialled. An ephemeral worker may be removed before it has
+/// received the members, so it counts the node that it joins through.
 pub(super) fn others_of(config: &Config) -> Vec<String> {
     let others = config.peers.iter().filter(|peer| peer.id != config.node);
-    others.map(|peer| peer.address.clone()).collect()
+    let through = config.ephemeral.then(|| config.join_through.clone());
+    others.map(|peer| peer.address.clone()).chain(through).collect()
 }
 
 /// Refuses to begin a lineage beside the living majority that it was to replace: that would end, and what it accepted since
@@ -383,10 +388,12 @@ async fn join(
     let through = config.join_through.clone();
     tracing::info!(through, "joining the cluster");
     let mut reason = "it was not asked".to_owned();
+    let request = join_request(config, outside);
     for _ in 0..JOIN_ATTEMPTS {
-        let (token, address) = (config.cluster_token.clone(), config.advertised());
-        let request = wire::JoinRequest { token, address, features: outside.features };
-        let mut request = Request::new(request);
+        if let Some(reason) = rejects_token(config, outside).await {
+            return Err(OriginError::NotLetIn { through, reason });
+        }
+        let mut request = Request::new(request.clone());
         request.set_timeout(JOIN_MAX);
         let asked = match lines.peer(&through, Purpose::Control) {
             Ok(mut peer) => peer.join(request).await,
@@ -406,6 +413,25 @@ async fn join(
         outside.clock.sleep(JOIN_PAUSE).await;
     }
     Err(OriginError::NotLetIn { through, reason })
+}
+
+fn join_request(config: &Config, outside: &Outside) -> wire::JoinRequest {
+    let mut address = config.advertised();
+    let ephemeral = config.ephemeral.then(|| {
+        let mut nonce = [0; 8];
+        outside.entropy.fill(&mut nonce);
+        let (address, region) = (std::mem::take(&mut address), config.region.clone());
+        wire::JoinFleet { address, region, nonce: u64::from_be_bytes(nonce) }
+    });
+    let (token, features) = (config.cluster_token.clone(), outside.features);
+    wire::JoinRequest { token, address, features, ephemeral }
+}
+
+/// Returns why a handshake with the token's identity fails, which a call would report only as a
+/// transport error.
+async fn rejects_token(config: &Config, outside: &Outside) -> Option<String> {
+    let tls = outside.tls.as_ref().filter(|_| config.has_token_tls())?;
+    tokio::time::timeout(JOIN_MAX, tls.rejects(&config.join_through)).await.ok()?
 }
 
 /// Why it was not let in. Whoever does not speak gRPC is perhaps a peer's other port, or no peer.

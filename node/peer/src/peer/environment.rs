@@ -90,11 +90,13 @@ impl Outside {
         config: &Config,
         engine: Option<Arc<dyn Engine>>,
     ) -> Result<Outside, StartError> {
-        let (data, files) = (config.data.clone(), config.tls.clone());
-        let storage = config.storage.clone();
+        let (data, own) = (config.data.clone(), config.clone());
         let opened = tasks::blocking(move || {
-            let blobs = super::storage::open(storage.as_ref())?;
-            let tls = Tls::open(&files)?;
+            let blobs = super::storage::open(own.storage.as_ref())?;
+            let tls = match own.has_token_tls() {
+                true => Some(Tls::of_tokens(&own.tokens())),
+                false => Tls::open_with_tokens(&own.tls, &own.tokens())?,
+            };
             check_whole(&data)?;
             let store = SledStore::open(&data)?;
             let shelf = DirectoryShelf::open(data.join("artifacts"))?;

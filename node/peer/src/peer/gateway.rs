@@ -32,12 +32,14 @@ impl Shared {
             view: self.log.view(),
             clock: outside.clock.clone(),
         };
-        let authenticator = Authenticator::new(AuthenticatorParts {
+        let parts = AuthenticatorParts {
             view: self.log.view(),
             clock: outside.clock.clone(),
             cluster_token: &config.cluster_token,
             admin_key: config.auth.admin_key,
-        });
+        };
+        let authenticator =
+            Authenticator::with_secondary_token(parts, &config.cluster_token_secondary);
         Gateway::new(GatewayParts {
             authenticator,
             log: self.log.clone(),
@@ -78,7 +80,8 @@ impl Shared {
 pub(super) fn door(config: &Config, gateway: &Arc<Gateway>) -> Option<Arc<dyn Door>> {
     let has_token = !config.cluster_token.is_empty();
     has_token.then(|| -> Arc<dyn Door> {
-        Arc::new(JoinAuth::new(&config.cluster_token, gateway.clone()))
+        let auth = JoinAuth::new(&config.cluster_token, gateway.clone());
+        Arc::new(auth.with_secondary_token(&config.cluster_token_secondary))
     })
 }
 

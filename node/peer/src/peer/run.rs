@@ -1,7 +1,7 @@
 //! The life of the daemon's process: signals, the engines' children, readiness told to the outside.
 
 use super::notify::{READY, STOPPING, notify};
-use super::{Instruments, Listeners, Outside, Peer, StartError, TASK_END_MAX};
+use super::{Instruments, Listeners, Outside, Peer, StartError, TASK_END_MAX, ephemeral};
 use crate::config::{Config, LogFormat};
 use atelier_engine::gpu::Cards;
 use atelier_engine::port::Engine;
@@ -89,13 +89,14 @@ impl Signals {
 
 /// Runs a peer until a signal asks it to leave.
 ///
-/// Each of `places` gets an engine, and as many jobs are drawn at a time; there are none on a witness.
+/// Each of `places` gets an engine, and as many jobs are drawn at a time; there are none on a witness. An
+/// ephemeral worker's configuration must have passed through [`super::claim_directory`].
 ///
 /// # Errors
 /// - [`RunError::Start`]: mend what the text says.
 /// - [`RunError::Impatient`]: it was ended in the middle of leaving.
 pub async fn run(
-    config: Config,
+    mut config: Config,
     mut signals: Signals,
     places: Vec<Place>,
     instruments: Instruments,
@@ -107,7 +108,16 @@ pub async fn run(
         "starting"
     );
     // Before the model is loaded: an address that is taken is told at once.
-    let listeners = Listeners::bind(&config)?;
+    let listeners = match config.ephemeral {
+        true => tokio::select! {
+            listeners = ephemeral::listen(&mut config) => listeners?,
+            name = signals.next() => {
+                told_to_leave(name);
+                return Ok(());
+            }
+        },
+        false => Listeners::bind(&config)?,
+    };
     let engine_end = CancellationToken::new();
     let settings = child_settings(&config);
     let (engine, keepers) = start_engines(places, settings, instruments.cards.clone(), &engine_end);
@@ -180,7 +190,7 @@ fn start_engines(
 async fn announce(peer: &Peer, config: &Config) -> std::convert::Infallible {
     peer.ready().await;
     notify(READY);
-    let scheme = if config.tls.are_named() { "https" } else { "http" };
+    let scheme = if config.tls.are_named() || config.has_token_tls() { "https" } else { "http" };
     let url = peer.http_address().map(|address| format!("{scheme}://{address}"));
     match (url, config.log_format) {
         (Some(url), LogFormat::Text) => say(&format!("Running on local URL: {url}\n")),

@@ -51,7 +51,8 @@ async fn is_a_peer_where_it_is_told_to() {
     let member =
         |(id, port): (u64, &&str)| Member { id, address: format!("http://{}", address(port)) };
     let peers: Vec<Member> = (1..).zip(&words[3..]).map(member).collect();
-    let mut config = Config { node, data: words[1].into(), peers, ..Config::default() };
+    let mut config = Config::default();
+    (config.node, config.data, config.peers) = (node, words[1].into(), peers);
     config.listen.http = address(words[2]).parse().unwrap();
     config.listen.grpc = address(words[2 + node as usize]).parse().unwrap();
     let listeners = Listeners::bind(&config).unwrap();

@@ -75,7 +75,8 @@ async fn start(directory: &Path, engine: Arc<dyn Engine>) -> (Peer, String) {
     let address = listeners.grpc.local_addr().unwrap().to_string();
     let peers = vec![Member { id: 1, address: format!("http://{address}") }];
     let data = directory.join("data");
-    let config = Config { node: 1, data, peers, ..Config::default() };
+    let mut config = Config::default();
+    (config.node, config.data, config.peers) = (1, data, peers);
     let outside = Outside::open(&config, Some(engine)).await.unwrap();
     let peer = Peer::start(&config, outside, Some(listeners)).await.unwrap();
     peer.ready().await;

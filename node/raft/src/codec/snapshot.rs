@@ -10,6 +10,7 @@ use atelier_codec::command::{
     archive_from_proto, artifact_to_proto, artifacts_from_proto, job, job_bytes, kept,
     submit_from_proto, submit_to_proto, warnings_from_proto, warnings_to_proto,
 };
+use atelier_codec::fleet::{fleet_from_proto, fleet_to_proto, usage_from_proto, usage_to_proto};
 use atelier_codec::records::{
     author_from_proto, author_to_proto, change_from_proto, change_to_proto, value_from_proto,
     value_to_proto,
@@ -214,6 +215,8 @@ fn tail_to_proto(snapshot: &Snapshot, whole: bool) -> pb::StateSnapshot {
         trail: snapshot.trail.iter().map(act_to_proto).collect(),
         cluster: (snapshot.features >= features::CLUSTER_ID)
             .then(|| cluster_to_proto(&snapshot.cluster)),
+        fleet: (snapshot.features >= features::FLEET).then(|| fleet_to_proto(&snapshot.fleet)),
+        usage: (snapshot.features >= features::FLEET).then(|| usage_to_proto(&snapshot.usage)),
         auth: (snapshot.features >= features::API_KEYS).then(|| auth_to_proto(&snapshot.auth)),
         regions: (snapshot.features >= features::REGIONS)
             .then(|| regions_to_proto(&snapshot.regions)),
@@ -252,6 +255,8 @@ fn state_from_proto(
     state.regions = Arc::new(regions_from_proto(snapshot.regions.unwrap_or_default())?);
     state.registry = Arc::new(registry_from_proto(snapshot.registry.unwrap_or_default())?);
     state.cluster = Arc::new(cluster_from_proto(snapshot.cluster.unwrap_or_default()));
+    state.fleet = Arc::new(fleet_from_proto(snapshot.fleet.unwrap_or_default()));
+    state.usage = usage_from_proto(snapshot.usage.unwrap_or_default());
     state.declined = decode_all(snapshot.declined, declined_from_proto)?.into_iter().collect();
     let references = snapshot.reference_models.into_iter();
     state.reference_models = references.map(|(name, label)| (name.into(), label.into())).collect();

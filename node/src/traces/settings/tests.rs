@@ -6,7 +6,8 @@ const OWN: &str = "http://own:4317";
 const COLLECTOR: (&str, &str) = ("EXPORTER_OTLP_ENDPOINT", "http://general:4317");
 
 fn read(own: &str, variables: &[(&str, &str)]) -> Result<Option<Settings>> {
-    let config = Config { otlp_endpoint: own.to_owned(), ..Config::default() };
+    let mut config = Config::default();
+    config.otlp_endpoint = own.to_owned();
     let all = variables.iter().map(|(name, value)| (format!("OTEL_{name}"), (*value).to_owned()));
     Settings::read(&config, &Variables(all.collect()))
 }

@@ -20,6 +20,9 @@ impl State {
             auth.is_configured = true;
             self.note_act(TrailRecord { index, act, author: command.author.clone() });
         }
+        if let AuthChange::Revoke(key) = &command.change {
+            self.usage.keys.remove(key);
+        }
         Ok(Reply::Done)
     }
 }

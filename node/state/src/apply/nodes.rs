@@ -8,7 +8,8 @@ use crate::mutants::{self, Mutant};
 use crate::reply::{LogIndex, Refusal, Reply};
 use crate::roster::{Node, NodeId};
 use crate::state::State;
-use crate::trail::TrailRecord;
+use crate::trail::{Author, TrailRecord};
+use std::sync::Arc;
 
 impl State {
     pub(super) fn allocate_node(
@@ -93,7 +94,12 @@ impl State {
         self.remove_node_models(remove.node);
         self.remove_node_health(remove.node);
         self.remove_node_storage(remove.node);
-        if self.has_level_2() {
+        let is_ephemeral = self.is_ephemeral(remove.node);
+        if is_ephemeral {
+            Arc::make_mut(&mut self.fleet).ephemeral.remove(&remove.node);
+        }
+        // Workers that come and go by themselves would push the operators' actions out of the log.
+        if self.has_level_2() && !(is_ephemeral && remove.author == Author::default()) {
             let act = format!("remove node {}", remove.node);
             self.note_act(TrailRecord { index, act, author: remove.author.clone() });
         }

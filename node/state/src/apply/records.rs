@@ -24,6 +24,7 @@ impl State {
         if set.expected_version != version && !mutants::is(Mutant::SettingsOverwritten) {
             return Err(Refusal::StaleVersion(version));
         }
+        self.check_limited_keys(&set.changes)?;
         self.settings.change(&set.changes, &set.author).map_err(Refusal::Invalid)?;
         assert_eq!(self.settings.version(), version + 1);
         let act = act_of(&set.changes);

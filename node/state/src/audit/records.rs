@@ -25,6 +25,7 @@ pub(super) fn check(state: &State) -> Result<(), Violation> {
     check_regions(state)?;
     check_auth(state)?;
     check_cluster(state)?;
+    super::fleet::check(state)?;
     check_backlog(state)?;
     let unfinished = state.jobs.iter().filter(|(_, job)| !job.phase.is_terminal());
     let timed = unfinished.filter(|(_, job)| job.submit.deadline_ms > 0);

@@ -9,6 +9,7 @@ use crate::archive::Archive;
 use crate::auth::{Anonymous, Caller};
 use crate::command::{Command, Revoke, Submit};
 use crate::features;
+use crate::fleet::FleetChange;
 use crate::job::{Job, JobId, Phase};
 use crate::lease::{FencingToken, RevokeReason};
 use crate::limits;
@@ -62,6 +63,7 @@ pub fn check_step(
     step.check_order()?;
     step.check_keys()?;
     step.check_records()?;
+    step.check_usage()?;
     step.check_outcome()
 }
 
@@ -90,7 +92,9 @@ impl Step<'_> {
             (_, Reply::Refused(_)) => true,
             (Command::Submit(_), reply) => matches!(reply, Reply::Submitted { .. }),
             (Command::Assign(_), reply) => matches!(reply, Reply::Assigned { .. }),
-            (Command::AllocateNode(_), reply) => matches!(reply, Reply::NodeAllocated { .. }),
+            (Command::AllocateNode(_) | Command::ChangeFleet(FleetChange::Join { .. }), reply) => {
+                matches!(reply, Reply::NodeAllocated { .. })
+            }
             (_, reply) => *reply == Reply::Done,
         };
         ensure(fits, Invariant::S8, || format!("{:?} answers {:?}", self.reply, self.command))
@@ -290,7 +294,7 @@ impl Step<'_> {
     fn check_nodes(&self) -> Result<(), Violation> {
         for item in self.before.nodes.diff(&self.after.nodes) {
             let (id, is_allowed) = match (item, self.command) {
-                (DiffItem::Add(id, node), Command::AllocateNode(_)) => {
+                (DiffItem::Add(id, node), Command::AllocateNode(_) | Command::ChangeFleet(_)) => {
                     (id, id.0 == self.after.applied.0 && node.incarnation == 0)
                 }
                 (DiffItem::Add(id, _), Command::RegisterNode(register)) => {
@@ -341,6 +345,7 @@ impl Step<'_> {
             (Command::Forget(forget), _) => {
                 forget.jobs.iter().all(|job| after.job(*job).is_none_or(|job| !job.can_be_purged()))
             }
+            (Command::ChangeFleet(_), Reply::NodeAllocated { node }) => after.is_ephemeral(*node),
             (Command::AllocateNode(_), Reply::NodeAllocated { node }) => {
                 after.node(*node).is_some() && self.before.node(*node).is_none()
             }

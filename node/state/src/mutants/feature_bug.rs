@@ -1,6 +1,6 @@
 //! Planted bugs that show only where features meet.
 
-/// A bug in backups, kept results, access, rollouts, regions or served models.
+/// A bug in backups, kept results, access, rollouts, regions, served models or the fleet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 #[non_exhaustive]
@@ -26,6 +26,9 @@ pub enum FeatureBug {
     ContinuationUnprobed,
     OutageChangesEmbeddings,
     PurgedJobUnlisted,
+    EphemeralCopyCounts,
+    EphemeralNeverExpires,
+    UsageCountsAttempts,
 }
 
 impl FeatureBug {

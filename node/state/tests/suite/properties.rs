@@ -244,6 +244,7 @@ enum Op {
     Revoke(JobId, Token),
     Decline(JobId, Token),
     OnBehalfOf(Caller, Box<Op>),
+    Metered(atelier_state::usage::Consumption, Box<Op>),
     /// The incarnation is the node's, at least 1, plus and minus these.
     Register(RegisterNode, u64, u64),
     /// The expected version is the present one, plus this.
@@ -291,6 +292,7 @@ impl Op {
                 Command::FailExternal(Fail { job, token, error, permanent: false, finished_ms: 7 })
             }
             Op::OnBehalfOf(caller, op) => Command::OnBehalfOf(caller, op.command(state).into()),
+            Op::Metered(consumed, op) => Command::Metered(consumed, op.command(state).into()),
             Op::Decline(job, token) => Command::Decline(job, token.of(state, job)),
             Op::Revoke(job, token) => {
                 let token = token.of(state, job);

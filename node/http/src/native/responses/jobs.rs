@@ -72,6 +72,8 @@ responses! {
     } optional {
         /// The job's event stream; signed for one hour if the request has an API key. Absent in events
         events_url: String = None,
+        /// Why a queued job cannot start: no_worker or paused. Absent if it only waits for its turn
+        waiting_reason: String = non_empty(&job.waiting_reason),
         /// Present only for a request to a served model, which has no images
         served_model: String = non_empty(&job.served_model),
         /// The endpoint of that request

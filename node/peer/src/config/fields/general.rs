@@ -43,16 +43,23 @@ pub(super) const FIELDS: &[Field] = &[
         accept_two_voters,
         "Allow `peers` to list exactly two nodes. Such a cluster stops when either node fails."
     ),
-    text!(
-        "join_through",
-        "an address http://host:port, or nothing",
-        // `[tls]` decides whether the connection is encrypted.
-        |text: &str| address_or_nothing(&text.replacen("https://", "http://", 1)),
-        String::clone,
-        join_through,
-        "The gRPC URL of any node of the cluster to join. A node with an empty data directory\n\
-         sends cluster_token to it, and receives its id and the cluster name."
-    ),
+    Field {
+        key: "join_through",
+        kind: Kind::Text,
+        expected: "an address http://host:port, or nothing",
+        doc: "The gRPC URL of any node of the cluster to join. A node with an empty data directory\n\
+              sends cluster_token to it, and receives its id and the cluster name. With https://, an\n\
+              ephemeral worker uses TLS without any file; otherwise `[tls]` decides.",
+        set: |config, text| {
+            config.joins_with_tls = text.starts_with("https://");
+            let address = address_or_nothing(&text.replacen("https://", "http://", 1));
+            address.map(|address| config.join_through = address).is_some()
+        },
+        get: |config| match config.joins_with_tls {
+            true => quote(&config.join_through.replacen("http://", "https://", 1)),
+            false => quote(&config.join_through),
+        },
+    },
     text!(
         "cluster_token",
         "at least 16 printable characters without spaces, or nothing",
@@ -62,6 +69,22 @@ pub(super) const FIELDS: &[Field] = &[
         "The secret that lets new nodes join, and that authenticates the nodes of a closed\n\
          cluster; the same on every node. `atelier cluster init` generates one. If empty, only\n\
          `atelier member add` adds members, and the cluster cannot be closed."
+    ),
+    text!(
+        "cluster_token_secondary",
+        "at least 16 printable characters without spaces, or nothing",
+        token,
+        String::clone,
+        cluster_token_secondary,
+        "A second token that this node accepts but does not present. Set it while you change\n\
+         cluster_token with rolling restarts."
+    ),
+    switch!(
+        "ephemeral",
+        ephemeral,
+        "Join as a worker that may vanish at any time. It never votes, stores nothing that the\n\
+         cluster needs, gets a new id at each start, and is removed when it ends. Needs\n\
+         join_through."
     ),
     switch!(
         "promote",

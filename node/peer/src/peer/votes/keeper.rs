@@ -102,7 +102,8 @@ impl Keeper {
         let is_due = |voter: &&NodeId| {
             self.silent_since.get(voter).is_some_and(|since| now.saturating_sub(*since) >= after)
         };
-        let stays = |node: NodeId| state.node(node).is_some_and(|node| !node.draining);
+        let stays =
+            |id: NodeId| state.node(id).is_some_and(|it| !it.draining) && !state.is_ephemeral(id);
         status.voters.iter().filter(is_due).find_map(|&from| {
             let learners = status.learners.iter().copied().filter(|&to| {
                 self.healthy_since.contains_key(&to) && stays(to) && share_region(from, to)

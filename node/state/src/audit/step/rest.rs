@@ -32,6 +32,8 @@ pub(super) fn is_same(before: &State, after: &State) -> bool {
         && before.cluster == after.cluster
         && before.declined == after.declined
         && before.reference_models == after.reference_models
+        && before.fleet == after.fleet
+        && before.usage == after.usage
 }
 
 /// Finds the tenants whose finish tags changed: before and after, zeros for one that is not there.
@@ -240,6 +242,17 @@ impl Step<'_> {
         })
     }
 
+    /// Checks that the daily totals change only when a job succeeds.
+    pub(super) fn check_usage(&self) -> Result<(), Violation> {
+        let (before, after) = (self.before, self.after);
+        let succeeds =
+            |job| before.job(job).map(|it| &it.phase) != after.job(job).map(|it| &it.phase);
+        let may_count = matches!(self.command, Command::Complete(it) if succeeds(it.job));
+        ensure(may_count || before.usage.days == after.usage.days, Invariant::S8, || {
+            format!("the usage changed by {:?}", self.command)
+        })
+    }
+
     /// Says whether a submit was answered with the job that its key led to before that was
     /// forgotten.
     pub(super) fn is_forgotten_answer(&self, submit: &Submit, answer: JobId) -> bool {
@@ -291,6 +304,7 @@ impl Step<'_> {
             Command::ChangeRegistry(_)
             | Command::ChangeRegions(_)
             | Command::ChangeAuth(_)
+            | Command::ChangeFleet(_)
             | Command::ChangeCluster(_) => true,
             _ => false,
         }

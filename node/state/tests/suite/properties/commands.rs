@@ -3,7 +3,9 @@
 use super::{Op, Step, job, node, op, play, regions, registry, submits, text, token};
 use atelier_state::auth::{Anonymous, ApiKey, AuthChange, Caller, Role};
 use atelier_state::cluster::{ClusterChange, StorageReport};
+use atelier_state::fleet::{FleetChange, ModelDefaults};
 use atelier_state::limits::FEATURES;
+use atelier_state::usage::Consumption;
 use atelier_state::{
     Archive, Author, ChangeAuth, Command, Digest, RaiseFeatures, Reply, SetArchive, State, Submit,
 };
@@ -53,6 +55,8 @@ fn generators() -> [(&'static str, BoxedStrategy<Op>); Command::KINDS.len()] {
         ("FailExternal", external.boxed()),
         ("OnBehalfOf", on_behalf.boxed()),
         ("Decline", (job(), token()).prop_map(|(job, token)| Op::Decline(job, token)).boxed()),
+        plain("ChangeFleet", fleet_changes().boxed()),
+        ("Metered", (any::<[u64; 3]>(), basic("Complete").1).prop_map(metered).boxed()),
     ]
 }
 
@@ -136,4 +140,18 @@ fn cluster_changes() -> impl Strategy<Value = Command> {
             .prop_map(|(node, it)| ClusterChange::ReportStorage(node, it)),
     ]
     .prop_map(Command::ChangeCluster)
+}
+
+fn fleet_changes() -> impl Strategy<Value = Command> {
+    let defaults = ModelDefaults::new(64, 64, 8, false);
+    prop_oneof![
+        3 => (text(), text(), 0..3_u64)
+            .prop_map(|(address, region, nonce)| FleetChange::Join { address, region, nonce }),
+        1 => text().prop_map(move |label| FleetChange::SetDefaults(label, defaults)),
+    ]
+    .prop_map(Command::ChangeFleet)
+}
+
+fn metered(([pixel_steps, engine_us, tokens], op): ([u64; 3], Op)) -> Op {
+    Op::Metered(Consumption::new(pixel_steps, engine_us, tokens), op.into())
 }

@@ -1,0 +1,24 @@
+//! The gRPC service `atelier.client.v1.Fleet`: translates each request to an operation.
+
+use crate::Gateway;
+use atelier_proto::client::v1 as wire;
+use atelier_proto::client::v1::fleet_server::Fleet;
+use tonic::{Request, Response, Status};
+
+#[tonic::async_trait]
+impl Fleet for Gateway {
+    async fn get_scaling(
+        &self,
+        request: Request<wire::GetScalingRequest>,
+    ) -> Result<Response<wire::Scaling>, Status> {
+        self.read_scaling(&self.context_of(&request)).await.map(Response::new)
+    }
+
+    async fn get_usage(
+        &self,
+        request: Request<wire::GetUsageRequest>,
+    ) -> Result<Response<wire::GetUsageReply>, Status> {
+        let listed = self.read_usage(&self.context_of(&request), request.into_inner()).await?;
+        Ok(self.respond(listed))
+    }
+}

@@ -1,0 +1,65 @@
+//! Estimates how many slots the image queue needs.
+//!
+//! ```text
+//!   backlog_s    = pixel-steps of the unfinished jobs × recent engine time per pixel-step
+//!   slots_needed = backlog_s / scaling.drain_s, at least the running jobs, at most the unfinished ones
+//! ```
+//!
+//! Without the lower limit, the signal would fall with the backlog, and stop workers that are busy.
+
+use atelier_engine::port::ImageDefaults;
+use atelier_engine::text_to_image::pixel_steps;
+use atelier_proto::client::v1 as wire;
+use atelier_state::{Job, State};
+
+/// The waiting jobs whose parameters are read. The others are taken to be of their mean size.
+const SAMPLE_JOBS_MAX: usize = 2_000;
+
+/// Returns the scaling signal.
+pub fn of(state: &State) -> wire::Scaling {
+    let counts = state.queue_counts(None);
+    let (waiting, running) = (counts.queued as u64, counts.leased as u64);
+    let (backlog_s, drain_s) = (backlog_s(state), state.settings().scaling_drain_s());
+    let for_backlog = (backlog_s.unwrap_or(0.0) / drain_s as f64).ceil() as u64;
+    let startable = if state.paused() { 0 } else { waiting };
+    // A rollout cannot proceed without a worker.
+    let for_rollout = u64::from(state.registry().rollout_in_progress().is_some());
+    let slots_needed = for_backlog.max(running).max(1).min(startable + running).max(for_rollout);
+    let slots = |is_counted: &dyn Fn(bool) -> bool| -> u64 {
+        let workers = state.ready_workers(None).filter(|(id, _)| {
+            state.regions().is_in_rotation(*id) && is_counted(state.is_ephemeral(*id))
+        });
+        workers.map(|(_, node)| u64::from(node.slots)).sum()
+    };
+    let is_image = |job| state.job(job).is_some_and(|job| job.submit.queue.is_none());
+    let on_ephemeral =
+        state.leases().filter(|(job, it)| state.is_ephemeral(it.node) && is_image(*job));
+    let uncovered = slots_needed.saturating_sub(slots(&|is_ephemeral| !is_ephemeral));
+    wire::Scaling {
+        slots_needed,
+        ephemeral_slots_needed: uncovered.max(on_ephemeral.count() as u64),
+        slots: slots(&|_| true),
+        ephemeral_workers: state.fleet().ephemeral.len() as u64,
+        jobs_waiting: waiting,
+        jobs_running: running,
+        backlog_s,
+        drain_s,
+    }
+}
+
+fn backlog_s(state: &State) -> Option<f64> {
+    let speed = Some(state.usage().speed).filter(|speed| speed.pixel_steps > 0)?;
+    let defaults = state.active_defaults().unwrap_or_default();
+    let (width, height, steps) = (defaults.width, defaults.height, defaults.steps);
+    let defaults = ImageDefaults { width, height, steps, guided: defaults.guided };
+    let size = |job: &Job| pixel_steps(&job.submit.kind, &job.submit.parameters, defaults) as f64;
+    let delayed = state.delayed().filter_map(|(id, _)| state.job(id));
+    let waiting = state.queued().map(|(_, job)| job).chain(delayed);
+    let waiting = waiting.filter(|job| job.submit.queue.is_none());
+    let sample: Vec<f64> = waiting.take(SAMPLE_JOBS_MAX).map(size).collect();
+    let share = sample.len().max(1) as f64 / state.queue_counts(None).queued.max(1) as f64;
+    let running = state.leases().filter_map(|(id, _)| state.job(id)).map(size);
+    let total = sample.iter().sum::<f64>() / share + running.sum::<f64>();
+    // The sum of no numbers is negative zero.
+    Some((total * speed.engine_us as f64 / speed.pixel_steps as f64 / 1e6).abs())
+}

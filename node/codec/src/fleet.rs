@@ -1,0 +1,100 @@
+//! Encodes and decodes the ephemeral workers and the usage.
+
+use atelier_proto::peer::v1 as pb;
+use atelier_proto::peer::v1::command::Command as Kind;
+use atelier_state::NodeId;
+use atelier_state::fleet::{Fleet, FleetChange, ModelDefaults};
+use atelier_state::usage::{Consumption, KeyUsage, Totals, Usage};
+
+pub(crate) fn change_to_proto(change: &FleetChange) -> Kind {
+    match change.clone() {
+        FleetChange::Join { address, region, nonce } => {
+            Kind::JoinFleet(pb::JoinFleet { address, region, nonce })
+        }
+        FleetChange::SetDefaults(label, it) => Kind::SetDefaults(defaults_to_proto(label, it)),
+        other => crate::without_encoding(&other),
+    }
+}
+
+fn defaults_to_proto(label: String, defaults: ModelDefaults) -> pb::VersionDefaults {
+    let ModelDefaults { width, height, steps, guided, .. } = defaults;
+    pb::VersionDefaults { label, width, height, steps, guided }
+}
+
+pub(crate) fn defaults_from_proto(defaults: pb::VersionDefaults) -> (String, ModelDefaults) {
+    let pb::VersionDefaults { label, width, height, steps, guided } = defaults;
+    (label, ModelDefaults::new(width, height, steps, guided))
+}
+
+pub(crate) fn consumption_to_proto(consumed: Consumption) -> Option<pb::Consumption> {
+    let Consumption { pixel_steps, engine_us, tokens, .. } = consumed;
+    Some(pb::Consumption { pixel_steps, engine_us, tokens })
+}
+
+pub(crate) fn consumption_from_proto(consumed: Option<pb::Consumption>) -> Consumption {
+    let pb::Consumption { pixel_steps, engine_us, tokens } = consumed.unwrap_or_default();
+    Consumption::new(pixel_steps, engine_us, tokens)
+}
+
+/// Encodes the ephemeral workers for a snapshot.
+pub fn fleet_to_proto(fleet: &Fleet) -> pb::FleetSnapshot {
+    let defaults = fleet.defaults.iter().map(|(label, it)| defaults_to_proto(label.clone(), *it));
+    pb::FleetSnapshot {
+        ephemeral: fleet.ephemeral.iter().map(|(node, nonce)| (node.0, *nonce)).collect(),
+        used: fleet.is_used,
+        defaults: defaults.collect(),
+    }
+}
+
+/// Decodes what [`fleet_to_proto`] returns.
+pub fn fleet_from_proto(snapshot: pb::FleetSnapshot) -> Fleet {
+    let mut fleet = Fleet::default();
+    fleet.ephemeral = snapshot.ephemeral.into_iter().map(|(id, it)| (NodeId(id), it)).collect();
+    fleet.is_used = snapshot.used;
+    fleet.defaults = snapshot.defaults.into_iter().map(defaults_from_proto).collect();
+    fleet
+}
+
+/// Encodes the usage for a snapshot.
+pub fn usage_to_proto(usage: &Usage) -> pb::UsageSnapshot {
+    let days = usage.days.iter().flat_map(|(day, tenants)| {
+        tenants.iter().map(|(tenant, totals)| pb::DailyTotals {
+            day: *day,
+            tenant: tenant.to_string(),
+            jobs: totals.jobs,
+            images: totals.images,
+            consumed: consumption_to_proto(totals.consumed),
+        })
+    });
+    let keys = usage.keys.iter().map(|(key, used)| pb::KeyUsage {
+        key: *key,
+        minute: used.jobs.period,
+        jobs: used.jobs.count,
+        day: used.images.period,
+        images: used.images.count,
+    });
+    let speed = Consumption::new(usage.speed.pixel_steps, usage.speed.engine_us, 0);
+    pb::UsageSnapshot {
+        days: days.collect(),
+        keys: keys.collect(),
+        speed: consumption_to_proto(speed),
+    }
+}
+
+/// Decodes what [`usage_to_proto`] returns.
+pub fn usage_from_proto(snapshot: pb::UsageSnapshot) -> Usage {
+    let mut usage = Usage::default();
+    for pb::DailyTotals { day, tenant, jobs, images, consumed } in snapshot.days {
+        let totals = Totals::new(jobs, images, consumption_from_proto(consumed));
+        usage.days.entry(day).or_default().insert(tenant.into(), totals);
+    }
+    for pb::KeyUsage { key, minute, jobs, day, images } in snapshot.keys {
+        let mut used = KeyUsage::default();
+        (used.jobs.period, used.jobs.count) = (minute, jobs);
+        (used.images.period, used.images.count) = (day, images);
+        usage.keys.insert(key, used);
+    }
+    let speed = consumption_from_proto(snapshot.speed);
+    (usage.speed.pixel_steps, usage.speed.engine_us) = (speed.pixel_steps, speed.engine_us);
+    usage
+}

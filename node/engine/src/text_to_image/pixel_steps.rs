@@ -1,0 +1,44 @@
+//! The size of a job, for usage totals and for the scaling signal.
+
+use super::decode_whole;
+use crate::port::ImageDefaults;
+use atelier_prompt::options;
+
+/// Returns pixels times steps, summed over a job's images and passes; 0 for another kind of job.
+///
+/// The steps are the job's own, also where an input image or a checkpoint skips some.
+pub fn pixel_steps(kind: &str, parameters: &[u8], defaults: ImageDefaults) -> u64 {
+    let Ok(job) = decode_whole(kind, parameters) else { return 0 };
+    let or = |value, default| if value == 0 { default } else { value };
+    let size = (or(job.width, defaults.width), or(job.height, defaults.height));
+    let pass = |(width, height): (u32, u32), steps: u32| {
+        (u64::from(width) * u64::from(height)).saturating_mul(steps.into())
+    };
+    let steps = if options::skips_first_pass(&job) { 0 } else { or(job.steps, defaults.steps) };
+    let upscale_steps = job.upscale.as_ref().map_or(0, |upscale| upscale.steps);
+    let upscale = pass(options::output_size(&job, size).unwrap_or(size), upscale_steps);
+    pass(size, steps).saturating_add(upscale).saturating_mul(job.images.max(1).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::text_to_image::TEXT_TO_IMAGE_5_KIND;
+    use atelier_proto::client::v1 as wire;
+    use prost::Message;
+
+    #[test]
+    fn defaults_images_and_the_upscale_pass_count() {
+        let defaults = ImageDefaults { width: 128, height: 64, steps: 8, guided: false };
+        let of = |job: &wire::TextToImage| {
+            pixel_steps(TEXT_TO_IMAGE_5_KIND, &job.encode_to_vec(), defaults)
+        };
+        let mut job = wire::TextToImage::default();
+        assert_eq!(of(&job), 128 * 64 * 8);
+        (job.width, job.steps, job.images) = (64, 2, 3);
+        assert_eq!(of(&job), 64 * 64 * 2 * 3);
+        job.upscale = Some(wire::Upscale { factor: 2.0, steps: 5, ..Default::default() });
+        assert_eq!(of(&job), (64 * 64 * 2 + 128 * 128 * 5) * 3);
+        assert_eq!(pixel_steps("openai/v1", b"", defaults), 0);
+    }
+}

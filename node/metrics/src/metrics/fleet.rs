@@ -1,0 +1,81 @@
+//! Metrics of scaling, ephemeral workers and the tenants' usage.
+
+use super::Observed;
+use super::regions::escaped;
+use atelier_cluster::status::scaling;
+use atelier_state::usage::{DAY_MS, OTHER_TENANTS, Totals};
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use std::cmp::Reverse;
+use std::sync::atomic::AtomicU64;
+
+/// The tenants that have series of their own: those with the most engine time today.
+const TENANTS_MAX: usize = 50;
+/// The label of all other tenants together.
+const OTHERS: &str = "(other)";
+
+type ByTenant = Family<[(&'static str, String); 1], Gauge<f64, AtomicU64>>;
+
+const USAGE: [(&str, &str); 5] = [
+    ("usage_jobs", "Jobs that have succeeded today (UTC), by tenant"),
+    ("usage_images", "Images generated today (UTC), by tenant"),
+    ("usage_megapixel_steps", "Megapixels times steps of today's (UTC) images, by tenant"),
+    ("usage_engine_seconds", "Engine time of the jobs that have succeeded today (UTC), by tenant"),
+    ("usage_tokens", "Prompt and completion tokens of served models today (UTC), by tenant"),
+];
+
+/// What is set at each scrape.
+#[derive(Default)]
+pub(super) struct Fleet {
+    slots_needed: Gauge,
+    ephemeral_slots_needed: Gauge,
+    slots_ready: Gauge,
+    ephemeral_workers: Gauge,
+    usage: [ByTenant; USAGE.len()],
+}
+
+impl Fleet {
+    pub(super) fn register(&self, registry: &mut Registry) {
+        let help = "Slots that would finish the image queue's backlog within scaling.drain_s";
+        registry.register("slots_needed", help, self.slots_needed.clone());
+        let help = "Needed slots that the permanent workers do not provide";
+        registry.register("ephemeral_slots_needed", help, self.ephemeral_slots_needed.clone());
+        let help = "Slots of the cluster that can be given image jobs";
+        registry.register("slots_ready", help, self.slots_ready.clone());
+        let help = "Members that are ephemeral workers";
+        registry.register("ephemeral_workers", help, self.ephemeral_workers.clone());
+        for ((name, help), family) in USAGE.into_iter().zip(&self.usage) {
+            registry.register(name, help, family.clone());
+        }
+    }
+
+    pub(super) fn scrape(&self, &Observed { state, now_ms, .. }: &Observed<'_>) {
+        let scaling = scaling::of(state);
+        self.slots_needed.set(scaling.slots_needed as i64);
+        self.ephemeral_slots_needed.set(scaling.ephemeral_slots_needed as i64);
+        self.slots_ready.set(scaling.slots as i64);
+        self.ephemeral_workers.set(scaling.ephemeral_workers as i64);
+        self.usage.iter().for_each(Family::clear);
+        let mut tenants =
+            Vec::from_iter(state.usage().days.get(&(now_ms / DAY_MS)).into_iter().flatten());
+        tenants.sort_by_key(|(_, totals)| Reverse(totals.consumed.engine_us));
+        for (rank, (tenant, Totals { jobs, images, consumed, .. })) in
+            tenants.into_iter().enumerate()
+        {
+            let is_named = rank < TENANTS_MAX && **tenant != *OTHER_TENANTS;
+            let label = [("tenant", escaped(if is_named { tenant } else { OTHERS }))];
+            let (pixel_steps, engine_us) = (consumed.pixel_steps as f64, consumed.engine_us as f64);
+            let values = [
+                *jobs as f64,
+                *images as f64,
+                pixel_steps / 1e6,
+                engine_us / 1e6,
+                consumed.tokens as f64,
+            ];
+            for (family, value) in self.usage.iter().zip(values) {
+                family.get_or_create(&label).inc_by(value);
+            }
+        }
+    }
+}

@@ -1,0 +1,33 @@
+//! The canonical encoding of ephemeral workers and usage.
+
+use super::Encoder;
+use crate::fleet::{Fleet, ModelDefaults};
+use crate::usage::{Consumption, KeyUsage, Speed, Totals, Usage};
+
+impl Encoder {
+    pub(super) fn fleet(&mut self, fleet: &Fleet) {
+        let Fleet { ephemeral, is_used, defaults } = fleet;
+        self.list(ephemeral, |out, (node, nonce)| out.tags(&[node.0, *nonce]));
+        self.number(u64::from(*is_used));
+        self.list(defaults, |out, (label, &ModelDefaults { width, height, steps, guided })| {
+            out.text(label);
+            out.tags(&[width.into(), height.into(), steps.into(), guided.into()]);
+        });
+    }
+
+    pub(super) fn usage(&mut self, usage: &Usage) {
+        let Usage { days, keys, speed: Speed { pixel_steps, engine_us } } = usage;
+        self.list(days.iter(), |out, (day, tenants)| {
+            out.number(*day);
+            out.list(tenants.iter(), |out, (tenant, &Totals { jobs, images, consumed })| {
+                let Consumption { pixel_steps, engine_us, tokens } = consumed;
+                out.text(tenant);
+                out.tags(&[jobs, images, pixel_steps, engine_us, tokens]);
+            });
+        });
+        self.list(keys.iter(), |out, (key, KeyUsage { jobs, images })| {
+            out.tags(&[*key, jobs.period, jobs.count, images.period, images.count]);
+        });
+        self.tags(&[*pixel_steps, *engine_us]);
+    }
+}
