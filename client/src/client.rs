@@ -215,7 +215,8 @@ impl Client {
     /// # Errors
     /// - [`Error::UnknownOutcome`]: it may be accepted; submit the same value again.
     /// - [`Error::Unavailable`]: it is certainly not accepted; try later.
-    /// - [`Error::Full`]: the queue was full until the deadline; try after `retry_after`.
+    /// - [`Error::Full`]: the queue is full or the API key has reached a limit, and that will not
+    ///   end before the deadline; try after `retry_after`.
     /// - [`Error::Invalid`], [`Error::AlreadyExists`]: fix the request, or use another key.
     ///
     /// # Cancel safety
@@ -247,6 +248,19 @@ impl Client {
         let is_new = mutants::is(Mutant::RetryWithNewId);
         let request = if is_new { convert::another(request) } else { request };
         convert::accepted(&self.call_from(endpoint, budget, request, send).await?)
+    }
+
+    /// As [`Client::submit_request`], with its errors and cancel safety, but never retries.
+    ///
+    /// For a job that a batch refused as full, [`Error::Full`] says how long to wait.
+    pub async fn submit_once(&self, request: &JobRequest) -> Result<Accepted, Error> {
+        let kind = Kind::Submit(request.get_job_id());
+        let request = self.prepare(request).await?;
+        let options = Options { retries_max: 0, ..self.options().clone() };
+        let budget = Budget::new(kind, &options, Instant::now());
+        let send =
+            |line, request| async move { stub(line).submit(convert::in_trace(request)).await };
+        convert::accepted(&self.call_from(self.choose(Wish::Leader), budget, request, send).await?)
     }
 
     /// As [`Client::submit_request`], with its errors and cancel safety, for a [`Submission`].

@@ -9,6 +9,7 @@ use crate::budget::Kind;
 use crate::client::Client;
 use crate::convert;
 use crate::error::Error;
+use crate::fleet::WaitingReason;
 use crate::types::{Job, JobId, Phase, Warning};
 
 /// Everything that the cluster reports about a job.
@@ -67,6 +68,13 @@ impl JobInfo {
     /// Returns its warnings. The engine's are added when the job succeeds.
     pub fn warnings(&self) -> &[Warning] {
         &self.warnings
+    }
+
+    /// Returns why it cannot start; `None` if it only waits for its turn, or is not queued.
+    ///
+    /// A watch has no event for a change of this alone; [`Client::job_info`] reads it anew.
+    pub fn waiting_reason(&self) -> Option<WaitingReason> {
+        WaitingReason::of(&self.wire.waiting_reason)
     }
 
     /// Returns whether its results are kept.

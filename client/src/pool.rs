@@ -143,10 +143,11 @@ impl Pool {
     }
 
     /// Learns where the members are, who of them leads, and the region of each; returns those that
-    /// nobody has seen yet.
+    /// nobody has seen yet. Ephemeral workers are not learned.
     pub(crate) fn update<'a>(&self, members: &'a [Member]) -> Vec<Endpoint> {
         let learn = |member: &'a Member| Some((self.learn(&member.address)?.address, member));
-        let members: BTreeMap<String, &'a Member> = members.iter().filter_map(learn).collect();
+        let permanent = members.iter().filter(|member| !member.is_ephemeral());
+        let members: BTreeMap<String, &'a Member> = permanent.filter_map(learn).collect();
         let mut known = self.known();
         for entry in &mut known.entries {
             let member = members.get(&entry.endpoint.address);

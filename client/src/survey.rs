@@ -72,7 +72,8 @@ impl Survey {
 }
 
 impl Client {
-    /// Asks every endpoint that this client knows, and every member that they name.
+    /// Asks every endpoint that this client knows, and every member that they name, except
+    /// ephemeral workers.
     ///
     /// Never fails: an unresponsive node is reported as an error in its entry.
     ///
@@ -90,7 +91,7 @@ impl Client {
             .collect();
         let rest: Vec<Endpoint> = members
             .iter()
-            .filter(|member| !answered.contains(&member.node))
+            .filter(|member| !member.is_ephemeral() && !answered.contains(&member.node))
             .filter_map(|member| self.pool().learn(&member.address))
             .filter(|endpoint| answers.iter().all(|answer| answer.address != endpoint.address))
             .collect();

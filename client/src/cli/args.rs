@@ -27,6 +27,7 @@ use crate::cli::output::format::{Format, OutputArgs};
 use crate::cli::queue::args::{QueueArgs, QueueCommand};
 use crate::cli::region::args::{RegionArgs, RegionCommand};
 use crate::cli::top::args::TopArgs;
+use crate::cli::usage::UsageArgs;
 
 const EXIT_CODES: &str = "\
 Exit codes: 0 ok, 1 failed, 2 usage, 3 not found, 4 conflict or precondition, 5 unavailable or no
@@ -115,6 +116,7 @@ impl Args {
             Command::Key(args) => args.output.output,
             Command::Auth(args) => args.output.output,
             Command::Queue(args) => args.output.output,
+            Command::Usage(args) => args.output.output,
             Command::Config(args) => args.output.output,
             Command::Status(args) => args.output,
             Command::Top(args) => args.output.output,
@@ -149,6 +151,8 @@ pub(crate) enum Command {
     Job(JobArgs),
     /// Show queue statistics, pause or resume the queue, or set its limits
     Queue(QueueArgs),
+    /// Show each tenant's jobs, images, engine time and tokens
+    Usage(UsageArgs),
     /// Show, change and revert cluster settings, and read the audit log
     Config(ConfigArgs),
     /// Show the status of every node
@@ -169,7 +173,7 @@ pub(crate) enum Command {
     Lora(LoraArgs),
     /// Add, list and remove ControlNets
     Controlnet(ControlNetArgs),
-    /// Create, list and revoke API keys
+    /// Create, list, limit and revoke API keys
     Key(KeyArgs),
     /// Show who you are, set anonymous access, or recover from a lost admin key
     Auth(AuthArgs),

@@ -32,6 +32,7 @@ mod queue;
 mod quorum;
 mod region;
 mod top;
+mod usage;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -128,6 +129,7 @@ async fn once(context: &Context, command: Command) -> Result<Exit, Failure> {
         Command::Generate(args) => generate::run(context, *args).await,
         Command::Job(args) => job::run(context, args.command).await,
         Command::Queue(args) => queue::run(context, args.command).await,
+        Command::Usage(args) => usage::run(context, args).await,
         Command::Config(args) => config::run(context, args.command).await,
         Command::Status(_) => status::run(context, false).await,
         Command::Cluster(args) => cluster::run(context, args.command).await,

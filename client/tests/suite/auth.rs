@@ -14,7 +14,7 @@ use super::support::auth::{Access, TOKEN};
 use super::support::{Act, Peer, World, cluster, lock, quick, unavailable, wanted};
 
 /// Two nodes with this anonymous access, and their key `root`.
-fn secured(anonymous: &str) -> (Arc<Mutex<World>>, Vec<Peer>, ApiKey) {
+pub(crate) fn secured(anonymous: &str) -> (Arc<Mutex<World>>, Vec<Peer>, ApiKey) {
     let (world, peers) = cluster(2);
     let key = ApiKey::generate().unwrap();
     let root = wire::Key { name: "root".into(), role: "admin".into(), ..Default::default() };
@@ -31,22 +31,22 @@ fn deny(peers: &[Peer], methods: &[&'static str]) {
     }
 }
 
-fn run_with(key: &str, peer: &Peer, args: &[&str]) -> Output {
+pub(crate) fn run_with(key: &str, peer: &Peer, args: &[&str]) -> Output {
     let mut command = atelier(args);
     command.env("ATELIER_ENDPOINTS", &peer.address).env("ATELIER_API_KEY", key).output().unwrap()
 }
 
-fn succeeded(output: &Output) -> String {
+pub(crate) fn succeeded(output: &Output) -> String {
     assert_eq!(code(output), 0, "{}", stderr(output));
     stdout(output)
 }
 
-fn failed(output: &Output, exit: i32, text: &str) -> String {
+pub(crate) fn failed(output: &Output, exit: i32, text: &str) -> String {
     assert_eq!((code(output), stderr(output).contains(text)), (exit, true), "{}", stderr(output));
     stderr(output)
 }
 
-fn json(output: &Output) -> Value {
+pub(crate) fn json(output: &Output) -> Value {
     serde_json::from_slice(&output.stdout).unwrap()
 }
 

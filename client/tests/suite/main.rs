@@ -8,6 +8,7 @@ mod batch;
 mod batch_files;
 mod commands;
 mod demo;
+mod fleet;
 mod library;
 mod minority;
 mod operate;

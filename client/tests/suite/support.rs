@@ -5,6 +5,8 @@
 
 mod accept;
 pub(crate) mod auth;
+pub(crate) mod fleet;
+mod nobody;
 mod operate;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -16,12 +18,15 @@ use std::time::Duration;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::atelier_server::{Atelier, AtelierServer};
 use atelier_proto::client::v1::auth_server::AuthServer;
+use atelier_proto::client::v1::fleet_server::FleetServer;
 use futures_util::{Stream, StreamExt, stream};
-use tokio::net::{TcpListener, TcpSocket};
+use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tonic::transport::ServerTlsConfig;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Code, Request, Response, Status, Streaming};
+
+pub(crate) use nobody::nobody;
 
 type Events<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
@@ -52,6 +57,8 @@ pub(crate) fn unavailable() -> Act {
 pub(crate) struct World {
     /// `None` for nodes that do not support API keys.
     pub(crate) access: Option<auth::Access>,
+    /// `None` for nodes that report no scaling or usage.
+    pub(crate) fleet: Option<fleet::Fleet>,
     /// The finding about an engine that is loading or unfit.
     pub(crate) engine: Option<String>,
     pub(crate) jobs: BTreeMap<String, wire::Job>,
@@ -68,7 +75,7 @@ pub(crate) struct World {
     pub(crate) emptied: BTreeSet<u64>,
     /// Pictures that no peer can give to a backup.
     pub(crate) pictures_missing: u64,
-    /// Jobs for which the queue has room, of those that come by the batch.
+    /// Jobs for which the queue has room.
     pub(crate) room: Option<usize>,
     /// The phase in which each job ends.
     pub(crate) end: Option<wire::Phase>,
@@ -151,6 +158,7 @@ impl Peer {
         let server = server
             .add_service(AtelierServer::with_interceptor(service.clone(), service.clone()))
             .add_service(AuthServer::with_interceptor(service.clone(), service.clone()))
+            .add_service(FleetServer::with_interceptor(service.clone(), service.clone()))
             .serve_with_incoming(TcpIncoming::from(listener).with_nodelay(Some(true)));
         runtime.spawn(server);
         Self { address, service, runtime: Some(runtime) }
@@ -300,6 +308,9 @@ impl Atelier for Service {
     ) -> Result<Response<wire::SubmitReply>, Status> {
         self.book_timeout("submit-timeout", &request);
         let act = self.enter("submit", &request.get_ref().job_id).await?;
+        if self.is_full_for(request.get_ref()) {
+            return Err(Status::resource_exhausted(operate::FULL));
+        }
         let reply = self.accept(request.into_inner());
         Self::hang_if(act).await;
         Ok(Response::new(reply))
@@ -667,19 +678,6 @@ fn now_ms() -> u64 {
 async fn slowly<T>(item: T) -> T {
     tokio::time::sleep(Duration::from_millis(20)).await;
     item
-}
-
-/// An address where nobody listens, and nobody else can begin to while this is held.
-pub(crate) struct Nobody {
-    pub(crate) address: String,
-    _bound: TcpSocket,
-}
-
-pub(crate) fn nobody() -> Nobody {
-    let bound = TcpSocket::new_v4().expect("a socket");
-    bound.bind("127.0.0.1:0".parse().expect("an address")).expect("a free port");
-    let address = format!("http://{}", bound.local_addr().expect("an address"));
-    Nobody { address, _bound: bound }
 }
 
 /// Options for tests: no pause is long, nothing is learned unless asked for.

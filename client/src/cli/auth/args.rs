@@ -4,9 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use atelier_client::{AnonymousAccess, KeyRole};
-use clap::Subcommand;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
+use clap::{Subcommand, value_parser};
 
+use super::limits::{IMAGES_PER_DAY_MAX, JOBS_PER_MINUTE_MAX};
 use crate::cli::connection::args::StaleArgs;
 use crate::cli::model::args::AuditArgs;
 use crate::cli::output::format::OutputArgs;
@@ -26,6 +27,16 @@ pub(crate) enum KeyCommand {
     Create(CreateArgs),
     /// List the API keys, without their secrets
     List(StaleArgs),
+    /// Limit the jobs and images of an API key, or remove a limit
+    #[command(mut_group("LimitArgs", |group| group.required(true)))]
+    Limit {
+        /// Key name; a limit also applies to a later key with this name
+        name: String,
+        #[command(flatten)]
+        limits: LimitArgs,
+        #[command(flatten)]
+        audit: AuditArgs,
+    },
     /// Revoke an API key, and end its requests in progress
     Revoke {
         /// Key name
@@ -53,7 +64,19 @@ pub(crate) struct CreateArgs {
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub(crate) expires: Option<Duration>,
     #[command(flatten)]
+    pub(crate) limits: LimitArgs,
+    #[command(flatten)]
     pub(crate) audit: AuditArgs,
+}
+
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub(crate) struct LimitArgs {
+    /// Jobs that the key may submit in each minute of the clock; 0 for no limit
+    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(..=JOBS_PER_MINUTE_MAX))]
+    pub(crate) jobs_per_minute: Option<u64>,
+    /// Images that the key may request in each day (UTC); 0 for no limit
+    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(..=IMAGES_PER_DAY_MAX))]
+    pub(crate) images_per_day: Option<u64>,
 }
 
 #[derive(Debug, clap::Args)]

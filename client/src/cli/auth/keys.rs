@@ -1,14 +1,14 @@
-//! `atelier key`: creates, lists and revokes API keys.
+//! `atelier key`: creates, lists, limits and revokes API keys.
 
-use atelier_client::{AnonymousAccess, ApiKey, Error, KeyInfo, KeyRole, NewKey};
+use atelier_client::{AnonymousAccess, ApiKey, Author, Client, Error, KeyInfo, KeyRole, NewKey};
 use atelier_proto::credentials::{Fingerprint, KEY_PREFIX};
 
 use super::args::{CreateArgs, KeyCommand};
-use super::refused;
+use super::{limits, refused};
 use crate::cli::connection::context::{Context, PATIENCE_CHANGE};
 use crate::cli::connection::reader::Reader;
 use crate::cli::failure::{Exit, Failure};
-use crate::cli::output::json::auth::KeyView;
+use crate::cli::output::json::auth::{KeyView, LimitsView};
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{dash, note, rfc3339};
 
@@ -16,6 +16,17 @@ pub(crate) async fn run(context: &Context, command: KeyCommand) -> Result<Exit, 
     match command {
         KeyCommand::Create(args) => create(context, args).await,
         KeyCommand::List(stale) => list(context, Reader::new(context, stale).await?).await,
+        KeyCommand::Limit { name, limits, audit } => {
+            check_name(&name)?;
+            let client = context.client(PATIENCE_CHANGE)?;
+            let limits = limits::set(&client, &name, limits, &audit.author()).await?;
+            if context.output.is_json() {
+                context.output.document(&Document::from(Body::KeyLimits { name, limits }))?;
+            } else {
+                context.output.line(&limits_line(&name, limits))?;
+            }
+            Ok(Exit::Ok)
+        }
         KeyCommand::Revoke { name, audit } => {
             check_name(&name)?;
             let client = context.client(PATIENCE_CHANGE)?;
@@ -36,8 +47,37 @@ async fn create(context: &Context, args: CreateArgs) -> Result<Exit, Failure> {
     (new.tenant, new.expires_in) = (args.tenant, args.expires);
     let (client, key) = (context.client(PATIENCE_CHANGE)?, ApiKey::generate()?);
     context.say_on_interrupt(orphan_hint(&new.name));
-    let created = client.create_key(&key, &new, &args.audit.author()).await;
-    print_new(context, &key, created.map_err(|error| not_created(&new.name, error))?)
+    let (name, author) = (&new.name, args.audit.author());
+    let created = client.create_key(&key, &new, &author).await;
+    let info = created.map_err(|error| not_created(name, error))?;
+    let limits = if args.limits.jobs_per_minute.or(args.limits.images_per_day).is_none() {
+        // A revoked key with this name may have left its limits. They are only reported.
+        client.settings().await.ok().map(|settings| limits::of(&settings, name))
+    } else {
+        match limits::set(&client, name, args.limits, &author).await {
+            Ok(limits) => Some(limits),
+            Err(error) => return Err(withdraw(&client, name, &author, error).await),
+        }
+    };
+    print_new(context, &key, info, limits)
+}
+
+/// Revokes a new key whose limits could not be set. Its secret has not left this process.
+async fn withdraw(client: &Client, name: &str, author: &Author, error: Error) -> Failure {
+    let cause = Failure::from(error);
+    let what = format!("cannot set the limits of key {name}, so its secret is not shown");
+    let hint = match client.revoke_key(name, author).await {
+        Ok(_) => "the key was revoked; create it again when the cause is fixed".to_owned(),
+        Err(_) => format!("run `atelier key revoke {name}`, then create it again"),
+    };
+    Failure::new(cause.exit, what).why([cause.what]).why(cause.why).hint(hint)
+}
+
+fn limits_line(name: &str, limits: LimitsView) -> String {
+    match limits::describe(limits) {
+        Some(limits) => format!("key {name} is limited to {limits}"),
+        None => format!("key {name} has no limits"),
+    }
 }
 
 /// Keeps a secret that was given instead of a name out of messages and the audit log.
@@ -61,12 +101,20 @@ fn orphan_hint(name: &str) -> String {
 }
 
 /// Prints a new key: the secret alone on standard output, so that it can be redirected.
-pub(super) fn print_new(context: &Context, key: &ApiKey, info: KeyInfo) -> Result<Exit, Failure> {
+pub(super) fn print_new(
+    context: &Context,
+    key: &ApiKey,
+    info: KeyInfo,
+    limits: Option<LimitsView>,
+) -> Result<Exit, Failure> {
     let tenant = info.tenant.as_ref().map(|it| format!(", tenant {it}")).unwrap_or_default();
     let (name, role, expiry) = (info.name.clone(), info.role, expiry(&info));
     let is_permanent_admin = role == KeyRole::Admin && expiry == "never";
     let printed = if context.output.is_json() {
-        let body = Body::KeyCreated { key: key.expose_secret().to_owned(), info: info.into() };
+        let body = Body::KeyCreated {
+            key: key.expose_secret().to_owned(),
+            info: KeyView::new(info, limits),
+        };
         context.output.document(&Document::from(body))
     } else {
         context.output.line(key.expose_secret())
@@ -80,6 +128,9 @@ pub(super) fn print_new(context: &Context, key: &ApiKey, info: KeyInfo) -> Resul
     note(&format!(
         "created key {name} (role {role}{tenant}, expires {expiry}); it cannot be shown again"
     ));
+    if let Some(limits) = limits.filter(|limits| limits::describe(*limits).is_some()) {
+        note(&limits_line(&name, limits));
+    }
     if let Some(fingerprint) =
         Fingerprint::of_key(key.expose_secret()).filter(|_| is_permanent_admin)
     {
@@ -90,17 +141,23 @@ pub(super) fn print_new(context: &Context, key: &ApiKey, info: KeyInfo) -> Resul
 
 async fn list(context: &Context, reader: Reader) -> Result<Exit, Failure> {
     let list = reader.client.keys().await.map_err(refused)?;
+    let settings = reader.client.settings().await?;
+    let limits = |key: &KeyInfo| limits::of(&settings, &key.name);
     if context.output.is_json() {
-        let keys = list.keys.into_iter().map(KeyView::from).collect();
+        let view = |key: &KeyInfo| KeyView::new(key.clone(), Some(limits(key)));
+        let keys = list.keys.iter().map(view).collect();
         reader.document(context, Body::Keys { keys, anonymous: list.anonymous.as_str() })?;
         return Ok(Exit::Ok);
     }
     let row = |key: &KeyInfo| {
         let (tenant, created) = (dash(key.tenant.as_ref()), context.output.moment(key.created_ms));
-        vec![key.name.clone(), key.role.to_string(), tenant, created, expiry(key), key.id.clone()]
+        let (name, role, id) = (key.name.clone(), key.role.to_string(), key.id.clone());
+        let (jobs, images) = (dash(limits(key).jobs_per_minute), dash(limits(key).images_per_day));
+        vec![name, role, tenant, created, expiry(key), id, jobs, images]
     };
     let rows: Vec<_> = list.keys.iter().map(row).collect();
-    context.output.table(&["name", "role", "tenant", "created", "expires", "id"], &rows)?;
+    let header = ["name", "role", "tenant", "created", "expires", "id", "jobs/min", "images/day"];
+    context.output.table(&header, &rows)?;
     if list.anonymous == AnonymousAccess::Admin {
         note("callers without a key may do everything; see `atelier auth anonymous --help`");
     }

@@ -3,6 +3,7 @@
 mod anonymous;
 pub(crate) mod args;
 pub(crate) mod keys;
+pub(crate) mod limits;
 mod recover;
 
 use atelier_client::Error;

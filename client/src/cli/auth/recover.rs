@@ -30,7 +30,7 @@ pub(super) async fn run(context: &Context, args: RecoverArgs) -> Result<Exit, Fa
     };
     let client = Client::connect(&context.connection.endpoints, options)?;
     match client.recover_admin(&token, &key, &name, &args.audit.author()).await {
-        Ok(info) => print_new(context, &key, info),
+        Ok(info) => print_new(context, &key, info, None),
         Err(error) if error.denial().is_some() => {
             Err(Failure::new(Exit::Failed, "the cluster token was not accepted")
                 .why([error.to_string()])

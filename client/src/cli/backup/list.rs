@@ -10,6 +10,7 @@ use super::not_configured;
 use crate::cli::connection::context::Context;
 use crate::cli::connection::reader::Reader;
 use crate::cli::failure::{Exit, Failure, reason};
+use crate::cli::member::lookup::permanent;
 use crate::cli::output::json::backup::StoredBackupView;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{joined, note};
@@ -47,9 +48,9 @@ fn remarks(backup: &StoredBackup) -> String {
     joined(remarks.into_iter().flatten()).unwrap_or_else(|| "-".to_owned())
 }
 
-/// Asks every member, and returns each backup once, oldest first.
+/// Asks every permanent member, and returns each backup once, oldest first.
 pub(super) async fn gather(context: &Context) -> Result<(Vec<StoredBackup>, Exit), Failure> {
-    let members = Reader::unconfirmed(context).await?.client.members().await?;
+    let members = permanent(&Reader::unconfirmed(context).await?.client.members().await?);
     let lists = join_all(members.iter().map(|member| list_at(context, member))).await;
     let (mut found, mut is_listed, mut failures) = (BTreeMap::new(), false, Vec::new());
     for (member, lists) in members.iter().zip(lists) {

@@ -29,7 +29,9 @@ pub(crate) enum ClusterCommand {
         #[command(flatten)]
         stale: StaleArgs,
     },
-    /// Check that all nodes have the same state at one log index
+    /// Show how many slots the queue needs: the signal for an autoscaler
+    Scaling,
+    /// Check that all permanent nodes have the same state at one log index
     Verify,
     /// Transfer Raft leadership to another voter
     TransferLeader {
@@ -42,7 +44,7 @@ pub(crate) enum ClusterCommand {
     },
     /// Make nodes take a snapshot and truncate their logs
     Snapshot {
-        /// Only this member [default: all members]
+        /// Only this member [default: all members except ephemeral workers]
         #[arg(long, value_name = "ID", value_parser = node)]
         node: Option<NodeId>,
         /// List the members that would take a snapshot, without taking one

@@ -10,6 +10,7 @@ use crate::cli::backup::not_configured;
 use crate::cli::connection::context::Context;
 use crate::cli::connection::reader::Reader;
 use crate::cli::failure::{Exit, Failure, reason};
+use crate::cli::member::lookup::permanent;
 use crate::cli::output::json::backup::kind_of;
 use crate::cli::output::json::cluster::BackupView;
 use crate::cli::output::json::{Body, Document};
@@ -25,7 +26,7 @@ const LACKING_FIX: &str = "hint: start the nodes that are down and retry; to rec
 
 pub(super) async fn run(context: &Context, is_full: bool) -> Result<Exit, Failure> {
     // Each peer's own business: no leader is needed to know whom to ask.
-    let members = Reader::unconfirmed(context).await?.client.members().await?;
+    let members = permanent(&Reader::unconfirmed(context).await?.client.members().await?);
     let directories = try_join_all(members.iter().map(|member| back_up(context, member)));
     let both = try_join(directories, back_up_to_storage(context, &members, is_full));
     let (directories, mut storage) = match context.connection.timeout {

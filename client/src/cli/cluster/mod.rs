@@ -5,6 +5,7 @@ mod backup;
 mod init;
 mod outcome;
 mod recover;
+mod scaling;
 mod snapshot;
 pub(crate) mod status;
 mod status_table;
@@ -19,6 +20,7 @@ pub(crate) async fn run(context: &Context, command: ClusterCommand) -> Result<Ex
     match command {
         ClusterCommand::Init(args) => init::run(context, &args),
         ClusterCommand::Status { stale } => status::run(context, stale.stale).await,
+        ClusterCommand::Scaling => scaling::run(context).await,
         ClusterCommand::Verify => verify::run(context).await,
         ClusterCommand::TransferLeader { to, dry_run } => transfer::run(context, to, dry_run).await,
         ClusterCommand::Snapshot { node, dry_run } => snapshot::run(context, node, dry_run).await,

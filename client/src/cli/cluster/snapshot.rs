@@ -24,8 +24,8 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     // Each peer's own business: no leader is needed to know whom to ask.
     let members = Reader::unconfirmed(context).await?.client.members().await?;
-    let chosen: Vec<&Member> =
-        members.iter().filter(|member| node.is_none_or(|node| member.node == node)).collect();
+    let is_chosen = |it: &&Member| node.map_or(!it.is_ephemeral(), |node| it.node == node);
+    let chosen: Vec<&Member> = members.iter().filter(is_chosen).collect();
     if let (Some(node), true) = (node, chosen.is_empty()) {
         return Err(Failure::new(Exit::NotFound, format!("there is no member {node}"))
             .hint("`atelier member list` lists the members"));

@@ -20,6 +20,8 @@ const HEADER: [&str; 13] = [
     "leases", "state", "labels",
 ];
 
+const NOT_CONTACTED: &str = "ephemeral workers are not contacted";
+
 /// `stale` takes what the peers say without a leader for good.
 pub(crate) async fn run(context: &Context, stale: bool) -> Result<Exit, Failure> {
     let survey = context.any_client(PATIENCE_ASK)?.survey().await;
@@ -69,12 +71,12 @@ pub(crate) fn view(survey: &Survey) -> StatusView {
     }
 }
 
-/// Says to a script whether somebody leads and everybody answered.
+/// Says to a script whether there is a leader and every permanent node responded.
 pub(crate) fn exit(view: &StatusView) -> Exit {
     if view.leader.is_none() {
         return Exit::Unavailable;
     }
-    if view.peers.iter().all(|peer| peer.answered) { Exit::Ok } else { Exit::Partial }
+    if view.peers.iter().all(|peer| silence(peer).is_none()) { Exit::Ok } else { Exit::Partial }
 }
 
 /// Every member, then every address that answered and is none.
@@ -86,6 +88,7 @@ fn peers(survey: &Survey) -> Vec<PeerView> {
             let status = survey.of(member.node);
             let why = match status {
                 Some(_) => None,
+                None if member.is_ephemeral() => Some(NOT_CONTACTED.to_owned()),
                 None => Some(why(survey, &member.address)),
             };
             PeerView::new(MemberView::from(member), status, why)
@@ -123,7 +126,7 @@ fn why(survey: &Survey, address: &str) -> String {
 }
 
 pub(crate) fn silence(peer: &PeerView) -> Option<String> {
-    if peer.answered {
+    if peer.answered || peer.member.ephemeral {
         return None;
     }
     Some(peer.why.clone().unwrap_or_else(|| "it does not respond".to_owned()))

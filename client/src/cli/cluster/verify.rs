@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 
 use crate::cli::connection::context::{Context, PATIENCE_CHANGE};
 use crate::cli::failure::{Exit, Failure, reason};
+use crate::cli::member::lookup::permanent;
 use crate::cli::output::json::cluster::{VerifiedView, VerifyView};
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{dash, note, short};
@@ -20,7 +21,7 @@ const DIGEST_CHARS: usize = 16;
 /// Puts a mark into the log, and compares every peer's state at it.
 pub(super) async fn run(context: &Context) -> Result<Exit, Failure> {
     let client = context.client(PATIENCE_CHANGE)?;
-    let members = client.members().await?;
+    let members = permanent(&client.members().await?);
     let log_index = client.place_mark().await?;
     let ask = |member: &Member| {
         let (node, address) = (member.node, member.address.clone());

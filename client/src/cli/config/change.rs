@@ -3,6 +3,7 @@
 use atelier_client::{Author, Client, Error, Setting, SettingChange, SettingValue, Settings};
 
 use super::args::{Assignment, ChangeArgs};
+use crate::cli::auth::limits;
 use crate::cli::connection::context::Context;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::operator::who;
@@ -118,7 +119,11 @@ pub(crate) fn table(context: &Context, differences: &[SettingDifference]) -> Res
 fn difference(settings: &Settings, change: &SettingChange) -> SettingDifference {
     let known = find(settings, &change.key);
     let is_flag = change.key.starts_with(KEEP_PREFIX);
-    let unset = if is_flag { SettingValue::Flag(false) } else { SettingValue::Number(1) };
+    let unset = match limits::maximum(&change.key) {
+        _ if is_flag => SettingValue::Flag(false),
+        Some(_) => SettingValue::Number(0),
+        None => SettingValue::Number(1),
+    };
     let before = known.map_or(unset, |setting| setting.value);
     let default = known.map_or(unset, |setting| setting.default);
     SettingDifference::new(&change.key, before, change.value.unwrap_or(default))
@@ -128,7 +133,8 @@ fn difference(settings: &Settings, change: &SettingChange) -> SettingDifference 
 fn read(settings: &Settings, assignment: &Assignment) -> Result<SettingChange, Failure> {
     let Assignment { key, value } = assignment;
     let known = find(settings, key);
-    if known.is_none() && !key.starts_with(WEIGHT_PREFIX) && !key.starts_with(KEEP_PREFIX) {
+    let is_of_tenant = key.starts_with(WEIGHT_PREFIX) || key.starts_with(KEEP_PREFIX);
+    if known.is_none() && !is_of_tenant && limits::maximum(key).is_none() {
         return Err(Failure::new(Exit::Usage, format!("there is no setting {key}"))
             .why(nearest(settings, key).map(|near| format!("did you mean {near}?")))
             .hint("`atelier config get` lists them"));
@@ -155,9 +161,10 @@ fn read(settings: &Settings, assignment: &Assignment) -> Result<SettingChange, F
             SettingValue::Number(number.ok_or_else(|| wrong(expected().trim_end().to_owned()))?)
         }
         None => {
-            let weight = value.parse().ok().filter(|weight| (1..=WEIGHT_MAX).contains(weight));
+            let (least, most) = limits::maximum(key).map_or((1, WEIGHT_MAX), |most| (0, most));
+            let number = value.parse().ok().filter(|number| (least..=most).contains(number));
             SettingValue::Number(
-                weight.ok_or_else(|| wrong(format!("a whole number from 1 to {WEIGHT_MAX}")))?,
+                number.ok_or_else(|| wrong(format!("a whole number from {least} to {most}")))?,
             )
         }
     };

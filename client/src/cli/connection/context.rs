@@ -118,7 +118,7 @@ impl Context {
         *self.pause.lock().unwrap_or_else(PoisonError::into_inner) = words;
     }
 
-    /// Adds that the queue is paused, where that is why somebody has waited in vain.
+    /// Adds why the job could not start to a timeout or an interruption.
     pub(crate) fn paused(&self, failure: Failure) -> Failure {
         if !matches!(failure.exit, Exit::Timeout | Exit::Interrupted) {
             return failure;

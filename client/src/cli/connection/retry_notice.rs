@@ -26,7 +26,7 @@ pub(crate) fn told(line: LiveLine) -> OnRepeat {
 fn words(repeat: &Repeat) -> String {
     let Repeat { last, full, left, .. } = repeat;
     let (what, why) = match full {
-        true => ("the cluster is at capacity", last.why.clone()),
+        true => ("a limit was reached", last.why.clone()),
         false => ("no node can serve the request yet", last.to_string()),
     };
     let seconds = left.as_secs_f64().round();

@@ -12,6 +12,7 @@ mod tests;
 
 use crate::cli::connection::context::{Context, PATIENCE_ASK};
 use crate::cli::failure::{Exit, Failure};
+use crate::cli::member::lookup::permanent;
 use crate::cli::output::text::note;
 use args::{Balancer, CertificateArgs, DeployCommand};
 
@@ -33,7 +34,7 @@ fn certificate(context: &Context, args: &CertificateArgs) -> Result<Exit, Failur
 
 async fn balancer(context: &Context, command: Balancer) -> Result<Exit, Failure> {
     let client = context.client(PATIENCE_ASK)?;
-    let members = client.members().await?;
+    let members = permanent(&client.members().await?);
     let primary =
         if backend::has_regions(&members) { client.regions().await?.primary } else { None };
     let backends = backend::of(&members, primary.as_deref())?;

@@ -31,13 +31,14 @@ pub(super) fn survival(members: &[Member]) -> Vec<CheckView> {
     if members.is_empty() {
         return Vec::new();
     }
-    let mut regions: BTreeSet<&str> = members.iter().filter_map(region_of).collect();
+    let permanent = || members.iter().filter(|member| !member.is_ephemeral());
+    let mut regions: BTreeSet<&str> = permanent().filter_map(region_of).collect();
     if regions.len() < 2 {
         regions.clear();
     }
     let mut checks = vec![node_loss(members, !regions.is_empty())];
     checks.extend(regions.into_iter().map(|region| region_loss(members, region)));
-    if members.iter().any(|member| !member.alive) {
+    if permanent().any(|member| !member.alive) {
         checks.iter_mut().for_each(|it| it.found.insert_str(0, "with every member up, it "));
     }
     checks
@@ -89,8 +90,10 @@ fn region_loss(members: &[Member], region: &str) -> CheckView {
 
 fn outcome(members: &[Member], is_lost: impl Fn(&Member) -> bool) -> Outcome {
     let mut left = members.iter().filter(|member| !is_lost(member));
-    // While no engine is loaded anywhere, only the votes are judged.
-    let needs_engine = members.iter().any(|member| has_engine(members, member));
+    // While no engine is loaded anywhere, or workers are started on demand, only the votes are
+    // judged.
+    let needs_engine = members.iter().any(|member| has_engine(members, member))
+        && !members.iter().any(Member::is_ephemeral);
     if !left.any(|member| has_engine(members, member) || !needs_engine) {
         Outcome::NoEngine
     } else if voters_without(members, &is_lost).decides() {
@@ -108,7 +111,8 @@ fn voters_without(members: &[Member], is_lost: impl Fn(&Member) -> bool) -> Vote
 /// A node with an upstream counts only in a cluster without image workers.
 fn has_engine(members: &[Member], member: &Member) -> bool {
     let generates = |it: &Member| it.slots > 0 && it.served_model().is_none();
-    member.slots > 0 && !member.draining && (generates(member) || !members.iter().any(generates))
+    let is_gone = member.draining || (member.is_ephemeral() && !member.alive);
+    member.slots > 0 && !is_gone && (generates(member) || !members.iter().any(generates))
 }
 
 fn region_of(member: &Member) -> Option<&str> {
@@ -118,7 +122,7 @@ fn region_of(member: &Member) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::fixtures::member;
+    use crate::cli::fixtures::{ephemeral, member};
     use Role::{Learner, Voter};
 
     /// Returns the level and the text of each finding for members given as region, role and slots.
@@ -143,6 +147,23 @@ mod tests {
                 "ok: survives the loss of region w: 2 of 3 votes and 3 slots remain",
             ]
         );
+    }
+
+    #[test]
+    fn ephemeral_workers_are_no_single_point_of_failure() {
+        let placed = |mut member: Member, region: &str| {
+            member.labels.insert("region".to_owned(), region.to_owned());
+            member
+        };
+        let voter = |(node, region)| placed(Member { slots: 0, ..member(node, "") }, region);
+        let mut members = [(1, "n"), (2, "s"), (3, "w")].map(voter).to_vec();
+        let vanished = Member { alive: false, ..ephemeral(5) };
+        for worker in [None, Some(placed(ephemeral(4), "n")), Some(placed(vanished, "x"))] {
+            members.extend(worker);
+            let found = survival(&members);
+            assert_eq!(found.len(), 4);
+            assert!(found.iter().all(|it| it.found.starts_with("survives")), "{found:?}");
+        }
     }
 
     #[test]

@@ -8,6 +8,7 @@ pub(crate) mod args;
 mod bundle;
 mod check;
 mod clocks;
+mod fleet;
 mod layout;
 mod models;
 mod quorum;
@@ -28,6 +29,7 @@ use crate::cli::connection::context::{Context, PATIENCE_ASK};
 use crate::cli::connection::explain::{denied, where_to_look};
 use crate::cli::connection::reader::furthest;
 use crate::cli::failure::{Exit, Failure, reason};
+use crate::cli::member::lookup::permanent;
 use crate::cli::model;
 use crate::cli::output::json::cluster::{CheckView, DoctorView};
 use crate::cli::output::json::{Body, Document};
@@ -63,10 +65,14 @@ pub(crate) async fn run(context: &Context, args: DoctorArgs) -> Result<Exit, Fai
     let client = context.client_of(address, PATIENCE_ASK)?;
     access::require_view(&client).await?;
     // Right after the survey, so that both show the same moment of a rollout.
-    let (registry, regions) =
-        tokio::join!(model::details(context, &survey), region::details(context, &survey));
+    let (registry, regions, scaling) = tokio::join!(
+        model::details(context, &survey),
+        region::details(context, &survey),
+        fleet::scaling(&client, &survey),
+    );
+    let members = permanent(&survey.members);
     let mut places: Vec<(NodeId, &str)> =
-        survey.members.iter().map(|member| (member.node, member.address.as_str())).collect();
+        members.iter().map(|member| (member.node, member.address.as_str())).collect();
     if places.is_empty() {
         // No member is known yet, so those who answer are looked at.
         let here = survey
@@ -78,7 +84,11 @@ pub(crate) async fn run(context: &Context, args: DoctorArgs) -> Result<Exit, Fai
     let visits = places.into_iter().map(|(node, address)| visit(context, node, address));
     let visits = join_all(visits).await;
     let paused = paused(context, &client, &survey).await;
-    let mut checks = judge(&survey, registry.as_ref(), regions.as_ref(), paused, &visits);
+    // Without a leader it is not known which workers are alive.
+    let scaling = scaling.filter(|_| survey.leader().is_some());
+    let fleet = scaling.and_then(|scaling| fleet::summary(&survey.members, &scaling));
+    let of_queue = paused.into_iter().chain(fleet).collect();
+    let mut checks = judge(&survey, registry.as_ref(), regions.as_ref(), of_queue, &visits);
     let of_nodes = checks.iter().position(|check| check.node.is_some()).unwrap_or(checks.len());
     checks.splice(of_nodes..of_nodes, access::diagnose(context, &client, &survey, now_ms()).await);
     let level = checks.iter().map(|check| check.level).max_by_key(|word| severity(word));
@@ -167,9 +177,10 @@ fn judge(
     survey: &Survey,
     registry: Option<&Models>,
     regions: Option<&RegionsStatus>,
-    paused: Option<CheckView>,
+    of_queue: Vec<CheckView>,
     visits: &[Visit],
 ) -> Vec<CheckView> {
+    let (staying, permanent) = (fleet::staying(&survey.members), permanent(&survey.members));
     let electorate = Electorate::of(survey, visits);
     let mut checks = vec![electorate.quorum(survey)];
     checks.extend(of_the_cluster(survey, registry));
@@ -178,14 +189,15 @@ fn judge(
         let at = regions::Circumstances {
             has_leader: survey.leader().is_some(),
             is_rolling_out: registry.is_some_and(|it| it.rollout_in_progress().is_some()),
+            has_fleet: permanent.len() < survey.members.len(),
             now_ms: now_ms(),
         };
         checks.extend(regions::of_the_cluster(regions, at));
     }
     checks.extend(of_silent_endpoints(survey));
-    checks.extend(paused);
-    checks.extend(drained(&survey.members));
-    checks.extend(models::served(&survey.members));
+    checks.extend(of_queue);
+    checks.extend(drained(&staying));
+    checks.extend(models::served(&staying));
     checks.extend(unbacked(visits));
     // Where a member was replaced at its address, the old one's is answered by the new one.
     let is_itself = |visit: &&Visit| visit.examined.as_ref().is_ok_and(|it| it.node == visit.node);
@@ -195,8 +207,8 @@ fn judge(
     for visit in visits {
         of_a_peer(visit, &survey.members, &clocks, &mut checks);
     }
-    checks.extend(regions.iter().flat_map(|it| regions::of_the_workers(it, &survey.members)));
-    checks.extend(regions::unlabelled(&survey.members));
+    checks.extend(regions.iter().flat_map(|it| regions::of_the_workers(it, &permanent)));
+    checks.extend(regions::unlabelled(&permanent));
     electorate.correct(&mut checks);
     checks
 }
@@ -291,7 +303,7 @@ fn of_the_cluster(survey: &Survey, registry: Option<&Models>) -> Vec<CheckView> 
     let versions: BTreeSet<_> = statuses.iter().map(|one| one.version.as_str()).collect();
     let several = "finish the upgrade: restart the remaining nodes with the newest version";
     checks.push(agreement("version", &versions, several));
-    checks.push(models::compare(&survey.members, registry));
+    checks.push(models::compare(&fleet::staying(&survey.members), registry));
     if survey.consistent() == Some(false) {
         let found = "nodes have different states at the same log index".to_owned();
         let fix = "keep all data directories; `atelier cluster verify` shows which node differs";

@@ -17,6 +17,8 @@ pub(super) struct Circumstances {
     pub(super) has_leader: bool,
     /// During a rollout, models differ on purpose.
     pub(super) is_rolling_out: bool,
+    /// Ephemeral workers are started on demand, so ready slots say nothing about the standby.
+    pub(super) has_fleet: bool,
     pub(super) now_ms: u64,
 }
 
@@ -24,7 +26,8 @@ pub(super) struct Circumstances {
 pub(super) fn of_the_cluster(status: &RegionsStatus, at: Circumstances) -> Vec<CheckView> {
     let Some(primary) = &status.primary else { return Vec::new() };
     let mut checks = vec![active(status, primary)];
-    checks.extend(status.standby_capacity_percent.filter(|_| at.has_leader).map(capacity));
+    let percent = status.standby_capacity_percent.filter(|_| at.has_leader && !at.has_fleet);
+    checks.extend(percent.map(capacity));
     checks.extend(other_models(status, primary).filter(|_| !at.is_rolling_out));
     checks.push(drill(status, primary, at.now_ms));
     checks
@@ -140,8 +143,12 @@ mod tests {
     use super::*;
     use crate::cli::fixtures::member;
 
-    const TODAY: Circumstances =
-        Circumstances { has_leader: true, is_rolling_out: false, now_ms: 89 * DAY_MS };
+    const TODAY: Circumstances = Circumstances {
+        has_leader: true,
+        is_rolling_out: false,
+        has_fleet: false,
+        now_ms: 89 * DAY_MS,
+    };
 
     fn healthy() -> RegionsStatus {
         let region = |name: &str| {
@@ -169,6 +176,8 @@ mod tests {
         let other_model = |it: &mut RegionsStatus| it.regions[1].models = vec!["toy@b".to_owned()];
         assert!(warnings(|_| {}, TODAY).is_empty());
         assert_eq!(warnings(|it| it.standby_capacity_percent = Some(49), TODAY), ["standby"]);
+        let scaled = Circumstances { has_fleet: true, ..TODAY };
+        assert!(warnings(|it| it.standby_capacity_percent = Some(0), scaled).is_empty());
         assert_eq!(warnings(|it| it.active = Some("south".to_owned()), TODAY), ["region"]);
         assert_eq!(warnings(other_model, TODAY), ["standby model"]);
         assert!(warnings(other_model, Circumstances { is_rolling_out: true, ..TODAY }).is_empty());

@@ -146,7 +146,7 @@ impl Drill {
         }
         let direct = |it: &&Member| Ok((it.node, context.client_of(&it.address, PATIENCE_CHANGE)?));
         let targets = Targets(lost.iter().map(direct).collect::<Result<_, Failure>>()?);
-        let alive = || status.members.iter().filter(|member| member.alive);
+        let alive = || status.members.iter().filter(|it| it.alive && !it.is_ephemeral());
         let options = Options { tls: context.connection.tls.read()?, ..Options::default() };
         let everyone = context.connect(alive().map(|it| &it.address), options.clone())?;
         let survivors = alive().filter(|member| !plan.targets.contains(&member.node));
@@ -281,14 +281,23 @@ impl Drill {
     }
 }
 
-/// Returns the members that a target names, which must all be alive.
+/// Returns the permanent members that a target names, which must all be alive.
 fn select<'a>(target: &Target, members: &'a [Member]) -> Result<Vec<&'a Member>, Failure> {
     let is_named = |member: &&Member| match target {
         Target::Node { id } => member.node == *id,
         Target::Leader => member.leader,
         Target::Region { name } => member.labels.get("region") == Some(name),
     };
-    let selected: Vec<_> = members.iter().filter(is_named).collect();
+    let (ephemeral, selected): (Vec<&Member>, Vec<&Member>) =
+        members.iter().filter(is_named).partition(|member| member.is_ephemeral());
+    if !ephemeral.is_empty() {
+        if selected.is_empty() {
+            let what = format!("cannot drill {target}: a drill does not contact ephemeral workers");
+            return Err(Failure::new(Exit::Conflict, what)
+                .hint("to rehearse the loss of an ephemeral worker, kill its process"));
+        }
+        note(&format!("the ephemeral workers of {target} are not part of the drill"));
+    }
     if selected.is_empty() {
         return Err(Failure::new(Exit::NotFound, format!("the cluster has no {target}"))
             .hint("`atelier member list` shows the members and their labels"));

@@ -2,12 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use atelier_client::{Accepted, Client, Image, Job, JobInfo, JobRequest, Preview};
+use atelier_client::{Accepted, Client, Image, Job, JobInfo, JobRequest, Preview, WaitingReason};
 use tokio::time::Instant;
 
 use super::args::GenerateArgs;
 use super::inputs::InputImages;
-use super::pause_notice::{Waiting, told_while};
+use super::pause_notice::{NO_WORKER, Waiting, told_while};
 use super::stall;
 use super::timeline::Timeline;
 use super::warnings::{self, Shown};
@@ -179,7 +179,12 @@ pub(crate) async fn submit(
         });
     }
     match warnings::read(client, accepted.job).await {
-        Ok(job) => job.warnings().iter().for_each(|warning| note(&format!("warning: {warning}"))),
+        Ok(job) => {
+            job.warnings().iter().for_each(|warning| note(&format!("warning: {warning}")));
+            if job.waiting_reason() == Some(WaitingReason::NoWorker) {
+                note(NO_WORKER);
+            }
+        }
         Err(why) => note(&format!("warning: {why}")),
     }
     Ok(Exit::Ok)

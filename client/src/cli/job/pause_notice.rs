@@ -1,9 +1,9 @@
-//! Reports that a job is waiting because the queue is paused.
+//! Reports that a job is waiting because the queue is paused or no worker is ready.
 
 use std::cell::Cell;
 use std::time::Duration;
 
-use atelier_client::{Client, Event, Phase, SettingValue};
+use atelier_client::{Client, Event, JobId, Phase, SettingValue, WaitingReason};
 use tokio::time::{Instant, sleep};
 
 use crate::cli::config::change::find;
@@ -15,22 +15,26 @@ const PULSE: Duration = Duration::from_millis(200);
 /// Between two looks at the settings, while the job waits.
 const BETWEEN_LOOKS: Duration = Duration::from_secs(5);
 
-/// Whether the job waits in the queue, as its last event says.
+pub(super) const NO_WORKER: &str = "no worker is ready; the job waits until one has started";
+/// For a caller that may not read who paused the queue, or resume it.
+const PAUSED_BY_OPERATOR: &str = "the queue is paused; an operator must resume it";
+
+/// The job that waits in the queue, as its last event says.
 #[derive(Debug, Default)]
-pub(crate) struct Waiting(Cell<bool>);
+pub(crate) struct Waiting(Cell<Option<JobId>>);
 
 impl Waiting {
-    /// For a batch, in which some job is assumed to be queued.
-    pub(crate) const fn always() -> Self {
-        Self(Cell::new(true))
+    /// For a batch, in which the job that was awaited last is assumed to be queued.
+    pub(crate) fn assume(&self, job: JobId) {
+        self.0.set(Some(job));
     }
 
     pub(crate) fn observe(&self, event: &Event) {
-        self.0.set(event.job.phase == Phase::Queued);
+        self.0.set((event.job.phase == Phase::Queued).then_some(event.job.job));
     }
 }
 
-/// Goes on with `work`; while the job waits and the queue is paused, says so, once for each reason.
+/// Goes on with `work`; while the job cannot start, says why, once for each reason.
 /// Who interrupts or runs out of time is told it again.
 pub(crate) async fn told_while<T>(
     context: &Context,
@@ -44,17 +48,17 @@ pub(crate) async fn told_while<T>(
         let mut told = None;
         loop {
             sleep(PULSE).await;
-            if !waiting.0.get() {
+            let Some(job) = waiting.0.get() else {
                 context.note_pause(None);
                 continue;
-            }
+            };
             if looked.is_some_and(|looked| looked.elapsed() < BETWEEN_LOOKS) {
                 continue;
             }
-            let words = words(client).await;
+            let words = words(client, job).await;
             looked = Some(Instant::now());
             // The job may have been given to somebody meanwhile.
-            let words = words.filter(|_| waiting.0.get());
+            let words = words.filter(|_| waiting.0.get().is_some());
             context.note_pause(words.clone());
             if let Some(words) = words.filter(|words| told.as_ref() != Some(words)) {
                 say(&words);
@@ -68,14 +72,25 @@ pub(crate) async fn told_while<T>(
     }
 }
 
+/// Says why a job cannot start. It is read anew, because the reason changes without an event.
+async fn words(client: &Client, job: JobId) -> Option<String> {
+    if let Some(words) = pause_words(client).await {
+        return Some(words);
+    }
+    match client.job_info(job).await.ok()?.waiting_reason()? {
+        WaitingReason::NoWorker => Some(NO_WORKER.to_owned()),
+        WaitingReason::Paused => Some(PAUSED_BY_OPERATOR.to_owned()),
+        _ => None,
+    }
+}
+
 /// Says that the queue is paused, and why as far as the history goes back; `None` where it is not,
 /// or where nobody says so.
-async fn words(client: &Client) -> Option<String> {
+async fn pause_words(client: &Client) -> Option<String> {
     let settings = match client.settings().await {
         // The role `generate` may not read the settings, and so not the reason.
         Err(error) if error.denial().is_some() => {
-            let words = "the queue is paused; an operator must resume it";
-            return client.status().await.ok()?.paused.then(|| words.to_owned());
+            return client.status().await.ok()?.paused.then(|| PAUSED_BY_OPERATOR.to_owned());
         }
         settings => settings.ok()?,
     };

@@ -48,6 +48,7 @@ pub(super) fn table(context: &Context, job: &Job, info: Option<&JobInfo>) -> Res
         ("failed attempts", job.attempts.to_string()),
         ("error", dash((!job.error.is_empty()).then_some(&job.error))),
     ];
+    rows.extend(info.and_then(JobInfo::waiting_reason).map(|it| ("waiting", it.to_string())));
     let moment = |ms: u64| context.output.moment(ms);
     rows.extend((!job.model.is_empty()).then(|| ("model", job.model.clone())));
     rows.extend(info.and_then(JobInfo::path).map(|path| ("path", path.to_owned())));

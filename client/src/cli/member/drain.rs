@@ -164,7 +164,11 @@ async fn idle(context: &Context, client: &Client, member: Member) -> Result<Memb
     let bar = wait::bar(total, format!("waiting for the jobs of member {}", member.node));
     loop {
         let members = client.members().await?;
-        let now = find(&members, member.node)?.clone();
+        let now = match find(&members, member.node) {
+            // It has left or was removed, so its jobs are back in the queue.
+            Err(_) if member.is_ephemeral() => Member { leases: 0, alive: false, ..member.clone() },
+            found => found?.clone(),
+        };
         bar.set_position(total.saturating_sub(u64::from(now.leases)));
         let may_lead = member.leader || !has_heir(&members);
         if now.leases == 0 && (may_lead || !now.leader) {

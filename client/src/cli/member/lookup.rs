@@ -10,3 +10,8 @@ pub(crate) fn find(members: &[Member], node: NodeId) -> Result<&Member, Failure>
             .hint("`atelier member list` lists the members")
     })
 }
+
+/// Returns the members that a client can contact: all but the ephemeral workers.
+pub(crate) fn permanent(members: &[Member]) -> Vec<Member> {
+    members.iter().filter(|member| !member.is_ephemeral()).cloned().collect()
+}

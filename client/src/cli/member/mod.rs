@@ -59,6 +59,7 @@ pub(crate) async fn run(context: &Context, command: MemberCommand) -> Result<Exi
         MemberCommand::Replace { node, by, consent } => {
             let leaves = find(node)?;
             let comes = by.known(&members, node).transpose()?;
+            comes.into_iter().chain([leaves]).try_for_each(check_permanent)?;
             check_newcomer(leaves, comes)?;
             let change = Change::replace(&members, leaves, comes);
             return replace(context, &client, &change, &by, &consent).await;
@@ -70,6 +71,7 @@ pub(crate) async fn run(context: &Context, command: MemberCommand) -> Result<Exi
             (Change::add(&members, &address), consent)
         }
         MemberCommand::Promote { node, consent } => {
+            check_permanent(find(node)?)?;
             (Change::promote(&members, find(node)?), consent)
         }
         MemberCommand::Demote { node, consent } => (Change::demote(&members, find(node)?), consent),
@@ -106,6 +108,17 @@ fn check_vacant(members: &[Member], address: &str) -> Result<(), Failure> {
         .hint(format!(
             "if it lost its data directory: atelier member replace {node} --by {address}"
         )))
+}
+
+/// Refuses to promote an ephemeral worker or to involve it in a replacement, in a dry run as well.
+fn check_permanent(member: &Member) -> Result<(), Failure> {
+    if !member.is_ephemeral() {
+        return Ok(());
+    }
+    let node = member.node;
+    let what = format!("member {node} is an ephemeral worker, which cannot vote or be replaced");
+    Err(Failure::new(Exit::Conflict, what)
+        .hint("for a permanent member, start a node without --ephemeral"))
 }
 
 /// Refuses whoever cannot take a member's place, in a dry run as well.

@@ -13,6 +13,7 @@ use super::{describe, refused, report, upload};
 use crate::cli::connection::context::Context;
 use crate::cli::daemon::locate;
 use crate::cli::failure::{Exit, Failure};
+use crate::cli::member::lookup::permanent;
 use crate::cli::output::text::{named, note, size};
 
 /// A version survives the loss of a node once this many nodes store it.
@@ -108,14 +109,22 @@ async fn wait_for_copies(
     name: &str,
 ) -> Result<Models, Failure> {
     let mut poller = Poller::new(context, client);
-    while let Some(lacking) = still_needed(&models, id, name)? {
+    // A copy on an ephemeral worker may vanish at any time, so it does not count.
+    let members = permanent(&client.members().await?);
+    let durable = |models: &Models| {
+        let mut models = models.clone();
+        models.nodes.retain(|node| members.iter().any(|member| member.node == node.node));
+        models
+    };
+    while let Some(lacking) = still_needed(&durable(&models), id, name)? {
         let activity = Activity::waiting(&format!("store {name}"), &lacking);
         poller.warn_of_faults(&models);
         models = poller.next(activity).await?;
         models.version(id).ok_or_else(|| removed(name))?;
     }
     poller.warn_of_faults(&models);
-    if copies(&models, id) < COPIES.min(models.nodes.len()) {
+    let durable = durable(&models);
+    if copies(&durable, id) < COPIES.min(durable.nodes.len()) {
         let warning = format!("warning: {name} has one copy until the unresponsive nodes return");
         poller.progress.remark(&warning);
     }

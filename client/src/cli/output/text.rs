@@ -44,6 +44,14 @@ pub(crate) fn plain_lines(text: &str) -> String {
     text.replace(|letter: char| letter.is_control() && letter != '\n', " ")
 }
 
+/// Puts an apostrophe before text that a spreadsheet would evaluate as a formula.
+pub(crate) fn spreadsheet_text(text: &str) -> String {
+    match text.trim_start().starts_with(['=', '+', '-', '@']) {
+        true => format!("'{text}"),
+        false => text.to_owned(),
+    }
+}
+
 /// A time that passed, in its largest unit.
 pub(crate) fn ago(time: Duration) -> String {
     match time.as_secs() {

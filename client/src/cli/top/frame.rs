@@ -6,11 +6,13 @@ use atelier_client::{Job, Member, PriorityStats, QueueStats, Stage, Status, Tena
 
 use super::sample::Snapshot;
 use crate::cli::cluster::status;
-use crate::cli::output::json::member::StatusView;
+use crate::cli::output::json::member::{MemberView, StatusView};
 use crate::cli::output::text::{ago, aligned, dash, plain, short};
 
 /// Tenants that are shown; who else waits is counted.
 const TENANTS_MAX: usize = 8;
+/// Ephemeral workers that are shown; the others are counted, so that the queue stays on the screen.
+const EPHEMERAL_MAX: usize = 8;
 /// A tenant's name is cut to this.
 const TENANT_CHARS_MAX: usize = 24;
 /// Below the lines, where they are fitted to a screen.
@@ -104,9 +106,16 @@ fn members(snapshot: &Snapshot<'_>) -> String {
     let committed = snapshot.reading.committed();
     let survey = &snapshot.reading.survey;
     let row = |member: &Member| member_row(member, survey.of(member.node), committed);
-    let rows: Vec<_> = survey.members.iter().map(row).collect();
+    let (ephemeral, permanent): (Vec<&Member>, Vec<&Member>) =
+        survey.members.iter().partition(|member| member.is_ephemeral());
+    let more = match ephemeral.len().saturating_sub(EPHEMERAL_MAX) {
+        0 => String::new(),
+        more => format!("\nand {more} more ephemeral workers"),
+    };
+    let shown = permanent.into_iter().chain(ephemeral.into_iter().take(EPHEMERAL_MAX));
+    let rows: Vec<_> = shown.map(row).collect();
     let header = ["node", "address", "role", "leader", "alive", "slots", "applied", "lag", "state"];
-    aligned(&header, &rows)
+    aligned(&header, &rows) + &more
 }
 
 /// `status` is the member's own account; `None` where it is silent.
@@ -114,6 +123,7 @@ fn member_row(member: &Member, status: Option<&Status>, committed: u64) -> Vec<S
     let yes = |value: bool| if value { "yes" } else { "no" }.to_owned();
     let applied = status.map(|status| status.applied_index);
     let state = match (status, member.draining, member.witness) {
+        _ if member.is_ephemeral() => MemberView::from(member).state(),
         (None, _, _) => "unreachable",
         (_, true, _) => "draining",
         (_, _, true) => "witness",

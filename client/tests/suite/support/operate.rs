@@ -55,12 +55,14 @@ impl Settings {
             version: self.values.get(key).map_or(0, |(_, version)| *version),
         };
         let flag = value(wire::setting_value::Value::Flag(false));
-        let settings = vec![
+        let mut settings = vec![
             setting("jobs.attempts_max", number(3), 10, "attempts", "attempts of a job"),
             setting("queue.jobs_max", number(100_000), 100_000, "jobs", "jobs that may wait"),
             setting("queue.paused", flag, 1, "", "gives out nothing"),
             setting("queue.tenant_jobs_max", number(0), 100_000, "jobs", "jobs of one tenant"),
         ];
+        let limits = self.values.keys().filter(|key| key.starts_with("limits."));
+        settings.extend(limits.map(|key| setting(key, number(0), 10_000_000, "", "")));
         wire::SettingsReply { version: self.version, settings }
     }
 
@@ -127,7 +129,7 @@ impl World {
             terminal: 5,
             state_digest: "ab".repeat(32),
             members: self.seen_by(node),
-            features: 2,
+            features: if self.fleet.is_some() { atelier_client::FLEET_LEVEL } else { 2 },
             paused: self.settings.paused(),
             cluster: "studio".into(),
             ..own
@@ -276,6 +278,10 @@ impl World {
 
     /// What a failed job shows of its attempts.
     pub(super) fn job(&self, id: &str) -> Option<wire::Job> {
+        if let Some(fleet) = self.fleet.as_ref().filter(|it| !it.waiting_reason.is_empty()) {
+            let waiting_reason = fleet.waiting_reason.to_owned();
+            return Some(wire::Job { waiting_reason, ..self.jobs.get(id)?.clone() });
+        }
         let end = self.end.unwrap_or(wire::Phase::Succeeded);
         let mut job = finished(self.jobs.get(id)?, end);
         if end == wire::Phase::Failed {

@@ -26,6 +26,7 @@ pub(super) struct Downloads {
     metadata: Metadata,
     index: RefCell<Index>,
     progress: Progress,
+    waiting: Waiting,
     /// Why waiting ended early. The remaining jobs are then indexed as unfinished.
     gave_up: RefCell<Option<Failure>>,
 }
@@ -53,6 +54,7 @@ impl Downloads {
             metadata,
             index,
             progress,
+            waiting: Waiting::default(),
             gave_up: RefCell::default(),
         })
     }
@@ -99,7 +101,7 @@ impl Downloads {
             Ok::<_, Failure>(counts)
         };
         let say = |words: &str| self.progress.remark(words);
-        let counts = told_while(context, client, &Waiting::always(), say, work).await?;
+        let counts = told_while(context, client, &self.waiting, say, work).await?;
         self.finish(&counts)
     }
 
@@ -140,6 +142,7 @@ impl Downloads {
         accepted: &Accepted,
     ) -> Result<JobInfo, (&'static str, String)> {
         if self.gave_up.borrow().is_none() {
+            self.waiting.assume(accepted.job);
             match client.wait_info(accepted).await {
                 Ok(job) => return Ok(job),
                 Err(error @ Error::NotFound { .. }) => return Err(("deleted", error.to_string())),

@@ -5,6 +5,7 @@ use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
 use crate::cli::failure::{Exit, Failure};
+use crate::cli::output::text::spreadsheet_text;
 
 pub(super) const FILE: &str = "index.csv";
 /// The byte order mark makes Excel read the file as UTF-8.
@@ -64,11 +65,11 @@ impl Index {
                     entry.number.to_string(),
                     entry.job.clone(),
                     entry.status.to_owned(),
-                    as_text(entry.files.get(at).map_or("", String::as_str)),
+                    spreadsheet_text(entry.files.get(at).map_or("", String::as_str)),
                     if seed < EXACT_BELOW { seed.to_string() } else { format!("'{seed}") },
-                    as_text(&entry.prompt),
-                    as_text(&entry.warnings.join("; ")),
-                    as_text(&entry.error),
+                    spreadsheet_text(&entry.prompt),
+                    spreadsheet_text(&entry.warnings.join("; ")),
+                    spreadsheet_text(&entry.error),
                 ])?;
             }
             self.writer.flush()
@@ -76,13 +77,5 @@ impl Index {
         write().map_err(|error| {
             Failure::new(Exit::Failed, format!("cannot write {}: {error}", self.path.display()))
         })
-    }
-}
-
-/// Puts an apostrophe before text that a spreadsheet would evaluate as a formula.
-fn as_text(text: &str) -> String {
-    match text.trim_start().starts_with(['=', '+', '-', '@']) {
-        true => format!("'{text}"),
-        false => text.to_owned(),
     }
 }

@@ -24,8 +24,8 @@ pub(super) struct Prepared {
     pub(super) files: Vec<PathBuf>,
 }
 
-/// Submits a batch. Rows that find the queue full are retried until none is accepted within the
-/// timeout.
+/// Submits a batch. Rows that reach a limit of the queue or the API key are retried until none is
+/// accepted within the timeout. A limit that outlasts the timeout ends the batch at once.
 pub(super) async fn send(
     context: &Context,
     client: &Client,
@@ -33,65 +33,108 @@ pub(super) async fn send(
     tally: &mut Tally,
 ) -> Result<(), Failure> {
     let patience = context.connection.timeout.unwrap_or(PATIENCE_CHANGE);
-    let (mut unreported, mut moved) = (Outcomes::new(), Instant::now());
+    let (mut moved, mut unknown) = (Instant::now(), None);
     let (empty, mut waiting): (Vec<&Numbered>, Vec<_>) =
         batch.iter().partition(|(_, wanted)| wanted.request.get_prompt().trim().is_empty());
-    for (number, wanted) in empty {
-        let format = tally.layout.format;
-        let message = format!("expected a prompt, but the field is empty (read as {format})");
-        let refusal =
-            BatchRefusal { job: wanted.request.get_job_id(), kind: RefusalKind::Invalid, message };
-        unreported.insert(*number, (wanted, BatchOutcome::Refused(refusal)));
-    }
-    if waiting.is_empty() {
-        return report(context, unreported, tally);
-    }
+    let mut unreported = refuse_empty(&empty, tally);
     let failure = loop {
+        if waiting.is_empty() {
+            return report(context, unreported, tally);
+        }
         let wanted: Vec<JobRequest> =
             waiting.iter().map(|(_, wanted)| wanted.request.clone()).collect();
-        let outcomes = match client.submit_requests(&wanted).await {
-            Ok(outcomes) => outcomes,
-            Err(error) => {
+        let outcomes = match (client.submit_requests(&wanted).await, unknown.take()) {
+            (Ok(outcomes), _) => outcomes,
+            (Err(error), unknown) => {
                 doubt(&mut unreported, &error);
-                break Failure::from(error);
+                break Failure::from(unknown.unwrap_or(error));
             }
         };
-        let mut full = None;
-        for (line, outcome) in std::mem::take(&mut waiting).into_iter().zip(outcomes) {
-            match &outcome {
-                BatchOutcome::Refused(refusal) if refusal.kind == RefusalKind::Full => {
-                    full.get_or_insert_with(|| (line.0, refusal.message.clone()));
-                    waiting.push(line);
-                }
-                _ => moved = Instant::now(),
-            }
-            unreported.insert(line.0, (&line.1, outcome));
+        let before = waiting.len();
+        let full = record(outcomes, &mut waiting, &mut unreported);
+        if waiting.len() < before {
+            moved = Instant::now();
         }
         // Ids are printed in the order of their lines.
         let Some((first, message)) = full else { return report(context, unreported, tally) };
         let behind = unreported.split_off(&first);
         report(context, std::mem::replace(&mut unreported, behind), tally)?;
         let ahead = accepted(&unreported);
+        let is_partial = tally.accepted > 0 || !ahead.is_empty();
+        let exit = if is_partial { Exit::Partial } else { Exit::Unavailable };
         if moved.elapsed() >= patience {
-            let is_partial = tally.accepted > 0 || !ahead.is_empty();
-            break Failure::new(
-                if is_partial { Exit::Partial } else { Exit::Unavailable },
-                message,
-            );
+            break Failure::new(exit, message);
         }
-        context.say_on_interrupt(match ahead.is_empty() {
-            true => tally.resume_hint(),
-            false => {
-                format!("{}; but omit lines {ahead:?}, which were accepted", tally.resume_hint())
+        context.say_on_interrupt(resume_hint(tally, &ahead));
+        // A refusal in a batch does not say how long to wait, but that of a single job does.
+        let (_, row) = waiting[0];
+        match client.submit_once(&row.request).await {
+            Ok(accepted) => {
+                unreported.insert(first, (row, BatchOutcome::Accepted(accepted)));
+                waiting.remove(0);
+                moved = Instant::now();
             }
-        });
-        sleep(FULL_PAUSE).await;
+            Err(Error::Full { message, retry_after: Some(after) }) if after > FULL_PAUSE => {
+                if moved.elapsed() + after > patience {
+                    break outlasted(Failure::new(exit, message), first, after, tally);
+                }
+                context.line.remark(&format!("waiting {} s: {message}", after.as_secs()));
+                sleep(after).await;
+            }
+            Err(error @ Error::UnknownOutcome { .. }) => unknown = Some(error),
+            Err(_) => sleep(FULL_PAUSE).await,
+        }
     };
     // Later rows of other tenants may be accepted. Resuming before them would duplicate them.
     let last = accepted(&unreported).pop();
     unreported.retain(|line, _| Some(*line) <= last);
     report(context, unreported, tally)?;
     Err(tally.so_far(failure))
+}
+
+fn refuse_empty<'a>(rows: &[&'a Numbered], tally: &Tally) -> Outcomes<'a> {
+    let format = tally.layout.format;
+    let refuse = |&(number, wanted): &&'a Numbered| {
+        let message = format!("expected a prompt, but the field is empty (read as {format})");
+        let refusal =
+            BatchRefusal { job: wanted.request.get_job_id(), kind: RefusalKind::Invalid, message };
+        (*number, (wanted, BatchOutcome::Refused(refusal)))
+    };
+    rows.iter().map(refuse).collect()
+}
+
+/// Records the outcomes of the waiting rows, and leaves only those that reached a limit waiting.
+/// Returns the number and the message of the first of them.
+fn record<'a>(
+    outcomes: Vec<BatchOutcome>,
+    waiting: &mut Vec<&'a Numbered>,
+    unreported: &mut Outcomes<'a>,
+) -> Option<(u64, String)> {
+    let mut full = None;
+    for (line, outcome) in std::mem::take(waiting).into_iter().zip(outcomes) {
+        if let BatchOutcome::Refused(refusal) = &outcome
+            && refusal.kind == RefusalKind::Full
+        {
+            full.get_or_insert_with(|| (line.0, refusal.message.clone()));
+            waiting.push(line);
+        }
+        unreported.insert(line.0, (&line.1, outcome));
+    }
+    full
+}
+
+fn resume_hint(tally: &Tally, ahead: &[u64]) -> String {
+    match ahead {
+        [] => tally.resume_hint(),
+        _ => format!("{}; but omit lines {ahead:?}, which were accepted", tally.resume_hint()),
+    }
+}
+
+/// Explains a limit that lasts beyond the timeout; `first` is the first row that it refused.
+fn outlasted(failure: Failure, first: u64, after: Duration, tally: &Tally) -> Failure {
+    let (unit, seconds) = (tally.layout.format.unit(), after.as_secs());
+    let why = format!("not submitted: {unit} {first}, and every later {unit} without a job id");
+    failure.why([why]).hint(format!("try again in {seconds} s, or use a --timeout that is longer"))
 }
 
 /// Outcomes by row number.

@@ -13,6 +13,16 @@ pub(crate) struct KeyView {
     tenant: Option<String>,
     created: String,
     expires: Option<String>,
+    /// Left out if they were not read.
+    #[serde(flatten)]
+    limits: Option<LimitsView>,
+}
+
+/// The limits of a key; null for none.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(crate) struct LimitsView {
+    pub(crate) jobs_per_minute: Option<u64>,
+    pub(crate) images_per_day: Option<u64>,
 }
 
 #[derive(Debug, Serialize)]
@@ -46,6 +56,12 @@ struct CallerView {
     refused: bool,
 }
 
+impl KeyView {
+    pub(crate) fn new(key: KeyInfo, limits: Option<LimitsView>) -> Self {
+        Self { limits, ..key.into() }
+    }
+}
+
 impl From<KeyInfo> for KeyView {
     fn from(key: KeyInfo) -> Self {
         Self {
@@ -55,6 +71,7 @@ impl From<KeyInfo> for KeyView {
             tenant: key.tenant,
             created: rfc3339(key.created_ms),
             expires: key.expires_ms.map(rfc3339),
+            limits: None,
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use atelier_client::{
     ArchiveState, Artifact, FailedAttempt, Job, JobDetails, JobInfo, Lora, Progress, TextToImage,
-    Warning,
+    WaitingReason, Warning,
 };
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -51,6 +51,8 @@ pub(crate) struct JobView {
     served_model: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     path: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waiting_reason: Option<&'static str>,
 }
 
 #[derive(Debug, Serialize)]
@@ -122,8 +124,9 @@ impl JobView {
         Self::from(job.summary()).with_options(job)
     }
 
-    /// Adds the sampling, ControlNet and upscale options, which [`Job`] lacks.
+    /// Adds what [`Job`] lacks: the sampling, ControlNet and upscale options, and why it waits.
     pub(crate) fn with_options(mut self, job: &JobInfo) -> Self {
+        self.waiting_reason = job.waiting_reason().map(WaitingReason::word);
         let typed = |(name, text): (&str, String)| {
             (name.to_owned(), text.parse().map_or_else(|_| text.into(), Value::Number))
         };
@@ -179,6 +182,7 @@ impl From<&Job> for JobView {
             archive: None,
             served_model: job.served_model().map(str::to_owned),
             path: None,
+            waiting_reason: None,
         }
     }
 }

@@ -72,6 +72,8 @@ pub(crate) struct MemberView {
     features: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     serves: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) ephemeral: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -100,6 +102,7 @@ impl From<&Member> for MemberView {
             labels: member.labels.clone(),
             features: (member.features > 0).then_some(member.features),
             serves: member.served_model().map(str::to_owned),
+            ephemeral: member.is_ephemeral(),
         }
     }
 }
@@ -137,6 +140,8 @@ impl MemberView {
 
     pub(crate) fn state(&self) -> &'static str {
         match (self.draining, self.witness) {
+            (Some(true), _) if self.ephemeral => "ephemeral,draining",
+            _ if self.ephemeral => "ephemeral",
             (Some(true), _) => "draining",
             (_, Some(true)) => "witness",
             _ => "-",
@@ -168,6 +173,7 @@ impl MemberView {
             labels: BTreeMap::new(),
             features: None,
             serves: None,
+            ephemeral: false,
         }
     }
 }

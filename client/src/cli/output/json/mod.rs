@@ -6,6 +6,7 @@
 pub(crate) mod auth;
 pub(crate) mod backup;
 pub(crate) mod cluster;
+pub(crate) mod fleet;
 pub(crate) mod job;
 pub(crate) mod member;
 pub(crate) mod model;
@@ -23,10 +24,11 @@ use serde_json::Value;
 use crate::cli::drill::report as drill;
 use crate::cli::failure::Failure;
 use crate::cli::quorum::Change;
-use auth::{AnonymousView, KeyView, WhoamiView};
+use auth::{AnonymousView, KeyView, LimitsView, WhoamiView};
 use cluster::{
     BackupView, ContextView, DoctorView, InitView, SnapshotView, TransferView, VerifyView,
 };
+use fleet::{ScalingView, UsageView};
 use job::{JobView, ProgressView, Seconds};
 use member::{MemberView, StatusView, VotersView};
 use model::{ControlNetView, LoraView, ModelsView};
@@ -120,6 +122,13 @@ pub(crate) enum Body {
         info: KeyView,
     },
     KeyRevoked(KeyView),
+    KeyLimits {
+        name: String,
+        #[serde(flatten)]
+        limits: LimitsView,
+    },
+    Scaling(ScalingView),
+    Usage(UsageView),
     Whoami(WhoamiView),
     AnonymousChange(AnonymousView),
     Bench(BenchView),
@@ -274,10 +283,10 @@ pub(crate) fn value(document: &Document) -> Value {
 }
 
 /// What the things that a document is about are called by other commands: ids of jobs and members, keys of settings,
-/// names of contexts, model versions, LoRAs, ControlNets, regions and API keys.
+/// names of contexts, model versions, LoRAs, ControlNets, regions, API keys and tenants.
 /// None where it is about none, as a measurement is.
 pub(crate) fn names(document: &Document) -> Vec<String> {
-    const LISTS: [&str; 13] = [
+    const LISTS: [&str; 14] = [
         "jobs",
         "members",
         "peers",
@@ -291,6 +300,7 @@ pub(crate) fn names(document: &Document) -> Vec<String> {
         "controlnets",
         "regions",
         "keys",
+        "rows",
     ];
     let document = value(document);
     let list = LISTS.iter().find_map(|list| document[*list].as_array());
@@ -301,7 +311,7 @@ pub(crate) fn names(document: &Document) -> Vec<String> {
 }
 
 fn name(thing: &Value) -> Option<String> {
-    match ["job", "node", "key", "name", "leader"].iter().find_map(|id| thing.get(*id))? {
+    match ["job", "node", "key", "name", "leader", "tenant"].iter().find_map(|id| thing.get(*id))? {
         Value::String(name) => (!name.is_empty()).then(|| name.clone()),
         Value::Number(name) => Some(name.to_string()),
         // A document of one job has it in a field of that name.

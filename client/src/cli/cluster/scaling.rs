@@ -1,0 +1,27 @@
+//! `atelier cluster scaling`: how many slots the image queue needs.
+
+use crate::cli::connection::context::{Context, PATIENCE_ASK};
+use crate::cli::failure::{Exit, Failure};
+use crate::cli::output::json::{Body, Document};
+use crate::cli::output::text::dash;
+
+pub(super) async fn run(context: &Context) -> Result<Exit, Failure> {
+    let scaling = context.any_client(PATIENCE_ASK)?.scaling().await?;
+    if context.output.is_json() {
+        context.output.document(&Document::from(Body::Scaling(scaling.into())))?;
+        return Ok(Exit::Ok);
+    }
+    let rows = [
+        ("slots needed", scaling.slots_needed.to_string()),
+        ("ephemeral slots needed", scaling.ephemeral_slots_needed.to_string()),
+        ("slots ready", scaling.slots.to_string()),
+        ("ephemeral workers", scaling.ephemeral_workers.to_string()),
+        ("jobs waiting", scaling.jobs_waiting.to_string()),
+        ("jobs running", scaling.jobs_running.to_string()),
+        ("backlog", dash(scaling.backlog_s.map(|seconds| format!("{seconds:.1} s")))),
+        ("drain time", format!("{} s", scaling.drain_s)),
+    ];
+    let rows = rows.map(|(name, value)| vec![name.to_owned(), value]);
+    context.output.table(&["field", "value"], &rows)?;
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,201 @@
+//! Ephemeral workers, the scaling signal and the usage of tenants.
+
+use std::fmt;
+
+use atelier_proto::client::v1 as wire;
+use atelier_proto::client::v1::fleet_client::FleetClient;
+use atelier_proto::metadata::EPHEMERAL_LABEL;
+use tonic::{Code, Status};
+
+use crate::budget::Kind;
+use crate::client::{Client, MESSAGE_BYTES_MAX};
+use crate::error::Error;
+use crate::types::Member;
+
+/// The feature level from which a cluster has ephemeral workers, usage and limits of API keys.
+pub const FLEET_LEVEL: u32 = 17;
+
+/// How many slots the image queue needs.
+#[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct Scaling {
+    /// The slots that would finish the backlog within `drain_s`.
+    pub slots_needed: u64,
+    /// The part of `slots_needed` that the permanent workers do not provide.
+    pub ephemeral_slots_needed: u64,
+    /// The slots that are ready now.
+    pub slots: u64,
+    /// The ephemeral workers, including those that are still loading their model.
+    pub ephemeral_workers: u64,
+    /// The queued image jobs.
+    pub jobs_waiting: u64,
+    /// The running image jobs.
+    pub jobs_running: u64,
+    /// The estimated engine time of those jobs; `None` until a job has been measured.
+    pub backlog_s: Option<f64>,
+    /// The setting `scaling.drain_s`.
+    pub drain_s: u64,
+}
+
+/// Selects the rows of [`Client::usage`]. The default is every tenant over the last 30 days.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct UsageQuery {
+    /// The first day: a date such as `2026-12-01`, or days up to today, such as `30d`.
+    pub since: Option<String>,
+    /// The last day, as a date; `None` for today.
+    pub until: Option<String>,
+    /// `None` for every tenant that the caller may see.
+    pub tenant: Option<String>,
+    /// Whether to return a row for each day and tenant, instead of one for each tenant.
+    pub daily: bool,
+}
+
+/// The usage in a range of days, which are in UTC.
+#[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct Usage {
+    /// The first day, as a date.
+    pub since: String,
+    /// The last day, as a date.
+    pub until: String,
+    /// Sorted by day and tenant.
+    pub rows: Vec<UsageRow>,
+}
+
+/// The totals of a tenant's succeeded jobs.
+#[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct UsageRow {
+    /// The date; `None` unless the query was daily.
+    pub day: Option<String>,
+    /// `None` for the sum of the tenants beyond the 4,096 that a day records by name.
+    pub tenant: Option<String>,
+    /// Image jobs and requests to served models.
+    pub jobs: u64,
+    /// Generated images.
+    pub images: u64,
+    /// Megapixels times denoise steps.
+    pub megapixel_steps: f64,
+    /// The time that engines spent on the jobs.
+    pub engine_seconds: f64,
+    /// Prompt and completion tokens of served models.
+    pub tokens: u64,
+}
+
+/// Why a queued job cannot start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum WaitingReason {
+    /// No worker is ready to run it.
+    NoWorker,
+    /// The queue is paused.
+    Paused,
+    /// A reason of a newer server.
+    Unknown,
+}
+
+impl WaitingReason {
+    pub(crate) fn of(word: &str) -> Option<Self> {
+        match word {
+            "" => None,
+            "no_worker" => Some(Self::NoWorker),
+            "paused" => Some(Self::Paused),
+            _ => Some(Self::Unknown),
+        }
+    }
+
+    /// Returns a stable lowercase word.
+    pub const fn word(self) -> &'static str {
+        match self {
+            Self::NoWorker => "no_worker",
+            Self::Paused => "paused",
+            Self::Unknown => "unknown",
+        }
+    }
+}
+
+impl fmt::Display for WaitingReason {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.pad(match self {
+            Self::NoWorker => "no worker is ready",
+            Self::Paused => "the queue is paused",
+            Self::Unknown => "unknown reason",
+        })
+    }
+}
+
+impl Member {
+    /// Returns whether it is an ephemeral worker: a learner that may vanish without notice.
+    ///
+    /// A client does not connect to it, because it may be unreachable or have a certificate that
+    /// the client cannot verify.
+    pub fn is_ephemeral(&self) -> bool {
+        self.labels.get(EPHEMERAL_LABEL).is_some_and(|value| value == "true")
+    }
+}
+
+impl Client {
+    /// Reads the scaling signal from one node's state. Needs the role `view`, and no leader.
+    ///
+    /// # Errors
+    /// - [`Error::Conflict`]: the node is too old; upgrade it.
+    /// - [`Error::Unavailable`] and [`Error::Deadline`]: no node responds.
+    ///
+    /// # Cancel safety
+    /// Changes nothing.
+    pub async fn scaling(&self) -> Result<Scaling, Error> {
+        let send = |line, request| async move {
+            FleetClient::new(line).get_scaling(request).await.map_err(explain_unimplemented)
+        };
+        let reply = self.call_over(Kind::Local, wire::GetScalingRequest {}, send).await?;
+        Ok(Scaling {
+            slots_needed: reply.slots_needed,
+            ephemeral_slots_needed: reply.ephemeral_slots_needed,
+            slots: reply.slots,
+            ephemeral_workers: reply.ephemeral_workers,
+            jobs_waiting: reply.jobs_waiting,
+            jobs_running: reply.jobs_running,
+            backlog_s: reply.backlog_s,
+            drain_s: reply.drain_s,
+        })
+    }
+
+    /// Reads the usage of tenants. A key with the role `generate` sees only its own tenant.
+    ///
+    /// # Errors
+    /// - [`Error::Invalid`]: a day is malformed, or the range is empty.
+    /// - [`Error::Conflict`]: the cluster is below [`FLEET_LEVEL`]; upgrade every node.
+    /// - [`Error::Unavailable`] and [`Error::Deadline`]: no node responds.
+    ///
+    /// # Cancel safety
+    /// Changes nothing.
+    pub async fn usage(&self, query: &UsageQuery) -> Result<Usage, Error> {
+        let [since, until, tenant] =
+            [&query.since, &query.until, &query.tenant].map(|it| it.clone().unwrap_or_default());
+        let request = wire::GetUsageRequest { since, until, tenant, daily: query.daily };
+        let send = |line, request| async move {
+            let mut rpc = FleetClient::new(line).max_decoding_message_size(MESSAGE_BYTES_MAX);
+            rpc.get_usage(request).await.map_err(explain_unimplemented)
+        };
+        let wire::GetUsageReply { since, until, rows } =
+            self.call_over(Kind::Read, request, send).await?;
+        Ok(Usage { since, until, rows: rows.into_iter().map(usage_row).collect() })
+    }
+}
+
+fn usage_row(row: wire::UsageRow) -> UsageRow {
+    let wire::UsageRow { day, tenant, jobs, images, megapixel_steps, engine_seconds, tokens } = row;
+    let [day, tenant] = [day, tenant].map(|text| Some(text).filter(|it| !it.is_empty()));
+    UsageRow { day, tenant, jobs, images, megapixel_steps, engine_seconds, tokens }
+}
+
+fn explain_unimplemented(status: Status) -> Status {
+    match status.code() {
+        Code::Unimplemented => Status::failed_precondition(format!(
+            "this node does not report scaling or usage, which need feature level {FLEET_LEVEL}; \
+             upgrade every node"
+        )),
+        _ => status,
+    }
+}
