@@ -124,7 +124,12 @@ async fn wait_for_copies(
     }
     poller.warn_of_faults(&models);
     let durable = durable(&models);
-    if copies(&durable, id) < COPIES.min(durable.nodes.len()) {
+    if durable.nodes.is_empty() && members.len() > 1 {
+        poller.progress.remark(&format!(
+            "warning: a second copy of {name} is not confirmed, because no permanent node has an \
+             engine; the nodes fetch it in the background"
+        ));
+    } else if copies(&durable, id) < COPIES.min(durable.nodes.len()) {
         let warning = format!("warning: {name} has one copy until the unresponsive nodes return");
         poller.progress.remark(&warning);
     }
