@@ -27,7 +27,7 @@ TYPES = {
     "null": type(None),
 }
 STANDARD_HEADERS = re.compile("host|accept.*|connection|user-agent|authorization|content-.*")
-JOB_ROUTES = re.compile("/api/v1/(jobs|kept|artifacts|events|capabilities)")
+JOB_ROUTES = re.compile("/api/v1/(jobs|kept|artifacts|events|capabilities|usage)")
 
 UNUSED_ROUTES = {
     "delete /api/v1/jobs/{id}",  # The same as /cancel.
@@ -77,6 +77,7 @@ def call_everything(cluster, client, finished):
     client.delete(job)
     client.get(finished).images[0].pil()
     list(client.list(phase="failed", tenant="app", node=1, search="cat"))
+    client.usage(until="2999-01-01", tenant="app")
     for jobs in (client.list(), client.list(kept=True)):
         assert next(jobs).id != next(jobs).id
 
@@ -91,6 +92,9 @@ def call_everything(cluster, client, finished):
         (atelier.JobWarning, "Warning", set(), set()),
         (atelier.FailedAttempt, "FailedAttempt", set(), set()),
         (atelier.DeletedJobs, "DeletedJobs", set(), set()),
+        (atelier.Scaling, "Scaling", set(), set()),
+        (atelier.Usage, "Usage", set(), set()),
+        (atelier.UsageRow, "UsageRow", set(), set()),
         (atelier.Upload, "Kept", {"bytes", "media_type", "width", "height"}, set()),
     ],
 )
@@ -101,7 +105,7 @@ def test_fields_and_types(model, name, unused, added):
         schema = properties[field]
         schema = SCHEMAS[schema["$ref"].split("/")[-1]] if "$ref" in schema else schema
         if "enum" in schema:
-            assert set(get_args(hints[field])) == set(schema["enum"]), field
+            assert literals(hints[field]) == set(schema["enum"]) - {None}, field
         else:
             names = [schema["type"]] if isinstance(schema["type"], str) else schema["type"]
             assert {TYPES[it] for it in names} <= classes(hints[field]), field
@@ -112,6 +116,12 @@ def test_fields_and_types(model, name, unused, added):
             if it.default is it.default_factory is dataclasses.MISSING
         }
         assert required - added <= set(SCHEMAS[name]["required"])
+
+
+def literals(hint):
+    if get_origin(hint) is Literal:
+        return set(get_args(hint))
+    return set().union(*map(literals, get_args(hint)))
 
 
 def classes(hint):

@@ -30,6 +30,21 @@ def test_only_map_waits_for_capacity_beyond_the_timeout(nodes, header):
         Attempts(nodes).failed(response(429, header))
 
 
+def key_limit(code, seconds):
+    body = {
+        "error": {"code": "rate_limited", "message": "limit reached", "details": [{"code": code}]}
+    }
+    return from_response(httpx.Response(429, json=body, headers={"Retry-After": seconds}))
+
+
+@pytest.mark.parametrize("waits_if_full", [False, True])
+def test_a_keys_minute_is_waited_for_but_not_its_day(nodes, waits_if_full):
+    attempts = Attempts(nodes, waits_if_full=waits_if_full)
+    assert 55 <= attempts.failed(key_limit("key_jobs_limit", "55")) <= 56
+    with pytest.raises(atelier.KeyLimitError, match="limit reached"):
+        attempts.failed(key_limit("key_images_limit", "86400"))
+
+
 @pytest.mark.parametrize(
     ("first", "last", "expected"),
     [

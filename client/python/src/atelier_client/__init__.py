@@ -11,6 +11,7 @@ from ._errors import (
     JobCancelledError,
     JobError,
     JobFailedError,
+    KeyLimitError,
     NotFoundError,
     PermissionDeniedError,
     QueueFullError,
@@ -18,6 +19,7 @@ from ._errors import (
     UnknownOutcomeError,
     WaitTimeoutError,
 )
+from ._fleet import Scaling, Usage, UsageRow
 from ._image import Image
 from ._inputs import ImageInput
 from ._models import DeletedJobs, Event, FailedAttempt, Job, JobWarning, Phase, Progress, Upload
@@ -45,6 +47,7 @@ __all__ = [
     "JobError",
     "JobFailedError",
     "JobWarning",
+    "KeyLimitError",
     "NotFoundError",
     "Options",
     "PermissionDeniedError",
@@ -52,9 +55,12 @@ __all__ = [
     "Progress",
     "QueueFullError",
     "Request",
+    "Scaling",
     "UnavailableError",
     "UnknownOutcomeError",
     "Upload",
+    "Usage",
+    "UsageRow",
     "WaitTimeoutError",
     "new_job_id",
 ]

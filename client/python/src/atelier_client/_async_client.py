@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncGenerator, Iterable
+from datetime import date
 from functools import partial
 from time import monotonic
 from typing import Any, Literal, overload
@@ -11,6 +12,7 @@ from typing_extensions import Self, Unpack
 from ._batch import Batch
 from ._config import CA, authorization, base_urls, tls_context
 from ._errors import ConfigurationError
+from ._fleet import Scaling, Usage, UsageRow
 from ._inputs import ImageInput, read_image
 from ._jobs import Jobs, within
 from ._models import DeletedJobs, Event, Job, Phase, Upload, parse
@@ -68,6 +70,7 @@ class AsyncClient:
 
         Raises:
             QueueFullError: There was no capacity within `retry_timeout`.
+            KeyLimitError: The API key has reached a limit that outlasts `retry_timeout`.
             UnknownOutcomeError: The job may exist. Repeat the call with `id=error.job_id`.
         """
         submission = await self._runner.run(asyncio.to_thread(prepare, prompt, options, {}))
@@ -220,12 +223,48 @@ class AsyncClient:
         content = await self._runner.run(asyncio.to_thread(read_image, "image", image))
         return parse(Upload, await self._request("POST", "/artifacts", content=check_size(content)))
 
+    async def usage(
+        self,
+        *,
+        since: str | date = "30d",
+        until: str | date | None = None,
+        tenant: str | None = None,
+        daily: bool = False,
+    ) -> Usage:
+        """Returns the totals of each tenant. A key with the role `generate` sees only its own.
+
+        Args:
+            since: The first day in UTC, or a number of days that ends today, such as `"7d"`.
+            until: The last day. The default is today.
+            tenant: Only this tenant.
+            daily: Returns a row for each day and tenant.
+        """
+        if tenant == "":
+            raise ValueError("tenant is empty; leave it out for all tenants")
+        given = {"since": since, "until": until, "tenant": tenant}
+        params = {name: str(it) for name, it in given.items() if it is not None}
+        data = await self._read_recent("/usage", params=params | {"daily": daily})
+        return parse(Usage, data, rows=[parse(UsageRow, it) for it in data["rows"]])
+
+    async def scaling(self) -> Scaling:
+        """Returns how many slots the image queue needs. It needs the role `view`."""
+        return parse(Scaling, await self._read_recent("/scaling"))
+
     async def close(self) -> None:
         """Interrupts the calls in progress and closes the connections. Images stay readable."""
         await self._runner.close(self._transport.close)
 
     async def _request(self, method: str, path: str, **options: Any) -> Any:
         return await self._runner.run(self._transport.request(method, path, **options))
+
+    async def _read_recent(self, path: str, **options: Any) -> Any:
+        """Reads a route that older nodes lack, which would look like a wrong URL."""
+        try:
+            return await self._request("GET", path, **options)
+        except ConfigurationError as error:
+            if error.status == 404:
+                error.args = (f"{error}\nif the URL is right, upgrade the nodes: they lack {path}",)
+            raise
 
     async def __aenter__(self) -> Self:
         return self

@@ -84,6 +84,8 @@ class Client:
     delete = _call(AsyncClient.delete)
     list = _generator(AsyncClient.list)
     upload = _call(AsyncClient.upload)
+    usage = _call(AsyncClient.usage)
+    scaling = _call(AsyncClient.scaling)
     close = _call(AsyncClient.close)
 
     @overload

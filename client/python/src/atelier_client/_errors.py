@@ -66,6 +66,10 @@ class QueueFullError(AtelierError):
     """The queue, the tenant's quota or the node stayed full. Retry after `retry_after`."""
 
 
+class KeyLimitError(QueueFullError):
+    """The API key has reached its jobs per minute or images per day. Retry after `retry_after`."""
+
+
 class UnavailableError(AtelierError):
     """No node served the request. If `job_id` is set, that job was accepted: `wait` for it."""
 

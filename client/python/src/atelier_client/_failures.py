@@ -17,6 +17,7 @@ _KEY_HINT = "pass a valid api_key or set ATELIER_API_KEY"
 _CA_HINT = (
     "pass the cluster's ca.pem as ca or ATELIER_CA, and use a host that the certificate names"
 )
+_KEY_LIMITS = ("key_jobs_limit", "key_images_limit")
 
 _BY_STATUS: dict[int, type[errors.AtelierError]] = {
     400: errors.InvalidRequestError,
@@ -43,6 +44,8 @@ def from_response(response: httpx.Response) -> errors.AtelierError:
         is_native = False
     if not is_native and status < 500 and status not in (408, 413, 429):
         kind, message = errors.ConfigurationError, f"not Atelier's API ({message}); {URL_HINT}"
+    elif any(detail["code"] in _KEY_LIMITS for detail in details):
+        kind = errors.KeyLimitError
     elif code in ("full", "busy"):
         kind = errors.QueueFullError
     elif status == 401:

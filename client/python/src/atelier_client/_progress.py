@@ -12,6 +12,8 @@ from ._models import Event
 if TYPE_CHECKING:
     from tqdm import tqdm
 
+_WAITING = {"no_worker": " (no worker is ready)", "paused": " (the queue is paused)"}
+
 
 @contextmanager
 def step_bar(enabled: bool) -> Iterator[Callable[[Event], None]]:
@@ -51,4 +53,7 @@ def _show(bar: tqdm[Any], event: Event) -> None:
         done = int(bar.total)
     # After the loss of a worker, steps since the last checkpoint are repeated.
     bar.update(max(0, done - bar.n))
-    bar.set_description_str(f"queued at position {job.position}" if job.position else job.phase)
+    state = f"queued at position {job.position}" if job.position else job.phase
+    if job.phase == "queued" and job.waiting_reason:
+        state += _WAITING.get(job.waiting_reason, "")
+    bar.set_description_str(state)

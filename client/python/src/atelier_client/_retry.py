@@ -16,6 +16,8 @@ _CONNECT_TIMEOUT_S = 3.0
 # Twice the interval of an event stream's keep-alives.
 _READ_TIMEOUT_S = 10.0
 _BACKOFF_S = (0.1, 0.2, 0.5, 1.0)
+# The period of a key's limit of jobs. Its daily limit of images is not waited for beyond this.
+_KEY_LIMIT_WAIT_S_MAX = 60.0
 _RETRIED = (errors.UnavailableError, errors.QueueFullError, errors.ConfigurationError)
 
 Failure = errors.AtelierError | httpx.RequestError
@@ -104,7 +106,12 @@ class Attempts:
     def _pause(self, error: errors.AtelierError, backoff: float) -> float:
         requested = max(it.retry_after or 0 for it in self._errors.values())
         pause = max(requested, backoff) * random.uniform(1, 1.25)
-        if self._waits_if_full and isinstance(error, errors.QueueFullError):
+        waits = self._waits_if_full and isinstance(error, errors.QueueFullError)
+        if isinstance(error, errors.KeyLimitError):
+            # The limit ends at a known time, so the jitter need not grow with the wait.
+            pause = max(requested, backoff) + random.uniform(0, backoff)
+            waits = waits and requested <= _KEY_LIMIT_WAIT_S_MAX
+        if waits:
             self._deadline = monotonic() + pause + self._nodes.retry_timeout
         elif monotonic() + pause > self._deadline:
             raise self._final_error(error) from None

@@ -90,7 +90,8 @@ class Watch:
             step = it["token"], it["image"], _STAGES.get(it["stage"], 1), it["step"]
             is_new, self._step = step > self._step, max(step, self._step)
         else:
-            state = data["job"]["phase"], data["job"]["token"], data["job"]["position"]
+            job = data["job"]
+            state = job["phase"], job["token"], job["position"], job.get("waiting_reason")
             is_new, self._state = state != self._state, state
         return is_new
 

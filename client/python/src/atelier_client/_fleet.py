@@ -1,0 +1,43 @@
+"""The usage of tenants and the scaling signal, with the fields of the OpenAPI document."""
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, kw_only=True)
+class UsageRow:
+    """The totals of a tenant's succeeded jobs."""
+
+    day: str | None = None
+    """The date in UTC; `None` unless the request was `daily`."""
+    tenant: str
+    """Empty for the sum of the tenants beyond the 4,096 that a day records by name."""
+    jobs: int
+    images: int
+    megapixel_steps: float
+    engine_seconds: float
+    tokens: int
+
+
+@dataclass(frozen=True)
+class Usage:
+    """The usage from the date `since` to the date `until`, inclusive and in UTC."""
+
+    since: str
+    until: str
+    rows: list[UsageRow]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Scaling:
+    """How many slots would finish the image queue's backlog within `drain_s` seconds."""
+
+    slots_needed: int
+    ephemeral_slots_needed: int
+    """The part of `slots_needed` that the permanent workers do not provide."""
+    slots: int
+    ephemeral_workers: int
+    jobs_waiting: int
+    jobs_running: int
+    backlog_s: float | None = None
+    """The estimated engine time of those jobs; `None` until a job has been measured."""
+    drain_s: int

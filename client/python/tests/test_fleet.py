@@ -1,0 +1,48 @@
+import datetime
+import math
+
+import httpx
+import pytest
+
+import atelier_client as atelier
+from layout import SMALL
+
+
+def test_a_tenant_sees_only_its_own_usage(cluster, client):
+    client.generate("a cat", **SMALL)
+    with cluster.client(api_key=cluster.cli("key", "create", "shop", "--role", "generate")) as shop:
+        shop.generate("a cat", count=2, **SMALL)
+        usage = shop.usage(since="7d")
+        assert [(it.day, it.tenant, it.jobs, it.images) for it in usage.rows] == [
+            (None, "shop", 1, 2)
+        ]
+        since = datetime.date.fromisoformat(usage.since)
+        [row] = shop.usage(since=since, until=usage.until, tenant="shop", daily=True).rows
+        assert usage.since <= row.day <= usage.until
+        with pytest.raises(atelier.InvalidRequestError):
+            shop.usage(since="yesterday")
+
+
+def test_a_waiting_job_has_its_reason_and_counts_for_scaling(cluster, connect):
+    client = connect()
+    with cluster.paused(), cluster.client(api_key=cluster.admin_key) as admin:
+        job = client.submit("a cat", **SMALL)
+        assert client.get(job).waiting_reason == "paused"
+        assert admin.scaling().drain_s > 0
+    assert client.wait(job).waiting_reason is None
+
+
+def test_a_daily_limit_fails_at_once(cluster):
+    key = cluster.cli("key", "create", "trial", "--role", "generate", "--images-per-day", "1")
+    client = cluster.client(api_key=key, retry_timeout=0)
+    with client, pytest.raises(atelier.KeyLimitError) as raised:
+        client.submit("a cat", count=2, **SMALL)
+    assert raised.value.status == 429
+    assert 0 < raised.value.retry_after <= 86_400
+
+
+def test_an_older_node_is_named_as_the_cause(cluster, relay):
+    body = {"error": {"code": "not_found", "message": "", "details": [{"code": "path_not_found"}]}}
+    older = relay("/usage", lambda _: httpx.Response(404, json=body))
+    with pytest.raises(atelier.ConfigurationError, match="upgrade"):
+        cluster.client(older.url, retry_timeout=math.inf).usage()
