@@ -42,8 +42,8 @@ test("on a phone, the Cluster page's panels open on demand", async ({ page, sign
   await signIn(page, "admin", "#/cluster");
   await expect(page.locator("#queue")).toContainText("Succeeded");
   const folded = page.getByRole("button", { expanded: false });
-  await expect(folded).toHaveCount(7);
-  for (let left = 7; left > 0; left--) await folded.first().click();
+  await expect(folded).toHaveCount(9);
+  for (let left = 9; left > 0; left--) await folded.first().click();
   await expect(page.locator('#regions [data-name="Members"]').first()).toHaveText(/^node \d$/);
   await expectNoSidewaysScroll(page);
   await expectAccessible(page);

@@ -40,7 +40,7 @@ for (const role of ROLES) {
     while (ids.length <= 51)
       ids.push(await idOf(api("generate", "/api/v1/jobs", { ...QUICK, prompt })));
     await signIn(page, role, "#/jobs");
-    const rows = page.locator("tbody tr");
+    const rows = page.locator(".job-table tbody tr");
     await page.getByLabel("Prompt or job id").pressSequentially(prompt.toUpperCase());
     await page.getByLabel("Phase").selectOption("queued");
     await expect(page).toHaveURL(/search=.*phase=queued/);

@@ -3,6 +3,7 @@
 import { count } from "../format";
 import type { Texts } from "../texts/en";
 import type { Cluster, Findings, Level, Models, Queue } from "../wire";
+import { hasVanished, isEphemeral } from "./fleet";
 import { hasWrongVersion } from "./models";
 import { quorumOf } from "./quorum";
 
@@ -43,6 +44,7 @@ function ofVotes({ leader, members }: Cluster, t: Texts): Callout[] {
 
 function ofMembers({ leader, members }: Cluster, models: Models | null, t: Texts): Callout[] {
   return members.flatMap((member) => {
+    if (isEphemeral(member) && !member.alive) return [];
     const found: Callout[] = [];
     if (leader !== 0 && !member.alive) {
       const level = member.role === "voter" ? "fail" : "warn";
@@ -73,6 +75,7 @@ function ofFindings(told: Findings, cluster: Cluster | null, t: Texts): Callout[
     cluster !== null && cluster.leader !== 0 && cluster.members.some((member) => member.node === node && !member.alive);
   return told.findings.flatMap(({ node, check, level, found, fix, ...codes }) => {
     if (level === "ok" || (check === "answers" && isDead(node))) return [];
+    if (hasVanished(node, cluster?.members ?? [])) return [];
     const what = t.findingOf(node, t.diagnostic(check, codes.check_details), t.diagnostic(found, codes.found_details));
     return [{ level: level === "fail" ? level : "warn", what, fix: t.diagnostic(fix, codes.fix_details) }];
   });

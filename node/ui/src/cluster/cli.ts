@@ -1,6 +1,7 @@
 /** The command line that does the same as a button. Pure. */
 
 import type { RolloutPlan, SettingValue } from "../wire";
+import type { KeyLimit } from "./fleet";
 
 /** A word of a POSIX shell. */
 export function quoted(word: string): string {
@@ -66,6 +67,12 @@ export type KeyDraft = Record<"name" | "role" | "tenant" | "days", string>;
 export function createKey({ name, role, tenant, days }: KeyDraft, why: string): string {
   const options = [...(tenant ? ["--tenant", quoted(tenant)] : []), ...(days ? ["--expires", `${Number(days)}d`] : [])];
   return line("key", "create", quoted(name || "NAME"), "--role", role, ...options, ...reason(why));
+}
+
+export function limitKey(name: string, limits: Record<KeyLimit, number>, why: string): string {
+  const flag = ([kind, most]: [string, number]) => `--${kind.replaceAll("_", "-")} ${most}`;
+  const flags = Object.entries(limits).map(flag);
+  return line("key", "limit", quoted(name), ...flags, ...reason(why));
 }
 
 export function revokeKey(name: string): string {

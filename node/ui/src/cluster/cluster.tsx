@@ -1,4 +1,4 @@
-/** The cluster page: problems, members, regions, models, queue, plots, backups, keys and audit log. */
+/** The Cluster page: its panels, and the sources that they read. */
 
 import { may } from "../access";
 import { t } from "../texts";
@@ -11,14 +11,20 @@ import { ModelsPanel } from "./models-panel";
 import { PlotsPanel } from "./plots-panel";
 import { QueuePanel } from "./queue-panel";
 import { RegionsPanel } from "./regions-panel";
-import { backups, cluster, ended, findings, keys, models, queue, regions, running, trail, useSources } from "./state";
+import { ScalingPanel } from "./scaling-panel";
+import {
+  backups, cluster, config, ended, findings, keys, models, queue, regions, running, scaling, trail,
+  useSources,
+} from "./state";
 import { Summary } from "./summary";
 import { TrailPanel } from "./trail-panel";
+import { UsagePanel } from "./usage-panel";
 
 export function ClusterPage() {
   useSources([
-    cluster, models, regions, queue, trail, findings, backups,
+    cluster, models, regions, queue, scaling, trail, findings, backups,
     may("generate") && running, may("generate") && ended, may("admin") && keys,
+    may("admin") && config,
   ]);
   return (
     <div class="cluster">
@@ -31,6 +37,10 @@ export function ClusterPage() {
       <div class="halves">
         <QueuePanel />
         {may("generate") && <PlotsPanel />}
+      </div>
+      <div class="halves">
+        <ScalingPanel />
+        <UsagePanel />
       </div>
       <div class="halves">
         <BackupsPanel />

@@ -1,12 +1,14 @@
-/** Asks for confirmation to create or revoke an API key. */
+/** Asks for confirmation to create, limit or revoke an API key. */
 
 import { type Signal, signal } from "@preact/signals";
 import { caller, noticeStatus } from "../access";
-import { send } from "../api";
+import { send, setConfig } from "../api";
 import { t } from "../texts";
-import type { Schemas } from "../wire";
+import type { Config, Schemas } from "../wire";
 import { asked, plain } from "./acts";
 import * as cli from "./cli";
+import { KEY_LIMITS, limitOf, limitSetting } from "./fleet";
+import { config } from "./state";
 
 const ROLES = ["generate", "view", "operate", "admin"] as const;
 const EXPIRY_DAYS_MAX = 366;
@@ -32,6 +34,37 @@ export function askCreateKey(): void {
       };
       const key = await send<Schemas["NewKey"]>("POST", "/api/v1/keys", request);
       createdKeys.value = [...createdKeys.value, key];
+    },
+  };
+}
+
+export function askLimitKey(name: string, current: Config): void {
+  const draft = signal({
+    jobs_per_minute: limitOf(current, "jobs_per_minute", name),
+    images_per_day: limitOf(current, "images_per_day", name),
+  });
+  asked.value = {
+    ...plain,
+    title: t.value.confirmLimits(name),
+    effects: [t.value.effectLimits],
+    fields: KEY_LIMITS.map((kind) => (
+      <div key={kind} class="field">
+        <label for={kind}>{t.value[kind]}</label>
+        <input
+          id={kind}
+          type="number"
+          min={0}
+          defaultValue={draft.value[kind]}
+          onInput={(event) => {
+            draft.value = { ...draft.value, [kind]: Number(event.currentTarget.value) };
+          }}
+        />
+      </div>
+    )),
+    cli: (why) => cli.limitKey(name, draft.value, why),
+    run: async (why) => {
+      const set = KEY_LIMITS.map((kind) => [limitSetting(kind, name), draft.value[kind] || null]);
+      config.set(await setConfig(Object.fromEntries(set), current.version, why));
     },
   };
 }

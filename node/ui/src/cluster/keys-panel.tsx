@@ -2,14 +2,15 @@
 
 import { caller } from "../access";
 import { clusterNow } from "../api";
-import { moment } from "../format";
+import { count, moment } from "../format";
 import { JobsLink } from "../jobs/link";
 import { CopyButton, copyText } from "../parts/copy";
 import { locale, t } from "../texts";
 import type { Schemas } from "../wire";
-import { askCreateKey, askRevokeKey, createdKeys, dismissSecret } from "./key-actions";
+import { limitOf } from "./fleet";
+import { askCreateKey, askLimitKey, askRevokeKey, createdKeys, dismissSecret } from "./key-actions";
 import { Columns, Panel, Table } from "./panel";
-import { keys } from "./state";
+import { config, keys } from "./state";
 
 export function KeysPanel() {
   const texts = t.value;
@@ -19,6 +20,7 @@ export function KeysPanel() {
     texts.tenant,
     texts.keyCreated,
     texts.keyExpires,
+    texts.keyLimits,
     texts.actions,
   ];
   const aside = (
@@ -73,10 +75,21 @@ function reveal(element: HTMLElement | null): void {
   element?.scrollIntoView({ block: "nearest" });
 }
 
+function limitsText(settings: Schemas["Config"], name: string): string {
+  const jobs = limitOf(settings, "jobs_per_minute", name);
+  const images = limitOf(settings, "images_per_day", name);
+  const parts = [
+    jobs > 0 && t.value.limitedJobs(count(jobs, locale.value)),
+    images > 0 && t.value.limitedImages(count(images, locale.value)),
+  ];
+  return parts.filter(Boolean).join(t.value.comma) || t.value.none;
+}
+
 function Row({ entry }: { entry: Schemas["Key"] }) {
   const { name, role, tenant, created_ms, expires_ms } = entry;
   const texts = t.value;
   const now = clusterNow();
+  const settings = config.seen.value.data;
   return (
     <tr>
       <th scope="row" data-name={texts.keyName}>
@@ -92,7 +105,18 @@ function Row({ entry }: { entry: Schemas["Key"] }) {
         {expires_ms > 0 ? moment(expires_ms, now, locale.value) : texts.keyNever}
         {expires_ms > 0 && expires_ms <= now && <span class="tag fail">{texts.keyExpired}</span>}
       </td>
+      <td data-name={texts.keyLimits}>{settings && limitsText(settings, name)}</td>
       <td class="acts">
+        {settings && (
+          <button
+            type="button"
+            class="quiet"
+            aria-label={`${texts.keyLimits}: ${name}`}
+            onClick={() => askLimitKey(name, settings)}
+          >
+            {texts.keyLimits}
+          </button>
+        )}
         <button
           type="button"
           class="quiet"

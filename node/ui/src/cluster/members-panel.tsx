@@ -6,6 +6,7 @@ import { JobsLink } from "../jobs/link";
 import { locale, t } from "../texts";
 import type { Cluster, Member } from "../wire";
 import { askDrain, askTransfer } from "./acts";
+import { isEphemeral } from "./fleet";
 import { hasWrongVersion } from "./models";
 import { Panel, Table } from "./panel";
 import { lagOf, lastIndex } from "./quorum";
@@ -71,6 +72,7 @@ function Row({ told, member, placed }: { told: Cluster; member: Member; placed: 
       <td class="fixed" data-name={t.value.role}>
         {isVoter ? t.value.voter : t.value.learner}
         {member.leader && <span class="tag strong">{t.value.leads}</span>}
+        {isEphemeral(member) && <span class="tag">{t.value.ephemeral}</span>}
         {member.witness && <span class="tag">{t.value.witness}</span>}
       </td>
       <td class="draws" data-name={t.value.draws}><Draws member={member} /></td>
@@ -112,6 +114,7 @@ function Row({ told, member, placed }: { told: Cluster; member: Member; placed: 
 function Liveness({ told, member }: { told: Cluster; member: Member }) {
   // Only a leader knows who is alive.
   if (told.leader === 0) return <span class="dot">{t.value.unknown}</span>;
+  if (!member.alive && isEphemeral(member)) return <span class="dot">{t.value.vanished}</span>;
   if (!member.alive) return <span class="dot fail">{t.value.dead}</span>;
   return <span class={`dot ${member.draining ? "warn" : "ok"}`}>{t.value.alive}</span>;
 }

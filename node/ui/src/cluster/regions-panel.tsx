@@ -7,7 +7,7 @@ import type { Region, Regions } from "../wire";
 import { rolloutInProgress } from "./models";
 import { Columns, Panel, Table } from "./panel";
 import { DRILL_DAYS_MAX, isDrillDue, regionWarnings } from "./regions";
-import { models, regions } from "./state";
+import { cluster, models, regions } from "./state";
 
 export function RegionsPanel() {
   const current = regions.seen.value.data;
@@ -29,7 +29,8 @@ function Content({ current }: { current: Regions }) {
   const texts = t.value;
   const registry = models.seen.value.data;
   const last = current.last_switch;
-  const warnings = regionWarnings(current, Boolean(registry && rolloutInProgress(registry)), texts);
+  const isRollingOut = Boolean(registry && rolloutInProgress(registry));
+  const warnings = regionWarnings(current, isRollingOut, texts, cluster.seen.value.data?.members);
   return (
     <>
       {current.regions.length > 0 ? (

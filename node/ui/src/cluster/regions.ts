@@ -2,14 +2,20 @@
 
 import { age } from "../format";
 import type { Texts } from "../texts/en";
-import type { Regions, WorkerHealth } from "../wire";
+import type { Member, Regions, WorkerHealth } from "../wire";
+import { hasVanished, isEphemeral } from "./fleet";
 
 const STANDBY_PERCENT_MIN = 50;
 export const DRILL_DAYS_MAX = 90;
 const DAY_MS = 86_400_000;
 
 /** Returns the warnings about the standby, then those about workers. */
-export function regionWarnings(current: Regions, isRollingOut: boolean, texts: Texts): string[] {
+export function regionWarnings(
+  current: Regions,
+  isRollingOut: boolean,
+  texts: Texts,
+  members: Member[] = [],
+): string[] {
   const { primary, active, standby_capacity_percent: percent } = current;
   const warnings: string[] = [];
   if (active !== primary) {
@@ -18,7 +24,8 @@ export function regionWarnings(current: Regions, isRollingOut: boolean, texts: T
       current.held ? texts.standbyHeld(active) : texts.standbyServes(active, primary, time),
     );
   }
-  if (percent !== null && percent < STANDBY_PERCENT_MIN) {
+  // Ephemeral workers are started on demand, so ready slots say nothing about the standby.
+  if (percent !== null && percent < STANDBY_PERCENT_MIN && !members.some(isEphemeral)) {
     warnings.push(texts.standbySmall(STANDBY_PERCENT_MIN));
   }
   const expected = current.regions.find(({ name }) => name === primary)?.models ?? [];
@@ -27,7 +34,8 @@ export function regionWarnings(current: Regions, isRollingOut: boolean, texts: T
       warnings.push(texts.standbyOtherModel(name));
     }
   }
-  return [...warnings, ...current.workers.flatMap((worker) => workerWarning(worker, texts) ?? [])];
+  const workers = current.workers.filter(({ node }) => !hasVanished(node, members));
+  return [...warnings, ...workers.flatMap((worker) => workerWarning(worker, texts) ?? [])];
 }
 
 function workerWarning(worker: WorkerHealth, texts: Texts): string | undefined {

@@ -83,6 +83,7 @@ export class Source<T> {
 export const cluster = new Source(getCluster, TICK_MS);
 export const models = new Source(getModels, TICK_MS);
 export const regions = new Source(getRegions, TICK_MS);
+export const scaling = new Source(() => call<Schemas["Scaling"]>("/api/v1/scaling"), TICK_MS);
 export const queue = new Source(getQueue, TICK_MS);
 /** Nobody draws more jobs at a time than there are slots; a look at these many tells what each member does. */
 export const running = new Source(() => listJobs(["running"], RUNNING_JOBS), TICK_MS);

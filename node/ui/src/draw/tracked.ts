@@ -103,6 +103,8 @@ export function words(tracked: Tracked, t: Texts): string {
   if (!job) return t.unknownState;
   switch (job.phase) {
     case "queued": {
+      const reason = job.waiting_reason;
+      if (reason) return t.queued(job.position) + t.comma + t.waitingReason(reason);
       if (job.attempt === 0) return t.queued(job.position);
       const failure = job.failed_attempts.at(-1);
       if (failure && job.retry_at_ms > 0) return t.attemptFailed(job.failed_attempts.length, failure.error);

@@ -108,6 +108,7 @@ function Summary({ job }: { job: Job }) {
         texts.jobPhase,
         <span role="status">
           <Status of={job.phase} />
+          {job.waiting_reason && texts.comma + texts.waitingReason(job.waiting_reason)}
         </span>,
       )}
       {fact(

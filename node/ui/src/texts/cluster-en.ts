@@ -20,10 +20,13 @@ const SETTING_GROUPS: Record<string, string> = {
   archive: "Archive",
   health: "Worker health",
   jobs: "Jobs",
+  limits: "Limits of API keys",
+  members: "Members",
   models: "Models",
   queue: "Queue",
   regions: "Regions",
   retention: "Retention",
+  scaling: "Scaling",
 };
 
 export const clusterEn = {

@@ -22,10 +22,13 @@ const SETTING_GROUPS: Record<string, string> = {
   archive: "归档",
   health: "工作节点健康",
   jobs: "任务",
+  limits: "API 密钥限额",
+  members: "成员",
   models: "模型",
   queue: "队列",
   regions: "区域",
   retention: "保留期限",
+  scaling: "扩缩容",
 };
 
 export const clusterZh: typeof clusterEn = {

@@ -1,8 +1,9 @@
 /** Every text of the page in English. A key that zh.ts lacks does not compile, and the other way round. */
 
-import { ordinal } from "../format";
+import { age, ordinal } from "../format";
 import type { Detail } from "../wire";
 import { advancedEn } from "./advanced-en";
+import { fleetEn } from "./fleet-en";
 import { galleryEn } from "./gallery-en";
 import { clusterEn } from "./cluster-en";
 import { modelsEn } from "./models-en";
@@ -16,6 +17,7 @@ export const en = {
   ...regionsEn,
   ...signInEn,
   ...clusterEn,
+  ...fleetEn,
   ...galleryEn,
   ...viewerEn,
 
@@ -36,7 +38,7 @@ export const en = {
   loading: "Loading …",
   dismiss: "Dismiss",
   tryAgain: "Try again",
-  tryAgainIn: (seconds: number) => `Try again in ${seconds} s`,
+  tryAgainIn: (seconds: number) => `Try again in ${age(seconds * 1_000)}`,
   missing: "This node's version does not report this. Upgrade the node to see it.",
   silent: "no response from this node",
   /** Why a peer refused, by the code and the text of its answer. */

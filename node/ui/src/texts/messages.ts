@@ -18,6 +18,7 @@ export const kinds: Record<string, string> = {
   failed_precondition: "目前的状态不允许",
   idempotency_conflict: "此标识已用于另一个请求",
   tenant_full: "该租户的任务数已达上限",
+  rate_limited: "此 API 密钥已达到限额",
   full: "已达上限，请稍后重试",
   busy: "此节点正忙，请稍后重试或换一个节点",
   cross_site: "其他网站的页面不能在此操作",

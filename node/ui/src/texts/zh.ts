@@ -3,6 +3,7 @@
 import { advancedZh } from "./advanced-zh";
 import type { Texts } from "./en";
 import { findingInChinese, refusalInChinese } from "./messages";
+import { fleetZh } from "./fleet-zh";
 import { galleryZh } from "./gallery-zh";
 import { clusterZh } from "./cluster-zh";
 import { modelsZh } from "./models-zh";
@@ -30,6 +31,9 @@ const settings: Record<string, string> = {
   "jobs.deadline_s": "任务未指明期限时，自接受起多久未完成即算失败；0：不限",
   "jobs.max_runtime_s": "任务未指明时限时，一次尝试最长的时间；0：不限",
   "jobs.torch_noise": "默认使用 torch 噪声，使同一种子生成与 ComfyUI 和 diffusers 相同的图片",
+  "limits.images_per_day": "此名称的 API 密钥每天（UTC）最多可请求的图片数；0：不限",
+  "limits.jobs_per_minute": "此名称的 API 密钥每分钟最多可提交的任务数；0：不限",
+  "members.ephemeral_ttl_s": "临时工作节点失去响应多久后被移除",
   "models.allow_mixed": "允许每个节点使用自己配置的模型；相同的请求可能因此得到不同的图片",
   "models.slowdown_percent_max": "候选版本的试生成比稳定版本慢出此比例时回滚；0：从不",
   "models.transfer_mb_per_s": "每个节点获取模型文件的最高速率；0：不限",
@@ -42,11 +46,16 @@ const settings: Record<string, string> = {
   "regions.vote_move_s": "投票成员失去响应多久后，把投票权移给同区域的学习者；0：从不",
   "retention.age_s": "任务结束后保留记录的时间",
   "retention.jobs": "保留多少个已结束的任务；超出此数或超过 1 GiB 时，最旧的会被清除",
+  "scaling.drain_s": "扩缩容信号按在此时间内完成积压任务来计算所需槽位",
 };
+
+/** Settings whose keys end in the name of a tenant or an API key. */
+const NAMED = ["queue.weight", "archive.keep", "limits.images_per_day", "limits.jobs_per_minute"];
 
 const units: Record<string, string> = {
   attempts: "次",
   checks: "次检查",
+  images: "张图片",
   jobs: "个任务",
   leases: "次派发",
   ms: "毫秒",
@@ -62,6 +71,7 @@ export const zh: Texts = {
   ...regionsZh,
   ...signInZh,
   ...clusterZh,
+  ...fleetZh,
   ...galleryZh,
   ...viewerZh,
 
@@ -81,7 +91,8 @@ export const zh: Texts = {
   loading: "正在加载……",
   dismiss: "移除",
   tryAgain: "重试",
-  tryAgainIn: (seconds) => `${seconds} 秒后可重试`,
+  tryAgainIn: (seconds) =>
+    seconds < 120 ? `${seconds} 秒后可重试` : `${Math.ceil(seconds / 60)} 分钟后可重试`,
   missing: "此节点的版本不提供该信息；新版本提供。",
   silent: "此节点没有响应",
   refusal: refusalInChinese,
@@ -345,7 +356,7 @@ export const zh: Texts = {
   defaultValue: "默认",
   range: "范围",
   unit: (unit) => units[unit] ?? unit,
-  settingAbout: (key) => settings[["queue.weight", "archive.keep"].find((it) => key.startsWith(`${it}.`)) ?? key],
+  settingAbout: (key) => settings[NAMED.find((it) => key.startsWith(`${it}.`)) ?? key],
   isDefault: "默认",
   isChanged: "已更改",
   on: "true",

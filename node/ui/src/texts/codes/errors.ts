@@ -41,6 +41,12 @@ export const errors: Record<string, string> = {
     "没有名为“{name}”的 LoRA；此模型还没有 LoRA。请用 `atelier lora add NAME FILE` 添加，或把文件放到模型目录的 loras/NAME.safetensors",
   lora_ambiguous: "LoRA 名称“{name}”有歧义；请使用以下之一：{candidates}",
 
+  // Usage.
+  usage_day_invalid:
+    "{field}：应为日期，例如 2026-12-01；since 也可以是天数，例如 30d；收到的是 {got}",
+  usage_range_empty: "since（{since}）晚于 until（{until}）；请对调",
+  usage_of_other_tenant: "此 API 密钥只能查看自己的租户 {tenant} 的用量",
+
   // Feature levels.
   feature_level_too_low: "集群的功能级别是 {level}，不足以处理此请求",
   input_images_need_level: "引导或输入图片需要集群达到功能级别 {needed}，目前是 {level}",
@@ -53,6 +59,8 @@ export const errors: Record<string, string> = {
     "该任务的 ControlNet 需要 {needed_gb} GB，而工作节点在模型之外最多只剩 {available_gb} GB；请改用 lite 版 ControlNet，或用 --precision q8_0 启动工作节点",
   options_need_level: "采样器、ControlNet 和放大需要集群达到功能级别 {needed}，目前是 {level}",
   loras_need_level: "LoRA 需要集群达到功能级别 {needed}，目前是 {level}",
+  ephemeral_needs_level: "临时工作节点需要集群达到功能级别 {needed}，目前是 {level}",
+  usage_needs_level: "用量从功能级别 {needed} 起开始统计，而集群目前是 {level}",
   feature_level_rises:
     "所有成员都在运行且支持更高级别后，级别会自动提高：新建的集群请几秒后重试，否则请启动、升级或移除其余成员",
 
@@ -62,6 +70,9 @@ export const errors: Record<string, string> = {
   too_many_tenants:
     "队列中已有 {limit} 个租户的任务，达到上限；请等其中一个租户的任务全部结束后再试",
   tenant_full: "该租户已有 {limit} 个未完成的任务，达到配额；请稍后重试",
+  key_jobs_limit: "此 API 密钥已达到每分钟 {limit} 个任务的限额；请在 {seconds} 秒后重试",
+  key_images_limit:
+    "该任务会超出此 API 密钥每天 {limit} 张图片的限额；下一天（UTC）在 {seconds} 秒后开始",
   too_many_proposals: "等待写入 Raft 日志的请求过多；请稍后重试",
   response_budget_full: "此节点正在发送 {limit_kib} KiB 的响应，达到上限；请稍后重试",
   response_too_slow: "响应已中止：服务器繁忙，而客户端读取过慢；请重试",

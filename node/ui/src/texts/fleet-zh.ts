@@ -1,0 +1,41 @@
+/** Chinese texts for ephemeral workers, scaling, usage and the limits of API keys. */
+
+import type { fleetEn } from "./fleet-en";
+
+const WAITING: Record<string, string> = {
+  no_worker: "正在等待工作节点启动",
+  paused: "正在等待队列恢复",
+};
+
+export const fleetZh: typeof fleetEn = {
+  ephemeral: "临时",
+  vanished: "已离线",
+  waitingReason: (reason) => WAITING[reason] ?? "等待中",
+
+  scalingTitle: "扩缩容",
+  slotsNeeded: "所需槽位",
+  ephemeralSlotsNeeded: "其中临时槽位",
+  ephemeralWorkers: "临时工作节点",
+  backlog: "积压",
+  scalingHint: (seconds) => `所需槽位可在 ${seconds} 秒内完成等待中和运行中的任务。`,
+  jobsWithoutWorker: (jobs) => `没有就绪的工作节点，${jobs} 个任务在等待。`,
+
+  usageTitle: "用量",
+  usagePeriod: "时间范围",
+  usageDays: (days) => (days === 1 ? "今天" : `最近 ${days} 天`),
+  usageNone: "这段时间没有成功的任务。",
+  usageRange: (since, until) => `${since} 至 ${until}（UTC）成功的任务。`,
+  usageMore: (tenants) => `另有 ${tenants} 个租户未显示；atelier usage 会列出全部。`,
+  otherTenants: "（其他）",
+  megapixelSteps: "百万像素·步",
+  engineSeconds: "引擎用时（秒）",
+  usageTokens: "词元",
+
+  keyLimits: "限额",
+  jobs_per_minute: "每分钟任务数",
+  images_per_day: "每天图片数（UTC）",
+  limitedJobs: (limit) => `每分钟 ${limit} 个任务`,
+  limitedImages: (limit) => `每天 ${limit} 张图片`,
+  confirmLimits: (name) => `设置密钥 ${name} 的限额`,
+  effectLimits: "超出限额的请求会被拒绝，直到该周期结束。0 表示不限。以后同名的密钥沿用这些限额。",
+};
