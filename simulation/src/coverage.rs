@@ -66,10 +66,12 @@ const FEATURE_PATHS: &[&str] = &[
     "a job exceeds its runtime", "a job names its version", "a job comes over HTTP",
     "a chat response is complete", "a chat response is continued", "a chat response ends with an error",
     "a buffered chat response is complete", "an embedding is of the reference model", "a worker is declined",
+    "fault graceful stop", "an ephemeral worker completes a job", "an ephemeral worker leaves",
+    "an ephemeral worker is removed", "a job waits for a worker",
 ];
 
 /// Each feature, and the paths of which one shows that a run has used it.
-const FEATURES: [(&str, &[&str]); 19] = [
+const FEATURES: [(&str, &[&str]); 20] = [
     ("sites", &["an image is in two sites", "the primary fails over"]),
     ("rollouts", &["operator start rollout"]),
     ("upgrades", &["operator upgrade"]),
@@ -87,6 +89,7 @@ const FEATURES: [(&str, &[&str]); 19] = [
     ("named versions", &["a job names its version"]),
     ("HTTP", &["a job comes over HTTP"]),
     ("chat", &["a chat response is complete"]),
+    ("ephemeral workers", &["an ephemeral worker completes a job"]),
     ("drills", &["operator drill"]),
     ("region switches", &["operator switch region"]),
 ];

@@ -2,6 +2,7 @@
 
 use crate::history::{Answered, Asked};
 use crate::world::Rng;
+use atelier_state::fleet::FleetChange;
 use atelier_state::{ArtifactRef, Command, JobId, Refusal, Reply, SettingChange};
 use std::collections::BTreeMap;
 
@@ -90,6 +91,12 @@ impl Names {
             Command::RaiseFeatures(it) => Asked::Raise { level: it.level },
             Command::SetSettings(it) => {
                 Asked::Set { changes: it.changes.iter().map(change).collect() }
+            }
+            Command::ChangeFleet(FleetChange::Join { address, .. }) => {
+                Asked::Other(format!("admit an ephemeral worker at {address}"))
+            }
+            Command::ChangeFleet(FleetChange::SetDefaults(label, _)) => {
+                Asked::Other(format!("record the defaults of {label}"))
             }
             other => Asked::Other(format!("{other:?}")),
         }

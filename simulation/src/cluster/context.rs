@@ -133,7 +133,14 @@ impl Context {
     /// Returns the sites that a fault or the operator may have impaired between two times. `None`
     /// stands for anything but the outage of one site.
     pub(super) fn impaired(&self, from_ms: u64, to_ms: u64) -> BTreeSet<Option<Site>> {
-        let is_of_nodes = |kind| !matches!(kind, FaultKind::Bucket { .. } | FaultKind::LostImage);
+        let is_of_nodes = |kind| match kind {
+            FaultKind::Bucket { .. } | FaultKind::LostImage => false,
+            // The loss of an ephemeral worker excuses nothing.
+            FaultKind::Crash { peer } | FaultKind::Stop { peer } => {
+                !self.host(peer).hardware.is_ephemeral()
+            }
+            _ => true,
+        };
         let faults = self.plan.faults.iter().filter(|it| is_of_nodes(it.kind));
         let faults = faults.map(|it| (it.at_ms, it.at_ms + it.for_ms, it.site()));
         let all = faults.chain(self.ledger().impaired.clone()).chain([(0, 0, None)]);
@@ -157,10 +164,15 @@ impl Context {
         self.plan.shape.sites.is_some() && impaired.iter().all(|site| *site == Some(Site::Witness))
     }
 
-    /// Returns the sites with a machine for which `holds` is true.
+    /// Returns the sites with a permanent node for which `holds` is true.
     pub(super) fn sites_where(&self, holds: impl Fn(&Host) -> bool) -> BTreeSet<&'static str> {
-        let holders = self.hosts.iter().filter(|host| host.is_enabled() && holds(host));
+        let holders = self.permanent_hosts().filter(|host| holds(host));
         holders.map(|host| Site::of(host.id).name()).collect()
+    }
+
+    /// Walks the machines of the permanent nodes.
+    pub(super) fn permanent_hosts(&self) -> impl Iterator<Item = &Arc<Host>> {
+        self.hosts.iter().filter(|host| host.is_enabled() && !host.hardware.is_ephemeral())
     }
 }
 

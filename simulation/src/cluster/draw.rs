@@ -4,7 +4,7 @@
 //! draws from numbers of its own: what one draws more disturbs no other.
 
 use super::plan::{Act, ActKind, Fault, FaultKind, Plan, Shape, Wish};
-use super::{deeds, sites, versions};
+use super::{deeds, fleet, sites, versions};
 use crate::world::{Damage, Rng, Trouble};
 use atelier_state::limits::{FEATURES, FEATURES_FIRST};
 
@@ -19,7 +19,8 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 impl Plan {
     /// Draws the plan of a seed: five minutes of faults.
     pub fn of(seed: u64) -> Plan {
-        sites::draw(&mut Rng::of(seed, "cluster sites"), draw(seed, LONG_MS)).with_features()
+        let plan = sites::draw(&mut Rng::of(seed, "cluster sites"), draw(seed, LONG_MS));
+        fleet::draw(&mut Rng::of(seed, "cluster fleet"), plan.with_features())
     }
 
     /// Generates a plan of less than a minute, for quick runs. It has no sites, keys or storage.
@@ -74,6 +75,7 @@ fn draw(seed: u64, heal_ms: u64) -> Plan {
         versioned: false,
         odd_node: 0,
         sites: None,
+        fleet: None,
         heal_ms,
         settle_ms: 120_000,
     };

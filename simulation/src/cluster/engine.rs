@@ -96,6 +96,11 @@ impl Device {
         self.begun.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    /// As [`Device::begun`], and starts a new list.
+    pub(super) fn take_begun(&self) -> Vec<Bytes> {
+        std::mem::take(&mut self.begun.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
     fn begin(&self, parameters: Bytes) {
         self.begun.lock().unwrap_or_else(PoisonError::into_inner).push(parameters);
     }

@@ -39,6 +39,10 @@ struct Looking {
     newest: Option<View>,
     /// The nodes of machines, where they are others than the machines' numbers: a newcomer is given its id.
     nodes: BTreeMap<u64, u64>,
+    /// The machine of every node that has run. An ephemeral worker's machine has many.
+    machines: BTreeMap<u64, u64>,
+    /// What the engines of ephemeral workers that have ended began.
+    begun: Vec<log::Begun>,
     /// Why the last process of a machine did not start, where it did not.
     refusals: BTreeMap<u64, String>,
     /// Every set of voters that reached a disk. A joint membership has two.
@@ -137,8 +141,7 @@ impl Onlooker {
     /// Notes which node a machine is. An id is given once, whatever became of whoever had it.
     fn name(&self, machine: u64, id: u64) {
         let looking = &mut *self.looking();
-        let other = looking.nodes.iter().find(|(other, known)| **other != machine && **known == id);
-        if let Some((other, _)) = other {
+        if let Some(other) = looking.machines.insert(id, machine).filter(|it| *it != machine) {
             let detail = format!("machine {machine} is node {id}, and so was machine {other}");
             self.condemn(looking, "member ids", detail);
         }
@@ -147,9 +150,14 @@ impl Onlooker {
 
     /// The machine that is a node; a peer of the first day has its machine's number.
     pub(crate) fn machine_of(&self, node: u64) -> u64 {
-        let looking = self.looking();
-        let mut known = looking.nodes.iter();
-        known.find(|(_, id)| **id == node).map_or(node, |(machine, _)| *machine)
+        self.looking().machines.get(&node).copied().unwrap_or(node)
+    }
+
+    /// Records what a machine's engine has begun, before the machine becomes another node.
+    pub(super) fn note_begun(&self, machine: u64, jobs: Vec<Bytes>) {
+        let node = self.node_of(machine);
+        let begun = jobs.into_iter().map(|parameters| log::Begun { node, parameters });
+        self.looking().begun.extend(begun);
     }
 
     pub(super) fn node_of(&self, machine: u64) -> u64 {
@@ -297,7 +305,8 @@ impl Onlooker {
     ) -> Result<BTreeMap<String, u64>, Broken> {
         let view = peer.raft().view().borrow().clone();
         let at = |(machine, parameters)| log::Begun { node: self.node_of(machine), parameters };
-        let begun: Vec<_> = begun.map(at).collect();
+        let earlier = self.looking().begun.clone();
+        let begun: Vec<_> = begun.map(at).chain(earlier).collect();
         log::judge(&self.log(view.applied), &begun, &view.state.digest().to_string())
     }
 

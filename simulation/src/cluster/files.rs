@@ -91,6 +91,13 @@ impl Files {
         write(&self.model().join(path), &lora(FOLDER_LORA));
     }
 
+    /// Deletes the model store.
+    pub(super) fn wipe(&self) {
+        if self.data().exists() {
+            fs::remove_dir_all(self.data()).expect(USABLE);
+        }
+    }
+
     /// Makes every attempt to store a file fail, by putting a directory in its way.
     pub(super) fn refuse(&self, blob: Blob) {
         let path = self.data().join("models/partial").join(blob.digest.to_string());

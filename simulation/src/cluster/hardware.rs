@@ -146,13 +146,29 @@ impl Hardware {
 
     /// Whether it generates images.
     pub(super) fn generates(&self) -> bool {
-        self.site() != Some(Site::Witness) && !self.serves_chat()
+        let has_engine = self.is_ephemeral() || !self.shape.fleet.is_some_and(|it| it.only_engines);
+        has_engine && self.site() != Some(Site::Witness) && !self.serves_chat()
     }
 
-    /// Whether its configuration lacks the region, the storage and the limits.
+    /// Whether its processes are ephemeral workers.
+    pub(super) fn is_ephemeral(&self) -> bool {
+        self.shape.workers().contains(&self.id)
+    }
+
+    /// Deletes the log, the images and the stored models.
+    pub(super) fn wipe(&self) {
+        self.disk.wipe();
+        self.files.iter().for_each(Files::wipe);
+        let images = self.shelf.list().now_or_never().and_then(Result::ok);
+        for (digest, _) in images.expect("the shelf is in memory") {
+            self.shelf.remove(digest).now_or_never();
+        }
+    }
+
+    /// Whether its configuration lacks the storage, the limits and, on a spare, the region.
     pub(super) fn is_minimal(&self) -> bool {
         let joins_later = self.id > self.shape.sites.map_or(self.shape.peers, |_| LEARNER);
-        joins_later && self.setup.has(Feature::MinimalSpare)
+        self.is_ephemeral() || joins_later && self.setup.has(Feature::MinimalSpare)
     }
 
     pub(super) fn serves_http(&self) -> bool {
@@ -171,6 +187,10 @@ impl Hardware {
     pub(crate) fn config(&self, life: u64) -> Config {
         let mut config = self.basic_config(life);
         config.engine.model = self.files.as_ref().map(Files::model).unwrap_or_default();
+        if self.is_ephemeral() {
+            config.ephemeral = true;
+            config.region = self.site().map(|site| site.name().into()).unwrap_or_default();
+        }
         if self.is_minimal() {
             return config;
         }

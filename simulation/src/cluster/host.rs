@@ -18,6 +18,7 @@ use bytes::Bytes;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 /// A machine of the cluster.
@@ -40,8 +41,11 @@ pub(crate) struct Host {
 /// A peer's process.
 struct Process {
     group: Group,
-    // None while it starts.
+    // None while it starts or stops.
     peer: Option<Arc<Peer>>,
+    /// Waits for the peer to end by itself, and holds a reference to it.
+    watcher: Option<JoinHandle<()>>,
+    is_paused: bool,
 }
 
 impl Machine for Host {
@@ -114,7 +118,8 @@ impl Host {
             let life = 1 + self.lives.fetch_add(1, Ordering::SeqCst);
             let group = self.hardware.group(life);
             let starting = group.spawn(self.starting(life));
-            *process = Some(Process { group: group.clone(), peer: None });
+            *process =
+                Some(Process { group: group.clone(), peer: None, watcher: None, is_paused: false });
             (starting, group, life)
         };
         let Ok(started) = starting.await else { return };
@@ -137,7 +142,7 @@ impl Host {
                 self.started.send_replace(Instant::now());
                 running.peer = Some(peer.clone());
                 let (enabled, network, id) = (self.enabled.clone(), self.network.clone(), self.id);
-                drop(group.spawn(async move {
+                running.watcher = Some(group.spawn(async move {
                     let why = peer.given_up().await;
                     network.note(&format!("{id} ends: {why}"));
                     enabled.store(false, Ordering::SeqCst);
@@ -150,6 +155,9 @@ impl Host {
                     self.enabled.store(false, Ordering::SeqCst);
                 }
                 *process = None;
+                if self.hardware.is_ephemeral() {
+                    self.hardware.wipe();
+                }
             }
         }
     }
@@ -174,9 +182,13 @@ impl Host {
     fn end(&self, leave: impl FnOnce(&SimulatedDisk)) {
         let process = self.process().take();
         leave(&self.hardware.disk);
+        if self.hardware.is_ephemeral() {
+            self.hardware.wipe();
+            self.onlooker.note_begun(self.id, self.hardware.device.take_begun());
+        }
         self.network.leave(&address(self.id));
         self.network.leave(&http_address(self.id));
-        if let Some(Process { group, peer }) = process {
+        if let Some(Process { group, peer, .. }) = process {
             group.kill();
             drop(peer);
             self.network.note(&format!("{} dies", self.id));
@@ -213,6 +225,24 @@ impl Host {
         self.end(SimulatedDisk::kill);
     }
 
+    /// As [`Host::hold`], after a graceful shutdown that may take until a deadline. Returns whether
+    /// there was one and it ended in time.
+    pub(super) async fn hold_stopped(&self, until: Instant) -> bool {
+        self.down.fetch_add(1, Ordering::SeqCst);
+        let take = |it: &mut Process| Some((it.group.clone(), it.peer.take()?, it.watcher.take()?));
+        let running = self.process().as_mut().and_then(take);
+        let stop = async {
+            let (group, peer, watcher) = running?;
+            watcher.abort();
+            let _ = watcher.await;
+            let peer = Arc::into_inner(peer).expect("nothing else keeps a peer across an await");
+            group.spawn(peer.stop()).await.ok()
+        };
+        let stopped = timeout_at(until, stop).await;
+        self.crash();
+        stopped == Ok(Some(()))
+    }
+
     pub(crate) async fn release(&self) {
         self.down.fetch_sub(1, Ordering::SeqCst);
         self.start().await;
@@ -240,15 +270,26 @@ impl Host {
     }
 
     pub(crate) fn pause(&self) {
-        if let Some(process) = self.process().as_ref() {
+        if let Some(process) = self.process().as_mut() {
+            process.is_paused = true;
             process.group.pause();
         }
     }
 
     pub(crate) fn resume(&self) {
-        if let Some(process) = self.process().as_ref() {
+        if let Some(process) = self.process().as_mut() {
+            process.is_paused = false;
             process.group.resume();
         }
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.process().as_ref().is_some_and(|process| process.is_paused)
+    }
+
+    /// Whether a process is starting, running or stopping.
+    pub(super) fn has_process(&self) -> bool {
+        self.process().is_some()
     }
 
     /// Says which process it is that runs, or ran last.

@@ -9,6 +9,7 @@ use super::rest::Broken;
 use super::served::Served;
 use crate::applied;
 use crate::checkers::Panel;
+use crate::checkers::fleet::Results;
 use crate::checkers::raft::LeaderId;
 use crate::history::{Asked, Fact, Record};
 use crate::names::Names;
@@ -58,6 +59,7 @@ pub(crate) fn judge(
         let detail = format!("the first {index} entries make another state than the peers have");
         return Err(("replay", detail));
     }
+    replay.results.check_usage(&replay.state).map_err(|detail| ("usage", detail))?;
     let finals = applied::finals(&replay.names, &replay.state);
     finals.into_iter().chain([Fact::Over]).try_for_each(|fact| replay.note(fact))?;
     Ok(replay.served.counts)
@@ -70,6 +72,7 @@ struct Replay {
     records: usize,
     waiting: Waiting,
     served: Served,
+    results: Results,
     jobs: BTreeMap<Bytes, JobId>,
     // How many were granted and not begun, by job and node.
     leases: BTreeMap<(JobId, u64), u64>,
@@ -90,6 +93,7 @@ impl Replay {
             records: 0,
             waiting: Waiting::default(),
             served: Served::default(),
+            results: Results::default(),
             jobs: BTreeMap::new(),
             leases: BTreeMap::new(),
         }
@@ -111,6 +115,9 @@ impl Replay {
                 _ => {}
             }
             let around = (&before, &self.state);
+            let seen = self.results.see((command, &reply), around);
+            let is_ephemeral = seen.map_err(|detail| ("ephemeral copies", detail))?;
+            self.served.count("an ephemeral worker completes a job", is_ephemeral);
             let is_forgiven = self.served.see(&self.names, (command, &reply), around)?;
             let mut facts = applied::facts(&self.names, index.0, (command, &reply), around);
             // A failure on a candidate acts as a revocation: no attempt and no back-off.
@@ -185,7 +192,8 @@ impl Waiting {
         }
         // Whoever was chosen was not passed over, though it could not be given away any more.
         let chosen = |job: &JobId| {
-            let is_it = |it: &Command| matches!(it, Command::Assign(assign) if assign.job == *job);
+            let is_it =
+                |it: &Command| matches!(it.action(), Command::Assign(assign) if assign.job == *job);
             entry.commands.iter().any(is_it)
         };
         let submits = |job: &JobId| {

@@ -137,6 +137,7 @@ impl<'a> Neighbour<'a> {
             level: 0,
             odd_node: 0,
             sites: None,
+            fleet: None,
             classes: 2,
             step_ms: 5,
             ..live.clone()

@@ -6,6 +6,7 @@
 
 use super::chronicle::{Chronicle, Event};
 use super::clients::{self, Reach};
+use super::fleet::TTL_DEFAULT_S;
 use super::host::Host;
 use super::plan::{Act, ActKind, Plan};
 use super::rest::Machine;
@@ -95,10 +96,14 @@ pub(crate) fn play(
     let machines = 1..=plan.shape.peers + plan.shape.spares;
     let first = machines.map(|machine| (machine, peers.contains(&machine))).collect();
     desk.change(|progress| progress.belongs = first);
-    if let Some(sites) = plan.shape.sites {
+    if let Some(Sites { failback_s, vote_move_s }) = plan.shape.sites {
         desk.change(|progress| progress.belongs.extend([(LEARNER, true)]));
         tokio::spawn(keep_up(tools.host(LEARNER)));
-        tokio::spawn(configure(tools.client.clone(), sites));
+        let settings = [("regions.failback_s", failback_s), ("regions.vote_move_s", vote_move_s)];
+        tokio::spawn(configure(tools.client.clone(), settings));
+    }
+    if let Some(fleet) = plan.shape.fleet.filter(|fleet| fleet.ttl_s != TTL_DEFAULT_S) {
+        tokio::spawn(configure(tools.client.clone(), [("members.ephemeral_ttl_s", fleet.ttl_s)]));
     }
     tokio::spawn(async move {
         let is_own = |act: &Act| !matches!(act.kind, ActKind::Enable { .. } | ActKind::Run { .. });
@@ -205,10 +210,9 @@ impl<R: Reach> Tools<R> {
     }
 }
 
-/// Applies the settings of a plan with sites, and retries until that succeeds.
-async fn configure(client: Client, Sites { failback_s, vote_move_s }: Sites) {
-    let changes = [("regions.failback_s", failback_s), ("regions.vote_move_s", vote_move_s)];
-    let changes = changes.map(|(key, seconds)| SettingChange {
+/// Applies settings of the plan, and retries until that succeeds.
+async fn configure<const N: usize>(client: Client, settings: [(&str, u64); N]) {
+    let changes = settings.map(|(key, seconds)| SettingChange {
         key: key.to_owned(),
         value: Some(SettingValue::Number(seconds)),
     });

@@ -5,6 +5,7 @@
 pub use super::acts::{Act, ActKind};
 use super::bucket::BucketFault;
 use super::deeds::{Deed, TWINS};
+use super::fleet::Fleet;
 use super::sites::{Outage, Site, Sites};
 use crate::plan::{TIME_MS_MAX, within};
 use crate::world::{Damage, Trouble};
@@ -69,6 +70,9 @@ pub struct Shape {
     /// The settings of a cluster that is spread over sites; `None` for one without regions.
     #[serde(default)]
     pub sites: Option<Sites>,
+    /// The ephemeral workers; `None` for a cluster without any.
+    #[serde(default)]
+    pub fleet: Option<Fleet>,
     /// When all faults are over.
     pub heal_ms: u64,
     /// Time from then on, after which everything must have come to rest.
@@ -123,9 +127,10 @@ impl Plan {
         self.check_versions()?;
         self.check_sites()?;
         self.check_features()?;
+        self.check_fleet()?;
         let befallen = self.faults.iter().flat_map(|fault| fault.kind.machines());
         for machine in befallen.chain(self.acts.iter().flat_map(|act| act.kind.machines())) {
-            within("the machine of a fault or an act", machine, 1, peers + spares)?;
+            within("the machine of a fault or an act", machine, 1, self.shape.machines())?;
         }
         for (at, fault) in self.faults.iter().enumerate() {
             let end_ms = fault.at_ms.saturating_add(fault.for_ms);
@@ -210,6 +215,9 @@ impl Plan {
         if self.shape.spares > 0 {
             return Err("this rig has no spares; the cluster rig does".to_owned());
         }
+        if self.shape.fleet.is_some() {
+            return Err("this rig has no ephemeral workers; the cluster rig does".to_owned());
+        }
         if self.shape.versioned {
             return Err("this rig has no model versions; the cluster rig does".to_owned());
         }
@@ -264,6 +272,12 @@ pub enum FaultKind {
     /// A peer's process is killed, and its machine keeps whatever it had written; it starts at the end.
     Kill {
         /// Whose.
+        peer: u64,
+    },
+    /// An ephemeral worker shuts down gracefully. At the end it is killed if it still runs, and
+    /// another one starts.
+    Stop {
+        /// Which.
         peer: u64,
     },
     /// Every peer loses its power at once.
@@ -419,6 +433,7 @@ impl FaultKind {
             LostImage | DamagedFiles { .. } => None,
             Crash { .. }
             | Kill { .. }
+            | Stop { .. }
             | PowerCut
             | Isolate { .. }
             | Refuse { .. }
@@ -442,6 +457,7 @@ impl FaultKind {
         match *self {
             Crash { peer }
             | Kill { peer }
+            | Stop { peer }
             | Pause { peer }
             | Engine { peer, .. }
             | SlowDisk { peer, .. }
@@ -472,6 +488,7 @@ impl FaultKind {
         match self {
             FaultKind::Crash { .. } => "crash",
             FaultKind::Kill { .. } => "killed process",
+            FaultKind::Stop { .. } => "graceful stop",
             FaultKind::PowerCut => "power cut",
             FaultKind::Pause { .. } => "pause",
             FaultKind::Isolate { .. } => "isolated peer",
@@ -499,6 +516,11 @@ impl FaultKind {
 }
 
 impl Plan {
+    /// A disk that is rolled back has the policy of its time, and needs calm around it.
+    pub(super) fn has_old_disk(&self) -> bool {
+        self.faults.iter().any(|it| matches!(it.kind, FaultKind::OldDisk { .. }))
+    }
+
     /// How many faults there are of each kind.
     pub fn faults_by_kind(&self) -> BTreeMap<&'static str, u64> {
         let mut kinds = BTreeMap::new();

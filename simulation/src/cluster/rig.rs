@@ -10,6 +10,7 @@ use super::diary::{Diary, Serving};
 use super::eye::Onlooker;
 use super::features::Feature;
 use super::files::Scratch;
+use super::fleet::{self, FleetMonitor};
 use super::hardware::{Hardware, Setup, address, keep_full};
 use super::harm;
 use super::host::Host;
@@ -26,6 +27,7 @@ use crate::checkers;
 use crate::checkers::linear::{Sight, Tally};
 use crate::checkers::raft::Glance;
 use crate::world::{Failure, Rng};
+use atelier_state::NodeId;
 use atelier_state::limits::FEATURES;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,6 +46,7 @@ pub(crate) struct Rig {
     chronicle: Chronicle,
     tally: Tally,
     sites: Option<SiteMonitor>,
+    fleet: FleetMonitor,
     reached: BTreeMap<String, u64>,
 }
 
@@ -62,7 +65,7 @@ impl Rig {
         let scratch = shape.versioned.then(|| Arc::new(Scratch::new(shape.seed)));
         let setup = Setup { features, bucket, scratch, ..Setup::default() };
         let host = |id| Arc::new(Host::new(id, (shape, &setup), plant, around, clock()));
-        let hosts = (1..=shape.peers + shape.spares).map(host).collect();
+        let hosts = (1..=shape.machines()).map(host).collect();
         let diary = {
             let onlooker = onlooker.clone();
             Diary::new(since.clone(), move |index| onlooker.see(Glance::Acknowledged { index }))
@@ -74,6 +77,7 @@ impl Rig {
         prepare(&context);
         Rig {
             sites: SiteMonitor::new(&context),
+            fleet: FleetMonitor::default(),
             context,
             told: Told::default(),
             desk: Desk::default(),
@@ -159,6 +163,9 @@ impl Rig {
             let host = host.clone();
             tokio::spawn(async move { host.start().await });
         }
+        for machine in plan.shape.workers() {
+            tokio::spawn(fleet::supervise(self.context.host(machine).clone()));
+        }
         clients::play(plan, caller, &self.told, &self.diary, *origin);
         let serving = |host: &Arc<Host>| (host.id, host.clone() as Arc<dyn Serving>);
         let serving = hosts.iter().map(serving).collect();
@@ -177,6 +184,7 @@ impl Rig {
             self.look()?;
             let sites_rest = |()| self.sites.as_ref().map_or(Ok(()), SiteMonitor::rests);
             let rests = self.rest().rests().and_then(|()| self.context.rests());
+            let rests = rests.and_then(|()| fleet::rests(&self.context));
             let Err(why) = rests.and_then(sites_rest) else { return Ok(()) };
             if Instant::now() >= rest_by {
                 return Err(("liveness", self.context.onlooker.explained(why)));
@@ -193,6 +201,9 @@ impl Rig {
             context.note_change();
         }
         if let Some(Err((property, detail))) = self.sites.as_mut().map(SiteMonitor::check) {
+            context.onlooker.accuse(property, detail);
+        }
+        if let Err((property, detail)) = self.fleet.check(context) {
             context.onlooker.accuse(property, detail);
         }
         if let Some(detail) = context.bucket().and_then(Bucket::violation) {
@@ -247,13 +258,26 @@ async fn befall(fault: Fault, context: Arc<Context>) {
         }
         FaultKind::LostImage => results::lose_image(&context).await,
         FaultKind::DamagedFiles { peer } => damage_files(&context, peer),
+        FaultKind::Stop { peer } => stop_worker(&context, peer, until).await,
         kind => inject(kind, &context, until).await,
     }
     network.note(&format!("{} ends", fault.kind.name()));
 }
 
+async fn stop_worker(context: &Context, machine: u64, until: Instant) {
+    let host = context.host(machine);
+    if host.hold_stopped(until).await {
+        let node = NodeId(context.onlooker.node_of(machine));
+        if context.newest().is_some_and(|view| view.state.node(node).is_none()) {
+            context.count("an ephemeral worker leaves");
+        }
+    }
+    sleep_until(until).await;
+    host.release().await;
+}
+
 fn damage_files(context: &Context, machine: u64) {
-    let others = context.hosts.iter().filter(|host| host.id != machine && host.is_enabled());
+    let others = context.permanent_hosts().filter(|host| host.id != machine);
     let others: Vec<_> = others.filter_map(|host| host.hardware.files.as_ref()).collect();
     let has_copies = |digest| others.iter().filter(|files| files.holds(digest)).count() >= 2;
     if context.host(machine).hardware.files.as_ref().is_some_and(|it| it.damage(has_copies) > 0) {

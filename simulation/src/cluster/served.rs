@@ -52,6 +52,13 @@ impl Served {
                     self.count("a candidate fails a job", is_forgiven);
                 }
             }
+            (Command::RemoveNode(remove), Reply::Done) => {
+                self.count("an ephemeral worker is removed", before.is_ephemeral(remove.node));
+            }
+            (Command::Submit(submit), Reply::Submitted { .. }) if before.fleet().is_used => {
+                let is_unserved = before.ready_workers(None).next().is_none();
+                self.count("a job waits for a worker", submit.queue.is_none() && is_unserved);
+            }
             (Command::Decline(..), Reply::Done) => self.count("a worker is declined", true),
             (Command::ChangeRegistry(it), Reply::Done) => {
                 self.see_change(&it.change, before.registry());
@@ -110,7 +117,7 @@ impl Served {
         }
     }
 
-    fn count(&mut self, name: &str, happened: bool) {
+    pub(super) fn count(&mut self, name: &str, happened: bool) {
         if happened {
             *self.counts.entry(name.to_owned()).or_default() += 1;
         }
@@ -119,7 +126,9 @@ impl Served {
 
 /// Checks that a failure which a client has caused is not held against a candidate.
 fn check_blame(command: &Command, (before, after): (&State, &State)) -> Result<(), String> {
-    let (Command::Fail(fail) | Command::FailExternal(fail)) = command else { return Ok(()) };
+    let (Command::Fail(fail) | Command::FailExternal(fail)) = command.action() else {
+        return Ok(());
+    };
     let is_blamed = |state: &State| {
         state.registry().rollout_in_progress().is_some_and(|it| it.failed.contains(&fail.job))
     };

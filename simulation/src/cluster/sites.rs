@@ -2,8 +2,8 @@
 //!
 //! | site | machines |
 //! |---|---|
-//! | north, the primary | 1, a voter; 4, a learner that joins at the start |
-//! | south, the standby | 2, a voter; 5, a spare that may replace it |
+//! | north, the primary | 1, a voter; 4, a learner that joins at the start; 6 and 8, ephemeral workers |
+//! | south, the standby | 2, a voter; 5, a spare that may replace it; 7, an ephemeral worker |
 //! | witness | 3, a voter without an engine |
 
 use super::deeds::DeedKind;
@@ -18,6 +18,8 @@ pub(super) const LEARNER: u64 = 4;
 /// The standby's voter, and the machine that may replace it.
 const STANDBY: u64 = 2;
 const REPLACEMENT: u64 = 5;
+/// The ephemeral worker in the standby.
+const STANDBY_WORKER: u64 = 7;
 /// Generated faults start after this time, in which the cluster forms.
 const SETUP_MS: u64 = 5_000;
 
@@ -61,7 +63,7 @@ impl Site {
     /// Returns the site of a machine.
     pub(super) fn of(machine: u64) -> Site {
         match machine {
-            STANDBY | REPLACEMENT => Site::South,
+            STANDBY | REPLACEMENT | STANDBY_WORKER => Site::South,
             3 => Site::Witness,
             _ => Site::North,
         }
@@ -106,7 +108,12 @@ impl Outage {
             (Outage::Lost, _) => machines.map(|peer| FaultKind::Crash { peer }).collect(),
             (Outage::Frozen, _) => machines.map(|peer| FaultKind::Pause { peer }).collect(),
             (Outage::CutOff, &[first, second]) => vec![FaultKind::Split { first, second }],
-            (Outage::CutOff, _) => machines.map(|peer| FaultKind::Isolate { peer }).collect(),
+            (Outage::CutOff, &[peer]) => vec![FaultKind::Isolate { peer }],
+            (Outage::CutOff, _) => {
+                let links = (1..=count).flat_map(|from| (1..=count).map(move |to| (from, to)));
+                let cut = links.filter(|(from, to)| all.contains(from) != all.contains(to));
+                cut.map(|(from, to)| FaultKind::OneWay { from, to }).collect()
+            }
         }
     }
 }
@@ -194,7 +201,7 @@ fn allows_act(kind: ActKind) -> bool {
 }
 
 /// The operator's change of the settings is not in the clients' history.
-fn allows_deed(kind: DeedKind) -> bool {
+pub(super) fn allows_deed(kind: DeedKind) -> bool {
     !matches!(kind, DeedKind::ReadSettings | DeedKind::Set { .. })
 }
 

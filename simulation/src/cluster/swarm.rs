@@ -56,7 +56,7 @@ struct Swarm {
 
 impl Swarm {
     fn add_keys(&mut self) {
-        if self.has_old_disk() || !self.enable(Feature::Keys, 55) {
+        if self.plan.has_old_disk() || !self.enable(Feature::Keys, 55) {
             return;
         }
         let level = self.plan.shape.level;
@@ -148,7 +148,7 @@ impl Swarm {
     fn interrupt_rollouts(&mut self) {
         for start_ms in self.rollout_starts() {
             let at_ms = start_ms + self.rng.between(4_000..=12_000);
-            if self.rng.chance(40) && !self.has_old_disk() {
+            if self.rng.chance(40) && !self.plan.has_old_disk() {
                 let kind = FaultKind::Crash { peer: self.rng.between(1..=2) };
                 self.add_fault(Fault { at_ms, for_ms: 10_000, kind });
             }
@@ -158,11 +158,6 @@ impl Swarm {
                 self.run(at_ms + 3_000, Task::Rehearse);
             }
         }
-    }
-
-    /// A disk that is rolled back has the policy of its time, and needs calm around it.
-    fn has_old_disk(&self) -> bool {
-        self.plan.faults.iter().any(|it| matches!(it.kind, FaultKind::OldDisk { .. }))
     }
 
     fn add_orders(&mut self) {

@@ -63,9 +63,14 @@ pub(crate) fn manifest(version: u64, defect: Option<Defect>) -> Manifest {
     Manifest::new("z-image-turbo", files).expect("the paths are valid")
 }
 
-/// Returns the version in a machine's configuration. The second spare has none.
+/// Returns the version in a machine's configuration. The second spare has none, and of the
+/// ephemeral workers only the first has one.
 pub(crate) fn configured(machine: u64, shape: &Shape) -> Option<u64> {
-    (machine != shape.peers + 2).then_some(if machine == shape.odd_node { ODD } else { USUAL })
+    let has_one = match shape.workers() {
+        workers if workers.contains(&machine) => machine == *workers.start(),
+        _ => machine != shape.peers + 2,
+    };
+    has_one.then_some(if machine == shape.odd_node { ODD } else { USUAL })
 }
 
 impl Plan {

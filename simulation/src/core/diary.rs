@@ -117,7 +117,7 @@ impl Diary {
 }
 
 fn call_of(names: &Names, command: &Command) -> Option<(Key, Call)> {
-    let (job, call) = match command {
+    let (job, call) = match command.action() {
         Command::Submit(it) => {
             let key = it.idempotency_key.as_deref().map(str::to_owned);
             (it.job, Call::Submit { key, attempts_max: it.attempts_max })

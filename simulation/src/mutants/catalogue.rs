@@ -83,6 +83,12 @@ const FEATURE_BUGS: &[Entry] = &[
         "a server that fails the continuation probe still gets continuations"),
     feature("outage-changes-embeddings", FeatureBug::OutageChangesEmbeddings,
         "another model takes over a name's embeddings while its workers are down"),
+    feature("ephemeral-copy-counts", FeatureBug::EphemeralCopyCounts,
+        "an ephemeral worker's copy of an image counts as one of the required copies"),
+    feature("ephemeral-never-expires", FeatureBug::EphemeralNeverExpires,
+        "the leader never removes an ephemeral worker that has vanished"),
+    feature("usage-counts-attempts", FeatureBug::UsageCountsAttempts,
+        "a job counts for its tenant's usage once for each of its leases"),
 ];
 
 /// The bugs of the queue, the log and the client library. [`all`] also lists the others.

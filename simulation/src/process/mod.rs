@@ -96,6 +96,7 @@ fn can_be(kind: &FaultKind) -> bool {
         | FaultKind::Engine { .. }
         | FaultKind::Unreadable { .. }
         | FaultKind::Outage { .. }
+        | FaultKind::Stop { .. }
         | FaultKind::Bucket { .. }
         | FaultKind::LostImage
         | FaultKind::DamagedFiles { .. }

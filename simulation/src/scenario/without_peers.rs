@@ -106,6 +106,7 @@ fn befallen(fault: &cluster::Fault, workers: u64) -> Vec<Fault> {
     let kinds = match fault.kind {
         Of::Crash { peer }
         | Of::Kill { peer }
+        | Of::Stop { peer }
         | Of::DiskFailure { peer }
         | Of::FullDisk { peer }
         | Of::Unreadable { peer }

@@ -304,6 +304,7 @@ impl Rig {
             | FaultKind::DamagedFiles { .. }
             | FaultKind::Damage { .. }
             | FaultKind::OldDisk { .. }
+            | FaultKind::Stop { .. }
             | FaultKind::Outage { .. } => {
                 panic!("the wire rig has no {}; the cluster rig does", fault.kind.name())
             }

@@ -165,6 +165,11 @@ impl SimulatedDisk {
         }
     }
 
+    /// Empties the disk. Every open store is dead.
+    pub fn wipe(&self) {
+        self.put_back(&Image(Tree::ALL.into_iter().map(|tree| (tree, BTreeMap::new())).collect()));
+    }
+
     /// Spoils something after a crash: an entry of the log above an index, the vote or the snapshot. Tells what; none where
     /// there was nothing to spoil.
     pub fn damage(&self, damage: Damage, above: u64) -> Option<&'static str> {

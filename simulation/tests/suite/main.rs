@@ -6,6 +6,7 @@ mod cluster;
 mod command_line;
 mod core_rig;
 mod features;
+mod fleet;
 mod linear;
 mod mutants;
 mod operations;
