@@ -112,11 +112,21 @@ impl Artifacts {
             let mut responsive = self.candidates_for_copies(status, 0);
             responsive.retain(|it| !it.is_unresponsive);
             let can_improve = retry <= RETRIES_MAX && goal.next(holders, &responsive).is_some();
-            if !can_improve && !holders.is_empty() {
+            // Without a quorum the result cannot commit, so waiting for a second copy is free.
+            let awaits_quorum = !goal.is_safe(holders) && !self.has_quorum();
+            if !can_improve && !awaits_quorum && !holders.is_empty() {
                 return;
             }
             self.parts.clock.sleep(RETRY_PAUSE * retry).await;
         }
+    }
+
+    /// Whether a leader is known, and hears from a majority of the voters.
+    fn has_quorum(&self) -> bool {
+        let (status, now) = (self.parts.status.borrow().clone(), self.parts.clock.now());
+        let unresponsive = self.peers.unresponsive(now, &self.parts.view.borrow().state);
+        let responsive = status.voters.difference(&unresponsive).count();
+        status.leader.is_some() && 2 * responsive > status.voters.len()
     }
 
     /// Sends copies until the goal is met or no candidate is left, and adds each to `holders`.

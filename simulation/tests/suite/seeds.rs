@@ -11,6 +11,7 @@
 //! | a-demotion-that-was-not-finished | a bug of the product: a peer whose vote is being taken is removed from the cluster by the next change of members |
 //! | two-that-ask-the-same | a bug of the product: of two calls that change a setting alike at the same time, both are told that they made the version |
 //! | a-lora-whose-copy-failed | a bug of the product: a failed copy of a LoRA is remembered for a minute, so later jobs have it in one region although both are up |
+//! | one-copy-without-a-quorum | a bug of the product: an ephemeral worker settles for one copy while there is no quorum; its result commits after that holder has died, and the image is lost |
 //! | workers-that-come-and-go | written by hand: the only engines are on ephemeral workers, which stop and then vanish together |
 //! | a-node-with-another-model | written for the planted bug `lease-to-any-version`: jobs wait while a node with another model is idle |
 //! | a-candidate-that-fails-jobs | written for the planted bug `candidate-failure-counts`: a canary that passed its probes fails every job |
