@@ -82,11 +82,17 @@ impl Gateway {
                 return Err(errors::upload_incomplete().status(Code::FailedPrecondition));
             }
             let alive = self.prepare_registry_change(context).await?;
-            if self.view().state.is_ephemeral(self.raft_status().node) {
-                self.model_store()?.replicate(manifest.blobs()).await.map_err(not_stored)?;
+            // Only permanent nodes with an engine report what they store, so a client cannot wait
+            // for the copies of any other.
+            let (state, node) = (self.view().state, self.raft_status().node);
+            let is_unreported = state.is_ephemeral(node)
+                || state.has_transient_workers() && !state.registry().nodes.contains_key(&node);
+            drop(state);
+            if let Some(models) = self.parts.models.as_ref().filter(|_| is_unreported) {
+                models.replicate(manifest.blobs()).await.map_err(not_stored)?;
             }
             self.change_registry(context, author, "adding the model version", |state| {
-                addition(state.registry(), &request.name, &manifest, false).map(Some)
+                addition(state.registry(), &request.name, &manifest, awaits_model(state)).map(Some)
             })
             .await?;
             Ok(self.models_reply(&alive).await)
@@ -203,6 +209,15 @@ fn adoptable<'a>(state: &'a State, alive: &BTreeSet<NodeId>) -> Option<&'a Manif
     let configured = || live().filter_map(|(_, models)| models.own.as_ref());
     let votes = |manifest: &&Manifest| configured().filter(|it| it.id() == manifest.id()).count();
     active.filter(is_available).or_else(|| configured().max_by_key(votes)).or(active)
+}
+
+/// Whether the next version becomes active at once. A rollout needs an active version, and no permanent
+/// node will bring one.
+fn awaits_model(state: &State) -> bool {
+    let registry = state.registry();
+    state.features() >= atelier_state::features::FLEET
+        && registry.active.is_none()
+        && registry.nodes.keys().all(|node| state.is_ephemeral(*node))
 }
 
 fn addition(

@@ -109,7 +109,8 @@ async fn wait_for_copies(
     name: &str,
 ) -> Result<Models, Failure> {
     let mut poller = Poller::new(context, client);
-    // A copy on an ephemeral worker may vanish at any time, so it does not count.
+    // A copy on an ephemeral worker may vanish at any time, so it does not count. A node without
+    // an engine has made the second copy before it registers the version.
     let members = permanent(&client.members().await?);
     let durable = |models: &Models| {
         let mut models = models.clone();
@@ -124,12 +125,7 @@ async fn wait_for_copies(
     }
     poller.warn_of_faults(&models);
     let durable = durable(&models);
-    if durable.nodes.is_empty() && members.len() > 1 {
-        poller.progress.remark(&format!(
-            "warning: a second copy of {name} is not confirmed, because no permanent node has an \
-             engine; the nodes fetch it in the background"
-        ));
-    } else if copies(&durable, id) < COPIES.min(durable.nodes.len()) {
+    if copies(&durable, id) < COPIES.min(durable.nodes.len()) {
         let warning = format!("warning: {name} has one copy until the unresponsive nodes return");
         poller.progress.remark(&warning);
     }
