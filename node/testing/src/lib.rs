@@ -11,7 +11,7 @@ mod production;
 pub use controlnet::write_controlnet;
 pub use lora::lora;
 pub use minio::Minio;
-pub use production::{Model, Production, Ran, eventually};
+pub use production::{Model, Production, Ran, Worker, eventually};
 
 use std::env;
 use std::fs::{File, OpenOptions};

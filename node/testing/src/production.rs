@@ -1,5 +1,9 @@
 //! The production layout: every feature that a real cluster has, set up as the manual describes.
 
+mod workers;
+
+pub use workers::Worker;
+
 use crate::{Minio, free_ports, lora, program, skip};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -84,7 +88,8 @@ pub struct Production {
     nodes: BTreeMap<u64, Child>,
     /// The HTTP port of each node. Its gRPC port is the next.
     ports: Vec<u16>,
-    model: Model,
+    /// `None` if no voter has an engine.
+    model: Option<Model>,
     /// The directory of the programs that are started; `None` for this build's.
     programs: Option<PathBuf>,
     /// The key that [`Production::cli`] uses.
@@ -118,6 +123,14 @@ impl Production {
     /// As [`Production::start`], with the programs of another build if a directory is given.
     #[must_use]
     pub fn start_from(model: Model, programs: Option<PathBuf>) -> Option<Production> {
+        let dim = model.dim;
+        let cluster = Production::found(Some(model), programs)?;
+        cluster.write("ink.safetensors", lora("layers", dim, 0.02));
+        cluster.cli(&["lora", "add", Self::LORA, "ink.safetensors"]).ok();
+        Some(cluster)
+    }
+
+    fn found(model: Option<Model>, programs: Option<PathBuf>) -> Option<Production> {
         let (minio, directory) = (Minio::start()?, tempfile::tempdir().expect("a directory"));
         let identity = directory.path().join("backup.key");
         if Command::new("age-keygen").arg("-o").arg(&identity).output().is_err() {
@@ -132,8 +145,6 @@ impl Production {
         cluster.init(recipient.trim());
         cluster.start_all();
         cluster.app_key = cluster.cli(&["key", "create", "app", "--role", "generate"]).key();
-        cluster.write("ink.safetensors", lora("layers", cluster.model.dim, 0.02));
-        cluster.cli(&["lora", "add", Self::LORA, "ink.safetensors"]).ok();
         Some(cluster)
     }
 
@@ -193,9 +204,11 @@ impl Production {
 
     /// Starts a node as at the beginning.
     pub fn start_with_model(&mut self, node: u64) {
-        let model = self.model.path.display().to_string();
-        let arguments = ["--model", &model];
-        self.start_node(node, if node == Self::WITNESS { &[] } else { &arguments });
+        match self.model.as_ref().map(|model| model.path.display().to_string()) {
+            _ if node == Self::WITNESS => self.start_node(node, &[]),
+            Some(model) => self.start_node(node, &["--model", &model]),
+            None => self.start_node(node, &["--no-engine"]),
+        }
     }
 
     /// Restarts a node. From now on, every program that is started is this build's.

@@ -100,6 +100,8 @@ const FAMILIES: &[(&str, &str)] = &[
     ("atelier_disk_size_bytes", "gauge"),
     ("atelier_engine_restarts", "counter"),
     ("atelier_engine_state", "gauge"),
+    ("atelier_ephemeral_slots_needed", "gauge"),
+    ("atelier_ephemeral_workers", "gauge"),
     ("atelier_gpu_memory_total_bytes", "gauge"),
     ("atelier_gpu_memory_used_bytes", "gauge"),
     ("atelier_gpu_temperature_celsius", "gauge"),
@@ -144,6 +146,8 @@ const FAMILIES: &[(&str, &str)] = &[
     ("atelier_region_active", "gauge"),
     ("atelier_region_relapses", "gauge"),
     ("atelier_request_duration_seconds", "histogram"),
+    ("atelier_slots_needed", "gauge"),
+    ("atelier_slots_ready", "gauge"),
     ("atelier_stage_duration_seconds", "histogram"),
     ("atelier_standby_capacity_ratio", "gauge"),
     ("atelier_standby_model_mismatch", "gauge"),
@@ -188,10 +192,43 @@ fn a_worker_with_another_served_model_is_counted() {
     assert!(with_served_models().contains("atelier_served_workers_mismatched{model=\"chat\"} 1"));
 }
 
+/// The metrics of a day on which each of 60 tenants has finished a job.
+fn with_usage() -> String {
+    use atelier_state::usage::Consumption;
+    use atelier_state::{Assign, Command, Complete, JobId, RaiseFeatures, Reply, Submit};
+    let (mut state, raft) = (State::new(), RaftStatus::default());
+    let mut apply = |command| state.apply(LogIndex(state.applied().0 + 1), &command);
+    apply(Command::RaiseFeatures(RaiseFeatures { level: atelier_state::features::LATEST }));
+    apply(register(7, "a"));
+    for number in 1..=60 {
+        let (job, tenant) = (JobId(number.into()), format!("t{number}").into());
+        let submit = Submit::new(job, "openai/v1", Default::default());
+        apply(Command::Submit(Submit { queue: Some("chat".into()), tenant, ..submit }));
+        let assign = Command::Assign(Assign { job, node: NodeId(7), incarnation: u64::MAX });
+        let Reply::Assigned { token } = apply(assign) else { panic!("it is not assigned") };
+        let (artifacts, warnings) = Default::default();
+        let done = Command::Complete(Complete { job, token, artifacts, warnings, finished_ms: 1 });
+        apply(Command::Metered(Consumption::new(0, number, 3), Box::new(done)));
+    }
+    let metrics = Metrics::new(Path::new("/"), None);
+    metrics.render(&Observed { state: &state, raft: &raft, ready: false, now_ms: 9 })
+}
+
+#[test]
+fn the_tenants_with_the_least_usage_share_a_series() {
+    let text = with_usage();
+    let series = Vec::from_iter(text.lines().filter(|it| it.starts_with("atelier_usage_tokens")));
+    assert_eq!(series.len(), 51);
+    for sample in ["{tenant=\"t11\"} 3.0", "{tenant=\"(other)\"} 30.0"] {
+        assert!(series.iter().any(|line| line.ends_with(sample)), "{sample} in {series:?}");
+    }
+}
+
 /// The names that a query can select, with the suffixes of each metric's type.
 fn series_names() -> BTreeSet<String> {
     let mut names = BTreeSet::from(["up".to_owned()]);
-    for (family, kind) in families(&complete()).into_iter().chain(families(&with_served_models())) {
+    let texts = [complete(), with_served_models(), with_usage()];
+    for (family, kind) in texts.iter().flat_map(|text| families(text)) {
         let suffixes: &[&str] = match kind.as_str() {
             "counter" => &["_total"],
             "histogram" => &["_bucket", "_count", "_sum"],

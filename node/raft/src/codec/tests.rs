@@ -20,6 +20,7 @@ use std::fmt::Write as _;
 mod archive;
 mod auth;
 mod cluster;
+mod fleet;
 mod level;
 mod regions;
 mod registry;

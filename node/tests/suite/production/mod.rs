@@ -2,6 +2,7 @@
 
 mod access;
 mod disaster;
+mod fleet;
 mod gallery;
 mod options;
 mod requests;

@@ -17,6 +17,7 @@ def main() -> None:
     assert not ATTEMPTS, ATTEMPTS
 
     client = connect(1, key)
+    counts_tokens(client)
     passes_on_errors(client)
     explains_a_500(client)
     completes_text(client)
@@ -37,6 +38,19 @@ def completes(client: openai.OpenAI) -> None:
     produced = json.loads(ATTEMPTS[-1].response)["choices"][0]["message"]["content"]
     assert produced and response.choices[0].message.content == produced, response
     assert response.usage.completion_tokens == 4, response
+
+
+def counts_tokens(client: openai.OpenAI) -> None:
+    """The client does not ask for a stream's usage, and it is counted all the same."""
+    tokens = chat(client).usage.total_tokens
+    assert list(chat(client, stream=True))
+
+    def totals() -> list[tuple[int, int]]:
+        url = f"http://{SETTINGS['nodes'][0]}/api/v1/usage"
+        return [(row["jobs"], row["tokens"]) for row in client.get(url, cast_to=object)["rows"]]
+
+    until(lambda: [jobs for jobs, _ in totals()] == [2], "both requests are counted")
+    assert totals() == [(2, 2 * tokens)], (totals(), tokens)
 
 
 def passes_on_errors(client: openai.OpenAI) -> None:
