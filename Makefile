@@ -40,7 +40,7 @@ SUITE = cargo test --locked --workspace --test suite
 # The benchmarks start the release programs.
 BENCH = $(BUILD) --release && cargo bench --locked --workspace --bench
 
-.PHONY: help tools demo drill disaster package page page-test python-test setup test lint test-full test-crate check simulate reproduce mutants coverage parity card gpu-report bench bench-failover bench-region bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-queue storage upgrade bench-storage bench-endurance bench-doors bench-http bench-keys bench-log bench-models bench-bucket bench-served
+.PHONY: help tools demo drill disaster package page page-test python-test setup test lint test-full test-crate check simulate reproduce mutants coverage parity card gpu-report bench bench-failover bench-region bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-queue storage upgrade bench-storage bench-endurance bench-doors bench-http bench-keys bench-log bench-models bench-bucket bench-served bench-fleet
 
 help: ## List the targets.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -198,6 +198,10 @@ bench-bucket: tools ## Memory of a large backup to MinIO, and submits while it h
 
 bench-served: tools ## Compare llama.cpp's throughput and first token through the cluster and directly: make bench-served STREAMS=8 PAIRS=5
 	@export STREAMS="$(STREAMS)" PAIRS="$(PAIRS)"; $(BENCH) served
+
+bench-fleet: tools ## Scale from 0 to 32 ephemeral workers and back while half are killed, and measure a member's cost: make bench-fleet WORKERS=32
+	@.ci/setup
+	@export WORKERS="$(WORKERS)"; $(BENCH) fleet
 
 bench-http: tools ## Compare HTTP with nginx and the engine alone, and three nodes' throughput with one's.
 	@$(BENCH) http

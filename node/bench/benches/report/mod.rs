@@ -9,6 +9,8 @@ use std::io::Write as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+const PAGE: &str = "benchmarks.md";
+
 /// Rows of a section: figure, value, and what it is held against.
 pub struct Report {
     section: String,
@@ -34,6 +36,11 @@ impl Report {
 
     /// Replaces the section of the same name, or adds it at the end.
     pub fn write(&self) {
+        self.write_to(PAGE);
+    }
+
+    /// As [`Report::write`], on another page of the manual.
+    pub fn write_to(&self, page: &str) {
         let mut text = format!(
             "## {}\n\n{}Machine: {}.\n\n| Measurement | Result | Context, from the same run |\n|---|---|---|\n",
             self.section,
@@ -43,15 +50,19 @@ impl Report {
         for [figure, value, beside] in &self.rows {
             let _ = writeln!(text, "| {figure} | {value} | {beside} |");
         }
-        keep(&self.section, &text);
+        keep_in(page, &self.section, &text);
     }
 }
 
 /// Puts a section with its heading into `docs/benchmarks.md`, in the place of the one of the same name.
 pub fn keep(section: &str, text: &str) {
+    keep_in(PAGE, section, text);
+}
+
+fn keep_in(page: &str, section: &str, text: &str) {
     // The crates below `node` keep their figures in the same file.
     let node = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().find(|at| at.ends_with("node"));
-    let path = node.expect("this crate lies in node").with_file_name("docs").join("benchmarks.md");
+    let path = node.expect("this crate lies in node").with_file_name("docs").join(page);
     let whole = fs::read_to_string(&path).unwrap_or_default();
     fs::write(&path, with_section(&whole, section, text)).expect("write the table");
     println!("wrote {}", path.display());
