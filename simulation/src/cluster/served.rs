@@ -77,7 +77,9 @@ impl Served {
         };
         let percent = rollout.plan.share_percent.into();
         let workers = state.nodes().filter(|(_, node)| !node.witness && node.serves.is_none());
-        let is_sole_worker = workers.count() < 2 && percent > 0;
+        // Beside ephemeral workers a node may have no engine, and then reports no models.
+        let has_engine = |id| !state.fleet().is_used || state.registry().nodes.contains_key(&id);
+        let is_sole_worker = workers.filter(|(id, _)| has_engine(*id)).count() < 2 && percent > 0;
         let checked = self.share.leased(is_candidate, percent);
         if is_sole_worker || state.features() < features::CLUSTER_ID { Ok(()) } else { checked }
     }
