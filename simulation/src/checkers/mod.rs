@@ -38,7 +38,7 @@
 //! | switches | each failback waits twice as long as the one before | I27 | `sites` |
 //! | share | a candidate gets no more than its share, and is not blamed for a client's fault | I29 | `versions` |
 //! | storage | a result is written once; only its cluster prunes a backup, as retention allows | I30 | `storage` |
-//! | ephemeral copies | an image has a holder, and no holder is an ephemeral worker | I39 | `fleet` |
+//! | ephemeral copies | an image has holders, and all are permanent nodes | I39 | `fleet` |
 //! | usage | the totals count each succeeded job and its images once | I41 | `fleet` |
 //! | access | a withdrawn key writes nothing, and reads only within the window | I33 | `access` |
 //! | chat | a response repeats and retracts nothing | I36 | `chat` |

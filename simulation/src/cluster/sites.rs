@@ -2,7 +2,7 @@
 //!
 //! | site | machines |
 //! |---|---|
-//! | north, the primary | 1, a voter; 4, a learner that joins at the start; 6 and 8, ephemeral workers |
+//! | north, the primary | 1, a voter; 4, a learner from the start; 6 and 8, ephemeral workers |
 //! | south, the standby | 2, a voter; 5, a spare that may replace it; 7, an ephemeral worker |
 //! | witness | 3, a voter without an engine |
 
