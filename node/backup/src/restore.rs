@@ -279,6 +279,7 @@ impl Backup {
     /// [`RestoreError::Snapshot`] if the cluster is closed and the key is not a permanent admin key.
     pub fn replace_keys(&mut self, key: ApiKey, closes: bool) -> Result<(), RestoreError> {
         let mut snapshot = self.state.to_snapshot();
+        snapshot.usage.keys.clear();
         let auth = Arc::make_mut(&mut snapshot.auth);
         auth.keys.clear();
         auth.keys.insert(key.id, Arc::new(key));

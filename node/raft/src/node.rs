@@ -109,8 +109,7 @@ impl RaftNode {
         let (machine, view) = loaded.machine;
         let marks = machine.marks();
         let (log_bytes, log_thread) = (loaded.log.bytes(), loaded.log_thread);
-        let disks = Disks::default();
-        let heard = Heard::default();
+        let (disks, heard) = (Disks::default(), Heard::default());
         let network = || {
             let (cluster, disks) = (options.cluster.clone(), disks.clone());
             NetworkFactory::new(cluster, dial.clone(), disks, heard.clone())

@@ -144,6 +144,10 @@ pub fn recover(store: &Arc<dyn Store>, wanted: &Recovery) -> Result<Recovered, R
     if found.membership.get_node(&node.0).is_none() {
         return Err(RecoverError::NotMember(node));
     }
+    if found.state.is_ephemeral(node) {
+        let cause = "it is an ephemeral worker, which stores no images; recover a permanent node";
+        return Err(RecoverError::Membership(cause.to_owned()));
+    }
     if voters == BTreeSet::from([node.0]) {
         return Err(RecoverError::Alone(node));
     }

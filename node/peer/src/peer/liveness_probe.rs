@@ -81,15 +81,20 @@ pub async fn majority_beside(config: &Config, backup: &Backup) -> Result<Vec<Nod
     let own = config.advertised();
     let peers = config.peers.iter().map(|peer| (NodeId(peer.id), peer.address.clone()));
     let mut members: BTreeMap<NodeId, String> = peers.collect();
-    let roster = || backup.state.nodes().map(|(id, node)| (id, node.address.clone()));
+    // Ephemeral workers never voted, and would hide a majority of the voters.
+    let permanent = || backup.state.nodes().filter(|(id, _)| !backup.state.is_ephemeral(*id));
+    let roster = || permanent().map(|(id, node)| (id, node.address.clone()));
     // A drill has an address of its own, which nobody of the cluster dials.
     if roster().any(|(_, address)| address == own) {
         members.extend(roster());
     }
     let total = members.len();
     members.retain(|_, address| *address != own);
-    let living = members_of(living(config, &backup.head.cluster, &members).await?, &members);
-    Ok(if 2 * living.len() > total { living } else { Vec::new() })
+    let living = living(config, &backup.head.cluster, &members).await?;
+    // The roster also has learners, so a cluster with a leader may be less than half of it.
+    let is_led = living.iter().any(|reply| reply.led);
+    let living = members_of(living, &members);
+    Ok(if is_led || 2 * living.len() > total { living } else { Vec::new() })
 }
 
 /// Asks the nodes of a configuration which cluster they are. Returns `None` if none responds, or
