@@ -2,7 +2,7 @@
 """Keeps as many ephemeral workers running on this machine as the cluster needs.
 
     ATELIER_API_KEY=... autoscale.py --url https://node-1:7860 --ca ca.pem --max 4 -- \\
-        atelierd start --ephemeral --join https://node-1:7861
+        atelierd start --ephemeral --join https://node-1:7861,https://node-2:7861
 
 It reads only /api/v1/scaling, and assumes one slot for each worker. To rent machines instead, replace
 Fleet.start and Fleet.stop.
@@ -19,21 +19,29 @@ import sys
 import time
 import urllib.request
 
+# After a worker has failed, for example because of a wrong token.
+RESTART_PAUSE_S = 30
+
 
 class Fleet:
     """The workers that this script has started, oldest first."""
 
     def __init__(self, command: list[str]) -> None:
         self.command = command
+        self.start_after = 0.0
         self.running: list[subprocess.Popen[bytes]] = []
         self.leaving: list[subprocess.Popen[bytes]] = []
 
     def count(self) -> int:
+        if any(worker.poll() not in (None, -signal.SIGKILL) for worker in self.running):
+            self.start_after = time.monotonic() + RESTART_PAUSE_S
         self.running = [worker for worker in self.running if worker.poll() is None]
         self.leaving = [worker for worker in self.leaving if worker.poll() is None]
         return len(self.running)
 
     def start(self) -> None:
+        if time.monotonic() < self.start_after:
+            return
         # In its own session, Ctrl-C reaches a worker once, through stop(). Twice would abort it.
         worker = subprocess.Popen(self.command, stdout=sys.stderr, start_new_session=True)
         self.running.append(worker)

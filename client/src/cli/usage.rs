@@ -18,9 +18,10 @@ const OTHERS: &str = "(others)";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct UsageArgs {
-    /// First day in UTC, such as 2026-12-01, or a number of days that ends today
-    #[arg(long, value_name = "DATE|DAYSd", default_value = "30d")]
-    since: String,
+    /// First day in UTC, such as 2026-12-01, or a number of days that ends today [default: the 30
+    /// days up to --until]
+    #[arg(long, value_name = "DATE|DAYSd")]
+    since: Option<String>,
     /// Last day in UTC [default: today]
     #[arg(long, value_name = "DATE", value_parser = NonEmptyStringValueParser::new())]
     until: Option<String>,
@@ -45,7 +46,7 @@ pub(crate) async fn run(context: &Context, args: UsageArgs) -> Result<Exit, Fail
         return Err(Failure::new(Exit::Usage, what));
     }
     let mut query = UsageQuery::default();
-    (query.since, query.until) = (Some(args.since), args.until);
+    (query.since, query.until) = (args.since, args.until);
     (query.tenant, query.daily) = (args.tenant, args.daily);
     let reader = Reader::new(context, args.stale).await?;
     let usage = reader.client.usage(&query).await?;

@@ -129,7 +129,7 @@ fn usage_prints_tenants_as_harmless_text_in_every_format() {
     let daily =
         ["--csv", "--daily", "--since", "2026-12-01", "--until", "2026-12-30", "--tenant=a"];
     golden("usage.txt", &[usage(&[]), usage(&["--csv"]), usage(&daily)].join("\n"));
-    assert_eq!(peers[0].calls("get_usage")[1..], ["30d|||false", "2026-12-01|2026-12-30|a|true"]);
+    assert_eq!(peers[0].calls("get_usage")[1..], ["|||false", "2026-12-01|2026-12-30|a|true"]);
     golden("usage.json", &usage(&["-o", "json"]));
     assert_eq!(usage(&["-o", "name"]), " =1+1\na,\"b\" [2J\n");
     failed(&run(&peers[0], &["usage", "--csv", "-o", "json"]), 2, "only one");

@@ -13,7 +13,7 @@ use std::ops::RangeInclusive;
 use time::{Date, Month, OffsetDateTime};
 use tonic::{Code, Status};
 
-/// The period of a request that names none.
+/// The period of a request without `since`. It ends with `until`.
 const SINCE_DEFAULT: &str = "30d";
 
 impl Gateway {
@@ -62,8 +62,9 @@ fn days_of(request: &wire::GetUsageRequest, today: u64) -> Result<RangeInclusive
         text => day_of(text).ok_or_else(|| invalid("until", text))?,
     };
     let text = crate::or_default(request.since.trim(), SINCE_DEFAULT);
+    let last = if request.since.trim().is_empty() { until.min(today) } else { today };
     let since = match text.strip_suffix(['d', 'D']).and_then(|days| days.parse::<u64>().ok()) {
-        Some(days @ 1..) => today.saturating_sub(days - 1),
+        Some(days @ 1..) => last.saturating_sub(days - 1),
         _ => day_of(text).ok_or_else(|| invalid("since", text))?,
     };
     if since > until {

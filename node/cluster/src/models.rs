@@ -187,7 +187,7 @@ impl Shared {
             let (state, own) = (self.state(), self.findings().own.clone());
             let own = own.filter(|own| {
                 let registry = state.registry();
-                let is_new = !registry.pinned && registry.version(own.id()).is_none();
+                let is_new = registry.active.is_none() && registry.version(own.id()).is_none();
                 state.is_ephemeral(self.parts.node) && is_new
             });
             drop(state);

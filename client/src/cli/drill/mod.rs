@@ -290,13 +290,12 @@ fn select<'a>(target: &Target, members: &'a [Member]) -> Result<Vec<&'a Member>,
     };
     let (ephemeral, selected): (Vec<&Member>, Vec<&Member>) =
         members.iter().filter(is_named).partition(|member| member.is_ephemeral());
-    if !ephemeral.is_empty() {
-        if selected.is_empty() {
-            let what = format!("cannot drill {target}: a drill does not contact ephemeral workers");
-            return Err(Failure::new(Exit::Conflict, what)
-                .hint("to rehearse the loss of an ephemeral worker, kill its process"));
-        }
-        note(&format!("the ephemeral workers of {target} are not part of the drill"));
+    // They would keep generating, and the drill would pass on their images.
+    if ephemeral.iter().any(|it| selected.is_empty() || it.alive && !it.draining) {
+        let what = format!("cannot drill {target}: a drill cannot mute ephemeral workers");
+        return Err(Failure::new(Exit::Conflict, what)
+            .hint("to drill a region, first stop or drain its ephemeral workers")
+            .hint("to rehearse the loss of an ephemeral worker, kill its process"));
     }
     if selected.is_empty() {
         return Err(Failure::new(Exit::NotFound, format!("the cluster has no {target}"))

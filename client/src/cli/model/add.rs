@@ -125,7 +125,11 @@ async fn wait_for_copies(
     }
     poller.warn_of_faults(&models);
     let durable = durable(&models);
-    if copies(&durable, id) < COPIES.min(durable.nodes.len()) {
+    let stores = || members.iter().filter(|member| !member.witness);
+    let is_alone = stores().filter(|member| member.alive).count() < COPIES.min(stores().count());
+    if copies(&durable, id) < COPIES.min(durable.nodes.len())
+        || durable.nodes.is_empty() && is_alone
+    {
         let warning = format!("warning: {name} has one copy until the unresponsive nodes return");
         poller.progress.remark(&warning);
     }

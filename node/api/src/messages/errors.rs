@@ -126,8 +126,8 @@ crate::message_catalog! {
     pub(crate) key_jobs_limit(limit, seconds) =
         "the API key has reached its limit of {limit} jobs a minute; retry in {seconds} s";
     pub(crate) key_images_limit(limit, seconds) =
-        "the job would exceed the API key's limit of {limit} images a day; the next day (UTC) \
-         begins in {seconds} s";
+        "the job would exceed the API key's limit of {limit} images a day; request fewer images, \
+         or retry after midnight UTC, in {seconds} s";
     pub(crate) too_many_proposals() = "too many writes are waiting for the Raft log; retry later";
     pub(crate) response_budget_full(limit_kib) =
         "this node is already sending {limit_kib} KiB of responses, which is its limit; retry \
@@ -451,7 +451,7 @@ crate::message_catalog! {
         "{field}: expected a date such as 2026-12-01, or for since a number of days such as 30d, \
          got {got}";
     pub(crate) usage_range_empty(since, until) =
-        "since ({since}) is after until ({until}); swap them";
+        "since ({since}) is after until ({until}); until defaults to today";
     pub(crate) usage_of_other_tenant(tenant) =
         "this API key may read only the usage of its own tenant, {tenant}";
     pub(crate) address_in_use(node, address) =

@@ -277,12 +277,12 @@ impl Round<'_> {
 }
 
 /// Returns the version that more nodes have than any other, unless it is already active. Ephemeral
-/// workers count only where no permanent node has a model of its own.
+/// workers only bring the first version: otherwise a single newcomer could replace the fleet's model.
 fn majority(state: &State, voters: impl Iterator<Item = NodeId>) -> Option<VersionId> {
     let registry = state.registry();
     let mut votes = BTreeMap::<VersionId, usize>::new();
-    let is_decided_by_permanent =
-        registry.nodes.iter().any(|(node, it)| it.own.is_some() && !state.is_ephemeral(*node));
+    let is_decided_by_permanent = registry.active.is_some()
+        || registry.nodes.iter().any(|(node, it)| it.own.is_some() && !state.is_ephemeral(*node));
     let voters = voters.filter(|node| !(is_decided_by_permanent && state.is_ephemeral(*node)));
     for own in voters.filter_map(|node| registry.nodes[&node].own.as_ref()) {
         *votes.entry(own.id()).or_default() += 1;

@@ -107,11 +107,12 @@ impl Loader<'_> {
             let has_nothing = !self.engine.has_configured_model() && self.requested.is_none();
             return registry.active_version().filter(|_| has_nothing).map(|it| it.manifest.clone());
         };
-        // Until a version is pinned, a node keeps its own model: the operator may be replacing it.
+        // Until a version is pinned, a permanent node keeps its own model: the operator may be
+        // replacing it.
+        let follows = registry.pinned || state.is_ephemeral(self.shared.parts.node);
         let needs_repair = matches!(engine, EngineState::Unfit(_))
             && self.shared.findings().own.as_ref() == Some(&target.manifest);
-        (registry.pinned || !self.runs_configured_model() || needs_repair)
-            .then(|| target.manifest.clone())
+        (follows || !self.runs_configured_model() || needs_repair).then(|| target.manifest.clone())
     }
 
     /// Whether the configured model that is loading may turn out to be the target.

@@ -22,8 +22,10 @@ pub fn of(state: &State) -> wire::Scaling {
     let (backlog_s, drain_s) = (backlog_s(state), state.settings().scaling_drain_s());
     let for_backlog = (backlog_s.unwrap_or(0.0) / drain_s as f64).ceil() as u64;
     let startable = if state.paused() { 0 } else { waiting };
-    // A rollout cannot proceed without a worker.
-    let for_rollout = u64::from(state.registry().rollout_in_progress().is_some());
+    // A rollout needs two workers: a canary that is alone gets every job.
+    let largest = state.ready_workers(None).map(|(_, node)| u64::from(node.slots)).max();
+    let for_rollout =
+        state.registry().rollout_in_progress().map_or(0, |_| largest.unwrap_or(1) + 1);
     let slots_needed = for_backlog.max(running).max(1).min(startable + running).max(for_rollout);
     let slots = |is_counted: &dyn Fn(bool) -> bool| -> u64 {
         let workers = state.ready_workers(None).filter(|(id, _)| {

@@ -182,23 +182,18 @@ async fn draw(
     };
     let inputs =
         async { Ok((pictures(parts, assignment).await?, loras(parts, assignment).await?)) };
-    let (pictures, lora_paths) = tokio::select! {
+    let (inputs, lora_paths) = tokio::select! {
         biased;
         () = orders.stop.cancelled() => return Err(EngineError::Stopped),
         () = orders.hand_over.cancelled() => return Err(EngineError::Stopped),
         inputs = inputs => inputs?,
     };
     let (events, mut told) = mpsc::channel(ENGINE_EVENTS_MAX);
-    let request = Work {
-        work: parts.work,
-        token: Some(assignment.token),
-        kind: assignment.kind.clone(),
-        parameters: assignment.parameters.clone(),
-        inputs: pictures,
-        checkpoint_steps: parts.checkpoint_steps,
-        resume,
-        lora_paths,
-    };
+    let (work, checkpoint_steps, token) =
+        (parts.work, parts.checkpoint_steps, Some(assignment.token));
+    let (kind, parameters) = (assignment.kind.clone(), assignment.parameters.clone());
+    let request =
+        Work { work, token, kind, parameters, inputs, checkpoint_steps, resume, lora_paths };
     let (mut stopwatch, mut meter) = (Stopwatch::new(&request), Meter::start(parts.clock.now()));
     let mut observe = |event: EngineEvent| {
         stopwatch.observe(parts.clock.now(), &event);

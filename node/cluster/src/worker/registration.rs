@@ -92,12 +92,18 @@ impl Registration {
                 || (info.serves.is_some() && view.state.features() >= features::SERVED_ROUTING);
             self.model = if is_understood { cut(&info.model) } else { String::new() };
         }
+        // The first model becomes active once permanent nodes have it. A job that finished sooner
+        // would let an autoscaler stop the only copy.
+        let awaits_model = view.state.is_ephemeral(self.node)
+            && view.state.registry().active.is_none()
+            && !view.state.allows_mixed_versions()
+            && ready.clone().any(|info| info.files.manifest.is_some());
         // Leases beyond it stay; an engine that is lost may come back and finish them.
         let slots = ready.map(|_| self.slots).sum::<u32>().min(SLOTS_MAX);
         self.says_witness = self.is_witness && view.state.features() >= features::SETTINGS;
         self.knows_served_models = view.state.features() >= features::SERVED_MODELS;
         let has_queue = self.serves.is_none() || self.knows_served_models;
-        let wanted = self.record(if has_queue { slots } else { 0 });
+        let wanted = self.record(if has_queue && !awaits_model { slots } else { 0 });
         if let Some((last, index)) = &self.last
             && *last == wanted
             && view.applied < *index

@@ -12,8 +12,8 @@ use tokio_rustls::rustls::pki_types::ServerName;
 
 const CHECK_CERTIFICATES: &str =
     "do both peers have tls.certificate, for the name that is dialled, and the same tls.ca?";
-const CHECK_TOKEN: &str = "check that the token is the cluster's, and that the node has TLS with \
-                           tls.client_certificate_optional = true; without TLS, join through http://";
+const CHECK_TOKEN: &str = "the node does not accept this token; check that the token is the \
+                           cluster's, and that the node has tls.client_certificate_optional = true";
 
 /// [`TonicDial`] over TLS. Addresses are the same `http://host:port`: what a roster says does not decide whether a
 /// connection is secret.
@@ -47,14 +47,25 @@ impl Tls {
     async fn connect(&self, place: &str) -> io::Result<TlsStream<TcpStream>> {
         let socket = TcpStream::connect(place).await?;
         socket.set_nodelay(true)?;
-        let (name, what) = match self.credentials() {
-            Some(_) => (host_of(place), CHECK_CERTIFICATES),
-            None => (self.tokens[0].server_name.as_str(), CHECK_TOKEN),
-        };
+        let has_files = self.credentials().is_some();
+        let name = if has_files { host_of(place) } else { self.tokens[0].server_name.as_str() };
         let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
         let connector = TlsConnector::from(self.held().configs.peers.clone());
         connector.connect(name, socket).await.map_err(|error| {
+            let what = if has_files { CHECK_CERTIFICATES } else { remedy_for_worker(&error) };
             io::Error::new(error.kind(), format!("no TLS with {place}: {error}; {what}"))
         })
+    }
+}
+
+/// Explains a failed handshake of a worker that has only a token.
+fn remedy_for_worker(error: &io::Error) -> &'static str {
+    use tokio_rustls::rustls::{AlertDescription, Error};
+    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(Error::AlertReceived(AlertDescription::NoApplicationProtocol)) => {
+            "this is the node's HTTP port; join through its gRPC port, 7861 by default"
+        }
+        Some(Error::InvalidMessage(_)) => "the node has no TLS; join through http://",
+        _ => CHECK_TOKEN,
     }
 }

@@ -199,10 +199,7 @@ pub(super) async fn settle(config: &Config, outside: &Outside) -> Result<Config,
             check_model(&config)?;
             let reply = join(&lines, &config, outside).await?;
             tracing::info!(node = reply.node, cluster = reply.cluster, "joined the cluster");
-            (config.node, config.cluster) = (reply.node, reply.cluster);
-            if config.ephemeral {
-                config.adopt(&reply.shared_config);
-            }
+            config.adopt(reply);
         }
         None if config.node == 0 && config.is_single_node() => {
             config.node = SINGLE_NODE;
@@ -385,7 +382,7 @@ async fn join(
     config: &Config,
     outside: &Outside,
 ) -> Result<wire::JoinReply, OriginError> {
-    let through = config.join_through.clone();
+    let through = config.join_url();
     tracing::info!(through, "joining the cluster");
     let mut reason = "it was not asked".to_owned();
     let request = join_request(config, outside);
@@ -395,7 +392,7 @@ async fn join(
         }
         let mut request = Request::new(request.clone());
         request.set_timeout(JOIN_MAX);
-        let asked = match lines.peer(&through, Purpose::Control) {
+        let asked = match lines.peer(&config.join_through, Purpose::Control) {
             Ok(mut peer) => peer.join(request).await,
             Err(error) => Err(Status::invalid_argument(error.to_string())),
         };

@@ -14,12 +14,15 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
-use tokio::net::{TcpListener, UdpSocket, lookup_host};
+use tokio::net::{TcpListener, TcpStream, UdpSocket, lookup_host};
+use tokio::time::{sleep, timeout};
 
 /// What belongs to one membership. The model files beside them stay, as a cache.
 const MEMBER_FOLDERS: [&str; 3] = ["log", "state", "artifacts"];
 /// Attempts, a second apart, to resolve the node to join through: its name may be as new as the worker.
 const LOOKUPS_MAX: u32 = 30;
+/// For each of several nodes to accept a connection.
+const CONNECT_MAX: Duration = Duration::from_secs(3);
 /// For each step of leaving. Afterwards the leader removes the worker when its time is up.
 const LEAVE_MAX: Duration = Duration::from_secs(5);
 
@@ -74,7 +77,7 @@ fn claim(directory: &Path) -> io::Result<Option<File>> {
 /// Binds a worker's ports and sets `listen.advertise`, where the configuration leaves them open.
 pub(super) async fn listen(config: &mut Config) -> Result<Listeners, StartError> {
     let (defaults, listen) = (Config::default().listen, config.listen.clone());
-    let (own, is_beside_node) = route_to(&config.join_through).await?;
+    let (own, is_beside_node) = choose_node(config).await?;
     // A default port that is free beside another node may be that of a node that is restarting.
     let bind_default = |key, address: SocketAddr| {
         let usual = (!is_beside_node).then(|| bind(key, address).ok()).flatten();
@@ -103,28 +106,43 @@ pub(super) async fn listen(config: &mut Config) -> Result<Listeners, StartError>
     Ok(Listeners { grpc, http })
 }
 
-/// Returns this machine's address on the route to a node, and whether that node is on this machine.
-async fn route_to(url: &str) -> Result<(IpAddr, bool), OriginError> {
-    let route = async || -> io::Result<(IpAddr, bool)> {
-        let addresses = lookup_host(url.trim_start_matches("http://")).await?;
-        let node = addresses.min_by_key(SocketAddr::is_ipv6).ok_or(ErrorKind::NotFound)?;
-        // Connecting a UDP socket only selects the route; nothing is sent.
-        let socket = UdpSocket::bind((unspecified(node.ip()), 0)).await?;
-        socket.connect(node).await?;
-        let own = socket.local_addr()?.ip();
-        Ok((own, own == node.ip() || own.is_loopback()))
-    };
-    for _ in 1..LOOKUPS_MAX {
-        match route().await {
-            Ok(found) => return Ok(found),
-            Err(error) => tracing::info!(url, %error, "no route to the cluster; retrying"),
+/// Narrows `join_through` to the first node that can be reached, and returns [`route_to`] it.
+async fn choose_node(config: &mut Config) -> Result<(IpAddr, bool), OriginError> {
+    let urls: Vec<String> = config.join_through.split(',').map(str::to_owned).collect();
+    let mut reason = String::new();
+    for _ in 0..LOOKUPS_MAX {
+        for url in &urls {
+            let place = url.trim_start_matches("http://");
+            let route = async {
+                // With one node there is no choice, and the join explains a failure better.
+                if urls.len() > 1 {
+                    timeout(CONNECT_MAX, TcpStream::connect(place)).await??;
+                }
+                route_to(place).await
+            };
+            match route.await {
+                Ok(found) => {
+                    config.join_through.clone_from(url);
+                    return Ok(found);
+                }
+                Err(error) => reason = format!("{error}; check the host name and the network"),
+            }
+            tracing::info!(node = place, reason, "cannot reach a node of the cluster");
         }
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        sleep(Duration::from_secs(1)).await;
     }
-    route().await.map_err(|error| OriginError::NotLetIn {
-        through: url.to_owned(),
-        reason: format!("{error}; check the host name and the network"),
-    })
+    Err(OriginError::NotLetIn { through: config.join_url(), reason })
+}
+
+/// Returns this machine's address on the route to `host:port`, and whether that is on this machine.
+async fn route_to(place: &str) -> io::Result<(IpAddr, bool)> {
+    let addresses = lookup_host(place).await?;
+    let node = addresses.min_by_key(SocketAddr::is_ipv6).ok_or(ErrorKind::NotFound)?;
+    // Connecting a UDP socket only selects the route; nothing is sent.
+    let socket = UdpSocket::bind((unspecified(node.ip()), 0)).await?;
+    socket.connect(node).await?;
+    let own = socket.local_addr()?.ip();
+    Ok((own, own == node.ip() || own.is_loopback()))
 }
 
 fn unspecified(like: IpAddr) -> IpAddr {

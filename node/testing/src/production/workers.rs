@@ -42,15 +42,16 @@ impl Production {
         serde_json::from_slice(&body).ok().filter(|_| status == 200).unwrap_or_default()
     }
 
-    /// Starts a worker that joins through a node, in a new directory that has none of the
+    /// Starts a worker that joins through one of some nodes, in a new directory that has none of the
     /// cluster's files.
     #[must_use]
-    pub fn start_worker(&self, name: &str, through: u64, token: &str, flags: &[&str]) -> Worker {
+    pub fn start_worker(&self, name: &str, through: &[u64], token: &str, flags: &[&str]) -> Worker {
         let (directory, log) = (self.path(name), self.path(&format!("{name}.log")));
         fs::create_dir(&directory).expect("the name is new");
         let (file, mut start) = (File::create(&log).expect("a log"), self.command("atelierd"));
         start.current_dir(&directory).env("HOME", &directory);
-        start.args(["start", "--ephemeral", "--join", &self.grpc(through), "--token", token]);
+        let urls = Vec::from_iter(through.iter().map(|node| self.grpc(*node))).join(",");
+        start.args(["start", "--ephemeral", "--join", &urls, "--token", token]);
         start.args(flags).stdin(Stdio::null());
         start.stdout(file.try_clone().expect("the log is shared")).stderr(file);
         Worker { child: start.spawn().expect("it starts"), log }

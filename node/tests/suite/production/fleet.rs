@@ -12,7 +12,12 @@ fn plain(prompt: &str) -> Value {
 
 fn first_worker(cluster: &Production) -> Worker {
     let model = Model::toy().path;
-    cluster.start_worker("first", PRIMARY, &cluster.token(), &["--model", model.to_str().unwrap()])
+    cluster.start_worker(
+        "first",
+        &[PRIMARY],
+        &cluster.token(),
+        &["--model", model.to_str().unwrap()],
+    )
 }
 
 fn until_scaling(cluster: &Production, node: u64, field: &str, value: u64) -> Value {
@@ -47,7 +52,7 @@ fn workers_come_and_go_and_nothing_depends_on_them() {
     until_scaling(&cluster, WITNESS, "ephemeral_slots_needed", 1);
 
     // This one has only the token. The model and the LoRA come from the voters.
-    let worker = cluster.start_worker("second", PRIMARY, &cluster.token(), &[]);
+    let worker = cluster.start_worker("second", &[PRIMARY], &cluster.token(), &[]);
     assert!(cluster.image(PRIMARY, &second) == image);
     drop(worker);
     until_only_voters(&cluster, PRIMARY);
@@ -56,7 +61,11 @@ fn workers_come_and_go_and_nothing_depends_on_them() {
 
     cluster.kill(&[PRIMARY]);
     assert!([&first, &second].iter().all(|id| cluster.image(STANDBY, id) == image));
-    let _worker = cluster.start_worker("third", STANDBY, &cluster.token(), &[]);
+    // It passes over the lost node, and its other model does not replace the cluster's.
+    let other = copy_toy(&cluster.path(""), "other");
+    fill_tensor(&other, 0.5);
+    let flags = ["--model", other.to_str().unwrap()];
+    let _worker = cluster.start_worker("third", &[PRIMARY, STANDBY], &cluster.token(), &flags);
     assert!(cluster.image(STANDBY, &cluster.submit(STANDBY, &request("a cat"))) == image);
     let usage = cluster.get(STANDBY, "/api/v1/usage");
     assert_eq!(
@@ -80,7 +89,7 @@ fn a_job_outlives_its_workers_and_counts_once() {
     assert_eq!(frozen.until_ended(), Some(1));
     assert!(frozen.log().contains("no longer a member"));
 
-    let _worker = cluster.start_worker("second", PRIMARY, &cluster.token(), &[]);
+    let _worker = cluster.start_worker("second", &[PRIMARY], &cluster.token(), &[]);
     assert!(cluster.image(PRIMARY, &id).starts_with(b"\x89PNG"));
     let row = cluster.get(PRIMARY, "/api/v1/usage")["rows"][0].take();
     assert_eq!((&row["jobs"], &row["images"]), (&json!(1), &json!(2)));
@@ -96,7 +105,7 @@ fn a_rollout_passes_a_frozen_worker_and_later_workers_get_the_new_version() {
     first.until_ready();
     let generate = || cluster.image(PRIMARY, &cluster.submit(PRIMARY, &plain("a cat")));
     let old = generate();
-    let mut frozen = cluster.start_worker("frozen", PRIMARY, &cluster.token(), &[]);
+    let mut frozen = cluster.start_worker("frozen", &[PRIMARY], &cluster.token(), &[]);
     frozen.until_ready();
     let model = copy_toy(&cluster.path(""), "v2");
     fill_tensor(&model, 0.5);
@@ -109,7 +118,8 @@ fn a_rollout_passes_a_frozen_worker_and_later_workers_get_the_new_version() {
 
     // Its own model is the old one.
     let (toy, token) = (Model::toy().path, cluster.token());
-    let _late = cluster.start_worker("late", PRIMARY, &token, &["--model", toy.to_str().unwrap()]);
+    let _late =
+        cluster.start_worker("late", &[PRIMARY], &token, &["--model", toy.to_str().unwrap()]);
     assert!(generate() == new);
 }
 
@@ -119,10 +129,35 @@ fn an_added_model_survives_its_site_before_any_worker_has_joined() {
     let added = cluster.cli(&["model", "add", "v1", Model::toy().path.to_str().unwrap()]);
     cluster.kill(&[PRIMARY]);
     assert!(added.code == 0 && !added.text.contains("warning"), "{}", added.text);
-    let _worker = cluster.start_worker("first", STANDBY, &cluster.token(), &[]);
+    let _worker = cluster.start_worker("first", &[STANDBY], &cluster.token(), &[]);
     assert!(
         cluster.image(STANDBY, &cluster.submit(STANDBY, &plain("a cat"))).starts_with(b"\x89PNG")
     );
+}
+
+#[test]
+fn a_fleet_is_restored_with_its_usage_and_never_beside_its_live_voters() {
+    let Some(mut cluster) = Production::start_voters() else { return };
+    cluster.cli(&["key", "limit", "app", "--images-per-day", "100"]).ok();
+    let worker = first_worker(&cluster);
+    let image = cluster.image(PRIMARY, &cluster.submit(PRIMARY, &plain("a cat")));
+    let drill = cluster.cli(&["drill", "region", "north", "--dry-run"]);
+    assert!(drill.code == 4 && drill.text.contains("ephemeral"), "{}", drill.text);
+    let backup = back_up(&cluster);
+    drop(worker);
+    cluster.kill(&[PRIMARY]);
+    std::fs::remove_dir_all(cluster.path("atelier-data-1")).unwrap();
+    let refused = restore(&cluster, &backup, &[]);
+    assert!(refused.code != 0 && refused.text.contains("still has a quorum"), "{}", refused.text);
+
+    cluster.lose_all_disks();
+    cluster.admin_key = restore(&cluster, &backup, &["--drop-keys"]).key();
+    cluster.start_node(PRIMARY, &["--no-engine"]);
+    cluster.until_ready(PRIMARY);
+    cluster.app_key = cluster.cli(&["key", "create", "app", "--role", "generate"]).key();
+    let _worker = cluster.start_worker("second", &[PRIMARY], &cluster.token(), &[]);
+    assert!(cluster.image(PRIMARY, &cluster.submit(PRIMARY, &plain("a cat"))) == image);
+    assert_eq!(cluster.get(PRIMARY, "/api/v1/usage")["rows"][0]["jobs"], 2);
 }
 
 #[test]
@@ -142,20 +177,20 @@ fn the_token_rotates_while_jobs_run_and_the_old_one_stops_working() {
             assert!(!cluster.image(node, &cluster.submit(node, &plain("a cat"))).is_empty());
         }
     };
-    let mut before = cluster.start_worker("before", PRIMARY, &old, &[]);
+    let mut before = cluster.start_worker("before", &[PRIMARY], &old, &[]);
     before.until_ready();
     roll(&mut cluster, &old, new);
     before.stop();
     roll(&mut cluster, new, &old);
-    let mut after = cluster.start_worker("after", PRIMARY, new, &[]);
+    let mut after = cluster.start_worker("after", &[PRIMARY], new, &[]);
     after.until_ready();
     roll(&mut cluster, new, "");
     after.stop();
     until_only_voters(&cluster, PRIMARY);
 
-    let mut stale = cluster.start_worker("stale", PRIMARY, &old, &[]);
+    let mut stale = cluster.start_worker("stale", &[PRIMARY], &old, &[]);
     assert_eq!(stale.until_ended(), Some(1));
-    assert!(stale.log().contains("token"), "{}", stale.log());
+    assert!(stale.log().contains("through https://") && stale.log().contains("accept this token"));
     assert!(!stale.log().contains(&old));
 }
 

@@ -46,19 +46,22 @@ pub(super) const FIELDS: &[Field] = &[
     Field {
         key: "join_through",
         kind: Kind::Text,
-        expected: "an address http://host:port, or nothing",
+        expected: "an address http://host:port or https://host:port, or nothing",
         doc: "The gRPC URL of any node of the cluster to join. A node with an empty data directory\n\
               sends cluster_token to it, and receives its id and the cluster name. With https://, an\n\
-              ephemeral worker uses TLS without any file; otherwise `[tls]` decides.",
+              ephemeral worker uses TLS without any file; otherwise `[tls]` decides. Such a worker\n\
+              takes several URLs, separated by commas, and uses the first that it can reach.",
         set: |config, text| {
             config.joins_with_tls = text.starts_with("https://");
-            let address = address_or_nothing(&text.replacen("https://", "http://", 1));
-            address.map(|address| config.join_through = address).is_some()
+            let address = |url: &str| {
+                let is_alike = url.starts_with("https://") == config.joins_with_tls;
+                address_or_nothing(&url.replacen("https://", "http://", 1)).filter(|_| is_alike)
+            };
+            let urls = text.split(',').map(str::trim).filter(|url| !url.is_empty());
+            let addresses: Option<Vec<String>> = urls.map(address).collect();
+            addresses.map(|addresses| config.join_through = addresses.join(",")).is_some()
         },
-        get: |config| match config.joins_with_tls {
-            true => quote(&config.join_through.replacen("http://", "https://", 1)),
-            false => quote(&config.join_through),
-        },
+        get: |config| quote(&config.join_url()),
     },
     text!(
         "cluster_token",

@@ -29,11 +29,13 @@ const FOR_TENANTS: &str = "Submit SubmitBatch Await GetJob ListJobs CancelJob Re
     GetArtifact PutArtifact ModelInfer /api/v1/jobs /api/v1/events /api/v1/artifacts /v1/ /v2 \
     /sdapi/ /internal/ /controlnet/ /api/v1/kept";
 /// What every role may read.
-const FOR_ALL: &str = "Status ListMembers GetModels ListLoras ServerMetadata ModelMetadata \
+const FOR_ALL: &str = "/api/v1/usage GetUsage \
+    Status ListMembers GetModels ListLoras ServerMetadata ModelMetadata \
     ServerReflectionInfo /openapi.json /api/v1/models /api/v1/loras /api/v1/capabilities \
     ListControlNets";
 /// What a `view` key may read beyond that.
-const FOR_VIEWERS: &str = "QueueStats GetSettings SettingsHistory DigestAt Trail Examine \
+const FOR_VIEWERS: &str = "/api/v1/scaling GetScaling \
+    QueueStats GetSettings SettingsHistory DigestAt Trail Examine \
     ListBackups GetRegions /metrics /api/v1/cluster /api/v1/queue /api/v1/regions /api/v1/config \
     /api/v1/config/history /api/v1/trail /api/v1/findings /api/v1/backups /sdapi/v1/memory";
 /// What an `operate` key may change beyond jobs. All else needs an admin or a node.
