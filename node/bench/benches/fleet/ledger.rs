@@ -71,6 +71,8 @@ impl Ledger {
         let submit = async |seed: usize| {
             let (client, (_, steps)) = (&tenants[seed % 2], TENANTS[seed % 2]);
             let request = JobRequest::new("a cat").seed(seed as u64).steps(steps);
+            // The engine has no model version, so the cluster knows no default size.
+            let request = request.width(DEFAULTS.width).height(DEFAULTS.height);
             (client.submit_request(&request).await.expect("it is accepted").job, seed as u64)
         };
         let seeds = stream::iter(self.accepted()..self.accepted() + count);
