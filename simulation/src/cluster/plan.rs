@@ -34,6 +34,7 @@ pub struct Plan {
 /// Sizes and times of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Shape {
     /// Decides every latency of the run.
     pub seed: u64,

@@ -1,8 +1,6 @@
 //! The cluster rig: whole peers in virtual time, the same for the same seed, and no false alarm.
 
-use atelier_simulation::cluster::{
-    Event, Fault, FaultKind, Plan, Plant, Run, Shape, Wish, run, run_with,
-};
+use atelier_simulation::cluster::{Event, Fault, FaultKind, Plan, Plant, Run, Wish, run, run_with};
 use atelier_simulation::operations::Operation;
 use atelier_simulation::world::Damage;
 use std::collections::BTreeMap;
@@ -114,7 +112,8 @@ fn a_job_whose_worker_dies_goes_on_before_the_lease_time_is_over() {
             let crash = Fault { at_ms: 9_000, for_ms: 25_000, kind: FaultKind::Crash { peer } };
             let mut plan = Plan { deeds: Vec::new(), ..calm(seed, crash) };
             plan.wishes = vec![Wish { at_ms: 8_000, client: 0, job: 1, cancel_ms: 0 }];
-            plan.shape = Shape { lease_ms: LEASE_MS, step_ms: 300, heal_ms: 40_000, ..plan.shape };
+            let shape = &mut plan.shape;
+            (shape.lease_ms, shape.step_ms, shape.heal_ms) = (LEASE_MS, 300, 40_000);
             let run = run(&plan);
             assert_eq!(run.violation, None, "seed {seed}, peer {peer}");
             let drawn_again = |it: &&Operation| it.seen().is_some_and(|job| job.leases == 2);
