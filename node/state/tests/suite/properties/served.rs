@@ -21,6 +21,10 @@ pub(super) fn steps() -> impl Strategy<Value = Vec<Step>> {
                 Op::Revoke(job, token) if at % 2 == 0 => step.op = Op::Decline(*job, token.clone()),
                 _ => {}
             }
+            if matches!(step.op, Op::Complete(..)) && at % 2 == 0 {
+                let consumed = atelier_state::usage::Consumption::new(9, at as u64, 3);
+                step.op = Op::Metered(consumed, step.op.clone().into());
+            }
         }
         steps
     })
