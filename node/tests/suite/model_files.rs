@@ -82,7 +82,12 @@ async fn a_changed_file_of_one_peer_is_named() {
 
     // A restarted engine must not switch the node to another model.
     cluster.signal_engine(2, rustix::process::Signal::KILL);
-    cluster.unready(2, &format!("{WEIGHTS} changed; restore the files")).await;
+    // From the log: `/readyz` says it only until the node has loaded its peers' copy instead.
+    let (refusal, start) = (format!("{WEIGHTS} changed; restore the files"), Instant::now());
+    while !cluster.log_of(2).contains(&refusal) {
+        assert!(start.elapsed() < PATIENCE, "the changed file is not refused");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
     change_a_byte(&weights);
     cluster.ready(2).await;
     assert_eq!(judged(&cluster, 2, FindingLevel::Ok).await.found, models[0]);
