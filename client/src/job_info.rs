@@ -72,7 +72,7 @@ impl JobInfo {
 
     /// Returns why it cannot start; `None` if it only waits for its turn, or is not queued.
     ///
-    /// A watch has no event for a change of this alone; [`Client::job_info`] reads it anew.
+    /// A watch has no event for a change of this alone; [`Client::job_info`] reads the current one.
     pub fn waiting_reason(&self) -> Option<WaitingReason> {
         WaitingReason::of(&self.wire.waiting_reason)
     }

@@ -72,7 +72,7 @@ pub(crate) async fn told_while<T>(
     }
 }
 
-/// Says why a job cannot start. It is read anew, because the reason changes without an event.
+/// Says why a job cannot start. It is read each time, because the reason changes without an event.
 async fn words(client: &Client, job: JobId) -> Option<String> {
     if let Some(words) = pause_words(client).await {
         return Some(words);

@@ -277,7 +277,7 @@ impl Round<'_> {
 }
 
 /// Returns the version that more nodes have than any other, unless it is already active. Ephemeral
-/// workers only bring the first version: otherwise a single newcomer could replace the fleet's model.
+/// workers only bring the first version: otherwise one new worker could replace the fleet's model.
 fn majority(state: &State, voters: impl Iterator<Item = NodeId>) -> Option<VersionId> {
     let registry = state.registry();
     let mut votes = BTreeMap::<VersionId, usize>::new();
