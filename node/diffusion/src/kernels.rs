@@ -94,7 +94,15 @@ pub trait Kernels: Backend {
     fn matrix(weight: Tensor<Self, 2>) -> Self::Matrix;
 
     /// Puts a weight on the device without widening it, and keeps no other copy of it.
-    fn packed(weight: PackedMatrix, device: &Self::Device) -> Self::Matrix;
+    ///
+    /// Optional, like [`Self::stack`]: a pipeline loads dense weights unless it is asked for packed
+    /// ones or the backend [can stream](Self::can_stream).
+    ///
+    /// # Panics
+    /// If the backend does not implement it.
+    fn packed(_weight: PackedMatrix, _device: &Self::Device) -> Self::Matrix {
+        panic!("this backend does not implement `Kernels::packed`; load the weights as dense")
+    }
 
     /// Whether [`Self::streamed`] saves device memory.
     #[must_use]
@@ -111,7 +119,12 @@ pub trait Kernels: Backend {
 
     /// Joins results of [`Self::packed`], or of [`Self::streamed`], along `out`; they may differ in
     /// their encoding.
-    fn stack(parts: Vec<Self::Matrix>) -> Self::Matrix;
+    ///
+    /// # Panics
+    /// If the backend does not implement it.
+    fn stack(_parts: Vec<Self::Matrix>) -> Self::Matrix {
+        panic!("this backend does not implement `Kernels::stack`; load the weights as dense")
+    }
 
     /// x → `x Wᵀ`
     ///
