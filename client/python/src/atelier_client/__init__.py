@@ -26,7 +26,7 @@ from ._models import DeletedJobs, Event, FailedAttempt, Job, JobWarning, Phase, 
 from ._request import Options, Request, new_job_id
 from ._warnings import AtelierWarning
 
-__version__ = "0.1.0"
+__version__ = "0.2.0"
 
 __all__ = [
     "AsyncClient",
