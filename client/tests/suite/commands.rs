@@ -244,7 +244,7 @@ fn what_is_out_of_range_is_told_with_the_range() {
 #[test]
 fn who_waits_for_room_in_the_queue_is_told_at_once_and_once() {
     let (_world, peers) = cluster(1);
-    let full = "the queue is full: its bound is 5";
+    let full = "the queue is full: its limit is 5";
     for args in [["generate", "a cat", "--async"], ["job", "submit", "a cat"]] {
         for _ in 0..2 {
             let later = vec![("retry-after", "0".to_owned())];

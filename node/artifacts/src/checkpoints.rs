@@ -247,7 +247,7 @@ impl Checkpoints {
         match self.fetch(address, job).await {
             Ok(found) => found,
             Err(error) => {
-                tracing::debug!(peer = %node, %job, %error, "a peer has no checkpoint to give");
+                tracing::debug!(peer = %node, %job, %error, "cannot fetch a peer's checkpoint");
                 None
             }
         }

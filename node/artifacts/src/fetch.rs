@@ -22,7 +22,7 @@ impl Artifacts {
             Ok(Some(bytes)) => return Ok(bytes),
             Ok(None) => false,
             Err(error) => {
-                tracing::warn!(%digest, %error, "artifact cannot be read here, asks others");
+                tracing::warn!(%digest, %error, "cannot read the artifact locally; trying peers");
                 matches!(error, ShelfError::Corrupt(_))
             }
         };

@@ -275,7 +275,7 @@ impl Peer for PeerService {
         let permit = permit.map_err(|_| exhausted("departing artifacts"))?;
         let bytes = match self.parts.artifacts.here(digest).await {
             Ok(Some(bytes)) => bytes,
-            Ok(None) => return Err(Status::not_found("this peer does not have the artifact")),
+            Ok(None) => return Err(Status::not_found("this node does not have the artifact")),
             Err(error) => return Err(Status::data_loss(error.to_string())),
         };
         let chunks = chunks_of(bytes).map(move |data| {
@@ -355,7 +355,7 @@ impl Peer for PeerService {
                 let avoided = self.parts.log.view().borrow().unfit_to_lead();
                 Change::Transfer((to != 0).then_some(NodeId(to)), avoided)
             }
-            None => return Err(Status::invalid_argument("the change is not known to this peer")),
+            None => return Err(Status::invalid_argument("this node does not support the change")),
         };
         match self.parts.members.change(change, force).await {
             Ok(()) => Ok(Response::new(ChangeMembersReply {})),

@@ -280,7 +280,7 @@ impl Answer {
         match result {
             Ok(outcome) => outcome,
             Err(_) if self.is_doubtful() => {
-                Err(ProposeFailure::Unknown("this peer stops".to_owned()))
+                Err(ProposeFailure::Unknown("this node is shutting down".to_owned()))
             }
             Err(_) => Err(stopping()),
         }

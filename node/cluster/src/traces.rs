@@ -111,7 +111,7 @@ impl Tracer {
         begun.since = begun.since.saturating_sub(silence);
         let worker = job.last_node.map_or(0, |node| node.0);
         begun.say("atelier.worker", worker);
-        begun.end(Some("the worker fell silent, and its lease was taken back".to_owned()));
+        begun.end(Some("the worker stopped responding, and its lease was revoked".to_owned()));
     }
 
     fn attempted(&self, of: Option<Context>, job: JobId, number: u32) -> Option<Begun> {

@@ -183,7 +183,7 @@ impl Supervisor {
         let view = parts.log.view();
         let engine_state = match &parts.engine {
             Some(engine) => engine.ready(),
-            None => watch::channel(EngineState::Unfit("this peer has no engine".to_owned())).1,
+            None => watch::channel(EngineState::Unfit("this node has no engine".to_owned())).1,
         };
         // Rises with each start as long as the wall clock does; where it went back, the roster
         // tells.

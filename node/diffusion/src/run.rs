@@ -34,11 +34,12 @@ pub enum StepError {
         what: String,
     },
     /// The decoder gave black, or one colour to the last bit, as it does where nothing was computed.
-    #[error("the picture is black or has one colour alone; check the weights and the device")]
+    #[error("the image is black or has only one colour; check the weights and the device")]
     Blank,
     /// A checkpoint does not belong to this run.
     #[error(
-        "the checkpoint has {got} values after step {step}, expected {expected} and a step up to {steps}; start anew"
+        "the checkpoint has {got} values after step {step}, expected {expected} and a step up to \
+         {steps}; start over"
     )]
     Checkpoint {
         /// Values in the checkpoint.

@@ -263,7 +263,7 @@ impl TextToImage {
 fn source_from_wire(source: wire::Source) -> Result<Source, ParametersError> {
     let digest = |name: &str, text: &str| {
         text.parse::<Digest>().map_err(|error| {
-            let hint = "expected the digest that was answered when the picture was sent";
+            let hint = "expected the digest that was returned when the image was uploaded";
             ParametersError::Malformed(format!("{name}: {error}; {hint}"))
         })
     };

@@ -57,7 +57,7 @@ pub struct Proposed {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// Another node leads, or none does.
-    #[error("this node does not lead{}", leader_hint(.leader))]
+    #[error("this node is not the leader{}", leader_hint(.leader))]
     NotLeader {
         /// Who leads and where it listens, as far as this node knows.
         leader: Option<(NodeId, String)>,

@@ -109,7 +109,7 @@ impl dyn Members {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembersError {
     /// Another node leads; ask it.
-    #[error("this node does not lead")]
+    #[error("this node is not the leader")]
     NotLeader {
         /// Who leads, where known, and where it listens.
         leader: Option<(NodeId, String)>,

@@ -98,15 +98,16 @@ pub trait Store: Send + Sync + 'static {
 
 /// What brings a peer back whose directory is of no use any more. It keeps its address and gets a new id, since the old
 /// one has promised what nobody remembers.
-pub const COME_BACK: &str = "bring the peer back under a new id: move the directory away and keep it for inspection, \
-     start the peer with an empty one and `--join URL --token TOKEN`, URL being another peer's, and give it the old \
-     one's place with `atelier member replace ID --by OWN-URL`";
+pub const COME_BACK: &str = "bring the node back under a new id: move the directory away and keep \
+     it for inspection, start the node with an empty directory and `--join URL --token TOKEN` \
+     (another node's URL), then replace the old member with `atelier member replace ID --by \
+     OWN-URL`";
 
 /// Why a store did not do it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
     /// A key or a value is above its bound.
-    #[error("{what} of {bytes} bytes is above the bound of {bytes_max}")]
+    #[error("{what} of {bytes} bytes exceeds the limit of {bytes_max}")]
     Size {
         /// `key` or `value`.
         what: &'static str,

@@ -82,9 +82,9 @@ impl OwnDisk {
     pub(super) fn was_emptied(&self, seen: &str) -> String {
         let node = self.node;
         let reason = format!(
-            "the data directory of node {node} is new, but the cluster knows node {node} with another one ({seen}): \
-             its disk was emptied or exchanged, and with it went what the node had promised; give the old directory \
-             back, or {COME_BACK}"
+            "the data directory of node {node} is new, but the cluster knows node {node} with \
+             another one ({seen}): its disk was emptied or replaced, so its vote and log are lost; \
+             restore the old directory, or {COME_BACK}"
         );
         self.unfit.get_or_init(|| reason).clone()
     }
@@ -93,8 +93,9 @@ impl OwnDisk {
     pub(super) fn went_back(&self, acknowledged: u64, last: u64) {
         let node = self.node;
         let reason = format!(
-            "node {node} has acknowledged entry {acknowledged}, and its log ends at entry {last} or holds another one: \
-             an older copy of its directory was put back, or its disk dropped what it had said was written; {COME_BACK}"
+            "node {node} has acknowledged entry {acknowledged}, and its log ends at entry {last} \
+             or holds a different entry: an older copy of its directory was restored, or its disk \
+             lost acknowledged writes; {COME_BACK}"
         );
         if self.unfit.set(reason.clone()).is_err() {
             return;
@@ -104,7 +105,8 @@ impl OwnDisk {
             let noted = tasks::blocking(move || identity::give_up(store.as_ref(), &reason)).await;
             if !matches!(noted, Ok(Ok(()))) {
                 tracing::warn!(
-                    "the directory could not be marked; it is found out again, if the same leader leads"
+                    "cannot mark the directory as unusable; the data loss will be detected again \
+                     if the leader stays the same"
                 );
             }
         });
@@ -116,8 +118,8 @@ impl OwnDisk {
         let (node, version) = (self.node, env!("CARGO_PKG_VERSION"));
         self.unfit.get_or_init(|| {
             format!(
-                "the cluster writes what node {node} of version {version} does not know ({unknown}); start this peer \
-                 from the version of the others, with the same directory"
+                "node {node} of version {version} cannot decode the cluster's data ({unknown}); \
+                 upgrade this node to the version of the others, and keep its directory"
             )
         });
     }

@@ -64,7 +64,7 @@ impl RaftOptions {
     /// Says which options contradict one another.
     pub(super) fn config(&self) -> Result<openraft::Config, String> {
         if self.node.0 == 0 {
-            return Err("node 0 is nobody; number nodes from 1".to_owned());
+            return Err("node id 0 is reserved; number nodes from 1".to_owned());
         }
         if self.snapshot_entries == 0 || self.heartbeat_ms == 0 {
             return Err("snapshot_entries and heartbeat_ms must be above 0".to_owned());

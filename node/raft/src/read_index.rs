@@ -45,7 +45,7 @@ impl ReadIndex {
         if mutants::is(Mutant::LeaseBelieved) || self.is_confirmed(vote).await {
             return Ok(LogIndex(index.index()));
         }
-        Err("no majority of the voters confirms that this node leads".to_owned())
+        Err("no majority of the voters confirms that this node is the leader".to_owned())
     }
 
     /// Whether a majority has voted for nobody after this leader.

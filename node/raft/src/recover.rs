@@ -80,7 +80,7 @@ pub struct Recovered {
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
     /// The directory is new, so there is nothing in it.
-    #[error("the directory holds no peer's data; name the survivor's with its configuration")]
+    #[error("the directory holds no node's data; use the surviving node's configuration")]
     Empty,
     /// It is another cluster's.
     #[error("the directory belongs to cluster `{found}`, the configuration says `{expected}`")]
@@ -92,7 +92,7 @@ pub enum RecoverError {
     },
     /// It was no member.
     #[error(
-        "node {0} is no member of its cluster, so it cannot go on alone; take another survivor"
+        "node {0} is not a member of its cluster, so it cannot recover it; use another survivor"
     )]
     NotMember(NodeId),
     /// It needs nobody.

@@ -47,11 +47,11 @@ pub enum Refusal {
     #[error("{0}")]
     Invalid(String),
     /// The queue or the memory of jobs is at this bound.
-    #[error("the queue is full: its bound is {0}; try again later")]
+    #[error("the queue is full: its limit is {0}; try again later")]
     QueueFull(u64),
     /// As many tenants as this bound have unfinished jobs, and this would be one more.
     #[error(
-        "the queue has jobs of {0} tenants, its bound; try again when one of them has none left"
+        "the queue has jobs of {0} tenants, its limit; try again when one of them has none left"
     )]
     TenantsFull(u64),
     /// The tenant used this idempotency key for another body.
@@ -81,10 +81,10 @@ pub enum Refusal {
     #[error("every slot of the node is taken")]
     NoSlot,
     /// The roster is at its bound.
-    #[error("the roster holds {} nodes, its bound; remove one first", limits::NODES_MAX)]
+    #[error("the roster holds {} nodes, its limit; remove one first", limits::NODES_MAX)]
     RosterFull,
     /// The tenant has as many jobs that wait or are worked on as this bound.
-    #[error("the tenant has {0} unfinished jobs, its bound; try again later")]
+    #[error("the tenant has {0} unfinished jobs, its limit; try again later")]
     TenantFull(u64),
     /// The settings have this version by now.
     #[error("the settings have been changed since; their version is {0}: look again, then retry")]
@@ -96,7 +96,7 @@ pub enum Refusal {
     #[error("the node is being drained; resume it first")]
     Draining,
     /// The cluster is at this feature level, and the command is of a later one.
-    #[error("the cluster is at feature level {0}; upgrade every peer first")]
+    #[error("the cluster is at feature level {0}; upgrade every node first")]
     Unsupported(u32),
     /// As many succeeded jobs as this limit await archiving, so no further job is kept.
     #[error("{0} jobs await archiving, which is the limit; repair the object storage")]

@@ -384,14 +384,14 @@ impl Database {
             tracing::warn!(%error, "the space of an old database is given back at once");
         }
         let tree = self.directory.display();
-        tracing::info!(%tree, generation = number, before, after, "a database was written anew");
+        tracing::info!(%tree, generation = number, before, after, "database compacted");
         Ok(())
     }
 
     /// Removes half a copy, which must not take the space that the old generation may need. Gives the batches until the
     /// next look.
     fn give_up(&self, number: u64, error: impl Display) -> u32 {
-        tracing::warn!(%error, "a database that has grown could not be written anew");
+        tracing::warn!(%error, "cannot compact the database");
         if let Err(error) = fs::remove_dir_all(current::place(&self.directory, number)) {
             tracing::warn!(%error, "half a copy is left until the next start");
         }
@@ -476,7 +476,7 @@ fn check_floor(directory: &Path, generation: Generation) -> Result<Found, OpenEr
         if record.sequence != sequence + 1 {
             let next = record.sequence;
             return Err(lost(format!(
-                "it holds {sequence} batches, its journal goes on with {next}"
+                "it holds {sequence} batches, but its journal continues at {next}"
             )));
         }
         sequence = record.sequence;

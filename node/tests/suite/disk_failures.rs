@@ -251,7 +251,7 @@ async fn a_peer_with_an_emptied_disk_takes_no_part_under_its_old_id() {
         listening(&cluster, victim).await;
         cluster.unready(victim, "atelier member replace").await;
         submit(&survivor(&cluster, victim)).await;
-        assert!(cluster.log_of(victim).contains("its disk was emptied or exchanged"));
+        assert!(cluster.log_of(victim).contains("its disk was emptied or replaced"));
 
         // The old disk is put back.
         cluster.kill(victim);

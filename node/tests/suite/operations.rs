@@ -597,7 +597,7 @@ pub(crate) async fn two_newcomers_vote(alone: &Client, through: &str) {
     assert!(first.node > 3, "ids are never used again");
     until("it waits for a third voter", || async {
         let log = fs::read_to_string(newcomers[0].log()).ok()?;
-        log.contains("waits for a third peer that wants a vote").then_some(())
+        log.contains("waiting for a third node before becoming a voter").then_some(())
     })
     .await;
     let first = member(alone, &newcomers[0].address()).await.expect("it is a member");

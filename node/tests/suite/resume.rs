@@ -146,7 +146,7 @@ fn attempts(cluster: &Cluster, job: JobId) -> BTreeMap<u64, Attempt> {
             let attempt = attempts.entry(token.into()).or_default();
             if line.contains("stage=\"denoise\"") {
                 attempt.reached = attempt.reached.max(value(line, " step=").expect("a step"));
-            } else if line.contains("goes on from a checkpoint") {
+            } else if line.contains("resuming from a checkpoint") {
                 attempt.resumed = value(line, " step=").expect("a step");
             }
         }

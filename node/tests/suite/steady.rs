@@ -37,7 +37,7 @@ async fn a_running_job_outlives_the_drain_and_the_leaving_of_its_worker() {
         assert_eq!(by != worker, leaves, "peer {worker} had it, peer {by} drew it");
         let (log, name) = (cluster.log_of(by), format!("job={} ", job.job));
         let mut lines = log.lines().filter(|line| line.contains(&name));
-        assert_eq!(lines.any(|line| line.contains("goes on from a checkpoint")), leaves);
+        assert_eq!(lines.any(|line| line.contains("resuming from a checkpoint")), leaves);
     }
 }
 

@@ -151,7 +151,7 @@ async fn one_trace_leads_from_the_client_through_the_log_to_the_engines_of_two_p
     let first = collected.has(TRACE, "the lost attempt", |all| attempt(all, 1)).await;
     let second = collected.has(TRACE, "the second attempt", |all| attempt(all, 2)).await;
     assert_eq!(number(&first, "atelier.worker"), Some(lost as i64), "told by whoever leads");
-    assert!(first.status.unwrap().message.contains("silent"));
+    assert!(first.status.unwrap().message.contains("stopped responding"));
     assert_ne!(node(&second), lost as i64);
     assert!([&first.parent_span_id, &second.parent_span_id].iter().all(|id| **id == call.span_id));
     assert_eq!(second.links.len(), 1, "siblings know one another");

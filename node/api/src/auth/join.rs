@@ -69,7 +69,7 @@ impl Door for JoinAuth {
             let author =
                 Author { who, why: String::new(), at_ms: self.gateway.parts.clock.wall_ms() };
             let member = self.gateway.let_in(address, author, DEADLINE_DEFAULT).await?;
-            tracing::info!(node = member.node, address, "a peer joins by the token");
+            tracing::info!(node = member.node, address, "node joins with the cluster token");
             Ok(NodeId(member.node))
         })
     }

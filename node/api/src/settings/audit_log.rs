@@ -75,7 +75,7 @@ impl Record {
                 Err(failure) => failure.to_string(),
             };
             let Author { who, why, .. } = author;
-            tracing::warn!(act, who, why, reason, "the trail lacks an act");
+            tracing::warn!(act, who, why, reason, "cannot write to the audit log");
         })
     }
 }

@@ -26,7 +26,7 @@ pub enum CheckpointError {
     #[error("checkpoint: {0}")]
     Malformed(String),
     /// It was damaged on its way, or where it lay.
-    #[error("checkpoint has another digest than it says")]
+    #[error("checkpoint does not match its digest")]
     Digest,
 }
 
@@ -80,7 +80,7 @@ impl Checkpoints {
             || message.image as usize > ARTIFACTS_MAX
         {
             let (pictures, image) = (message.pictures.len(), message.image);
-            return Err(malformed(format!("{pictures} pictures before image {image}")));
+            return Err(malformed(format!("{pictures} finished images before image {image}")));
         }
         let job = <[u8; 16]>::try_from(&message.job[..])
             .map_err(|_| malformed("its job id has not 16 bytes".to_owned()))?;
@@ -176,7 +176,7 @@ fn artifact_from_wire(artifact: pb::ArtifactRef) -> Result<ArtifactRef, Checkpoi
     let pb::ArtifactRef { digest, bytes, media_type, holders } = artifact;
     if holders.len() > HOLDERS_MAX || media_type.len() > TEXT_BYTES_MAX {
         let (holders, type_bytes) = (holders.len(), media_type.len());
-        let text = format!("a picture with {holders} holders and {type_bytes} bytes of type");
+        let text = format!("an image with {holders} holders and a {type_bytes}-byte type");
         return Err(CheckpointError::Malformed(text));
     }
     let digest = digest_from_wire(&digest)?;

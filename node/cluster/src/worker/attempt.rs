@@ -393,7 +393,7 @@ fn answer_with(
     match kept {
         Ok(artifacts) => complete(parts, assignment, artifacts, warnings),
         Err(error) => {
-            tracing::warn!(%error, "pictures were not kept");
+            tracing::warn!(%error, "cannot store the images");
             let permanent = matches!(error, KeepError::TooLarge(_));
             fail(parts, assignment, &error.to_string(), permanent)
         }

@@ -48,7 +48,7 @@ impl<'a> Checkpointer<'a> {
         let Assignment { job, kind, parameters, .. } = self.assignment;
         let order = order_digest(kind, parameters, &info.model);
         let Some(found) = self.parts.checkpoints.newest(*job, &info.class, order).await else {
-            tracing::info!("no checkpoint is found, begins anew");
+            tracing::info!("no checkpoint found; starting over");
             return None;
         };
         let (image, step) = (found.point.image, found.point.step);
@@ -57,7 +57,7 @@ impl<'a> Checkpointer<'a> {
             let bytes = match self.parts.artifacts.fetch(picture.digest).await {
                 Ok(bytes) => bytes,
                 Err(error) => {
-                    tracing::warn!(%error, "a finished picture is lost, begins anew");
+                    tracing::warn!(%error, "a finished image is lost; starting over");
                     self.kept.clear();
                     return None;
                 }
@@ -66,12 +66,12 @@ impl<'a> Checkpointer<'a> {
             let picture =
                 Output { image: self.kept_count(), media_type, data, warnings: Vec::new() };
             if let Err(error) = self.keep(picture).await {
-                tracing::warn!(%error, "a finished picture is not kept, begins anew");
+                tracing::warn!(%error, "cannot store a finished image; starting over");
                 self.kept.clear();
                 return None;
             }
         }
-        tracing::info!(image, step, from = %found.token, "goes on from a checkpoint");
+        tracing::info!(image, step, from = %found.token, "resuming from a checkpoint");
         self.first = image;
         let mut point = found.point.clone();
         point.step += u32::from(mutants::is(Mutant::ResumedOneStepLater));
@@ -117,7 +117,7 @@ impl<'a> Checkpointer<'a> {
         let (image, step) = (checkpoint.point.image, checkpoint.point.step);
         match self.parts.checkpoints.send(&checkpoint).await {
             Some(peer) => tracing::info!(%peer, image, step, "checkpoint handed over"),
-            None => tracing::warn!(image, step, "no peer takes the checkpoint"),
+            None => tracing::warn!(image, step, "no peer accepted the checkpoint"),
         }
     }
 

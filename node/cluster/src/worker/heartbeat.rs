@@ -109,7 +109,7 @@ async fn beat(parts: &SupervisorParts, settings: &SupervisorSettings, signs: Sig
             true
         }
         Err(error) => {
-            tracing::debug!(node = %settings.node, code = ?error.code(), "a beat was not heard");
+            tracing::debug!(node = %settings.node, code = ?error.code(), "heartbeat failed");
             false
         }
     }

@@ -289,7 +289,7 @@ async fn everything_that_a_job_asks_for_reaches_the_child() {
     assert!(matches!(pathless, Err(EngineError::Failed(_))), "{pathless:?}");
     let bare = Work { inputs: Inputs::default(), ..wanted };
     match draw(bare).await {
-        Err(EngineError::Failed(text)) => assert!(text.contains("is not there"), "{text}"),
+        Err(EngineError::Failed(text)) => assert!(text.contains("is missing"), "{text}"),
         other => panic!("expected a failed attempt, got {other:?}"),
     }
     link.end().await;
@@ -409,7 +409,7 @@ async fn bad_frames_are_crashes() {
     let reason = crashed(link.draw("torn", 5).await);
     assert!(reason.contains("ended within a frame"), "{reason}");
     let reason = crashed(link.draw("one too few", 1).await);
-    assert!(reason.contains("0 pictures of 1 came"), "{reason}");
+    assert!(reason.contains("received 0 of 1 images"), "{reason}");
     assert_eq!(link.draw("again", 1).await.unwrap().len(), 1);
     link.end().await;
 }
@@ -454,7 +454,7 @@ async fn a_child_that_keeps_computing_no_numbers_is_replaced() {
     }
     assert_eq!(link.pid().await, first);
     let reason = crashed(link.draw("nan", 1).await);
-    assert!(reason.contains("3 drawings in a row") && reason.contains("no number"), "{reason}");
+    assert!(reason.contains("3 attempts in a row") && reason.contains("no number"), "{reason}");
     assert_eq!(link.draw("again", 1).await.unwrap().len(), 1);
     assert_ne!(link.pid().await, first);
     link.end().await;

@@ -88,7 +88,8 @@ impl Card {
         let (major, minor) = context.compute_capability().map_err(refused)?;
         if (major, minor) < CAPABILITY_MIN {
             return Err(format!(
-                "{name} has compute capability {major}.{minor}, BF16 needs 8.0; use an RTX 30, an A100 or a newer card"
+                "{name} has compute capability {major}.{minor}, BF16 needs 8.0; use an RTX 30, an \
+                 A100 or a newer GPU"
             ));
         }
         let nvrtc = compiler::check(&name, (major, minor))?;
@@ -101,7 +102,7 @@ impl Card {
         let ones = Tensor::<Cuda, 2>::ones([16, 16], (&device, DType::BF16));
         let sum = values(Cuda::project(ones.clone(), &Cuda::matrix(ones)))[0];
         if sum != 16.0 {
-            return Err(format!("{name} sums 16 ones to {sum}; check the card and its driver"));
+            return Err(format!("{name} sums 16 ones to {sum}; check the GPU and its driver"));
         }
         let kind = kind + &libraries::open(&device)?;
         end_where_cubecl_panics(&device)?;
@@ -155,7 +156,7 @@ fn keep_freed_memory(context: &CudaContext) {
         })
     };
     if let Err(error) = kept {
-        tracing::warn!(?error, "the card has no pool of memory, which costs time");
+        tracing::warn!(?error, "the GPU has no memory pool; allocation is slower");
     }
 }
 

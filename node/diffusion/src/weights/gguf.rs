@@ -112,7 +112,7 @@ pub(crate) fn read(file: &[u8]) -> Result<Header, String> {
     let mut tensors = Vec::new();
     for (mut info, offset) in found {
         let start = body.checked_add(offset).and_then(|start| usize::try_from(start).ok());
-        info.start = start.ok_or_else(|| format!("{} lies beyond every file", info.name))?;
+        info.start = start.ok_or_else(|| format!("the offset of {} overflows", info.name))?;
         restore_shape(&mut info, &metadata, file)?;
         tensors.push(info);
     }

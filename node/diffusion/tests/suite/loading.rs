@@ -207,7 +207,7 @@ fn plans_of_cards_are_printed_and_refused_by_exit_status() {
     let all = plan(&[]);
     let text = String::from_utf8_lossy(&all.stdout).into_owned();
     assert!(all.status.success());
-    for part in ["card of 16 GB", "card of 141 GB", "transformer", "decoded at once"] {
+    for part in ["GPU with 16 GB", "GPU with 141 GB", "transformer", "decoded at once"] {
         assert!(text.contains(part), "{text}");
     }
     let small = plan(&["--memory", "0.5"]);

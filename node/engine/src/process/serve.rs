@@ -78,7 +78,7 @@ impl fmt::Debug for DrawSource {
         // Pixels do not belong into logs.
         let DrawSource { image, strength, mask } = self;
         let mask = mask.as_ref().map(Bytes::len);
-        write!(f, "picture of {} bytes, mask of {mask:?}, strength {strength}", image.len())
+        write!(f, "image of {} bytes, mask of {mask:?}, strength {strength}", image.len())
     }
 }
 
@@ -124,7 +124,7 @@ pub enum ServeError {
     Answers(#[from] FrameError),
     /// Nothing but [`DrawFailure::Numeric`] comes of it. The next engine loads the weights anew, and tests itself.
     #[error(
-        "{NUMERIC_FAILURES_MAX} drawings in a row gave no picture, so the engine starts anew: {0}"
+        "{NUMERIC_FAILURES_MAX} attempts in a row produced no image, so the engine restarts: {0}"
     )]
     Numeric(String),
 }

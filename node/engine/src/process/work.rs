@@ -194,7 +194,7 @@ impl Drawing {
             Reply::Done(done) if done.work == self.work => {
                 if self.next != self.images {
                     let (got, images) = (self.next, self.images);
-                    return Err(Crash::new(format!("{got} pictures of {images} came")));
+                    return Err(Crash::new(format!("received {got} of {images} images")));
                 }
                 Ok(std::mem::take(&mut self.pictures))
             }
@@ -229,7 +229,7 @@ impl Drawing {
         let wire::Picture { work: _, image, media_type, data, warnings } = picture;
         if image != self.next || image >= self.images {
             return Err(Crash::new(format!(
-                "picture {image} came, but {} of {} was expected",
+                "received image {image}, expected {} of {}",
                 self.next, self.images
             )));
         }
@@ -271,7 +271,7 @@ fn draw_request(
 /// [`EngineError::Failed`] where they did not come with the request.
 fn begin_from(source: &Source, pictures: &Inputs) -> Result<wire::Source, EngineError> {
     let bytes = |digest| {
-        let missing = || EngineError::Failed(format!("the picture {digest} is not there"));
+        let missing = || EngineError::Failed(format!("the input image {digest} is missing"));
         pictures.0.get(digest).cloned().ok_or_else(missing)
     };
     let mask = source.mask.as_ref().map(bytes).transpose()?.unwrap_or_default();

@@ -182,7 +182,7 @@ impl Streaming {
         }
         self.reader = self.call.open.as_ref().and_then(|open| self.http.reader(open, false));
         let elapsed = self.http.gateway.clock().now().saturating_sub(self.form.begun);
-        tracing::debug!(job = job.job_id, elapsed_ms = elapsed.as_millis(), "pictures streamed");
+        tracing::debug!(job = job.job_id, elapsed_ms = elapsed.as_millis(), "images streamed");
         Ok(text)
     }
 

@@ -43,7 +43,7 @@ impl Outputs {
             if first.pictures != pictures {
                 self.mismatches.inc();
                 let (job, first) = (id, first.job);
-                tracing::warn!(%job, %first, "one order became two pictures in one determinism class");
+                tracing::warn!(%job, %first, "same request and determinism class, images differ");
             }
             return;
         }

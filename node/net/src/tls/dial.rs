@@ -10,8 +10,8 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 
-const CHECK_CERTIFICATES: &str =
-    "do both peers have tls.certificate, for the name that is dialled, and the same tls.ca?";
+const CHECK_CERTIFICATES: &str = "check that both nodes have a tls.certificate for the name that \
+                                  is dialled, and the same tls.ca";
 const CHECK_TOKEN: &str = "the node does not accept this token; check that the token is the \
                            cluster's, and that the node has tls.client_certificate_optional = true";
 

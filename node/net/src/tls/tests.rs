@@ -82,7 +82,7 @@ async fn peers_of_one_authority_speak_and_no_others() {
     ask(&TlsDial(two), &address).await.expect("they trust one another");
     assert!(stranger.rejects(&address).await.is_some_and(|why| why.contains("certificate")));
     let refused = ask(&TlsDial(stranger), &address).await.expect_err("of another authority");
-    assert!(refused.contains("the same tls.ca?"), "{refused}");
+    assert!(refused.contains("the same tls.ca"), "{refused}");
     let plain = ask(&crate::system::TonicDial, &address).await.expect_err("it speaks plain");
     assert!(plain.contains("this port speaks TLS") && plain.contains("tls.certificate"), "{plain}");
 }

@@ -79,7 +79,8 @@ impl Standing {
         if status.voters.len() < 2 && !self.another_wants_a_vote(&status).await {
             if !std::mem::replace(told, true) {
                 tracing::info!(
-                    "waits for a third peer that wants a vote before it asks for its own: start one more with --promote"
+                    "waiting for a third node before becoming a voter; start one more with \
+                     --promote"
                 );
             }
             return false;
@@ -152,7 +153,7 @@ impl Standing {
             }
             false => error.to_string(),
         };
-        tracing::error!(error = why, "this peer must not go on");
+        tracing::error!(error = why, "this node must stop");
         remember(self.store.clone(), &error).await;
         self.given_up.send_replace(Some(why));
         false

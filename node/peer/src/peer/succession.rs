@@ -32,7 +32,7 @@ impl Succession {
     /// has it.
     pub(super) fn note(&self, from: NodeId, without: Duration) {
         let seconds = format!("{:.1}", without.as_secs_f64());
-        tracing::info!(node = %self.node, from = %from, seconds, "takes the lead over");
+        tracing::info!(node = %self.node, from = %from, seconds, "took over leadership");
         let state = self.log.view().borrow().state.clone();
         if without < SILENT_MIN || state.features() < features::AUDITED_ACTIONS || flaps(&state) {
             return;

@@ -420,7 +420,7 @@ async fn a_node_stops_at_an_entry_that_its_version_does_not_know() {
     let stopped = status_when(cluster.node(follower), |status| status.stopped.is_some()).await;
     let reason = stopped.stopped.expect("it was waited for");
     println!("{reason}");
-    assert!(reason.contains("start this peer from the version of the others"), "{reason}");
+    assert!(reason.contains("upgrade this node to the version of the others"), "{reason}");
     let vote = Some(pb::Vote { term: 99, node: leader, committed: false });
     let (cluster_name, to) = ("test".to_owned(), follower);
     let vote = pb::VoteRequest { cluster: cluster_name, to, vote, ..pb::VoteRequest::default() };

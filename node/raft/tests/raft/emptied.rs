@@ -19,7 +19,7 @@ async fn an_emptied_follower_is_found_out_and_the_others_go_on() {
     let status = status_when(cluster.node(follower), |status| status.stopped.is_some()).await;
     let reason = status.stopped.expect("it was waited for");
     println!("{reason}");
-    for part in [&*format!("node {follower}"), "emptied or exchanged", "`atelier member replace "] {
+    for part in [&*format!("node {follower}"), "emptied or replaced", "`atelier member replace "] {
         assert!(reason.contains(part), "`{reason}` says `{part}`");
     }
     assert_eq!(status.last_log.0, 0, "it took nothing");

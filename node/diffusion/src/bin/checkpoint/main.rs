@@ -192,12 +192,12 @@ fn plan(arguments: &Plan) -> Result<bool> {
     let cards = arguments.memory.map_or_else(|| vec![16.0, 24.0, 80.0, 141.0], |gb| vec![gb]);
     let mut all_fit = true;
     for gb in cards {
-        println!("card of {gb} GB");
+        println!("GPU with {gb} GB");
         let available = (gb * 1e9) as u64;
         let (precision, placement) = (arguments.precision, arguments.text_encoder);
         match MemoryPlan::fit(&config, &layout, precision, placement, available) {
             Ok(plan) => println!(
-                "{plan}\nleft for larger pictures {}\n",
+                "{plan}\nleft for larger images {}\n",
                 gigabytes(plan.left_for_work(available) - plan.work)
             ),
             Err(refused) => {
@@ -250,10 +250,10 @@ fn load(arguments: &Load) -> Result<bool> {
 /// The most memory that this process has held so far, mapped files included.
 fn peak_memory() -> Result<u64> {
     let text =
-        std::fs::read_to_string("/proc/self/status").context("cannot read the own memory")?;
+        std::fs::read_to_string("/proc/self/status").context("cannot read the memory usage")?;
     let line = text.lines().find_map(|line| line.strip_prefix("VmHWM:"));
     let kilobytes = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse::<u64>().ok());
-    Ok(kilobytes.context("the system does not tell the own memory")? * 1024)
+    Ok(kilobytes.context("the system does not report the memory usage")? * 1024)
 }
 
 /// A line of progress that is written over, twice a second at most; only its last form where nobody
