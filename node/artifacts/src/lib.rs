@@ -136,10 +136,10 @@ pub enum KeepError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FetchError {
     /// Nobody has it; every peer was asked.
-    #[error("no peer has the artifact {0}")]
+    #[error("no node has the artifact {0}")]
     NotFound(Digest),
     /// Nobody who answered has it, and this many peers did not answer. Try again later.
-    #[error("no peer that answers has the artifact {digest}; {silent} did not answer")]
+    #[error("no reachable node has the artifact {digest}; {silent} did not respond")]
     Unavailable {
         /// What was asked for.
         digest: Digest,

@@ -310,7 +310,7 @@ impl Generation {
             sled::Error::Io(error) if is_of_the_system(&error) => {
                 StoreError::Io { place: self.place.clone(), reason: error.to_string() }
             }
-            other => self.corrupt(&other.to_string()),
+            other => self.corrupt(&describe(&other)),
         }
     }
 }
@@ -444,7 +444,15 @@ fn open_error(place: &str, error: sled::Error) -> OpenError {
         sled::Error::Io(error) if is_of_the_system(&error) => {
             OpenError::Io { place, reason: error.to_string() }
         }
-        other => OpenError::Corrupt { place, reason: other.to_string() },
+        other => OpenError::Corrupt { place, reason: describe(&other) },
+    }
+}
+
+/// sled's own text for corruption is the debug output of an internal pointer.
+fn describe(error: &sled::Error) -> String {
+    match error {
+        sled::Error::Corruption { .. } => "the database file has corrupt data".to_owned(),
+        other => other.to_string(),
     }
 }
 

@@ -324,7 +324,7 @@ impl<'a> Customer<'a> {
 
 /// Whether an attempt failed because no node supplied its LoRA or input image.
 pub(super) fn lacks_input(error: &str) -> bool {
-    error.contains("cannot fetch a LoRA") || error.contains("a picture to begin from")
+    error.contains("cannot fetch a LoRA") || error.contains("cannot fetch an input image")
 }
 
 /// Returns a different input image for each number.

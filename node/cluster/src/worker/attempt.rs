@@ -296,7 +296,7 @@ async fn pictures(parts: &AttemptParts, assignment: &Assignment) -> Result<Input
     let mut pictures = Inputs::default();
     for digest in pictures_of(&assignment.kind, &assignment.parameters) {
         let fetched = parts.artifacts.fetch(digest).await;
-        let missing = |error| EngineError::Failed(format!("a picture to begin from: {error}"));
+        let missing = |error| EngineError::Failed(format!("cannot fetch an input image: {error}"));
         pictures.0.insert(digest, fetched.map_err(missing)?);
     }
     Ok(pictures)

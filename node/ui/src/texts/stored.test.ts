@@ -103,6 +103,7 @@ it("why an attempt failed is said in Chinese, and errors of the system stay as t
     "引擎崩溃：引擎进程已退出；其最后输出：none (signal: 9 (SIGKILL))",
   );
   check("the attempt ran longer than max_runtime_s 60", "本次尝试超过了时限 60 秒");
+  check("cannot fetch an input image: no node has the artifact ab", "输入图片：没有节点存有 ab");
   check("a picture to begin from: no peer has the artifact ab12", "输入图片：没有节点存有 ab12");
   check(
     "latents hold a value that is no finite number; check the weights, and never compute in F16",

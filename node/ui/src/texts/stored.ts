@@ -106,10 +106,10 @@ export const failures: Templates = [
   ["request was not taken within {within:?}", "引擎在 $1 内未接受请求"],
   ["the attempt ran longer than max_runtime_s {max_runtime_s}", "本次尝试超过了时限 $1 秒"],
   ["the deadline passed, {} s after the job was accepted", "已过期限：接受后 $1 秒仍未完成"],
-  ["a picture to begin from: {error}", "输入图片：$$1"],
-  ["no peer has the artifact {0}", "没有节点存有 $1"],
+  ["cannot fetch an input image: {error}", "输入图片：$$1"],
+  ["no node has the artifact {0}", "没有节点存有 $1"],
   [
-    "no peer that answers has the artifact {digest}; {silent} did not answer",
+    "no reachable node has the artifact {digest}; {silent} did not respond",
     "响应的节点都没有 $1；$2 个节点没有响应",
   ],
   [
@@ -119,6 +119,16 @@ export const failures: Templates = [
   [
     "{what} hold a value that is no finite number; check the weights, and never compute in F16",
     "$$1含有非有限的数值；请检查权重，且不要用 F16 计算",
+  ],
+];
+
+/** The wording of 0.1, which stored jobs still hold. */
+const formerFailures: Templates = [
+  ["a picture to begin from: {error}", "输入图片：$$1"],
+  ["no peer has the artifact {0}", "没有节点存有 $1"],
+  [
+    "no peer that answers has the artifact {digest}; {silent} did not answer",
+    "响应的节点都没有 $1；$2 个节点没有响应",
   ],
 ];
 
@@ -161,7 +171,7 @@ function patternOf(english: string, chinese: string): RegExp {
 
 const action = speaker([...actions, ...regionWords]);
 const regionWord = speaker(regionWords);
-const failure = speaker(failures);
+const failure = speaker([...failures, ...formerFailures]);
 
 /** Translates an action of the audit log; an unknown one stays in English. */
 export function actionInChinese(text: string): string {

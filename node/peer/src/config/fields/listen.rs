@@ -12,7 +12,7 @@ pub(super) const FIELDS: &[Field] = &[
         socket,
         SocketAddr::to_string,
         listen.http,
-        "The address of the HTTP APIs, web UI, probes and metrics. HTTP is unauthenticated, so\n\
+        "The address of the HTTP APIs, web UI, probes and metrics. API keys are optional, so\n\
          the default is loopback. 0.0.0.0:7860 exposes it to the network; `atelier cluster init`\n\
          writes that unless the node's URL is a loopback address."
     ),
