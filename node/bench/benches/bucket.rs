@@ -85,9 +85,7 @@ async fn submit_latency(report: &mut Report, pairs: u64) {
     ratios.sort_by(f64::total_cmp);
     let [low, ratio, high] = [1, 2, 3].map(|quarter| ratios[ratios.len() * quarter / 4]);
     let [hanging, healthy] = [hanging, healthy].map(|mut times| milliseconds(median(&mut times)));
-    let context = format!(
-        "median; quartiles {low:.2} and {high:.2}; {hanging} against {healthy}; target: < 1.10"
-    );
+    let context = format!("median; quartiles {low:.2} and {high:.2}; {hanging} against {healthy}");
     report.row("submit p99 with a hanging bucket", format!("{ratio:.2} × healthy"), context);
 }
 
@@ -130,7 +128,7 @@ async fn upload_memory(report: &mut Report, bytes: u64) {
     assert_eq!(backup.missing_model_files, 0, "{backup:?}");
     let figure = format!("extra peak memory to back up a file of {:.1} GB", bytes as f64 / 1e9);
     let context = format!(
-        "{} MB before; {} to upload it and read it back; target: < 200 MB",
+        "{} MB before; {} to upload it and read it back",
         before / 1_000_000,
         seconds(time)
     );

@@ -27,12 +27,11 @@ fn main() {
 
 async fn measure() {
     let runs = number("ENTRANCE_RUNS", RUNS).max(1);
-    let build = if cfg!(debug_assertions) { "a debug" } else { "a release" };
-    let mut report = Report::new("Failover through a load balancer").about(&format!(
+    let mut report = Report::new("Failover through a load balancer").about(
         "`make bench-region`: the time from the loss of the primary region, one node that leads, \
-         to the next accepted job.\nThree nodes of {build} build in network namespaces, with no \
-         added latency. The time for gdnsd includes the TTL."
-    ));
+         to the next accepted job.\nThree nodes in network namespaces, with no \
+         added latency. The time for gdnsd includes the TTL.",
+    );
     let mut rig = Rig::start().await;
     for (loss, name) in [(Loss::Killed, "kill -9"), (Loss::Frozen, "SIGSTOP")] {
         let mut measured = Vec::new();
@@ -44,22 +43,13 @@ async fn measure() {
         for entrance in Entrance::ALL {
             let own = measured.iter().filter(|(through, _)| *through == entrance);
             let mut times: Vec<_> = own.map(|(_, time)| *time).collect();
-            let (max, target) = (longest(&times), target(entrance));
+            let max = longest(&times);
             report.row(
                 &format!("{name}, through {}", entrance.name()),
                 format!("median {}, max {}", seconds(median(&mut times)), seconds(max)),
-                format!("{runs} runs; target: < {} s", target.as_secs()),
+                format!("{runs} runs"),
             );
         }
     }
     report.write();
-}
-
-fn target(entrance: Entrance) -> Duration {
-    Duration::from_secs(match entrance {
-        Entrance::Nginx => 30,
-        Entrance::Haproxy => 5,
-        Entrance::Keepalived => 6,
-        Entrance::Gdnsd => 20,
-    })
 }

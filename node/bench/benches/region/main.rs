@@ -179,7 +179,7 @@ fn write(runs: &[Run]) {
         assert!(!times.is_empty(), "no job was interrupted");
         format!("median {}, max {}", seconds(median(&mut times)), seconds(longest(&times)))
     };
-    let context = format!("{} losses; target: median < 1.5 s, max < 3 s", runs.len());
+    let context = format!("{} losses", runs.len());
     let accepted = runs.iter().map(|run| run.accepted).collect();
     report.row("loss to the next accepted job", spread(accepted), context);
     for (loss, name) in LOSSES.into_iter().take(runs.len()) {
@@ -189,20 +189,18 @@ fn write(runs: &[Run]) {
         report.row(&format!("the same, primary {name}"), spread(times), context);
     }
     let again: Vec<Duration> = runs.iter().flat_map(|run| run.running_again.clone()).collect();
-    let context =
-        format!("{} jobs, to their first step on the standby; target: < 5 s", again.len());
+    let context = format!("{} jobs, to their first step on the standby", again.len());
     report.row("interrupted jobs running again", spread(again), context);
     let sum = |count: fn(&Run) -> usize| runs.iter().map(count).sum::<usize>();
     let jobs = sum(|run| run.jobs);
     let value = format!("{} lost, {} duplicated", sum(|run| run.lost), sum(|run| run.duplicated));
-    report.row("jobs lost or duplicated", value, format!("{jobs} accepted jobs; target: 0"));
-    let context = format!("{jobs} images, fetched while the primary is away; target: 0");
+    report.row("jobs lost or duplicated", value, format!("{jobs} accepted jobs"));
+    let context = format!("{jobs} images, fetched while the primary is away");
     report.row("images unreadable", sum(|run| run.unreadable).to_string(), context);
     let mut submits: Vec<Duration> = runs.iter().flat_map(|run| run.submits.clone()).collect();
     let value = format!("median {}", milliseconds(median(&mut submits)));
     let round_trip = milliseconds(ROUND_TRIP);
-    let context =
-        format!("{} submits; target: the round trip of {round_trip} + 10 ms", submits.len());
+    let context = format!("{} submits; round trip {round_trip}", submits.len());
     report.row("submit latency at the leader", value, context);
     report.write();
 }
