@@ -2,8 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{Cluster, LEASE_MS, PATIENCE, Setup, denoising, ends, picture, slow, until};
-use atelier_client::{Artifact, JobId, Phase};
+use crate::support::{
+    Cluster, LEASE_MS, PATIENCE, Setup, denoising, ends, picture, risen, slow, until,
+};
+use atelier_client::{Artifact, Author, Client, JobId, Phase, SettingChange, SettingValue};
 
 const PROMPT: &str = "a cat on a blue background";
 
@@ -129,6 +131,7 @@ async fn all_restart_at_once_and_nothing_is_lost() {
     let client = cluster.client();
     let done = client.generate(&picture(PROMPT, 1, 0), |_| ()).await.unwrap();
     let jobs = submit_many(&cluster, 12).await;
+    wait_for(&cluster, "jobs run and wait", |leased, queued| leased > 0 && queued > 0).await;
     cluster.kill_all();
     cluster.start_all();
 
@@ -242,15 +245,29 @@ async fn probes_and_metrics_answer() {
     assert!(status == 200 && body.contains("atelier_raft_is_leader 1"), "{body}");
 }
 
+/// Submits a slow job for each node, and quick ones that wait behind them.
 async fn submit_many(cluster: &Cluster, count: u64) -> Vec<JobId> {
+    let client = cluster.client();
+    // Pausing needs cluster settings.
+    risen(&client, 2).await;
+    set_paused(&client, true).await;
     let mut jobs = Vec::new();
     for seed in 0..count {
         // Through every peer in turn.
         let id = cluster.ids()[(seed % cluster.setup.peers) as usize];
-        let accepted = cluster.client_of(id).submit(&slow(picture(PROMPT, seed, 0))).await;
+        let quick = picture(PROMPT, seed, 0);
+        let wanted = if seed < cluster.setup.peers { slow(quick) } else { quick };
+        let accepted = cluster.client_of(id).submit(&wanted).await;
         jobs.push(accepted.expect("the queue has room").job);
     }
+    set_paused(&client, false).await;
     jobs
+}
+
+async fn set_paused(client: &Client, is_paused: bool) {
+    let value = Some(SettingValue::Flag(is_paused));
+    let change = SettingChange { key: "queue.paused".into(), value };
+    client.set_settings(None, &[change], &Author::default()).await.unwrap();
 }
 
 async fn wait_for(cluster: &Cluster, what: &str, wanted: impl Fn(u64, u64) -> bool) {
