@@ -64,13 +64,13 @@ package: tools $(PAGE) ## Build a tarball, a Debian package and the Python wheel
 	@.ci/package
 
 page: $(PAGE) ## Build the web UI, if npm is installed.
-	@[ -n "$(PAGE)" ] || echo "npm is not here: programs are built with the plain page; apt-get install -y nodejs npm"
+	@[ -n "$(PAGE)" ] || echo "npm is missing, so atelierd gets the basic web UI; run: apt-get install -y nodejs npm"
 
 node/ui/dist/index.html: node/ui/package-lock.json node/ui/index.html node/ui/vite.config.ts node/http/tests/golden/openapi.json \
 		$(shell find node/ui/src -type f ! -name openapi.d.ts 2>/dev/null)
-	@echo "building the page"
+	@echo "building the web UI"
 	@(cd node/ui && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error && npm run --silent build) \
-		|| echo "the page could not be built, so the program gets the plain one; docs/development.md has what it needs" >&2
+		|| echo "the web UI could not be built, so atelierd gets the basic one; docs/development.md has what it needs" >&2
 
 page-test: tools ## Run the web UI's unit tests, and browser tests against three nodes: make page-test, or ALL=1 for every test
 	@.ci/setup full
@@ -92,7 +92,7 @@ test: tools ## The tests and a sample of simulation seeds. CI runs this and make
 lint: tools ## Check the formatting, and run clippy, Ruff and mypy.
 	@.ci/lint
 
-test-full: test lint ## Also the slow tests, the release build, the packages, Kubernetes, the upgrade, the browser, all seeds, mutants and CUDA lints.
+test-full: test lint ## Also the API check, the slow tests, the release build, the packages, Kubernetes, the upgrade, the browser, all seeds, mutants and CUDA lints.
 	@.ci/test-full
 
 test-crate: tools ## The tests of one crate, reusing the build of make test: make test-crate P=http ONLY=openai
@@ -175,7 +175,7 @@ ifneq ($(CUDA),)
 	@[ -e "$(FULL)/model_index.json" ] || "$(BIN)/checkpoint" generate "$(FULL)"
 	@"$(PYTHON)" node/bench/python/card.py "$(FULL)" --draw "$(BIN)/examples/draw"
 else
-	@echo "no NVIDIA driver is here: nothing was measured on a card"
+	@echo "no NVIDIA driver was found, so nothing was measured on a GPU"
 endif
 endif
 
