@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 use crate::support::{Cluster, PATIENCE, Setup, picture, today};
 use atelier_client::{Client, Phase};
 
-const RAISED_BY: Duration = Duration::from_secs(3);
 /// What this build raises the cluster to: the feature level is the format of its snapshots.
 const LEVEL: u32 = atelier_peer::raft::codec::SNAPSHOT_FORMAT;
 const PROMPT: &str = "a cat on a blue background";
@@ -47,6 +46,10 @@ async fn a_cluster_is_upgraded_peer_by_peer_and_loses_nothing() {
         return atelier_testing::skip("PREVIOUS_DAEMON is not set", "run `make upgrade`");
     };
     let mut cluster = Cluster::start(Setup { program: previous, ..Setup::default() });
+    let ids = cluster.ids();
+    // The previous build raises the level to its own in one step.
+    level_is_reached(&cluster.client(), 2).await;
+    let before = levels(&cluster, &ids).await.into_iter().max().unwrap();
     let stop = Arc::new(AtomicBool::new(false));
     let (client, ended) = (cluster.client(), stop.clone());
     let load = tokio::spawn(async move {
@@ -58,10 +61,8 @@ async fn a_cluster_is_upgraded_peer_by_peer_and_loses_nothing() {
         }
         jobs
     });
-    let ids = cluster.ids();
-    // By then the previous build has raised the level to what it knows.
-    tokio::time::sleep(RAISED_BY).await;
-    let before = levels(&cluster, &ids).await.into_iter().max().unwrap().max(1);
+    let first = picture("a dog on a red background", 0, 6);
+    cluster.client().generate(&first, |_| ()).await.expect("the previous build generates");
     for (upgraded, id) in ids.iter().enumerate() {
         cluster.terminate(*id);
         cluster.upgrade(*id, today());
