@@ -92,7 +92,7 @@ test: tools ## The tests and a sample of simulation seeds. CI runs this and make
 lint: tools ## Check the formatting, and run clippy, Ruff and mypy.
 	@.ci/lint
 
-test-full: test lint ## Also the API check, the slow tests, the release build, the packages, Kubernetes, the upgrade, the browser, all seeds, mutants and CUDA lints.
+test-full: tools ## make test and make lint, the API check, the slow tests, the release build, the packages, Kubernetes, the upgrade, the browser, all seeds, mutants and CUDA lints.
 	@.ci/test-full
 
 test-crate: tools ## The tests of one crate, reusing the build of make test: make test-crate P=http ONLY=openai
