@@ -14,8 +14,8 @@ use atelier_diffusion::noise::{Purpose, normal};
 use atelier_diffusion::synthetic::{self, Recipe, Scale};
 use atelier_diffusion::tap::Tap;
 use atelier_diffusion::weights::Precision;
-use burn_flex::{Flex, FlexDevice};
-use burn_tensor::{DType, Tensor, TensorData};
+use burn::backend::flex::{Flex, FlexDevice};
+use burn::tensor::{DType, Tensor, TensorData};
 use criterion::Criterion;
 
 /// Tokens of the prompt, with padding.

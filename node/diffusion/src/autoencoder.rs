@@ -12,8 +12,8 @@
 //!
 //! Source: diffusers `models/autoencoders/{autoencoder_kl,vae}.py`.
 
-use burn_tensor::backend::Backend;
-use burn_tensor::{DType, Tensor};
+use burn::tensor::backend::Backend;
+use burn::tensor::{DType, Tensor};
 
 use crate::config::AutoencoderConfig;
 use crate::kernels::{ConvKind, Kernels, Mask};

@@ -12,8 +12,8 @@ mod host;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use burn_flex::{Flex, FlexDevice};
-use burn_tensor::{DType, Tensor, TensorData};
+use burn::backend::flex::{Flex, FlexDevice};
+use burn::tensor::{DType, Tensor, TensorData};
 
 #[cfg(feature = "cuda")]
 pub use self::card::Card;
@@ -388,7 +388,13 @@ impl AnyPipeline {
                     backend += "-text-on-host";
                 }
                 let names = [&format!("cuda-{backend}"), &*card.kind, &card.name];
-                Self::load_on::<burn_cuda::Cuda>(source, &card.device, setup, names, watch)
+                Self::load_on::<burn::backend::cuda::Cuda>(
+                    source,
+                    &card.device,
+                    setup,
+                    names,
+                    watch,
+                )
             }
         }
     }

@@ -12,8 +12,8 @@ pub(crate) mod cuda;
 pub mod flex;
 pub mod plain;
 
-use burn_tensor::backend::Backend;
-use burn_tensor::{Tensor, TensorData};
+use burn::tensor::backend::Backend;
+use burn::tensor::{Tensor, TensorData};
 
 use crate::weights::PackedMatrix;
 

@@ -5,8 +5,8 @@
 //! visited. Each layer loads itself by the reference's names and knows nothing of the model around
 //! it.
 
-use burn_tensor::backend::Backend;
-use burn_tensor::{DType, Tensor};
+use burn::tensor::backend::Backend;
+use burn::tensor::{DType, Tensor};
 
 use crate::kernels::{ConvKind, Kernels, Mask, Pairs, Rope, Then, plain};
 use crate::lora::Kronecker;

@@ -16,8 +16,8 @@ mod encoding;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use burn_tensor::backend::Backend;
-use burn_tensor::{DType, Tensor, TensorData};
+use burn::tensor::backend::Backend;
+use burn::tensor::{DType, Tensor, TensorData};
 
 use crate::autoencoder::AutoencoderKL;
 use crate::config::PipelineConfig;

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use burn_flex::{Flex, FlexDevice};
+use burn::backend::flex::{Flex, FlexDevice};
 
 use crate::backend::LoadSettings;
 use crate::config::PipelineConfig;

@@ -22,8 +22,8 @@
 pub(crate) mod control;
 mod rope;
 
-use burn_tensor::backend::Backend;
-use burn_tensor::{DType, Tensor, TensorData};
+use burn::tensor::backend::Backend;
+use burn::tensor::{DType, Tensor, TensorData};
 
 use self::rope::RopeEmbedder;
 use crate::config::TransformerConfig;

@@ -36,7 +36,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
-use burn_tensor::{DType, Tensor};
+use burn::tensor::{DType, Tensor};
 
 use crate::kernels::Kernels;
 use crate::storage::Storage;

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::sync::{Arc, LazyLock};
 use std::{process, thread};
 
-use burn_cuda::{Cuda, CudaDevice};
-use burn_tensor::{DType, Tensor};
+use burn::backend::cuda::{Cuda, CudaDevice};
+use burn::tensor::{DType, Tensor};
 use cubecl::Runtime;
 use cubecl::config::cache::CacheConfig;
 use cubecl::config::memory::PersistentMemory;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
-use burn_flex::{Flex, FlexDevice};
+use burn::backend::flex::{Flex, FlexDevice};
 
 use super::ControlNetError;
 use crate::config::TransformerConfig;

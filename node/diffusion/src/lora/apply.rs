@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
 
-use burn_flex::FlexDevice;
-use burn_tensor::{DType, Tensor};
+use burn::backend::flex::FlexDevice;
+use burn::tensor::{DType, Tensor};
 
 use super::delta::Form;
 use super::keys::Component;

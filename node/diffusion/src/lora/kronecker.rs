@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use burn_tensor::{DType, Tensor};
+use burn::tensor::{DType, Tensor};
 
 use super::delta::Factor;
 use crate::kernels::Kernels;
@@ -86,7 +86,7 @@ impl<B: Kernels> Chain<B> {
 
 #[cfg(test)]
 mod tests {
-    use burn_flex::{Flex, FlexDevice};
+    use burn::backend::flex::{Flex, FlexDevice};
 
     use super::*;
     use crate::lora::matrix::Matrix;

@@ -1,6 +1,6 @@
 //! From images to scaled latents, at once or in tiles.
 
-use burn_tensor::Tensor;
+use burn::tensor::Tensor;
 
 use super::Pipeline;
 use crate::autoencoder::Posterior;

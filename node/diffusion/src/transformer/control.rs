@@ -13,7 +13,7 @@
 //! the refiner's hints, and ComfyUI hides the caption from the control layers; both differ from what
 //! the networks were trained with.
 
-use burn_tensor::{DType, Tensor};
+use burn::tensor::{DType, Tensor};
 
 use super::{
     Modulation, RefinedCaption, Sequence, ZImageTransformer2DModel, ZImageTransformerBlock,

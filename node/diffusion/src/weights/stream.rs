@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use burn_tensor::TensorData;
+use burn::tensor::TensorData;
 use half::bf16;
 use half::vec::HalfBitsVecExt;
 use pulp::bytemuck::cast_slice_mut;
@@ -275,10 +275,15 @@ mod tests {
         let folder = tempfile::tempdir().expect("a temporary folder");
         safetensors::serialize_to_file(tensors, None, &folder.path().join("model.safetensors"))
             .expect("a file");
-        let device = &burn_flex::FlexDevice;
-        let mut weights =
-            Weights::<burn_flex::Flex>::open(folder.path(), "vae", "model", device, Precision::F32)
-                .expect("headers");
+        let device = &burn::backend::flex::FlexDevice;
+        let mut weights = Weights::<burn::backend::flex::Flex>::open(
+            folder.path(),
+            "vae",
+            "model",
+            device,
+            Precision::F32,
+        )
+        .expect("headers");
         let wanted =
             Wanted { name: "a.weight".into(), shape: vec![count], is_used: true, stack: None };
         weights.expect(&[wanted]).expect("it is there");

@@ -20,9 +20,9 @@ use atelier_diffusion::{
     AnyPipeline, BackendChoice, LoadSettings, ModelSource, Precision, Request, WeightPrecision,
     synthetic,
 };
-use burn_cuda::{Cuda, CudaDevice};
-use burn_flex::{Flex, FlexDevice};
-use burn_tensor::{DType, Tensor, TensorData};
+use burn::backend::cuda::{Cuda, CudaDevice};
+use burn::backend::flex::{Flex, FlexDevice};
+use burn::tensor::{DType, Tensor, TensorData};
 use cubek::matmul::definition::{MatmulElems, MatmulGlobalElems};
 use cubek::matmul::launch::{Strategy, launch_ref};
 use cubek::std::InputBinding;

@@ -11,7 +11,7 @@ use atelier_diffusion::weights::Weights;
 use atelier_diffusion::{
     AnyPipeline, BackendChoice, LoadSettings, Placement, Precision, Request, Watch,
 };
-use burn_cuda::Cuda;
+use burn::backend::cuda::Cuda;
 
 use super::device;
 

@@ -7,7 +7,7 @@ use atelier_diffusion::config::{AutoencoderConfig, TextEncoderConfig, Transforme
 use atelier_diffusion::text_encoder::Qwen3Model;
 use atelier_diffusion::transformer::ZImageTransformer2DModel;
 use atelier_diffusion::weights::{Wanted, Weights};
-use burn_flex::{Flex, FlexDevice};
+use burn::backend::flex::{Flex, FlexDevice};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

@@ -13,9 +13,9 @@ use std::ffi::c_void;
 use std::ptr::null_mut;
 use std::sync::{Mutex, PoisonError};
 
-use burn_cuda::Cuda;
-use burn_tensor::ops::ConvOptions;
-use burn_tensor::{DType, Tensor};
+use burn::backend::cuda::Cuda;
+use burn::tensor::ops::ConvOptions;
+use burn::tensor::{DType, Tensor};
 use cudarc::cudnn::result::CudnnError;
 use cudarc::cudnn::sys::{self, cudnnHandle_t};
 

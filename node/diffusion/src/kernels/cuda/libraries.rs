@@ -9,9 +9,9 @@ use std::ffi::c_void;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::OnceLock;
 
-use burn_cuda::{Cuda, CudaDevice};
-use burn_tensor::ops::ConvOptions;
-use burn_tensor::{DType, Tensor, TensorData};
+use burn::backend::cuda::{Cuda, CudaDevice};
+use burn::tensor::ops::ConvOptions;
+use burn::tensor::{DType, Tensor, TensorData};
 use cubecl::Runtime;
 use cubecl::client::ComputeClient;
 use cubecl::cuda::CudaRuntime;

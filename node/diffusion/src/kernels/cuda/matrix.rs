@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use burn_cuda::{Cuda, CudaDevice};
-use burn_tensor::{DType, Tensor};
+use burn::backend::cuda::{Cuda, CudaDevice};
+use burn::tensor::{DType, Tensor};
 use cubecl::Runtime;
 use cubecl::cuda::CudaRuntime;
 

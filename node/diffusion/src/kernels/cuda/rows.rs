@@ -1,7 +1,7 @@
 //! What lies between the products of a block: norms with what follows them, a warp for each row; and the activation.
 
-use burn_cuda::Cuda;
-use burn_tensor::Tensor;
+use burn::backend::cuda::Cuda;
+use burn::tensor::Tensor;
 use cubecl::prelude::*;
 
 use super::{BLOCK, Heads, LANES, Pairs, Rope, WARPS, array, blocks, empty, tensor, vector_width};
