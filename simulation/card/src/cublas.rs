@@ -2,8 +2,9 @@
 
 use std::array::from_fn;
 
+use crate::array::{Array, Output};
 use crate::driver::{Out, answer, in_stream};
-use crate::memory::Array;
+use crate::memory::Memory;
 use crate::ptx::Type;
 
 const R_32F: u32 = 0;
@@ -67,13 +68,16 @@ extern "C" fn cublasGemmEx(
     let a = matrix(a, Type::Bf16, [m, k], transposes_a, lda);
     let b = matrix(b, Type::Bf16, [k, n], transposes_b, ldb);
     let c = matrix(c, if c_type == R_32F { Type::F32 } else { Type::Bf16 }, [m, n], 0, ldc);
-    in_stream(*stream, |memory| {
-        let (a, b) = (a.read(memory), b.read(memory));
-        // With a beta of zero, `c` need not hold numbers.
-        let before = (*beta != 0.0).then(|| c.read(memory));
-        c.write(memory, |[row, column]| {
+    // A column of `c` is a row of the engine's row-major product.
+    let c = Output { array: c, position_axes: 1..2, multiply_adds: k as usize };
+    let multiply = |memory: &Memory| {
+        let [a, b, before] = [&a, &b, &c.array].map(|matrix| matrix.read(memory));
+        let values = c.indices().map(|[row, column]| {
             let sum: f32 = (0..k as usize).map(|i| a([row, i]) * b([i, column])).sum();
-            before.as_ref().map_or(sum, |before| sum + beta * before([row, column]))
+            // With a beta of zero, `c` need not hold numbers.
+            if *beta == 0.0 { sum } else { sum + beta * before([row, column]) }
         });
-    })
+        values.collect()
+    };
+    in_stream(*stream, |memory| c.write(memory, multiply(memory)))
 }

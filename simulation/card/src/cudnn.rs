@@ -3,11 +3,13 @@
 //! It has one kernel for each, and takes any sizes. Numbers are those of `cudnn_graph.h`.
 
 use std::collections::BTreeMap;
+use std::fmt::{self, Display};
 use std::slice::from_raw_parts;
 
+use crate::array::{Array, Output};
 use crate::cublas::{Handle, cublasCreate_v2, cublasSetStream_v2};
-use crate::driver::{Out, answer, in_stream, setting};
-use crate::memory::{self, Array, Memory};
+use crate::driver::{Out, answer, in_stream, record, setting};
+use crate::memory::{self, Memory};
 use crate::ptx::Type;
 
 const POINTWISE_MODE: u32 = 0;
@@ -39,6 +41,9 @@ const PACK_WORKSPACE: u32 = 1003;
 const ATTENTION_Q: u32 = 2800;
 const ATTENTION_SCALE: u32 = 2805;
 
+const TYPE_HANDLE: u32 = 0;
+const TYPE_DESCRIPTOR: u32 = 15;
+
 /// The first version that has the attention operation.
 const ATTENTION_VERSION_MIN: usize = 91_301;
 const BF16: u64 = 9;
@@ -46,7 +51,13 @@ const BF16: u64 = 9;
 const WORKSPACE_BYTES: usize = 256;
 
 #[derive(Default)]
-struct Descriptor(BTreeMap<u32, Vec<u64>>);
+struct Descriptor {
+    kind: u32,
+    /// The bits of each attribute's values, by its name.
+    values: BTreeMap<u32, Vec<u64>>,
+    /// The name and type of each attribute, in the order in which they were set.
+    attributes: Vec<[u32; 2]>,
+}
 
 #[unsafe(no_mangle)]
 extern "C" fn cudnnGetVersion() -> usize {
@@ -64,8 +75,8 @@ extern "C" fn cudnnSetStream(handle: &mut Handle, stream: usize) -> u32 {
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn cudnnBackendCreateDescriptor(_kind: u32, descriptor: Out<Box<Descriptor>>) -> u32 {
-    answer(descriptor, Box::default())
+extern "C" fn cudnnBackendCreateDescriptor(kind: u32, descriptor: Out<Box<Descriptor>>) -> u32 {
+    answer(descriptor, Box::new(Descriptor { kind, ..Descriptor::default() }))
 }
 
 #[unsafe(no_mangle)]
@@ -87,17 +98,23 @@ unsafe extern "C" fn cudnnBackendSetAttribute(
     values: *const u8,
 ) -> u32 {
     assert!(name != ATTENTION_Q || cudnnGetVersion() >= ATTENTION_VERSION_MIN, "no attention yet");
-    let size = match kind {
-        // A truth value.
-        2 => 1,
-        // A handle, a count, a pointer, a descriptor.
-        0 | 3 | 6 | 15 => 8,
-        _ => 4,
-    };
+    let size = value_bytes(kind);
     // SAFETY: the caller has so many values there.
     let bytes = unsafe { from_raw_parts(values, count * size) };
-    descriptor.0.insert(name, bytes.chunks(size).map(memory::read).collect());
+    descriptor.values.insert(name, bytes.chunks(size).map(memory::read).collect());
+    descriptor.attributes.push([name, kind]);
     0
+}
+
+/// The size of one value of an attribute type.
+fn value_bytes(kind: u32) -> usize {
+    match kind {
+        // A boolean.
+        2 => 1,
+        // 3 is an integer, 6 a pointer.
+        TYPE_HANDLE | 3 | 6 | TYPE_DESCRIPTOR => 8,
+        _ => 4,
+    }
 }
 
 #[unsafe(no_mangle)]
@@ -112,7 +129,10 @@ unsafe extern "C" fn cudnnBackendGetAttribute(
     // SAFETY: the caller has room for a number there, or a blank descriptor.
     unsafe {
         match name {
-            HEURISTICS_RESULTS => (*(*values as *mut Descriptor)).0 = descriptor.0.clone(),
+            HEURISTICS_RESULTS => {
+                record("CARD_GRAPHS", descriptor);
+                (*(*values as *mut Descriptor)).values = descriptor.values.clone();
+            }
             PLAN_WORKSPACE_BYTES => *values = WORKSPACE_BYTES,
             // The kernel's engine, and that there are no notes on it.
             _ => return answer(count, 0),
@@ -126,48 +146,58 @@ extern "C" fn cudnnBackendExecute(stream: &Handle, plan: &Descriptor, pack: &Des
     let graph = plan.linked(PLAN_CONFIG, 0).linked(HEURISTICS_GRAPH, 0);
     let operation = |at| graph.linked(GRAPH_OPERATIONS, at);
     in_stream(*stream, |memory| {
-        memory.at(pack.0[&PACK_WORKSPACE][0], WORKSPACE_BYTES, 0).fill(0);
+        memory.at(pack.values[&PACK_WORKSPACE][0], WORKSPACE_BYTES, 0).fill(0);
+        let (name, (output, values)) = match graph.values[&GRAPH_OPERATIONS].len() {
+            1 => ("attention", attend(operation(0), pack, memory)),
+            _ => ("convolutions", convolve(operation(0), operation(1), pack, memory)),
+        };
         let broken = setting("CARD_CUDNN_BROKEN", String::new());
-        match (graph.0[&GRAPH_OPERATIONS].len(), broken.as_str()) {
-            (1, "attention") | (2, "convolutions") => {}
-            (1, _) => attend(operation(0), pack, memory),
-            _ => convolve(operation(0), operation(1), pack, memory),
+        if broken != name && !(output.is_large() && broken == format!("large-{name}")) {
+            output.write(memory, values);
         }
     })
 }
 
 /// Tensors are `[batch, heads, tokens, head_dim]`.
-fn attend(operation: &Descriptor, pack: &Descriptor, memory: &mut Memory) {
+fn attend(operation: &Descriptor, pack: &Descriptor, memory: &Memory) -> (Output<4>, Vec<f32>) {
     let [q, k, v, output] = [0, 1, 2, 3].map(|i| pack.array(operation.linked(ATTENTION_Q + i, 0)));
     // SAFETY: what is passed by value lies on the host.
     let scale = unsafe { *(pack.address(operation.linked(ATTENTION_SCALE, 0)) as *const f32) };
     let ([_, kv_heads, keys, head_dim], heads) = (k.dims, q.dims[1]);
     let [q, k, v] = [q, k, v].map(|x| x.read(memory));
-    let mut shares = Vec::new();
-    output.write(memory, |[item, head, token, channel]| {
+    let output = Output { array: output, position_axes: 2..3, multiply_adds: 2 * keys };
+    let row = |[item, head, token, _]: [usize; 4]| {
         let shared = head / (heads / kv_heads);
-        if channel == 0 {
-            let term = |key, i| q([item, head, token, i]) * k([item, shared, key, i]);
-            shares = (0..keys)
-                .map(|key| scale * (0..head_dim).map(|i| term(key, i)).sum::<f32>())
-                .collect();
-            let most = shares.iter().copied().fold(f32::MIN, f32::max);
-            shares.iter_mut().for_each(|score| *score = (*score - most).exp());
+        let term = |key, i| q([item, head, token, i]) * k([item, shared, key, i]);
+        let score = |key| scale * (0..head_dim).map(|i| term(key, i)).sum::<f32>();
+        let scores: Vec<f32> = (0..keys).map(score).collect();
+        let most = scores.iter().copied().fold(f32::MIN, f32::max);
+        let (mut sums, mut total) = (vec![0.0; head_dim], 0.0);
+        for (key, share) in scores.iter().map(|score| (score - most).exp()).enumerate() {
+            total += share;
+            for (channel, sum) in sums.iter_mut().enumerate() {
+                *sum += share * v([item, shared, key, channel]);
+            }
         }
-        let weighed =
-            shares.iter().enumerate().map(|(key, share)| share * v([item, shared, key, channel]));
-        weighed.sum::<f32>() / shares.iter().sum::<f32>()
-    });
+        sums.into_iter().map(move |sum| sum / total)
+    };
+    let values = output.indices().step_by(head_dim).flat_map(row).collect();
+    (output, values)
 }
 
-fn convolve(forward: &Descriptor, addition: &Descriptor, pack: &Descriptor, memory: &mut Memory) {
-    let window = &forward.linked(FORWARD_CONVOLUTION, 0).0;
+fn convolve(
+    forward: &Descriptor,
+    addition: &Descriptor,
+    pack: &Descriptor,
+    memory: &Memory,
+) -> (Output<4>, Vec<f32>) {
+    let window = &forward.linked(FORWARD_CONVOLUTION, 0).values;
     let modes = [
         window[&CONVOLUTION_MODE][0],
-        addition.linked(POINTWISE_OPERATION, 0).0[&POINTWISE_MODE][0],
+        addition.linked(POINTWISE_OPERATION, 0).values[&POINTWISE_MODE][0],
     ];
     assert_eq!(modes, [1, 0], "a cross-correlation, then a sum");
-    assert_eq!(forward.0[&FORWARD_Y], addition.0[&POINTWISE_X]);
+    assert_eq!(forward.values[&FORWARD_Y], addition.values[&POINTWISE_X]);
     let [stride, padding] =
         [CONVOLUTION_STRIDES, CONVOLUTION_PADDINGS].map(|name| window[&name][0] as usize);
     let [x, weight] = [FORWARD_X, FORWARD_W].map(|name| pack.array(forward.linked(name, 0)));
@@ -175,7 +205,9 @@ fn convolve(forward: &Descriptor, addition: &Descriptor, pack: &Descriptor, memo
         [POINTWISE_B, POINTWISE_Y].map(|name| pack.array(addition.linked(name, 0)));
     let ([_, channels, height, width], edge) = (x.dims, weight.dims[2]);
     let [x, weight, bias] = [x, weight, bias].map(|x| x.read(memory));
-    output.write(memory, |[item, out, row, column]| {
+    let output =
+        Output { array: output, position_axes: 2..4, multiply_adds: channels * edge * edge };
+    let values = output.indices().map(|[item, out, row, column]| {
         let tap = |down: usize, right: usize| {
             let y = (row * stride + down).checked_sub(padding).filter(|y| *y < height)?;
             let at = (column * stride + right).checked_sub(padding).filter(|at| *at < width)?;
@@ -187,26 +219,52 @@ fn convolve(forward: &Descriptor, addition: &Descriptor, pack: &Descriptor, memo
         };
         (0..edge * edge).filter_map(|i| tap(i / edge, i % edge)).sum::<f32>() + bias([0, out, 0, 0])
     });
+    let values = values.collect();
+    (output, values)
 }
 
 impl Descriptor {
     fn linked(&self, name: u32, at: usize) -> &Self {
         // SAFETY: the caller keeps a descriptor as long as others refer to it.
-        unsafe { &*(self.0[&name][at] as *const Self) }
+        unsafe { &*(self.values[&name][at] as *const Self) }
     }
 
     /// Where this pack has a tensor.
     fn address(&self, tensor: &Self) -> u64 {
-        let at = self.0[&PACK_IDS].iter().position(|id| *id == tensor.0[&TENSOR_ID][0]);
-        let address = self.0[&PACK_ADDRESSES][at.expect("a pack has every tensor")];
-        assert!(address.is_multiple_of(tensor.0[&TENSOR_ALIGNMENT][0]), "misaligned: {address:#x}");
+        let at = self.values[&PACK_IDS].iter().position(|id| *id == tensor.values[&TENSOR_ID][0]);
+        let address = self.values[&PACK_ADDRESSES][at.expect("a pack has every tensor")];
+        assert!(
+            address.is_multiple_of(tensor.values[&TENSOR_ALIGNMENT][0]),
+            "misaligned: {address:#x}"
+        );
         address
     }
 
     fn array(&self, tensor: &Self) -> Array<4> {
-        assert_eq!(tensor.0[&TENSOR_TYPE], [BF16]);
+        assert_eq!(tensor.values[&TENSOR_TYPE], [BF16]);
         let [dims, strides] = [TENSOR_DIMS, TENSOR_STRIDES]
-            .map(|name| [0, 1, 2, 3].map(|axis| tensor.0[&name][axis] as usize));
+            .map(|name| [0, 1, 2, 3].map(|axis| tensor.values[&name][axis] as usize));
         Array { address: self.address(tensor), kind: Type::Bf16, dims, strides }
+    }
+}
+
+/// One line of JSON, with the descriptors that it refers to nested in it.
+///
+/// Kinds, names and types are cuDNN's numbers. Any other value is its bits as an unsigned integer of
+/// `bytes` bytes. A handle is 0, so that equal graphs give equal lines.
+impl Display for Descriptor {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let attribute = |&[name, kind]: &[u32; 2]| {
+            let value = |(at, bits): (usize, &u64)| match kind {
+                TYPE_DESCRIPTOR => self.linked(name, at).to_string(),
+                TYPE_HANDLE => "0".into(),
+                _ => bits.to_string(),
+            };
+            let values = Vec::from_iter(self.values[&name].iter().enumerate().map(value)).join(",");
+            let bytes = value_bytes(kind);
+            format!(r#"{{"name":{name},"type":{kind},"bytes":{bytes},"values":[{values}]}}"#)
+        };
+        let attributes = Vec::from_iter(self.attributes.iter().map(attribute)).join(",");
+        write!(formatter, r#"{{"kind":{},"attributes":[{attributes}]}}"#, self.kind)
     }
 }

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::{CStr, c_char};
+use std::fmt::Display;
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::Write;
@@ -29,7 +30,7 @@ const GRID_MAX: [usize; 3] = [i32::MAX as usize, 65_535, 65_535];
 /// Of the cards that have least.
 const SHARED_BYTES_MAX: usize = 99 * 1024;
 /// Memory that is really had. Filled by a model of full size; from then on the card computes nothing, and reads are NaN.
-const HELD_BYTES_MAX: usize = 256 << 20;
+const HELD_BYTES_MAX: usize = 512 << 20;
 
 /// Where a call writes its answer.
 pub(crate) type Out<'a, T> = &'a mut MaybeUninit<T>;
@@ -81,6 +82,15 @@ fn card() -> MutexGuard<'static, Card> {
 pub(crate) fn setting<T: FromStr>(name: &str, default: T) -> T {
     let parse = |text: String| text.parse().unwrap_or_else(|_| panic!("{name} cannot be `{text}`"));
     std::env::var(name).map_or(default, parse)
+}
+
+/// Appends a line to the file that a variable names, if it is set.
+pub(crate) fn record(variable: &str, line: &dyn Display) {
+    if let Some(path) = std::env::var_os(variable) {
+        let file = File::options().append(true).create(true).open(path);
+        file.and_then(|mut file| file.write_all(format!("{line}\n").as_bytes()))
+            .unwrap_or_else(|error| panic!("cannot append to the file in {variable}: {error}"));
+    }
 }
 
 fn total_bytes() -> usize {
@@ -297,10 +307,7 @@ unsafe extern "C" fn cuModuleLoadData(module: Out<usize>, ptx: *const c_char) ->
     let ptx = unsafe { CStr::from_ptr(ptx) }.to_string_lossy();
     let kernels = &mut card().kernels;
     let kernel = Kernel::new(&ptx);
-    if let Some(path) = std::env::var_os("CARD_KERNELS") {
-        let list = File::options().append(true).create(true).open(path);
-        list.and_then(|mut list| writeln!(list, "{}", kernel.name)).expect("a file for the names");
-    }
+    record("CARD_KERNELS", &kernel.name);
     if let Some(directory) = std::env::var_os("CARD_PTX") {
         let mut hasher = DefaultHasher::new();
         ptx.hash(&mut hasher);

@@ -16,7 +16,11 @@
 //! It is strict: new memory holds NaN, and an access that is misaligned or outside an allocation, a launch beyond the
 //! limits of a card and an instruction that it does not know all end the process with a message.
 //!
-//! A model of full size is too much for it: then launches are judged and not run, and memory is only counted.
+//! A library call of more than 2²⁹ multiply-adds computes only positions 0, n/2 and n-1 of its n, and writes NaN to the
+//! others. A position is a query token of attention, an output pixel of a convolution, or a row of the engine's product.
+//!
+//! Once more than 512 MiB are allocated, as for a full-size model, launches are validated but not run, and memory is only
+//! counted.
 //!
 //! | variable | meaning | default |
 //! |---|---|---|
@@ -25,13 +29,15 @@
 //! | `CARD_CAPABILITY` | compute capability | 90 |
 //! | `CARD_INTEGRATED` | 1: it reports that it shares the host's memory | 0 |
 //! | `CARD_CUDNN` | the version that cuDNN reports | 91301 |
-//! | `CARD_CUDNN_BROKEN` | `attention` or `convolutions`: that operation writes no output | |
+//! | `CARD_CUDNN_BROKEN` | `attention` or `convolutions`: that operation writes no output. `large-attention` or `large-convolutions`: only above 2²⁹ multiply-adds | |
+//! | `CARD_GRAPHS` | a file that gets a line of JSON for each graph that cuDNN is asked to plan: the tree of its descriptors | |
 //! | `CARD_KERNELS` | a file that gets a line for each kernel that is loaded | |
 //! | `CARD_PTX` | a directory that gets the PTX of each kernel that is loaded | |
 //!
 //! Source: NVIDIA, *Parallel Thread Execution ISA*, *CUDA Driver API*, *cuBLAS* and *cuDNN Backend API*.
 
 mod arithmetic;
+mod array;
 mod collective;
 mod cublas;
 mod cudnn;

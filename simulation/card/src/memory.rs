@@ -2,7 +2,7 @@
 //!
 //! A generic address has its space, or the number of its global allocation, above [`OFFSET_BITS`].
 
-use crate::ptx::{Statement, Type};
+use crate::ptx::Statement;
 use crate::warp::Effect;
 
 pub(crate) const OFFSET_BITS: u32 = 40;
@@ -44,7 +44,15 @@ impl Memory {
         found.unwrap_or_else(|| panic!("illegal address: {bytes} bytes at {address:#x}"))
     }
 
-    /// The same for one access, which must begin at a multiple of its size.
+    /// Bytes of global memory, for reading.
+    pub(crate) fn global_at(&self, address: u64, bytes: usize) -> &[u8] {
+        let number = ((address >> OFFSET_BITS) as usize).checked_sub(GLOBAL);
+        let offset = (address % (1 << OFFSET_BITS)) as usize;
+        let found = number.and_then(|number| self.global.get(number)?.get(offset..offset + bytes));
+        found.unwrap_or_else(|| panic!("illegal address: {bytes} bytes at {address:#x}"))
+    }
+
+    /// As [`Self::at`], for one access, which must begin at a multiple of its size.
     pub(crate) fn aligned(&mut self, address: u64, bytes: usize, thread: usize) -> &mut [u8] {
         assert!(address & (bytes as u64 - 1) == 0, "misaligned: {bytes} bytes at {address:#x}");
         self.at(address, bytes, thread)
@@ -69,49 +77,6 @@ impl Space {
             _ => (self as u64) << OFFSET_BITS | u64::from(address as u32),
         }
     }
-}
-
-/// Numbers in global memory, as a library is told of them.
-pub(crate) struct Array<const D: usize> {
-    pub(crate) address: u64,
-    pub(crate) kind: Type,
-    pub(crate) dims: [usize; D],
-    /// In values.
-    pub(crate) strides: [usize; D],
-}
-
-impl<const D: usize> Array<D> {
-    /// Its values as they are now, by their places.
-    pub(crate) fn read(&self, memory: &mut Memory) -> impl Fn([usize; D]) -> f32 + use<D> {
-        let (size, strides) = (self.kind.bits() as usize / 8, self.strides);
-        let values: Vec<f32> =
-            self.bytes(memory).chunks(size).map(|bytes| self.kind.real(read(bytes))).collect();
-        move |place| values[offset(place, strides)]
-    }
-
-    /// Writes each value, the last axis fastest.
-    pub(crate) fn write(&self, memory: &mut Memory, mut value: impl FnMut([usize; D]) -> f32) {
-        let (size, bytes) = (self.kind.bits() as usize / 8, self.bytes(memory));
-        for mut number in 0..self.dims.iter().product() {
-            let mut place = [0; D];
-            for (at, dim) in place.iter_mut().zip(self.dims).rev() {
-                (*at, number) = (number % dim, number / dim);
-            }
-            write(
-                &mut bytes[offset(place, self.strides) * size..][..size],
-                self.kind.rounded(value(place)),
-            );
-        }
-    }
-
-    fn bytes<'a>(&self, memory: &'a mut Memory) -> &'a mut [u8] {
-        let last = offset(self.dims.map(|dim| dim - 1), self.strides);
-        memory.at(self.address, (last + 1) * self.kind.bits() as usize / 8, 0)
-    }
-}
-
-fn offset<const D: usize>(place: [usize; D], strides: [usize; D]) -> usize {
-    place.iter().zip(strides).map(|(at, stride)| at * stride).sum()
 }
 
 /// `ld` and `st`.
