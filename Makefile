@@ -25,12 +25,25 @@ export MODEL PROMPT SEED PYTHON
 TARGET = $(or $(CARGO_TARGET_DIR),target)
 BIN = $(TARGET)/release
 
-# With a CUDA driver the engine is built for it; without one that build would cost minutes for nothing.
-CUDA := $(if $(shell ldconfig -p 2>/dev/null | grep -F libcuda.so.1),--features atelier-node/cuda)
+# CUDA=1 or CUDA=0 builds with or without CUDA. By default a package has it, since it may run on another
+# machine. Other targets have it only where NVIDIA's driver is installed, since it takes minutes to build.
+ifneq ($(filter $(CUDA),0 1)/$(words $(CUDA)),$(CUDA)/1)
+  ifeq ($(origin CUDA),command line)
+    $(error CUDA is '$(CUDA)', expected 0 or 1)
+  else ifneq ($(CUDA),)
+    # Other software uses this name for a toolkit's path or version.
+    $(warning ignoring CUDA='$(CUDA)' from the environment, expected 0 or 1)
+  endif
+  WITH_CUDA := $(shell source .ci/lib && has_nvidia_driver && echo 1)
+  package: WITH_CUDA := 1
+else
+  WITH_CUDA := $(filter 1,$(CUDA))
+endif
+BACKENDS = $(if $(WITH_CUDA),with CUDA (CUDA=0 leaves it out),for the CPU only (CUDA=1 adds CUDA))
 
 # The page is built where Node is; a program without it has a plain one, which still draws.
 PAGE := $(if $(shell command -v npm 2>/dev/null),node/ui/dist/index.html)
-BUILD = cargo build --locked --workspace --bin atelier --bin atelierd $(CUDA)
+BUILD = cargo build --locked --workspace --bin atelier --bin atelierd $(if $(WITH_CUDA),--features atelier-node/cuda)
 
 # The rig of processes looks for the daemon beside itself.
 SIMULATION = cargo run --profile $(if $(filter process,$(RIG)),release,simulation) --locked -p atelier-simulation --
@@ -50,16 +63,17 @@ tools: ## List the build tools that are missing on this machine.
 	@command -v cargo >/dev/null || { echo "cargo is missing; install Rust 1.95 or newer from your distribution or rustup" >&2; exit 1; }
 
 demo: tools $(PAGE) ## Build, start three nodes and generate an image: make demo PROMPT="a dog" SEED=7 MODEL=DIR SIZE=256 STEPS=8 PRECISION=q8_0 PEERS=3
-	@echo "building (the first time takes minutes, later ones seconds) $(if $(CUDA),with CUDA,for the CPU)"
-	@$(BUILD) $(if $(CUDA),--release)
-	@"$(TARGET)/$(if $(CUDA),release,debug)/atelier" demo --model "$$MODEL" --prompt "$$PROMPT" --seed "$$SEED" --directory demo \
+	@echo "building $(BACKENDS); the first time takes minutes, later ones seconds"
+	@$(BUILD) $(if $(WITH_CUDA),--release)
+	@"$(TARGET)/$(if $(WITH_CUDA),release,debug)/atelier" demo --model "$$MODEL" --prompt "$$PROMPT" --seed "$$SEED" --directory demo \
 		$${SIZE:+--size "$$SIZE"} $${STEPS:+--steps "$$STEPS"} $${PRECISION:+--precision "$$PRECISION"} $${PEERS:+--peers "$$PEERS"}
 
 drill: tools $(PAGE) ## Start two regions and a witness, and rehearse the loss of the primary: make drill FOR=20s
-	@$(BUILD) $(if $(CUDA),--release)
-	@.ci/drill "$(TARGET)/$(if $(CUDA),release,debug)" "$$MODEL" demo/drill.html --for "$${FOR:-20s}"
+	@$(BUILD) $(if $(WITH_CUDA),--release)
+	@.ci/drill "$(TARGET)/$(if $(WITH_CUDA),release,debug)" "$$MODEL" demo/drill.html --for "$${FOR:-20s}"
 
-package: tools $(PAGE) ## Build a tarball, a Debian package and the Python wheel in target/package/.
+package: tools $(PAGE) ## Build a tarball, a Debian package and the Python wheel in target/package/; CUDA=0 leaves CUDA out.
+	@echo "building $(BACKENDS)"
 	@$(BUILD) --release
 	@.ci/package
 
@@ -89,10 +103,10 @@ setup: tools ## Install what the tests need; Debian packages need root.
 test: tools ## The tests and a sample of simulation seeds. CI runs this and make lint.
 	@.ci/test
 
-lint: tools ## Check the formatting, and run clippy, Ruff and mypy.
+lint: tools ## Check the formatting, and run clippy with and without CUDA, Ruff and mypy.
 	@.ci/lint
 
-test-full: tools ## make test and make lint, the API check, the slow tests, the release build, the packages, Kubernetes, the upgrade, the browser, all seeds, mutants and CUDA lints.
+test-full: tools ## make test and make lint, the API check, the slow tests, make card, trained weights, the release build, the packages, Kubernetes, the upgrade, the browser, all seeds and mutants.
 	@.ci/test-full
 
 test-crate: tools ## The tests of one crate, reusing the build of make test: make test-crate P=http ONLY=openai
@@ -141,7 +155,7 @@ parity: tools ## Compare the model with golden tensors: make parity GOLDEN=DIR O
 	@cargo build --locked --workspace --bin parity
 	@"$(TARGET)/debug/parity" "$(GOLDEN)" "$(OUT)"
 
-card: tools ## Test the CUDA engine's kernels, parity and memory; uses a simulated GPU if there is no real one.
+card: tools ## Test the CUDA engine's kernels, parity, memory and cuDNN plans; uses a simulated GPU if there is no real one.
 	@.ci/card
 
 gpu-report: tools ## Run the GPU checklist and write target/gpu-report.md: make gpu-report MODEL=DIR
@@ -170,12 +184,12 @@ ifeq ($(ONLY),full)
 	@"$(PYTHON)" node/bench/python/full.py --programs "$(BIN)" --directory "$(BIN)" $(LAYERS:%=--layers %)
 else
 	@[ "$(ONLY)" = card ] || { $(BENCH) engine; }
-ifneq ($(CUDA),)
+ifneq ($(WITH_CUDA),)
 	@cargo build --release --locked -p atelier-diffusion --features cuda --example draw --bin checkpoint
 	@[ -e "$(FULL)/model_index.json" ] || "$(BIN)/checkpoint" generate "$(FULL)"
 	@"$(PYTHON)" node/bench/python/card.py "$(FULL)" --draw "$(BIN)/examples/draw"
 else
-	@echo "no NVIDIA driver was found, so nothing was measured on a GPU"
+	@echo "no NVIDIA driver was found or CUDA=0 was given, so nothing was measured on a GPU"
 endif
 endif
 

@@ -8,9 +8,16 @@ use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 use std::path::{Path, PathBuf};
 
+/// The version and the compiled back ends. `.ci/package` reads both.
+const VERSION: &str = if cfg!(feature = "cuda") {
+    concat!(env!("CARGO_PKG_VERSION"), " (cpu, cuda)")
+} else {
+    concat!(env!("CARGO_PKG_VERSION"), " (cpu)")
+};
+
 /// The Atelier server: one node of a cluster that generates images from prompts.
 #[derive(Debug, Parser)]
-#[command(name = "atelierd", version, disable_help_subcommand = true)]
+#[command(name = "atelierd", version = VERSION, disable_help_subcommand = true)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,

@@ -8,6 +8,7 @@ mod allocator;
 mod backup;
 mod begin_from;
 mod bucket_models;
+mod builds;
 mod cancel;
 mod cards;
 mod clock;
