@@ -12,6 +12,7 @@
 //!
 //! It takes the places of `libcublas.so` and `libcudnn.so` too, whose kernels are not PTX, and computes what their manuals
 //! say. That tells whether they are given the right sizes, strides, addresses and stream, and nothing of the libraries.
+//! The scripts in `plans/` ask the real cuDNN which kernels it would choose for the graphs that are recorded here.
 //!
 //! It is strict: new memory holds NaN, and an access that is misaligned or outside an allocation, a launch beyond the
 //! limits of a card and an instruction that it does not know all end the process with a message.
