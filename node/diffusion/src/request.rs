@@ -121,12 +121,14 @@ impl Mask {
         pixels.map(|(pixel, repaint)| (!repaint).then(|| [pixel[0], pixel[1], pixel[2]])).collect()
     }
 
-    /// The nearest value for each latent pixel.
+    /// For each latent pixel, 1 if any pixel of its cell is repainted, else 0.
     pub(crate) fn shrunk(&self, [height, width]: [usize; 2]) -> Vec<f32> {
         let (w, h) = (self.width as usize, self.height as usize);
-        let places =
-            (0..height).flat_map(|y| (0..width).map(move |x| (y * h / height, x * w / width)));
-        places.map(|(y, x)| f32::from(u8::from(self.repaint[y * w + x]))).collect()
+        let mut cells = vec![0.0; height * width];
+        for (at, _) in self.repaint.iter().enumerate().filter(|(_, repaint)| **repaint) {
+            cells[at / w * height / h * width + at % w * width / w] = 1.0;
+        }
+        cells
     }
 }
 

@@ -61,7 +61,7 @@ class Reference:
         noise, clean = self.noise(case), self.encode(self.images["source"])
         inputs: Case = {"latents": sigmas[0] * noise + (1 - sigmas[0]) * clean}
         if case.get("has_mask"):
-            repaint = torch.tensor(np.array(self.images["mask"])[::8, ::8, 0] > 127)
+            repaint = self.latent_mask()
 
             # The engine blends as diffusers' plain inpainting does; its ControlNet one does not.
             def blend(_pipeline: Any, step: int, _time: Any, state: Case) -> Case:
@@ -95,13 +95,16 @@ class Reference:
         places = [step / case["steps"] for step in range(first, case["steps"])]
         scales = [control["scale"] if start <= place < end else 0.0 for place in places]
 
-        # diffusers requires a control image, where VideoX-Fun takes zeros.
-        def without_image(_module: Any, args: Any) -> None:
+        def amend_condition(_module: Any, args: Any) -> None:
+            # diffusers requires a control image, where VideoX-Fun takes zeros.
             if not control.get("has_image", True):
                 args[3][:, :16] = 0
+            # This channel is 1 where the source is kept.
+            if case.get("has_mask"):
+                args[3][:, 16] = ~self.latent_mask()
 
         with (
-            net.register_forward_pre_hook(without_image),
+            net.register_forward_pre_hook(amend_condition),
             controlnet.steering(net, self.pipeline.transformer, scales),
         ):
             return call(kind(**parts, controlnet=net), case, control_image=image, **inputs)
@@ -115,6 +118,11 @@ class Reference:
     def noise(self, case: Case) -> torch.Tensor:
         shape = (1, 16, case["height"] // 8, case["width"] // 8)
         return torch.randn(shape, generator=torch.Generator().manual_seed(case["seed"]))
+
+    def latent_mask(self) -> torch.Tensor:
+        """A cell is repainted if any of its 8x8 pixels is; diffusers reads only the first."""
+        pixels = torch.tensor(np.array(self.images["mask"])[None, :, :, 0] > 127)
+        return torch.nn.functional.max_pool2d(pixels.float(), 8)[0].bool()
 
     def encode(self, image: Image.Image) -> torch.Tensor:
         vae = self.pipeline.vae

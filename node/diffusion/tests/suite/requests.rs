@@ -112,6 +112,17 @@ fn mask(repaint: impl Fn(usize, usize) -> bool) -> Mask {
 }
 
 #[test]
+fn a_thin_stroke_repaints_every_latent_that_it_touches() {
+    let model = golden_model();
+    let stroke = mask(|x, y| (7..17).contains(&x) && (9..16).contains(&y));
+    let latents = last_latents(&model, &from_picture(0.8, Some(stroke)));
+    let [height, width] = model.latents_size(fox().height, fox().width);
+    let clean = clean(&model, &fox());
+    let changed: Vec<_> = (0..height * width).filter(|at| latents[*at] != clean[*at]).collect();
+    assert_eq!(changed, [width, width + 1, width + 2]);
+}
+
+#[test]
 fn a_mask_keeps_the_rest_of_the_picture_exactly() {
     let model = golden_model();
     let everywhere = from_picture(0.8, Some(mask(|_, _| true)));
