@@ -53,7 +53,7 @@ SUITE = cargo test --locked --workspace --test suite
 # The benchmarks start the release programs.
 BENCH = $(BUILD) --release && cargo bench --locked --workspace --bench
 
-.PHONY: help tools demo drill disaster package page page-test python-test setup test lint test-full test-crate check simulate reproduce mutants coverage parity card gpu-report bench bench-failover bench-region bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-queue storage upgrade bench-storage bench-endurance bench-doors bench-http bench-keys bench-log bench-models bench-bucket bench-served bench-fleet
+.PHONY: help tools demo drill disaster package page page-test python-test setup test lint test-full test-crate check simulate reproduce mutants coverage parity card gpu-report bench bench-failover bench-region bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-vae bench-queue storage upgrade bench-storage bench-endurance bench-doors bench-http bench-keys bench-log bench-models bench-bucket bench-served bench-fleet
 
 help: ## List the targets.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -192,6 +192,12 @@ else
 	@echo "no NVIDIA driver was found or CUDA=0 was given, so nothing was measured on a GPU"
 endif
 endif
+
+bench-vae: tools ## Compare the VAE in strips with the VAE at once, in time and memory: make bench-vae EDGE=1024 RUNS=3
+	@cargo build --release --locked -p atelier-diffusion --bin checkpoint --example vae_cost
+	@model=$$(mktemp -d); trap 'rm -rf "$$model"' EXIT; \
+		"$(BIN)/checkpoint" generate "$$model/vae" --scale medium --set 'vae.block_out_channels=[128,256,512,512]' >/dev/null && \
+		"$(BIN)/examples/vae_cost" "$$model/vae" $(EDGE:%=--edge %) $(RUNS:%=--runs %)
 
 bench-queue: tools ## Compare the queue with etcd, RabbitMQ and NATS; writes its section of docs/benchmarks.md.
 	@$(BENCH) queue

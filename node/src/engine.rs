@@ -107,8 +107,11 @@ fn draw(
     })?;
     // LoRAs are read before the prompt is.
     let spent = StageTimes { encode_us: micros(begun), ..StageTimes::default() };
-    let warnings = truncations(pipeline.tokenizer(), &request);
-    let mut drawing = Drawing { pipeline, order, request, options, warnings, spent, tell };
+    let mut warnings = truncations(pipeline.tokenizer(), &request);
+    let is_tiled = pipeline.needs_tiles(&request, &options);
+    warnings.extend(is_tiled.then(tiling));
+    let mut drawing =
+        Drawing { pipeline, order, request, options, warnings, is_tiled, spent, tell };
     (first..order.images).try_for_each(|image| drawing.draw_one(image))
 }
 
@@ -129,6 +132,16 @@ fn truncations(tokenizer: &Tokenizer, request: &Request) -> Vec<Warning> {
         })
     };
     [("prompt", &request.prompt)].into_iter().chain(negative).filter_map(truncation).collect()
+}
+
+fn tiling() -> Warning {
+    Warning {
+        code: "vae_tiled".to_owned(),
+        field: "width".to_owned(),
+        message: "the worker had too little memory for this size, so the VAE ran in tiles and \
+                  colours may be uneven; use a smaller size, or give the worker more memory"
+            .to_owned(),
+    }
 }
 
 /// The request for the first image of an order.
@@ -159,6 +172,7 @@ struct Drawing<'a, 'b> {
     request: Request,
     options: Options,
     warnings: Vec<Warning>,
+    is_tiled: bool,
     spent: StageTimes,
     tell: &'a mut Teller<'b>,
 }
@@ -183,7 +197,7 @@ impl Drawing<'_, '_> {
             self.spent.denoise_us += micros(start);
             goes_on = self.step("denoise", image, (report.step, report.steps), preview(&*run));
             if goes_on && is_due(order.checkpoint_steps, report.step, report.elapsed) {
-                goes_on = (self.tell)(Told::Checkpoint(point(image, &*run)));
+                goes_on = self.checkpoint(point(image, &*run));
             }
         }
         if !goes_on {
@@ -205,7 +219,7 @@ impl Drawing<'_, '_> {
             return Ok(());
         }
         if goes_on && begun.elapsed() > CHECKPOINT_WORTH {
-            goes_on = (self.tell)(Told::Checkpoint(next.clone()));
+            goes_on = self.checkpoint(next.clone());
         }
         if goes_on { Ok(()) } else { self.stopped(next) }
     }
@@ -245,10 +259,17 @@ impl Drawing<'_, '_> {
         (self.tell)(Told::Step(EngineStep { stage, image, step, steps, spent, preview }))
     }
 
+    /// Offers a checkpoint, and returns whether to go on.
+    ///
+    /// Work that came from tiles stays here: a node with more memory would finish it without the warning.
+    fn checkpoint(&mut self, at: Point) -> bool {
+        self.is_tiled || (self.tell)(Told::Checkpoint(at))
+    }
+
     /// Leaves what is there for whoever goes on.
     fn stopped(&mut self, at: Point) -> Result<(), DrawFailure> {
         if at.image > 0 || at.step > 0 {
-            (self.tell)(Told::Checkpoint(at));
+            self.checkpoint(at);
         }
         Err(DrawFailure::Stopped)
     }
@@ -297,9 +318,60 @@ fn micros(since: Instant) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use atelier_diffusion::RequestError;
+    use std::path::Path;
+
+    use atelier_diffusion::config::PipelineConfig;
+    use atelier_diffusion::layout::Layout;
+    use atelier_diffusion::{BackendChoice, MemoryPlan, Placement, Precision, RequestError, Watch};
 
     use super::*;
+
+    /// Generates an image with `missing` bytes less than its strips need. Returns the codes of its
+    /// warnings, and the number of checkpoints.
+    fn generate_short_of(missing: u64) -> (Vec<String>, usize) {
+        let toy = Path::new(env!("CARGO_MANIFEST_DIR")).join("diffusion/toy/model");
+        let config = PipelineConfig::read(&toy).expect("the toy");
+        let (layout, size) = (Layout::of(&config), [544, 640]);
+        let plan = MemoryPlan::new(&config, &layout, Precision::F32, Placement::Device, size);
+        let memory_bytes = Some(plan.device_bytes() - missing);
+        let settings =
+            LoadSettings { backend: BackendChoice::Cpu, text_encoder: None, memory_bytes };
+        let watch = &mut Watch { progress: &mut |_| {}, bytes: None };
+        let pipeline = AnyPipeline::load_with(&settings, &toy, watch).expect("the toy");
+        let order = DrawOrder {
+            work: 1,
+            prompt: "a cat".to_owned(),
+            width: size[1],
+            height: size[0],
+            steps: 2,
+            seed: 7,
+            images: 1,
+            checkpoint_steps: 1,
+            resume: None,
+            guidance: None,
+            source: None,
+            loras: Vec::new(),
+            lora_paths: Default::default(),
+        };
+        let (mut codes, mut checkpoints) = (Vec::new(), 0);
+        let mut tell = |told| {
+            match told {
+                Told::Picture(image) => codes.extend(image.warnings.into_iter().map(|it| it.code)),
+                Told::Checkpoint(_) => checkpoints += 1,
+                Told::Step(_) => {}
+            }
+            true
+        };
+        draw(&mut Adapted::new(pipeline, toy), &order, &OrderOptions::default(), &mut tell)
+            .expect("an image");
+        (codes, checkpoints)
+    }
+
+    #[test]
+    fn a_job_in_tiles_gets_a_warning_and_leaves_no_checkpoint() {
+        assert_eq!(generate_short_of(0), (vec![], 2));
+        assert_eq!(generate_short_of(1), (vec!["vae_tiled".to_owned()], 0));
+    }
 
     #[test]
     fn steps_that_cost_much_are_kept_each_and_quick_ones_never() {

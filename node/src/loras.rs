@@ -58,7 +58,7 @@ impl Adapted {
     }
 
     /// Returns the model with exactly these LoRAs and ControlNets. A ControlNet that stayed loaded
-    /// could force tiled decoding on a later job, and so change its bytes.
+    /// would take the memory of a later job.
     ///
     /// # Errors
     /// As [`Adapted::with`], for either kind.

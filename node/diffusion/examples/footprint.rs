@@ -10,9 +10,7 @@ use atelier_diffusion::config::PipelineConfig;
 use atelier_diffusion::kernels::Kernels;
 use atelier_diffusion::layout::Layout;
 use atelier_diffusion::pipeline::CAPTIONS_MAX;
-use atelier_diffusion::plan::{
-    TILE_LATENTS, WeightBytes, Work, gigabytes, streaming_bytes, work_bytes,
-};
+use atelier_diffusion::plan::{self, WeightBytes, Work, gigabytes, streaming_bytes, work_bytes};
 use atelier_diffusion::storage::Storage;
 use atelier_diffusion::tap::Tap;
 use atelier_diffusion::text_encoder::Qwen3Model;
@@ -36,6 +34,12 @@ struct Arguments {
     /// Fail unless the plan accepts this at 1024x1024.
     #[arg(long, value_parser = ["txt2img", "img2img"], default_value = "txt2img")]
     accept: String,
+    /// Edges of the images, in pixels.
+    #[arg(long, value_delimiter = ',', default_value = "512,1024,2048")]
+    edges: Vec<usize>,
+    /// Where the autoencoder's strips wait: device or host.
+    #[arg(long, default_value = "device")]
+    strips: Placement,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -61,7 +65,7 @@ impl Format {
 }
 
 fn main() -> Result<()> {
-    let Arguments { weights: format, accept } = Arguments::parse();
+    let Arguments { weights: format, accept, edges, strips } = Arguments::parse();
     let card = Card::first().map_err(|reason| anyhow!(reason))?;
     let device = &card.device;
     let free = || {
@@ -106,10 +110,7 @@ fn main() -> Result<()> {
     let on_gpu = if is_streamed { 0 } else { plan.text_encoder };
     // Includes the buffers for widened layers.
     let planned = on_gpu + plan.transformer + plan.vae;
-    let required = Work {
-        encodes: accept == "img2img",
-        ..Work::within(&config, Precision::Bf16, [1024; 2], left)
-    };
+    let required = Work { encodes: accept == "img2img", ..Work::plain([1024; 2], false) };
     ensure!(
         work_bytes(&config, Precision::Bf16, required) <= left,
         "{accept} at 1024x1024 is refused"
@@ -123,7 +124,7 @@ fn main() -> Result<()> {
         Ok(empty.saturating_sub(untrimmed as u64 + planned))
     };
     let model = Model { text_encoder, transformer, vae };
-    run_stages(card, &config, &model, left, &taken)
+    run_stages(card, &config, &model, (&edges, strips), left, &taken)
 }
 
 struct Model {
@@ -138,6 +139,7 @@ fn run_stages(
     card: &Card,
     config: &PipelineConfig,
     Model { text_encoder, transformer, vae }: &Model,
+    (edges, placement): (&[usize], Placement),
     left: u64,
     taken: &dyn Fn() -> Result<u64>,
 ) -> Result<()> {
@@ -147,7 +149,7 @@ fn run_stages(
     let cached: Vec<_> =
         (0..CAPTIONS_MAX).map(|_| transformer.embed_caption(features(), tap)).collect();
     taken()?;
-    for edge in [512, 1024, 2048] {
+    for &edge in edges {
         let mut stage = |name: &str, planned: u64, run: &mut dyn FnMut()| {
             print!("{edge:>4}² {name:<12} planned {:>8}, ", gigabytes(planned));
             if planned > left {
@@ -160,7 +162,7 @@ fn run_stages(
             holds &= taken <= planned;
             Ok(())
         };
-        let work = Work::within(config, Precision::Bf16, [edge as u32; 2], left);
+        let work = Work::plain([edge as u32; 2], false);
         let bytes = |work| work_bytes(config, Precision::Bf16, work);
         let zeros = |batch, channels, edge| Tensor::zeros([batch, channels, edge, edge], device);
         let (channels, latents) =
@@ -175,11 +177,10 @@ fn run_stages(
                 transformer.forward(zeros(batch, channels, latents), &t, &captions, &sequence, tap);
             })?;
         }
-        let tile = if work.is_tiled { TILE_LATENTS } else { latents };
-        stage("decode", bytes(work), &mut || drop(vae.decode(zeros(1, channels, tile), tap)))?;
-        stage("encode", bytes(Work { encodes: true, ..work }), &mut || {
-            drop(vae.encode(zeros(1, 3, edge), tap))
-        })?;
+        let (striping, planned) = plan::strips(config, Precision::Bf16, work.size, placement);
+        let z = || zeros(1, channels, latents);
+        stage("decode", planned, &mut || drop(vae.decode_in(striping, z(), tap)))?;
+        stage("encode", planned, &mut || drop(vae.encode_in(striping, zeros(1, 3, edge), tap)))?;
     }
     ensure!(holds, "more is taken than was planned");
     Ok(())

@@ -8,18 +8,26 @@
 //! encode:  picture ─ conv_in ─ down_blocks ─ mid_block ─ norm, SiLU ─ conv_out ─ mean, logvar
 //! ```
 //!
-//! Every up block but the last doubles the size, every down block but the last halves it.
+//! Every up block but the last doubles the size, every down block but the last halves it. Layers
+//! pass their activations on as strips of rows; see [`Striping`].
 //!
 //! Source: diffusers `models/autoencoders/{autoencoder_kl,vae}.py`.
+
+mod strips;
 
 use burn::tensor::backend::Backend;
 use burn::tensor::{DType, Tensor};
 
+pub use self::strips::Striping;
+use self::strips::{StripConvolution, Strips};
 use crate::config::AutoencoderConfig;
-use crate::kernels::{ConvKind, Kernels, Mask};
+use crate::kernels::{ConvKind, Kernels, Mask, Then};
 use crate::layers::{Conv2d, GroupNorm, Linear};
 use crate::tap::Tap;
 use crate::weights::{Weights, WeightsError};
+
+/// Attention takes the queries of a strip in this many blocks, since it has several tensors for each.
+pub(crate) const QUERY_BLOCKS_PER_STRIP: usize = 8;
 
 /// The decoder and the encoder.
 #[derive(Debug)]
@@ -62,27 +70,45 @@ impl<B: Kernels> AutoencoderKL<B> {
         })
     }
 
-    /// Decodes latents that have been unscaled.
+    /// Decodes latents that have been unscaled, each layer at once.
     ///
     /// # Shapes
     /// - z: `[batch, latent_channels, height / 8, width / 8]`, f32
     /// - output: `[batch, 3, height, width]`, f32, about -1..1
     pub fn decode(&self, z: Tensor<B, 4>, tap: &mut Tap) -> Tensor<B, 4> {
-        // What the steps have left is of other sizes.
-        B::memory_cleanup(&z.device());
-        B::pass(|| self.decoder.forward(z.cast(self.dtype), tap)).cast(DType::F32)
+        self.decode_in(Striping::WHOLE, z, tap)
     }
 
-    /// Encodes pictures.
+    /// As [`Self::decode`], in strips: the same image in less than half the memory.
+    pub fn decode_in(&self, striping: Striping, z: Tensor<B, 4>, tap: &mut Tap) -> Tensor<B, 4> {
+        self.pass(striping, z, |z| self.decoder.forward(z, tap))
+    }
+
+    /// Encodes pictures, each layer at once.
     ///
     /// # Shapes
     /// - x: `[batch, 3, height, width]`, f32, -1..1
     pub fn encode(&self, x: Tensor<B, 4>, tap: &mut Tap) -> Posterior<B> {
-        B::memory_cleanup(&x.device());
-        let moments = B::pass(|| self.encoder.forward(x.cast(self.dtype), tap)).cast(DType::F32);
+        self.encode_in(Striping::WHOLE, x, tap)
+    }
+
+    /// As [`Self::encode`], in strips.
+    pub fn encode_in(&self, striping: Striping, x: Tensor<B, 4>, tap: &mut Tap) -> Posterior<B> {
+        let moments = self.pass(striping, x, |x| self.encoder.forward(x, tap));
         let halves: [_; 2] = moments.chunk(2, 1).try_into().expect("two chunks were asked for");
         let [mean, logvar] = halves;
         Posterior { mean, logvar: logvar.clamp(-30.0, 20.0) }
+    }
+
+    fn pass(
+        &self,
+        striping: Striping,
+        x: Tensor<B, 4>,
+        layers: impl FnOnce(Strips<B>) -> Strips<B> + Send,
+    ) -> Tensor<B, 4> {
+        // What the steps have left is of other sizes.
+        B::memory_cleanup(&x.device());
+        B::pass(|| layers(Strips::of(x.cast(self.dtype), striping)).joined(None)).cast(DType::F32)
     }
 
     /// `decoder.mid_block.resnets.0.norm1` alone, for the parity check.
@@ -132,19 +158,20 @@ impl<B: Kernels> Decoder<B> {
         })
     }
 
-    fn forward(&self, z: Tensor<B, 4>, tap: &mut Tap) -> Tensor<B, 4> {
-        let mut x = self.conv_in.forward(z);
-        tap.see(|| "conv_in".into(), &x);
+    fn forward(&self, z: Strips<B>, tap: &mut Tap) -> Strips<B> {
+        let mut x = z.convolved(&self.conv_in, None);
+        x.show(tap, || "conv_in".into());
         x = self.mid_block.forward(x, tap);
-        tap.see(|| "mid_block".into(), &x);
+        x.show(tap, || "mid_block".into());
         for (i, block) in self.up_blocks.iter().enumerate() {
             x = block.forward(x);
-            tap.see(|| format!("up_blocks.{i}"), &x);
+            x.show(tap, || format!("up_blocks.{i}"));
         }
         if tap.is_open() {
-            tap.see(|| "conv_norm_out".into(), &self.conv_norm_out.forward(x.clone()));
+            tap.see(|| "conv_norm_out".into(), &self.conv_norm_out.forward(x.joined(None)));
         }
-        self.conv_out.forward(self.conv_norm_out.forward_silu(x))
+        let norm = x.norm(&self.conv_norm_out, Then::Silu);
+        x.convolved(&self.conv_out, Some(&norm))
     }
 }
 
@@ -188,16 +215,17 @@ impl<B: Kernels> Encoder<B> {
         })
     }
 
-    fn forward(&self, x: Tensor<B, 4>, tap: &mut Tap) -> Tensor<B, 4> {
-        let mut x = self.conv_in.forward(x);
-        tap.see(|| "conv_in".into(), &x);
+    fn forward(&self, x: Strips<B>, tap: &mut Tap) -> Strips<B> {
+        let mut x = x.convolved(&self.conv_in, None);
+        x.show(tap, || "conv_in".into());
         for (i, block) in self.down_blocks.iter().enumerate() {
             x = block.forward(x);
-            tap.see(|| format!("down_blocks.{i}"), &x);
+            x.show(tap, || format!("down_blocks.{i}"));
         }
         x = self.mid_block.forward(x, &mut Tap::closed());
-        tap.see(|| "mid_block".into(), &x);
-        self.conv_out.forward(self.conv_norm_out.forward_silu(x))
+        x.show(tap, || "mid_block".into());
+        let norm = x.norm(&self.conv_norm_out, Then::Silu);
+        x.convolved(&self.conv_out, Some(&norm))
     }
 }
 
@@ -226,12 +254,12 @@ impl<B: Kernels> Block<B> {
         Ok(Self { resnets, resample: None })
     }
 
-    fn forward(&self, mut x: Tensor<B, 4>) -> Tensor<B, 4> {
+    fn forward(&self, mut x: Strips<B>) -> Strips<B> {
         for resnet in &self.resnets {
             x = resnet.forward(x);
         }
         match &self.resample {
-            Some(conv) => conv.forward(x),
+            Some(conv) => x.convolved(conv, None),
             None => x,
         }
     }
@@ -258,9 +286,9 @@ impl<B: Kernels> MidBlock<B> {
         Ok(Self { resnets, attention })
     }
 
-    fn forward(&self, x: Tensor<B, 4>, tap: &mut Tap) -> Tensor<B, 4> {
+    fn forward(&self, x: Strips<B>, tap: &mut Tap) -> Strips<B> {
         let x = self.attention.forward(self.resnets[0].forward(x));
-        tap.see(|| "mid_attention".into(), &x);
+        x.show(tap, || "mid_attention".into());
         self.resnets[1].forward(x)
     }
 }
@@ -295,14 +323,37 @@ impl<B: Kernels> ResnetBlock2D<B> {
     }
 
     /// x → `shortcut(x) + conv2(silu(norm2(conv1(silu(norm1 x)))))`
-    fn forward(&self, x: Tensor<B, 4>) -> Tensor<B, 4> {
-        let h = self.conv1.forward(self.norm1.forward_silu(x.clone()));
-        let h = self.conv2.forward(self.norm2.forward_silu(h));
-        let x = match &self.conv_shortcut {
-            Some(conv) => conv.forward(x),
-            None => x,
-        };
-        B::add_pictures(h, x)
+    fn forward(&self, x: Strips<B>) -> Strips<B> {
+        let [mut h, mut shortcut] = self.branches(x);
+        let (norm, conv) = (h.norm(&self.norm2, Then::Silu), StripConvolution::new(&self.conv2));
+        let mut output = h.empty_like();
+        for rows in output.ranges() {
+            let y = conv.compute(&h, &rows, Some(&norm));
+            let y = B::add_pictures(y, shortcut.window(rows.clone(), [0; 2], None));
+            h.release_above(conv.first_input_row(rows.end));
+            shortcut.release_above(rows.end);
+            output.push(y);
+        }
+        output
+    }
+
+    /// x → `conv1(silu(norm1 x))`, `shortcut(x)`
+    ///
+    /// Both in one sweep, so that a wide x is freed as they grow. That is the decoder's peak.
+    fn branches(&self, mut x: Strips<B>) -> [Strips<B>; 2] {
+        let (norm, conv) = (x.norm(&self.norm1, Then::Silu), StripConvolution::new(&self.conv1));
+        let mut h = x.empty_like();
+        let mut shortcut =
+            self.conv_shortcut.as_ref().map(|conv| (StripConvolution::new(conv), x.empty_like()));
+        for rows in h.ranges() {
+            h.push(conv.compute(&x, &rows, Some(&norm)));
+            if let Some((projection, shortcut)) = &mut shortcut {
+                let strip = projection.compute(&x, &rows, None);
+                x.release_above(conv.first_input_row(rows.end));
+                shortcut.push(strip);
+            }
+        }
+        [h, shortcut.map_or(x, |(_, shortcut)| shortcut)]
     }
 }
 
@@ -335,16 +386,23 @@ impl<B: Kernels> Attention<B> {
         })
     }
 
-    fn forward(&self, x: Tensor<B, 4>) -> Tensor<B, 4> {
-        let [batch, channels, height, width] = x.dims();
-        let pixels = height * width;
-        let tokens =
-            self.group_norm.forward(x.clone()).reshape([batch, channels, pixels]).swap_dims(1, 2);
-        let head = |linear: &Linear<B>| {
-            linear.forward(tokens.clone()).reshape([batch, pixels, 1, channels])
-        };
-        let y = B::attend(head(&self.to_q), head(&self.to_k), head(&self.to_v), &Mask::None);
-        let y = self.to_out_0.forward(y).swap_dims(1, 2).reshape([batch, channels, height, width]);
-        B::add_pictures(x, y)
+    /// Each block of queries sees the keys and values of the whole image.
+    fn forward(&self, mut x: Strips<B>) -> Strips<B> {
+        let norm = x.norm(&self.group_norm, Then::Nothing);
+        let tokens = |x: Tensor<B, 4>| x.permute([0, 2, 3, 1]).flatten::<3>(1, 2);
+        let head = |linear: &Linear<B>, tokens| linear.forward::<3>(tokens).unsqueeze_dim(2);
+        let all = tokens(x.joined(Some(&norm)));
+        let (k, v) = (head(&self.to_k, all.clone()), head(&self.to_v, all));
+        let mut output = x.empty_like();
+        for rows in x.striping.divided(QUERY_BLOCKS_PER_STRIP).ranges(x.size) {
+            let q = head(&self.to_q, tokens(x.window(rows.clone(), [0; 2], Some(&norm))));
+            let y = self.to_out_0.forward(B::attend(q, k.clone(), v.clone(), &Mask::None));
+            let [batch, _, channels] = y.dims();
+            let y = y.reshape([batch, rows.len(), x.size[1], channels]).permute([0, 3, 1, 2]);
+            let y = B::add_pictures(x.window(rows.clone(), [0; 2], None), y);
+            x.release_above(rows.end);
+            output.push(y);
+        }
+        output
     }
 }

@@ -7,7 +7,7 @@
 
 #[cfg(feature = "cuda")]
 mod card;
-mod host;
+pub(crate) mod host;
 
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -143,6 +143,7 @@ trait AnyModel: Send + Sync {
     fn validate(&self, request: &Request) -> Result<(), RequestError>;
     fn begin<'a>(&'a self, request: &Request) -> Result<Box<dyn AnyRun + 'a>, RequestError>;
     fn adapt(&mut self, loras: &[Lora]) -> Result<Vec<String>, LoraError>;
+    fn needs_tiles(&self, request: &Request, options: &Options) -> bool;
     fn begin_with(
         &self,
         request: &Request,
@@ -183,6 +184,10 @@ impl<B: Kernels> AnyModel for Pipeline<B> {
 
     fn adapt(&mut self, loras: &[Lora]) -> Result<Vec<String>, LoraError> {
         Pipeline::adapt(self, loras)
+    }
+
+    fn needs_tiles(&self, request: &Request, options: &Options) -> bool {
+        Pipeline::needs_tiles(self, request, options)
     }
 
     fn begin_with(
@@ -272,7 +277,7 @@ impl Device {
         #[cfg(feature = "cuda")]
         return Card::first().map(Self::Gpu);
         #[cfg(not(feature = "cuda"))]
-        Err("this build has no cuda; build with --features cuda".into())
+        Err("this build has no CUDA back end; install a package from `make package`, or build with --features atelier-node/cuda".into())
     }
 
     /// Returns the memory of a GPU; `None` on a CPU.
@@ -363,14 +368,7 @@ impl AnyPipeline {
     ) -> Result<Self, LoadError> {
         let device = Device::choose(settings.backend)?;
         let setup = device.setup(settings, precision, source)?;
-        // Memory decides which pictures are decoded in tiles, and those have other bytes.
-        let mut backend = setup.chosen().to_string();
-        let own_bytes = device.gpu_bytes(settings).filter(|_| !device.has_host_memory());
-        if let Some(bytes) = own_bytes.or(settings.memory_bytes) {
-            backend += &format!("-{}MiB", bytes >> 20);
-        } else if setup.plan.is_tiled {
-            backend += "-tiled";
-        }
+        let backend = setup.chosen();
         let is_packed = setup.storage != Storage::Dense;
         match device {
             Device::Cpu => {
@@ -383,10 +381,6 @@ impl AnyPipeline {
             }
             #[cfg(feature = "cuda")]
             Device::Gpu(card) => {
-                // The captions are the same, but more memory is left, so fewer images are tiled.
-                if setup.plan.placement == Placement::Host {
-                    backend += "-text-on-host";
-                }
                 let names = [&format!("cuda-{backend}"), &*card.kind, &card.name];
                 Self::load_on::<burn::backend::cuda::Cuda>(
                     source,
@@ -430,7 +424,7 @@ impl AnyPipeline {
         watch: &mut Watch,
     ) -> Result<Self, LoadError> {
         let model = Pipeline::<B>::load_planned(source, device, setup, watch)?;
-        let build = concat!(env!("CARGO_PKG_VERSION"), "+burn-0.21.0+kernels-5");
+        let build = concat!(env!("CARGO_PKG_VERSION"), "+burn-0.21.0+kernels-6");
         let probe = fingerprint::<B>(device, model.precision.dtype());
         Ok(Self {
             model: Box::new(model),
@@ -465,6 +459,12 @@ impl AnyPipeline {
         options: &Options,
     ) -> Result<Box<dyn AnyRun + '_>, BeginError> {
         self.model.begin_with(request, options)
+    }
+
+    /// As [`Pipeline::needs_tiles`].
+    #[must_use]
+    pub fn needs_tiles(&self, request: &Request, options: &Options) -> bool {
+        self.model.needs_tiles(request, options)
     }
 
     /// As [`Pipeline::set_controlnets`].
@@ -525,7 +525,8 @@ impl AnyPipeline {
 
     /// The determinism class: `build/backend/device kind/fingerprint`.
     ///
-    /// Two engines of one class give the same bytes for the same request. The fingerprint is taken
+    /// Two engines of one class give the same bytes for the same request, unless one
+    /// [needs tiles](Self::needs_tiles). The fingerprint is taken
     /// from what the device computes, since its name is not enough: the CPU's matrix product splits
     /// its sums by the sizes of the caches, and exponentials come from the system's library.
     #[must_use]

@@ -111,7 +111,7 @@ impl<B: Kernels> Pipeline<B> {
     pub fn controlnet_capacity(&self) -> Option<ControlNetCapacity> {
         let (config, precision) = (&self.config, self.precision);
         let small = Work::plain([SMALL_EDGE_PIXELS; 2], false);
-        let work = work_bytes(config, precision, Work { encodes: true, ..small })
+        let work = work_bytes(config, precision, small)
             .max(controlled_step_bytes(config, precision, small));
         let dim = config.transformer.dim;
         let name = format!("{LAYERS}.0.after_proj.weight");

@@ -11,10 +11,12 @@ pub(crate) mod cache;
 pub(crate) mod cuda;
 pub mod flex;
 pub mod plain;
+pub(crate) mod window;
 
 use burn::tensor::backend::Backend;
 use burn::tensor::{Tensor, TensorData};
 
+use self::window::{Norm, Window};
 use crate::weights::PackedMatrix;
 
 /// Cosines and sines of the rotary angles of each token.
@@ -74,6 +76,24 @@ impl ConvKind {
     #[must_use]
     pub fn edge(self) -> usize {
         if self == Self::Point { 1 } else { 3 }
+    }
+
+    /// Rows above and below a strip of its input that it also reads.
+    pub(crate) fn halo(self) -> [usize; 2] {
+        match self {
+            Self::Same | Self::Up => [1, 1],
+            Self::Down => [0, 1],
+            Self::Point => [0, 0],
+        }
+    }
+
+    /// Of the `rows` that it makes of a strip with its halo, those that belong to the strip.
+    fn own_rows(self, rows: usize) -> std::ops::Range<usize> {
+        match self {
+            Self::Same => 1..rows - 1,
+            Self::Up => 2..rows - 2,
+            Self::Down | Self::Point => 0..rows,
+        }
     }
 }
 
@@ -162,6 +182,31 @@ pub trait Kernels: Backend {
         kind: ConvKind,
     ) -> Tensor<Self, 4> {
         plain::convolve(x, weight, bias, kind)
+    }
+
+    /// Prepares [`Self::convolve`] for many strips, each of which comes with the rows of its halo.
+    #[doc(hidden)]
+    fn convolution_of_windows(
+        weight: Tensor<Self, 4>,
+        bias: Tensor<Self, 1>,
+        kind: ConvKind,
+    ) -> Box<dyn Fn(Tensor<Self, 4>) -> Tensor<Self, 4>> {
+        plain::convolution_of_windows(weight, bias, kind)
+    }
+
+    /// Mean and variance of each group of channels in each row.
+    ///
+    /// # Shapes
+    /// - x: `[batch, channels, height, width]`; output: `[batch, height * groups * 2]`, f32
+    #[doc(hidden)]
+    fn row_moments(x: Tensor<Self, 4>, groups: usize) -> Tensor<Self, 2> {
+        plain::row_moments(x, groups)
+    }
+
+    /// Copies the rows of a window into one tensor, through its norm.
+    #[doc(hidden)]
+    fn gather(window: Window<Self>) -> Tensor<Self, 4> {
+        plain::gather(window)
     }
 
     /// `x + y`, in the order in which this backend keeps pictures.
@@ -271,7 +316,8 @@ pub trait Kernels: Backend {
         eps: f64,
         then: Then,
     ) -> Tensor<Self, 4> {
-        plain::group_norm(x, affine, groups, eps, then)
+        let (rows, norm) = (0..x.dims()[2], Norm::over([x.clone()], affine, groups, eps, then));
+        Self::gather(Window::of(x, rows, Some(&norm)))
     }
 }
 

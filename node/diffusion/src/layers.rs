@@ -8,6 +8,7 @@
 use burn::tensor::backend::Backend;
 use burn::tensor::{DType, Tensor};
 
+use crate::kernels::window::Norm;
 use crate::kernels::{ConvKind, Kernels, Mask, Pairs, Rope, Then, plain};
 use crate::lora::Kronecker;
 use crate::weights::{Weights, WeightsError};
@@ -240,6 +241,11 @@ impl<B: Kernels> GroupNorm<B> {
         self.apply(x, Then::Silu)
     }
 
+    /// Takes the statistics of an image from its strips.
+    pub(crate) fn over(&self, strips: impl Iterator<Item = Tensor<B, 4>>, then: Then) -> Norm<B> {
+        Norm::over(strips, [self.weight.clone(), self.bias.clone()], self.groups, Self::EPS, then)
+    }
+
     fn apply(&self, x: Tensor<B, 4>, then: Then) -> Tensor<B, 4> {
         let affine = [self.weight.clone(), self.bias.clone()];
         B::group_norm(x, affine, self.groups, Self::EPS, then)
@@ -251,7 +257,7 @@ impl<B: Kernels> GroupNorm<B> {
 pub struct Conv2d<B: Backend> {
     weight: Tensor<B, 4>,
     bias: Tensor<B, 1>,
-    kind: ConvKind,
+    pub(crate) kind: ConvKind,
 }
 
 impl<B: Kernels> Conv2d<B> {
@@ -278,6 +284,11 @@ impl<B: Kernels> Conv2d<B> {
     /// - output: `[batch, out, height, width]`, or the size that its [`ConvKind`] makes
     pub fn forward(&self, x: Tensor<B, 4>) -> Tensor<B, 4> {
         B::convolve(x, self.weight.clone(), self.bias.clone(), self.kind)
+    }
+
+    /// As [`Kernels::convolution_of_windows`].
+    pub(crate) fn for_windows(&self) -> Box<dyn Fn(Tensor<B, 4>) -> Tensor<B, 4>> {
+        B::convolution_of_windows(self.weight.clone(), self.bias.clone(), self.kind)
     }
 }
 

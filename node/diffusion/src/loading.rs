@@ -9,6 +9,7 @@ use std::sync::Mutex;
 use burn::backend::flex::{Flex, FlexDevice};
 
 use crate::autoencoder::AutoencoderKL;
+use crate::backend::host;
 use crate::config::ConfigError;
 use crate::controlnet::encoding_beside;
 use crate::isa::check_isa_limit;
@@ -56,7 +57,7 @@ pub struct LoadOptions {
     /// Where the text encoder lives; `None` is on the device if the memory is known and it fits
     /// there, or if the memory is not known.
     pub text_encoder: Option<Placement>,
-    /// The device's memory in bytes; `None` judges nothing and decodes at once.
+    /// The device's memory in bytes; `None` judges nothing.
     pub memory_bytes: Option<u64>,
 }
 
@@ -105,7 +106,11 @@ impl<B: Kernels> Pipeline<B> {
         options: LoadOptions,
         watch: &mut Watch,
     ) -> Result<Self, LoadError> {
-        Self::load_planned(source, device, Setup::dense(source.config(), options)?, watch)
+        let mut setup = Setup::dense(source.config(), options)?;
+        if B::can_stream() {
+            setup = setup.with_host(source.config(), host::free_memory());
+        }
+        Self::load_planned(source, device, setup, watch)
     }
 
     pub(crate) fn load_planned(
@@ -118,7 +123,7 @@ impl<B: Kernels> Pipeline<B> {
         let (config, tokenizer) = (source.config().clone(), source.tokenizer()?);
         let layout = Layout::of(&config);
         announce(&setup);
-        let Setup { precision, storage, plan, work_bytes_max, decode_bytes_max } = setup;
+        let Setup { precision, storage, plan, work_bytes_max, budget } = setup;
 
         // All headers are judged before the first tensor: what is missing shows at once.
         let (format, text) = ((precision, storage), &layout.text_encoder);
@@ -167,7 +172,7 @@ impl<B: Kernels> Pipeline<B> {
             files,
             precision,
             work_bytes_max,
-            decode_bytes_max,
+            budget,
             lora_bytes: 0,
             storage,
             control_encoding,

@@ -10,8 +10,8 @@
 //!                                               └─ latents ─ checkpoint ─ resume_from
 //! ```
 
+mod autoencoding;
 mod begin;
-mod encoding;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,14 +25,14 @@ use crate::controlnet::Resident;
 use crate::flow_match::Schedule;
 use crate::image::Image;
 use crate::kernels::Kernels;
-use crate::plan::{MemoryPlan, TILE_LATENTS, Work};
+use crate::plan::MemoryPlan;
+use crate::plan::vae::Budget;
 use crate::preview::{CARD_EDGE, Projection, test_card};
 use crate::request::RequestError;
-use crate::run::{Guidance, Known, Run, StepError, check_finite};
+use crate::run::{Guidance, Known, Run};
 use crate::storage::Storage;
-use crate::tap::{Tap, values};
+use crate::tap::Tap;
 use crate::text_encoder::PlacedTextEncoder;
-use crate::tiles::{self, Planes};
 use crate::tokenizer::{Tokenizer, Tokens};
 use crate::transformer::{RefinedCaption, Sequence, ZImageTransformer2DModel};
 use crate::weights::{Encoding, LoadedFile, Precision};
@@ -84,9 +84,9 @@ pub struct Pipeline<B: Kernels> {
     pub(crate) precision: Precision,
     /// What the device has left for one picture, where that is known.
     pub(crate) work_bytes_max: Option<u64>,
-    /// Above this an image is decoded in tiles; `None` is whatever the device has left.
-    pub(crate) decode_bytes_max: Option<u64>,
-    /// What the LoRAs that are on take of that.
+    /// What the autoencoder may take, if no LoRA or ControlNet is loaded.
+    pub(crate) budget: Budget,
+    /// What the LoRAs that are on take of the device.
     pub(crate) lora_bytes: u64,
     pub(crate) storage: Storage,
     /// What unquantised ControlNets are quantised to, beside a quantised transformer.
@@ -127,16 +127,14 @@ impl<B: Kernels> Pipeline<B> {
         self.projection().project(latents, size)
     }
 
-    /// Decides whether an image of a size is decoded in tiles.
-    fn work(&self, size: [u32; 2]) -> Work {
-        let available = self.decode_bytes_max.unwrap_or_else(|| self.work_bytes_left());
-        Work::within(&self.config, self.precision, size, available)
+    /// Returns the device memory that LoRAs and ControlNets take.
+    fn adapter_bytes(&self) -> u64 {
+        self.lora_bytes + self.controlnet_bytes()
     }
 
     /// What the device has for a picture, beside the model, its LoRAs and its ControlNets.
     fn work_bytes_left(&self) -> u64 {
-        let taken = self.lora_bytes + self.controlnet_bytes();
-        self.work_bytes_max.map_or(u64::MAX, |bytes| bytes.saturating_sub(taken))
+        self.work_bytes_max.map_or(u64::MAX, |bytes| bytes.saturating_sub(self.adapter_bytes()))
     }
 
     /// The refined caption of a prompt, computed once while the prompt is in the cache.
@@ -194,75 +192,9 @@ impl<B: Kernels> Pipeline<B> {
         [height, width].map(|edge| edge as usize / self.config.autoencoder.scale())
     }
 
-    /// Decodes scaled latents to channel planes in 0..1.
-    ///
-    /// latents → `/ scaling_factor + shift_factor` → decoder → `/ 2 + 0.5` → clamp
-    ///
-    /// # Shapes
-    /// - latents: `[batch, channels, height / 8, width / 8]`
-    /// - output: `[batch, 3, height, width]`
-    ///
-    /// # Errors
-    /// A value of the picture is no finite number, or a picture is blank.
-    pub fn decode(&self, latents: Vec<f32>, shape: [usize; 4]) -> Result<Vec<f32>, StepError> {
-        let [_, _, height, width] = shape;
-        let size = [height, width].map(|edge| (edge * self.config.autoencoder.scale()) as u32);
-        let mut planes = if self.work(size).is_tiled && height.max(width) > TILE_LATENTS {
-            self.decode_tiles(latents, shape)
-        } else {
-            self.decode_at_once(latents, shape)
-        };
-        // Before the clamp, which would make a NaN black.
-        check_finite(&planes, || "the decoded pixels".into())?;
-        if planes.chunks(planes.len() / shape[0]).any(is_blank) {
-            return Err(StepError::Blank);
-        }
-        for value in &mut planes {
-            *value = (*value / 2.0 + 0.5).clamp(0.0, 1.0);
-        }
-        Ok(planes)
-    }
-
-    fn decode_at_once(&self, latents: Vec<f32>, shape: [usize; 4]) -> Vec<f32> {
-        let config = &self.config.autoencoder;
-        let z = self.tensor(latents, shape);
-        let z = z.div_scalar(config.scaling_factor).add_scalar(config.shift_factor);
-        values(self.autoencoder.decode(z, &mut Tap::closed()))
-    }
-
-    fn decode_tiles(&self, latents: Vec<f32>, shape: [usize; 4]) -> Vec<f32> {
-        let [batch, channels, height, width] = shape;
-        let scale = self.config.autoencoder.scale();
-        let one = |tile: Planes| {
-            let Planes { values, height, width } = tile;
-            let values = self.decode_at_once(values, [1, channels, height, width]);
-            Ok::<_, std::convert::Infallible>(Planes {
-                values,
-                height: height * scale,
-                width: width * scale,
-            })
-        };
-        let pictures = latents.chunks(latents.len() / batch.max(1)).flat_map(|item| {
-            let item = Planes { values: item.to_vec(), height, width };
-            let Ok(picture) = tiles::decode(&item, TILE_LATENTS, scale, one);
-            picture.values
-        });
-        pictures.collect()
-    }
-
     /// Makes a tensor of f32 on the pipeline's device.
     #[must_use]
     pub fn tensor<const D: usize>(&self, values: Vec<f32>, shape: [usize; D]) -> Tensor<B, D> {
         Tensor::from_data(TensorData::new(values, shape), (&self.device, DType::F32))
     }
-}
-
-/// Whether a picture would be all black, or each of its planes has one value alone.
-///
-/// # Shapes
-/// - planes: `[3, height, width]`, about -1..1
-fn is_blank(planes: &[f32]) -> bool {
-    let is_flat = |plane: &[f32]| plane.iter().all(|value| *value == plane[0]);
-    planes.iter().all(|value| *value <= -1.0 + 1.0 / 255.0)
-        || planes.chunks(planes.len() / 3).all(is_flat)
 }

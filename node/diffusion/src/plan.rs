@@ -4,12 +4,17 @@
 //! are known. What a step and a decode need beside them is an upper estimate by the shapes of what
 //! lives at the same time; `make card` checks it against what a GPU allocates.
 //!
-//! A picture that does not fit at once is decoded in tiles, which the plan decides and tells.
+//! The autoencoder works in strips, which do not change the image. Tiles do, and are planned only
+//! where strips do not fit.
+
+pub(crate) mod vae;
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+use self::vae::{Route, VaeWork};
+use crate::autoencoder::Striping;
 use crate::config::PipelineConfig;
 use crate::layout::Layout;
 use crate::pipeline::CAPTIONS_MAX;
@@ -33,7 +38,7 @@ pub(crate) const WIDENING_SMALL_BYTES_MAX: u64 = 16 << 20;
 /// Edge of a tile in latent pixels, where the VAE works in tiles: 512 picture pixels.
 pub const TILE_LATENTS: usize = 64;
 
-/// Where the text encoder lives.
+/// Where the text encoder lives, or the strips of the autoencoder wait.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Placement {
     /// Beside the transformer.
@@ -150,7 +155,7 @@ pub struct MemoryPlan {
 }
 
 impl MemoryPlan {
-    /// Plans for one picture of a size, decoded at once.
+    /// Plans for one picture of a size, decoded in strips.
     #[must_use]
     pub fn new(
         config: &PipelineConfig,
@@ -192,10 +197,10 @@ impl MemoryPlan {
         }
     }
 
-    /// Plans for a device with so much memory: at once where that fits, else in tiles.
+    /// Plans for a device with so much memory: in strips where they fit, else in tiles.
     ///
-    /// Where no place is named, the text encoder stays on the device only if an image of the default
-    /// size can be encoded and decoded at once beside it.
+    /// Where no place is named, the text encoder stays on the device only if that leaves memory for
+    /// images of about twice the default edge.
     ///
     /// # Errors
     /// Neither fits. The text tells what would.
@@ -224,10 +229,7 @@ impl MemoryPlan {
         let size = [config.autoencoder.sample_size; 2];
         let mut whole =
             Self::of_weights(config, weights, precision, placement.unwrap_or_default(), size);
-        let img2img = Work { encodes: true, ..Work::plain(size, false) };
-        if placement.is_none()
-            && whole.left_for_work(available) < work_bytes(config, precision, img2img)
-        {
+        if placement.is_none() && !whole.has_headroom(config, precision, available) {
             whole.placement = Placement::Host;
         }
         let plan = whole.clone().tiled(config, precision);
@@ -243,6 +245,23 @@ impl MemoryPlan {
             "use a device with more memory"
         };
         Err(PlanError { needed: plan.device_bytes(), available, advice })
+    }
+
+    /// Whether images of about twice the default edge fit too. Only then is memory spent on
+    /// weights that are merely faster or more exact.
+    ///
+    /// The figure is that of earlier releases, so that a machine keeps its precision and its sizes.
+    pub(crate) fn has_headroom(
+        &self,
+        config: &PipelineConfig,
+        precision: Precision,
+        available: u64,
+    ) -> bool {
+        let copies = if precision == Precision::Bf16 { 11 } else { 12 };
+        let pixels: u64 = self.size.into_iter().map(u64::from).product();
+        let finest = pixels * config.autoencoder.block_out_channels[0] as u64 * precision.bytes();
+        let headroom = copies * finest + reserved_bytes(config, precision);
+        !self.is_tiled && self.left_for_work(available) >= headroom.max(self.work)
     }
 
     /// Bytes on the device at the peak.
@@ -271,7 +290,7 @@ impl fmt::Display for MemoryPlan {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
         let place = if self.placement == Placement::Device { "device" } else { "host" };
         let [height, width] = self.size;
-        let decoded = if self.is_tiled { "decoded in tiles" } else { "decoded at once" };
+        let decoded = if self.is_tiled { "decoded in tiles" } else { "decoded in strips" };
         writeln!(f, "text encoder  {:>10}  {place}", gigabytes(self.text_encoder))?;
         writeln!(f, "transformer   {:>10}  device", gigabytes(self.transformer))?;
         writeln!(f, "autoencoder   {:>10}  device", gigabytes(self.vae))?;
@@ -295,7 +314,7 @@ pub struct Work {
     pub is_tiled: bool,
     /// Whether a step computes a second prompt beside the first.
     pub is_guided: bool,
-    /// Whether it begins from a picture, which is encoded at once.
+    /// Whether it begins from a picture. Encoding takes no more memory than decoding.
     pub encodes: bool,
 }
 
@@ -306,7 +325,7 @@ impl Work {
         Self { size, is_tiled, is_guided: false, encodes: false }
     }
 
-    /// That of such a picture, in tiles only where it does not fit into so many bytes at once.
+    /// That of such a picture, in tiles only where it does not fit into so many bytes in strips.
     #[must_use]
     pub fn within(
         config: &PipelineConfig,
@@ -321,31 +340,33 @@ impl Work {
 /// Bytes that one picture needs beside the weights, at most, and as far as shapes tell.
 #[must_use]
 pub fn work_bytes(config: &PipelineConfig, precision: Precision, work: Work) -> u64 {
-    let vae = &config.autoencoder;
-    let channels = *vae.block_out_channels.get(1).unwrap_or(&vae.block_out_channels[0]) as u64;
-    // The finest block takes the channels of the one before; a GPU also keeps the memory of the coarser ones. The
-    // example `footprint` finds 5 such images at the peak of decoding, and 10.4 of the finest width at that of encoding.
-    // It measures BF16. F32 has wider margins instead, which also fix the sizes that a CPU decodes in tiles.
-    let quarters = if precision == Precision::Bf16 { 21 } else { 24 };
-    let decode =
-        pixels_at_once(config, work.size, work.is_tiled) * channels * precision.bytes() * quarters
-            / 4;
-    let encode = if work.encodes { encode_bytes(config, precision, work.size, false) } else { 0 };
-    (step_bytes(config, precision, work, 0).max(decode) + reserved_bytes(config, precision))
-        .max(encode)
+    routed_work_bytes(config, precision, work, Route::usual(precision, work.is_tiled))
 }
 
-/// Returns the memory that encoding an image needs beside the weights, at once or in tiles.
-pub(crate) fn encode_bytes(
+/// As [`work_bytes`], with any route through the autoencoder.
+pub(crate) fn routed_work_bytes(
+    config: &PipelineConfig,
+    precision: Precision,
+    work: Work,
+    route: Route,
+) -> u64 {
+    let step = step_bytes(config, precision, work, 0) + reserved_bytes(config, precision);
+    step.max(VaeWork::new(config, precision, work.size).device_bytes(route))
+}
+
+/// Returns how the autoencoder cuts an image into strips, and the device memory that it then takes.
+///
+/// With [`Placement::Host`] the strips wait in the host's memory, as on a GPU that cannot hold them.
+#[must_use]
+pub fn strips(
     config: &PipelineConfig,
     precision: Precision,
     size: [u32; 2],
-    is_tiled: bool,
-) -> u64 {
-    let copies = if precision == Precision::Bf16 { 11 } else { 12 };
-    let finest =
-        pixels_at_once(config, size, is_tiled) * config.autoencoder.block_out_channels[0] as u64;
-    finest * copies * precision.bytes() + reserved_bytes(config, precision)
+    placement: Placement,
+) -> (Striping, u64) {
+    let mut route = Route::usual(precision, false);
+    route.striping.placement = placement;
+    (route.striping, VaeWork::new(config, precision, size).device_bytes(route))
 }
 
 /// Returns the memory that a step with a ControlNet needs beside the weights of both.
@@ -373,14 +394,7 @@ fn step_bytes(config: &PipelineConfig, precision: Precision, work: Work, streams
     item * if work.is_guided { 2 } else { 1 }
 }
 
-/// The pixels of an image, or of its largest tile.
-fn pixels_at_once(config: &PipelineConfig, size: [u32; 2], is_tiled: bool) -> u64 {
-    let edge_max =
-        if is_tiled { (TILE_LATENTS * config.autoencoder.scale()) as u64 } else { u64::MAX };
-    size.iter().map(|edge| u64::from(*edge).min(edge_max)).product()
-}
-
-/// What every stage reserves for [`retained_bytes`]; in F32 the wider margins cover that.
+/// What every stage reserves for [`retained_bytes`]; on a CPU [`RUNTIME_BYTES`] covers that.
 fn reserved_bytes(config: &PipelineConfig, precision: Precision) -> u64 {
     if precision == Precision::Bf16 { retained_bytes(config, precision) } else { 0 }
 }

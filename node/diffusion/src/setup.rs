@@ -8,17 +8,14 @@ use crate::backend::LoadSettings;
 use crate::config::PipelineConfig;
 use crate::layout::Layout;
 use crate::loading::{LoadError, LoadOptions, open};
-use crate::plan::{MemoryPlan, Placement, PlanError, WeightBytes};
+use crate::plan::vae::{Budget, VaeWork};
+use crate::plan::{MemoryPlan, Placement, PlanError, WeightBytes, Work, routed_work_bytes};
 use crate::source::ModelSource;
 use crate::storage::{Storage, WeightPrecision};
 use crate::weights::{Encoding, Precision};
 
 /// On a CPU, `auto` keeps a model in F32 if it takes at most this much that way.
 const SMALL_BYTES_MAX: u64 = 4_000_000_000;
-
-/// What decoding at once may take in a host's memory; above it, the image is decoded in tiles. Fixed, so that
-/// machines with more and less memory give the same bytes. 1024×1024 stays below it.
-const DECODE_BYTES_MAX: u64 = 8_000_000_000;
 
 const SMALLER_FILES: &str =
     "stop other programs that use its memory, or use smaller GGUF files or a larger device";
@@ -33,8 +30,8 @@ pub(crate) struct Setup {
     pub(crate) plan: MemoryPlan,
     /// What one image may take beside the weights; `None` refuses none.
     pub(crate) work_bytes_max: Option<u64>,
-    /// Above this an image is decoded in tiles; `None` is whatever the device has left.
-    pub(crate) decode_bytes_max: Option<u64>,
+    /// What the autoencoder may take; it is limited even where no image is refused.
+    pub(crate) budget: Budget,
 }
 
 impl Setup {
@@ -50,7 +47,7 @@ impl Setup {
                 storage: Storage::Dense,
                 plan: MemoryPlan::new(config, &layout, precision, placement, [size; 2]),
                 work_bytes_max: None,
-                decode_bytes_max: Some(DECODE_BYTES_MAX),
+                budget: Budget { device_bytes: u64::MAX, host_bytes: 0 },
             });
         };
         let plan = MemoryPlan::fit(config, &layout, precision, text_encoder, available)?;
@@ -58,8 +55,21 @@ impl Setup {
     }
 
     fn within(precision: Precision, storage: Storage, plan: MemoryPlan, available: u64) -> Self {
-        let work_bytes_max = Some(plan.left_for_work(available));
-        Self { precision, storage, plan, work_bytes_max, decode_bytes_max: None }
+        let device_bytes = plan.left_for_work(available);
+        let budget = Budget { device_bytes, host_bytes: 0 };
+        Self { precision, storage, plan, work_bytes_max: Some(device_bytes), budget }
+    }
+
+    /// Lets strips that do not fit on a GPU wait in the host, which has `free` bytes.
+    pub(crate) fn with_host(mut self, config: &PipelineConfig, free: Option<u64>) -> Self {
+        self.budget.host_bytes = free.unwrap_or(u64::MAX).saturating_sub(self.plan.host_bytes());
+        let (precision, size) = (self.precision, self.plan.size);
+        let route = VaeWork::new(config, precision, size).route(self.budget);
+        if self.plan.is_tiled && !route.is_tiled {
+            self.plan.work = routed_work_bytes(config, precision, Work::plain(size, false), route);
+            self.plan.is_tiled = false;
+        }
+        self
     }
 
     /// Plans for a CPU, which always computes in F32; `free` is the host's free memory.
@@ -78,28 +88,24 @@ impl Setup {
         };
         let dense = survey.bytes(Precision::F32, Storage::Dense);
         let is_small = dense.text_encoder + dense.transformer + dense.vae <= SMALL_BYTES_MAX;
+        let has_headroom =
+            |plan: MemoryPlan| plan.has_headroom(survey.config, Precision::F32, available);
         let storage = match asked {
             WeightPrecision::F32 => Storage::Dense,
             WeightPrecision::Auto if is_small && fit(Storage::Dense).is_ok() => Storage::Dense,
             WeightPrecision::Bf16 => Storage::Narrow,
-            WeightPrecision::Auto if fit(Storage::Narrow).is_ok_and(|plan| !plan.is_tiled) => {
+            WeightPrecision::Auto if fit(Storage::Narrow).is_ok_and(has_headroom) => {
                 Storage::Narrow
             }
             WeightPrecision::Auto | WeightPrecision::Q8_0 => Storage::Q8_0,
         };
-        let plan = fit(storage)?;
+        let setup = Self::within(Precision::F32, storage, fit(storage)?, available);
         if storage == Storage::Dense {
             let LoadSettings { text_encoder, memory_bytes, .. } = *settings;
             let options = LoadOptions { precision: Precision::F32, text_encoder, memory_bytes };
-            return Ok(Self::dense(survey.config, options)?);
+            return Ok(Self { budget: setup.budget, ..Self::dense(survey.config, options)? });
         }
-        Ok(Self::within(Precision::F32, storage, plan, available).with_fixed_tiling())
-    }
-
-    /// Makes the choice of tiles independent of the free memory, which on a host changes between starts.
-    fn with_fixed_tiling(self) -> Self {
-        let bytes = if self.plan.is_tiled { self.plan.work } else { DECODE_BYTES_MAX };
-        Self { decode_bytes_max: Some(bytes), ..self }
+        Ok(setup)
     }
 
     /// Plans for a GPU that shares `available` bytes with the host. Streaming would save nothing there.
@@ -115,7 +121,7 @@ impl Setup {
             let plan =
                 MemoryPlan::fit_weights(survey.config, &weights, precision, place, available)
                     .map_err(|error| PlanError { advice: advice(storage), ..error })?;
-            Ok(Self::within(precision, storage, plan, available).with_fixed_tiling())
+            Ok(Self::within(precision, storage, plan, available))
         })?)
     }
 
@@ -147,7 +153,7 @@ impl Setup {
             }
             Ok::<_, PlanError>(Self::within(precision, storage, plan, available))
         };
-        Ok(Self::in_gpu_precision(asked, fit)?)
+        Ok(Self::in_gpu_precision(asked, fit)?.with_host(survey.config, host_free))
     }
 
     /// Calls `fit` with the formats that a precision stands for on a GPU, until one fits.

@@ -3,11 +3,11 @@
 mod compiler;
 
 use std::panic::{self, catch_unwind};
-use std::path::Path;
 use std::sync::{Arc, LazyLock};
 use std::{process, thread};
 
 use burn::backend::cuda::{Cuda, CudaDevice};
+use burn::tensor::backend::Backend;
 use burn::tensor::{DType, Tensor};
 use cubecl::Runtime;
 use cubecl::config::cache::CacheConfig;
@@ -31,7 +31,7 @@ const CAPABILITY_MIN: (i32, i32) = (8, 0);
 /// The part of [`RUNTIME_BYTES`] that must still be free once the GPU is open: the driver, cuBLAS
 /// and cuDNN load most of their kernels on first use.
 const LAZY_BYTES: u64 = 400_000_000;
-/// Other programs' memory is rounded up, so that the determinism class seldom changes with it: to a
+/// Other programs' memory is rounded up, since it varies: to a
 /// power of two between these limits, and to a multiple of the upper one above it.
 const OTHERS_BYTES_STEPS: [u64; 2] = [64 << 20, 512 << 20];
 
@@ -68,12 +68,7 @@ impl Card {
     #[must_use]
     pub fn free_bytes(&self) -> Option<u64> {
         self.context.bind_to_thread().ok()?;
-        // SAFETY: the device is that of the context, and only what no tensor has is given back.
-        // A card without a pool has nothing to give.
-        let _ = unsafe {
-            device::get_default_mem_pool(self.context.cu_device())
-                .and_then(|pool| mem_pool::trim_to(pool, 0))
-        };
+        trim_pool(&self.context);
         self.context.mem_get_info().ok().map(|(free, _)| free as u64)
     }
 
@@ -104,16 +99,22 @@ impl Card {
         if sum != 16.0 {
             return Err(format!("{name} sums 16 ones to {sum}; check the GPU and its driver"));
         }
-        let kind = kind + &libraries::open(&device)?;
-        end_where_cubecl_panics(&device)?;
-        let (free, total) = context.mem_get_info().map_err(refused)?;
         let is_integrated =
             context.attribute(CU_DEVICE_ATTRIBUTE_INTEGRATED).map_err(refused)? != 0;
-        // For an integrated GPU, CUDA counts the page cache as used.
-        let available = is_integrated.then(|| host::system_memory(Path::new("/"))).flatten();
-        let free = available.unwrap_or(free as u64).min(total as u64);
-        let (kind, memory_bytes) =
-            (kind.replace([' ', '/'], "-"), usable_bytes(free, total as u64));
+        let memory = || {
+            let (free, total) = context.mem_get_info().map_err(refused)?;
+            // For an integrated GPU, CUDA counts the page cache as used, and ignores a cgroup's limit.
+            let available = is_integrated.then(host::free_memory).flatten();
+            Ok::<_, String>((available.unwrap_or(free as u64).min(total as u64), total as u64))
+        };
+        let kind = kind + &libraries::open(&device, memory()?.0)?;
+        end_where_cubecl_panics(&device)?;
+        // The memory of the libraries' checks must not count as that of other programs.
+        <Cuda>::memory_cleanup(&device);
+        <Cuda>::sync(&device).map_err(|error| error.to_string())?;
+        trim_pool(&context);
+        let (free, total) = memory()?;
+        let (kind, memory_bytes) = (kind.replace([' ', '/'], "-"), usable_bytes(free, total));
         Ok(Self { device, name, kind, memory_bytes, is_integrated, context })
     }
 }
@@ -128,6 +129,15 @@ fn usable_bytes(free: u64, total: u64) -> u64 {
     total.saturating_sub(
         of_others.next_multiple_of(of_others.next_power_of_two().clamp(least, most)),
     )
+}
+
+/// Gives the pool's idle memory back to the system. A GPU without a pool has nothing to give.
+fn trim_pool(context: &CudaContext) {
+    // SAFETY: the device is that of the context, and only what no tensor has is given back.
+    let _ = unsafe {
+        device::get_default_mem_pool(context.cu_device())
+            .and_then(|pool| mem_pool::trim_to(pool, 0))
+    };
 }
 
 /// Makes CubeCL keep its kernels, and take what the memory plan has counted.

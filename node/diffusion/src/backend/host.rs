@@ -6,17 +6,13 @@ use std::path::Path;
 use crate::isa::Isa;
 
 /// Returns the bytes that this process could still allocate, within the limits of its cgroups.
-pub(super) fn free_memory() -> Option<u64> {
+pub(crate) fn free_memory() -> Option<u64> {
     free_memory_below(Path::new("/"))
 }
 
-/// Returns the whole system's `MemAvailable`, which includes the page cache that can be reclaimed.
-pub(super) fn system_memory(root: &Path) -> Option<u64> {
-    field(&root.join("proc/meminfo"), "MemAvailable:").map(|kib| kib << 10)
-}
-
 fn free_memory_below(root: &Path) -> Option<u64> {
-    let system = system_memory(root);
+    // It includes the page cache that can be reclaimed.
+    let system = field(&root.join("proc/meminfo"), "MemAvailable:").map(|kib| kib << 10);
     let groups = read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
     let limits = groups.lines().flat_map(|line| {
         let (controllers, path) =

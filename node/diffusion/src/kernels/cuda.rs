@@ -17,6 +17,7 @@
 //! parity check: it stays off the tensor cores, which would cut it to TF32.
 
 mod attention;
+mod checks;
 mod cublas;
 mod cudnn;
 mod group_norm;
@@ -25,6 +26,7 @@ mod matrix;
 mod rows;
 mod widen;
 
+use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use burn::backend::cuda::{Cuda, CudaDevice};
@@ -43,6 +45,7 @@ use cubek::std::InputBinding;
 
 use self::matrix::Matrix;
 use super::cache::KernelCache;
+use super::window::Window;
 use super::{ConvKind, Kernels, Mask, Pairs, Rope, Then, pitch, plain};
 use crate::weights::PackedMatrix;
 
@@ -56,6 +59,9 @@ const BLOCK: CubeDim = CubeDim::new_2d(LANES as u32, WARPS as u32);
 
 /// Bytes of a weight that are sent at a time: CubeCL copies them on the host first.
 const PIECE_BYTES: usize = 16 << 20;
+
+/// Bytes of the widest vector that a kernel loads; a view begins at a multiple.
+const VIEW_ALIGNMENT: usize = 32;
 
 const CHANNELS_LAST: [isize; 4] = [0, 2, 3, 1];
 const CHANNELS_SECOND: [isize; 4] = [0, 3, 1, 2];
@@ -142,6 +148,28 @@ impl Kernels for Cuda {
             .unwrap_or_else(|| convolve_by_burn([x, weight], bias, options))
     }
 
+    fn convolution_of_windows(
+        weight: Tensor<Self, 4>,
+        bias: Tensor<Self, 1>,
+        kind: ConvKind,
+    ) -> Box<dyn Fn(Tensor<Self, 4>) -> Tensor<Self, 4>> {
+        // Once, instead of for each strip.
+        let weight = tensor::<4>(into_contiguous(raw(weight.permute(CHANNELS_LAST))));
+        Box::new(move |x| {
+            let y = Self::convolve(x, weight.clone().permute(CHANNELS_SECOND), bias.clone(), kind);
+            let rows = kind.own_rows(y.dims()[2]);
+            some_rows(y, rows)
+        })
+    }
+
+    fn row_moments(x: Tensor<Self, 4>, groups: usize) -> Tensor<Self, 2> {
+        group_norm::row_moments(x, groups)
+    }
+
+    fn gather(window: Window<Self>) -> Tensor<Self, 4> {
+        group_norm::gather(window)
+    }
+
     fn add_pictures(x: Tensor<Self, 4>, y: Tensor<Self, 4>) -> Tensor<Self, 4> {
         (x.permute(CHANNELS_LAST) + y.permute(CHANNELS_LAST)).permute(CHANNELS_SECOND)
     }
@@ -190,17 +218,27 @@ impl Kernels for Cuda {
     fn swiglu<const D: usize>(x: Tensor<Self, D>) -> Tensor<Self, D> {
         rows::silu(x, true)
     }
+}
 
-    fn group_norm(
-        x: Tensor<Self, 4>,
-        affine: [Tensor<Self, 1>; 2],
-        groups: usize,
-        eps: f64,
-        then: Then,
-    ) -> Tensor<Self, 4> {
-        let x = x.permute(CHANNELS_LAST);
-        group_norm::group_norm(x, affine, groups, eps, then).permute(CHANNELS_SECOND)
+/// Returns some rows of an image with its channels last: a view of them, if they lie together and aligned.
+fn some_rows(x: Tensor<Cuda, 4>, rows: Range<usize>) -> Tensor<Cuda, 4> {
+    let [batch, channels, _, width] = x.dims();
+    let line = width * channels;
+    if batch != 1 || !(line * x.dtype().size()).is_multiple_of(VIEW_ALIGNMENT) {
+        return group_norm::gather(Window::of(x, rows, None));
     }
+    let held = into_contiguous(raw(x.permute(CHANNELS_LAST)));
+    view(&held, rows.start * line, [1, rows.len(), width, channels]).permute(CHANNELS_SECOND)
+}
+
+/// Reads the memory of a contiguous tensor, from the value `first` on, as one of another shape.
+fn view<const D: usize>(x: &Raw, first: usize, dims: [usize; D]) -> Tensor<Cuda, D> {
+    let [start, length] =
+        [first, dims.iter().product()].map(|count| (count * x.dtype.size()) as u64);
+    let after =
+        x.handle.size_in_used().checked_sub(start + length).expect("a view lies in its tensor");
+    let handle = x.handle.clone().offset_start(start).offset_end(after);
+    tensor(Raw::new_contiguous(x.client.clone(), x.device.clone(), dims.into(), handle, x.dtype))
 }
 
 /// Uploads bytes piece by piece as values of `dtype`; the last value is padded with zeros.

@@ -12,6 +12,7 @@
 
 mod attention;
 mod convolution;
+mod images;
 pub(crate) mod packed;
 mod panels;
 mod product;
@@ -27,10 +28,12 @@ use burn::backend::flex::{Flex, FlexTensor, Layout};
 use burn::tensor::{Bytes, DType, Shape, Tensor, TensorPrimitive};
 use rayon::prelude::*;
 
-use self::convolution::Convolution;
+use self::images::Prepared;
+pub(crate) use self::images::{attention_scratch_bytes, convolution_scratch_bytes};
 use self::panels::Panels;
 use self::product::Rows;
-use super::{ConvKind, Kernels, Mask, Pairs, Rope, Then, pitch, plain};
+use super::window::Window;
+use super::{ConvKind, Kernels, Mask, Pairs, Rope, pitch, plain};
 use crate::isa::vectorised;
 use crate::weights::PackedMatrix;
 
@@ -110,22 +113,33 @@ impl Kernels for Flex {
         bias: Tensor<Self, 1>,
         kind: ConvKind,
     ) -> Tensor<Self, 4> {
-        if x.dtype() != DType::F32 || kind == ConvKind::Down {
-            return plain::convolve(x, weight, bias, kind);
+        match x.dtype() {
+            DType::F32 => Prepared::new(weight, bias, kind).apply(x, [0; 2]),
+            _ => plain::convolve(x, weight, bias, kind),
         }
-        let (dims, held) = (x.dims(), [Values::of(x), Values::of(weight), Values::of(bias)]);
-        let [x, weight, bias] = held.each_ref().map(Values::slice);
-        let is_wide = dims[1].min(bias.len()) >= winograd_2d::CHANNELS_MIN;
-        let (output, shape) = match kind {
-            ConvKind::Same if is_wide => winograd_2d::convolve([x, weight, bias], dims, 1),
-            ConvKind::Up if is_wide => winograd_2d::convolve([x, weight, bias], dims, 2),
-            ConvKind::Same if dims[1].min(bias.len()) >= winograd::CHANNELS_MIN => {
-                winograd::convolve([x, weight, bias], dims)
-            }
-            ConvKind::Up => Convolution::doubling(weight, bias).apply(x, dims),
-            _ => Convolution::same(weight, kind.edge(), bias).apply(x, dims),
-        };
-        tensor(output, shape.into())
+    }
+
+    fn convolution_of_windows(
+        weight: Tensor<Self, 4>,
+        bias: Tensor<Self, 1>,
+        kind: ConvKind,
+    ) -> Box<dyn Fn(Tensor<Self, 4>) -> Tensor<Self, 4>> {
+        if weight.dtype() != DType::F32 {
+            return plain::convolution_of_windows(weight, bias, kind);
+        }
+        let prepared = Prepared::new(weight, bias, kind);
+        Box::new(move |x| prepared.apply(x, kind.halo()))
+    }
+
+    fn row_moments(x: Tensor<Self, 4>, groups: usize) -> Tensor<Self, 2> {
+        images::row_moments(x.cast(DType::F32), groups)
+    }
+
+    fn gather(window: Window<Self>) -> Tensor<Self, 4> {
+        match window.parts[0].0.dtype() {
+            DType::F32 => images::gather(window),
+            _ => plain::gather(window),
+        }
     }
 
     fn rms_norm<const D: usize>(
@@ -264,31 +278,6 @@ impl Kernels for Flex {
             },
         )
     }
-
-    fn group_norm(
-        x: Tensor<Self, 4>,
-        [weight, bias]: [Tensor<Self, 1>; 2],
-        groups: usize,
-        eps: f64,
-        then: Then,
-    ) -> Tensor<Self, 4> {
-        if x.dtype() != DType::F32 {
-            return plain::group_norm(x, [weight, bias], groups, eps, then);
-        }
-        let [_, channels, height, width] = x.dims();
-        let (pixels, members) = (height * width, channels / groups);
-        let (weight, bias) = (Values::of(weight), Values::of(bias));
-        map_rows(
-            x,
-            members * pixels,
-            #[inline(always)]
-            |group, x, out| {
-                let affine =
-                    [&weight, &bias].map(|all| &all.slice()[group % groups * members..][..members]);
-                normalise(x, affine, eps, then, out);
-            },
-        )
-    }
 }
 
 /// As [`Kernels::attend`], with a kernel for one item of the batch.
@@ -337,22 +326,6 @@ fn turn(x: &mut [f32], cos: &[f32], sin: &[f32], pairs: Pairs) {
             for j in 0..half {
                 [x[j], x[j + half]] = turned([x[j], x[j + half]], j);
             }
-        }
-    }
-}
-
-/// Normalises one group, which has as many channels as there are weights.
-#[inline(always)]
-fn normalise(x: &[f32], [weight, bias]: [&[f32]; 2], eps: f64, then: Then, out: &mut [f32]) {
-    let (count, pixels) = (x.len() as f64, x.len() / weight.len());
-    let mean = (sum(x, |v| v) / count) as f32;
-    let variance = sum(x, |v| (v - mean) * (v - mean)) / count;
-    let factor = (1.0 / (variance + eps).sqrt()) as f32;
-    for (channel, (x, out)) in x.chunks(pixels).zip(out.chunks_mut(pixels)).enumerate() {
-        let (scale, shift) = (factor * weight[channel], bias[channel]);
-        for (y, x) in out.iter_mut().zip(x) {
-            let normal = (x - mean) * scale + shift;
-            *y = if then == Then::Silu { silu(normal) } else { normal };
         }
     }
 }

@@ -5,7 +5,8 @@ use burn::tensor::module::{attention, conv2d, interpolate};
 use burn::tensor::ops::{AttentionModuleOptions, ConvOptions, InterpolateMode, InterpolateOptions};
 use burn::tensor::{Bool, DType, Tensor, TensorData, activation};
 
-use super::{ConvKind, Mask, Pairs, Rope, Then};
+use super::window::Window;
+use super::{ConvKind, Kernels, Mask, Pairs, Rope, Then};
 
 /// As [`super::Kernels::upload`].
 pub fn upload<B: Backend>(data: TensorData, device: &B::Device) -> Tensor<B, 1> {
@@ -34,6 +35,49 @@ pub fn convolve<B: Backend>(
 ) -> Tensor<B, 4> {
     let (x, options) = resampled(x, kind);
     conv2d(x, weight, Some(bias), options)
+}
+
+/// As [`Kernels::convolution_of_windows`]: it convolves the halo too, and drops those rows.
+pub(super) fn convolution_of_windows<B: Kernels>(
+    weight: Tensor<B, 4>,
+    bias: Tensor<B, 1>,
+    kind: ConvKind,
+) -> Box<dyn Fn(Tensor<B, 4>) -> Tensor<B, 4>> {
+    Box::new(move |x| {
+        let y = B::convolve(x, weight.clone(), bias.clone(), kind);
+        let rows = kind.own_rows(y.dims()[2]);
+        y.narrow(2, rows.start, rows.len())
+    })
+}
+
+/// As [`Kernels::row_moments`].
+pub(super) fn row_moments<B: Backend>(x: Tensor<B, 4>, groups: usize) -> Tensor<B, 2> {
+    let [batch, channels, height, width] = x.dims();
+    let rows = x.cast(DType::F32).swap_dims(1, 2);
+    let rows = rows.reshape([batch, height * groups, channels / groups * width]);
+    let mean = rows.clone().mean_dim(2);
+    let variance = (rows - mean.clone()).square().mean_dim(2);
+    Tensor::cat(vec![mean, variance], 2).flatten(1, 2)
+}
+
+/// As [`Kernels::gather`].
+pub(super) fn gather<B: Backend>(window: Window<B>) -> Tensor<B, 4> {
+    let dims @ [batch, channels, height, width] = window.dims();
+    let parts = window.parts.into_iter().map(|(x, rows)| x.narrow(2, rows.start, rows.len()));
+    let mut x = Tensor::cat(parts.collect(), 2);
+    let dtype = x.dtype();
+    if let Some(norm) = window.norm {
+        let statistics = norm.statistics.clone().reshape([batch, 2 * channels, 1, 1]);
+        let [mean, factor] =
+            [0, channels].map(|first| statistics.clone().narrow(1, first, channels));
+        let [weight, bias] =
+            norm.affine.clone().map(|t| t.cast(DType::F32).reshape([1, channels, 1, 1]));
+        let y = ((x.cast(DType::F32) - mean) * factor * weight + bias).cast(dtype);
+        x = if norm.then == Then::Silu { silu(y) } else { y };
+    }
+    let rows = window.padding[0]..height - window.padding[1];
+    Tensor::zeros(dims, (&x.device(), dtype))
+        .slice_assign([0..batch, 0..channels, rows, 0..width], x)
 }
 
 /// What an ordinary convolution has to be given to be one of a kind.

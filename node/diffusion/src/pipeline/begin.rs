@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::encoding::Encode;
 use super::{Pipeline, Start};
 use crate::backend::AnyRun;
 use crate::config::SchedulerConfig;
@@ -12,9 +11,7 @@ use crate::flow_match::Schedule;
 use crate::kernels::Kernels;
 use crate::noise::{self, Pass, Purpose};
 use crate::options::{BeginError, Control, Noise, Options, Sampler, Scheduler, Upscale};
-use crate::plan::{
-    Placement, Work, controlled_step_bytes, encode_bytes, streaming_bytes, work_bytes,
-};
+use crate::plan::{Placement, Work, controlled_step_bytes, routed_work_bytes, streaming_bytes};
 use crate::request::{self, Request, RequestError, Source};
 use crate::run::{Known, Run};
 use crate::sampler::Sampling;
@@ -96,37 +93,39 @@ impl<B: Kernels> Pipeline<B> {
         }
         let Some(upscale) = upscale else { return Ok(()) };
         let size = [upscale.height, upscale.width];
-        let checked = self.check_memory(request, size, Some(Encode::Mean), tile.is_some());
+        let checked = self.check_memory(request, size, tile.is_some());
         checked.map_err(|error| refusal(error, BeginError::Upscale))
     }
 
-    fn check_first_pass(&self, request: &Request, options: &Options) -> Result<(), RequestError> {
-        let source = request.source.as_ref().map(|_| source_encoding(options.noise));
-        self.check_memory(
-            request,
-            [request.height, request.width],
-            source,
-            options.control.is_some(),
-        )
+    /// Whether an image of the request is encoded and decoded in tiles, for lack of memory.
+    ///
+    /// Its colours then differ a little from those on a device with more. The answer holds for the
+    /// LoRAs and ControlNets that are loaded now.
+    #[must_use]
+    pub fn needs_tiles(&self, request: &Request, options: &Options) -> bool {
+        let upscale = options.upscale.as_ref();
+        let first = (!upscale.is_some_and(|upscale| upscale.skips_first_pass))
+            .then_some([request.height, request.width]);
+        let second = upscale.map(|upscale| [upscale.height, upscale.width]);
+        first.into_iter().chain(second).any(|size| self.route(size).is_tiled)
     }
 
-    /// Checks that every stage of a pass fits; `source` is how its input image is encoded.
+    fn check_first_pass(&self, request: &Request, options: &Options) -> Result<(), RequestError> {
+        self.check_memory(request, [request.height, request.width], options.control.is_some())
+    }
+
+    /// Checks that every stage of a pass fits.
     fn check_memory(
         &self,
         request: &Request,
         size: [u32; 2],
-        source: Option<Encode>,
         is_controlled: bool,
     ) -> Result<(), RequestError> {
         let (config, precision) = (&self.config, self.precision);
-        let work = Work { is_guided: request.guidance.is_some(), ..self.work(size) };
-        let mut needed = work_bytes(config, precision, work);
+        let work = Work { is_guided: request.guidance.is_some(), ..Work::plain(size, false) };
+        let mut needed = routed_work_bytes(config, precision, work, self.route(size));
         if is_controlled {
             needed = needed.max(controlled_step_bytes(config, precision, work));
-        }
-        for kind in source.into_iter().chain(is_controlled.then_some(Encode::Mean)) {
-            let is_tiled = self.encodes_in_tiles(size, kind);
-            needed = needed.max(encode_bytes(config, precision, size, is_tiled));
         }
         if self.plan.placement == Placement::Host && B::can_stream() {
             needed = needed.max(streaming_bytes(config, precision));
@@ -269,9 +268,11 @@ impl<B: Kernels> Pipeline<B> {
     ) -> Result<(), RequestError> {
         let noise = std::mem::take(&mut start.latents);
         let (seed, index) = (request.seed, request.image_index);
-        let clean = match source_encoding(generator) {
-            Encode::Mean => self.encode_mean(&source.image),
-            Encode::Sample => {
+        // diffusers samples the encoder with torch's first draw. ComfyUI takes the mean, so that its
+        // first draw is the noise, and torch's noise follows ComfyUI.
+        let clean = match generator {
+            Noise::Torch => self.encode_mean(&source.image),
+            Noise::Philox => {
                 let posterior = noise::normal(seed, index, Purpose::Posterior, noise.len());
                 self.encode(&source.image, &posterior)?
             }
@@ -284,14 +285,5 @@ impl<B: Kernels> Pipeline<B> {
             start.known = Some(Known { clean, noise, repaint, pixels });
         }
         Ok(())
-    }
-}
-
-/// diffusers samples the encoder with torch's first draw. ComfyUI takes the mean, so that its first
-/// draw is the noise, and torch's noise follows ComfyUI.
-fn source_encoding(noise: Noise) -> Encode {
-    match noise {
-        Noise::Philox => Encode::Sample,
-        Noise::Torch => Encode::Mean,
     }
 }

@@ -5,6 +5,7 @@ mod control;
 mod packed;
 mod startup;
 mod streaming;
+mod strips;
 
 use std::cell::Cell;
 
@@ -213,10 +214,10 @@ fn a_group_norm_far_from_zero_keeps_its_variance() {
     }
 }
 
-/// 75 stripes of 32 channels: every thread of a group's block has two or three moments to join.
+/// Three uneven stripes of 32 channels: every lane of a group's warp has three moments to join.
 #[test]
-fn a_group_norm_joins_more_moments_than_a_block_has_threads() {
-    let x = exact(random(1, [2, 64, 40, 30]) * random(2, [2, 64, 1, 1]) + random(3, [2, 1, 1, 30]));
+fn a_group_norm_joins_more_moments_than_a_warp_has_lanes() {
+    let x = exact(random(1, [2, 64, 9, 70]) * random(2, [2, 64, 1, 1]) + random(3, [2, 1, 9, 70]));
     let affine = [random(4, [64]), random(5, [64])];
     let ours = Cuda::group_norm(sent(&x), affine.each_ref().map(sent), 2, 0.1, Then::Nothing);
     assert_near(ours, plain::group_norm(x, affine, 2, 0.1, Then::Nothing), 1.0);

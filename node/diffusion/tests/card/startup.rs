@@ -78,6 +78,17 @@ fn only_the_broken_part_of_cudnn_is_dropped() {
 }
 
 #[test]
+fn a_kernel_that_only_large_shapes_get_is_checked_too() {
+    check(&[("CARD_CUDNN_BROKEN", "large-attention")], &["-91301-convolutions "]);
+    check(&[("CARD_CUDNN_BROKEN", "large-convolutions")], &["-91301-attention "]);
+}
+
+#[test]
+fn a_full_gpu_is_reported_instead_of_checked() {
+    check(&[("CARD_GIB", "1"), ("CARD_USED_MB", "900")], &["stop other programs", "kind="]);
+}
+
+#[test]
 fn a_part_of_cudnn_can_be_turned_off() {
     check(&[("ATELIER_CUDA_WITHOUT", "cudnn-attention")], &["-cudnn-91301-convolutions "]);
 }
@@ -113,19 +124,19 @@ fn a_small_desktop_does_not_use_up_the_reserve() {
     }
 }
 
-/// The host must have 1 GB available.
+/// The host must have 2 GiB available.
 #[test]
 fn the_page_cache_is_available_to_an_integrated_gpu() {
-    let full = [("CARD_GIB", "1"), ("CARD_USED_MB", "900")];
-    check(&full, &[&format!("memory={} ", 512 * MIB)]);
+    let full = [("CARD_GIB", "2"), ("CARD_USED_MB", "1500")];
+    check(&full, &[&format!("memory={} ", 1024 * MIB)]);
     let integrated = [full[0], full[1], ("CARD_INTEGRATED", "1")];
-    check(&integrated, &[&format!("memory={} ", 1024 * MIB)]);
+    check(&integrated, &[&format!("memory={} ", 2048 * MIB)]);
 }
 
 #[test]
-fn the_class_of_an_integrated_gpu_does_not_depend_on_its_memory() {
-    let [less, more] = ["2", "3"].map(|gib| {
-        let output = load(&[("CARD_INTEGRATED", "1"), ("CARD_GIB", gib)]);
+fn the_class_of_a_gpu_does_not_depend_on_its_memory() {
+    let [less, more] = [("2", "1"), ("3", "0")].map(|(gib, is_integrated)| {
+        let output = load(&[("CARD_INTEGRATED", is_integrated), ("CARD_GIB", gib)]);
         let class = output.split_whitespace().find(|word| word.starts_with("class="));
         class.unwrap_or_else(|| panic!("no class in {output}")).to_owned()
     });

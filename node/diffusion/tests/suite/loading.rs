@@ -148,29 +148,6 @@ fn a_picture_that_does_not_fit_is_refused_before_it_is_begun() {
 }
 
 #[test]
-fn a_picture_in_tiles_resembles_the_one_decoded_at_once() {
-    let toy = Path::new(env!("CARGO_MANIFEST_DIR")).join("toy/model");
-    let options = || LoadOptions::new(Precision::F32);
-    let whole = load_with(&toy, options()).expect("the bundled model");
-    let (config, layout) = (&whole.config, Layout::of(&whole.config));
-    let one_tile = MemoryPlan::new(config, &layout, Precision::F32, Placement::Device, [512; 2]);
-    let memory_bytes = Some(one_tile.device_bytes());
-    let tiled = load_with(&toy, LoadOptions { memory_bytes, ..options() }).expect("enough");
-    assert!(!tiled.plan.is_tiled, "its own size is decoded at once");
-    assert_eq!(tiled.validate(&Request::new("a cat", 768, 640)), Ok(()));
-    let size = [1, 16, 80, 96];
-    let latents: Vec<f32> =
-        (0..16 * 80 * 96).map(|i| ((i * 7919 % 1000) as f32 - 500.0) / 400.0).collect();
-    let (at_once, in_tiles) = (whole.decode(latents.clone(), size), tiled.decode(latents, size));
-    let (at_once, in_tiles) = (at_once.expect("finite"), in_tiles.expect("finite"));
-    assert_eq!(at_once.len(), in_tiles.len());
-    assert!(at_once != in_tiles, "tiles were used");
-    let off = at_once.iter().zip(&in_tiles).map(|(a, b)| f64::from((a - b).abs())).sum::<f64>();
-    let mean = off / at_once.len() as f64;
-    assert!(mean < 0.05, "{mean}");
-}
-
-#[test]
 fn beside_the_model_loading_holds_less_than_the_files() {
     let folder = tempfile::TempDir::new().expect("a temporary folder");
     let program = env!("CARGO_BIN_EXE_checkpoint");
@@ -207,7 +184,7 @@ fn plans_of_cards_are_printed_and_refused_by_exit_status() {
     let all = plan(&[]);
     let text = String::from_utf8_lossy(&all.stdout).into_owned();
     assert!(all.status.success());
-    for part in ["GPU with 16 GB", "GPU with 141 GB", "transformer", "decoded at once"] {
+    for part in ["GPU with 16 GB", "GPU with 141 GB", "transformer", "decoded in strips"] {
         assert!(text.contains(part), "{text}");
     }
     let small = plan(&["--memory", "0.5"]);

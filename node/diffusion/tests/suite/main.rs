@@ -16,6 +16,7 @@ mod requests;
 mod runs;
 mod sampling;
 mod sources;
+mod strips;
 mod support;
 mod synthetic;
 mod upscale;

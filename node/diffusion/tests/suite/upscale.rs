@@ -1,4 +1,4 @@
-//! An upscale is one run of two passes, and the encoder's tiles let it fit.
+//! An upscale is one run of two passes.
 
 use atelier_diffusion::layout::Layout;
 use atelier_diffusion::synthetic::ControlLayout;
@@ -7,10 +7,9 @@ use atelier_diffusion::{
     Upscale,
 };
 
-use crate::precision::distance;
 use crate::runs::{
-    assert_refused, assert_resumes, controlled, controlled_model, finish, generate, gradient,
-    img2img, load_within, sampled_by, toy,
+    assert_refused, assert_resumes, controlled, controlled_model, finish, generate, img2img,
+    load_within, sampled_by,
 };
 use crate::support::{golden_model, load, request};
 use crate::synthetic::wide_model;
@@ -145,25 +144,4 @@ fn the_largest_upscale_fits_wherever_its_text_to_image_does() {
     assert!(short.validate(&Request::new("a fox", 2048, 2048)).is_err());
     let error = short.validate_with(&request("a fox"), &options).expect_err("one byte is missing");
     assert!(error.is_transient() && error.to_string().contains("GB"), "{error}");
-}
-
-#[test]
-fn latents_from_tiles_resemble_those_encoded_at_once() {
-    let whole = load(&toy()).expect("the bundled model");
-    let (config, layout) = (&whole.config, Layout::of(&whole.config));
-    let one_tile = MemoryPlan::new(config, &layout, Precision::F32, Placement::Device, [512; 2]);
-    let tiled = load_within(&toy(), one_tile.device_bytes());
-    let mut image = gradient(528, 528);
-    // The same statistics in every tile, as the encoder's norms see one at a time.
-    for (at, level) in image.rgb.iter_mut().enumerate() {
-        let (x, y, channel) = (at / 3 % 528, at / 3 / 528, at % 3);
-        *level = ((x / 24 * 7 + y / 24 * 3 + channel * 5) % 11 * 25) as u8;
-    }
-    let noise = vec![0.0; 16 * 66 * 66];
-    let [at_once, in_tiles] =
-        [whole, tiled].map(|model| model.encode(&image, &noise).expect("the image's size"));
-    assert!(at_once != in_tiles, "tiles were used");
-    let apart = distance(&in_tiles, &at_once);
-    println!("tiles change the latents by {apart:.3} of their norm");
-    assert!(apart < 0.1, "{apart}");
 }

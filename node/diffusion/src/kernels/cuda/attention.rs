@@ -16,6 +16,7 @@ use cubecl::prelude::*;
 use half::bf16;
 
 use super::{BLOCK, Heads, Mask, Raw, THREADS, WARPS, empty, libraries, plain, product, tensor};
+use crate::plan::vae::SCORES_MAX;
 
 /// Queries of a block, and keys that it takes at a time.
 const ROWS: usize = 16 * WARPS;
@@ -23,8 +24,6 @@ const ROWS: usize = 16 * WARPS;
 const KEY_TILES: usize = ROWS / 16;
 /// The widest head whose queries and sums fit into a warp's registers.
 const HEAD_DIM_MAX: usize = 128;
-/// Scores that lie in memory at a time where heads are wider: 64 MiB.
-const SCORES_MAX: usize = 1 << 24;
 /// Up to so many tokens, the longest prompt, cuDNN could never make up for the second that it compiles for a new length.
 const SHORT_TOKENS_MAX: usize = 512;
 /// The score of a key that is not seen. Finite, so that its distance to itself is a number.
@@ -98,7 +97,7 @@ pub(super) fn by_items(
     tensor(output)
 }
 
-pub(super) fn flash(item: &Item, is_causal: bool) {
+fn flash(item: &Item, is_causal: bool) {
     let Item { inputs: [q, k, v], output, .. } = item;
     flash_kernel::launch(
         &output.client,

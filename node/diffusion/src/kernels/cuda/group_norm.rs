@@ -1,6 +1,8 @@
-//! Group norm that reads a picture twice and never has it in F32.
+//! Group norm in two passes that never hold an image in F32.
 //!
-//! x → moments of each channel in each stripe of pixels → those of each group → output
+//! x → moments of each channel in each stripe of a row → those of each group in the row
+//!
+//! rows of several tensors → normalised, activated → one tensor
 //!
 //! Source: Welford (1962) within a stripe; Chan, Golub and LeVeque (1979) to join them.
 
@@ -9,38 +11,28 @@ use burn::tensor::{DType, Tensor};
 use cubecl::prelude::*;
 
 use super::rows::{activated, thread};
-use super::{BLOCK, LANES, Then, array, blocks, empty, into_contiguous, raw, tensor, vector_width};
+use super::{
+    BLOCK, CHANNELS_LAST, CHANNELS_SECOND, LANES, Then, array, blocks, empty, into_contiguous, raw,
+    tensor, vector_width,
+};
+use crate::kernels::window::Window;
 
-/// Threads that take the moments of one picture, at most: enough to fill a card.
-const THREADS_MAX: usize = 1 << 16;
-/// Pixels of a stripe, at least.
-const STRIPE_PIXELS_MIN: usize = 16;
-/// The block that joins a group's stripes. It has one warp for each lane, so that a warp can sum their results.
-const GROUP_BLOCK: CubeDim = CubeDim::new_2d(LANES as u32, LANES as u32);
-const GROUP_THREADS: usize = LANES * LANES;
+/// Pixels of a stripe, at most. Fewer would write more moments; more would leave a GPU idle on a strip.
+const STRIPE_PIXELS: usize = 32;
 
-/// As [`super::Kernels::group_norm`], of `[batch, height, width, channels]`.
-pub(super) fn group_norm(
-    x: Tensor<Cuda, 4>,
-    [weight, bias]: [Tensor<Cuda, 1>; 2],
-    groups: usize,
-    eps: f64,
-    then: Then,
-) -> Tensor<Cuda, 4> {
-    let (dims @ [batch, rows, columns, channels], dtype) = (x.dims(), x.dtype());
-    let (pixels, width) = (rows * columns, vector_width(channels, dtype));
-    let vectors = channels / width;
-    let stripes = pixels.div_ceil(STRIPE_PIXELS_MIN).min(THREADS_MAX / vectors);
-    let of_stripes = empty(&x, [batch, stripes, 2, channels], DType::F32);
-    let of_groups = empty(&x, [batch, 2, channels], DType::F32);
-    let output = empty(&x, dims, dtype);
-    let x = into_contiguous(raw(x));
+/// As [`super::Kernels::row_moments`].
+pub(super) fn row_moments(x: Tensor<Cuda, 4>, groups: usize) -> Tensor<Cuda, 2> {
+    let ([batch, channels, height, pixels], dtype) = (x.dims(), x.dtype());
+    let (rows, width) = (batch * height, vector_width(channels, dtype));
+    let (vectors, stripes) = (channels / width, pixels.div_ceil(STRIPE_PIXELS));
+    let of_stripes = empty(&x, [rows, stripes, 2, channels], DType::F32);
+    let of_groups = empty(&x, [batch, height * groups * 2], DType::F32);
     stripes_kernel::launch(
-        &x.client,
-        blocks(batch * stripes * vectors),
+        &of_groups.client,
+        blocks(rows * stripes * vectors),
         BLOCK,
         width,
-        x.clone().into_array_arg(),
+        array(x.permute(CHANNELS_LAST)),
         of_stripes.clone().into_array_arg(),
         pixels,
         stripes,
@@ -48,35 +40,62 @@ pub(super) fn group_norm(
         dtype.into(),
     );
     groups_kernel::launch(
-        &x.client,
-        CubeCount::new_1d((batch * groups) as u32),
-        GROUP_BLOCK,
+        &of_groups.client,
+        blocks(rows * groups * LANES),
+        BLOCK,
         of_stripes.into_array_arg(),
         of_groups.clone().into_array_arg(),
         pixels,
         stripes,
         channels,
         channels / groups,
-        eps as f32,
     );
-    normalise_kernel::launch(
-        &output.client,
-        blocks(batch * pixels * vectors),
-        BLOCK,
-        width,
-        x.into_array_arg(),
-        of_groups.into_array_arg(),
-        array(weight),
-        array(bias),
-        output.clone().into_array_arg(),
-        pixels,
-        then == Then::Silu,
-        dtype.into(),
-    );
-    tensor(output)
+    tensor(of_groups)
 }
 
-/// Mean, and sum of squares around it; stripe `s` has the pixels `s`, `s + stripes` and so on.
+/// As [`super::Kernels::gather`].
+pub(super) fn gather(window: Window<Cuda>) -> Tensor<Cuda, 4> {
+    let [batch, channels, height, columns] = window.dims();
+    let Window { parts, padding, norm } = window;
+    let (dtype, last) = (parts[0].0.dtype(), parts.len() - 1);
+    let output = empty(&parts[0].0, [batch, height, columns, channels], dtype);
+    let width = vector_width(channels, dtype);
+    let (line, mut top) = (columns * channels / width, 0);
+    for (number, (x, rows)) in parts.into_iter().enumerate() {
+        let held_rows = x.dims()[2];
+        let x = into_contiguous(raw(x.permute(CHANNELS_LAST)));
+        // The first and the last part also write the padding.
+        let above = if number == 0 { padding[0] } else { 0 };
+        let written = above + rows.len() + if number == last { padding[1] } else { 0 };
+        let [statistics, weight, bias] = match norm {
+            Some(norm) => {
+                [&norm.statistics, &norm.affine[0], &norm.affine[1]].map(|x| array(x.clone()))
+            }
+            // Never read.
+            None => [(); 3].map(|()| x.clone().into_array_arg()),
+        };
+        gather_kernel::launch(
+            &output.client,
+            blocks(batch * written * line),
+            BLOCK,
+            width,
+            x.into_array_arg(),
+            statistics,
+            weight,
+            bias,
+            output.clone().into_array_arg(),
+            SpanLaunch::new(held_rows * line, rows.start * line, rows.len() * line),
+            SpanLaunch::new(height * line, top * line, written * line),
+            above * line,
+            norm.map(|norm| norm.then == Then::Silu),
+            dtype.into(),
+        );
+        top += written;
+    }
+    tensor::<4>(output).permute(CHANNELS_SECOND)
+}
+
+/// Mean, and sum of squares around it; stripe `s` of a row has the pixels `s`, `s + stripes` and so on.
 #[cube(launch)]
 fn stripes_kernel<E: Float, N: Size>(
     x: &Array<Vector<E, N>>,
@@ -105,7 +124,7 @@ fn stripes_kernel<E: Float, N: Size>(
     moments[(2 * stripe + 1) * vectors + channel] = squares;
 }
 
-/// Mean and inverse deviation of a group, for each of its `members` channels; a block for each group.
+/// Mean and variance of a group of `members` channels in one row; a warp for each.
 #[cube(launch)]
 fn groups_kernel(
     of_stripes: &Array<f32>,
@@ -114,45 +133,31 @@ fn groups_kernel(
     stripes: usize,
     channels: usize,
     members: usize,
-    eps: f32,
 ) {
-    let (group, unit) = (CUBE_POS_X as usize, UNIT_POS as usize);
-    let (item, channel) = (group * members / channels, group * members % channels);
-    let first = 2 * item * stripes * channels + channel;
-    let mut of_warps = SharedMemory::<f32>::new(LANES);
+    let (group, lane) = (thread() / LANES, UNIT_POS_X as usize);
+    if 2 * group >= of_groups.len() {
+        terminate!();
+    }
+    let (row, channel) = (group * members / channels, group * members % channels);
+    let first = 2 * row * stripes * channels + channel;
     let mut sum = 0.0f32;
-    for i in range_stepped(unit, stripes * members, GROUP_THREADS) {
+    for i in range_stepped(lane, stripes * members, LANES) {
         let at = first + i / members * 2 * channels + i % members;
         sum += of_stripes[at] * stripe_pixels(i / members, stripes, pixels);
     }
-    let mean = block_sum(sum, &mut of_warps) / (pixels * members) as f32;
+    let mean = plane_sum(sum) / (pixels * members) as f32;
     let mut squares = 0.0f32;
-    for i in range_stepped(unit, stripes * members, GROUP_THREADS) {
+    for i in range_stepped(lane, stripes * members, LANES) {
         let at = first + i / members * 2 * channels + i % members;
         let (distance, count) =
             (of_stripes[at] - mean, stripe_pixels(i / members, stripes, pixels));
         squares += of_stripes[at + channels] + distance * distance * count;
     }
-    let variance = block_sum(squares, &mut of_warps) / (pixels * members) as f32;
-    let scale = 1.0f32 / (variance + eps).sqrt();
-    for member in range_stepped(unit, members, GROUP_THREADS) {
-        of_groups[2 * item * channels + channel + member] = mean;
-        of_groups[(2 * item + 1) * channels + channel + member] = scale;
+    let variance = plane_sum(squares) / (pixels * members) as f32;
+    if lane == 0 {
+        of_groups[2 * group] = mean;
+        of_groups[2 * group + 1] = variance;
     }
-}
-
-/// Sums a value over the threads of a [`GROUP_BLOCK`], in a fixed order.
-#[cube]
-fn block_sum(value: f32, of_warps: &mut SharedMemory<f32>) -> f32 {
-    let of_warp = plane_sum(value);
-    if UNIT_POS_X == 0 {
-        of_warps[UNIT_POS_Y as usize] = of_warp;
-    }
-    sync_cube();
-    let sum = plane_sum(of_warps[UNIT_POS_X as usize]);
-    // The next sum overwrites the same memory.
-    sync_cube();
-    sum
 }
 
 #[cube]
@@ -160,24 +165,51 @@ fn stripe_pixels(stripe: usize, stripes: usize, pixels: usize) -> f32 {
     (pixels - stripe).div_ceil(stripes) as f32
 }
 
+/// Consecutive vectors in each item of a batch.
+#[derive(CubeLaunch, CubeType)]
+struct Span {
+    /// Vectors of a whole item.
+    pitch: usize,
+    start: usize,
+    length: usize,
+}
+
+/// Fills the span `to` with `zeros` vectors of zeros, the span `from`, and zeros again.
+///
+/// `norm` is whether SiLU follows the norm, if there is one.
 #[cube(launch)]
-fn normalise_kernel<E: Float, N: Size>(
+fn gather_kernel<E: Float, N: Size>(
     x: &Array<Vector<E, N>>,
-    moments: &Array<Vector<f32, N>>,
+    statistics: &Array<Vector<f32, N>>,
     weight: &Array<Vector<E, N>>,
     bias: &Array<Vector<E, N>>,
     output: &mut Array<Vector<E, N>>,
-    pixels: usize,
-    #[comptime] activates: bool,
+    from: Span,
+    to: Span,
+    zeros: usize,
+    #[comptime] norm: Option<bool>,
     #[define(E)] _dtype: StorageType,
 ) {
-    let (at, vectors) = (thread(), weight.len());
-    if at < x.len() {
-        let channel = at % vectors;
-        let mean = 2 * (at / vectors / pixels) * vectors + channel;
-        let normal = (Vector::<f32, N>::cast_from(x[at]) - moments[mean]) * moments[mean + vectors];
-        let y = normal * Vector::cast_from(weight[channel]) + Vector::cast_from(bias[channel]);
-        let y = Vector::<E, N>::cast_from(y);
-        output[at] = if activates { activated(y) } else { y };
+    let (item, at) = (thread() / to.length, thread() % to.length);
+    if item * to.pitch >= output.len() {
+        terminate!();
     }
+    let mut y = Vector::<E, N>::new(E::new(0.0f32));
+    if at >= zeros && at < zeros + from.length {
+        y = x[item * from.pitch + from.start + at - zeros];
+        if comptime![norm.is_some()] {
+            let vectors = weight.len();
+            let channel = at % vectors;
+            let mean = 2 * item * vectors + channel;
+            let normal =
+                (Vector::<f32, N>::cast_from(y) - statistics[mean]) * statistics[mean + vectors];
+            y = Vector::<E, N>::cast_from(
+                normal * Vector::cast_from(weight[channel]) + Vector::cast_from(bias[channel]),
+            );
+        }
+        if comptime![norm == Some(true)] {
+            y = activated(y);
+        }
+    }
+    output[item * to.pitch + to.start + at] = y;
 }

@@ -1,17 +1,16 @@
 //! NVIDIA's libraries, on the tensors and in the stream of CubeCL.
 //!
 //! CubeCL has no `wgmma`, without which a Hopper card stays far from its limit. Neither library is needed: one that is not
-//! there, is named in [`WITHOUT`], or at the start computes otherwise than the kernels that it would replace, is left out,
+//! there, is named in [`WITHOUT`], or fails its [`checks`] at startup, is left out,
 //! with a warning. cuDNN's attention and its convolutions are checked and left out separately. Which are used is a part of the
 //! determinism class.
 
+use std::cell::LazyCell;
 use std::ffi::c_void;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::OnceLock;
 
-use burn::backend::cuda::{Cuda, CudaDevice};
-use burn::tensor::ops::ConvOptions;
-use burn::tensor::{DType, Tensor, TensorData};
+use burn::backend::cuda::CudaDevice;
 use cubecl::Runtime;
 use cubecl::client::ComputeClient;
 use cubecl::cuda::CudaRuntime;
@@ -20,18 +19,15 @@ use cubecl::device_handle::DeviceHandle;
 use cubecl::server::Handle;
 use cudarc::driver::result as driver;
 
-use super::attention::{by_items, flash};
+use super::Raw;
+use super::checks::{self, Operands};
 use super::cublas::Cublas;
 use super::cudnn::{ATTENTION_VERSION_MIN, Cudnn};
-use super::{Mask, Raw, convolve_by_burn, product_by_burn};
-use crate::noise::{Purpose, normal};
-use crate::tap::values;
+use crate::plan::gigabytes;
 
 /// The variable that names libraries to do without: some of [`NAMES`], separated by commas.
 const WITHOUT: &str = "ATELIER_CUDA_WITHOUT";
 const NAMES: [&str; 4] = ["cublas", "cudnn", "cudnn-attention", "cudnn-convolutions"];
-/// How far a library's value may be from ours, of that one and a typical one: four roundings to BF16.
-const TOLERANCE: f32 = 4.0 / 256.0;
 
 /// The address of CubeCL's `CUstream`.
 static STREAM: OnceLock<usize> = OnceLock::new();
@@ -59,7 +55,7 @@ pub(super) fn cudnn_for_convolutions() -> Option<&'static Cudnn> {
 ///
 /// # Errors
 /// [`WITHOUT`] names something else, or CubeCL's stream was not found.
-pub(crate) fn open(device: &CudaDevice) -> Result<String, String> {
+pub(crate) fn open(device: &CudaDevice, free_bytes: u64) -> Result<String, String> {
     let variable = std::env::var(WITHOUT).unwrap_or_default();
     let without: Vec<&str> = variable.split_terminator(',').collect();
     if !without.iter().all(|name| NAMES.contains(name)) {
@@ -70,8 +66,21 @@ pub(crate) fn open(device: &CudaDevice) -> Result<String, String> {
     }
     let found = find_stream(device)?;
     STREAM.get_or_init(|| found);
-    let cublas = attempt("cublas", &without, || open_cublas(device));
-    let cudnn = open_cudnn(device, &without);
+    let operands = LazyCell::new(|| match free_bytes >= checks::MEMORY_BYTES {
+        true => Ok(Operands::new(device)),
+        false => Err(format!(
+            "its check needs {} and the GPU has {} free; stop other programs that use it",
+            gigabytes(checks::MEMORY_BYTES),
+            gigabytes(free_bytes)
+        )),
+    });
+    let operands = || operands.as_ref().map_err(String::clone);
+    let cublas = attempt("cublas", &without, || {
+        let cublas = Cublas::open(stream())?;
+        operands()?.check_products(&cublas)?;
+        Ok(CUBLAS.get_or_init(|| cublas).version)
+    });
+    let cudnn = open_cudnn(operands, &without);
     Ok(cublas.map_or(String::new(), |version| format!("-cublas-{version}"))
         + &cudnn.unwrap_or_default())
 }
@@ -91,25 +100,21 @@ fn attempt<T>(name: &str, without: &[&str], open: impl FnOnce() -> Result<T, Str
         .ok()
 }
 
-fn open_cublas(device: &CudaDevice) -> Result<usize, String> {
-    let cublas = Cublas::open(stream())?;
-    let (x, weight) = (random(device, 1, [24, 64]), random(device, 2, [40, 64]).transpose());
-    agree(
-        "a product",
-        cublas.product(&x, &weight, DType::BF16),
-        product_by_burn(x, weight, DType::BF16),
-    )?;
-    Ok(CUBLAS.get_or_init(|| cublas).version)
-}
-
 /// Returns cuDNN's part of the determinism class, if any of it is used.
-fn open_cudnn(device: &CudaDevice, without: &[&str]) -> Option<String> {
+fn open_cudnn<'a>(
+    operands: impl Fn() -> Result<&'a Operands, String>,
+    without: &[&str],
+) -> Option<String> {
     let cudnn = attempt("cudnn", without, || Cudnn::open(stream()))?;
     let cudnn = CUDNN.get_or_init(|| cudnn);
-    let attention = attempt("cudnn-attention", without, || check_attention(cudnn, device))
-        .map(|()| CUDNN_FOR_ATTENTION.get_or_init(|| cudnn));
-    let convolutions = attempt("cudnn-convolutions", without, || check_convolution(cudnn, device))
-        .map(|()| CUDNN_FOR_CONVOLUTIONS.get_or_init(|| cudnn));
+    let attention = attempt("cudnn-attention", without, || {
+        check_attention_version(cudnn)?;
+        operands()?.check_attention(cudnn)
+    })
+    .map(|()| CUDNN_FOR_ATTENTION.get_or_init(|| cudnn));
+    let convolutions =
+        attempt("cudnn-convolutions", without, || operands()?.check_convolutions(cudnn))
+            .map(|()| CUDNN_FOR_CONVOLUTIONS.get_or_init(|| cudnn));
     let part = match (attention, convolutions) {
         (Some(_), Some(_)) => "",
         (Some(_), None) => "-attention",
@@ -119,47 +124,14 @@ fn open_cudnn(device: &CudaDevice, without: &[&str]) -> Option<String> {
     Some(format!("-cudnn-{}{part}", cudnn.version))
 }
 
-fn check_attention(cudnn: &Cudnn, device: &CudaDevice) -> Result<(), String> {
+fn check_attention_version(cudnn: &Cudnn) -> Result<(), String> {
     if cudnn.version < ATTENTION_VERSION_MIN {
         return Err(format!(
             "its version is {}, attention needs {ATTENTION_VERSION_MIN} or more; install a newer one",
             cudnn.version
         ));
     }
-    // As the transformer has them: heads of one product, and fewer keys than queries.
-    let (all, mask) = (random(device, 1, [1, 96, 6, 128]), Mask::Lengths(vec![64]));
-    let qkv = [0, 2, 4].map(|first| all.clone().narrow(2, first, 2));
-    let mut is_taken = false;
-    let theirs = by_items(qkv.clone(), &mask, |item| is_taken = cudnn.attend(item));
-    agree("attention", is_taken.then_some(theirs), by_items(qkv, &mask, |item| flash(item, false)))
-}
-
-fn check_convolution(cudnn: &Cudnn, device: &CudaDevice) -> Result<(), String> {
-    let (x, weight) = (random(device, 2, [1, 32, 6, 10]), random(device, 3, [16, 32, 3, 3]));
-    let (bias, options) = (random(device, 4, [16]), ConvOptions::new([1; 2], [1; 2], [1; 2], 1));
-    let theirs = cudnn.convolve([&x, &weight], &bias, &options);
-    agree("a convolution", theirs, convolve_by_burn([x, weight], bias, options))
-}
-
-fn random<const D: usize>(device: &CudaDevice, seed: u64, shape: [usize; D]) -> Tensor<Cuda, D> {
-    let drawn = normal(seed, 0, Purpose::Latents, shape.iter().product());
-    Tensor::from_data(TensorData::new(drawn, shape), (device, DType::BF16))
-}
-
-fn agree<const D: usize>(
-    what: &str,
-    theirs: Option<Tensor<Cuda, D>>,
-    ours: Tensor<Cuda, D>,
-) -> Result<(), String> {
-    let theirs = values(theirs.ok_or_else(|| format!("it has no kernel for {what} on this card"))?);
-    let ours = values(ours);
-    let typical = ours.iter().map(|value| value.abs()).sum::<f32>() / ours.len() as f32;
-    let is_near =
-        |theirs: f32, ours: f32| (theirs - ours).abs() <= TOLERANCE * (ours.abs() + typical);
-    match theirs.into_iter().zip(ours).find(|&(theirs, ours)| !is_near(theirs, ours)) {
-        Some((theirs, ours)) => Err(format!("in {what} it computes {theirs}, expected {ours}")),
-        None => Ok(()),
-    }
+    Ok(())
 }
 
 /// The one `CUstream` in which CubeCL starts its kernels; a library's take their turn there, and nobody waits.

@@ -7,7 +7,7 @@ use super::product::Rows;
 use super::{LANES, exp, strips, sum, vectorised};
 
 /// Queries of one task. Their scores take 13 MB with the autoencoder's 65,536 keys at 2048×2048.
-const QUERIES: usize = 48;
+pub(super) const QUERIES: usize = 48;
 
 /// Attends within one item of a batch.
 ///

@@ -1,6 +1,7 @@
 //! Each kernel against the plain one.
 
 use super::*;
+use crate::kernels::Then;
 use crate::noise::{Purpose, normal};
 use crate::tap::values;
 use burn::backend::flex::FlexDevice;
@@ -96,6 +97,9 @@ fn convolutions_mean_what_the_plain_ones_do() {
         for kind in [ConvKind::Same, ConvKind::Up, ConvKind::Point] {
             check_convolution(dims, kind, 7, 0.03);
         }
+    }
+    for dims in [[1, 1, 2, 2], [2, 3, 4, 5], [1, 4, 16, 128], [2, 21, 19, 263]] {
+        check_convolution(dims, ConvKind::Down, 7, 0.03);
     }
     // Channels enough for Winograd's way.
     for dims in [[1, 32, 1, 1], [2, 33, 19, 131]] {

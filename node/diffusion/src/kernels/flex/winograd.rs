@@ -44,36 +44,54 @@ const OF_OUTPUT: [[f32; 6]; 4] = [
     [0.0, 1.0, -1.0, 8.0, -8.0, 1.0],
 ];
 
-/// Convolves pictures of `[batch, in, height, width]` by a weight of `[out, in, 3, 3]`; returns the result and its shape.
-pub(super) fn convolve(
-    [x, weight, bias]: [&[f32]; 3],
-    [batch, channels, height, width]: [usize; 4],
-) -> (Vec<f32>, [usize; 4]) {
-    let filter = |&[a, b, c]: &[f32; 3]| {
-        let taps =
-            |nine: &[f32; 9]| [0, 1, 2].map(|x| a * nine[x] + b * nine[3 + x] + c * nine[6 + x]);
-        weight.as_chunks().0.iter().map(taps).collect::<Vec<_>>().into_flattened()
-    };
-    let filters: Vec<Vec<f32>> = OF_FILTER.par_iter().map(filter).collect();
-    let plane = height * width;
-    let mut output = vec![0.0; batch * bias.len() * plane];
-    for (picture, output) in x.chunks(channels * plane).zip(output.chunks_mut(bias.len() * plane)) {
-        strips(output.chunks_mut(plane), 4 * width).for_each(|(number, mut band)| {
-            for first in (0..width).step_by(COLUMNS) {
-                let own = first..width.min(first + COLUMNS);
-                let rows = mixed(&OF_INPUT, &six_rows(picture, [height, width], 4 * number, &own));
-                let columns = own.len().next_multiple_of(LANES);
-                let sums = mixed(&OF_OUTPUT, &filtered(&filters, &rows, channels, columns));
-                for (channel, (band, bias)) in band.iter_mut().zip(bias).enumerate() {
-                    for (to, sums) in band.chunks_mut(width).zip(sums.chunks(sums.len() / 4)) {
-                        let pixels = to[own.clone()].iter_mut().zip(&sums[channel * columns..]);
-                        pixels.for_each(|(to, sum)| *to = sum * (1.0 / 24.0) + bias);
+/// A convolution, ready for images of any size.
+pub(super) struct Filters {
+    /// For each of the six transformed rows, `[out, in, 3]`.
+    rows: Vec<Vec<f32>>,
+    bias: Vec<f32>,
+}
+
+impl Filters {
+    /// Transforms a weight of `[out, in, 3, 3]`.
+    pub(super) fn new(weight: &[f32], bias: Vec<f32>) -> Self {
+        let filter = |&[a, b, c]: &[f32; 3]| {
+            let taps = |nine: &[f32; 9]| {
+                [0, 1, 2].map(|x| a * nine[x] + b * nine[3 + x] + c * nine[6 + x])
+            };
+            weight.as_chunks().0.iter().map(taps).collect::<Vec<_>>().into_flattened()
+        };
+        Self { rows: OF_FILTER.par_iter().map(filter).collect(), bias }
+    }
+
+    /// As [`super::convolution::Convolution::apply`].
+    pub(super) fn apply(
+        &self,
+        x: &[f32],
+        [batch, channels, height, width]: [usize; 4],
+        halo: [usize; 2],
+    ) -> (Vec<f32>, [usize; 4]) {
+        let (Self { rows: filters, bias }, own_rows) = (self, height - halo[0] - halo[1]);
+        let plane = own_rows * width;
+        let mut output = vec![0.0; batch * bias.len() * plane];
+        let outputs = output.chunks_mut(bias.len() * plane);
+        for (picture, output) in x.chunks(channels * height * width).zip(outputs) {
+            strips(output.chunks_mut(plane), 4 * width).for_each(|(number, mut band)| {
+                for first in (0..width).step_by(COLUMNS) {
+                    let (top, own) = (halo[0] + 4 * number, first..width.min(first + COLUMNS));
+                    let rows = mixed(&OF_INPUT, &six_rows(picture, [height, width], top, &own));
+                    let columns = own.len().next_multiple_of(LANES);
+                    let sums = mixed(&OF_OUTPUT, &filtered(filters, &rows, channels, columns));
+                    for (channel, (band, bias)) in band.iter_mut().zip(bias).enumerate() {
+                        for (to, sums) in band.chunks_mut(width).zip(sums.chunks(sums.len() / 4)) {
+                            let pixels = to[own.clone()].iter_mut().zip(&sums[channel * columns..]);
+                            pixels.for_each(|(to, sum)| *to = sum * (1.0 / 24.0) + bias);
+                        }
                     }
                 }
-            }
-        });
+            });
+        }
+        (output, [batch, bias.len(), own_rows, width])
     }
-    (output, [batch, bias.len(), height, width])
 }
 
 /// Four rows from `top` on and their neighbours, with zeros beyond the picture: `[6, channels, columns + LANES]`.

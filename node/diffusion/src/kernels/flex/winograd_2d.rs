@@ -6,7 +6,7 @@
 //!
 //! Source: Lavin and Gray, *Fast Algorithms for Convolutional Neural Networks* (2015), F(4×4, 3×3).
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use aligned_vec::AVec;
 use rayon::prelude::*;
@@ -28,47 +28,96 @@ const FILTER_ROWS: usize = 96;
 /// One value of each tile of a run.
 type Lanes = [f32; LANES];
 
-/// Convolves images of `[batch, in, height, width]` by a weight of `[out, in, 3, 3]`, after making
-/// each pixel `scale` by `scale`, where that is 1 or 2. Returns the result and its shape.
-pub(super) fn convolve(
-    [x, weight, bias]: [&[f32]; 3],
-    [batch, channels, height, width]: [usize; 4],
+/// A convolution, ready for images of any size.
+pub(super) struct Filters {
+    /// As [`filters`] returns them.
+    points: Vec<f32>,
+    bias: Vec<f32>,
     scale: usize,
-) -> (Vec<f32>, [usize; 4]) {
-    let filters = filters(weight, channels);
-    let (plane, size) = (height * width, [scale * height, scale * width]);
-    let mut output = buffer(batch * bias.len() * size[0] * size[1]);
-    let across = size[1].div_ceil(RUN);
-    let band_rows = 4 * (RUNS / across).max(1);
-    let outputs = output.chunks_mut(bias.len() * size[0] * size[1]);
-    // One pair for each task that runs at a time.
-    let spare = Mutex::new(Vec::new());
-    let spare = || spare.lock().unwrap_or_else(PoisonError::into_inner);
-    for (values, output) in x.chunks(channels * plane).zip(outputs) {
-        let image = Image { values, size: [height, width], scale };
-        let bands = strips(output.chunks_mut(size[0] * size[1]), band_rows * size[1]);
-        bands.for_each(|(number, mut band)| {
-            let taken = spare().pop();
-            let mut pair = taken.unwrap_or_else(|| [channels, bias.len()].map(Points::new));
-            let [inputs, sums] = &mut pair;
-            let count = (band[0].len() / size[1]).div_ceil(4) * across;
-            let corners: Vec<_> =
-                (0..count).map(|run| [run / across * 4, run % across * RUN]).collect();
-            for corners in corners.chunks(RUNS) {
-                vectorised(
-                    #[inline(always)]
-                    || image.transform(number * band_rows, corners, inputs),
-                );
-                multiply(&filters, inputs, corners.len(), scale, sums);
-                vectorised(
-                    #[inline(always)]
-                    || write(sums, bias, corners, size[1], &mut band),
-                );
-            }
-            spare().push(pair);
-        });
+    /// Scratch memory that no thread is using: the inputs and the sums of one matrix product.
+    spare: Mutex<Vec<[Points; 2]>>,
+}
+
+impl Filters {
+    /// Transforms a weight of `[out, in, 3, 3]`, for images in which each pixel is first made
+    /// `scale` by `scale`, where that is 1 or 2.
+    pub(super) fn new(weight: &[f32], bias: Vec<f32>, scale: usize) -> Self {
+        let points = filters(weight, weight.len() / 9 / bias.len());
+        Self { points, bias, scale, spare: Mutex::default() }
     }
-    (output, [batch, bias.len(), size[0], size[1]])
+
+    /// As [`super::convolution::Convolution::apply`].
+    pub(super) fn apply(
+        &self,
+        x: &[f32],
+        [batch, channels, height, width]: [usize; 4],
+        halo: [usize; 2],
+    ) -> (Vec<f32>, [usize; 4]) {
+        let (scale, c_out) = (self.scale, self.bias.len());
+        let size = [scale * (height - halo[0] - halo[1]), scale * width];
+        let mut output = buffer(batch * c_out * size[0] * size[1]);
+        let band_rows = 4 * (RUNS / size[1].div_ceil(RUN)).max(1);
+        let outputs = output.chunks_mut(c_out * size[0] * size[1]);
+        for (values, output) in x.chunks(channels * height * width).zip(outputs) {
+            let image = Image { values, size: [height, width], scale };
+            let bands: Vec<_> =
+                strips(output.chunks_mut(size[0] * size[1]), band_rows * size[1]).collect();
+            let workers = bands.len().min(rayon::current_num_threads());
+            let bands = Mutex::new(bands.into_iter());
+            // A fixed number of workers, which the memory plan counts on: a thread that waits for
+            // a product would otherwise begin another band, with more scratch memory.
+            (0..workers).into_par_iter().with_max_len(1).for_each(|_| {
+                let taken = lock(&self.spare).pop();
+                let mut scratch = taken.unwrap_or_else(|| [channels, c_out].map(Points::new));
+                let next = || lock(&bands).next();
+                while let Some((number, mut band)) = next() {
+                    self.band(
+                        &image,
+                        scale * halo[0] + number * band_rows,
+                        &mut scratch,
+                        &mut band,
+                    );
+                }
+                lock(&self.spare).push(scratch);
+            });
+        }
+        (output, [batch, c_out, size[0], size[1]])
+    }
+
+    /// Computes a band, which has whole rows of each channel, from the row `top` of the scaled image on.
+    fn band(
+        &self,
+        image: &Image,
+        top: usize,
+        [inputs, sums]: &mut [Points; 2],
+        band: &mut [&mut [f32]],
+    ) {
+        let width = self.scale * image.size[1];
+        let across = width.div_ceil(RUN);
+        let count = (band[0].len() / width).div_ceil(4) * across;
+        let corners: Vec<_> =
+            (0..count).map(|run| [run / across * 4, run % across * RUN]).collect();
+        for corners in corners.chunks(RUNS) {
+            vectorised(
+                #[inline(always)]
+                || image.transform(top, corners, inputs),
+            );
+            multiply(&self.points, inputs, corners.len(), self.scale, sums);
+            vectorised(
+                #[inline(always)]
+                || write(sums, &self.bias, corners, width, band),
+            );
+        }
+    }
+}
+
+/// Returns the values of the transformed filters and of one worker's scratch memory, for `channels` in and out.
+pub(super) fn scratch_values(channels: usize) -> [usize; 2] {
+    [36 * channels * channels.next_multiple_of(LANES), 2 * Points::length(channels)]
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Transformed tiles: `[36, channels, LINE]`.
@@ -79,7 +128,11 @@ struct Points {
 
 impl Points {
     fn new(channels: usize) -> Self {
-        Self { values: zeros(36 * (channels * LINE + LANES)), channels }
+        Self { values: zeros(Self::length(channels)), channels }
+    }
+
+    fn length(channels: usize) -> usize {
+        36 * (channels * LINE + LANES)
     }
 
     /// Returns where a run of a channel begins. Points are padded as lines are.

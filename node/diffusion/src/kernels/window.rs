@@ -1,0 +1,85 @@
+//! The operands of the kernels that process an image a few rows at a time.
+//!
+//! strips → moments of each row → [`Norm`] of the whole image → [`Window`] → convolution
+//!
+//! Moments are taken row by row and joined on the host, so a norm has the same bits however the
+//! image is cut into strips.
+
+use std::ops::Range;
+
+use burn::tensor::backend::Backend;
+use burn::tensor::{DType, Tensor, TensorData};
+
+use super::{Kernels, Then};
+use crate::tap::values;
+
+/// Consecutive rows of an image, in the tensors that hold them.
+#[derive(Debug)]
+pub struct Window<'a, B: Backend> {
+    /// From top to bottom, at least one: a tensor `[batch, channels, rows, width]`, and which of its rows.
+    pub(crate) parts: Vec<(Tensor<B, 4>, Range<usize>)>,
+    /// Rows of zeros above and below the parts. The norm does not apply to them.
+    pub(crate) padding: [usize; 2],
+    pub(crate) norm: Option<&'a Norm<B>>,
+}
+
+impl<'a, B: Backend> Window<'a, B> {
+    /// Returns the window of some rows of one tensor.
+    pub(crate) fn of(x: Tensor<B, 4>, rows: Range<usize>, norm: Option<&'a Norm<B>>) -> Self {
+        Self { parts: vec![(x, rows)], padding: [0; 2], norm }
+    }
+
+    /// Returns the shape of the gathered rows, with the padding.
+    pub(crate) fn dims(&self) -> [usize; 4] {
+        let [batch, channels, _, width] = self.parts[0].0.dims();
+        let rows = self.parts.iter().map(|(_, rows)| rows.len()).chain(self.padding).sum();
+        [batch, channels, rows, width]
+    }
+}
+
+/// A group norm with the statistics of one whole image.
+#[derive(Debug)]
+pub(crate) struct Norm<B: Backend> {
+    /// For each channel its group's mean, then its inverse deviation. `[batch * 2 * channels]`, f32
+    pub(crate) statistics: Tensor<B, 1>,
+    /// Weight and bias, each `[channels]`.
+    pub(crate) affine: [Tensor<B, 1>; 2],
+    pub(crate) then: Then,
+}
+
+impl<B: Kernels> Norm<B> {
+    /// Takes the statistics of an image from its strips.
+    ///
+    /// Source: Chan, Golub and LeVeque (1979), for parts of equal size.
+    pub(crate) fn over(
+        strips: impl IntoIterator<Item = Tensor<B, 4>>,
+        affine: [Tensor<B, 1>; 2],
+        groups: usize,
+        eps: f64,
+        then: Then,
+    ) -> Self {
+        let moments = strips.into_iter().map(|strip| B::row_moments(strip, groups));
+        let moments = Tensor::cat(moments.collect(), 1);
+        let ([_, length], [channels]) = (moments.dims(), affine[0].dims());
+        let mut statistics = Vec::new();
+        for item in values(moments).chunks(length) {
+            let of_group = |group| {
+                let rows = item.as_chunks::<2>().0.iter().skip(group).step_by(groups);
+                let (count, rows) = (rows.len() as f64, rows.map(|row| row.map(f64::from)));
+                let mean = rows.clone().map(|[mean, _]| mean).sum::<f64>() / count;
+                let spread = rows.map(|[own, variance]| variance + (own - mean) * (own - mean));
+                [mean, (spread.sum::<f64>() / count + eps).sqrt().recip()]
+            };
+            let joined: Vec<[f64; 2]> = (0..groups).map(of_group).collect();
+            for which in 0..2 {
+                let of_channel =
+                    |channel: usize| joined[channel / (channels / groups)][which] as f32;
+                statistics.extend((0..channels).map(of_channel));
+            }
+        }
+        let shape = [statistics.len()];
+        let options = (&affine[0].device(), DType::F32);
+        let statistics = Tensor::from_data(TensorData::new(statistics, shape), options);
+        Self { statistics, affine, then }
+    }
+}
