@@ -16,6 +16,10 @@ use burn::backend::flex::{Flex, FlexDevice};
 use clap::{Parser, ValueEnum};
 use serde::{Deserialize, Serialize};
 
+/// That of `atelierd`, since the allocator decides how soon freed strips leave the process.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 /// Measures the time and the memory of a model's autoencoder.
 #[derive(Parser)]
 struct Arguments {

@@ -94,9 +94,9 @@ impl<'a> VaeWork<'a> {
     pub(crate) fn device_bytes(self, route: Route) -> u64 {
         let is_gpu = self.precision == Precision::Bf16;
         let is_offloaded = route.striping.placement == Placement::Host;
-        // A strip that is still a neighbour, a window and a result. A GPU also has the enlarged
-        // window, and copies what comes from the host into its own layout.
-        let strips = 3 + u64::from(is_gpu) + 3 * u64::from(is_offloaded);
+        // A strip that is still a neighbour, a window, a result, and one more: a GPU's enlarged window,
+        // or what a CPU's allocator has yet to return. What comes from the host is copied into the GPU's layout.
+        let strips = if is_offloaded { 7 } else { 4 };
         let convolutions = self.levels(route).map(|level| {
             let rows = route.striping.rows(level.width).min(level.height);
             let strip = ((rows + 2) * level.width * level.widest) as u64;
