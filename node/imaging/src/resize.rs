@@ -1,7 +1,7 @@
 //! Fits an image to another size without stretching it.
 
 use image::imageops::{self, FilterType};
-use image::{DynamicImage, GrayImage, RgbImage};
+use image::{DynamicImage, GrayImage, Luma, RgbImage};
 
 /// The centred part of an image that has the aspect ratio of a target size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,18 +51,30 @@ pub fn thumbnail(image: RgbImage, side_max: u32) -> RgbImage {
 
 /// Does to a mask what [`cover`] does to its image, which has `image_size`.
 ///
-/// A mask of another size spans the whole image. No new grey levels appear.
+/// A mask of another size spans the whole image. No new grey levels appear: a pixel takes the
+/// lightest of those that it replaces, so that shrinking keeps a thin stroke.
 pub fn cover_mask(mask: &GrayImage, image_size: (u32, u32), size: (u32, u32)) -> GrayImage {
     let crop = Crop::new(image_size, size);
     let (left, top) = crop.corner();
-    let nearest = |at: u32, target: u32, start: u32, kept: u32, image: u32, mask: u32| {
-        let in_image =
-            f64::from(start) + (f64::from(at) + 0.5) * f64::from(kept) / f64::from(target);
-        ((in_image * f64::from(mask) / f64::from(image)) as u32).min(mask - 1)
+    // The mask's pixels whose centres lie in a pixel of the result, or else the nearest one.
+    let replaced = |at: u32, target: u32, start: u32, kept: u32, image: u32, mask: u32| {
+        let in_mask = |offset: f64| {
+            let in_image =
+                f64::from(start) + (f64::from(at) + offset) * f64::from(kept) / f64::from(target);
+            in_image * f64::from(mask) / f64::from(image)
+        };
+        let [first, end] = [0.0, 1.0].map(|edge| ((in_mask(edge) - 0.5).ceil() as u32).min(mask));
+        let nearest = (in_mask(0.5) as u32).min(mask - 1);
+        first.min(nearest)..end.max(nearest + 1)
     };
+    let columns: Vec<_> = (0..size.0)
+        .map(|x| replaced(x, size.0, left, crop.width, image_size.0, mask.width()))
+        .collect();
+    let rows: Vec<_> = (0..size.1)
+        .map(|y| replaced(y, size.1, top, crop.height, image_size.1, mask.height()))
+        .collect();
     GrayImage::from_fn(size.0, size.1, |x, y| {
-        let x = nearest(x, size.0, left, crop.width, image_size.0, mask.width());
-        let y = nearest(y, size.1, top, crop.height, image_size.1, mask.height());
-        *mask.get_pixel(x, y)
+        let line = |y| columns[x as usize].clone().map(move |x| mask.get_pixel(x, y).0[0]);
+        Luma([rows[y as usize].clone().flat_map(line).max().unwrap_or(0)])
     })
 }

@@ -194,6 +194,16 @@ fn an_image_and_its_mask_are_cropped_alike() {
 }
 
 #[test]
+fn a_line_of_one_pixel_survives_shrinking_wherever_it_is() {
+    for row in 0..50 {
+        let mask =
+            image::GrayImage::from_fn(50, 50, |_, y| [if y == row { 255 } else { 0 }].into());
+        let shrunk = cover_mask(&mask, (50, 50), (16, 16));
+        assert_eq!(shrunk.pixels().filter(|pixel| pixel.0 == [255]).count(), 16, "row {row}");
+    }
+}
+
+#[test]
 fn an_upload_names_the_tenant_of_its_sender_and_not_that_of_its_file() {
     let stored = |file: &[u8], tenant| normalize(file, usize::MAX, tenant).expect("valid");
     let first = stored(&to_png(&gradient(16, 16)), Some("工作室"));
