@@ -24,6 +24,7 @@ const FOREIGN: &[&str] = &[
     "ATELIER_PROGRAMS",
     "ATELIER_REGION",
     "ATELIER_TIMEOUT",
+    "ATELIER_URL",
 ];
 /// The keys whose values are never shown.
 pub(super) const SECRETS: [&str; 2] = ["cluster_token", "cluster_token_secondary"];

@@ -296,6 +296,7 @@ fn all_faults_of_all_sources_are_told_at_once() {
         ("PATH", "/bin"),
         ("ATELIER_ENDPOINTS", "x"),
         ("ATELIER_METADATA", "1"),
+        ("ATELIER_URL", "x"),
     ];
     check(
         file,
