@@ -109,7 +109,10 @@ fn draw(
     let spent = StageTimes { encode_us: micros(begun), ..StageTimes::default() };
     let mut warnings = truncations(pipeline.tokenizer(), &request);
     let is_tiled = pipeline.needs_tiles(&request, &options);
-    warnings.extend(is_tiled.then(tiling));
+    if is_tiled {
+        tracing::warn!(order.width, order.height, "too little memory for the VAE; using tiles");
+        warnings.push(tiling());
+    }
     let mut drawing =
         Drawing { pipeline, order, request, options, warnings, is_tiled, spent, tell };
     (first..order.images).try_for_each(|image| drawing.draw_one(image))
@@ -137,7 +140,7 @@ fn truncations(tokenizer: &Tokenizer, request: &Request) -> Vec<Warning> {
 fn tiling() -> Warning {
     Warning {
         code: "vae_tiled".to_owned(),
-        field: "width".to_owned(),
+        field: String::new(),
         message: "the worker had too little memory for this size, so the VAE ran in tiles and \
                   colours may be uneven; use a smaller size, or give the worker more memory"
             .to_owned(),
@@ -261,9 +264,11 @@ impl Drawing<'_, '_> {
 
     /// Offers a checkpoint, and returns whether to go on.
     ///
-    /// Work that came from tiles stays here: a node with more memory would finish it without the warning.
+    /// Work that may have come from tiles stays here: a node with more memory would finish it without the warning.
     fn checkpoint(&mut self, at: Point) -> bool {
-        self.is_tiled || (self.tell)(Told::Checkpoint(at))
+        let Options { control, upscale, .. } = &self.options;
+        let has_encoded = self.request.source.is_some() || control.is_some() || upscale.is_some();
+        (self.is_tiled && (has_encoded || at.image > 0)) || (self.tell)(Told::Checkpoint(at))
     }
 
     /// Leaves what is there for whoever goes on.
@@ -326,9 +331,9 @@ mod tests {
 
     use super::*;
 
-    /// Generates an image with `missing` bytes less than its strips need. Returns the codes of its
-    /// warnings, and the number of checkpoints.
-    fn generate_short_of(missing: u64) -> (Vec<String>, usize) {
+    /// Generates two images with `missing` bytes less than its strips need. Returns the codes of their
+    /// warnings, and the last image that a checkpoint is of.
+    fn generate_short_of(missing: u64) -> (Vec<String>, Option<u32>) {
         let toy = Path::new(env!("CARGO_MANIFEST_DIR")).join("diffusion/toy/model");
         let config = PipelineConfig::read(&toy).expect("the toy");
         let (layout, size) = (Layout::of(&config), [544, 640]);
@@ -343,9 +348,9 @@ mod tests {
             prompt: "a cat".to_owned(),
             width: size[1],
             height: size[0],
-            steps: 2,
+            steps: 1,
             seed: 7,
-            images: 1,
+            images: 2,
             checkpoint_steps: 1,
             resume: None,
             guidance: None,
@@ -353,24 +358,24 @@ mod tests {
             loras: Vec::new(),
             lora_paths: Default::default(),
         };
-        let (mut codes, mut checkpoints) = (Vec::new(), 0);
+        let (mut codes, mut last) = (Vec::new(), None);
         let mut tell = |told| {
             match told {
                 Told::Picture(image) => codes.extend(image.warnings.into_iter().map(|it| it.code)),
-                Told::Checkpoint(_) => checkpoints += 1,
+                Told::Checkpoint(point) => last = Some(point.image),
                 Told::Step(_) => {}
             }
             true
         };
         draw(&mut Adapted::new(pipeline, toy), &order, &OrderOptions::default(), &mut tell)
             .expect("an image");
-        (codes, checkpoints)
+        (codes, last)
     }
 
     #[test]
-    fn a_job_in_tiles_gets_a_warning_and_leaves_no_checkpoint() {
-        assert_eq!(generate_short_of(0), (vec![], 2));
-        assert_eq!(generate_short_of(1), (vec!["vae_tiled".to_owned()], 0));
+    fn a_job_in_tiles_gets_a_warning_and_no_checkpoint_after_them() {
+        assert_eq!(generate_short_of(0), (vec![], Some(1)));
+        assert_eq!(generate_short_of(1), (vec!["vae_tiled".to_owned(); 2], Some(0)));
     }
 
     #[test]

@@ -79,7 +79,7 @@ impl<B: Kernels> AutoencoderKL<B> {
         self.decode_in(Striping::WHOLE, z, tap)
     }
 
-    /// As [`Self::decode`], in strips: the same image in less than half the memory.
+    /// As [`Self::decode`], in strips: the same image in about half the memory.
     pub fn decode_in(&self, striping: Striping, z: Tensor<B, 4>, tap: &mut Tap) -> Tensor<B, 4> {
         self.pass(striping, z, |z| self.decoder.forward(z, tap))
     }

@@ -9,13 +9,19 @@ use crate::config::PipelineConfig;
 use crate::layout::Layout;
 use crate::loading::{LoadError, LoadOptions, open};
 use crate::plan::vae::{Budget, VaeWork};
-use crate::plan::{MemoryPlan, Placement, PlanError, WeightBytes, Work, routed_work_bytes};
+use crate::plan::{
+    MemoryPlan, Placement, PlanError, RUNTIME_BYTES, WeightBytes, Work, routed_work_bytes,
+};
 use crate::source::ModelSource;
 use crate::storage::{Storage, WeightPrecision};
 use crate::weights::{Encoding, Precision};
 
 /// On a CPU, `auto` keeps a model in F32 if it takes at most this much that way.
 const SMALL_BYTES_MAX: u64 = 4_000_000_000;
+
+/// What a CPU engine with such a model needs beside its weights and its image. The plan reserves
+/// more, which is sized for a GPU.
+const SMALL_RUNTIME_BYTES: u64 = 300_000_000;
 
 const SMALLER_FILES: &str =
     "stop other programs that use its memory, or use smaller GGUF files or a larger device";
@@ -103,7 +109,12 @@ impl Setup {
         if storage == Storage::Dense {
             let LoadSettings { text_encoder, memory_bytes, .. } = *settings;
             let options = LoadOptions { precision: Precision::F32, text_encoder, memory_bytes };
-            return Ok(Self { budget: setup.budget, ..Self::dense(survey.config, options)? });
+            let mut dense = Self { budget: setup.budget, ..Self::dense(survey.config, options)? };
+            if dense.work_bytes_max.is_none() {
+                // No size is refused, so the only cost of too wide a margin would be needless tiles.
+                dense.budget.device_bytes += RUNTIME_BYTES - SMALL_RUNTIME_BYTES;
+            }
+            return Ok(dense);
         }
         Ok(setup)
     }

@@ -107,13 +107,15 @@ impl Card {
             let available = is_integrated.then(host::free_memory).flatten();
             Ok::<_, String>((available.unwrap_or(free as u64).min(total as u64), total as u64))
         };
-        let kind = kind + &libraries::open(&device, memory()?.0)?;
+        let (free_before, total) = memory()?;
+        let kind = kind + &libraries::open(&device, free_before)?;
         end_where_cubecl_panics(&device)?;
         // The memory of the libraries' checks must not count as that of other programs.
         <Cuda>::memory_cleanup(&device);
         <Cuda>::sync(&device).map_err(|error| error.to_string())?;
         trim_pool(&context);
-        let (free, total) = memory()?;
+        // The checks have loaded most of the kernels that `LAZY_BYTES` is reserved for.
+        let free = free_before.min(memory()?.0 + LAZY_BYTES / 2);
         let (kind, memory_bytes) = (kind.replace([' ', '/'], "-"), usable_bytes(free, total));
         Ok(Self { device, name, kind, memory_bytes, is_integrated, context })
     }

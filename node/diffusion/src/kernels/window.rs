@@ -5,6 +5,7 @@
 //! Moments are taken row by row and joined on the host, so a norm has the same bits however the
 //! image is cut into strips.
 
+use std::iter::repeat_n;
 use std::ops::Range;
 
 use burn::tensor::backend::Backend;
@@ -68,14 +69,11 @@ impl<B: Kernels> Norm<B> {
                 let (count, rows) = (rows.len() as f64, rows.map(|row| row.map(f64::from)));
                 let mean = rows.clone().map(|[mean, _]| mean).sum::<f64>() / count;
                 let spread = rows.map(|[own, variance]| variance + (own - mean) * (own - mean));
-                [mean, (spread.sum::<f64>() / count + eps).sqrt().recip()]
+                (mean as f32, (spread.sum::<f64>() / count + eps).sqrt().recip() as f32)
             };
-            let joined: Vec<[f64; 2]> = (0..groups).map(of_group).collect();
-            for which in 0..2 {
-                let of_channel =
-                    |channel: usize| joined[channel / (channels / groups)][which] as f32;
-                statistics.extend((0..channels).map(of_channel));
-            }
+            let of_channels = |group| repeat_n(of_group(group), channels / groups);
+            let (means, factors): (Vec<_>, Vec<_>) = (0..groups).flat_map(of_channels).unzip();
+            statistics.extend(means.into_iter().chain(factors));
         }
         let shape = [statistics.len()];
         let options = (&affine[0].device(), DType::F32);

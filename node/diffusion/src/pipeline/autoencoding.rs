@@ -11,6 +11,7 @@ use crate::request::RequestError;
 use crate::run::{StepError, check_finite};
 use crate::tap::{Tap, values};
 use crate::tiles;
+use crate::weights::Precision;
 
 impl<B: Kernels> Pipeline<B> {
     /// Decodes scaled latents to channel planes in 0..1.
@@ -81,8 +82,14 @@ impl<B: Kernels> Pipeline<B> {
     /// Chooses how an image of this height and width is encoded and decoded.
     pub(super) fn route(&self, size: [u32; 2]) -> Route {
         let device_bytes = self.budget.device_bytes.saturating_sub(self.adapter_bytes());
-        VaeWork::new(&self.config, self.precision, size)
-            .route(Budget { device_bytes, ..self.budget })
+        let (work, budget) = (
+            VaeWork::new(&self.config, self.precision, size),
+            Budget { device_bytes, ..self.budget },
+        );
+        let route = work.route(budget);
+        // Only the CPU's own kernels give the same bits for strips of any height.
+        let is_own = self.precision == Precision::F32 && !B::can_stream();
+        if is_own { work.widened(route, budget) } else { route }
     }
 
     fn scaled(&self, z: Tensor<B, 4>) -> Vec<f32> {

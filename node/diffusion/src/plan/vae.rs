@@ -12,6 +12,9 @@ use crate::weights::Precision;
 /// Bytes of one channel of a strip: 64 rows of 1,024 pixels on a GPU, 32 on a CPU.
 const STRIP_CHANNEL_BYTES: usize = 128 << 10;
 
+/// Host memory that CubeCL pins for reading strips, and keeps: a page, whose size grows with the GPU.
+const PINNED_BYTES: u64 = 1 << 30;
+
 /// Attention scores that a GPU holds at a time, where heads are too wide for its fused kernels.
 pub(crate) const SCORES_MAX: usize = 1 << 24;
 
@@ -56,7 +59,7 @@ impl<'a> VaeWork<'a> {
 
     /// Returns the first route that fits: strips on the device, strips on the host, or else tiles.
     ///
-    /// On a GPU the first two have strips of the same size, and so run the same kernels.
+    /// The first two have strips of the same size, and so run the same kernels.
     pub(crate) fn route(self, budget: Budget) -> Route {
         let usual = Route::usual(self.precision, false);
         let offloaded =
@@ -64,7 +67,7 @@ impl<'a> VaeWork<'a> {
         let fits = |route| self.device_bytes(route) <= budget.device_bytes;
         let tiled = Route::usual(self.precision, true);
         if fits(usual) {
-            Some(self.widened(usual)).filter(|route| fits(*route)).unwrap_or(usual)
+            usual
         } else if self.host_bytes(offloaded) <= budget.host_bytes && fits(offloaded) {
             offloaded
         } else if self.device_bytes(tiled) < self.device_bytes(usual) {
@@ -75,14 +78,12 @@ impl<'a> VaeWork<'a> {
     }
 
     /// Gives a CPU strips with four rows for each thread, within the memory that a step needs anyway.
-    fn widened(self, mut route: Route) -> Route {
+    pub(crate) fn widened(self, mut route: Route, budget: Budget) -> Route {
         let step = step_bytes(self.config, self.precision, Work::plain(self.size, false), 0);
-        while self.precision == Precision::F32
-            && route.striping.rows(self.size[1] as usize) < 4 * self.threads
-        {
+        while route.striping.rows(self.size[1] as usize) < 4 * self.threads {
             let mut wider = route;
             wider.striping.pixels *= 2;
-            if self.device_bytes(wider) > step {
+            if self.device_bytes(wider) > step.min(budget.device_bytes) {
                 break;
             }
             route = wider;
@@ -131,7 +132,7 @@ impl<'a> VaeWork<'a> {
     fn host_bytes(self, route: Route) -> u64 {
         let values =
             |level: Level| level.values() + 4 * (route.striping.pixels * level.widest) as u64;
-        self.levels(route).map(values).max().unwrap_or(0) * self.precision.bytes()
+        self.levels(route).map(values).max().unwrap_or(0) * self.precision.bytes() + PINNED_BYTES
     }
 
     /// Returns the resolutions of the image or of a tile, the finest first.
@@ -211,7 +212,7 @@ mod tests {
         let work = VaeWork::new(&config, Precision::Bf16, [2048; 2]);
         let device_bytes = released_bytes(&config, Precision::Bf16, [512; 2]);
         let [roomy, short] =
-            [3 << 30, 2 << 30].map(|host_bytes| work.route(Budget { device_bytes, host_bytes }));
+            [4 << 30, 2 << 30].map(|host_bytes| work.route(Budget { device_bytes, host_bytes }));
         assert_eq!((roomy.is_tiled, roomy.striping.placement), (false, Placement::Host));
         assert_eq!(roomy.striping.pixels, Route::usual(Precision::Bf16, false).striping.pixels);
         assert!(short.is_tiled);
@@ -227,7 +228,7 @@ mod tests {
         assert!(work(8).device_bytes(usual) > work(1).device_bytes(usual) + 7 * 5_000_000);
         let budget = Budget { device_bytes: u64::MAX, host_bytes: 0 };
         assert_eq!(
-            [8, 16].map(|threads| work(threads).route(budget).striping.rows(1024)),
+            [8, 16].map(|threads| work(threads).widened(usual, budget).striping.rows(1024)),
             [32, 64]
         );
     }

@@ -16,10 +16,8 @@ SIZE = (832, 544)
 STEPS, STRENGTH = 24, 0.5
 # img2img runs the second half of the schedule, and its steps keep their numbers.
 FIRST_STEP, KILL_AFTER_STEP = 13, 18
-# The memory plan chooses strips from 1.84 GB. An engine reads its limit only when it starts.
-START_LIMIT_BYTES = 1_900_000_000
-# The plan's margins would also hold the whole image, so the limit is lowered after the start.
-LIMIT_BYTES = 1_300_000_000
+# A little more than the memory plan demands for loading the model.
+LIMIT_BYTES = 1_600_000_000
 
 
 @pytest.fixture
@@ -43,9 +41,7 @@ def test_the_whole_image_does_not_fit_in_the_limit(
 def test_another_node_finishes_the_job_in_strips(
     programs: Path, vae: AutoencoderKL, model_with_vae: Path, source: Path, tmp_path: Path
 ) -> None:
-    with cluster.start(programs, model_with_vae, tmp_path, START_LIMIT_BYTES) as nodes:
-        for node in nodes.values():
-            node.memory.set_limit(LIMIT_BYTES)
+    with cluster.start(programs, model_with_vae, tmp_path, LIMIT_BYTES) as nodes:
         image = base64.b64encode(source.read_bytes()).decode()
         job_id = nodes[1].submit(
             prompt="a cat", image=image, steps=STEPS, strength=STRENGTH, seed=1

@@ -28,8 +28,8 @@ use super::{CHANNELS_LAST, CHANNELS_SECOND, Raw, empty, into_contiguous, raw, te
 const VERSION_MIN: usize = 90_000;
 /// The first that has attention as one operation: 9.13.1.
 pub(super) const ATTENTION_VERSION_MIN: usize = 91_301;
-/// Plans that are kept; the one that was not used for longest is dropped. A new size of picture takes a dozen.
-const PLANS_MAX: usize = 256;
+/// Plans that are kept; the one that was not used for longest is dropped. A new size of picture takes up to forty.
+const PLANS_MAX: usize = 768;
 
 pub(super) struct Cudnn {
     handle: cudnnHandle_t,
