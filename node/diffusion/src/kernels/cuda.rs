@@ -153,12 +153,19 @@ impl Kernels for Cuda {
         bias: Tensor<Self, 1>,
         kind: ConvKind,
     ) -> Box<dyn Fn(Tensor<Self, 4>) -> Tensor<Self, 4>> {
+        // A view keeps its halo's memory. Around the decoder's peak, strips must have their exact
+        // size instead, so that two narrow ones fit into the gap that a wide one leaves.
+        let [c_out, c_in, ..] = weight.dims();
+        let is_copied = kind == ConvKind::Up || (kind == ConvKind::Same && c_in == 2 * c_out);
         // Once, instead of for each strip.
         let weight = tensor::<4>(into_contiguous(raw(weight.permute(CHANNELS_LAST))));
         Box::new(move |x| {
             let y = Self::convolve(x, weight.clone().permute(CHANNELS_SECOND), bias.clone(), kind);
             let rows = kind.own_rows(y.dims()[2]);
-            some_rows(y, rows)
+            match is_copied {
+                true => group_norm::gather(Window::of(y, rows, None)),
+                false => some_rows(y, rows),
+            }
         })
     }
 
