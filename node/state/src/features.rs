@@ -41,5 +41,7 @@ pub const JOB_OPTIONS: u32 = 15;
 pub const SERVED_ROUTING: u32 = 16;
 /// Ephemeral workers, stored model defaults, usage, and the limits of API keys.
 pub const FLEET: u32 = 17;
+/// Attempts that end with a cause, metered cancellations, and the upload limit of tenants.
+pub const CAUSES: u32 = 18;
 /// The highest level that this version supports; `RaiseFeatures` beyond it stops a node.
-pub const LATEST: u32 = FLEET;
+pub const LATEST: u32 = CAUSES;
