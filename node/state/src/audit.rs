@@ -7,6 +7,7 @@
 
 mod fleet;
 mod jobs;
+mod lists;
 mod queues;
 mod records;
 mod registry;
@@ -65,7 +66,8 @@ pub struct Violation {
 /// product.
 pub fn check(state: &State) -> Result<(), Violation> {
     check_records(state)?;
-    state.jobs.values().try_for_each(|job| jobs::check_indexed(state, job))
+    state.jobs.values().try_for_each(|job| jobs::check_indexed(state, job))?;
+    lists::check(state)
 }
 
 /// Checks the records, and by their sizes the indexes. That is enough for indexes that were just

@@ -9,7 +9,7 @@ pub const JOBS_MAX_FIRST: usize = 40_000;
 /// Jobs that wait: the most that the setting `queue.jobs_max` may be. Filled by clients; at the setting `Submit` is
 /// refused and the gateway answers with Retry-After.
 pub const QUEUE_JOBS_MAX: usize = 500_000;
-/// Jobs that are remembered, terminal ones too. Filled by finished jobs; the janitor forgets the oldest terminal ones
+/// Jobs that are remembered, terminal ones too. Filled by finished jobs; the janitor purges terminal ones
 /// above the setting `retention.jobs`, and at the bound `Submit` is refused.
 pub const JOBS_MAX: usize = 1_600_000;
 /// Terminal jobs that the janitor keeps at most, however young: the most that the setting `retention.jobs` may be.
@@ -19,12 +19,14 @@ pub const SERVED_QUEUES_MAX: usize = NODES_MAX;
 /// Requests that wait for one served model, unless `queue.jobs_max` is lower. Each holds a client's
 /// connection. At the limit `Submit` is refused.
 pub const SERVED_QUEUE_JOBS_MAX: usize = 1_024;
-/// Finished requests for served models; the janitor purges the oldest above it, however young.
+/// Finished requests for served models; the janitor purges those above it once they are a minute old.
 pub const SERVED_KEPT_MAX: usize = 10_000;
+/// Finished requests for served models above which the janitor purges them however young.
+pub const SERVED_ENDED_MAX: usize = 2 * SERVED_KEPT_MAX;
 /// Bytes of the unfinished jobs, as `Job::bytes` counts them. Filled by clients; at the bound gateways refuse `Submit`
 /// with Retry-After. It is passed by what was under way at that moment, and by the errors of attempts that fail later.
 pub const UNFINISHED_BYTES_MAX: u64 = 512 * 1024 * 1024;
-/// Bytes of the terminal jobs. Filled by finished jobs; the janitor forgets the oldest above it. With the bound above
+/// Bytes of the terminal jobs. Filled by finished jobs; the janitor purges those above it. With the bound above
 /// it bounds a snapshot, and what a peer holds in memory.
 pub const ENDED_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 /// Tenants with jobs, or with a debt in the fair share. Filled by clients; at the bound idle ones are dropped, then
@@ -102,7 +104,7 @@ pub const ENTRY_BYTES_MAX: usize = 48 * 1024;
 
 const _: () = assert!(PRIORITY_DEFAULT <= PRIORITY_MAX);
 const _: () = {
-    let served = SERVED_QUEUES_MAX * SERVED_QUEUE_JOBS_MAX + SERVED_KEPT_MAX;
+    let served = SERVED_QUEUES_MAX * SERVED_QUEUE_JOBS_MAX + SERVED_ENDED_MAX;
     assert!(JOBS_KEPT_MAX + QUEUE_JOBS_MAX + served + NODES_MAX * SLOTS_MAX as usize <= JOBS_MAX);
 };
 // A full batch of keys, each with its two texts and their frames, fits into an entry.

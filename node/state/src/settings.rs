@@ -160,7 +160,7 @@ const RETENTION_JOBS: Field = number(
     20_000,
     (0, limits::JOBS_KEPT_MAX as u64),
     "jobs",
-    "finished jobs to retain; the oldest are purged above this number or above 1 GiB",
+    "finished jobs to retain, within 1 GiB; cancelled jobs go first, then the largest tenant's",
 );
 const RETENTION_AGE_S: Field = number(
     "retention.age_s",

@@ -13,6 +13,7 @@ use crate::job::{ArtifactRef, Digest, Job, JobId, Phase};
 use crate::keys::{KeyRecord, Keys};
 use crate::lease::Lease;
 use crate::limits;
+use crate::lists::Lists;
 use crate::queue::Ageing;
 use crate::queues::FairQueue;
 use crate::regions::Regions;
@@ -64,6 +65,7 @@ pub struct State {
     // Succeeded jobs that await archiving.
     pub(crate) backlog: OrdSet<(LogIndex, JobId)>,
     pub(crate) bytes: JobBytes,
+    pub(crate) lists: Lists,
 }
 
 /// What the jobs take, as `Job::bytes` counts it.
@@ -499,6 +501,7 @@ impl State {
             self.keys.own(key, job.id());
         }
         self.index(&job);
+        self.lists.insert(&job);
         let before = self.jobs.insert(job.id(), Arc::new(job));
         assert!(before.is_none(), "a job is inserted once");
     }
@@ -530,6 +533,7 @@ impl State {
             places.sort_unstable();
             self.ended.of_mut(&phase).expect("the phase is terminal").extend(places);
         }
+        self.lists = Lists::of(&jobs);
         self.jobs.extend(jobs.into_iter().map(|job| (job.id(), job)));
     }
 
@@ -553,6 +557,7 @@ impl State {
         change(Arc::make_mut(&mut job));
         assert_eq!(job.id(), id);
         self.index(&job);
+        self.lists.insert(&job);
         self.settle(&job);
         if job.phase.is_terminal() {
             self.untrack_in_rollout(id);
@@ -619,6 +624,7 @@ impl State {
 
     fn unindex(&mut self, job: &Job) {
         *self.bytes.of(job) -= job.bytes();
+        self.lists.remove(job);
         let tenant = &job.submit.tenant;
         match &job.phase {
             Phase::Queued => {

@@ -1,7 +1,6 @@
 //! Deletes finished jobs that exceed the retention limits of age, count and size.
 //!
-//! Where there are too many, the oldest go of those that ended as most did: a wave of cancelled jobs does not push out
-//! finished pictures, nor pictures the dead letters.
+//! `atelier_state::purge` chooses whose jobs go where there are too many.
 //! Jobs that await archiving are skipped, and do not count towards `retention.jobs`.
 //! Requests to served models have no results, and have limits of their own.
 //!
@@ -16,8 +15,9 @@ use atelier_state::command::{Command, Forget, ForgetKeys};
 use atelier_state::job::{Job, JobId};
 use atelier_state::limits::{
     ENDED_BYTES_MAX, FORGET_JOBS_MAX, FORGET_KEYS_MAX, JOBS_KEPT_MAX, NAME_BYTES_MAX,
-    SERVED_KEPT_MAX,
+    SERVED_ENDED_MAX, SERVED_KEPT_MAX,
 };
+use atelier_state::purge::{self, Excess};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -90,10 +90,14 @@ impl Janitor {
         }
         // Before any age, so that what is too much goes all the same.
         let wall_ms = if at.is_agreed { at.wall_ms } else { 0 };
-        let slice = forget(self.too_many(old, view))
-            .or_else(|| forget(too_old(wall_ms, view)))
-            .or_else(|| forget(served(wall_ms, view)))
-            .or_else(|| keys(wall_ms, view));
+        let mut jobs = self.too_many(old, view);
+        if jobs.is_empty() {
+            jobs = too_old(wall_ms, view);
+        }
+        // Requests share the slice, so that a steady flow of image jobs cannot delay their purge.
+        jobs.extend(served(wall_ms, old, view));
+        jobs.truncate(FORGET_JOBS_MAX);
+        let slice = forget(jobs).or_else(|| keys(wall_ms, view));
         self.sliced = slice.is_some().then_some(at.now);
         self.skipped =
             (slice.is_none() && view.state.archive_backlog_count() > 0).then_some(at.now);
@@ -121,38 +125,21 @@ impl Janitor {
         self.notes.front().filter(|note| is_old(note)).map_or(LogIndex(0), |(_, applied)| *applied)
     }
 
-    /// Picks jobs above what is kept: each is the oldest of the phase that has the most by then.
+    /// Picks image jobs above a limit. Only `retention.jobs` waits for jobs that ended after `old`:
+    /// the other two limits protect the nodes' memory.
     fn too_many(&self, old: LogIndex, view: &View) -> Vec<JobId> {
-        let (state, mut jobs) = (&view.state, Vec::new());
+        let state = &view.state;
         let kept = self.jobs_kept.unwrap_or_else(|| state.settings().retention_jobs());
-        let backlog = state.archive_backlog_count();
         let images = state.terminal_count() - state.served_ended_count();
-        let (mut count, mut bytes) = (images - backlog, state.ended_bytes());
-        let succeeded = state.succeeded().filter(|(_, job)| job.can_be_purged());
-        let mut phases = [
-            Ended { left: state.succeeded_count() - backlog, oldest: Box::new(succeeded) },
-            Ended { left: state.failed_count(), oldest: Box::new(state.failed()) },
-            Ended { left: state.cancelled_count(), oldest: Box::new(state.cancelled()) },
+        let count = images - state.archive_backlog_count();
+        let limits = [
+            (Excess::Bytes(state.ended_bytes().saturating_sub(self.bytes_kept)), state.applied()),
+            (Excess::Jobs(count.saturating_sub(JOBS_KEPT_MAX)), state.applied()),
+            (Excess::Jobs(count.saturating_sub(kept)), old),
         ];
-        while jobs.len() < FORGET_JOBS_MAX && (count > kept || bytes > self.bytes_kept) {
-            let most = phases.iter_mut().max_by_key(|phase| phase.left).expect("there are three");
-            let Some((id, job)) = most.oldest.next() else { break };
-            let has_room = count <= JOBS_KEPT_MAX && bytes <= self.bytes_kept;
-            if has_room && job.finished > old {
-                break;
-            }
-            most.left -= 1;
-            (count, bytes) = (count - 1, bytes.saturating_sub(job.bytes()));
-            jobs.push(*id);
-        }
-        jobs
+        let mut slices = limits.into_iter().map(|(excess, by)| purge::slice(state, excess, by));
+        slices.find(|jobs| !jobs.is_empty()).unwrap_or_default()
     }
-}
-
-/// The jobs that ended in one way.
-struct Ended<'a> {
-    left: usize,
-    oldest: Box<dyn Iterator<Item = (&'a JobId, &'a Job)> + 'a>,
 }
 
 fn forget(jobs: Vec<JobId>) -> Option<Command> {
@@ -171,12 +158,19 @@ fn too_old(wall_ms: u64, view: &View) -> Vec<JobId> {
 /// Picks the requests to served models that are too many or too old.
 ///
 /// Above the limit a whole slice goes, so that heavy traffic does not add an entry for each request.
-fn served(wall_ms: u64, view: &View) -> Vec<JobId> {
+/// Young requests wait, because the metrics count a request at the first scrape after its end.
+fn served(wall_ms: u64, old: LogIndex, view: &View) -> Vec<JobId> {
     let state = &view.state;
+    for (limit, by) in [(SERVED_ENDED_MAX, state.applied()), (SERVED_KEPT_MAX, old)] {
+        let excess = state.served_ended_count().saturating_sub(limit);
+        let excess = if excess == 0 { 0 } else { excess.max(FORGET_JOBS_MAX) };
+        let jobs = purge::slice(state, Excess::Requests(excess), by);
+        if !jobs.is_empty() {
+            return jobs;
+        }
+    }
     let age_ms = state.settings().retention_age_s().min(SERVED_AGE_S) * 1_000;
-    let is_full = state.served_ended_count() > SERVED_KEPT_MAX;
-    let is_due =
-        |(_, job): &(&JobId, &Job)| is_full || job.finished_ms < wall_ms.saturating_sub(age_ms);
+    let is_due = |(_, job): &(&JobId, &Job)| job.finished_ms < wall_ms.saturating_sub(age_ms);
     state.served_ended().take_while(is_due).take(FORGET_JOBS_MAX).map(|(job, _)| *job).collect()
 }
 

@@ -66,6 +66,21 @@ fn artifact_index_that_differs_is_found() {
 }
 
 #[test]
+fn list_or_rank_that_differs_is_found() {
+    found(Invariant::S7, |state| {
+        let succeeded = job(state, 3);
+        state.lists.remove(&succeeded);
+    });
+    found(Invariant::S7, |state| {
+        let mut moved = job(state, 3);
+        state.lists.remove(&moved);
+        moved.submit.tenant = "another".into();
+        state.lists.insert(&moved);
+    });
+    found(Invariant::S7, |state| state.lists.ranks[1].bytes.tenants.clear());
+}
+
+#[test]
 fn job_under_another_id_is_found() {
     found(Invariant::S2, |state| {
         let job = state.jobs.get_mut(&JobId(1)).expect("it is there");

@@ -29,6 +29,9 @@ pub enum FeatureBug {
     EphemeralCopyCounts,
     EphemeralNeverExpires,
     UsageCountsAttempts,
+    RetentionIgnoresTenants,
+    CancelledJobsPurgedLast,
+    YoungJobsDisplaceOld,
 }
 
 impl FeatureBug {
