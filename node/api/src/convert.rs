@@ -3,18 +3,19 @@
 //! Owns the validation of everything a client may send, and the shapes of everything it gets. It
 //! must not decide anything that needs a clock, a leader or a socket.
 
+mod list;
 mod queue;
 mod served;
 mod settings;
 
+pub(super) use list::list_jobs;
 pub(super) use queue::{
     batch_accepted, batch_refused, check_batch, purge, queue_stats, retried, retry,
 };
 pub(super) use settings::{labels, setting_changes, settings, settings_history, trail};
 
 use crate::messages::{Message, describe_fault, invalid_request};
-use crate::{JobFilter, RequestContext, Trace};
-use atelier_auth::Identity;
+use crate::{RequestContext, Trace};
 use atelier_engine::port::Vitals;
 use atelier_engine::text_to_image::{TextToImage, decode_whole, encode_whole};
 use atelier_ports::RaftStatus;
@@ -26,7 +27,7 @@ use atelier_state::{
     Archive, ArtifactRef, Attempt, CancelCause, Digest, Job, JobId, NodeId, Phase, State, Submit,
     Warning, warning,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The tenant of a job that names none.
 pub const TENANT_DEFAULT: &str = "default";
@@ -317,96 +318,6 @@ fn phase(phase: &Phase) -> wire::Phase {
         Phase::Failed => wire::Phase::Failed,
         Phase::Cancelled => wire::Phase::Cancelled,
     }
-}
-
-/// Lists the jobs that a caller may see, newest first. Of terminal phases alone those come first that
-/// ended last, and nothing else is walked.
-///
-/// # Errors
-/// [`Invalid`] for a limit or a phase that does not exist, and for a place that no reply named.
-pub(crate) fn list_jobs(
-    state: &State,
-    identity: &Identity,
-    request: &wire::ListJobsRequest,
-    filter: &JobFilter,
-) -> Result<wire::ListJobsReply, Invalid> {
-    let mut faults = Vec::new();
-    let limit = match request.limit as usize {
-        0 => LIST_JOBS_DEFAULT,
-        limit if limit <= LIST_JOBS_MAX => limit,
-        limit => {
-            faults.push(format!("limit {limit}: expected 1 to {LIST_JOBS_MAX}, or 0 for 100"));
-            0
-        }
-    };
-    let mut asked = BTreeSet::new();
-    for number in &request.phases {
-        match wire::Phase::try_from(*number) {
-            Ok(wire::Phase::Unspecified) | Err(_) => {
-                faults.push(format!(
-                    "phase {number}: expected queued, leased, succeeded, failed or \
-                                     cancelled (1 to 5)"
-                ));
-            }
-            Ok(phase) => {
-                asked.insert(phase as i32);
-            }
-        }
-    }
-    let after = queue::After::parse(&request.after, &asked).unwrap_or_else(|fault| {
-        faults.push(fault);
-        None
-    });
-    if !faults.is_empty() {
-        return Err(Invalid::of(faults));
-    }
-    let served = Some(request.served_model.as_str()).filter(|model| !model.is_empty());
-    Ok(match queue::ended_alone(&asked) {
-        true => queue::list_ended(state, identity, filter, served, &asked, limit, after),
-        false => list_arrived(state, identity, filter, served, &asked, limit, after),
-    })
-}
-
-/// Lists jobs of any phases, newest first, from behind a place on.
-fn list_arrived(
-    state: &State,
-    identity: &Identity,
-    filter: &JobFilter,
-    served: Option<&str>,
-    asked: &BTreeSet<i32>,
-    limit: usize,
-    after: Option<queue::After>,
-) -> wire::ListJobsReply {
-    let before = match after {
-        Some(queue::After::Sequence(sequence)) => sequence,
-        Some(queue::After::Ended(_)) | None => u64::MAX,
-    };
-    let matches = |job: &Job| {
-        job.submit.queue.as_deref() == served
-            && (asked.is_empty() || asked.contains(&i32::from(phase(&job.phase))))
-    };
-    // Only the newest `limit` are kept while walking, so that the answer's cost has a bound.
-    let mut newest = BTreeMap::new();
-    let (mut total, mut more) = (0, false);
-    for (_, found) in state
-        .jobs()
-        .filter(|(_, job)| matches(job) && identity.sees(&job.submit.tenant) && filter.matches(job))
-    {
-        total += 1;
-        if found.sequence >= before {
-            continue;
-        }
-        newest.insert(found.sequence, found);
-        if newest.len() > limit {
-            newest.pop_first();
-            more = true;
-        }
-    }
-    let last = newest.keys().next().filter(|_| more).copied();
-    let next = last.map_or_else(String::new, |last| queue::After::Sequence(last).to_string());
-    let place = |found: &Job| position(state, found.id());
-    let jobs = newest.values().rev().map(|found| job_in(state, found, place(found))).collect();
-    wire::ListJobsReply { jobs, total, next }
 }
 
 /// What the leader knows of one member beside the roster.

@@ -1,6 +1,8 @@
 //! What a client may send, and the exact text of what it may not.
 
 use super::*;
+use crate::JobFilter;
+use atelier_auth::Identity;
 use proptest::prelude::*;
 use tonic::metadata::{MetadataMap, MetadataValue};
 

@@ -20,6 +20,15 @@ impl JobFilter {
         JobFilter { tenant, node: node.map(NodeId), search }
     }
 
+    pub(crate) fn tenant(&self) -> Option<&str> {
+        self.tenant.as_deref()
+    }
+
+    /// Whether the state's indexes cover every condition.
+    pub(crate) fn is_indexed(&self) -> bool {
+        self.node.is_none() && self.search.is_none()
+    }
+
     pub(crate) fn matches(&self, job: &Job) -> bool {
         let has_text = |text: &str| {
             let parameters = decode_whole(&job.submit.kind, &job.submit.parameters);

@@ -67,7 +67,8 @@ fn check_ranks(state: &State) -> Result<(), Violation> {
         for job in state.jobs.values().filter(|job| job.can_be_purged()) {
             let kind = (job.submit.queue.is_some(), job.phase == Phase::Cancelled);
             if kind == (is_request, is_cancelled) {
-                let (held, oldest) = tenants.entry(&job.submit.tenant).or_insert(([0; 2], u64::MAX));
+                let (held, oldest) =
+                    tenants.entry(&job.submit.tenant).or_insert(([0; 2], u64::MAX));
                 *held = [held[0] + 1, held[1] + job.bytes()];
                 *oldest = job.finished.0.min(*oldest);
             }

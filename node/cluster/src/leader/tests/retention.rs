@@ -44,7 +44,8 @@ impl Shared {
             if *phase == Phase::Succeeded {
                 world.complete(job);
             } else {
-                let fail = Fail { job, token, error: "broken".into(), permanent: true, finished_ms };
+                let fail =
+                    Fail { job, token, error: "broken".into(), permanent: true, finished_ms };
                 world.apply(&[Command::Fail(fail)]);
             }
         }
@@ -155,7 +156,9 @@ fn the_byte_limit_takes_from_the_tenant_with_the_most_bytes() {
 fn a_flood_of_requests_displaces_only_its_own_tenants() {
     let mut shared = Shared::retaining(20);
     let Command::RegisterNode(node) = register(2, 1, 1) else { unreachable!("it registers") };
-    shared.world.apply(&[Command::RegisterNode(RegisterNode { serves: Some("chat".into()), ..node })]);
+    shared
+        .world
+        .apply(&[Command::RegisterNode(RegisterNode { serves: Some("chat".into()), ..node })]);
     let request =
         |tenant: &str| Submit { tenant: tenant.into(), queue: Some("chat".into()), ..submit(1) };
     shared.finish_like(&request("studio"), &Phase::Failed, 30);
