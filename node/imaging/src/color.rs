@@ -3,6 +3,12 @@
 use image::{DynamicImage, Rgb, RgbImage};
 use moxcms::{ColorProfile, DataColorSpace, Layout, TransformOptions};
 
+/// The tags of an ICC profile that define its conversion to another colour space.
+const USED_TAGS: [&[u8; 4]; 14] = [
+    b"rXYZ", b"gXYZ", b"bXYZ", b"rTRC", b"gTRC", b"bTRC", b"kTRC", b"wtpt", b"bkpt", b"chad",
+    b"cicp", b"A2B0", b"A2B1", b"A2B2",
+];
+
 /// Composites an image over white.
 pub fn flatten(image: &DynamicImage) -> RgbImage {
     flatten_on(image, 255)
@@ -30,8 +36,10 @@ fn flatten_on(image: &DynamicImage, grey: u32) -> RgbImage {
 ///
 /// Returns `None` for a damaged profile, and for CMYK: the JPEG decoder has already turned the
 /// inks into RGB by a formula.
-pub(crate) fn to_srgb(image: &mut DynamicImage, icc: &[u8]) -> Option<()> {
-    let profile = ColorProfile::new_from_slice(icc).ok()?;
+pub(crate) fn to_srgb(image: &mut DynamicImage, mut icc: Vec<u8>) -> Option<()> {
+    drop_unused_tags(&mut icc)?;
+    let profile = ColorProfile::new_from_slice(&icc).ok()?;
+    drop(icc);
     let (layout, source_channels) = match profile.color_space {
         DataColorSpace::Rgb => (Layout::Rgb, 3),
         DataColorSpace::Gray => (Layout::Gray, 1),
@@ -52,6 +60,23 @@ pub(crate) fn to_srgb(image: &mut DynamicImage, icc: &[u8]) -> Option<()> {
         transform.transform(&source, &mut converted).ok()?;
         for (pixel, color) in row.chunks_exact_mut(channels).zip(converted.chunks_exact(3)) {
             pixel[..3].copy_from_slice(color);
+        }
+    }
+    Some(())
+}
+
+/// Erases the names of all tags but the last of each used one.
+///
+/// Tags, and the translations within a text tag, may all point at the same bytes, and `moxcms`
+/// copies those for each of them.
+pub(crate) fn drop_unused_tags(icc: &mut [u8]) -> Option<()> {
+    let (count, rest) = icc.get_mut(128..)?.split_first_chunk_mut::<4>()?;
+    let tags = rest.as_chunks_mut::<12>().0.get_mut(..u32::from_be_bytes(*count) as usize)?;
+    let mut unseen = USED_TAGS.to_vec();
+    for tag in tags.iter_mut().rev() {
+        match unseen.iter().position(|name| tag.starts_with(*name)) {
+            Some(at) => _ = unseen.swap_remove(at),
+            None => tag[..4].fill(0),
         }
     }
     Some(())

@@ -1,5 +1,6 @@
 //! Decodes a file under limits on pixels and memory.
 
+use crate::container::{self, Profile};
 use crate::{Error, color, format};
 use image::metadata::Orientation;
 use image::{DynamicImage, ImageDecoder, ImageFormat, ImageReader, Limits};
@@ -35,12 +36,18 @@ pub(crate) struct Decoded {
     pub(crate) image: DynamicImage,
     /// The file has an ICC profile that could not be applied.
     pub(crate) is_profile_ignored: bool,
+    /// The file has more pixels than `image`.
+    pub(crate) is_scaled_down: bool,
 }
 
 pub(crate) fn decode_checked(bytes: &[u8]) -> Result<Decoded, Error> {
     let format = format::detect(bytes)?;
-    let reader = ImageReader::with_format(Cursor::new(bytes), format);
-    let mut decoder = reader.into_decoder().map_err(Error::corrupt)?;
+    let parts = container::split(bytes, format)?;
+    let mut limits = Limits::default();
+    limits.max_alloc = Some(SAMPLE_BYTES_MAX);
+    let mut reader = ImageReader::with_format(Cursor::new(&*parts.pixels), format);
+    reader.limits(limits);
+    let decoder = reader.into_decoder().map_err(Error::corrupt)?;
     let (width, height) = decoder.dimensions();
     if u64::from(width) * u64::from(height) > INPUT_PIXELS_MAX
         || decoder.total_bytes() > SAMPLE_BYTES_MAX
@@ -50,14 +57,12 @@ pub(crate) fn decode_checked(bytes: &[u8]) -> Result<Decoded, Error> {
     if width.min(height) < INPUT_SIDE_MIN || width.max(height) > INPUT_SIDE_MAX {
         return Err(Error::SideOutOfRange(width, height));
     }
-    if format == ImageFormat::Jpeg && is_cut_short(bytes) {
+    if parts.is_truncated {
         return Err(Error::corrupt("unexpected end of file"));
     }
-    let mut limits = Limits::default();
-    limits.max_alloc = Some(SAMPLE_BYTES_MAX);
-    decoder.set_limits(limits).map_err(Error::corrupt)?;
-    let orientation = decoder.orientation().unwrap_or(Orientation::NoTransforms);
-    let profile = decoder.icc_profile().ok().flatten();
+    if format == ImageFormat::WebP {
+        container::webp::check_frame(bytes, (width, height))?;
+    }
 
     let divisor = width.max(height).div_ceil(DECODED_SIDE_MAX);
     let _alone = (divisor > 1).then(|| LARGE_IMAGE.lock().unwrap_or_else(PoisonError::into_inner));
@@ -69,23 +74,14 @@ pub(crate) fn decode_checked(bytes: &[u8]) -> Result<Decoded, Error> {
         true => image.into_rgba8().into(),
         false => image.into_rgb8().into(),
     };
-    image.apply_orientation(orientation);
-    let is_profile_ignored = profile.is_some_and(|icc| color::to_srgb(&mut image, &icc).is_none());
-    Ok(Decoded { image, is_profile_ignored })
-}
-
-/// Whether a JPEG lacks its end marker. The decoder would fill the missing part with grey.
-fn is_cut_short(jpeg: &[u8]) -> bool {
-    const START_OF_SCAN: u8 = 0xda;
-    const END_OF_IMAGE: [u8; 2] = [0xff, 0xd9];
-    // The segments before the first scan may hold a thumbnail, with an end marker of its own.
-    let mut rest = &jpeg[2..];
-    while let &[0xff, marker @ 0xc0..=0xfe, high, low, ..] = rest
-        && marker != START_OF_SCAN
-    {
-        rest = rest.get(2 + usize::from(u16::from_be_bytes([high, low]))..).unwrap_or_default();
-    }
-    !rest.windows(2).any(|pair| pair == END_OF_IMAGE)
+    let orientation = Orientation::from_exif_chunk(parts.exif);
+    image.apply_orientation(orientation.unwrap_or(Orientation::NoTransforms));
+    let is_profile_ignored = match parts.profile {
+        Profile::Absent => false,
+        Profile::Unusable => true,
+        Profile::Present(icc) => color::to_srgb(&mut image, icc).is_none(),
+    };
+    Ok(Decoded { image, is_profile_ignored, is_scaled_down: divisor > 1 })
 }
 
 /// Averages blocks of pixels. Unlike a Lanczos filter, this needs no floating-point copy.

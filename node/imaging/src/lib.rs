@@ -11,12 +11,16 @@
 #![forbid(unsafe_code)]
 
 mod color;
+mod container;
 mod decode;
 mod edges;
 mod encode;
 mod error;
 mod format;
+#[cfg(test)]
+mod limit_tests;
 mod mask;
+pub mod metadata;
 mod resize;
 #[cfg(test)]
 mod tests;
