@@ -39,6 +39,8 @@ struct Open {
 pub(crate) fn parse(prompt: &str) -> (String, BTreeSet<Lost>) {
     let (mut text, mut lost, mut stack) = (String::new(), BTreeSet::new(), Vec::<Open>::new());
     let (mut next, mut quoted_until) = (0, 0);
+    // Without it, each unmatched quotation mark would search the rest of the prompt.
+    let last_quote = prompt.rfind(['"', '”']).unwrap_or(0);
     while let Some(c) = prompt[next..].chars().next() {
         let at = next;
         next += c.len_utf8();
@@ -51,7 +53,7 @@ pub(crate) fn parse(prompt: &str) -> (String, BTreeSet<Lost>) {
                 next += 1;
             }
             _ if at < quoted_until => text.push(c),
-            '"' | '“' => {
+            '"' | '“' if at < last_quote => {
                 quoted_until = rest.find(['"', '”']).map_or(0, |end| next + end + 1);
                 text.push(c);
             }

@@ -13,6 +13,10 @@ pub const SAMPLER: &str = "Euler";
 pub const STRENGTH_DEFAULT: f64 = 0.6;
 /// A last line with fewer pairs belongs to the prompt.
 const PAIRS_MIN: usize = 3;
+/// A last line with more pairs belongs to the prompt too. The webui's extensions add up to 200.
+pub const PAIRS_MAX: usize = 512;
+/// The longest text that a node reads.
+pub const BYTES_MAX: usize = 256 * 1024;
 /// Precedes the negative prompt.
 const NEGATIVE: &str = "\nNegative prompt:";
 
@@ -149,13 +153,19 @@ pub fn quoted(value: &str) -> String {
     }
 }
 
+/// Returns whether a text has at most [`BYTES_MAX`] bytes and [`PAIRS_MAX`] pairs.
+pub fn is_within_limits(text: &str) -> bool {
+    let line = text.trim().rsplit('\n').next().unwrap_or_default();
+    text.len() <= BYTES_MAX && pairs_of(line).len() <= PAIRS_MAX
+}
+
 /// Parses a text into its prompts and pairs. A size `NAME` is also split into `NAME-1` and `NAME-2`.
 pub fn read(text: &str) -> Map<String, Value> {
     let text = text.trim();
     let (prompt, line) = text.rsplit_once('\n').unwrap_or(("", text));
     let pairs = pairs_of(line);
     let (prompt, pairs) =
-        if pairs.len() < PAIRS_MIN { (text, Vec::new()) } else { (prompt, pairs) };
+        if (PAIRS_MIN..=PAIRS_MAX).contains(&pairs.len()) { (prompt, pairs) } else { (text, Vec::new()) };
     let mut found = Map::new();
     if !text.is_empty() {
         let prompts = format!("\n{prompt}");
@@ -175,10 +185,11 @@ pub fn read(text: &str) -> Map<String, Value> {
     found
 }
 
-/// Reads `Steps: 9, Model: z`; a value with a separator is a JSON string.
+/// Reads `Steps: 9, Model: z`; a value with a separator is a JSON string. Stops at the first
+/// pair above the limit.
 fn pairs_of(line: &str) -> Vec<(String, String)> {
     let (mut pairs, mut rest) = (Vec::new(), line);
-    while let Some((name, behind)) = rest.split_once(':') {
+    while pairs.len() <= PAIRS_MAX && let Some((name, behind)) = rest.split_once(':') {
         let behind = behind.trim_start();
         let mut quoted = serde_json::Deserializer::from_str(behind).into_iter::<String>();
         let (value, next) = match quoted.next() {
@@ -217,6 +228,16 @@ mod tests {
                         CFG scale: 4.3, Seed: 43, Size: 32x16, Model: z-image, \
                         Lora hashes: \"ink: ab12\"";
         assert_eq!(text(&job, "z-image"), expected);
+    }
+
+    #[test]
+    fn pairs_above_the_limit_are_not_built() {
+        let text = |pairs| (0..pairs).map(|at| format!("k{at}: 1, ")).collect::<String>();
+        assert!(is_within_limits(&text(PAIRS_MAX)));
+        assert_eq!(read(&text(PAIRS_MAX)).len(), PAIRS_MAX + 2);
+        assert!(!is_within_limits(&text(PAIRS_MAX + 1)));
+        assert_eq!(read(&text(PAIRS_MAX + 1))["Prompt"], text(PAIRS_MAX + 1).trim());
+        assert!(!is_within_limits(&"x".repeat(BYTES_MAX + 1)));
     }
 
     #[test]

@@ -14,11 +14,13 @@
 pub mod embed;
 mod emphasis;
 pub mod infotext;
+pub mod json;
 pub mod label;
 pub mod options;
 mod tags;
 
 use atelier_proto::client::v1 as wire;
+use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 
@@ -58,6 +60,8 @@ pub enum Lost {
     Removed(String),
     /// Another tool's syntax that stays in the text.
     ReadAsWords(String),
+    /// More tags or arguments have no effect than are listed.
+    More,
 }
 
 /// Syntax that cannot be read.
@@ -72,14 +76,16 @@ pub enum SyntaxError {
 
 /// Parses a prompt. One without syntax is returned unchanged, including its white space.
 ///
-/// The time is quadratic in the worst case, so callers limit the length.
+/// The time is linear in the length, and at most 16 tags or arguments are listed as lost.
 ///
 /// # Errors
 /// [`SyntaxError`] for a tag or block whose meaning would have to be guessed.
 pub fn parse(source: &str) -> Result<Prompt, SyntaxError> {
     let mut prompt = tags::parse(source)?;
     // The model follows prompts in JSON, whose brackets and backslashes are not the webui's.
-    if serde_json::from_str::<Map<String, Value>>(&prompt.text).is_err() {
+    let is_json = prompt.text.trim_start().starts_with('{')
+        && serde_json::from_str::<IgnoredAny>(&prompt.text).is_ok();
+    if !is_json {
         let (text, lost) = emphasis::parse(&prompt.text);
         prompt.lost.extend(lost.into_iter().chain(tags::template(&text)));
         prompt.text = text;

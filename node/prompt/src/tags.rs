@@ -1,6 +1,6 @@
 //! Takes LoRA tags and other tools' blocks out of a prompt.
 
-use crate::{Lost, Prompt, SyntaxError};
+use crate::{Lost, Prompt, SyntaxError, json};
 use atelier_proto::client::v1 as wire;
 
 const EXTRA_ARGS: &str = "sd_cpp_extra_args";
@@ -10,13 +10,26 @@ const REMOVED: [&str; 8] =
     ["hypernet", "embed", "embedding", "comment", "preset", "param", "break", "trigger"];
 /// Characters of a tag that a report quotes.
 const QUOTED_MAX: usize = 40;
+/// Bytes of a LoRA's name that a report quotes.
+const NAME_BYTES_MAX: usize = 256;
+/// Reports about the tags of one prompt. [`Lost::More`] stands for the others.
+const REPORTS_MAX: usize = 16;
+/// JSON values in all `<sd_cpp_extra_args>` blocks of a prompt.
+const VALUES_MAX: usize = 1000;
 
 pub(crate) fn parse(source: &str) -> Result<Prompt, SyntaxError> {
     let (mut prompt, mut rest) = (Prompt::default(), source);
+    let (mut close, mut values) = (source.find('>'), 0);
     while let Some((before, after)) = rest.split_once('<') {
+        // Many `<` may share the next `>`, which is searched for once.
+        let at = source.len() - after.len();
+        if close.is_some_and(|close| close < at) {
+            close = after.find('>').map(|found| at + found);
+        }
+        let tag = close.map_or((after, None), |end| (&source[at..end], Some(&source[end + 1..])));
         prompt.text.push_str(before);
         let backslashes = before.len() - before.trim_end_matches('\\').len();
-        let taken = if backslashes % 2 == 0 { take_tag(after, &mut prompt)? } else { None };
+        let taken = if backslashes % 2 == 0 { take_tag(tag, &mut prompt, &mut values)? } else { None };
         rest = taken.unwrap_or_else(|| {
             prompt.text.push('<');
             after
@@ -29,29 +42,35 @@ pub(crate) fn parse(source: &str) -> Result<Prompt, SyntaxError> {
     Ok(prompt)
 }
 
-/// Reads what follows a `<`. Returns the text after the tag, or `None` if it stays in the prompt.
-fn take_tag<'a>(text: &'a str, prompt: &mut Prompt) -> Result<Option<&'a str>, SyntaxError> {
-    let (inner, after) = text.split_once('>').map_or((text, None), |(it, after)| (it, Some(after)));
+/// Reads what follows a `<`, split at the next `>`. Returns the text after the tag, or `None` if it
+/// stays in the prompt.
+fn take_tag<'a>(
+    (inner, after): (&str, Option<&'a str>),
+    prompt: &mut Prompt,
+    values: &mut usize,
+) -> Result<Option<&'a str>, SyntaxError> {
+    // Enough for `quoted`, whatever the width of the characters.
+    let start = &inner[..inner.floor_char_boundary(4 * (QUOTED_MAX + 1))];
     let trimmed = inner.trim_start();
     let end = trimmed.find(|c: char| !c.is_ascii_alphabetic() && c != '_').unwrap_or(trimmed.len());
     let (name, rest) = (trimmed[..end].to_ascii_lowercase(), trimmed[end..].trim_start());
     let arguments = rest.strip_prefix([':', '：']);
     let has_arguments = arguments.is_some() || rest.starts_with('[');
     match (name.as_str(), arguments, after) {
-        (EXTRA_ARGS, ..) => return extra_args(after, prompt).map(Some),
+        (EXTRA_ARGS, ..) => return extra_args(after, prompt, values).map(Some),
         ("lora" | "lyco", Some(arguments), Some(_)) => lora(arguments, inner, prompt)?,
         ("lora" | "lyco", Some(_), None) => {
-            prompt.lost.insert(Lost::ReadAsWords(quoted(&format!("<{inner}"))));
+            report(prompt, Lost::ReadAsWords(quoted(&format!("<{start}"))));
         }
         ("hypernet", Some(_), Some(_)) => drop(prompt.lost.insert(Lost::Hypernetwork)),
         (name, _, Some(_)) if REMOVED.contains(&name) && (has_arguments || rest.is_empty()) => {
-            prompt.lost.insert(Lost::Removed(quoted(&format!("<{inner}>"))));
+            report(prompt, Lost::Removed(quoted(&format!("<{start}>"))));
         }
         _ => {
             // Prose has a space after its `<`, and a URL has slashes after its colon.
-            let is_tag = has_arguments && end > 0 && trimmed == inner && !rest.starts_with("://");
+            let is_tag = has_arguments && end > 0 && trimmed.len() == inner.len() && !rest.starts_with("://");
             if is_tag && after.is_some() {
-                prompt.lost.insert(Lost::ReadAsWords(quoted(&format!("<{inner}>"))));
+                report(prompt, Lost::ReadAsWords(quoted(&format!("<{start}>"))));
             }
             return Ok(None);
         }
@@ -59,11 +78,21 @@ fn take_tag<'a>(text: &'a str, prompt: &mut Prompt) -> Result<Option<&'a str>, S
     Ok(after)
 }
 
-fn extra_args<'a>(text: Option<&'a str>, prompt: &mut Prompt) -> Result<&'a str, SyntaxError> {
+fn report(prompt: &mut Prompt, lost: Lost) {
+    let is_listed = prompt.lost.len() < REPORTS_MAX || prompt.lost.contains(&lost);
+    prompt.lost.insert(if is_listed { lost } else { Lost::More });
+}
+
+fn extra_args<'a>(text: Option<&'a str>, prompt: &mut Prompt, values: &mut usize) -> Result<&'a str, SyntaxError> {
     let unclosed = || SyntaxError::ExtraArgs(format!("{EXTRA_ARGS_END} is missing"));
-    let (json, after) = text.and_then(|it| it.split_once(EXTRA_ARGS_END)).ok_or_else(unclosed)?;
-    let arguments = serde_json::from_str(json);
-    prompt.extra_args.append(&mut arguments.map_err(|it| SyntaxError::ExtraArgs(it.to_string()))?);
+    let (block, after) = text.and_then(|it| it.split_once(EXTRA_ARGS_END)).ok_or_else(unclosed)?;
+    *values += json::measure(block.as_bytes()).values;
+    if *values > VALUES_MAX {
+        return Err(SyntaxError::ExtraArgs(format!("more than {VALUES_MAX} values")));
+    }
+    let arguments: serde_json::Map<String, serde_json::Value> =
+        serde_json::from_str(block).map_err(|it| SyntaxError::ExtraArgs(it.to_string()))?;
+    prompt.extra_args.extend(arguments);
     Ok(after)
 }
 
@@ -76,6 +105,7 @@ fn lora(arguments: &str, tag: &str, prompt: &mut Prompt) -> Result<(), SyntaxErr
     let weight = |text: &str| number(text).ok_or_else(|| SyntaxError::LoraWeight(quoted(tag)));
     let mut arguments = arguments.split([':', '：']).map(str::trim);
     let name = arguments.next().unwrap_or_default().to_owned();
+    let shown = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
     let (mut positional, mut named) = (Vec::new(), [None, None]);
     for (at, argument) in arguments.enumerate() {
         match argument.split_once('=').map(|(key, value)| (key.trim(), value)) {
@@ -84,13 +114,13 @@ fn lora(arguments: &str, tag: &str, prompt: &mut Prompt) -> Result<(), SyntaxErr
             None if at == 0 || positional.len() < 2 && number(argument).is_some() => {
                 positional.push(weight(argument)?);
             }
-            _ => drop(prompt.lost.insert(Lost::LoraArgument(name.clone(), quoted(argument)))),
+            _ => report(prompt, Lost::LoraArgument(shown.to_owned(), quoted(argument))),
         }
     }
     let [encoder, transformer] = [0, 1].map(|at| named[at].or(positional.get(at).copied()));
     let weight = transformer.or(encoder).unwrap_or(1.0);
     if encoder.is_some_and(|encoder| encoder != weight) {
-        prompt.lost.insert(Lost::SecondLoraWeight(name.clone(), weight.to_string()));
+        report(prompt, Lost::SecondLoraWeight(shown.to_owned(), weight.to_string()));
     }
     if weight != 0.0 {
         prompt.loras.push(wire::Lora { name, weight, files: None });

@@ -106,6 +106,32 @@ fn the_block_of_stable_diffusion_cpp_is_json() {
     }
 }
 
+#[test]
+fn reports_are_few_and_short() {
+    let arguments: String = (0..2000).map(|at| format!(":x{at}")).collect();
+    let prompt = parse(&format!("a <lora:{}:1{arguments}>", "n".repeat(8000))).expect("valid");
+    assert!(prompt.lost.contains(&Lost::More));
+    assert_eq!(prompt.lost.len(), 17);
+    assert!(format!("{:?}", prompt.lost).len() < 8000);
+}
+
+#[test]
+fn the_values_of_all_blocks_are_limited_together() {
+    let block = format!("<sd_cpp_extra_args>{{\"a\":[{}0]}}</sd_cpp_extra_args>", "0,".repeat(600));
+    assert!(parse(&block).is_ok());
+    let refused = SyntaxError::ExtraArgs("more than 1000 values".into());
+    assert_eq!(parse(&block.repeat(2)), Err(refused));
+}
+
+/// A parser that searches the rest of the prompt at each of these does not finish.
+#[test]
+fn a_long_prompt_of_unclosed_syntax_is_unchanged() {
+    for unclosed in ["“", "<lora:", "(", "{"] {
+        let source = unclosed.repeat(200_000);
+        assert!(parse(&source).is_ok_and(|prompt| prompt.text == source), "{unclosed}");
+    }
+}
+
 proptest! {
     #[test]
     fn an_escaped_text_is_read_back(

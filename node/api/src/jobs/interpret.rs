@@ -150,6 +150,7 @@ fn describe(lost: &Lost) -> Message {
         Lost::LoraArgument(name, argument) => warnings::lora_argument_ignored(name, argument),
         Lost::Removed(tag) => warnings::prompt_tag_removed(tag),
         Lost::ReadAsWords(syntax) => warnings::prompt_syntax_read_as_words(syntax),
+        Lost::More => warnings::prompt_more_tags_ignored(),
         other => warnings::prompt_syntax_read_as_words(format!("{other:?}")),
     }
 }

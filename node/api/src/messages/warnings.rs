@@ -23,6 +23,9 @@ crate::message_catalog! {
     pub(crate) prompt_and_ignored() = "AND is read as a word: prompts cannot be combined";
     pub(crate) prompt_hypernetwork_ignored() =
         "<hypernet:...> was removed: hypernetworks are not supported";
+    pub(crate) prompt_more_tags_ignored() =
+        "further tags or arguments in the prompt have no effect; remove the reported ones to see \
+         them";
     pub(crate) prompt_tag_removed(tag) = "{tag} was removed from the prompt: it is not supported";
     pub(crate) prompt_syntax_read_as_words(syntax) =
         "{syntax} is read as words: this syntax is not supported";
