@@ -36,6 +36,7 @@ pub use self::error::LoraError;
 use self::keys::Key;
 pub(crate) use self::kronecker::Kronecker;
 use self::module::Module;
+use crate::weights::json;
 
 /// The weights in a PEFT folder.
 const PEFT_WEIGHTS: &str = "adapter_model.safetensors";
@@ -84,6 +85,10 @@ impl Lora {
         strength: f32,
     ) -> Result<Self, LoraError> {
         unsupported::check_container(bytes)?;
+        json::check_header(bytes).map_err(|size| LoraError::Unsupported {
+            kind: format!("too large to read (its header has {size})"),
+            remedy: json::REMEDY,
+        })?;
         let file = SafeTensors::deserialize(bytes)?;
         // Sorted, so that every node reports the same key.
         let tensors: BTreeMap<_, _> = file.iter().collect();

@@ -25,6 +25,7 @@ mod entries;
 pub(crate) mod files;
 pub(crate) mod gguf;
 mod inspect;
+pub(crate) mod json;
 pub(crate) mod names;
 mod packed;
 pub(crate) mod quantize;
@@ -50,8 +51,8 @@ pub use stream::{LoadedFile, Watch, Watching};
 /// Why weights were refused.
 #[derive(Debug, thiserror::Error)]
 pub enum WeightsError {
-    /// A file is not there or cannot be read.
-    #[error("cannot read {path}: {source}; copy the file from the checkpoint again")]
+    /// A file is not there, cannot be read, or has a header above the limits.
+    #[error("cannot read {path}: {source}; {}", json::remedy_of(source))]
     Read {
         /// The file.
         path: PathBuf,

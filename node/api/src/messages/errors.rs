@@ -236,8 +236,8 @@ crate::message_catalog! {
         "the input image of {from} was cropped at its centre to fit {to}, which cuts off \
          {percent}%; omit the size to keep all of it";
     pub(crate) color_profile_ignored() =
-        "the input image's colour profile is CMYK or damaged and was not applied, so colours may \
-         differ; convert the image to sRGB first";
+        "the input image's colour profile is CMYK, damaged or above 4 MiB and was not applied, so \
+         colours may differ; convert the image to sRGB first";
     pub(crate) mask_stretched(mask, image) =
         "the mask of {mask} was stretched over the input image of {image}; send a mask with the \
          image's aspect ratio";
@@ -348,6 +348,12 @@ crate::message_catalog! {
          `atelier model add`";
     pub(crate) lora_not_safetensors() =
         "the LoRA is not a safetensors file; download it again, or convert it to safetensors";
+    pub(crate) header_too_large(bytes, max) =
+        "the file's safetensors header has {bytes} bytes, expected at most {max}; save the file \
+         with less metadata";
+    pub(crate) header_too_many_values(values, max) =
+        "the file's safetensors header has {values} JSON values, expected at most {max}; save the \
+         file with less metadata or fewer tensors";
     pub(crate) lora_without_tensors() =
         "the file has no LoRA tensors, such as lora_A or lora_down; add a whole model with \
          `atelier model add`";

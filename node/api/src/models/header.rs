@@ -4,16 +4,20 @@
 //! A safetensors file is the length of its header in 8 bytes, the header in JSON, and the tensors.
 
 use crate::messages::{Message, errors};
+use atelier_prompt::json;
 use serde_json::{Map, Value};
 
 /// How much of a file is read. Training tools store several megabytes of metadata in the header.
 pub(super) const HEAD_BYTES_MAX: usize = 16 << 20;
+/// A tensor has about eight JSON values, and a LoRA fewer than 4,000 tensors.
+const VALUES_MAX: usize = 100_000;
 
 /// The tensor by which a ControlNet is recognised.
 const CONTROL_EMBEDDER: &str = "control_all_x_embedder.2-1.weight";
 
 /// Checks the first bytes of a LoRA that has `file_bytes` in all.
 pub(super) fn check(head: &[u8], file_bytes: u64) -> Result<(), Message> {
+    check_size(head, file_bytes)?;
     let (expected, tensors) = parse(head).ok_or_else(errors::lora_not_safetensors)?;
     let is_lora = |name: &String| {
         let name = name.to_ascii_lowercase();
@@ -33,6 +37,7 @@ pub(super) fn check(head: &[u8], file_bytes: u64) -> Result<(), Message> {
 
 /// As [`check`], for a ControlNet. Returns the number of its weights.
 pub(super) fn check_controlnet(head: &[u8], file_bytes: u64) -> Result<u64, Message> {
+    check_size(head, file_bytes)?;
     let (expected, tensors) = parse(head).ok_or_else(errors::controlnet_not_safetensors)?;
     if !tensors.contains_key(CONTROL_EMBEDDER) {
         return Err(errors::controlnet_without_tensors(CONTROL_EMBEDDER));
@@ -44,6 +49,22 @@ pub(super) fn check_controlnet(head: &[u8], file_bytes: u64) -> Result<u64, Mess
     let count =
         |shape: &Vec<Value>| shape.iter().filter_map(Value::as_u64).fold(1, u64::saturating_mul);
     Ok(shapes.map(count).fold(0, u64::saturating_add))
+}
+
+/// Refuses a header that is too large to parse. [`parse`] refuses whatever is not a header.
+fn check_size(head: &[u8], file_bytes: u64) -> Result<(), Message> {
+    let Some((length, rest)) = head.split_first_chunk() else { return Ok(()) };
+    let (length, length_max) = (u64::from_le_bytes(*length), HEAD_BYTES_MAX as u64 - 8);
+    if length > file_bytes.saturating_sub(8) || !rest.trim_ascii_start().starts_with(b"{") {
+        return Ok(());
+    }
+    if length > length_max {
+        return Err(errors::header_too_large(length, length_max));
+    }
+    match json::measure(rest.get(..length as usize).unwrap_or_default()).values {
+        ..=VALUES_MAX => Ok(()),
+        values => Err(errors::header_too_many_values(values, VALUES_MAX)),
+    }
 }
 
 /// Returns the length that the file should have, and its tensors.
@@ -75,6 +96,20 @@ mod tests {
         let other = errors::controlnet_without_tensors(CONTROL_EMBEDDER);
         assert_eq!(check_controlnet(&lora, whole), Err(other));
         assert_eq!(check(&control, whole), Err(errors::lora_is_controlnet()));
+    }
+
+    #[test]
+    fn a_header_above_a_limit_is_refused_for_its_size() {
+        let long = [&(17_u64 << 20).to_le_bytes()[..], br#"{"__metadata__":{"a":""#].concat();
+        let too_large = errors::header_too_large(17 << 20, HEAD_BYTES_MAX - 8);
+        assert_eq!(check(&long, 18 << 20), Err(too_large.clone()));
+        assert_eq!(check_controlnet(&long, 18 << 20), Err(too_large));
+        assert_eq!(check(&long, 1 << 20), Err(errors::lora_not_safetensors()));
+
+        let header = format!(r#"{{"a.lora_A.weight":[{}0]}}"#, "0,".repeat(VALUES_MAX));
+        let head = [&(header.len() as u64).to_le_bytes(), header.as_bytes()].concat();
+        let too_many = errors::header_too_many_values(VALUES_MAX + 3, VALUES_MAX);
+        assert_eq!(check(&head, head.len() as u64), Err(too_many));
     }
 
     #[test]

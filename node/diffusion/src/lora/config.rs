@@ -71,6 +71,10 @@ impl Configs {
             (None, Some(json)) => (HEADER_FIELD, json.as_bytes()),
             (None, None) => return Ok(Self::default()),
         };
+        crate::weights::json::check(json).map_err(|size| {
+            let reason = format!("has {size}; remove the unused fields");
+            LoraError::Config { origin, reason }
+        })?;
         let all: BTreeMap<String, Field> = serde_json::from_slice(json).map_err(|error| {
             let reason = format!("is not a valid JSON object: {error}; download it again");
             LoraError::Config { origin, reason }

@@ -92,7 +92,9 @@ pub(super) fn embedded(
     name: &str,
 ) -> Result<Option<Value>, ConfigError> {
     let Some(text) = files.metadata(EMBEDDED_KEY) else { return Ok(None) };
-    let all: Value = serde_json::from_str(text)
+    let all: Value = crate::weights::json::check(text.as_bytes())
+        .map_err(<serde_json::Error as serde::de::Error>::custom)
+        .and_then(|()| serde_json::from_str(text))
         .map_err(|source| ConfigError::Parse { path: path.into(), source })?;
     Ok(all.get(name).cloned())
 }

@@ -15,6 +15,7 @@ use safetensors::{SafeTensorError, SafeTensors};
 pub(crate) use self::listing::{FileSet, Listing, choose};
 use super::encoding::Encoding;
 use super::gguf::{self, Value};
+use super::json::{self, HEADER_BYTES_MAX};
 use super::{WeightsError, names};
 
 /// One file.
@@ -161,6 +162,7 @@ fn header(
         let stored = tensors.into_iter().map(|info| from_gguf(info, number, shard));
         return Ok((stored.collect::<Result<_, _>>()?, metadata));
     }
+    json::check_header(map).map_err(|size| json::too_large(path, format!("its header has {size}")))?;
     let (length, metadata) =
         SafeTensors::read_metadata(map).map_err(|error| refusal(path, map, &error))?;
     let body = length + 8;
@@ -211,7 +213,3 @@ fn refusal(path: &Path, map: &[u8], error: &SafeTensorError) -> WeightsError {
     };
     WeightsError::Length { path, expected, got: map.len() }
 }
-
-/// What a header may have at most, as the format's own reader has it; more is not a length but
-/// noise.
-const HEADER_BYTES_MAX: usize = 100_000_000;

@@ -102,6 +102,8 @@ impl<'a> Companions<'a> {
     pub(super) fn of(files: &'a Files) -> Self {
         let companions = files.stored.iter().filter(|stored| is_companion(&stored.name));
         let in_header = files.metadata("_quantization_metadata").map_or(Ok(Map::new()), |text| {
+            super::json::check(text.as_bytes())
+                .map_err(|size| format!("the header's _quantization_metadata has {size}"))?;
             let layers = serde_json::from_str(text)
                 .ok()
                 .and_then(|all: Value| all.get("layers").and_then(Value::as_object).cloned());

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
-use crate::weights::WeightsError;
+use crate::weights::{WeightsError, json};
 
 const EXTENSIONS: [&str; 3] = ["safetensors", "sft", "gguf"];
 
@@ -45,6 +45,7 @@ impl FileSet {
         let broken = |reason| WeightsError::Index { path: path.into(), reason };
         let text = std::fs::read(path)
             .map_err(|source| WeightsError::Read { path: path.into(), source })?;
+        json::check(&text).map_err(|size| json::too_large(path, format!("it has {size}")))?;
         let index: Index = serde_json::from_slice(&text).map_err(|e| broken(e.to_string()))?;
         let mut shard_of = HashMap::new();
         for (tensor, file) in index.weight_map {
