@@ -25,13 +25,11 @@ use super::request::{HttpRequest, PICTURE_BODY_BYTES_MAX, digits};
 use super::{HttpState, ok, source};
 use crate::messages;
 use atelier_api::Keys;
-use atelier_prompt::infotext;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use axum::routing::post;
-use serde_json::json;
 
 /// What the idempotency keys of these calls begin with.
 const KEY: &str = "sdapi:";
@@ -165,8 +163,10 @@ async fn read_info(http: &HttpState, request: Request) -> Result<Response, Probl
         fields.fault("image", message, "value_error");
     }
     fields.end()?;
-    let read = move || Ok(image_text::read(&picture.unwrap_or_default()));
-    let (text, items) = http.gateway.beside(read).await?;
-    let parameters = infotext::read(&text);
-    Ok(ok(&json!({ "info": text, "items": items, "parameters": parameters })).into_response())
+    let respond = move || {
+        let info = image_text::read(&picture.unwrap_or_default());
+        Ok(info.map(|info| ok(&info.into_json())))
+    };
+    let refusal = |message| Problem::new(StatusCode::BAD_REQUEST, "invalid_argument", message);
+    http.gateway.beside(respond).await?.map_err(refusal)
 }

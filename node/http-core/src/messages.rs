@@ -83,6 +83,15 @@ atelier_api::message_catalog! {
     pub scripts_ignored() = "not used: there are no scripts other than ControlNet";
     pub control_option_ignored(name) = "ControlNet: {name} not used: it is not supported";
     pub control_without_model() = "ControlNet: an enabled unit was not used: it names no model";
+    pub image_text_too_long(keyword, max) =
+        "the image's \"{keyword}\" text has more than {max} bytes and was not read; enter the \
+         parameters by hand";
+    pub image_json_too_large(keyword, values_max, depth_max) =
+        "the image's \"{keyword}\" text has more than {values_max} JSON values or {depth_max} \
+         levels and was not read; enter the parameters by hand";
+    pub infotext_too_large(bytes_max, pairs_max) =
+        "the generation parameters have more than {bytes_max} bytes or {pairs_max} pairs; send \
+         only the prompts and the settings that you need";
     pub control_unit_differs() =
         "the ControlNet unit was used as it was sent, but the image had another model, weight, \
          range or preprocessor";

@@ -123,7 +123,11 @@ impl<'a> Tiff<'a> {
     fn number(&self, at: usize, length: usize) -> Option<u32> {
         let bytes = self.bytes.get(at..)?.get(..length)?.iter();
         let append = |number: u32, byte: &u8| (number << 8) | u32::from(*byte);
-        Some(if self.is_little_endian { bytes.rev().fold(0, append) } else { bytes.fold(0, append) })
+        Some(if self.is_little_endian {
+            bytes.rev().fold(0, append)
+        } else {
+            bytes.fold(0, append)
+        })
     }
 }
 

@@ -164,8 +164,11 @@ pub fn read(text: &str) -> Map<String, Value> {
     let text = text.trim();
     let (prompt, line) = text.rsplit_once('\n').unwrap_or(("", text));
     let pairs = pairs_of(line);
-    let (prompt, pairs) =
-        if (PAIRS_MIN..=PAIRS_MAX).contains(&pairs.len()) { (prompt, pairs) } else { (text, Vec::new()) };
+    let (prompt, pairs) = if (PAIRS_MIN..=PAIRS_MAX).contains(&pairs.len()) {
+        (prompt, pairs)
+    } else {
+        (text, Vec::new())
+    };
     let mut found = Map::new();
     if !text.is_empty() {
         let prompts = format!("\n{prompt}");
@@ -189,7 +192,9 @@ pub fn read(text: &str) -> Map<String, Value> {
 /// pair above the limit.
 fn pairs_of(line: &str) -> Vec<(String, String)> {
     let (mut pairs, mut rest) = (Vec::new(), line);
-    while pairs.len() <= PAIRS_MAX && let Some((name, behind)) = rest.split_once(':') {
+    while pairs.len() <= PAIRS_MAX
+        && let Some((name, behind)) = rest.split_once(':')
+    {
         let behind = behind.trim_start();
         let mut quoted = serde_json::Deserializer::from_str(behind).into_iter::<String>();
         let (value, next) = match quoted.next() {

@@ -29,7 +29,8 @@ pub(crate) fn parse(source: &str) -> Result<Prompt, SyntaxError> {
         let tag = close.map_or((after, None), |end| (&source[at..end], Some(&source[end + 1..])));
         prompt.text.push_str(before);
         let backslashes = before.len() - before.trim_end_matches('\\').len();
-        let taken = if backslashes % 2 == 0 { take_tag(tag, &mut prompt, &mut values)? } else { None };
+        let taken =
+            if backslashes % 2 == 0 { take_tag(tag, &mut prompt, &mut values)? } else { None };
         rest = taken.unwrap_or_else(|| {
             prompt.text.push('<');
             after
@@ -68,7 +69,10 @@ fn take_tag<'a>(
         }
         _ => {
             // Prose has a space after its `<`, and a URL has slashes after its colon.
-            let is_tag = has_arguments && end > 0 && trimmed.len() == inner.len() && !rest.starts_with("://");
+            let is_tag = has_arguments
+                && end > 0
+                && trimmed.len() == inner.len()
+                && !rest.starts_with("://");
             if is_tag && after.is_some() {
                 report(prompt, Lost::ReadAsWords(quoted(&format!("<{start}>"))));
             }
@@ -83,7 +87,11 @@ fn report(prompt: &mut Prompt, lost: Lost) {
     prompt.lost.insert(if is_listed { lost } else { Lost::More });
 }
 
-fn extra_args<'a>(text: Option<&'a str>, prompt: &mut Prompt, values: &mut usize) -> Result<&'a str, SyntaxError> {
+fn extra_args<'a>(
+    text: Option<&'a str>,
+    prompt: &mut Prompt,
+    values: &mut usize,
+) -> Result<&'a str, SyntaxError> {
     let unclosed = || SyntaxError::ExtraArgs(format!("{EXTRA_ARGS_END} is missing"));
     let (block, after) = text.and_then(|it| it.split_once(EXTRA_ARGS_END)).ok_or_else(unclosed)?;
     *values += json::measure(block.as_bytes()).values;

@@ -162,7 +162,8 @@ fn header(
         let stored = tensors.into_iter().map(|info| from_gguf(info, number, shard));
         return Ok((stored.collect::<Result<_, _>>()?, metadata));
     }
-    json::check_header(map).map_err(|size| json::too_large(path, format!("its header has {size}")))?;
+    json::check_header(map)
+        .map_err(|size| json::too_large(path, format!("its header has {size}")))?;
     let (length, metadata) =
         SafeTensors::read_metadata(map).map_err(|error| refusal(path, map, &error))?;
     let body = length + 8;

@@ -2,93 +2,119 @@
 //!
 //! SwarmUI's and ComfyUI's JSON is translated to the webui's text.
 
+use crate::job::warnings_json;
+use crate::messages;
+use atelier_api::messages::Message;
+use atelier_api::warning;
 use atelier_engine::text_to_image::STEPS_MAX;
+use atelier_imaging::metadata::{png_text, user_comment};
 use atelier_prompt::embed::{KEYWORD, SIGNATURE};
-use atelier_prompt::infotext::quoted;
+use atelier_prompt::infotext::{self, quoted};
+use atelier_prompt::json::{DEPTH_MAX, measure};
 use atelier_prompt::options::{SAMPLERS, find as find_choice};
-use serde_json::{Map, Value};
-use std::collections::BTreeMap;
-use std::io::Cursor;
+use serde_json::{Map, Value, json};
+use std::collections::{BTreeMap, BTreeSet};
 
-/// Bytes that reading a picture's texts may take; with more it is told to have none.
-const READ_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Bytes of a text that was compressed; a longer one counts as none. A thousandth of it may be all that is sent.
-const TEXT_BYTES_MAX: usize = 1024 * 1024;
+/// JSON values of a text. A node of a ComfyUI graph has about 20.
+const VALUES_MAX: usize = 50_000;
 /// The keyword of ComfyUI's graph.
 const GRAPH: &str = "prompt";
-/// The most nodes that a search for one value visits, since a graph may have cycles.
-const VISITS_MAX: usize = 64;
 /// The shift that ComfyUI uses for every Z-Image model unless a node sets one.
 const COMFYUI_SHIFT: u32 = 3;
 
-/// Returns the parameters as the webui's text, and the texts that they were read from.
-pub(super) fn read(file: &[u8]) -> (String, BTreeMap<&'static str, String>) {
-    let items: BTreeMap<_, _> = match file.starts_with(SIGNATURE) {
-        true => texts_of(file).unwrap_or_default(),
-        false => comment_of(file).map(|text| (KEYWORD, text)).into_iter().collect(),
-    };
-    // Python writes NaN into ComfyUI's graphs, which JSON does not allow.
-    let json = |key| {
-        let text = items.get(key)?;
-        let repaired =
-            || serde_json::from_str(&text.replace("[NaN]", "[]").replace(": NaN", ": null"));
-        serde_json::from_str::<Value>(text).or_else(|_| repaired()).ok()
-    };
-    let text = match (json(KEYWORD), items.get(KEYWORD)) {
-        (Some(json), _) if json["sui_image_params"].is_object() => {
-            Some(of_swarmui(&json["sui_image_params"]))
-        }
-        (_, Some(text)) => Some(text.clone()),
-        (_, None) => json(GRAPH).and_then(|graph| of_comfyui(graph.as_object()?)),
-    };
-    (text.unwrap_or_default(), items)
+/// The generation parameters of an image.
+#[derive(Debug)]
+pub(super) struct Info {
+    /// As the webui's text.
+    text: String,
+    /// The texts that they were read from.
+    items: BTreeMap<&'static str, String>,
+    /// Why `items` lacks a graph, which was not needed.
+    omitted: Option<Message>,
 }
 
-fn texts_of(png: &[u8]) -> Option<BTreeMap<&'static str, String>> {
-    let limits = png::Limits { bytes: READ_BYTES_MAX };
-    let reader = png::Decoder::new_with_limits(Cursor::new(png), limits).read_info().ok()?;
-    let info = reader.info();
-    let text = |keyword: &str| {
-        if let Some(latin) = info.uncompressed_latin1_text.iter().find(|it| it.keyword == keyword) {
-            return Some(latin.text.clone());
+impl Info {
+    /// Returns the response of `/sdapi/v1/png-info`.
+    pub(super) fn into_json(self) -> Value {
+        let parameters = infotext::read(&self.text);
+        let mut body = json!({ "info": self.text, "items": self.items, "parameters": parameters });
+        if let Some(message) = self.omitted {
+            body["warnings"] = warnings_json(&[warning("image", message)]);
         }
-        let mut utf8 = info.utf8_text.iter().find(|chunk| chunk.keyword == keyword)?.clone();
-        utf8.decompress_text_with_limit(TEXT_BYTES_MAX).ok()?;
-        utf8.get_text().ok()
-    };
-    Some([KEYWORD, GRAPH].into_iter().filter_map(|key| Some((key, text(key)?))).collect())
-}
-
-/// The UserComment of a picture's EXIF.
-fn comment_of(picture: &[u8]) -> Option<String> {
-    let exif = exif::Reader::new().read_from_container(&mut Cursor::new(picture)).ok()?;
-    let field = exif.get_field(exif::Tag::UserComment, exif::In::PRIMARY)?;
-    let exif::Value::Undefined(comment, _) = &field.value else { return None };
-    if let Some(text) = comment.strip_prefix(b"ASCII\0\0\0") {
-        return Some(String::from_utf8_lossy(text).into_owned());
+        body
     }
-    let units = comment.strip_prefix(b"UNICODE\0")?.chunks_exact(2);
-    let unit = if exif.little_endian() { u16::from_le_bytes } else { u16::from_be_bytes };
-    let units: Vec<u16> = units.map(|pair| unit([pair[0], pair[1]])).collect();
-    Some(String::from_utf16_lossy(&units))
 }
 
-fn of_swarmui(parameters: &Value) -> String {
-    let list = |name: &str| parameters[name].as_array().cloned().unwrap_or_default();
-    let weights = list("loraweights").into_iter().chain(std::iter::repeat(1.into()));
-    let loras: Vec<_> = list("loras").into_iter().zip(weights).collect();
+/// Reads the parameters, which are empty if the file has none.
+///
+/// # Errors
+/// If the text that holds them is above a limit.
+pub(super) fn read(file: &[u8]) -> Result<Info, Message> {
+    let own =
+        if file.starts_with(SIGNATURE) { png_text(file, KEYWORD) } else { user_comment(file) };
+    let own = own.map_err(|it| messages::image_text_too_long(KEYWORD, it.bytes_max))?;
+    let (graph, omitted) = match png_text(file, GRAPH) {
+        Ok(graph) => (graph, None),
+        Err(it) if own.is_some() => {
+            (None, Some(messages::image_text_too_long(GRAPH, it.bytes_max)))
+        }
+        Err(it) => return Err(messages::image_text_too_long(GRAPH, it.bytes_max)),
+    };
+    let text = match (&own, &graph) {
+        (Some(own), _) => match &parse(KEYWORD, own)?["sui_image_params"] {
+            parameters @ Value::Object(_) => of_swarmui(parameters)?,
+            _ => own.clone(),
+        },
+        (None, Some(graph)) => match &parse(GRAPH, graph)? {
+            Value::Object(graph) => of_comfyui(graph)?,
+            _ => String::new(),
+        },
+        (None, None) => String::new(),
+    };
+    if !infotext::is_within_limits(&text) {
+        return Err(too_large());
+    }
+    let items = [(KEYWORD, own), (GRAPH, graph)].into_iter();
+    Ok(Info { text, items: items.filter_map(|(key, text)| Some((key, text?))).collect(), omitted })
+}
+
+fn too_large() -> Message {
+    messages::infotext_too_large(infotext::BYTES_MAX, infotext::PAIRS_MAX)
+}
+
+/// Returns null for a text that is not a JSON object.
+fn parse(keyword: &str, text: &str) -> Result<Value, Message> {
+    if !text.trim_start().starts_with('{') {
+        return Ok(Value::Null);
+    }
+    let size = measure(text.as_bytes());
+    if size.values > VALUES_MAX || size.depth > DEPTH_MAX {
+        return Err(messages::image_json_too_large(keyword, VALUES_MAX, DEPTH_MAX));
+    }
+    // Python writes NaN into ComfyUI's graphs, which JSON does not allow.
+    let repaired = || serde_json::from_str(&text.replace("[NaN]", "[]").replace(": NaN", ": null"));
+    Ok(serde_json::from_str::<Value>(text).or_else(|_| repaired()).unwrap_or_default())
+}
+
+fn of_swarmui(parameters: &Value) -> Result<String, Message> {
+    let list = |name: &str| parameters[name].as_array().into_iter().flatten();
+    let one = Value::from(1);
+    let weights = list("loraweights").chain(std::iter::repeat(&one));
+    let loras: Vec<_> = list("loras").zip(weights).collect();
     let keys = ["prompt", "negativeprompt", "steps", "sampler", "scheduler", "cfgscale", "seed"];
     let more = ["width", "height", "model", "initimagecreativity", "sigmashift"];
     write(keys.map(|key| Some(&parameters[key])), more.map(|key| Some(&parameters[key])), &loras)
 }
 
 /// Follows the inputs of the sampler that starts from an empty latent, or else of the first one.
-fn of_comfyui(graph: &Map<String, Value>) -> Option<String> {
+fn of_comfyui(graph: &Map<String, Value>) -> Result<String, Message> {
     let inputs = || graph.values().map(|node| &node["inputs"]);
     let samplers = || inputs().filter(|it| it["positive"].is_array() || it["guider"].is_array());
     let samplers = || samplers().filter(|it| it["latent_image"].is_array()).chain(samplers());
     let is_first = |it: &&Value| it["denoise"].as_f64().is_none_or(|denoise| denoise == 1.0);
-    let sampler = samplers().find(is_first).or_else(|| samplers().next())?;
+    let Some(sampler) = samplers().find(is_first).or_else(|| samplers().next()) else {
+        return Ok(String::new());
+    };
     let find = |names: &[&str], along: &[&str]| find(graph, sampler, names, along);
     let text = |side| find(&["text", "prompt"], &[side, "guider", "conditioning"]);
     // Turbo's templates zero the positive conditioning instead of encoding a negative prompt.
@@ -99,8 +125,7 @@ fn of_comfyui(graph: &Map<String, Value>) -> Option<String> {
     let of_model = |names| find(names, &["guider", "model"]);
     let loras = upstream(graph, sampler, &["guider", "model"]).into_iter();
     let loras = loras.filter(|it| it["lora_name"].is_string());
-    let loras: Vec<_> =
-        loras.map(|it| (it["lora_name"].clone(), it["strength_model"].clone())).collect();
+    let loras: Vec<_> = loras.map(|it| (&it["lora_name"], &it["strength_model"])).collect();
     let [steps, name, scheduler, cfg] = ["steps", "sampler_name", "scheduler", "cfg"].map(option);
     let denoise = option("denoise").filter(|it| it.as_f64() != Some(1.0));
     let model = of_model(&["unet_name", "ckpt_name"]);
@@ -110,9 +135,10 @@ fn of_comfyui(graph: &Map<String, Value>) -> Option<String> {
     let (steps, denoise) =
         converted.as_ref().map_or((steps, denoise), |it| (Some(&it.0), Some(&it.1)));
     let more = [side("width"), side("height"), model, denoise, shift];
-    let text = write([text("positive"), negative, steps, name, scheduler, cfg, seed], more, &loras);
+    let text =
+        write([text("positive"), negative, steps, name, scheduler, cfg, seed], more, &loras)?;
     let control = control_of(graph, sampler).map(|it| format!(", ControlNet: {}", quoted(&it)));
-    Some(text + &control.unwrap_or_default())
+    Ok(text + &control.unwrap_or_default())
 }
 
 /// ComfyUI runs the last `steps` of `steps / denoise`. Returns the steps and the strength that run
@@ -134,12 +160,14 @@ fn control_of(graph: &Map<String, Value>, sampler: &Value) -> Option<String> {
     Some(format!("{}:{scale}", name.trim_end_matches(".safetensors")))
 }
 
-/// Lists a node's inputs, and those of the nodes that the links named in `along` lead to.
+/// Lists a node's inputs, and those of the nodes that the links named in `along` lead to. Each
+/// node is listed once, since links may join or form a cycle.
 fn upstream<'a>(graph: &'a Map<String, Value>, start: &'a Value, along: &[&str]) -> Vec<&'a Value> {
     let (mut found, mut next) = (vec![start], 0);
-    while next < found.len().min(VISITS_MAX) {
-        let inputs = found[next];
-        found.extend(along.iter().filter_map(|name| linked(graph, &inputs[name])));
+    let mut seen = BTreeSet::from([std::ptr::from_ref(start)]);
+    while let Some(&inputs) = found.get(next) {
+        let sources = along.iter().filter_map(|name| linked(graph, &inputs[name]));
+        found.extend(sources.filter(|source| seen.insert(std::ptr::from_ref::<Value>(source))));
         next += 1;
     }
     found
@@ -163,20 +191,30 @@ fn find<'a>(
 }
 
 fn write(
-    [prompt, negative, steps, sampler, scheduler, cfg, seed]: [Option<&Value>; 7],
-    [width, height, model, strength, shift]: [Option<&Value>; 5],
-    loras: &[(Value, Value)],
-) -> String {
+    main: [Option<&Value>; 7],
+    more: [Option<&Value>; 5],
+    loras: &[(&Value, &Value)],
+) -> Result<String, Message> {
+    // All of them may link to one long string.
+    let strings = main.iter().chain(&more).flatten().filter_map(|value| value.as_str());
+    if strings.map(str::len).sum::<usize>() > infotext::BYTES_MAX {
+        return Err(too_large());
+    }
+    let [prompt, negative, steps, sampler, scheduler, cfg, seed] = main;
+    let [width, height, model, strength, shift] = more;
     let plain = |value: Option<&Value>| match value? {
         Value::String(text) if !text.is_empty() => Some(text.clone()),
         Value::Number(number) => Some(number.to_string()),
         _ => None,
     };
     let mut text = plain(prompt).unwrap_or_default();
-    for (name, weight) in loras {
+    // SwarmUI also lists the LoRAs that the prompt has tags for.
+    let stem = |name: &str| name.trim_end_matches(".safetensors").to_owned();
+    let tags = text.split("<lora:").skip(1).filter_map(|tag| tag.split([':', '>']).next());
+    let mut tagged: BTreeSet<String> = tags.map(stem).collect();
+    for &(name, weight) in loras {
         let (Some(name), Some(weight)) = (plain(Some(name)), plain(Some(weight))) else { continue };
-        // SwarmUI also lists the LoRAs that the prompt has tags for.
-        if !text.contains(&format!("<lora:{name}")) {
+        if tagged.insert(stem(&name)) {
             text += &format!(" <lora:{name}:{weight}>");
         }
     }
@@ -200,14 +238,38 @@ fn write(
         ("RNG", Some("CPU".to_owned())),
     ];
     let pairs = pairs.into_iter().filter_map(|(key, it)| Some(format!("{key}: {}", quoted(&it?))));
-    format!("{text}\n{}", pairs.collect::<Vec<_>>().join(", "))
+    Ok(format!("{text}\n{}", pairs.collect::<Vec<_>>().join(", ")))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use atelier_prompt::embed;
-    use serde_json::json;
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    fn text_of(file: &[u8]) -> String {
+        read(file).expect("within the limits").text
+    }
+
+    fn refusal(keyword: &str, text: &str) -> Message {
+        read(&png_with(keyword, text)).expect_err("above a limit")
+    }
+
+    /// A sampler, and LoRA nodes that take their model from the listed nodes.
+    fn graph_of(sources: &[usize]) -> String {
+        let lora = |(at, source): (usize, &usize)| {
+            let link = json!([source.to_string(), 0]);
+            let inputs = json!({
+                "lora_name": format!("l{at}"), "strength_model": 1, "model": link, "guider": link,
+            });
+            (at.to_string(), json!({ "inputs": inputs }))
+        };
+        let mut graph: Map<String, Value> = sources.iter().enumerate().map(lora).collect();
+        let sampler = json!({ "positive": ["0", 0], "latent_image": ["0", 0], "model": ["0", 0] });
+        graph.insert("sampler".to_owned(), json!({ "inputs": sampler }));
+        Value::Object(graph).to_string()
+    }
 
     fn png_with(keyword: &str, text: &str) -> Vec<u8> {
         let mut bytes = Vec::new();
@@ -229,16 +291,59 @@ mod tests {
             assert_eq!(atelier_api::input_images::read(&png).expect("an image"), image);
             let jpeg = atelier_imaging::to_jpeg(&image, 90, exif.clone());
             let webp = atelier_imaging::to_webp(&image, exif);
-            assert_eq!([png, jpeg, webp].map(|file| read(&file).0), [text; 3]);
+            assert_eq!([png, jpeg, webp].map(|file| text_of(&file)), [text; 3]);
         }
-        assert_eq!([read(&plain).0, read(b"no image").0], [""; 2]);
+        assert_eq!([text_of(&plain), text_of(b"no image")], [""; 2]);
     }
 
     #[test]
-    fn a_compressed_text_is_read_up_to_its_limit() {
-        let long = "x".repeat(TEXT_BYTES_MAX + 1);
-        assert_eq!(read(&png_with(KEYWORD, &long[2..])).0, long[2..]);
-        assert_eq!(read(&png_with(KEYWORD, &long)).0, "");
+    fn a_text_above_a_limit_is_reported() {
+        let long = "x".repeat(infotext::BYTES_MAX + 1);
+        assert_eq!(text_of(&png_with(KEYWORD, &long[1..])), long[1..]);
+        assert_eq!(refusal(KEYWORD, &long), too_large());
+        assert_eq!(refusal(KEYWORD, &"k: 1, ".repeat(infotext::PAIRS_MAX + 1)), too_large());
+        let swarm = json!({ "sui_image_params": { "prompt": long } });
+        assert_eq!(refusal(KEYWORD, &swarm.to_string()), too_large());
+        assert_eq!(refusal(GRAPH, &long.repeat(4)), messages::image_text_too_long(GRAPH, 1 << 20));
+        for value in ["0,".repeat(VALUES_MAX), "[".repeat(DEPTH_MAX)] {
+            let expected = messages::image_json_too_large(GRAPH, VALUES_MAX, DEPTH_MAX);
+            assert_eq!(refusal(GRAPH, &format!("{{\"1\":[{value}0]}}")), expected);
+        }
+    }
+
+    #[test]
+    fn a_long_graph_beside_the_parameters_is_only_a_warning() {
+        let file = embed::in_png(&png_with(GRAPH, &"x".repeat(2 << 20)).into(), "a cat");
+        let body = read(&file).expect("parameters").into_json();
+        assert_eq!(body["info"], "a cat");
+        assert_eq!(body["warnings"][0]["code"], "image_text_too_long");
+    }
+
+    #[test]
+    fn a_graph_of_a_thousand_nodes_is_read_to_its_end() {
+        let chain: Vec<usize> = (1..=1000).collect();
+        assert_eq!(text_of(&png_with(GRAPH, &graph_of(&chain))).matches("<lora:").count(), 1000);
+    }
+
+    #[test]
+    fn a_listed_lora_gets_a_tag_unless_the_prompt_has_one() {
+        let swarm = json!({ "sui_image_params": {
+            "prompt": "<lora:ink2.safetensors:2>", "loras": ["ink2", "ink", "ink"],
+        } });
+        let text = text_of(&png_with(KEYWORD, &swarm.to_string()));
+        assert_eq!(text.lines().next(), Some("<lora:ink2.safetensors:2> <lora:ink:1>"));
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn a_walk_lists_each_node_once(sources in prop::collection::vec(0..12_usize, 12)) {
+            let graph: Map<String, Value> = serde_json::from_str(&graph_of(&sources)).expect("JSON");
+            let found = upstream(&graph, &graph["0"]["inputs"], &["guider", "model"]);
+            let path = std::iter::successors(Some(0_usize), |at| Some(sources[*at])).take(12);
+            prop_assert_eq!(found.len(), path.collect::<BTreeSet<_>>().len());
+        }
     }
 
     #[test]
@@ -249,7 +354,7 @@ mod tests {
             "prompt": "a cat", "negativeprompt": "", "seed": 7, "steps": 8, "cfgscale": 1, "model": "z",
             "width": 64, "height": 128, "loras": ["ink"], "loraweights": ["0.8"], "sigmashift": 3,
         } });
-        assert_eq!(read(&png_with(KEYWORD, &swarm.to_string())).0, expected);
+        assert_eq!(text_of(&png_with(KEYWORD, &swarm.to_string())), expected);
         let graph = json!({
             "1": { "inputs": { "text": ["7", 0] } },
             "2": { "inputs": { "conditioning": ["1", 0] } },
@@ -262,7 +367,7 @@ mod tests {
             "6": { "inputs": { "width": 64, "height": 128, "latent_image": ["6", 0] } },
             "7": { "inputs": { "value": "a cat" } },
         });
-        assert_eq!(read(&png_with(GRAPH, &graph.to_string())).0, expected);
+        assert_eq!(text_of(&png_with(GRAPH, &graph.to_string())), expected);
     }
 
     #[test]
@@ -279,6 +384,6 @@ mod tests {
         });
         let expected = "a cat\nSteps: 15, Sampler: DPM++ 2M SDE, Schedule type: beta, CFG scale: 1, \
             Seed: 7, Denoising strength: 0.3, Shift: 4.5, RNG: CPU, ControlNet: \"Union:0.8\"";
-        assert_eq!(read(&png_with(GRAPH, &graph.to_string())).0, expected);
+        assert_eq!(text_of(&png_with(GRAPH, &graph.to_string())), expected);
     }
 }

@@ -47,7 +47,8 @@ pub(super) async fn handle(http: &HttpState, request: Request) -> Result<Respons
     let name = Name::read(http, &call, &mut fields, &body)?;
     drop(body);
     ignored_params::accept_aliases(&mut fields);
-    let (reused, mut warnings) = (Reused::fill(&mut fields), Vec::new());
+    let (reused, mut fields) = Reused::read(http, fields).await?;
+    let mut warnings = Vec::new();
     let image = init_image(&mut fields, &mut warnings)?;
     let mask = source::picture(&mut fields, "mask");
     let options = Options::read(&mut fields, mask.is_some(), &mut warnings);

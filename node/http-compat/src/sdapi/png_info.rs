@@ -3,6 +3,7 @@
 //! The text may come from any tool, so whatever cannot be reproduced is reported.
 
 use super::sampling;
+use crate::error::Problem;
 use crate::fields::Fields;
 use crate::{HttpState, messages};
 use atelier_api::{GenerateRequest, Interface, or_default, warning};
@@ -10,6 +11,12 @@ use atelier_prompt::{infotext, label};
 use atelier_proto::client::v1 as wire;
 use serde_json::{Map, Number, Value, json};
 
+/// A longer text is parsed outside the async runtime.
+const INLINE_BYTES_MAX: usize = 4096;
+/// Entries of a list of hashes that are compared; far more than a job can use.
+const HASHES_MAX: usize = 32;
+/// Bytes of a name or a value that a warning quotes.
+const QUOTED_BYTES_MAX: usize = 128;
 /// Pairs that need no field of their own.
 const INFORMATIVE: [&str; 6] =
     ["Size", "Model", "Model hash", "Lora hashes", "Version", "Hires resize"];
@@ -50,9 +57,28 @@ pub(super) struct Reused {
 }
 
 impl Reused {
-    /// Fills what the request leaves open.
+    /// As [`Reused::fill`], without blocking the runtime.
+    pub(super) async fn read(
+        http: &HttpState,
+        mut fields: Fields,
+    ) -> Result<(Reused, Fields), Problem> {
+        let bytes = fields.value("infotext").and_then(Value::as_str).map_or(0, str::len);
+        let fill = move || (Reused::fill(&mut fields), fields);
+        match bytes {
+            ..=INLINE_BYTES_MAX => Ok(fill()),
+            _ => Ok(http.gateway.beside(move || Ok(fill())).await?),
+        }
+    }
+
+    /// Fills what the request leaves open. A text above the limits is a fault of the request.
     pub(super) fn fill(fields: &mut Fields) -> Reused {
-        let pairs = infotext::read(&fields.text("infotext").unwrap_or_default());
+        let mut text = fields.text("infotext").unwrap_or_default();
+        if !infotext::is_within_limits(&text) {
+            let reason = messages::infotext_too_large(infotext::BYTES_MAX, infotext::PAIRS_MAX);
+            fields.fault("infotext", format!("infotext: {reason}"), "too_long");
+            text.clear();
+        }
+        let pairs = infotext::read(&text);
         let sets_guidance = fields.value("cfg_scale").is_none();
         for (field, name) in NAMES {
             let Some(text) = pairs.get(name).and_then(Value::as_str) else { continue };
@@ -94,13 +120,13 @@ impl Reused {
         ];
         let other = own.iter().filter(|(_, own)| !own.is_empty()).find_map(|(name, own)| {
             let other = self.get(name).filter(|other| !other.eq_ignore_ascii_case(own))?;
-            Some(warning("model", messages::checkpoint_replaced(other, own)))
+            Some(warning("model", messages::checkpoint_replaced(shortened(other), own)))
         });
-        let hashes = self.get("Lora hashes").unwrap_or_default().split(", ");
+        let hashes = self.get("Lora hashes").unwrap_or_default().split(", ").take(HASHES_MAX);
         let replaced = hashes.filter_map(|pair| pair.split_once(": "));
         let replaced = replaced.filter(|(name, hash)| http.gateway.is_other_lora(name, hash));
         let replaced = replaced.map(|(name, _)| warning("infotext", messages::lora_replaced(name)));
-        let hashes = self.get("ControlNet hashes").unwrap_or_default().split(", ");
+        let hashes = self.get("ControlNet hashes").unwrap_or_default().split(", ").take(HASHES_MAX);
         let registered = http.gateway.controlnets().controlnets;
         let controlnets = hashes.filter_map(|pair| pair.split_once(": ")).filter(|(name, hash)| {
             let own = registered.iter().find(|own| own.name.eq_ignore_ascii_case(name));
@@ -116,8 +142,8 @@ impl Reused {
                 || name == "RNG" && self.get(name) == Some("CPU")
         };
         let unknown = self.pairs.keys().filter(|name| !is_known(name));
-        request
-            .report_unknown(&unknown.map(|name| format!("infotext: {name}")).collect::<Vec<_>>());
+        let unknown = unknown.map(|name| format!("infotext: {}", shortened(name)));
+        request.report_unknown(&unknown.collect::<Vec<_>>());
     }
 
     /// Whether the image was generated from an input image.
@@ -161,6 +187,10 @@ impl Reused {
     }
 }
 
+fn shortened(text: &str) -> &str {
+    &text[..text.floor_char_boundary(QUOTED_BYTES_MAX)]
+}
+
 /// A number where the text is one.
 fn value_of(text: &str) -> Value {
     serde_json::from_str::<Number>(text).map_or_else(|_| json!(text), Value::Number)
@@ -182,6 +212,17 @@ mod tests {
         assert_eq!(code(Some(&same)), None);
         assert_eq!(code(Some(&other)).as_deref(), Some("control_unit_differs"));
         assert_eq!(code(None).as_deref(), Some("control_image_missing"));
+    }
+
+    #[test]
+    fn a_text_above_the_limits_is_refused() {
+        for text in ["k: 1, ".repeat(infotext::PAIRS_MAX + 1), "x".repeat(infotext::BYTES_MAX + 1)]
+        {
+            let body = json!({ "infotext": text }).to_string();
+            let mut fields = Fields::read(body.as_bytes()).expect("an object");
+            assert!(Reused::fill(&mut fields).pairs.is_empty());
+            assert!(fields.end().expect_err("refused").message.contains("512 pairs"));
+        }
     }
 
     #[test]

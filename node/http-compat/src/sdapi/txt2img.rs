@@ -19,7 +19,7 @@ pub(super) async fn handle(http: &HttpState, request: Request) -> Result<Respons
     let name = Name::read(http, &call, &mut fields, &body)?;
     drop(body);
     ignored_params::accept_aliases(&mut fields);
-    let reused = Reused::fill(&mut fields);
+    let (reused, mut fields) = Reused::read(http, fields).await?;
     let defaults = http.gateway.model_defaults().await;
     let mut warnings = Vec::new();
     let units = controlnet::take_units(&mut fields, &mut warnings);

@@ -37,7 +37,9 @@ pub(super) fn split(file: &[u8]) -> Parts<'_> {
         match kind {
             b"eXIf" if is_header => exif = exif.or(Some(data)),
             b"iCCP" if is_header => profile = profile.or(Some(data)),
-            _ if kind == b"tRNS" || !kind[0].is_ascii_lowercase() => pixels.extend_from_slice(whole),
+            _ if kind == b"tRNS" || !kind[0].is_ascii_lowercase() => {
+                pixels.extend_from_slice(whole)
+            }
             _ => {}
         }
     }

@@ -138,7 +138,7 @@ export const errors: Record<string, string> = {
   image_cropped:
     "{from} 的输入图片已居中裁剪以适应 {to}，裁掉了 {percent}%；不指定尺寸即可保留全图",
   color_profile_ignored:
-    "输入图片的色彩配置文件是 CMYK 或已损坏，未被应用，颜色可能有偏差；请先转换为 sRGB",
+    "输入图片的色彩配置文件是 CMYK、已损坏或超过 4 MiB，未被应用，颜色可能有偏差；请先转换为 sRGB",
   mask_stretched: "{mask} 的蒙版已拉伸到 {image} 的输入图片上；请使用宽高比与图片相同的蒙版",
   control_image_blank: "控制图只有一种颜色；请在黑色背景上用浅色绘制，或使用 canny",
   mask_empty:
@@ -199,6 +199,8 @@ export const errors: Record<string, string> = {
   lora_too_large:
     "LoRA 的一个文件有 {bytes} 字节，上限为 {max}；完整模型请用 `atelier model add` 添加",
   lora_not_safetensors: "此 LoRA 不是 safetensors 文件；请重新下载，或转换为 safetensors",
+  header_too_large: "文件的 safetensors 头有 {bytes} 字节，上限为 {max}；请减少元数据后重新保存",
+  header_too_many_values: "文件的 safetensors 头有 {values} 个 JSON 值，上限为 {max}；请减少元数据或张量后重新保存",
   lora_without_tensors:
     "文件中没有 lora_A、lora_down 等 LoRA 张量；完整模型请用 `atelier model add` 添加",
   lora_truncated: "LoRA 文件不完整：应有 {expected} 字节，实际只有 {bytes} 字节；请重新下载",

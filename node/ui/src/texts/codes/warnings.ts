@@ -13,6 +13,7 @@ export const warnings: Record<string, string> = {
   prompt_break_ignored: "BREAK 已替换为逗号：提示词整体编码",
   prompt_and_ignored: "AND 按普通单词处理：无法组合多个提示词",
   prompt_hypernetwork_ignored: "已移除 <hypernet:...>：不支持超网络",
+  prompt_more_tags_ignored: "提示词中还有其他标签或参数不起作用；删除已报告的内容后即可看到",
   prompt_tag_removed: "已从提示词中移除 {tag}：不支持此标签",
   prompt_syntax_read_as_words: "{syntax} 按普通文字处理：不支持此语法",
   prompt_extra_args_ignored: "<sd_cpp_extra_args>：未使用 {names}：不受支持，或已由请求的字段指定",
