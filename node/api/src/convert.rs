@@ -14,7 +14,7 @@ pub(super) use queue::{
 };
 pub(super) use settings::{labels, setting_changes, settings, settings_history, trail};
 
-use crate::messages::{Message, describe_fault, invalid_request};
+use crate::messages::{Message, describe_fault, first_faults, invalid_request};
 use crate::{RequestContext, Trace};
 use atelier_engine::port::Vitals;
 use atelier_engine::text_to_image::{TextToImage, decode_whole, encode_whole};
@@ -38,14 +38,14 @@ const LIST_JOBS_DEFAULT: usize = 100;
 
 const _: () = assert!(STATE_BYTES_MAX <= TEXT_BYTES_MAX);
 
-/// A request that cannot be served as it is: every fault, each with expected, got and what to do.
+/// A request that cannot be served as it is: its first faults, each with expected, got and what to do.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Invalid(pub(crate) Vec<Message>);
 
 impl Invalid {
     /// Wraps faults that have no code of their own.
     pub(crate) fn of(faults: Vec<String>) -> Invalid {
-        Invalid(faults.into_iter().map(invalid_request).collect())
+        Invalid(first_faults(faults.into_iter().map(invalid_request)))
     }
 
     fn texts(&self) -> Vec<String> {
@@ -121,10 +121,10 @@ pub(crate) fn submit(
             TextToImage::default()
         }
     };
-    let mut invalid = Invalid::of(faults);
-    invalid.0.extend(parameters.faults().iter().map(describe_fault));
-    if !invalid.0.is_empty() {
-        return Err(invalid);
+    let mut faults: Vec<Message> = faults.into_iter().map(invalid_request).collect();
+    faults.extend(parameters.faults().iter().map(describe_fault));
+    if !faults.is_empty() {
+        return Err(Invalid(first_faults(faults.into_iter())));
     }
     let tenant = or_default(tenant, TENANT_DEFAULT.to_owned());
     let deadline_s = or_default(u64::from(request.deadline_s), stamp.deadline_s);
@@ -145,6 +145,12 @@ pub(crate) fn submit(
         keep: request.keep,
         ..Submit::new(job, kind, bytes)
     })
+}
+
+/// Reduces a request's warnings to those that its job will store.
+pub(crate) fn with_stored_warnings(request: wire::SubmitRequest) -> wire::SubmitRequest {
+    let warnings = stored_warnings(request.warnings).iter().map(warning_to_wire).collect();
+    wire::SubmitRequest { warnings, ..request }
 }
 
 fn stored_warnings(warnings: Vec<wire::Warning>) -> Vec<Warning> {

@@ -5,7 +5,7 @@
 //! the job, so that the client can ask again under the same id.
 
 use super::convert::Invalid;
-use crate::messages::{Message, Messages, errors};
+use crate::messages::{Message, Messages, errors, status_text};
 use atelier_artifacts::FetchError;
 use atelier_cluster::proposer::ProposeFailure;
 use atelier_ports::members::MembersError;
@@ -38,7 +38,7 @@ pub fn status(
         metadata.insert(RETRY_AFTER, MetadataValue::from(seconds));
     }
     let messages: Messages = text.into();
-    let mut status = Status::with_metadata(code, messages.to_string(), metadata);
+    let mut status = Status::with_metadata(code, status_text(messages.to_string()), metadata);
     // The source stays in this process, where the HTTP APIs read the codes from it.
     status.set_source(Arc::new(messages));
     status

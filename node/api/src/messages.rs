@@ -4,11 +4,14 @@
 //! and over HTTP and in diagnostics also the code, which the web UI translates.
 
 pub(crate) mod errors;
+mod excerpt;
 pub(crate) mod findings;
 mod parameters;
 pub(crate) mod warnings;
 
 pub use errors::invalid_request;
+pub use excerpt::{FAULTS_MAX, excerpt, faults_omitted};
+pub(crate) use excerpt::{first_faults, status_text};
 pub(crate) use parameters::describe_unknown_lora;
 pub use parameters::{describe_fault, describe_option};
 
@@ -17,11 +20,13 @@ use std::fmt;
 use tonic::{Code, Status};
 
 /// Defines one function per message. Its name is the code, and its parameters are the arguments.
+/// Each argument is reduced to an [`excerpt()`], so no message echoes a long input.
 #[macro_export]
 macro_rules! message_catalog {
     ($($visibility:vis $code:ident($($arg:ident),*) = $text:literal;)*) => {$(
         #[doc = concat!("Returns the message `", stringify!($code), "`.")]
         $visibility fn $code($($arg: impl ::std::fmt::Display),*) -> $crate::messages::Message {
+            $(let $arg = $crate::messages::excerpt($arg);)*
             $crate::messages::Message::new(
                 stringify!($code),
                 &[$((stringify!($arg), &$arg)),*],
@@ -63,7 +68,7 @@ impl Message {
 
 /// Returns a job's warning about a request field, with the code and text of a message.
 pub fn warning(field: &str, message: Message) -> wire::Warning {
-    wire::Warning { code: message.coded.code, field: field.to_owned(), message: message.text }
+    wire::Warning { code: message.coded.code, field: excerpt(field), message: message.text }
 }
 
 impl fmt::Display for Message {

@@ -15,7 +15,7 @@
 use super::headers::put;
 use crate::messages;
 use atelier_api::error::status;
-use atelier_api::messages::{Message, Messages, invalid_request};
+use atelier_api::messages::{FAULTS_MAX, Message, Messages, excerpt, faults_omitted, invalid_request};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::metadata::{BOUND, LEADER, RETRY_AFTER};
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
@@ -25,9 +25,6 @@ use tonic::{Code, Status};
 
 /// Seconds to wait where every call that may be open is.
 const RETRY_BUSY_S: u32 = 1;
-
-/// Bytes of a fault's message; of a longer one the middle is left out, where what came is quoted.
-const FAULT_BYTES_MAX: usize = 1_024;
 
 /// What was wrong with one field of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,18 +55,6 @@ pub struct Problem {
     job: Option<Box<(String, u32)>>,
 }
 
-impl Fault {
-    fn shorten(&mut self) {
-        for text in [&mut self.field, &mut self.message] {
-            if text.len() > FAULT_BYTES_MAX {
-                let head = text.floor_char_boundary(FAULT_BYTES_MAX / 2);
-                let tail = text.ceil_char_boundary(text.len() - FAULT_BYTES_MAX / 2);
-                *text = format!("{}…{}", &text[..head], &text[tail..]);
-            }
-        }
-    }
-}
-
 impl Problem {
     pub fn new(status: StatusCode, code: &'static str, messages: impl Into<Messages>) -> Self {
         let details = Box::new(messages.into());
@@ -88,10 +73,19 @@ impl Problem {
         }
     }
 
-    /// A request that cannot be served as it is, with every fault.
+    /// A request that cannot be served as it is, with its first faults and the number of others.
     pub fn invalid(mut faults: Vec<Fault>) -> Self {
-        faults.iter_mut().for_each(Fault::shorten);
-        let messages: Vec<_> = faults.iter().map(|fault| invalid_request(&fault.message)).collect();
+        let omitted = faults.len().saturating_sub(FAULTS_MAX);
+        faults.truncate(FAULTS_MAX);
+        for fault in &mut faults {
+            (fault.field, fault.message) = (excerpt(&fault.field), excerpt(&fault.message));
+        }
+        let mut messages: Vec<_> = faults.iter().map(|it| invalid_request(&it.message)).collect();
+        if omitted > 0 {
+            let more = faults_omitted(omitted);
+            faults.push(Fault { field: String::new(), message: more.to_string(), kind: "too_long" });
+            messages.push(more);
+        }
         let problem = Self::new(StatusCode::BAD_REQUEST, "invalid_argument", messages);
         Self { faults: faults.into(), ..problem }
     }

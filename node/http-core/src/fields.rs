@@ -5,7 +5,7 @@
 
 use super::error::{Fault, Problem};
 use super::request::SMALL_BYTES;
-use atelier_api::messages::describe_fault;
+use atelier_api::messages::{describe_fault, excerpt};
 use atelier_engine::text_to_image::{self, ParametersError};
 use atelier_state::limits::{NAME_BYTES_MAX, PRIORITY_MAX};
 use serde_json::{Map, Value};
@@ -19,6 +19,8 @@ const VALUES_MAX: usize = 10_000;
 pub struct Fields {
     fields: Map<String, Value>,
     faults: Vec<Fault>,
+    /// The fields of the faults.
+    faulty: BTreeSet<String>,
     /// The names that a handler has looked up.
     read: Mutex<BTreeSet<String>>,
 }
@@ -55,7 +57,7 @@ impl Fields {
 
     /// Fields that came in another form.
     pub fn of(fields: Map<String, Value>) -> Fields {
-        Fields { fields, faults: Vec::new(), read: Mutex::default() }
+        Fields { fields, faults: Vec::new(), faulty: BTreeSet::new(), read: Mutex::default() }
     }
 
     /// The body as it came, but for what was taken out of it, and for fields that are long, such as pictures for scripts: an
@@ -233,16 +235,18 @@ impl Fields {
     pub fn only(&mut self, known: &[&str]) {
         let is_known = |name: &String| known.contains(&name.as_str());
         let unknown: Vec<_> = self.fields.keys().filter(|name| !is_known(name)).cloned().collect();
+        let known = known.join(", ");
         for name in unknown {
-            let message = format!("{name}: no such field; expected {}", known.join(", "));
+            let message = format!("{name}: no such field; expected {known}");
             self.fault(&name, message, "extra_forbidden");
         }
     }
 
     /// Notes what is wrong with a field. Of several faults the first one counts: the others follow from it.
     pub fn fault(&mut self, field: &str, message: String, kind: &'static str) {
-        if self.faults.iter().all(|fault| fault.field != field) {
-            self.faults.push(Fault { field: field.to_owned(), message, kind });
+        let field = excerpt(field);
+        if self.faulty.insert(field.clone()) {
+            self.faults.push(Fault { field, message: excerpt(message), kind });
         }
     }
 
@@ -258,7 +262,7 @@ impl Fields {
     /// Ends the reading.
     ///
     /// # Errors
-    /// With every fault.
+    /// With the faults.
     pub fn end(self) -> Result<(), Problem> {
         if self.faults.is_empty() { Ok(()) } else { Err(Problem::invalid(self.faults)) }
     }
@@ -287,7 +291,7 @@ pub(crate) fn is_empty(value: &Value) -> bool {
 }
 
 /// Whether JSON has more values than a body may have: each but the first follows a bracket or a comma.
-fn has_too_many(json: &[u8]) -> bool {
+pub(crate) fn has_too_many(json: &[u8]) -> bool {
     let (mut values, mut in_text, mut is_escaped) = (1, false, false);
     for byte in json {
         match byte {
@@ -297,8 +301,11 @@ fn has_too_many(json: &[u8]) -> bool {
             b'[' | b'{' | b',' if !in_text => values += 1,
             _ => {}
         }
+        if values > VALUES_MAX {
+            return true;
+        }
     }
-    values > VALUES_MAX
+    false
 }
 
 /// About as many bytes as a value takes.
@@ -389,6 +396,15 @@ mod tests {
         read.only(&["prompt", "seed"]);
         let problem = read.end().expect_err("sed");
         assert_eq!(problem.message, "sed: no such field; expected prompt, seed");
+    }
+
+    #[test]
+    fn faults_beyond_the_first_are_counted() {
+        let mut read = Fields::of((0..100).map(|at| (at.to_string(), Value::Null)).collect());
+        read.only(&["prompt"]);
+        let problem = read.end().expect_err("unknown fields");
+        assert_eq!(problem.faults.len(), 17);
+        assert!(problem.message.contains("; 84 more faults"), "{}", problem.message);
     }
 
     #[test]

@@ -3,6 +3,9 @@
 use atelier_proto::client::v1 as wire;
 use serde_json::{Value, json};
 
+/// Warnings of one response.
+const WARNINGS_MAX: usize = 64;
+
 /// The word for a phase.
 pub fn phase_name(phase: wire::Phase) -> &'static str {
     match phase {
@@ -31,6 +34,24 @@ pub fn picture_of(job: &wire::Job) -> wire::TextToImage {
         Some(wire::job::Parameters::TextToImage(asked)) => asked.clone(),
         None => wire::TextToImage::default(),
     }
+}
+
+/// Returns the first distinct warnings of a response that no job bounds, and counts the others.
+pub fn first_warnings(warnings: impl IntoIterator<Item = wire::Warning>) -> Vec<wire::Warning> {
+    let (mut first, mut omitted) = (Vec::new(), 0_usize);
+    for warning in warnings {
+        match first.contains(&warning) {
+            true => {}
+            false if first.len() < WARNINGS_MAX => first.push(warning),
+            false => omitted += 1,
+        }
+    }
+    first.extend((omitted > 0).then(|| wire::Warning {
+        code: "warnings_omitted".to_owned(),
+        field: String::new(),
+        message: format!("{omitted} more warnings were omitted"),
+    }));
+    first
 }
 
 /// Returns warnings as a JSON array.

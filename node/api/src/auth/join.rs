@@ -32,6 +32,7 @@ impl JoinAuth {
     fn check(&self, token: &str, address: &str) -> Result<(), Status> {
         // Hashes compare in constant time, so that the time tells nothing of the token.
         if !self.tokens.contains(&blake3::hash(token.as_bytes())) {
+            let address = crate::messages::excerpt(address);
             tracing::warn!(address, "a node with another token asked to join");
             return Err(errors::join_token_wrong().status(Code::Unauthenticated));
         }

@@ -4,12 +4,14 @@ use super::extra_args;
 use super::request::{GenerateRequest, Interface};
 use crate::Gateway;
 use crate::messages::{Message, describe_fault, errors, warning, warnings};
-use atelier_engine::text_to_image::{Fault, GUIDANCE_DEFAULT, PROMPT_BYTES_MAX, ParametersError};
+use atelier_engine::text_to_image::{Fault, GUIDANCE_DEFAULT, LORAS_MAX, PROMPT_BYTES_MAX, ParametersError};
 use atelier_prompt::{Lost, Prompt, SyntaxError};
 use atelier_proto::client::v1 as wire;
 
 /// A longer text is not parsed. It is refused for its length.
 const SOURCE_BYTES_MAX: usize = 2 * PROMPT_BYTES_MAX;
+/// More LoRAs are refused at once. A smaller excess is reported together with the other faults.
+const LORAS_READ_MAX: usize = 4 * LORAS_MAX;
 /// Endings that other tools leave on a LoRA's name.
 const LORA_EXTENSIONS: [&str; 4] = ["safetensors", "sft", "ckpt", "pt"];
 
@@ -22,8 +24,8 @@ impl Gateway {
     /// Submitting does this too. A transport calls it earlier to report a fault with its others.
     ///
     /// # Errors
-    /// For unreadable prompt syntax, a prompt that is too long, and a negative prompt without
-    /// guidance.
+    /// For unreadable prompt syntax, a prompt that is too long, far too many LoRAs, and a negative
+    /// prompt without guidance.
     pub fn interpret(&self, request: &mut GenerateRequest) -> Result<(), FieldFault> {
         if request.sent.is_some() {
             return Ok(());
@@ -48,6 +50,9 @@ impl Gateway {
             let block = negative.extra_args.keys().map(warnings::prompt_extra_args_ignored);
             request.job.warnings.extend(loras.chain(block).map(|message| warning(field, message)));
             request.negative_prompt = negative.text;
+        }
+        if request.image.loras.len() > LORAS_READ_MAX {
+            return Err(("loras", errors::too_many_loras(request.image.loras.len(), LORAS_MAX)));
         }
         self.name_loras(request);
         self.decide_guidance(request, is_guided)?;

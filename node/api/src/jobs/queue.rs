@@ -77,12 +77,15 @@ impl Gateway {
             convert::check_batch(&request)?;
             let begun = self.parts.clock.now();
             let context = context.for_batch();
-            let requests: Vec<_> =
-                request.jobs.into_iter().map(|job| self.read_request(&context, job)).collect();
-            self.catch_up_with_registry(&context, requests.iter().flatten()).await;
-            let mut jobs = Vec::with_capacity(requests.len());
-            for request in requests {
-                jobs.push(async { self.resolve(&context, request?).await }.await);
+            let (mut jobs, mut has_caught_up) = (Vec::with_capacity(request.jobs.len()), false);
+            // One at a time, because a prompt may expand to thousands of warnings.
+            for job in request.jobs {
+                let request = self.read_request(&context, job);
+                if !has_caught_up {
+                    has_caught_up = self.catch_up_with_registry(&context, &request).await;
+                }
+                let job = async { self.resolve(&context, request?).await }.await;
+                jobs.push(job.map(convert::with_stored_warnings));
             }
             let deadline = self.settle(self.time_left(&context, begun)).await;
             let state = self.view().state;

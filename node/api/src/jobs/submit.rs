@@ -82,11 +82,12 @@ impl Gateway {
 
     /// Catches up with the leader if a request names a version, a LoRA or a ControlNet, which
     /// another node may just have changed. Without a leader, the proposal reports the failure.
+    /// Returns whether it was needed.
     pub(crate) async fn catch_up_with_registry(
         &self,
         context: &RequestContext,
         requests: impl IntoIterator<Item = &GenerateRequest>,
-    ) {
+    ) -> bool {
         let uses_registry = |GenerateRequest { image, job, .. }: &GenerateRequest| {
             let has_controlnet = options::controls(image).next().is_some();
             !job.model_version.is_empty() || !image.loras.is_empty() || has_controlnet
@@ -95,6 +96,7 @@ impl Gateway {
         if is_needed {
             let _ = self.freshen(context).await;
         }
+        is_needed
     }
 
     /// Turns a request of any interface into a job: interprets it, resolves its tenant, seed,

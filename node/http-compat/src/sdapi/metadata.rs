@@ -3,7 +3,7 @@
 use super::ignored_params;
 use crate::error::Problem;
 use crate::fields::Fields;
-use crate::job::warnings_json;
+use crate::job::{first_warnings, warnings_json};
 use crate::request::HttpRequest;
 use crate::{HttpState, messages, ok};
 use atelier_api::warning;
@@ -103,8 +103,8 @@ async fn set_options(State(http): State<HttpState>, request: Request) -> Respons
         fields.end()?;
         let ignored =
             sent.as_object().into_iter().flat_map(|it| ignored_params::settings(&http, it));
-        let warnings: Vec<_> =
-            ignored.map(|name| warning(name, messages::settings_ignored(name))).collect();
+        let warnings =
+            first_warnings(ignored.map(|name| warning(name, messages::settings_ignored(name))));
         let body = (!warnings.is_empty()).then(|| json!({ "warnings": warnings_json(&warnings) }));
         Ok::<_, Problem>(ok(&json!(body)))
     };

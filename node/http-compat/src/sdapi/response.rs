@@ -3,7 +3,7 @@
 use super::params::Params;
 use super::results::Drawn;
 use crate::error::Problem;
-use crate::job::warnings_json;
+use crate::job::{first_warnings, warnings_json};
 use crate::request::HttpRequest;
 use crate::{HttpState, headers, messages, ok};
 use atelier_api::{png_header, warning};
@@ -126,12 +126,8 @@ impl Output {
         let images: Vec<String> =
             sent.map(|((_, png), text)| STANDARD.encode(embed::in_png(png, text))).collect();
         // A job stores a limited number of warnings, and none before the cluster is upgraded.
-        let mut warnings = Vec::new();
-        for warning in params.order.job.warnings.iter().chain(&self.warnings) {
-            if !warnings.contains(warning) {
-                warnings.push(warning.clone());
-            }
-        }
+        let warnings =
+            first_warnings(params.order.job.warnings.iter().chain(&self.warnings).cloned());
         let mut info = self.info(params, &model, &texts);
         let submitted_ms = job.map_or_else(|| http.gateway.clock().wall_ms(), |it| it.submitted_ms);
         info["extra_generation_params"] = json!(by_field(&warnings));

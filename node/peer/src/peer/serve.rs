@@ -55,6 +55,8 @@ const REQUEST_BYTES_MAX: usize = 20 * 1024 * 1024;
 const _: () = assert!(
     COMMANDS_TOGETHER_MAX * (PARAMETERS_BYTES_MAX + 4 * TEXT_BYTES_MAX) <= REQUEST_BYTES_MAX
 );
+/// Bytes of a reflection request, which is a name that the reply or the error repeats.
+const REFLECTION_BYTES_MAX: usize = 1_000;
 /// For calls under way to end, once nobody new is let in.
 const GRACE: Duration = Duration::from_secs(1);
 
@@ -251,7 +253,9 @@ static REFLECTION: LazyLock<Result<axum::Router, String>> = LazyLock::new(|| {
     };
     let error = |error: tonic_reflection::server::Error| error.to_string();
     let v1 = reflection().build_v1().map_err(error)?;
-    let routes = Routes::new(v1).add_service(reflection().build_v1alpha().map_err(error)?);
+    let v1alpha = reflection().build_v1alpha().map_err(error)?;
+    let routes = Routes::new(v1.max_decoding_message_size(REFLECTION_BYTES_MAX))
+        .add_service(v1alpha.max_decoding_message_size(REFLECTION_BYTES_MAX));
     // The peer's own routes have an answer to calls that nobody knows.
     Ok(routes.into_axum_router().reset_fallback())
 });

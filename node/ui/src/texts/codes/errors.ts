@@ -22,6 +22,7 @@ export const errors: Record<string, string> = {
   policy_unconfirmed: "此节点没有领导者或尚未与其同步，无法检查访问权限；请重试或使用其他节点",
 
   // Requests and job parameters.
+  faults_omitted: "另有 {count} 个问题未列出；请先修正以上问题再重试",
   invalid_request: "请求有误（{reason}）",
   prompt_too_long: "提示词有 {bytes} 字节，最多允许 {max} 字节；请缩短",
   negative_prompt_too_long: "反向提示词有 {bytes} 字节，最多允许 {max} 字节；请缩短",
