@@ -15,7 +15,9 @@
 use super::headers::put;
 use crate::messages;
 use atelier_api::error::status;
-use atelier_api::messages::{FAULTS_MAX, Message, Messages, excerpt, faults_omitted, invalid_request};
+use atelier_api::messages::{
+    FAULTS_MAX, Message, Messages, excerpt, faults_omitted, invalid_request,
+};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::metadata::{BOUND, LEADER, RETRY_AFTER};
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
@@ -83,7 +85,11 @@ impl Problem {
         let mut messages: Vec<_> = faults.iter().map(|it| invalid_request(&it.message)).collect();
         if omitted > 0 {
             let more = faults_omitted(omitted);
-            faults.push(Fault { field: String::new(), message: more.to_string(), kind: "too_long" });
+            faults.push(Fault {
+                field: String::new(),
+                message: more.to_string(),
+                kind: "too_long",
+            });
             messages.push(more);
         }
         let problem = Self::new(StatusCode::BAD_REQUEST, "invalid_argument", messages);

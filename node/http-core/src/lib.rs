@@ -19,6 +19,7 @@ pub mod forwarded;
 pub mod generate;
 pub mod headers;
 pub mod job;
+pub mod large_request;
 pub mod links;
 pub mod messages;
 pub mod probes;

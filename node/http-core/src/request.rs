@@ -166,6 +166,9 @@ impl HttpRequest {
             }
         };
         let (body, room) = read?;
+        if crate::large_request::must_yield(body.len() as u64) {
+            tokio::task::yield_now().await;
+        }
         call.taken = room.map(|room| Taken { _room: room, turn: None });
         Ok((call, body))
     }

@@ -1,10 +1,15 @@
 //! Limits the memory of gRPC requests while they arrive, before a handler runs.
 
+mod entries;
+mod schema;
+
 use super::error::Problem;
+use super::large_request::{isolated, must_yield};
 use super::request::{BODIES_MIB_MAX, BYTES_A_SECOND, SMALL_BYTES, client_name};
 use atelier_api::limits::fair_semaphore::{CALLER, Caller, Share, Shares};
 use atelier_api::limits::guarded_body::Held;
 use atelier_api::limits::slow_client::{Pace, Paced};
+use atelier_auth::{Permission, Rule};
 use atelier_ports::Clock;
 use axum::body::{Body, HttpBody};
 use axum::extract::{Request, State};
@@ -12,6 +17,7 @@ use axum::http::{Extensions, HeaderMap};
 use axum::middleware::Next;
 use axum::response::Response;
 use bytes::Bytes;
+use entries::Counter;
 use http_body::Frame;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -68,6 +74,10 @@ struct Arriving {
     place: Place,
     room: Room,
     sender: Option<Sender>,
+    /// `None` for the calls between nodes.
+    counter: Option<Counter>,
+    /// The end of a large message, held back until the handler is polled as blocking work.
+    withheld: Option<Frame<Bytes>>,
 }
 
 /// What is taken for a message that does not come at once, until it was handled.
@@ -95,6 +105,10 @@ pub async fn arriving(State(intake): State<Intake>, request: Request, next: Next
         Ok(open) => open,
         Err(busy) => return busy.grpc().into_http(),
     };
+    let path = request.uri().path();
+    let is_of_nodes = matches!(intake.senders, Senders::Peers)
+        && Rule::of_rpc(path).is_none_or(|rule| rule.permission == Permission::Node);
+    let counter = (!is_of_nodes).then(|| Counter::new(path));
     let room = Room::default();
     let (held, name) = (room.clone(), caller.clone());
     let arriving = |body| {
@@ -109,9 +123,11 @@ pub async fn arriving(State(intake): State<Intake>, request: Request, next: Next
             place,
             room,
             sender: None,
+            counter,
+            withheld: None,
         })
     };
-    let response = CALLER.scope(name, next.run(request.map(arriving))).await;
+    let response = CALLER.scope(name, isolated(next.run(request.map(arriving)))).await;
     // A message is in memory until its call was handled, though its body has ended before.
     drop(held);
     match open {
@@ -170,6 +186,24 @@ impl Arriving {
             self.length = behind;
         }
         Ok(())
+    }
+
+    /// Passes a frame on to the decoder, unless its message has too many entries.
+    fn count(
+        &mut self,
+        frame: Frame<Bytes>,
+        context: &Context<'_>,
+    ) -> Poll<Result<Frame<Bytes>, axum::Error>> {
+        let counted = self.counter.as_mut().zip(frame.data_ref());
+        match counted.map_or(Ok(0), |(counter, bytes)| counter.pass(bytes)) {
+            Err(refusal) => Poll::Ready(Err(axum::Error::new(refusal))),
+            Ok(longest) if must_yield(longest) => {
+                self.withheld = Some(frame);
+                context.waker().wake_by_ref();
+                Poll::Pending
+            }
+            Ok(_) => Poll::Ready(Ok(frame)),
+        }
     }
 
     /// Holds so many pieces. Where there is no room, a client that is late gives way to the next call.
@@ -265,6 +299,9 @@ impl HttpBody for Arriving {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        if let Some(frame) = self.withheld.take() {
+            return Poll::Ready(Some(Ok(frame)));
+        }
         self.handled();
         let polled = Pin::new(&mut self.body).poll_frame(context);
         let held = match &polled {
@@ -284,15 +321,18 @@ impl HttpBody for Arriving {
             let text = "request aborted: the client sent too slowly while the server was under load; retry";
             return Poll::Ready(Some(Err(axum::Error::new(Status::unavailable(text)))));
         }
-        polled
+        match polled {
+            Poll::Ready(Some(Ok(frame))) => self.count(frame, context).map(Some),
+            other => other,
+        }
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+        self.withheld.is_none() && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> http_body::SizeHint {
-        self.body.size_hint()
+        if self.withheld.is_some() { http_body::SizeHint::new() } else { self.body.size_hint() }
     }
 }
 

@@ -39,6 +39,7 @@ pub use connections::{Bounds, Quiet, Seat, serve};
 use atelier_api::limits::fair_semaphore::CALLER;
 use atelier_api::metrics::Answer;
 use atelier_api::traced::traced;
+use atelier_http_core::large_request::isolated;
 use atelier_http_core::{
     CALLS_MAX, Open, cors, csrf, error, fields, format, forwarded, generate, headers, job, links,
     messages, ok, probes, query, reply, request, request_budget, source,
@@ -151,7 +152,7 @@ async fn bounded(State(http): State<HttpState>, mut request: Request, next: Next
         (Err(problem), _) | (_, Some(problem)) => problem.at(&path),
         (Ok(open), None) => {
             request.extensions_mut().insert(open.clone());
-            let response = CALLER.scope(open.caller.to_string(), next.run(request)).await;
+            let response = CALLER.scope(open.caller.to_string(), isolated(next.run(request))).await;
             http.hold(response, open).unwrap_or_else(|problem| problem.at(&path))
         }
     }

@@ -2,12 +2,16 @@
 //!
 //! Nested values keep their bytes: the order of a schema's properties affects what a model writes.
 
+use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, from_str};
 use std::collections::BTreeMap;
+use std::fmt;
 
 /// Bytes of the longest field that is parsed; no option that matters here comes near it.
 const OPTION_BYTES_MAX: usize = 4 * 1024;
+/// Fields of an object. Each takes about a hundred bytes in memory; nested values stay text.
+const FIELDS_MAX: usize = 10_000;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Object(BTreeMap<String, Box<RawValue>>);
@@ -25,7 +29,7 @@ pub(crate) fn without_byte_order_mark(text: &[u8]) -> &[u8] {
 
 impl Object {
     pub(crate) fn parse(json: &[u8]) -> serde_json::Result<Object> {
-        serde_json::from_slice(without_byte_order_mark(json)).map(Object)
+        serde_json::from_slice(without_byte_order_mark(json))
     }
 
     /// Walks the names of the fields that are not null.
@@ -67,9 +71,47 @@ impl Object {
     }
 }
 
+impl<'de> Deserialize<'de> for Object {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Object, D::Error> {
+        deserializer.deserialize_map(ObjectVisitor)
+    }
+}
+
+struct ObjectVisitor;
+
+impl<'de> Visitor<'de> for ObjectVisitor {
+    type Value = Object;
+
+    fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("a map")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Object, A::Error> {
+        let mut fields = BTreeMap::new();
+        while let Some((name, value)) = map.next_entry::<String, Box<RawValue>>()? {
+            fields.insert(name, value);
+            if fields.len() > FIELDS_MAX {
+                let text = format!("more than {FIELDS_MAX} fields; remove the unused ones");
+                return Err(A::Error::custom(text));
+            }
+        }
+        Ok(Object(fields))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_fields_of_an_object_are_limited_but_not_its_nested_values() {
+        let object = |count: usize| Value::from_iter((0..count).map(|at| (at.to_string(), 0)));
+        let parse = |value: Value| Object::parse(value.to_string().as_bytes());
+        assert!(parse(object(FIELDS_MAX)).is_ok());
+        assert!(parse(serde_json::json!({ "logit_bias": object(2 * FIELDS_MAX) })).is_ok());
+        let error = parse(object(FIELDS_MAX + 1)).expect_err("too many");
+        assert!(error.to_string().contains("more than 10000 fields"), "{error}");
+    }
 
     #[test]
     fn only_the_model_of_a_response_changes() {

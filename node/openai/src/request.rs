@@ -119,20 +119,20 @@ impl Request {
 
     fn messages_with(&self, text: &str) -> Option<Box<RawValue>> {
         let mut messages: Vec<Box<RawValue>> = from_str(self.fields.raw("messages")?).ok()?;
-        let last = Object::parse(messages.last()?.get().as_bytes()).ok()?;
+        let mut last = Object::parse(messages.last()?.get().as_bytes()).ok()?;
         let message = match (last.option("role") == "assistant", self.is_prefilled()) {
-            (false, false) => json!({ "role": "assistant", "content": text }),
+            (false, false) => to_raw_value(&json!({ "role": "assistant", "content": text })),
             (true, true) => {
                 let prefill: String = from_str(last.raw("content")?).ok()?;
-                let mut message: Value = from_str(messages.pop()?.get()).ok()?;
-                message["content"] = json!(prefill + text);
-                message
+                last.set("content", prefill + text);
+                messages.pop();
+                RawValue::from_string(String::from_utf8(last.to_bytes()).ok()?)
             }
             // Servers disagree about what was asked: llama.cpp continues an unmarked assistant
             // message, vLLM begins a new one, and SGLang takes it for the user's.
             _ => return None,
         };
-        messages.push(to_raw_value(&message).ok()?);
+        messages.push(message.ok()?);
         to_raw_value(&messages).ok()
     }
 

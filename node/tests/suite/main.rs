@@ -38,6 +38,7 @@ mod queue;
 mod region_commands;
 mod region_loss;
 mod released;
+mod request_cost;
 mod resume;
 mod rollout;
 mod served;

@@ -4,7 +4,9 @@ use super::extra_args;
 use super::request::{GenerateRequest, Interface};
 use crate::Gateway;
 use crate::messages::{Message, describe_fault, errors, warning, warnings};
-use atelier_engine::text_to_image::{Fault, GUIDANCE_DEFAULT, LORAS_MAX, PROMPT_BYTES_MAX, ParametersError};
+use atelier_engine::text_to_image::{
+    Fault, GUIDANCE_DEFAULT, LORAS_MAX, PROMPT_BYTES_MAX, ParametersError,
+};
 use atelier_prompt::{Lost, Prompt, SyntaxError};
 use atelier_proto::client::v1 as wire;
 

@@ -12,6 +12,9 @@ export const http: Record<string, string> = {
   // The request's form.
   headers_too_large: "请求头有 {bytes} 字节，最多允许 {max} 字节；请减少 Cookie",
   body_too_large: "请求内容至少有 {bytes} 字节，最多允许 {max} 字节",
+  message_too_many_entries: "{field}：一条消息的列表和映射最多允许 {max} 项；请拆分请求",
+  message_too_many_fields: "一条消息最多允许 {max} 个字段；请拆分请求",
+  message_malformed: "消息应为未压缩的 proto3 格式；请用此服务器的 .proto 文件生成客户端",
   body_incomplete: "连接在 {bytes} 字节后中断（{reason}）；请重新发送",
   body_compressed: "不支持 Content-Encoding {encoding}；请勿压缩请求内容",
   json_required: "Content-Type 应为 application/json，收到的是 {content_type}",
