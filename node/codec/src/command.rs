@@ -119,6 +119,7 @@ fn later_to_proto(command: &Command) -> Kind {
             command: Some(Box::new(command_to_proto(command))),
         })),
         Command::ChangeFleet(change) => fleet::change_to_proto(change),
+        Command::Charge(charge) => Kind::Charge(fleet::charge_to_proto(charge)),
         Command::Metered(consumed, command) => Kind::Metered(Box::new(pb::Metered {
             consumed: fleet::consumption_to_proto(*consumed),
             command: Some(Box::new(command_to_proto(command))),
@@ -265,6 +266,7 @@ fn level_14_from_proto(kind: Kind) -> Result<Command, DecodeError> {
             let (label, defaults) = fleet::defaults_from_proto(defaults);
             Command::ChangeFleet(FleetChange::SetDefaults(label, defaults))
         }
+        Kind::Charge(charge) => Command::Charge(fleet::charge_from_proto(charge)?),
         Kind::Metered(outer) => {
             let command = outer.command.ok_or_else(|| DecodeError::missing("command"))?;
             let consumed = fleet::consumption_from_proto(outer.consumed);

@@ -1,10 +1,12 @@
 //! Encodes and decodes the ephemeral workers and the usage.
 
+use crate::DecodeError;
+use crate::command::{job, job_bytes};
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::command::Command as Kind;
 use atelier_state::NodeId;
 use atelier_state::fleet::{Fleet, FleetChange, ModelDefaults};
-use atelier_state::usage::{Consumption, KeyUsage, Totals, Usage};
+use atelier_state::usage::{Charge, Consumption, KeyUsage, Totals, Usage};
 
 pub(crate) fn change_to_proto(change: &FleetChange) -> Kind {
     match change.clone() {
@@ -34,6 +36,21 @@ pub(crate) fn consumption_to_proto(consumed: Consumption) -> Option<pb::Consumpt
 pub(crate) fn consumption_from_proto(consumed: Option<pb::Consumption>) -> Consumption {
     let pb::Consumption { pixel_steps, engine_us, tokens } = consumed.unwrap_or_default();
     Consumption::new(pixel_steps, engine_us, tokens)
+}
+
+pub(crate) fn charge_to_proto(charge: &Charge) -> pb::Charge {
+    pb::Charge {
+        job: job_bytes(charge.job),
+        tenant: charge.tenant.to_string(),
+        consumed: consumption_to_proto(charge.consumed),
+        finished_ms: charge.finished_ms,
+    }
+}
+
+pub(crate) fn charge_from_proto(charge: pb::Charge) -> Result<Charge, DecodeError> {
+    let pb::Charge { job: id, tenant, consumed, finished_ms } = charge;
+    let consumed = consumption_from_proto(consumed);
+    Ok(Charge::new(job("charge.job", &id)?, tenant.into(), consumed, finished_ms))
 }
 
 /// Encodes the ephemeral workers for a snapshot.
@@ -78,6 +95,7 @@ pub fn usage_to_proto(usage: &Usage) -> pb::UsageSnapshot {
         days: days.collect(),
         keys: keys.collect(),
         speed: consumption_to_proto(speed),
+        charged: usage.charged.iter().map(|id| job_bytes(*id)).collect(),
     }
 }
 
@@ -94,6 +112,8 @@ pub fn usage_from_proto(snapshot: pb::UsageSnapshot) -> Usage {
         (used.images.period, used.images.count) = (day, images);
         usage.keys.insert(key, used);
     }
+    // An id of another length matches no job.
+    usage.charged = snapshot.charged.iter().filter_map(|id| job("charged", id).ok()).collect();
     let speed = consumption_from_proto(snapshot.speed);
     (usage.speed.pixel_steps, usage.speed.engine_us) = (speed.pixel_steps, speed.engine_us);
     usage

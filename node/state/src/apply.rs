@@ -25,6 +25,7 @@
 mod archive;
 mod auth;
 mod cluster;
+mod delivered;
 mod fleet;
 mod nodes;
 mod records;
@@ -70,8 +71,10 @@ impl State {
             Command::Complete(complete) => self.complete(index, complete, Consumption::default()),
             Command::Metered(consumed, command) => match &**command {
                 Command::Complete(complete) => self.complete(index, complete, *consumed),
+                Command::Cancel(cancel) => self.cancel_metered(index, cancel, *consumed),
                 _ => unreachable!("it was validated"),
             },
+            Command::Charge(charge) => self.charge(charge),
             Command::ChangeFleet(change) => self.change_fleet(index, change),
             Command::Fail(fail) => self.fail(index, fail, false),
             Command::FailExternal(fail) => self.fail(index, fail, true),

@@ -93,6 +93,15 @@ impl CancelCause {
         if level >= features::CANCEL_CODES { CODE.write(self) } else { SENTENCE.write(self) }
     }
 
+    /// Returns the finished images that the client gets. A preview is not one.
+    pub fn finished_images(&self) -> &[Digest] {
+        match self {
+            CancelCause::Interrupted(PartialResult::Images(images))
+            | CancelCause::Skipped { partial: PartialResult::Images(images), .. } => images,
+            _ => &[],
+        }
+    }
+
     /// Parses either stored form; returns `None` for any other text.
     pub fn from_stored(reason: &str) -> Option<CancelCause> {
         CODE.read(reason).or_else(|| SENTENCE.read(reason))

@@ -15,7 +15,7 @@ use crate::roster::NodeId;
 use crate::settings::{self, SettingChange};
 use crate::state::State;
 use crate::trail::Author;
-use crate::usage::Consumption;
+use crate::usage::{Charge, Consumption};
 use crate::warning::{self, Warning};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -80,8 +80,11 @@ pub enum Command {
     Decline(JobId, FencingToken),
     /// Admits an ephemeral worker, or records a version's defaults. From here on feature level 17.
     ChangeFleet(FleetChange),
-    /// A `Complete`, with what its attempt has consumed.
+    /// A `Complete`, with what its attempt has consumed. From feature level 18 on also a `Cancel`,
+    /// with what the finished images in its cause have consumed.
     Metered(Consumption, Box<Command>),
+    /// Counts the output of a request that did not succeed. Needs feature level 18.
+    Charge(Charge),
 }
 
 /// Its match is exhaustive, so a new command is added here, and the property tests then demand a
@@ -106,6 +109,7 @@ kinds! {
     Submit Assign Complete Fail Revoke Cancel Forget AllocateNode RegisterNode RemoveNode Release
     Expire ForgetKeys SetSettings SetNode RaiseFeatures Mark NoteAct ChangeRegistry ChangeRegions
     ChangeAuth SetArchive ChangeCluster FailExternal OnBehalfOf Decline ChangeFleet Metered
+    Charge
 }
 
 /// Accepts a job.
@@ -406,6 +410,8 @@ impl Command {
     pub fn features(&self) -> u32 {
         let level = |is_first| if is_first { features::FIRST } else { features::SETTINGS };
         match self {
+            Command::Charge(_) => features::CAUSES,
+            Command::Metered(_, it) if matches!(**it, Command::Cancel(_)) => features::CAUSES,
             Command::ChangeFleet(_) | Command::Metered(..) => features::FLEET,
             Command::Decline(..) => features::SERVED_ROUTING,
             Command::ChangeCluster(_) | Command::FailExternal(_) => features::CLUSTER_ID,

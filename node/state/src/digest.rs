@@ -90,7 +90,7 @@ impl State {
         }
         if level >= features::FLEET {
             encoder.fleet(&self.fleet);
-            encoder.usage(&self.usage);
+            encoder.usage(&self.usage, level);
         }
         Digest(*encoder.hasher.finalize().as_bytes())
     }

@@ -1,10 +1,16 @@
 //! What each tenant has used on each day, and what each API key has used of its limits.
 //!
-//! A job is counted by the command that makes it succeed. Only one command can, so it counts once
-//! however often it ran.
+//! A job that delivers output counts once, however often it ran:
+//!
+//! | The job | Counted by | Only once, because |
+//! |---|---|---|
+//! | Succeeds | `Metered(Complete)` | only one command ends a job |
+//! | Is cancelled with finished images | `Metered(Cancel)` | the same |
+//! | Fails or is cancelled after part of a response | [`Charge`] | [`Usage::charged`] lists it |
 
+use crate::job::JobId;
 use crate::state::State;
-use imbl::OrdMap;
+use imbl::{OrdMap, Vector};
 use std::sync::Arc;
 
 /// Milliseconds of a day. Days are those of UTC, numbered from 1970-01-01.
@@ -18,6 +24,8 @@ pub const ROWS_MAX: usize = 200_000;
 pub const DAY_TENANTS_MAX: usize = 4_096;
 /// Stands for the tenants beyond [`DAY_TENANTS_MAX`]. No client's job has this tenant.
 pub const OTHER_TENANTS: &str = "";
+/// Charges that are remembered to recognise a repeated proposal; the oldest is dropped.
+pub const CHARGED_MAX: usize = 8_192;
 /// Each job takes this fraction away from the weight of all earlier ones in [`Speed`].
 const SPEED_DECAY: u64 = 16;
 
@@ -31,9 +39,28 @@ pub struct Usage {
     pub keys: OrdMap<u64, KeyUsage>,
     /// The recent speed of the image engines.
     pub speed: Speed,
+    /// The jobs of the latest charges, oldest first. Empty below feature level 18.
+    pub charged: Vector<JobId>,
 }
 
-/// What the attempt that completed a job has measured.
+/// Counts the output of a request to a served model that has failed or was cancelled.
+///
+/// Only the client's node knows what it has sent, and other commands may end the job. So this
+/// follows the job's end. It names the tenant, which can delete the job in between.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Charge {
+    /// The request's job.
+    pub job: JobId,
+    /// The job's tenant.
+    pub tenant: Arc<str>,
+    /// What the delivered output has consumed.
+    pub consumed: Consumption,
+    /// Wall clock in milliseconds, which selects the day.
+    pub finished_ms: u64,
+}
+
+/// What a job's output has consumed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Consumption {
@@ -45,7 +72,7 @@ pub struct Consumption {
     pub tokens: u64,
 }
 
-/// The sums over succeeded jobs.
+/// The sums over the jobs that delivered output.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Totals {
@@ -101,6 +128,13 @@ impl Consumption {
     /// Creates the measurement of an attempt.
     pub fn new(pixel_steps: u64, engine_us: u64, tokens: u64) -> Consumption {
         Consumption { pixel_steps, engine_us, tokens }
+    }
+}
+
+impl Charge {
+    /// Creates a charge.
+    pub fn new(job: JobId, tenant: Arc<str>, consumed: Consumption, finished_ms: u64) -> Charge {
+        Charge { job, tenant, consumed, finished_ms }
     }
 }
 

@@ -88,9 +88,13 @@ pub fn check(command: &Command) -> Result<(), Refusal> {
             length("label", label.len(), 1..=TEXT_BYTES_MAX)
         }
         Command::Metered(_, command) => match **command {
-            Command::Complete(_) => check(command),
-            _ => Err(invalid("command", "Complete", command.kind())),
+            Command::Complete(_) | Command::Cancel(_) => check(command),
+            _ => Err(invalid("command", "Complete or Cancel", command.kind())),
         },
+        Command::Charge(charge) => {
+            check_job(charge.job)?;
+            length("tenant", charge.tenant.len(), 0..=NAME_BYTES_MAX)
+        }
         Command::OnBehalfOf(_, command) => match **command {
             Command::OnBehalfOf(..) => Err(invalid("caller", "one", "several")),
             _ => check(command),

@@ -1,8 +1,8 @@
-//! No result names an ephemeral worker as a holder, and usage counts each succeeded job once.
+//! No result names an ephemeral worker as a holder, and usage counts each job with output once.
 
 use atelier_state::fleet::FleetChange;
 use atelier_state::usage::DAY_MS;
-use atelier_state::{Command, NodeId, Phase, Reply, State, features};
+use atelier_state::{Command, JobId, NodeId, Phase, Reply, State, features};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Follows the joins and the results in a log.
@@ -10,8 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct Results {
     /// Every node that has ever been an ephemeral worker.
     ephemeral: BTreeSet<NodeId>,
-    /// Succeeded jobs and their images, by day and tenant.
+    /// The jobs that delivered output, and their images, by day and tenant.
     usage: BTreeMap<(u64, String), (u64, u64)>,
+    /// The requests to served models that have succeeded or were charged.
+    requests: BTreeSet<JobId>,
 }
 
 impl Results {
@@ -29,6 +31,20 @@ impl Results {
                 self.ephemeral.insert(*node);
                 return Ok(false);
             }
+            (Command::Cancel(cancel), Reply::Done) if is_metered(command) => {
+                let Some(job) = after.job(cancel.job) else { return Ok(false) };
+                let images = job.cancel_cause().map_or(0, |cause| cause.finished_images().len());
+                if images > 0 {
+                    self.count(cancel.finished_ms, &job.submit.tenant, images);
+                }
+                return Ok(false);
+            }
+            (Command::Charge(charge), Reply::Done) => {
+                if self.requests.insert(charge.job) {
+                    self.count(charge.finished_ms, &charge.tenant, 0);
+                }
+                return Ok(false);
+            }
             (Command::Complete(complete), _) => complete,
             _ => return Ok(false),
         };
@@ -44,12 +60,17 @@ impl Results {
             }
         }
         if before.features() >= features::FLEET {
-            let key = (complete.finished_ms / DAY_MS, job.submit.tenant.to_string());
-            let (jobs, images) = self.usage.entry(key).or_default();
-            *jobs += 1;
-            *images += job.artifacts.len() as u64;
+            let is_charged = job.submit.queue.is_some() && !self.requests.insert(complete.job);
+            if !is_charged {
+                self.count(complete.finished_ms, &job.submit.tenant, job.artifacts.len());
+            }
         }
         Ok(self.ephemeral.contains(&lease.node))
+    }
+
+    fn count(&mut self, finished_ms: u64, tenant: &str, images: usize) {
+        let totals = self.usage.entry((finished_ms / DAY_MS, tenant.to_owned())).or_default();
+        *totals = (totals.0 + 1, totals.1 + images as u64);
     }
 
     /// Compares the usage totals of the final state with the results that were seen.
@@ -66,5 +87,12 @@ impl Results {
         super::ensure(found == self.usage, || {
             format!("jobs and images by day and tenant are {found:?}, expected {:?}", self.usage)
         })
+    }
+}
+
+fn is_metered(command: &Command) -> bool {
+    match command {
+        Command::OnBehalfOf(_, command) => is_metered(command),
+        command => matches!(command, Command::Metered(..)),
     }
 }

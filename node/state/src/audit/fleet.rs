@@ -5,7 +5,7 @@ use crate::features;
 use crate::fleet::Fleet;
 use crate::limits::VERSIONS_MAX;
 use crate::state::State;
-use crate::usage::{DAY_TENANTS_MAX, DAYS_MAX, ROWS_MAX, Usage};
+use crate::usage::{CHARGED_MAX, DAY_TENANTS_MAX, DAYS_MAX, ROWS_MAX, Usage};
 
 pub(super) fn check(state: &State) -> Result<(), Violation> {
     let (fleet, usage) = (state.fleet(), state.usage());
@@ -13,12 +13,18 @@ pub(super) fn check(state: &State) -> Result<(), Violation> {
     ensure(state.features.0 >= features::FLEET || is_empty, Invariant::S7, || {
         "ephemeral workers or usage below feature level 17".to_owned()
     })?;
+    ensure(
+        state.features.0 >= features::CAUSES || usage.charged.is_empty(),
+        Invariant::S7,
+        || "charges below feature level 18".to_owned(),
+    )?;
     let is_sound = fleet.ephemeral.keys().all(|node| state.node(*node).is_some())
         && (fleet.is_used || fleet.ephemeral.is_empty())
         && fleet.defaults.len() <= VERSIONS_MAX + 1;
     ensure(is_sound, Invariant::S6, || format!("the fleet is {fleet:?}"))?;
     let is_bounded = usage.days.len() <= DAYS_MAX
         && usage.rows() <= ROWS_MAX
+        && usage.charged.len() <= CHARGED_MAX
         && usage.days.values().all(|tenants| tenants.len() <= DAY_TENANTS_MAX + 1)
         && usage.keys.keys().all(|key| state.auth.keys.contains_key(key));
     ensure(is_bounded, Invariant::S6, || "the usage exceeds its limits".to_owned())

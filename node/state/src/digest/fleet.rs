@@ -1,6 +1,7 @@
 //! The canonical encoding of ephemeral workers and usage.
 
 use super::Encoder;
+use crate::features;
 use crate::fleet::{Fleet, ModelDefaults};
 use crate::usage::{Consumption, KeyUsage, Speed, Totals, Usage};
 
@@ -15,8 +16,8 @@ impl Encoder {
         });
     }
 
-    pub(super) fn usage(&mut self, usage: &Usage) {
-        let Usage { days, keys, speed: Speed { pixel_steps, engine_us } } = usage;
+    pub(super) fn usage(&mut self, usage: &Usage, level: u32) {
+        let Usage { days, keys, speed: Speed { pixel_steps, engine_us }, charged } = usage;
         self.list(days.iter(), |out, (day, tenants)| {
             out.number(*day);
             out.list(tenants.iter(), |out, (tenant, &Totals { jobs, images, consumed })| {
@@ -29,5 +30,8 @@ impl Encoder {
             out.tags(&[*key, jobs.period, jobs.count, images.period, images.count]);
         });
         self.tags(&[*pixel_steps, *engine_us]);
+        if level >= features::CAUSES {
+            self.list(charged.iter(), |out, job| out.bytes(&job.to_bytes()));
+        }
     }
 }

@@ -4,9 +4,13 @@ use crate::story::{apply_audited, check, command};
 use atelier_state::auth::{ApiKey, AuthChange, Caller, Role};
 use atelier_state::fleet::FleetChange;
 use atelier_state::usage::{
-    Consumption, DAY_MS, DAY_TENANTS_MAX, DAYS_MAX, KeyLimit, OTHER_TENANTS, Totals,
+    CHARGED_MAX, Charge, Consumption, DAY_MS, DAY_TENANTS_MAX, DAYS_MAX, KeyLimit, OTHER_TENANTS,
+    Totals,
 };
-use atelier_state::{Author, ChangeAuth, Command, Digest, LogIndex, NodeId, Refusal, Reply, State};
+use atelier_state::{
+    Author, Cancel, CancelCause, ChangeAuth, Command, Digest, JobId, LogIndex, NodeId,
+    PartialResult, Refusal, Reply, State,
+};
 
 fn apply(state: &mut State, command: &Command) -> Reply {
     apply_audited(state, LogIndex(state.applied().0 + 1), command)
@@ -87,6 +91,87 @@ fn a_job_counts_once_and_its_usage_outlives_it() {
     assert_eq!(usage.days[&9]["a"], Totals::new(1, 2, Consumption::new(100, 20, 3)));
     assert_eq!(usage.rows(), 1);
     assert_eq!(usage.speed.pixel_steps, 0, "a second attempt may have resumed");
+}
+
+fn interruption(job: u128, partial: PartialResult) -> Command {
+    let reason = CancelCause::Interrupted(partial).to_stored(18);
+    let cancel = Command::Cancel(Cancel { job: JobId(job), reason, finished_ms: 9 * DAY_MS });
+    Command::Metered(Consumption::new(50, 10, 0), Box::new(cancel))
+}
+
+fn charge(job: u128) -> Command {
+    Command::Charge(Charge::new(JobId(job), "a".into(), Consumption::new(0, 4, 80), 9 * DAY_MS))
+}
+
+#[test]
+fn output_of_unsuccessful_jobs_counts_from_level_18_on() {
+    let mut state = check("raise 17 -> done\nsubmit j1 tenant=a -> accepted j1 at 2");
+    for command in [charge(2), interruption(1, PartialResult::Images(vec![Digest([1; 32])]))] {
+        assert_eq!(apply(&mut state, &command), Reply::Refused(Refusal::Unsupported(17)));
+    }
+}
+
+#[test]
+fn either_the_interruption_or_the_completion_of_a_job_counts() {
+    let stop = interruption(1, PartialResult::Images(vec![Digest([1; 32])]));
+    let preview = interruption(1, PartialResult::Preview(Digest([1; 32])));
+    let done = completion(1, 4, 9);
+    for (first, expected) in [
+        (&stop, Some(Totals::new(1, 1, Consumption::new(50, 10, 0)))),
+        (&done, Some(Totals::new(1, 2, Consumption::new(100, 20, 3)))),
+        (&preview, None),
+    ] {
+        let mut state = check(
+            "raise 18 -> done
+             register n1 -> done
+             submit j1 tenant=a -> accepted j1 at 3
+             assign j1 n1 -> token 4",
+        );
+        for command in [first, &stop, &done] {
+            apply(&mut state, command);
+        }
+        assert_eq!(state.usage().days.get(&9).map(|tenants| tenants["a"]), expected);
+    }
+}
+
+#[test]
+fn a_request_is_charged_once_after_its_end_even_if_it_was_deleted() {
+    let mut state = check("raise 18 -> done");
+    for ask in ["submit j1 tenant=a queue=chat", "submit j2 tenant=a queue=chat"] {
+        apply(&mut state, &command(ask));
+    }
+    assert!(matches!(apply(&mut state, &charge(1)), Reply::Refused(Refusal::Invalid(_))));
+    for ask in ["cancel j1", "cancel j2", "forget j2", "submit j2 tenant=a"] {
+        apply(&mut state, &command(ask));
+    }
+    for command in [charge(1), charge(2), charge(1), command("forget j1"), charge(1)] {
+        assert_eq!(apply(&mut state, &command), Reply::Done);
+    }
+    assert_eq!(state.usage().days[&9]["a"], Totals::new(2, 0, Consumption::new(0, 8, 160)));
+}
+
+#[test]
+fn a_request_that_has_succeeded_is_not_charged() {
+    let mut state = check(
+        "raise 18 -> done
+         register n1 serves=chat -> done
+         submit j1 tenant=a queue=chat -> accepted j1 at 3
+         assign j1 n1 -> token 4",
+    );
+    let Command::Complete(mut complete) = command("complete j1 token=4") else { unreachable!() };
+    complete.artifacts.clear();
+    assert_eq!(apply(&mut state, &Command::Complete(complete)), Reply::Done);
+    assert_eq!(apply(&mut state, &charge(1)), Reply::Refused(Refusal::Terminal));
+}
+
+#[test]
+fn only_the_latest_charges_are_remembered() {
+    let mut state = check("raise 18 -> done");
+    for job in 1..=CHARGED_MAX as u128 + 1 {
+        state.apply(LogIndex(2), &charge(job));
+    }
+    let charged = &state.usage().charged;
+    assert_eq!((charged.len(), charged.front()), (CHARGED_MAX, Some(&JobId(2))));
 }
 
 #[test]

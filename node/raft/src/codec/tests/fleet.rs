@@ -1,11 +1,11 @@
 //! The ephemeral workers, usage and limits of feature level 17: golden bytes and snapshots.
 
-use super::level::{author, check_format};
+use super::level::{author, check_format, state_after};
 use super::*;
 use atelier_state::auth::{ApiKey, AuthChange, Caller, Role};
 use atelier_state::fleet::{FleetChange, ModelDefaults};
 use atelier_state::registry::{Blob, Manifest, RegistryChange};
-use atelier_state::usage::Consumption;
+use atelier_state::usage::{Charge, Consumption};
 use atelier_state::{
     ChangeAuth, ChangeRegistry, Digest, RaiseFeatures, SetSettings, SettingChange, SettingValue,
 };
@@ -74,4 +74,21 @@ fn commands_of_format_17_are_refused_in_an_earlier_format() {
         let early = pb::Command { format: 16, ..command_to_proto(&command) };
         assert_eq!(command_from_proto(early).expect_err(name).what, "command.format");
     }
+}
+
+#[test]
+fn charges_need_format_18_and_survive_a_snapshot() {
+    let consumed = Consumption::new(1, 2, 3);
+    let charge = Command::Charge(Charge::new(JobId(0x18), "studio".into(), consumed, 9));
+    let cancel = Cancel { job: JobId(0x19), reason: String::new(), finished_ms: 9 };
+    for command in [charge.clone(), Command::Metered(consumed, Box::new(Command::Cancel(cancel)))] {
+        let proto = command_to_proto(&command);
+        let early = pb::Command { format: 17, ..proto.clone() };
+        assert_eq!(command_from_proto(early).expect_err("too early").what, "command.format");
+        assert_eq!(command_from_proto(proto), Ok(command));
+    }
+    let raise = Command::RaiseFeatures(RaiseFeatures { level: 18 });
+    let (meta, state) = state_after(&[("raise", raise), ("charge", charge)]);
+    let (_, back) = decode_snapshot(vec![snapshot_bytes(&meta, &state)]).expect("decode");
+    assert_eq!((back.usage().charged.len(), back.digest()), (1, state.digest()));
 }

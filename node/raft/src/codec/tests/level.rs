@@ -144,7 +144,7 @@ fn state() -> (SnapshotMeta, State) {
     state_after(&later())
 }
 
-fn state_after(commands: &[(&'static str, Command)]) -> (SnapshotMeta, State) {
+pub(super) fn state_after(commands: &[(&'static str, Command)]) -> (SnapshotMeta, State) {
     let mut state = State::new();
     for ((_, command), index) in commands.iter().zip(1..) {
         state.apply(LogIndex(index), command);

@@ -242,12 +242,16 @@ impl Step<'_> {
         })
     }
 
-    /// Checks that the daily totals change only when a job succeeds.
+    /// Checks that the daily totals change only when a job ends, or by its first charge.
     pub(super) fn check_usage(&self) -> Result<(), Violation> {
         let (before, after) = (self.before, self.after);
-        let succeeds =
-            |job| before.job(job).map(|it| &it.phase) != after.job(job).map(|it| &it.phase);
-        let may_count = matches!(self.command, Command::Complete(it) if succeeds(it.job));
+        let ends = |job| before.job(job).map(|it| &it.phase) != after.job(job).map(|it| &it.phase);
+        let may_count = match self.command {
+            Command::Complete(it) => ends(it.job),
+            Command::Cancel(it) => ends(it.job) && before.features.0 >= features::CAUSES,
+            Command::Charge(it) => !before.usage.charged.contains(&it.job),
+            _ => false,
+        };
         ensure(may_count || before.usage.days == after.usage.days, Invariant::S8, || {
             format!("the usage changed by {:?}", self.command)
         })
@@ -296,6 +300,7 @@ impl Step<'_> {
                 .job(set.job)
                 .is_some_and(|job| [set.archive, Archive::Archived].contains(&job.archive)),
             Command::Mark => after.marked == after.applied,
+            Command::Charge(charge) => after.usage.charged.contains(&charge.job),
             Command::NoteAct(note) => {
                 let last = after.trail().next_back();
                 is_noted && last.is_some_and(|it| it.act == note.act && it.author == note.author)

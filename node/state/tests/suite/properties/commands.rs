@@ -5,9 +5,10 @@ use atelier_state::auth::{Anonymous, ApiKey, AuthChange, Caller, Role};
 use atelier_state::cluster::{ClusterChange, StorageReport};
 use atelier_state::fleet::{FleetChange, ModelDefaults};
 use atelier_state::limits::FEATURES;
-use atelier_state::usage::Consumption;
+use atelier_state::usage::{Charge, Consumption};
 use atelier_state::{
-    Archive, Author, ChangeAuth, Command, Digest, RaiseFeatures, Reply, SetArchive, State, Submit,
+    Archive, Author, Cancel, CancelCause, ChangeAuth, Command, Digest, PartialResult,
+    RaiseFeatures, Reply, SetArchive, State, Submit,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -26,6 +27,7 @@ fn generators() -> [(&'static str, BoxedStrategy<Op>); Command::KINDS.len()] {
     let plain =
         |kind, commands: BoxedStrategy<Command>| (kind, commands.prop_map(Op::Plain).boxed());
     let on_behalf = (callers(), op()).prop_map(|(caller, op)| Op::OnBehalfOf(caller, op.into()));
+    let endings = prop_oneof![basic("Complete").1, interruptions().prop_map(Op::Plain)];
     let external = (job(), token(), text())
         .prop_map(|(job, token, error)| Op::FailExternal(job, token, error));
     [
@@ -56,7 +58,8 @@ fn generators() -> [(&'static str, BoxedStrategy<Op>); Command::KINDS.len()] {
         ("OnBehalfOf", on_behalf.boxed()),
         ("Decline", (job(), token()).prop_map(|(job, token)| Op::Decline(job, token)).boxed()),
         plain("ChangeFleet", fleet_changes().boxed()),
-        ("Metered", (any::<[u64; 3]>(), basic("Complete").1).prop_map(metered).boxed()),
+        ("Metered", (any::<[u64; 3]>(), endings).prop_map(metered).boxed()),
+        plain("Charge", charges().boxed()),
     ]
 }
 
@@ -150,6 +153,19 @@ fn fleet_changes() -> impl Strategy<Value = Command> {
         1 => text().prop_map(move |label| FleetChange::SetDefaults(label, defaults)),
     ]
     .prop_map(Command::ChangeFleet)
+}
+
+fn interruptions() -> impl Strategy<Value = Command> {
+    (job(), 0..3_usize).prop_map(|(job, images)| {
+        let cause = CancelCause::Interrupted(PartialResult::Images(vec![Digest([1; 32]); images]));
+        Command::Cancel(Cancel { job, reason: cause.to_stored(FEATURES), finished_ms: 7 })
+    })
+}
+
+fn charges() -> impl Strategy<Value = Command> {
+    (job(), text(), any::<u64>()).prop_map(|(job, tenant, tokens)| {
+        Command::Charge(Charge::new(job, tenant.into(), Consumption::new(0, 1, tokens), 7))
+    })
 }
 
 fn metered(([pixel_steps, engine_us, tokens], op): ([u64; 3], Op)) -> Op {
