@@ -63,7 +63,7 @@ pub struct Usage {
     pub rows: Vec<UsageRow>,
 }
 
-/// The totals of a tenant's succeeded jobs.
+/// The totals of a tenant's jobs that delivered output.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct UsageRow {

@@ -62,7 +62,7 @@ pub(crate) async fn run(context: &Context, args: UsageArgs) -> Result<Exit, Fail
     } else {
         context.output.table(&HEADER[first..], &rows)?;
     }
-    note(&format!("succeeded jobs from {} to {} (UTC)", usage.since, usage.until));
+    note(&format!("usage from {} to {} (UTC)", usage.since, usage.until));
     reader.told();
     Ok(Exit::Ok)
 }

@@ -10,6 +10,7 @@ mod hold;
 mod interpret;
 mod kept;
 mod key_lookup;
+mod meter;
 pub(crate) mod notifier;
 mod options;
 pub(crate) mod queue;
@@ -28,6 +29,7 @@ pub use interpret::FieldFault;
 pub(crate) use interpret::file_stem;
 pub use kept::KeptJobs;
 pub use key_lookup::{BETWEEN_JOBS_MS, KeyedJob, Keys, Part};
+pub use meter::RelayMeter;
 pub use request::{GenerateRequest, Interface};
 
 use super::error::refused;
@@ -223,6 +225,7 @@ impl Gateway {
                 let finished_ms = self.parts.clock.wall_ms();
                 let reason = cause.to_stored(view.state.features());
                 let cancel = Command::Cancel(Cancel { job, reason, finished_ms });
+                let cancel = self.meter_cancellation(&view.state, job, &cause, cancel).await;
                 let what = format!("cancelling job {job}");
                 match self.propose(cancel, deadline, &what).await {
                     Ok((index, _)) => self.show(index, &what).await?,

@@ -55,7 +55,7 @@ pub use jobs::notifier::JobNotifier;
 pub use jobs::served::{RelayOrder, RelayedJob};
 pub use jobs::{
     BETWEEN_JOBS_MS, DeletedJobs, FieldFault, GenerateRequest, Interface, JobFilter, JobWaiter,
-    KeptJobs, KeyedJob, Keys, Part, loras_from_json,
+    KeptJobs, KeyedJob, Keys, Part, RelayMeter, loras_from_json,
 };
 pub use members::leader::Leader;
 pub use messages::warning;
@@ -172,6 +172,8 @@ pub struct Gateway {
     acknowledged: AtomicU64,
     mute: mute::Mute,
     mounts: diagnostics::Mounts,
+    /// Each [`RelayMeter`] holds a clone until its request is counted.
+    open_meters: Arc<()>,
 }
 
 impl Gateway {
@@ -182,6 +184,7 @@ impl Gateway {
         Gateway {
             mute: mute::Mute::new(parts.clock.clone()),
             mounts: Default::default(),
+            open_meters: Arc::default(),
             turns: input_images::Turns::default(),
             reading: Arc::default(),
             known: models::defaults::Known::default(),

@@ -12,11 +12,13 @@ mod attempts;
 mod exchange;
 mod failure;
 mod read_ahead;
+mod usage_support;
 
 use self::attempts::Attempts;
 use self::exchange::{Exchange, Form};
 use self::failure::Failure;
 use self::read_ahead::ReadAhead;
+use self::usage_support::UsageSupport;
 use super::error::{Fault, Problem};
 use super::fields::Fields;
 use super::request::{BODY_BYTES_MAX, HttpRequest};
@@ -43,11 +45,11 @@ use std::time::Duration;
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 pub(super) fn router() -> Router<HttpState> {
-    let read_ahead = ReadAhead::default();
+    let (read_ahead, support) = (ReadAhead::default(), UsageSupport::default());
     RELAY_ENDPOINTS.iter().fold(Router::new(), |router, &(path, endpoint)| {
-        let read_ahead = read_ahead.clone();
+        let (read_ahead, support) = (read_ahead.clone(), support.clone());
         let handler = move |State(http): State<HttpState>, request: Request| async move {
-            match open(&http, request, path, endpoint).await {
+            match open(&http, request, path, endpoint, support).await {
                 Ok(exchange) => respond(&http, exchange, read_ahead).await,
                 Err(problem) => problem.openai(),
             }
@@ -62,6 +64,7 @@ async fn open(
     request: Request,
     path: &'static str,
     endpoint: Endpoint,
+    support: UsageSupport,
 ) -> Result<Exchange, Problem> {
     let (call, body) =
         HttpRequest::read_without_images(http, request, RELAY_REQUEST_BYTES_MAX).await?;
@@ -89,7 +92,7 @@ async fn open(
     }
     let job = http.gateway.open_relay(context, order).await?;
     let attempts = Attempts::new(http.clone(), request.model().to_owned(), job);
-    Ok(Exchange::new(http.clone(), call, endpoint, request, attempts))
+    Ok(Exchange::new(http.clone(), call, endpoint, request, attempts, support))
 }
 
 async fn respond(http: &HttpState, exchange: Exchange, read_ahead: ReadAhead) -> Response {
@@ -120,8 +123,16 @@ async fn begin_events(
     let parts = read_ahead.spawn(exchange.into_stream());
     let mut parts = with_keep_alives(parts, http.gateway.clock().clone()).boxed();
     let first = parts.try_next().await?;
-    let rest = parts.map(|part| part.unwrap_or_else(|it| sse::event("error", &it.body()).into()));
-    Ok((content_type, Body::from_stream(stream::iter(first).chain(rest).map(Ok::<_, Infallible>))))
+    Ok((content_type, event_body(first, parts)))
+}
+
+/// Joins whole events into a body. A failure is its last event.
+fn event_body(
+    first: Option<Bytes>,
+    rest: impl Stream<Item = Result<Bytes, Failure>> + Send + 'static,
+) -> Body {
+    let rest = rest.map(|part| part.unwrap_or_else(|it| sse::event("error", &it.body()).into()));
+    Body::from_stream(stream::iter(first).chain(rest).map(Ok::<_, Infallible>))
 }
 
 /// Waits for the first output, and returns the media type and the body.
@@ -134,8 +145,12 @@ async fn begin_bytes(
     if exchange.form() == Form::Whole {
         return Ok((content_type, Body::from(first)));
     }
-    // Audio has no way to report a failure but to abort the body.
+    let has_events = exchange.has_speech_events();
     let rest = read_ahead.spawn(exchange.into_stream());
+    if has_events {
+        return Ok((content_type, event_body(Some(first), rest)));
+    }
+    // Audio has no way to report a failure but to abort the body.
     let rest = rest.map_err(|_| std::io::Error::other("audio cut off"));
     Ok((content_type, Body::from_stream(stream::iter([Ok(first)]).chain(rest))))
 }

@@ -25,6 +25,14 @@ pub enum Defect {
     /// A choice has no `finish_reason`, or there is no output at all.
     #[error("the upstream's response ended early")]
     Unfinished,
+    /// A batch has fewer embeddings than inputs, or fewer choices than prompts.
+    #[error("the upstream returned {got} results for {expected} inputs")]
+    TooFew {
+        /// The usable results.
+        got: u64,
+        /// The request's inputs or prompts.
+        expected: u64,
+    },
     /// A continuation seems to repeat the text that it was given.
     #[error("the upstream repeated the text that it should continue; upgrade it")]
     Echoed,
@@ -33,7 +41,7 @@ pub enum Defect {
     Malformed,
 }
 
-/// Checks a buffered chat or text completion.
+/// Checks a buffered chat or text completion. [`crate::RequestSize`] also counts its choices.
 ///
 /// # Errors
 /// It is not complete.
@@ -43,7 +51,7 @@ pub fn check_completion(body: &[u8]) -> Result<(), Defect> {
     progress.check_complete()
 }
 
-/// Checks a response with embeddings.
+/// Checks a response with embeddings. [`crate::RequestSize`] also counts them.
 ///
 /// # Errors
 /// It is not complete.

@@ -17,7 +17,10 @@ mod object;
 mod options;
 mod probe;
 mod request;
+mod size;
+mod speech;
 mod sse;
+mod stream_usage;
 mod tokens;
 mod transcript;
 
@@ -25,5 +28,8 @@ pub use completeness::{Defect, check_completion, check_embeddings, check_no_erro
 pub use object::with_model;
 pub use probe::{ContinuationProbe, fingerprint};
 pub use request::{InvalidRequest, Request};
+pub use size::RequestSize;
+pub use speech::SpeechStream;
+pub use stream_usage::UsageLevel;
 pub use tokens::response_tokens;
 pub use transcript::{Next, StreamError, Transcript};

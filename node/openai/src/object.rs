@@ -43,6 +43,12 @@ impl Object {
         (number.fract() == 0.0).then_some(number as i64)
     }
 
+    /// Whether a field is true, in any form that vLLM and SGLang accept.
+    pub(crate) fn is_on(&self, name: &str) -> bool {
+        let value = self.raw(name).unwrap_or_default().trim_matches('"');
+        ["true", "1", "1.0", "yes", "on", "t", "y"].iter().any(|it| it.eq_ignore_ascii_case(value))
+    }
+
     /// Returns a field's JSON unless it is absent or null.
     pub(crate) fn raw(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(|raw| raw.get()).filter(|raw| *raw != "null")

@@ -2,6 +2,8 @@
 
 use crate::object::Object;
 use crate::options::{self, CHOICE_COUNTS, TOKEN_COUNTS};
+use crate::size::RequestSize;
+use crate::stream_usage::{UsageFilter, UsageLevel};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, from_str, json};
 
@@ -10,6 +12,11 @@ use serde_json::{Value, from_str, json};
 pub struct Request {
     fields: Object,
     model: String,
+    size: RequestSize,
+    /// What the client asked for.
+    own_usage: UsageLevel,
+    /// What the upstream is asked for in any case.
+    added_usage: UsageLevel,
 }
 
 /// Why a body is not a request.
@@ -33,12 +40,17 @@ impl Request {
         let Value::String(model) = fields.option("model") else {
             return Err(InvalidRequest::Model);
         };
-        Ok(Request { fields, model })
+        Ok(Request::new(fields, model))
     }
 
     pub(crate) fn of(object: &Value, model: &str) -> Request {
         let fields = Object::parse(object.to_string().as_bytes()).expect("it is an object");
-        Request { fields, model: model.to_owned() }
+        Request::new(fields, model.to_owned())
+    }
+
+    fn new(fields: Object, model: String) -> Request {
+        let (size, own_usage) = (RequestSize::of(&fields), UsageLevel::of(&fields));
+        Request { fields, model, size, own_usage, added_usage: UsageLevel::Off }
     }
 
     /// Returns the name of the served model.
@@ -48,9 +60,28 @@ impl Request {
 
     /// Whether the client asked for a stream.
     pub fn streams(&self) -> bool {
-        // vLLM and SGLang accept all of these.
-        let value = self.fields.raw("stream").unwrap_or_default().trim_matches('"');
-        ["true", "1", "1.0", "yes", "on", "t", "y"].iter().any(|it| it.eq_ignore_ascii_case(value))
+        self.fields.is_on("stream")
+    }
+
+    /// Returns what checks and counts a buffered response.
+    pub fn size(&self) -> RequestSize {
+        self.size
+    }
+
+    /// Makes the next attempts of a stream ask for token counts. Its transcript passes on only
+    /// those that the client asked for.
+    pub fn ask_for_usage(&mut self, level: UsageLevel) {
+        self.added_usage = level;
+    }
+
+    /// Returns the level to try next if the upstream's error is about counts that only
+    /// [`Request::ask_for_usage`] asked for.
+    pub fn usage_after_error(&self, body: &[u8]) -> Option<UsageLevel> {
+        self.added_usage.after_error(body).filter(|_| self.added_usage > self.own_usage)
+    }
+
+    pub(crate) fn usage_filter(&self) -> UsageFilter {
+        UsageFilter::new((self.added_usage > self.own_usage).then_some(self.own_usage))
     }
 
     /// Removes an option that is not meant for the upstream, and returns it; null if absent.
@@ -145,6 +176,7 @@ impl Request {
         if !upstream_model.is_empty() {
             fields.set("model", upstream_model);
         }
+        self.added_usage.add_to(&mut fields);
         fields
     }
 }

@@ -9,8 +9,10 @@
 use crate::Request;
 use crate::completeness::{Chunk, Defect, Progress, finishes, reported};
 use crate::object::Object;
+use crate::size::check_count;
 use crate::sse::{Event, Parser};
-use crate::tokens::reported_tokens;
+use crate::stream_usage::UsageFilter;
+use crate::tokens::{Count, estimate_chunk};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -30,6 +32,7 @@ const CHOICE_FIELDS: &[&str] = &["index", "delta", "finish_reason", "stop_reason
 pub struct Transcript {
     model: String,
     choices: u64,
+    prompts: u64,
     /// The first chunk's `id` and `created`.
     identity: Option<[(&'static str, Value); 2]>,
     /// The choices whose role an earlier attempt has sent.
@@ -44,8 +47,8 @@ pub struct Transcript {
     tokens: u64,
     /// The chunks that `text` was sent in.
     text_chunks: u64,
-    /// The chunks with any output, of all attempts.
-    output_chunks: u64,
+    /// The prompt's tokens and the output of earlier attempts, unless this attempt reports a count.
+    earlier_tokens: u64,
     is_complete: bool,
     attempt: Attempt,
 }
@@ -60,8 +63,13 @@ struct Attempt {
     whitespace_tokens: u64,
     /// The tokens of earlier attempts, which this one counts as prompt.
     inherited_tokens: u64,
-    /// The server's last count of prompt and completion tokens.
-    reported_tokens: Option<u64>,
+    /// The estimate for its output.
+    output_tokens: u64,
+    /// The server's last count.
+    count: Option<Count>,
+    /// Whether that covers the whole response.
+    is_count_final: bool,
+    usage_filter: UsageFilter,
 }
 
 /// What can follow an attempt that failed.
@@ -100,6 +108,7 @@ impl Transcript {
         Transcript {
             model: request.model().to_owned(),
             choices: request.choices(),
+            prompts: request.size().prompts,
             identity: None,
             introduced: BTreeSet::new(),
             progress: Progress::default(),
@@ -108,7 +117,7 @@ impl Transcript {
             text: String::new(),
             tokens: 0,
             text_chunks: 0,
-            output_chunks: 0,
+            earlier_tokens: request.size().prompt_tokens,
             is_complete: false,
             attempt: Attempt::default(),
         }
@@ -135,7 +144,12 @@ impl Transcript {
             Next::Continue | Next::Finish | Next::Fail => return None,
         };
         self.introduced.append(&mut self.attempt.introduced);
-        self.attempt = Attempt { inherited_tokens: self.tokens, ..Attempt::default() };
+        if self.has_output {
+            self.earlier_tokens = self.total_tokens();
+        }
+        let usage_filter = request.usage_filter();
+        self.attempt =
+            Attempt { inherited_tokens: self.tokens, usage_filter, ..Attempt::default() };
         Some(body)
     }
 
@@ -153,6 +167,7 @@ impl Transcript {
                 (b"error", data) => return Err(reported(data)),
                 (_, data) if data.trim_ascii() == b"[DONE]" => {
                     self.progress.check_complete()?;
+                    check_count(self.progress.choices(), self.prompts)?;
                     self.complete(Value::Null, out);
                 }
                 (name, data) => match Chunk::parse(data) {
@@ -182,7 +197,9 @@ impl Transcript {
             Defect::Reported(status @ 400..500, json) if status != 429 => {
                 StreamError::Rejected(status, serde_json::from_slice(&json).unwrap_or_default())
             }
-            Defect::Reported(..) | Defect::Aborted | Defect::Unfinished => StreamError::Failed,
+            Defect::Reported(..) | Defect::Aborted | Defect::Unfinished | Defect::TooFew { .. } => {
+                StreamError::Failed
+            }
             Defect::Echoed => StreamError::Echoed,
             Defect::Malformed => StreamError::Malformed,
         })
@@ -199,10 +216,21 @@ impl Transcript {
         self.is_complete
     }
 
-    /// Returns the prompt and completion tokens that the server has counted. If it reports none, each
-    /// chunk of output counts as one token.
+    /// Whether the client was sent anything but roles.
+    pub fn has_output(&self) -> bool {
+        self.has_output
+    }
+
+    /// Returns the prompt and completion tokens so far, of all attempts. What the server has not
+    /// counted is estimated.
     pub fn total_tokens(&self) -> u64 {
-        self.attempt.reported_tokens.unwrap_or(self.output_chunks)
+        let Attempt { count, is_count_final, output_tokens, .. } = self.attempt;
+        // A continuation's prompt holds the earlier output.
+        match count {
+            Some(count) if is_count_final => count.total(),
+            Some(count) => count.prompt.saturating_add(count.completion.max(output_tokens)),
+            None => self.earlier_tokens.saturating_add(output_tokens),
+        }
     }
 
     /// Returns the bytes that it keeps in memory.
@@ -227,6 +255,9 @@ impl Transcript {
 
     fn complete(&mut self, finish_reason: Value, out: &mut String) {
         self.flush(finish_reason, out);
+        if let Some(usage) = self.attempt.usage_filter.finish() {
+            self.send(usage, out);
+        }
         self.is_complete = true;
         out.push_str(DONE);
     }
@@ -256,25 +287,36 @@ impl Transcript {
             return Err(Defect::Echoed);
         }
         self.progress.record(&chunk);
-        let has_text = |it: &Value| !is_empty(&it["delta"]["content"]) || has_other_output(it);
-        self.output_chunks += chunk.choices.iter().filter(|it| has_text(it)).count() as u64;
-        self.attempt.reported_tokens =
-            reported_tokens(&chunk.fields).or(self.attempt.reported_tokens);
+        self.count_tokens(&chunk);
         if self.is_continuable && !is_plain_text(&chunk) {
             self.flush(Value::Null, out);
             self.is_continuable = false;
         }
         let Chunk { mut fields, mut choices } = chunk;
         if choices.iter_mut().fold(false, |is_changed, it| self.record(it) | is_changed) {
-            fields.set("choices", choices);
+            fields.set("choices", choices.clone());
         }
         let mut usage = fields.option("usage");
         if self.attempt.inherited_tokens > 0 && usage.is_object() {
             correct_usage(&mut usage, self.attempt.inherited_tokens);
             fields.set("usage", usage);
         }
-        self.send(fields, out);
+        if self.attempt.usage_filter.apply(&mut fields, &choices) {
+            self.send(fields, out);
+        }
         Ok(())
+    }
+
+    fn count_tokens(&mut self, chunk: &Chunk) {
+        let has_text = |it: &&Value| !is_empty(&it["delta"]["content"]) || has_other_output(it);
+        let attempt = &mut self.attempt;
+        attempt.output_tokens +=
+            chunk.choices.iter().filter(has_text).map(estimate_chunk).sum::<u64>();
+        let Some(count) = Count::of(&chunk.fields) else { return };
+        // Beside one of several choices, vLLM and SGLang count only that choice.
+        let covers_all = chunk.choices.is_empty() || self.choices == 1;
+        attempt.is_count_final = covers_all && self.progress.check_complete().is_ok();
+        attempt.count = Some(count);
     }
 
     /// Whether a continuation's first text holds all earlier chunks in one, as from a server that

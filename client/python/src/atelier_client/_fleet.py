@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, kw_only=True)
 class UsageRow:
-    """The totals of a tenant's succeeded jobs."""
+    """The totals of a tenant's jobs that delivered output."""
 
     day: str | None = None
     """The date in UTC; `None` unless the request was `daily`."""

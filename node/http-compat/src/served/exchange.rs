@@ -3,12 +3,13 @@
 use super::attempts::{Attempts, Event};
 use super::convert;
 use super::failure::{self, Failure};
+use super::usage_support::{UsageNegotiation, UsageSupport};
 use crate::error::Problem;
 use crate::request::{HttpRequest, SMALL_BYTES};
 use crate::{HttpState, messages};
+use atelier_api::RelayMeter;
 use atelier_openai::{
-    Defect, Next, Request, Transcript, check_completion, check_embeddings, check_no_error,
-    response_tokens, with_model,
+    Defect, Next, Request, RequestSize, SpeechStream, Transcript, check_no_error, with_model,
 };
 use atelier_ports::relay::{Attachment, RELAY_REQUEST_BYTES_MAX, RELAY_RESPONSE_BYTES_MAX};
 use atelier_proto::peer::v1::relay_request::Endpoint;
@@ -36,13 +37,15 @@ pub(super) struct Exchange {
     request: Request,
     attempts: Attempts,
     transcript: Transcript,
+    speech: SpeechStream,
+    meter: RelayMeter,
+    usage: UsageNegotiation,
     /// Of the current attempt.
     head: Option<RelayHead>,
     /// The current attempt's body, if it is buffered.
     buffer: Vec<u8>,
     received_bytes: usize,
     reserved_bytes: usize,
-    has_sent_audio: bool,
     /// What the client gets next.
     output: Bytes,
     /// What follows the output; `None` while the response goes on.
@@ -56,7 +59,7 @@ pub(super) enum Form {
     Whole,
     /// Completion chunks.
     Events,
-    /// Opaque bytes, as they arrive.
+    /// Speech as it arrives: opaque bytes or events.
     Audio,
 }
 
@@ -67,8 +70,12 @@ impl Exchange {
         endpoint: Endpoint,
         request: Request,
         attempts: Attempts,
+        support: UsageSupport,
     ) -> Exchange {
         Exchange {
+            meter: http.gateway.relay_meter(&call.context(), attempts.job()),
+            usage: UsageNegotiation::new(support),
+            speech: SpeechStream::new(&request),
             http,
             call,
             endpoint,
@@ -79,7 +86,6 @@ impl Exchange {
             buffer: Vec::new(),
             received_bytes: 0,
             reserved_bytes: 0,
-            has_sent_audio: false,
             output: Bytes::new(),
             end: None,
         }
@@ -109,6 +115,12 @@ impl Exchange {
                 upstream.filter(|it| !it.is_empty()).unwrap_or("application/octet-stream")
             }
         }
+    }
+
+    /// Whether the response is speech in server-sent events.
+    pub(super) fn has_speech_events(&self) -> bool {
+        self.form() == Form::Audio
+            && self.content_type().to_ascii_lowercase().starts_with("text/event-stream")
     }
 
     /// Returns the next part of the response; `None` after the last.
@@ -169,6 +181,12 @@ impl Exchange {
             let problem = failure::unavailable(messages::served_reference_down(model));
             return self.attempts.decline("the worker has another model", problem).await;
         }
+        if self.form() == Form::Events {
+            let level = self.usage.begin(&attach.label, self.http.gateway.clock().now());
+            self.request.ask_for_usage(level);
+        }
+        self.meter.begin_attempt(attach.token);
+        self.speech = SpeechStream::new(&self.request);
         let body = self.transcript.begin(&self.request, &attach.model, true);
         let body = match FeatureBug::ChatRestarts.is_on() {
             true => Transcript::new(&self.request).begin(&self.request, &attach.model, true),
@@ -209,10 +227,29 @@ impl Exchange {
             self.reserve(self.transcript.held_bytes()).await?;
             return self.receive_events(&data).await;
         } else {
-            self.has_sent_audio |= !data.is_empty();
-            self.output = data;
+            self.reserve(self.speech.held_bytes()).await?;
+            return self.receive_speech(data).await;
         }
         Ok(())
+    }
+
+    async fn receive_speech(&mut self, data: Bytes) -> Result<(), Problem> {
+        let mut read = Ok(());
+        if self.has_speech_events() {
+            let mut events = Vec::new();
+            read = self.speech.read_events(&data, &mut events);
+            self.output = events.into();
+        } else {
+            self.speech.record_audio(&data);
+            self.output = data;
+        }
+        if self.speech.has_output() {
+            self.meter.record(self.speech.total_tokens());
+        }
+        match read {
+            Ok(()) => Ok(()),
+            Err(defect) => self.handle_defect(defect).await,
+        }
     }
 
     /// Whether the body is JSON that begins here. In place of a stream, that is usually an error.
@@ -220,7 +257,7 @@ impl Exchange {
         let is_json = match self.form() {
             Form::Whole => true,
             Form::Events => data.starts_with(b"{"),
-            Form::Audio => self.content_type().starts_with(JSON),
+            Form::Audio => self.content_type().starts_with(JSON) || data.starts_with(b"{\"error\""),
         };
         is_json && self.received_bytes == 0
     }
@@ -229,6 +266,10 @@ impl Exchange {
         let mut events = String::new();
         let read = self.transcript.read(data, &mut events);
         self.output = events.into();
+        if self.transcript.has_output() {
+            self.meter.record(self.transcript.total_tokens());
+            self.usage.delivered(self.http.gateway.clock().now());
+        }
         match read {
             _ if self.transcript.is_complete() => self.succeed(self.transcript.total_tokens()),
             Ok(()) => {}
@@ -243,12 +284,17 @@ impl Exchange {
         if let Some(head) = self.head.take_if(|head| is_error(head)) {
             return self.handle_error(head, body).await;
         }
-        let mut tokens = 0;
-        if !self.has_sent_audio {
-            let (form, endpoint) = (self.form(), self.endpoint);
+        if self.has_speech_events() && body.is_empty() {
+            // This completes the response if it has had its last event.
+            return self.handle_defect(Defect::Unfinished).await;
+        }
+        let mut tokens = self.speech.total_tokens();
+        if !self.speech.has_output() {
+            let (form, endpoint, size) = (self.form(), self.endpoint, self.request.size());
             let model = self.request.model().to_owned();
             let read = move |body: &[u8]| {
-                checked(body, form, endpoint, &model).map(|it| (it.into(), response_tokens(body)))
+                let output = checked(body, form, endpoint, size, &model);
+                output.map(|it| (it.into(), size.total_tokens(body)))
             };
             match convert(body, read).await? {
                 Ok(read) => (self.output, tokens) = read,
@@ -267,6 +313,14 @@ impl Exchange {
 
     /// Handles an error that the upstream has reported, by its status or within its response.
     async fn handle_error(&mut self, head: RelayHead, body: Bytes) -> Result<(), Problem> {
+        let may_retry = matches!(self.after_failure(), Next::Restart | Next::Continue);
+        let may_be_refusal = may_retry && matches!(head.status, 400 | 422 | 500);
+        if let Some(level) = self.request.usage_after_error(&body).filter(|_| may_be_refusal) {
+            // This node added the options, so it counts as no attempt.
+            self.usage.refused(level);
+            self.attempts.end(Outcome::Requeue, "the upstream refuses stream_options");
+            return Ok(());
+        }
         let reason = failure::reason_of(&head);
         let overloaded = failure::overloaded(self.request.model(), &head, &body);
         match (head.status, self.after_failure()) {
@@ -300,6 +354,7 @@ impl Exchange {
                 self.attempts.end(Outcome::Broken, reason);
                 return Err(failure::interrupted(reason));
             }
+            Next::Finish if self.form() == Form::Audio => self.succeed(self.speech.total_tokens()),
             Next::Finish => {
                 let mut ending = String::new();
                 self.transcript.finish(&mut ending);
@@ -311,10 +366,14 @@ impl Exchange {
     }
 
     fn after_failure(&self) -> Next {
-        if self.has_sent_audio { Next::Fail } else { self.transcript.next(&self.request) }
+        match self.form() {
+            Form::Audio => self.speech.after_failure(),
+            Form::Whole | Form::Events => self.transcript.next(&self.request),
+        }
     }
 
     fn succeed(&mut self, tokens: u64) {
+        self.meter.complete(tokens);
         self.attempts.succeed(tokens);
         self.end = Some(Ok(()));
     }
@@ -337,7 +396,13 @@ impl Exchange {
 }
 
 /// Returns what the client gets of a buffered body, if that is a complete response.
-fn checked(body: &[u8], form: Form, endpoint: Endpoint, model: &str) -> Result<Vec<u8>, Defect> {
+fn checked(
+    body: &[u8],
+    form: Form,
+    endpoint: Endpoint,
+    size: RequestSize,
+    model: &str,
+) -> Result<Vec<u8>, Defect> {
     match (form, endpoint) {
         _ if body.is_empty() => return Err(Defect::Unfinished),
         (Form::Events, _) => return check_no_error(body).and(Err(Defect::Unfinished)),
@@ -347,9 +412,9 @@ fn checked(body: &[u8], form: Form, endpoint: Endpoint, model: &str) -> Result<V
                 _ => Ok(body.to_vec()),
             };
         }
-        (Form::Whole, Endpoint::Embeddings) => check_embeddings(body)?,
+        (Form::Whole, Endpoint::Embeddings) => size.check_embeddings(body)?,
         (Form::Whole, _) if FeatureBug::AbortedResponseSucceeds.is_on() => {}
-        (Form::Whole, _) => check_completion(body)?,
+        (Form::Whole, _) => size.check_completion(body)?,
     }
     with_model(body, model).ok_or(Defect::Malformed)
 }

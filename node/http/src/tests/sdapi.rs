@@ -180,7 +180,9 @@ fn info(told: &Told) -> Value {
 
 /// Interrupts a call for two pictures that a worker draws.
 async fn interrupted(door: &Door, meanwhile: impl AsyncFnOnce((JobId, FencingToken))) -> Told {
-    let body = json!({ "prompt": "a cat", "seed": 5, "width": 64, "height": 128, "n_iter": 2 });
+    let body = json!({
+        "prompt": "a cat", "seed": 5, "width": 64, "height": 128, "steps": 8, "n_iter": 2,
+    });
     let interrupt = async {
         tokio::time::sleep(Duration::from_millis(50)).await;
         let lease = door.with_worker().lease();
@@ -239,6 +241,12 @@ async fn check_interruptions(door: Door) {
     assert_eq!(atelier_api::png_header::size_of(&picture(&seen)), Some((64, 128)), "as asked for");
     let none = interrupted(&door, async |_| {}).await;
     assert_eq!(none.json()["images"], json!([]));
+    let state = door.log.view().borrow().state.clone();
+    let totals = state.usage().days.values().flat_map(|tenants| tenants.values());
+    let counted: Vec<_> = totals.map(|it| (it.jobs, it.images, it.consumed.pixel_steps)).collect();
+    let finished =
+        (state.features() >= atelier_state::features::CAUSES).then_some((1, 1, 64 * 128 * 8));
+    assert_eq!(counted, Vec::from_iter(finished), "only the finished image counts");
 }
 
 #[tokio::test(start_paused = true)]

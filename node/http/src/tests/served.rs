@@ -1,6 +1,7 @@
 //! Served models, with the test in the worker's place.
 
 mod faults;
+mod usage;
 
 use super::*;
 use atelier_proto::peer::v1::relay_verdict::Outcome;
@@ -118,20 +119,23 @@ fn text_of(told: &Told) -> &str {
 async fn a_plain_response_restarts_until_it_is_whole_and_names_the_served_model() {
     let door = serving();
     let body = json!({ "model": "smol", "input": "secret", "priority": 8 });
+    let failures =
+        [(500, "{}"), (200, r#"{"error":{}}"#), (200, "{\"data\":["), (200, r#"{"data":[]}"#)];
     let worker = async {
-        for (token, status, body) in [(1, 500, "{}"), (2, 200, r#"{"error":{}}"#), (3, 200, "{\"data\":[")] {
+        for (token, (status, body)) in (1..).zip(failures) {
             let mut attempt = door.attach(token, false).await;
             attempt.begin(status, "application/json", body).await;
             assert_eq!(attempt.end().await, Some(Outcome::Retry));
         }
-        let mut attempt = door.attach(4, false).await;
-        let sent = attempt.begin(200, "application/json", r#"{"data":[],"model":"own"}"#).await;
+        let mut attempt = door.attach(5, false).await;
+        let whole = r#"{"data":[{"embedding":[1]}],"model":"own"}"#;
+        let sent = attempt.begin(200, "application/json", whole).await;
         assert_eq!(sent, json!({ "model": "own", "input": "secret" }));
         assert_eq!(attempt.end().await, Some(Outcome::Done));
     };
     let request = with(post("/v1/embeddings", &body), "x-tenant", "acme");
     let (told, ()) = tokio::join!(door.send(request), worker);
-    assert_eq!(told.json(), json!({ "data": [], "model": "smol" }));
+    assert_eq!(told.json(), json!({ "data": [{ "embedding": [1] }], "model": "smol" }));
     let job = door.job_that(|_| true).await;
     assert_eq!(told.header("x-job-id"), job.id().to_string());
     assert_eq!((job.submit.priority, &*job.submit.tenant), (8, "acme"));

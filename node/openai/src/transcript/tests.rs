@@ -252,3 +252,78 @@ fn a_text_completion_is_finished_when_each_prompt_is() {
         assert_eq!(session.next(), next);
     }
 }
+
+/// Begins a stream whose server is asked for all counts.
+fn metered(options: Value) -> Session {
+    let mut session = Session::new(options);
+    session.request.ask_for_usage(crate::UsageLevel::Continuous);
+    let sent = session.begin().expect("a first attempt");
+    assert_eq!(
+        sent["stream_options"],
+        json!({ "include_usage": true, "continuous_usage_stats": true })
+    );
+    session
+}
+
+fn counted(choices: Value, completion: u64) -> String {
+    let usage = json!({ "prompt_tokens": 100, "completion_tokens": completion });
+    format!("data: {}\n\n", json!({ "choices": choices, "usage": usage }))
+}
+
+#[test]
+fn a_client_gets_only_the_counts_that_it_asked_for() {
+    let text = counted(json!([{ "delta": { "content": "x" } }]), 2)
+        + &counted(json!([{ "delta": {}, "finish_reason": "stop" }]), 3);
+    for (options, last, expected, chunks) in [
+        (json!(null), counted(json!([]), 3), vec![], 2),
+        (json!({ "include_usage": true }), counted(json!([]), 3), vec![3], 3),
+        (json!({ "include_usage": true }), String::new(), vec![3], 3),
+        (
+            json!({ "include_usage": true, "continuous_usage_stats": true }),
+            String::new(),
+            vec![2, 3],
+            2,
+        ),
+    ] {
+        let mut session = metered(json!({ "stream_options": options }));
+        session.push(&format!("{text}{last}{DONE}")).expect("chunks");
+        let sent = session.chunks();
+        let counts = sent.iter().filter_map(|it| it["usage"]["completion_tokens"].as_u64());
+        assert_eq!((counts.collect::<Vec<_>>(), sent.len()), (expected, chunks), "{options}");
+        assert_eq!(session.transcript.total_tokens(), 103);
+    }
+}
+
+#[test]
+fn timings_outlive_a_removed_count_in_a_chunk_with_a_choice() {
+    let mut session = metered(json!({}));
+    let last =
+        json!({ "choices": [], "usage": { "prompt_tokens": 9 }, "timings": { "prompt_n": 9 } });
+    session.push(&format!("{}data: {last}\n\n", stop("a"))).expect("chunks");
+    let last = session.chunks().pop().expect("a chunk");
+    assert_eq!(
+        (&last["timings"]["prompt_n"], &last["choices"][0]["delta"]),
+        (&json!(9), &json!({}))
+    );
+    assert!(!session.out.contains("usage"));
+}
+
+#[test]
+fn an_unfinished_stream_counts_its_prompt_and_the_output_of_each_attempt_once() {
+    let mut session = metered(json!({}));
+    session.push(&tokens("a", &["a", " b"])).expect("chunks");
+    assert_eq!(session.transcript.total_tokens(), 4 + 2, "estimated");
+    session.begin().expect("continued");
+    session.push(&counted(json!([{ "delta": { "content": " c" } }]), 5)).expect("a chunk");
+    assert_eq!(session.transcript.total_tokens(), 105);
+    session.begin().expect("continued");
+    session.push(&tokens("c", &[" d"])).expect("chunks");
+    assert_eq!(session.transcript.total_tokens(), 106);
+}
+
+#[test]
+fn a_stream_is_not_complete_without_a_choice_for_each_prompt() {
+    let mut session = Session::new(json!({ "messages": null, "prompt": ["a", "b"] }));
+    assert_eq!(session.push(&(stop("a") + DONE)), Err(StreamError::Failed));
+    assert_eq!(session.next(), Next::Fail);
+}

@@ -37,7 +37,8 @@ impl Peer {
         let awaits_images = || self.awaited.has_calls() && others_draw(&self.raft);
         stay(clock, deadline, || awaits_images() || is_relaying()).await;
         self.closing.send_replace(true);
-        stay(clock, clock.now() + RELAYS_END_MAX, is_relaying).await;
+        let is_ending_relays = || is_relaying() || front.gateway.has_open_meters();
+        stay(clock, clock.now() + RELAYS_END_MAX, is_ending_relays).await;
         // Every call has its answer now, and a large one takes a while to be read.
         stay(clock, deadline, || front.open_calls() > 0 || front.is_linked()).await;
         if let calls @ 1.. = front.open_calls() {

@@ -23,7 +23,7 @@ export const fleetEn = {
   usagePeriod: "Period",
   usageDays: (days: number) => (days === 1 ? "Today" : `Last ${days} days`),
   usageNone: "No job succeeded in this period.",
-  usageRange: (since: string, until: string) => `Succeeded jobs from ${since} to ${until} (UTC).`,
+  usageRange: (since: string, until: string) => `Usage from ${since} to ${until} (UTC).`,
   usageMore: (tenants: number) => `${tenants} more are not shown; atelier usage lists all tenants.`,
   otherTenants: "(others)",
   megapixelSteps: "Megapixel-steps",

@@ -24,7 +24,7 @@ export const fleetZh: typeof fleetEn = {
   usagePeriod: "时间范围",
   usageDays: (days) => (days === 1 ? "今天" : `最近 ${days} 天`),
   usageNone: "这段时间没有成功的任务。",
-  usageRange: (since, until) => `${since} 至 ${until}（UTC）成功的任务。`,
+  usageRange: (since, until) => `${since} 至 ${until}（UTC）的用量。`,
   usageMore: (tenants) => `另有 ${tenants} 个租户未显示；atelier usage 会列出全部。`,
   otherTenants: "（其他）",
   megapixelSteps: "百万像素·步",

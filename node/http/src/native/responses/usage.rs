@@ -12,7 +12,7 @@ responses! {
         rows: Vec<UsageRow> = list(&reply.rows, UsageRow::new),
     };
 
-    /// The sums over the jobs that succeeded
+    /// The sums over the jobs that delivered output
     UsageRow(row: &wire::UsageRow) {
         /// null unless the request was daily
         day: Option<String> = non_empty(&row.day),

@@ -10,7 +10,7 @@ const EVENTS: &str = "text/event-stream";
 
 impl Door {
     /// Leases the only job to a node, and attaches that attempt.
-    async fn lease_to(&self, node: u64, can_continue: bool) -> Attempt {
+    pub(super) async fn lease_to(&self, node: u64, can_continue: bool) -> Attempt {
         let job = self.job_that(|job| job.lease().is_none()).await.id();
         self.log.apply(&[Command::Assign(Assign { job, node: NodeId(node), incarnation: 1 })]);
         let token = self.job_that(|job| job.lease().is_some()).await.last_token;
