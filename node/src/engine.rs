@@ -11,11 +11,11 @@ use anyhow::Result;
 use atelier_diffusion::tokenizer::Tokenizer;
 use atelier_diffusion::{
     AnyPipeline, AnyRun, BeginError, GuidanceRequest, Image, LoadSettings, Mask, Options, Request,
-    Source, StepError,
+    RequestError, Source, StepError,
 };
 use atelier_peer::engine_link::serve::options::Options as OrderOptions;
 use atelier_peer::engine_link::{
-    DrawFailure, DrawOrder, DrawSource, EngineServer, Teller, Told, Warning,
+    DrawFailure, DrawOrder, DrawSource, EngineServer, OrderError, Teller, Told, Warning,
 };
 use atelier_peer::ports::engine::{
     ControlNetCapacity, EngineInfo, EngineStep, ImageDefaults, Output, Point, Preview, StageTimes,
@@ -74,7 +74,7 @@ pub(crate) fn run(arguments: &Engine, settings: &LoadSettings, frames: impl Writ
         server.has_capacity(ControlNetCapacity { available_bytes, bits_per_weight });
     }
     let mut model = Adapted::new(pipeline, info.files.directory.clone());
-    server.serve_with_options(io::stdin(), &info, |order, options, tell| {
+    server.serve_with_causes(io::stdin(), &info, |order, options, tell| {
         draw(&mut model, order, options, tell)
     })?;
     Ok(())
@@ -86,7 +86,7 @@ fn draw(
     order: &DrawOrder,
     options: &OrderOptions,
     tell: &mut Teller<'_>,
-) -> Result<(), DrawFailure> {
+) -> Result<(), OrderError> {
     let request = request(order)?;
     let (begun, first) = (Instant::now(), order.resume.as_ref().map_or(0, |point| point.image));
     let (options, controlnets) = job_options::read(options)?;
@@ -181,7 +181,7 @@ struct Drawing<'a, 'b> {
 }
 
 impl Drawing<'_, '_> {
-    fn draw_one(&mut self, image: u32) -> Result<(), DrawFailure> {
+    fn draw_one(&mut self, image: u32) -> Result<(), OrderError> {
         let order = self.order;
         // Image i of a job is image 0 of a job with the seed plus i, so that any one can be drawn again alone.
         self.request.seed = order.seed.wrapping_add(u64::from(image));
@@ -272,19 +272,22 @@ impl Drawing<'_, '_> {
     }
 
     /// Leaves what is there for whoever goes on.
-    fn stopped(&mut self, at: Point) -> Result<(), DrawFailure> {
+    fn stopped(&mut self, at: Point) -> Result<(), OrderError> {
         if at.image > 0 || at.step > 0 {
             self.checkpoint(at);
         }
-        Err(DrawFailure::Stopped)
+        Err(DrawFailure::Stopped.into())
     }
 }
 
-fn not_begun(error: BeginError) -> DrawFailure {
-    match error.is_transient() {
-        // The next attempt goes to another node if one is free, and that may have more memory.
-        true => DrawFailure::Failed(error.to_string()),
-        false => DrawFailure::Refused(error.to_string()),
+fn not_begun(error: BeginError) -> OrderError {
+    match error {
+        BeginError::Memory { needed, available, .. }
+        | BeginError::Request(RequestError::Memory { needed, available })
+        | BeginError::Upscale(RequestError::Memory { needed, available }) => {
+            OrderError::too_large(error.to_string(), needed, available)
+        }
+        _ => DrawFailure::Refused(error.to_string()).into(),
     }
 }
 
@@ -327,7 +330,7 @@ mod tests {
 
     use atelier_diffusion::config::PipelineConfig;
     use atelier_diffusion::layout::Layout;
-    use atelier_diffusion::{BackendChoice, MemoryPlan, Placement, Precision, RequestError, Watch};
+    use atelier_diffusion::{BackendChoice, MemoryPlan, Placement, Precision, Watch};
 
     use super::*;
 
@@ -398,10 +401,8 @@ mod tests {
     #[test]
     fn a_picture_that_is_too_large_for_this_card_is_left_to_another() {
         let large = RequestError::Memory { needed: 2, available: 1 };
-        assert!(matches!(not_begun(large.into()), DrawFailure::Failed(_)));
-        assert!(matches!(
-            not_begun(RequestError::Steps { got: 0 }.into()),
-            DrawFailure::Refused(_)
-        ));
+        assert_eq!(not_begun(large.into()).missing_bytes, 1);
+        let invalid = not_begun(RequestError::Steps { got: 0 }.into());
+        assert!(matches!(invalid.failure, DrawFailure::Refused(_)));
     }
 }

@@ -8,9 +8,10 @@ use std::io::Read;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
-use atelier_diffusion::AnyPipeline;
+use atelier_diffusion::{AnyPipeline, ControlNetError};
+
 use atelier_diffusion::lora::{Lora as Change, LoraError};
-use atelier_peer::engine_link::{DrawFailure, DrawOrder};
+use atelier_peer::engine_link::{DrawFailure, DrawOrder, OrderError};
 use atelier_peer::model_files::{Blob, Digest, FileStamp, ModelFile, ModelFiles};
 use atelier_peer::parameters::Lora;
 
@@ -67,7 +68,7 @@ impl Adapted {
         order: &DrawOrder,
         controlnets: &[ControlNetFile],
         progress: &mut dyn FnMut(u64, u64),
-    ) -> Result<&AnyPipeline, DrawFailure> {
+    ) -> Result<&AnyPipeline, OrderError> {
         // The earlier ones must not take the memory of this order's LoRAs.
         if !self.controlnets.iter().all(|loaded| controlnets.contains(loaded)) {
             self.load(&[], progress)?;
@@ -83,7 +84,7 @@ impl Adapted {
         &mut self,
         files: &[ControlNetFile],
         progress: &mut dyn FnMut(u64, u64),
-    ) -> Result<(), DrawFailure> {
+    ) -> Result<(), OrderError> {
         let loaded = std::mem::take(&mut self.controlnets);
         let damaged =
             files.iter().find(|file| !loaded.contains(file) && !is_intact(file, progress));
@@ -91,16 +92,18 @@ impl Adapted {
             self.controlnets = loaded;
             // Another node has its own copy.
             let (path, advice) = (path.display(), "delete it so that it is fetched again");
-            return Err(DrawFailure::Failed(format!("{path} does not match its digest; {advice}")));
+            return Err(OrderError::storage(format!("{path} does not match its digest; {advice}")));
         }
         let paths: Vec<_> = files.iter().map(|file| file.path.clone()).collect();
         self.pipeline.set_controlnets(&paths, progress).map_err(|error| {
             let names = Vec::from_iter(files.iter().map(|file| file.name.as_str())).join(", ");
             let text = format!("{names}: {error}");
-            if error.is_transient() {
-                DrawFailure::Failed(text)
-            } else {
-                DrawFailure::Refused(text)
+            match error {
+                ControlNetError::Memory { needed, available } => {
+                    OrderError::too_large(text, needed, available)
+                }
+                _ if error.is_transient() => OrderError::storage(text),
+                _ => DrawFailure::Refused(text).into(),
             }
         })?;
         self.controlnets = files.to_vec();
@@ -110,14 +113,14 @@ impl Adapted {
     /// Returns the model with these LoRAs and no others. `paths` locates their files.
     ///
     /// # Errors
-    /// [`DrawFailure::Failed`] if a file is missing or damaged, or memory is short: another node may
-    /// succeed. [`DrawFailure::Refused`] if a LoRA does not fit the model.
+    /// A file is missing or damaged, or memory is short: another node may succeed. A LoRA does not
+    /// fit the model.
     fn with(
         &mut self,
         asked: &[Lora],
         paths: &BTreeMap<Digest, PathBuf>,
-    ) -> Result<&AnyPipeline, DrawFailure> {
-        let failed = |error: anyhow::Error| DrawFailure::Failed(format!("{error:#}"));
+    ) -> Result<&AnyPipeline, OrderError> {
+        let failed = |error: anyhow::Error| OrderError::storage(format!("{error:#}"));
         let located = asked.iter().map(|lora| self.locate(lora, paths));
         let located = located.collect::<Result<Vec<_>>>().map_err(failed)?;
         if self.on == located {
@@ -198,12 +201,12 @@ fn is_intact(file: &ControlNetFile, progress: &mut dyn FnMut(u64, u64)) -> bool 
     hasher.finalize().to_hex().as_str() == file.digest
 }
 
-fn failure(asked: &[Lora], error: &LoraError) -> DrawFailure {
+fn failure(asked: &[Lora], error: &LoraError) -> OrderError {
     let names: Vec<_> = asked.iter().map(|lora| lora.name.as_str()).collect();
     let text = format!("{}: {error}", names.join(", "));
-    match error {
-        LoraError::Memory { .. } => DrawFailure::Failed(text),
-        _ => DrawFailure::Refused(text),
+    match *error {
+        LoraError::Memory { needed, available } => OrderError::too_large(text, needed, available),
+        _ => DrawFailure::Refused(text).into(),
     }
 }
 
@@ -214,8 +217,8 @@ mod tests {
     #[test]
     fn loras_that_are_too_large_for_this_card_are_left_to_another() {
         let large = LoraError::Memory { needed: 2, available: 1 };
-        assert!(matches!(failure(&[], &large), DrawFailure::Failed(_)));
+        assert_eq!(failure(&[], &large).missing_bytes, 1);
         let foreign = LoraError::Unused("blocks_0".to_owned());
-        assert!(matches!(failure(&[], &foreign), DrawFailure::Refused(_)));
+        assert!(matches!(failure(&[], &foreign).failure, DrawFailure::Refused(_)));
     }
 }

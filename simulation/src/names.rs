@@ -71,7 +71,10 @@ impl Names {
                 token: it.token.0,
                 artifacts: digests(&it.artifacts),
             },
-            Command::Fail(it) | Command::FailExternal(it) => {
+            Command::Fail(it)
+            | Command::FailExternal(it)
+            | Command::EndAttempt(it, _)
+            | Command::TooLarge(it, _) => {
                 Asked::Fail { job: self.number(it.job), token: it.token.0, permanent: it.permanent }
             }
             Command::Decline(job, token) => {

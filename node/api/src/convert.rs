@@ -284,11 +284,10 @@ pub(crate) fn job(job: &Job, position: u64) -> wire::Job {
 
 /// As [`job`], with the reason why a queued job cannot start.
 pub(crate) fn job_in(state: &State, found: &Job, position: u64) -> wire::Job {
+    let mut workers = state.ready_workers(found.submit.queue.as_deref());
     let reason = match found.phase {
         Phase::Queued if state.paused() => "paused",
-        Phase::Queued if state.ready_workers(found.submit.queue.as_deref()).next().is_none() => {
-            "no_worker"
-        }
+        Phase::Queued if workers.all(|(id, _)| state.avoids(found, id)) => "no_worker",
         _ => "",
     };
     wire::Job { waiting_reason: reason.to_owned(), ..job(found, position) }

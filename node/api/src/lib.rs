@@ -163,7 +163,6 @@ pub struct Gateway {
     /// What the model takes, as others told.
     known: models::defaults::Known,
     last_lora_refresh: models::loras::LastRefresh,
-    known_capacities: models::controlnets::KnownCapacities,
     /// Linearizable reads in progress.
     reads: Reads,
     /// Timestamps of settings changes.
@@ -189,7 +188,6 @@ impl Gateway {
             reading: Arc::default(),
             known: models::defaults::Known::default(),
             last_lora_refresh: models::loras::LastRefresh::default(),
-            known_capacities: models::controlnets::KnownCapacities::default(),
             reads: Reads::default(),
             stamps: Stamps::default(),
             acknowledged: AtomicU64::new(0),

@@ -201,9 +201,8 @@ fn job_of(command: &Command) -> Option<JobId> {
         Command::Assign(assign) => Some(assign.job),
         Command::Cancel(cancel) => Some(cancel.job),
         Command::Expire(expire) => Some(expire.job),
-        Command::Fail(fail) | Command::FailExternal(fail) => Some(fail.job),
         Command::Revoke(revoke) => Some(revoke.job),
-        _ => None,
+        _ => command.failure().map(|(fail, _)| fail.job),
     }
 }
 
@@ -484,7 +483,7 @@ fn log_decisions(commands: &[Command], replies: &[Reply]) {
             Command::Forget(forget) => tracing::debug!(jobs = forget.jobs.len(), "forgets"),
             Command::Release(release) => tracing::debug!(jobs = release.jobs.len(), "releases"),
             Command::Expire(expire) => tracing::info!(job = %expire.job, "the deadline passed"),
-            Command::Fail(fail) | Command::FailExternal(fail) => {
+            Command::Fail(fail) | Command::FailExternal(fail) | Command::EndAttempt(fail, _) => {
                 let (job, token) = (fail.job, fail.token);
                 tracing::warn!(%job, %token, error = fail.error, "ends an attempt");
             }

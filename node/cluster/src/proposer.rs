@@ -21,6 +21,7 @@ use atelier_ports::tasks;
 use atelier_ports::{Clock, Entropy, Log};
 use atelier_state::Author;
 use atelier_state::command::Command;
+use atelier_state::fleet::FleetChange;
 use atelier_state::limits::ENTRY_BYTES_MAX;
 use atelier_state::reply::{LogIndex, Reply};
 use batcher::{Batcher, Next};
@@ -363,6 +364,8 @@ fn bytes_of(command: &Command) -> usize {
             bytes.sum::<usize>() + atelier_state::warning::encoded_bytes(&complete.warnings)
         }
         Command::Fail(fail) | Command::FailExternal(fail) => fail.error.len(),
+        Command::EndAttempt(fail, _) | Command::TooLarge(fail, _) => FRAME + fail.error.len(),
+        Command::ChangeFleet(FleetChange::ReportMemory(_, it)) => it.class.len() + it.model.len(),
         Command::OnBehalfOf(_, command) => bytes_of(command) - FIXED + FRAME,
         Command::Cancel(cancel) => cancel.reason.len(),
         Command::Forget(forget) => JOB * forget.jobs.len(),

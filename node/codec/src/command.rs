@@ -9,6 +9,7 @@ use super::{
 };
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::command::Command as Kind;
+use atelier_state::blame::Cause;
 use atelier_state::cluster::ClusterChange;
 use atelier_state::fleet::FleetChange;
 use atelier_state::{
@@ -114,6 +115,13 @@ fn later_to_proto(command: &Command) -> Kind {
             Kind::Decline(pb::Decline { job: job_bytes(*job), token: token.0 })
         }
         Command::FailExternal(fail) => Kind::FailExternal(fail_to_proto(fail)),
+        Command::EndAttempt(fail, cause) => {
+            let (fail, cause) = (Some(fail_to_proto(fail)), *cause as u32);
+            Kind::EndAttempt(pb::EndAttempt { fail, cause })
+        }
+        &Command::TooLarge(ref fail, missing_bytes) => {
+            Kind::TooLarge(pb::TooLarge { fail: Some(fail_to_proto(fail)), missing_bytes })
+        }
         Command::OnBehalfOf(caller, command) => Kind::OnBehalfOf(Box::new(pb::OnBehalfOf {
             caller: Some(auth::caller_to_proto(*caller)),
             command: Some(Box::new(command_to_proto(command))),
@@ -254,6 +262,18 @@ fn level_14_from_proto(kind: Kind) -> Result<Command, DecodeError> {
         }
         Kind::Decline(it) => Command::Decline(job("decline.job", &it.job)?, FencingToken(it.token)),
         Kind::FailExternal(fail) => Command::FailExternal(fail_from_proto(fail)?),
+        Kind::EndAttempt(it) => {
+            let cause =
+                Cause::from_number(it.cause).ok_or_else(|| DecodeError::missing("cause"))?;
+            Command::EndAttempt(fail_from_proto(it.fail.unwrap_or_default())?, cause)
+        }
+        Kind::TooLarge(it) => {
+            Command::TooLarge(fail_from_proto(it.fail.unwrap_or_default())?, it.missing_bytes)
+        }
+        Kind::ReportMemory(memory) => {
+            let (node, memory) = fleet::memory_from_proto(&memory);
+            Command::ChangeFleet(FleetChange::ReportMemory(node, memory))
+        }
         Kind::OnBehalfOf(outer) => {
             let command = outer.command.ok_or_else(|| DecodeError::missing("command"))?;
             let caller = auth::caller_from_proto(outer.caller)?;

@@ -5,6 +5,7 @@ use crate::command::{job, job_bytes};
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::command::Command as Kind;
 use atelier_state::NodeId;
+use atelier_state::capacity::WorkerMemory;
 use atelier_state::fleet::{Fleet, FleetChange, ModelDefaults};
 use atelier_state::usage::{Charge, Consumption, KeyUsage, Totals, Usage};
 
@@ -14,6 +15,7 @@ pub(crate) fn change_to_proto(change: &FleetChange) -> Kind {
             Kind::JoinFleet(pb::JoinFleet { address, region, nonce })
         }
         FleetChange::SetDefaults(label, it) => Kind::SetDefaults(defaults_to_proto(label, it)),
+        FleetChange::ReportMemory(node, it) => Kind::ReportMemory(memory_to_proto((&node, &it))),
         other => crate::without_encoding(&other),
     }
 }
@@ -26,6 +28,16 @@ fn defaults_to_proto(label: String, defaults: ModelDefaults) -> pb::VersionDefau
 pub(crate) fn defaults_from_proto(defaults: pb::VersionDefaults) -> (String, ModelDefaults) {
     let pb::VersionDefaults { label, width, height, steps, guided } = defaults;
     (label, ModelDefaults::new(width, height, steps, guided))
+}
+
+fn memory_to_proto((node, memory): (&NodeId, &WorkerMemory)) -> pb::WorkerMemory {
+    let WorkerMemory { class, model, spare_bytes, bits_per_thousand_weights, .. } = memory.clone();
+    pb::WorkerMemory { node: node.0, class, model, spare_bytes, bits_per_thousand_weights }
+}
+
+pub(crate) fn memory_from_proto(memory: &pb::WorkerMemory) -> (NodeId, WorkerMemory) {
+    let pb::WorkerMemory { node, class, model, spare_bytes, bits_per_thousand_weights } = memory;
+    (NodeId(*node), WorkerMemory::new(class, model, *spare_bytes, *bits_per_thousand_weights))
 }
 
 pub(crate) fn consumption_to_proto(consumed: Consumption) -> Option<pb::Consumption> {
@@ -60,6 +72,7 @@ pub fn fleet_to_proto(fleet: &Fleet) -> pb::FleetSnapshot {
         ephemeral: fleet.ephemeral.iter().map(|(node, nonce)| (node.0, *nonce)).collect(),
         used: fleet.is_used,
         defaults: defaults.collect(),
+        memory: fleet.memory.iter().map(memory_to_proto).collect(),
     }
 }
 
@@ -69,6 +82,7 @@ pub fn fleet_from_proto(snapshot: pb::FleetSnapshot) -> Fleet {
     fleet.ephemeral = snapshot.ephemeral.into_iter().map(|(id, it)| (NodeId(id), it)).collect();
     fleet.is_used = snapshot.used;
     fleet.defaults = snapshot.defaults.into_iter().map(defaults_from_proto).collect();
+    fleet.memory = snapshot.memory.iter().map(memory_from_proto).collect();
     fleet
 }
 

@@ -9,11 +9,16 @@
 //! - outputs are in the order of their index, from the one at which the work was resumed;
 //! - events are sent with `try_send`: a slow listener loses steps, and never delays them.
 
+mod work_error;
+
+pub use work_error::WorkError;
+
 use crate::model_files::ModelFiles;
 use atelier_state::lease::FencingToken;
 use atelier_state::registry::Manifest;
 use atelier_state::{Digest, Warning};
 use bytes::Bytes;
+use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
 use std::any::{TypeId, type_name};
 use std::cell::Cell;
@@ -72,6 +77,19 @@ pub trait Engine: Send + Sync + 'static {
         self.draw(work, events, stop)
     }
 
+    /// As [`Engine::run`], with the cause of a failure. A node calls this one.
+    ///
+    /// An engine that knows more than [`EngineError`] can express, such as that the work is too large
+    /// for it, implements this, and `run` in terms of it. So does an engine that wraps another.
+    fn attempt(
+        &self,
+        work: Work,
+        events: mpsc::Sender<EngineEvent>,
+        stop: CancellationToken,
+    ) -> BoxFuture<'_, Result<Vec<Output>, WorkError>> {
+        Box::pin(self.run(work, events, stop).err_into())
+    }
+
     /// The former name of [`Engine::run`].
     fn draw(
         &self,
@@ -96,7 +114,8 @@ pub trait Engine: Send + Sync + 'static {
         Vitals::default()
     }
 
-    /// Returns the memory that its largest engine has for ControlNets; `None` if that is not known.
+    /// Returns the memory that its largest engine has for ControlNets and large images; `None` if
+    /// that is not known.
     fn controlnet_capacity(&self) -> Option<ControlNetCapacity> {
         None
     }

@@ -14,6 +14,7 @@ pub mod child;
 mod convert;
 pub mod frame;
 mod keeper;
+mod order_error;
 mod pipes;
 pub mod pool;
 mod resource_usage;
@@ -22,5 +23,6 @@ mod watchdog;
 mod work;
 
 pub use child::{ChildEngine, ChildSettings};
+pub use order_error::OrderError;
 pub use pool::{Fleet, OwnCards};
 pub use serve::{DrawFailure, DrawOrder, DrawSource, EngineServer, ServeError, Teller, Told};

@@ -3,12 +3,14 @@
 use super::metrics::Metrics;
 use atelier_engine::port::{
     ControlNetCapacity, ENGINE_EVENTS_MAX, Engine, EngineError, EngineEvent, EngineState,
-    EngineStep, Output, TOKENS_STAGE, Vitals, Work,
+    EngineStep, Output, TOKENS_STAGE, Vitals, Work, WorkError,
 };
 use atelier_ports::blob_store::{Shelf, ShelfError};
 use atelier_ports::{Batch, Clock, Store, StoreError, Tree};
 use atelier_state::Digest;
+use atelier_state::blame::Cause;
 use bytes::Bytes;
+use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,10 +34,19 @@ impl Engine for MeteredEngine {
         events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
     ) -> BoxFuture<'_, Result<Vec<Output>, EngineError>> {
+        Box::pin(self.attempt(request, events, stop).map_err(|failed| failed.error))
+    }
+
+    fn attempt(
+        &self,
+        request: Work,
+        events: mpsc::Sender<EngineEvent>,
+        stop: CancellationToken,
+    ) -> BoxFuture<'_, Result<Vec<Output>, WorkError>> {
         let (tap, mut tapped) = mpsc::channel(ENGINE_EVENTS_MAX);
         let resumed = request.resume.as_ref().map(|resume| (resume.point.image, resume.point.step));
         let mut stages = Stages::new(self.clock.now(), resumed);
-        let mut drawn = self.inner.run(request, tap, stop);
+        let mut drawn = self.inner.attempt(request, tap, stop);
         Box::pin(async move {
             let mut pass_on = |event: EngineEvent| {
                 if let EngineEvent::Step(step) = &event
@@ -58,8 +69,10 @@ impl Engine for MeteredEngine {
                 pass_on(event);
             }
             stages.end(&self.metrics);
-            if let Ok(pictures) = &result {
-                self.metrics.drew(pictures);
+            match &result {
+                Ok(pictures) => self.metrics.drew(pictures),
+                Err(error) if error.cause == Cause::Capacity => self.metrics.declined_too_large(),
+                Err(_) => {}
             }
             result
         })

@@ -413,6 +413,10 @@ impl Metrics {
         self.attempts.drew(pictures);
     }
 
+    pub(crate) fn declined_too_large(&self) {
+        self.attempts.too_large.inc();
+    }
+
     /// Notes that this peer begins a job, by the wall clock in milliseconds.
     pub fn began(&self, assignment: &Assignment, now_ms: u64) {
         self.attempts.began(assignment, now_ms);

@@ -65,6 +65,8 @@ impl AtOnce {
                 Command::Assign(assign) => *effect.given.entry(assign.node).or_default() += 1,
                 Command::Fail(Fail { job, .. })
                 | Command::FailExternal(Fail { job, .. })
+                | Command::EndAttempt(Fail { job, .. }, _)
+                | Command::TooLarge(Fail { job, .. }, _)
                 | Command::Decline(job, _)
                 | Command::Revoke(Revoke { job, .. }) => {
                     self.note_requeued(&mut effect, *job);

@@ -26,6 +26,7 @@ mod archive;
 mod auth;
 mod cluster;
 mod delivered;
+mod failure;
 mod fleet;
 mod nodes;
 mod records;
@@ -36,15 +37,15 @@ mod submit;
 mod usage;
 
 use crate::auth::Caller;
-use crate::command::{Assign, Cancel, Command, Complete, Expire, Fail, Forget, Release, Revoke};
+use crate::blame::Cause;
+use crate::command::{Assign, Cancel, Command, Complete, Expire, Forget, Release, Revoke};
 use crate::features;
-use crate::job::{Attempt, Job, JobId, Phase};
+use crate::job::{Job, JobId, Phase};
 use crate::lease::{FencingToken, Lease};
 use crate::limits;
 use crate::mutants::{self, Mutant};
 use crate::registry::RegistryRefusal;
 use crate::reply::{LogIndex, Refusal, Reply};
-use crate::roster::NodeId;
 use crate::state::State;
 use crate::usage::Consumption;
 use crate::validate;
@@ -76,8 +77,10 @@ impl State {
             },
             Command::Charge(charge) => self.charge(charge),
             Command::ChangeFleet(change) => self.change_fleet(index, change),
-            Command::Fail(fail) => self.fail(index, fail, false),
-            Command::FailExternal(fail) => self.fail(index, fail, true),
+            Command::Fail(_) | Command::FailExternal(_) | Command::EndAttempt(..) => {
+                self.fail(index, command.failure().expect("it is a failure"), 0)
+            }
+            Command::TooLarge(fail, missing) => self.fail(index, (fail, Cause::Capacity), *missing),
             Command::Revoke(revoke) => self.revoke(revoke),
             Command::Decline(job, token) => self.decline(*job, *token),
             Command::Cancel(cancel) => self.cancel(index, cancel),
@@ -215,70 +218,6 @@ impl State {
         Ok(Reply::Done)
     }
 
-    fn fail(&mut self, index: LogIndex, fail: &Fail, is_external: bool) -> Result<Reply, Refusal> {
-        let job = self.job_of_token(fail.job, fail.token)?;
-        let error = cut(&fail.error);
-        let Some(lease) = job.lease().copied() else {
-            // A lease that ended without this error was revoked, or its job was called off.
-            let was_failed = matches!(job.phase, Phase::Queued | Phase::Failed);
-            let is_told = |last: &Attempt| {
-                let is_of_lease = last.token == FencingToken(0) || last.token == fail.token;
-                last.error == error && is_of_lease
-            };
-            let is_repeat = was_failed && job.attempts.last().is_some_and(is_told);
-            return repeat_or_over(job, is_repeat);
-        };
-        if self.is_candidate_failure(job) && (!is_external || self.can_compare(fail)) {
-            self.change(fail.job, |job| job.phase = Phase::Queued);
-            self.count_candidate_failure(index, fail.job, fail.finished_ms);
-            return Ok(Reply::Done);
-        }
-        let failed = self.attempt(Some(lease), error, fail.finished_ms);
-        let attempts = u32::try_from(job.attempts.len() + 1).expect("attempts are bounded");
-        assert!(attempts <= job.submit.attempts_max);
-        let is_last = fail.permanent || attempts == job.submit.attempts_max;
-        let delay_ms = if self.has_level_2() { self.backoff_ms(fail.job, attempts) } else { 0 };
-        self.change(fail.job, |job| {
-            job.attempts.push(failed);
-            if is_last {
-                job.finish(Phase::Failed, index, fail.finished_ms);
-            } else {
-                job.phase = Phase::Queued;
-                let retry_at_ms = fail.finished_ms.saturating_add(delay_ms);
-                job.retry_at_ms = if delay_ms > 0 { retry_at_ms } else { 0 };
-            }
-        });
-        Ok(Reply::Done)
-    }
-
-    /// Makes the record of a failed attempt. The version before kept the error alone.
-    fn attempt(&self, lease: Option<Lease>, error: &str, failed_ms: u64) -> Attempt {
-        let lease = lease.filter(|_| self.has_level_2());
-        Attempt {
-            token: lease.map_or(FencingToken(0), |lease| lease.token),
-            node: lease.map_or(NodeId(0), |lease| lease.node),
-            error: error.to_owned(),
-            failed_ms: if self.has_level_2() { failed_ms } else { 0 },
-        }
-    }
-
-    /// Returns the wait after a job's failed attempt, the first being 1: doubled with each, and off
-    /// by up to a fifth, so that jobs that failed together do not come back together.
-    fn backoff_ms(&self, job: JobId, attempt: u32) -> u64 {
-        let base = self.settings.jobs_backoff_ms_base();
-        let doubled = base.saturating_mul(1 << attempt.saturating_sub(1).min(32));
-        let wait = doubled.min(self.settings.jobs_backoff_ms_max());
-        let mut seed = [0; 20];
-        seed[..16].copy_from_slice(&job.to_bytes());
-        seed[16..].copy_from_slice(&attempt.to_be_bytes());
-        let hash = blake3::hash(&seed);
-        let chance = u16::from_be_bytes([hash.as_bytes()[0], hash.as_bytes()[1]]);
-        let per_mille = 800 + u64::from(chance) % 401;
-        let wait = wait.saturating_mul(per_mille) / 1_000;
-        assert!(wait <= self.settings.jobs_backoff_ms_max() * 12 / 10);
-        if base == 0 { 0 } else { wait.max(1) }
-    }
-
     fn revoke(&mut self, revoke: &Revoke) -> Result<Reply, Refusal> {
         let job = match mutants::is(Mutant::RevokeWithOldToken) {
             true => self.job(revoke.job).ok_or(Refusal::UnknownJob)?,
@@ -289,24 +228,6 @@ impl State {
             return repeat_or_over(job, job.phase == Phase::Queued);
         }
         self.change(revoke.job, |job| job.phase = Phase::Queued);
-        Ok(Reply::Done)
-    }
-
-    fn decline(&mut self, id: JobId, token: FencingToken) -> Result<Reply, Refusal> {
-        let job = self.job_of_token(id, token)?;
-        if job.submit.queue.is_none() {
-            let text = "job: expected a request for a served model, got an image job";
-            return Err(Refusal::Invalid(text.to_owned()));
-        }
-        let Some(node) = job.lease().map(|lease| lease.node) else {
-            return repeat_or_over(job, job.phase == Phase::Queued);
-        };
-        // The end of a lease clears the set.
-        let mut nodes = self.declined.remove(&id).unwrap_or_default();
-        nodes.retain(|node| self.nodes.contains_key(node));
-        nodes.insert(node);
-        self.change(id, |job| job.phase = Phase::Queued);
-        self.declined.insert(id, nodes);
         Ok(Reply::Done)
     }
 

@@ -2,6 +2,7 @@
 
 use crate::archive::Archive;
 use crate::auth::{AuthChange, Caller};
+use crate::blame::Cause;
 use crate::cluster::ClusterChange;
 use crate::features;
 use crate::fleet::FleetChange;
@@ -85,6 +86,10 @@ pub enum Command {
     Metered(Consumption, Box<Command>),
     /// Counts the output of a request that did not succeed. Needs feature level 18.
     Charge(Charge),
+    /// A failed attempt with its cause. It replaces `Fail` and `FailExternal` from feature level 18 on.
+    EndAttempt(Fail, Cause),
+    /// An attempt whose job lacked so many bytes of memory on its worker. Needs feature level 18.
+    TooLarge(Fail, u64),
 }
 
 /// Its match is exhaustive, so a new command is added here, and the property tests then demand a
@@ -109,7 +114,7 @@ kinds! {
     Submit Assign Complete Fail Revoke Cancel Forget AllocateNode RegisterNode RemoveNode Release
     Expire ForgetKeys SetSettings SetNode RaiseFeatures Mark NoteAct ChangeRegistry ChangeRegions
     ChangeAuth SetArchive ChangeCluster FailExternal OnBehalfOf Decline ChangeFleet Metered
-    Charge
+    Charge EndAttempt TooLarge
 }
 
 /// Accepts a job.
@@ -384,7 +389,7 @@ impl Command {
         Command::ChangeRegistry(Box::new(ChangeRegistry { change, author }))
     }
 
-    /// Creates the command for a failure that the model did not cause.
+    /// Creates the command for a failure that the model did not cause, below feature level 18.
     pub fn fail_external(fail: Fail, state: &State) -> Command {
         let is_on_candidate = |rollout: &Rollout| {
             state.job(fail.job).is_some_and(|job| job.model.as_ref() == Some(&rollout.candidate))
@@ -412,6 +417,9 @@ impl Command {
         match self {
             Command::Charge(_) => features::CAUSES,
             Command::Metered(_, it) if matches!(**it, Command::Cancel(_)) => features::CAUSES,
+            Command::EndAttempt(..)
+            | Command::TooLarge(..)
+            | Command::ChangeFleet(FleetChange::ReportMemory(..)) => features::CAUSES,
             Command::ChangeFleet(_) | Command::Metered(..) => features::FLEET,
             Command::Decline(..) => features::SERVED_ROUTING,
             Command::ChangeCluster(_) | Command::FailExternal(_) => features::CLUSTER_ID,

@@ -92,6 +92,9 @@ impl State {
             encoder.fleet(&self.fleet);
             encoder.usage(&self.usage, level);
         }
+        if level >= features::CAUSES {
+            encoder.memory(&self.fleet);
+        }
         Digest(*encoder.hasher.finalize().as_bytes())
     }
 

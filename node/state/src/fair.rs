@@ -94,6 +94,12 @@ impl Fair {
         *now = (*now).max(tag);
     }
 
+    /// Moves the virtual time back to the tag of a job that was leased and not served.
+    pub(crate) fn rewind(&mut self, priority: u8, tag: u64) {
+        let now = &mut self.virtual_times[usize::from(priority)];
+        *now = (*now).min(tag);
+    }
+
     /// Changes the counts of a tenant.
     pub(crate) fn count(&mut self, tenant: &Arc<str>, change: impl FnOnce(&mut Tenant)) {
         change(self.tenants.entry(Arc::clone(tenant)).or_default());

@@ -2,6 +2,7 @@
 //!
 //! An ephemeral worker may vanish at any time, so it never votes and no stored file counts on it.
 
+use crate::capacity::WorkerMemory;
 use crate::roster::{Node, NodeId};
 use crate::state::State;
 use std::collections::BTreeMap;
@@ -16,6 +17,8 @@ pub struct Fleet {
     pub is_used: bool,
     /// The defaults of each model version that a worker has loaded, by label.
     pub defaults: BTreeMap<String, ModelDefaults>,
+    /// The memory of every image worker that knows it, ephemeral or not. Empty below level 18.
+    pub memory: BTreeMap<NodeId, WorkerMemory>,
 }
 
 /// What a model version uses for the parameters that a job omits.
@@ -47,6 +50,8 @@ pub enum FleetChange {
     },
     /// Records the defaults of the version with this label.
     SetDefaults(String, ModelDefaults),
+    /// Records a worker's memory. Needs feature level 18.
+    ReportMemory(NodeId, WorkerMemory),
 }
 
 impl ModelDefaults {

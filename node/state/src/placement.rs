@@ -11,8 +11,11 @@ use crate::state::State;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Jobs that one call passes over because no free node has a version that may run them.
+/// Jobs that one call passes over, in serving order, because no free node may run them. Beyond
+/// them it considers the first jobs of each tenant, so that one tenant's backlog blocks no other.
 const SKIPPED_MAX: usize = 512;
+/// How many such first jobs one call considers, shared among the tenants.
+const HEADS_MAX: usize = 4_096;
 
 /// Suggests leases for the jobs at the head of each queue, at most `limit` of them in all.
 ///
@@ -21,8 +24,9 @@ const SKIPPED_MAX: usize = 512;
 /// Jobs go in serving order, to live nodes that have a free slot and an eligible model version, and
 /// that do not drain. Nodes out of rotation get none, unless all are. A canary gets its share of the
 /// leases and no more; only a cluster's sole worker gets all, if its share is above 0. A paused queue
-/// gives no leases. A request does not return to a node that was declined for it, and its last
-/// attempt waits for a node where it has not failed: the free slots may all be on a broken one.
+/// gives no leases. A job does not return to a node that was declined for it, and its last attempt
+/// waits for a node where it has not failed: the free slots may all be on a broken one. A canary
+/// with a share also gets the jobs that are too large for every other node.
 ///
 /// Among those, a job prefers a node in this order:
 /// 1. It has not failed there: the machine may have been the cause.
@@ -36,14 +40,27 @@ pub fn place(state: &State, alive: &BTreeSet<NodeId>, limit: usize) -> Vec<Assig
     let of_queue = |queue: Option<&str>| {
         let mut slots = Slots::new(state, queue, alive, &BTreeMap::new());
         let limit = limit.min(slots.count());
-        let jobs = state.queued_in(queue).take(limit + SKIPPED_MAX);
-        Vec::from_iter(jobs.filter_map(|(id, job)| slots.give(*id, Some(job))).take(limit))
+        let mut seen = BTreeSet::new();
+        let in_order = state.queued_in(queue).take(limit + SKIPPED_MAX).map(|(_, job)| job);
+        let heads = std::iter::once_with(|| heads(state, queue, limit)).flatten();
+        let jobs = in_order.chain(heads).filter(|job| seen.insert(job.id()));
+        Vec::from_iter(jobs.filter_map(|job| slots.give(job.id(), Some(job))).take(limit))
     };
     let waiting = state.queues().filter(|(_, queue)| queue.has_waiting());
     let mut turns: Vec<_> =
         waiting.flat_map(|(name, _)| of_queue(name).into_iter().enumerate()).collect();
     turns.sort_by_key(|(turn, _)| *turn);
     turns.into_iter().map(|(_, assign)| assign).take(limit).collect()
+}
+
+/// Returns each tenant's first jobs, if the queue is longer than what is walked in serving order.
+fn heads<'a>(state: &'a State, queue: Option<&str>, limit: usize) -> Vec<&'a Job> {
+    let Some(own) = state.queue_of(queue).filter(|it| it.queue.len() > SKIPPED_MAX) else {
+        return Vec::new();
+    };
+    let tenants = || own.fair.tenants.iter().filter(|(_, it)| it.queued > 0).map(|(name, _)| name);
+    let count = (HEADS_MAX / tenants().count().max(1)).min(limit + SKIPPED_MAX);
+    own.queue.heads(tenants(), count).iter().map(|id| state.indexed(id)).collect()
 }
 
 /// Suggests leases for jobs that are being accepted into one queue: for all of them, or for none.
@@ -133,32 +150,46 @@ impl<'a> Slots<'a> {
         self.nodes.iter().map(|free| free.slots).sum()
     }
 
+    /// Returns the free nodes that may run a job.
+    fn allowed(&self, job: Option<&Job>) -> BTreeSet<NodeId> {
+        let (state, share) = (self.state, self.share.as_ref());
+        let is_canary = |free: &Free| share.is_some_and(|it| it.canary == free.id);
+        let is_due = share.is_some_and(Share::is_due);
+        let free = self.nodes.iter().filter(|free| free.slots > 0);
+        let Some(job) = job else {
+            return free.filter(|free| is_due || !is_canary(free)).map(|free| free.id).collect();
+        };
+        let is_new = |free: &Free| job.attempts.iter().all(|attempt| attempt.node != free.id);
+        let accepts = |free: &Free| state.accepts_model(job, &free.node.model);
+        let others = || self.nodes.iter().filter(|it| !is_canary(it));
+        let needs_new = job.attempts.len() + 1 == job.submit.attempts_max as usize
+            && others().any(|it| is_new(it) && accepts(it) && !state.avoids(job, it.id));
+        let needs_canary = share.is_some_and(|it| it.percent > 0)
+            && others().next().is_some()
+            && others().all(|it| state.avoids(job, it.id));
+        let allowed = free.filter(|free| {
+            !state.avoids(job, free.id)
+                && (!needs_new || is_new(free))
+                && (is_due || needs_canary || !is_canary(free))
+                && accepts(free)
+        });
+        allowed.map(|free| free.id).collect()
+    }
+
     /// Takes the slot that the job prefers.
     fn give(&mut self, id: JobId, job: Option<&Job>) -> Option<Assign> {
-        let state = self.state;
-        let before = job.and_then(|job| state.node(job.last_node?));
+        let allowed = Some(self.allowed(job)).filter(|allowed| !allowed.is_empty())?;
+        let before = job.and_then(|job| self.state.node(job.last_node?));
         let goes_on = |Free { node, .. }: &Free| {
             before.is_some_and(|it| it.class == node.class && it.model == node.model)
         };
         let attempts = job.map_or(&[][..], |job| &job.attempts);
         let is_new = |free: &Free| attempts.iter().all(|attempt| attempt.node != free.id);
-        let is_last = job.is_some_and(|job| {
-            job.submit.queue.is_some() && attempts.len() + 1 == job.submit.attempts_max as usize
-        });
-        let needs_new =
-            is_last && self.nodes.iter().any(|it| is_new(it) && !state.is_declined(id, it.id));
         let is_canary = |free: &Free| self.share.as_ref().is_some_and(|it| it.canary == free.id);
-        let is_due = self.share.as_ref().is_some_and(Share::is_due);
         let fastest = self.nodes.iter().map(|free| free.cost_ns).filter(|cost| *cost > 0).min();
         let tier = |free: &Free| (free.cost_ns / fastest.unwrap_or(1)).checked_ilog2().unwrap_or(0);
         // The last of equals wins: from the back, that is the least id.
-        let open = self.nodes.iter_mut().rev().filter(|free| {
-            free.slots > 0
-                && !state.is_declined(id, free.id)
-                && (!needs_new || is_new(free))
-                && (is_due || !is_canary(free))
-                && job.is_none_or(|job| state.accepts_model(job, &free.node.model))
-        });
+        let open = self.nodes.iter_mut().rev().filter(|free| allowed.contains(&free.id));
         let free = open.max_by_key(|it| {
             let speed = (Reverse(tier(it)), it.slots, Reverse(it.cost_ns));
             (is_new(it), goes_on(it), is_canary(it), it.preference, speed)

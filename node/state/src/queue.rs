@@ -13,6 +13,7 @@ use crate::job::{Job, JobId};
 use crate::limits::PRIORITY_MAX;
 use imbl::{OrdMap, OrdSet};
 use std::cmp::Reverse;
+use std::sync::Arc;
 
 /// A job's place among those of its priority. It follows from what was accepted and never changes,
 /// so a job that comes back finds it again.
@@ -56,6 +57,8 @@ pub(crate) struct Queue {
     jobs: OrdMap<Place, Waiting>,
     // By the place that they begin at; where they begin depends on the past and is no truth.
     blocks: OrdMap<Place, Block>,
+    // The same places, by tenant.
+    tenants: OrdSet<(Arc<str>, Place)>,
     delayed: OrdSet<(u64, JobId)>,
     // All of both, by acceptance.
     arrivals: OrdMap<(Reverse<u8>, u64), JobId>,
@@ -76,6 +79,7 @@ const RANK_EXACT: usize = 256;
 impl PartialEq for Queue {
     fn eq(&self, other: &Queue) -> bool {
         self.jobs == other.jobs
+            && self.tenants == other.tenants
             && self.delayed == other.delayed
             && self.arrivals == other.arrivals
             && self.counts == other.counts
@@ -148,6 +152,29 @@ impl Queue {
         })
     }
 
+    /// Returns the earliest tag of a tenant's jobs that wait for a slot in one priority.
+    pub(crate) fn first_tag(&self, tenant: &Arc<str>, priority: u8) -> Option<u64> {
+        let [first, last] =
+            [Place::first, Place::last].map(|end| (Arc::clone(tenant), end(Reverse(priority))));
+        self.tenants.range(first..=last).next().map(|(_, place)| place.tag)
+    }
+
+    /// Returns the first `count` jobs of each tenant that wait for a slot, by priority and tag.
+    pub(crate) fn heads<'a>(
+        &self,
+        tenants: impl Iterator<Item = &'a Arc<str>>,
+        count: usize,
+    ) -> Vec<JobId> {
+        let (first, last) = (Place::first(Reverse(PRIORITY_MAX)), Place::last(Reverse(0)));
+        let of_tenant = |tenant: &Arc<str>| {
+            let all = (Arc::clone(tenant), first)..=(Arc::clone(tenant), last);
+            self.tenants.range(all).take(count).map(|(_, place)| *place)
+        };
+        let mut places: Vec<Place> = tenants.flat_map(of_tenant).collect();
+        places.sort_unstable();
+        places.iter().map(|place| self.jobs[place].job).collect()
+    }
+
     /// Walks the jobs that wait for the end of their back-off, the earliest first.
     pub(crate) fn delayed(&self) -> impl Iterator<Item = (JobId, u64)> {
         self.delayed.iter().map(|(retry_at_ms, job)| (*job, *retry_at_ms))
@@ -194,6 +221,7 @@ impl Queue {
             self.delayed.insert((job.retry_at_ms, job.id()));
         } else {
             let waiting = Waiting { job: job.id(), stamp: job.stamp };
+            self.tenants.insert((Arc::clone(&job.submit.tenant), place));
             if self.jobs.insert(place, waiting).is_none() {
                 self.count_in(place, job.stamp);
             }
@@ -211,6 +239,7 @@ impl Queue {
         } else {
             let waiting = self.jobs.remove(&place);
             assert!(waiting.is_some(), "a queued job has its place in the queue");
+            self.tenants.remove(&(Arc::clone(&job.submit.tenant), place));
             self.count_out(place);
         }
     }

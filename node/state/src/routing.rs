@@ -68,7 +68,7 @@ impl State {
         reference.is_some_and(|reference| !is_same_model(reference, &node.model))
     }
 
-    /// Whether a node was declined for a request since the request's last attempt.
+    /// Whether a node was declined for a request since its last attempt, or ever for an image job.
     pub fn is_declined(&self, job: JobId, node: NodeId) -> bool {
         self.declined.get(&job).is_some_and(|nodes| nodes.contains(&node))
     }

@@ -66,7 +66,7 @@ pub struct Snapshot {
     pub served: Vec<QueueRecord>,
     /// Empty below feature level 14.
     pub cluster: Arc<Cluster>,
-    /// The nodes that were declined for each request. Empty below feature level 16.
+    /// The nodes that were declined for each job. Empty below feature level 16.
     pub declined: BTreeMap<JobId, BTreeSet<NodeId>>,
     /// The reference model of each served name. Empty below feature level 16.
     pub reference_models: BTreeMap<Arc<str>, Arc<str>>,

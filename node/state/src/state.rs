@@ -48,7 +48,7 @@ pub struct State {
     pub(crate) regions: Arc<Regions>,
     pub(crate) auth: Arc<Auth>,
     pub(crate) cluster: Arc<Cluster>,
-    // The nodes that were declined for each unfinished request.
+    // The nodes that were declined for each unfinished request, or are too small for an image job.
     pub(crate) declined: OrdMap<JobId, BTreeSet<NodeId>>,
     pub(crate) reference_models: OrdMap<Arc<str>, Arc<str>>,
     pub(crate) fleet: Arc<Fleet>,
@@ -562,7 +562,7 @@ impl State {
         if job.phase.is_terminal() {
             self.untrack_in_rollout(id);
         }
-        if job.submit.queue.is_some() && job.lease().is_none() {
+        if job.phase.is_terminal() || (job.submit.queue.is_some() && job.lease().is_none()) {
             self.declined.remove(&id);
         }
         self.jobs.insert(id, job);

@@ -8,7 +8,7 @@ mod registry;
 use crate::auth::{AuthChange, KEY_NAME_BYTES_MAX, Role, is_key_name};
 use crate::cluster::ClusterChange;
 use crate::command::{
-    Command, Complete, Fail, RegisterNode, RemoveNode, Revoke, SetNode, SetSettings, Submit,
+    Command, Complete, RegisterNode, RemoveNode, Revoke, SetNode, SetSettings, Submit,
 };
 use crate::fleet::FleetChange;
 use crate::job::{ArtifactRef, JobId};
@@ -40,9 +40,10 @@ pub fn check(command: &Command) -> Result<(), Refusal> {
             check_node("node", assign.node)
         }
         Command::Complete(complete) => check_complete(complete),
-        Command::Fail(Fail { job, token, .. }) | Command::FailExternal(Fail { job, token, .. }) => {
-            check_holder(*job, *token)
-        }
+        Command::Fail(fail)
+        | Command::FailExternal(fail)
+        | Command::EndAttempt(fail, _)
+        | Command::TooLarge(fail, _) => check_holder(fail.job, fail.token),
         Command::Revoke(Revoke { job, token, .. }) | Command::Decline(job, token) => {
             check_holder(*job, *token)
         }
@@ -86,6 +87,11 @@ pub fn check(command: &Command) -> Result<(), Refusal> {
         }
         Command::ChangeFleet(FleetChange::SetDefaults(label, _)) => {
             length("label", label.len(), 1..=TEXT_BYTES_MAX)
+        }
+        Command::ChangeFleet(FleetChange::ReportMemory(node, memory)) => {
+            check_node("node", *node)?;
+            length("class", memory.class.len(), 0..=TEXT_BYTES_MAX)?;
+            length("model", memory.model.len(), 0..=TEXT_BYTES_MAX)
         }
         Command::Metered(_, command) => match **command {
             Command::Complete(_) | Command::Cancel(_) => check(command),

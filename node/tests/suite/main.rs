@@ -50,6 +50,7 @@ mod storage;
 #[path = "../support/mod.rs"]
 mod support;
 mod tls;
+mod too_large;
 mod traces;
 mod upgrade;
 mod vanished;

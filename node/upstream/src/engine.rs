@@ -5,7 +5,7 @@ use crate::upstream::Target;
 use crate::{Origins, Upstream};
 use atelier_engine::port::{
     Engine, EngineError, EngineEvent, EngineState, EngineStep, Output, StageTimes, TOKENS_STAGE,
-    Work,
+    Work, WorkError,
 };
 use atelier_ports::relay::RELAY_KIND;
 use atelier_proto::peer::v1::relay_request::Endpoint;
@@ -16,8 +16,9 @@ use atelier_proto::peer::v1::{
     WorkerFrame, origin_frame,
 };
 use atelier_state::NodeId;
+use atelier_state::blame::Cause;
 use futures_util::future::BoxFuture;
-use futures_util::{FutureExt, StreamExt};
+use futures_util::{FutureExt, StreamExt, TryFutureExt};
 use prost::Message;
 use reqwest::Response;
 use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
@@ -60,9 +61,19 @@ impl Engine for UpstreamEngine {
         events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
     ) -> BoxFuture<'_, Result<Vec<Output>, EngineError>> {
+        Box::pin(self.attempt(work, events, stop).map_err(|failed| failed.error))
+    }
+
+    fn attempt(
+        &self,
+        work: Work,
+        events: mpsc::Sender<EngineEvent>,
+        stop: CancellationToken,
+    ) -> BoxFuture<'_, Result<Vec<Output>, WorkError>> {
         Box::pin(async move {
-            let ended = stop.run_until_cancelled(self.attempt(work)).await;
-            let steps = ended.unwrap_or(Err(EngineError::Stopped))?.try_into().unwrap_or(u32::MAX);
+            let ended = stop.run_until_cancelled(self.relay(work)).await;
+            let tokens = ended.unwrap_or(Err(EngineError::Stopped)).map_err(with_cause)?;
+            let steps = tokens.try_into().unwrap_or(u32::MAX);
             let (stage, spent) = (TOKENS_STAGE.to_owned(), StageTimes::default());
             let step = EngineStep { stage, image: 0, step: steps, steps, spent, preview: None };
             // It is the only event, so the channel has capacity for it.
@@ -78,7 +89,7 @@ impl Engine for UpstreamEngine {
 
 impl UpstreamEngine {
     /// Returns the tokens of the response.
-    async fn attempt(&self, work: Work) -> Result<u64, EngineError> {
+    async fn relay(&self, work: Work) -> Result<u64, EngineError> {
         let ticket = RelayTicket::decode(work.parameters).ok().filter(|_| work.kind == RELAY_KIND);
         let (Some(ticket), Some(token)) = (ticket, work.token) else {
             return Err(EngineError::Refused(format!("this node runs only {RELAY_KIND} jobs")));
@@ -216,6 +227,17 @@ fn outcome(last: Option<OriginFrame>) -> Result<u64, EngineError> {
         Outcome::Broken => Err(EngineError::Crashed(reason)),
         Outcome::Requeue => Err(EngineError::Unfit(reason)),
         Outcome::Retry | Outcome::Unspecified => Err(EngineError::Failed(reason)),
+    }
+}
+
+fn with_cause(error: EngineError) -> WorkError {
+    let failed = WorkError::from(error);
+    match failed.error {
+        // A status cannot show who is at fault: llama.cpp returns 500 for many invalid requests.
+        EngineError::Failed(_) => failed.caused_by(Cause::PresumedRequest),
+        // A stream broke and cannot be continued.
+        EngineError::Crashed(_) => failed.without_retry(),
+        _ => failed,
     }
 }
 

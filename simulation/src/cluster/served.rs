@@ -4,6 +4,7 @@ use super::orders::lacks_input;
 use super::rest::Broken;
 use crate::checkers::versions::{InService, Share, Versions};
 use crate::names::Names;
+use atelier_state::blame::Cause;
 use atelier_state::registry::{Registry, RegistryChange, RolloutPhase, RolloutStep};
 use atelier_state::{Command, JobId, NodeId, Phase, Reply, State, features};
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,7 +41,20 @@ impl Served {
                 self.check_share(is_candidate, before).map_err(|detail| ("share", detail))?;
                 self.count("a candidate gets a lease", is_candidate);
             }
-            (Command::Fail(fail), Reply::Done) => {
+            (Command::TooLarge(fail, _), Reply::Done) => {
+                is_forgiven = after.job(fail.job).is_some_and(|job| job.phase != Phase::Failed);
+                self.forgiven.extend(is_forgiven.then_some(fail.job));
+            }
+            (Command::EndAttempt(fail, Cause::PresumedRequest), Reply::Done) => {
+                let attempts = |state: &State| state.job(fail.job).map(|job| job.attempts.len());
+                let was_leased = before.job(fail.job).is_some_and(|job| job.lease().is_some());
+                is_forgiven = was_leased && attempts(before) == attempts(after);
+                self.forgiven.extend(is_forgiven.then_some(fail.job));
+            }
+            (
+                Command::Fail(fail) | Command::EndAttempt(fail, Cause::Worker | Cause::Model),
+                Reply::Done,
+            ) => {
                 // A retried `Fail` finds no lease.
                 let leased = before.job(fail.job).filter(|job| job.lease().is_some());
                 if let Some((was, is)) = leased.zip(after.job(fail.job)) {
@@ -128,9 +142,7 @@ impl Served {
 
 /// Checks that a failure which a client has caused is not held against a candidate.
 fn check_blame(command: &Command, (before, after): (&State, &State)) -> Result<(), String> {
-    let (Command::Fail(fail) | Command::FailExternal(fail)) = command.action() else {
-        return Ok(());
-    };
+    let Some((fail, _)) = command.failure() else { return Ok(()) };
     let is_blamed = |state: &State| {
         state.registry().rollout_in_progress().is_some_and(|it| it.failed.contains(&fail.job))
     };

@@ -2,8 +2,6 @@
 
 mod capacity;
 
-pub(crate) use capacity::KnownCapacities;
-
 use crate::error::refused;
 use crate::jobs::file_stem;
 use crate::jobs::submit::level_needed;

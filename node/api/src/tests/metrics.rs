@@ -117,6 +117,7 @@ const FAMILIES: &[(&str, &str)] = &[
     ("atelier_jobs", "counter"),
     ("atelier_jobs_remembered", "gauge"),
     ("atelier_jobs_running", "gauge"),
+    ("atelier_jobs_too_large", "counter"),
     ("atelier_last_backup_timestamp_seconds", "gauge"),
     ("atelier_last_drill_timestamp_seconds", "gauge"),
     ("atelier_last_failover_seconds", "gauge"),

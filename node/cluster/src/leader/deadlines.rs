@@ -7,6 +7,7 @@
 
 use super::Moment;
 use atelier_ports::view::View;
+use atelier_state::blame::Cause;
 use atelier_state::command::{Command, Expire, Fail};
 use atelier_state::job::JobId;
 use atelier_state::lease::FencingToken;
@@ -44,7 +45,7 @@ impl Timekeeper {
                 let error = format!("the attempt ran longer than max_runtime_s {max_runtime_s}");
                 let (token, finished_ms) = (lease.token, at.wall_ms);
                 let fail = Fail { job, token, error, permanent: false, finished_ms };
-                fails.push(Command::fail_external(fail, &view.state));
+                fails.push(Command::end_attempt(fail, Cause::Request, &view.state));
             }
         }
         self.running = running;

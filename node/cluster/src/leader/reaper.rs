@@ -19,6 +19,7 @@
 use super::Moment;
 use crate::liveness::Liveness;
 use atelier_ports::view::View;
+use atelier_state::blame::Cause;
 use atelier_state::command::{Command, Fail, Revoke};
 use atelier_state::job::JobId;
 use atelier_state::lease::{FencingToken, RevokeReason};
@@ -63,7 +64,8 @@ impl Reaper {
             }
             let is_silent = now.saturating_sub(last) > timeout;
             if leases > LEASES_MAX || (is_silent && leases > LEASES_MANY) {
-                ends.push(fail(job, lease.token, leases, at.wall_ms));
+                let fail = fail(job, lease.token, leases, at.wall_ms);
+                ends.push(Command::end_attempt(fail, Cause::PresumedRequest, &view.state));
             } else if is_silent {
                 if liveness.is_alive(now, lease.node) {
                     let until = now + SHUN_LEASES * liveness.lease();
@@ -88,9 +90,9 @@ impl Reaper {
     }
 }
 
-fn fail(job: JobId, token: FencingToken, leases: u32, finished_ms: u64) -> Command {
+fn fail(job: JobId, token: FencingToken, leases: u32, finished_ms: u64) -> Fail {
     let error = format!(
         "leased {leases} times without an end; see the logs whether it takes its workers down"
     );
-    Command::Fail(Fail { job, token, error, permanent: true, finished_ms })
+    Fail { job, token, error, permanent: true, finished_ms }
 }

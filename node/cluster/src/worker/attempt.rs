@@ -1,7 +1,7 @@
 //! Runs one attempt: runs the engine, stores its outputs and records the outcome in the log.
 //!
 //! Owns the way from a lease to its end. Whatever happens, the attempt ends in one of four ways:
-//! Complete, Fail, Revoke, or nothing, when the lease has ended by itself. It must not decide
+//! Complete, a failure, Revoke, or nothing, when the lease has ended by itself. It must not decide
 //! whether its answer counts: the token does.
 
 use super::Assignment;
@@ -15,16 +15,17 @@ use atelier_artifacts::checkpoints::Checkpoints;
 use atelier_artifacts::{Artifacts, KeepError};
 use atelier_engine::port::{
     ENGINE_EVENTS_MAX, Engine, EngineCheckpoint, EngineError, EngineEvent, EngineState, Inputs,
-    Output, Work,
+    Output, Work, WorkError,
 };
 use atelier_engine::text_to_image::{loras_of, pictures_of};
 use atelier_ports::Clock;
 use atelier_ports::model_store::ModelStore;
-use atelier_ports::relay::RELAY_KIND;
 use atelier_ports::view::View;
+use atelier_state::blame::{Cause, Penalty};
 use atelier_state::command::{Command, Complete, Fail, Revoke};
 use atelier_state::job::{ArtifactRef, Digest};
 use atelier_state::lease::RevokeReason;
+use atelier_state::mutants::FeatureBug;
 use atelier_state::reply::{Refusal, Reply};
 use atelier_state::usage::Consumption;
 use atelier_state::{Warning, features, warning};
@@ -106,16 +107,23 @@ enum Ended {
     Stopped,
 }
 
-/// Whether an engine's error counts against a rollout's candidate. A client's LoRA can spoil the
-/// output of any version, which only a second attempt on the stable one would show.
-fn blames_the_model(parts: &AttemptParts, job: &Assignment, error: Option<&EngineError>) -> bool {
-    match error {
-        None | Some(EngineError::Refused(_)) => false,
-        Some(EngineError::Failed(_) | EngineError::Crashed(_)) => {
-            loras_of(&job.kind, &job.parameters).is_empty()
-                || parts.view.borrow().state.stable_workers().next().is_some()
+/// Corrects the cause that an engine has named, with what the job shows.
+fn with_likeliest_cause(parts: &AttemptParts, job: &Assignment, error: WorkError) -> WorkError {
+    // A client's weights can spoil the output of any worker and any version.
+    let has_own_weights = || !loras_of(&job.kind, &job.parameters).is_empty();
+    let has_failed_before = || {
+        let state = &parts.view.borrow().state;
+        let is_on_trial = state.consequences(job.job, Cause::Worker).strike == Penalty::Always;
+        !is_on_trial && job.failures > 0
+    };
+    match error.cause {
+        Cause::Capacity if FeatureBug::TooLargeBlamesWorker.is_on() => {
+            error.caused_by(Cause::Worker)
         }
-        Some(_) => true,
+        Cause::Worker if has_own_weights() || has_failed_before() => {
+            error.caused_by(Cause::PresumedRequest)
+        }
+        _ => error,
     }
 }
 
@@ -130,15 +138,10 @@ async fn work(
     let mut consumed = None;
     let drawn =
         draw(parts, assignment, orders, &mut checkpointer, teller, trace, &mut consumed).await;
-    let is_engine_fault =
-        consumed.is_some() && blames_the_model(parts, assignment, drawn.as_ref().err());
-    let drawn = check_model(parts).and(drawn);
+    let drawn = check_model(parts).map_err(WorkError::from).and(drawn);
     parts.clock.settled().await;
     let answer = answer_to(parts, assignment, drawn, orders, &mut checkpointer).await;
     let mut answer = match answer {
-        Some(Command::Fail(fail)) if !is_engine_fault => {
-            Command::fail_external(fail, &parts.view.borrow().state)
-        }
         Some(complete @ Command::Complete(_))
             if parts.view.borrow().state.features() >= features::FLEET =>
         {
@@ -150,15 +153,17 @@ async fn work(
     let mut verdict = conclude(parts, answer.clone(), &orders.stop).await;
     // An answer that breaks a limit would break it again.
     if let Some(Reply::Refused(Refusal::Invalid(reason))) = &verdict {
-        answer = fail(parts, assignment, &format!("result was refused: {reason}"), true);
+        let error = WorkError::from(EngineError::Failed(format!("result was refused: {reason}")));
+        answer = fail(parts, assignment, &error.without_retry());
         verdict = conclude(parts, answer.clone(), &orders.stop).await;
     }
     match (verdict, answer) {
         (None, _) => Ended::Stopped,
         (Some(Reply::Refused(refusal)), _) => Ended::TooLate(refusal),
-        (Some(_), Command::Fail(fail) | Command::FailExternal(fail)) => Ended::Failed(fail.error),
         (Some(_), Command::Revoke(_)) => Ended::Failed("the job was handed over".to_owned()),
-        (Some(_), _) => Ended::Answered,
+        (Some(_), answer) => {
+            answer.failure().map_or(Ended::Answered, |(fail, _)| Ended::Failed(fail.error.clone()))
+        }
     }
 }
 
@@ -170,22 +175,23 @@ async fn draw(
     teller: watch::Sender<Option<EngineCheckpoint>>,
     trace: &mut Option<Attempt>,
     consumed: &mut Option<Consumption>,
-) -> Result<Vec<Output>, EngineError> {
+) -> Result<Vec<Output>, WorkError> {
     let progress = parts.board.begin(assignment.job, assignment.token);
     let mut away = pin!(away(parts));
     let resume = tokio::select! {
         biased;
-        () = orders.stop.cancelled() => return Err(EngineError::Stopped),
-        () = orders.hand_over.cancelled() => return Err(EngineError::Stopped),
+        () = orders.stop.cancelled() => return Err(EngineError::Stopped.into()),
+        () = orders.hand_over.cancelled() => return Err(EngineError::Stopped.into()),
         () = &mut away => return Err(restarted()),
         resume = checkpointer.find() => resume,
     };
-    let inputs =
-        async { Ok((pictures(parts, assignment).await?, loras(parts, assignment).await?)) };
+    let inputs = async {
+        Ok::<_, WorkError>((pictures(parts, assignment).await?, loras(parts, assignment).await?))
+    };
     let (inputs, lora_paths) = tokio::select! {
         biased;
-        () = orders.stop.cancelled() => return Err(EngineError::Stopped),
-        () = orders.hand_over.cancelled() => return Err(EngineError::Stopped),
+        () = orders.stop.cancelled() => return Err(EngineError::Stopped.into()),
+        () = orders.hand_over.cancelled() => return Err(EngineError::Stopped.into()),
         inputs = inputs => inputs?,
     };
     let (events, mut told) = mpsc::channel(ENGINE_EVENTS_MAX);
@@ -201,7 +207,7 @@ async fn draw(
         take(event, &progress, &teller, trace);
     };
     let halt = orders.stop.child_token();
-    let mut drawn = parts.engine.run(request, events, halt.clone());
+    let mut drawn = parts.engine.attempt(request, events, halt.clone());
     let mut carrying = pin!(checkpointer.carry());
     let mut boundary_missed = pin!(async {
         orders.hand_over.cancelled().await;
@@ -218,7 +224,7 @@ async fn draw(
             }
             result = &mut drawn => break result,
             never = &mut carrying => match never {},
-            () = &mut boundary_missed => break Err(EngineError::Stopped),
+            () = &mut boundary_missed => break Err(EngineError::Stopped.into()),
             () = &mut away, if !has_begun => break Err(restarted()),
         }
     };
@@ -227,7 +233,8 @@ async fn draw(
     let engine = parts.engine.ready().borrow().clone();
     let size = meter::size_of(&assignment.kind, &assignment.parameters, &engine);
     *consumed = Some(meter.finish(parts.clock.now(), size));
-    parts.health.record_attempt(assignment.job, parts.model.as_deref(), &result, stopwatch);
+    let result = result.map_err(|error| with_likeliest_cause(parts, assignment, error));
+    parts.health.record_attempt(assignment.job, &result, stopwatch);
     result
 }
 
@@ -255,20 +262,20 @@ fn check_model(parts: &AttemptParts) -> Result<(), EngineError> {
 async fn loras(
     parts: &AttemptParts,
     assignment: &Assignment,
-) -> Result<BTreeMap<Digest, PathBuf>, EngineError> {
+) -> Result<BTreeMap<Digest, PathBuf>, WorkError> {
     let loras = loras_of(&assignment.kind, &assignment.parameters);
     let blobs: BTreeSet<_> = loras.iter().flat_map(|files| files.blobs()).collect();
     let Some(store) = parts.models.as_ref().filter(|_| !blobs.is_empty()) else {
         return Ok(BTreeMap::new());
     };
     let fetched = store.fetch(blobs.clone()).await;
-    let failed = |error| EngineError::Failed(format!("cannot fetch a LoRA or ControlNet: {error}"));
+    let failed = |error| WorkError::storage(format!("cannot fetch a LoRA or ControlNet: {error}"));
     fetched.map_err(failed)?;
     Ok(blobs.into_iter().map(|blob| (blob.digest, store.path(blob))).collect())
 }
 
-fn restarted() -> EngineError {
-    EngineError::Unfit("it is being started again".to_owned())
+fn restarted() -> WorkError {
+    EngineError::Unfit("it is being started again".to_owned()).into()
 }
 
 /// Returns when no engine has been ready for long.
@@ -291,12 +298,12 @@ async fn away(parts: &AttemptParts) {
 /// Fetches the pictures that a job begins from.
 ///
 /// # Errors
-/// [`EngineError::Failed`] where nobody who answers has one: whoever has it may be back for the next attempt.
-async fn pictures(parts: &AttemptParts, assignment: &Assignment) -> Result<Inputs, EngineError> {
+/// No reachable node has one. Its holder may be back for the next attempt.
+async fn pictures(parts: &AttemptParts, assignment: &Assignment) -> Result<Inputs, WorkError> {
     let mut pictures = Inputs::default();
     for digest in pictures_of(&assignment.kind, &assignment.parameters) {
         let fetched = parts.artifacts.fetch(digest).await;
-        let missing = |error| EngineError::Failed(format!("cannot fetch an input image: {error}"));
+        let missing = |error| WorkError::storage(format!("cannot fetch an input image: {error}"));
         pictures.0.insert(digest, fetched.map_err(missing)?);
     }
     Ok(pictures)
@@ -327,7 +334,7 @@ fn take(
 async fn answer_to(
     parts: &AttemptParts,
     assignment: &Assignment,
-    drawn: Result<Vec<Output>, EngineError>,
+    drawn: Result<Vec<Output>, WorkError>,
     orders: &Orders,
     checkpointer: &mut Checkpointer<'_>,
 ) -> Option<Command> {
@@ -343,7 +350,7 @@ async fn answer_to(
         }
         Err(error) => error,
     };
-    match error {
+    match &error.error {
         EngineError::Stopped if orders.hand_over.is_cancelled() && !orders.stop.is_cancelled() => {
             tokio::select! {
                 biased;
@@ -360,18 +367,14 @@ async fn answer_to(
             tracing::warn!(reason, "the job returns to the queue");
             Some(revoke(assignment))
         }
-        EngineError::Refused(_) => {
-            tracing::warn!(%error, "attempt failed for good");
-            Some(fail(parts, assignment, &error.to_string(), true))
-        }
-        EngineError::Crashed(_) | EngineError::Failed(_) | EngineError::Interrupted(_) => {
-            tracing::warn!(%error, "attempt failed");
-            // For the next attempt, here or elsewhere.
-            checkpointer.settle().await;
-            // An upstream's crash is that of a stream which cannot be continued.
-            let is_final =
-                assignment.kind == RELAY_KIND && matches!(error, EngineError::Crashed(_));
-            Some(fail(parts, assignment, &error.to_string(), is_final))
+        _ => {
+            let cause = error.cause.code();
+            tracing::warn!(%error, cause, is_final = error.is_final, "attempt failed");
+            if !error.is_final {
+                // For the next attempt, here or elsewhere.
+                checkpointer.settle().await;
+            }
+            Some(fail(parts, assignment, &error))
         }
     }
 }
@@ -394,8 +397,11 @@ fn answer_with(
         Ok(artifacts) => complete(parts, assignment, artifacts, warnings),
         Err(error) => {
             tracing::warn!(%error, "cannot store the images");
-            let permanent = matches!(error, KeepError::TooLarge(_));
-            fail(parts, assignment, &error.to_string(), permanent)
+            let error = match error {
+                KeepError::TooLarge(_) => EngineError::Refused(error.to_string()).into(),
+                _ => WorkError::storage(error.to_string()),
+            };
+            fail(parts, assignment, &error)
         }
     }
 }
@@ -445,13 +451,14 @@ fn complete(
     })
 }
 
-fn fail(parts: &AttemptParts, assignment: &Assignment, error: &str, permanent: bool) -> Command {
-    Command::Fail(Fail {
-        job: assignment.job,
-        token: assignment.token,
-        error: error[..error.floor_char_boundary(atelier_state::limits::ERROR_BYTES_MAX)]
-            .to_owned(),
-        permanent,
-        finished_ms: parts.clock.wall_ms(),
-    })
+fn fail(parts: &AttemptParts, assignment: &Assignment, failed: &WorkError) -> Command {
+    let mut error = failed.to_string();
+    error.truncate(error.floor_char_boundary(atelier_state::limits::ERROR_BYTES_MAX));
+    let (job, token, finished_ms) = (assignment.job, assignment.token, parts.clock.wall_ms());
+    let fail = Fail { job, token, error, permanent: failed.is_final, finished_ms };
+    let state = &parts.view.borrow().state;
+    match failed.cause {
+        Cause::Capacity => Command::too_large(fail, failed.missing_bytes, state),
+        cause => Command::end_attempt(fail, cause, state),
+    }
 }

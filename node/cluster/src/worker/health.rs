@@ -20,7 +20,10 @@ pub(super) use speed::Stopwatch;
 
 use super::SupervisorParts;
 use super::heartbeat::Signs;
-use atelier_engine::port::{Engine, EngineError, EngineInfo, EngineState, Output};
+use atelier_engine::port::{Engine, EngineError, EngineInfo, EngineState, Output, WorkError};
+use atelier_state::blame::Penalty;
+use atelier_state::capacity::WorkerMemory;
+use atelier_state::fleet::FleetChange;
 use atelier_state::job::JobId;
 use atelier_state::regions::{RegionsChange, WorkerHealth};
 use atelier_state::registry::RolloutPhase;
@@ -57,32 +60,23 @@ impl Health {
         }
     }
 
-    /// Records the engine's result for a job that was leased for `model`.
+    /// Records the engine's result for a job.
     pub(super) fn record_attempt(
         &self,
         job: JobId,
-        model: Option<&str>,
-        result: &Result<Vec<Output>, EngineError>,
+        result: &Result<Vec<Output>, WorkError>,
         stopwatch: Stopwatch,
     ) {
         let (state, now) = (self.state(), self.parts.clock.now());
         let rules = Rules::of(state.settings());
-        let rollout = state.registry().rollout_in_progress();
-        let is_candidate = rollout.is_some_and(|it| model == Some(&*it.candidate));
-        // A job that has failed before is a likelier cause than this node.
-        let has_failed = state.job(job).is_none_or(|job| !job.attempts.is_empty());
-        let is_served = state.job(job).is_some_and(|job| job.submit.queue.is_some());
         match result {
-            Err(EngineError::Failed(_)) if is_served => {
-                self.monitor().unblamed.insert(job);
-            }
             Ok(_) => self.record_success(stopwatch, &rules),
-            Err(EngineError::Crashed(_) | EngineError::Failed(_))
-                if !is_candidate && !has_failed =>
-            {
-                self.monitor().breaker.job_failed(now, job, &rules);
-            }
-            Err(_) => {}
+            Err(WorkError { error: EngineError::Stopped | EngineError::Unfit(_), .. }) => {}
+            Err(error) => match state.consequences(job, error.cause).breaker {
+                Penalty::Always => self.monitor().breaker.job_failed(now, job, &rules),
+                Penalty::IfJobSucceeds => _ = self.monitor().unblamed.insert(job),
+                _ => {}
+            },
         }
     }
 
@@ -103,6 +97,10 @@ impl Health {
             if let Some(health) = self.due_report(incarnation) {
                 self.report(health).await;
             }
+            if let Some(memory) = self.due_memory(incarnation) {
+                self.propose(Command::ChangeFleet(FleetChange::ReportMemory(self.node, memory)))
+                    .await;
+            }
         }
     }
 
@@ -117,22 +115,38 @@ impl Health {
         monitor.report(now, known, Peers::of(&state, self.node))
     }
 
-    /// Proposes a report and waits until the view shows it.
+    /// Returns the engine's memory, if the state has other figures.
+    fn due_memory(&self, incarnation: u64) -> Option<WorkerMemory> {
+        let capacity = self.parts.engine.as_ref()?.controlnet_capacity()?;
+        let (info, state) = (self.engine_info()?, self.state());
+        let bits = (capacity.bits_per_weight * 1_000.0) as u64;
+        let memory = WorkerMemory::new(&info.class, &info.model, capacity.available_bytes, bits);
+        let may_report =
+            state.features() >= features::CAUSES && self.is_current(&state, incarnation);
+        (may_report && state.fleet().memory.get(&self.node) != Some(&memory)).then_some(memory)
+    }
+
     async fn report(&self, health: WorkerHealth) {
         let (node, before) = (self.node, self.state().regions().worker(self.node));
-        let command =
-            Command::regions(RegionsChange::Report(node, health), self.parts.clock.wall_ms());
+        let change = RegionsChange::Report(node, health);
+        if self.propose(Command::regions(change, self.parts.clock.wall_ms())).await {
+            log_change(node, before, health);
+        }
+    }
+
+    /// Proposes a report and waits until the view shows it; false if it was not recorded.
+    async fn propose(&self, command: Command) -> bool {
         match self.parts.proposer.propose(command).await {
             Ok((_, Reply::Refused(refusal))) => tracing::debug!(%refusal, "health report refused"),
             Ok((index, _)) => {
-                log_change(node, before, health);
                 // The log is gone only at shutdown.
                 let _ = self.parts.log.view().wait_for(|view| view.applied >= index).await;
-                return;
+                return true;
             }
             Err(error) => tracing::debug!(%error, "cannot report this worker's health"),
         }
         self.parts.clock.sleep(RETRY).await;
+        false
     }
 
     async fn keep_probing(&self, mut signs: watch::Receiver<Signs>) -> Infallible {

@@ -3,6 +3,7 @@
 #![allow(missing_docs, clippy::unwrap_used, unreachable_pub)]
 
 mod artifacts;
+mod capacity;
 mod engine_link;
 mod fake_engine;
 mod fleet;

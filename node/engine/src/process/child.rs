@@ -8,9 +8,10 @@ use super::resource_usage;
 use super::work::Queued;
 use crate::port::{
     ControlNetCapacity, Engine, EngineError, EngineEvent, EngineState, Output, StoredVersion,
-    Vitals, Work,
+    Vitals, Work, WorkError,
 };
 use atelier_state::registry::Manifest;
+use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -125,7 +126,7 @@ impl ChildEngine {
         request: Work,
         events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
-    ) -> Result<Vec<Output>, EngineError> {
+    ) -> Result<Vec<Output>, WorkError> {
         // A dropped future cancels the child token, and with it the work.
         let stop = stop.child_token();
         let _stop_when_dropped = stop.clone().drop_guard();
@@ -154,14 +155,14 @@ impl ChildEngine {
             biased;
             result = carried => result,
             () = unfit => Err(self.gone()),
-            () = never_begun => Err(EngineError::Stopped),
+            () = never_begun => Err(EngineError::Stopped.into()),
         }
     }
 
-    fn gone(&self) -> EngineError {
+    fn gone(&self) -> WorkError {
         match &*self.state.borrow() {
-            EngineState::Unfit(error) => EngineError::Unfit(error.clone()),
-            _ => EngineError::Stopped,
+            EngineState::Unfit(error) => EngineError::Unfit(error.clone()).into(),
+            _ => EngineError::Stopped.into(),
         }
     }
 }
@@ -173,6 +174,15 @@ impl Engine for ChildEngine {
         events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
     ) -> BoxFuture<'_, Result<Vec<Output>, EngineError>> {
+        Box::pin(self.attempt(request, events, stop).map_err(|failed| failed.error))
+    }
+
+    fn attempt(
+        &self,
+        request: Work,
+        events: mpsc::Sender<EngineEvent>,
+        stop: CancellationToken,
+    ) -> BoxFuture<'_, Result<Vec<Output>, WorkError>> {
         Box::pin(self.draw_one(request, events, stop))
     }
 

@@ -126,7 +126,7 @@ impl Keeper {
                     // Report the crash only now that the child has exited. The caller may be
                     // gone.
                     if let Some(answer) = owed {
-                        let _ = answer.send(Err(EngineError::Crashed(crash.to_string())));
+                        let _ = answer.send(Err(EngineError::Crashed(crash.to_string()).into()));
                     }
                 }
             }

@@ -8,11 +8,12 @@ use super::resource_usage;
 use crate::gpu::Cards;
 use crate::port::{
     ControlNetCapacity, Engine, EngineError, EngineEvent, EngineState, Output, StoredVersion,
-    Vitals, Work,
+    Vitals, Work, WorkError,
 };
-use futures_util::StreamExt;
+use atelier_state::blame::Cause;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::select_all;
+use futures_util::{StreamExt, TryFutureExt};
 use std::sync::{Arc, Weak};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinHandle;
@@ -73,33 +74,57 @@ impl Fleet {
         request: Work,
         events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
-    ) -> Result<Vec<Output>, EngineError> {
+    ) -> Result<Vec<Output>, WorkError> {
         let class = request.resume.as_ref().map(|resume| resume.class.as_str());
-        let claim = tokio::select! {
-            biased;
-            () = stop.cancelled() => return Err(EngineError::Stopped),
-            claim = self.claim(class) => claim?,
-        };
-        self.engines[claim.at].run(request, events, stop).await
+        let mut too_small = None;
+        loop {
+            let claim = tokio::select! {
+                biased;
+                () = stop.cancelled() => return Err(EngineError::Stopped.into()),
+                claim = self.claim(class, too_small.as_ref()) => claim?,
+            };
+            let engine = &self.engines[claim.at];
+            let spare_bytes = spare_bytes(engine.as_ref());
+            match engine.attempt(request.clone(), events.clone(), stop.clone()).await {
+                Err(error) if error.cause == Cause::Capacity => {
+                    if !self.has_larger(too_small.insert(TooSmall { spare_bytes })) {
+                        return Err(error);
+                    }
+                }
+                result => return result,
+            }
+        }
+    }
+
+    fn has_larger(&self, too_small: &TooSmall) -> bool {
+        self.engines.iter().any(|engine| too_small.is_below(engine.as_ref()))
     }
 
     /// Waits for an engine that is ready and free.
     ///
     /// # Errors
-    /// [`EngineError::Unfit`] when all have given up, [`EngineError::Stopped`] when they have ended.
+    /// [`EngineError::Unfit`] when all have given up, or all that are large enough;
+    /// [`EngineError::Stopped`] when they have ended.
     ///
     /// # Cancel safety
     /// Safe: the place in the order is given up.
-    async fn claim(&self, class: Option<&str>) -> Result<Claim<'_>, EngineError> {
+    async fn claim(
+        &self,
+        class: Option<&str>,
+        too_small: Option<&TooSmall>,
+    ) -> Result<Claim<'_>, EngineError> {
         let _turn = self.turn.acquire().await.expect("it is never closed");
         let (mut busy, mut state) = (self.busy.subscribe(), self.state.clone());
         loop {
-            if let Some(at) = self.free(class) {
+            if let Some(at) = self.free(class, too_small) {
                 self.busy.send_modify(|busy| busy[at] = true);
                 return Ok(Claim { fleet: self, at });
             }
             if let EngineState::Unfit(error) = &*state.borrow_and_update() {
                 return Err(EngineError::Unfit(error.clone()));
+            }
+            if too_small.is_some_and(|it| !self.has_larger(it)) {
+                return Err(EngineError::Unfit("its largest engine is restarting".to_owned()));
             }
             tokio::select! {
                 _ = busy.changed() => {}
@@ -110,10 +135,11 @@ impl Fleet {
 
     /// The first engine that could begin now. One of the class comes before others: it alone can go on where an earlier
     /// attempt stood.
-    fn free(&self, class: Option<&str>) -> Option<usize> {
+    fn free(&self, class: Option<&str>, too_small: Option<&TooSmall>) -> Option<usize> {
         let busy = self.busy.borrow();
+        let fits = |at: usize| too_small.is_none_or(|it| it.is_below(self.engines[at].as_ref()));
         let able = self.engines().into_iter().enumerate().filter_map(|(at, state)| match state {
-            EngineState::Ready(info) if !busy[at] => Some((at, info)),
+            EngineState::Ready(info) if !busy[at] && fits(at) => Some((at, info)),
             _ => None,
         });
         able.min_by_key(|(_, info)| class != Some(info.class.as_str())).map(|(at, _)| at)
@@ -127,6 +153,15 @@ impl Engine for Fleet {
         events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
     ) -> BoxFuture<'_, Result<Vec<Output>, EngineError>> {
+        Box::pin(self.attempt(request, events, stop).map_err(|failed| failed.error))
+    }
+
+    fn attempt(
+        &self,
+        request: Work,
+        events: mpsc::Sender<EngineEvent>,
+        stop: CancellationToken,
+    ) -> BoxFuture<'_, Result<Vec<Output>, WorkError>> {
         Box::pin(self.draw_one(request, events, stop))
     }
 
@@ -166,6 +201,22 @@ impl Engine for Fleet {
     fn has_configured_model(&self) -> bool {
         self.engines.iter().all(|engine| engine.has_configured_model())
     }
+}
+
+/// The largest engine that a piece of work did not fit into.
+struct TooSmall {
+    spare_bytes: Option<u64>,
+}
+
+impl TooSmall {
+    fn is_below(&self, engine: &dyn Engine) -> bool {
+        self.spare_bytes.is_some() && spare_bytes(engine) > self.spare_bytes
+    }
+}
+
+/// `None` while the engine is not ready.
+fn spare_bytes(engine: &dyn Engine) -> Option<u64> {
+    engine.controlnet_capacity().map(|capacity| capacity.available_bytes)
 }
 
 /// An engine that has work, until this is dropped.

@@ -5,6 +5,7 @@
 
 use super::convert::{loras_from_wire, ready_to_wire};
 use super::frame::{FrameError, read_frame, write_frame};
+use super::order_error::OrderError;
 use crate::port::{ControlNetCapacity, EngineInfo, EngineStep, Output, Point, Preview, StageTimes};
 use crate::text_to_image::{Guidance, Lora};
 use atelier_proto::engine::v1::{
@@ -181,15 +182,12 @@ impl<W: Write> EngineServer<W> {
         })
     }
 
-    /// Announces itself, then generates what is requested until the node closes the pipe.
-    ///
-    /// `draw` reports each step and each image to its last argument, and stops when that returns
-    /// false.
+    /// As [`EngineServer::serve_with_causes`], for an engine that names no causes.
     ///
     /// # Errors
     /// As [`ServeError`] tells; end the process then.
     pub fn serve_with_options<R, D>(
-        mut self,
+        self,
         requests: R,
         ready: &EngineInfo,
         mut draw: D,
@@ -197,6 +195,28 @@ impl<W: Write> EngineServer<W> {
     where
         R: Read + Send + 'static,
         D: FnMut(&DrawOrder, &wire::Options, &mut Teller<'_>) -> Result<(), DrawFailure>,
+    {
+        self.serve_with_causes(requests, ready, |order, options, tell| {
+            Ok(draw(order, options, tell)?)
+        })
+    }
+
+    /// Announces itself, then generates what is requested until the node closes the pipe.
+    ///
+    /// `draw` reports each step and each image to its last argument, and stops when that returns
+    /// false.
+    ///
+    /// # Errors
+    /// As [`ServeError`] tells; end the process then.
+    pub fn serve_with_causes<R, D>(
+        mut self,
+        requests: R,
+        ready: &EngineInfo,
+        mut draw: D,
+    ) -> Result<(), ServeError>
+    where
+        R: Read + Send + 'static,
+        D: FnMut(&DrawOrder, &wire::Options, &mut Teller<'_>) -> Result<(), OrderError>,
     {
         let ready = ready_to_wire(ready, self.self_test);
         let ready = wire::Ready { controlnet_capacity: self.capacity, ..ready };
@@ -222,9 +242,11 @@ impl<W: Write> EngineServer<W> {
                     draw(order, &options, tell)
                 })?;
             halt.forget(order.work);
+            // A client chooses the weights of LoRAs and ControlNets, and must not restart the engine.
+            let is_plain = order.loras.is_empty() && options.paths.is_empty();
             match &result {
                 Ok(()) => numeric_failures = 0,
-                Err(DrawFailure::Numeric(error)) => {
+                Err(OrderError { failure: DrawFailure::Numeric(error), .. }) if is_plain => {
                     numeric_failures += 1;
                     if numeric_failures == NUMERIC_FAILURES_MAX {
                         // Unanswered: else the peer would send the next job to an engine that ends.
@@ -233,7 +255,11 @@ impl<W: Write> EngineServer<W> {
                 }
                 Err(_) => {}
             }
-            self.answer_result(order.work, result)?;
+            let done = Reply::Done(wire::Done { work: order.work });
+            answer(
+                &mut self.answers,
+                result.map_or_else(|it| it.into_wire(order.work), |()| done),
+            )?;
         }
         Ok(())
     }
@@ -243,12 +269,12 @@ impl<W: Write> EngineServer<W> {
         order: &DrawOrder,
         halt: &Halt,
         draw: &mut D,
-    ) -> Result<Result<(), DrawFailure>, FrameError>
+    ) -> Result<Result<(), OrderError>, FrameError>
     where
-        D: FnMut(&DrawOrder, &mut Teller<'_>) -> Result<(), DrawFailure>,
+        D: FnMut(&DrawOrder, &mut Teller<'_>) -> Result<(), OrderError>,
     {
         if halt.holds(order.work) {
-            return Ok(Err(DrawFailure::Stopped));
+            return Ok(Err(DrawFailure::Stopped.into()));
         }
         let mut written = Ok(());
         let result = draw(order, &mut |told| {
@@ -260,25 +286,11 @@ impl<W: Write> EngineServer<W> {
         match written {
             Ok(()) => Ok(result),
             // Nothing of it was written; the order is at fault.
-            Err(error @ FrameError::TooLong(_)) => Ok(Err(DrawFailure::Refused(error.to_string()))),
+            Err(error @ FrameError::TooLong(_)) => {
+                Ok(Err(DrawFailure::Refused(error.to_string()).into()))
+            }
             Err(error) => Err(error),
         }
-    }
-
-    fn answer_result(
-        &mut self,
-        work: u64,
-        result: Result<(), DrawFailure>,
-    ) -> Result<(), FrameError> {
-        let last = match result {
-            Ok(()) => Reply::Done(wire::Done { work }),
-            Err(DrawFailure::Refused(error)) => failed(work, &error, true),
-            Err(DrawFailure::Failed(error) | DrawFailure::Numeric(error)) => {
-                failed(work, &error, false)
-            }
-            Err(DrawFailure::Stopped) => Reply::Stopped(wire::Stopped { work }),
-        };
-        answer(&mut self.answers, last)
     }
 }
 
@@ -369,10 +381,6 @@ fn read_requests(
 
 fn answer(answers: &mut impl Write, reply: Reply) -> Result<(), FrameError> {
     write_frame(answers, &EngineReply { reply: Some(reply) })
-}
-
-fn failed(work: u64, error: &str, permanent: bool) -> Reply {
-    Reply::Failed(wire::Failed { work, error: error.to_owned(), permanent })
 }
 
 fn told_to_wire(work: u64, told: Told) -> Reply {

@@ -2,11 +2,12 @@
 
 use super::child::ChildSettings;
 use super::convert::{lora_to_wire, options_to_wire};
+use super::order_error;
 use super::pipes::{Crash, Process};
 use super::watchdog::Patience;
 use crate::port::{
     EngineCheckpoint, EngineError, EngineEvent, EngineInfo, EngineStep, Inputs, Output, Point,
-    Preview, Resume, StageTimes, Work,
+    Preview, Resume, StageTimes, Work, WorkError,
 };
 use crate::text_to_image::{Guidance, ParametersError, Source, TextToImage, decode_whole};
 use atelier_prompt::options::output_size;
@@ -22,7 +23,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-pub(super) type Answer = oneshot::Sender<Result<Vec<Output>, EngineError>>;
+pub(super) type Answer = oneshot::Sender<Result<Vec<Output>, WorkError>>;
 
 /// A validated request.
 #[derive(Debug)]
@@ -47,18 +48,19 @@ impl Queued {
         events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
         answer: Answer,
-    ) -> Result<Queued, EngineError> {
+    ) -> Result<Queued, WorkError> {
         let refuse = |error: ParametersError| EngineError::Refused(error.to_string());
         let whole = decode_whole(&request.kind, &request.parameters).map_err(refuse)?;
-        let options = options_to_wire(&whole, &request)?;
+        let missing = |error: EngineError| WorkError::storage(error.to_string());
+        let options = options_to_wire(&whole, &request).map_err(missing)?;
         let parameters = TextToImage::from_wire(whole).map_err(refuse)?;
         parameters.validate().map_err(refuse)?;
         let source = parameters.source.as_ref().map(|source| begin_from(source, &request.inputs));
         let loras = parameters.loras.iter().map(|lora| lora_to_wire(lora, &request.lora_paths));
         Ok(Queued {
             work: request.work,
-            source: source.transpose()?,
-            loras: loras.collect::<Result<_, _>>()?,
+            source: source.transpose().map_err(missing)?,
+            loras: loras.collect::<Result<_, _>>().map_err(missing)?,
             parameters,
             options,
             checkpoint_steps: request.checkpoint_steps,
@@ -85,8 +87,8 @@ pub(super) async fn carry(
     let Queued { work, parameters, source, loras, options, checkpoint_steps, resume, .. } = work;
     let draw = draw_request(parameters.resolve(info), source, loras, options);
     let result = match draw {
-        _ if stop.is_cancelled() => Err(EngineError::Stopped),
-        Err(refused) => Err(refused),
+        _ if stop.is_cancelled() => Err(EngineError::Stopped.into()),
+        Err(refused) => Err(refused.into()),
         Ok(draw) => {
             let resume = resume.and_then(|resume| usable(resume, info, &draw));
             let mut drawing = Drawing {
@@ -153,7 +155,7 @@ impl Drawing {
         process: &mut Process,
         request: EngineRequest,
         stop: &CancellationToken,
-    ) -> Result<Result<Vec<Output>, EngineError>, Crash> {
+    ) -> Result<Result<Vec<Output>, WorkError>, Crash> {
         process.send(request, self.patience.silence()).await?;
         let mut stop_sent = false;
         loop {
@@ -175,7 +177,7 @@ impl Drawing {
     }
 
     /// Takes one reply; the last one is an answer.
-    fn take(&mut self, reply: Reply) -> Result<Option<Result<Vec<Output>, EngineError>>, Crash> {
+    fn take(&mut self, reply: Reply) -> Result<Option<Result<Vec<Output>, WorkError>>, Crash> {
         let result = match reply {
             Reply::Step(step) if step.work == self.work => {
                 self.patience.told(&step, Instant::now());
@@ -198,11 +200,12 @@ impl Drawing {
                 }
                 Ok(std::mem::take(&mut self.pictures))
             }
-            Reply::Failed(failed) if failed.work == self.work => Err(match failed.permanent {
-                true => EngineError::Refused(failed.error),
-                false => EngineError::Failed(failed.error),
-            }),
-            Reply::Stopped(stopped) if stopped.work == self.work => Err(EngineError::Stopped),
+            Reply::Failed(failed) if failed.work == self.work => {
+                Err(order_error::from_wire(failed))
+            }
+            Reply::Stopped(stopped) if stopped.work == self.work => {
+                Err(EngineError::Stopped.into())
+            }
             other => return Err(Crash::unexpected(&other)),
         };
         Ok(Some(result))

@@ -16,6 +16,7 @@ const REASONS: [&str; 3] = ["first", "failed", "node_lost"];
 pub(super) struct Attempts {
     waits: Histogram,
     begun: Family<Reason, Counter>,
+    pub(super) too_large: Counter,
     images: Counter,
     pixels: Histogram,
     batch: Histogram,
@@ -36,6 +37,7 @@ impl Attempts {
             // From at once to most of a day.
             waits: Histogram::new(exponential_buckets(0.005, 2.0, 24)),
             begun,
+            too_large: Counter::default(),
             images: Counter::default(),
             // From 128 to 2,048 pixels a side.
             pixels: Histogram::new(exponential_buckets(16_384.0, 4.0, 5)),
@@ -47,8 +49,10 @@ impl Attempts {
         let help =
             "Queue wait of jobs whose first attempt ran on this node, by the nodes' wall clocks";
         registry.register_with_unit("queue_wait", help, Unit::Seconds, self.waits.clone());
-        let help = "Attempts started on this node, by cause: the first, after a failure, or after a node was lost, restarted or drained";
+        let help = "Attempts started on this node, by cause: the first, after a failure, or after a node was lost, restarted, drained or too small";
         registry.register("job_attempts", help, self.begun.clone());
+        let help = "Jobs that this node declined because they did not fit into its memory";
+        registry.register("jobs_too_large", help, self.too_large.clone());
         registry.register("images", "Images generated on this node", self.images.clone());
         let help = "Pixels per image generated on this node";
         registry.register("image_pixels", help, self.pixels.clone());

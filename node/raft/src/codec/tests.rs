@@ -19,6 +19,7 @@ use std::fmt::Write as _;
 
 mod archive;
 mod auth;
+mod blame;
 mod cluster;
 mod fleet;
 mod level;

@@ -1,4 +1,4 @@
-//! Admits ephemeral workers, and records the defaults of model versions.
+//! Admits ephemeral workers, and records the defaults of model versions and the workers' memory.
 
 use crate::command::AllocateNode;
 use crate::fleet::{FleetChange, ModelDefaults};
@@ -19,6 +19,11 @@ impl State {
                 self.join(index, address, region, *nonce)
             }
             FleetChange::SetDefaults(label, defaults) => self.set_defaults(label, *defaults),
+            FleetChange::ReportMemory(node, memory) => {
+                self.node(*node).ok_or(Refusal::UnknownNode)?;
+                self.record_memory(*node, memory);
+                Ok(Reply::Done)
+            }
         }
     }
 

@@ -94,6 +94,9 @@ impl State {
         self.remove_node_models(remove.node);
         self.remove_node_health(remove.node);
         self.remove_node_storage(remove.node);
+        if self.fleet.memory.contains_key(&remove.node) {
+            Arc::make_mut(&mut self.fleet).memory.remove(&remove.node);
+        }
         let is_ephemeral = self.is_ephemeral(remove.node);
         if is_ephemeral {
             Arc::make_mut(&mut self.fleet).ephemeral.remove(&remove.node);

@@ -1,7 +1,6 @@
 //! Applies the steps of a rollout, and counts the leases and results that decide it.
 
 use super::registry::Outcome;
-use crate::command::Fail;
 use crate::features;
 use crate::job::{Job, JobId};
 use crate::limits::{CANDIDATE_FAILURES_MAX, NODES_MAX};
@@ -213,12 +212,15 @@ impl State {
         }
     }
 
-    /// Whether a request that the candidate refused is tried on the stable version, which shows
-    /// whose fault it is. Such jobs never reach the limit that rolls back.
-    pub(super) fn can_compare(&self, fail: &Fail) -> bool {
-        let failed = self.registry.rollout.as_ref().map_or(0, |rollout| rollout.failed.len());
-        fail.permanent
-            && failed < CANDIDATE_FAILURES_MAX / 2
+    /// Whether a job that is presumed to be at fault can be tried on the stable version.
+    ///
+    /// A client can send any number of such jobs, so they never reach the limit that rolls back,
+    /// and from feature level 18 on they do not hold up the switch after the promotion.
+    pub(super) fn has_room_to_compare(&self) -> bool {
+        let rollout = self.registry.rollout.as_ref();
+        let is_promoted = rollout.is_some_and(|it| it.phase == RolloutPhase::Switching);
+        rollout.map_or(0, |it| it.failed.len()) < CANDIDATE_FAILURES_MAX / 2
+            && !(is_promoted && self.features.0 >= features::CAUSES)
             && self.stable_workers().next().is_some()
     }
 
@@ -249,8 +251,8 @@ impl State {
         }
     }
 
-    /// Whether a leased job's failure is charged to a candidate instead of the job.
-    pub(super) fn is_candidate_failure(&self, job: &Job) -> bool {
+    /// Whether a leased job runs on a candidate that is on trial, or is being rolled back.
+    pub(crate) fn runs_on_candidate(&self, job: &Job) -> bool {
         let (Some(rollout), Some(lease)) = (&self.registry.rollout, job.lease()) else {
             return false;
         };

@@ -19,6 +19,8 @@ pub(super) fn check(state: &State) -> Result<(), Violation> {
         || "charges below feature level 18".to_owned(),
     )?;
     let is_sound = fleet.ephemeral.keys().all(|node| state.node(*node).is_some())
+        && fleet.memory.keys().all(|node| state.node(*node).is_some())
+        && (state.features.0 >= features::CAUSES || fleet.memory.is_empty())
         && (fleet.is_used || fleet.ephemeral.is_empty())
         && fleet.defaults.len() <= VERSIONS_MAX + 1;
     ensure(is_sound, Invariant::S6, || format!("the fleet is {fleet:?}"))?;

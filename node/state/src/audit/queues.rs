@@ -36,7 +36,9 @@ pub(super) fn check(state: &State) -> Result<(), Violation> {
 fn check_routing(state: &State) -> Result<(), Violation> {
     let has_level = state.features.0 >= features::SERVED_ROUTING;
     for (id, nodes) in state.declined.iter() {
-        let is_open = |job: &Job| job.submit.queue.is_some() && !job.phase.is_terminal();
+        let has_causes = state.features.0 >= features::CAUSES;
+        let is_open =
+            |job: &Job| (has_causes || job.submit.queue.is_some()) && !job.phase.is_terminal();
         let is_valid = state.job(*id).is_some_and(is_open) && nodes.len() <= NODES_MAX;
         ensure(has_level && is_valid, Invariant::S6, || format!("job {id} has declined nodes"))?;
     }

@@ -7,7 +7,8 @@ mod rest;
 use super::{Invariant, Violation, ensure, registry, violation};
 use crate::archive::Archive;
 use crate::auth::{Anonymous, Caller};
-use crate::command::{Command, Revoke, Submit};
+use crate::blame::Cause;
+use crate::command::{Command, Fail, Revoke, Submit};
 use crate::features;
 use crate::fleet::FleetChange;
 use crate::job::{Job, JobId, Phase};
@@ -33,7 +34,10 @@ pub fn check_step(
         check_caller(before, *caller, reply)?;
     }
     let command = match command.action() {
-        Command::FailExternal(fail) => &Command::Fail(fail.clone()),
+        Command::TooLarge(fail, _) | Command::EndAttempt(fail, Cause::Capacity) => {
+            &declined_as(fail, after)
+        }
+        Command::FailExternal(fail) | Command::EndAttempt(fail, _) => &Command::Fail(fail.clone()),
         &Command::Decline(job, token) => {
             &Command::Revoke(Revoke { job, token, reason: RevokeReason::Drained })
         }
@@ -65,6 +69,15 @@ pub fn check_step(
     step.check_records()?;
     step.check_usage()?;
     step.check_outcome()
+}
+
+/// Returns the command whose effect a declined attempt must have: it costs nothing, or is the last.
+fn declined_as(fail: &Fail, after: &State) -> Command {
+    let (job, token) = (fail.job, fail.token);
+    match after.job(job).is_some_and(|job| job.phase == Phase::Failed) {
+        true => Command::Fail(Fail { permanent: true, ..fail.clone() }),
+        false => Command::Revoke(Revoke { job, token, reason: RevokeReason::Drained }),
+    }
 }
 
 /// Checks that a caller who has lost access is refused.

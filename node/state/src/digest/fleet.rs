@@ -1,18 +1,28 @@
 //! The canonical encoding of ephemeral workers and usage.
 
 use super::Encoder;
+use crate::capacity::WorkerMemory;
 use crate::features;
 use crate::fleet::{Fleet, ModelDefaults};
 use crate::usage::{Consumption, KeyUsage, Speed, Totals, Usage};
 
 impl Encoder {
     pub(super) fn fleet(&mut self, fleet: &Fleet) {
-        let Fleet { ephemeral, is_used, defaults } = fleet;
+        let Fleet { ephemeral, is_used, defaults, memory: _ } = fleet;
         self.list(ephemeral, |out, (node, nonce)| out.tags(&[node.0, *nonce]));
         self.number(u64::from(*is_used));
         self.list(defaults, |out, (label, &ModelDefaults { width, height, steps, guided })| {
             out.text(label);
             out.tags(&[width.into(), height.into(), steps.into(), guided.into()]);
+        });
+    }
+
+    pub(super) fn memory(&mut self, fleet: &Fleet) {
+        self.list(&fleet.memory, |out, (node, memory)| {
+            let WorkerMemory { class, model, spare_bytes, bits_per_thousand_weights } = memory;
+            out.text(class);
+            out.text(model);
+            out.tags(&[node.0, *spare_bytes, *bits_per_thousand_weights]);
         });
     }
 

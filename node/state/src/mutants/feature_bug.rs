@@ -32,6 +32,8 @@ pub enum FeatureBug {
     RetentionIgnoresTenants,
     CancelledJobsPurgedLast,
     YoungJobsDisplaceOld,
+    TooLargeBlamesWorker = 180,
+    TooLargeFailsEarly,
 }
 
 impl FeatureBug {

@@ -241,6 +241,8 @@ enum Op {
     Complete(JobId, Token, Vec<ArtifactRef>),
     Fail(JobId, Token, String, bool),
     FailExternal(JobId, Token, String),
+    /// `None` for a job that is too large.
+    EndAttempt(JobId, Token, bool, Option<atelier_state::blame::Cause>),
     Revoke(JobId, Token),
     Decline(JobId, Token),
     OnBehalfOf(Caller, Box<Op>),
@@ -290,6 +292,14 @@ impl Op {
             Op::FailExternal(job, token, error) => {
                 let token = token.of(state, job);
                 Command::FailExternal(Fail { job, token, error, permanent: false, finished_ms: 7 })
+            }
+            Op::EndAttempt(job, token, permanent, cause) => {
+                let (token, error) = (token.of(state, job), "it failed".to_owned());
+                let fail = Fail { job, token, error, permanent, finished_ms: 7 };
+                match cause {
+                    Some(cause) => Command::EndAttempt(fail, cause),
+                    None => Command::TooLarge(fail, 4),
+                }
             }
             Op::OnBehalfOf(caller, op) => Command::OnBehalfOf(caller, op.command(state).into()),
             Op::Metered(consumed, op) => Command::Metered(consumed, op.command(state).into()),

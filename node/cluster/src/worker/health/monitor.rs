@@ -66,7 +66,7 @@ impl Peers {
 #[derive(Debug, Default)]
 pub(super) struct Monitor {
     pub(super) breaker: Breaker,
-    /// The unfinished requests for a served model that failed here since the last success.
+    /// The unfinished jobs that failed here since the last success, presumably by their own fault.
     pub(super) unblamed: BTreeSet<JobId>,
     pub(super) speed: Speed,
     responses: Responses,
@@ -84,8 +84,7 @@ impl Monitor {
         }
     }
 
-    /// Counts the requests that failed here and have succeeded elsewhere. An upstream's status
-    /// cannot show who is at fault: llama.cpp returns 500 for many invalid requests.
+    /// Counts the jobs that failed here and have succeeded elsewhere.
     pub(super) fn settle_blame(&mut self, now: Duration, state: &State, rules: &Rules) {
         self.unblamed.retain(|id| {
             let Some(job) = state.job(*id) else { return false };

@@ -97,6 +97,15 @@ impl Step<'_> {
             let time = &mut times[usize::from(job.submit.priority)];
             *time = job.tag.max(*time);
         }
+        if let Command::Revoke(revoke) = self.command
+            && let Some(job) = self.before.job(revoke.job).filter(|it| it.submit.queue.is_none())
+            && name.is_none()
+            && job.lease().is_some_and(|lease| self.after.is_declined(revoke.job, lease.node))
+        {
+            // A job that was too large has not been served.
+            let class = usize::from(job.submit.priority);
+            times[class] = times[class].min(after.fair.virtual_times[class]);
+        }
         let same_times = after.fair.virtual_times == times && after.assigned == assigned;
         ensure(same_times, Invariant::S9, || {
             let (found, leases) = (after.fair.virtual_times, after.assigned);

@@ -2,12 +2,14 @@
 
 use super::{Op, Step, job, node, op, play, regions, registry, submits, text, token};
 use atelier_state::auth::{Anonymous, ApiKey, AuthChange, Caller, Role};
+use atelier_state::blame::Cause;
+use atelier_state::capacity::WorkerMemory;
 use atelier_state::cluster::{ClusterChange, StorageReport};
 use atelier_state::fleet::{FleetChange, ModelDefaults};
 use atelier_state::limits::FEATURES;
 use atelier_state::usage::{Charge, Consumption};
 use atelier_state::{
-    Archive, Author, Cancel, CancelCause, ChangeAuth, Command, Digest, PartialResult,
+    Archive, Author, Cancel, CancelCause, ChangeAuth, Command, Digest, NodeId, PartialResult,
     RaiseFeatures, Reply, SetArchive, State, Submit,
 };
 use proptest::collection::vec;
@@ -60,6 +62,8 @@ fn generators() -> [(&'static str, BoxedStrategy<Op>); Command::KINDS.len()] {
         plain("ChangeFleet", fleet_changes().boxed()),
         ("Metered", (any::<[u64; 3]>(), endings).prop_map(metered).boxed()),
         plain("Charge", charges().boxed()),
+        ("EndAttempt", ends(select(Cause::ALL.map(Some).to_vec()).boxed())),
+        ("TooLarge", ends(Just(None).boxed())),
     ]
 }
 
@@ -145,12 +149,20 @@ fn cluster_changes() -> impl Strategy<Value = Command> {
     .prop_map(Command::ChangeCluster)
 }
 
+fn ends(causes: BoxedStrategy<Option<Cause>>) -> BoxedStrategy<Op> {
+    let end = |(job, token, permanent, cause)| Op::EndAttempt(job, token, permanent, cause);
+    (job(), token(), any::<bool>(), causes).prop_map(end).boxed()
+}
+
 fn fleet_changes() -> impl Strategy<Value = Command> {
     let defaults = ModelDefaults::new(64, 64, 8, false);
     prop_oneof![
         3 => (text(), text(), 0..3_u64)
             .prop_map(|(address, region, nonce)| FleetChange::Join { address, region, nonce }),
         1 => text().prop_map(move |label| FleetChange::SetDefaults(label, defaults)),
+        2 => (0..4_u64, 0..8_u64).prop_map(|(node, bytes)| {
+            FleetChange::ReportMemory(NodeId(node), WorkerMemory::new("cpu", "toy", bytes, 8_000))
+        }),
     ]
     .prop_map(Command::ChangeFleet)
 }

@@ -1,0 +1,148 @@
+//! Ends an attempt that has failed, as the table in [`crate::blame`] says.
+
+use super::{cut, repeat_or_over};
+use crate::blame::{Cause, Penalty, Retry};
+use crate::command::Fail;
+use crate::job::{Attempt, JobId, Phase};
+use crate::lease::{FencingToken, Lease};
+use crate::reply::{LogIndex, Refusal, Reply};
+use crate::roster::NodeId;
+use crate::state::State;
+use std::collections::BTreeSet;
+
+/// Precedes the engine's figures in the error of a job that fits nowhere.
+const FITS_NOWHERE: &str = "no worker has enough memory";
+
+impl State {
+    /// `missing_bytes` is the memory that the job lacked, or 0 if that is not known.
+    pub(super) fn fail(
+        &mut self,
+        index: LogIndex,
+        (fail, cause): (&Fail, Cause),
+        missing_bytes: u64,
+    ) -> Result<Reply, Refusal> {
+        let job = self.job_of_token(fail.job, fail.token)?;
+        let consequences = self.consequences(fail.job, cause);
+        let declines = consequences.retry == Retry::Decline;
+        let is_served = job.submit.queue.is_some();
+        let error = match declines && !is_served {
+            true => format!("{FITS_NOWHERE}: {}", fail.error),
+            false => fail.error.clone(),
+        };
+        let error = cut(&error);
+        let Some(lease) = job.lease().copied() else {
+            // A lease that ended without this error was revoked, or its job was cancelled.
+            let was_failed = matches!(job.phase, Phase::Queued | Phase::Failed);
+            let is_recorded = |last: &Attempt| {
+                let is_of_lease = last.token == FencingToken(0) || last.token == fail.token;
+                last.error == error && is_of_lease
+            };
+            let is_repeat = was_failed && job.attempts.last().is_some_and(is_recorded);
+            return repeat_or_over(job, is_repeat || (declines && job.phase == Phase::Queued));
+        };
+        if declines {
+            let mut nodes = self.declined_with(fail.job, lease.node);
+            nodes.extend(self.as_small_as(lease.node, missing_bytes).filter(|_| !is_served));
+            if is_served || self.may_fit_elsewhere(&nodes) {
+                self.requeue_without(fail.job, nodes);
+                self.undo_service(fail.job);
+                return Ok(Reply::Done);
+            }
+        }
+        let goes_to_stable = match consequences.strike {
+            Penalty::Never => false,
+            Penalty::IfJobSucceeds => self.has_room_to_compare(),
+            Penalty::Always => true,
+        };
+        if goes_to_stable {
+            self.change(fail.job, |job| job.phase = Phase::Queued);
+            self.count_candidate_failure(index, fail.job, fail.finished_ms);
+        } else {
+            let failed = self.attempt(Some(lease), error, fail.finished_ms);
+            self.count_attempt(index, fail, failed, fail.permanent || declines);
+        }
+        Ok(Reply::Done)
+    }
+
+    /// Declines the worker of a request, for the node that holds the client's connection.
+    pub(super) fn decline(&mut self, id: JobId, token: FencingToken) -> Result<Reply, Refusal> {
+        let job = self.job_of_token(id, token)?;
+        if job.submit.queue.is_none() {
+            let text = "job: expected a request for a served model, got an image job";
+            return Err(Refusal::Invalid(text.to_owned()));
+        }
+        let Some(node) = job.lease().map(|lease| lease.node) else {
+            return repeat_or_over(job, job.phase == Phase::Queued);
+        };
+        self.requeue_without(id, self.declined_with(id, node));
+        Ok(Reply::Done)
+    }
+
+    /// Makes the record of a failed attempt. The version before kept the error alone.
+    pub(super) fn attempt(&self, lease: Option<Lease>, error: &str, failed_ms: u64) -> Attempt {
+        let lease = lease.filter(|_| self.has_level_2());
+        Attempt {
+            token: lease.map_or(FencingToken(0), |lease| lease.token),
+            node: lease.map_or(NodeId(0), |lease| lease.node),
+            error: error.to_owned(),
+            failed_ms: if self.has_level_2() { failed_ms } else { 0 },
+        }
+    }
+
+    fn declined_with(&self, job: JobId, node: NodeId) -> BTreeSet<NodeId> {
+        let earlier = self.declined.get(&job).into_iter().flatten().copied();
+        earlier.filter(|node| self.nodes.contains_key(node)).chain([node]).collect()
+    }
+
+    fn requeue_without(&mut self, job: JobId, nodes: BTreeSet<NodeId>) {
+        // The end of a request's lease clears its set.
+        self.change(job, |job| job.phase = Phase::Queued);
+        self.declined.insert(job, nodes);
+    }
+
+    /// Takes back the virtual time that an image job's trial has advanced. A small worker would
+    /// otherwise run through one tenant's large jobs, and put all of them before every later job.
+    fn undo_service(&mut self, job: JobId) {
+        let submit = &self.indexed(&job).submit;
+        let (priority, is_image) = (submit.priority, submit.queue.is_none());
+        let tag = self.images.queue.first_tag(&submit.tenant, priority);
+        if let Some(tag) = tag.filter(|_| is_image) {
+            self.images.fair.rewind(priority, tag);
+        }
+    }
+
+    fn count_attempt(&mut self, index: LogIndex, fail: &Fail, failed: Attempt, is_final: bool) {
+        let job = self.indexed(&fail.job);
+        let attempts = u32::try_from(job.attempts.len() + 1).expect("attempts are bounded");
+        assert!(attempts <= job.submit.attempts_max);
+        let is_last = is_final || attempts == job.submit.attempts_max;
+        let delay_ms = if self.has_level_2() { self.backoff_ms(fail.job, attempts) } else { 0 };
+        self.change(fail.job, |job| {
+            job.attempts.push(failed);
+            if is_last {
+                job.finish(Phase::Failed, index, fail.finished_ms);
+            } else {
+                job.phase = Phase::Queued;
+                let retry_at_ms = fail.finished_ms.saturating_add(delay_ms);
+                job.retry_at_ms = if delay_ms > 0 { retry_at_ms } else { 0 };
+            }
+        });
+    }
+
+    /// Returns the wait after a job's failed attempt, the first being 1: doubled with each, and off
+    /// by up to a fifth, so that jobs that failed together do not come back together.
+    fn backoff_ms(&self, job: JobId, attempt: u32) -> u64 {
+        let base = self.settings.jobs_backoff_ms_base();
+        let doubled = base.saturating_mul(1 << attempt.saturating_sub(1).min(32));
+        let wait = doubled.min(self.settings.jobs_backoff_ms_max());
+        let mut seed = [0; 20];
+        seed[..16].copy_from_slice(&job.to_bytes());
+        seed[16..].copy_from_slice(&attempt.to_be_bytes());
+        let hash = blake3::hash(&seed);
+        let chance = u16::from_be_bytes([hash.as_bytes()[0], hash.as_bytes()[1]]);
+        let per_mille = 800 + u64::from(chance) % 401;
+        let wait = wait.saturating_mul(per_mille) / 1_000;
+        assert!(wait <= self.settings.jobs_backoff_ms_max() * 12 / 10);
+        if base == 0 { 0 } else { wait.max(1) }
+    }
+}

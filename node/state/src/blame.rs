@@ -1,0 +1,161 @@
+//! Why an attempt failed, and the one table of what follows from that.
+//!
+//! `apply`, the circuit breaker and the rollout all read this table, for image jobs and for
+//! requests to served models. Nothing else decides who is charged with a failure.
+
+use crate::command::{Command, Fail};
+use crate::features;
+use crate::job::JobId;
+use crate::mutants::FeatureBug;
+use crate::state::State;
+
+/// The party that caused the failure of an attempt. The numbers are stored in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Cause {
+    /// The request exceeded its own time limit, or lost its client.
+    Request = 1,
+    /// The request, unless it then succeeds elsewhere: an engine refused it, an engine failed with
+    /// its LoRAs or ControlNets, or an upstream returned an error.
+    PresumedRequest = 2,
+    /// The worker is too small for the job, or cannot take the request now.
+    Capacity = 3,
+    /// The engine crashed, hung or produced invalid output.
+    Worker = 4,
+    /// The same, on a rollout's candidate.
+    Model = 5,
+    /// An input could not be fetched or read, or a result could not be stored.
+    Storage = 6,
+}
+
+/// What follows from a [`Cause`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Consequences {
+    /// What happens to the job.
+    pub retry: Retry,
+    /// Whether the failure counts towards the worker's circuit breaker.
+    pub breaker: Penalty,
+    /// Whether it counts against a rollout's candidate. A job that may count runs on the stable
+    /// version next, without using up an attempt.
+    pub strike: Penalty,
+}
+
+/// What happens to a job after a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Retry {
+    /// It uses up an attempt, and waits for its backoff.
+    Counted,
+    /// It goes to another worker at once, and uses up no attempt.
+    Decline,
+}
+
+/// Whether a failure is counted against a worker or a model version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Penalty {
+    /// It is not.
+    Never,
+    /// Only if the job then succeeds, which shows that it was not at fault.
+    IfJobSucceeds,
+    /// It is.
+    Always,
+}
+
+impl Cause {
+    /// Every cause.
+    pub const ALL: [Cause; 6] = [
+        Cause::Request,
+        Cause::PresumedRequest,
+        Cause::Capacity,
+        Cause::Worker,
+        Cause::Model,
+        Cause::Storage,
+    ];
+
+    /// Returns the cause that is stored as a number.
+    pub fn from_number(number: u32) -> Option<Cause> {
+        Cause::ALL.into_iter().find(|cause| *cause as u32 == number)
+    }
+
+    /// Returns this cause's row of the table.
+    pub fn consequences(self) -> Consequences {
+        use Penalty::{Always, IfJobSucceeds, Never};
+        use Retry::{Counted, Decline};
+        #[rustfmt::skip]
+        let (retry, breaker, strike) = match self {
+            Cause::Request         => (Counted, Never,         Never),
+            Cause::PresumedRequest => (Counted, IfJobSucceeds, IfJobSucceeds),
+            Cause::Capacity        => (Decline, Never,         Never),
+            Cause::Worker          => (Counted, Always,        Never),
+            Cause::Model           => (Counted, Never,         Always),
+            Cause::Storage         => (Counted, Never,         Never),
+        };
+        Consequences { retry, breaker, strike }
+    }
+
+    /// Returns the name of the party, for logs and metrics.
+    pub fn code(self) -> &'static str {
+        match self {
+            Cause::Request | Cause::PresumedRequest => "request",
+            Cause::Capacity => "capacity",
+            Cause::Worker => "worker",
+            Cause::Model => "model",
+            Cause::Storage => "storage",
+        }
+    }
+}
+
+impl State {
+    /// Returns what follows from the failure of a job's current attempt.
+    ///
+    /// An engine cannot know whether it runs a candidate, so this decides between the worker and
+    /// the model: on a candidate the version is on trial, and elsewhere the worker.
+    pub fn consequences(&self, job: JobId, cause: Cause) -> Consequences {
+        let is_candidate = self.job(job).is_some_and(|job| self.runs_on_candidate(job));
+        let row = match cause {
+            Cause::Worker | Cause::Model if is_candidate => Cause::Model,
+            Cause::Model => Cause::Worker,
+            cause => cause,
+        };
+        match is_candidate {
+            true => Consequences { breaker: Penalty::Never, ..row.consequences() },
+            false => Consequences { strike: Penalty::Never, ..row.consequences() },
+        }
+    }
+}
+
+impl Command {
+    /// Creates the command that ends an attempt, in the form that every node understands.
+    pub fn end_attempt(fail: Fail, cause: Cause, state: &State) -> Command {
+        let is_planted = cause == Cause::Request && FeatureBug::ClientLimitCharged.is_on();
+        let cause = if is_planted { Cause::Worker } else { cause };
+        match cause {
+            _ if state.features() >= features::CAUSES => Command::EndAttempt(fail, cause),
+            Cause::Worker | Cause::Model => Command::Fail(fail),
+            _ => Command::fail_external(fail, state),
+        }
+    }
+
+    /// Creates the command for a job that lacks so many bytes of memory on its worker.
+    pub fn too_large(fail: Fail, missing_bytes: u64, state: &State) -> Command {
+        match state.features() >= features::CAUSES {
+            true => Command::TooLarge(fail, missing_bytes),
+            false => Command::fail_external(fail, state),
+        }
+    }
+
+    /// Returns the failed attempt that this command records, with its cause.
+    pub fn failure(&self) -> Option<(&Fail, Cause)> {
+        match self.action() {
+            Command::EndAttempt(fail, cause) => Some((fail, *cause)),
+            Command::TooLarge(fail, _) => Some((fail, Cause::Capacity)),
+            // The commands of the levels below 18.
+            Command::Fail(fail) => Some((fail, Cause::Worker)),
+            Command::FailExternal(fail) if fail.permanent => Some((fail, Cause::PresumedRequest)),
+            Command::FailExternal(fail) => Some((fail, Cause::Request)),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! How much memory the workers have, and which of them are too small for a job.
+//!
+//! Only an engine knows what a job needs, so a job is tried and declined. One trial stands for all
+//! workers of the same kind that have no more memory.
+
+use crate::job::{Job, JobId};
+use crate::mutants::FeatureBug;
+use crate::roster::{Node, NodeId};
+use crate::state::State;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// A worker that would lack less than one part in so many of a trial's shortfall gets a trial of
+/// its own, because what a job needs differs a little between machines.
+const MARGIN_PARTS: u64 = 4;
+
+/// The memory of a worker's largest engine, as it was last reported.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WorkerMemory {
+    /// The determinism class of the engine.
+    pub class: String,
+    /// The label of its model.
+    pub model: String,
+    /// What is left beside the model and a small image.
+    pub spare_bytes: u64,
+    /// What a thousand weights of a ControlNet take once they are loaded.
+    pub bits_per_thousand_weights: u64,
+}
+
+impl WorkerMemory {
+    /// Creates a report.
+    pub fn new(class: &str, model: &str, spare_bytes: u64, bits_per_thousand_weights: u64) -> Self {
+        let (class, model) = (class.to_owned(), model.to_owned());
+        WorkerMemory { class, model, spare_bytes, bits_per_thousand_weights }
+    }
+
+    /// Whether a job needs as much here as there, and there are at most `spare_bytes` here.
+    fn is_like(&self, other: &WorkerMemory, spare_bytes: u64) -> bool {
+        self.class == other.class && self.model == other.model && self.spare_bytes <= spare_bytes
+    }
+}
+
+impl State {
+    /// Returns a worker's memory, unless it has loaded another engine or model since its report.
+    pub fn worker_memory(&self, id: NodeId) -> Option<&WorkerMemory> {
+        let (node, memory) = (self.node(id)?, self.fleet.memory.get(&id)?);
+        let is_same = node.class == memory.class && *node.model == *memory.model;
+        (node.slots == 0 || is_same).then_some(memory)
+    }
+
+    /// Walks the nodes with an image engine, also those that are down, loading or draining.
+    pub fn image_workers(&self) -> impl Iterator<Item = (NodeId, &Node)> {
+        self.nodes_of(None)
+            .filter(|(id, node)| node.slots > 0 || self.registry.nodes.contains_key(id))
+    }
+
+    /// Whether a job must not go to a node because it was declined there.
+    ///
+    /// If the last larger worker has left, the job gets another trial, which fails it with the figures.
+    pub fn avoids(&self, job: &Job, node: NodeId) -> bool {
+        self.declined.get(&job.id()).is_some_and(|nodes| {
+            nodes.contains(&node) && (job.submit.queue.is_some() || self.may_fit_elsewhere(nodes))
+        })
+    }
+
+    pub(crate) fn may_fit_elsewhere(&self, too_small: &BTreeSet<NodeId>) -> bool {
+        !FeatureBug::TooLargeFailsEarly.is_on()
+            && self.image_workers().any(|(id, _)| !too_small.contains(&id))
+    }
+
+    /// Walks the workers that must be too small for a job which lacked so much on one of them.
+    pub(crate) fn as_small_as(
+        &self,
+        tried: NodeId,
+        missing_bytes: u64,
+    ) -> impl Iterator<Item = NodeId> {
+        let more = missing_bytes - missing_bytes.div_ceil(MARGIN_PARTS);
+        self.worker_memory(tried).into_iter().flat_map(move |own| {
+            let limit = own.spare_bytes.saturating_add(more);
+            self.image_workers()
+                .map(|(id, _)| id)
+                .filter(move |id| self.worker_memory(*id).is_some_and(|it| it.is_like(own, limit)))
+        })
+    }
+
+    /// Records a report. A worker that has grown or changed gets new trials of the waiting jobs.
+    pub(crate) fn record_memory(&mut self, node: NodeId, memory: &WorkerMemory) {
+        let before = Arc::make_mut(&mut self.fleet).memory.insert(node, memory.clone());
+        if before.is_some_and(|before| memory.is_like(&before, before.spare_bytes)) {
+            return;
+        }
+        let is_image = |id: JobId| self.job(id).is_some_and(|job| job.submit.queue.is_none());
+        let jobs =
+            self.declined.iter().filter(|(id, nodes)| nodes.contains(&node) && is_image(**id));
+        for job in Vec::from_iter(jobs.map(|(id, _)| *id)) {
+            let mut nodes = self.declined.remove(&job).expect("it was just found");
+            nodes.remove(&node);
+            self.declined.extend((!nodes.is_empty()).then_some((job, nodes)));
+        }
+    }
+}
