@@ -21,6 +21,7 @@ mod attempt;
 mod checkpointer;
 mod health;
 mod heartbeat;
+mod job_error;
 mod meter;
 mod reconcile;
 mod registration;

@@ -7,6 +7,7 @@
 use super::Assignment;
 use super::checkpointer::Checkpointer;
 use super::health::{Health, Stopwatch};
+use super::job_error;
 use super::meter::{self, Meter};
 use crate::progress::{ProgressBoard, ProgressWriter};
 use crate::proposer::{ProposeFailure, Proposer};
@@ -452,8 +453,7 @@ fn complete(
 }
 
 fn fail(parts: &AttemptParts, assignment: &Assignment, failed: &WorkError) -> Command {
-    let mut error = failed.to_string();
-    error.truncate(error.floor_char_boundary(atelier_state::limits::ERROR_BYTES_MAX));
+    let error = job_error::for_tenant(&failed.to_string());
     let (job, token, finished_ms) = (assignment.job, assignment.token, parts.clock.wall_ms());
     let fail = Fail { job, token, error, permanent: failed.is_final, finished_ms };
     let state = &parts.view.borrow().state;
