@@ -28,6 +28,7 @@ mod cluster;
 mod delivered;
 mod failure;
 mod fleet;
+mod key_limits;
 mod nodes;
 mod records;
 mod regions;
