@@ -4,12 +4,15 @@
 //! input image or as a mask. The log holds only digests. `atelier_imaging` handles the pixels.
 
 mod fit;
+mod store;
+
+pub(crate) use store::Uploader;
 
 use super::error::{internal, unavailable};
 use super::limits::fair_semaphore::{Share, Shares, caller};
-use super::{Gateway, RequestContext};
+use super::{Gateway, RequestContext, tenant_for};
 use crate::messages::{Message, errors};
-use atelier_artifacts::{ARTIFACT_BYTES_MAX, KeepError};
+use atelier_artifacts::ARTIFACT_BYTES_MAX;
 use atelier_imaging::{self as imaging, INPUT_PIXELS_MAX, INPUT_SIDE_MAX, INPUT_SIDE_MIN};
 use atelier_ports::tasks;
 use atelier_proto::client::v1 as wire;
@@ -202,7 +205,9 @@ impl Gateway {
             Ok((imaging::header(&png)?.size, png))
         };
         let (size, png) = self.beside(normalized).await?;
-        Ok((self.keep(png).await?, size))
+        let named = context.tenant.as_deref().unwrap_or_default();
+        let tenant = tenant_for(&context.principal.identity, named).to_owned();
+        Ok((self.keep(&Uploader { tenant, accepted: Vec::new() }, png).await?, size))
     }
 
     /// Keeps a preview as large as its picture would be, at this peer alone: it is asked for at once, or never.
@@ -220,19 +225,6 @@ impl Gateway {
         };
         let png = self.beside(enlarged).await.ok()?;
         self.parts.artifacts.put(png).await.ok()
-    }
-
-    async fn keep(&self, png: Bytes) -> Result<wire::Artifact, Status> {
-        let bytes = png.len() as u64;
-        let kept = self.parts.artifacts.keep(png).await.map_err(|error| match error {
-            KeepError::TooLarge(_) => {
-                errors::image_too_large(ARTIFACT_BYTES_MAX).status(Code::InvalidArgument)
-            }
-            KeepError::Digest { .. } => errors::image_corrupt(error).status(Code::InvalidArgument),
-            KeepError::Shelf(_) => unavailable(errors::image_not_stored(error), None),
-        })?;
-        let digest = kept.digest.to_string();
-        Ok(wire::Artifact { digest, bytes, media_type: "image/png".to_owned() })
     }
 }
 

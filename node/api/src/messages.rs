@@ -7,6 +7,7 @@ pub(crate) mod errors;
 mod excerpt;
 pub(crate) mod findings;
 mod parameters;
+pub(crate) mod tenants;
 pub(crate) mod warnings;
 
 pub use errors::invalid_request;

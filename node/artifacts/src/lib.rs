@@ -20,12 +20,14 @@ pub mod models;
 mod peers;
 mod repair;
 mod reserve;
+mod uploads;
 mod wire;
 
 pub use archive::{ArchivedImage, tenant_segment};
 pub use cache::CacheUsage;
 pub use directory::DirectoryShelf;
 pub use inventory::InventoryService;
+pub use uploads::{UPLOAD_TENANT, UploadError, UploadUsage};
 pub use wire::chunks_of;
 
 use atelier_engine::text_to_image::pictures_of;
@@ -178,6 +180,7 @@ pub struct Artifacts {
     // Where the next copies begin, so that they spread.
     rotation: AtomicUsize,
     peers: PeerHealth,
+    uploads: uploads::Uploads,
     // Who was sent a copy in a lost one's place; bounded by what lies here, since the rest is dropped at each look.
     replaced: Mutex<BTreeMap<Digest, BTreeSet<NodeId>>>,
     // The holders of each artifact that is in one region only; bounded in the same way.
@@ -204,6 +207,7 @@ impl Artifacts {
             is_at_reserve: AtomicBool::new(false),
             rotation,
             peers,
+            uploads: uploads::Uploads::default(),
             replaced,
             exposed,
         }
@@ -243,7 +247,10 @@ impl Artifacts {
     /// # Errors
     /// As [`Artifacts::put`], and only where no other peer took it either.
     pub async fn keep(&self, bytes: Bytes) -> Result<Kept, KeepError> {
-        let digest = name_of(&bytes).await?;
+        self.keep_as(name_of(&bytes).await?, bytes).await
+    }
+
+    async fn keep_as(&self, digest: Digest, bytes: Bytes) -> Result<Kept, KeepError> {
         let kept_here = self.store(digest, bytes.clone()).await;
         let status = self.parts.status.borrow().clone();
         let goal = self.goal(&status);
@@ -399,6 +406,7 @@ impl Artifacts {
                 Ok(dropped) => tracing::info!(dropped, "artifacts were collected"),
                 Err(error) => tracing::warn!(%error, "artifacts were not collected"),
             }
+            self.recount_collected_uploads().await;
         }
     }
 }

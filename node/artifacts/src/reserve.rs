@@ -61,7 +61,7 @@ impl Artifacts {
         std::future::pending().await
     }
 
-    async fn spare_bytes(&self) -> Option<u64> {
+    pub(crate) async fn spare_bytes(&self) -> Option<u64> {
         let (free, total) = self.parts.shelf.space().await?;
         let state = self.parts.view.borrow().state.clone();
         // A new snapshot is written before the old one is deleted.

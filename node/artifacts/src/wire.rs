@@ -53,10 +53,15 @@ impl Artifacts {
             let (cluster, digest) = name.take().unwrap_or_default();
             PutArtifactChunk { digest, data, cluster }
         });
+        let mut request = tonic::Request::new(stream::iter(chunks));
+        if let Some(tenant) = self.uploads.arriving_for(digest) {
+            let tenant = tonic::metadata::BinaryMetadataValue::from_bytes(tenant.as_bytes());
+            request.metadata_mut().insert_bin(crate::UPLOAD_TENANT, tenant);
+        }
         let within = self.patience(bytes.len());
         tokio::select! {
             biased;
-            reply = peer.put_artifact(stream::iter(chunks)) => {
+            reply = peer.put_artifact(request) => {
                 reply.map(drop).map_err(|status| Box::new(status).into())
             }
             () = self.parts.clock.sleep(within) => Err(CallError::Late(within)),

@@ -10,7 +10,7 @@ use crate::liveness::{BEAT_LEASES_MAX, Beat, LivenessTable};
 use crate::progress::{ProgressBoard, step_to_wire};
 use crate::waiters::AwaitedJobs;
 use atelier_artifacts::checkpoints::{Checkpoints, MESSAGE_BYTES_MAX};
-use atelier_artifacts::{ARTIFACT_BYTES_MAX, Artifacts, KeepError, chunks_of};
+use atelier_artifacts::{ARTIFACT_BYTES_MAX, Artifacts, KeepError, UPLOAD_TENANT, UploadError, chunks_of};
 use atelier_codec::{command_from_proto, reply_to_proto};
 use atelier_engine::port::{Engine, EngineInfo, EngineState, Vitals};
 use atelier_ports::members::{Change, Members, MembersError};
@@ -252,13 +252,19 @@ impl Peer for PeerService {
         request: Request<Streaming<PutArtifactChunk>>,
     ) -> Result<Response<PutArtifactReply>, Status> {
         let _permit = permit(&self.arrivals, "arriving artifacts")?;
+        let tenant = request.metadata().get_bin(UPLOAD_TENANT).and_then(|it| it.to_bytes().ok());
+        let tenant = tenant.map(|it| String::from_utf8_lossy(&it).into_owned());
         let (digest, bytes) = self.collect_chunks(request.into_inner()).await?;
-        match self.parts.artifacts.put_as(digest, bytes).await {
+        let stored = match tenant {
+            Some(tenant) => self.parts.artifacts.put_upload_as(&tenant, digest, bytes).await,
+            None => self.parts.artifacts.put_as(digest, bytes).await.map_err(UploadError::Keep),
+        };
+        match stored {
             Ok(()) => Ok(Response::new(PutArtifactReply {})),
-            Err(error @ (KeepError::TooLarge(_) | KeepError::Digest { .. })) => {
+            Err(UploadError::Keep(error @ (KeepError::TooLarge(_) | KeepError::Digest { .. }))) => {
                 Err(Status::invalid_argument(error.to_string()))
             }
-            Err(error @ KeepError::Shelf(_)) => Err(Status::unavailable(error.to_string())),
+            Err(error) => Err(Status::unavailable(error.to_string())),
         }
     }
 

@@ -6,13 +6,17 @@ use crate::Error;
 use crate::decode::{decode_checked, divided};
 use bytes::Bytes;
 use image::DynamicImage;
-use png::{BitDepth, ColorType, Compression, Filter};
+use png::{BitDepth, ColorType, DeflateCompression, Filter};
 use std::io::Cursor;
 
 /// The keyword of a text chunk that marks an upload whose ICC profile could not be applied.
 const PROFILE_IGNORED: &str = "atelier:profile-ignored";
 /// The keyword of a text chunk that names the tenant who uploaded the image.
 const TENANT: &str = "atelier:tenant";
+/// No job uses an image with a longer side as it is stored.
+const JOB_SIDE_MAX: u32 = 2_048;
+/// A PNG that would grow by more than this factor is compressed again, more thoroughly.
+const GROWTH_MAX: usize = 8;
 
 /// What the header of a stored PNG says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,9 +44,21 @@ pub fn normalize(bytes: &[u8], bytes_max: usize, tenant: Option<&str>) -> Result
         }
         image => image,
     };
-    let encoded = |image| encode(image, decoded.is_profile_ignored, tenant).map_err(Error::corrupt);
-    let png = encoded(&image)?;
-    if png.len() <= bytes_max { Ok(png) } else { encoded(&divided(&image, 2)) }
+    let encoded = |image, compression| {
+        encode(image, compression, decoded.is_profile_ignored, tenant).map_err(Error::corrupt)
+    };
+    let png = encoded(&image, DeflateCompression::FdeflateUltraFast)?;
+    if png.len() > bytes_max {
+        return encoded(&divided(&image, 2), DeflateCompression::FdeflateUltraFast);
+    }
+    // The fast encoder finds only runs of zeros, not repeated patterns. A smaller image keeps its
+    // encoding, because a job names its digest, and a retry must get the same one on every version.
+    let has_grown = bytes.starts_with(b"\x89PNG") && png.len() / GROWTH_MAX > bytes.len();
+    if !has_grown || image.width().max(image.height()) <= JOB_SIDE_MAX {
+        return Ok(png);
+    }
+    let thorough = encoded(&image, DeflateCompression::Level(2))?;
+    Ok(if thorough.len() < png.len() { thorough } else { png })
 }
 
 /// Reads the header of a stored PNG.
@@ -68,13 +84,14 @@ pub fn tenant_of(png: &[u8]) -> Option<String> {
 
 fn encode(
     image: &DynamicImage,
+    compression: DeflateCompression,
     is_profile_ignored: bool,
     tenant: Option<&str>,
 ) -> Result<Bytes, png::EncodingError> {
     let mut bytes = Vec::new();
     let mut encoder = png::Encoder::new(&mut bytes, image.width(), image.height());
     encoder.set_color(if image.color().has_alpha() { ColorType::Rgba } else { ColorType::Rgb });
-    encoder.set_compression(Compression::Fast);
+    encoder.set_deflate_compression(compression);
     encoder.set_filter(Filter::Paeth);
     if is_profile_ignored {
         encoder.add_text_chunk(PROFILE_IGNORED.to_owned(), String::new())?;
@@ -86,4 +103,19 @@ fn encode(
     writer.write_image_data(image.as_bytes())?;
     writer.finish()?;
     Ok(bytes.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_repetitive_png_stays_small() {
+        let noise = |x: u32, y: u32| ((x % 64 + 64 * (y % 2)).pow(3) * 31 % 251) as u8;
+        let image = image::RgbImage::from_fn(4_096, 64, |x, y| image::Rgb([noise(x, y); 3]));
+        let sent = encode(&image.clone().into(), DeflateCompression::Level(9), false, None);
+        let stored = normalize(&sent.expect("a PNG"), usize::MAX, None).expect("an image");
+        assert!(stored.len() < image.len() / 10, "{} bytes", stored.len());
+        assert!(crate::decode(&stored).expect("an image").to_rgb8() == image);
+    }
 }

@@ -12,6 +12,7 @@ mod gpu;
 mod outputs;
 mod regions;
 mod served;
+mod uploads;
 mod versions;
 
 use atelier_artifacts::Artifacts;
@@ -94,6 +95,7 @@ struct Scraped {
     artifacts_in_one_region: Gauge,
     image_store_used: Gauge,
     image_store_limit: Gauge,
+    uploads: uploads::Uploads,
     ready: Gauge,
     engine_state: Family<Engine, Gauge>,
     model: Family<Model, Gauge>,
@@ -343,6 +345,7 @@ impl Metrics {
         scraped.backups.register(registry);
         scraped.served.register(registry);
         scraped.fleet.register(registry);
+        scraped.uploads.register(registry);
     }
 
     fn register_raft(&mut self) {
@@ -568,6 +571,7 @@ impl Metrics {
             self.scraped.image_store_used.set(usage.bytes as i64);
             self.scraped.image_store_limit.set(usage.bytes_max as i64);
         }
+        self.scraped.uploads.scrape(artifacts.as_deref());
         let in_one_region = artifacts.map_or(0, |artifacts| artifacts.in_one_region());
         self.scraped.artifacts_in_one_region.set(in_one_region as i64);
     }

@@ -8,6 +8,7 @@ mod archive;
 mod fleet;
 mod health;
 mod rollout;
+mod uploads;
 
 pub use archive::KEEP_PREFIX;
 pub(crate) use fleet::limited_key;
@@ -241,7 +242,7 @@ static FIELDS_TABLE: [Field; FIELDS.len()] = FIELDS;
 
 /// Walks the table, without the settings of single tenants.
 pub fn fields() -> impl Iterator<Item = &'static Field> {
-    FIELDS_TABLE.iter().chain(&rollout::FIELDS).chain([&TORCH_NOISE]).chain(&fleet::FIELDS)
+    FIELDS_TABLE.iter().chain(&rollout::FIELDS).chain([&TORCH_NOISE]).chain(&fleet::FIELDS).chain([&uploads::TENANT_MB_MAX])
 }
 
 /// Returns the feature level that introduced a setting. An older node would refuse its key.
@@ -250,6 +251,7 @@ pub fn level_of(key: &str) -> u32 {
         Some(field) if fleet::FIELDS.contains(field) || limited_key(key).is_some() => {
             features::FLEET
         }
+        Some(field) if field.key == uploads::TENANT_MB_MAX.key => features::CAUSES,
         Some(field) if field.key == TORCH_NOISE.key => features::JOB_OPTIONS,
         Some(field) if rollout::FIELDS.contains(field) => features::CLUSTER_ID,
         Some(field) if field.key.starts_with("archive.") => features::ARCHIVE,

@@ -1,6 +1,6 @@
 //! Fits a job's input image, mask and control image to its output size, and reports what that changes.
 
-use super::Unreadable;
+use super::{Unreadable, Uploader};
 use crate::error::not_fetched;
 use crate::jobs::submit::level_needed;
 use crate::messages::errors;
@@ -33,6 +33,7 @@ impl Gateway {
     pub(crate) async fn fit(
         &self,
         context: &RequestContext,
+        uploader: &Uploader,
         asked: &mut wire::TextToImage,
     ) -> Result<Vec<wire::Warning>, Status> {
         if asked.guidance.as_ref().is_none_or(guidance::is_off) && asked.source.is_none() {
@@ -54,9 +55,9 @@ impl Gateway {
         let mut fitted = self.beside(move || fitted(image, mask, size)).await?;
         (asked.width, asked.height) = fitted.size;
         // Storing an unchanged image again keeps it from being collected before the log names it.
-        source.image = self.keep(fitted.image).await?.digest;
+        source.image = self.keep(uploader, fitted.image).await?.digest;
         if let Some(mask) = fitted.mask {
-            source.mask = self.keep(mask).await?.digest;
+            source.mask = self.keep(uploader, mask).await?.digest;
         }
         if steps > 0 && (STRENGTH_MIN..1.0 / f64::from(steps)).contains(&source.strength) {
             let needed = (1.0 / source.strength).ceil();
@@ -70,6 +71,7 @@ impl Gateway {
     pub(crate) async fn fit_control_image(
         &self,
         context: &RequestContext,
+        uploader: &Uploader,
         asked: &mut wire::TextToImage,
     ) -> Result<Vec<wire::Warning>, Status> {
         let Some(control) = asked.control.as_mut().filter(|it| !it.image.is_empty()) else {
@@ -80,7 +82,7 @@ impl Gateway {
         let (size, is_map) = ((asked.width, asked.height), control.preprocess.is_empty());
         let fitted = self.beside(move || fitted_control(image, is_map, size)).await?;
         (asked.width, asked.height) = fitted.size;
-        control.image = self.keep(fitted.image).await?.digest;
+        control.image = self.keep(uploader, fitted.image).await?.digest;
         let renamed = |it| wire::Warning { field: "control_image".to_owned(), ..it };
         Ok(fitted.warnings.into_iter().map(renamed).collect())
     }

@@ -6,10 +6,11 @@ use crate::convert::{Stamp, or_default};
 use crate::error::{
     bytes_full, image_store_full, internal, no_space, refused, status, unavailable,
 };
+use crate::input_images::Uploader;
 use crate::messages::{Message, errors};
 use crate::{Gateway, RequestContext, tenant_for};
 use atelier_artifacts::CacheUsage;
-use atelier_engine::text_to_image::{TextToImage, decode_whole};
+use atelier_engine::text_to_image::{TextToImage, decode_whole, pictures_of};
 use atelier_prompt::options;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::submit_request::Parameters;
@@ -134,9 +135,11 @@ impl Gateway {
         let GenerateRequest { mut image, mut job, .. } = request;
         job.model_version = self.pin(&state, &job.model_version, first)?;
         self.resolve_loras(&state, &mut image.loras, first).await?;
+        let accepted = first.map(|it| pictures_of(&it.submit.kind, &it.submit.parameters));
+        let uploader = Uploader { tenant: job.tenant.clone(), accepted: accepted.unwrap_or_default() };
         drop(state);
-        job.warnings.extend(self.fit(context, &mut image).await?);
-        job.warnings.extend(self.fit_control_image(context, &mut image).await?);
+        job.warnings.extend(self.fit(context, &uploader, &mut image).await?);
+        job.warnings.extend(self.fit_control_image(context, &uploader, &mut image).await?);
         job.warnings.extend(super::options::check(&image)?);
         Ok(wire::SubmitRequest { parameters: Some(Parameters::TextToImage(image)), ..job })
     }

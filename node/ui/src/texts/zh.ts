@@ -47,6 +47,7 @@ const settings: Record<string, string> = {
   "retention.age_s": "任务结束后保留记录的时间",
   "retention.jobs": "保留多少个已结束的任务；超出此数或超过 1 GiB 时，最旧的会被清除",
   "scaling.drain_s": "扩缩容信号按在此时间内完成积压任务来计算所需槽位",
+  "uploads.tenant_mb_max": "一个租户的输入图片在一个节点上存储后的总大小；0：只受节点可用空间的限制",
 };
 
 /** Settings whose keys end in the name of a tenant or an API key. */

@@ -74,6 +74,12 @@ export const errors: Record<string, string> = {
   key_jobs_limit: "此 API 密钥已达到每分钟 {limit} 个任务的限额；请在 {seconds} 秒后重试",
   key_images_limit:
     "该任务会超出此 API 密钥每天 {limit} 张图片的限额；下一天（UTC）在 {seconds} 秒后开始",
+  upload_limit_reached:
+    "该图片存储后占 {size_mb} MB，而该租户的输入图片已占用此节点上 {limit_mb} MB 限额中的 {used_mb} MB；请等待其任务成功或未使用的上传过期（15 分钟），或删除其失败和已取消的任务。管理员可以提高 uploads.tenant_mb_max 或为节点增加空间",
+  upload_exceeds_limit:
+    "该图片存储后占 {size_mb} MB，而一个租户的输入图片在此节点上最多可占 {limit_mb} MB；请发送较小的图片。限额为 uploads.tenant_mb_max，且不超过 jobs.image_store_mb_max 或磁盘的四分之一",
+  upload_no_space:
+    "此节点的可用空间不足以存放 {size_mb} MB 的输入图片；请稍后重试、改用其他节点，或请管理员提高 jobs.image_store_mb_max 或释放磁盘空间",
   too_many_proposals: "等待写入 Raft 日志的请求过多；请稍后重试",
   response_budget_full: "此节点正在发送 {limit_kib} KiB 的响应，达到上限；请稍后重试",
   response_too_slow: "响应已中止：服务器繁忙，而客户端读取过慢；请重试",

@@ -1,0 +1,157 @@
+//! The limit of uploads on a node whose store holds 400 kB.
+
+use super::*;
+use crate::{ArtifactParts, ArtifactSettings};
+use atelier_engine::text_to_image::{Source, TextToImage};
+use atelier_net::channel_pool::Lines;
+use atelier_net::system::TonicDial;
+use atelier_ports::blob_store::MemoryShelf;
+use atelier_ports::view::View;
+use atelier_ports::{Clock, RaftStatus};
+use atelier_state::{
+    ArtifactRef, Assign, Command, Complete, JobId, LogIndex, NodeId, RegisterNode, Reply, Submit,
+};
+use futures_util::future::BoxFuture;
+use tokio::sync::watch;
+
+const NODE: NodeId = NodeId(1);
+const STORE_BYTES: u64 = 400_000;
+const IMAGE_BYTES: u64 = 40_000;
+
+/// Advances by a second whenever it is read.
+#[derive(Default)]
+struct Ticking(AtomicU64);
+
+impl Clock for Ticking {
+    fn now(&self) -> Duration {
+        Duration::from_secs(self.0.fetch_add(1, Ordering::Relaxed))
+    }
+
+    fn wall_ms(&self) -> u64 {
+        0
+    }
+
+    fn sleep(&self, _: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::pending())
+    }
+}
+
+struct Node {
+    artifacts: Artifacts,
+    parts: ArtifactParts,
+    view: watch::Sender<View>,
+}
+
+impl Node {
+    fn new() -> Node {
+        let (view, clock) = (watch::Sender::new(View::default()), Arc::new(Ticking::default()));
+        let parts = ArtifactParts {
+            shelf: Arc::new(MemoryShelf::new(clock.clone())),
+            lines: Arc::new(Lines::new(Arc::new(TonicDial))),
+            status: watch::channel(RaftStatus { node: NODE, ..RaftStatus::default() }).1,
+            view: view.subscribe(),
+            clock,
+        };
+        Node { artifacts: open(&parts), parts, view }
+    }
+
+    async fn upload(&self, tenant: &str, number: u8) -> Result<Digest, UploadError> {
+        // Lets the pause after the last recount pass.
+        (0..1_000).for_each(|_| _ = self.parts.clock.now());
+        Ok(self.artifacts.keep_upload(tenant, image(number)).await?.digest)
+    }
+
+    fn apply(&self, command: &Command) -> Reply {
+        let mut view = self.view.borrow().clone();
+        let reply = view.state.apply(LogIndex(view.state.applied().0 + 1), command);
+        assert!(!matches!(reply, Reply::Refused(_)), "{reply:?}");
+        self.view.send_replace(view);
+        reply
+    }
+
+    fn submit(&self, job: JobId, image: Digest) {
+        let source = Some(Source { image, strength: 0.5, mask: None });
+        let asked = TextToImage { prompt: "a cat".into(), source, ..Default::default() };
+        let submit = Submit::new(job, asked.kind(), asked.encode());
+        self.apply(&Command::Submit(Submit { tenant: "a".into(), ..submit }));
+    }
+
+    fn succeed(&self, job: JobId) {
+        self.apply(&Command::RegisterNode(RegisterNode {
+            node: NODE,
+            address: "http://127.0.0.1:1".to_owned(),
+            incarnation: 1,
+            slots: 1,
+            class: String::new(),
+            model: String::new(),
+            witness: false,
+            serves: None,
+        }));
+        let assigned = self.apply(&Command::Assign(Assign { job, node: NODE, incarnation: 1 }));
+        let Reply::Assigned { token } = assigned else { panic!("{assigned:?}") };
+        let (digest, media_type) = (Digest([9; 32]), "image/png".to_owned());
+        let artifacts = vec![ArtifactRef { digest, bytes: 1, media_type, holders: vec![NODE] }];
+        let complete = Complete { job, token, artifacts, warnings: Vec::new(), finished_ms: 2 };
+        self.apply(&Command::Complete(complete));
+    }
+}
+
+fn open(parts: &ArtifactParts) -> Artifacts {
+    let bytes_max = Some(STORE_BYTES);
+    Artifacts::new(parts.clone(), ArtifactSettings { bytes_max, ..ArtifactSettings::new("test") })
+}
+
+fn image(number: u8) -> Bytes {
+    vec![number; IMAGE_BYTES as usize].into()
+}
+
+#[tokio::test]
+async fn a_tenant_gets_a_quarter_of_the_store_until_its_uploads_are_collected() {
+    let node = Node::new();
+    let first = node.upload("a", 1).await.expect("stored");
+    node.upload("a", 2).await.expect("stored");
+    let full = UploadError::TenantFull { used: 2 * IMAGE_BYTES, limit: STORE_BYTES / 4 };
+    assert_eq!(node.upload("a", 3).await, Err(full));
+    assert_eq!(node.upload("a", 1).await, Ok(first), "the same image takes no more space");
+    assert_eq!(node.artifacts.upload_usage(), UploadUsage { bytes: 2 * IMAGE_BYTES, refused: 1 });
+
+    node.artifacts.parts.shelf.remove(first).await.expect("removed");
+    node.upload("a", 3).await.expect("one was collected");
+    node.upload("b", 4).await.expect("another tenant has its own limit");
+}
+
+#[tokio::test]
+async fn many_tenants_together_leave_half_of_the_store() {
+    let node = Node::new();
+    let mut last = Ok(Digest([0; 32]));
+    for number in 0..20 {
+        last = node.upload(&number.to_string(), number).await;
+    }
+    assert_eq!(last, Err(UploadError::NoSpace));
+    assert!(node.artifacts.usage().expect("a limit").bytes <= STORE_BYTES / 2);
+}
+
+#[tokio::test]
+async fn an_input_counts_across_a_restart_until_its_job_succeeds() {
+    let mut node = Node::new();
+    for number in [1, 2] {
+        node.submit(JobId(number.into()), node.upload("a", number).await.expect("stored"));
+    }
+    node.artifacts = open(&node.parts);
+    node.artifacts.evict().await.expect("it measures the store");
+    assert!(matches!(node.upload("a", 3).await, Err(UploadError::TenantFull { .. })));
+    node.succeed(JobId(1));
+    node.upload("a", 3).await.expect("one no longer counts");
+}
+
+#[tokio::test]
+async fn copies_from_other_nodes_count_and_have_a_limit() {
+    let node = Node::new();
+    let mut stored = Vec::new();
+    for number in 0..5 {
+        let digest = crate::digest_of(&image(number)).await;
+        stored.push(node.artifacts.put_upload_as("a", digest, image(number)).await.is_ok());
+    }
+    assert_eq!(stored, [true, true, true, false, false]);
+    assert!(matches!(node.upload("a", 9).await, Err(UploadError::TenantFull { .. })));
+}
