@@ -87,7 +87,7 @@ impl Gateway {
         context: &RequestContext,
         bytes: Bytes,
     ) -> Result<(wire::Artifact, (u32, u32)), Status> {
-        context.run(self.put_picture(context, bytes)).await
+        context.run(Box::pin(self.put_picture(context, bytes))).await
     }
 
     /// Waits for a turn.

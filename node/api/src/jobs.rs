@@ -9,6 +9,7 @@ pub(crate) mod guidance;
 mod hold;
 mod interpret;
 mod kept;
+mod key_limits;
 mod key_lookup;
 mod meter;
 pub(crate) mod notifier;

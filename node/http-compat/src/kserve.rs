@@ -266,6 +266,9 @@ async fn apply_parameters(
     unknown.sort();
     order.report_unknown(&unknown);
     fields.end()?;
+    if control_image.is_some() {
+        http.gateway.check_key_limits(&call.context(), order).await?;
+    }
     http.attach_control_image(call, control_image, &mut order.image).await
 }
 

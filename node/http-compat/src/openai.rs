@@ -100,6 +100,9 @@ async fn draw(http: &HttpState, request: Request) -> Result<Response, Problem> {
     asked.order.job.warnings.extend(ignored::edit_fields(&fields));
     ignored::report_unknown(&fields, &mut asked.order);
     fields.end()?;
+    if control_image.is_some() {
+        check_key_limits(http, &call, &asked.order, &body).await?;
+    }
     http.attach_control_image(&call, control_image, &mut asked.order.image).await?;
     run(http, call, asked, body, begun).await
 }
@@ -118,11 +121,43 @@ async fn edit(http: &HttpState, request: Request) -> Result<Response, Problem> {
     let mut asked = asked(http, &http.gateway.model_defaults().await, &mut fields, &call)?;
     ignored::report_unknown(&fields, &mut asked.order);
     fields.end()?;
+    check_key_limits(http, &call, &asked.order, &identity).await?;
     http.attach_control_image(&call, edit.control_image.take(), &mut asked.order.image).await?;
     let given = edit.given(http).await?;
     asked.order.image.source = http.source(&mut call, "image", given).await?;
     asked.events = EDIT;
     run(http, call, asked, identity, begun).await
+}
+
+/// Returns what the idempotency keys of a caller's equal requests begin with.
+fn key_prefix(call: &HttpRequest, body: &[u8]) -> String {
+    // One proxy may speak for several tenants.
+    format!("{KEY}{}:{}:", call.caller, digits(&[call.tenant().as_bytes(), body].join(&0)))
+}
+
+/// Refuses a request past its key's limits before its images are stored, unless it is a resend.
+async fn check_key_limits(
+    http: &HttpState,
+    call: &HttpRequest,
+    order: &GenerateRequest,
+    body: &[u8],
+) -> Result<(), Problem> {
+    let context = call.context();
+    let Err(refusal) = http.gateway.check_key_limits(&context, order).await else { return Ok(()) };
+    if !order.job.idempotency_key.is_empty() {
+        return Err(refusal.into());
+    }
+    let prefix = key_prefix(call, body);
+    if call.header("x-stainless-retry-count").is_some_and(|count| count != "0") {
+        let keys = Keys::new(&call.identity, prefix.clone());
+        if !http.gateway.equal_jobs(keys).await?.is_empty() {
+            return Ok(());
+        }
+    }
+    let Some(unique) = call.request_name(body) else { return Err(refusal.into()) };
+    let mut resent = order.clone();
+    resent.job.idempotency_key = format!("{prefix}{unique}");
+    Ok(http.gateway.check_key_limits(&context, &resent).await?)
 }
 
 /// How the job of a call comes about.
@@ -189,12 +224,7 @@ async fn run(
     let Asked { order, delivery, format, is_async, streams, partials, events } = asked;
     let retries = call.header("x-stainless-retry-count").and_then(|count| count.parse().ok());
     let submitting = Submitting {
-        // One proxy may speak for several tenants.
-        keys: format!(
-            "{KEY}{}:{}:",
-            call.caller,
-            digits(&[call.tenant().as_bytes(), &body].join(&0))
-        ),
+        keys: key_prefix(&call, &body),
         unique: call.request_name(&body),
         // A key of the client's own says already which job is meant.
         tries: retries.filter(|_| order.job.idempotency_key.is_empty()).unwrap_or(0),

@@ -62,6 +62,7 @@ fn keys_of_task(call: &HttpRequest, task: &str) -> Keys {
 }
 
 /// What the key of a call is made of.
+#[derive(Clone)]
 struct Name {
     keys: Keys,
     unique: String,
@@ -119,6 +120,29 @@ impl Name {
             None => None,
         };
         Ok(known.unwrap_or_else(|| format!("{}{unique}", keys.prefix())))
+    }
+
+    /// Refuses a request past its key's limits before its images are stored, unless it is a resend.
+    /// `place` is that of its first job if it may run in several passes.
+    async fn check_key_limits(
+        &self,
+        http: &HttpState,
+        call: &HttpRequest,
+        order: &atelier_api::GenerateRequest,
+        place: Option<results::Place>,
+    ) -> Result<(), Problem> {
+        let context = call.context();
+        if http.gateway.check_key_limits(&context, order).await.is_ok() {
+            return Ok(());
+        }
+        let mut resent = order.clone();
+        resent.job.idempotency_key = self.clone().key(http, call).await?;
+        let checked = http.gateway.check_key_limits(&context, &resent).await;
+        if checked.is_ok() || place.is_none() {
+            return Ok(checked?);
+        }
+        resent.job.idempotency_key = results::part_key(&resent, place, &(0..order.image.images));
+        Ok(http.gateway.check_key_limits(&context, &resent).await?)
     }
 }
 

@@ -59,6 +59,9 @@ async fn submit(State(http): State<HttpState>, request: Request) -> Answer {
     fields.only(&openapi::fields_of("Order"));
     fields.end()?;
     drop(body);
+    if control_image.is_some() || given.image.is_some() {
+        http.gateway.check_key_limits(&call.context(), &order).await?;
+    }
     http.attach_control_image(&call, control_image, &mut order.image).await?;
     order.image.source = http.source(&mut call, "image", given).await?;
     let accepted = http.gateway.submit_images(&call.context(), order).await?;

@@ -2,6 +2,7 @@
 
 use crate::convert;
 use crate::error::{internal, not_proposed, refused};
+use crate::jobs::key_limits::Allowance;
 use crate::jobs::submit::Capacity;
 use crate::messages::errors;
 use crate::models::check_served;
@@ -77,6 +78,7 @@ impl Gateway {
             convert::check_batch(&request)?;
             let begun = self.parts.clock.now();
             let context = context.for_batch();
+            let mut allowance = Allowance::of(self, &context);
             let (mut jobs, mut has_caught_up) = (Vec::with_capacity(request.jobs.len()), false);
             // One at a time, because a prompt may expand to thousands of warnings.
             for job in request.jobs {
@@ -84,7 +86,7 @@ impl Gateway {
                 if !has_caught_up {
                     has_caught_up = self.catch_up_with_registry(&context, &request).await;
                 }
-                let job = async { self.resolve(&context, request?).await }.await;
+                let job = async { self.resolve_within(&context, &mut allowance, request?).await }.await;
                 jobs.push(job.map(convert::with_stored_warnings));
             }
             let deadline = self.settle(self.time_left(&context, begun)).await;
@@ -187,6 +189,7 @@ impl Gateway {
             let submit = convert::retry(job, self.stamp(&view.state));
             Capacity::beside(&view.state, self).take(&view.state, &submit)?;
             drop(view);
+            self.check_key_limits_of(context, &submit).await?;
             let what = format!("retrying job {failed}");
             let (_, reply) = self.propose(Command::Submit(submit), deadline, &what).await?;
             let reply = self.submitted(reply)?;

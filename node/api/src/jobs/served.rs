@@ -147,7 +147,10 @@ impl Gateway {
         let deadline = Duration::from_millis(submit.deadline_ms - submit.submitted_ms);
         let (id, gateway) = (submit.job, self.clone());
         let outcome = async move {
-            let submitted = gateway.propose_job(submit, timeout, begun);
+            let submitted = async {
+                gateway.check_key_limits_of(&context, &submit).await?;
+                gateway.propose_job(submit, timeout, begun).await
+            };
             let submitted = gateway.measured(&context, "Submit", submitted).await;
             gateway.count_submitted(submitted.as_ref().map(|reply| reply.duplicate));
             let accepted = LogIndex(submitted?.log_index);

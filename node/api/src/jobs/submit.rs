@@ -39,6 +39,7 @@ impl Gateway {
         let accept = async {
             self.check_stays()?;
             let (begun, request) = (self.parts.clock.now(), request?);
+            self.check_key_limits(context, &request).await?;
             self.catch_up_with_registry(context, [&request]).await;
             let request = self.resolve(context, request).await?;
             // The time before this depends on the request's input image and LoRAs, not on the node.
@@ -55,7 +56,8 @@ impl Gateway {
             }
             Ok(reply)
         };
-        let result = self.measured(context, "Submit", accept).await;
+        // Boxed, because each caller that nests this large future multiplies it on the stack.
+        let result = self.measured(context, "Submit", Box::pin(accept)).await;
         self.count_submitted(result.as_ref().map(|reply| reply.duplicate));
         result
     }
@@ -259,7 +261,7 @@ impl Gateway {
     }
 }
 
-fn tenant_of(context: &RequestContext, request: &wire::SubmitRequest) -> String {
+pub(super) fn tenant_of(context: &RequestContext, request: &wire::SubmitRequest) -> String {
     let named = or_default(&*request.tenant, context.tenant.as_deref().unwrap_or_default());
     tenant_for(&context.principal.identity, named).to_owned()
 }

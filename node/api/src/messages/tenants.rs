@@ -1,6 +1,9 @@
 //! The refusals that keep one tenant from using up what all share.
 
 crate::message_catalog! {
+    pub(crate) job_exceeds_key_limit(images, limit) =
+        "the job has {images} images, and the API key may request {limit} a day; request fewer \
+         images, or ask an admin to raise the limit with `atelier key limit`";
     pub(crate) upload_limit_reached(size_mb, used_mb, limit_mb) =
         "the image takes {size_mb} MB as stored, and the tenant's input images already take \
          {used_mb} of its {limit_mb} MB on this node; wait until its jobs succeed or unused uploads \

@@ -147,7 +147,7 @@ impl Hires {
     }
 
     /// Returns the place of the first pass's job among several; `None` without a second pass.
-    fn first_place(&self, count: u32) -> Option<Place> {
+    pub(super) fn first_place(&self, count: u32) -> Option<Place> {
         (self.strength > 0.0).then_some(Place { offset: 0, total: 2 * count })
     }
 

@@ -78,6 +78,7 @@ pub(super) async fn handle(http: &HttpState, request: Request) -> Result<Respons
             return Ok(output.respond(http, &params));
         }
     };
+    name.check_key_limits(http, &call, &params.order, None).await?;
     if let Some(unit) = unit {
         // As in the extension, a unit without an image gets the input image.
         let own =

@@ -52,6 +52,8 @@ pub(super) async fn handle(http: &HttpState, request: Request) -> Result<Respons
     params.end(fields)?;
     params.set_size(frame(params.size));
     if let Some(unit) = unit {
+        let place = hires.as_ref().and_then(|it| it.first_place(params.order.image.images));
+        name.check_key_limits(http, &call, &params.order, place).await?;
         unit.attach(http, &call, frame(params.size), &mut params.order.image).await?;
     }
     call.taken = None;

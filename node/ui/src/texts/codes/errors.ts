@@ -74,6 +74,8 @@ export const errors: Record<string, string> = {
   key_jobs_limit: "此 API 密钥已达到每分钟 {limit} 个任务的限额；请在 {seconds} 秒后重试",
   key_images_limit:
     "该任务会超出此 API 密钥每天 {limit} 张图片的限额；下一天（UTC）在 {seconds} 秒后开始",
+  job_exceeds_key_limit:
+    "该任务有 {images} 张图片，而此 API 密钥每天最多可请求 {limit} 张；请减少图片数，或请管理员用 `atelier key limit` 提高限额",
   upload_limit_reached:
     "该图片存储后占 {size_mb} MB，而该租户的输入图片已占用此节点上 {limit_mb} MB 限额中的 {used_mb} MB；请等待其任务成功或未使用的上传过期（15 分钟），或删除其失败和已取消的任务。管理员可以提高 uploads.tenant_mb_max 或为节点增加空间",
   upload_exceeds_limit:
