@@ -5,6 +5,7 @@
 pub(crate) mod access;
 mod anonymous;
 pub(crate) mod join;
+pub(crate) mod own_figures;
 pub(crate) mod tenancy;
 
 use crate::error::{refused, unavailable};

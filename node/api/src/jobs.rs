@@ -36,6 +36,7 @@ pub use request::{GenerateRequest, Interface};
 use super::error::refused;
 use super::limits::fair_semaphore::caller;
 use super::{CATCH_UP_MAX, Gateway, JobEvents, RequestContext, WatchUntil, convert};
+use crate::auth::own_figures::{own_queued, positioned};
 use crate::jobs::wait::Waits;
 use crate::jobs::watch::Watch;
 use atelier_proto::client::v1 as wire;
@@ -87,7 +88,9 @@ impl Gateway {
     /// Returns a job from the local view, without waiting.
     pub fn job_in_view(&self, id: &str) -> Option<wire::Job> {
         let (id, state) = (id.parse().ok()?, self.view().state);
-        Some(convert::job_in(&state, state.job(id)?, convert::position(&state, id)))
+        let job = state.job(id)?;
+        let tenant = Some(&*job.submit.tenant).filter(|it| self.has_confined_callers(it));
+        Some(positioned(&state, job, tenant))
     }
 
     /// Whether a job that the caller may see has ended, according to the local view.
@@ -103,13 +106,17 @@ impl Gateway {
     }
 
     /// Returns the name, the size and the free places of each limit on a tenant's unfinished jobs.
+    /// For a tenant that callers are confined to, the other tenants' jobs take no places.
     pub fn queue_limits(&self, tenant: &str) -> Vec<(&'static str, usize, usize)> {
         let state = self.view().state;
         let limit = |name, max: usize, taken| (name, max, max.saturating_sub(taken));
         let own = state.settings().queue_tenant_jobs_max();
         let own = (own > 0).then(|| limit("tenant", own, state.tenant_jobs_count(tenant)));
-        let all =
-            limit("queue", state.settings().queue_jobs_max(), state.queue_counts(None).queued);
+        let queued = match self.has_confined_callers(tenant) {
+            true => own_queued(&state, None, tenant),
+            false => state.queue_counts(None).queued,
+        };
+        let all = limit("queue", state.settings().queue_jobs_max(), queued);
         own.into_iter().chain([all]).collect()
     }
 
@@ -204,7 +211,7 @@ impl Gateway {
             found => found?,
         };
         let found = view.state.job(job).ok_or_else(|| super::not_found(job))?;
-        Ok(convert::job_in(&view.state, found, convert::position(&view.state, job)))
+        Ok(positioned(&view.state, found, context.principal.identity.confined_to()))
     }
 
     /// Cancels a job.

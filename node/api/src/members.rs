@@ -31,7 +31,11 @@ impl Gateway {
     ) -> Result<wire::ListMembersReply, Status> {
         self.measured(context, "ListMembers", async {
             let opinions = self.opinions().await;
-            let members = convert::members(&self.raft_status(), &self.view().state, &opinions);
+            let state = self.view().state;
+            let mut members = convert::members(&self.raft_status(), &state, &opinions);
+            if let Some(tenant) = context.principal.identity.confined_to() {
+                crate::auth::own_figures::confine_members(&state, tenant, &mut members);
+            }
             Ok(wire::ListMembersReply { members })
         })
         .await

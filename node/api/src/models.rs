@@ -41,6 +41,10 @@ impl Gateway {
             if !tenancy::sees_everything(&context.principal.identity) {
                 reply.rollout.iter_mut().for_each(|rollout| rollout.probes.clear());
             }
+            let is_confined = context.principal.identity.confined_to().is_some();
+            if let Some(rollout) = reply.rollout.as_mut().filter(|_| is_confined) {
+                (rollout.candidate_succeeded, rollout.candidate_failed) = (0, 0);
+            }
             Ok(reply)
         })
         .await

@@ -32,7 +32,7 @@ impl Gateway {
             }
             let archive = if request.undo { Archive::NotKept } else { Archive::Pending };
             self.set_archive(context, convert::job_id(&request.job_id)?, archive).await?;
-            Ok(self.job_in_view(&request.job_id).unwrap_or(found))
+            Ok(self.job(context, &request.job_id).await.unwrap_or(found))
         })
         .await
     }

@@ -1,5 +1,6 @@
 //! Operations on many jobs: batches, dead letters, purges and statistics.
 
+use crate::auth::own_figures::own_positions;
 use crate::convert;
 use crate::error::{internal, not_proposed, refused};
 use crate::jobs::key_limits::Allowance;
@@ -36,9 +37,12 @@ impl Gateway {
     ) -> Result<Listed<wire::ListJobsReply>, Status> {
         let list = async {
             let (state, identity) = (self.view().state, context.principal.identity.clone());
-            beside(move || convert::list_jobs(&state, &identity, &request, &filter))
-                .await?
-                .map_err(Status::from)
+            let list = move || {
+                let mut page = convert::list_jobs(&state, &identity, &request, &filter)?;
+                own_positions(&state, identity.confined_to(), &mut page.jobs);
+                Ok::<_, Status>(page)
+            };
+            beside(list).await?
         };
         self.listed(context, "ListJobs", list).await
     }

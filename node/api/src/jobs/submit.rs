@@ -2,6 +2,7 @@
 
 use super::request::has_input;
 use crate::GenerateRequest;
+use crate::context::IDENTITY;
 use crate::convert::{Stamp, or_default};
 use crate::error::{
     bytes_full, image_store_full, internal, no_space, refused, status, unavailable,
@@ -302,6 +303,7 @@ pub(crate) struct Capacity {
     bytes_max: u64,
     images: Option<CacheUsage>,
     is_disk_full: bool,
+    is_confined: bool,
 }
 
 impl Capacity {
@@ -309,7 +311,8 @@ impl Capacity {
         let (bytes_max, images) =
             (gateway.parts.unfinished_bytes_max, gateway.parts.artifacts.usage());
         let is_disk_full = gateway.parts.artifacts.is_at_reserve();
-        Capacity { bytes: state.unfinished_bytes(), bytes_max, images, is_disk_full }
+        let is_confined = IDENTITY.try_with(|it| it.confined_to().is_some()).unwrap_or(false);
+        Capacity { bytes: state.unfinished_bytes(), bytes_max, images, is_disk_full, is_confined }
     }
 
     /// Takes what a job needs; a repeat of one that has room needs none. Jobs of calls side by side are not seen
@@ -321,11 +324,13 @@ impl Capacity {
         if state.is_repeat(submit) {
             return Ok(());
         }
+        // What exceeds a limit is mostly other tenants'.
+        let shown = |bytes: u64, max: u64| if self.is_confined { bytes.min(max) } else { bytes };
         if self.bytes >= self.bytes_max {
-            return Err(bytes_full(self.bytes, self.bytes_max));
+            return Err(bytes_full(shown(self.bytes, self.bytes_max), self.bytes_max));
         }
         if let Some(CacheUsage { bytes, bytes_max, is_full: true }) = self.images {
-            return Err(image_store_full(bytes, bytes_max));
+            return Err(image_store_full(shown(bytes, bytes_max), bytes_max));
         }
         if self.is_disk_full {
             return Err(no_space(errors::disk_reserve_reached()));

@@ -5,6 +5,7 @@
 //! worker that holds the lease at the moment; when the lease moves, the old worker's steps are
 //! dropped and the new one's are followed.
 
+use crate::auth::own_figures::positioned;
 use crate::error::unavailable;
 use crate::jobs::notifier::Sight;
 use crate::messages::errors;
@@ -181,7 +182,8 @@ impl Following {
         if job.phase != Phase::Queued {
             self.position = (0, now);
         } else if known == 0 || now.saturating_sub(counted) >= POSITION_PAUSE {
-            self.position = (convert::position(&view.state, self.watch.job), now);
+            let tenant = self.watch.identity.confined_to();
+            self.position = (positioned(&view.state, job, tenant).position, now);
         }
         self.position.0
     }

@@ -1,6 +1,7 @@
 //! Reports this node's view of the cluster.
 
 use crate::RequestContext;
+use crate::auth::own_figures::confine_status;
 use crate::{Gateway, beside, convert};
 use atelier_proto::client::v1 as wire;
 use atelier_state::State;
@@ -16,8 +17,10 @@ impl Gateway {
             let opinions = self.opinions().await;
             let (view, raft) = (self.view(), self.raft_status());
             let members = convert::members(&raft, &view.state, &opinions);
-            let digest = small_digest(&view.state).await?;
-            Ok(wire::StatusReply {
+            let tenant = context.principal.identity.confined_to();
+            // Its presence would show the size of the state.
+            let digest = if tenant.is_some() { String::new() } else { small_digest(&view.state).await? };
+            let mut status = wire::StatusReply {
                 features: view.state.features(),
                 settings_version: view.state.settings_version(),
                 paused: view.state.paused(),
@@ -35,7 +38,11 @@ impl Gateway {
                 version: env!("CARGO_PKG_VERSION").to_owned(),
                 state_digest: digest,
                 members,
-            })
+            };
+            if let Some(tenant) = tenant {
+                confine_status(&view.state, tenant, &mut status);
+            }
+            Ok(status)
         })
         .await
     }

@@ -157,6 +157,8 @@ const FAMILIES: &[(&str, &str)] = &[
     ("atelier_storage_backup_failing", "gauge"),
     ("atelier_storage_backup_missing", "gauge"),
     ("atelier_submissions", "counter"),
+    ("atelier_uploads_bytes", "gauge"),
+    ("atelier_uploads_refused", "counter"),
     ("atelier_worker_breaker_open", "gauge"),
     ("atelier_worker_in_rotation", "gauge"),
     ("atelier_worker_slow", "gauge"),

@@ -108,3 +108,29 @@ async fn a_streamed_upload_can_be_downloaded_by_its_tenant_only() {
         assert_eq!(downloaded.err().map(|status| status.code()), expected);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_confined_caller_counts_only_its_own_jobs() {
+    let (world, (ada, bob)) = (world(), tenants());
+    world.register(1);
+    let running = submit(&world, &ada).await;
+    world.assign(running.parse().expect("an id"), 1);
+    let mut jobs = Vec::new();
+    for context in [&ada, &ada, &bob, &ada, &bob] {
+        jobs.push(submit(&world, context).await);
+    }
+    let (gateway, operator) = (&world.gateway, keyed(Role::Operate, ""));
+    for (context, expected) in [(&bob, (2, 0, 0, 1)), (&operator, (5, 1, 1, 3))] {
+        let status = gateway.read_status(context).await.expect("read");
+        let members = gateway.list_members(context).await.expect("listed").members;
+        assert_eq!(members[0].leases, status.members[0].leases);
+        let position = gateway.read_job(context, &jobs[2]).await.expect("visible").position;
+        assert_eq!((status.queued, status.leased, members[0].leases, position), expected);
+    }
+    let page = gateway.read_jobs(&bob, wire::ListJobsRequest::default()).await.expect("listed");
+    assert_eq!(Vec::from_iter(page.into_inner().jobs.iter().map(|job| job.position)), [2, 1]);
+    let request = wire::WatchRequest { job_id: jobs[4].clone(), ..Default::default() };
+    let mut events = gateway.watch_job(&bob, &request, WatchUntil::Leaving).await.expect("own");
+    let event = events.next().await.expect("an event").expect("no error");
+    assert_eq!(event.job.expect("a job").position, 2);
+}

@@ -1,5 +1,7 @@
 //! Two tenants with `generate` keys on a closed cluster, in every API.
 
+mod limits;
+
 use super::*;
 use atelier_proto::credentials::{Fingerprint, new_key};
 use atelier_state::Author;
