@@ -252,6 +252,7 @@ impl State {
                 if self.has_level_2() {
                     self.keys.remember(&job, self.features);
                 }
+                self.recent_purges.record(self.forgotten, &job);
                 self.forgotten += 1;
             }
         }

@@ -2,6 +2,10 @@
 //!
 //! A succeeded job that awaits archiving is never purged. Those jobs are the backlog.
 
+mod purged;
+
+pub(crate) use purged::RecentPurges;
+
 use crate::job::{Digest, Job, Phase};
 use crate::state::State;
 

@@ -1,6 +1,7 @@
 //! Lists kept jobs: those in the state, and those that are only in the archive since their purge.
 
 use super::archive::not_read;
+use crate::auth::tenancy::sees_everything;
 use crate::convert::{self, Invalid};
 use crate::{Gateway, RequestContext, beside, visible_job};
 use atelier_auth::{Identity, Permission};
@@ -9,6 +10,7 @@ use atelier_proto::client::v1 as wire;
 use atelier_state::mutants::FeatureBug;
 use atelier_state::{Archive, Digest, Job, JobId, State};
 use futures_util::{StreamExt, stream};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use tonic::Status;
 
@@ -27,6 +29,8 @@ pub struct KeptJobs {
     pub damaged: Vec<JobId>,
     /// The cursor of the next page.
     pub next: Option<JobId>,
+    /// The id and tenant of each job of this page whose id now leads to another tenant's job.
+    pub shadowed: Vec<(JobId, String)>,
 }
 
 impl Gateway {
@@ -52,17 +56,33 @@ impl Gateway {
                 None => Ok(Arc::default()),
             };
             let archived = archived.map_err(not_read)?;
+            let reused = match self.parts.archive.as_ref().filter(|_| identity.confined_to().is_none()) {
+                Some(archive) => Some(archive.reused_ids().await.map_err(not_read)?),
+                None => None,
+            };
             let turn = self.reading.lists.of(&context.principal.client).wait().await;
             let (walked, caller) = (state.clone(), identity.clone());
-            let mut ids = beside(move || {
+            let (mut ids, next) = beside(move || {
                 let _turn = turn;
-                let mut ids = kept_ids(&walked, &caller, &archived, only_purged);
-                ids.retain(|id| after.is_none_or(|after| *id < after));
-                ids.sort_unstable_by(|a, b| b.cmp(a));
-                ids
+                let mut ids = BTreeMap::<JobId, Wanted>::new();
+                let listed = kept_ids(&walked, &caller, &archived, only_purged);
+                let shadowed = reused.map(|it| maybe_shadowed(&walked, &archived, &it));
+                let is_later = |id: &JobId| after.is_none_or(|after| *id < after);
+                // The newest, and one more that shows whether a page follows.
+                let mut want = |id, change: fn(&mut Wanted)| {
+                    change(ids.entry(id).or_default());
+                    if ids.len() > limit + 1 {
+                        ids.pop_first();
+                    }
+                };
+                listed.into_iter().filter(is_later).for_each(|id| want(id, |it| it.current = true));
+                let shadowed = shadowed.into_iter().flatten().filter(is_later);
+                shadowed.for_each(|id| want(id, |it| it.shadowed = true));
+                let ids = Vec::from_iter(ids.into_iter().rev());
+                let next = (ids.len() > limit).then(|| ids[limit - 1].0);
+                (ids, next)
             })
             .await?;
-            let next = (ids.len() > limit).then(|| ids[limit - 1]);
             ids.truncate(limit);
             Ok(KeptJobs { next, ..self.read_page(&state, identity, ids).await? })
         })
@@ -73,30 +93,79 @@ impl Gateway {
         &self,
         state: &State,
         identity: &Identity,
-        ids: Vec<JobId>,
+        ids: Vec<(JobId, Wanted)>,
     ) -> Result<KeptJobs, Status> {
-        let read = |id| async move {
-            match (visible_job(state, identity, id), &self.parts.archive) {
-                (None, Some(archive)) => (id, archive.job(id, identity.confined_to()).await),
+        let read = |(id, is_shadowed): (JobId, bool)| async move {
+            let job = match (visible_job(state, identity, id), &self.parts.archive) {
+                (Some(job), _) if is_shadowed => self.shadowed_job(id, &job.submit.tenant).await,
+                (None, Some(archive)) => archive.job(id, identity.confined_to()).await,
                 // A restore can bring a job back as it was before it was kept.
                 (Some(job), Some(archive)) if job.archive == Archive::NotKept => {
                     let found = archive.job(id, Some(&job.submit.tenant)).await;
-                    (id, found.map(|found| found.filter(|it| digests(it).eq(digests(job)))))
+                    found.map(|found| found.filter(|it| digests(it).eq(digests(job))))
                 }
-                (job, _) => (id, Ok(job.cloned())),
-            }
+                (job, _) => Ok(job.cloned()),
+            };
+            (id, is_shadowed, job)
         };
-        let mut reads = stream::iter(ids).map(read).buffered(CONCURRENT_READS);
+        let mut wanted = Vec::new();
+        for (id, Wanted { current, shadowed }) in ids {
+            wanted.extend(current.then_some((id, false)));
+            wanted.extend(shadowed.then_some((id, true)));
+        }
+        let mut reads = stream::iter(wanted).map(read).buffered(CONCURRENT_READS);
         let mut page = KeptJobs::default();
-        while let Some((id, read)) = reads.next().await {
+        while let Some((id, is_shadowed, read)) = reads.next().await {
             match read {
-                Ok(job) => page.jobs.extend(job.map(|job| convert::job(&job, 0))),
+                Ok(None) => {}
+                Ok(Some(job)) => {
+                    page.shadowed.extend(is_shadowed.then(|| (id, job.submit.tenant.to_string())));
+                    page.jobs.push(convert::job(&job, 0));
+                }
                 Err(ArchiveError::Damaged(_)) => page.damaged.push(id),
                 Err(error) => return Err(not_read(error)),
             }
         }
+        page.damaged.dedup();
         Ok(page)
     }
+
+    /// Reads the kept job that had the id of `current` before it, if it is another tenant's and the
+    /// caller may see every tenant's jobs.
+    ///
+    /// # Errors
+    /// UNAVAILABLE while the storage is unreachable.
+    pub async fn read_shadowed_job(
+        &self,
+        context: &RequestContext,
+        current: &wire::Job,
+    ) -> Result<Option<wire::Job>, Status> {
+        if !sees_everything(&context.principal.identity) {
+            return Ok(None);
+        }
+        let job = self.shadowed_job(convert::job_id(&current.job_id)?, &current.tenant).await;
+        Ok(job.map_err(not_read)?.map(|job| convert::job(&job, 0)))
+    }
+
+    async fn shadowed_job(&self, id: JobId, tenant: &str) -> Result<Option<Job>, ArchiveError> {
+        let Some(archive) = &self.parts.archive else { return Ok(None) };
+        Ok(archive.job(id, None).await?.filter(|first| *first.submit.tenant != *tenant))
+    }
+}
+
+/// Which jobs with one id a page reads.
+#[derive(Clone, Copy, Default)]
+struct Wanted {
+    /// The one that the id leads to.
+    current: bool,
+    /// Another tenant's archived one, if there is any.
+    shadowed: bool,
+}
+
+/// Lists the archived ids that a job in the state has without being the first archived under them.
+fn maybe_shadowed(state: &State, archived: &[JobId], reused: &[JobId]) -> Vec<JobId> {
+    let is_other = |job: &Job| job.archive != Archive::Archived || reused.binary_search(&job.id()).is_ok();
+    archived.iter().copied().filter(|id| state.job(*id).is_some_and(is_other)).collect()
 }
 
 fn digests(job: &Job) -> impl Iterator<Item = Digest> {
@@ -110,7 +179,7 @@ fn page_size(limit: Option<u32>) -> Result<usize, Invalid> {
     }
 }
 
-/// A job in the state hides a different archived one with its id, as it does in every other read.
+/// Lists the ids that lead to a kept job. A job in the state comes before an archived one.
 fn kept_ids(state: &State, caller: &Identity, archived: &[JobId], only_purged: bool) -> Vec<JobId> {
     let is_purged = |id: &JobId| {
         visible_job(state, caller, *id).is_none() && !FeatureBug::PurgedJobUnlisted.is_on()

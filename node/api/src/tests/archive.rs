@@ -126,3 +126,48 @@ async fn a_setting_of_a_later_level_is_refused_before_it_reaches_the_log() {
     assert!(refused.message().contains("needs feature level 14"), "{refused}");
     assert_eq!(world.gateway.view().applied, before);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_reused_id_does_not_hide_another_tenants_kept_job() {
+    let (mut world, blobs) = (world(), MemoryBlobs::default());
+    raise(&world);
+    world.register(1);
+    let archiver = add_storage(&mut world, &blobs);
+    let (world, job) = (&world, JobId(7));
+    let submit = async |tenant: &str| {
+        let request = wire::SubmitRequest { job_id: job.to_string(), ..kept_cat() };
+        world.gateway.submit_job(&keyed(Role::Generate, tenant), request).await.expect("accepted");
+    };
+    let archive = async |png: &'static str, finished_ms: u64| {
+        let digest = world.gateway.artifact_store().put(png.into()).await.expect("stored");
+        let (media_type, holders) = ("image/png".to_owned(), vec![NodeId(1)]);
+        let artifacts = vec![ArtifactRef { digest, bytes: 3, media_type, holders }];
+        let (token, warnings) = (world.assign(job, 1), Vec::new());
+        let complete = Complete { job, token, artifacts, warnings, finished_ms };
+        world.log.apply(&[Command::Complete(complete)]);
+        let mut view = world.log.view();
+        tokio::select! {
+            () = archiver.clone().run(CancellationToken::new()) => unreachable!("it is not shut down"),
+            _ = view.wait_for(|view| view.state.is_archived(&digest)) => {}
+        }
+    };
+    let tenants = async |context: RequestContext, only_purged: bool| {
+        let page = world.gateway.read_kept_jobs(&context, None, None, only_purged).await;
+        Vec::from_iter(page.expect("listed").jobs.into_iter().map(|job| job.tenant))
+    };
+    submit("ada").await;
+    archive("one", 1).await;
+    world.log.apply(&[Command::Forget(Forget { jobs: vec![job] })]);
+
+    submit("bob").await;
+    assert_eq!(tenants(keyed(Role::Admin, ""), false).await, ["ada"]);
+    archive("two", 2).await;
+    assert_eq!(tenants(keyed(Role::Admin, ""), false).await, ["bob", "ada"]);
+    assert_eq!(tenants(keyed(Role::Admin, ""), true).await, ["ada"]);
+    assert_eq!(tenants(keyed(Role::Generate, "bob"), false).await, ["bob"]);
+    let current = world.gateway.job_in_view(&job.to_string()).expect("it exists");
+    for (role, expected) in [(Role::Admin, true), (Role::Generate, false)] {
+        let found = world.gateway.read_shadowed_job(&keyed(role, "bob"), &current).await;
+        assert_eq!(found.expect("read").is_some(), expected);
+    }
+}

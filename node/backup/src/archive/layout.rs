@@ -6,6 +6,7 @@
 //!   index/jobs/<job>                     index/images/<digest>
 //!   index/tenants/<tenant>/jobs/<job>    index/tenants/<tenant>/images/<digest>
 //!   index/runs/<job or digest>/<run>     each cluster and tenant that has archived it
+//!   index/reused/<job>                   a second tenant has archived a job with this id
 //! ```
 //!
 //! Two tenants can have the same image, and after a purge the same job id. Each tenant therefore
@@ -18,6 +19,9 @@ use atelier_ports::lineage::{base_of, generation_of};
 use atelier_state::{Digest, Job, JobId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+
+/// The directory of the ids that several tenants have archived.
+pub(super) const REUSED: &str = "index/reused";
 
 /// What the index finds.
 #[derive(Clone, Copy, Debug)]
@@ -55,7 +59,7 @@ pub(super) fn index(tenant: Option<&str>) -> String {
 pub(super) struct Entry {
     pub(super) object: String,
     job: String,
-    tenant: String,
+    pub(super) tenant: String,
     /// BLAKE3 of the object.
     pub(super) digest: String,
     /// Whether the job is also among the runs. Earlier versions wrote none.

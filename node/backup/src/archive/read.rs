@@ -54,6 +54,10 @@ impl ArchiveService for Archiver {
         Box::pin(self.list_ids(tenant))
     }
 
+    fn reused_ids(&self) -> BoxFuture<'_, Result<Arc<[JobId]>, ArchiveError>> {
+        Box::pin(self.list_directory(super::layout::REUSED))
+    }
+
     fn failure(&self) -> Option<String> {
         self.schedule().failure()
     }

@@ -19,7 +19,7 @@ use atelier_state::{
 use bytes::Bytes;
 use futures_util::future::{pending, ready};
 use serde_json::Value;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 /// Storage that can be taken down: writes then fail, and reads hang.
 #[derive(Default)]
@@ -27,6 +27,7 @@ struct Bucket {
     objects: MemoryBlobs,
     is_down: AtomicBool,
     truncates: AtomicBool,
+    lists: AtomicUsize,
 }
 
 impl BlobStore for Bucket {
@@ -48,7 +49,11 @@ impl BlobStore for Bucket {
     }
 
     fn list<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<Listed>, BlobError>> {
-        self.objects.list(directory)
+        self.lists.fetch_add(usize::from(directory.ends_with("/jobs")), Ordering::Relaxed);
+        Box::pin(async move {
+            tokio::task::yield_now().await;
+            self.objects.list(directory).await
+        })
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), BlobError>> {
@@ -330,6 +335,22 @@ async fn a_follower_takes_over_jobs_that_have_waited() {
     }
     assert!(world.archiver.archive_due().await);
     assert!(world.backlog().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_and_later_pages_share_a_listing_that_misses_no_purged_job() {
+    let world = world();
+    world.keep(1, "a", "one").await;
+    let ids = |tenant| world.archiver.job_ids(tenant);
+    for listed in join_all([ids(None), ids(None), ids(Some("a"))]).await {
+        assert_eq!(*listed.expect("listed"), [JobId(1)]);
+    }
+    world.complete(2, "b", world.store("two").await, None);
+    assert!(world.archiver.archive_due().await);
+    world.log.apply(&[Command::Forget(Forget { jobs: vec![JobId(2)] })]);
+    assert_eq!(*ids(None).await.expect("listed"), [JobId(1), JobId(2)]);
+    assert_eq!(*ids(Some("a")).await.expect("listed"), [JobId(1)]);
+    assert_eq!(world.bucket.lists.load(Ordering::Relaxed), 2);
 }
 
 #[test]

@@ -95,6 +95,10 @@ impl Archiver {
                 (Some(first), Key::Image(image)) if first.object != entry.object => {
                     self.digest_at(&first.object).await? == Some(image)
                 }
+                (Some(first), Key::Job(id)) if first.tenant != entry.tenant => {
+                    self.put(&format!("{}/{id}", layout::REUSED), Bytes::from_static(b"{}")).await?;
+                    true
+                }
                 (Some(_), _) => true,
             };
             if !is_usable {

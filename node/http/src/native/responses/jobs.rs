@@ -161,7 +161,7 @@ responses! {
 
     KeptJobs(page: &atelier_api::KeptJobs, links: &Links) {
         /// By descending id. A page that is not the last may be short or empty
-        jobs: Vec<Job> = list(&page.jobs, |job| Job::new(job, &picture_of(job), links)),
+        jobs: Vec<Job> = list(&page.jobs, |job| Job::kept(page, job, links)),
         /// The jobs of this page whose record in object storage is damaged
         damaged: Vec<String> = list(&page.damaged, ToString::to_string),
         /// Pass as after to get the next page; null on the last page
@@ -213,6 +213,15 @@ responses! {
 }
 
 impl Job {
+    /// The images of a job whose id leads to another tenant's job are linked by their digests.
+    fn kept(page: &atelier_api::KeptJobs, job: &wire::Job, links: &Links) -> Job {
+        let mut kept = Job::new(job, &picture_of(job), links);
+        if page.shadowed.iter().any(|(id, tenant)| *tenant == job.tenant && id.to_string() == job.job_id) {
+            kept.images.iter_mut().for_each(|image| image.url.clone_from(&image.artifact_url));
+        }
+        kept
+    }
+
     pub(crate) fn with_events_url(job: &wire::Job, links: &Links) -> Job {
         let events_url = Some(links.public(&format!("/api/v1/jobs/{}/events", job.job_id)));
         Job { events_url, ..Job::new(job, &picture_of(job), links) }
