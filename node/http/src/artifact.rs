@@ -24,20 +24,23 @@ enum Asked {
     Nothing,
 }
 
+/// Returns 304 if the client has the entity with this tag, which then need not be produced.
+pub(crate) fn not_modified(tag: &str, media_type: &str, headers: &HeaderMap) -> Option<Response> {
+    let (tag, known) = (format!("\"{tag}\""), headers.get(header::IF_NONE_MATCH)?.to_str().ok()?);
+    let mut known = known.split(',').map(str::trim);
+    let has = known.any(|one| one == "*" || one.trim_start_matches("W/") == tag);
+    has.then(|| answer(StatusCode::NOT_MODIFIED, Bytes::new(), &tag, media_type))
+}
+
 /// Answers with all of it, a part, or that the client has it.
 pub(crate) fn serve(entity: Entity, headers: &HeaderMap) -> Response {
     let Entity { bytes, media_type, tag } = entity;
+    if let Some(response) = not_modified(&tag, &media_type, headers) {
+        return response;
+    }
     let tag = format!("\"{tag}\"");
     let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
-    let has = |known: &str| {
-        known
-            .split(',')
-            .any(|one| matches!(one.trim(), "*") || one.trim().trim_start_matches("W/") == tag)
-    };
-    if text(header::IF_NONE_MATCH).is_some_and(has) {
-        return answer(StatusCode::NOT_MODIFIED, Bytes::new(), &tag, &media_type);
-    }
-    let unchanged = text(header::IF_RANGE).is_none_or(|known| known == tag);
+    let unchanged = headers.get(header::IF_RANGE).is_none_or(|known| known.as_bytes() == tag.as_bytes());
     let asked = text(header::RANGE).filter(|_| unchanged);
     let total = bytes.len();
     match asked.map_or(Asked::All, |range| range_of(range, total)) {

@@ -13,6 +13,7 @@ use atelier_api::png_header;
 use axum::Extension;
 use axum::extract::{Path, Request, State};
 use axum::http::{HeaderValue, StatusCode, Uri, header};
+use bytes::Bytes;
 
 /// Takes a picture to begin from.
 pub(super) async fn put(State(http): State<HttpState>, request: Request) -> Answer {
@@ -45,8 +46,20 @@ pub(super) async fn bytes(
         return Ok(artifact::serve(Entity { bytes, media_type, tag: digest }, &call.headers));
     };
     let tag = format!("{digest}-{}", format.label());
-    let bytes = format.of(&http, bytes, None).await?;
-    let media_type = format.media_type().to_owned();
+    serve_converted(&call, tag, format.media_type(), format.of(&http, bytes, None)).await
+}
+
+/// Serves a conversion of an image, which does not run for a client that has its result.
+async fn serve_converted(
+    call: &HttpRequest,
+    tag: String,
+    media_type: &str,
+    convert: impl Future<Output = Result<Bytes, Problem>>,
+) -> Answer {
+    if let Some(response) = artifact::not_modified(&tag, media_type, &call.headers) {
+        return Ok(response);
+    }
+    let (bytes, media_type) = (convert.await?, media_type.to_owned());
     Ok(artifact::serve(Entity { bytes, media_type, tag }, &call.headers))
 }
 
@@ -101,11 +114,10 @@ pub(super) async fn image(
     }
     let bytes = http.picture(&call, &named.digest).await?;
     let text = http.gateway.image_parameters(&found, at, &bytes);
-    let bytes = format.of(&http, bytes, Some(&text)).await?;
-    let media_type = format.media_type().to_owned();
     // The text follows from the job, so the two digests name these bytes.
     let tag = format!("{}-{}-{}", named.digest, digits(text.as_bytes()), format.label());
-    let mut response = artifact::serve(Entity { bytes, media_type, tag }, &call.headers);
+    let convert = format.of(&http, bytes, Some(&text));
+    let mut response = serve_converted(&call, tag, format.media_type(), convert).await?;
     tell_job(&http, &found, response.headers_mut());
     Ok(response)
 }
@@ -133,7 +145,8 @@ fn thumbnail_side(query: &Query) -> Result<Option<u32>, Problem> {
 }
 
 async fn thumbnail(http: &HttpState, call: &HttpRequest, digest: &str, side: u32) -> Answer {
-    let bytes = http.gateway.thumbnail(http.picture(call, digest).await?, side).await?;
-    let (media_type, tag) = ("image/jpeg".to_owned(), format!("{digest}-thumbnail-{side}"));
-    Ok(artifact::serve(Entity { bytes, media_type, tag }, &call.headers))
+    // Reading it checks that the caller may see it.
+    let bytes = http.picture(call, digest).await?;
+    let convert = async { Ok(http.gateway.thumbnail(bytes, side).await?) };
+    serve_converted(call, format!("{digest}-thumbnail-{side}"), "image/jpeg", convert).await
 }

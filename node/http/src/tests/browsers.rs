@@ -91,3 +91,16 @@ async fn every_generated_url_has_the_path_prefix() {
     let url = reply["data"][0]["url"].as_str().expect("a URL");
     assert!(url.starts_with("http://a.lan/draw/api/v1/"), "{url}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_conversion_that_the_client_has_decodes_nothing() {
+    let door = door();
+    let digest = door.gateway.artifact_store().put("not decodable".into()).await.expect("stored");
+    for query in ["thumbnail=64", "format=jpeg"] {
+        let path = format!("/api/v1/artifacts/{digest}?{query}");
+        assert!(!door.get(&path).await.status.is_success());
+        let request = HttpRequest::get(path).body(Body::empty()).expect("a request");
+        let response = door.send(with(request, "if-none-match", "*")).await;
+        assert_eq!(response.status, StatusCode::NOT_MODIFIED, "{query}");
+    }
+}
