@@ -75,7 +75,7 @@ def test_a_rejection_has_the_servers_codes(client):
         ({"guidance": math.nan}, "guidance is NaN"),
         ({"loras": "ink"}, "weights by name"),
         ({"id": "../queue"}, "ULID"),
-        ({"idempotency_key": "猫"}, "ASCII"),
+        ({"idempotency_key": "猫" * 43}, "128 bytes"),
         ({"image": b""}, "image is empty"),
         ({"image": b"text"}, "PNG"),
         ({"image": "data:image/png;base64,"}, "got a URL"),

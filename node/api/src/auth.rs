@@ -8,6 +8,7 @@ pub(crate) mod join;
 pub(crate) mod own_figures;
 pub(crate) mod tenancy;
 
+use crate::convert::{self, Invalid};
 use crate::error::{refused, unavailable};
 use crate::jobs::submit::level_needed;
 use crate::messages::errors;
@@ -184,6 +185,11 @@ fn key_of(request: &wire::CreateKeyRequest, now_ms: u64) -> Result<ApiKey, Statu
         1..=EXPIRES_IN_S_MAX => now_ms + expires_in_s * 1_000,
         _ => return Err(invalid(errors::key_expiry_too_late(expires_in_s, EXPIRES_IN_S_MAX))),
     };
+    let mut faults = Vec::new();
+    convert::check_name("tenant", tenant, &mut faults);
+    if !faults.is_empty() {
+        return Err(Invalid::of(faults).into());
+    }
     let tenant = if tenant.is_empty() && role == Role::Generate { name } else { tenant }.clone();
     let hash = Digest(*hash.as_bytes());
     Ok(ApiKey { id, name: name.clone(), role, tenant, created_ms: now_ms, expires_ms, hash })

@@ -294,11 +294,13 @@ impl Gateway {
 /// Builds the context from a request's connection and metadata, for a caller without access.
 pub(crate) fn context_of<T>(request: &Request<T>) -> RequestContext {
     let metadata = request.metadata();
-    let text = |key: &str| metadata.get(key).and_then(|value| value.to_str().ok());
+    // The access layer has refused an idempotency key that is not UTF-8.
+    let text =
+        |key: &str| metadata.get(key).and_then(|value| str::from_utf8(value.as_bytes()).ok());
     // A structured header puts strings in quotes.
     let unquoted = |key: &str| text(key).unwrap_or_default().trim_matches('"').to_owned();
     let address = request.remote_addr().map(|address| address.to_string());
-    let state = text("tracestate").unwrap_or_default().to_owned();
+    let state = text("tracestate").filter(|it| it.is_ascii()).unwrap_or_default().to_owned();
     let context = RequestContext {
         trace: Trace { parent: unquoted("traceparent"), state },
         allows_stale: metadata.contains_key(STALE),

@@ -10,7 +10,9 @@ use crate::liveness::{BEAT_LEASES_MAX, Beat, LivenessTable};
 use crate::progress::{ProgressBoard, step_to_wire};
 use crate::waiters::AwaitedJobs;
 use atelier_artifacts::checkpoints::{Checkpoints, MESSAGE_BYTES_MAX};
-use atelier_artifacts::{ARTIFACT_BYTES_MAX, Artifacts, KeepError, UPLOAD_TENANT, UploadError, chunks_of};
+use atelier_artifacts::{
+    ARTIFACT_BYTES_MAX, Artifacts, KeepError, UPLOAD_TENANT, UploadError, chunks_of,
+};
 use atelier_codec::{command_from_proto, reply_to_proto};
 use atelier_engine::port::{Engine, EngineInfo, EngineState, Vitals};
 use atelier_ports::members::{Change, Members, MembersError};

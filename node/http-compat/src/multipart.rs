@@ -38,8 +38,8 @@ impl Parts {
         http: &HttpState,
         request: Request,
     ) -> Result<(HttpRequest, Parts), Problem> {
-        let kind = request.headers().get(header::CONTENT_TYPE);
-        let kind = kind.and_then(|kind| kind.to_str().ok()).unwrap_or_default().to_owned();
+        let kind = crate::headers::text(request.headers(), header::CONTENT_TYPE.as_str());
+        let kind = kind.unwrap_or_default().to_owned();
         let Ok(boundary) = multer::parse_boundary(&kind) else {
             let text = messages::multipart_required(kind.escape_debug());
             let status = StatusCode::UNSUPPORTED_MEDIA_TYPE;

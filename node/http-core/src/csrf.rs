@@ -17,7 +17,7 @@ const PRIVATE: [&str; 4] = [".localhost", ".local", ".home.arpa", ".internal"];
 /// Returns whether a page of an origin that is not allowed is trying to change something.
 pub fn is_of_another(request: &Request) -> bool {
     let headers = request.headers();
-    let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
+    let text = |name| crate::headers::text(headers, name);
     let is_elsewhere = match (text(FETCH_SITE), text(header::ORIGIN.as_str())) {
         (Some(site), _) => site == "cross-site",
         // Over plain HTTP browsers say that to their own machine alone. Without the port, which a proxy may change.

@@ -1,11 +1,41 @@
-//! Response headers that give a job's id, its worker and the queue's remaining capacity.
+//! Reads request headers, and writes those that give a job's id and the queue's remaining capacity.
 //!
 //! Room is told as the draft of the IETF has it (`RateLimit-Policy`, `RateLimit`): of unfinished jobs, for the tenant
 //! where it has a bound, and for the queue.
 
 use super::HttpState;
+use crate::error::Problem;
+use crate::messages;
 use atelier_proto::client::v1 as wire;
-use axum::http::{HeaderMap, HeaderName, HeaderValue};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+
+/// The request headers whose loss would change the result. Others are ignored unless they are valid.
+const TEXT_HEADERS: [&str; 9] = [
+    "authorization",
+    "content-encoding",
+    "content-type",
+    "grpc-timeout",
+    "idempotency-key",
+    "last-event-id",
+    "origin",
+    "sec-fetch-site",
+    "x-tenant",
+];
+
+/// Returns a request header if it is UTF-8.
+pub fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    str::from_utf8(headers.get(name)?.as_bytes()).ok()
+}
+
+/// Checks that the headers or gRPC metadata that decide a request's result can be read.
+///
+/// # Errors
+/// 400 for one that is not UTF-8.
+pub fn check_text(headers: &HeaderMap) -> Result<(), Problem> {
+    let is_unreadable = |name: &&str| headers.contains_key(*name) && text(headers, name).is_none();
+    let Some(name) = TEXT_HEADERS.into_iter().find(is_unreadable) else { return Ok(()) };
+    Err(Problem::new(StatusCode::BAD_REQUEST, "invalid_argument", messages::header_not_utf8(name)))
+}
 
 /// Puts a header in the place of any before; a value that no header can hold is left out.
 pub fn put(headers: &mut HeaderMap, name: &'static str, value: impl AsRef<str>) {

@@ -38,6 +38,8 @@ atelier_api::message_catalog! {
         "the response is longer than {max} bytes; split the input, or lower max_tokens";
 
     // The request's form.
+    pub header_not_utf8(name) =
+        "the header {name} is not valid UTF-8; encode it as UTF-8, not as Latin-1 or GBK";
     pub headers_too_large(max, bytes) =
         "headers: expected at most {max} bytes, got {bytes}; send fewer cookies, and put long \
          values in the body";

@@ -5,7 +5,7 @@ use super::fields::Fields;
 use super::forwarded::Forwarded;
 use super::query::Query;
 use super::{HttpState, Open};
-use crate::messages;
+use crate::{headers, messages};
 use atelier_api::input_images::Turn;
 use atelier_api::limits::fair_semaphore::Share;
 use atelier_api::messages::Message;
@@ -205,8 +205,9 @@ impl HttpRequest {
         Ok((call, fields, body))
     }
 
+    /// Returns a header as UTF-8. [`headers::check_text`] has refused other bytes where they matter.
     pub fn header(&self, name: &str) -> Option<&str> {
-        self.headers.get(name).and_then(|value| value.to_str().ok())
+        headers::text(&self.headers, name)
     }
 
     /// The key under which a repeat is the same job; quotes of a structured string are dropped. Where the caller shows
@@ -239,7 +240,7 @@ impl HttpRequest {
     /// A name for this call: by the id that a proxy gave it, which is the same at each peer that the proxy
     /// tries; none without such an id.
     pub fn request_name(&self, body: &[u8]) -> Option<String> {
-        let id = self.header("x-request-id").filter(|id| !id.is_empty())?;
+        let id = self.headers.get("x-request-id").filter(|id| !id.is_empty())?;
         Some(digits(&[self.caller.as_bytes(), id.as_bytes(), body].join(&0)))
     }
 
@@ -263,7 +264,7 @@ impl HttpRequest {
     }
 
     fn place_in_trace(&self) -> Option<Context> {
-        let state = self.header("tracestate").unwrap_or_default();
+        let state = self.header("tracestate").filter(|it| it.is_ascii()).unwrap_or_default();
         Context::read(self.header("traceparent")?, state)
     }
 
@@ -344,9 +345,8 @@ pub fn client_name(headers: &HeaderMap, extensions: &Extensions, client: Option<
 
 /// Identifies an anonymous client by its `Authorization` header, or else by its address.
 pub fn caller_of(headers: &HeaderMap, client: Option<IpAddr>) -> String {
-    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     // Some clients send an empty header, which is not a key.
-    let key = text("authorization").map(str::trim).filter(|key| !key.is_empty());
+    let key = headers::text(headers, "authorization").map(str::trim).filter(|key| !key.is_empty());
     let who = match (key, client) {
         (Some(key), _) => format!("key {key}"),
         (None, Some(client)) => format!("at {client}"),

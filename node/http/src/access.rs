@@ -5,6 +5,7 @@
 
 use crate::error::Problem;
 use crate::forwarded::Forwarded;
+use crate::headers::{check_text, text};
 use crate::request_budget::remote_address;
 use crate::{HttpState, web_ui, wrong_method};
 use atelier_api::denied;
@@ -88,10 +89,6 @@ fn attempt_of(rule: Rule, headers: &HeaderMap) -> Attempt<'_> {
     }
 }
 
-fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
-    headers.get(name)?.to_str().ok()
-}
-
 /// Removes the signature from a URI, so that no handler can log or echo it.
 fn take_signature(uri: &mut Uri) -> Option<Signature> {
     let (signature, rest) = Signature::split_from(uri.query()?)?;
@@ -115,6 +112,7 @@ async fn run_as(
     if identity == Identity::Node || rule.permission == Permission::Open {
         return Ok(next.run(request).await);
     }
+    check_text(request.headers()).map_err(|problem| problem.grpc())?;
     let mut revoked = Box::pin(http.gateway.authenticator().clone().until_denied(identity, rule));
     let response = tokio::select! {
         biased;

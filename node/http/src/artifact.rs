@@ -40,7 +40,8 @@ pub(crate) fn serve(entity: Entity, headers: &HeaderMap) -> Response {
     }
     let tag = format!("\"{tag}\"");
     let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
-    let unchanged = headers.get(header::IF_RANGE).is_none_or(|known| known.as_bytes() == tag.as_bytes());
+    let unchanged =
+        headers.get(header::IF_RANGE).is_none_or(|known| known.as_bytes() == tag.as_bytes());
     let asked = text(header::RANGE).filter(|_| unchanged);
     let total = bytes.len();
     match asked.map_or(Asked::All, |range| range_of(range, total)) {

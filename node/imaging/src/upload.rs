@@ -44,7 +44,7 @@ pub fn normalize(bytes: &[u8], bytes_max: usize, tenant: Option<&str>) -> Result
         }
         image => image,
     };
-    let encoded = |image, compression| {
+    let encoded = |image: &DynamicImage, compression| {
         encode(image, compression, decoded.is_profile_ignored, tenant).map_err(Error::corrupt)
     };
     let png = encoded(&image, DeflateCompression::FdeflateUltraFast)?;

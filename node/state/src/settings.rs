@@ -242,7 +242,12 @@ static FIELDS_TABLE: [Field; FIELDS.len()] = FIELDS;
 
 /// Walks the table, without the settings of single tenants.
 pub fn fields() -> impl Iterator<Item = &'static Field> {
-    FIELDS_TABLE.iter().chain(&rollout::FIELDS).chain([&TORCH_NOISE]).chain(&fleet::FIELDS).chain([&uploads::TENANT_MB_MAX])
+    FIELDS_TABLE
+        .iter()
+        .chain(&rollout::FIELDS)
+        .chain([&TORCH_NOISE])
+        .chain(&fleet::FIELDS)
+        .chain([&uploads::TENANT_MB_MAX])
 }
 
 /// Returns the feature level that introduced a setting. An older node would refuse its key.

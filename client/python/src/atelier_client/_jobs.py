@@ -49,8 +49,8 @@ class Jobs:
 
     async def submit(self, submission: Submission, *, waits_if_full: bool = False) -> Job:
         headers = {
-            "Content-Type": "application/json",
-            "Idempotency-Key": submission.idempotency_key,
+            "Content-Type": b"application/json",
+            "Idempotency-Key": submission.idempotency_key.encode(),
         }
         try:
             data = await self._transport.request(

@@ -118,9 +118,10 @@ def prepare(prompt: object, options: Mapping[str, Any], shared: Mapping[str, Any
     # Always send a key. Without one, the node derives the key and the random seed from a proxy's
     # request id, which differs in a resend. A key also outlives the deletion of its job.
     key = fields.pop("idempotency_key", job_id)
-    if not isinstance(key, str) or not re.fullmatch("[!#-~]{1,128}", key):
+    is_text = isinstance(key, str) and key.isprintable() and re.fullmatch(r'[^\s"]+', key)
+    if not is_text or len(key.encode()) > 128:
         raise InvalidRequestError(
-            "idempotency_key: expected 1 to 128 ASCII characters without spaces or double quotes"
+            "idempotency_key: expected 1 to 128 bytes of UTF-8 without spaces or double quotes"
         )
     body = json.dumps(fields, default=_scalar, allow_nan=False).encode()
     return Submission(job_id, key, check_size(body), is_named)

@@ -1,9 +1,9 @@
 //! Stores an input image within the upload limit of its tenant.
 
+use crate::Gateway;
 use crate::convert::{self, Invalid};
 use crate::error::{status, unavailable};
 use crate::messages::{Message, errors, tenants};
-use crate::Gateway;
 use atelier_artifacts::{ARTIFACT_BYTES_MAX, KeepError, UploadError, digest_of};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::metadata::BOUND;

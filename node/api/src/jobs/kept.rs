@@ -56,10 +56,11 @@ impl Gateway {
                 None => Ok(Arc::default()),
             };
             let archived = archived.map_err(not_read)?;
-            let reused = match self.parts.archive.as_ref().filter(|_| identity.confined_to().is_none()) {
-                Some(archive) => Some(archive.reused_ids().await.map_err(not_read)?),
-                None => None,
-            };
+            let reused =
+                match self.parts.archive.as_ref().filter(|_| identity.confined_to().is_none()) {
+                    Some(archive) => Some(archive.reused_ids().await.map_err(not_read)?),
+                    None => None,
+                };
             let turn = self.reading.lists.of(&context.principal.client).wait().await;
             let (walked, caller) = (state.clone(), identity.clone());
             let (mut ids, next) = beside(move || {
@@ -164,7 +165,8 @@ struct Wanted {
 
 /// Lists the archived ids that a job in the state has without being the first archived under them.
 fn maybe_shadowed(state: &State, archived: &[JobId], reused: &[JobId]) -> Vec<JobId> {
-    let is_other = |job: &Job| job.archive != Archive::Archived || reused.binary_search(&job.id()).is_ok();
+    let is_other =
+        |job: &Job| job.archive != Archive::Archived || reused.binary_search(&job.id()).is_ok();
     archived.iter().copied().filter(|id| state.job(*id).is_some_and(is_other)).collect()
 }
 

@@ -139,7 +139,8 @@ impl Gateway {
         job.model_version = self.pin(&state, &job.model_version, first)?;
         self.resolve_loras(&state, &mut image.loras, first).await?;
         let accepted = first.map(|it| pictures_of(&it.submit.kind, &it.submit.parameters));
-        let uploader = Uploader { tenant: job.tenant.clone(), accepted: accepted.unwrap_or_default() };
+        let uploader =
+            Uploader { tenant: job.tenant.clone(), accepted: accepted.unwrap_or_default() };
         drop(state);
         job.warnings.extend(self.fit(context, &uploader, &mut image).await?);
         job.warnings.extend(self.fit_control_image(context, &uploader, &mut image).await?);

@@ -19,7 +19,8 @@ impl Gateway {
             let members = convert::members(&raft, &view.state, &opinions);
             let tenant = context.principal.identity.confined_to();
             // Its presence would show the size of the state.
-            let digest = if tenant.is_some() { String::new() } else { small_digest(&view.state).await? };
+            let digest =
+                if tenant.is_some() { String::new() } else { small_digest(&view.state).await? };
             let mut status = wire::StatusReply {
                 features: view.state.features(),
                 settings_version: view.state.settings_version(),

@@ -96,7 +96,8 @@ impl Archiver {
                     self.digest_at(&first.object).await? == Some(image)
                 }
                 (Some(first), Key::Job(id)) if first.tenant != entry.tenant => {
-                    self.put(&format!("{}/{id}", layout::REUSED), Bytes::from_static(b"{}")).await?;
+                    self.put(&format!("{}/{id}", layout::REUSED), Bytes::from_static(b"{}"))
+                        .await?;
                     true
                 }
                 (Some(_), _) => true,

@@ -32,7 +32,7 @@ impl Edit {
         http: &HttpState,
         request: Request,
     ) -> Result<(HttpRequest, Edit, Fields, Bytes), Problem> {
-        let kind = request.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
+        let kind = crate::headers::text(request.headers(), CONTENT_TYPE.as_str());
         if kind.is_some_and(|kind| kind.to_ascii_lowercase().starts_with("application/json")) {
             let (call, mut fields, body) = HttpRequest::fields_with_pictures(http, request).await?;
             let name = if fields.value("images").is_some() { "images" } else { "image" };

@@ -99,7 +99,9 @@ pub(super) async fn image(
     };
     let at: Option<u32> = index.parse().ok();
     let found = match at.is_some_and(|at| at as usize >= found.artifacts.len()) {
-        true => http.gateway.read_shadowed_job(&context, &found).await.ok().flatten().unwrap_or(found),
+        true => {
+            http.gateway.read_shadowed_job(&context, &found).await.ok().flatten().unwrap_or(found)
+        }
         false => found,
     };
     let Some((at, named)) = at.and_then(|at| Some((at, found.artifacts.get(at as usize)?))) else {

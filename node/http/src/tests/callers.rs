@@ -72,3 +72,61 @@ async fn a_long_wrong_value_is_not_quoted_whole() {
     assert!(told.body.len() < 4_096, "{} bytes", told.body.len());
     assert!(told.json().to_string().contains("steps: expected a non-negative integer"));
 }
+
+fn with_bytes(
+    mut request: HttpRequest<Body>,
+    name: &'static str,
+    value: &[u8],
+) -> HttpRequest<Body> {
+    let value = axum::http::HeaderValue::from_bytes(value).expect("a value");
+    request.headers_mut().insert(name, value);
+    request
+}
+
+#[tokio::test(start_paused = true)]
+async fn headers_are_read_as_utf8_or_refused() {
+    let door = door();
+    let cat = || post("/api/v1/jobs", &json!({ "prompt": "a cat" }));
+    for _ in 0..2 {
+        let request = with_bytes(cat(), "x-tenant", "工作室".as_bytes());
+        let response = door.send(with_bytes(request, "idempotency-key", "订单-1".as_bytes())).await;
+        assert_eq!(response.json()["tenant"], "工作室");
+    }
+    for name in ["x-tenant", "idempotency-key"] {
+        let response = door.send(with_bytes(cat(), name, b"caf\xe9")).await;
+        assert_eq!(response.status, StatusCode::BAD_REQUEST);
+        assert_eq!(response.json()["error"]["details"][0]["code"], "header_not_utf8");
+    }
+    assert_eq!(door.jobs(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn grpc_metadata_is_read_as_utf8() {
+    let door = door();
+    for is_repeat in [false, true] {
+        let request =
+            with_bytes(HttpRequest::new(Body::empty()), "idempotency-key", "订单".as_bytes());
+        let reply =
+            Atelier::submit(&*door.gateway, Request::from_http(request.map(|_| cat()))).await;
+        assert_eq!(reply.expect("accepted").into_inner().duplicate, is_repeat);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tenants_label_is_escaped_once() {
+    let door = door().risen();
+    let body = json!({ "prompt": "a cat", "tenant": r#"CORP\a "A""#, "wait": true });
+    door.drawn(post("/api/v1/jobs", &body)).await;
+    let metrics = String::from_utf8(door.get("/metrics").await.body.into()).expect("text");
+    assert!(metrics.contains(r#"atelier_usage_jobs{tenant="CORP\\a \"A\""}"#), "{metrics}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_cannot_have_a_tenant_that_jobs_refuse() {
+    let door = door().risen();
+    let context = atelier_api::RequestContext::new(atelier_api::Principal::default());
+    let (name, role, tenant) = ("shop".into(), "generate".into(), "shop\r".into());
+    let request = wire::CreateKeyRequest { name, role, tenant, ..Default::default() };
+    let refused = door.gateway.generate_key(&context, request).await.expect_err("refused");
+    assert!(refused.message().contains("control character"), "{refused}");
+}

@@ -1,7 +1,6 @@
 //! Metrics of scaling, ephemeral workers and the tenants' usage.
 
 use super::Observed;
-use super::regions::escaped;
 use atelier_cluster::status::scaling;
 use atelier_state::usage::{DAY_MS, OTHER_TENANTS, Totals};
 use prometheus_client::metrics::family::Family;
@@ -64,7 +63,7 @@ impl Fleet {
             tenants.into_iter().enumerate()
         {
             let is_named = rank < TENANTS_MAX && **tenant != *OTHER_TENANTS;
-            let label = [("tenant", escaped(if is_named { tenant } else { OTHERS }))];
+            let label = [("tenant", if is_named { tenant.to_string() } else { OTHERS.to_owned() })];
             let (pixel_steps, engine_us) = (consumed.pixel_steps as f64, consumed.engine_us as f64);
             let values = [
                 *jobs as f64,

@@ -47,14 +47,14 @@ impl Regions {
         self.active.clear();
         if !regions.active.is_empty() {
             let role = if regions.active == regions.primary { "primary" } else { "standby" };
-            let labels = [("region", escaped(&regions.active)), ("role", role.to_owned())];
+            let labels = [("region", regions.active.to_string()), ("role", role.to_owned())];
             self.active.get_or_create(&labels).set(1);
         }
         self.standby_capacity.clear();
         // A node that is down has no ready slots, because it is out of rotation.
         if let Some(ratio) = standby::capacity_ratio(state, state.nodes().map(|(node, _)| node)) {
             self.standby_capacity
-                .get_or_create(&[("primary", escaped(&regions.primary))])
+                .get_or_create(&[("primary", regions.primary.to_string())])
                 .set(ratio);
         }
         self.standby_model_mismatch.set(standby::has_other_model(state).into());
@@ -64,9 +64,4 @@ impl Regions {
         self.slow.set(state.is_slow_worker(raft.node).into());
         self.last_drill.set(regions.last_drill.as_ref().map_or(0, |it| it.at_ms / 1_000) as i64);
     }
-}
-
-/// The encoder does not escape label values.
-pub(super) fn escaped(value: &str) -> String {
-    value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }

@@ -69,8 +69,7 @@ impl Versions {
         let mismatch = mismatch::of(state, raft.node);
         let file = mismatch.as_ref().and_then(|it| it.files.first().copied()).unwrap_or_default();
         self.mismatch.clear();
-        // The encoder does not escape. A path has no backslash or newline, but may have a quote.
-        let labels = [("file", file.replace('"', "'"))];
+        let labels = [("file", file.to_owned())];
         self.mismatch.get_or_create(&labels).set(mismatch.is_some().into());
         let current = registry.rollout.as_ref().map(|rollout| rollout.phase);
         for (phase, name) in PHASES {

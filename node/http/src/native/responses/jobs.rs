@@ -216,7 +216,11 @@ impl Job {
     /// The images of a job whose id leads to another tenant's job are linked by their digests.
     fn kept(page: &atelier_api::KeptJobs, job: &wire::Job, links: &Links) -> Job {
         let mut kept = Job::new(job, &picture_of(job), links);
-        if page.shadowed.iter().any(|(id, tenant)| *tenant == job.tenant && id.to_string() == job.job_id) {
+        if page
+            .shadowed
+            .iter()
+            .any(|(id, tenant)| *tenant == job.tenant && id.to_string() == job.job_id)
+        {
             kept.images.iter_mut().for_each(|image| image.url.clone_from(&image.artifact_url));
         }
         kept

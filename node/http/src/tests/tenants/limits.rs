@@ -5,7 +5,8 @@ use atelier_state::{SetSettings, SettingChange, SettingValue};
 
 impl Door {
     fn set(&self, key: &str, number: u64) {
-        let changes = vec![SettingChange { key: key.into(), value: Some(SettingValue::Number(number)) }];
+        let changes =
+            vec![SettingChange { key: key.into(), value: Some(SettingValue::Number(number)) }];
         let expected_version = self.gateway.view().state.settings_version();
         let set = SetSettings { expected_version, changes, author: Author::default() };
         let reply = self.log.apply(&[Command::SetSettings(set)]).replies.remove(0);
@@ -69,7 +70,8 @@ async fn a_key_at_its_limit_stores_and_proposes_nothing_but_gets_its_repeats() {
             };
             let first = door.drawn(request(1, "one")).await;
             assert_eq!(first.status, StatusCode::OK, "{api}: {:?}", first.body);
-            let used = || (door.gateway.view().applied, door.gateway.artifact_store().upload_usage());
+            let used =
+                || (door.gateway.view().applied, door.gateway.artifact_store().upload_usage());
             let before = used();
             assert_eq!(door.send(request(2, "two")).await.status.as_u16(), 429, "{api}");
             assert_eq!(door.post_as(ADA, JOBS, &a_cat()).await.status.as_u16(), 429);
@@ -98,7 +100,10 @@ async fn a_batch_is_cut_at_the_limit_and_a_job_that_can_never_pass_is_invalid() 
     let is_accepted = |it: &wire::BatchOutcome| {
         matches!(it.outcome, Some(wire::batch_outcome::Outcome::Accepted(_)))
     };
-    assert_eq!(Vec::from_iter(reply.outcomes.iter().map(is_accepted)), [false, true, true, true, false]);
+    assert_eq!(
+        Vec::from_iter(reply.outcomes.iter().map(is_accepted)),
+        [false, true, true, true, false]
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,6 +10,7 @@ export const http: Record<string, string> = {
   body_stalled: "收到 {bytes} 字节后 {seconds} 秒没有数据",
 
   // The request's form.
+  header_not_utf8: "请求头 {name} 不是有效的 UTF-8；请使用 UTF-8 编码，而不是 Latin-1 或 GBK",
   headers_too_large: "请求头有 {bytes} 字节，最多允许 {max} 字节；请减少 Cookie",
   body_too_large: "请求内容至少有 {bytes} 字节，最多允许 {max} 字节",
   message_too_many_entries: "{field}：一条消息的列表和映射最多允许 {max} 项；请拆分请求",
