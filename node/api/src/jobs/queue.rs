@@ -90,7 +90,8 @@ impl Gateway {
                 if !has_caught_up {
                     has_caught_up = self.catch_up_with_registry(&context, &request).await;
                 }
-                let job = async { self.resolve_within(&context, &mut allowance, request?).await }.await;
+                let job =
+                    async { self.resolve_within(&context, &mut allowance, request?).await }.await;
                 jobs.push(job.map(convert::with_stored_warnings));
             }
             let deadline = self.settle(self.time_left(&context, begun)).await;
