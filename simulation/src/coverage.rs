@@ -68,10 +68,11 @@ const FEATURE_PATHS: &[&str] = &[
     "a buffered chat response is complete", "an embedding is of the reference model", "a worker is declined",
     "fault graceful stop", "an ephemeral worker completes a job", "an ephemeral worker leaves",
     "an ephemeral worker is removed", "a job waits for a worker",
+    "retention purges a succeeded job", "retention purges a cancelled job",
 ];
 
 /// Each feature, and the paths of which one shows that a run has used it.
-const FEATURES: [(&str, &[&str]); 20] = [
+const FEATURES: [(&str, &[&str]); 21] = [
     ("sites", &["an image is in two sites", "the primary fails over"]),
     ("rollouts", &["operator start rollout"]),
     ("upgrades", &["operator upgrade"]),
@@ -90,6 +91,7 @@ const FEATURES: [(&str, &[&str]); 20] = [
     ("HTTP", &["a job comes over HTTP"]),
     ("chat", &["a chat response is complete"]),
     ("ephemeral workers", &["an ephemeral worker completes a job"]),
+    ("retention", &["retention purges a succeeded job", "retention purges a cancelled job"]),
     ("drills", &["operator drill"]),
     ("region switches", &["operator switch region"]),
 ];

@@ -8,7 +8,7 @@
 
 use crate::job::JobId;
 use crate::limits::FORGET_JOBS_MAX;
-use crate::lists::{List, Pool, Rank};
+use crate::lists::{List, Pool};
 use crate::mutants::FeatureBug;
 use crate::reply::LogIndex;
 use crate::state::State;
@@ -69,13 +69,11 @@ struct Slice<'a> {
 impl Slice<'_> {
     /// Returns the part of `excess` that falls on the pool, including jobs that cannot go yet.
     fn take_from_pool(&mut self, pool: Pool, excess: u64) -> u64 {
-        let (state, finished_by) = (self.state, self.finished_by);
+        let state = self.state;
         let ranks = &state.lists.ranks[pool as usize];
         let ranking = if self.by_bytes { &ranks.bytes } else { &ranks.jobs };
         let due = excess.min(ranking.total);
-        let is_spared =
-            |rank: &Rank| FeatureBug::YoungJobsDisplaceOld.is_on() && rank.1.0 > finished_by.0;
-        let tenants = ranking.tenants.iter().rev().filter(|rank| !is_spared(rank));
+        let tenants = ranking.tenants.iter().rev();
         // Whole jobs can exceed a share of bytes, so the last shares may not be needed.
         let mut left = due;
         for (tenant, share) in shares(tenants.map(|(amount, _, tenant)| (tenant, *amount)), due) {
@@ -86,7 +84,7 @@ impl Slice<'_> {
                 left = left.saturating_sub(self.take_oldest(list, share.min(left)));
             }
         }
-        due
+        if FeatureBug::YoungJobsDisplaceOld.is_on() { due - left } else { due }
     }
 
     fn amount_of(&self, list: &List) -> u64 {

@@ -40,6 +40,7 @@
 //! | storage | a result is written once; only its cluster prunes a backup, as retention allows | I30 | `storage` |
 //! | ephemeral copies | an image has holders, and all are permanent nodes | I39 | `fleet` |
 //! | usage | the totals count each succeeded job and its images once | I41 | `fleet` |
+//! | retention | a greedy tenant costs the others no result, and cancelled jobs displace none | I42 | `retention` |
 //! | access | a withdrawn key writes nothing, and reads only within the window | I33 | `access` |
 //! | chat | a response repeats and retracts nothing | I36 | `chat` |
 //!
@@ -65,6 +66,7 @@ mod overtaking;
 mod paused;
 pub mod raft;
 mod result;
+pub(crate) mod retention;
 pub mod sessions;
 pub mod sites;
 pub(crate) mod storage;

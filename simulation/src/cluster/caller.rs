@@ -31,6 +31,7 @@ impl Key {
             Key::TenantB => "tenant-b",
             Key::FormerAdmin => "former-admin",
             Key::FormerTenant => "former-tenant",
+            Key::Greedy => "greedy",
         }
     }
 }

@@ -7,6 +7,7 @@
 use super::clients::{Reach, Told, client, job_id, submission};
 use super::diary::{self, Diary, REGISTER_PREFIX, Serving};
 use super::features::Order;
+use super::greedy::Flood;
 use super::plan::{Plan, Shape};
 use crate::operations::{Answer, Call, Key, Outcome};
 use crate::plan::within;
@@ -88,12 +89,17 @@ pub enum DeedKind {
         /// Decides the text of the response.
         topic: u64,
     },
+    /// Submits a batch as the greedy tenant.
+    Flood {
+        /// The batch.
+        flood: Flood,
+    },
 }
 
 impl DeedKind {
     /// Whether only the cluster rig can do it. Such a deed is not in the history of operations.
     pub(super) fn needs_cluster_rig(&self) -> bool {
-        matches!(self, DeedKind::Order { .. } | DeedKind::Chat { .. })
+        matches!(self, DeedKind::Order { .. } | DeedKind::Chat { .. } | DeedKind::Flood { .. })
     }
 
     /// Checks what a run takes for granted.
@@ -107,6 +113,7 @@ impl DeedKind {
             | DeedKind::Again { job }
             | DeedKind::Twin { job } => within("the job of a deed", job, 1, TWINS - 1),
             DeedKind::Order { order } => within("the number of an order", order.number, 1, 9_999),
+            DeedKind::Flood { flood } => flood.check(),
             DeedKind::ReadSettings | DeedKind::Chat { .. } => Ok(()),
             DeedKind::Set { register, value } => {
                 within("the register of a deed", register, 0, REGISTERS - 1)?;
@@ -210,7 +217,7 @@ impl Doer {
                 self.read_settings().await;
             }
             DeedKind::Set { register, value } => self.set(register, value).await,
-            DeedKind::Order { .. } | DeedKind::Chat { .. } => {}
+            DeedKind::Order { .. } | DeedKind::Chat { .. } | DeedKind::Flood { .. } => {}
         }
     }
 

@@ -24,6 +24,8 @@ pub enum Feature {
     Chat,
     /// A node that joins later is configured with nothing but an address and the token.
     MinimalSpare,
+    /// `retention.jobs` holds little more than the jobs of the tenants that are not greedy.
+    TightRetention,
 }
 
 /// An API key.
@@ -41,6 +43,8 @@ pub enum Key {
     FormerAdmin,
     /// A tenant's key that is revoked later.
     FormerTenant,
+    /// That of the tenant which floods the cluster.
+    Greedy,
 }
 
 /// Something that the operator does beside the acts on members and rollouts.

@@ -211,10 +211,10 @@ impl<R: Reach> Tools<R> {
 }
 
 /// Applies settings of the plan, and retries until that succeeds.
-async fn configure<const N: usize>(client: Client, settings: [(&str, u64); N]) {
-    let changes = settings.map(|(key, seconds)| SettingChange {
+pub(super) async fn configure<const N: usize>(client: Client, settings: [(&str, u64); N]) {
+    let changes = settings.map(|(key, number)| SettingChange {
         key: key.to_owned(),
-        value: Some(SettingValue::Number(seconds)),
+        value: Some(SettingValue::Number(number)),
     });
     while client.set_settings(None, &changes, &Author::default()).await.is_err() {
         sleep(PAUSE).await;

@@ -10,7 +10,7 @@ use super::features::{Feature, Key, Order, Task};
 use super::files::{self, CONTROLNET, blob_of, lora_name};
 use super::rest::{Broken, Machine, has_expected_image, id_in_state};
 use super::results::{self, Finished};
-use super::{chat, versions};
+use super::{chat, greedy, versions};
 use atelier_client::{
     Accepted, ArchiveState, Author, Client, Error, JobRequest, Lora, Source, Submission,
 };
@@ -27,7 +27,7 @@ pub(super) const FIRST: u64 = 600_000;
 /// The side of an input image.
 const INPUT_SIDE: u32 = 16;
 
-/// Starts the orders and chat requests of a plan.
+/// Starts the orders, chat requests and floods of a plan.
 pub(super) fn play(context: &Arc<Context>) {
     for deed in context.plan.deeds.iter().filter(|deed| deed.kind.needs_cluster_rig()) {
         let pending = context.pending(format!("{:?}", deed.kind));
@@ -46,6 +46,7 @@ pub(super) fn play(context: &Arc<Context>) {
                     }
                 }
                 DeedKind::Chat { topic } => chat::ask(&context, machine, topic).await,
+                DeedKind::Flood { flood } => greedy::submit(&context, flood).await,
                 _ => {}
             }
         });

@@ -22,7 +22,7 @@ use super::site_monitor::SiteMonitor;
 use super::sites::Site;
 use super::versions::{self, Defect};
 use super::{Plant, Run, Since};
-use super::{backups, deeds, intruder, neighbours, orders, results, tasks};
+use super::{backups, deeds, greedy, intruder, neighbours, orders, results, tasks};
 use crate::checkers;
 use crate::checkers::linear::{Sight, Tally};
 use crate::checkers::raft::Glance;
@@ -138,6 +138,7 @@ impl Rig {
         }
         hosts.iter().for_each(|host| host.hardware.device.heal());
         self.converge().await?;
+        greedy::judge(&context)?;
         self.rest().judge_members(self.desk.belongs())?;
         self.rest().judge()?;
         let members = self.rest().members().map_err(|why| ("liveness", why))?;
@@ -173,6 +174,7 @@ impl Rig {
         operator::play(plan, caller, hosts, (&self.desk, &self.chronicle), *origin);
         tasks::play(&self.context);
         orders::play(&self.context);
+        greedy::set_limit(&self.context);
         for fault in plan.faults.clone() {
             tokio::spawn(befall(fault, self.context.clone()));
         }
@@ -185,6 +187,7 @@ impl Rig {
             let sites_rest = |()| self.sites.as_ref().map_or(Ok(()), SiteMonitor::rests);
             let rests = self.rest().rests().and_then(|()| self.context.rests());
             let rests = rests.and_then(|()| fleet::rests(&self.context));
+            let rests = rests.and_then(|()| greedy::rests(&self.context));
             let Err(why) = rests.and_then(sites_rest) else { return Ok(()) };
             if Instant::now() >= rest_by {
                 return Err(("liveness", self.context.onlooker.explained(why)));

@@ -89,6 +89,12 @@ const FEATURE_BUGS: &[Entry] = &[
         "the leader never removes an ephemeral worker that has vanished"),
     feature("usage-counts-attempts", FeatureBug::UsageCountsAttempts,
         "a job counts for its tenant's usage once for each of its leases"),
+    feature("retention-ignores-tenants", FeatureBug::RetentionIgnoresTenants,
+        "retention purges the oldest jobs, whichever tenant has the most"),
+    feature("cancelled-jobs-purged-last", FeatureBug::CancelledJobsPurgedLast,
+        "retention purges results while cancelled jobs remain"),
+    feature("young-jobs-displace-old", FeatureBug::YoungJobsDisplaceOld,
+        "retention purges older results in place of jobs that are too young"),
 ];
 
 /// The bugs of the queue, the log and the client library. [`all`] also lists the others.

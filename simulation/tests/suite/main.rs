@@ -7,6 +7,7 @@ mod command_line;
 mod core_rig;
 mod features;
 mod fleet;
+mod greedy;
 mod linear;
 mod mutants;
 mod operations;

@@ -13,6 +13,7 @@
 //! | a-lora-whose-copy-failed | a bug of the product: a failed copy of a LoRA is remembered for a minute, so later jobs have it in one region although both are up |
 //! | one-copy-without-a-quorum | a bug of the product: an ephemeral worker settles for one copy while there is no quorum; its result commits after that holder has died, and the image is lost |
 //! | workers-that-come-and-go | written by hand: the only engines are on ephemeral workers, which stop and then vanish together |
+//! | a-greedy-tenant | written by hand: one tenant exceeds the retention limit with images, and then with cancelled jobs |
 //! | a-node-with-another-model | written for the planted bug `lease-to-any-version`: jobs wait while a node with another model is idle |
 //! | a-candidate-that-fails-jobs | written for the planted bug `candidate-failure-counts`: a canary that passed its probes fails every job |
 //! | two-workers-in-the-primary | written for the planted bug `copy-in-same-region`: both nodes of the primary generate images |
@@ -70,5 +71,5 @@ fn a_plan_of_whole_peers_is_one_for_the_core_rig_too() {
         faults += is(|fact| matches!(fact, Fact::Fault { .. }));
         accepted += is(|fact| matches!(fact, Fact::Final { .. }));
     }
-    assert!(faults > 100 && accepted > 1_000, "{faults} faults, {accepted} jobs");
+    assert!(faults > 100 && accepted > 700, "{faults} faults, {accepted} jobs");
 }

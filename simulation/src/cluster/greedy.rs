@@ -1,0 +1,213 @@
+//! A tenant that floods the cluster, and the checks that this costs the others nothing.
+
+use super::clients::{job_id, submission};
+use super::context::{Context, retry};
+use super::deeds::{Deed, DeedKind};
+use super::features::{Feature, Key, Task};
+use super::operator::configure;
+use super::plan::{Act, ActKind, Plan};
+use super::rest::{Broken, id_in_state};
+use super::sites::allows_deed;
+use super::{clients, orders};
+use crate::checkers::retention::Retention;
+use crate::plan::within;
+use crate::world::Rng;
+use atelier_client::{Error, Submission};
+use atelier_state::{LogIndex, State};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// A flood's jobs have this number plus their own.
+const FIRST: u64 = 900_000;
+/// The plain jobs of a plan with a tight retention. Fewer make the limit quicker to reach.
+const WISHES_MAX: u64 = 20;
+
+/// A batch of the greedy tenant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Flood {
+    /// The number of its first job among those of all floods.
+    pub first: u64,
+    /// The number of its jobs.
+    pub jobs: u64,
+    /// What they are.
+    pub kind: FloodKind,
+}
+
+/// The jobs of a flood.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum FloodKind {
+    /// Ordinary jobs.
+    Images,
+    /// Ordinary jobs that are cancelled at once.
+    Cancelled,
+}
+
+impl Flood {
+    pub(super) fn check(&self) -> Result<(), String> {
+        within("the first job of a flood", self.first, 0, 90_000)?;
+        within("the jobs of a flood", self.jobs, 1, 200)
+    }
+}
+
+impl Plan {
+    /// Adds a greedy tenant whose floods exceed the retention limit.
+    ///
+    /// The other clients then cancel nothing, because cancelled jobs are purged first and the
+    /// history of operations has no purges.
+    #[must_use]
+    pub fn with_tight_retention(self) -> Plan {
+        let mut plan = self;
+        let rng = &mut Rng::of(plan.shape.seed, "cluster floods");
+        plan.wishes.retain(|wish| wish.job <= WISHES_MAX);
+        plan.wishes.iter_mut().for_each(|wish| wish.cancel_ms = 0);
+        plan.deeds.retain(|deed| match deed.kind {
+            DeedKind::Again { job } => job <= WISHES_MAX,
+            kind => allows_deed(kind),
+        });
+        plan.enable_for_floods(Feature::TightRetention);
+        let (heal_ms, limit) = (plan.shape.heal_ms, plan.retention_jobs());
+        for _ in 0..3 {
+            plan.add_flood(
+                rng.between(heal_ms / 40..=heal_ms / 2),
+                limit.div_ceil(3),
+                FloodKind::Images,
+            );
+        }
+        for _ in 0..rng.between(1..=3) {
+            let at_ms = rng.between(heal_ms / 2..=heal_ms);
+            plan.add_flood(at_ms, rng.between(10..=60), FloodKind::Cancelled);
+        }
+        plan
+    }
+
+    /// Enables a feature, and gives the greedy tenant a key if the plan has keys.
+    pub(super) fn enable_for_floods(&mut self, feature: Feature) {
+        self.acts.push(Act { at_ms: 0, kind: ActKind::Enable { feature } });
+        let task = Task::CreateKey(Key::Greedy);
+        if self.features().contains(&Feature::Keys) && self.tasks().all(|it| it.1 != task) {
+            self.acts.push(Act { at_ms: 1_000, kind: ActKind::Run { task } });
+        }
+        self.acts.sort_by_key(|act| act.at_ms);
+    }
+
+    pub(super) fn add_flood(&mut self, at_ms: u64, jobs: u64, kind: FloodKind) {
+        let first = self.floods().map(|flood| flood.first + flood.jobs).max().unwrap_or(0);
+        let kind = DeedKind::Flood { flood: Flood { first, jobs, kind } };
+        self.deeds.push(Deed { at_ms, client: 0, peer: 0, kind });
+        self.deeds.sort_by_key(|deed| deed.at_ms);
+    }
+
+    fn floods(&self) -> impl Iterator<Item = Flood> {
+        self.deeds.iter().filter_map(|deed| match deed.kind {
+            DeedKind::Flood { flood } => Some(flood),
+            _ => None,
+        })
+    }
+
+    /// Returns a limit that holds all jobs of the other tenants, and leaves the greedy tenant as
+    /// many as the largest of them has.
+    fn retention_jobs(&self) -> u64 {
+        let mut plain: BTreeSet<u64> = self.wishes.iter().map(|wish| wish.job).collect();
+        let mut orders = [0, 0];
+        for deed in &self.deeds {
+            match deed.kind {
+                DeedKind::Again { job } => plain.extend([job]),
+                DeedKind::Order { order } => orders[usize::from(order.number % 2 == 1)] += 1,
+                _ => {}
+            }
+        }
+        // After healing, each member gets one more job.
+        let tenants = [plain.len() as u64 + self.shape.machines(), orders[0], orders[1]];
+        tenants.iter().sum::<u64>() + tenants.into_iter().max().unwrap_or(0)
+    }
+
+    pub(super) fn check_retention(&self) -> Result<(), String> {
+        let is_allowed = self.wishes.iter().all(|wish| wish.cancel_ms == 0)
+            && self.deeds.iter().all(|deed| allows_deed(deed.kind));
+        match is_allowed || !self.features().contains(&Feature::TightRetention) {
+            true => Ok(()),
+            false => Err("\"tight_retention\" allows no cancel_ms and no deed on settings".into()),
+        }
+    }
+}
+
+/// Gives a tight retention to a third of the plans that roll no disk back.
+pub(super) fn draw(rng: &mut Rng, plan: Plan) -> Plan {
+    if rng.chance(33) && !plan.has_old_disk() { plan.with_tight_retention() } else { plan }
+}
+
+/// Sets the retention limit, if the plan has one.
+pub(super) fn set_limit(context: &Context) {
+    let Context { plan, operator, setup, .. } = context;
+    if setup.has(Feature::TightRetention) {
+        let peers: Vec<u64> = (1..=plan.shape.peers).collect();
+        let client = clients::operator(operator, plan.shape.seed, &peers);
+        tokio::spawn(configure(client, [("retention.jobs", plan.retention_jobs())]));
+    }
+}
+
+/// Submits a flood. The tenant gives up on a cluster that does not respond for a minute.
+pub(super) async fn submit(context: &Context, Flood { first, jobs, kind }: Flood) {
+    let client = context.client(&context.tenant(Key::Greedy), &format!("greedy-{first}"));
+    let numbers = FIRST + first..FIRST + first + jobs;
+    let job = |number| Submission { tenant: Key::Greedy.name().to_owned(), ..submission(number) };
+    let batch: Vec<Submission> = numbers.clone().map(job).collect();
+    let submitted = retry(|_| async { client.submit_batch(&batch).await.ok() }).await;
+    if submitted.is_none() || kind != FloodKind::Cancelled {
+        return;
+    }
+    for id in numbers.map(job_id) {
+        let cancel = |_| async {
+            let cancelled = client.cancel(id).await;
+            matches!(cancelled, Ok(_) | Err(Error::Conflict { .. } | Error::NotFound { .. }))
+                .then_some(())
+        };
+        retry(cancel).await;
+    }
+}
+
+/// Says why the floods have not ended, or why retention has not reached its limit.
+pub(super) fn rests(context: &Context) -> Result<(), String> {
+    let Some(view) = context.newest().filter(|_| context.plan.floods().next().is_some()) else {
+        return Ok(());
+    };
+    let images = || view.state.jobs().map(|(_, job)| job).filter(|job| job.submit.queue.is_none());
+    if let Some(job) = images().find(|job| !job.phase.is_terminal()) {
+        return Err(format!("job {} of {} has not ended", job.id(), job.submit.tenant));
+    }
+    let retained = images().filter(|job| job.can_be_purged()).count() as u64;
+    let limit = context.plan.retention_jobs();
+    match retained > limit && context.setup.has(Feature::TightRetention) {
+        true => Err(format!("{retained} jobs are retained, and the limit is {limit}")),
+        false => Ok(()),
+    }
+}
+
+/// Replays the log of a plan with floods through the checkers of what tenants share.
+pub(super) fn judge(context: &Context) -> Result<(), Broken> {
+    let Some(view) = context.newest().filter(|_| context.plan.floods().next().is_some()) else {
+        return Ok(());
+    };
+    let manual = context.plan.deeds.iter().filter_map(|deed| match deed.kind {
+        DeedKind::Order { order } if order.purge => Some(id_in_state(orders::FIRST + order.number)),
+        _ => None,
+    });
+    let mut retention = Retention::new(Key::Greedy.name(), manual.collect());
+    let mut state = State::new();
+    for (index, entry) in (1..).zip(context.onlooker.log(view.applied)) {
+        for command in &entry.commands {
+            let before = state.clone();
+            state.apply(LogIndex(index), command);
+            let around = (&before, &state);
+            for job in retention.see(command, around).map_err(|detail| ("retention", detail))? {
+                context.count(&format!("retention purges a {} job", job.phase.name()));
+            }
+        }
+        state.mark_applied(LogIndex(index));
+    }
+    Ok(())
+}

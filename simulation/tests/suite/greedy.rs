@@ -1,0 +1,26 @@
+//! A greedy tenant in the cluster rig.
+
+use atelier_simulation::cluster::{Plan, run};
+
+fn assert_reaches(plan: &str, paths: &[&str]) {
+    let plan: Plan = serde_json::from_str(plan).expect("the plan is valid");
+    let played = run(&plan);
+    assert_eq!(played.violation, None);
+    for path in paths {
+        assert!(played.reached.contains_key(*path), "{path}: {:?}", played.reached);
+    }
+}
+
+#[test]
+fn retention_purges_only_the_greedy_tenants_jobs() {
+    let paths = ["retention purges a succeeded job", "retention purges a cancelled job"];
+    assert_reaches(include_str!("../seeds/a-greedy-tenant.json"), &paths);
+}
+
+#[test]
+fn short_runs_with_a_greedy_tenant_hold() {
+    for seed in 1..=3 {
+        let plan = Plan::brief(seed).with_features().with_tight_retention();
+        assert_eq!((plan.check(), run(&plan).violation), (Ok(()), None), "seed {seed}");
+    }
+}
