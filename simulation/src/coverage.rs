@@ -69,10 +69,11 @@ const FEATURE_PATHS: &[&str] = &[
     "fault graceful stop", "an ephemeral worker completes a job", "an ephemeral worker leaves",
     "an ephemeral worker is removed", "a job waits for a worker",
     "retention purges a succeeded job", "retention purges a cancelled job",
+    "a job is too large for a worker", "a job fits no worker", "a large job succeeds",
 ];
 
 /// Each feature, and the paths of which one shows that a run has used it.
-const FEATURES: [(&str, &[&str]); 21] = [
+const FEATURES: [(&str, &[&str]); 22] = [
     ("sites", &["an image is in two sites", "the primary fails over"]),
     ("rollouts", &["operator start rollout"]),
     ("upgrades", &["operator upgrade"]),
@@ -92,6 +93,7 @@ const FEATURES: [(&str, &[&str]); 21] = [
     ("chat", &["a chat response is complete"]),
     ("ephemeral workers", &["an ephemeral worker completes a job"]),
     ("retention", &["retention purges a succeeded job", "retention purges a cancelled job"]),
+    ("worker sizes", &["a job is too large for a worker", "a job fits no worker"]),
     ("drills", &["operator drill"]),
     ("region switches", &["operator switch region"]),
 ];

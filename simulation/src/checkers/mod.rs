@@ -41,6 +41,7 @@
 //! | ephemeral copies | an image has holders, and all are permanent nodes | I39 | `fleet` |
 //! | usage | the totals count each succeeded job and its images once | I41 | `fleet` |
 //! | retention | a greedy tenant costs the others no result, and cancelled jobs displace none | I42 | `retention` |
+//! | capacity | a job that is too large is charged to nobody, and fails only if it fits nowhere | I43 | `capacity` |
 //! | access | a withdrawn key writes nothing, and reads only within the window | I33 | `access` |
 //! | chat | a response repeats and retracts nothing | I36 | `chat` |
 //!
@@ -51,6 +52,7 @@ mod artifact;
 pub mod audit;
 mod backoff;
 mod cancelled;
+pub(crate) mod capacity;
 pub(crate) mod chat;
 mod executions;
 mod fencing;

@@ -4,7 +4,7 @@
 //! draws from numbers of its own: what one draws more disturbs no other.
 
 use super::plan::{Act, ActKind, Fault, FaultKind, Plan, Shape, Wish};
-use super::{deeds, fleet, greedy, sites, versions};
+use super::{deeds, fleet, greedy, sites, sizes, versions};
 use crate::world::{Damage, Rng, Trouble};
 use atelier_state::limits::{FEATURES, FEATURES_FIRST};
 
@@ -21,7 +21,8 @@ impl Plan {
     pub fn of(seed: u64) -> Plan {
         let plan = sites::draw(&mut Rng::of(seed, "cluster sites"), draw(seed, LONG_MS));
         let plan = fleet::draw(&mut Rng::of(seed, "cluster fleet"), plan.with_features());
-        greedy::draw(&mut Rng::of(seed, "cluster retention"), plan)
+        let plan = greedy::draw(&mut Rng::of(seed, "cluster retention"), plan);
+        sizes::draw(&mut Rng::of(seed, "cluster memory"), plan)
     }
 
     /// Generates a plan of less than a minute, for quick runs. It has no sites, keys or storage.

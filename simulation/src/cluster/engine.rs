@@ -3,12 +3,14 @@
 
 use super::files::{blob_of, is_intact};
 use super::loaded::Loaded;
+use super::sizes::needed_bytes;
 use super::versions::Defect;
+use crate::checkers::capacity::TOO_LARGE;
 use crate::world::Trouble;
 use atelier_peer::parameters::{loras_of, pictures_of};
 use atelier_peer::ports::engine::{
-    Engine, EngineCheckpoint, EngineError, EngineEvent, EngineState, EngineStep, Output, Point,
-    StageTimes, StoredVersion, Work,
+    ControlNetCapacity, Engine, EngineCheckpoint, EngineError, EngineEvent, EngineState, EngineStep, Output, Point,
+    StageTimes, StoredVersion, Work, WorkError,
 };
 use atelier_peer::tasks;
 use bytes::Bytes;
@@ -42,6 +44,9 @@ const PROBES: u64 = 1 << 62;
 #[derive(Clone)]
 pub(crate) struct Device {
     class: u64,
+    /// The memory that it has for a job; `None` if every job fits.
+    pub(super) spare_bytes: Option<u64>,
+    has_failed: Arc<AtomicBool>,
     state: watch::Sender<EngineState>,
     trouble: watch::Sender<Option<Trouble>>,
     /// What each new process loads.
@@ -56,6 +61,8 @@ impl Device {
     pub(crate) fn new(class: u64, configured: Loaded) -> Device {
         let device = Device {
             class,
+            spare_bytes: None,
+            has_failed: Arc::default(),
             state: watch::Sender::new(loading()),
             trouble: watch::Sender::new(None),
             model: watch::Sender::new(configured.clone()),
@@ -79,6 +86,11 @@ impl Device {
 
     pub(super) fn is_troubled(&self) -> bool {
         self.trouble.borrow().is_some()
+    }
+
+    /// Whether any work that fitted has ever failed on it.
+    pub(super) fn has_failed(&self) -> bool {
+        self.has_failed.load(Ordering::SeqCst)
     }
 
     /// Ends the defects that only jobs show, because a version that has them may be active by now.
@@ -230,8 +242,8 @@ fn check_inputs(work: &Work) -> Result<(), EngineError> {
     Ok(())
 }
 
-impl Engine for HostEngine {
-    fn run(
+impl HostEngine {
+    fn generate(
         &self,
         request: Work,
         events: mpsc::Sender<EngineEvent>,
@@ -290,6 +302,42 @@ impl Engine for HostEngine {
                 warnings: Vec::new(),
             }])
         })
+    }
+}
+
+impl Engine for HostEngine {
+    fn run(
+        &self,
+        request: Work,
+        events: mpsc::Sender<EngineEvent>,
+        stop: CancellationToken,
+    ) -> BoxFuture<'_, Result<Vec<Output>, EngineError>> {
+        Box::pin(async move { self.attempt(request, events, stop).await.map_err(|it| it.error) })
+    }
+
+    fn attempt(
+        &self,
+        request: Work,
+        events: mpsc::Sender<EngineEvent>,
+        stop: CancellationToken,
+    ) -> BoxFuture<'_, Result<Vec<Output>, WorkError>> {
+        Box::pin(async move {
+            let needed = needed_bytes(&request.parameters);
+            if let Some(spare) = self.device.spare_bytes.filter(|spare| *spare < needed) {
+                self.device.begin(request.parameters);
+                let message = format!("{MADE}: {TOO_LARGE}: it needs {needed} bytes, of {spare}");
+                return Err(WorkError::too_large(message, needed - spare));
+            }
+            let result = self.generate(request, events, stop).await;
+            let has_failed = !matches!(result, Ok(_) | Err(EngineError::Stopped));
+            self.device.has_failed.fetch_or(has_failed, Ordering::SeqCst);
+            result.map_err(WorkError::from)
+        })
+    }
+
+    fn controlnet_capacity(&self) -> Option<ControlNetCapacity> {
+        let available_bytes = self.device.spare_bytes?;
+        Some(ControlNetCapacity { available_bytes, bits_per_weight: 8.0 })
     }
 
     fn ready(&self) -> watch::Receiver<EngineState> {

@@ -26,6 +26,8 @@ pub enum Feature {
     MinimalSpare,
     /// `retention.jobs` holds little more than the jobs of the tenants that are not greedy.
     TightRetention,
+    /// Every third worker has more memory than the others.
+    MixedSizes,
 }
 
 /// An API key.

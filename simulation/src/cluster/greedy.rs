@@ -8,12 +8,13 @@ use super::operator::configure;
 use super::plan::{Act, ActKind, Plan};
 use super::rest::{Broken, id_in_state};
 use super::sites::allows_deed;
-use super::{clients, orders};
+use super::{clients, orders, sizes};
+use crate::checkers::capacity;
 use crate::checkers::retention::Retention;
 use crate::plan::within;
 use crate::world::Rng;
 use atelier_client::{Error, Submission};
-use atelier_state::{LogIndex, State};
+use atelier_state::{Job, LogIndex, Phase, State, features};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -44,6 +45,10 @@ pub enum FloodKind {
     Images,
     /// Ordinary jobs that are cancelled at once.
     Cancelled,
+    /// Jobs that fit only the large workers of a plan with mixed sizes.
+    Large,
+    /// Jobs that fit none of them.
+    Oversized,
 }
 
 impl Flood {
@@ -154,7 +159,18 @@ pub(super) fn set_limit(context: &Context) {
 pub(super) async fn submit(context: &Context, Flood { first, jobs, kind }: Flood) {
     let client = context.client(&context.tenant(Key::Greedy), &format!("greedy-{first}"));
     let numbers = FIRST + first..FIRST + first + jobs;
-    let job = |number| Submission { tenant: Key::Greedy.name().to_owned(), ..submission(number) };
+    let subject = match kind {
+        FloodKind::Images | FloodKind::Cancelled => "thumbnail",
+        // Below this level, a job that is too large uses up its attempts.
+        _ if context.newest().is_none_or(|view| view.state.features() < features::CAUSES) => return,
+        FloodKind::Large => sizes::LARGE_JOB,
+        FloodKind::Oversized => sizes::OVERSIZED_JOB,
+    };
+    let job = |number: u64| {
+        let mut job = Submission { tenant: Key::Greedy.name().to_owned(), ..submission(number) };
+        job.parameters.prompt = format!("{subject} {number}");
+        job
+    };
     let batch: Vec<Submission> = numbers.clone().map(job).collect();
     let submitted = retry(|_| async { client.submit_batch(&batch).await.ok() }).await;
     if submitted.is_none() || kind != FloodKind::Cancelled {
@@ -176,7 +192,8 @@ pub(super) fn rests(context: &Context) -> Result<(), String> {
         return Ok(());
     };
     let images = || view.state.jobs().map(|(_, job)| job).filter(|job| job.submit.queue.is_none());
-    if let Some(job) = images().find(|job| !job.phase.is_terminal()) {
+    let is_due = |job: &&Job| !job.phase.is_terminal() && !sizes::waits_for_operator(&view.state, job);
+    if let Some(job) = images().find(is_due) {
         return Err(format!("job {} of {} has not ended", job.id(), job.submit.tenant));
     }
     let retained = images().filter(|job| job.can_be_purged()).count() as u64;
@@ -206,8 +223,16 @@ pub(super) fn judge(context: &Context) -> Result<(), Broken> {
             for job in retention.see(command, around).map_err(|detail| ("retention", detail))? {
                 context.count(&format!("retention purges a {} job", job.phase.name()));
             }
+            match capacity::check(context, command, around).map_err(|detail| ("capacity", detail))? {
+                Some(Phase::Failed) => context.count("a job fits no worker"),
+                Some(_) => context.count("a job is too large for a worker"),
+                None => {}
+            }
         }
         state.mark_applied(LogIndex(index));
+    }
+    if state.succeeded().any(|(_, job)| sizes::needed_bytes(&job.submit.parameters) > 0) {
+        context.count("a large job succeeds");
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use super::files::{Files, Scratch};
 use super::loaded::Loaded;
 use super::plan::Shape;
 use super::sites::{LEARNER, Site};
-use super::versions;
+use super::{sizes, versions};
 use crate::world::{Failure, SimulatedDisk, SimulatedEntropy};
 use atelier_peer::config::{Config, Member, RaftTimers};
 use atelier_peer::peer::{Instruments, Outside};
@@ -90,6 +90,8 @@ impl Hardware {
             (Some(_), None) => Loaded::Nothing,
             (None, _) => Loaded::Unversioned,
         };
+        let mut device = Device::new(id % shape.classes.max(1), model);
+        device.spare_bytes = setup.has(Feature::MixedSizes).then(|| sizes::spare_bytes(id, shape));
         Hardware {
             id,
             files,
@@ -97,7 +99,7 @@ impl Hardware {
             disk: timed_disk(shape.seed ^ (id << 32)),
             shelf: MemoryShelf::new(Arc::new(clock.clone())),
             clock,
-            device: Device::new(id % shape.classes.max(1), model),
+            device,
             // Whoever joins later is new.
             level: AtomicU32::new(if id <= shape.peers { shape.level } else { 0 }),
             plant,

@@ -52,6 +52,7 @@ mod rollouts;
 mod served;
 mod site_monitor;
 mod sites;
+mod sizes;
 mod swarm;
 mod tasks;
 mod versions;

@@ -38,7 +38,11 @@ impl Served {
             {
                 let leased = self.checker.leased(names.number(assign.job), assign.node.0, now);
                 let is_candidate = leased.map_err(|detail| ("versions", detail))?;
-                self.check_share(is_candidate, before).map_err(|detail| ("share", detail))?;
+                let checked = self.check_share(is_candidate, before);
+                // A canary also gets the jobs that are too large for the other workers.
+                if !before.nodes().any(|(node, _)| before.is_declined(assign.job, node)) {
+                    checked.map_err(|detail| ("share", detail))?;
+                }
                 self.count("a candidate gets a lease", is_candidate);
             }
             (Command::TooLarge(fail, _), Reply::Done) => {

@@ -95,6 +95,10 @@ const FEATURE_BUGS: &[Entry] = &[
         "retention purges results while cancelled jobs remain"),
     feature("young-jobs-displace-old", FeatureBug::YoungJobsDisplaceOld,
         "retention purges older results in place of jobs that are too young"),
+    feature("too-large-blames-worker", FeatureBug::TooLargeBlamesWorker,
+        "a job that is too large for a worker counts as that worker's failure"),
+    feature("too-large-fails-early", FeatureBug::TooLargeFailsEarly,
+        "a job that is too large for one worker fails, although it fits another"),
 ];
 
 /// The bugs of the queue, the log and the client library. [`all`] also lists the others.

@@ -1,4 +1,4 @@
-//! A greedy tenant in the cluster rig.
+//! A greedy tenant, and workers of different sizes, in the cluster rig.
 
 use atelier_simulation::cluster::{Plan, run};
 
@@ -18,9 +18,15 @@ fn retention_purges_only_the_greedy_tenants_jobs() {
 }
 
 #[test]
+fn a_job_that_is_too_large_goes_to_a_larger_worker_or_fails() {
+    let paths = ["a job is too large for a worker", "a large job succeeds", "a job fits no worker"];
+    assert_reaches(include_str!("../seeds/workers-of-two-sizes.json"), &paths);
+}
+
+#[test]
 fn short_runs_with_a_greedy_tenant_hold() {
     for seed in 1..=3 {
-        let plan = Plan::brief(seed).with_features().with_tight_retention();
+        let plan = Plan::brief(seed).with_features().with_tight_retention().with_mixed_sizes();
         assert_eq!((plan.check(), run(&plan).violation), (Ok(()), None), "seed {seed}");
     }
 }

@@ -14,6 +14,7 @@
 //! | one-copy-without-a-quorum | a bug of the product: an ephemeral worker settles for one copy while there is no quorum; its result commits after that holder has died, and the image is lost |
 //! | workers-that-come-and-go | written by hand: the only engines are on ephemeral workers, which stop and then vanish together |
 //! | a-greedy-tenant | written by hand: one tenant exceeds the retention limit with images, and then with cancelled jobs |
+//! | workers-of-two-sizes | written by hand: one batch fits only the large worker, and one fits none |
 //! | a-node-with-another-model | written for the planted bug `lease-to-any-version`: jobs wait while a node with another model is idle |
 //! | a-candidate-that-fails-jobs | written for the planted bug `candidate-failure-counts`: a canary that passed its probes fails every job |
 //! | two-workers-in-the-primary | written for the planted bug `copy-in-same-region`: both nodes of the primary generate images |
