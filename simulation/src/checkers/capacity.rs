@@ -34,7 +34,9 @@ pub(crate) fn check<'a>(
     }
     let Some((fail, _)) = command.failure() else { return Ok(None) };
     let Some((was, is)) = before.job(fail.job).zip(after.job(fail.job)) else { return Ok(None) };
-    let Some(lease) = was.lease().filter(|lease| lease.token == fail.token) else { return Ok(None) };
+    let Some(lease) = was.lease().filter(|lease| lease.token == fail.token) else {
+        return Ok(None);
+    };
     if !fail.error.contains(TOO_LARGE) {
         return Ok(None);
     }

@@ -9,8 +9,8 @@ use crate::checkers::capacity::TOO_LARGE;
 use crate::world::Trouble;
 use atelier_peer::parameters::{loras_of, pictures_of};
 use atelier_peer::ports::engine::{
-    ControlNetCapacity, Engine, EngineCheckpoint, EngineError, EngineEvent, EngineState, EngineStep, Output, Point,
-    StageTimes, StoredVersion, Work, WorkError,
+    ControlNetCapacity, Engine, EngineCheckpoint, EngineError, EngineEvent, EngineState,
+    EngineStep, Output, Point, StageTimes, StoredVersion, Work, WorkError,
 };
 use atelier_peer::tasks;
 use bytes::Bytes;

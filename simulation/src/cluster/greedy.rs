@@ -192,7 +192,8 @@ pub(super) fn rests(context: &Context) -> Result<(), String> {
         return Ok(());
     };
     let images = || view.state.jobs().map(|(_, job)| job).filter(|job| job.submit.queue.is_none());
-    let is_due = |job: &&Job| !job.phase.is_terminal() && !sizes::waits_for_operator(&view.state, job);
+    let is_due =
+        |job: &&Job| !job.phase.is_terminal() && !sizes::waits_for_operator(&view.state, job);
     if let Some(job) = images().find(is_due) {
         return Err(format!("job {} of {} has not ended", job.id(), job.submit.tenant));
     }
@@ -223,7 +224,9 @@ pub(super) fn judge(context: &Context) -> Result<(), Broken> {
             for job in retention.see(command, around).map_err(|detail| ("retention", detail))? {
                 context.count(&format!("retention purges a {} job", job.phase.name()));
             }
-            match capacity::check(context, command, around).map_err(|detail| ("capacity", detail))? {
+            match capacity::check(context, command, around)
+                .map_err(|detail| ("capacity", detail))?
+            {
                 Some(Phase::Failed) => context.count("a job fits no worker"),
                 Some(_) => context.count("a job is too large for a worker"),
                 None => {}

@@ -49,7 +49,7 @@ pub(crate) struct Takes {
     pub(crate) paused: bool,
     /// A job that is not kept is deleted this long after it has finished
     pub(crate) retention_age_s: u64,
-    /// With more finished jobs in the cluster, the oldest are deleted sooner
+    /// With more finished jobs in the cluster, those of the tenant with the most are deleted sooner
     pub(crate) retention_jobs: usize,
     /// The active version's label; null: no node has loaded a model yet
     #[schema(required = true)]
