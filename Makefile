@@ -53,7 +53,7 @@ SUITE = cargo test --locked --workspace --test suite
 # The benchmarks start the release programs.
 BENCH = $(BUILD) --release && cargo bench --locked --workspace --bench
 
-.PHONY: help tools demo drill disaster package page page-test python-test setup test lint test-full test-crate check simulate reproduce mutants coverage parity card gpu-report bench bench-failover bench-region bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-vae bench-queue storage upgrade bench-storage bench-endurance bench-doors bench-http bench-keys bench-log bench-models bench-bucket bench-served bench-fleet
+.PHONY: help tools demo drill disaster package page page-test python-test setup test lint test-full test-crate check simulate reproduce mutants coverage fuzz parity card gpu-report bench bench-failover bench-region bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-vae bench-queue storage upgrade bench-storage bench-endurance bench-doors bench-http bench-keys bench-log bench-models bench-bucket bench-served bench-fleet
 
 help: ## List the targets.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -106,7 +106,7 @@ test: tools ## The tests and a sample of simulation seeds. CI runs this and make
 lint: tools ## Check the formatting, and run clippy with and without CUDA, Ruff and mypy.
 	@.ci/lint
 
-test-full: tools ## make test and make lint, the API check, the slow tests, make card, trained weights, the release build, the packages, Kubernetes, the upgrade, the browser, all seeds and mutants.
+test-full: tools ## make test and make lint, the API check, the slow tests, make card, trained weights, the release build, the packages, Kubernetes, the upgrade, the browser, all seeds, mutants and fuzzing.
 	@.ci/test-full
 
 test-crate: tools ## The tests of one crate, reusing the build of make test: make test-crate P=http ONLY=openai
@@ -128,6 +128,9 @@ mutants: tools ## Inject known bugs one at a time, and check that each is detect
 
 coverage: tools ## Report which faults and code paths the simulation reaches: make coverage RIG=cluster SEEDS=100
 	@$(SIMULATION) coverage --rig "$(RIG)" --seeds "$(SEEDS)"
+
+fuzz: tools ## Fuzz each parser for some minutes: make fuzz MINUTES=10 TARGET=prompt
+	@.ci/fuzz "$(or $(MINUTES),1)" $(if $(filter command line,$(origin TARGET)),$(TARGET))
 
 disaster: tools ## Lose a site and then every disk, with a generated full-size checkpoint; needs 40 GB of disk.
 	@.ci/setup
@@ -240,6 +243,7 @@ verify: test lint ## Run the tests and lints that a change must pass; modifies n
 
 fix: ## Format and apply lint suggestions; changes files.
 	@cargo fmt --all
+	@cargo fmt --manifest-path simulation/fuzz/Cargo.toml
 	@cargo clippy --workspace --fix --allow-dirty --allow-staged --all-targets
 
 train: ## Train the bundled model again (an hour or two on two cores; see its README for what it needs).

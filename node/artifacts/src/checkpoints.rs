@@ -12,10 +12,13 @@
 //! beginning, to the same bytes.
 
 mod held;
+#[cfg(test)]
+mod invariants;
+mod message;
 mod wire;
 
 pub use atelier_net::channel_pool::MESSAGE_BYTES_MAX;
-pub use wire::CheckpointError;
+pub use message::CheckpointError;
 
 use super::peers::{Candidate, PeerHealth};
 use atelier_engine::port::Point;

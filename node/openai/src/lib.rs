@@ -13,6 +13,8 @@
 #![forbid(unsafe_code)]
 
 mod completeness;
+#[cfg(test)]
+mod invariants;
 mod object;
 mod options;
 mod probe;

@@ -14,6 +14,8 @@
 pub mod embed;
 mod emphasis;
 pub mod infotext;
+#[cfg(test)]
+mod invariants;
 pub mod json;
 pub mod label;
 pub mod options;

@@ -1,8 +1,12 @@
 //! Reads a batch file as a stream of rows, whatever its format and encoding.
 
+#![allow(unexpected_cfgs, reason = "cargo fuzz sets `fuzzing`")]
+
 mod columns;
 mod decode;
 mod detect;
+#[cfg(any(test, fuzzing))]
+mod invariants;
 mod json;
 mod notes;
 mod record;
@@ -160,8 +164,13 @@ impl Source {
             let file = File::open(&self.path).map_err(unreadable);
             Box::new(file.map_err(|failure| failure.hint("use - for standard input"))?)
         };
-        let mut decoded = Decoded::new(bytes, self.encoding).map_err(unreadable)?;
-        let head = decoded.head().map_err(unreadable)?;
+        self.text_of(bytes).map_err(unreadable)
+    }
+
+    /// Detects the encoding and the format.
+    fn text_of(&self, bytes: impl Read + Send + 'static) -> io::Result<Text> {
+        let mut decoded = Decoded::new(bytes, self.encoding)?;
+        let head = decoded.head()?;
         let format = self.format.unwrap_or_else(|| detect::format(&self.path, &head));
         let can_be_cut = format == FileFormat::Jsonl && decoded.is_utf8();
         let reader = Box::new(io::BufReader::new(decoded));
