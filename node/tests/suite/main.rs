@@ -39,6 +39,7 @@ mod region_commands;
 mod region_loss;
 mod released;
 mod request_cost;
+mod resends;
 mod resume;
 mod rollout;
 mod served;

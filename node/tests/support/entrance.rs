@@ -130,7 +130,13 @@ pub struct Rig {
 }
 
 /// Ended with SIGTERM, on which these programs also end their workers.
-struct Daemon(Child);
+pub struct Daemon(Child);
+
+impl Daemon {
+    pub fn spawn(command: &mut Command) -> Self {
+        Self(command.spawn().unwrap())
+    }
+}
 
 impl Drop for Daemon {
     fn drop(&mut self) {
@@ -237,13 +243,13 @@ impl Rig {
         let text = self.atelier(&format!("deploy nginx --listen {NGINX}"));
         let text = text.replace("/tmp/", &format!("{}/", self.directory.path().display()));
         let mut command = Command::new(Entrance::Nginx.program());
-        spawn(command.args(["-e", "stderr", "-c"]).arg(self.write("nginx.conf", &text)))
+        Daemon::spawn(command.args(["-e", "stderr", "-c"]).arg(self.write("nginx.conf", &text)))
     }
 
     fn haproxy(&self) -> Daemon {
         let text = self.atelier(&format!("deploy haproxy --listen {HAPROXY}"));
         let mut command = Command::new(Entrance::Haproxy.program());
-        spawn(command.args(["-db", "-f"]).arg(self.write("haproxy.cfg", &text)))
+        Daemon::spawn(command.args(["-db", "-f"]).arg(self.write("haproxy.cfg", &text)))
     }
 
     fn gdnsd(&self) -> Daemon {
@@ -252,7 +258,7 @@ impl Rig {
         let options = format!("options => {{ run_dir => {directory:?}, state_dir => {directory:?}");
         self.write("gdnsd/zones/test", ZONE);
         self.write("gdnsd/config", &text.replace("options => {", &options));
-        spawn(Command::new(Entrance::Gdnsd.program()).arg("-c").arg(directory).arg("start"))
+        Daemon::spawn(Command::new(Entrance::Gdnsd.program()).arg("-c").arg(directory).arg("start"))
     }
 
     fn keepalived(&self, id: u64) -> Daemon {
@@ -262,7 +268,7 @@ impl Rig {
         let mut command = self.network.command(id, Entrance::Keepalived.program());
         command.args(["--dont-fork", "--log-console", "--no-syslog", "--vrrp", "-f"]).arg(&config);
         command.arg("--pid").arg(config.with_extension("pid"));
-        spawn(command.arg("--vrrp_pid").arg(config.with_extension("vrrp")))
+        Daemon::spawn(command.arg("--vrrp_pid").arg(config.with_extension("vrrp")))
     }
 
     fn write(&self, name: &str, text: &str) -> PathBuf {
@@ -271,10 +277,6 @@ impl Rig {
         fs::write(&path, text).unwrap();
         path
     }
-}
-
-fn spawn(command: &mut Command) -> Daemon {
-    Daemon(command.spawn().unwrap())
 }
 
 /// Uses HTTP/1.0 without `Host`, as gdnsd does.

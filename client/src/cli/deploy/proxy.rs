@@ -84,6 +84,7 @@ pub(super) fn haproxy(
     });
     Ok(include_str!("haproxy.cfg")
         .replace("{{listen}}", &format!("{}{https}", args.listen))
+        .replace("{{address}}", &args.listen.to_string().replace(['[', ']', ':', '%'], "-"))
         .replace("{{servers}}", &servers))
 }
 

@@ -50,7 +50,8 @@ fn standby_nodes_are_backups_and_witnesses_get_no_clients() {
     ];
     let servers = |primary| {
         let text = proxy::haproxy(&backend::of(&members, primary).unwrap(), LISTEN, None).unwrap();
-        let lines = text.lines().filter_map(|line| line.strip_prefix("    server "));
+        let nodes = text.split_once("\nbackend nodes\n").unwrap().1;
+        let lines = nodes.lines().filter_map(|line| line.strip_prefix("    server "));
         lines.map(|line| line.split("  #").next().unwrap().to_owned()).collect::<Vec<_>>()
     };
     assert_eq!(servers(Some("north")), ["node2 10.0.0.2:7860", "node1 [fd00::1]:80 backup"]);
