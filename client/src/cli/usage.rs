@@ -2,6 +2,7 @@
 
 use atelier_client::{UsageQuery, UsageRow};
 use clap::builder::NonEmptyStringValueParser;
+use csv::Terminator;
 
 use crate::cli::connection::args::StaleArgs;
 use crate::cli::connection::context::Context;
@@ -9,7 +10,8 @@ use crate::cli::connection::reader::Reader;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::format::OutputArgs;
 use crate::cli::output::json::Body;
-use crate::cli::output::text::{note, plain, spreadsheet_text};
+use crate::cli::output::spreadsheet::{self, Cell, Sheet};
+use crate::cli::output::text::{note, plain};
 
 const HEADER: [&str; 7] =
     ["day", "tenant", "jobs", "images", "megapixel_steps", "engine_seconds", "tokens"];
@@ -55,11 +57,10 @@ pub(crate) async fn run(context: &Context, args: UsageArgs) -> Result<Exit, Fail
         return Ok(Exit::Ok);
     }
     let first = usize::from(!args.daily);
-    let row = |row: &UsageRow| cells(row, args.csv).split_off(first);
-    let rows: Vec<_> = usage.rows.iter().map(row).collect();
     if args.csv {
-        context.output.bytes(&csv(&HEADER[first..], &rows)?)?;
+        context.output.bytes(&csv(&usage.rows, first)?)?;
     } else {
+        let rows: Vec<_> = usage.rows.iter().map(|row| cells(row).split_off(first)).collect();
         context.output.table(&HEADER[first..], &rows)?;
     }
     note(&format!("usage from {} to {} (UTC)", usage.since, usage.until));
@@ -67,25 +68,35 @@ pub(crate) async fn run(context: &Context, args: UsageArgs) -> Result<Exit, Fail
     Ok(Exit::Ok)
 }
 
-fn cells(row: &UsageRow, is_csv: bool) -> Vec<String> {
-    let (day, tenant) = (row.day.as_deref().unwrap_or_default(), row.tenant.as_deref());
-    // CSV is summed by other programs, so it is not rounded.
-    let number = |value: f64| if is_csv { value.to_string() } else { format!("{value:.1}") };
-    let text = |text: &str| if is_csv { spreadsheet_text(&plain(text)) } else { text.to_owned() };
+fn cells(row: &UsageRow) -> Vec<String> {
     vec![
-        text(day),
-        text(tenant.unwrap_or(if is_csv { "" } else { OTHERS })),
+        row.day.clone().unwrap_or_default(),
+        row.tenant.as_deref().unwrap_or(OTHERS).to_owned(),
         row.jobs.to_string(),
         row.images.to_string(),
-        number(row.megapixel_steps),
-        number(row.engine_seconds),
+        format!("{:.1}", row.megapixel_steps),
+        format!("{:.1}", row.engine_seconds),
         row.tokens.to_string(),
     ]
 }
 
-fn csv(header: &[&str], rows: &[Vec<String>]) -> std::io::Result<Vec<u8>> {
-    let mut writer = csv::Writer::from_writer(Vec::new());
-    writer.write_record(header)?;
-    rows.iter().try_for_each(|row| writer.write_record(row))?;
-    writer.into_inner().map_err(csv::IntoInnerError::into_error)
+/// Writes the columns from `first` on. Other programs sum them, so they are not rounded.
+fn csv(rows: &[UsageRow], first: usize) -> std::io::Result<Vec<u8>> {
+    const LINE_END: Terminator = Terminator::Any(b'\n');
+    let mut bytes = spreadsheet::header(&HEADER[first..], LINE_END).into_bytes();
+    let mut sheet = Sheet::new(&mut bytes, LINE_END);
+    for row in rows {
+        let cells = [
+            Cell::Value(plain(row.day.as_deref().unwrap_or_default())),
+            Cell::Text(plain(row.tenant.as_deref().unwrap_or_default())),
+            Cell::Value(row.jobs.to_string()),
+            Cell::Value(row.images.to_string()),
+            Cell::Value(row.megapixel_steps.to_string()),
+            Cell::Value(row.engine_seconds.to_string()),
+            Cell::Value(row.tokens.to_string()),
+        ];
+        sheet.append(cells.into_iter().skip(first))?;
+    }
+    drop(sheet);
+    Ok(bytes)
 }

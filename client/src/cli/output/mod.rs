@@ -7,5 +7,6 @@ pub(crate) mod json;
 pub(crate) mod metadata;
 pub(crate) mod printer;
 pub(crate) mod progress;
+pub(crate) mod spreadsheet;
 pub(crate) mod text;
 pub(crate) mod yaml;

@@ -34,22 +34,20 @@ pub(crate) fn note(text: &str) {
     let _ = writeln!(std::io::stderr(), "{}", plain_lines(text));
 }
 
-/// Without control characters: what others wrote must not steer the terminal.
+/// Replaces control characters by spaces: what others wrote must not steer the terminal.
 pub(crate) fn plain(text: &str) -> String {
-    text.replace(char::is_control, " ")
+    text.replace(is_control, " ")
 }
 
 /// The same, but for the ends of lines.
 pub(crate) fn plain_lines(text: &str) -> String {
-    text.replace(|letter: char| letter.is_control() && letter != '\n', " ")
+    text.replace(|letter: char| is_control(letter) && letter != '\n', " ")
 }
 
-/// Puts an apostrophe before text that a spreadsheet would evaluate as a formula.
-pub(crate) fn spreadsheet_text(text: &str) -> String {
-    match text.trim_start().starts_with(['=', '+', '-', '@']) {
-        true => format!("'{text}"),
-        false => text.to_owned(),
-    }
+/// Includes Unicode's line separators, and the bidirectional embeddings, overrides and isolates,
+/// which reorder the rest of a line. Joiners and direction marks are part of ordinary text.
+fn is_control(letter: char) -> bool {
+    letter.is_control() || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// A time that passed, in its largest unit.
@@ -177,6 +175,15 @@ mod tests {
         assert_eq!(wrapped("one two three", 7), "one two\n  three");
         assert_eq!(wrapped("a 0123456789", 7), "a\n  01234\n  56789");
         assert_eq!(wrapped("蓝色背景", 7), "蓝色背\n  景");
+    }
+
+    #[test]
+    fn a_table_has_no_character_that_steers_a_terminal() {
+        let name = "a\u{202e}b\u{2067}c\u{2028}d\x1be\u{9b}f".to_owned();
+        let ordinary = "می\u{200c}رود 👩\u{200d}🎨";
+        let table = aligned(&["name"], &[vec![name.clone()], vec![ordinary.to_owned()]]);
+        assert!(table.contains("a b c d e f") && table.contains(ordinary), "{table:?}");
+        assert_eq!(plain_lines(&format!("{name}\n")), "a b c d e f\n");
     }
 
     #[test]

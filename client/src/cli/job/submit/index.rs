@@ -4,14 +4,13 @@ use std::fs::{File, OpenOptions};
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
+use csv::Terminator;
+
 use crate::cli::failure::{Exit, Failure};
-use crate::cli::output::text::spreadsheet_text;
+use crate::cli::output::spreadsheet::{self, Cell, Sheet};
 
 pub(super) const FILE: &str = "index.csv";
-/// The byte order mark makes Excel read the file as UTF-8.
-const HEADER: &str = "\u{feff}line,job,status,file,seed,prompt,warnings,error\r\n";
-/// Spreadsheets keep 15 digits of a number.
-const EXACT_BELOW: u64 = 1_000_000_000_000_000;
+const TITLES: [&str; 8] = ["line", "job", "status", "file", "seed", "prompt", "warnings", "error"];
 
 /// What became of one row of the batch.
 #[derive(Default)]
@@ -29,21 +28,22 @@ pub(super) struct Entry {
 
 pub(super) struct Index {
     pub(super) path: PathBuf,
-    writer: csv::Writer<File>,
+    sheet: Sheet<File>,
 }
 
 impl Index {
     /// Creates the directory and its index. An earlier index is continued, never overwritten.
     pub(super) fn open(directory: &Path) -> Result<Self, Failure> {
         let path = directory.join(FILE);
+        let header = spreadsheet::header(&TITLES, Terminator::CRLF);
         let open = || {
             std::fs::create_dir_all(directory)?;
             let mut file = OpenOptions::new().read(true).append(true).create(true).open(&path)?;
             let mut head = Vec::new();
-            (&file).take(HEADER.len() as u64).read_to_end(&mut head)?;
+            (&file).take(header.len() as u64).read_to_end(&mut head)?;
             if head.is_empty() {
-                file.write_all(HEADER.as_bytes())?;
-            } else if head != HEADER.as_bytes() {
+                file.write_all(header.as_bytes())?;
+            } else if head != header.as_bytes() {
                 return Err(std::io::Error::other("it exists and has another header"));
             }
             Ok(file)
@@ -52,29 +52,24 @@ impl Index {
             Failure::new(Exit::Usage, format!("cannot write {}: {error}", path.display()))
                 .hint("give --to another directory; nothing was submitted")
         })?;
-        let writer = csv::WriterBuilder::new().terminator(csv::Terminator::CRLF).from_writer(file);
-        Ok(Self { path, writer })
+        Ok(Self { path, sheet: Sheet::new(file, Terminator::CRLF) })
     }
 
     /// Appends an entry and flushes it, so that an interrupted command leaves a usable index.
     pub(super) fn append(&mut self, entry: &Entry) -> Result<(), Failure> {
-        let mut write = || {
-            for at in 0..entry.files.len().max(1) {
-                let seed = entry.seed.wrapping_add(at as u64);
-                self.writer.write_record([
-                    entry.number.to_string(),
-                    entry.job.clone(),
-                    entry.status.to_owned(),
-                    spreadsheet_text(entry.files.get(at).map_or("", String::as_str)),
-                    if seed < EXACT_BELOW { seed.to_string() } else { format!("'{seed}") },
-                    spreadsheet_text(&entry.prompt),
-                    spreadsheet_text(&entry.warnings.join("; ")),
-                    spreadsheet_text(&entry.error),
-                ])?;
-            }
-            self.writer.flush()
+        let write = |at: usize| {
+            self.sheet.append([
+                Cell::Exact(entry.number),
+                Cell::Value(entry.job.clone()),
+                Cell::Value(entry.status.to_owned()),
+                Cell::Text(entry.files.get(at).cloned().unwrap_or_default()),
+                Cell::Exact(entry.seed.wrapping_add(at as u64)),
+                Cell::Text(entry.prompt.clone()),
+                Cell::Text(entry.warnings.join("; ")),
+                Cell::Text(entry.error.clone()),
+            ])
         };
-        write().map_err(|error| {
+        (0..entry.files.len().max(1)).try_for_each(write).map_err(|error| {
             Failure::new(Exit::Failed, format!("cannot write {}: {error}", self.path.display()))
         })
     }
