@@ -114,3 +114,47 @@ fn a_missing_input_image_is_found_before_anything_is_submitted() {
     assert!(stderr(&output).contains("line 3: cannot read"), "{}", stderr(&output));
     assert_eq!((code(&output), lock(&world).jobs.len()), (2, 0));
 }
+
+#[test]
+fn an_oversized_row_is_rejected_alone() {
+    let (_world, peers) = cluster(1);
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("jobs.jsonl");
+    let prompts = ["a cat", &"b".repeat((2 << 20) + 1), "a dog"];
+    std::fs::write(&file, prompts.map(|it| format!("{{\"prompt\": \"{it}\"}}\n")).concat())
+        .unwrap();
+    let output = run(&peers[0], &["job", "submit", "--file", file.to_str().unwrap()]);
+    assert_eq!((code(&output), stdout(&output).lines().count()), (7, 2), "{}", stderr(&output));
+    assert!(stderr(&output).contains("line 2: expected at most 2097152 bytes of text"));
+}
+
+#[test]
+fn the_index_has_no_escape_sequence_and_keeps_a_number_as_text() {
+    let (_world, peers) = cluster(1);
+    let directory = tempfile::tempdir().unwrap();
+    let output = download(&peers[0], directory.path(), "prompt\n\"a\x1b[2J\ncat\"\n007\n", &[]);
+    assert_eq!(code(&output), 0, "{}", stderr(&output));
+    let rows = index(directory.path());
+    assert_eq!(rows.iter().map(|row| &row[5]).collect::<Vec<_>>(), ["a [2J\ncat", "'007"]);
+}
+
+#[test]
+fn an_oversized_image_is_refused_before_anything_is_sent() {
+    let (_world, peers) = cluster(1);
+    let directory = tempfile::tempdir().unwrap();
+    let image = directory.path().join("large.png");
+    std::fs::File::create(&image).unwrap().set_len(2 << 30).unwrap();
+    let image = image.to_str().unwrap();
+    let table = format!("prompt,image\na cat,\na dog,{image}\n");
+    for (output, got) in [
+        (run(&peers[0], &["generate", "a cat", "--image", image]), "2147483648"),
+        (run(&peers[0], &["job", "submit", "a cat", "--image", "/dev/zero"]), "more"),
+        (download(&peers[0], directory.path(), &table, &[]), "2147483648"),
+    ] {
+        let (code, error) = (code(&output), stderr(&output));
+        assert!(code == 2 && error.contains(&format!("67108864 bytes, got {got}")), "{error}");
+    }
+    for method in ["put_artifact", "submit", "submit_batch"] {
+        assert!(peers[0].calls(method).is_empty(), "{method}");
+    }
+}

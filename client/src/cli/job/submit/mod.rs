@@ -109,8 +109,9 @@ async fn requests(
         };
         let warn = |request: JobRequest, message| request.warning(INPUT_IGNORED, message);
         let request = row.warnings.iter().fold(row.options.request(&row.prompt), warn);
+        let bytes = row.text_bytes();
         match inputs.attach(client, request, &row.options).await {
-            Ok(request) => batch.push((row.number, Prepared { request, files: row.files })),
+            Ok(request) => batch.push((row.number, Prepared { request, bytes, files: row.files })),
             Err(failure) => return (batch, Some(failure.of_line(row.number))),
         }
     }

@@ -13,6 +13,9 @@ use crate::cli::failure::{Exit, Failure};
 
 /// The pause before a row that found the queue full is submitted again.
 const FULL_PAUSE: Duration = Duration::from_secs(1);
+/// The text in one request, and so in one row. A node refuses a message above its limit as a whole,
+/// without naming a row.
+const TEXT_BYTES_MAX: usize = 2 << 20;
 
 /// A row's number and its job.
 pub(super) type Numbered = (u64, Prepared);
@@ -20,13 +23,41 @@ pub(super) type Numbered = (u64, Prepared);
 /// A row that is ready to be sent.
 pub(super) struct Prepared {
     pub(super) request: JobRequest,
+    /// The size of its text.
+    pub(super) bytes: usize,
     /// The paths of its images; empty for the default.
     pub(super) files: Vec<PathBuf>,
 }
 
-/// Submits a batch. Rows that reach a limit of the queue or the API key are retried until none is
-/// accepted within the timeout. A limit that outlasts the timeout ends the batch at once.
+/// Submits a batch, in as many requests as its size needs.
 pub(super) async fn send(
+    context: &Context,
+    client: &Client,
+    batch: &[Numbered],
+    tally: &mut Tally,
+) -> Result<(), Failure> {
+    let mut rest = batch;
+    while !rest.is_empty() {
+        let (part, later) = rest.split_at(fitting(rest.iter().map(|(_, row)| row.bytes)));
+        send_part(context, client, part, tally).await?;
+        rest = later;
+    }
+    Ok(())
+}
+
+/// Counts the first rows, of these sizes, that fit into one request. An oversized row stands alone.
+fn fitting(sizes: impl Iterator<Item = usize>) -> usize {
+    let mut total = 0;
+    let rows = sizes.take_while(|bytes| {
+        total += bytes;
+        total <= TEXT_BYTES_MAX
+    });
+    rows.count().max(1)
+}
+
+/// Submits some rows. Rows that reach a limit of the queue or the API key are retried until none is
+/// accepted within the timeout. A limit that outlasts the timeout ends the batch at once.
+async fn send_part(
     context: &Context,
     client: &Client,
     batch: &[Numbered],
@@ -34,9 +65,8 @@ pub(super) async fn send(
 ) -> Result<(), Failure> {
     let patience = context.connection.timeout.unwrap_or(PATIENCE_CHANGE);
     let (mut moved, mut unknown) = (Instant::now(), None);
-    let (empty, mut waiting): (Vec<&Numbered>, Vec<_>) =
-        batch.iter().partition(|(_, wanted)| wanted.request.get_prompt().trim().is_empty());
-    let mut unreported = refuse_empty(&empty, tally);
+    let mut unreported: Outcomes = batch.iter().filter_map(|row| refuse(row, tally)).collect();
+    let mut waiting: Vec<_> = batch.iter().filter(|row| !unreported.contains_key(&row.0)).collect();
     let failure = loop {
         if waiting.is_empty() {
             return report(context, unreported, tally);
@@ -92,15 +122,24 @@ pub(super) async fn send(
     Err(tally.so_far(failure))
 }
 
-fn refuse_empty<'a>(rows: &[&'a Numbered], tally: &Tally) -> Outcomes<'a> {
-    let format = tally.layout.format;
-    let refuse = |&(number, wanted): &&'a Numbered| {
-        let message = format!("expected a prompt, but the field is empty (read as {format})");
-        let refusal =
-            BatchRefusal { job: wanted.request.get_job_id(), kind: RefusalKind::Invalid, message };
-        (*number, (wanted, BatchOutcome::Refused(refusal)))
+/// Rejects a row that is too large to send, or has no prompt.
+fn refuse<'a>(
+    (number, row): &'a Numbered,
+    tally: &Tally,
+) -> Option<(u64, (&'a Prepared, BatchOutcome))> {
+    let (bytes, format) = (row.bytes, tally.layout.format);
+    let message = if bytes > TEXT_BYTES_MAX {
+        format!(
+            "expected at most {TEXT_BYTES_MAX} bytes of text, got {bytes} (read as {format}); \
+             shorten it, or look for a missing line end or quotation mark"
+        )
+    } else if row.request.get_prompt().trim().is_empty() {
+        format!("expected a prompt, but the field is empty (read as {format})")
+    } else {
+        return None;
     };
-    rows.iter().map(refuse).collect()
+    let (job, kind) = (row.request.get_job_id(), RefusalKind::Invalid);
+    Some((*number, (row, BatchOutcome::Refused(BatchRefusal { job, kind, message }))))
 }
 
 /// Records the outcomes of the waiting rows, and leaves only those that reached a limit waiting.
@@ -167,9 +206,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_request_ends_before_the_row_that_makes_it_too_large() {
+        let half = TEXT_BYTES_MAX / 2;
+        assert_eq!(fitting([half, half, 1].into_iter()), 2);
+        assert_eq!(fitting([1, TEXT_BYTES_MAX + 1, 1].into_iter()), 1);
+        assert_eq!(fitting([TEXT_BYTES_MAX + 1, 1].into_iter()), 1);
+    }
+
+    #[test]
     fn a_line_without_room_is_in_doubt_once_a_repeat_had_no_answer() {
         use RefusalKind::{Full, Invalid, Unknown};
-        let wanted = Prepared { request: JobRequest::new("a cat"), files: Vec::new() };
+        let wanted = Prepared { request: JobRequest::new("a cat"), bytes: 5, files: Vec::new() };
         let refused = Error::Invalid { message: String::new() };
         let unknown = Error::UnknownChange { change: "submit the batch", tried: Vec::new() };
         for (kind, error, told) in

@@ -60,7 +60,7 @@ impl Tally {
         &mut self,
         context: &Context,
         number: u64,
-        Prepared { request, files }: &Prepared,
+        Prepared { request, files, .. }: &Prepared,
         outcome: BatchOutcome,
     ) -> Result<(), Failure> {
         (self.line, self.jobs) = (number, self.jobs + 1);

@@ -27,6 +27,7 @@ use tokio::sync::mpsc;
 use super::names::Names;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::job::args::SubmitArgs;
+use crate::cli::job::inputs;
 use crate::cli::job::options::{IMAGES_MAX, JobOptions, NEGATIVE_PROMPT_DROPPED};
 use crate::cli::output::text::note;
 use decode::Decoded;
@@ -39,6 +40,8 @@ use record::Record;
 const STDIN: &str = "-";
 /// Rows that were read and wait for their batch. At the limit, reading pauses.
 const ROWS_WAITING_MAX: usize = 2 * BATCH_JOBS_MAX;
+/// What a LoRA adds to a request besides its name.
+const LORA_BYTES: usize = 16;
 /// Files that were written for other models often have a `cfg_scale` of about 7.
 const CFG_SCALE_APPLIED: &str = "a cfg_scale above 1 turns guidance on; remove it for a distilled \
      model such as Turbo, whose images it damages";
@@ -56,13 +59,21 @@ pub(super) struct Row {
 }
 
 impl Row {
-    /// Reports an input image or a mask that does not exist.
+    /// Reports an input image or a mask that does not exist or is too large.
     fn unreadable_input(&self) -> Option<Failure> {
-        self.options.input_files().find_map(|path| {
-            let error = std::fs::metadata(path).err()?;
-            let failure = format!("cannot read {}: {error}", path.display());
-            Some(Failure::new(Exit::Usage, failure).of_line(self.number))
-        })
+        let failure = self.options.input_files().find_map(|path| inputs::check(path).err())?;
+        Some(failure.of_line(self.number))
+    }
+
+    /// Returns the bytes of text that its request carries.
+    pub(super) fn text_bytes(&self) -> usize {
+        let JobOptions { negative_prompt, tenant, idempotency_key, loras, named, .. } =
+            &self.options;
+        let texts = [&self.prompt, negative_prompt, tenant, idempotency_key].into_iter();
+        let texts = texts.chain(&self.options.model_version).chain(&self.warnings);
+        let texts = texts.map(String::as_str).chain(named.values().map(|(_, text)| text));
+        let loras = loras.iter().map(|lora| lora.name.len() + LORA_BYTES);
+        texts.map(str::len).chain(loras).sum()
     }
 }
 
