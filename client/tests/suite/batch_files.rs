@@ -158,6 +158,7 @@ fn a_name_that_leaves_the_directory_or_collides_submits_nothing() {
         ("HERO-1", "line 2"),
         ("hero-0.png/a", "line 2"),
         (&"a".repeat(300), "too long"),
+        (&("a/".repeat(32) + "a"), "too deep"),
     ] {
         let table = format!("prompt,filename,images\na,hero,2\nb,{name},1\n");
         let batch = Batch::download("jobs.csv", &table, &out);

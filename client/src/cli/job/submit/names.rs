@@ -8,6 +8,8 @@ use crate::cli::output::files::{check_format, numbered};
 
 /// The limit of most file systems for one component of a path.
 const COMPONENT_BYTES_MAX: usize = 255;
+/// Each directory of a path is remembered by its whole path, so the cost is quadratic in the depth.
+const COMPONENTS_MAX: usize = 32;
 
 /// The names that are taken. It grows with the rows that have one.
 pub(super) struct Names {
@@ -112,6 +114,9 @@ fn relative_png(name: &str) -> Result<PathBuf, String> {
         return Err(format!("expected a file name, got {name:?}"));
     }
     let mut path: PathBuf = parts.into_iter().filter(|part| !matches!(*part, "" | ".")).collect();
+    if path.iter().count() > COMPONENTS_MAX {
+        return Err(format!("it is too deep; expected fewer than {COMPONENTS_MAX} directories"));
+    }
     if path.iter().next().is_some_and(|first| first.eq_ignore_ascii_case(index::FILE)) {
         return Err(format!("{} is the index of the batch; use another name", index::FILE));
     }
