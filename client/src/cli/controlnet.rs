@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use atelier_client::{ControlNetEntry, Error, check_controlnet_name};
+use atelier_prompt::safetensors;
 use clap::Subcommand;
 
 use crate::cli::connection::args::StaleArgs;
@@ -11,7 +12,7 @@ use crate::cli::connection::reader::Reader;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::model::args::AuditArgs;
 use crate::cli::model::describe::DIGITS;
-use crate::cli::model::upload;
+use crate::cli::model::{header, upload};
 use crate::cli::output::format::OutputArgs;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::size;
@@ -55,6 +56,7 @@ pub(crate) async fn run(context: &Context, command: ControlNetCommand) -> Result
     let (entries, text) = match command {
         ControlNetCommand::List { stale } => return list(context, stale).await,
         ControlNetCommand::Add { name, file, audit } => {
+            header::check(&file, safetensors::check_controlnet)?;
             let (client, progress) = (upload::client(context)?, upload::progress(context));
             let before = client.controlnets().await.map_err(refused)?;
             let added = client.add_controlnet(&name, &file, &audit.author(), progress).await;

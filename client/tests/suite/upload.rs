@@ -165,3 +165,26 @@ async fn an_older_cluster_is_told_to_upgrade_and_gets_no_job_that_names_a_versio
         assert!(error.to_string().contains("upgrade every node"), "{error}");
     }
 }
+
+#[test]
+fn the_cli_checks_a_header_before_it_hashes_or_connects() {
+    use super::commands::{code, run, stderr};
+
+    let (_world, peers) = cluster(1);
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("ink.safetensors");
+    let lora = br#"{"a.lora_A.weight":{"data_offsets":[0,4000000000]}}"#;
+    for (kind, length, header, cause) in [
+        ("lora", 0, &b""[..], "not a safetensors file"),
+        ("controlnet", 0, &b""[..], "not a safetensors file"),
+        ("lora", 17 << 20, &b"{"[..], "its header has 17825792 bytes"),
+        ("lora", lora.len() as u64, &lora[..], "it is truncated"),
+        ("controlnet", lora.len() as u64, &lora[..], "not a ControlNet"),
+    ] {
+        std::fs::write(&path, [&length.to_le_bytes()[..], header].concat()).unwrap();
+        std::fs::File::options().write(true).open(&path).unwrap().set_len(1 << 30).unwrap();
+        let output = run(&peers[0], &[kind, "add", "ink", path.to_str().unwrap()]);
+        let (code, error) = (code(&output), stderr(&output));
+        assert!(code == 2 && error.contains(cause) && !error.contains("hashing"), "{error}");
+    }
+}

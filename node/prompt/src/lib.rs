@@ -4,6 +4,7 @@
 //!   prompt ──► tags ──► emphasis ──► Prompt: text, LoRAs, embedded arguments, what was lost
 //!   name, value ──► options ──► job
 //!   job ──► infotext ──► embed ──► image file
+//!   LoRA or ControlNet file ──► safetensors ──► accepted, or a fault
 //! ```
 //!
 //! Everything here is a pure function. Nodes and the client write the same text with it, and what it
@@ -19,6 +20,7 @@ mod invariants;
 pub mod json;
 pub mod label;
 pub mod options;
+pub mod safetensors;
 mod tags;
 
 use atelier_proto::client::v1 as wire;

@@ -5,12 +5,13 @@ pub(crate) mod args;
 use std::path::{Path, PathBuf};
 
 use atelier_client::{Error, LoraEntry};
+use atelier_prompt::safetensors;
 
 use crate::cli::connection::context::{Context, PATIENCE_CHANGE};
 use crate::cli::connection::reader::Reader;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::model::describe::DIGITS;
-use crate::cli::model::upload;
+use crate::cli::model::{header, upload};
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{dash, joined, named, note, size};
 use args::LoraCommand;
@@ -22,6 +23,7 @@ pub(crate) async fn run(context: &Context, command: LoraCommand) -> Result<Exit,
     match command {
         LoraCommand::Add { name, file, audit } => {
             let (weights, config) = files(&file)?;
+            header::check(&weights, safetensors::check_lora)?;
             let (client, author) = (upload::client(context)?, audit.author());
             let progress = upload::progress(context);
             let added =

@@ -1,81 +1,34 @@
-//! Checks that a file looks like a LoRA or a ControlNet. Only an engine can check that it fits the
-//! model.
-//!
-//! A safetensors file is the length of its header in 8 bytes, the header in JSON, and the tensors.
+//! Words the refusal of a file that is not a LoRA or a ControlNet.
 
 use crate::messages::{Message, errors};
-use atelier_prompt::json;
-use serde_json::{Map, Value};
-
-/// How much of a file is read. Training tools store several megabytes of metadata in the header.
-pub(super) const HEAD_BYTES_MAX: usize = 16 << 20;
-/// A tensor has about eight JSON values, and a LoRA fewer than 4,000 tensors.
-const VALUES_MAX: usize = 100_000;
-
-/// The tensor by which a ControlNet is recognised.
-const CONTROL_EMBEDDER: &str = "control_all_x_embedder.2-1.weight";
+pub(super) use atelier_prompt::safetensors::HEAD_BYTES_MAX;
+use atelier_prompt::safetensors::{self, CONTROL_EMBEDDER, Fault, HEADER_BYTES_MAX, VALUES_MAX};
 
 /// Checks the first bytes of a LoRA that has `file_bytes` in all.
 pub(super) fn check(head: &[u8], file_bytes: u64) -> Result<(), Message> {
-    check_size(head, file_bytes)?;
-    let (expected, tensors) = parse(head).ok_or_else(errors::lora_not_safetensors)?;
-    let is_lora = |name: &String| {
-        let name = name.to_ascii_lowercase();
-        name.contains("lora") || name.contains("lokr")
-    };
-    if tensors.contains_key(CONTROL_EMBEDDER) {
-        return Err(errors::lora_is_controlnet());
-    }
-    if !tensors.keys().any(is_lora) {
-        return Err(errors::lora_without_tensors());
-    }
-    if file_bytes < expected {
-        return Err(errors::lora_truncated(file_bytes, expected));
-    }
-    Ok(())
+    safetensors::check_lora(head, file_bytes).map_err(|fault| match fault {
+        Fault::IsControlNet => errors::lora_is_controlnet(),
+        Fault::NotLora => errors::lora_without_tensors(),
+        Fault::Truncated(expected) => errors::lora_truncated(file_bytes, expected),
+        other => too_large(other).unwrap_or_else(errors::lora_not_safetensors),
+    })
 }
 
 /// As [`check`], for a ControlNet. Returns the number of its weights.
 pub(super) fn check_controlnet(head: &[u8], file_bytes: u64) -> Result<u64, Message> {
-    check_size(head, file_bytes)?;
-    let (expected, tensors) = parse(head).ok_or_else(errors::controlnet_not_safetensors)?;
-    if !tensors.contains_key(CONTROL_EMBEDDER) {
-        return Err(errors::controlnet_without_tensors(CONTROL_EMBEDDER));
-    }
-    if file_bytes < expected {
-        return Err(errors::controlnet_truncated(file_bytes, expected));
-    }
-    let shapes = tensors.values().filter_map(|tensor| tensor["shape"].as_array());
-    let count =
-        |shape: &Vec<Value>| shape.iter().filter_map(Value::as_u64).fold(1, u64::saturating_mul);
-    Ok(shapes.map(count).fold(0, u64::saturating_add))
+    safetensors::check_controlnet(head, file_bytes).map_err(|fault| match fault {
+        Fault::NotControlNet => errors::controlnet_without_tensors(CONTROL_EMBEDDER),
+        Fault::Truncated(expected) => errors::controlnet_truncated(file_bytes, expected),
+        other => too_large(other).unwrap_or_else(errors::controlnet_not_safetensors),
+    })
 }
 
-/// Refuses a header that is too large to parse. [`parse`] refuses whatever is not a header.
-fn check_size(head: &[u8], file_bytes: u64) -> Result<(), Message> {
-    let Some((length, rest)) = head.split_first_chunk() else { return Ok(()) };
-    let (length, length_max) = (u64::from_le_bytes(*length), HEAD_BYTES_MAX as u64 - 8);
-    if length > file_bytes.saturating_sub(8) || !rest.trim_ascii_start().starts_with(b"{") {
-        return Ok(());
+fn too_large(fault: Fault) -> Option<Message> {
+    match fault {
+        Fault::HeaderTooLarge(bytes) => Some(errors::header_too_large(bytes, HEADER_BYTES_MAX)),
+        Fault::TooManyValues(values) => Some(errors::header_too_many_values(values, VALUES_MAX)),
+        _ => None,
     }
-    if length > length_max {
-        return Err(errors::header_too_large(length, length_max));
-    }
-    match json::measure(rest.get(..length as usize).unwrap_or_default()).values {
-        ..=VALUES_MAX => Ok(()),
-        values => Err(errors::header_too_many_values(values, VALUES_MAX)),
-    }
-}
-
-/// Returns the length that the file should have, and its tensors.
-fn parse(head: &[u8]) -> Option<(u64, Map<String, Value>)> {
-    let (length, rest) = head.split_first_chunk()?;
-    let length = u64::from_le_bytes(*length);
-    let header = rest.get(..usize::try_from(length).ok()?)?;
-    let mut tensors: Map<String, Value> = serde_json::from_slice(header).ok()?;
-    tensors.remove("__metadata__");
-    let ends = tensors.values().filter_map(|tensor| tensor["data_offsets"][1].as_u64());
-    Some((ends.max().unwrap_or(0).saturating_add(length).saturating_add(8), tensors))
 }
 
 #[cfg(test)]
