@@ -25,6 +25,8 @@ mod entries;
 pub(crate) mod files;
 pub(crate) mod gguf;
 mod inspect;
+#[cfg(test)]
+mod invariants;
 pub(crate) mod json;
 pub(crate) mod names;
 mod packed;

@@ -10,6 +10,8 @@ mod ignored_params;
 mod image_text;
 mod img2img;
 mod interrupt;
+#[cfg(test)]
+mod invariants;
 mod metadata;
 mod params;
 mod png_info;

@@ -1,6 +1,6 @@
 //! What holds for every upstream's stream. A property test and `make fuzz` both check it.
 
-use crate::{Next, Request, Transcript};
+use crate::{Next, Request, SpeechStream, Transcript};
 use serde_json::Value;
 
 const REQUEST: &[u8] =
@@ -11,11 +11,18 @@ const DONE: &str = "data: [DONE]\n\n";
 pub(crate) fn check(bytes: &[u8]) {
     let (whole, is_complete) = relay(bytes, usize::MAX);
     assert_eq!(relay(bytes, 3), (whole.clone(), is_complete), "the reads' sizes must not matter");
-    assert_eq!(whole.ends_with(&format!("\n{DONE}")), is_complete);
+    assert_eq!(whole.ends_with(&format!("\n\n{DONE}")), is_complete);
     assert!(whole.is_empty() || whole.ends_with("\n\n"), "only whole events are sent");
     // Each event may gain the first one's `id` and `created`, of at most 4 KiB each.
     assert!(whole.len() <= 8 * bytes.len() + whole.matches("\n\n").count() * 9 * 1024);
 
+    let request = Request::parse(REQUEST).expect("a valid request");
+    let (mut speech, mut events) = (SpeechStream::new(&request), Vec::new());
+    let _ = bytes.chunks(3).try_for_each(|it| speech.read_events(it, &mut events));
+    assert!(bytes.starts_with(&events), "the events of speech are passed on unchanged");
+    assert!(speech.held_bytes() <= 2 * bytes.len());
+
+    let _ = (request.size().check_embeddings(bytes), request.size().total_tokens(bytes));
     let _ = (crate::check_completion(bytes), crate::check_embeddings(bytes));
     let _ = (crate::response_tokens(bytes), crate::fingerprint(bytes));
     assert!(crate::error_message(bytes).len() <= 2 * 1024);

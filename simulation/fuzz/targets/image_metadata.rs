@@ -1,0 +1,51 @@
+//! Fuzzes the containers of PNG, JPEG and WebP, and the generation parameters in them. No pixel is
+//! decoded, because the decoders are not ours.
+
+#![no_main]
+#![expect(dead_code, reason = "only the parsers of the included modules are called")]
+
+#[path = "../../../node/imaging/src"]
+mod imaging {
+    pub(crate) mod container;
+    pub(crate) mod error;
+    pub(crate) mod format;
+}
+#[path = "../../../node/http-compat/src/sdapi"]
+mod sdapi {
+    mod image_text;
+    pub(crate) mod invariants;
+}
+
+// `image_text` words its refusals with the API's crates. These stand-ins save compiling them.
+extern crate self as atelier_api;
+
+mod messages {
+    pub(crate) type Message = ();
+    pub(crate) fn image_text_too_long(_: &str, _: usize) {}
+    pub(crate) fn image_json_too_large(_: &str, _: usize, _: usize) {}
+    pub(crate) fn infotext_too_large(_: usize, _: usize) {}
+}
+
+mod job {
+    pub(crate) fn warnings_json(warnings: &[()]) -> serde_json::Value {
+        warnings.len().into()
+    }
+}
+
+fn warning(_: &str, (): messages::Message) {}
+
+use imaging::container;
+use imaging::error::Error;
+
+fn check_container(file: &[u8]) {
+    let Ok(format) = imaging::format::detect(file) else { return };
+    let _ = container::webp::check_frame(file, (16, 16));
+    if let Ok(parts) = container::split(file, format) {
+        assert!(parts.pixels.len() <= file.len() && parts.exif.len() <= file.len());
+    }
+}
+
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| atelier_fuzz::within_memory(bytes, |bytes| {
+    check_container(bytes);
+    sdapi::invariants::check(bytes);
+}));
