@@ -76,14 +76,29 @@ pub(super) fn steps() -> impl Strategy<Value = Vec<Step>> {
     })
 }
 
+/// The basic steps, where leases are common, with each command that reports a failure.
+fn failures() -> impl Strategy<Value = Vec<Step>> {
+    super::steps().prop_map(|mut steps| {
+        for (at, step) in steps.iter_mut().enumerate() {
+            let Op::Fail(job, token, error, permanent) = step.op.clone() else { continue };
+            step.op = match at % 3 {
+                0 => Op::FailExternal(job, token, error),
+                1 => Op::EndAttempt(job, token, permanent, Some(Cause::ALL[0])),
+                _ => Op::EndAttempt(job, token, permanent, None),
+            };
+        }
+        steps
+    })
+}
+
 #[test]
 fn every_command_is_generated_and_accepted() {
     assert_eq!(generators().map(|(kind, _)| kind), Command::KINDS);
     let mut missing = BTreeSet::from_iter(Command::KINDS.iter().copied());
-    let mut sources = [steps().boxed(), super::served::steps().boxed()]
+    let mut sources = [steps().boxed(), super::served::steps().boxed(), failures().boxed()]
         .map(|it| (it, TestRunner::deterministic()));
     for round in 0..600 {
-        let (steps, runner) = &mut sources[round % 2];
+        let (steps, runner) = &mut sources[round % 3];
         let steps = steps.new_tree(runner).expect("steps are made").current();
         play(&steps, |_, (_, command, reply)| {
             if !matches!(reply, Reply::Refused(_)) {
