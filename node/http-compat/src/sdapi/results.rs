@@ -74,7 +74,8 @@ impl Drawn {
         }
         let (accepted, job) = match place {
             Some(Place { offset: 1.., .. }) => draw_later_part(http, call, &first).await?,
-            _ => http.generate(call, &first).await?,
+            // Boxed, or every caller up to the handler has copies of this large future on its stack.
+            _ => Box::pin(http.generate(call, &first)).await?,
         };
         let asked = picture_of(&job);
         let all = 0..asked.images.max(1);
@@ -183,7 +184,7 @@ async fn draw_later_part(
 ) -> Result<(wire::SubmitReply, wire::Job), Problem> {
     let mut left = PLACES_MAX;
     loop {
-        match http.generate(call, order).await {
+        match Box::pin(http.generate(call, order)).await {
             Err(problem) if problem.bound.is_some() && left > 0 => {
                 left -= 1;
                 http.gateway.clock().sleep(PLACE_PAUSE).await;
