@@ -5,7 +5,9 @@ use super::{ignored_params, metadata, sampling};
 use crate::error::Problem;
 use crate::fields::Fields;
 use crate::generate::loras;
+use crate::request::SMALL_BYTES;
 use crate::{HttpState, messages};
+use atelier_api::messages::excerpt;
 use atelier_api::{GenerateRequest, warning};
 use atelier_engine::text_to_image::{
     IMAGES_MAX, SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE, STEPS_MAX, STRENGTH_MIN, check_images,
@@ -73,7 +75,7 @@ impl Params {
             sent,
             size: (size.0.min(SIDE_MAX), size.1.min(SIDE_MAX)),
             sends_images: flag(fields, "send_images", true),
-            negative_prompt: fields.text("negative_prompt").unwrap_or_default(),
+            negative_prompt: repeated(fields.text("negative_prompt").unwrap_or_default()),
             batch_size,
             echo: fields.echo(),
         }
@@ -90,6 +92,12 @@ impl Params {
         self.size = frame.size;
         (self.order.image.width, self.order.image.height) = frame.job;
     }
+}
+
+/// Shortens a negative prompt that a response repeats for each image. Without guidance it is not
+/// used, so nothing else has limited it.
+fn repeated(negative_prompt: String) -> String {
+    if negative_prompt.len() <= SMALL_BYTES { negative_prompt } else { excerpt(negative_prompt) }
 }
 
 /// Pairs a size with the smallest one that the model can generate and that contains it.

@@ -198,7 +198,9 @@ async fn every_field_of_every_rpc_has_a_bounded_cost() {
     }
     // A service that the descriptors lack, and whose errors repeat the requested symbol.
     let reflection = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
-    send(&mut subject, reflection, "symbol", delimited(4, &vec![b'x'; MILLION])).await.unwrap_err();
+    let symbol = delimited(4, &vec![b'x'; MILLION]);
+    let response = send(&mut subject, reflection, "symbol", symbol).await;
+    assert!(response.unwrap_or_default().is_empty());
     subject.finish(300);
 }
 

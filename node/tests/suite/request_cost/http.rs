@@ -16,6 +16,9 @@ const SMALL_BYTES: usize = 1_000_000;
 const MANY: usize = 9_900;
 /// The `/sdapi` routes repeat up to 64 KiB of a request's fields.
 const RESPONSE_BYTES_MAX: usize = 128 * 1024;
+/// A black PNG of 64 by 64 pixels.
+const IMAGE: &str = "data:image/png;base64,iVBORw0KGgoAAAANSUhEUgAAAEAAAABACAAAAACPAi4CAAAAG0lEQVR4\
+                     2u3BgQAAAADDoPlT3+AEVQEAAAB8AxBAAAG9PLePAAAAAElFTkSuQmCC";
 
 struct Route {
     address: String,
@@ -45,7 +48,7 @@ impl Route {
     /// Encodes an otherwise valid request with further fields, whose values are JSON.
     fn body(&self, fields: &[(String, String)]) -> Vec<u8> {
         let tensor = |name: &str, datatype: &str, value: Value| json!({ "name": name, "datatype": datatype, "data": [value] });
-        let valid = match &self.line {
+        let mut valid = match &self.line {
             line if line.ends_with("/infer") => json!({ "inputs": [
                 tensor("prompt", "BYTES", "a cat".into()),
                 tensor("width", "INT32", 64.into()),
@@ -54,6 +57,11 @@ impl Route {
             ] }),
             _ => json!({ "prompt": "a cat", "width": 64, "height": 64, "steps": 1 }),
         };
+        if self.line.ends_with("/img2img") {
+            valid["init_images"] = json!([IMAGE]);
+        } else if self.line.ends_with("/edits") && self.content_type == JSON {
+            valid["image"] = json!(IMAGE);
+        }
         let valid = valid.as_object().unwrap().iter().map(|(k, v)| (k.clone(), v.to_string()));
         let fields = valid.chain(fields.iter().cloned());
         if self.content_type != MULTIPART {
