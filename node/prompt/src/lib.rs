@@ -100,7 +100,11 @@ pub fn parse(source: &str) -> Result<Prompt, SyntaxError> {
 /// Returns a prompt that [`parse`] turns into `text`, even after it is trimmed or tags are added.
 pub fn escaped(text: &str) -> String {
     let is_plain = text.trim() == text && !format!("\n{text}").contains("\nNegative prompt:");
-    match is_plain && parse(text).is_ok_and(|prompt| prompt.text == text) {
+    let is_read_back = |source: &str, loras: usize| {
+        parse(source).is_ok_and(|prompt| prompt.text == text && prompt.loras.len() == loras)
+    };
+    // A tag that the text leaves open would end with the first tag that is added.
+    match is_plain && is_read_back(text, 0) && is_read_back(&format!("{text} <lora:a:1>"), 1) {
         true => text.to_owned(),
         false => emphasis::escape(text),
     }

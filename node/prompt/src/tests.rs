@@ -132,6 +132,16 @@ fn a_long_prompt_of_unclosed_syntax_is_unchanged() {
     }
 }
 
+#[test]
+fn an_open_tag_does_not_take_the_tag_that_follows_it() {
+    for text in ["a cat <lora:pen", "a cat <embed:x", "a cat <hypernet:"] {
+        let prompt = parse(&format!("{} <lora:ink:0.5>", escaped(text))).expect("valid syntax");
+        let loras: Vec<_> = prompt.loras.iter().map(|it| (it.name.as_str(), it.weight)).collect();
+        assert_eq!((prompt.text.as_str(), loras), (text, vec![("ink", 0.5)]));
+    }
+    assert_eq!(escaped("1 < 2, a <b"), "1 < 2, a <b");
+}
+
 proptest! {
     #[test]
     fn an_escaped_text_is_read_back(
