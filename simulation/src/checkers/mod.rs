@@ -64,7 +64,7 @@ mod leases;
 pub mod linear;
 mod liveness;
 mod order;
-mod overtaking;
+pub(crate) mod overtaking;
 mod paused;
 pub mod raft;
 mod result;

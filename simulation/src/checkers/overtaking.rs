@@ -6,11 +6,22 @@
 
 use super::{Checker, ensure};
 use crate::history::{Answered, Asked, Fact};
+use atelier_state::{Command, Job};
 use std::collections::BTreeMap;
 
 const AGEING: &str = "queue.ageing_jobs=";
 /// Where no operator has set it.
 const AGEING_DEFAULT: u64 = 1_000;
+
+/// Whether a round may pass over a job: it has one attempt left, and has failed on a node that the
+/// round gives a lease.
+pub(crate) fn awaits_another_node(job: &Job, round: &[Command]) -> bool {
+    let has_failed_there = |command: &Command| match command.action() {
+        Command::Assign(assign) => job.attempts.iter().any(|attempt| attempt.node == assign.node),
+        _ => false,
+    };
+    job.attempts.len() + 1 == job.submit.attempts_max as usize && round.iter().any(has_failed_there)
+}
 
 /// Counts leases, and remembers when each job came.
 #[derive(Default)]

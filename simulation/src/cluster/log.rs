@@ -10,6 +10,7 @@ use super::served::Served;
 use crate::applied;
 use crate::checkers::Panel;
 use crate::checkers::fleet::Results;
+use crate::checkers::overtaking::awaits_another_node;
 use crate::checkers::raft::LeaderId;
 use crate::history::{Asked, Fact, Record};
 use crate::names::Names;
@@ -132,6 +133,9 @@ impl Replay {
         let mut passed = self.waiting.see(entry, &given, &self.state);
         // A job that failed on a candidate waits for a stable node, while later ones run on the canary.
         passed.retain(|job| !self.served.forgiven.contains(job));
+        passed.retain(|id| {
+            self.state.job(*id).is_none_or(|job| !awaits_another_node(job, &entry.commands))
+        });
         // Tenants and queues take turns, and a job that names a version waits for a node that has it.
         let is_plain = |job: &JobId| {
             self.state.job(*job).map(|job| &job.submit).is_some_and(|submit| {

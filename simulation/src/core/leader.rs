@@ -7,6 +7,7 @@ use super::event::{Event, Origin, Proposal};
 use super::operator;
 use super::plant::Plant;
 use super::scene::Scene;
+use crate::checkers::overtaking::awaits_another_node;
 use crate::history::Fact;
 use atelier_peer::leader::{Deciders, Moment};
 use atelier_peer::liveness::{Beat, Liveness};
@@ -143,7 +144,8 @@ fn note_chosen(scene: &mut Scene, view: &View, decided: &[Command]) {
     });
     let jobs: Vec<u32> = chosen.collect();
     if !jobs.is_empty() {
-        let waiting = view.state.queued().map(|(job, _)| scene.names.number(*job));
+        let waiting = view.state.queued().filter(|(_, job)| !awaits_another_node(job, decided));
+        let waiting = waiting.map(|(job, _)| scene.names.number(*job));
         let others = waiting.filter(|job| !jobs.contains(job)).collect();
         scene.note(Fact::Chosen { jobs, others });
     }
