@@ -1,7 +1,6 @@
 //! Lists kept jobs: those in the state, and those that are only in the archive since their purge.
 
 use super::archive::not_read;
-use crate::auth::tenancy::sees_everything;
 use crate::convert::{self, Invalid};
 use crate::{Gateway, RequestContext, beside, visible_job};
 use atelier_auth::{Identity, Permission};
@@ -129,23 +128,6 @@ impl Gateway {
         }
         page.damaged.dedup();
         Ok(page)
-    }
-
-    /// Reads the kept job that had the id of `current` before it, if it is another tenant's and the
-    /// caller may see every tenant's jobs.
-    ///
-    /// # Errors
-    /// UNAVAILABLE while the storage is unreachable.
-    pub async fn read_shadowed_job(
-        &self,
-        context: &RequestContext,
-        current: &wire::Job,
-    ) -> Result<Option<wire::Job>, Status> {
-        if !sees_everything(&context.principal.identity) {
-            return Ok(None);
-        }
-        let job = self.shadowed_job(convert::job_id(&current.job_id)?, &current.tenant).await;
-        Ok(job.map_err(not_read)?.map(|job| convert::job(&job, 0)))
     }
 
     async fn shadowed_job(&self, id: JobId, tenant: &str) -> Result<Option<Job>, ArchiveError> {

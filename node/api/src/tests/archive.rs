@@ -165,9 +165,4 @@ async fn a_reused_id_does_not_hide_another_tenants_kept_job() {
     assert_eq!(tenants(keyed(Role::Admin, ""), false).await, ["bob", "ada"]);
     assert_eq!(tenants(keyed(Role::Admin, ""), true).await, ["ada"]);
     assert_eq!(tenants(keyed(Role::Generate, "bob"), false).await, ["bob"]);
-    let current = world.gateway.job_in_view(&job.to_string()).expect("it exists");
-    for (role, expected) in [(Role::Admin, true), (Role::Generate, false)] {
-        let found = world.gateway.read_shadowed_job(&keyed(role, "bob"), &current).await;
-        assert_eq!(found.expect("read").is_some(), expected);
-    }
 }

@@ -98,12 +98,6 @@ pub(super) async fn image(
         _ => http.gateway.read_job(&context, &job_id).await?,
     };
     let at: Option<u32> = index.parse().ok();
-    let found = match at.is_some_and(|at| at as usize >= found.artifacts.len()) {
-        true => {
-            http.gateway.read_shadowed_job(&context, &found).await.ok().flatten().unwrap_or(found)
-        }
-        false => found,
-    };
     let Some((at, named)) = at.and_then(|at| Some((at, found.artifacts.get(at as usize)?))) else {
         let (id, count) = (&found.job_id, found.artifacts.len());
         let phase = job::phase_name(found.phase());
