@@ -64,9 +64,22 @@ impl State {
         })
     }
 
+    /// Whether a worker is left that can be tried, now or when it is back.
     pub(crate) fn may_fit_elsewhere(&self, too_small: &BTreeSet<NodeId>) -> bool {
+        let can_be_tried = |id, node: &Node| match node.slots {
+            // An engine that has never been ready may never be.
+            0 => self.fleet.memory.contains_key(&id),
+            // Only a pinned version is fetched by the nodes that lack it.
+            _ => self.registry.pinned || self.has_eligible_version(id),
+        };
         !FeatureBug::TooLargeFailsEarly.is_on()
-            && self.image_workers().any(|(id, _)| !too_small.contains(&id))
+            && self.image_workers().any(|(id, it)| !too_small.contains(&id) && can_be_tried(id, it))
+    }
+
+    /// Whether a job is too large for every worker of the stable version, and there is one.
+    pub(crate) fn fits_no_stable_worker(&self, job: JobId) -> bool {
+        self.stable_workers().next().is_some()
+            && self.stable_workers().all(|node| self.is_declined(job, node))
     }
 
     /// Walks the workers that must be too small for a job which lacked so much on one of them.

@@ -13,7 +13,7 @@ const JOBS: u64 = 6;
 fn images_that_fit_nowhere_fail_at_once_and_harm_no_worker() {
     with_own_mounts("too_large::images_that_fit_nowhere_fail_at_once_and_harm_no_worker", || {
         let meminfo = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&meminfo, "MemTotal: 2000000 kB\nMemAvailable: 2000000 kB\n").unwrap();
+        std::fs::write(&meminfo, "MemTotal: 1000000 kB\nMemAvailable: 1000000 kB\n").unwrap();
         let mut mount = Command::new("mount");
         assert!(
             mount

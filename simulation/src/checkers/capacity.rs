@@ -45,11 +45,14 @@ pub(crate) fn check<'a>(
         let rollout = state.registry().rollout.as_ref();
         rollout.map(|it| (it.is_in_progress(), it.failed.contains(&id)))
     };
-    ensure(strikes(before) == strikes(after), || {
+    // A job that fits no stable worker is taken off the candidate's record.
+    let is_cleared = strikes(after) == Some((true, false));
+    ensure(strikes(before) == strikes(after) || is_cleared, || {
         format!("job {id} is too large for node {node}, and that counts against the rollout")
     })?;
     if is.phase == Phase::Failed {
-        let mut nodes = before.nodes_of(None).filter(|(_, node)| node.slots > 0);
+        let serves = |id| before.registry().pinned || before.has_eligible_version(id);
+        let mut nodes = before.nodes_of(None).filter(|(id, node)| node.slots > 0 && serves(*id));
         let larger = nodes.find(|(node, _)| workers.fits(*node, was)).map(|(node, _)| node);
         if let Some(larger) = larger {
             return Err(format!("job {id} failed on node {node}, and it fits node {larger}"));

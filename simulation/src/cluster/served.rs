@@ -58,7 +58,7 @@ impl Served {
             (
                 Command::Fail(fail) | Command::EndAttempt(fail, Cause::Worker | Cause::Model),
                 Reply::Done,
-            ) => {
+            ) if !fits_no_stable_worker(before, fail.job) => {
                 // A retried `Fail` finds no lease.
                 let leased = before.job(fail.job).filter(|job| job.lease().is_some());
                 if let Some((was, is)) = leased.zip(after.job(fail.job)) {
@@ -142,6 +142,12 @@ impl Served {
             *self.counts.entry(name.to_owned()).or_default() += 1;
         }
     }
+}
+
+/// Such a job uses up its attempts on the candidate, because it has nowhere else to go.
+fn fits_no_stable_worker(state: &State, job: JobId) -> bool {
+    let mut stable = state.stable_workers().peekable();
+    stable.peek().is_some() && stable.all(|node| state.is_declined(job, node))
 }
 
 /// Checks that a failure which a client has caused is not held against a candidate.

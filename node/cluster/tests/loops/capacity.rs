@@ -49,7 +49,8 @@ impl Engine for WithMemory {
     }
 
     fn controlnet_capacity(&self) -> Option<ControlNetCapacity> {
-        Some(ControlNetCapacity { available_bytes: self.0, bits_per_weight: 8.0 })
+        let is_ready = matches!(*self.1.state.borrow(), EngineState::Ready(_));
+        is_ready.then_some(ControlNetCapacity { available_bytes: self.0, bits_per_weight: 8.0 })
     }
 }
 
@@ -107,4 +108,23 @@ async fn a_node_with_engines_of_two_sizes_uses_the_larger() {
     for job in 1..=10 {
         assert_eq!(cluster.phase(JobId(job), "succeeded").await.leases, 1);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_waits_for_a_nodes_larger_engine_to_load() {
+    let cluster = PerfectCluster::new(Leads::Everyone);
+    cluster.apply(Command::RaiseFeatures(RaiseFeatures { level: features::CAUSES }));
+    let large = FakeEngine::new(4, ms(100));
+    large.state.send_replace(EngineState::Loading { bytes: 0, total: 0 });
+    let engines: Vec<Arc<dyn Engine>> = vec![
+        Arc::new(WithMemory(100, FakeEngine::new(4, ms(100)))),
+        Arc::new(WithMemory(900, large.clone())),
+    ];
+    let peer = TestPeer::new(cluster.log(1));
+    peer.lead();
+    peer.work(Some(Fleet::spawn(engines, None).0));
+    cluster.apply(Command::Submit(submit(1)));
+    sleep(ms(10_000)).await;
+    large.state.send_replace(EngineState::Ready(info()));
+    assert_eq!(cluster.phase(JobId(1), "succeeded").await.leases, 1);
 }

@@ -76,7 +76,7 @@ impl Fleet {
         stop: CancellationToken,
     ) -> Result<Vec<Output>, WorkError> {
         let class = request.resume.as_ref().map(|resume| resume.class.as_str());
-        let mut too_small = None;
+        let mut too_small: Option<TooSmall> = None;
         loop {
             let claim = tokio::select! {
                 biased;
@@ -86,25 +86,20 @@ impl Fleet {
             let engine = &self.engines[claim.at];
             let spare_bytes = spare_bytes(engine.as_ref());
             match engine.attempt(request.clone(), events.clone(), stop.clone()).await {
-                Err(error) if error.cause == Cause::Capacity => {
-                    if !self.has_larger(too_small.insert(TooSmall { spare_bytes })) {
-                        return Err(error);
-                    }
-                }
+                Err(error) if error.cause == Cause::Capacity => match spare_bytes {
+                    Some(spare_bytes) => too_small = Some(TooSmall { spare_bytes, error }),
+                    None => return Err(error),
+                },
                 result => return result,
             }
         }
     }
 
-    fn has_larger(&self, too_small: &TooSmall) -> bool {
-        self.engines.iter().any(|engine| too_small.is_below(engine.as_ref()))
-    }
-
-    /// Waits for an engine that is ready and free.
+    /// Waits for an engine that is ready and free, and larger than one that was too small.
     ///
     /// # Errors
-    /// [`EngineError::Unfit`] when all have given up, or all that are large enough;
-    /// [`EngineError::Stopped`] when they have ended.
+    /// [`EngineError::Unfit`] when all have given up, [`EngineError::Stopped`] when they have ended,
+    /// and the error of the engine that was too small when none is larger or still loading.
     ///
     /// # Cancel safety
     /// Safe: the place in the order is given up.
@@ -112,19 +107,28 @@ impl Fleet {
         &self,
         class: Option<&str>,
         too_small: Option<&TooSmall>,
-    ) -> Result<Claim<'_>, EngineError> {
-        let _turn = self.turn.acquire().await.expect("it is never closed");
+    ) -> Result<Claim<'_>, WorkError> {
+        // Work that waits for a large engine must not keep other work from the small ones.
+        let _turn = match too_small {
+            None => Some(self.turn.acquire().await.expect("it is never closed")),
+            Some(_) => None,
+        };
         let (mut busy, mut state) = (self.busy.subscribe(), self.state.clone());
         loop {
-            if let Some(at) = self.free(class, too_small) {
-                self.busy.send_modify(|busy| busy[at] = true);
+            let together = state.borrow_and_update().clone();
+            let mut claimed = None;
+            self.busy.send_if_modified(|busy| {
+                claimed = self.free(busy, class, too_small);
+                claimed.inspect(|at| busy[*at] = true).is_some()
+            });
+            if let Some(at) = claimed {
                 return Ok(Claim { fleet: self, at });
             }
-            if let EngineState::Unfit(error) = &*state.borrow_and_update() {
-                return Err(EngineError::Unfit(error.clone()));
+            if let EngineState::Unfit(error) = together {
+                return Err(EngineError::Unfit(error).into());
             }
-            if too_small.is_some_and(|it| !self.has_larger(it)) {
-                return Err(EngineError::Unfit("its largest engine is restarting".to_owned()));
+            if let Some(too_small) = too_small.filter(|it| !self.may_have_larger(it)) {
+                return Err(too_small.error.clone());
             }
             tokio::select! {
                 _ = busy.changed() => {}
@@ -133,10 +137,21 @@ impl Fleet {
         }
     }
 
+    fn may_have_larger(&self, too_small: &TooSmall) -> bool {
+        self.engines.iter().any(|engine| {
+            let is_loading = matches!(*engine.ready().borrow(), EngineState::Loading { .. });
+            is_loading || too_small.is_below(engine.as_ref())
+        })
+    }
+
     /// The first engine that could begin now. One of the class comes before others: it alone can go on where an earlier
     /// attempt stood.
-    fn free(&self, class: Option<&str>, too_small: Option<&TooSmall>) -> Option<usize> {
-        let busy = self.busy.borrow();
+    fn free(
+        &self,
+        busy: &[bool],
+        class: Option<&str>,
+        too_small: Option<&TooSmall>,
+    ) -> Option<usize> {
         let fits = |at: usize| too_small.is_none_or(|it| it.is_below(self.engines[at].as_ref()));
         let able = self.engines().into_iter().enumerate().filter_map(|(at, state)| match state {
             EngineState::Ready(info) if !busy[at] && fits(at) => Some((at, info)),
@@ -183,7 +198,9 @@ impl Engine for Fleet {
     }
 
     fn controlnet_capacity(&self) -> Option<ControlNetCapacity> {
-        let all: Option<Vec<_>> = self.engines.iter().map(|it| it.controlnet_capacity()).collect();
+        let is_fit = |it: &&Arc<dyn Engine>| !matches!(*it.ready().borrow(), EngineState::Unfit(_));
+        let fit = self.engines.iter().filter(is_fit);
+        let all: Option<Vec<_>> = fit.map(|it| it.controlnet_capacity()).collect();
         all?.into_iter().max_by_key(|capacity| capacity.available_bytes)
     }
 
@@ -205,12 +222,13 @@ impl Engine for Fleet {
 
 /// The largest engine that a piece of work did not fit into.
 struct TooSmall {
-    spare_bytes: Option<u64>,
+    spare_bytes: u64,
+    error: WorkError,
 }
 
 impl TooSmall {
     fn is_below(&self, engine: &dyn Engine) -> bool {
-        self.spare_bytes.is_some() && spare_bytes(engine) > self.spare_bytes
+        spare_bytes(engine) > Some(self.spare_bytes)
     }
 }
 

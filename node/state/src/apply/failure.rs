@@ -46,11 +46,16 @@ impl State {
             if is_served || self.may_fit_elsewhere(&nodes) {
                 self.requeue_without(fail.job, nodes);
                 self.undo_service(fail.job);
+                // It must return to the candidate, or it would hold up the rollout until its deadline.
+                if self.fits_no_stable_worker(fail.job) {
+                    self.untrack_in_rollout(fail.job);
+                }
                 return Ok(Reply::Done);
             }
         }
         let goes_to_stable = match consequences.strike {
             Penalty::Never => false,
+            _ if self.fits_no_stable_worker(fail.job) => false,
             Penalty::IfJobSucceeds => self.has_room_to_compare(),
             Penalty::Always => true,
         };

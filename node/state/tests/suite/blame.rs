@@ -166,6 +166,35 @@ fn a_canary_with_a_share_gets_the_jobs_that_fit_nowhere_else() {
 }
 
 #[test]
+fn a_job_that_fails_on_the_candidate_and_fits_nowhere_else_does_not_hold_up_the_rollout() {
+    let mut rig = canary(100);
+    rig.run("submit j1 attempts=1");
+    fail(&mut rig, 1, CANARY, Cause::Worker);
+    too_large(&mut rig, 1, 1);
+    too_large(&mut rig, 1, 2);
+    assert!(rig.rollout().failed.is_empty());
+    assert_eq!(rig.placed(&[1, 2, CANARY]), [(1, CANARY)]);
+    fail(&mut rig, 1, CANARY, Cause::Worker);
+    assert!(rig.job(1).phase == Phase::Failed && rig.rollout().failed.is_empty());
+}
+
+#[test]
+fn a_job_waits_for_a_large_worker_that_restarts_but_not_for_one_that_never_was_ready() {
+    for (has_reported, expected) in [(true, Phase::Queued), (false, Phase::Failed)] {
+        let mut rig = Rig::serving();
+        rig.run("raise 18");
+        (1..=2).for_each(|node| report(&mut rig, node, 100));
+        if has_reported {
+            report(&mut rig, 3, 900);
+        }
+        rig.run("register n3 slots=0");
+        rig.run("submit j1");
+        too_large(&mut rig, 1, 1);
+        assert_eq!(rig.job(1).phase, expected);
+    }
+}
+
+#[test]
 fn below_level_18_a_failure_takes_the_form_that_older_nodes_read() {
     let mut rig = Rig::canary(100);
     rig.run("raise 17");

@@ -217,6 +217,8 @@ impl Step<'_> {
                 | Command::Cancel(_)
                 | Command::Expire(_)
         );
+        let counts = counts
+            || matches!(self.command, Command::Revoke(it) if after.fits_no_stable_worker(it.job));
         let may_register =
             matches!(self.command, Command::ChangeRegistry(_) | Command::RemoveNode(_))
                 || matches!(self.command, Command::RegisterNode(it) if it.serves.is_some())
