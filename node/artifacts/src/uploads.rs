@@ -24,9 +24,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use tonic::Status;
 
 /// The gRPC metadata in which the copy of an upload names its tenant. Older nodes ignore it.
 pub const UPLOAD_TENANT: &str = "atelier-upload-tenant-bin";
+/// The gRPC metadata in which a node that refuses such a copy gives the tenant's bytes and its limit.
+const UPLOAD_REFUSED: [&str; 2] = ["atelier-upload-used", "atelier-upload-limit"];
 /// The shortest time between two recounts that refused uploads cause.
 const RECOUNT_PAUSE_MIN: Duration = Duration::from_secs(2);
 /// That time is at least this many times as long as the recount, which walks all jobs.
@@ -58,6 +61,19 @@ pub enum UploadError {
     /// It is within the limit, but could not be stored.
     #[error(transparent)]
     Keep(#[from] KeepError),
+}
+
+impl UploadError {
+    /// Returns the reply to the node that sent a copy.
+    pub fn to_status(&self) -> Status {
+        let mut status = Status::unavailable(self.to_string());
+        if let UploadError::TenantFull { used, limit } = *self {
+            for (name, bytes) in UPLOAD_REFUSED.into_iter().zip([used, limit]) {
+                status.metadata_mut().insert(name, bytes.into());
+            }
+        }
+        status
+    }
 }
 
 /// The uploads on one node.
@@ -94,6 +110,14 @@ impl Uploads {
         self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Notes another node's reply to the copy of an upload, if that is a refusal at the limit.
+    pub(crate) fn note_refusal(&self, digest: Digest, status: &Status) {
+        let figure = |name: &str| status.metadata().get(name)?.to_str().ok()?.parse().ok();
+        if let [Some(used), Some(limit)] = UPLOAD_REFUSED.map(figure) {
+            self.ledger().swap_refusal(digest, Some((used, limit)));
+        }
+    }
+
     /// Returns the tenant of an upload that is being stored.
     pub(crate) fn arriving_for(&self, digest: Digest) -> Option<Arc<str>> {
         self.ledger().arriving_for(digest)
@@ -108,7 +132,13 @@ impl Artifacts {
     pub async fn keep_upload(&self, tenant: &str, bytes: Bytes) -> Result<Kept, UploadError> {
         let digest = name_of(&bytes).await?;
         let _reservation = self.reserve(tenant, digest, bytes.len() as u64, false).await?;
-        Ok(self.keep_as(digest, bytes).await?)
+        let kept = self.keep_as(digest, bytes).await;
+        // A node that stores no images learns of the limit only from the others.
+        let refused = self.uploads.ledger().swap_refusal(digest, None);
+        kept.map_err(|error| match refused {
+            Some((used, limit)) => UploadError::TenantFull { used, limit },
+            None => error.into(),
+        })
     }
 
     /// As [`Artifacts::put_as`], for the copy of an upload that another node has accepted.

@@ -62,6 +62,7 @@ impl Artifacts {
         tokio::select! {
             biased;
             reply = peer.put_artifact(request) => {
+                let reply = reply.inspect_err(|status| self.uploads.note_refusal(digest, status));
                 reply.map(drop).map_err(|status| Box::new(status).into())
             }
             () = self.parts.clock.sleep(within) => Err(CallError::Late(within)),

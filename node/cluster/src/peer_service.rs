@@ -266,7 +266,7 @@ impl Peer for PeerService {
             Err(UploadError::Keep(error @ (KeepError::TooLarge(_) | KeepError::Digest { .. }))) => {
                 Err(Status::invalid_argument(error.to_string()))
             }
-            Err(error) => Err(Status::unavailable(error.to_string())),
+            Err(error) => Err(error.to_status()),
         }
     }
 

@@ -7,7 +7,7 @@ crate::message_catalog! {
     pub(crate) upload_limit_reached(size_mb, used_mb, limit_mb) =
         "the image takes {size_mb} MB as stored, and the tenant's input images already take \
          {used_mb} of its {limit_mb} MB on this node; wait until its jobs succeed or unused uploads \
-         expire (15 minutes), or delete its failed and cancelled jobs. An admin can raise \
+         expire (15 minutes; also those of deleted jobs). An admin can raise \
          uploads.tenant_mb_max or give the node more space";
     pub(crate) upload_exceeds_limit(size_mb, limit_mb) =
         "the image takes {size_mb} MB as stored, and a tenant's input images may take {limit_mb} \

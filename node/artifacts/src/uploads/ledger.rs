@@ -44,6 +44,8 @@ struct Entry {
     writers: u32,
     /// The requests that have ever stored it.
     writes: u64,
+    /// What the tenant uses and may use on a node that refused a copy of it.
+    refused: Option<(u64, u64)>,
 }
 
 impl Ledger {
@@ -57,6 +59,15 @@ impl Ledger {
 
     pub(super) fn arriving_for(&self, digest: Digest) -> Option<Arc<str>> {
         self.entries.get(&digest).filter(|it| it.writers > 0).map(|it| it.account.clone())
+    }
+
+    /// Replaces the figures of an image's refused copy, and returns the earlier ones.
+    pub(super) fn swap_refusal(
+        &mut self,
+        digest: Digest,
+        figures: Option<(u64, u64)>,
+    ) -> Option<(u64, u64)> {
+        std::mem::replace(&mut self.entries.get_mut(&digest)?.refused, figures)
     }
 
     /// Checks that a tenant may store an image.
@@ -117,7 +128,7 @@ impl Ledger {
         let account = known.unwrap_or_else(|| name.into());
         *self.accounts.entry(account.clone()).or_default() += bytes;
         self.total += bytes;
-        let entry = Entry { account, bytes, is_unwritten: false, writers: 0, writes: 0 };
+        let entry = Entry { account, bytes, is_unwritten: false, writers: 0, writes: 0, refused: None };
         self.entries.insert(digest, entry);
     }
 

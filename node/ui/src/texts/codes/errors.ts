@@ -77,7 +77,7 @@ export const errors: Record<string, string> = {
   job_exceeds_key_limit:
     "该任务有 {images} 张图片，而此 API 密钥每天最多可请求 {limit} 张；请减少图片数，或请管理员用 `atelier key limit` 提高限额",
   upload_limit_reached:
-    "该图片存储后占 {size_mb} MB，而该租户的输入图片已占用此节点上 {limit_mb} MB 限额中的 {used_mb} MB；请等待其任务成功或未使用的上传过期（15 分钟），或删除其失败和已取消的任务。管理员可以提高 uploads.tenant_mb_max 或为节点增加空间",
+    "该图片存储后占 {size_mb} MB，而该租户的输入图片已占用此节点上 {limit_mb} MB 限额中的 {used_mb} MB；请等待其任务成功或未使用的上传过期（15 分钟，已删除任务的上传也是如此）。管理员可以提高 uploads.tenant_mb_max 或为节点增加空间",
   upload_exceeds_limit:
     "该图片存储后占 {size_mb} MB，而一个租户的输入图片在此节点上最多可占 {limit_mb} MB；请发送较小的图片。限额为 uploads.tenant_mb_max，且不超过 jobs.image_store_mb_max 或磁盘的四分之一",
   upload_no_space:
