@@ -110,7 +110,6 @@ fn draw(
     let mut warnings = truncations(pipeline.tokenizer(), &request);
     let is_tiled = pipeline.needs_tiles(&request, &options);
     if is_tiled {
-        tracing::warn!(order.width, order.height, "too little memory for the VAE; using tiles");
         warnings.push(tiling());
     }
     let mut drawing =
@@ -189,6 +188,9 @@ impl Drawing<'_, '_> {
         let begun = Instant::now();
         let mut run = self.pipeline.begin_with(&self.request, &self.options).map_err(not_begun)?;
         self.spent.encode_us += micros(begun);
+        if self.is_tiled {
+            tracing::warn!(order.width, order.height, "too little memory for the VAE; using tiles");
+        }
         let mut goes_on = self.step("encode", image, (1, 1), None);
         if goes_on && self.resume(image, &mut *run) {
             let done = (run.steps_done(), run.steps());

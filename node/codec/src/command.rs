@@ -63,7 +63,7 @@ pub fn command_to_proto(command: &Command) -> pb::Command {
     pb::Command { format: command.features(), command: Some(kind) }
 }
 
-/// Encodes what came with feature level 2 and later ones.
+/// Encodes what came with the feature levels 2 to 13.
 fn later_to_proto(command: &Command) -> Kind {
     match command {
         Command::Release(release) => Kind::Release(pb::Release {
@@ -110,6 +110,13 @@ fn later_to_proto(command: &Command) -> Kind {
         Command::SetArchive(SetArchive { job, archive }) => {
             Kind::SetArchive(pb::SetArchive { job: job_bytes(*job), archive: *archive as u32 })
         }
+        later => level_14_to_proto(later),
+    }
+}
+
+/// Encodes what came with feature level 14 and later ones.
+fn level_14_to_proto(command: &Command) -> Kind {
+    match command {
         Command::ChangeCluster(change) => cluster::change_to_proto(change),
         Command::Decline(job, token) => {
             Kind::Decline(pb::Decline { job: job_bytes(*job), token: token.0 })

@@ -4,7 +4,9 @@ use super::codec;
 use super::recover::RecoverError;
 use super::types::{Commands, Entry, LogId, Membership, Vote};
 use atelier_ports::Batch;
+use atelier_state::capacity::AWAITED_WORKER;
 use atelier_state::command::{RemoveNode, Revoke};
+use atelier_state::fleet::FleetChange;
 use atelier_state::lease::RevokeReason;
 use atelier_state::{Author, Command, State};
 use atelier_storage::log::{Hard, put_entry, put_hard};
@@ -80,6 +82,11 @@ impl Alone<'_> {
         };
         let removals =
             others.map(|node| Command::RemoveNode(RemoveNode { node, author: author.clone() }));
-        revokes.chain(removals).collect()
+        // Jobs that need a larger worker must not fail before the others have joined again.
+        let largest = self.state.fleet().memory.values().max_by_key(|it| it.spare_bytes);
+        let awaited = largest.map(|memory| {
+            Command::ChangeFleet(FleetChange::ReportMemory(AWAITED_WORKER, memory.clone()))
+        });
+        revokes.chain(removals).chain(awaited).collect()
     }
 }

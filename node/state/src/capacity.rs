@@ -14,6 +14,10 @@ use std::sync::Arc;
 /// its own, because what a job needs differs a little between machines.
 const MARGIN_PARTS: u64 = 4;
 
+/// Stands for the largest worker that a restore or a recovery has dropped, until one of its size has
+/// joined or the leader stops waiting. No node has this id.
+pub const AWAITED_WORKER: NodeId = NodeId(0);
+
 /// The memory of a worker's largest engine, as it was last reported.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -72,8 +76,10 @@ impl State {
             // Only a pinned version is fetched by the nodes that lack it.
             _ => self.registry.pinned || self.has_eligible_version(id),
         };
+        let able = self.image_workers().filter(|(id, node)| can_be_tried(*id, node));
+        let awaited = self.fleet.memory.contains_key(&AWAITED_WORKER).then_some(AWAITED_WORKER);
         !FeatureBug::TooLargeFailsEarly.is_on()
-            && self.image_workers().any(|(id, it)| !too_small.contains(&id) && can_be_tried(id, it))
+            && able.map(|(id, _)| id).chain(awaited).any(|id| !too_small.contains(&id))
     }
 
     /// Whether a job is too large for every worker of the stable version, and there is one.
@@ -91,15 +97,31 @@ impl State {
         let more = missing_bytes - missing_bytes.div_ceil(MARGIN_PARTS);
         self.worker_memory(tried).into_iter().flat_map(move |own| {
             let limit = own.spare_bytes.saturating_add(more);
-            self.image_workers()
-                .map(|(id, _)| id)
-                .filter(move |id| self.worker_memory(*id).is_some_and(|it| it.is_like(own, limit)))
+            let is_small =
+                move |id: &NodeId| self.worker_memory(*id).is_some_and(|it| it.is_like(own, limit));
+            let awaited = self.fleet.memory.get(&AWAITED_WORKER);
+            let awaited = awaited.filter(|it| it.spare_bytes <= limit).map(|_| AWAITED_WORKER);
+            self.image_workers().map(|(id, _)| id).filter(is_small).chain(awaited)
         })
+    }
+
+    /// Returns how much more spare memory the largest worker has than another.
+    pub(crate) fn lead_of_largest(&self, over: NodeId) -> u64 {
+        let spare = |id| self.worker_memory(id).map(|it| it.spare_bytes);
+        let largest = self.image_workers().filter_map(|(id, _)| spare(id)).max();
+        largest.zip(spare(over)).map_or(0, |(largest, own)| largest.saturating_sub(own))
     }
 
     /// Records a report. A worker that has grown or changed gets new trials of the waiting jobs.
     pub(crate) fn record_memory(&mut self, node: NodeId, memory: &WorkerMemory) {
-        let before = Arc::make_mut(&mut self.fleet).memory.insert(node, memory.clone());
+        let reports = &mut Arc::make_mut(&mut self.fleet).memory;
+        let before = reports.insert(node, memory.clone());
+        let largest = reports.range(NodeId(1)..).map(|(_, it)| it.spare_bytes).max().unwrap_or(0);
+        // Free memory differs a little from start to start.
+        let is_met = |it: &WorkerMemory| it.spare_bytes - it.spare_bytes / 10 <= largest;
+        if reports.get(&AWAITED_WORKER).is_some_and(is_met) {
+            reports.remove(&AWAITED_WORKER);
+        }
         if before.is_some_and(|before| memory.is_like(&before, before.spare_bytes)) {
             return;
         }

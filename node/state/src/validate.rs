@@ -81,18 +81,7 @@ pub fn check(command: &Command) -> Result<(), Refusal> {
             check_author(&command.author)
         }
         Command::ChangeCluster(change) => check_cluster(change),
-        Command::ChangeFleet(FleetChange::Join { address, region, .. }) => {
-            length("address", address.len(), 1..=TEXT_BYTES_MAX)?;
-            length("region", region.len(), 0..=NAME_BYTES_MAX)
-        }
-        Command::ChangeFleet(FleetChange::SetDefaults(label, _)) => {
-            length("label", label.len(), 1..=TEXT_BYTES_MAX)
-        }
-        Command::ChangeFleet(FleetChange::ReportMemory(node, memory)) => {
-            check_node("node", *node)?;
-            length("class", memory.class.len(), 0..=TEXT_BYTES_MAX)?;
-            length("model", memory.model.len(), 0..=TEXT_BYTES_MAX)
-        }
+        Command::ChangeFleet(change) => check_fleet(change),
         Command::Metered(_, command) => match **command {
             Command::Complete(_) | Command::Cancel(_) => check(command),
             _ => Err(invalid("command", "Complete or Cancel", command.kind())),
@@ -105,6 +94,20 @@ pub fn check(command: &Command) -> Result<(), Refusal> {
             Command::OnBehalfOf(..) => Err(invalid("caller", "one", "several")),
             _ => check(command),
         },
+    }
+}
+
+fn check_fleet(change: &FleetChange) -> Result<(), Refusal> {
+    match change {
+        FleetChange::Join { address, region, .. } => {
+            length("address", address.len(), 1..=TEXT_BYTES_MAX)?;
+            length("region", region.len(), 0..=NAME_BYTES_MAX)
+        }
+        FleetChange::SetDefaults(label, _) => length("label", label.len(), 1..=TEXT_BYTES_MAX),
+        FleetChange::ReportMemory(_, memory) => {
+            length("class", memory.class.len(), 0..=TEXT_BYTES_MAX)?;
+            length("model", memory.model.len(), 0..=TEXT_BYTES_MAX)
+        }
     }
 }
 

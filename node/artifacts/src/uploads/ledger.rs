@@ -128,7 +128,8 @@ impl Ledger {
         let account = known.unwrap_or_else(|| name.into());
         *self.accounts.entry(account.clone()).or_default() += bytes;
         self.total += bytes;
-        let entry = Entry { account, bytes, is_unwritten: false, writers: 0, writes: 0, refused: None };
+        let entry =
+            Entry { account, bytes, is_unwritten: false, writers: 0, writes: 0, refused: None };
         self.entries.insert(digest, entry);
     }
 

@@ -7,7 +7,9 @@
 
 use atelier_ports::view::View;
 use atelier_state::Author;
+use atelier_state::capacity::{AWAITED_WORKER, WorkerMemory};
 use atelier_state::command::{Command, RemoveNode};
+use atelier_state::fleet::FleetChange;
 use atelier_state::roster::{Node, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,11 +23,16 @@ const NEWCOMER_WAIT: Duration = Duration::from_secs(60 * 60);
 /// The same for an ephemeral worker, whose id nobody keeps for later.
 const EPHEMERAL_WAIT: Duration = Duration::from_secs(30);
 
+/// How long jobs wait for a worker of the size that a restore or a recovery has dropped.
+const AWAITED_WAIT: Duration = Duration::from_secs(60 * 60);
+
 /// The sweeper of one leadership.
 #[derive(Debug, Default)]
 pub(super) struct Sweeper {
     // Since when a node of the roster was seen to be no member; bounded by the roster.
     since: BTreeMap<NodeId, Duration>,
+    // Since when this leader has seen a dropped worker being awaited.
+    awaited_since: Option<Duration>,
 }
 
 impl Sweeper {
@@ -57,7 +64,13 @@ impl Sweeper {
         let due =
             self.since.iter().filter(|(node, since)| now.saturating_sub(**since) > wait(**node));
         let remove = |node| Command::RemoveNode(RemoveNode { node, author: Author::default() });
-        due.take(ROUND_MAX).map(|(node, _)| remove(*node)).collect()
+        let is_awaited = view.state.fleet().memory.contains_key(&AWAITED_WORKER);
+        self.awaited_since = is_awaited.then(|| self.awaited_since.unwrap_or(now));
+        // Every cluster has a worker of no size, so this report ends the wait.
+        let no_size = || FleetChange::ReportMemory(AWAITED_WORKER, WorkerMemory::default());
+        let is_over = self.awaited_since.is_some_and(|it| now.saturating_sub(it) > AWAITED_WAIT);
+        let end = is_over.then(|| Command::ChangeFleet(no_size()));
+        due.map(|(node, _)| remove(*node)).chain(end).take(ROUND_MAX).collect()
     }
 }
 
@@ -65,6 +78,24 @@ impl Sweeper {
 mod tests {
     use super::*;
     use atelier_state::{AllocateNode, LogIndex, RegisterNode};
+
+    #[test]
+    fn a_dropped_worker_is_awaited_for_an_hour() {
+        let mut state = atelier_state::State::new();
+        let raise = atelier_state::RaiseFeatures { level: atelier_state::features::CAUSES };
+        let report = FleetChange::ReportMemory(AWAITED_WORKER, WorkerMemory::new("", "", 900, 8));
+        state.apply(LogIndex(1), &Command::RaiseFeatures(raise));
+        state.apply(LogIndex(2), &Command::ChangeFleet(report));
+        let (mut sweeper, members) = (Sweeper::default(), BTreeSet::new());
+        for (seconds, is_awaited) in [(0, true), (3_600, true), (3_601, false)] {
+            let view = View { state: state.clone(), applied: state.applied() };
+            let now = Duration::from_secs(seconds);
+            for command in sweeper.decide(now, &view, &members, Duration::ZERO) {
+                state.apply(LogIndex(3), &command);
+            }
+            assert_eq!(state.fleet().memory.contains_key(&AWAITED_WORKER), is_awaited);
+        }
+    }
 
     #[test]
     fn who_registered_and_is_no_member_goes_and_who_is_on_its_way_in_stays() {

@@ -370,7 +370,10 @@ async fn answer_to(
         }
         _ => {
             let cause = error.cause.code();
-            tracing::warn!(%error, cause, is_final = error.is_final, "attempt failed");
+            match error.cause {
+                Cause::Capacity => tracing::info!(%error, cause, "the job is too large here"),
+                _ => tracing::warn!(%error, cause, is_final = error.is_final, "attempt failed"),
+            }
             if !error.is_final {
                 // For the next attempt, here or elsewhere.
                 checkpointer.settle().await;

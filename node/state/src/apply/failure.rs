@@ -2,16 +2,14 @@
 
 use super::{cut, repeat_or_over};
 use crate::blame::{Cause, Penalty, Retry};
+use crate::capacity::AWAITED_WORKER;
 use crate::command::Fail;
-use crate::job::{Attempt, JobId, Phase};
+use crate::job::{Attempt, Job, JobId, Phase};
 use crate::lease::{FencingToken, Lease};
 use crate::reply::{LogIndex, Refusal, Reply};
 use crate::roster::NodeId;
 use crate::state::State;
 use std::collections::BTreeSet;
-
-/// Precedes the engine's figures in the error of a job that fits nowhere.
-const FITS_NOWHERE: &str = "no worker has enough memory";
 
 impl State {
     /// `missing_bytes` is the memory that the job lacked, or 0 if that is not known.
@@ -26,7 +24,7 @@ impl State {
         let declines = consequences.retry == Retry::Decline;
         let is_served = job.submit.queue.is_some();
         let error = match declines && !is_served {
-            true => format!("{FITS_NOWHERE}: {}", fail.error),
+            true => self.fits_nowhere(job, &fail.error),
             false => fail.error.clone(),
         };
         let error = cut(&error);
@@ -94,9 +92,19 @@ impl State {
         }
     }
 
+    /// Returns the error of a job that is too large for every worker, from the figures of its trial.
+    fn fits_nowhere(&self, job: &Job, figures: &str) -> String {
+        let text = format!("no worker has enough memory: {figures}");
+        match job.last_node.map_or(0, |node| self.lead_of_largest(node)) / 1_000_000 {
+            0..10 => text,
+            megabytes => format!("{text} (the largest worker has {megabytes} MB more)"),
+        }
+    }
+
     fn declined_with(&self, job: JobId, node: NodeId) -> BTreeSet<NodeId> {
         let earlier = self.declined.get(&job).into_iter().flatten().copied();
-        earlier.filter(|node| self.nodes.contains_key(node)).chain([node]).collect()
+        let exists = |node: &NodeId| *node == AWAITED_WORKER || self.nodes.contains_key(node);
+        earlier.filter(exists).chain([node]).collect()
     }
 
     fn requeue_without(&mut self, job: JobId, nodes: BTreeSet<NodeId>) {

@@ -1,5 +1,6 @@
 //! Admits ephemeral workers, and records the defaults of model versions and the workers' memory.
 
+use crate::capacity::AWAITED_WORKER;
 use crate::command::AllocateNode;
 use crate::fleet::{FleetChange, ModelDefaults};
 use crate::regions::REGION_LABEL;
@@ -20,7 +21,9 @@ impl State {
             }
             FleetChange::SetDefaults(label, defaults) => self.set_defaults(label, *defaults),
             FleetChange::ReportMemory(node, memory) => {
-                self.node(*node).ok_or(Refusal::UnknownNode)?;
+                if *node != AWAITED_WORKER && self.node(*node).is_none() {
+                    return Err(Refusal::UnknownNode);
+                }
                 self.record_memory(*node, memory);
                 Ok(Reply::Done)
             }

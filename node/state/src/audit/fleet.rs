@@ -1,6 +1,7 @@
 //! Checks the ephemeral workers and the usage.
 
 use super::{Invariant, Violation, ensure};
+use crate::capacity::AWAITED_WORKER;
 use crate::features;
 use crate::fleet::Fleet;
 use crate::limits::VERSIONS_MAX;
@@ -19,7 +20,7 @@ pub(super) fn check(state: &State) -> Result<(), Violation> {
         || "charges below feature level 18".to_owned(),
     )?;
     let is_sound = fleet.ephemeral.keys().all(|node| state.node(*node).is_some())
-        && fleet.memory.keys().all(|node| state.node(*node).is_some())
+        && fleet.memory.keys().all(|id| *id == AWAITED_WORKER || state.node(*id).is_some())
         && (state.features.0 >= features::CAUSES || fleet.memory.is_empty())
         && (fleet.is_used || fleet.ephemeral.is_empty())
         && fleet.defaults.len() <= VERSIONS_MAX + 1;

@@ -39,7 +39,7 @@ fn check_routing(state: &State) -> Result<(), Violation> {
         let has_causes = state.features.0 >= features::CAUSES;
         let is_open =
             |job: &Job| (has_causes || job.submit.queue.is_some()) && !job.phase.is_terminal();
-        let is_valid = state.job(*id).is_some_and(is_open) && nodes.len() <= NODES_MAX;
+        let is_valid = state.job(*id).is_some_and(is_open) && nodes.len() <= NODES_MAX + 1;
         ensure(has_level && is_valid, Invariant::S6, || format!("job {id} has declined nodes"))?;
     }
     for served in state.reference_models.keys() {

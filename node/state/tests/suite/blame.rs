@@ -2,7 +2,7 @@
 
 use crate::registry::rig::{CANARY, Rig, STABLE, manifest};
 use atelier_state::blame::{Cause, Penalty};
-use atelier_state::capacity::WorkerMemory;
+use atelier_state::capacity::{AWAITED_WORKER, WorkerMemory};
 use atelier_state::fleet::FleetChange;
 use atelier_state::registry::{RolloutPhase, RolloutStep, STRIKES_MAX};
 use atelier_state::{Command, Fail, JobId, NodeId, Phase, Refusal, Reply, State};
@@ -192,6 +192,21 @@ fn a_job_waits_for_a_large_worker_that_restarts_but_not_for_one_that_never_was_r
         too_large(&mut rig, 1, 1);
         assert_eq!(rig.job(1).phase, expected);
     }
+}
+
+#[test]
+fn after_a_restore_large_jobs_wait_for_the_large_worker_to_join_again() {
+    let mut rig = workers([100, 100, 900]);
+    let large = rig.state.worker_memory(NodeId(3)).unwrap().clone();
+    rig.run("remove n3");
+    rig.apply(&Command::ChangeFleet(FleetChange::ReportMemory(AWAITED_WORKER, large)));
+    rig.run("submit j1");
+    too_large(&mut rig, 1, 1);
+    assert!(rig.job(1).phase == Phase::Queued && rig.placed(&[1, 2]).is_empty());
+    rig.load(4, STABLE);
+    report(&mut rig, 4, 880);
+    assert_eq!(rig.placed(&[1, 2, 4]), [(1, 4)]);
+    assert!(!rig.state.fleet().memory.contains_key(&AWAITED_WORKER));
 }
 
 #[test]
