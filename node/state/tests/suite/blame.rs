@@ -22,7 +22,7 @@ fn canary(share_percent: u32) -> Rig {
 }
 
 fn report(rig: &mut Rig, node: u64, spare_bytes: u64) {
-    let class = &rig.state.node(NodeId(node)).unwrap().class;
+    let class = &rig.state.node(NodeId(node)).expect("it exists").class;
     let memory = WorkerMemory::new(class, manifest(STABLE).label(), spare_bytes, 8_000);
     let command = Command::ChangeFleet(FleetChange::ReportMemory(NodeId(node), memory));
     assert_eq!(rig.apply(&command), Reply::Done);
@@ -30,7 +30,8 @@ fn report(rig: &mut Rig, node: u64, spare_bytes: u64) {
 
 fn lease(rig: &mut Rig, job: u128, node: u64) -> Fail {
     rig.run(&format!("assign j{job} n{node}"));
-    let (token, error) = (rig.job(job).last_token.unwrap(), "needs 9 GB, has 5 GB".to_owned());
+    let (token, error) =
+        (rig.job(job).last_token.expect("it exists"), "needs 9 GB, has 5 GB".to_owned());
     Fail { job: JobId(job), token, error, permanent: false, finished_ms: 1 }
 }
 
@@ -56,7 +57,7 @@ fn a_job_that_is_too_large_waits_for_a_larger_worker_and_costs_no_attempt() {
     assert_eq!(State::from_snapshot(rig.state.to_snapshot()).as_ref(), Ok(&rig.state));
 
     rig.run("assign j1 n3");
-    rig.run(&format!("revoke j1 token={}", rig.job(1).last_token.unwrap()));
+    rig.run(&format!("revoke j1 token={}", rig.job(1).last_token.expect("it exists")));
     assert_eq!(rig.placed(&[1, 2]), [], "losing the large worker does not make them larger");
     report(&mut rig, 2, 900);
     assert_eq!(rig.placed(&[1, 2]), [(1, 2)]);
@@ -197,7 +198,7 @@ fn a_job_waits_for_a_large_worker_that_restarts_but_not_for_one_that_never_was_r
 #[test]
 fn after_a_restore_large_jobs_wait_for_the_large_worker_to_join_again() {
     let mut rig = workers([100, 100, 900]);
-    let large = rig.state.worker_memory(NodeId(3)).unwrap().clone();
+    let large = rig.state.worker_memory(NodeId(3)).expect("it exists").clone();
     rig.run("remove n3");
     rig.apply(&Command::ChangeFleet(FleetChange::ReportMemory(AWAITED_WORKER, large)));
     rig.run("submit j1");

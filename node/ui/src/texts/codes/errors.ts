@@ -209,7 +209,8 @@ export const errors: Record<string, string> = {
     "LoRA 的一个文件有 {bytes} 字节，上限为 {max}；完整模型请用 `atelier model add` 添加",
   lora_not_safetensors: "此 LoRA 不是 safetensors 文件；请重新下载，或转换为 safetensors",
   header_too_large: "文件的 safetensors 头有 {bytes} 字节，上限为 {max}；请减少元数据后重新保存",
-  header_too_many_values: "文件的 safetensors 头有 {values} 个 JSON 值，上限为 {max}；请减少元数据或张量后重新保存",
+  header_too_many_values:
+    "文件的 safetensors 头有 {values} 个 JSON 值，上限为 {max}；请减少元数据或张量后重新保存",
   lora_without_tensors:
     "文件中没有 lora_A、lora_down 等 LoRA 张量；完整模型请用 `atelier model add` 添加",
   lora_truncated: "LoRA 文件不完整：应有 {expected} 字节，实际只有 {bytes} 字节；请重新下载",

@@ -43,7 +43,8 @@ export const http: Record<string, string> = {
   control_option_ignored: "ControlNet：未使用 {name}：不支持该选项",
   control_without_model: "ControlNet：一个已启用的单元未指定模型，因此未使用",
   image_text_too_long: "图片的“{keyword}”文本超过 {max} 字节，未被读取；请手动输入参数",
-  image_json_too_large: "图片的“{keyword}”文本超过 {values_max} 个 JSON 值或 {depth_max} 层，未被读取；请手动输入参数",
+  image_json_too_large:
+    "图片的“{keyword}”文本超过 {values_max} 个 JSON 值或 {depth_max} 层，未被读取；请手动输入参数",
   infotext_too_large: "生成参数超过 {bytes_max} 字节或 {pairs_max} 项；请只发送提示词和所需的设置",
   control_unit_differs: "已按请求使用 ControlNet 单元，但原图使用的模型、权重、范围或预处理器不同",
   control_first_pass_only:
