@@ -220,7 +220,8 @@ fn a_key_stops_at_its_limit_and_a_tenant_sees_only_its_usage() {
     curl.args(["--json", r#"{"prompt": "a cat", "batch_size": 3}"#]);
     let refused = curl.arg(cluster.url(STANDBY) + "/sdapi/v1/txt2img").output().unwrap().stdout;
     let refused = String::from_utf8_lossy(&refused).to_lowercase();
-    assert!(refused.contains(" 429") && refused.contains("retry-after: "), "{refused}");
+    // More images than a day allows can never pass, so there is nothing to wait for.
+    assert!(refused.contains(" 422") && !refused.contains("retry-after: "), "{refused}");
 
     cluster.kill(&[PRIMARY]);
     eventually("another key is not limited", || {
