@@ -1,8 +1,8 @@
 //! Images that are too large for the real engine's memory.
 
 use crate::support::disk::with_own_mounts;
-use crate::support::{Cluster, PATIENCE, Setup, ends, picture, risen};
-use atelier_client::Phase;
+use crate::support::{Cluster, PATIENCE, Setup, picture, risen};
+use atelier_client::GenerateError;
 use std::process::Command;
 
 const CAUSES_LEVEL: u32 = 18;
@@ -39,8 +39,10 @@ async fn run() {
     for seed in 0..JOBS {
         let mut large = picture("a cat", seed, 1);
         (large.parameters.width, large.parameters.height) = (2048, 2048);
-        let job = &ends(&client, &[client.submit(&large).await.unwrap().job]).await[0];
-        assert_eq!((job.phase, job.leases), (Phase::Failed, 1));
+        let Err(GenerateError::Failed(job)) = client.generate(&large, |_| ()).await else {
+            panic!("the job did not fail");
+        };
+        assert_eq!((job.attempts, job.leases), (1, 1));
         assert!(job.error.starts_with("no worker has enough memory: "), "{}", job.error);
         assert!(job.error.contains("GB"), "{}", job.error);
     }
