@@ -34,9 +34,12 @@ def test_a_waiting_job_has_its_reason_and_counts_for_scaling(cluster, connect):
 
 def test_a_daily_limit_fails_at_once(cluster):
     key = cluster.cli("key", "create", "trial", "--role", "generate", "--images-per-day", "1")
-    client = cluster.client(api_key=key, retry_timeout=0)
-    with client, pytest.raises(atelier.KeyLimitError) as raised:
-        client.submit("a cat", count=2, **SMALL)
+    with cluster.client(api_key=key, retry_timeout=0) as client:
+        with pytest.raises(atelier.InvalidRequestError, match="may request 1 a day"):
+            client.submit("a cat", count=2, **SMALL)
+        # The limit starts again at midnight, which this test may cross once.
+        with pytest.raises(atelier.KeyLimitError) as raised:
+            _ = [client.submit("a cat", **SMALL) for _ in range(3)]
     assert raised.value.status == 429
     assert 0 < raised.value.retry_after <= 86_400
 

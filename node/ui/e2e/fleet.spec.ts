@@ -21,7 +21,7 @@ test("an admin limits a key, and sees the scaling signal", async ({
   await expectAccessible(page);
   await dialog.getByRole("button", { name: "Confirm" }).click();
   await expect(page.locator("#keys")).toContainText("1 images/day");
-  expect((await api(key, "/api/v1/jobs", { ...SMALL, count: 2 })).status()).toBe(429);
+  expect((await api(key, "/api/v1/jobs", { ...SMALL, count: 2 })).status()).toBe(400);
 });
 
 test("a tenant sees only its own usage", async ({ page, cluster, api, signIn }) => {
