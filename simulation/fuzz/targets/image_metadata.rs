@@ -3,6 +3,7 @@
 
 #![no_main]
 #![expect(dead_code, reason = "only the parsers of the included modules are called")]
+#![expect(clippy::unit_arg, reason = "the stand-in for a message is the unit type")]
 
 #[path = "../../../node/imaging/src"]
 mod imaging {
