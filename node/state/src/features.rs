@@ -43,5 +43,7 @@ pub const SERVED_ROUTING: u32 = 16;
 pub const FLEET: u32 = 17;
 /// Attempts that end with a cause, metered cancellations, and the upload limit of tenants.
 pub const CAUSES: u32 = 18;
+/// Kept results that are named by their cluster and their accepted index.
+pub const KEPT_BY_INDEX: u32 = 19;
 /// The highest level that this version supports; `RaiseFeatures` beyond it stops a node.
-pub const LATEST: u32 = CAUSES;
+pub const LATEST: u32 = KEPT_BY_INDEX;

@@ -34,6 +34,10 @@ pub enum FeatureBug {
     YoungJobsDisplaceOld,
     TooLargeBlamesWorker = 180,
     TooLargeFailsEarly,
+    CollectionIgnoresBackups,
+    HandOverSkipsFiles,
+    ArchiveMarkIgnoresIndex,
+    ReleasedJobDeleted,
 }
 
 impl FeatureBug {
