@@ -3,6 +3,7 @@
 mod auth;
 mod backups;
 mod fleet;
+mod jobs;
 mod models;
 mod regions;
 

@@ -244,6 +244,10 @@ const RPCS: &[(&str, Permission)] = &[
     ("/atelier.client.v1.Backups/ListBackups", View),
     ("/atelier.client.v1.Fleet/GetScaling", View),
     ("/atelier.client.v1.Fleet/GetUsage", Any),
+    ("/atelier.client.v1.Jobs/SearchJobs", Generate),
+    ("/atelier.client.v1.Jobs/ListKeptJobs", Generate),
+    // Its handler requires `Admin` of a caller without a tenant, and for another tenant's jobs.
+    ("/atelier.client.v1.Jobs/DeleteJobs", Generate),
     ("/atelier.client.v1.Models/GetModels", Any),
     ("/atelier.client.v1.Models/ListLoras", Any),
     ("/atelier.client.v1.Models/AdoptModel", Admin),

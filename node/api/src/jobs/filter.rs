@@ -1,6 +1,7 @@
 //! Narrows a list of jobs.
 
 use atelier_engine::text_to_image::decode_whole;
+use atelier_proto::client::v1 as wire;
 use atelier_state::{Job, NodeId};
 
 /// Conditions that all listed jobs meet. The default has none.
@@ -32,10 +33,22 @@ impl JobFilter {
     pub(crate) fn matches(&self, job: &Job) -> bool {
         let has_text = |text: &str| {
             let parameters = decode_whole(&job.submit.kind, &job.submit.parameters);
-            parameters.is_ok_and(|it| it.prompt.to_lowercase().contains(text))
+            parameters.is_ok_and(|it| contains(&it.prompt, text))
         };
         self.tenant.as_deref().is_none_or(|tenant| *job.submit.tenant == *tenant)
             && self.node.is_none_or(|node| job.last_node == Some(node))
             && self.search.as_deref().is_none_or(has_text)
     }
+
+    /// Applies the search alone, to a job that may no longer be in the state.
+    pub(crate) fn matches_prompt_of(&self, job: &wire::Job) -> bool {
+        self.search.as_deref().is_none_or(|text| match &job.parameters {
+            Some(wire::job::Parameters::TextToImage(image)) => contains(&image.prompt, text),
+            None => false,
+        })
+    }
+}
+
+fn contains(prompt: &str, lowercase: &str) -> bool {
+    prompt.to_lowercase().contains(lowercase)
 }

@@ -27,7 +27,7 @@ const OPEN: &str = "/ /health /livez /readyz /startupz /entrancez /entrancez/act
 /// What a `generate` key may use beyond [`OPEN`]: these RPCs, and the routes that begin so.
 const FOR_TENANTS: &str = "Submit SubmitBatch Await GetJob ListJobs CancelJob RetryJob KeepJob \
     GetArtifact PutArtifact ModelInfer /api/v1/jobs /api/v1/events /api/v1/artifacts /v1/ /v2 \
-    /sdapi/ /internal/ /controlnet/ /api/v1/kept";
+    /sdapi/ /internal/ /controlnet/ /api/v1/kept SearchJobs ListKeptJobs DeleteJobs";
 /// What every role may read.
 const FOR_ALL: &str = "/api/v1/usage GetUsage \
     Status ListMembers GetModels ListLoras ServerMetadata ModelMetadata \
