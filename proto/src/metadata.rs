@@ -10,5 +10,11 @@ pub const BOUND: &str = "atelier-bound";
 pub const STALE: &str = "atelier-stale";
 /// On UNAVAILABLE, with any value: object storage failed, so an election will not end the failure.
 pub const STORAGE: &str = "atelier-storage";
+/// On UNAVAILABLE from the removal or replacement of a member: the copying so far, `DONE/TOTAL`.
+pub const HAND_OVER: &str = "atelier-hand-over";
+/// With [`HAND_OVER`]: what is being copied, in UTF-8; empty while the members are checked.
+pub const HAND_OVER_ITEM: &str = "atelier-hand-over-item-bin";
+/// On FAILED_PRECONDITION from the same requests, with any value: the change would lose data.
+pub const DATA_AT_RISK: &str = "atelier-data-at-risk";
 /// The label with the value `true` that a node reports for an ephemeral worker. Operators cannot set it.
 pub const EPHEMERAL_LABEL: &str = "atelier/ephemeral";

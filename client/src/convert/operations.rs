@@ -64,6 +64,7 @@ pub(crate) fn remove_member(
         author: author(who, how.why),
         force: how.force,
         accept_two_voters: how.accept_two_voters,
+        skip_hand_over: false,
     }
 }
 
@@ -83,6 +84,7 @@ pub(crate) fn replace_member(
         comes,
         author: author(who, how.why),
         force: how.force,
+        skip_hand_over: false,
     }
 }
 

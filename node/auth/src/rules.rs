@@ -248,6 +248,7 @@ const RPCS: &[(&str, Permission)] = &[
     ("/atelier.client.v1.Jobs/ListKeptJobs", Generate),
     // Its handler requires `Admin` of a caller without a tenant, and for another tenant's jobs.
     ("/atelier.client.v1.Jobs/DeleteJobs", Generate),
+    ("/atelier.client.v1.Inventory/GetInventory", View),
     ("/atelier.client.v1.Models/GetModels", Any),
     ("/atelier.client.v1.Models/ListLoras", Any),
     ("/atelier.client.v1.Models/AdoptModel", Admin),
