@@ -18,10 +18,9 @@ pub(crate) fn facts(
     facts.extend(
         lost.map(|(job, token)| Fact::LeaseLost { job: names.number(job), token: token.0 }),
     );
-    if let Command::Forget(forget) = command.action() {
+    if let Some(jobs) = command.removed_jobs() {
         let dropped = |id: &&JobId| after.job(**id).is_none();
-        let known =
-            forget.jobs.iter().filter(dropped).filter_map(|id| Some((*id, before.job(*id)?)));
+        let known = jobs.iter().filter(dropped).filter_map(|id| Some((*id, before.job(*id)?)));
         facts.extend(known.map(|(id, job)| {
             let phase = job.phase.name().to_owned();
             Fact::Forgotten { job: names.number(id), phase }

@@ -85,6 +85,9 @@ impl Names {
             Command::Forget(it) => {
                 Asked::Forget { jobs: it.jobs.iter().map(|job| self.number(*job)).collect() }
             }
+            Command::Delete(jobs) => {
+                Asked::Forget { jobs: jobs.iter().map(|(job, _)| self.number(*job)).collect() }
+            }
             Command::RegisterNode(it) => {
                 Asked::Register { node: it.node.0, incarnation: it.incarnation, slots: it.slots }
             }

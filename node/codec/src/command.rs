@@ -15,8 +15,8 @@ use atelier_state::fleet::FleetChange;
 use atelier_state::{
     AllocateNode, Archive, ArtifactRef, Assign, Author, Cancel, ChangeAuth, ChangeRegions,
     ChangeRegistry, Command, Complete, Digest, Expire, Fail, FencingToken, Forget, ForgetKeys,
-    JobId, NodeId, NoteAct, RaiseFeatures, RegisterNode, Release, RemoveNode, Revoke, RevokeReason,
-    SetArchive, SetNode, SetSettings, Submit, TenantKey, Warning, limits,
+    JobId, LogIndex, NodeId, NoteAct, RaiseFeatures, RegisterNode, Release, RemoveNode, Revoke,
+    RevokeReason, SetArchive, SetNode, SetSettings, Submit, TenantKey, Warning, limits,
 };
 use bytes::Bytes;
 
@@ -139,6 +139,13 @@ fn level_14_to_proto(command: &Command) -> Kind {
             consumed: fleet::consumption_to_proto(*consumed),
             command: Some(Box::new(command_to_proto(command))),
         })),
+        Command::SetArchiveOf(set, accepted) => Kind::SetArchiveOf(pb::SetArchiveOf {
+            job: Some(accepted_to_proto((set.job, *accepted))),
+            archive: set.archive as u32,
+        }),
+        Command::Delete(jobs) => Kind::Delete(pb::DeleteAccepted {
+            jobs: jobs.iter().copied().map(accepted_to_proto).collect(),
+        }),
         other => crate::without_encoding(other),
     }
 }
@@ -299,8 +306,24 @@ fn level_14_from_proto(kind: Kind) -> Result<Command, DecodeError> {
             let consumed = fleet::consumption_from_proto(outer.consumed);
             Command::Metered(consumed, Box::new(command_from_proto(*command)?))
         }
+        Kind::SetArchiveOf(set) => {
+            let (job, accepted) = accepted_from_proto(&set.job.unwrap_or_default())?;
+            let archive = archive_from_proto(set.archive)?;
+            Command::SetArchiveOf(SetArchive { job, archive }, accepted)
+        }
+        Kind::Delete(delete) => {
+            Command::Delete(delete.jobs.iter().map(accepted_from_proto).collect::<Result<_, _>>()?)
+        }
         _ => return Err(DecodeError::missing("command").newer()),
     })
+}
+
+fn accepted_to_proto((job, accepted): (JobId, LogIndex)) -> pb::AcceptedJob {
+    pb::AcceptedJob { job: job_bytes(job), accepted_index: accepted.0 }
+}
+
+fn accepted_from_proto(accepted: &pb::AcceptedJob) -> Result<(JobId, LogIndex), DecodeError> {
+    Ok((job("accepted_job.job", &accepted.job)?, LogIndex(accepted.accepted_index)))
 }
 
 fn fail_to_proto(fail: &Fail) -> pb::Fail {

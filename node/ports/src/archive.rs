@@ -1,7 +1,8 @@
 //! The port through which the API reads kept results from object storage.
 
-use atelier_state::{Digest, Job, JobId};
+use atelier_state::{Digest, Job, JobId, State};
 use futures_util::future::BoxFuture;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// The archive of kept results, as one node reaches it. Every read ends within a few seconds.
@@ -26,6 +27,31 @@ pub trait ArchiveService: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(true)))
     }
 
+    /// Reads about `limit` archived jobs with the highest of these ids, of one tenant if it is given.
+    ///
+    /// It leaves out those that `state` has as kept jobs. No job that was purged before that state
+    /// is missing, and the jobs with one id are never split between pages.
+    fn page<'a>(
+        &'a self,
+        state: &'a State,
+        tenant: Option<&'a str>,
+        ids: RangeInclusive<JobId>,
+        limit: usize,
+    ) -> BoxFuture<'a, Result<ArchivePage, ArchiveError>> {
+        Box::pin(async move {
+            let (all, mut page) = (self.job_ids(tenant).await?, ArchivePage::default());
+            let wanted = all.iter().rev().filter(|id| ids.contains(id));
+            let wanted: Vec<JobId> = wanted.copied().take(limit.saturating_add(1)).collect();
+            for id in wanted.iter().take(limit) {
+                if let Some(read) = self.job(*id, tenant).await.transpose() {
+                    page.add(state, *id, read)?;
+                }
+                page.next = (wanted.len() > limit).then_some(*id);
+            }
+            Ok(page)
+        })
+    }
+
     /// Lists the ids in the archive's index in ascending order, of one tenant if it is given.
     ///
     /// They include those of other clusters in the same storage, which [`ArchiveService::job`] does
@@ -46,6 +72,44 @@ pub trait ArchiveService: Send + Sync + 'static {
 
     /// Returns why this node last failed to archive a job that still awaits archiving.
     fn failure(&self) -> Option<String>;
+}
+
+/// A part of the archive.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ArchivePage {
+    /// By descending id. Of those with one id, [`ArchiveService::job`] finds the first.
+    pub jobs: Vec<Job>,
+    /// The ids of the jobs whose record cannot be read.
+    pub damaged: Vec<JobId>,
+    /// If more jobs may follow: the lowest id that this page covers.
+    pub next: Option<JobId>,
+}
+
+impl ArchivePage {
+    /// Adds the outcome of reading a job, unless the page has the job, or `state` has it as a kept one.
+    ///
+    /// # Errors
+    /// [`ArchiveError::Unavailable`], if that is the outcome.
+    pub fn add(
+        &mut self,
+        state: &State,
+        id: JobId,
+        read: Result<Job, ArchiveError>,
+    ) -> Result<(), ArchiveError> {
+        match read {
+            Ok(job) => {
+                let mut known = self.jobs.iter().chain(state.kept_job(id));
+                if !known.any(|known| known.is_same_job(&job)) {
+                    self.jobs.push(job);
+                }
+            }
+            Err(ArchiveError::Damaged(_)) if self.damaged.contains(&id) => {}
+            Err(ArchiveError::Damaged(_)) => self.damaged.push(id),
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
 }
 
 /// Why the archive could not be read or written.

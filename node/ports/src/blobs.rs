@@ -24,6 +24,21 @@ pub trait BlobStore: Send + Sync + 'static {
     /// Lists the objects at any depth below `directory`, which consists of whole segments, by name.
     fn list<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<Listed>, BlobError>>;
 
+    /// Lists the first `limit` names of [`BlobStore::list`] that sort after the whole name `after`,
+    /// which need not exist. Fewer mean that none follows. A store that overrides this takes no
+    /// longer for a directory that holds many objects.
+    fn list_page<'a>(
+        &'a self,
+        directory: &'a str,
+        after: &'a str,
+        limit: usize,
+    ) -> BoxFuture<'a, Result<Vec<String>, BlobError>> {
+        Box::pin(async move {
+            let names = self.list(directory).await?.into_iter().map(|it| it.name);
+            Ok(names.filter(|name| name.as_str() > after).take(limit).collect())
+        })
+    }
+
     /// Lists the folders directly below `directory`, by their last segment. A store that overrides
     /// this takes no longer for folders that hold many objects.
     fn folders<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<String>, BlobError>> {

@@ -100,6 +100,8 @@ impl State {
             Command::ChangeRegistry(change) => self.change_registry(index, change),
             Command::ChangeAuth(change) => self.change_auth(index, change),
             Command::SetArchive(set) => self.set_archive(*set),
+            Command::SetArchiveOf(set, accepted) => self.set_archive_of(*set, *accepted),
+            Command::Delete(jobs) => self.delete(jobs),
             Command::ChangeRegions(change) => self.change_regions(index, change),
             Command::ChangeCluster(change) => self.change_cluster(index, change),
             Command::OnBehalfOf(_, command) if mutants::FeatureBug::RevokedKeyWrites.is_on() => {
@@ -252,7 +254,6 @@ impl State {
                 if self.has_level_2() {
                     self.keys.remember(&job, self.features);
                 }
-                self.recent_purges.record(self.forgotten, &job);
                 self.forgotten += 1;
             }
         }

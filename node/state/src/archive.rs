@@ -2,11 +2,8 @@
 //!
 //! A succeeded job that awaits archiving is never purged. Those jobs are the backlog.
 
-mod purged;
-
-pub(crate) use purged::RecentPurges;
-
-use crate::job::{Digest, Job, Phase};
+use crate::job::{Digest, Job, JobId, Phase};
+use crate::mutants::FeatureBug;
 use crate::state::State;
 
 /// Whether a job's results are kept. The numbers are stored.
@@ -32,13 +29,33 @@ impl Job {
         self.archive == Archive::Pending && self.phase == Phase::Succeeded
     }
 
+    /// Whether two records are of one job, and not only of jobs with one id.
+    pub fn is_same_job(&self, other: &Job) -> bool {
+        (self.id(), self.accepted, &self.submit.tenant)
+            == (other.id(), other.accepted, &other.submit.tenant)
+    }
+
     /// Whether `Forget` drops it.
     pub fn can_be_purged(&self) -> bool {
         self.phase.is_terminal() && !self.awaits_archiving()
     }
+
+    /// Whether `Delete` drops it: it has finished, and no node can have begun to archive it.
+    pub fn can_be_deleted(&self) -> bool {
+        let is_released = self.phase == Phase::Succeeded
+            && self.submit.keep
+            && !FeatureBug::ReleasedJobDeleted.is_on()
+            && !FeatureBug::ArchiveMarkIgnoresIndex.is_on();
+        self.phase.is_terminal() && self.archive == Archive::NotKept && !is_released
+    }
 }
 
 impl State {
+    /// Returns a job if it has succeeded and is kept.
+    pub fn kept_job(&self, id: JobId) -> Option<&Job> {
+        self.job(id).filter(|job| job.phase == Phase::Succeeded && job.archive != Archive::NotKept)
+    }
+
     /// Walks the jobs that await archiving, in the order in which they succeeded.
     pub fn archive_backlog(&self) -> impl Iterator<Item = &Job> {
         self.backlog.iter().map(|(_, job)| self.job(*job).expect("an index names jobs that exist"))

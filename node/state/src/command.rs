@@ -12,6 +12,7 @@ use crate::limits::PRIORITY_DEFAULT;
 use crate::mutants::FeatureBug;
 use crate::regions::RegionsChange;
 use crate::registry::{RegistryChange, Rollout};
+use crate::reply::LogIndex;
 use crate::roster::NodeId;
 use crate::settings::{self, SettingChange};
 use crate::state::State;
@@ -90,6 +91,12 @@ pub enum Command {
     EndAttempt(Fail, Cause),
     /// An attempt whose job lacked so many bytes of memory on its worker. Needs feature level 18.
     TooLarge(Fail, u64),
+    /// A `SetArchive` for the job that was accepted at this index, and for no other with its id.
+    /// From here on feature level 19.
+    SetArchiveOf(SetArchive, LogIndex),
+    /// Deletes at most `FORGET_JOBS_MAX` jobs, each with its accepted index. It is refused as a whole
+    /// if one is gone or cannot be deleted, so `Done` means that none of them can be in the archive.
+    Delete(Vec<(JobId, LogIndex)>),
 }
 
 /// Its match is exhaustive, so a new command is added here, and the property tests then demand a
@@ -114,7 +121,7 @@ kinds! {
     Submit Assign Complete Fail Revoke Cancel Forget AllocateNode RegisterNode RemoveNode Release
     Expire ForgetKeys SetSettings SetNode RaiseFeatures Mark NoteAct ChangeRegistry ChangeRegions
     ChangeAuth SetArchive ChangeCluster FailExternal OnBehalfOf Decline ChangeFleet Metered
-    Charge EndAttempt TooLarge
+    Charge EndAttempt TooLarge SetArchiveOf Delete
 }
 
 /// Accepts a job.
@@ -153,7 +160,8 @@ pub struct Submit {
     /// What the client or the gateway did not apply as sent. Not compared with a repeat's.
     pub warnings: Vec<Warning>,
     /// Whether the client asked to archive the results, from feature level 14 on also by a later
-    /// `SetArchive`. Not compared with a repeat's.
+    /// `SetArchive`. From level 19 on, it is also set in a kept job that is released after its
+    /// success, whose results may be archived nevertheless. Not compared with a repeat's.
     pub keep: bool,
     /// The served model that the request is for; `None` for an image job.
     pub queue: Option<Arc<str>>,
@@ -402,6 +410,15 @@ impl Command {
         }
     }
 
+    /// Returns the jobs that a `Forget` or a `Delete` names; `None` for any other command.
+    pub fn removed_jobs(&self) -> Option<Vec<JobId>> {
+        match self.action() {
+            Command::Forget(forget) => Some(forget.jobs.clone()),
+            Command::Delete(jobs) => Some(jobs.iter().map(|(job, _)| *job).collect()),
+            _ => None,
+        }
+    }
+
     /// Returns the command without its caller or its consumption.
     pub fn action(&self) -> &Command {
         match self {
@@ -415,6 +432,7 @@ impl Command {
     pub fn features(&self) -> u32 {
         let level = |is_first| if is_first { features::FIRST } else { features::SETTINGS };
         match self {
+            Command::SetArchiveOf(..) | Command::Delete(_) => features::KEPT_BY_INDEX,
             Command::Charge(_) => features::CAUSES,
             Command::Metered(_, it) if matches!(**it, Command::Cancel(_)) => features::CAUSES,
             Command::EndAttempt(..)

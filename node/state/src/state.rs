@@ -66,7 +66,6 @@ pub struct State {
     pub(crate) backlog: OrdSet<(LogIndex, JobId)>,
     pub(crate) bytes: JobBytes,
     pub(crate) lists: Lists,
-    pub(crate) recent_purges: crate::archive::RecentPurges,
 }
 
 /// What the jobs take, as `Job::bytes` counts it.

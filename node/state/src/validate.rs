@@ -59,7 +59,8 @@ pub fn check(command: &Command) -> Result<(), Refusal> {
         }
         Command::Release(release) => count("jobs", release.jobs.len(), 0..=RELEASE_JOBS_MAX),
         Command::Expire(expire) => check_job(expire.job),
-        Command::SetArchive(set) => check_job(set.job),
+        Command::SetArchive(set) | Command::SetArchiveOf(set, _) => check_job(set.job),
+        Command::Delete(jobs) => count("jobs", jobs.len(), 0..=FORGET_JOBS_MAX),
         Command::ForgetKeys(forget) => count("keys", forget.keys.len(), 0..=FORGET_KEYS_MAX),
         Command::SetSettings(set) => check_settings(set),
         Command::SetNode(set) => check_set_node(set),

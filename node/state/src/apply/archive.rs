@@ -1,13 +1,39 @@
-//! Keeps jobs, and marks them as archived.
+//! Keeps jobs, marks them as archived, and deletes those that cannot be in the archive.
 
 use crate::archive::Archive;
-use crate::command::{SetArchive, Submit};
+use crate::command::{Forget, SetArchive, Submit};
 use crate::features;
-use crate::job::Phase;
-use crate::reply::{Refusal, Reply};
+use crate::job::{Job, JobId, Phase};
+use crate::mutants::FeatureBug;
+use crate::reply::{LogIndex, Refusal, Reply};
 use crate::state::State;
 
 impl State {
+    pub(super) fn set_archive_of(
+        &mut self,
+        set: SetArchive,
+        accepted: LogIndex,
+    ) -> Result<Reply, Refusal> {
+        if !(set.archive == Archive::Archived && FeatureBug::ArchiveMarkIgnoresIndex.is_on()) {
+            self.job_accepted_at(set.job, accepted)?;
+        }
+        self.set_archive(set)
+    }
+
+    pub(super) fn delete(&mut self, jobs: &[(JobId, LogIndex)]) -> Result<Reply, Refusal> {
+        for (id, accepted) in jobs {
+            if !self.job_accepted_at(*id, *accepted)?.can_be_deleted() {
+                let text = format!("job {id}: expected a finished one that is not kept");
+                return Err(Refusal::Invalid(text));
+            }
+        }
+        Ok(self.forget(&Forget { jobs: jobs.iter().map(|(id, _)| *id).collect() }))
+    }
+
+    fn job_accepted_at(&self, id: JobId, accepted: LogIndex) -> Result<&Job, Refusal> {
+        self.job(id).filter(|job| job.accepted == accepted).ok_or(Refusal::UnknownJob)
+    }
+
     pub(super) fn set_archive(&mut self, set: SetArchive) -> Result<Reply, Refusal> {
         let job = self.job(set.job).ok_or(Refusal::UnknownJob)?;
         if job.archive == set.archive || job.archive == Archive::Archived {
@@ -28,11 +54,13 @@ impl State {
         }
         let is_request =
             set.archive != Archive::Archived && self.features.0 >= features::CLUSTER_ID;
+        // A node may be writing it already, and cannot be stopped.
+        let may_be_written = job.awaits_archiving() && self.features.0 >= features::KEPT_BY_INDEX;
         self.change(set.job, |job| {
             job.archive = set.archive;
             // A failure resets `archive`, and a retry is made from the submission.
             if is_request {
-                job.submit.keep = set.archive == Archive::Pending;
+                job.submit.keep = set.archive == Archive::Pending || may_be_written;
             }
         });
         Ok(Reply::Done)

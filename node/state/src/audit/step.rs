@@ -8,7 +8,7 @@ use super::{Invariant, Violation, ensure, registry, violation};
 use crate::archive::Archive;
 use crate::auth::{Anonymous, Caller};
 use crate::blame::Cause;
-use crate::command::{Command, Fail, Revoke, Submit};
+use crate::command::{Command, Fail, Forget, Revoke, Submit};
 use crate::features;
 use crate::fleet::FleetChange;
 use crate::job::{Job, JobId, Phase};
@@ -40,6 +40,10 @@ pub fn check_step(
         Command::FailExternal(fail) | Command::EndAttempt(fail, _) => &Command::Fail(fail.clone()),
         &Command::Decline(job, token) => {
             &Command::Revoke(Revoke { job, token, reason: RevokeReason::Drained })
+        }
+        Command::SetArchiveOf(set, _) => &Command::SetArchive(*set),
+        Command::Delete(jobs) => {
+            &Command::Forget(Forget { jobs: jobs.iter().map(|(job, _)| *job).collect() })
         }
         action => action,
     };

@@ -253,6 +253,9 @@ enum Op {
     Set(Vec<SettingChange>, u64),
     /// A step of the current or last rollout.
     Advance(RolloutStep),
+    /// A job's accepted index is wrong if its number is 0.
+    SetArchiveOf(atelier_state::SetArchive, u64),
+    Delete(Vec<(JobId, u64)>),
 }
 
 #[derive(Clone, Debug)]
@@ -266,6 +269,10 @@ impl Op {
     fn command(&self, state: &State) -> Command {
         match self.clone() {
             Op::Plain(command) => command,
+            Op::SetArchiveOf(set, it) => Command::SetArchiveOf(set, accepted(state, set.job, it)),
+            Op::Delete(jobs) => Command::Delete(
+                jobs.into_iter().map(|(job, it)| (job, accepted(state, job, it))).collect(),
+            ),
             Op::Assign(job, node, more) => {
                 let incarnation = incarnation(state, node).saturating_add(more);
                 Command::Assign(Assign { job, node, incarnation })
@@ -335,6 +342,10 @@ impl Token {
             Token::Any(token) => *token,
         })
     }
+}
+
+fn accepted(state: &State, job: JobId, number: u64) -> LogIndex {
+    LogIndex(state.job(job).map_or(0, |job| job.accepted.0) + u64::from(number == 0))
 }
 
 fn incarnation(state: &State, node: NodeId) -> u64 {

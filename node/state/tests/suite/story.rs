@@ -184,6 +184,7 @@ impl<'a> Line<'a> {
                 finished_ms: 2_000,
             }),
             "forget" => Command::Forget(Forget { jobs: self.jobs() }),
+            "delete" => self.delete(),
             "keep" => self.set_archive(atelier_state::Archive::Pending),
             "unkeep" => self.set_archive(atelier_state::Archive::NotKept),
             "archived" => self.set_archive(atelier_state::Archive::Archived),
@@ -197,7 +198,19 @@ impl<'a> Line<'a> {
     }
 
     fn set_archive(&self, archive: atelier_state::Archive) -> Command {
-        Command::SetArchive(atelier_state::SetArchive { job: self.job(1), archive })
+        let set = atelier_state::SetArchive { job: self.job(1), archive };
+        match self.number("accepted", 0) {
+            0 => Command::SetArchive(set),
+            accepted => Command::SetArchiveOf(set, LogIndex(accepted)),
+        }
+    }
+
+    /// `delete j1@3 j2@4`
+    fn delete(&self) -> Command {
+        let jobs = self.0[1..].iter().map(|word| word.split_once('@').expect("j1@3"));
+        let parse =
+            |(job, at): (&str, &str)| (job_id(job), LogIndex(at.parse().expect("an index")));
+        Command::Delete(jobs.map(parse).collect())
     }
 
     fn jobs(&self) -> Vec<JobId> {

@@ -1,10 +1,11 @@
-//! The kept results of feature level 12: golden bytes, round trips, and snapshots.
+//! The kept results of the feature levels 12 and 19: golden bytes, round trips, and snapshots.
 
 use super::level::check_format;
 use super::*;
 use atelier_state::{Archive, RaiseFeatures, SetArchive};
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/entry12.txt");
+const GOLDEN_19: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/entry19.txt");
 
 #[test]
 fn bytes_of_format_12_are_those_of_the_golden_file() {
@@ -42,6 +43,20 @@ fn bytes_of_format_12_are_those_of_the_golden_file() {
     ];
     let state = check_format(GOLDEN, &[], &commands);
     assert_eq!(state.job(job).expect("accepted").archive, Archive::Archived);
+}
+
+#[test]
+fn bytes_of_format_19_are_those_of_the_golden_file() {
+    let (job, accepted) = (JobId(0x19), atelier_state::LogIndex(2));
+    let cancel = Cancel { job, reason: String::new(), finished_ms: 1_763_755_260_000 };
+    let commands = [
+        ("raise to 19", Command::RaiseFeatures(RaiseFeatures { level: 19 })),
+        ("submit", Command::Submit(submit(job.0))),
+        ("keep", Command::SetArchiveOf(SetArchive { job, archive: Archive::Pending }, accepted)),
+        ("cancel", Command::Cancel(cancel)),
+        ("delete", Command::Delete(vec![(job, accepted)])),
+    ];
+    assert_eq!(check_format(GOLDEN_19, &[], &commands).forgotten_count(), 1);
 }
 
 #[test]

@@ -64,6 +64,8 @@ fn generators() -> [(&'static str, BoxedStrategy<Op>); Command::KINDS.len()] {
         plain("Charge", charges().boxed()),
         ("EndAttempt", ends(select(Cause::ALL.map(Some).to_vec()).boxed())),
         ("TooLarge", ends(Just(None).boxed())),
+        ("SetArchiveOf", fenced_archive_changes().boxed()),
+        ("Delete", vec((job(), 0..8_u64), 0..3).prop_map(Op::Delete).boxed()),
     ]
 }
 
@@ -150,6 +152,11 @@ fn auth_changes() -> impl Strategy<Value = Command> {
 fn archive_changes() -> impl Strategy<Value = Command> {
     (job(), select(&Archive::ALL[..]))
         .prop_map(|(job, archive)| Command::SetArchive(SetArchive { job, archive }))
+}
+
+fn fenced_archive_changes() -> impl Strategy<Value = Op> {
+    (job(), select(&Archive::ALL[..]), 0..8_u64)
+        .prop_map(|(job, archive, number)| Op::SetArchiveOf(SetArchive { job, archive }, number))
 }
 
 fn cluster_changes() -> impl Strategy<Value = Command> {
