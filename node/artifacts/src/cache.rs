@@ -4,6 +4,7 @@
 //! are never refused: accepted jobs finish, and the store may exceed its limit by their results.
 
 use super::Artifacts;
+use super::inventory::Care;
 use atelier_ports::blob_store::{Shelf, ShelfError};
 use atelier_ports::tasks;
 use atelier_state::job::Digest;
@@ -67,15 +68,17 @@ impl Artifacts {
         let mut evicted = 0;
         // Without a bucket, this node could not serve what it evicts.
         if cache.is_at_limit() && self.bucket.is_some() {
-            let state = self.parts.view.borrow().state.clone();
+            let (state, takes_any) = (self.state(), FeatureBug::UnarchivedImageEvicted.is_on());
             let select = move || {
-                let takes_any = FeatureBug::UnarchivedImageEvicted.is_on();
                 stored.retain(|(digest, _)| takes_any || state.is_archived(digest));
                 stored.sort_by_key(|(_, age)| Reverse(*age));
                 stored
             };
             let stored = tasks::blocking(select).await.expect("a walk does not panic");
-            let evictable = self.without_inputs(stored.iter().map(|it| it.0).collect()).await;
+            let mut evictable = stored.iter().map(|it| it.0).collect();
+            if !takes_any {
+                evictable = self.without_needed(evictable, Care::Held).await;
+            }
             for (digest, _) in stored.iter().filter(|(digest, _)| evictable.contains(digest)) {
                 if cache.usage().bytes <= cache.bytes_max - cache.bytes_max / FREED_DIVISOR {
                     break;
@@ -184,6 +187,10 @@ impl Shelf for Cache {
 
     fn length(&self, digest: Digest) -> BoxFuture<'_, Result<Option<u64>, ShelfError>> {
         self.inner.length(digest)
+    }
+
+    fn has(&self, digests: Vec<Digest>) -> BoxFuture<'_, Vec<bool>> {
+        self.inner.has(digests)
     }
 
     fn list(&self) -> BoxFuture<'_, Result<Vec<(Digest, Duration)>, ShelfError>> {

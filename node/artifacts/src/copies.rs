@@ -140,6 +140,7 @@ impl Artifacts {
     ) {
         let turn = self.rotation.fetch_add(1, Ordering::Relaxed);
         let mut candidates = self.candidates_for_copies(status, turn);
+        candidates.retain(|it| !goal.excluded.contains(&it.node));
         let mut requests = FuturesUnordered::new();
         // Of the requests in flight, those that are expected to succeed and those that are late.
         let (mut expected, mut overdue) = (Vec::<Candidate>::new(), Vec::<Candidate>::new());

@@ -153,6 +153,13 @@ impl Shelf for DirectoryShelf {
         })
     }
 
+    fn has(&self, digests: Vec<Digest>) -> BoxFuture<'_, Vec<bool>> {
+        let found = self.beside(move |shelf| {
+            Ok(digests.into_iter().map(|digest| shelf.path(digest).exists()).collect())
+        });
+        Box::pin(async move { found.await.unwrap_or_default() })
+    }
+
     fn list(&self) -> BoxFuture<'_, Result<Vec<(Digest, Duration)>, ShelfError>> {
         self.beside(DirectoryShelf::listed)
     }

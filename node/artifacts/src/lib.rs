@@ -11,11 +11,12 @@
 mod archive;
 mod cache;
 pub mod checkpoints;
+mod collect;
 mod copies;
-mod decommission;
 mod directory;
 mod fetch;
-mod inventory;
+mod hand_over;
+pub mod inventory;
 pub mod models;
 mod peers;
 mod repair;
@@ -30,13 +31,13 @@ pub use inventory::InventoryService;
 pub use uploads::{UPLOAD_TENANT, UploadError, UploadUsage};
 pub use wire::chunks_of;
 
-use atelier_engine::text_to_image::pictures_of;
 use atelier_net::channel_pool::Lines;
 use atelier_ports::blob_store::{Shelf, ShelfError};
 use atelier_ports::blobs::BlobStore;
 use atelier_ports::tasks;
 use atelier_ports::view::View;
 use atelier_ports::{Clock, RaftStatus};
+use atelier_state::State;
 use atelier_state::job::Digest;
 use atelier_state::limits::HOLDERS_MAX;
 use atelier_state::mutants::{self, Mutant};
@@ -181,9 +182,13 @@ pub struct Artifacts {
     rotation: AtomicUsize,
     peers: PeerHealth,
     uploads: uploads::Uploads,
-    // Who was sent a copy in a lost one's place; bounded by what lies here, since the rest is dropped at each look.
-    replaced: Mutex<BTreeMap<Digest, BTreeSet<NodeId>>>,
-    // The holders of each artifact that is in one region only; bounded in the same way.
+    models: Option<Arc<models::Models>>,
+    pins: inventory::Pins,
+    hand_overs: Mutex<hand_over::HandOvers>,
+    last_report: Mutex<Option<Arc<inventory::Report>>>,
+    // The last known holders of this node's blobs that the log names none for; renewed by each repair.
+    located: Mutex<BTreeMap<Digest, Vec<NodeId>>>,
+    // The holders of each artifact that is in one region only; renewed in the same way.
     exposed: Mutex<BTreeMap<Digest, Vec<NodeId>>>,
 }
 
@@ -192,7 +197,7 @@ impl Artifacts {
     pub fn new(mut parts: ArtifactParts, settings: ArtifactSettings) -> Artifacts {
         assert!(settings.copies > 0);
         let (rotation, peers) = (AtomicUsize::new(0), PeerHealth::new(settings.shy));
-        let (replaced, exposed) = (Mutex::default(), Mutex::default());
+        let (pins, hand_overs, last_report, located, exposed) = Default::default();
         let cache = settings.bytes_max.map(|max| Arc::new(Cache::new(parts.shelf.clone(), max)));
         if let Some(cache) = &cache {
             parts.shelf = cache.clone();
@@ -208,9 +213,19 @@ impl Artifacts {
             rotation,
             peers,
             uploads: uploads::Uploads::default(),
-            replaced,
+            models: None,
+            pins,
+            hand_overs,
+            last_report,
+            located,
             exposed,
         }
+    }
+
+    /// Adds the node's model files to the inventory.
+    #[must_use]
+    pub fn with_models(self, models: Option<Arc<models::Models>>) -> Artifacts {
+        Artifacts { models, ..self }
     }
 
     /// Records which members the leader does not hear from. They are asked last.
@@ -318,56 +333,8 @@ impl Artifacts {
         self.peers.note_failure(self.parts.clock.now(), node);
     }
 
-    /// Drops what no job names and is old enough; returns how many. It does nothing while this
-    /// node's view may be behind: it lacks names then.
-    ///
-    /// # Errors
-    /// When the shelf fails.
-    pub async fn collect(&self) -> Result<usize, ShelfError> {
-        if !self.parts.status.borrow().follows_closely() {
-            return Ok(0);
-        }
-        let old = self.parts.shelf.list().await?;
-        let old = old.into_iter().filter(|(_, age)| *age >= self.settings.unnamed_kept);
-        let state = self.parts.view.borrow().state.clone();
-        let mut unnamed: BTreeSet<Digest> = old.map(|(digest, _)| digest).collect();
-        unnamed.retain(|digest| state.artifact_holders(digest).is_none());
-        if unnamed.is_empty() {
-            return Ok(0);
-        }
-        let unnamed = self.without_inputs(unnamed).await;
-        // A job that has been accepted since names only what was put since, which is young again.
-        let again: BTreeMap<Digest, Duration> =
-            self.parts.shelf.list().await?.into_iter().collect();
-        let is_old = |digest: &&Digest| {
-            again.get(digest).is_some_and(|age| *age >= self.settings.unnamed_kept)
-        };
-        let mut dropped = 0;
-        for digest in unnamed.iter().filter(is_old) {
-            if self.parts.view.borrow().state.artifact_holders(digest).is_none() {
-                self.parts.shelf.remove(*digest).await?;
-                dropped += 1;
-            }
-        }
-        Ok(dropped)
-    }
-
-    /// Removes the input images of all jobs from a set.
-    async fn without_inputs(&self, mut digests: BTreeSet<Digest>) -> BTreeSet<Digest> {
-        let state = self.parts.view.borrow().state.clone();
-        // Off the runtime: a walk over a million jobs takes a while.
-        let walk = move || {
-            for (_, job) in state.jobs() {
-                if digests.is_empty() {
-                    break;
-                }
-                for picture in pictures_of(&job.submit.kind, &job.submit.parameters) {
-                    digests.remove(&picture);
-                }
-            }
-            digests
-        };
-        tasks::blocking(walk).await.expect("a walk does not panic")
+    fn state(&self) -> State {
+        self.parts.view.borrow().state.clone()
     }
 
     fn has_stable_leader(&self) -> bool {
@@ -381,32 +348,9 @@ impl Artifacts {
             () = shutdown.cancelled() => {}
             () = self.run_collections() => {}
             () = self.run_repairs() => {}
+            () = self.run_reports() => {}
             () = self.run_evictions() => {}
             () = self.watch_space() => {}
-        }
-    }
-
-    /// Collects after each interval in which a leader was known throughout. Without one, a result
-    /// that is old by now may still be on its way into the log.
-    async fn run_collections(&self) {
-        let mut status = self.parts.status.clone();
-        loop {
-            tokio::select! {
-                biased;
-                () = until(&mut status, |status| status.leader.is_none()) => {
-                    self.has_stable_leader.store(false, Ordering::Relaxed);
-                    until(&mut status, |status| status.leader.is_some()).await;
-                    continue;
-                }
-                () = self.parts.clock.sleep(self.settings.collect_every) => {}
-            }
-            self.has_stable_leader.store(true, Ordering::Relaxed);
-            match self.collect().await {
-                Ok(0) => {}
-                Ok(dropped) => tracing::info!(dropped, "artifacts were collected"),
-                Err(error) => tracing::warn!(%error, "artifacts were not collected"),
-            }
-            self.recount_collected_uploads().await;
         }
     }
 }

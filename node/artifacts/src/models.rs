@@ -24,7 +24,7 @@ mod partial;
 mod peers;
 mod progress;
 mod replicate;
-mod service;
+pub(crate) mod service;
 mod space;
 mod store;
 mod upload;
@@ -117,6 +117,11 @@ impl Models {
         self.store.borrowed.hung().or_else(|| self.library.hung())
     }
 
+    /// Says for each file whether it is here and unmodified since it was hashed.
+    pub(crate) async fn has(&self, files: Vec<Blob>) -> Vec<bool> {
+        self.store.run(|store| files.into_iter().map(|it| store.is_unmodified(it)).collect()).await
+    }
+
     /// Reads the start of a stored file, such as a safetensors header.
     ///
     /// # Errors
@@ -197,7 +202,7 @@ fn unavailable(detail: String) -> ModelStoreError {
     ModelStoreError { kind: StorageFaultKind::Unavailable, detail }
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match tasks::blocking(work).await {
         Ok(result) => result,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
@@ -206,6 +211,6 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

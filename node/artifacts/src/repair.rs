@@ -1,23 +1,35 @@
-//! Replaces the copies of artifacts that were lost or never made.
+//! Replaces the copies of blobs that were lost or never made.
 //!
-//! The log keeps naming the original holders. A fetch asks them first and then every other node, so
-//! it finds a later copy too.
+//! The log keeps naming an image's original holders. A fetch asks them first and then every other
+//! node, so it finds a later copy too. A member that is down is presumed to keep what it had until it
+//! is removed, so that a restart copies nothing.
 
 use super::copies::Goal;
-use super::{Artifacts, until};
+use super::inventory::{Care, Need, Owner, Scope};
+use super::models::{blocking, lock};
+use super::{Artifacts, FetchError, until};
 use atelier_ports::RaftStatus;
 use atelier_ports::blob_store::ShelfError;
-use atelier_ports::tasks;
+use atelier_ports::model_store::ModelStore;
 use atelier_state::LogIndex;
 use atelier_state::job::{ArtifactRef, Digest};
-use atelier_state::limits::HOLDERS_MAX;
+use atelier_state::mutants::FeatureBug;
 use atelier_state::roster::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::Duration;
 
 /// Between two checks whether a region has come back or a label has changed.
-const CHECK_EVERY: Duration = Duration::from_secs(2);
+pub(crate) const CHECK_EVERY: Duration = Duration::from_secs(2);
+
+/// Why a blob does not have its copies.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CopyError {
+    #[error(transparent)]
+    Fetch(#[from] FetchError),
+    #[error("no other node has taken a copy{0}")]
+    NotTaken(String),
+}
 
 /// The goal and the unresponsive nodes when a repair began.
 type Conditions = (Goal, BTreeSet<NodeId>);
@@ -30,9 +42,9 @@ impl Artifacts {
         self.exposed().len() as u64
     }
 
-    /// Sends the missing copies of this node's artifacts, and returns how many it sent.
+    /// Makes the missing copies of this node's blobs, and returns how many it made.
     ///
-    /// Of an artifact's holders, the first that responds does this.
+    /// Of a blob's holders, the first that responds does this.
     ///
     /// # Errors
     /// When the local store fails.
@@ -42,62 +54,116 @@ impl Artifacts {
             return Ok(0);
         }
         let goal = self.goal(&status);
-        let mut sent = 0;
-        for (digest, mut holders) in self.find_short(&status, &goal).await? {
-            let bytes = match self.parts.shelf.get(digest).await {
-                Ok(Some(bytes)) => bytes,
-                Ok(None) | Err(ShelfError::Corrupt(_)) => continue,
-                Err(error) => return Err(error),
-            };
-            let before = holders.len();
-            self.copy(digest, &bytes, &status, &goal, &mut holders).await;
+        let mut short = self.find_short(&status, &goal).await?;
+        // A model takes minutes, and must not hold up the images.
+        short.sort_by_key(|(need, _)| need.file.map(|file| file.bytes));
+        let (mut sent, mut takes_images) = (0, true);
+        for (need, mut holders) in short {
+            let (is_image, before) = (need.file.is_none(), holders.len());
+            if is_image && !takes_images {
+                continue;
+            }
+            let copied =
+                self.copy_blob(&need, &status, &goal.for_care(need.care), &mut holders).await;
             if holders.len() == before {
-                // No peer takes a copy now, so the rest waits for the next repair.
-                break;
+                // If no peer takes an image now, the rest waits for the next repair.
+                takes_images &= !matches!(copied, Err(CopyError::NotTaken(_)));
+                continue;
             }
             sent += holders.len() - before;
-            self.replaced().entry(digest).or_default().extend(&holders[before..]);
-            self.note_regions(digest, &goal, &holders);
+            if is_image {
+                self.note_regions(need.digest, &goal, &holders);
+            }
+            lock(&self.located).insert(need.digest, holders);
         }
         Ok(sent)
     }
 
-    /// Lists the artifacts that this node must repair, with their holders, and recounts those in one
-    /// region.
+    /// Copies a blob from any node until `holders` meet the goal.
+    pub(crate) async fn copy_blob(
+        &self,
+        need: &Need,
+        status: &RaftStatus,
+        goal: &Goal,
+        holders: &mut Vec<NodeId>,
+    ) -> Result<(), CopyError> {
+        let is_own_turn = |holders: &[NodeId]| {
+            let may_store = !goal.excluded.contains(&status.node);
+            may_store && !holders.contains(&status.node) && !goal.is_met(holders)
+        };
+        let (mut failure, mut stored_here) = (None, None);
+        if let (Some(file), Some(models)) = (need.file, &self.models) {
+            failure = models.copy_to_peers(&[file].into(), goal, holders).await;
+            if is_own_turn(holders) {
+                stored_here = Some(models.fetch([file].into()).await.map_err(|it| it.detail));
+            }
+        } else {
+            let bytes = self.fetch(need.digest).await?;
+            self.copy(need.digest, &bytes, status, goal, holders).await;
+            if is_own_turn(holders) {
+                stored_here =
+                    Some(self.store(need.digest, bytes).await.map_err(|it| it.to_string()));
+            }
+        }
+        match stored_here {
+            Some(Ok(())) => holders.push(status.node),
+            Some(Err(error)) => failure = Some(format!("node {}: {error}", status.node)),
+            None => {}
+        }
+        let detail = failure.map(|failure| format!(" ({failure})")).unwrap_or_default();
+        if goal.is_met(holders) { Ok(()) } else { Err(CopyError::NotTaken(detail)) }
+    }
+
+    /// Lists the blobs that this node must repair, with their holders, and recounts the images in
+    /// one region.
     async fn find_short(
         &self,
         status: &RaftStatus,
         goal: &Goal,
-    ) -> Result<Vec<(Digest, Vec<NodeId>)>, ShelfError> {
+    ) -> Result<Vec<(Need, Vec<NodeId>)>, ShelfError> {
         // Read before the listing, so that an artifact which is stored meanwhile stays counted.
-        let exposed = self.exposed().clone();
-        let here = self.parts.shelf.list().await?;
-        let index = move || BTreeSet::from_iter(here.into_iter().map(|(digest, _)| digest));
-        let here = tasks::blocking(index).await.expect("a walk does not panic");
-        self.replaced().retain(|digest, _| here.contains(digest));
-        let inputs = self.inputs_among(here.clone()).await;
-        self.locate(&Vec::from_iter(inputs.iter().copied()), status).await;
+        let (exposed, known) = (self.exposed().clone(), lock(&self.located).clone());
+        let (here, mut survey) =
+            (self.parts.shelf.list().await?, self.survey(Scope::All, goal).await);
+        let (mut left, mut uploads) = (std::mem::take(&mut survey.left), exposed.clone());
+        let state = self.state();
+        let select = move || {
+            let here = BTreeSet::from_iter(here.into_iter().map(|(digest, _)| digest));
+            left.iter().for_each(|need| drop(uploads.remove(&need.digest)));
+            let uploads = uploads.into_keys().filter(|digest| !state.is_archived(digest));
+            left.extend(uploads.map(|digest| Need::image(digest, Owner::Upload, Care::Replicated)));
+            let has_files = !FeatureBug::HandOverSkipsFiles.is_on();
+            left.retain(|need| need.file.map_or(here.contains(&need.digest), |_| has_files));
+            left
+        };
+        survey.left = blocking(select).await;
+        let (mut short, mut located) = (Vec::new(), BTreeMap::new());
+        while let Some(batch) = survey.next().await {
+            for (need, confirmed) in batch {
+                let (silent, mut holders) = (survey.silent_about(&need), survey.presumed(&need));
+                let before = [&known, &exposed].into_iter().filter_map(|it| it.get(&need.digest));
+                holders.extend(before.flatten().filter(|node| silent.contains(node)));
+                let holders = Vec::from_iter(confirmed.iter().copied().chain(holders));
+                if !survey.is_named(&need, &holders) {
+                    located.insert(need.digest, holders.clone());
+                }
+                // A file that no member has may be in the bucket or on an ephemeral worker.
+                let is_own = match confirmed.first() {
+                    Some(first) => *first == status.node || need.owner == Owner::Upload,
+                    None => status.is_leader && silent.is_empty(),
+                };
+                // The other holders of an input do not know that it is in one region.
+                let is_input = matches!(need.owner, Owner::Input(_));
+                let is_own = is_own || is_input && exposed.contains_key(&need.digest);
+                if is_own && !goal.for_care(need.care).is_met(&holders) {
+                    short.push((need, holders));
+                }
+            }
+        }
+        *lock(&self.located) = located;
         self.exposed().retain(|digest, _| !exposed.contains_key(digest));
-        let unresponsive = self.unresponsive();
-        let mut short = Vec::new();
-        for digest in here {
-            tokio::task::coop::consume_budget().await;
-            let holders = match inputs.contains(&digest) {
-                true => Some(self.located(digest, status)),
-                false if self.is_archived(digest) => None,
-                // An upload has no job yet.
-                false => self.holders(digest, status).or_else(|| exposed.get(&digest).cloned()),
-            };
-            let Some(mut holders) = holders else { continue };
-            if holders.is_empty() {
-                // Every named holder has left, and this node does not know of other later copies.
-                holders.push(status.node);
-            }
-            let responds = |node: &&NodeId| **node == status.node || !unresponsive.contains(node);
-            if !goal.is_met(&holders) && holders.iter().find(responds) == Some(&status.node) {
-                self.note_regions(digest, goal, &holders);
-                short.push((digest, holders));
-            }
+        for (need, holders) in short.iter().filter(|(need, _)| need.file.is_none()) {
+            self.note_regions(need.digest, goal, holders);
         }
         Ok(short)
     }
@@ -133,7 +199,7 @@ impl Artifacts {
             conditions = (self.goal(&known), self.unresponsive());
             match self.replace_lost().await {
                 Ok(0) => {}
-                Ok(sent) => tracing::info!(sent, "lost copies of artifacts were replaced"),
+                Ok(sent) => tracing::info!(sent, "lost copies were replaced"),
                 Err(error) => tracing::warn!(%error, "lost copies of artifacts were not replaced"),
             }
         }
@@ -169,12 +235,10 @@ impl Artifacts {
         let jobs = state.succeeded().rev().take_while(|(_, job)| job.finished > since);
         for (_, job) in jobs.filter(|(_, job)| job.last_node != Some(status.node)) {
             let own = job.artifacts.iter().filter(|it| it.holders[0] == status.node);
-            for ArtifactRef { digest, .. } in own.filter(|it| goal.lacks_region(&it.holders)) {
-                self.note_regions(
-                    *digest,
-                    goal,
-                    &self.holders(*digest, status).unwrap_or_default(),
-                );
+            for ArtifactRef { digest, holders, .. } in
+                own.filter(|it| goal.lacks_region(&it.holders))
+            {
+                self.note_regions(*digest, goal, holders);
             }
         }
     }
@@ -187,52 +251,14 @@ impl Artifacts {
         };
     }
 
-    /// Returns the members that hold an artifact, in the order in which its jobs name them; `None`
-    /// if no job does.
-    pub(crate) fn holders(&self, digest: Digest, status: &RaftStatus) -> Option<Vec<NodeId>> {
-        let state = self.parts.view.borrow().state.clone();
-        state.artifact_holders(&digest)?;
-        let named = state.artifact_refs(&digest).take(HOLDERS_MAX).flat_map(|a| &a.holders);
-        let replaced = self.replaced().get(&digest).cloned().unwrap_or_default();
-        let mut holders = Vec::new();
-        for node in named.chain(&replaced) {
-            if status.addresses.contains_key(node) && !holders.contains(node) {
-                holders.push(*node);
-            }
-        }
-        Some(holders)
-    }
-
-    /// Returns this node and the members that it has found or given an artifact, by id.
-    pub(crate) fn located(&self, digest: Digest, status: &RaftStatus) -> Vec<NodeId> {
-        let mut holders = self.replaced().get(&digest).cloned().unwrap_or_default();
-        holders.retain(|node| status.addresses.contains_key(node));
-        holders.insert(status.node);
-        holders.into_iter().collect()
-    }
-
-    /// Returns those of some artifacts that a job has as its input image or mask.
-    pub(crate) async fn inputs_among(&self, mut digests: BTreeSet<Digest>) -> BTreeSet<Digest> {
-        let others = self.without_inputs(digests.clone()).await;
-        let select = move || {
-            digests.retain(|digest| !others.contains(digest));
-            digests
-        };
-        tasks::blocking(select).await.expect("a walk does not panic")
-    }
-
-    fn unresponsive(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn unresponsive(&self) -> BTreeSet<NodeId> {
         let state = self.parts.view.borrow().state.clone();
         let mut nodes = self.peers.unresponsive(self.parts.clock.now(), &state);
         nodes.retain(|node| !state.is_ephemeral(*node));
         nodes
     }
 
-    pub(crate) fn replaced(&self) -> MutexGuard<'_, BTreeMap<Digest, BTreeSet<NodeId>>> {
-        self.replaced.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn exposed(&self) -> MutexGuard<'_, BTreeMap<Digest, Vec<NodeId>>> {
-        self.exposed.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.exposed)
     }
 }

@@ -122,6 +122,10 @@ impl Shelf for MeteredShelf {
         self.inner.length(digest)
     }
 
+    fn has(&self, digests: Vec<Digest>) -> BoxFuture<'_, Vec<bool>> {
+        self.inner.has(digests)
+    }
+
     fn list(&self) -> BoxFuture<'_, Result<Vec<(Digest, Duration)>, ShelfError>> {
         self.inner.list()
     }

@@ -413,9 +413,9 @@ impl Shared {
             bytes_max: Some(config.jobs.image_store_mb_max * 1_000_000).filter(|max| *max > 0),
             ..ArtifactSettings::new(config.cluster.clone())
         };
-        let artifacts =
-            Arc::new(Artifacts::new(parts, settings).with_bucket(outside.blobs.clone()));
         let models = models::open(config, outside, raft, &lines);
+        let artifacts = Artifacts::new(parts, settings).with_bucket(outside.blobs.clone());
+        let artifacts = Arc::new(artifacts.with_models(models.clone()));
         let stores = (&artifacts, &models);
         Shared {
             backups: backups::Destinations::new(config, outside, raft, stores, &metrics),

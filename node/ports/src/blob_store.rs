@@ -33,6 +33,17 @@ pub trait Shelf: Send + Sync + 'static {
     /// Where the medium fails.
     fn length(&self, digest: Digest) -> BoxFuture<'_, Result<Option<u64>, ShelfError>>;
 
+    /// Says for each digest whether it is stored, unverified. One that cannot be read is not.
+    fn has(&self, digests: Vec<Digest>) -> BoxFuture<'_, Vec<bool>> {
+        Box::pin(async move {
+            let mut stored = Vec::new();
+            for digest in digests {
+                stored.push(matches!(self.length(digest).await, Ok(Some(_))));
+            }
+            stored
+        })
+    }
+
     /// Lists everything, with the time since it was last put.
     ///
     /// # Errors

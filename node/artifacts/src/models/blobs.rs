@@ -45,7 +45,7 @@ impl Store {
         self.is_unmodified(blob) || self.rehash(blob)
     }
 
-    fn is_unmodified(&self, blob: Blob) -> bool {
+    pub(super) fn is_unmodified(&self, blob: Blob) -> bool {
         let Ok(stamp) = self.reader(blob.digest).stamp() else { return false };
         let mut recorded = [0; HEADER_BYTES];
         let record = File::open(self.record_path(blob.digest));

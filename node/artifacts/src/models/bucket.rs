@@ -19,6 +19,7 @@ pub use download::{download, download_loras, download_version, find_version};
 pub use upload::{Uploaded, count_missing, repair, upload, upload_loras};
 pub use verify::{verify, verify_loras};
 
+use crate::inventory::{Care, Owner, needs};
 use atelier_ports::blobs::{BlobError, BlobStore};
 use atelier_ports::model_store::ModelStoreError;
 use atelier_state::State;
@@ -59,12 +60,11 @@ async fn files_in_use(
     bucket: &dyn BlobStore,
     state: &State,
 ) -> Result<BTreeSet<Blob>, BucketError> {
-    let registry = state.registry();
-    let active = registry.active_version().into_iter().flat_map(|it| it.manifest.blobs());
-    let mut files: BTreeSet<Blob> =
-        active.chain(registry.loras.values().flat_map(|it| it.blobs())).collect();
-    for file in super::loras_of_unfinished_jobs(state) {
-        // The versions before cluster ids did not back up such a file.
+    let active = state.registry().active_version();
+    let mut files = active.map(|it| it.manifest.blobs()).unwrap_or_default();
+    files.extend(backed_up(state, |owner| is_lora(owner) && owner.is_registered()));
+    for file in lora_files(state) {
+        // The versions before cluster ids did not back up the files of jobs.
         if state.cluster().id != 0 || bucket.get(&layout::done_name(file)).await?.is_some() {
             files.insert(file);
         }
@@ -72,9 +72,16 @@ async fn files_in_use(
     Ok(files)
 }
 
-/// Returns the registered LoRAs, and those of unfinished jobs.
+/// Returns the files of a backup other than those of model versions.
 fn lora_files(state: &State) -> BTreeSet<Blob> {
-    let mut files = super::loras_of_unfinished_jobs(state);
-    files.extend(state.registry().loras.values().flat_map(|files| files.blobs()));
-    files
+    backed_up(state, is_lora)
+}
+
+fn is_lora(owner: &Owner) -> bool {
+    !matches!(owner, Owner::Model(_))
+}
+
+fn backed_up(state: &State, is_wanted: impl Fn(&Owner) -> bool) -> BTreeSet<Blob> {
+    let needs = needs(state).filter(|need| need.care >= Care::BackedUp && is_wanted(&need.owner));
+    needs.filter_map(|need| need.file).collect()
 }

@@ -9,6 +9,7 @@ use atelier_ports::model_store::ModelStoreError;
 use atelier_ports::tasks;
 use atelier_proto::peer::v1::ReplicateRequest;
 use atelier_state::registry::Blob;
+use atelier_state::roster::NodeId;
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
@@ -54,7 +55,7 @@ impl Models {
         }
         let mut copy = pin!(async {
             let begun = self.parts.clock.now();
-            let (is_safe, now) = (self.copy_to_peers(&blobs).await?, self.parts.clock.now());
+            let (is_safe, now) = (self.copy_new(&blobs).await?, self.parts.clock.now());
             // A missing copy is tried again soon. A slow failure lets the waiting callers pass first.
             let until = now + if is_safe { REMEMBERED } else { WAIT.min(now - begun) };
             lock(&self.replicated).extend(blobs.iter().map(|blob| (*blob, until)));
@@ -78,41 +79,58 @@ impl Models {
     }
 
     /// Returns whether the files have all the copies that they need.
-    async fn copy_to_peers(&self, blobs: &BTreeSet<Blob>) -> Result<bool, ModelStoreError> {
-        let files = blobs.iter().copied().map(blob_to_wire).collect();
-        let request = ReplicateRequest { cluster: self.parts.cluster.clone(), files };
-        let bytes: u64 = blobs.iter().map(|blob| blob.bytes).sum();
-        let timeout = COPY_TIMEOUT + Duration::from_secs(bytes / BYTES_PER_S_MIN);
+    async fn copy_new(&self, blobs: &BTreeSet<Blob>) -> Result<bool, ModelStoreError> {
         let (status, state) =
             (self.parts.status.borrow().clone(), self.parts.view.borrow().state.clone());
-        let (mut goal, mut peers) = (Goal::new(COPIES, &status, &state), self.peers());
+        let mut goal = Goal::new(COPIES, &status, &state);
         if atelier_state::mutants::FeatureBug::LoraCopyInSameRegion.is_on() {
             goal.regions.clear();
         }
-        peers.retain(|peer| {
-            !goal.excluded.contains(&peer.node)
-                && !state.regions().unresponsive.contains(&peer.node)
-        });
         let is_ephemeral = goal.excluded.contains(&status.node) && state.is_ephemeral(status.node);
         drop(state);
-        let mut candidates: Vec<_> =
-            peers.iter().map(|it| Candidate::responsive(it.node)).collect();
         let mut holders = vec![status.node];
-        while let Some(next) = goal.next(&holders, &candidates) {
-            let (mut peer, _) = (peers.remove(next), candidates.remove(next));
-            match self.call(timeout, peer.files.replicate(request.clone())).await {
-                Ok(_) => holders.push(peer.node),
-                Err(status) => {
-                    let error = status.message();
-                    tracing::warn!(peer = %peer.node, error, "cannot copy model files to a peer");
-                }
-            }
-        }
+        self.copy_to_peers(blobs, &goal, &mut holders).await;
         if is_ephemeral && holders.len() == 1 {
             let text =
                 "no permanent node has taken the files; check their disks with `atelier doctor`";
             return Err(unavailable(text.to_owned()));
         }
         Ok(goal.is_met(&holders))
+    }
+
+    /// Has peers fetch files until `holders` meet the goal. Returns the last failure.
+    pub(crate) async fn copy_to_peers(
+        &self,
+        blobs: &BTreeSet<Blob>,
+        goal: &Goal,
+        holders: &mut Vec<NodeId>,
+    ) -> Option<String> {
+        let files = blobs.iter().copied().map(blob_to_wire).collect();
+        let request = ReplicateRequest { cluster: self.parts.cluster.clone(), files };
+        let bytes: u64 = blobs.iter().map(|blob| blob.bytes).sum();
+        let timeout = COPY_TIMEOUT + Duration::from_secs(bytes / BYTES_PER_S_MIN);
+        let (state, mut peers) = (self.parts.view.borrow().state.clone(), self.peers());
+        peers.retain(|peer| {
+            !goal.excluded.contains(&peer.node)
+                && !state.regions().unresponsive.contains(&peer.node)
+        });
+        // A node with an engine fetches the files anyway.
+        peers.sort_by_key(|peer| !state.registry().nodes.contains_key(&peer.node));
+        drop(state);
+        let mut candidates: Vec<_> =
+            peers.iter().map(|it| Candidate::responsive(it.node)).collect();
+        let mut failure = None;
+        while let Some(next) = goal.next(holders, &candidates) {
+            let (mut peer, _) = (peers.remove(next), candidates.remove(next));
+            match self.call(timeout, peer.files.replicate(request.clone())).await {
+                Ok(_) => holders.push(peer.node),
+                Err(status) => {
+                    let error = status.message();
+                    tracing::warn!(peer = %peer.node, error, "cannot copy model files to a peer");
+                    failure = Some(format!("node {}: {error}", peer.node));
+                }
+            }
+        }
+        failure
     }
 }

@@ -110,11 +110,11 @@ impl Files for FilesService {
     }
 }
 
-pub(super) fn blob_to_wire(blob: Blob) -> wire::Blob {
+pub(crate) fn blob_to_wire(blob: Blob) -> wire::Blob {
     wire::Blob { digest: blob.digest.0.to_vec().into(), bytes: blob.bytes }
 }
 
-fn blob_from_wire(blob: Option<wire::Blob>) -> Result<Blob, Status> {
+pub(crate) fn blob_from_wire(blob: Option<wire::Blob>) -> Result<Blob, Status> {
     let wire::Blob { digest, bytes } = blob.unwrap_or_default();
     let digest = digest[..].try_into().map_err(|_| {
         Status::invalid_argument(format!("expected a digest of 32 bytes, got {}", digest.len()))

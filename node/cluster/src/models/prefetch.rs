@@ -2,11 +2,11 @@
 //! that nothing refers to.
 
 use super::{POLL, RETRY, Shared, record_fault};
+use atelier_artifacts::inventory::needs;
 use atelier_artifacts::models::loras_of_unfinished_jobs;
-use atelier_engine::text_to_image::loras_of;
 use atelier_ports::tasks;
-use atelier_state::registry::{Blob, LoraFiles, Manifest, Registry, VersionId};
-use atelier_state::{Phase, State};
+use atelier_state::State;
+use atelier_state::registry::{Blob, Manifest, Registry, VersionId};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -151,21 +151,17 @@ pub(super) async fn collect(shared: &Shared) {
         let known = ids(&state);
         let versions = state.registry().versions.iter();
         let of_versions: BTreeSet<Blob> = versions.flat_map(|it| it.manifest.blobs()).collect();
-        let Ok(mut wanted) = tasks::blocking(move || loras_in_use(&state)).await else { return };
-        wanted.extend(&of_versions);
+        let walk = move || BTreeSet::from_iter(needs(&state).filter_map(|need| need.file));
+        let Ok(mut wanted) = tasks::blocking(walk).await else { return };
         wanted.extend(shared.findings().own.iter().flat_map(Manifest::blobs));
-        let released = &before - &wanted;
-        shared.parts.store.collect(wanted, released).await;
+        // Other unneeded files stay for a day, which outlasts a backup.
+        let mut released = &before - &wanted;
+        let digests = released.iter().map(|file| file.digest).collect();
+        let pinned = shared.parts.artifacts.pinned(&digests).await;
         before = of_versions;
+        before.extend(released.extract_if(.., |file| pinned.contains(&file.digest)));
+        wanted.extend(&before);
+        shared.parts.store.collect(wanted, released).await;
         shared.run_while(|state| ids(state) == known, clock.sleep(COLLECT_EVERY)).await;
     }
-}
-
-/// Lists the registered LoRAs, and those of jobs that may still run or be retried.
-fn loras_in_use(state: &State) -> BTreeSet<Blob> {
-    let jobs =
-        state.jobs().filter(|(_, job)| !matches!(job.phase, Phase::Succeeded | Phase::Cancelled));
-    let of_jobs = jobs.flat_map(|(_, job)| loras_of(&job.submit.kind, &job.submit.parameters));
-    let all = of_jobs.chain(state.registry().loras.values().copied());
-    all.flat_map(|files: LoraFiles| files.blobs()).collect()
 }

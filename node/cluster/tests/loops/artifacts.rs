@@ -2,6 +2,7 @@
 //! them.
 
 use crate::support::*;
+use atelier_artifacts::inventory::{Condition, HandOver, Owner, Scope};
 use atelier_artifacts::{
     ARTIFACT_BYTES_MAX, ArtifactParts, ArtifactSettings, Artifacts, DirectoryShelf, FetchError,
     KeepError,
@@ -20,6 +21,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::io::AsyncReadExt;
 use tokio_util::sync::CancellationToken;
+
+const MINUTE: Duration = Duration::from_secs(60);
 
 fn digest_of(bytes: &[u8]) -> Digest {
     Digest(*blake3::hash(bytes).as_bytes())
@@ -442,18 +445,63 @@ async fn who_leaves_gives_away_what_lies_there_alone() {
     for seed in 1..=3 {
         put.push(leaver.put(picture(seed, 5000)).await.unwrap());
     }
-    // The other holder is gone, is there, and was never named.
+    // The other holder is gone, or has lost its copy. No job names the third image.
     let held = [(put[0], vec![NodeId(1), NodeId(9)]), (put[1], vec![NodeId(1), NodeId(2)])];
     name_all(&cluster, held.into());
-    let copies = || {
-        let count = |digest| disks.iter().filter(|disk| disk.has(digest)).count();
-        put.iter().map(|digest| count(*digest)).collect::<Vec<_>>()
+    let on = |node: usize| Vec::from_iter(put.iter().map(|digest| disks[node].has(*digest)));
+    assert_eq!(leaver.entrust(&[].into()).await, Ok(1), "nobody stays");
+    assert_eq!(leaver.entrust(&[NodeId(2)].into()).await, Ok(0));
+    assert_eq!([on(1), on(2)], [[true, true, false], [false; 3]]);
+    // The second holder leaves as well, and the node that stays is asked to do it.
+    let asked = &disks[2].peer.artifacts;
+    assert_eq!(asked.hand_over(NodeId(2), [NodeId(3)].into(), MINUTE).await, HandOver::Done);
+    assert_eq!(on(2), [true, true, false]);
+    end(disks).await;
+}
+
+#[tokio::test]
+async fn a_silent_node_that_may_have_the_only_copy_is_not_handed_over() {
+    let (cluster, disks) = disks(3, &[3]).await;
+    let digest = disks[2].peer.artifacts.put(picture(1, 5000)).await.unwrap();
+    name_held(&cluster, digest, vec![NodeId(3)]);
+    let (artifacts, names) = (&disks[0].peer.artifacts, vec![Owner::Result(JobId(1))]);
+    let outcome = artifacts.hand_over(NodeId(3), [1, 2].map(NodeId).into(), MINUTE).await;
+    assert_eq!(outcome, HandOver::Refused { count: 1, names, cause: None });
+    let outcome = artifacts.hand_over(NodeId(2), [NodeId(1)].into(), MINUTE).await;
+    assert_eq!(outcome, HandOver::Done, "node 2 has said that it lacks the image");
+    end(disks).await;
+}
+
+#[tokio::test]
+async fn a_copy_that_a_named_holder_has_lost_is_reported_and_replaced() {
+    let (cluster, disks) = disks(3, &[]).await;
+    let digest = disks[1].peer.artifacts.put(picture(1, 5000)).await.unwrap();
+    name_held(&cluster, digest, vec![NodeId(1), NodeId(2)]);
+    let found = async |without| {
+        let report = disks[2].peer.artifacts.report(Scope::All, without, MINUTE).await;
+        Vec::from_iter(report.items.into_iter().map(|it| (it.owner, it.holders, it.condition)))
     };
-    assert_eq!(leaver.entrust(&[2, 3].map(NodeId).into()).await, Ok(0));
-    assert_eq!(copies(), [2, 1, 1]);
-    // The second holder is silent, or leaves as well.
-    assert_eq!(leaver.entrust(&[NodeId(3)].into()).await, Ok(0));
-    assert_eq!(copies()[1..], [2, 1]);
+    let owner = Owner::Result(JobId(1));
+    assert_eq!(found(None).await, [(owner.clone(), vec![NodeId(2)], Condition::TooFew)]);
+    assert_eq!(found(Some(NodeId(2))).await, [(owner, vec![], Condition::Missing)]);
+    assert_eq!(disks[1].peer.artifacts.replace_lost().await, Ok(1));
+    assert_eq!(found(None).await, []);
+    end(disks).await;
+}
+
+#[tokio::test]
+async fn a_backup_on_another_node_keeps_a_purged_image_until_it_has_it() {
+    let (cluster, disks) = disks(2, &[]).await;
+    let (holder, cat) = (&disks[0].peer.artifacts, picture(1, 5000));
+    let digest = holder.put(cat.clone()).await.unwrap();
+    name(&cluster, digest);
+    age(disks[0].directory.path(), digest);
+    let pin = disks[1].peer.artifacts.pin().await;
+    cluster.apply(Command::Forget(atelier_state::Forget { jobs: vec![JobId(1)] }));
+    assert_eq!(holder.collect().await, Ok(0));
+    assert_eq!(pin.fetch(digest).await, Ok(cat));
+    pin.release(digest);
+    assert_eq!(holder.collect().await, Ok(1));
     end(disks).await;
 }
 

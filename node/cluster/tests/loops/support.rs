@@ -558,6 +558,7 @@ impl TestPeer {
         let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener);
         let end = self.shutdown.clone().cancelled_owned();
         let server = tonic::transport::Server::builder().add_service(service.server());
+        let server = server.add_service(self.artifacts.inventory_server());
         let serving = server.serve_with_incoming_shutdown(incoming, end);
         self.keep(tokio::spawn(async move { serving.await.expect("the loopback serves") }));
     }

@@ -1,0 +1,85 @@
+//! Deletes the images that neither the state nor a running backup needs.
+
+use super::inventory::{Care, needs};
+use super::models::blocking;
+use super::{Artifacts, until};
+use atelier_ports::blob_store::ShelfError;
+use atelier_state::job::Digest;
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+
+impl Artifacts {
+    /// Deletes the unneeded images that are old enough, and returns how many. It does nothing while
+    /// this node's state may be behind.
+    ///
+    /// # Errors
+    /// When the local store fails.
+    pub async fn collect(&self) -> Result<usize, ShelfError> {
+        if !self.parts.status.borrow().follows_closely() {
+            return Ok(0);
+        }
+        let unused = self.without_needed(self.old_images().await?, Care::Retained).await;
+        if unused.is_empty() {
+            return Ok(0);
+        }
+        let unused = &unused - &self.pinned(&unused).await;
+        // Asking took time, in which a job may have been accepted or an image stored again.
+        let unused = self.without_needed(unused, Care::Retained).await;
+        let mut deleted = 0;
+        for digest in &unused & &self.old_images().await? {
+            if self.state().artifact_holders(&digest).is_none() {
+                self.parts.shelf.remove(digest).await?;
+                deleted += 1;
+            }
+        }
+        Ok(deleted)
+    }
+
+    async fn old_images(&self) -> Result<BTreeSet<Digest>, ShelfError> {
+        let stored = self.parts.shelf.list().await?.into_iter();
+        Ok(stored.filter(|(_, age)| *age >= self.settings.unnamed_kept).map(|it| it.0).collect())
+    }
+
+    /// Removes from a set what the state needs with at least this care.
+    pub(crate) async fn without_needed(
+        &self,
+        mut digests: BTreeSet<Digest>,
+        care: Care,
+    ) -> BTreeSet<Digest> {
+        let state = self.state();
+        blocking(move || {
+            let mut needs = needs(&state).filter(|need| need.care >= care);
+            while !digests.is_empty()
+                && let Some(need) = needs.next()
+            {
+                digests.remove(&need.digest);
+            }
+            digests
+        })
+        .await
+    }
+
+    /// Collects after each interval in which a leader was known throughout. Without one, a result
+    /// that is old by now may still be on its way into the log.
+    pub(crate) async fn run_collections(&self) {
+        let mut status = self.parts.status.clone();
+        loop {
+            tokio::select! {
+                biased;
+                () = until(&mut status, |status| status.leader.is_none()) => {
+                    self.has_stable_leader.store(false, Ordering::Relaxed);
+                    until(&mut status, |status| status.leader.is_some()).await;
+                    continue;
+                }
+                () = self.parts.clock.sleep(self.settings.collect_every) => {}
+            }
+            self.has_stable_leader.store(true, Ordering::Relaxed);
+            match self.collect().await {
+                Ok(0) => {}
+                Ok(dropped) => tracing::info!(dropped, "artifacts were collected"),
+                Err(error) => tracing::warn!(%error, "artifacts were not collected"),
+            }
+            self.recount_collected_uploads().await;
+        }
+    }
+}

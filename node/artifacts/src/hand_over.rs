@@ -1,0 +1,166 @@
+//! Makes the staying nodes hold every needed blob before a member is removed.
+//!
+//! One copy is enough here. Repair makes the others as soon as the membership has changed.
+
+use super::copies::Goal;
+use super::inventory::{NAMES_MAX, Owner, Scope};
+use super::models::lock;
+use super::repair::CopyError;
+use super::{Artifacts, FetchError};
+use atelier_ports::blob_store::ShelfError;
+use atelier_ports::tasks;
+use atelier_state::mutants::FeatureBug;
+use atelier_state::roster::NodeId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// Blobs arrive during a long copy, so a pass that has copied any is followed by another.
+const PASSES_MAX: usize = 4;
+/// An outcome that nobody has fetched is outdated after this time.
+const OUTCOME_KEPT: Duration = Duration::from_secs(10);
+
+/// How far a hand-over is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum HandOver {
+    /// The staying nodes hold everything that the leaving one may have.
+    Done,
+    /// It continues in the background.
+    Copying {
+        /// The blobs that have been copied.
+        done: u64,
+        /// The blobs to copy.
+        total: u64,
+        /// What is being copied; empty while the members are asked.
+        name: String,
+    },
+    /// The removal would lose data.
+    Refused {
+        /// The owners that would lose a blob.
+        count: u64,
+        /// The first 100 of them.
+        names: Vec<Owner>,
+        /// Why a copy failed; `None` if the leaving node does not respond.
+        cause: Option<String>,
+    },
+}
+
+/// The hand-over of each leaving node: who stays, and its progress. Dropping an entry ends its task.
+pub(crate) type HandOvers = BTreeMap<NodeId, (BTreeSet<NodeId>, watch::Receiver<HandOver>)>;
+
+impl Artifacts {
+    /// Starts or joins a hand-over, and returns its outcome, or its progress after `within`.
+    pub async fn hand_over(
+        self: &Arc<Self>,
+        leaves: NodeId,
+        staying: BTreeSet<NodeId>,
+        within: Duration,
+    ) -> HandOver {
+        let mut progress = self.join_hand_over(leaves, staying);
+        let has_ended = |it: &HandOver| !matches!(it, HandOver::Copying { .. });
+        tokio::select! {
+            biased;
+            _ = progress.wait_for(has_ended) => {}
+            () = self.parts.clock.sleep(within) => {}
+        }
+        let now = progress.borrow().clone();
+        lock(&self.hand_overs)
+            .retain(|_, (_, it)| !(has_ended(&now) && it.same_channel(&progress)));
+        now
+    }
+
+    fn join_hand_over(
+        self: &Arc<Self>,
+        leaves: NodeId,
+        staying: BTreeSet<NodeId>,
+    ) -> watch::Receiver<HandOver> {
+        let mut running = lock(&self.hand_overs);
+        running.retain(|_, (_, progress)| progress.has_changed().is_ok());
+        if let Some((_, progress)) = running.get(&leaves).filter(|(stay, _)| *stay == staying) {
+            return progress.clone();
+        }
+        let checking = HandOver::Copying { done: 0, total: 0, name: String::new() };
+        let (this, (sender, progress)) = (self.clone(), watch::channel(checking));
+        running.insert(leaves, (staying.clone(), progress.clone()));
+        tasks::spawn(async move {
+            let work = async {
+                let outcome = this.copy_to_staying(leaves, &staying, &sender).await;
+                sender.send_replace(outcome);
+                this.parts.clock.sleep(OUTCOME_KEPT).await;
+            };
+            tokio::select! {
+                biased;
+                () = sender.closed() => {}
+                () = work => {}
+            }
+        });
+        progress
+    }
+
+    /// Hands over for this node, as older members request it. Returns how many owners would lose a
+    /// blob.
+    ///
+    /// # Errors
+    /// None: a store that fails counts as holding what no other node has.
+    pub async fn entrust(&self, staying: &BTreeSet<NodeId>) -> Result<usize, ShelfError> {
+        let (node, progress) =
+            (self.parts.status.borrow().node, watch::Sender::new(HandOver::Done));
+        match self.copy_to_staying(node, staying, &progress).await {
+            HandOver::Refused { count, .. } => Ok(count as usize),
+            _ => Ok(0),
+        }
+    }
+
+    async fn copy_to_staying(
+        &self,
+        leaves: NodeId,
+        staying: &BTreeSet<NodeId>,
+        progress: &watch::Sender<HandOver>,
+    ) -> HandOver {
+        let (mut done, mut lost, mut cause) = (0, BTreeSet::new(), None);
+        for _ in 0..PASSES_MAX {
+            let status = self.parts.status.borrow().clone();
+            let mut excluded = self.goal(&status).excluded;
+            // A witness has images only from before it became one.
+            let is_likely_holder = !excluded.contains(&leaves);
+            let members = status.addresses.keys().chain([&status.node]);
+            excluded.extend(members.filter(|node| **node == leaves || !staying.contains(node)));
+            let goal = Goal { copies: 1, excluded, ..Goal::default() };
+            let (mut survey, mut at_risk) = (self.survey(Scope::All, &goal).await, Vec::new());
+            survey.left.retain(|it| it.file.is_none() || !FeatureBug::HandOverSkipsFiles.is_on());
+            while let Some(batch) = survey.next().await {
+                at_risk.extend(batch.into_iter().filter(|(need, holders)| {
+                    let may_hold = is_likely_holder && survey.silent_about(need).contains(&leaves);
+                    !goal.is_met(holders) && (may_hold || holders.contains(&leaves))
+                }));
+            }
+            let (before, total, mut is_unreachable) = (done, done + at_risk.len() as u64, false);
+            for (need, mut holders) in at_risk {
+                let (name, is_confirmed) = (need.owner.to_string(), !holders.is_empty());
+                progress.send_replace(HandOver::Copying { done, total, name });
+                // Each try would wait for the same silent node.
+                if is_unreachable && !is_confirmed {
+                    lost.insert(need.owner);
+                    continue;
+                }
+                match self.copy_blob(&need, &status, &goal, &mut holders).await {
+                    Ok(()) => done += 1,
+                    // Every node has answered, so it is lost or collected already.
+                    Err(CopyError::Fetch(FetchError::NotFound(_))) => {}
+                    Err(error) => {
+                        is_unreachable |= !is_confirmed && matches!(error, CopyError::Fetch(_));
+                        cause = cause.or(is_confirmed.then(|| error.to_string()));
+                        lost.insert(need.owner);
+                    }
+                }
+            }
+            if done == before || !lost.is_empty() {
+                break;
+            }
+        }
+        let (count, names) = (lost.len() as u64, lost.into_iter().take(NAMES_MAX).collect());
+        if count == 0 { HandOver::Done } else { HandOver::Refused { count, names, cause } }
+    }
+}

@@ -1,0 +1,109 @@
+//! The `Inventory` service, through which members ask each other what they hold or have pinned.
+
+use super::Need;
+use crate::Artifacts;
+use crate::models::service::{blob_from_wire, blob_to_wire};
+use atelier_proto::peer::v1::inventory_server::{Inventory, InventoryServer};
+use atelier_proto::peer::v1::{FindArtifactsReply, FindArtifactsRequest};
+use atelier_state::{Digest, LogIndex, NodeId};
+use bytes::Bytes;
+use std::sync::Arc;
+use std::time::Duration;
+use tonic::{Request, Response, Status};
+
+/// The digests in one request; more are refused.
+pub(super) const DIGESTS_MAX: usize = 1_024;
+
+/// The implementation of the `Inventory` service.
+pub struct InventoryService(Arc<Artifacts>);
+
+impl Artifacts {
+    /// Returns the service from which peers learn which blobs this node has.
+    pub fn inventory_server(self: &Arc<Self>) -> InventoryServer<InventoryService> {
+        InventoryServer::new(InventoryService(self.clone()))
+    }
+
+    /// Asks a member about blobs of one store; `None` if it does not answer, or is too old to.
+    pub(super) async fn holds(
+        &self,
+        node: NodeId,
+        needs: &[Need],
+        timeout: Duration,
+    ) -> Option<Vec<bool>> {
+        if needs.is_empty() {
+            return Some(Vec::new());
+        }
+        let images = needs.iter().filter(|need| need.file.is_none()).map(|need| need.digest);
+        let files = needs.iter().filter_map(|need| need.file).map(blob_to_wire).collect();
+        let request = FindArtifactsRequest { files, ..self.question(images) };
+        let reply = self.ask(node, request, timeout).await.ok()?;
+        Some([reply.stored, reply.files_stored].concat()).filter(|it| it.len() == needs.len())
+    }
+
+    pub(super) fn question(&self, digests: impl Iterator<Item = Digest>) -> FindArtifactsRequest {
+        let digests = digests.map(|digest| Bytes::copy_from_slice(&digest.0)).collect();
+        FindArtifactsRequest {
+            cluster: self.settings.cluster.clone(),
+            digests,
+            ..Default::default()
+        }
+    }
+
+    /// Sends a question to a member, which may be this node.
+    pub(super) async fn ask(
+        &self,
+        node: NodeId,
+        request: FindArtifactsRequest,
+        timeout: Duration,
+    ) -> Result<FindArtifactsReply, Status> {
+        let call = async {
+            if node == self.parts.status.borrow().node {
+                return self.answer(request).await;
+            }
+            let address = self.parts.status.borrow().addresses.get(&node).cloned();
+            let peer = self.parts.lines.inventory(&address.unwrap_or_default());
+            let mut peer = peer.map_err(|error| Status::unavailable(error.to_string()))?;
+            Ok(peer.find_artifacts(request).await?.into_inner())
+        };
+        tokio::select! {
+            biased;
+            reply = call => reply,
+            () = self.parts.clock.sleep(timeout) => Err(Status::deadline_exceeded("no response")),
+        }
+    }
+
+    async fn answer(&self, request: FindArtifactsRequest) -> Result<FindArtifactsReply, Status> {
+        let FindArtifactsRequest { cluster, digests, files, pinned_at } = request;
+        if cluster != self.settings.cluster {
+            return Err(Status::permission_denied("this node belongs to another cluster"));
+        }
+        if digests.len() + files.len() > DIGESTS_MAX {
+            return Err(Status::invalid_argument(format!(
+                "expected at most {DIGESTS_MAX} digests"
+            )));
+        }
+        let digests = digests.iter().map(|digest| digest[..].try_into().map(Digest));
+        let digests: Result<Vec<Digest>, _> = digests.collect();
+        let digests = digests.map_err(|_| Status::invalid_argument("expected 32 bytes"))?;
+        let files = files.into_iter().map(Some).map(blob_from_wire).collect::<Result<_, _>>()?;
+        let mut reply = FindArtifactsReply::default();
+        match pinned_at {
+            Some(index) => reply.pinned = self.pinned_here(&digests, LogIndex(index)).await,
+            None => reply.stored = self.parts.shelf.has(digests).await,
+        }
+        if let Some(models) = self.models.as_ref().filter(|_| pinned_at.is_none()) {
+            reply.files_stored = models.has(files).await;
+        }
+        Ok(reply)
+    }
+}
+
+#[tonic::async_trait]
+impl Inventory for InventoryService {
+    async fn find_artifacts(
+        &self,
+        request: Request<FindArtifactsRequest>,
+    ) -> Result<Response<FindArtifactsReply>, Status> {
+        self.0.answer(request.into_inner()).await.map(Response::new)
+    }
+}
