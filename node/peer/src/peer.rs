@@ -28,6 +28,7 @@ mod liveness_probe;
 mod models;
 mod notify;
 mod observer;
+mod overrides;
 mod restore;
 mod run;
 mod self_check;
@@ -43,6 +44,7 @@ pub use bootstrap::OriginError;
 pub use environment::{Instruments, Outside};
 pub use ephemeral::claim_directory;
 pub use liveness_probe::{Others, majority_beside, others_of_survivor, running_cluster};
+pub use overrides::Overrides;
 pub use restore::{replace_keys, restore, restore_all};
 pub use run::{Place, RunError, Signals, run};
 pub use serve::Listeners;
@@ -53,7 +55,7 @@ use atelier_api::metrics::Metrics;
 use atelier_api::{JobNotifier, Leader as WayToLeader};
 use atelier_artifacts::checkpoints::{CheckpointParts, CheckpointSettings, Checkpoints};
 use atelier_artifacts::models::Models;
-use atelier_artifacts::{ArtifactParts, ArtifactSettings, Artifacts};
+use atelier_artifacts::{ArtifactParts, Artifacts};
 use atelier_backup::RestoreError;
 use atelier_cluster::cluster_time::ClusterTime;
 use atelier_cluster::leader::Leader;
@@ -72,7 +74,7 @@ use atelier_ports::blob_store::ShelfError;
 use atelier_ports::members::Members;
 use atelier_ports::relay::Relays;
 use atelier_ports::tasks;
-use atelier_ports::{Clock, Line, Log};
+use atelier_ports::{Clock, Log};
 use atelier_raft::{RaftNode, RaftOptions};
 use atelier_state::NodeId;
 use atelier_storage::OpenError;
@@ -207,26 +209,26 @@ impl Peer {
         outside: Outside,
         listeners: Option<Listeners>,
     ) -> Result<Peer, StartError> {
-        Peer::start_with_upstream(config, outside, listeners, None).await
+        Peer::start_with(config, outside, listeners, Overrides::default()).await
     }
 
-    /// As [`Peer::start`]. Requests to `engine.upstream` go over `line`, if there is one.
+    /// As [`Peer::start`]. `overrides` replaces some defaults.
     ///
     /// # Errors
     /// As [`Peer::start`].
-    pub async fn start_with_upstream(
+    pub async fn start_with(
         config: &Config,
         mut outside: Outside,
         listeners: Option<Listeners>,
-        line: Option<Line>,
+        overrides: Overrides,
     ) -> Result<Peer, StartError> {
         let (time, mute) = outside.wrap_ports(config);
         let config = &bootstrap::settle(config, &outside).await?;
-        let upstream = upstream::open(config, line)?;
+        let upstream = upstream::open(config, overrides.upstream.clone())?;
         let metrics = Arc::new(Metrics::new(&config.data, outside.instruments.cards.clone()));
         let raft = start_raft(config, &outside, listeners.is_some(), metrics.clone()).await?;
         let [draining, leaving, closing] = [false; 3].map(watch::Sender::new);
-        let shared = Shared::new(config, &outside, &raft, time, metrics);
+        let shared = Shared::new(config, &outside, &raft, time, metrics, &overrides);
         let upstream = upstream.map(|it| shared.start_upstream(config, &mut outside, it));
         let (health, forming) = first_start::health(&raft, &outside, &draining).await;
         let (proposer, proposer_task) = shared.start_proposer(config, &outside);
@@ -388,6 +390,7 @@ impl Shared {
         raft: &RaftNode,
         time: Arc<ClusterTime>,
         metrics: Arc<Metrics>,
+        overrides: &Overrides,
     ) -> Shared {
         let lines = Arc::new(Lines::new(outside.dial.clone()));
         let parts = ArtifactParts {
@@ -408,11 +411,7 @@ impl Shared {
         };
         let settings = CheckpointSettings::new(config.cluster.clone());
         let checkpoints = Checkpoints::new(checkpoints, settings);
-        let settings = ArtifactSettings {
-            copies: config.jobs.artifact_copies,
-            bytes_max: Some(config.jobs.image_store_mb_max * 1_000_000).filter(|max| *max > 0),
-            ..ArtifactSettings::new(config.cluster.clone())
-        };
+        let settings = overrides.artifact_settings(config);
         let models = models::open(config, outside, raft, &lines);
         let artifacts = Artifacts::new(parts, settings).with_bucket(outside.blobs.clone());
         let artifacts = Arc::new(artifacts.with_models(models.clone()));
