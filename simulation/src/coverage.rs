@@ -70,6 +70,10 @@ const FEATURE_PATHS: &[&str] = &[
     "an ephemeral worker is removed", "a job waits for a worker",
     "retention purges a succeeded job", "retention purges a cancelled job",
     "a job is too large for a worker", "a job fits no worker", "a large job succeeds",
+    "a backup without a fault is complete", "a job is purged during a backup",
+    "an image is collected during a backup", "a job is archived during a backup", "a member leaves during a backup",
+    "a member leaves while no worker runs", "every permanent node is replaced",
+    "a released job is not deleted", "a deleted job stays deleted", "the id of a released job is reused",
 ];
 
 /// Each feature, and the paths of which one shows that a run has used it.

@@ -37,7 +37,9 @@
 //! | votes | no site ever has two votes | I26 | `sites` |
 //! | switches | each failback waits twice as long as the one before | I27 | `sites` |
 //! | share | a candidate gets no more than its share, and is not blamed for a client's fault | I29 | `versions` |
-//! | storage | a result is written once; only its cluster prunes a backup, as retention allows | I30 | `storage` |
+//! | storage | a result is written once; only its cluster prunes a backup, as retention allows; names have an owner | I30, I48 | `storage` |
+//! | blobs | every needed blob is on a permanent member | I44 | `blobs` |
+//! | archived | a job that is marked as archived is in the bucket with its own images | I46 | `blobs` |
 //! | ephemeral copies | an image has holders, and all are permanent nodes | I39 | `fleet` |
 //! | usage | the totals count each succeeded job and its images once | I41 | `fleet` |
 //! | retention | a greedy tenant costs the others no result, and cancelled jobs displace none | I42 | `retention` |
@@ -51,6 +53,7 @@ pub(crate) mod access;
 mod artifact;
 pub mod audit;
 mod backoff;
+pub(crate) mod blobs;
 mod cancelled;
 pub(crate) mod capacity;
 pub(crate) mod chat;

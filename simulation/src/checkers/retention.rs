@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 #[derive(Debug)]
 pub(crate) struct Retention {
     greedy: &'static str,
-    /// The jobs that the operator purges.
+    /// The jobs that the operator purges or their tenant deletes.
     manual: BTreeSet<JobId>,
     /// How many of those are gone. The leader may have counted them when it chose a slice.
     manually_purged: usize,
@@ -30,8 +30,8 @@ impl Retention {
         command: &Command,
         (before, after): (&'a State, &State),
     ) -> Result<Vec<&'a Job>, String> {
-        let Command::Forget(forget) = command.action() else { return Ok(Vec::new()) };
-        let gone = forget.jobs.iter().filter(|id| after.job(**id).is_none());
+        let Some(jobs) = command.removed_jobs() else { return Ok(Vec::new()) };
+        let gone = jobs.iter().filter(|id| after.job(**id).is_none());
         let gone = gone.filter_map(|id| before.job(*id)).filter(|job| job.submit.queue.is_none());
         let (manual, purged): (Vec<&Job>, Vec<&Job>) =
             gone.partition(|job| self.manual.contains(&job.id()));

@@ -1,4 +1,4 @@
-//! A kept result is written once, a backup belongs to one cluster, and retention keeps its promise.
+//! A kept result is written once, every object has an owner, and retention keeps its promise.
 //!
 //! The checker sees each write and delete in the bucket, and which cluster made it. It knows only
 //! the documented layout.
@@ -15,11 +15,37 @@ pub(crate) struct Complete {
     pub(crate) log_index: u64,
 }
 
+/// What a finished backup says about itself.
+#[derive(Clone, Debug)]
+pub(crate) struct Description {
+    /// Its directory in the bucket.
+    pub(crate) directory: String,
+    pub(crate) log_index: u64,
+    pub(crate) missing_images: BTreeSet<String>,
+    pub(crate) missing_model_files: u64,
+}
+
+impl Description {
+    /// Returns `None` for any other object than a backup's `done`.
+    pub(crate) fn of(name: &str, bytes: &[u8]) -> Option<Description> {
+        let directory = name.strip_suffix("/done").filter(|it| it.starts_with("backups/"))?;
+        let done: Value = serde_json::from_slice(bytes).ok()?;
+        Some(Description {
+            directory: directory.to_owned(),
+            log_index: done["log_index"].as_u64()?,
+            missing_images: serde_json::from_value(done["missing_images"].clone()).ok()?,
+            missing_model_files: done["missing_model_files"].as_u64()?,
+        })
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Storage {
     keep_full: usize,
     /// By directory, which sorts a cluster's weeks by age.
     weeks: BTreeMap<String, Week>,
+    /// The first name that each writer has used in each folder that should name its cluster.
+    folders: BTreeMap<(u64, String), String>,
 }
 
 #[derive(Debug, Default)]
@@ -34,7 +60,7 @@ struct Week {
 
 impl Storage {
     pub(crate) fn new(keep_full: usize) -> Storage {
-        Storage { keep_full, weeks: BTreeMap::new() }
+        Storage { keep_full, weeks: BTreeMap::new(), folders: BTreeMap::new() }
     }
 
     /// Checks a write that replaces `before`, and returns the backup that it completes.
@@ -49,6 +75,9 @@ impl Storage {
         ensure(!(is_changed && name.starts_with("results/")), || {
             format!("cluster {writer} changed the kept result {name}")
         })?;
+        if let Some(folder) = owner_folder(name) {
+            self.folders.entry((writer, folder.to_owned())).or_insert_with(|| name.to_owned());
+        }
         let Some(directory) = week_of(name) else { return Ok(None) };
         let week = self.weeks.entry(directory.to_owned()).or_default();
         if !week.is_owned {
@@ -58,13 +87,25 @@ impl Storage {
             format!("cluster {writer} wrote {name} among the backups of cluster {}", week.writer)
         })?;
         week.objects.insert(name.to_owned());
-        let Some((directory, log_index)) =
-            name.strip_suffix("/done").and_then(|it| Some((it, index_if_complete(bytes)?)))
+        let is_complete =
+            |it: &Description| it.missing_images.is_empty() && it.missing_model_files == 0;
+        let Some(Description { directory, log_index, .. }) =
+            Description::of(name, bytes).filter(is_complete)
         else {
             return Ok(None);
         };
-        week.complete.insert(directory.to_owned(), log_index);
-        Ok(Some(Complete { directory: directory.to_owned(), log_index }))
+        week.complete.insert(directory.clone(), log_index);
+        Ok(Some(Complete { directory, log_index }))
+    }
+
+    /// Checks that a writer has written only below its cluster's id, or under a content's name.
+    pub(crate) fn check_owner(&self, writer: u64, id: u64) -> Result<(), String> {
+        let own = format!("cluster-{id:016x}");
+        let mut written = self.folders.iter().filter(|((it, _), _)| *it == writer);
+        match written.find(|((_, folder), _)| *folder != own) {
+            Some((_, name)) => Err(format!("cluster {writer} wrote {name}, outside {own}")),
+            None => Ok(()),
+        }
     }
 
     /// Checks the deletion of an object that exists.
@@ -110,11 +151,13 @@ fn week_of(name: &str) -> Option<&str> {
     Some(&name[..before.len() + "-plain".len()])
 }
 
-fn index_if_complete(description: &[u8]) -> Option<u64> {
-    let done: Value = serde_json::from_slice(description).ok()?;
-    let lacks_nothing =
-        done["missing_images"].as_array()?.is_empty() && done["missing_model_files"] == 0;
-    done["log_index"].as_u64().filter(|_| lacks_nothing)
+/// Returns the segment of a name that should have the cluster's id; `None` for a model's object.
+fn owner_folder(name: &str) -> Option<&str> {
+    match Vec::from_iter(name.split('/'))[..] {
+        ["models", "blobs" | "versions", _, ..] => None,
+        ["backups", _, folder, _, ..] | ["results" | "index", folder, _, ..] => Some(folder),
+        _ => Some(""),
+    }
 }
 
 #[cfg(test)]
@@ -146,6 +189,24 @@ mod tests {
         assert!(deleted(0, ""));
         assert!(!deleted(0, "\"an image\""));
         assert!(!deleted(1, ""));
+    }
+
+    #[test]
+    fn a_cluster_writes_only_below_its_id_or_under_a_content_name() {
+        let is_allowed = |name: &str| {
+            let mut storage = Storage::new(1);
+            assert_eq!(
+                storage.put(0, &name.replace("ID", "00000000000000ab"), None, b""),
+                Ok(None)
+            );
+            storage.check_owner(0, 0xab).is_ok()
+        };
+        for name in ["results/cluster-ID/a/j", "backups/a/cluster-ID/b", "models/blobs/d/0"] {
+            assert!(is_allowed(name), "{name}");
+        }
+        for name in ["results/a/job/0.png", "index/cluster-00000000000000ac/j", "probe"] {
+            assert!(!is_allowed(name), "{name}");
+        }
     }
 
     #[test]

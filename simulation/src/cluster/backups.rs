@@ -3,7 +3,7 @@
 use super::bucket::{Bucket, LOCATION};
 use super::context::{Context, retry};
 use super::rest::Broken;
-use super::{ActKind, Defect};
+use super::versions::Defect;
 use crate::checkers::storage::Complete;
 use atelier_peer::backup::{Backup, RestoreError, Selection};
 use atelier_peer::parameters::pictures_of;
@@ -57,12 +57,7 @@ async fn back_up(context: &Context, machine: u64) -> Result<(), String> {
         let error = client.back_up_to_storage(false).await.err();
         return Err(format!("machine {machine} makes no backup after healing: {error:?}"));
     };
-    // An upload has one copy at first, and that node may be removed.
-    let may_lack_files = context.plan.acts.iter().any(|act| {
-        let is_too_large =
-            matches!(act.kind, ActKind::AddModel { defect: Some(Defect::TooLarge), .. });
-        is_too_large || act.kind.leaves().is_some()
-    });
+    let may_lack_files = context.plan.versions().any(|it| it.1 == Some(Defect::TooLarge));
     let lacks_files = made.missing_model_files > 0 && !may_lack_files;
     match lacks_files || made.missing_images > context.ledger().lost.len() as u64 {
         true => Err(format!("a backup after healing is incomplete: {made:?}")),

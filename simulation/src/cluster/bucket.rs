@@ -1,8 +1,10 @@
 //! Object storage in memory, with latency and faults. Its checker sees every write and delete.
 
-use crate::checkers::storage::{Complete, Storage};
+use super::files::blob_of;
+use crate::checkers::storage::{Complete, Description, Storage};
 use crate::world::Rng;
 use atelier_peer::ports::blobs::{BlobError, BlobFault, BlobStore, Listed};
+use atelier_state::{Digest, JobId};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
@@ -15,6 +17,9 @@ use tokio::time::sleep;
 pub(super) const LOCATION: &str = "s3://simulated-bucket";
 /// The number of the live cluster among the writers.
 pub(super) const LIVE: u64 = 0;
+
+/// The longest latency of a fast bucket, each way.
+pub(super) const FAST_MS: u64 = 15;
 
 /// How the object storage fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,10 +65,14 @@ struct Shared {
     objects: BTreeMap<String, Bytes>,
     /// `None` in a copy, which responds at once.
     rng: Option<Rng>,
+    /// The longest latency without a fault, each way.
+    latency_ms: u64,
     fault: Option<BucketFault>,
     checker: Storage,
     /// The live cluster's complete backups, each with the bucket as it was when that was finished.
     completed: Vec<(Complete, Bucket)>,
+    /// The live cluster's finished backups that have not been checked.
+    finished: Vec<Description>,
     violation: Option<String>,
 }
 
@@ -73,8 +82,16 @@ impl Bucket {
     }
 
     fn holding(objects: BTreeMap<String, Bytes>, rng: Option<Rng>, keep_full: usize) -> Bucket {
-        let (checker, completed) = (Storage::new(keep_full), Vec::new());
-        let shared = Shared { objects, rng, fault: None, checker, completed, violation: None };
+        let shared = Shared {
+            objects,
+            rng,
+            latency_ms: FAST_MS,
+            fault: None,
+            checker: Storage::new(keep_full),
+            completed: Vec::new(),
+            finished: Vec::new(),
+            violation: None,
+        };
         Bucket { shared: Arc::new(Mutex::new(shared)), writer: LIVE }
     }
 
@@ -90,6 +107,28 @@ impl Bucket {
 
     pub(super) fn set_fault(&self, fault: Option<BucketFault>) {
         self.shared().fault = fault;
+    }
+
+    pub(super) fn set_latency(&self, longest_ms: u64) {
+        self.shared().latency_ms = longest_ms;
+    }
+
+    /// Returns the live cluster's backups that were finished since the last call.
+    pub(super) fn take_finished(&self) -> Vec<Description> {
+        std::mem::take(&mut self.shared().finished)
+    }
+
+    /// Returns the digests of the archived objects that have a job's id in their name.
+    pub(super) fn results_of(&self, job: JobId) -> BTreeMap<String, Digest> {
+        let (shared, id) = (self.shared(), job.to_string());
+        let is_of_job = |name: &str| name.starts_with("results/") && name.contains(&id);
+        let objects = shared.objects.iter().filter(|(name, _)| is_of_job(name));
+        objects.map(|(name, bytes)| (name.clone(), blob_of(bytes).digest)).collect()
+    }
+
+    /// Checks that this writer has written only below the id of its cluster.
+    pub(super) fn check_owner(&self, id: u64) -> Result<(), String> {
+        self.shared().checker.check_owner(self.writer, id)
     }
 
     pub(super) fn completed(&self) -> Vec<(Complete, Bucket)> {
@@ -138,13 +177,15 @@ impl Shared {
     /// Returns a call's latency each way, and the fault that hits it.
     fn fate(&mut self) -> (Duration, Option<BucketFault>) {
         let Some(rng) = &mut self.rng else { return (Duration::ZERO, None) };
-        let longest_ms = if self.fault == Some(BucketFault::Slow) { 2_000 } else { 15 };
+        let longest_ms =
+            if self.fault == Some(BucketFault::Slow) { 2_000 } else { self.latency_ms };
         let fault = self.fault.filter(|it| *it == BucketFault::Outage || rng.chance(20));
         (Duration::from_millis(rng.between(1..=longest_ms)), fault)
     }
 
     fn put(&mut self, writer: u64, name: &str, bytes: Bytes) {
         let before = self.objects.insert(name.to_owned(), bytes.clone());
+        self.finished.extend(Description::of(name, &bytes).filter(|_| writer == LIVE));
         match self.checker.put(writer, name, before.as_deref(), &bytes) {
             Ok(Some(backup)) if writer == LIVE => {
                 self.completed.push((backup, Bucket::holding(self.objects.clone(), None, 0)));

@@ -135,7 +135,7 @@ pub(super) fn client_with(
 
 /// Does what the plan's clients do.
 pub(crate) fn play(plan: &Plan, reach: &impl Reach, told: &Told, diary: &Diary, origin: Instant) {
-    let peers: Vec<u64> = (1..=plan.shape.peers).collect();
+    let peers: Vec<u64> = (1..=plan.shape.endpoints()).collect();
     for at in 0..plan.shape.clients {
         let client = client(reach, &format!("client-{at}"), plan.shape.seed, &peers);
         for wish in plan.wishes.iter().filter(|wish| wish.client == at) {

@@ -9,6 +9,7 @@ use super::hardware::Setup;
 use super::host::Host;
 use super::network::Network;
 use super::plan::{FaultKind, Plan};
+use super::regeneration::Deleted;
 use super::rest::Machine;
 use super::results::Finished;
 use super::sites::Site;
@@ -45,6 +46,8 @@ pub(super) struct Ledger {
     pub(super) counts: BTreeMap<String, u64>,
     /// The orders that have succeeded.
     pub(super) results: Vec<Finished>,
+    /// The jobs that were reported as deleted.
+    pub(super) deleted: Vec<Deleted>,
     /// The images that a fault has removed from every node.
     pub(super) lost: BTreeSet<Digest>,
     /// The jobs and keys that callers without access have tried to create.
@@ -121,7 +124,7 @@ impl Context {
 
     /// Creates a client of all nodes.
     pub(super) fn client(&self, caller: &Caller, name: &str) -> Client {
-        let peers: Vec<u64> = (1..=self.plan.shape.peers).collect();
+        let peers: Vec<u64> = (1..=self.plan.shape.endpoints()).collect();
         clients::client(caller, name, self.plan.shape.seed, &peers)
     }
 
@@ -147,6 +150,17 @@ impl Context {
         let overlaps =
             |(begin, end, _): &(u64, u64, _)| *begin <= to_ms && from_ms <= end + REACHABLE_MS;
         all.filter(overlaps).map(|(.., site)| site).collect()
+    }
+
+    /// Whether a fault, a drill or an upgrade may have had an effect between two times. A change of
+    /// the members is no fault, and neither is anything that happens to an ephemeral worker.
+    pub(super) fn has_faults(&self, from_ms: u64, to_ms: u64) -> bool {
+        let faults =
+            self.plan.faults_of_permanent_nodes().map(|it| (it.at_ms, it.at_ms + it.for_ms));
+        let impaired = self.ledger().impaired.clone().into_iter();
+        let others = impaired.filter(|(.., site)| site.is_some() || self.plan.shape.level > 0);
+        let mut all = faults.chain(others.map(|(begin, end, _)| (begin, end)));
+        all.any(|(begin, end)| begin <= to_ms && from_ms <= end + REACHABLE_MS)
     }
 
     /// Records that a member is being changed or upgraded now.

@@ -9,6 +9,7 @@ use super::diary::{self, Diary, REGISTER_PREFIX, Serving};
 use super::features::Order;
 use super::greedy::Flood;
 use super::plan::{Plan, Shape};
+use super::regeneration::Regeneration;
 use crate::operations::{Answer, Call, Key, Outcome};
 use crate::plan::within;
 use crate::world::Rng;
@@ -94,12 +95,18 @@ pub enum DeedKind {
         /// The batch.
         flood: Flood,
     },
+    /// Keeps, releases and deletes jobs under one id.
+    Regenerate {
+        /// How.
+        regeneration: Regeneration,
+    },
 }
 
 impl DeedKind {
     /// Whether only the cluster rig can do it. Such a deed is not in the history of operations.
     pub(super) fn needs_cluster_rig(&self) -> bool {
-        matches!(self, DeedKind::Order { .. } | DeedKind::Chat { .. } | DeedKind::Flood { .. })
+        use DeedKind::*;
+        matches!(self, Order { .. } | Chat { .. } | Flood { .. } | Regenerate { .. })
     }
 
     /// Checks what a run takes for granted.
@@ -114,6 +121,7 @@ impl DeedKind {
             | DeedKind::Twin { job } => within("the job of a deed", job, 1, TWINS - 1),
             DeedKind::Order { order } => within("the number of an order", order.number, 1, 9_999),
             DeedKind::Flood { flood } => flood.check(),
+            DeedKind::Regenerate { regeneration } => regeneration.check(),
             DeedKind::ReadSettings | DeedKind::Chat { .. } => Ok(()),
             DeedKind::Set { register, value } => {
                 within("the register of a deed", register, 0, REGISTERS - 1)?;
@@ -217,7 +225,10 @@ impl Doer {
                 self.read_settings().await;
             }
             DeedKind::Set { register, value } => self.set(register, value).await,
-            DeedKind::Order { .. } | DeedKind::Chat { .. } | DeedKind::Flood { .. } => {}
+            DeedKind::Order { .. }
+            | DeedKind::Chat { .. }
+            | DeedKind::Flood { .. }
+            | DeedKind::Regenerate { .. } => {}
         }
     }
 

@@ -4,7 +4,7 @@
 //! draws from numbers of its own: what one draws more disturbs no other.
 
 use super::plan::{Act, ActKind, Fault, FaultKind, Plan, Shape, Wish};
-use super::{deeds, fleet, greedy, sites, sizes, versions};
+use super::{busy, deeds, fleet, greedy, sites, sizes, versions};
 use crate::world::{Damage, Rng, Trouble};
 use atelier_state::limits::{FEATURES, FEATURES_FIRST};
 
@@ -19,7 +19,11 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 impl Plan {
     /// Draws the plan of a seed: five minutes of faults.
     pub fn of(seed: u64) -> Plan {
-        let plan = sites::draw(&mut Rng::of(seed, "cluster sites"), draw(seed, LONG_MS));
+        let plan = draw(seed, LONG_MS);
+        if busy::is_drawn(&mut Rng::of(seed, "cluster busy"), &plan) {
+            return plan.with_load();
+        }
+        let plan = sites::draw(&mut Rng::of(seed, "cluster sites"), plan);
         let plan = fleet::draw(&mut Rng::of(seed, "cluster fleet"), plan.with_features());
         let plan = greedy::draw(&mut Rng::of(seed, "cluster retention"), plan);
         sizes::draw(&mut Rng::of(seed, "cluster memory"), plan)
@@ -78,6 +82,7 @@ fn draw(seed: u64, heal_ms: u64) -> Plan {
         odd_node: 0,
         sites: None,
         fleet: None,
+        busy: None,
         heal_ms,
         settle_ms: 120_000,
     };

@@ -177,12 +177,15 @@ impl Plan {
             needs.extend(task.needs().map(|it| (format!("the task \"{}\"", task.name()), it)));
         }
         for deed in &self.deeds {
-            let (keeps, is_http, is_chat) = match deed.kind {
-                DeedKind::Order { order } => (order.keep, order.http, false),
-                kind => (false, false, matches!(kind, DeedKind::Chat { .. })),
+            let all = match deed.kind {
+                DeedKind::Order { order } => {
+                    vec![(order.keep, Feature::Bucket), (order.http, Feature::Http)]
+                }
+                DeedKind::Regenerate { .. } => {
+                    [Feature::Bucket, Feature::Http, Feature::Keys].map(|it| (true, it)).into()
+                }
+                kind => vec![(matches!(kind, DeedKind::Chat { .. }), Feature::Chat)],
             };
-            let all =
-                [(keeps, Feature::Bucket), (is_http, Feature::Http), (is_chat, Feature::Chat)];
             let name = || format!("the deed at {} ms", deed.at_ms);
             needs.extend(all.into_iter().filter(|it| it.0).map(|it| (name(), it.1)));
         }

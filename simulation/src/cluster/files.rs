@@ -109,6 +109,11 @@ impl Files {
         is_intact(&self.blobs().join(digest.to_string()), digest)
     }
 
+    /// Whether it is a file of the model in the machine's configuration.
+    pub(super) fn is_configured(&self, digest: Digest) -> bool {
+        versions::files(0, None).iter().any(|(path, _)| is_intact(&self.model().join(path), digest))
+    }
+
     /// Corrupts the stored files that `may_be_lost` allows, and returns how many.
     pub(super) fn damage(&self, may_be_lost: impl Fn(Digest) -> bool) -> u64 {
         let mut count = 0;

@@ -45,6 +45,11 @@ impl Shape {
         last_permanent + 1..=last_permanent + self.fleet.map_or(0, |fleet| fleet.workers)
     }
 
+    /// Returns the machines of the peers and the spares.
+    pub(super) fn permanent(&self) -> RangeInclusive<u64> {
+        1..=self.peers + self.spares
+    }
+
     /// Returns the number of machines.
     pub(super) fn machines(&self) -> u64 {
         *self.workers().end()

@@ -65,15 +65,8 @@ impl Plan {
     /// history of operations has no purges.
     #[must_use]
     pub fn with_tight_retention(self) -> Plan {
-        let mut plan = self;
+        let mut plan = self.at_retention_limit();
         let rng = &mut Rng::of(plan.shape.seed, "cluster floods");
-        plan.wishes.retain(|wish| wish.job <= WISHES_MAX);
-        plan.wishes.iter_mut().for_each(|wish| wish.cancel_ms = 0);
-        plan.deeds.retain(|deed| match deed.kind {
-            DeedKind::Again { job } => job <= WISHES_MAX,
-            kind => allows_deed(kind),
-        });
-        plan.enable_for_floods(Feature::TightRetention);
         let (heal_ms, limit) = (plan.shape.heal_ms, plan.retention_jobs());
         for _ in 0..3 {
             plan.add_flood(
@@ -87,6 +80,18 @@ impl Plan {
             plan.add_flood(at_ms, rng.between(10..=60), FloodKind::Cancelled);
         }
         plan
+    }
+
+    /// Sets the retention limit, and removes what cannot be combined with it.
+    pub(super) fn at_retention_limit(mut self) -> Plan {
+        self.wishes.retain(|wish| wish.job <= WISHES_MAX);
+        self.wishes.iter_mut().for_each(|wish| wish.cancel_ms = 0);
+        self.deeds.retain(|deed| match deed.kind {
+            DeedKind::Again { job } => job <= WISHES_MAX,
+            kind => allows_deed(kind),
+        });
+        self.enable_for_floods(Feature::TightRetention);
+        self
     }
 
     /// Enables a feature, and gives the greedy tenant a key if the plan has keys.
@@ -117,7 +122,7 @@ impl Plan {
     /// many as the largest of them has.
     fn retention_jobs(&self) -> u64 {
         let mut plain: BTreeSet<u64> = self.wishes.iter().map(|wish| wish.job).collect();
-        let mut orders = [0, 0];
+        let mut orders = [0, self.regenerated_jobs().count() as u64];
         for deed in &self.deeds {
             match deed.kind {
                 DeedKind::Again { job } => plain.extend([job]),
@@ -149,7 +154,7 @@ pub(super) fn draw(rng: &mut Rng, plan: Plan) -> Plan {
 pub(super) fn set_limit(context: &Context) {
     let Context { plan, operator, setup, .. } = context;
     if setup.has(Feature::TightRetention) {
-        let peers: Vec<u64> = (1..=plan.shape.peers).collect();
+        let peers: Vec<u64> = (1..=plan.shape.endpoints()).collect();
         let client = clients::operator(operator, plan.shape.seed, &peers);
         tokio::spawn(configure(client, [("retention.jobs", plan.retention_jobs())]));
     }
@@ -214,6 +219,7 @@ pub(super) fn judge(context: &Context) -> Result<(), Broken> {
         DeedKind::Order { order } if order.purge => Some(id_in_state(orders::FIRST + order.number)),
         _ => None,
     });
+    let manual = manual.chain(context.plan.regenerated_jobs().map(id_in_state));
     let mut retention = Retention::new(Key::Greedy.name(), manual.collect());
     let mut state = State::new();
     for (index, entry) in (1..).zip(context.onlooker.log(view.applied)) {

@@ -13,7 +13,7 @@ use super::sites::{LEARNER, Site};
 use super::{sizes, versions};
 use crate::world::{Failure, SimulatedDisk, SimulatedEntropy};
 use atelier_peer::config::{Config, Member, RaftTimers};
-use atelier_peer::peer::{Instruments, Outside};
+use atelier_peer::peer::{Instruments, Outside, Overrides};
 use atelier_peer::ports::shelf::{MemoryShelf, Shelf};
 use atelier_peer::ports::{Dial, Line, Tree};
 use atelier_peer::tasks::Group;
@@ -177,8 +177,17 @@ impl Hardware {
         self.setup.has(Feature::Http) || self.setup.has(Feature::Chat)
     }
 
+    /// Returns what a process has in place of the defaults.
+    pub(super) fn overrides(&self, life: u64) -> Overrides {
+        let (mut overrides, busy) = (Overrides::default(), self.shape.busy);
+        overrides.upstream = self.upstream(life);
+        overrides.unnamed_kept = busy.map(|it| Duration::from_millis(it.unnamed_kept_ms));
+        overrides.collect_every = busy.map(|it| Duration::from_millis(it.collect_ms));
+        overrides
+    }
+
     /// Starts the language model's server for a process, if the machine has one.
-    pub(super) fn upstream(&self, life: u64) -> Option<Line> {
+    fn upstream(&self, life: u64) -> Option<Line> {
         let seed = self.shape.seed ^ (self.id << 24) ^ life;
         let ignores_continuation = self.shape.seed.wrapping_add(self.id).is_multiple_of(4);
         let quirks = chat::Quirks { machine: self.id, ignores_continuation };
@@ -208,14 +217,14 @@ impl Hardware {
             config.auth.admin_key = Key::Root.secret().fingerprint().parse().ok();
         }
         config.jobs.image_store_mb_max = self.setup.has(Feature::SmallStore).into();
-        config.backup.every_s = 30 + self.shape.seed % 30;
+        config.backup.every_s = self.shape.busy.map_or(30 + self.shape.seed % 30, |it| it.backup_s);
         config.backup.full_every_s = 2 * config.backup.every_s;
         config.backup.keep_full = keep_full(&self.shape);
         config.storage = self.bucket().map(|_| Default::default());
         config
     }
 
-    fn bucket(&self) -> Option<Bucket> {
+    pub(super) fn bucket(&self) -> Option<Bucket> {
         let bucket = self.setup.bucket.as_ref().filter(|_| !self.is_minimal())?;
         Some(bucket.for_writer(self.setup.cluster))
     }
@@ -225,14 +234,15 @@ impl Hardware {
         let member = |id| Member { id, address: address(id) };
         let is_spare = self.id > self.shape.peers;
         // It asks another one with each start, so that one that is down or gone keeps it out for a while only.
-        let through = 1 + life % self.shape.peers;
+        let others = Vec::from_iter((1..=self.shape.endpoints()).filter(|it| *it != self.id));
+        let through = || address(others[life as usize % others.len()]);
         let heartbeat_ms = match self.shape.heartbeat_ms {
             0 => config.raft.heartbeat_ms,
             drawn => drawn,
         };
         config.node = if is_spare { 0 } else { self.id };
         config.cluster = CLUSTER.to_owned();
-        config.join_through = if is_spare { address(through) } else { String::new() };
+        config.join_through = if is_spare { through() } else { String::new() };
         config.witness = self.site() == Some(Site::Witness);
         config.cluster_token = "a-token-of-the-simulation".to_owned();
         config.listen.advertise = address(self.id);

@@ -299,9 +299,9 @@ impl Host {
 
     fn starting(&self, life: u64) -> impl Future<Output = Result<Peer, StartError>> + use<> {
         let dial = SimulatedDial { network: self.network.clone(), from: address(self.id) };
-        let (config, upstream) = (self.hardware.config(life), self.hardware.upstream(life));
+        let (config, overrides) = (self.hardware.config(life), self.hardware.overrides(life));
         let outside = self.hardware.outside(life, Arc::new(dial));
-        async move { Peer::start_with_upstream(&config, outside, None, upstream).await }
+        async move { Peer::start_with(&config, outside, None, overrides).await }
     }
 
     fn process(&self) -> MutexGuard<'_, Option<Process>> {

@@ -16,7 +16,9 @@
 
 mod acts;
 mod backups;
+mod blob_monitor;
 mod bucket;
+mod busy;
 mod caller;
 mod chat;
 pub(crate) mod chronicle;
@@ -45,6 +47,7 @@ mod network;
 pub(crate) mod operator;
 mod orders;
 mod plan;
+mod regeneration;
 pub(crate) mod rest;
 mod results;
 mod rig;
@@ -59,12 +62,14 @@ mod versions;
 mod words;
 
 pub use bucket::BucketFault;
+pub use busy::Busy;
 pub use chronicle::Event;
 pub use deeds::{Deed, DeedKind};
 pub use features::{Feature, Key, Order, Task};
 pub use fleet::Fleet;
 pub use greedy::{Flood, FloodKind};
 pub use plan::{Act, ActKind, Fault, FaultKind, Plan, Shape, Wish};
+pub use regeneration::Regeneration;
 pub(crate) use rig::links;
 pub use sites::{Outage, Site, Sites};
 pub use versions::Defect;

@@ -80,7 +80,7 @@ async fn start_empty(context: &Context, number: u64) -> Result<bool, String> {
     let mut node = Neighbour::new(context, number);
     node.start().await?;
     node.use_storage().await;
-    Ok(true)
+    node.check_owner().map(|()| true)
 }
 
 /// Restores the newest complete backup, if there is one. With `is_last`, the storage has no faults.
@@ -112,7 +112,7 @@ async fn restore(context: &Context, number: u64, is_last: bool) -> Result<bool, 
         read.map_err(|why| format!("the kept result of order {}: {why}", result.order.number))?;
     }
     node.use_storage().await;
-    Ok(true)
+    node.check_owner().map(|()| true)
 }
 
 struct Neighbour<'a> {
@@ -138,6 +138,7 @@ impl<'a> Neighbour<'a> {
             odd_node: 0,
             sites: None,
             fleet: None,
+            busy: None,
             classes: 2,
             step_ms: 5,
             ..live.clone()
@@ -233,6 +234,12 @@ impl<'a> Neighbour<'a> {
             }
         };
         let _ = timeout(BACKUPS_MAX, back_up).await;
+    }
+
+    /// Checks that it has written only below its own id.
+    fn check_owner(&self) -> Result<(), String> {
+        let both = self.hardware.bucket().zip(self.state());
+        both.map_or(Ok(()), |(bucket, state)| bucket.check_owner(state.cluster().id))
     }
 
     async fn generate(&self, job: Submission, keep: bool) -> Option<Ended> {

@@ -62,6 +62,8 @@ struct Links {
     cuts: BTreeMap<(String, String, Cut), u64>,
     /// Milliseconds that every frame takes longer, at most.
     slow_ms: u64,
+    /// How long a piece of a model file takes from node to node.
+    transfer: Duration,
     /// The site of each node's address, and how much longer a frame between two sites takes.
     sites: (BTreeMap<String, Site>, Duration),
     /// Calls in a hundred that are broken off.
@@ -145,6 +147,7 @@ impl Network {
             hosts: BTreeMap::new(),
             cuts: BTreeMap::new(),
             slow_ms: 0,
+            transfer: Duration::ZERO,
             sites: Default::default(),
             resets: 0,
             lost: None,
@@ -198,6 +201,11 @@ impl Network {
         self.links().slow_ms = by_ms;
     }
 
+    /// Makes each piece of a model file take so long, as if the file were large.
+    pub(crate) fn slow_transfers(&self, by_ms: u64) {
+        self.links().transfer = Duration::from_millis(by_ms);
+    }
+
     /// Breaks off so many calls in a hundred.
     pub(crate) fn reset(&self, percent: u64) {
         self.links().resets = percent;
@@ -246,7 +254,9 @@ impl Network {
             let mut links = self.links();
             links.calls += 1;
             links.note(format_args!("{from} {to} {} {}", head.uri.path(), sent.bytes()));
-            (Instant::now() + links.delay() + links.distance(from, to), links.fate(head.uri.path()))
+            let is_piece = head.uri.path().ends_with("Files/GetPiece");
+            let sent_at = Instant::now() + if is_piece { links.transfer } else { Duration::ZERO };
+            (sent_at + links.delay() + links.distance(from, to), links.fate(head.uri.path()))
         };
         let body = self.carried((from, to), sent, at, |carrying| drop(tasks::spawn(carrying)));
         sleep_until(at).await;

@@ -21,6 +21,9 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// For one act, with all its repeats.
 const ACT_MAX: Duration = Duration::from_secs(20);
+/// For a removal or replacement in a busy cluster. The operator waits while files are copied, and
+/// for a leaving node that does not respond, and never forces it.
+const HAND_OVER_MAX: Duration = Duration::from_secs(120);
 /// Between two tries, and between two starts of a machine that was not let in.
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -88,13 +91,11 @@ pub(crate) fn play(
     (desk, chronicle): (&Desk, &Chronicle),
     origin: Instant,
 ) {
-    let peers: Vec<u64> = (1..=plan.shape.peers).collect();
-    let client = clients::operator(reach, plan.shape.seed, &peers);
-    let tools =
-        Tools { reach: reach.clone(), client, peers: plan.shape.peers, hosts: hosts.to_vec() };
+    let (peers, is_busy) = (plan.shape.endpoints(), plan.shape.busy.is_some());
+    let client = clients::operator(reach, plan.shape.seed, &Vec::from_iter(1..=peers));
+    let tools = Tools { reach: reach.clone(), client, peers, hosts: hosts.to_vec() };
     let (desk, chronicle, acts) = (desk.clone(), chronicle.clone(), plan.acts.clone());
-    let machines = 1..=plan.shape.peers + plan.shape.spares;
-    let first = machines.map(|machine| (machine, peers.contains(&machine))).collect();
+    let first = plan.shape.permanent().map(|it| (it, it <= plan.shape.peers)).collect();
     desk.change(|progress| progress.belongs = first);
     if let Some(Sites { failback_s, vote_move_s }) = plan.shape.sites {
         desk.change(|progress| progress.belongs.extend([(LEARNER, true)]));
@@ -115,7 +116,8 @@ pub(crate) fn play(
                 progress.belongs.retain(|machine, _| !act.kind.moves(*machine));
                 progress.is_changing = !act.kind.is_a_call();
             });
-            let done = timeout(ACT_MAX, tools.perform(&act)).await;
+            let limit = act.kind.leaves().filter(|_| is_busy).map_or(ACT_MAX, |_| HAND_OVER_MAX);
+            let done = timeout(limit, tools.perform(&act)).await;
             desk.change(|progress| progress.is_changing = false);
             let told = match done {
                 Ok(true) => "done",

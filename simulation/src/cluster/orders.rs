@@ -10,7 +10,7 @@ use super::features::{Feature, Key, Order, Task};
 use super::files::{self, CONTROLNET, blob_of, lora_name};
 use super::rest::{Broken, Machine, has_expected_image, id_in_state};
 use super::results::{self, Finished};
-use super::{chat, greedy, versions};
+use super::{chat, greedy, regeneration, versions};
 use atelier_client::{
     Accepted, ArchiveState, Author, Client, Error, JobRequest, Lora, Source, Submission,
 };
@@ -27,7 +27,7 @@ pub(super) const FIRST: u64 = 600_000;
 /// The side of an input image.
 const INPUT_SIDE: u32 = 16;
 
-/// Starts the orders, chat requests and floods of a plan.
+/// Starts the orders, chat requests, floods and regenerations of a plan.
 pub(super) fn play(context: &Arc<Context>) {
     for deed in context.plan.deeds.iter().filter(|deed| deed.kind.needs_cluster_rig()) {
         let pending = context.pending(format!("{:?}", deed.kind));
@@ -47,6 +47,9 @@ pub(super) fn play(context: &Arc<Context>) {
                 }
                 DeedKind::Chat { topic } => chat::ask(&context, machine, topic).await,
                 DeedKind::Flood { flood } => greedy::submit(&context, flood).await,
+                DeedKind::Regenerate { regeneration } => {
+                    regeneration::play(&context, regeneration, machine).await;
+                }
                 _ => {}
             }
         });
@@ -209,7 +212,7 @@ impl<'a> Customer<'a> {
         }
         let version = self.version().unwrap_or_default();
         if self.order.http {
-            let machine = 1 + (self.machine + attempt) % self.context.plan.shape.peers;
+            let machine = 1 + (self.machine + attempt) % self.context.plan.shape.endpoints();
             return self.submit_over_http(&job, control_image, &version, machine).await;
         }
         match self

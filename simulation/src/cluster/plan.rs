@@ -4,6 +4,7 @@
 
 pub use super::acts::{Act, ActKind};
 use super::bucket::BucketFault;
+use super::busy::Busy;
 use super::deeds::{Deed, TWINS};
 use super::fleet::Fleet;
 use super::sites::{Outage, Site, Sites};
@@ -74,6 +75,9 @@ pub struct Shape {
     /// The ephemeral workers; `None` for a cluster without any.
     #[serde(default)]
     pub fleet: Option<Fleet>,
+    /// The times of a busy cluster; `None` for the product's own, and a fast bucket.
+    #[serde(default)]
+    pub busy: Option<Busy>,
     /// When all faults are over.
     pub heal_ms: u64,
     /// Time from then on, after which everything must have come to rest.
@@ -145,6 +149,7 @@ impl Plan {
                 ));
             }
         }
+        self.check_busy()?;
         for deed in &self.deeds {
             within("the peer of a deed", deed.peer, 0, peers)?;
             deed.kind.check()?;
@@ -219,6 +224,9 @@ impl Plan {
         }
         if self.shape.fleet.is_some() {
             return Err("this rig has no ephemeral workers; the cluster rig does".to_owned());
+        }
+        if self.shape.busy.is_some() {
+            return Err("this rig has no bucket; the cluster rig does".to_owned());
         }
         if self.shape.versioned {
             return Err("this rig has no model versions; the cluster rig does".to_owned());

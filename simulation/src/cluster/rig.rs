@@ -1,6 +1,7 @@
 //! One run: starts the machines, lets clients and faults at them, heals, and demands rest.
 
-use super::bucket::Bucket;
+use super::blob_monitor::BlobMonitor;
+use super::bucket::{Bucket, FAST_MS};
 use super::caller::Caller;
 use super::chronicle::{Chronicle, Event};
 use super::clients::{self, Told};
@@ -22,7 +23,7 @@ use super::site_monitor::SiteMonitor;
 use super::sites::Site;
 use super::versions::{self, Defect};
 use super::{Plant, Run, Since};
-use super::{backups, deeds, greedy, intruder, neighbours, orders, results, tasks};
+use super::{backups, deeds, greedy, intruder, neighbours, orders, regeneration, results, tasks};
 use crate::checkers;
 use crate::checkers::linear::{Sight, Tally};
 use crate::checkers::raft::Glance;
@@ -47,6 +48,7 @@ pub(crate) struct Rig {
     tally: Tally,
     sites: Option<SiteMonitor>,
     fleet: FleetMonitor,
+    blobs: BlobMonitor,
     reached: BTreeMap<String, u64>,
 }
 
@@ -78,6 +80,7 @@ impl Rig {
         Rig {
             sites: SiteMonitor::new(&context),
             fleet: FleetMonitor::default(),
+            blobs: BlobMonitor::default(),
             context,
             told: Told::default(),
             desk: Desk::default(),
@@ -137,6 +140,7 @@ impl Rig {
             sleep(LOOK).await;
         }
         hosts.iter().for_each(|host| host.hardware.device.heal());
+        context.bucket().inspect(|bucket| bucket.set_latency(FAST_MS));
         self.converge().await?;
         greedy::judge(&context)?;
         self.rest().judge_members(self.desk.belongs())?;
@@ -146,8 +150,10 @@ impl Rig {
         draw_fresh(&context.operator, plan.shape.seed, &members, onlooker).await?;
         intruder::judge(&context)?;
         results::judge(&context, &members).await?;
+        regeneration::judge(&context, &members).await?;
         backups::judge(&context, &members).await?;
         self.converge().await?;
+        self.blobs.finish(&context)?;
         self.reached = self.rest().judge_log()?;
         if let Some(sites) = self.sites.take() {
             self.reached.extend(sites.finish()?);
@@ -209,6 +215,15 @@ impl Rig {
         if let Err((property, detail)) = self.fleet.check(context) {
             context.onlooker.accuse(property, detail);
         }
+        if let Err((property, detail)) = self.blobs.check(context) {
+            context.onlooker.accuse(property, detail);
+        }
+        if let Some((busy, first_ms)) = context.plan.shape.busy.zip(context.plan.replacements_ms())
+        {
+            let is_near = context.now_ms().abs_diff(first_ms) < 1_000;
+            let is_slow = is_near || context.now_ms() > first_ms && self.desk.is_changing();
+            context.network.slow_transfers(if is_slow { busy.transfer_ms } else { 0 });
+        }
         if let Some(detail) = context.bucket().and_then(Bucket::violation) {
             context.onlooker.accuse("storage", detail);
         }
@@ -221,13 +236,16 @@ impl Rig {
     }
 }
 
-/// Spreads the machines over their sites, and fills their folders.
+/// Spreads the machines over their sites, fills their folders, and slows the bucket.
 fn prepare(context: &Context) {
     let Context { plan, hosts, network, .. } = context;
     if plan.shape.sites.is_some() {
         let latency_ms = Rng::of(plan.shape.seed, "distance").between(1..=15);
         let sites = hosts.iter().map(|host| (address(host.id), Site::of(host.id)));
         network.spread(sites.collect(), Duration::from_millis(latency_ms));
+    }
+    if let Some((bucket, busy)) = context.bucket().zip(plan.shape.busy) {
+        bucket.set_latency(busy.bucket_ms);
     }
     let mut files = hosts.iter().filter_map(|host| host.hardware.files.as_ref());
     files.next().inspect(|first| first.install_folder_lora());

@@ -204,7 +204,14 @@ impl Swarm {
     }
 
     fn enable(&mut self, feature: Feature, percent: u64) -> bool {
-        let is_in = self.rng.chance(percent);
+        let shape = &self.plan.shape;
+        let is_in = self.rng.chance(match feature {
+            // A tenant deletes its jobs over HTTP.
+            Feature::Bucket | Feature::Http | Feature::Keys if shape.busy.is_some() => 100,
+            // No node would be left with the storage or the language model.
+            Feature::MinimalSpare | Feature::Chat if shape.may_replace_all() => 0,
+            _ => percent,
+        });
         self.plan.acts.extend(is_in.then_some(Act { at_ms: 0, kind: ActKind::Enable { feature } }));
         is_in
     }

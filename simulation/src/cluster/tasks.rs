@@ -27,7 +27,7 @@ pub(super) fn play(context: &Arc<Context>) {
         context.operator.use_key(Key::Root);
         intruder::start(context, None);
     }
-    let peers: Vec<u64> = (1..=context.plan.shape.peers).collect();
+    let peers: Vec<u64> = (1..=context.plan.shape.endpoints()).collect();
     let client = clients::operator(&context.operator, context.plan.shape.seed, &peers);
     for (at_ms, task) in context.plan.tasks() {
         if matches!(task, Task::Rehearse | Task::StartNamesake | Task::WipeAll) {
@@ -120,7 +120,7 @@ impl Operator {
 
     async fn add_lora(&self, number: u64, attempt: u64) -> Option<bool> {
         let (caller, machine) =
-            (&self.context.operator, 1 + (number + attempt) % self.context.plan.shape.peers);
+            (&self.context.operator, 1 + (number + attempt) % self.context.plan.shape.endpoints());
         let mut models = ModelsClient::new(caller.line("operator", &caller.address(machine)).ok()?);
         let add = async {
             let weights = Some(rollouts::upload(&mut models, lora(number)).await?);
@@ -134,7 +134,7 @@ impl Operator {
 
     async fn add_controlnet(&self, attempt: u64) -> Option<bool> {
         let (caller, machine) =
-            (&self.context.operator, 1 + attempt % self.context.plan.shape.peers);
+            (&self.context.operator, 1 + attempt % self.context.plan.shape.endpoints());
         let line = caller.line("operator", &caller.address(machine)).ok()?;
         let add = async {
             let file = rollouts::upload(&mut ModelsClient::new(line.clone()), controlnet()).await?;

@@ -99,6 +99,14 @@ const FEATURE_BUGS: &[Entry] = &[
         "a job that is too large for a worker counts as that worker's failure"),
     feature("too-large-fails-early", FeatureBug::TooLargeFailsEarly,
         "a job that is too large for one worker fails, although it fits another"),
+    feature("collection-ignores-backups", FeatureBug::CollectionIgnoresBackups,
+        "the image of a purged job is collected before a running backup has uploaded it"),
+    feature("hand-over-skips-files", FeatureBug::HandOverSkipsFiles,
+        "a leaving node hands over its images, but not its models, LoRAs and ControlNets"),
+    feature("archive-mark-ignores-index", FeatureBug::ArchiveMarkIgnoresIndex,
+        "the mark of an archived job lands on a later job with the same id"),
+    feature("released-job-deleted", FeatureBug::ReleasedJobDeleted,
+        "a released job is reported as deleted while it is being archived"),
 ];
 
 /// The bugs of the queue, the log and the client library. [`all`] also lists the others.

@@ -87,7 +87,10 @@ fn done(deed: &cluster::Deed, wished_ms: impl Fn(u64) -> Option<u64>) -> Option<
             wished_ms(job).filter(|at_ms| *at_ms < deed.at_ms)?;
             submission(number(TWINS + job), number(job))
         }
-        DeedKind::Order { .. } | DeedKind::Chat { .. } | DeedKind::Flood { .. } => return None,
+        DeedKind::Order { .. }
+        | DeedKind::Chat { .. }
+        | DeedKind::Flood { .. }
+        | DeedKind::Regenerate { .. } => return None,
         DeedKind::Watch { .. } | DeedKind::ReadSettings | DeedKind::Set { .. } => return None,
     };
     Some(request(deed.at_ms, deed.client, ask))

@@ -1,6 +1,7 @@
 //! The tests of the simulation, and of the source tree, as one program so that they are linked once.
 
 mod architecture;
+mod busy;
 mod checkers;
 mod cluster;
 mod command_line;

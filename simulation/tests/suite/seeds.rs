@@ -15,6 +15,7 @@
 //! | workers-that-come-and-go | written by hand: the only engines are on ephemeral workers, which stop and then vanish together |
 //! | a-greedy-tenant | written by hand: one tenant exceeds the retention limit with images, and then with cancelled jobs |
 //! | workers-of-two-sizes | written by hand: one batch fits only the large worker, and one fits none |
+//! | a-busy-cluster | written by hand: at its retention limit and with a slow bucket, a cluster without workers is moved to new machines |
 //! | a-node-with-another-model | written for the planted bug `lease-to-any-version`: jobs wait while a node with another model is idle |
 //! | a-candidate-that-fails-jobs | written for the planted bug `candidate-failure-counts`: a canary that passed its probes fails every job |
 //! | two-workers-in-the-primary | written for the planted bug `copy-in-same-region`: both nodes of the primary generate images |
@@ -62,7 +63,8 @@ fn what_failed_once_does_not_fail_again() {
 #[test]
 fn a_plan_of_whole_peers_is_one_for_the_core_rig_too() {
     let (mut faults, mut accepted) = (0, 0);
-    for seed in 1..=20 {
+    // The core rig leaves out the tenant that makes the load of a busy plan.
+    for seed in 1..=36 {
         let peers = Scenario::of(World::Cluster, seed).write();
         let core = Scenario::read(World::Core, &peers).expect("the core rig takes it");
         let played = core.play();

@@ -1,0 +1,102 @@
+//! The blobs that must be on a permanent member, and what the bucket must have of an archived job.
+//!
+//! Both follow the documentation, and share nothing with the product's inventory.
+
+use super::ensure;
+use atelier_peer::parameters::{loras_of, pictures_of};
+use atelier_state::{Archive, Digest, Job, State};
+use std::collections::BTreeMap;
+
+/// A blob that must be on a permanent member.
+#[derive(Clone, Debug)]
+pub(crate) struct Needed {
+    pub(crate) digest: Digest,
+    /// What it is part of, for messages.
+    pub(crate) owner: String,
+    /// Whether it is in the model store, and not among the images.
+    pub(crate) is_file: bool,
+    /// Whether it comes from a node's configuration, so that only a worker may have it at first.
+    pub(crate) may_be_on_worker: bool,
+}
+
+/// Lists the registered files, the files of unfinished jobs, and the images of the jobs that are
+/// not archived.
+pub(crate) fn needed(state: &State) -> Vec<Needed> {
+    let image = |digest, owner| Needed { digest, owner, is_file: false, may_be_on_worker: false };
+    let file = |digest, owner| Needed { is_file: true, ..image(digest, owner) };
+    let (registry, mut all) = (state.registry(), Vec::new());
+    for version in &registry.versions {
+        let may_be_on_worker = version.name.is_empty();
+        if may_be_on_worker && registry.active != Some(version.manifest.id()) {
+            continue;
+        }
+        for blob in version.manifest.blobs() {
+            let owner = format!("a file of the model {}", version.manifest.label());
+            all.push(Needed { may_be_on_worker, ..file(blob.digest, owner) });
+        }
+    }
+    for (name, files) in &registry.loras {
+        all.extend(files.blobs().map(|it| file(it.digest, format!("the registered file {name}"))));
+    }
+    for (id, job) in state.jobs().filter(|(_, job)| job.archive != Archive::Archived) {
+        let (kind, parameters) = (&job.submit.kind, &job.submit.parameters);
+        let inputs = pictures_of(kind, parameters).into_iter();
+        all.extend(inputs.map(|it| image(it, format!("an input image of job {id}"))));
+        all.extend(
+            job.artifacts.iter().map(|it| image(it.digest, format!("the image of job {id}"))),
+        );
+        if !job.phase.is_terminal() {
+            let files = loras_of(kind, parameters).into_iter().flat_map(|files| files.blobs());
+            all.extend(
+                files.map(|it| file(it.digest, format!("a LoRA or ControlNet of job {id}"))),
+            );
+        }
+    }
+    all
+}
+
+/// Checks that the objects below `results/`, given with their digests, have a job's description,
+/// results and input images in the directory of its id and accepted index.
+pub(crate) fn check_archived(job: &Job, objects: &BTreeMap<String, Digest>) -> Result<(), String> {
+    let is_own = |directory: &&str| {
+        let name = directory.rsplit('/').next().unwrap_or_default();
+        let accepted = name.strip_prefix(&format!("{}-", job.id()));
+        accepted.and_then(|it| it.parse().ok()) == Some(job.accepted.0)
+    };
+    let mut described = objects.keys().filter_map(|name| name.strip_suffix("/job.json"));
+    let Some(directory) = described.find(is_own) else {
+        let names = Vec::from_iter(objects.keys());
+        return Err(format!("it was accepted at {}, but the bucket has {names:?}", job.accepted.0));
+    };
+    for (at, image) in job.artifacts.iter().enumerate() {
+        let name = format!("{directory}/{at}.png");
+        ensure(objects.get(&name) == Some(&image.digest), || format!("{name} is not its image"))?;
+    }
+    let has = |digest: &Digest| {
+        objects.iter().any(|(name, it)| it == digest && name.starts_with(&format!("{directory}/")))
+    };
+    let inputs = pictures_of(&job.submit.kind, &job.submit.parameters);
+    ensure(inputs.iter().all(has), || format!("{directory} lacks an input image"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use atelier_state::{ArtifactRef, Command, JobId, LogIndex, Submit};
+
+    #[test]
+    fn an_archived_job_needs_its_own_image_under_its_accepted_index() {
+        let (mut state, id, own) = (State::new(), JobId(1), Digest([1; 32]));
+        state.apply(LogIndex(1), &Command::Submit(Submit::new(id, "k", Default::default())));
+        let mut job = state.job(id).expect("it is accepted").clone();
+        let (media_type, holders) = ("image/png".to_owned(), Vec::new());
+        job.artifacts.push(ArtifactRef { digest: own, bytes: 1, media_type, holders });
+        let check = |accepted: u64, image| {
+            let name = |file| format!("results/cluster-0/shop/{id}-{accepted}/{file}");
+            check_archived(&job, &[(name("job.json"), own), (name("0.png"), image)].into())
+        };
+        assert_eq!(check(1, own), Ok(()));
+        assert!(check(2, own).is_err(), "another job with its id");
+        assert!(check(1, Digest([2; 32])).is_err(), "another image");
+    }
+}
