@@ -4,8 +4,10 @@
 //! input image or as a mask. The log holds only digests. `atelier_imaging` handles the pixels.
 
 mod fit;
+mod renew;
 mod store;
 
+pub(crate) use renew::{SentUploads, inputs_of};
 pub(crate) use store::Uploader;
 
 use super::error::{internal, unavailable};
@@ -207,7 +209,12 @@ impl Gateway {
         let (size, png) = self.beside(normalized).await?;
         let named = context.tenant.as_deref().unwrap_or_default();
         let tenant = tenant_for(&context.principal.identity, named).to_owned();
-        Ok((self.keep(&Uploader { tenant, accepted: Vec::new() }, png).await?, size))
+        let stored = self.keep(&Uploader { tenant, accepted: Vec::new() }, png).await?;
+        if let Ok(digest) = stored.digest.parse() {
+            // Its holders have just received it, so its first jobs need not send it again.
+            self.sent_uploads.take_if_due(digest, self.parts.clock.now());
+        }
+        Ok((stored, size))
     }
 
     /// Keeps a preview as large as its picture would be, at this peer alone: it is asked for at once, or never.

@@ -158,6 +158,7 @@ pub struct Gateway {
     parts: GatewayParts,
     /// For pictures that clients send.
     turns: input_images::Turns,
+    sent_uploads: input_images::SentUploads,
     /// For answers that clients are reading.
     reading: Arc<Reading>,
     /// What the model takes, as others told.
@@ -185,6 +186,7 @@ impl Gateway {
             mounts: Default::default(),
             open_meters: Arc::default(),
             turns: input_images::Turns::default(),
+            sent_uploads: input_images::SentUploads::default(),
             reading: Arc::default(),
             known: models::defaults::Known::default(),
             last_lora_refresh: models::loras::LastRefresh::default(),

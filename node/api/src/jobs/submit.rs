@@ -7,7 +7,7 @@ use crate::convert::{Stamp, or_default};
 use crate::error::{
     bytes_full, image_store_full, internal, no_space, refused, status, unavailable,
 };
-use crate::input_images::Uploader;
+use crate::input_images::{Uploader, inputs_of};
 use crate::messages::{Message, errors};
 use crate::{Gateway, RequestContext, tenant_for};
 use atelier_artifacts::CacheUsage;
@@ -142,8 +142,10 @@ impl Gateway {
         let uploader =
             Uploader { tenant: job.tenant.clone(), accepted: accepted.unwrap_or_default() };
         drop(state);
+        let inputs = inputs_of(&image);
         job.warnings.extend(self.fit(context, &uploader, &mut image).await?);
         job.warnings.extend(self.fit_control_image(context, &uploader, &mut image).await?);
+        self.renew_uploads(&uploader, inputs, &image).await;
         job.warnings.extend(super::options::check(&image)?);
         Ok(wire::SubmitRequest { parameters: Some(Parameters::TextToImage(image)), ..job })
     }
