@@ -282,7 +282,7 @@ pub(crate) fn job(job: &Job, position: u64) -> wire::Job {
     }
 }
 
-/// As [`job`], with the reason why a queued job cannot start.
+/// As [`job`], with its model's defaults, or the reason why a queued job cannot start.
 pub(crate) fn job_in(state: &State, found: &Job, position: u64) -> wire::Job {
     let mut workers = state.ready_workers(found.submit.queue.as_deref());
     let reason = match found.phase {
@@ -290,7 +290,23 @@ pub(crate) fn job_in(state: &State, found: &Job, position: u64) -> wire::Job {
         Phase::Queued if workers.all(|(id, _)| state.avoids(found, id)) => "no_worker",
         _ => "",
     };
-    wire::Job { waiting_reason: reason.to_owned(), ..job(found, position) }
+    wire::Job { waiting_reason: reason.to_owned(), ..with_defaults(state, job(found, position)) }
+}
+
+/// Fills in the size and steps that a job left to the model that runs or ran it.
+///
+/// The stored job keeps its zeros, since a retry must equal it. So does a queued job, which may yet
+/// run on another version.
+pub(crate) fn with_defaults(state: &State, mut job: wire::Job) -> wire::Job {
+    if job.phase() != wire::Phase::Queued
+        && let Some(defaults) = state.fleet().defaults.get(&job.model)
+        && let Some(wire::job::Parameters::TextToImage(image)) = &mut job.parameters
+    {
+        image.width = or_default(image.width, defaults.width);
+        image.height = or_default(image.height, defaults.height);
+        image.steps = or_default(image.steps, defaults.steps);
+    }
+    job
 }
 
 fn failed_attempt(attempt: &Attempt) -> wire::FailedAttempt {

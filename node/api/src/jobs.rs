@@ -9,6 +9,7 @@ pub(crate) mod guidance;
 mod hold;
 mod interpret;
 mod kept;
+mod kept_search;
 mod key_limits;
 mod key_lookup;
 mod meter;
@@ -206,7 +207,8 @@ impl Gateway {
         let job = convert::job_id(id)?;
         let view = match self.find_visible(context, job).await {
             Err(status) if status.code() == Code::NotFound => {
-                return self.archived_job(&context.principal.identity, job).await;
+                let archived = self.archived_job(&context.principal.identity, job).await?;
+                return Ok(convert::with_defaults(&self.view().state, archived));
             }
             found => found?,
         };

@@ -146,7 +146,6 @@ impl Shared {
         loop {
             if let Some(state) = self.current_state().filter(|state| state.node(node).is_some()) {
                 let known = state.registry().nodes.get(&node).cloned();
-                let defaults = self.unreported_defaults(&state);
                 let mut models = self.models(known.as_ref());
                 // A reported model can become active, so it must not exist on this worker alone.
                 if state.is_ephemeral(node) && !self.findings().is_own_copied {
@@ -158,6 +157,8 @@ impl Shared {
                 if models != known {
                     self.propose(RegistryChange::Report(node, models)).await;
                 }
+                // The report may just have registered the version, and its first job needs these.
+                let defaults = self.unreported_defaults(&self.state());
                 if let Some(change) = defaults {
                     self.propose_command(Command::ChangeFleet(change)).await;
                 }

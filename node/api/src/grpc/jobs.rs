@@ -25,9 +25,8 @@ impl Jobs for Gateway {
     ) -> Result<Response<wire::ListKeptJobsReply>, Status> {
         let (context, request) = (self.context_of(&request), request.into_inner());
         let (limit, after) = ((request.limit > 0).then_some(request.limit), filled(&request.after));
-        let mut page = self.read_kept_jobs(&context, limit, after, request.purged).await?;
-        let filter = JobFilter::new(None, None, filled(&request.search));
-        page.jobs.retain(|job| filter.matches_prompt_of(job));
+        let search = filled(&request.search);
+        let page = self.search_kept_jobs(&context, limit, after, request.purged, search).await?;
         let list = wire::ListKeptJobsReply {
             jobs: page.jobs,
             damaged: texts(&page.damaged),

@@ -12,7 +12,7 @@ use atelier_auth::Identity;
 use atelier_ports::view::View;
 use atelier_ports::{Clock, RaftStatus};
 use atelier_proto::client::v1 as wire;
-use atelier_state::{JobId, LogIndex};
+use atelier_state::{JobId, LogIndex, State};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, FuturesUnordered};
 use futures_util::{FutureExt, Stream, StreamExt};
@@ -186,13 +186,14 @@ pub(crate) async fn end_of(
         }
     }
     loop {
-        match visible_job(&view.borrow().state, &identity, job) {
-            None => return End::Unknown(job),
-            Some(job) if job.phase.is_terminal() => {
-                return End::Ended(Box::new(convert::job(job, 0)));
-            }
-            Some(_) => {}
+        if let Some(end) = end_in(&view.borrow().state, &identity, job) {
+            return end;
         }
         sight.changed().await;
     }
+}
+
+fn end_in(state: &State, identity: &Identity, id: JobId) -> Option<End> {
+    let Some(job) = visible_job(state, identity, id) else { return Some(End::Unknown(id)) };
+    job.phase.is_terminal().then(|| End::Ended(Box::new(convert::job_in(state, job, 0))))
 }

@@ -48,7 +48,8 @@ pub(super) async fn kept(State(http): State<HttpState>, call: HttpRequest, uri: 
     let limit = query.get("limit").map(str::parse).transpose();
     let limit = limit.map_err(|_| invalid("limit", "expected a number from 1 to 100"))?;
     let (context, after) = (call.read_context(&query), filled(query.get("after")));
-    let page = http.gateway.read_kept_jobs(&context, limit, after, query.says("purged")).await?;
+    let purged = query.says("purged");
+    let page = http.gateway.search_kept_jobs(&context, limit, after, purged, None).await?;
     Ok(ok(&KeptJobs::new(&page, &http.links(&call.identity))))
 }
 
