@@ -64,6 +64,22 @@ def test_every_kind_of_input_gives_the_same_image(client, job, tmp_path):
     assert results[0].image and results[0].control_image
 
 
+@pytest.mark.parametrize("option", ["image", "mask"])
+def test_an_expired_upload_is_uploaded_again(cluster, relay, option):
+    photo, proxy = PIL.Image.new("RGB", (100, 70), "white"), relay()
+    with cluster.client(proxy.url) as client:
+        upload = client.upload(photo)
+        # No node has this digest, as after a collection.
+        object.__setattr__(upload, "digest", "e" * 64)
+        (job,) = client.map(["a dog"], steps=2, **{"image": photo, option: upload})
+        assert job.phase == "succeeded" and len(proxy.sent("/artifacts")) == 2
+        with pytest.raises(atelier.NotFoundError):
+            client.submit("a dog", **{"image": photo, option: atelier.Upload(upload.digest)})
+        with pytest.raises(atelier.NotFoundError):
+            client.submit("a dog", image=client.upload(photo), model_version="unknown")
+        assert len(proxy.sent("/artifacts")) == 3
+
+
 @pytest.mark.parametrize(
     ("mode", "extension", "orientation"),
     [

@@ -16,7 +16,7 @@ from ._fleet import Scaling, Usage, UsageRow
 from ._inputs import ImageInput, read_image
 from ._jobs import Jobs, within
 from ._models import DeletedJobs, Event, Job, Phase, Upload, parse
-from ._request import Options, Request, check_size, id_of, prepare
+from ._request import Options, Request, check_size, id_of, prepare, remember_content
 from ._retry import Nodes
 from ._runtime import Runner, clean_up
 from ._transport import Transport
@@ -219,9 +219,10 @@ class AsyncClient:
             params["after"] = page["next"]
 
     async def upload(self, image: ImageInput) -> Upload:
-        """Stores an input image for many jobs. It expires after ten minutes if no job uses it."""
+        """Stores an input image for many jobs. If it expires, they upload it again."""
         content = await self._runner.run(asyncio.to_thread(read_image, "image", image))
-        return parse(Upload, await self._request("POST", "/artifacts", content=check_size(content)))
+        data = await self._request("POST", "/artifacts", content=check_size(content))
+        return remember_content(parse(Upload, data), content)
 
     async def usage(
         self,

@@ -23,6 +23,8 @@ T = TypeVar("T")
 
 # Long enough to get past one frozen node.
 _ABANDON_TIMEOUT_S = 15.0
+# How often one submission uploads an expired image again.
+_REUPLOADS_MAX = 16
 
 
 class Jobs:
@@ -48,6 +50,22 @@ class Jobs:
             logger.warning("could not cancel job %s: %r", job_id, error)
 
     async def submit(self, submission: Submission, *, waits_if_full: bool = False) -> Job:
+        """Submits a job, and again after uploading each image that the node reports as missing."""
+        for _ in range(_REUPLOADS_MAX):
+            try:
+                return await self._submit(submission, waits_if_full)
+            except errors.NotFoundError as error:
+                missing = _missing_input(error)
+                if missing not in submission.uploads:
+                    raise
+            content = submission.uploads[missing]
+            stored = await self._transport.request(
+                "POST", "/artifacts", content=content, waits_if_full=waits_if_full
+            )
+            submission = submission.with_digest(missing, stored["digest"])
+        return await self._submit(submission, waits_if_full)
+
+    async def _submit(self, submission: Submission, waits_if_full: bool) -> Job:
         headers = {
             "Content-Type": b"application/json",
             "Idempotency-Key": submission.idempotency_key.encode(),
@@ -138,6 +156,12 @@ async def within(timeout: float | None, job_id: str, wait: Callable[[], Awaitabl
     except asyncio.TimeoutError:
         message = f"timed out waiting for job {job_id}, which continues; wait again or cancel it"
         raise errors.WaitTimeoutError(message, job_id=job_id) from None
+
+
+def _missing_input(error: errors.NotFoundError) -> str:
+    """Returns the digest of the input image that a submission lacks; empty for another cause."""
+    missing = (it for it in error.details if it["code"] == "input_image_not_found")
+    return next((str(it["args"]["digest"]) for it in missing), "")
 
 
 @contextmanager

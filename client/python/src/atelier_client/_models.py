@@ -150,7 +150,10 @@ class Event:
 
 @dataclass(frozen=True)
 class Upload:
-    """An input image that the cluster has. `Upload(job.image)` refers to a job's input."""
+    """An input image that the cluster has. `Upload(job.image)` refers to a job's input.
+
+    One that `upload` returned also holds the image's bytes, to upload them again if they expire.
+    """
 
     digest: str
 

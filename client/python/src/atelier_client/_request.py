@@ -7,7 +7,7 @@ import re
 import secrets
 import time
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Literal, TypedDict
 
 from ._errors import InvalidRequestError
@@ -17,6 +17,7 @@ from ._models import Job, Upload
 _CROCKFORD = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
 _ULID = re.compile(f"[0-7][{_CROCKFORD}]{{25}}")
 _BODY_BYTES_MAX = 64 << 20
+_IMAGE_OPTIONS = ("image", "mask", "control_image")
 
 
 class Options(TypedDict, total=False):
@@ -91,6 +92,29 @@ class Submission:
     body: bytes
     # The caller chose the id or key, so it can resume the job, and others may be waiting for it.
     is_named: bool
+    # The bytes of the uploads that the body names, by digest.
+    uploads: Mapping[str, bytes]
+
+    def with_digest(self, old: str, new: str) -> "Submission":
+        """Names another copy of an upload: a newer node may convert it to another digest."""
+        if old == new:
+            return self
+        fields = json.loads(self.body)
+        fields.update({name: new for name in _IMAGE_OPTIONS if fields.get(name) == old})
+        uploads = {**self.uploads, new: self.uploads[old]}
+        return replace(self, body=json.dumps(fields).encode(), uploads=uploads)
+
+
+class _Digest(str):
+    """An encoded `Upload` that can be uploaded again."""
+
+    content: bytes
+
+
+def remember_content(upload: Upload, content: bytes) -> Upload:
+    # Not a field, so that it stays out of comparisons, `repr` and `asdict`.
+    object.__setattr__(upload, "_content", content)
+    return upload
 
 
 def new_job_id() -> str:
@@ -124,7 +148,8 @@ def prepare(prompt: object, options: Mapping[str, Any], shared: Mapping[str, Any
             "idempotency_key: expected 1 to 128 bytes of UTF-8 without spaces or double quotes"
         )
     body = json.dumps(fields, default=_scalar, allow_nan=False).encode()
-    return Submission(job_id, key, check_size(body), is_named)
+    uploads = {str(it): it.content for it in fields.values() if isinstance(it, _Digest)}
+    return Submission(job_id, key, check_size(body), is_named, uploads)
 
 
 def check_size(body: bytes) -> bytes:
@@ -148,12 +173,16 @@ def encode_options(options: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _encode(name: str, value: Any) -> Any:
-    if name in ("image", "mask", "control_image"):
+    if name in _IMAGE_OPTIONS:
         if not isinstance(value, Upload):
             return base64.b64encode(read_image(name, value)).decode()
         if not value.digest:
             raise InvalidRequestError(f"{name}: the Upload has no digest; pass an image")
-        return value.digest
+        if (content := getattr(value, "_content", None)) is None:
+            return value.digest
+        digest = _Digest(value.digest)
+        digest.content = content
+        return digest
     if name == "loras":
         if not isinstance(value, Mapping):
             raise TypeError(f"loras: expected weights by name, as in {{'ink': 0.8}}, got {value!r}")
