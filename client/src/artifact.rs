@@ -81,7 +81,8 @@ impl Client {
     }
 
     /// Uploads an input image for later jobs: a PNG, JPEG or WebP of at most 64 MiB and 50
-    /// megapixels. It is stored as a PNG while a job references it, or else for ten minutes.
+    /// megapixels. It is stored as a PNG, for ten minutes after its last use by a submission.
+    /// [`Client::upload_image`] has no such limit.
     ///
     /// # Errors
     /// - [`Error::Invalid`]: the format or size is not supported.

@@ -222,6 +222,10 @@ impl Client {
     /// # Cancel safety
     /// When dropped the outcome is unknown: submit the same value again.
     pub async fn submit_request(&self, request: &JobRequest) -> Result<Accepted, Error> {
+        self.with_uploads(request, || self.submit_with_retries(request)).await
+    }
+
+    async fn submit_with_retries(&self, request: &JobRequest) -> Result<Accepted, Error> {
         let kind = Kind::Submit(request.get_job_id());
         let request = self.prepare(request).await?;
         let mut budget = Budget::new(kind, self.options(), Instant::now());
@@ -252,8 +256,13 @@ impl Client {
 
     /// As [`Client::submit_request`], with its errors and cancel safety, but never retries.
     ///
-    /// For a job that a batch refused as full, [`Error::Full`] says how long to wait.
+    /// For a job that a batch refused as full, [`Error::Full`] says how long to wait. An expired
+    /// [`UploadedImage`](crate::UploadedImage) is still uploaded again.
     pub async fn submit_once(&self, request: &JobRequest) -> Result<Accepted, Error> {
+        self.with_uploads(request, || self.submit_without_retries(request)).await
+    }
+
+    async fn submit_without_retries(&self, request: &JobRequest) -> Result<Accepted, Error> {
         let kind = Kind::Submit(request.get_job_id());
         let request = self.prepare(request).await?;
         let options = Options { retries_max: 0, ..self.options().clone() };

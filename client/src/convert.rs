@@ -32,7 +32,7 @@ fn malformed(what: String) -> Error {
     Error::Malformed { what }
 }
 
-fn job_id(text: &str) -> Result<JobId, Error> {
+pub(crate) fn job_id(text: &str) -> Result<JobId, Error> {
     text.parse().map_err(|_| malformed(format!("expected a job id, got {text:?}")))
 }
 

@@ -116,6 +116,14 @@ pub struct JobInfoPage {
     pub next: Option<String>,
 }
 
+impl JobInfoPage {
+    pub(crate) fn new(reply: wire::ListJobsReply) -> Result<Self, Error> {
+        let jobs = reply.jobs.into_iter().map(JobInfo::new).collect::<Result<_, _>>()?;
+        let next = Some(reply.next).filter(|next| !next.is_empty());
+        Ok(Self { jobs, total: reply.total, next })
+    }
+}
+
 impl From<JobInfo> for JobDetails {
     fn from(info: JobInfo) -> Self {
         let (archive, path) = (info.archive(), info.path().map(str::to_owned));
@@ -161,8 +169,6 @@ impl Client {
                 rpc.list_jobs(request).await
             })
             .await?;
-        let jobs = reply.jobs.into_iter().map(JobInfo::new).collect::<Result<_, _>>()?;
-        let next = Some(reply.next).filter(|next| !next.is_empty());
-        Ok(JobInfoPage { jobs, total: reply.total, next })
+        JobInfoPage::new(reply)
     }
 }

@@ -49,6 +49,7 @@ mod error;
 mod fleet;
 mod generate;
 mod job_info;
+mod jobs;
 mod leader_check;
 mod members;
 mod models;
@@ -66,6 +67,7 @@ mod settings;
 mod survey;
 mod types;
 mod upload;
+mod uploaded_image;
 mod wait;
 mod watch;
 
@@ -80,6 +82,7 @@ pub use error::{ArtifactError, ConnectError, Denial, Error, GenerateError, Tried
 pub use fleet::{FLEET_LEVEL, Scaling, Usage, UsageQuery, UsageRow, WaitingReason};
 pub use generate::{Generated, Image};
 pub use job_info::{JobInfo, JobInfoPage};
+pub use jobs::{DELETE_JOBS_MAX, DeletedJobs, KEPT_PAGE_JOBS_MAX, KeptPage, KeptQuery};
 pub use models::{MODEL_REGISTRY_LEVEL, check_lora_name, check_version_name};
 pub use mute::MutePlan;
 pub use options::{Entropy, Options, Tls};
@@ -106,4 +109,5 @@ pub use types::{
     Rollout, RolloutPhase, RolloutRequest, StorageFault, StorageFaultKind, VersionFile,
 };
 pub use upload::{UploadError, UploadProgress, UploadStage};
+pub use uploaded_image::UploadedImage;
 pub use watch::Watch;

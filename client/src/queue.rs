@@ -60,17 +60,15 @@ impl Client {
                 format!("{got} jobs in a batch, expected at most {BATCH_JOBS_MAX}; split it");
             return Err(Error::Invalid { message });
         }
-        let mut jobs = Vec::with_capacity(got);
-        for request in requests {
-            jobs.push(self.prepare(request).await?);
-        }
-        let request = wire::SubmitBatchRequest { jobs };
-        let reply = self
-            .call(Kind::Repeatable("submit the batch"), request, |mut rpc, request| async move {
-                rpc.submit_batch(request).await
-            })
-            .await?;
-        convert::batch_outcomes(requests, reply)
+        self.batch_with_uploads(requests).await
+    }
+
+    pub(crate) async fn submit_prepared(
+        &self,
+        request: wire::SubmitBatchRequest,
+    ) -> Result<wire::SubmitBatchReply, Error> {
+        let send = |mut rpc: Rpc, request| async move { rpc.submit_batch(request).await };
+        self.call(Kind::Repeatable("submit the batch"), request, send).await
     }
 
     /// Submits a failed job again as a new one. Repeating the request returns the same new job.

@@ -5,6 +5,7 @@ use atelier_proto::client::v1 as wire;
 
 use crate::error::Error;
 use crate::types::{Artifact, JobId, Lora, Submission};
+use crate::uploaded_image::UploadedImage;
 
 /// One job to submit. The same value may be submitted any number of times: it stays one job.
 ///
@@ -22,6 +23,15 @@ pub struct JobRequest {
     image: wire::TextToImage,
     /// The rest of the message; its id and parameters are set when it is sent.
     job: wire::SubmitRequest,
+    uploads: Uploads,
+}
+
+/// The images that can be uploaded again. Their digests are set when the request is sent.
+#[derive(Clone, Debug, Default, PartialEq)]
+struct Uploads {
+    input: Option<Box<UploadedImage>>,
+    mask: Option<Box<UploadedImage>>,
+    control: Option<Box<UploadedImage>>,
 }
 
 impl JobRequest {
@@ -32,7 +42,13 @@ impl JobRequest {
 
     fn with_id(id: JobId, prompt: String) -> Self {
         let image = wire::TextToImage { prompt, images: 1, ..Default::default() };
-        Self { id, seed: None, image, job: wire::SubmitRequest::default() }
+        Self {
+            id,
+            seed: None,
+            image,
+            job: wire::SubmitRequest::default(),
+            uploads: Uploads::default(),
+        }
     }
 
     /// Sets whether the prompts reach the model as they are, with LoRA tags and weights as words.
@@ -90,13 +106,29 @@ impl JobRequest {
     /// Sets the input image, as [`Client::put_artifact`](crate::Client::put_artifact) returned it.
     pub fn input_image(mut self, image: &Artifact) -> Self {
         self.image.source.get_or_insert_default().image.clone_from(&image.digest);
+        self.uploads.input = None;
         self
+    }
+
+    /// As [`Self::input_image`], for an image that is uploaded again if it has expired.
+    pub fn input_upload(self, image: &UploadedImage) -> Self {
+        let mut request = self.input_image(&image.artifact());
+        request.uploads.input = Some(Box::new(image.clone()));
+        request
     }
 
     /// Sets the inpainting mask of the input image: its light areas are regenerated.
     pub fn mask(mut self, mask: &Artifact) -> Self {
         self.image.source.get_or_insert_default().mask.clone_from(&mask.digest);
+        self.uploads.mask = None;
         self
+    }
+
+    /// As [`Self::mask`], for a mask that is uploaded again if it has expired.
+    pub fn mask_upload(self, image: &UploadedImage) -> Self {
+        let mut request = self.mask(&image.artifact());
+        request.uploads.mask = Some(Box::new(image.clone()));
+        request
     }
 
     /// Sets how much the input image changes, 0.001 to 1.
@@ -150,7 +182,15 @@ impl JobRequest {
     /// returned it.
     pub fn control_image(mut self, image: &Artifact) -> Self {
         self.image.control.get_or_insert_default().image.clone_from(&image.digest);
+        self.uploads.control = None;
         self
+    }
+
+    /// As [`Self::control_image`], for an image that is uploaded again if it has expired.
+    pub fn control_upload(self, image: &UploadedImage) -> Self {
+        let mut request = self.control_image(&image.artifact());
+        request.uploads.control = Some(Box::new(image.clone()));
+        request
     }
 
     /// Enlarges each image by a factor of 1 to 4, and refines it in a second pass.
@@ -271,8 +311,22 @@ impl JobRequest {
         }
     }
 
+    pub(crate) fn uploads(&self) -> impl Iterator<Item = &UploadedImage> {
+        let Uploads { input, mask, control } = &self.uploads;
+        [input, mask, control].into_iter().filter_map(Option::as_deref)
+    }
+
     pub(crate) fn to_wire(&self) -> wire::SubmitRequest {
-        let image = wire::TextToImage { seed: self.get_seed(), ..self.image.clone() };
+        let mut image = wire::TextToImage { seed: self.get_seed(), ..self.image.clone() };
+        if let Some(input) = &self.uploads.input {
+            image.source.get_or_insert_default().image = input.artifact().digest;
+        }
+        if let Some(mask) = &self.uploads.mask {
+            image.source.get_or_insert_default().mask = mask.artifact().digest;
+        }
+        if let Some(control) = &self.uploads.control {
+            image.control.get_or_insert_default().image = control.artifact().digest;
+        }
         let parameters = Some(wire::submit_request::Parameters::TextToImage(image));
         wire::SubmitRequest { job_id: self.id.to_string(), parameters, ..self.job.clone() }
     }

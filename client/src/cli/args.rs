@@ -147,7 +147,7 @@ fn with_output_tip(mut error: clap::Error) -> clap::Error {
 pub(crate) enum Command {
     /// Generate an image from a prompt and wait for it
     Generate(Box<GenerateArgs>),
-    /// Submit, list, watch, fetch, cancel, retry and purge jobs
+    /// Submit, list, watch, fetch, cancel, retry, delete and purge jobs
     Job(JobArgs),
     /// Show queue statistics, pause or resume the queue, or set its limits
     Queue(QueueArgs),

@@ -89,7 +89,9 @@ fn look(change: &str) -> &'static str {
     match change {
         "change the settings" => "check before retrying: `atelier config history`",
         "hand the lead over" => "check before retrying: `atelier cluster status`",
-        "cancel the job" | "retry the job" | "purge jobs" => "retry the command: it is idempotent",
+        "cancel the job" | "retry the job" | "purge jobs" | "delete jobs" => {
+            "retry the command: it is idempotent"
+        }
         "send the picture" => "retry the command: an identical image is stored only once",
         "purge the oldest jobs" => "check before retrying: `atelier job list`",
         "submit the batch" => {

@@ -18,7 +18,7 @@ pub(crate) fn failed_attempt(attempt: wire::FailedAttempt) -> FailedAttempt {
 
 /// One outcome for each submission, in their order.
 pub(crate) fn batch_outcomes(
-    submissions: &[JobRequest],
+    submissions: &[&JobRequest],
     reply: wire::SubmitBatchReply,
 ) -> Result<Vec<BatchOutcome>, Error> {
     let (expected, got) = (submissions.len(), reply.outcomes.len());

@@ -9,6 +9,7 @@ mod batch_files;
 mod commands;
 mod demo;
 mod fleet;
+mod jobs;
 mod library;
 mod minority;
 mod operate;

@@ -1,5 +1,7 @@
 //! Chooses between a leader-confirmed read and a stale read.
 
+use std::time::Duration;
+
 use atelier_client::{Client, Status, Survey};
 
 use super::args::StaleArgs;
@@ -19,14 +21,27 @@ pub(crate) struct Reader {
 impl Reader {
     /// Without `--stale` a leader must answer the peer that is asked; with it the one that has come furthest will do.
     pub(crate) async fn new(context: &Context, stale: StaleArgs) -> Result<Self, Failure> {
+        Self::within(context, stale, PATIENCE_ASK).await
+    }
+
+    /// As [`Reader::new`], with another default timeout.
+    pub(crate) async fn within(
+        context: &Context,
+        stale: StaleArgs,
+        default: Duration,
+    ) -> Result<Self, Failure> {
         if !stale.stale {
-            return Ok(Self { client: context.client(PATIENCE_ASK)?, stale: None });
+            return Ok(Self { client: context.client(default)?, stale: None });
         }
-        Self::unconfirmed(context).await
+        Self::unconfirmed_within(context, default).await
     }
 
     /// Takes the word of the peer that has come furthest, whether or not a leader confirms it.
     pub(crate) async fn unconfirmed(context: &Context) -> Result<Self, Failure> {
+        Self::unconfirmed_within(context, PATIENCE_ASK).await
+    }
+
+    async fn unconfirmed_within(context: &Context, default: Duration) -> Result<Self, Failure> {
         let client = context.any_client(PATIENCE_ASK)?;
         let survey = client.survey().await;
         let Some((address, status)) = furthest(&survey) else {
@@ -36,7 +51,7 @@ impl Reader {
             }
             return Err(explain::no_response(context, &survey).await);
         };
-        let client = context.client_of(address, PATIENCE_ASK)?;
+        let client = context.client_of(address, default)?;
         Ok(Self { client, stale: Some(StaleView::new(address, status)) })
     }
 

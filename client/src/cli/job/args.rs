@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use atelier_client::{JobId, Phase};
-use clap::builder::{EnumValueParser, TypedValueParser};
+use clap::builder::{EnumValueParser, NonEmptyStringValueParser, TypedValueParser};
 use clap::{Subcommand, ValueEnum};
 use encoding_rs::Encoding;
 
@@ -123,6 +123,8 @@ pub(crate) enum JobCommand {
     },
     /// Resubmit failed jobs as new jobs, and print the new ids
     Retry(RetryArgs),
+    /// Delete your finished jobs, except kept ones; asks for confirmation unless --yes is given
+    Delete(DeleteArgs),
     /// Delete finished jobs; asks for confirmation unless --yes is given
     Purge(PurgeArgs),
 }
@@ -164,6 +166,20 @@ pub(crate) struct ListArgs {
     /// List the requests to this served model instead of image jobs
     #[arg(long, value_name = "MODEL")]
     pub(crate) served: Option<String>,
+    /// List only jobs whose prompt contains this text, in any case
+    #[arg(
+        long,
+        value_name = "TEXT",
+        value_parser = NonEmptyStringValueParser::new(),
+        conflicts_with = "served"
+    )]
+    pub(crate) search: Option<String>,
+    /// List the kept jobs that have succeeded, including those that are only in object storage
+    #[arg(long, conflicts_with_all = ["phase", "served"])]
+    pub(crate) kept: bool,
+    /// With --kept, list only the jobs that have been purged
+    #[arg(long, requires = "kept", conflicts_with_all = ["phase", "served"])]
+    pub(crate) purged: bool,
     /// Maximum number of jobs to list
     #[arg(
         long,
@@ -172,7 +188,7 @@ pub(crate) struct ListArgs {
         allow_negative_numbers = true
     )]
     pub(crate) limit: u32,
-    /// Continue from the page token that a list of the same phases printed
+    /// Continue from the page token that a list with the same filters printed
     #[arg(long, value_name = "TOKEN", default_value = "", hide_default_value = true)]
     pub(crate) after: String,
     /// List all jobs, without a limit
@@ -256,6 +272,20 @@ pub(crate) struct RetryArgs {
     /// Print the ids of the jobs that would be retried, without retrying them
     #[arg(long)]
     pub(crate) dry_run: bool,
+}
+
+/// Arguments of `job delete`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct DeleteArgs {
+    /// Ids of finished jobs
+    #[arg(required = true, value_name = "ID")]
+    pub(crate) ids: Vec<JobId>,
+    /// Show which jobs would be deleted, without deleting them
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long, conflicts_with = "dry_run")]
+    pub(crate) yes: bool,
 }
 
 /// Arguments of `job purge`.

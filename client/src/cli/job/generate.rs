@@ -27,7 +27,7 @@ pub(crate) async fn run(context: &Context, args: GenerateArgs) -> Result<Exit, F
     let request = args.wanted.request(&args.prompt);
     context.say_on_interrupt(format!("submit it again with --job-id {}", request.get_job_id()));
     if args.no_wait {
-        let request = InputImages::default().attach(&client, request, &args.wanted).await?;
+        let request = InputImages::new(&args.wanted).attach(&client, request, &args.wanted).await?;
         return submit(context, &client, &request).await;
     }
     if args.output.as_deref() == Some(Path::new(STDOUT)) && args.wanted.images > 1 {
@@ -39,7 +39,7 @@ pub(crate) async fn run(context: &Context, args: GenerateArgs) -> Result<Exit, F
         check_picture(output)?;
     }
     let mut previews = args.preview.map(Previews::to).transpose()?;
-    let request = InputImages::default().attach(&client, request, &args.wanted).await?;
+    let request = InputImages::new(&args.wanted).attach(&client, request, &args.wanted).await?;
     let mut timeline = Timeline::new(Instant::now());
     let (progress, waiting) = (Progress::new(&context.line), Waiting::default());
     progress.say(&format!("submitting job {}", request.get_job_id()));

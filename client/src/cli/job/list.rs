@@ -1,6 +1,6 @@
 //! `atelier job list`.
 
-use atelier_client::{Client, Job, JobInfo, JobInfoPage, Phase};
+use atelier_client::{Client, Error, Job, JobInfo, JobInfoPage, Phase};
 
 use super::args::ListArgs;
 use crate::cli::connection::context::Context;
@@ -20,9 +20,13 @@ pub(super) async fn run(context: &Context, args: ListArgs) -> Result<Exit, Failu
     let reader = Reader::new(context, args.stale).await?;
     let phases: Vec<Phase> = args.phase.iter().copied().map(Phase::from).collect();
     let served = args.served.as_deref().unwrap_or_default();
+    let read = async |limit: u32, after: String| match &args.search {
+        Some(text) => reader.client.search_jobs(text, &phases, limit, &after).await,
+        None => reader.client.job_infos(served, &phases, limit, &after).await,
+    };
     let page = match args.all {
-        true => every(&reader.client, served, &phases, &args.after).await?,
-        false => reader.client.job_infos(served, &phases, args.limit, &args.after).await?,
+        true => all_pages(&args.after, |after| read(LIST_MAX, after)).await?,
+        false => read(args.limit, args.after.clone()).await?,
     };
     if context.output.is_json() {
         let jobs = page.jobs.iter().map(JobView::listed).collect();
@@ -49,9 +53,18 @@ pub(crate) async fn every(
     phases: &[Phase],
     after: &str,
 ) -> Result<JobInfoPage, Failure> {
-    let mut page = client.job_infos(served, phases, LIST_MAX, after).await?;
+    let read =
+        |after: String| async move { client.job_infos(served, phases, LIST_MAX, &after).await };
+    all_pages(after, read).await
+}
+
+async fn all_pages<F: Future<Output = Result<JobInfoPage, Error>>>(
+    after: &str,
+    read: impl Fn(String) -> F,
+) -> Result<JobInfoPage, Failure> {
+    let mut page = read(after.to_owned()).await?;
     while let Some(next) = page.next.take() {
-        let more = client.job_infos(served, phases, LIST_MAX, &next).await?;
+        let more = read(next.clone()).await?;
         page.jobs.extend(more.jobs);
         page.total = more.total;
         // A peer that names the same place again would be asked for ever.
@@ -70,8 +83,6 @@ pub(super) fn table<'a>(
 }
 
 fn row(output: Output, job: &Job) -> Vec<String> {
-    let prompt =
-        job.parameters.as_ref().map(|parameters| short(&parameters.prompt, PROMPT_CHARS_MAX));
     vec![
         job.job.to_string(),
         job.phase.to_string(),
@@ -79,6 +90,10 @@ fn row(output: Output, job: &Job) -> Vec<String> {
         dash(job.node),
         job.tenant.clone(),
         output.moment(job.submitted_ms),
-        dash(prompt),
+        prompt_cell(job),
     ]
+}
+
+pub(super) fn prompt_cell(job: &Job) -> String {
+    dash(job.parameters.as_ref().map(|parameters| short(&parameters.prompt, PROMPT_CHARS_MAX)))
 }

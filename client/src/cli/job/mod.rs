@@ -2,9 +2,11 @@
 
 pub(crate) mod args;
 mod cancel;
+mod delete;
 pub(crate) mod generate;
 mod inputs;
 mod keep;
+mod kept;
 mod list;
 mod named_options;
 mod options;
@@ -30,6 +32,8 @@ pub(crate) async fn run(context: &Context, command: JobCommand) -> Result<Exit, 
         JobCommand::Submit(args) => submit::run(context, *args).await,
         JobCommand::Retry(args) => retry::retry(context, args).await,
         JobCommand::Purge(args) => purge::purge(context, args).await,
+        JobCommand::Delete(args) => delete::run(context, args).await,
+        JobCommand::List(args) if args.kept => kept::run(context, args).await,
         JobCommand::List(args) => list::run(context, args).await,
         JobCommand::Show { id, stale } => {
             let reader = Reader::new(context, stale).await?;

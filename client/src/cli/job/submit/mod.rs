@@ -34,23 +34,24 @@ const DOWNLOADS_WAITING_MAX: usize = 2 * BATCH_JOBS_MAX;
 
 pub(crate) async fn run(context: &Context, args: SubmitArgs) -> Result<Exit, Failure> {
     let client = context.client(PATIENCE_CHANGE)?;
+    let mut inputs = InputImages::new(&args.wanted);
     let Some(path) = &args.file else {
         args.wanted.check()?;
         let request = args.wanted.request(&args.prompt.unwrap_or_default());
-        let request = InputImages::default().attach(&client, request, &args.wanted).await?;
+        let request = inputs.attach(&client, request, &args.wanted).await?;
         context.say_on_interrupt(format!("submit it again with --job-id {}", request.get_job_id()));
         return submit(context, &client, &request).await;
     };
     let (layout, rows) = file::read(path, &args).await?;
     let Some(directory) = &args.to else {
-        return submit_rows(context, &client, rows, Tally::new(layout, false), None).await;
+        return submit_rows(context, &client, rows, inputs, Tally::new(layout, false), None).await;
     };
     let downloads = Downloads::new(context, directory, args.metadata)?;
     let (sender, receiver) = mpsc::channel(DOWNLOADS_WAITING_MAX);
     let mut tally = Tally::new(layout, downloads.is_live() && context.output.is_terminal());
     tally.downloads = true;
     let (submitted, downloaded) = tokio::join!(
-        submit_rows(context, &client, rows, tally, Some(sender)),
+        submit_rows(context, &client, rows, inputs, tally, Some(sender)),
         downloads.run(context, &client, receiver),
     );
     match (submitted, downloaded) {
@@ -64,6 +65,7 @@ async fn submit_rows(
     context: &Context,
     client: &Client,
     mut rows: Rows,
+    mut inputs: InputImages,
     mut tally: Tally,
     downloads: Option<mpsc::Sender<Answered>>,
 ) -> Result<Exit, Failure> {
@@ -74,7 +76,7 @@ async fn submit_rows(
             warned.finish();
             return tally.finish(context);
         }
-        let (batch, unreadable) = requests(client, read).await;
+        let (batch, unreadable) = requests(client, &mut inputs, read).await;
         context.say_on_interrupt(tally.resume_hint());
         let sent = send::send(context, client, &batch, &mut tally).await;
         context.say_on_interrupt(tally.resume_hint());
@@ -99,9 +101,11 @@ async fn submit_rows(
 /// Turns rows into requests, up to the first failure.
 async fn requests(
     client: &Client,
+    inputs: &mut InputImages,
     rows: Vec<Result<Row, Failure>>,
 ) -> (Vec<Numbered>, Option<Failure>) {
-    let (mut inputs, mut batch) = (InputImages::default(), Vec::new());
+    inputs.next_batch();
+    let mut batch = Vec::new();
     for row in rows {
         let row = match row {
             Ok(row) => row,

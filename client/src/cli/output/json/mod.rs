@@ -62,6 +62,19 @@ pub(crate) enum Body {
         /// What `--after` takes for the next page; null behind the last one.
         next: Option<String>,
     },
+    KeptJobs {
+        jobs: Vec<JobView>,
+        /// The jobs whose record in object storage cannot be read.
+        damaged: Vec<String>,
+        next: Option<String>,
+    },
+    Deleted {
+        deleted: Vec<String>,
+        kept: Vec<String>,
+        unfinished: Vec<String>,
+        missing: Vec<String>,
+        dry_run: bool,
+    },
     Event {
         job: JobView,
         log_index: u64,
@@ -302,6 +315,9 @@ pub(crate) fn names(document: &Document) -> Vec<String> {
         "keys",
         "rows",
     ];
+    if let Body::Deleted { deleted, .. } = &document.body {
+        return deleted.clone();
+    }
     let document = value(document);
     let list = LISTS.iter().find_map(|list| document[*list].as_array());
     list.map_or_else(|| vec![&document], |list| list.iter().collect())
