@@ -104,7 +104,7 @@ fn a_backup_that_lacks_pictures_is_partial_and_says_what_that_means() {
         let text = stderr(&output);
         assert_eq!(code(&output), 7, "{}", told(&output));
         assert!(text.contains("warning: the backup of node 1 lacks 2 of its 3 images"), "{text}");
-        assert!(text.contains("start the nodes that are down"), "{text}");
+        assert!(text.contains("`atelier doctor` names") && !text.contains("are down"), "{text}");
     }
 }
 

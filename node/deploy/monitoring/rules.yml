@@ -372,7 +372,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: 'The newest backup in object storage lacks {{ $value }} images or model files'
-          action: 'No node could supply them. Start the nodes that are down, then run `atelier cluster backup`.'
+          action: 'No node could supply them at the time. `atelier doctor` names what is still missing, and why. Resolve that, then run `atelier cluster backup`. Until then, a restore has to choose between this backup and an older one.'
 
       - alert: AtelierBackupPruneFails
         expr: atelier_backup_prune_failing == 1

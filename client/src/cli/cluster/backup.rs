@@ -20,8 +20,10 @@ use crate::cli::output::text::{dash, note};
 const PATIENCE_BACKUP: Duration = Duration::from_secs(600);
 /// For each poll of a backup to object storage; the upload itself has no limit.
 const POLL_TIMEOUT: Duration = Duration::from_secs(30);
-/// What to do about pictures that a backup lacks.
-const LACKING_FIX: &str = "hint: start the nodes that are down and retry; to recreate a \
+/// What to do about files that a backup lacks, while a node does not respond.
+const DOWN_FIX: &str = "hint: start the nodes that are down and retry";
+/// The same while all respond.
+const LACKING_FIX: &str = "hint: `atelier doctor` names what is missing; to recreate a \
      permanently lost image, submit the same parameters and seed";
 
 pub(super) async fn run(context: &Context, is_full: bool) -> Result<Exit, Failure> {
@@ -52,12 +54,13 @@ pub(super) async fn run(context: &Context, is_full: bool) -> Result<Exit, Failur
         Exit::Ok if !lacking.is_empty() => Exit::Partial,
         exit => exit,
     };
+    let is_any_down = members.iter().any(|member| !member.alive);
     print(context, backups)?;
     for warning in &lacking {
         note(warning);
     }
     if !lacking.is_empty() {
-        note(LACKING_FIX);
+        note(if is_any_down { DOWN_FIX } else { LACKING_FIX });
     }
     Ok(exit)
 }

@@ -153,7 +153,8 @@ crate::message_catalog! {
         "check that the directory is mounted, writable and has free space; `atelier cluster \
          backup` retries now";
     pub(crate) fix_backup_images() =
-        "no node supplied them: start any node that is down, then run `atelier cluster backup`";
+        "no node supplied them at the time: resolve any other finding about nodes, models or stored \
+         data, then run `atelier cluster backup`";
 
     // Engines. `atelier demo` reads the last two integers of `engine_loading`.
     pub(crate) engine_none() = "none; this node only votes";

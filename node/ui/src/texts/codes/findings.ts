@@ -108,7 +108,8 @@ export const findings: Record<string, string> = {
     "请检查存储桶的端点、凭据和剩余空间；节点会自动重试，`atelier cluster backup` 可立即重试",
   fix_backup_directory:
     "请检查该目录是否已挂载、可写且有剩余空间；`atelier cluster backup` 可立即重试",
-  fix_backup_images: "没有节点能提供它们：请启动已停止的节点，然后运行 `atelier cluster backup`",
+  fix_backup_images:
+    "当时没有节点能提供它们：请先处理有关节点、模型或已存数据的其他问题，然后运行 `atelier cluster backup`",
 
   // Engines.
   engine_none: "无，该节点只参与投票",
