@@ -202,7 +202,7 @@ pub(crate) struct Restore {
     #[arg(env = "ATELIER_CONFIG", hide_env_values = true)]
     pub(crate) config: Option<PathBuf>,
     /// A backup's s3:// or file:// URL, or its file. The storage's URL, or a node's backup
-    /// directory, selects the newest complete backup.
+    /// directory, selects the cluster's newest backup; if that is incomplete, you must choose.
     #[arg(long, value_name = "BACKUP")]
     pub(crate) from: PathBuf,
     /// The age identity file for an encrypted backup.
@@ -211,6 +211,9 @@ pub(crate) struct Restore {
     /// Take the newest backup, even if images or model files are damaged or missing.
     #[arg(long)]
     pub(crate) allow_missing: bool,
+    /// Take the newest complete backup, even if there are newer ones.
+    #[arg(long, conflicts_with = "allow_missing")]
+    pub(crate) newest_complete: bool,
     /// Leave out the backup's API keys, and print a new admin key.
     #[arg(long)]
     pub(crate) drop_keys: bool,

@@ -1,18 +1,22 @@
 //! `atelierd restore`: says what is in a backup and how old it is, and fills an empty data directory from it.
 
+mod choice;
+
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use atelier_peer::backup::{
-    Backup, Contents, Identities, Pictures, Preference, Restoration, RestoreError, Selection, age,
-    check_empty, check_whole, find_in, replace_keys, restore_all,
+    Backup, Contents, Identities, Pictures, Preference, Restoration, RestoreError, Selected,
+    Selection, age, check_empty, check_whole, find_in, replace_keys, restore_all,
 };
 use atelier_peer::blobs;
 use atelier_peer::config::Config;
 use atelier_peer::peer::majority_beside;
+use atelier_peer::ports::blobs::BlobStore;
 use atelier_peer::ports::{Clock, Entropy};
 use atelier_peer::real::{SystemClock, SystemEntropy};
 use tokio::runtime::Runtime;
@@ -40,7 +44,7 @@ pub(crate) fn run(arguments: &Restore) -> Result<ExitCode> {
     };
     let now_ms = SystemClock::new().wall_ms();
     let runtime = Runtime::new().context("cannot start threads")?;
-    let mut backup = open(&runtime, arguments, &config)?;
+    let mut backup = open(&runtime, arguments, &arguments.from, &config)?;
     tell(&backup, now_ms);
     tell_changes(&backup);
     tell_access(&backup, &config, arguments.drop_keys, now_ms);
@@ -93,29 +97,37 @@ pub(crate) fn run(arguments: &Restore) -> Result<ExitCode> {
     Ok(if arguments.allow_missing { ExitCode::SUCCESS } else { exit_of(&contents) })
 }
 
-fn open(runtime: &Runtime, arguments: &Restore, config: &Config) -> Result<Backup> {
+fn open(runtime: &Runtime, arguments: &Restore, from: &Path, config: &Config) -> Result<Backup> {
     let mut wish = Preference::default();
     wish.takes_incomplete = arguments.allow_missing;
-    let backup = match url_of(&arguments.from) {
+    wish.takes_complete = arguments.newest_complete;
+    let selected = match url_of(from) {
         Some(url) => {
             let identities = identities(arguments.identity.as_deref())?;
             let allows_missing = arguments.allow_missing;
             let selection = Selection { url, identities, allows_missing, ..Selection::default() };
-            fetch(runtime, config, selection, &wish)?
+            runtime.block_on(Backup::select_in_bucket(selection, &wish, storage(config)))?
         }
-        None => match Backup::read_preferred(&arguments.from, &wish) {
+        None => match Backup::select_in_directory(from, &wish) {
             Err(missing @ RestoreError::Missing(_)) => {
                 // It may be `backup.directory` itself.
-                match find_in(&arguments.from, &config.cluster, None) {
+                match find_in(from, &config.cluster, None) {
                     Ok(newest) => bail!("{missing}\nthe newest below it is {}", newest.display()),
                     Err(RestoreError::Missing(_)) => bail!(missing),
                     Err(several) => bail!(several),
                 }
             }
-            read => read?,
+            selected => selected?,
         },
     };
-    Ok(backup.of_cluster(&config.cluster)?)
+    match selected {
+        Selected::Backup(backup) => Ok(backup.of_cluster(&config.cluster)?),
+        Selected::Undecided(choices) => {
+            let place = choice::ask(&choices, SystemClock::new().wall_ms())?;
+            open(runtime, arguments, Path::new(place), config)
+        }
+        _ => bail!("no backup was selected; give its URL or file as --from"),
+    }
 }
 
 fn explain(error: RestoreError, config: &Config) -> anyhow::Error {
@@ -138,16 +150,10 @@ pub(crate) fn identities(file: Option<&Path>) -> Result<Option<Identities>> {
     file.map(read).transpose()
 }
 
-/// Reads a backup from object storage, with the endpoint and credentials of `[storage]`.
-pub(crate) fn fetch(
-    runtime: &Runtime,
-    config: &Config,
-    selection: Selection<'_>,
-    wish: &Preference,
-) -> Result<Backup> {
+/// Returns the function that opens a URL with the endpoint and credentials of `[storage]`.
+pub(crate) fn storage(config: &Config) -> impl Fn(&str) -> Result<Arc<dyn BlobStore>, String> {
     let storage = with_standard_variables(config.storage.clone().unwrap_or_default());
-    let open = |url: &str| blobs::open(&storage.with_url(url)).map_err(|error| error.to_string());
-    Ok(runtime.block_on(Backup::fetch_preferred(selection, wish, open))?)
+    move |url: &str| blobs::open(&storage.with_url(url)).map_err(|error| error.to_string())
 }
 
 pub(crate) fn exit_of(contents: &Contents) -> ExitCode {

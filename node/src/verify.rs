@@ -16,7 +16,7 @@ use tokio::runtime::Runtime;
 use crate::cli::{Verify, sources};
 use crate::misconfigured;
 use crate::rehearsal::{Outcome, Rehearsal};
-use crate::restore::{exit_of, fetch, identities, tell, tell_contents, url_of};
+use crate::restore::{exit_of, identities, storage, tell, tell_contents, url_of};
 
 /// Verifies a backup, and removes what it restored.
 ///
@@ -99,9 +99,12 @@ fn open(runtime: &Runtime, arguments: &Verify, config: &Config) -> Result<Backup
     if arguments.config.is_some() {
         wish.running = runtime.block_on(running_cluster(config));
     }
+    let fetch = |selection| {
+        Ok(runtime.block_on(Backup::fetch_preferred(selection, &wish, storage(config)))?)
+    };
     if let Some(place) = name.filter(|name| name.contains('/')).map(Path::new) {
         return match url_of(place) {
-            Some(url) => fetch(runtime, config, Selection { url, ..selection }, &wish),
+            Some(url) => fetch(Selection { url, ..selection }),
             None => Ok(Backup::read_preferred(place, &wish)?),
         };
     }
@@ -109,8 +112,8 @@ fn open(runtime: &Runtime, arguments: &Verify, config: &Config) -> Result<Backup
     if is_file && config.backup.has_directory() {
         return Ok(Backup::find(&config.backup.directory, &config.cluster, name, &wish)?);
     }
-    let Some(storage) = &config.storage else {
+    let Some(bucket) = &config.storage else {
         bail!("give a backup's URL or path, or --config with storage.url or backup.directory");
     };
-    fetch(runtime, config, Selection { url: &storage.url, name, ..selection }, &wish)
+    fetch(Selection { url: &bucket.url, name, ..selection })
 }

@@ -1,18 +1,18 @@
 //! Weekly full and daily incremental backups in object storage.
 //!
 //! ```text
-//!   backups/<cluster>/<week>/images/<digest>                  each once a week
-//!                           /<time>-<index>-<node>/state/<n>  the pieces of a backup file
-//!                                                 /done       written last
-//!   backups/<cluster>/activity/<node>                         changes while that node is writing
+//!   backups/<cluster>/cluster-<id>/<week>/images/<digest>                  each once a week
+//!                                        /<time>-<index>-<node>/state/<n>  a backup file, in pieces
+//!                                                              /done       written last
+//!                                 /activity/<node>                         grows while it writes
 //! ```
 //!
 //! A backup exists only once its `done` does. Weeks share nothing but model files, so retention
 //! deletes whole weeks and needs no reference counts. Nodes hold only public keys.
 
 mod encryption;
-mod folder;
 mod layout;
+mod old_layout;
 mod prune;
 mod read;
 mod requests;
@@ -33,9 +33,9 @@ use atelier_artifacts::models::Models;
 use atelier_ports::backups::{BucketBackupService, Notices, Standing, StoredBackup};
 use atelier_ports::blobs::{BlobError, BlobStore};
 use atelier_ports::lineage::{base_of, generation_of};
-use atelier_state::NodeId;
+use atelier_state::{NodeId, State};
 use futures_util::future::BoxFuture;
-use layout::{BACKUPS, Catalog, describe, url};
+use layout::{BACKUPS, Catalog, describe};
 use requests::Requests;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,6 +44,9 @@ use tokio_util::sync::CancellationToken;
 
 /// The longest that one request waits for a backup.
 const WAIT_MAX: Duration = Duration::from_secs(2);
+/// How long a requested backup waits for a new cluster's first model, and between two checks.
+const MODEL_WAIT_MAX: Duration = Duration::from_secs(300);
+const MODEL_POLL: Duration = Duration::from_millis(100);
 /// How long after a start the lack of any backup is not reported. A first upload can take hours.
 const FIRST_MAX: Duration = Duration::from_secs(6 * 3_600);
 
@@ -109,6 +112,7 @@ pub struct BucketBackups {
     store: Arc<dyn BlobStore>,
     models: Option<Arc<Models>>,
     report: Box<dyn Fn(&Standing) + Send + Sync>,
+    is_model_pending: Box<dyn Fn(&State) -> bool + Send + Sync>,
     settings: BackupSettings,
     /// The cluster's name with its lineage.
     cluster: String,
@@ -132,12 +136,23 @@ impl BucketBackups {
             store,
             models,
             report,
+            is_model_pending: Box::new(|_| false),
             settings,
             cluster,
             requests,
             standing,
             notices,
         }
+    }
+
+    /// Makes backups wait while `is_pending` says that the cluster is about to get its first model.
+    /// A backup that is made without it counts as incomplete.
+    #[must_use]
+    pub fn with_pending_model(
+        self,
+        is_pending: impl Fn(&State) -> bool + Send + Sync + 'static,
+    ) -> BucketBackups {
+        BucketBackups { is_model_pending: Box::new(is_pending), ..self }
     }
 
     /// Makes backups when they are due or requested, until `shutdown`.
@@ -155,6 +170,21 @@ impl BucketBackups {
 
     fn owner(&self) -> Option<Owner> {
         Owner::of(&self.parts.view.borrow().state)
+    }
+
+    fn lacks_model(&self, state: &State) -> bool {
+        self.models.is_some() && (self.is_model_pending)(state)
+    }
+
+    fn awaits_model(&self) -> bool {
+        let state = self.parts.view.borrow().state.clone();
+        self.lacks_model(&state)
+    }
+
+    /// Reads this cluster's catalog. It is empty while a new cluster has no id.
+    async fn catalog(&self) -> Result<Catalog, BucketError> {
+        let Some(owner) = self.owner() else { return Ok(Catalog::default()) };
+        Catalog::of_owner(&*self.store, &self.cluster, owner).await
     }
 
     /// Describes the backups of every cluster with this one's name.
@@ -181,26 +211,29 @@ impl BucketBackups {
 
     /// Makes a backup, applies the retention, and updates `catalog`.
     async fn make(&self, catalog: &mut Catalog, full: bool) -> Result<StoredBackup, BucketError> {
-        let owned = Owner::with_state(&self.parts.view, &*self.parts.clock).await;
-        let (owner, state) = owned.map_err(|why| BucketError::Settings(why.to_owned()))?;
-        agreement::check_location(&state, self.node(), &*self.store)
-            .and_then(|()| agreement::check_encryption(&state, self.node(), &self.settings))
-            .map_err(BucketError::Settings)?;
+        let BackupParts { view, clock, artifacts, .. } = &self.parts;
+        Owner::wait(view, &**clock).await.map_err(BucketError::Settings)?;
+        let deadline = clock.now() + MODEL_WAIT_MAX;
+        while self.awaits_model() && clock.now() < deadline {
+            clock.sleep(MODEL_POLL).await;
+        }
         let (name, done) = loop {
-            *catalog = self.claim(owner).await?;
-            let state = self.parts.view.borrow().state.clone();
+            *catalog = self.catalog().await?;
+            let pin = artifacts.pin().await;
             let newest_index = catalog.newest().map_or(0, |(_, done)| done.log_index);
-            check_current(&state, newest_index).map_err(BucketError::Settings)?;
-            let plan = schedule::plan(catalog, &self.settings, self.parts.clock.wall_ms(), full);
-            match self.announced(&catalog.folder, self.write(catalog, plan, state)).await? {
+            agreement::check_location(pin.state(), self.node(), &*self.store)
+                .and_then(|()| {
+                    agreement::check_encryption(pin.state(), self.node(), &self.settings)
+                })
+                .and_then(|()| check_current(pin.state(), newest_index))
+                .map_err(BucketError::Settings)?;
+            let plan = schedule::plan(catalog, &self.settings, clock.wall_ms(), full);
+            match self.announced(self.write(catalog, plan, pin)).await? {
                 Some(written) => break written,
                 None => tracing::info!("another node has started a new week; backing up again"),
             }
         };
-        if catalog.finished.is_empty() && owner.id != 0 {
-            self.withdraw_claim(owner).await;
-        }
-        let (made, kind) = (describe(url(&*self.store, &name.directory()), Ok(&done)), done.kind);
+        let (made, kind) = (describe(&*self.store, &name, Ok(&done)), done.kind);
         tracing::info!(
             backup = made.place,
             ?kind,

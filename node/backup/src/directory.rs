@@ -4,19 +4,22 @@
 //! name gets a subfolder. Each image is stored once, however many backups name it.
 
 use super::file::{Head, UNFINISHED};
-use super::owner::{Chosen, Found, Owner, Preference, choose, format_id, id_of_folder, parse_id};
+use super::owner::{
+    Chosen, Found, Owner, Preference, choose, format_id, id_of_folder, is_complete, parse_id,
+};
 use super::{RestoreError, blocking};
 use atelier_artifacts::DirectoryShelf;
 use atelier_blobs::DirectoryBlobs;
 use atelier_ports::backups::{Standing, StoredBackup};
 use atelier_ports::blob_store::Shelf;
-use atelier_raft::base_of;
+use atelier_ports::lineage::{base_of, generation_of};
 use atelier_state::{Digest, LogIndex, NodeId};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 /// The extension of a backup file.
 const BACKUP: &str = "backup";
@@ -163,7 +166,7 @@ fn lacks_lora(backup: &Path) -> bool {
 
 /// Returns the cluster that a backup names, and its description.
 fn describe(backup: &Path) -> (Option<String>, StoredBackup) {
-    let place = backup.display().to_string();
+    let (place, log_index) = (backup.display().to_string(), index_of(backup));
     let read = || {
         let mut file = File::open(backup)?;
         Ok::<_, io::Error>((Head::read(&mut file)?, file.metadata()?.len()))
@@ -171,7 +174,12 @@ fn describe(backup: &Path) -> (Option<String>, StoredBackup) {
     let (head, bytes) = match read() {
         Ok(read) => read,
         Err(why) => {
-            return (None, StoredBackup { place, damage: why.to_string(), ..Default::default() });
+            let made = || backup.metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok();
+            let (made_ms, damage) = (made().map_or(0, |it| it.as_millis() as u64), why.to_string());
+            return (
+                None,
+                StoredBackup { place, made_ms, log_index, damage, ..Default::default() },
+            );
         }
     };
     let images = pictures_of(backup);
@@ -181,7 +189,7 @@ fn describe(backup: &Path) -> (Option<String>, StoredBackup) {
         is_full: true,
         node: head.node.0,
         made_ms: head.made_ms,
-        log_index: index_of(backup),
+        log_index,
         bytes,
         images: head.pictures.len() as u64,
         missing_images: missing.count() as u64,
@@ -210,7 +218,8 @@ fn found_in(of_node: &Path) -> Vec<Found> {
         let id = id_of(&folder).unwrap_or(0);
         let described: Vec<_> =
             files(&folder, BACKUP).unwrap_or_default().iter().map(|it| describe(it)).collect();
-        let usual = described.iter().find_map(|(lineage, _)| lineage.clone()).unwrap_or_default();
+        let usual = described.iter().find_map(|(lineage, _)| lineage.clone());
+        let usual = usual.or_else(|| lineage_of(of_node)).unwrap_or_default();
         let to_found = |(lineage, backup): (Option<String>, _)| Found {
             lineage: lineage.unwrap_or_else(|| usual.clone()),
             id,
@@ -221,15 +230,20 @@ fn found_in(of_node: &Path) -> Vec<Found> {
     found
 }
 
+/// Returns the lineage in the name of a node's folder.
+fn lineage_of(of_node: &Path) -> Option<String> {
+    Some(of_node.file_name()?.to_str()?.rsplit_once("-node-")?.0.to_owned())
+}
+
 /// Describes the backups of all nodes of all clusters with a name, oldest first. Blocks.
 pub(super) fn namesakes(above: &Path, cluster: &str) -> Vec<Found> {
-    let is_namesake = |entry: &fs::DirEntry| {
-        let name = entry.file_name().to_string_lossy().into_owned();
-        name.rsplit_once("-node-").is_some_and(|(of, _)| base_of(of) == base_of(cluster))
-    };
-    let nodes = fs::read_dir(above).into_iter().flatten().flatten().filter(is_namesake);
-    let mut found: Vec<Found> = nodes.flat_map(|node| found_in(&node.path())).collect();
-    found.sort_by_key(|it| (index_of(it.backup.place.as_ref()), it.backup.made_ms));
+    let is_namesake =
+        |it: &PathBuf| lineage_of(it).is_some_and(|of| base_of(&of) == base_of(cluster));
+    let nodes = fs::read_dir(above).into_iter().flatten().flatten().map(|entry| entry.path());
+    let mut found: Vec<Found> = nodes.filter(is_namesake).flat_map(|it| found_in(&it)).collect();
+    found.sort_by_key(|Found { backup, .. }| {
+        (backup.log_index, is_complete(backup), backup.made_ms)
+    });
     found
 }
 
@@ -238,7 +252,7 @@ pub(super) fn namesakes(above: &Path, cluster: &str) -> Vec<Found> {
 /// # Errors
 /// [`RestoreError::Missing`], and [`RestoreError::Bucket`] if several clusters have the name.
 pub fn find_in(above: &Path, cluster: &str, name: Option<&str>) -> Result<PathBuf, RestoreError> {
-    let wish = Preference { takes_incomplete: true, running: None };
+    let wish = Preference { takes_incomplete: true, ..Preference::default() };
     Ok(choose_in(above, cluster, name, &wish)?.place.into())
 }
 
@@ -258,12 +272,41 @@ pub(super) fn choose_of_node(of_node: &Path, wish: &Preference) -> Result<Chosen
     choose(&found_in(of_node), wish)?.ok_or_else(|| RestoreError::Missing(of_node.to_owned()))
 }
 
-/// Returns the `backup.directory` that a backup is in, if its path shows one. Blocks.
-pub(super) fn above(backup: &Path) -> Option<PathBuf> {
-    let is_of_node =
-        |it: &&Path| it.file_name().is_some_and(|name| name.to_string_lossy().contains("-node-"));
-    let backup = backup.canonicalize().ok()?;
-    Some(backup.ancestors().skip(1).take(2).find(is_of_node)?.parent()?.to_owned())
+/// Selects among all backups of the cluster that a node's folder belongs to: a node's id, and so its
+/// folder, changes when it is replaced. A copy of a folder under another name stands alone. Blocks.
+pub(super) fn choose_of_cluster(of_node: &Path, wish: &Preference) -> Result<Chosen, RestoreError> {
+    let mut found = found_in(of_node);
+    let name = of_node.canonicalize().unwrap_or_default().display().to_string();
+    let is_copy = name.rsplit_once("-node-").is_none_or(|(_, id)| id.parse::<u64>().is_err());
+    if let Some(Found { lineage, id, backup }) = found.last().filter(|_| !is_copy).cloned() {
+        let order = |it: &Found| (it.backup.log_index, is_complete(&it.backup), it.lineage.clone());
+        let known: BTreeSet<_> = found.iter().map(order).collect();
+        let others = related(around(backup.place.as_ref(), &lineage), &lineage, id);
+        // Without an id, a higher log index may be that of an earlier cluster.
+        let others = others.filter(|it| id != 0 || it.backup.made_ms > backup.made_ms);
+        found.extend(others.filter(|it| !known.contains(&order(it))));
+        found.sort_by_key(order);
+    }
+    choose(&found, wish)?.ok_or_else(|| RestoreError::Missing(of_node.to_owned()))
+}
+
+/// Keeps the backups with a cluster's id, of its lineage or a later one. Without an id, any cluster
+/// may be the same.
+pub(super) fn related(found: Vec<Found>, lineage: &str, id: u64) -> impl Iterator<Item = Found> {
+    found.into_iter().filter(move |it| {
+        let is_later = generation_of(&it.lineage) > generation_of(lineage);
+        (it.id == id || id == 0) && (it.lineage == lineage || is_later)
+    })
+}
+
+/// Describes the backups of a name in the `backup.directory` of a backup, or else in its folder. Blocks.
+pub(super) fn around(backup: &Path, cluster: &str) -> Vec<Found> {
+    let Ok(backup) = backup.canonicalize() else { return Vec::new() };
+    let of_node = backup.ancestors().skip(1).take(2).find(|it| lineage_of(it).is_some());
+    match of_node.and_then(Path::parent) {
+        Some(above) => namesakes(above, cluster),
+        None => backup.parent().map(found_in).unwrap_or_default(),
+    }
 }
 
 /// Returns the folder of a backup's images.

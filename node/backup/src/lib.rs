@@ -2,7 +2,7 @@
 //! ([`BucketBackups`]), and restores them.
 //!
 //! ```text
-//!   every backup.every_s, or asked ──► view ──► pictures that are not there yet ──► state ──► what is not kept goes
+//!   every backup.every_s, or asked ──► pin ───► pictures that are not there yet ──► state ──► what is not kept goes
 //!
 //!   <backup.directory>/<cluster>-node-<id>/<log index>.backup   the state at that entry, and which pictures belong to it
 //!                                         /pictures/<digest>    each once, however many backups name it
@@ -29,27 +29,26 @@ mod tests;
 pub use bucket::{BucketBackups, BucketError, BucketParts, Identities, Recipients, Selection};
 pub use directory::find_in;
 pub use file::Head;
-pub use owner::{Preference, Running};
+pub use owner::{Preference, Running, condition};
 pub use restore::{
     Backup, CACHE_FOLDER, Contents, Pictures, Restoration, RestoreError, RestoreTarget, Restored,
-    check_empty, check_whole, restore_into, restore_to,
+    Selected, check_empty, check_whole, restore_into, restore_to,
 };
 
-pub use atelier_ports::backups::age;
+pub use atelier_ports::backups::{StoredBackup, age};
 
 use atelier_artifacts::Artifacts;
+use atelier_artifacts::inventory::Pin;
 use atelier_artifacts::models::{Models, bucket as models};
-use atelier_engine::text_to_image::pictures_of;
-use atelier_ports::backups::{BackupService, Made, Notices, Standing, StoredBackup};
+use atelier_ports::backups::{BackupService, Made, Notices, Standing};
 use atelier_ports::mount::Mount;
 use atelier_ports::tasks;
 use atelier_ports::view::View;
 use atelier_ports::{Clock, RaftStatus};
-use atelier_state::{Digest, State};
+use atelier_state::State;
 use directory::Place;
 use futures_util::future::BoxFuture;
 use owner::Owner;
-use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -238,8 +237,8 @@ impl Backups {
         read: fn(&Path, Owner) -> io::Result<T>,
     ) -> io::Result<T> {
         let folder = self.folder().await?;
-        match Owner::with_state(&self.parts.view, &*self.parts.clock).await {
-            Ok((owner, _)) => blocking(move || read(&folder, owner)).await,
+        match Owner::wait(&self.parts.view, &*self.parts.clock).await {
+            Ok(owner) => blocking(move || read(&folder, owner)).await,
             Err(_) => Ok(none),
         }
     }
@@ -261,16 +260,19 @@ impl Backups {
     /// Makes a backup, and drops what is not kept.
     async fn make(&self) -> io::Result<Made> {
         let folder = self.folder().await?;
-        let owned = Owner::with_state(&self.parts.view, &*self.parts.clock).await;
-        let (owner, state) = owned.map_err(io::Error::other)?;
+        let owner =
+            Owner::wait(&self.parts.view, &*self.parts.clock).await.map_err(io::Error::other)?;
+        let pin = self.parts.artifacts.pin().await;
+        let (state, pictures) = (pin.state().clone(), pin.images().clone());
         let open = move || {
-            let place = Place::open(&folder, owner)?;
+            let place = Place::open(&folder, Owner::of(&state).unwrap_or(owner))?;
             owner::check_current(&state, place.newest_index()?).map_err(io::Error::other)?;
-            Ok((place, pictures_named_by(&state), state))
+            Ok((place, state))
         };
-        let (place, pictures, state) = blocking(open).await?;
-        let missing = self.copy(&place, &pictures).await?;
+        let (place, state) = blocking(open).await?;
+        let missing = copy_images(&place, &pin).await?;
         let missing_model_files = self.copy_loras(&place, &state).await?;
+        drop(pin);
         let (node, made_ms) = (self.parts.status.borrow().node, self.parts.clock.wall_ms());
         let (log_index, count) = (state.applied().0, pictures.len());
         let head = Head { cluster: self.cluster.clone(), node, made_ms, pictures };
@@ -303,22 +305,6 @@ impl Backups {
                 Ok(1)
             }
         }
-    }
-
-    /// Copies the pictures that are not there yet, and returns how many nobody gives.
-    async fn copy(&self, place: &Place, pictures: &BTreeSet<Digest>) -> io::Result<usize> {
-        let there = place.pictures().await?;
-        let mut missing = 0;
-        for picture in pictures.difference(&there) {
-            match self.parts.artifacts.fetch(*picture).await {
-                Ok(bytes) => place.put(*picture, bytes).await?,
-                Err(error) => {
-                    tracing::debug!(%error, "an image is missing from the backup");
-                    missing += 1;
-                }
-            }
-        }
-        Ok(missing)
     }
 }
 
@@ -366,12 +352,21 @@ impl BackupService for Backups {
     }
 }
 
-/// Results, and what unfinished or remembered jobs begin from.
-fn pictures_named_by(state: &State) -> BTreeSet<Digest> {
-    let jobs = state.jobs().map(|(_, job)| &job.submit);
-    let begun = jobs.flat_map(|submit| pictures_of(&submit.kind, &submit.parameters));
-    let begun = begun.filter(|_| !atelier_state::mutants::FeatureBug::BackupOmitsInputs.is_on());
-    state.artifact_digests().copied().chain(begun).collect()
+/// Copies the images that are not there yet, and returns how many no node supplied.
+async fn copy_images(place: &Place, pin: &Pin<'_>) -> io::Result<usize> {
+    let (there, mut missing) = (place.pictures().await?, 0);
+    pin.images().intersection(&there).for_each(|image| pin.release(*image));
+    for image in pin.images().difference(&there) {
+        match pin.fetch(*image).await {
+            Ok(bytes) => place.put(*image, bytes).await?,
+            Err(error) => {
+                tracing::debug!(%error, "an image is missing from the backup");
+                missing += 1;
+            }
+        }
+        pin.release(*image);
+    }
+    Ok(missing)
 }
 
 /// Does work that blocks, on a thread for such work.

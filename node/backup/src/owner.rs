@@ -17,15 +17,17 @@ use time::OffsetDateTime;
 use tokio::sync::watch;
 
 /// How long a backup waits for a new cluster to get its id.
-const ID_WAIT_MAX: Duration = Duration::from_secs(5);
+const ID_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The most incomplete backups that a restore offers.
+const CHOICES_MAX: usize = 8;
 const FOLDER_PREFIX: &str = "cluster-";
 
 /// The cluster that writes backups.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Owner {
     /// 0 until an upgrade has given the cluster one.
     pub(crate) id: u64,
-    upgraded_at: u64,
+    pub(crate) upgraded_at: u64,
 }
 
 impl Owner {
@@ -35,21 +37,20 @@ impl Owner {
         (state.features() > features::FIRST).then_some(Owner { id, upgraded_at })
     }
 
-    /// Returns the applied state and its owner, once there is one.
-    pub(crate) async fn with_state(
+    /// Returns the owner of the applied state, once there is one.
+    pub(crate) async fn wait(
         view: &watch::Receiver<View>,
         clock: &dyn Clock,
-    ) -> Result<(Owner, State), &'static str> {
+    ) -> Result<Owner, String> {
         let mut view = view.clone();
         tokio::select! {
             biased;
             _ = view.wait_for(|view| Owner::of(&view.state).is_some()) => {}
             () = clock.sleep(ID_WAIT_MAX) => {}
         }
-        let state = view.borrow().state.clone();
         let why = "the cluster is new, and gets its id only when every member has started; start \
                    the missing members, or remove them";
-        Ok((Owner::of(&state).ok_or(why)?, state))
+        Owner::of(&view.borrow().state).ok_or_else(|| why.to_owned())
     }
 
     /// Whether it made a backup that records this id, or 0 for none, and ends at this entry.
@@ -64,7 +65,7 @@ impl Owner {
         self.id == 0 || self.upgraded_at > 0
     }
 
-    /// Returns the subfolder that it uses where another cluster has the folder of its name.
+    /// Returns the name of its subfolder.
     pub(crate) fn folder(self) -> String {
         format!("{FOLDER_PREFIX}{}", format_id(self.id))
     }
@@ -111,6 +112,8 @@ pub(crate) struct Found {
 pub struct Preference {
     /// Takes the newest backup even if it lacks images or model files, and an older one does not.
     pub takes_incomplete: bool,
+    /// Takes the newest complete backup, even if there are newer ones.
+    pub takes_complete: bool,
     /// The cluster whose backup is wanted.
     pub running: Option<Running>,
 }
@@ -134,8 +137,10 @@ impl Running {
 #[derive(Debug)]
 pub(crate) struct Chosen {
     pub(crate) place: String,
-    /// What was passed over, and why.
+    /// The other clusters that were passed over.
     pub(crate) notes: Vec<String>,
+    /// As in [`Selected::Undecided`](crate::Selected); empty if the preference leaves no doubt.
+    pub(crate) choices: Vec<StoredBackup>,
 }
 
 /// Selects among backups that are sorted oldest first within each cluster; `None` if there are none.
@@ -151,28 +156,37 @@ pub(crate) fn choose(found: &[Found], wish: &Preference) -> Result<Option<Chosen
         (Some(own), _) => clusters.remove(own),
         (None, 1) => clusters.remove(0),
         (None, _) => {
-            let choices = clusters.iter().map(|backups| describe(preferred(backups)));
+            let choices = clusters.iter().flat_map(|backups| choices(backups)).map(describe);
             return Err(BucketError::SeveralClusters(choices.collect()));
         }
     };
-    let newest = chosen[chosen.len() - 1];
-    let taken = if wish.takes_incomplete { newest } else { preferred(&chosen) };
+    let mut offered = choices(&chosen);
+    let (newest, last) = (offered[0], offered[offered.len() - 1]);
+    if wish.takes_complete && !is_complete(&last.backup) {
+        let why = "no backup there is complete; without --newest-complete, the newest is restored";
+        return Err(BucketError::Settings(why.to_owned()));
+    }
+    let is_damaged = !newest.backup.damage.is_empty();
+    let taken =
+        if !wish.takes_complete && (wish.takes_incomplete || is_damaged) { newest } else { last };
+    if wish.takes_complete || wish.takes_incomplete || offered.len() == 1 {
+        offered.clear();
+    }
     let other = |backups: &Vec<&Found>| {
-        let other = describe(preferred(backups));
+        let other = describe(choices(backups)[0]);
         format!("this is the running cluster's backup; another cluster or lineage has\n  {other}")
     };
     let mut notes: Vec<String> = clusters.iter().map(other).collect();
     if !is_own(taken) {
         notes.push("this is another cluster's backup; the running cluster has none".to_owned());
     }
-    let StoredBackup { place, missing_images, missing_model_files, .. } = &newest.backup;
-    if *place != taken.backup.place {
-        notes.push(format!(
-            "a newer backup was skipped, because it lacks {missing_images} of its images and \
-             {missing_model_files} of its model files; --allow-missing takes it: {place}"
-        ));
-    }
-    Ok(Some(Chosen { place: taken.backup.place.clone(), notes }))
+    let choices = offered.into_iter().map(|it| it.backup.clone()).collect();
+    Ok(Some(Chosen { place: taken.backup.place.clone(), notes, choices }))
+}
+
+/// Returns the note for a backup that was selected although its cluster has a `newer` one.
+pub(crate) fn passed_over(newer: &StoredBackup) -> String {
+    format!("a newer backup was skipped ({}): {}", condition(newer), newer.place)
 }
 
 /// Returns the lineage of a cluster's name with the most restores. The next restore must follow it,
@@ -182,7 +196,7 @@ pub(crate) fn latest_lineage(own: &str, others: impl IntoIterator<Item = String>
     others.chain([own.to_owned()]).max_by_key(|it| generation_of(it)).unwrap_or_default()
 }
 
-/// Returns a backup of each other cluster among those with a cluster's name, of the lineage that
+/// Returns the newest backup of each other cluster among those with a cluster's name, of the lineage that
 /// backed up last. Those with images come first.
 ///
 /// A restored cluster gets none: its operator has already chosen between them.
@@ -196,7 +210,7 @@ pub(crate) fn other_clusters(
     let others = clusters.filter(|backups| !backups.iter().all(|it| is_own(it)));
     let mut ids = BTreeSet::new();
     let others = others.filter(|backups| ids.insert(backups[0].id));
-    let mut backups: Vec<_> = others.map(|backups| preferred(&backups).backup.clone()).collect();
+    let mut backups: Vec<_> = others.map(|backups| choices(&backups)[0].backup.clone()).collect();
     backups.sort_by_key(|backup| backup.images == 0);
     backups
 }
@@ -212,10 +226,27 @@ fn by_cluster(found: &[Found]) -> Vec<Vec<&Found>> {
     clusters
 }
 
-/// Returns the newest backup that lacks nothing, or else the newest.
-fn preferred<'a>(backups: &[&'a Found]) -> &'a Found {
-    let is_whole = |it: &&&Found| it.backup.missing_images + it.backup.missing_model_files == 0;
-    backups.iter().rfind(is_whole).unwrap_or(&backups[backups.len() - 1])
+/// Returns the newest backups down to the newest complete one, or only the newest if none is complete.
+fn choices<'a>(backups: &[&'a Found]) -> Vec<&'a Found> {
+    let at = backups.iter().rposition(|it| is_complete(&it.backup)).unwrap_or(backups.len() - 1);
+    backups[at + 1..].iter().rev().take(CHOICES_MAX).chain([&backups[at]]).copied().collect()
+}
+
+pub(crate) fn is_complete(backup: &StoredBackup) -> bool {
+    backup.damage.is_empty() && backup.missing_images + backup.missing_model_files == 0
+}
+
+/// Says in words whether a backup is complete, or what it lacks.
+#[must_use]
+pub fn condition(backup: &StoredBackup) -> String {
+    let StoredBackup { images, missing_images, missing_model_files, damage, .. } = backup;
+    match (is_complete(backup), damage.is_empty()) {
+        (true, _) => "complete".to_owned(),
+        (_, true) => format!(
+            "lacks {missing_images} of {images} images and {missing_model_files} model files"
+        ),
+        (_, false) => format!("damaged, and cannot be restored: {damage}"),
+    }
 }
 
 fn describe(Found { lineage, id, backup }: &Found) -> String {
@@ -226,6 +257,7 @@ fn describe(Found { lineage, id, backup }: &Found) -> String {
     let StoredBackup { place, log_index, images, .. } = backup;
     format!(
         "{place}\n    cluster {lineage}, id {id}, made {day} {hour:02}:{minute:02}:{second:02} UTC, \
-         log entry {log_index}, images: {images}"
+         log entry {log_index}, images: {images}, {}",
+        condition(backup)
     )
 }

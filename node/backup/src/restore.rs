@@ -1,13 +1,16 @@
 //! Restores a backup into an empty data directory, as the only voter of a new lineage.
 
 use super::bucket::{BucketError, Source};
-use super::directory::{above, choose_in, choose_of_node, namesakes, pictures_of};
+use super::directory::{
+    around, choose_in, choose_of_cluster, choose_of_node, pictures_of, related,
+};
 use super::file::{self, Head};
-use super::owner::{Chosen, Found, Preference, latest_lineage};
+use super::owner::{Chosen, Found, Preference, latest_lineage, passed_over};
 use atelier_artifacts::models::bucket as models;
 use atelier_artifacts::{DirectoryShelf, digest_of};
 use atelier_blobs::DirectoryBlobs;
 use atelier_ports::Store;
+use atelier_ports::backups::StoredBackup;
 use atelier_ports::blob_store::{Shelf, ShelfError};
 use atelier_ports::lineage::generation_of;
 use atelier_raft::{RecoverError, base_of, decode_state, next_lineage, put_log, put_state};
@@ -47,6 +50,16 @@ pub struct Backup {
     pub(crate) notes: Vec<String>,
     /// The latest lineage that has backups beside it.
     pub(crate) latest: String,
+}
+
+/// The outcome of a selection that never passes over a newer backup by itself.
+#[non_exhaustive]
+pub enum Selected {
+    /// The backup that was named or preferred, or else the newest.
+    Backup(Box<Backup>),
+    /// The newest backups are incomplete or damaged, and an older one is complete. They are listed
+    /// newest first, with the complete one last. Select again, by a place or with a [`Preference`].
+    Undecided(Vec<StoredBackup>),
 }
 
 /// Where a backup's images and models are stored.
@@ -214,10 +227,31 @@ impl Backup {
     /// As [`Backup::read`], and [`RestoreError::Bucket`] if several clusters have backups there.
     pub fn read_preferred(path: &Path, wish: &Preference) -> Result<Backup, RestoreError> {
         if path.is_dir() || !path.exists() {
-            return Backup::read_chosen(choose_of_node(path, wish)?)
-                .map(Backup::beside_other_folders);
+            return Backup::read_chosen(choose_of_node(path, wish)?);
         }
         Backup::read_file(path.to_owned(), Vec::new())
+    }
+
+    /// Selects a backup file, or the newest backup of the cluster that a node's folder belongs to,
+    /// which may be in the folder of another node. Blocks.
+    ///
+    /// # Errors
+    /// As [`Backup::read_preferred`].
+    pub fn select_in_directory(path: &Path, wish: &Preference) -> Result<Selected, RestoreError> {
+        if !path.is_dir() {
+            return Ok(Selected::Backup(Box::new(Backup::read_preferred(path, wish)?)));
+        }
+        let mut chosen = choose_of_cluster(path, wish)?;
+        if !chosen.choices.is_empty() {
+            return Ok(Selected::Undecided(chosen.choices));
+        }
+        if !Path::new(&chosen.place).starts_with(path) {
+            chosen.notes.push(format!(
+                "it is from another node than {}, which has no better one",
+                path.display()
+            ));
+        }
+        Ok(Selected::Backup(Box::new(Backup::read_chosen(chosen)?)))
     }
 
     /// Reads a backup of any node in `backup.directory`, optionally by its file name. Blocks.
@@ -233,38 +267,22 @@ impl Backup {
         Backup::read_chosen(choose_in(above, cluster, name, wish)?)
     }
 
-    fn read_chosen(Chosen { place, notes }: Chosen) -> Result<Backup, RestoreError> {
+    fn read_chosen(Chosen { place, notes, .. }: Chosen) -> Result<Backup, RestoreError> {
         Backup::read_file(place.into(), notes)
     }
 
-    fn read_file(path: PathBuf, notes: Vec<String>) -> Result<Backup, RestoreError> {
-        match file::read(&path) {
-            Ok((head, state)) => {
-                let lineages =
-                    above(&path).map(|above| namesakes(&above, &head.cluster)).into_iter();
-                let latest = latest_lineage(&head.cluster, lineages.flatten().map(|it| it.lineage));
-                Ok(Backup { path, head, state, origin: Origin::Directory, notes, latest })
-            }
-            Err(error) => Err(RestoreError::Backup { path, error }),
-        }
-    }
-
-    /// Notes the cluster's newest backup if another node's folder has it: a node's id, and so its
-    /// folder, changes when it is replaced.
-    fn beside_other_folders(mut self) -> Backup {
-        let found = above(&self.path).map(|above| namesakes(&above, &self.head.cluster));
-        let is_own = |it: &Found| it.id == self.state.cluster().id || self.state.cluster().id == 0;
-        let is_newer = |it: &Found| {
-            (generation_of(&it.lineage), it.backup.log_index)
-                > (generation_of(&self.head.cluster), self.state.applied().0)
-                && Path::new(&it.backup.place).parent().and_then(Path::file_name)
-                    != self.path.parent().and_then(Path::file_name)
+    fn read_file(path: PathBuf, mut notes: Vec<String>) -> Result<Backup, RestoreError> {
+        let (head, state) = match file::read(&path) {
+            Ok(read) => read,
+            Err(error) => return Err(RestoreError::Backup { path, error }),
         };
-        let newer = found.into_iter().flatten().filter(|it| is_own(it) && is_newer(it));
-        let newest = newer.max_by_key(|it| it.backup.made_ms).map(|it| it.backup.place);
-        self.notes
-            .extend(newest.map(|place| format!("another folder has a newer backup: {place}")));
-        self
+        let found = around(&path, &head.cluster);
+        let latest = latest_lineage(&head.cluster, found.iter().map(|it| it.lineage.clone()));
+        let age = |it: &Found| (generation_of(&it.lineage), it.backup.log_index);
+        let newest = related(found, &head.cluster, state.cluster().id).max_by_key(age);
+        let newer = newest.filter(|it| age(it) > (generation_of(&head.cluster), state.applied().0));
+        notes.extend(newer.map(|it| passed_over(&it.backup)));
+        Ok(Backup { path, head, state, origin: Origin::Directory, notes, latest })
     }
 
     /// Returns which other backups were passed over when this one was selected, and why.

@@ -11,10 +11,12 @@ use atelier_raft::{RaftNode, RaftOptions};
 use atelier_state::cluster::ClusterChange;
 use atelier_state::command::Forget;
 use atelier_state::{
-    ArtifactRef, Assign, Command, Complete, JobId, NodeId, Phase, RegisterNode, Reply, Submit,
+    ArtifactRef, Assign, Command, Complete, Digest, JobId, NodeId, Phase, RegisterNode, Reply,
+    Submit,
 };
 use atelier_state::{RaiseFeatures, features};
 use atelier_storage::SledStore;
+use std::collections::BTreeSet;
 use std::fs;
 use tempfile::TempDir;
 
@@ -43,8 +45,10 @@ pub(crate) fn world_in(directory: Arc<TempDir>) -> World {
         view: log.view(),
         clock: clock.clone(),
     };
+    let settings =
+        ArtifactSettings { unnamed_kept: Duration::ZERO, ..ArtifactSettings::new("test") };
     let parts = BackupParts {
-        artifacts: Arc::new(Artifacts::new(parts, ArtifactSettings::new("test"))),
+        artifacts: Arc::new(Artifacts::new(parts, settings)),
         status: log.status(),
         view: log.view(),
         clock,
@@ -92,6 +96,28 @@ impl World {
             Complete { job, token, artifacts: vec![result], finished_ms: 1, warnings: Vec::new() };
         assert_eq!(self.log.apply(&[Command::Complete(done)]).replies, [Reply::Done]);
         digest
+    }
+
+    /// Pauses a backup of eight images once it has begun, purges their jobs, and collects.
+    pub(crate) async fn purge_during<T>(
+        &self,
+        backup: impl Future<Output = T>,
+        has_begun: impl Fn() -> bool,
+    ) -> T {
+        for (job, text) in (1..).zip(["a", "b", "c", "d", "e", "f", "g", "h"]) {
+            self.draw(job, text).await;
+        }
+        let mut backup = std::pin::pin!(backup);
+        while !has_begun() {
+            assert!(futures_util::FutureExt::now_or_never(&mut backup).is_none(), "it has ended");
+            tokio::task::yield_now().await;
+        }
+        self.log.apply(&[Command::Forget(Forget { jobs: (1..=8).map(JobId).collect() })]);
+        let artifacts = &self.backups.parts.artifacts;
+        let early = artifacts.collect().await.expect("collected");
+        let made = backup.await;
+        assert_eq!(early + artifacts.collect().await.expect("collected"), 8, "none stays pinned");
+        made
     }
 
     fn lease(&self, job: u128) -> atelier_state::FencingToken {
@@ -146,6 +172,14 @@ async fn only_new_pictures_are_copied_and_what_no_kept_backup_names_goes() {
 }
 
 #[tokio::test]
+async fn images_that_are_purged_and_collected_during_a_backup_are_in_it() {
+    let world = world();
+    let folder = world.directory.path().join("test-node-1");
+    let made = world.purge_during(world.back_up(), || folder.exists()).await;
+    assert_eq!((made.pictures, made.missing), (8, 0));
+}
+
+#[tokio::test]
 async fn a_new_cluster_with_the_same_name_leaves_the_backups_of_the_lost_one() {
     let lost = world();
     let image = lost.draw(1, "one").await;
@@ -196,7 +230,7 @@ async fn incomplete_backups_do_not_count_and_are_not_restored_by_default() {
     }
     let backup = Backup::read(whole.parent().expect("a folder")).expect("readable");
     assert_eq!(backup.path, whole);
-    assert!(backup.notes()[0].contains("--allow-missing"), "{:?}", backup.notes());
+    assert!(backup.notes()[0].contains("lacks 1 of 2 images"), "{:?}", backup.notes());
 }
 
 #[tokio::test]
@@ -207,7 +241,10 @@ async fn the_folder_of_a_replaced_node_names_the_newer_backup() {
     world.log.apply(&[Command::Mark]);
     let new = world.back_up().await.place;
     let backup = Backup::read(old.parent().expect("a folder")).expect("readable");
-    assert_eq!(backup.notes(), [format!("another folder has a newer backup: {}", new.display())]);
+    assert_eq!(
+        backup.notes(),
+        [format!("a newer backup was skipped (complete): {}", new.display())]
+    );
 }
 
 #[tokio::test]

@@ -7,9 +7,12 @@
 //!
 //! No message tells a node what to load: like its leases, that is in the view.
 
+mod first;
 mod loader;
 mod prefetch;
 mod probes;
+
+pub use first::is_first_model_pending;
 
 use crate::proposer::Proposer;
 use atelier_artifacts::Artifacts;

@@ -416,13 +416,14 @@ impl Shared {
         let artifacts = Artifacts::new(parts, settings).with_bucket(outside.blobs.clone());
         let artifacts = Arc::new(artifacts.with_models(models.clone()));
         let stores = (&artifacts, &models);
+        let liveness = Arc::new(LivenessTable::telling(lease(config), time, outside.features));
         Shared {
-            backups: backups::Destinations::new(config, outside, raft, stores, &metrics),
+            backups: backups::Destinations::new(config, outside, raft, stores, &metrics, &liveness),
             models,
             log: Arc::new(raft.clone()),
             members: Arc::new(raft.clone()),
             lines,
-            liveness: Arc::new(LivenessTable::telling(lease(config), time, outside.features)),
+            liveness,
             board: Arc::default(),
             artifacts,
             checkpoints: Arc::new(checkpoints),

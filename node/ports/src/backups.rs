@@ -114,7 +114,7 @@ pub struct StoredBackup {
     pub is_encrypted: bool,
     /// The digest of its state; empty in a directory.
     pub state_digest: String,
-    /// Why its description cannot be read. If not empty, only `place` is set.
+    /// Why its description cannot be read. If not empty, only what its name shows is set.
     pub damage: String,
 }
 

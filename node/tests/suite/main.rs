@@ -6,6 +6,7 @@
 
 mod allocator;
 mod backup;
+mod backup_choice;
 mod begin_from;
 mod bucket_models;
 mod builds;

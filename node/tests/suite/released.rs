@@ -3,8 +3,8 @@
 //! `tests/released/write.sh` wrote the archive with that release's programs. It holds a data
 //! directory, a backup directory, from level 13 a bucket, and the responses that the release gave.
 
-use crate::support::{Cluster, Setup, ends, today};
-use atelier_client::{Author, SettingChange, SettingValue};
+use crate::support::{Cluster, Setup, ends, risen, today};
+use atelier_client::{Author, BackupDestination, SettingChange, SettingValue};
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -138,12 +138,12 @@ fn restore(cluster: &Cluster, from: impl AsRef<std::ffi::OsStr>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_data_directory_of_each_release_opens_whole() {
-    for level in [6, 13] {
+    for level in [6, 13, 17] {
         let (mut cluster, archive) = unpack(level);
         fs::rename(archive.path().join("data"), cluster.data_of(1)).unwrap();
         cluster.start_all();
         assert_complete(&cluster, &archive.path().join("expected")).await;
-        if level == 13 {
+        if level >= 13 {
             assert_key_and_lora_work(&cluster, &archive.path().join("expected"));
         }
     }
@@ -159,7 +159,7 @@ fn assert_key_and_lora_work(cluster: &Cluster, expected: &Path) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_of_each_release_is_restored_whole() {
-    for level in [6, 13] {
+    for level in [6, 13, 17] {
         let (mut cluster, archive) = unpack(level);
         restore(&cluster, archive.path().join("backups/test-node-1"));
         cluster.start_all();
@@ -167,19 +167,65 @@ async fn a_backup_of_each_release_is_restored_whole() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_bucket_of_level_13_gives_its_backup_and_its_kept_result() {
-    let (mut cluster, archive) = unpack(13);
-    let (url, expected) =
-        (format!("file://{}/bucket", archive.path().display()), archive.path().join("expected"));
+/// Returns a stopped node whose storage is the archive's bucket, the archive, and the bucket's URL.
+fn unpack_with_bucket(level: u32) -> (Cluster, tempfile::TempDir, String) {
+    let (cluster, archive) = unpack(level);
+    let url = format!("file://{}/bucket", archive.path().display());
     put_model_files(&Setup::default().model, &archive.path().join("bucket/models/blobs"));
     let text = fs::read_to_string(cluster.config(1)).unwrap();
-    fs::write(cluster.config(1), format!("{text}\n[storage]\nurl = '{url}'\n")).unwrap();
-    restore(&cluster, url);
-    cluster.start_all();
-    assert_complete(&cluster, &expected).await;
-    assert_key_and_lora_work(&cluster, &expected);
-    let kept =
-        format!("jobs/{}/images/0", fs::read_to_string(expected.join("kept.id")).unwrap().trim());
-    assert_same_image(&curl(&cluster, &kept, &[]), &fs::read(expected.join("kept.image")).unwrap());
+    let settings = format!("[storage]\nurl = '{url}'\n[backup]\nkeep_full = 2\n");
+    fs::write(cluster.config(1), format!("{text}\n{settings}")).unwrap();
+    (cluster, archive, url)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bucket_of_each_release_gives_its_backup_and_its_kept_result() {
+    for level in [13, 17] {
+        let (mut cluster, archive, url) = unpack_with_bucket(level);
+        let expected = archive.path().join("expected");
+        restore(&cluster, url);
+        cluster.start_all();
+        assert_complete(&cluster, &expected).await;
+        assert_key_and_lora_work(&cluster, &expected);
+        let kept = fs::read_to_string(expected.join("kept.id")).unwrap();
+        let kept = curl(&cluster, &format!("jobs/{}/images/0", kept.trim()), &[]);
+        assert_same_image(&kept, &fs::read(expected.join("kept.image")).unwrap());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upgraded_cluster_continues_and_prunes_its_bucket_and_adds_nothing_to_the_old_folder() {
+    for level in [13, 17] {
+        let (mut cluster, archive, url) = unpack_with_bucket(level);
+        let folder = archive.path().join("bucket/backups/test");
+        let old_files = || {
+            let arguments = ["-type", "f", "-not", "-path", "*/cluster-*", "-printf", "%P %T@\n"];
+            output_of(Command::new("find").arg(&folder).args(arguments))
+        };
+        let before = old_files();
+        fs::rename(archive.path().join("data"), cluster.data_of(1)).unwrap();
+        // A scheduled backup before the upgrade's end would make the weeks depend on the date.
+        let config = fs::read_to_string(cluster.config(1)).unwrap();
+        fs::write(cluster.config(1), format!("{config}storage = false\n")).unwrap();
+        cluster.start_all();
+        risen(&cluster.client(), atelier_peer::raft::codec::SNAPSHOT_FORMAT).await;
+        cluster.terminate(1);
+        fs::write(cluster.config(1), config).unwrap();
+        cluster.start_all();
+        // The CLI would follow the member's address in the archive.
+        let client = cluster.client_of(1);
+        client.back_up_to_storage(false).await.unwrap();
+        let listed = client.backups(BackupDestination::Storage).await.unwrap().unwrap();
+        let places: Vec<String> = listed.into_iter().map(|backup| backup.place).collect();
+        let newest = places.last().unwrap();
+        assert!(places[0].contains("/test/000001-plain/"), "{places:?}");
+        assert!(newest.contains("/cluster-") && newest.contains("/000002-plain/"), "{places:?}");
+        assert_eq!(old_files(), before);
+        let mut verify = Command::new(today());
+        let verified = String::from_utf8(output_of(verify.args(["verify", &url]))).unwrap();
+        assert!(verified.starts_with(newest), "{verified}");
+
+        client.back_up_to_storage(true).await.unwrap();
+        assert_eq!(String::from_utf8(old_files()).unwrap(), "");
+    }
 }

@@ -5,6 +5,7 @@ use crate::owner::{Found, Owner, id_of_folder, parse_id};
 use atelier_ports::backups::StoredBackup;
 use atelier_ports::blobs::BlobStore;
 use atelier_state::Digest;
+use atelier_state::mutants::FeatureBug;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,6 +33,9 @@ pub(super) struct Done {
     /// In hexadecimal; empty or 0 before the cluster had one.
     #[serde(default)]
     pub(super) cluster_id: String,
+    /// The entry at which an upgrade gave the cluster its id; 0 for none.
+    #[serde(default)]
+    pub(super) upgraded_at: u64,
     pub(super) node: u64,
     pub(super) made_ms: u64,
     /// The start of the interval that it was made in. The schedule counts from this, so a late
@@ -48,7 +52,7 @@ pub(super) struct Done {
 }
 
 impl Done {
-    fn id(&self) -> u64 {
+    pub(super) fn id(&self) -> u64 {
         parse_id(&self.cluster_id).unwrap_or(0)
     }
 
@@ -67,7 +71,8 @@ pub(super) struct Piece {
 /// A full backup, the incremental ones after it, and their images.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Week {
-    /// Below [`BACKUPS`]: the cluster's name with its lineage, and perhaps a subfolder.
+    /// Below [`BACKUPS`]: the cluster's name with its lineage, and its subfolder. Its earlier
+    /// folders sort first.
     pub(super) folder: String,
     /// Counts up, so that the order of weeks does not depend on a clock.
     pub(super) number: u64,
@@ -85,6 +90,11 @@ impl Week {
 
     pub(super) fn directory(&self) -> String {
         format!("{BACKUPS}/{}/{:06}-{}", self.folder, self.number, self.encryption)
+    }
+
+    /// Whether it was begun before `other`. Concurrent weeks differ only in their recipients.
+    pub(super) fn precedes(&self, other: &Week) -> bool {
+        (&self.folder, self.number) < (&other.folder, other.number)
     }
 
     pub(super) fn image(&self, image: Digest) -> String {
@@ -133,21 +143,28 @@ impl Name {
     }
 }
 
-/// The backups in one folder. Objects with foreign names are ignored, and images are not listed.
+/// One cluster's backups. Objects with foreign names are ignored, and images are not listed.
 #[derive(Debug, Default)]
 pub(super) struct Catalog {
-    /// As in [`Week`].
+    /// The folder that gets its new weeks.
     pub(super) folder: String,
     /// Backups that have a `done`, with its content or the reason why it is unreadable.
     pub(super) finished: BTreeMap<Name, Result<Done, String>>,
     /// Backups without one.
     pub(super) unfinished: BTreeSet<Name>,
     pub(super) weeks: BTreeSet<Week>,
-    /// The subfolders of other clusters with the same name.
+    /// The folders of clusters, if this is a lineage's folder.
     pub(super) subfolders: Vec<String>,
 }
 
 impl Catalog {
+    /// Returns the folder that a cluster writes to.
+    pub(super) fn folder_of(lineage: &str, owner: Owner) -> String {
+        let owner =
+            if FeatureBug::EmptyClusterAdoptsBackups.is_on() { Owner::default() } else { owner };
+        format!("{lineage}/{}", owner.folder())
+    }
+
     pub(super) async fn read(store: &dyn BlobStore, folder: &str) -> Result<Catalog, BucketError> {
         let mut catalog = Catalog { folder: folder.to_owned(), ..Catalog::default() };
         for name in store.folders(&format!("{BACKUPS}/{folder}")).await? {
@@ -178,20 +195,16 @@ impl Catalog {
         let mut catalogs = Vec::new();
         for lineage in store.folders(BACKUPS).await? {
             if is_wanted(&lineage) {
-                let catalog = Catalog::read(store, &lineage).await?;
-                let subfolders = catalog.subfolders.clone();
-                catalogs.push(catalog);
-                for folder in subfolders {
-                    catalogs.push(Catalog::read(store, &folder).await?);
-                }
+                catalogs.extend(Catalog::of_lineage(store, &lineage).await?);
             }
         }
         Ok(catalogs)
     }
 
-    /// Whether it has backups, and all that can be read were made by `owner`.
-    pub(super) fn belongs_to(&self, owner: Owner) -> bool {
-        self.newest().is_some() && self.readable().all(|(_, it)| owner.made(it.id(), it.log_index))
+    /// Returns the cluster that wrote the folder, as its backups describe it.
+    pub(super) fn writer(&self) -> Option<Owner> {
+        let upgraded_at = self.readable().map(|(_, done)| done.upgraded_at).max()?;
+        Some(Owner { id: self.newest()?.1.id(), upgraded_at })
     }
 
     /// Describes the backups, oldest first.
@@ -203,14 +216,17 @@ impl Catalog {
         for (name, done) in self.finished.iter().rev() {
             // A cluster continues backups without an id only if they are its own.
             id = done.as_ref().map(Done::id).ok().filter(|id| *id != 0).unwrap_or(id);
-            let backup = describe(url(store, &name.directory()), done.as_ref());
-            let backup = StoredBackup { log_index: name.log_index, ..backup };
+            let backup = describe(store, name, done.as_ref());
             found.push(Found { lineage: lineage.to_owned(), id, backup });
         }
         found.reverse();
         // A full backup may end after another node's incremental one with a newer state. Without an
-        // id, the log may have started again, and only the names give the order.
-        found.sort_by_key(|it| if it.id == 0 { 0 } else { it.backup.log_index });
+        // id, the log may have started again: names order one folder, and only the time orders two.
+        let is_split = self.weeks.iter().any(|week| week.folder != self.folder);
+        found.sort_by_key(|it| match it.id {
+            0 => (0, if is_split { it.backup.made_ms } else { 0 }),
+            _ => (it.backup.log_index, 0),
+        });
         found
     }
 
@@ -237,23 +253,27 @@ pub(super) fn url(store: &dyn BlobStore, name: &str) -> String {
     format!("{}/{name}", store.location().trim_end_matches('/'))
 }
 
-pub(super) fn describe(place: String, done: Result<&Done, &String>) -> StoredBackup {
+pub(super) fn describe(
+    store: &dyn BlobStore,
+    name: &Name,
+    done: Result<&Done, &String>,
+) -> StoredBackup {
+    let (place, Name { node, made_ms, log_index, .. }) =
+        (url(store, &name.directory()), name.clone());
+    let named = StoredBackup { place, node, made_ms, log_index, ..StoredBackup::default() };
     let done = match done {
         Ok(done) => done,
-        Err(why) => return StoredBackup { place, damage: why.clone(), ..StoredBackup::default() },
+        Err(why) => return StoredBackup { damage: why.clone(), ..named },
     };
     StoredBackup {
-        place,
         is_full: done.kind == Kind::Full,
-        node: done.node,
         made_ms: done.made_ms,
-        log_index: done.log_index,
         bytes: done.state.iter().fold(0, |sum, piece| piece.bytes.saturating_add(sum)),
         images: done.images,
         missing_images: done.missing_images.len() as u64,
         missing_model_files: done.missing_model_files,
         is_encrypted: !done.recipients.is_empty(),
         state_digest: done.state_digest.clone(),
-        damage: String::new(),
+        ..named
     }
 }

@@ -3,7 +3,8 @@
 use super::layout::{Catalog, Done, IN_FLIGHT, Name, Week, url};
 use super::read::get_piece;
 use super::{BucketBackups, BucketError};
-use crate::{blocking, pictures_named_by};
+use crate::blocking;
+use atelier_artifacts::inventory::{Care, needs};
 use atelier_ports::blobs::BlobStore;
 use atelier_state::mutants::FeatureBug;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -18,7 +19,7 @@ impl BucketBackups {
         let Some((newest, done)) = catalog.newest() else { return Ok(()) };
         let store = &*self.store;
         // Read after `newest` was finished: a backup that this misses will not end in an older week.
-        let current = Catalog::read(store, &catalog.folder).await?;
+        let current = self.catalog().await?;
         let mut in_progress = BTreeSet::new();
         for name in &current.unfinished {
             let is_abandoned = name.made_ms.saturating_add(ABANDONED_MS) <= done.made_ms;
@@ -34,17 +35,22 @@ impl BucketBackups {
         let oldest_kept = counted.iter().rev().nth(self.settings.keep_full.saturating_sub(1));
         let is_unwanted = |week: &&Week| {
             let is_finished = catalog.finished.keys().any(|name| name.week == **week);
-            oldest_kept.is_some_and(|kept| week.number < kept.number)
-                || !is_finished && week.number < newest.week.number
+            oldest_kept.is_some_and(|kept| week.precedes(kept))
+                || !is_finished && week.precedes(&newest.week)
         };
-        let unwanted: Vec<&Week> = catalog.weeks.iter().filter(is_unwanted).collect();
+        let state = self.parts.view.borrow().state.clone();
+        let mut unwanted: Vec<&Week> = catalog.weeks.iter().filter(is_unwanted).collect();
+        unwanted.retain(|week| !catalog.may_have_old_writer(week, &state));
         if unwanted.is_empty() {
             return Ok(());
         }
         let (relied_on, done) = whole().next_back().unwrap_or((newest, done));
         read_back(store, relied_on, done).await?;
-        let state = self.parts.view.borrow().state.clone();
-        let named = blocking(move || Ok(pictures_named_by(&state))).await?;
+        let named = blocking(move || {
+            let images = needs(&state).filter(|it| it.file.is_none() && it.care >= Care::BackedUp);
+            Ok(images.map(|it| it.digest).collect())
+        });
+        let named: BTreeSet<_> = named.await?;
         let at_risk = relied_on.week.lacking(store, &named).await?;
         for week in unwanted {
             let names = || current.finished.keys().filter(|name| name.week == *week);

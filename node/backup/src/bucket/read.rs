@@ -4,8 +4,8 @@ use super::BucketError;
 use super::encryption::{DecryptError, Identities};
 use super::layout::{BACKUPS, Catalog, Done, IN_FLIGHT, Name, Piece, url};
 use crate::file;
-use crate::owner::{Found, Preference, choose, latest_lineage};
-use crate::restore::{Backup, Origin, Pictures, RestoreError};
+use crate::owner::{Chosen, Found, Preference, choose, latest_lineage, passed_over};
+use crate::restore::{Backup, Origin, Pictures, RestoreError, Selected};
 use atelier_artifacts::digest_of;
 use atelier_artifacts::models::bucket as models;
 use atelier_ports::blobs::{BlobFault, BlobStore};
@@ -51,7 +51,8 @@ impl Backup {
         selection: Selection<'_>,
         open: impl Fn(&str) -> Result<Arc<dyn BlobStore>, String>,
     ) -> Result<Backup, RestoreError> {
-        let wish = Preference { takes_incomplete: selection.allows_missing, running: None };
+        let wish =
+            Preference { takes_incomplete: selection.allows_missing, ..Preference::default() };
         Backup::fetch_preferred(selection, &wish, open).await
     }
 
@@ -64,6 +65,33 @@ impl Backup {
         wish: &Preference,
         open: impl Fn(&str) -> Result<Arc<dyn BlobStore>, String>,
     ) -> Result<Backup, RestoreError> {
+        let (source, chosen) = Source::choose(selection, wish, open).await?;
+        source.read(chosen).await
+    }
+
+    /// As [`Backup::fetch_preferred`], but does not pass over a newer backup unless `wish` says so.
+    ///
+    /// # Errors
+    /// As [`Backup::fetch`].
+    pub async fn select_in_bucket(
+        selection: Selection<'_>,
+        wish: &Preference,
+        open: impl Fn(&str) -> Result<Arc<dyn BlobStore>, String>,
+    ) -> Result<Selected, RestoreError> {
+        let (source, chosen) = Source::choose(selection, wish, open).await?;
+        Ok(match chosen.choices.is_empty() {
+            true => Selected::Backup(Box::new(source.read(chosen).await?)),
+            false => Selected::Undecided(chosen.choices),
+        })
+    }
+}
+
+impl Source {
+    async fn choose(
+        selection: Selection<'_>,
+        wish: &Preference,
+        open: impl Fn(&str) -> Result<Arc<dyn BlobStore>, String>,
+    ) -> Result<(Source, Chosen), BucketError> {
         let (store, catalogs, below) = locate(selection.url.trim_end_matches('/'), open).await?;
         let no_backup = || {
             let name = selection.name.map(|name| format!(" named {name}")).unwrap_or_default();
@@ -78,13 +106,21 @@ impl Backup {
         };
         let (catalog, name) = catalogs.into_iter().find_map(with_name).ok_or_else(no_backup)?;
         let Selection { identities, allows_missing, .. } = selection;
-        let source = Source { store, catalog, name, identities, allows_missing };
-        let read = source.read_state().await;
-        let (head, state) = read.map_err(|error| source.offer(error, |_| true))?;
-        let lineages = source.store.folders(BACKUPS).await.map_err(BucketError::from)?;
-        let (origin, latest) =
-            (Origin::Bucket(Box::new(source)), latest_lineage(&head.cluster, lineages));
-        Ok(Backup { path: chosen.place.into(), head, state, origin, notes: chosen.notes, latest })
+        Ok((Source { store, catalog, name, identities, allows_missing }, chosen))
+    }
+
+    async fn read(self, Chosen { place, mut notes, .. }: Chosen) -> Result<Backup, RestoreError> {
+        let (head, state) = self.read_state().await.map_err(|error| self.offer(error, |_| true))?;
+        let newest = self.catalog.found(&*self.store).pop().map(|it| it.backup);
+        notes.extend(newest.filter(|it| it.place != place).as_ref().map(passed_over));
+        let lineages = self.store.folders(BACKUPS).await.map_err(BucketError::from)?;
+        let latest = latest_lineage(&head.cluster, lineages);
+        if latest != head.cluster {
+            let folder = url(&*self.store, &format!("{BACKUPS}/{latest}"));
+            notes.push(format!("a later lineage has backups, which may be newer: {folder}"));
+        }
+        let origin = Origin::Bucket(Box::new(self));
+        Ok(Backup { path: place.into(), head, state, origin, notes, latest })
     }
 }
 
@@ -123,12 +159,15 @@ fn select(
     below: &str,
     selection: &Selection<'_>,
 ) -> Vec<Found> {
-    let (start, all) = (url(store, below), catalogs.iter().flat_map(|it| it.found(store)));
-    let is_selected = |Found { backup, .. }: &Found| {
-        format!("{}/", backup.place).starts_with(&start)
-            && selection.name.is_none_or(|last| backup.place.rsplit('/').next() == Some(last))
-    };
-    let mut found: Vec<Found> = all.filter(is_selected).collect();
+    let (start, mut found) = (url(store, below), Vec::new());
+    for catalog in catalogs {
+        // A cluster's folder stands for the earlier ones that it continues.
+        let is_named = below == format!("{BACKUPS}/{}/", catalog.folder);
+        found.extend(catalog.found(store).into_iter().filter(|Found { backup, .. }| {
+            (is_named || format!("{}/", backup.place).starts_with(&start))
+                && selection.name.is_none_or(|last| backup.place.rsplit('/').next() == Some(last))
+        }));
+    }
     let has_name = |it: &Found| selection.cluster.map(base_of) == Some(base_of(&it.lineage));
     if found.iter().any(has_name) {
         found.retain(has_name);
@@ -229,6 +268,11 @@ impl Source {
             None => models::verify(&*self.store, state, true).await,
         };
         match read {
+            Ok(()) if state.registry().active.is_none() && self.done()?.missing_model_files > 0 => {
+                Ok(Some(
+                    "the cluster was still loading its first model; set engine.model".to_owned(),
+                ))
+            }
             Ok(()) => Ok(None),
             Err(models::BucketError::Storage(error)) => Err(error.into()),
             Err(models::BucketError::Local(why)) => Err(BucketError::Model(why)),

@@ -1,7 +1,7 @@
 //! The task that makes a node's requested and scheduled backups, one after another.
 
 use super::layout::{BACKUPS, Catalog};
-use super::{BucketBackups, BucketError, schedule};
+use super::{BucketBackups, BucketError, FIRST_MAX, old_layout, schedule};
 use crate::SETTLE;
 use crate::owner::Owner;
 use bytes::Bytes;
@@ -51,8 +51,9 @@ impl BucketBackups {
                 self.requests.send_modify(|requests| requests.finish(ticket, made));
                 continue;
             }
-            // A new cluster registers its model first.
-            let may_start = progress.catalog.newest().is_some() || clock.now() >= settled;
+            // A new cluster gets its model first, which may have to be downloaded.
+            let may_start = progress.catalog.newest().is_some()
+                || clock.now() >= settled && (!self.awaits_model() || clock.now() >= FIRST_MAX / 2);
             self.tick(&mut progress, may_start).await;
             tokio::select! {
                 biased;
@@ -99,7 +100,7 @@ impl BucketBackups {
         }
         if self.standing.borrow().failed.is_some() {
             // A listing does not show that writes work again.
-            let probe = format!("{}/{}", self.activity(&progress.catalog.folder), self.node());
+            let probe = format!("{}/{}", self.activity(), self.node());
             self.store.put(&probe, Bytes::from(vec![0; 1 << 20])).await?;
             self.store.delete(&probe).await?;
         }
@@ -107,7 +108,8 @@ impl BucketBackups {
     }
 
     async fn takes_over(&self, progress: &mut Progress) -> Result<bool, BucketError> {
-        let heartbeats = self.store.list(&self.activity(&progress.catalog.folder)).await?;
+        let mut heartbeats = self.store.list(&self.activity()).await?;
+        heartbeats.extend(self.store.list(&old_layout::activity(&self.cluster)).await?);
         let bytes = heartbeats.iter().map(|it| it.bytes).sum();
         let now = self.parts.clock.now();
         let unchanged = progress.unchanged.filter(|(before, _)| *before == bytes);
@@ -118,8 +120,8 @@ impl BucketBackups {
     }
 
     /// Runs `work`, and meanwhile grows this node's heartbeat object, so that no follower takes over.
-    pub(super) async fn announced<T>(&self, folder: &str, work: impl Future<Output = T>) -> T {
-        let (name, mut count) = (format!("{}/{}", self.activity(folder), self.node()), 0);
+    pub(super) async fn announced<T>(&self, work: impl Future<Output = T>) -> T {
+        let (name, mut count) = (format!("{}/{}", self.activity(), self.node()), 0);
         let heartbeats = async {
             loop {
                 self.parts.clock.sleep(HEARTBEAT).await;
@@ -135,8 +137,9 @@ impl BucketBackups {
         }
     }
 
-    fn activity(&self, folder: &str) -> String {
-        format!("{BACKUPS}/{}/activity", if folder.is_empty() { &self.cluster } else { folder })
+    fn activity(&self) -> String {
+        let folder = Catalog::folder_of(&self.cluster, self.owner().unwrap_or_default());
+        format!("{BACKUPS}/{folder}/activity")
     }
 
     fn is_due(&self, catalog: &Catalog) -> bool {

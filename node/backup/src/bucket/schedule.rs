@@ -42,6 +42,7 @@ pub(super) fn plan(
     let first_of_last = catalog.readable().find(|(name, _)| Some(&name.week) == last);
     if let Some((name, first)) = first_of_last
         && !is_full
+        && name.week.folder == catalog.folder
         && start_ms.is_some()
         && name.week.encryption == encryption
         && scheduled_ms.saturating_sub(first.scheduled_ms) < settings.full_every_s * 1_000
@@ -49,7 +50,7 @@ pub(super) fn plan(
         return Plan { kind: Kind::Incremental, week: name.week.clone(), scheduled_ms };
     }
     // A retry gets the same week as the failed attempt, and finds the images that it stored.
-    let number = last.map_or(1, |week| week.number + 1);
+    let number = catalog.finished.keys().map(|name| name.week.number + 1).max().unwrap_or(1);
     let week = Week { folder: catalog.folder.clone(), number, encryption };
     Plan { kind: Kind::Full, week, scheduled_ms }
 }

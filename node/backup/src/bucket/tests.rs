@@ -1,12 +1,13 @@
 //! The schedule, retention, failures and restores of backups in a bucket.
 
+mod old_layout;
 mod overlap;
 mod ownership;
 mod restore;
 
 use super::*;
 use crate::tests::{World, world};
-use crate::{Backup, RestoreError};
+use crate::{Backup, Preference, RestoreError, Selected};
 use atelier_ports::blob_store::Shelf;
 use atelier_ports::blobs::{BlobFault, Listed, MemoryBlobs};
 use atelier_ports::testing::{StillClock, TokioClock};
@@ -24,6 +25,8 @@ struct Bucket {
     puts: Mutex<Vec<String>>,
     objects_listed: AtomicI64,
     image_reads_left: AtomicI64,
+    /// So many puts lose their first byte.
+    lossy_puts: AtomicI64,
 }
 
 impl Bucket {
@@ -40,7 +43,8 @@ impl BlobStore for Bucket {
             tokio::task::yield_now().await;
             self.admit(name)?;
             self.puts.lock().expect("unpoisoned").push(name.to_owned());
-            self.objects.put(name, bytes).await
+            let lost = usize::from(self.lossy_puts.fetch_sub(1, SeqCst) > 0);
+            self.objects.put(name, bytes.slice(lost..)).await
         })
     }
 
@@ -109,10 +113,16 @@ struct Site {
 
 impl Site {
     fn new() -> Site {
-        let (objects, puts, objects_listed) = Default::default();
+        let (objects, puts, objects_listed, lossy_puts) = Default::default();
         let [writes_left, image_reads_left] = [i64::MAX; 2].map(AtomicI64::new);
-        let bucket =
-            Arc::new(Bucket { objects, writes_left, puts, objects_listed, image_reads_left });
+        let bucket = Arc::new(Bucket {
+            objects,
+            writes_left,
+            puts,
+            objects_listed,
+            image_reads_left,
+            lossy_puts,
+        });
         let clock = Arc::new(SteppedClock(TokioClock(tokio::time::Instant::now()), 0.into()));
         Site { world: world(), bucket, clock, settings: BackupSettings::default() }
     }
@@ -163,6 +173,10 @@ impl Site {
     }
 }
 
+fn at(url: &str) -> Selection<'_> {
+    Selection { url, ..Selection::default() }
+}
+
 /// Runs nodes for some seconds of the paused clock.
 async fn run(nodes: &[&Arc<BucketBackups>], seconds: u64) {
     let all = futures_util::future::join_all(nodes.iter().map(|node| node.make_all()));
@@ -206,7 +220,7 @@ async fn a_running_node_follows_steps_of_the_wall_clock_in_both_directions() {
 async fn a_follower_backs_up_only_when_no_other_node_is_writing() {
     let site = Site::new();
     let (leader, follower) = (site.node("test", 1, true), site.node("test", 2, false));
-    leader.announced("test", run(&[&follower], 3_600)).await;
+    leader.announced(run(&[&follower], 3_600)).await;
     assert_eq!(site.list().await, []);
     run(&[&follower], 3_600).await;
     assert_eq!(site.list().await.len(), 1);
@@ -243,8 +257,8 @@ async fn a_failure_at_any_write_leaves_only_restorable_backups_and_the_next_clea
         let listed = site.list().await;
         assert!(!listed.is_empty(), "after {writes} writes");
         for backup in listed {
-            let selection = Selection { url: &backup.place, ..Selection::default() };
-            let contents = site.fetch(selection).await.expect("its state is intact").check().await;
+            let contents =
+                site.fetch(at(&backup.place)).await.expect("its state is intact").check().await;
             assert_eq!(contents.expect("its images are intact").pictures.whole, 2);
         }
         site.back_up(true).await.expect("made");
@@ -268,12 +282,12 @@ async fn an_image_that_the_cluster_has_lost_is_carried_into_each_new_week() {
         let made = site.back_up(true).await.expect("made");
         assert_eq!((made.missing_images, site.list().await), (0, vec![made]));
     }
-    let backup = site.fetch(Selection { url: ROOT, ..Selection::default() }).await.expect("read");
+    let backup = site.fetch(at(ROOT)).await.expect("read");
     assert_eq!(backup.check().await.expect("intact").pictures.whole, 1);
 }
 
 #[tokio::test]
-async fn incomplete_backups_delete_no_complete_one_and_are_not_restored_by_default() {
+async fn incomplete_backups_delete_no_complete_one_and_need_a_choice() {
     let mut site = Site::new();
     site.settings.keep_full = 1;
     let whole = site.back_up(true).await.expect("made");
@@ -287,7 +301,28 @@ async fn incomplete_backups_delete_no_complete_one_and_are_not_restored_by_defau
         let backup = site.fetch(selection).await.expect("read");
         assert_eq!((backup.head.pictures.len(), backup.notes().len()), (images, 1 - images));
     }
-    assert_eq!(site.list().await[0], whole);
+    let open = |_: &str| Ok(site.bucket.clone() as Arc<dyn BlobStore>);
+    let selected = Backup::select_in_bucket(at(ROOT), &Preference::default(), open).await;
+    let Ok(Selected::Undecided(choices)) = selected else { panic!("it chose by itself") };
+    assert_eq!((choices.len(), &choices[4]), (5, &whole));
+}
+
+#[tokio::test]
+async fn images_that_are_purged_and_collected_during_a_backup_are_in_it() {
+    let site = Site::new();
+    let made = site.world.purge_during(site.back_up(true), || site.image_puts() > 0).await;
+    assert_eq!(made.map(|it| (it.images, it.missing_images)).expect("made"), (8, 0));
+}
+
+#[tokio::test]
+async fn an_object_that_is_stored_wrongly_is_written_again_and_at_last_removed() {
+    let site = Site::new();
+    site.bucket.lossy_puts.store(1, SeqCst);
+    put_verified(&*site.bucket, "week/image", "pixels".into()).await.expect("stored again");
+    assert_eq!(site.bucket.get("week/image").await, Ok(Some("pixels".into())));
+    site.bucket.lossy_puts.store(i64::MAX, SeqCst);
+    let error = put_verified(&*site.bucket, "week/image", "pixels".into()).await.expect_err("lost");
+    assert!(error.to_string().contains("week/image") && site.names().await.is_empty(), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

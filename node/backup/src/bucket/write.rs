@@ -4,10 +4,11 @@ use super::encryption::PLAIN;
 use super::layout::{Catalog, Done, FORMAT, IN_FLIGHT, Kind, Name, Piece, Week, url};
 use super::schedule::Plan;
 use super::{BucketBackups, BucketError};
+use crate::blocking;
 use crate::file::{self, Head};
 use crate::owner::format_id;
-use crate::{blocking, pictures_named_by};
 use atelier_artifacts::digest_of;
+use atelier_artifacts::inventory::Pin;
 use atelier_artifacts::models::bucket as models;
 use atelier_ports::blobs::{BLOB_PIECE_BYTES, BlobStore};
 use atelier_state::mutants::FeatureBug;
@@ -28,14 +29,17 @@ impl BucketBackups {
         &self,
         catalog: &Catalog,
         plan: Plan,
-        state: State,
+        pin: Pin<'_>,
     ) -> Result<Option<(Name, Done)>, BucketError> {
         let (node, made_ms) = (self.node(), self.parts.clock.wall_ms());
-        let walk = move || Ok((pictures_named_by(&state), state.digest(), state));
-        let (images, state_digest, state) = blocking(walk).await?;
-        // Images first: their jobs may be purged during a long upload of models.
-        let missing_images = self.put_images(catalog, &plan.week, &images).await?;
-        let missing_model_files = self.put_models(&state, plan.kind).await?;
+        let (images, state) = (pin.images().clone(), pin.state().clone());
+        let lacks_model = self.lacks_model(&state);
+        let (state_digest, state) = blocking(move || Ok((state.digest(), state))).await?;
+        // Images first: a full store cannot collect them while they are pinned.
+        let missing_images = self.put_images(catalog, &plan.week, &pin).await?;
+        let missing_model_files =
+            self.put_models(&state, plan.kind).await? + u64::from(lacks_model);
+        drop(pin);
         let log_index = state.applied().0;
         let mut name = Name { week: plan.week, log_index, made_ms, node: node.0 };
         while catalog.finished.contains_key(&name) || catalog.unfinished.contains(&name) {
@@ -47,6 +51,7 @@ impl BucketBackups {
             format: FORMAT,
             kind: plan.kind,
             cluster_id: format_id(state.cluster().id),
+            upgraded_at: state.cluster().upgraded_at.0,
             node: node.0,
             made_ms,
             scheduled_ms: plan.scheduled_ms,
@@ -60,8 +65,7 @@ impl BucketBackups {
         };
         // That node may be pruning this week. One that finishes later sees the state stored above,
         // and keeps the week.
-        let current = Catalog::read(&*self.store, &name.week.folder).await?;
-        if current.finished.keys().any(|other| other.week.number > name.week.number) {
+        if self.catalog().await?.finished.keys().any(|other| name.week.precedes(&other.week)) {
             return Ok(None);
         }
         let json = serde_json::to_vec_pretty(&done).map_err(io::Error::other)?;
@@ -74,11 +78,12 @@ impl BucketBackups {
         &self,
         catalog: &Catalog,
         week: &Week,
-        images: &BTreeSet<Digest>,
+        pin: &Pin<'_>,
     ) -> Result<BTreeSet<String>, BucketError> {
-        let new = week.lacking(&*self.store, images).await?;
+        let new = week.lacking(&*self.store, pin.images()).await?;
+        pin.images().difference(&new).for_each(|image| pin.release(*image));
         let puts = stream::iter(new).map(|image| async move {
-            let stored = match self.parts.artifacts.fetch(image).await {
+            let stored = match pin.fetch(image).await {
                 Ok(plain) => Some(self.encrypt(plain).await?),
                 Err(_) if FeatureBug::IncompleteBackupCounts.is_on() => None,
                 Err(error) => {
@@ -87,7 +92,9 @@ impl BucketBackups {
                 }
             };
             let Some(stored) = stored else { return Ok(Some(image)) };
-            put_verified(&*self.store, &week.image(image), stored).await.map(|()| None)
+            put_verified(&*self.store, &week.image(image), stored).await?;
+            pin.release(image);
+            Ok::<_, BucketError>(None)
         });
         let missing: Vec<_> = puts.buffer_unordered(IN_FLIGHT).try_collect().await?;
         Ok(missing.into_iter().flatten().map(|image| image.to_string()).collect())
@@ -174,9 +181,9 @@ impl BucketBackups {
 
 /// Stores an object and reads it back. Nodes cannot decrypt, so only now can they check its content.
 ///
-/// Two writers may store an index object or an encrypted image at once, with different bytes. The
+/// Two writers may store an encrypted image at once, with different bytes. The
 /// other one then relies on the object, so a mismatch is written again before it counts as damage.
-pub(crate) async fn put_verified(
+pub(super) async fn put_verified(
     store: &dyn BlobStore,
     name: &str,
     bytes: Bytes,
@@ -219,54 +226,5 @@ impl Write for Cutter {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use atelier_ports::blobs::{BlobError, Listed, MemoryBlobs};
-    use futures_util::future::BoxFuture;
-    use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
-
-    /// Drops the first byte of a number of objects.
-    struct Lossy(MemoryBlobs, AtomicI64);
-
-    impl BlobStore for Lossy {
-        fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<(), BlobError>> {
-            self.0.put(name, bytes.slice(usize::from(self.1.fetch_sub(1, SeqCst) > 0)..))
-        }
-
-        fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Bytes>, BlobError>> {
-            self.0.get(name)
-        }
-
-        fn list<'a>(&'a self, below: &'a str) -> BoxFuture<'a, Result<Vec<Listed>, BlobError>> {
-            self.0.list(below)
-        }
-
-        fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), BlobError>> {
-            self.0.delete(name)
-        }
-
-        fn location(&self) -> &str {
-            self.0.location()
-        }
-    }
-
-    #[tokio::test]
-    async fn an_object_that_is_stored_wrongly_is_named_and_removed() {
-        let store = Lossy(MemoryBlobs::default(), i64::MAX.into());
-        let error = put_verified(&store, "week/image", "pixels".into()).await.expect_err("damaged");
-        assert!(error.to_string().contains("week/image"), "{error}");
-        assert_eq!(store.list("").await, Ok(Vec::new()));
-    }
-
-    /// To the first writer, the second one's bytes look like a wrong write.
-    #[tokio::test]
-    async fn an_object_that_a_second_writer_replaces_is_not_removed() {
-        let store = Lossy(MemoryBlobs::default(), 1.into());
-        put_verified(&store, "index/job", "entry".into()).await.expect("stored again");
-        assert_eq!(store.get("index/job").await, Ok(Some("entry".into())));
     }
 }

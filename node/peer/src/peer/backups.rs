@@ -6,8 +6,11 @@ use atelier_api::metrics::Metrics;
 use atelier_artifacts::Artifacts;
 use atelier_artifacts::models::Models;
 use atelier_backup::{BackupParts, Backups, BucketBackups, BucketParts};
+use atelier_cluster::liveness::LivenessTable;
+use atelier_cluster::models::is_first_model_pending;
 use atelier_ports::Log;
 use atelier_raft::RaftNode;
+use atelier_state::State;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -24,6 +27,7 @@ impl Destinations {
         raft: &RaftNode,
         (artifacts, models): (&Arc<Artifacts>, &Option<Arc<Models>>),
         metrics: &Arc<Metrics>,
+        liveness: &Arc<LivenessTable>,
     ) -> Destinations {
         let (settings, cluster) = (&config.backup, &config.cluster);
         let parts = |place: PathBuf| {
@@ -45,7 +49,16 @@ impl Destinations {
             let (parts, metrics) = (parts(store.location().into()), metrics.clone());
             let report = Box::new(move |standing: &_| metrics.backed_up_to_storage(standing));
             let bucket = BucketParts { store, models: models.clone(), report };
+            let engine = outside.engine.clone().filter(|_| !config.engine.upstream.is_set());
+            let (liveness, clock) = (liveness.clone(), outside.clock.clone());
+            let is_pending = move |state: &State| {
+                // Only the leader receives heartbeats.
+                let liveness = liveness.get();
+                let runs_engine = |node| liveness.vitals(clock.now(), node).memory > 0;
+                is_first_model_pending(state, engine.as_deref(), runs_engine)
+            };
             BucketBackups::new(parts, bucket, settings.clone(), cluster.clone())
+                .with_pending_model(is_pending)
         });
         Destinations { directory: directory.map(Arc::new), bucket: bucket.map(Arc::new) }
     }

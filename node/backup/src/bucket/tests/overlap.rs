@@ -30,11 +30,10 @@ async fn overlap(is_full: bool, puts: usize) -> bool {
 
     let case = format!("full: {is_full}, paused after {puts} puts");
     for backup in site.list().await {
-        let selection = Selection { url: &backup.place, ..Selection::default() };
-        let contents = site.fetch(selection).await.expect(&case).check().await;
+        let contents = site.fetch(at(&backup.place)).await.expect(&case).check().await;
         assert!(contents.expect(&case).is_complete(), "{case}");
     }
-    let restored = site.fetch(Selection { url: ROOT, ..Selection::default() }).await.expect(&case);
+    let restored = site.fetch(at(ROOT)).await.expect(&case);
     assert_eq!(restored.state.applied().0, first.log_index.max(second.log_index), "{case}");
     let last = site.back_up(true).await.expect("made");
     assert_eq!(site.list().await, [last], "{case}");

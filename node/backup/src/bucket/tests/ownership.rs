@@ -3,20 +3,16 @@
 use super::*;
 use crate::tests::world_in;
 use crate::{Preference, Running};
+use atelier_state::Command;
 use atelier_state::cluster::{ClusterChange, StorageReport};
-use atelier_state::{Command, features};
 
 impl Site {
     /// Another cluster with the same name and bucket, which keeps one week and has no id yet.
-    fn namesake(&self) -> Site {
+    pub(super) fn namesake(&self) -> Site {
         let (bucket, clock) = (self.bucket.clone(), self.clock.clone());
         let settings = BackupSettings { keep_full: 1, ..BackupSettings::default() };
         Site { world: world_in(self.world.directory.clone()), bucket, clock, settings }
     }
-}
-
-fn at(url: &str) -> Selection<'_> {
-    Selection { url, ..Selection::default() }
 }
 
 #[tokio::test]
@@ -41,47 +37,11 @@ async fn a_new_cluster_neither_prunes_nor_supersedes_the_backups_of_the_lost_one
     }
     let backup = lost.fetch(at(&real.place)).await.expect("named");
     assert_eq!(backup.check().await.expect("intact").pictures.whole, 1);
-    let wish =
-        Preference { running: Some(Running::new("test".to_owned(), 1, 0)), takes_incomplete: true };
+    let running = Some(Running::new("test".to_owned(), 1, 0));
+    let wish = Preference { running, ..Preference::default() };
     let open = |_: &str| Ok(lost.bucket.clone() as Arc<dyn BlobStore>);
     let own = Backup::fetch_preferred(at(ROOT), &wish, open).await.expect("the running one's");
     assert_eq!((own.path.to_str(), own.notes().len()), (Some(&*real.place), 1));
-}
-
-#[tokio::test]
-async fn two_clusters_that_begin_together_share_no_week() {
-    let site = Site::new();
-    let [one, other] = [2, 3].map(|id| {
-        let cluster = site.namesake();
-        cluster.world.identify(id, false);
-        cluster
-    });
-    one.world.draw(1, "one").await;
-    for _ in 0..2 {
-        let (first, second) = tokio::join!(one.back_up(true), other.back_up(true));
-        let weeks = [first, second].map(|made| made.expect("made").place);
-        assert_ne!(
-            weeks[0].rsplit_once('/').expect("a week").0,
-            weeks[1].rsplit_once('/').expect("a week").0
-        );
-    }
-    assert_eq!((one.list().await.len(), other.list().await.len()), (1, 1));
-}
-
-#[tokio::test]
-async fn backups_from_before_the_upgrade_are_continued_only_by_the_upgraded_cluster() {
-    let site = Site::new();
-    let (old, new) = (site.namesake(), site.namesake());
-    old.world.raise(features::CLUSTER_ID - 1);
-    let first = old.back_up(true).await.expect("made");
-    new.world.identify(2, false);
-    assert!(new.back_up(true).await.expect("made").place.contains("/cluster-0000000000000002/"));
-    old.world.identify(3, true);
-    let next = old.back_up(false).await.expect("made");
-    assert!(!next.is_full);
-    assert_eq!(old.list().await, [first, next]);
-    let full = old.back_up(true).await.expect("made");
-    assert_eq!((old.list().await, new.list().await.len()), (vec![full], 1));
 }
 
 #[tokio::test(start_paused = true)]

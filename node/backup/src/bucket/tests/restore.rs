@@ -8,10 +8,6 @@ use age::secrecy::ExposeSecret;
 use age::x25519::Identity;
 use std::path::Path;
 
-fn at(url: &str) -> Selection<'_> {
-    Selection { url, ..Selection::default() }
-}
-
 fn with(identity: &Identity) -> Selection<'static> {
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
     std::fs::write(&file, identity.to_string().expose_secret()).expect("written");
