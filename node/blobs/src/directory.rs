@@ -87,6 +87,16 @@ impl BlobStore for DirectoryBlobs {
         self.call(directory, check_directory, list)
     }
 
+    fn list_page<'a>(
+        &'a self,
+        directory: &'a str,
+        after: &'a str,
+        limit: usize,
+    ) -> BoxFuture<'a, Result<Vec<String>, BlobError>> {
+        let after = after.to_owned();
+        self.call(directory, check_directory, move |root, it| list_page(root, it, &after, limit))
+    }
+
     fn folders<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<String>, BlobError>> {
         self.call(directory, check_directory, folders)
     }
@@ -141,12 +151,7 @@ fn list(root: &Path, directory: &str) -> io::Result<Vec<Listed>> {
     while let Some(folder) = pending.pop() {
         for entry in if_present(fs::read_dir(root.join(&folder)))?.into_iter().flatten() {
             let Some(entry) = if_present(entry)? else { break };
-            let Ok(name) = entry.file_name().into_string() else { continue };
-            // An ext4 volume has this folder at its top, and only root may read it.
-            if check_name(&name).is_err() || folder.is_empty() && name == "lost+found" {
-                continue;
-            }
-            let name = join(&folder, &name);
+            let Some(name) = name_of(&folder, &entry) else { continue };
             match if_present(fs::metadata(entry.path()))? {
                 Some(found) if found.is_file() => listed.push(Listed { name, bytes: found.len() }),
                 Some(found) if found.is_dir() => pending.push(name),
@@ -156,6 +161,49 @@ fn list(root: &Path, directory: &str) -> io::Result<Vec<Listed>> {
     }
     listed.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(listed)
+}
+
+/// Walks in the order of the names, and opens only the folders that the page reaches.
+fn list_page(root: &Path, directory: &str, after: &str, limit: usize) -> io::Result<Vec<String>> {
+    // Descending. A folder has a final `/`, so that it sorts as the names below it do.
+    let (mut names, mut pending) = (Vec::new(), vec![format!("{directory}/")]);
+    while let Some(next) = pending.pop().filter(|_| names.len() < limit) {
+        let Some(folder) = next.strip_suffix('/') else {
+            names.push(next);
+            continue;
+        };
+        let mut children = Vec::new();
+        for entry in if_present(fs::read_dir(root.join(folder)))?.into_iter().flatten() {
+            let Some(entry) = if_present(entry)? else { break };
+            let Some(name) = name_of(folder, &entry) else { continue };
+            // Unlike its metadata, an entry's type comes with the folder's listing.
+            let kind = match if_present(entry.file_type())? {
+                Some(kind) if kind.is_symlink() => {
+                    if_present(fs::metadata(entry.path()))?.map(|it| it.file_type())
+                }
+                kind => kind,
+            };
+            match kind {
+                Some(kind) if kind.is_file() => children.push(name),
+                Some(kind) if kind.is_dir() => children.push(name + "/"),
+                _ => {}
+            }
+        }
+        children.retain(|it| {
+            it.as_str() > after || it.ends_with('/') && after.starts_with(it.as_str())
+        });
+        children.sort_unstable_by(|a, b| b.cmp(a));
+        pending.append(&mut children);
+    }
+    Ok(names)
+}
+
+/// Returns an entry's whole name, or `None` if it is not part of the store.
+fn name_of(folder: &str, entry: &fs::DirEntry) -> Option<String> {
+    let name = entry.file_name().into_string().ok()?;
+    // An ext4 volume has this folder at its top, and only root may read it.
+    let is_foreign = check_name(&name).is_err() || folder.is_empty() && name == "lost+found";
+    (!is_foreign).then(|| join(folder, &name))
 }
 
 fn folders(root: &Path, directory: &str) -> io::Result<Vec<String>> {

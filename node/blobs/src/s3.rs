@@ -192,6 +192,23 @@ impl BlobStore for S3Blobs {
         })
     }
 
+    fn list_page<'a>(
+        &'a self,
+        directory: &'a str,
+        after: &'a str,
+        limit: usize,
+    ) -> BoxFuture<'a, Result<Vec<String>, BlobError>> {
+        self.call(directory, check_directory, move |_, path, timeout| {
+            let root =
+                if self.prefix.is_empty() { String::new() } else { format!("{}/", self.prefix) };
+            let (signed, after) = (self.signed.clone(), format!("{root}{after}"));
+            async move {
+                let keys = signed.list_page(&prefix_of(&path), &after, limit, timeout).await?;
+                Ok(keys.iter().filter_map(|key| key.strip_prefix(&root)).map(Into::into).collect())
+            }
+        })
+    }
+
     fn folders<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<String>, BlobError>> {
         self.call(directory, check_directory, |_, path, timeout| {
             folders(self.signed.clone(), path, timeout)

@@ -31,6 +31,7 @@ async fn check_contract(store: &dyn BlobStore) {
     assert_eq!(names(store, "").await, all);
     assert_eq!(names(store, "a").await, all[1..4], "only whole segments match");
     assert_eq!(names(store, "c@1/%2F %E4+&=?#*~<'\\\"").await, all[5..]);
+    check_pages(store, &all).await;
     assert_eq!(store.folders("").await.expect("listed"), ["a", "ab", "c@1"]);
     assert_eq!(store.folders("a").await.expect("listed"), ["10"]);
     assert_eq!(store.list("a/1").await, Ok(vec![]), "an object is not a directory");
@@ -58,6 +59,17 @@ async fn check_contract(store: &dyn BlobStore) {
         assert_eq!(store.get(name).await, Ok(None));
     }
     assert_eq!(store.list("").await, Ok(vec![]));
+}
+
+async fn check_pages(store: &dyn BlobStore, all: &[&str]) {
+    for directory in ["", "a"] {
+        for after in ["", "a", "a-b", "a/1", "a/10", "a/10/x", "a/11", "b", "d"] {
+            let is_below = |it: &&str| directory.is_empty() || it.starts_with("a/");
+            let rest = all.iter().copied().filter(is_below).filter(|it| *it > after);
+            let page = store.list_page(directory, after, 2).await.expect("listed");
+            assert_eq!(page, Vec::from_iter(rest.take(2)), "{directory:?} after {after:?}");
+        }
+    }
 }
 
 /// Asserts that all four calls fail for one cause.
@@ -96,6 +108,21 @@ async fn a_directory_keeps_the_contract() {
     assert_eq!(store.location(), url);
     check_contract(&*store).await;
     assert!(!root.path().join("a").exists(), "empty folders are removed");
+}
+
+#[tokio::test]
+async fn a_page_of_a_directory_opens_no_folder_before_or_after_it() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let store = DirectoryBlobs::new(root.path());
+    for name in ["a/1", "b/1", "b/2", "c/1"] {
+        store.put(name, "x".into()).await.expect(name);
+    }
+    // A link to itself fails any walk that reaches it.
+    for link in ["a/loop", "c/loop"] {
+        std::os::unix::fs::symlink("loop", root.path().join(link)).expect("a link");
+    }
+    assert!(store.list("").await.is_err());
+    assert_eq!(store.list_page("", "b", 2).await.expect("listed"), ["b/1", "b/2"]);
 }
 
 #[tokio::test]
@@ -233,6 +260,23 @@ async fn a_foreign_key_is_left_out_of_a_listing() {
         <Contents><Key>a//foreign</Key><Size>1</Size></Contents>\
         <Contents><Key>a/b&amp;c</Key><Size>1</Size></Contents></ListBucketResult>";
     assert_eq!(names(&*mock_store(directory.path(), 200, listing).await, "a").await, ["a/b&c"]);
+}
+
+#[tokio::test]
+async fn a_page_is_right_even_if_the_service_ignores_its_start_and_its_limit() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let store = scripted_store(directory.path(), |request| {
+        let is_first = !request.contains("continuation-token=more");
+        let keys = if is_first { ["a/1", "a/2", "a/3"] } else { ["a/4", "a/5", "a/6"] };
+        let keys = keys.map(|key| format!("<Contents><Key>{key}</Key><Size>1</Size></Contents>"));
+        let more =
+            "<IsTruncated>true</IsTruncated><NextContinuationToken>more</NextContinuationToken>";
+        let is_bounded =
+            request.contains("start-after=a%2F2") && request.contains("max-keys=2") == is_first;
+        let body = format!("<ListBucketResult>{more}{}</ListBucketResult>", keys.concat());
+        (if is_bounded { 200 } else { 403 }, body)
+    });
+    assert_eq!(store.await.list_page("a", "a/2", 2).await.expect("listed"), ["a/3", "a/4"]);
 }
 
 #[tokio::test]

@@ -226,6 +226,18 @@ impl BlobStore for Bucket {
         Box::pin(self.call(directory, move |shared| shared.list(directory)))
     }
 
+    fn list_page<'a>(
+        &'a self,
+        directory: &'a str,
+        after: &'a str,
+        limit: usize,
+    ) -> BoxFuture<'a, Result<Vec<String>, BlobError>> {
+        Box::pin(self.call(directory, move |shared| {
+            let names = shared.list(directory).into_iter().map(|it| it.name);
+            names.filter(|name| name.as_str() > after).take(limit).collect()
+        }))
+    }
+
     fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), BlobError>> {
         Box::pin(self.call(name, move |shared| shared.delete(self.writer, name)))
     }

@@ -4,7 +4,7 @@
 //! a whole listing for one foreign name that is not a valid path, such as `a//b`.
 
 use super::within;
-use crate::names::Failure;
+use crate::names::{Failure, check_name};
 use crate::s3_errors::{element, failure, failure_of_connection, failure_of_response};
 use atelier_ports::blobs::BlobFault;
 use base64::Engine;
@@ -16,7 +16,11 @@ use object_store::client::{HttpClient, HttpRequest, HttpResponse};
 use reqwest::Method;
 use reqwest::header::{CONTENT_LENGTH, HeaderValue};
 use serde::Deserialize;
+use std::collections::BTreeSet;
 use std::time::Duration;
+
+/// The most keys that S3 lists in one response.
+const PAGE_KEYS_MAX: usize = 1_000;
 
 /// The client of one bucket.
 #[derive(Clone)]
@@ -78,19 +82,61 @@ impl Signed {
         let first = format!("?list-type=2&prefix={}{delimiter}", encode(prefix, ""));
         let (mut all, mut query) = (Listing::default(), first.clone());
         loop {
-            let xml = within(page_timeout, self.get(&query)).await??;
-            let invalid = |why| (BlobFault::Other, format!("the listing is invalid: {why}"));
-            let page: Listing =
-                quick_xml::de::from_str(&xml).map_err(|error| invalid(error.to_string()))?;
+            let (page, more) = self.read_listing(&query, page_timeout).await?;
             all.contents.extend(page.contents);
             all.common_prefixes.extend(page.common_prefixes);
-            if !page.is_truncated {
-                return Ok(all);
-            }
-            let token = page.next_continuation_token.filter(|token| !token.is_empty());
-            let token = token.ok_or_else(|| invalid("it has no continuation token".to_owned()))?;
-            query = format!("{first}&continuation-token={}", encode(&token, ""));
+            let Some(more) = more else { return Ok(all) };
+            query = format!("{first}{more}");
         }
+    }
+
+    /// Lists the first `limit` valid keys that begin with `prefix` and sort after `after`.
+    ///
+    /// Some services ignore `start-after` or `max-keys`, which only costs time.
+    pub(super) async fn list_page(
+        &self,
+        prefix: &str,
+        after: &str,
+        limit: usize,
+        page_timeout: Duration,
+    ) -> Result<Vec<String>, Failure> {
+        let mut first = format!("?list-type=2&prefix={}", encode(prefix, ""));
+        // MinIO rejects a start outside of the prefix.
+        if after.starts_with(prefix) && after != prefix {
+            first = format!("{first}&start-after={}", encode(after, ""));
+        }
+        let mut query = format!("{first}&max-keys={}", limit.clamp(1, PAGE_KEYS_MAX));
+        let mut keys = BTreeSet::new();
+        let is_wanted = |key: &String| {
+            key.as_str() > after
+                && key.strip_prefix(prefix).is_some_and(|it| check_name(it).is_ok())
+        };
+        loop {
+            let (page, more) = self.read_listing(&query, page_timeout).await?;
+            keys.extend(page.contents.into_iter().map(|it| it.key).filter(is_wanted));
+            match more.filter(|_| keys.len() < limit) {
+                Some(more) => query = format!("{first}{more}"),
+                None => return Ok(keys.into_iter().take(limit).collect()),
+            }
+        }
+    }
+
+    /// Returns one page of a listing and, unless it is the last, the parameter for the next one.
+    async fn read_listing(
+        &self,
+        query: &str,
+        timeout: Duration,
+    ) -> Result<(Listing, Option<String>), Failure> {
+        let xml = within(timeout, self.get(query)).await??;
+        let invalid = |why| (BlobFault::Other, format!("the listing is invalid: {why}"));
+        let mut page: Listing =
+            quick_xml::de::from_str(&xml).map_err(|error| invalid(error.to_string()))?;
+        if !page.is_truncated {
+            return Ok((page, None));
+        }
+        let token = page.next_continuation_token.take().filter(|token| !token.is_empty());
+        let token = token.ok_or_else(|| invalid("it has no continuation token".to_owned()))?;
+        Ok((page, Some(format!("&continuation-token={}", encode(&token, "")))))
     }
 
     /// Whether a lifecycle rule expires the old versions of the keys that begin with `prefix`.
