@@ -5,7 +5,7 @@
 //!
 //! Every text comes from the catalog in `messages/findings.rs`.
 
-mod archive;
+pub(crate) mod archive;
 mod backups;
 mod shared_config;
 mod versions;

@@ -1,14 +1,21 @@
 //! Reads the images of kept results from object storage.
 
+mod old;
+
+pub use old::OldIndex;
+
 use super::{Artifacts, FetchError, digest_of};
 use atelier_ports::blobs::{BlobError, BlobStore};
-use atelier_state::job::Digest;
+use atelier_state::{Digest, State};
 use bytes::Bytes;
 use serde_json::Value;
 use std::sync::Arc;
 
 /// File systems and some services limit a segment of a name to 255 bytes.
 const SEGMENT_BYTES_MAX: usize = 200;
+
+/// The most index objects of one archived image that a lookup considers.
+pub const IMAGE_COPIES_MAX: usize = 100;
 
 /// An image from the bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +55,8 @@ impl Artifacts {
         tenant: Option<&str>,
     ) -> Result<ArchivedImage, FetchError> {
         let bucket = self.bucket.as_deref().ok_or(FetchError::NotFound(digest))?;
-        let detail = match find(bucket, digest, tenant).await {
+        let state = self.parts.view.borrow().state.clone();
+        let detail = match find(bucket, &state, digest, tenant).await {
             Ok(Found::Intact(image)) => return Ok(image),
             Ok(Found::Absent) => return Err(FetchError::NotFound(digest)),
             Ok(Found::Damaged) => {
@@ -74,48 +82,60 @@ enum Found {
     Absent,
 }
 
-/// Tries the tenant's index, then the shared one, and after damage those of all tenants.
+/// Tries the tenant's copies, then anybody's, and then those of the old index.
 async fn find(
     bucket: &dyn BlobStore,
+    state: &State,
     digest: Digest,
     tenant: Option<&str>,
 ) -> Result<Found, BlobError> {
-    let of_tenant = |segment: String| format!("index/tenants/{segment}/images/{digest}");
-    let own = tenant.map(tenant_segment).map(of_tenant);
-    let mut is_damaged = false;
-    for index in own.into_iter().chain([format!("index/images/{digest}")]) {
-        match follow(bucket, &index, digest).await? {
-            Found::Damaged => is_damaged = true,
-            Found::Absent => {}
-            intact => return Ok(intact),
+    let mut found = Found::Absent;
+    for scope in [tenant.map(Some), Some(None)].into_iter().flatten() {
+        let directory = image_index(state, digest, scope);
+        let entries = bucket.list_page(&directory, "", IMAGE_COPIES_MAX).await?;
+        found = follow(bucket, entries, digest, found).await?;
+        if matches!(found, Found::Intact(_)) {
+            return Ok(found);
         }
     }
-    if !is_damaged {
-        return Ok(Found::Absent);
-    }
-    for index in bucket.folders("index/tenants").await?.into_iter().map(of_tenant) {
-        if let intact @ Found::Intact(_) = follow(bucket, &index, digest).await? {
-            return Ok(intact);
+    match follow(bucket, old::image_entries(digest, tenant), digest, found).await? {
+        Found::Damaged => {
+            let entries = old::all_image_entries(bucket, digest).await?;
+            follow(bucket, entries, digest, Found::Damaged).await
         }
+        found => Ok(found),
     }
-    Ok(Found::Damaged)
 }
 
-/// Reads the image that an index object names.
-async fn follow(bucket: &dyn BlobStore, index: &str, digest: Digest) -> Result<Found, BlobError> {
-    let Some(entry) = bucket.get(index).await? else { return Ok(Found::Absent) };
-    let entry: Value = serde_json::from_slice(&entry).unwrap_or_default();
-    let fields = ["object", "job", "tenant"].map(|key| entry[key].as_str());
-    if let [Some(object), Some(job), Some(tenant)] = fields
-        && let Some(bytes) = bucket.get(object).await?
-        && digest_of(&bytes).await == digest
-    {
-        let (job, tenant) = (job.to_owned(), tenant.to_owned());
-        return Ok(Found::Intact(ArchivedImage { bytes, job, tenant }));
+/// Reads the first intact image that these index objects name. Returns `found` if none exists.
+async fn follow(
+    bucket: &dyn BlobStore,
+    entries: Vec<String>,
+    digest: Digest,
+    mut found: Found,
+) -> Result<Found, BlobError> {
+    for name in entries {
+        let Some(entry) = bucket.get(&name).await? else { continue };
+        let entry: Value = serde_json::from_slice(&entry).unwrap_or_default();
+        let fields = ["object", "job", "tenant"].map(|key| entry[key].as_str());
+        if let [Some(object), Some(job), Some(tenant)] = fields
+            && let Some(bytes) = bucket.get(object).await?
+            && digest_of(&bytes).await == digest
+        {
+            let (job, tenant) = (job.to_owned(), tenant.to_owned());
+            return Ok(Found::Intact(ArchivedImage { bytes, job, tenant }));
+        }
+        let object = url(bucket, fields[0].unwrap_or(&name));
+        tracing::warn!(object, "an archived image is missing or damaged");
+        found = Found::Damaged;
     }
-    let object = url(bucket, fields[0].unwrap_or(index));
-    tracing::warn!(object, "an archived image is missing or damaged");
-    Ok(Found::Damaged)
+    Ok(found)
+}
+
+/// Returns the directory that indexes a cluster's archived copies of an image, or a tenant's.
+pub fn image_index(state: &State, digest: Digest, tenant: Option<&str>) -> String {
+    let tenant = tenant.map(|it| format!("/{}", tenant_segment(it))).unwrap_or_default();
+    format!("index/cluster-{:016x}/images/{digest}{tenant}", state.cluster().id)
 }
 
 /// Percent-encodes a tenant for the archive. An empty or long result ends in `~` and a hash.

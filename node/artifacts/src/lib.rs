@@ -24,7 +24,7 @@ mod reserve;
 mod uploads;
 mod wire;
 
-pub use archive::{ArchivedImage, tenant_segment};
+pub use archive::{ArchivedImage, IMAGE_COPIES_MAX, OldIndex, image_index, tenant_segment};
 pub use cache::CacheUsage;
 pub use directory::DirectoryShelf;
 pub use inventory::InventoryService;

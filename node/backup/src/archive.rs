@@ -1,32 +1,31 @@
 //! Archives kept results in object storage, and reads them after their purge.
 //!
 //! ```text
-//!   backlog ──► PNG files ──► job.json ──► index objects ──► SetArchive(Archived)
+//!   backlog ──► PNG files ──► job.json ──► index objects ──► SetArchiveOf(Archived)
 //! ```
 //!
-//! Every object is written once and read back, so repeating a step, on any node, is harmless. The leader
+//! Every name has one content and is read back, so repeating a step, on any node, is harmless. The leader
 //! archives at once. Other nodes take over jobs that have waited, which covers a leader that has no
 //! storage or cannot reach it. Nothing here runs on the path of a submission.
+//!
+//! Below feature level 19 it only reads, because older nodes would not find what it writes.
 
 mod document;
 mod layout;
-mod listing;
+mod page;
 mod read;
 mod schedule;
 #[cfg(test)]
 mod tests;
 mod write;
 
-use crate::owner::Owner;
 use crate::{BucketError, agreement};
-use atelier_artifacts::{Artifacts, FetchError};
+use atelier_artifacts::{Artifacts, FetchError, OldIndex};
 use atelier_ports::blobs::{BlobError, BlobStore};
 use atelier_ports::view::View;
 use atelier_ports::{Clock, RaftStatus};
-use atelier_state::{Archive, Command, Job, SetArchive};
+use atelier_state::{Archive, Command, Job, SetArchive, State};
 use futures_util::future::{BoxFuture, join_all};
-use layout::Writer;
-use listing::Listings;
 use schedule::Schedule;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -60,7 +59,7 @@ pub struct ArchiverParts {
 pub struct Archiver {
     parts: ArchiverParts,
     schedule: Mutex<Schedule>,
-    listings: Listings,
+    old: OldIndex,
     /// The cluster's name with its lineage.
     cluster: String,
 }
@@ -72,6 +71,8 @@ enum Failure {
     Storage(#[from] BucketError),
     #[error(transparent)]
     Image(#[from] FetchError),
+    #[error("{0} is damaged: it differs from what was just written")]
+    Damaged(String),
     #[error("cannot mark it as archived: {0}")]
     Mark(String),
 }
@@ -85,18 +86,14 @@ impl From<BlobError> for Failure {
 impl Archiver {
     /// Creates the archiver of a node that has object storage.
     pub fn new(parts: ArchiverParts) -> Archiver {
-        Archiver {
-            parts,
-            schedule: Mutex::default(),
-            listings: Listings::default(),
-            cluster: String::new(),
-        }
+        let old = OldIndex::new(parts.blobs.clone(), String::new());
+        Archiver { parts, schedule: Mutex::default(), old, cluster: String::new() }
     }
 
     /// Sets the cluster's name with its lineage, which tells its results from a restored copy's.
     #[must_use]
     pub fn of_cluster(self, cluster: String) -> Archiver {
-        Archiver { cluster, ..self }
+        Archiver { old: OldIndex::new(self.parts.blobs.clone(), cluster.clone()), cluster, ..self }
     }
 
     /// Archives the backlog until `shutdown`.
@@ -118,40 +115,38 @@ impl Archiver {
 
     /// Tries to archive a few jobs, and returns whether any was due.
     async fn archive_due(&self) -> bool {
-        let (state, clock) = (self.parts.view.borrow().state.clone(), &self.parts.clock);
-        let status = self.parts.status.borrow().clone();
-        let jobs = self.schedule().due(&state, &status, clock.now());
-        drop(state);
-        let outcomes = join_all(jobs.iter().map(|job| self.archive(job))).await;
+        let (status, clock) = (self.parts.status.borrow().clone(), &self.parts.clock);
+        let jobs = self.schedule().due(&self.state(), &status, clock.now());
+        let outcomes = join_all(jobs.iter().map(|job| self.archive(&status, job))).await;
         let mut schedule = self.schedule();
-        for (job, outcome) in jobs.iter().map(Job::id).zip(&outcomes) {
+        for (job, outcome) in jobs.iter().zip(&outcomes) {
+            schedule.record(job, outcome.as_ref().err().map(Failure::to_string), clock.now());
+            let job = job.id();
             match outcome {
                 Ok(()) => tracing::debug!(%job, "job archived"),
                 Err(error) => tracing::warn!(%job, %error, "cannot archive a job; will retry"),
             }
-            schedule.record(job, outcome.as_ref().err().map(Failure::to_string), clock.now());
         }
+        let is_storage = |it: &Failure| matches!(it, Failure::Storage(_) | Failure::Damaged(_));
         if outcomes.iter().any(Result::is_ok) {
             schedule.storage_works();
-        } else if outcomes.iter().any(|outcome| matches!(outcome, Err(Failure::Storage(_)))) {
+        } else if outcomes.iter().any(|outcome| outcome.as_ref().is_err_and(is_storage)) {
             schedule.storage_fails(clock.now());
         }
         !jobs.is_empty()
     }
 
-    async fn archive(&self, job: &Job) -> Result<(), Failure> {
-        let (state, node) =
-            (self.parts.view.borrow().state.clone(), self.parts.status.borrow().node);
-        agreement::check_location(&state, node, &*self.parts.blobs)
+    async fn archive(&self, raft: &RaftStatus, job: &Job) -> Result<(), Failure> {
+        agreement::check_location(&self.state(), raft.node, &*self.parts.blobs)
             .map_err(BucketError::Settings)?;
-        drop(state);
-        self.write(job).await?;
+        let is_repeat = !raft.is_leader || self.schedule().was_tried(job);
+        self.write(job, is_repeat).await?;
         let mark = SetArchive { job: job.id(), archive: Archive::Archived };
-        (self.parts.propose)(Command::SetArchive(mark)).await.map_err(Failure::Mark)
+        (self.parts.propose)(Command::SetArchiveOf(mark, job.accepted)).await.map_err(Failure::Mark)
     }
 
-    fn writer(&self) -> Writer<'_> {
-        Writer { owner: Owner::of(&self.parts.view.borrow().state), lineage: &self.cluster }
+    fn state(&self) -> State {
+        self.parts.view.borrow().state.clone()
     }
 
     fn schedule(&self) -> MutexGuard<'_, Schedule> {

@@ -25,7 +25,6 @@ mod write;
 pub use encryption::{Identities, Recipients};
 pub use read::Selection;
 pub(crate) use read::Source;
-pub(crate) use write::put_verified;
 
 use crate::owner::{Found, Owner, check_current, other_clusters};
 use crate::{BackupParts, BackupSettings, agreement};

@@ -1,6 +1,6 @@
 /** The gallery's retention, and its behaviour with a failing bucket or none. */
 
-import { readFileSync, renameSync } from "node:fs";
+import { readdirSync, readFileSync, renameSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { test } from "./gallery";
 import { expect, ROLES } from "./production";
@@ -57,7 +57,10 @@ test("a damaged entry is reported beside the others", async ({ page, gallery, cl
   // The test's MinIO stores its data beside the file that the node's configuration names.
   const config = readFileSync(join(cluster.directory, "peer-1.toml"), "utf8");
   const minio = dirname(config.match(/credentials_file = ['"](.*)['"]/)?.[1] ?? "");
-  const record = join(minio, "data/atelier/results/app", damaged.id, "job.json");
+  const results = join(minio, "data/atelier/results");
+  const names = readdirSync(results, { recursive: true, encoding: "utf8" });
+  const name = names.find((it) => it.includes(damaged.id) && it.endsWith("job.json"));
+  const record = join(results, name ?? "missing");
   renameSync(record, `${record}.moved`);
   try {
     await gallery.open("generate");

@@ -5,13 +5,13 @@ use crate::messages::findings as text;
 use atelier_cluster::status::backlog_age_s;
 use atelier_ports::archive::ArchiveService;
 use atelier_proto::client::v1 as wire;
-use atelier_state::State;
+use atelier_state::{State, features};
 
 /// The wait for archiving above which the check warns, even if no attempt has failed.
 const LATE_S: u64 = 15 * 60;
 
 /// Returns nothing on a node without storage while no job waits.
-pub(super) fn check(
+pub(crate) fn check(
     state: &State,
     archive: Option<&dyn ArchiveService>,
     now_ms: u64,
@@ -23,11 +23,19 @@ pub(super) fn check(
     let (age_s, failed) = (backlog_age_s(state, now_ms), archive.and_then(|it| it.failure()));
     let mut found = vec![text::archive_backlog(count, age_s / 60)];
     found.extend(failed.as_ref().map(text::archive_attempt_failed));
-    let fix = if archive.is_some() { text::fix_archive() } else { text::fix_archive_storage() };
+    let lacks_level = state.features() < features::KEPT_BY_INDEX;
+    found.extend(
+        lacks_level.then(|| text::archive_needs_level(state.features(), features::KEPT_BY_INDEX)),
+    );
+    let fix = match archive {
+        None => text::fix_archive_storage(),
+        Some(_) if lacks_level => text::fix_archive_level(),
+        Some(_) => text::fix_archive(),
+    };
     Some(if count >= state.settings().archive_backlog_max() {
         found.push(text::archive_at_limit());
         failure(check, found, fix)
-    } else if failed.is_some() || age_s > LATE_S {
+    } else if failed.is_some() || lacks_level || age_s > LATE_S {
         warning(check, found, fix)
     } else {
         passed(check, found)

@@ -94,7 +94,7 @@ impl Gateway {
         digest: &str,
     ) -> Result<Bytes, Status> {
         let digest = convert::digest(digest)?;
-        self.fetch_visible(context, digest).await?.map_err(|error| match error {
+        self.fetch_visible_or_archived(context, digest).await?.map_err(|error| match error {
             FetchError::NotFound(_) => {
                 errors::input_image_not_found(field, digest).status(Code::NotFound)
             }

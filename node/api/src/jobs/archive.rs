@@ -1,5 +1,6 @@
 //! Keeps jobs, and reads kept jobs from object storage after their purge.
 
+use crate::auth::tenancy::is_visible_result;
 use crate::error::{not_fetched, storage_unavailable};
 use crate::jobs::submit::level_needed;
 use crate::messages::errors;
@@ -9,7 +10,9 @@ use atelier_auth::{Identity, Permission};
 use atelier_ports::archive::ArchiveError;
 use atelier_ports::blobs::BlobFault;
 use atelier_proto::client::v1 as wire;
-use atelier_state::{Archive, Command, Digest, JobId, Phase, SetArchive, State, features};
+use atelier_state::{
+    Archive, Command, Digest, JobId, LogIndex, Phase, SetArchive, State, features,
+};
 use bytes::Bytes;
 use std::time::Duration;
 use tonic::{Code, Status};
@@ -31,7 +34,8 @@ impl Gateway {
                 return Ok(found);
             }
             let archive = if request.undo { Archive::NotKept } else { Archive::Pending };
-            self.set_archive(context, convert::job_id(&request.job_id)?, archive).await?;
+            let job = (convert::job_id(&request.job_id)?, LogIndex(found.log_index));
+            self.set_archive(context, job, archive).await?;
             Ok(self.job(context, &request.job_id).await.unwrap_or(found))
         })
         .await
@@ -59,20 +63,22 @@ impl Gateway {
         }
         self.catch_up_with_own_writes().await;
         let (id, state) = (convert::job_id(&reply.job_id)?, self.view().state);
-        match state.job(id).map(|job| &job.phase) {
+        let accepted = LogIndex(reply.log_index);
+        match state.job(id).filter(|job| job.accepted == accepted).map(|job| &job.phase) {
             None | Some(Phase::Failed | Phase::Cancelled) => Ok(()),
-            Some(_) => self.set_archive(context, id, Archive::Pending).await,
+            Some(_) => self.set_archive(context, (id, accepted), Archive::Pending).await,
         }
     }
 
     async fn set_archive(
         &self,
         context: &RequestContext,
-        id: JobId,
+        (id, accepted): (JobId, LogIndex),
         archive: Archive,
     ) -> Result<(), Status> {
         let state = self.view().state;
-        let job = state.job(id).ok_or_else(|| not_found(id))?;
+        let job =
+            state.job(id).filter(|job| job.accepted == accepted).ok_or_else(|| not_found(id))?;
         if [archive, Archive::Archived].contains(&job.archive) {
             return Ok(());
         }
@@ -83,9 +89,13 @@ impl Gateway {
             let refusal = errors::keep_without_result(id, job.phase.name());
             return Err(refusal.status(Code::FailedPrecondition));
         }
+        let set = SetArchive { job: id, archive };
+        let command = match state.features() >= features::KEPT_BY_INDEX {
+            true => Command::SetArchiveOf(set, accepted),
+            false => Command::SetArchive(set),
+        };
         drop(state);
         let what = format!("keeping job {id}");
-        let command = Command::SetArchive(SetArchive { job: id, archive });
         let (index, _) = self.propose(command, context.deadline, &what).await?;
         self.show(index, &what).await
     }
@@ -102,8 +112,25 @@ impl Gateway {
         job.map(|job| convert::job(&job, 0)).ok_or_else(|| not_found(id))
     }
 
+    /// Fetches an image that the caller may see from a node, or after its job's purge from the archive.
+    pub(crate) async fn fetch_visible_or_archived(
+        &self,
+        context: &RequestContext,
+        image: Digest,
+    ) -> Result<Result<Bytes, FetchError>, Status> {
+        let identity = &context.principal.identity;
+        let fetched = self.fetch_visible(context, image).await?;
+        if matches!(fetched, Err(FetchError::NotFound(_) | FetchError::Unavailable { .. }))
+            && !is_visible_result(&self.view().state, identity, image)
+            && let Some(png) = self.archived_image(identity, image).await?
+        {
+            return Ok(Ok(png));
+        }
+        Ok(fetched)
+    }
+
     /// Reads an image from the archive, if an archived job that the caller may see names it.
-    pub(crate) async fn archived_image(
+    async fn archived_image(
         &self,
         identity: &Identity,
         image: Digest,

@@ -94,13 +94,7 @@ impl Gateway {
         let digest = convert::digest(digest)?;
         let is_result =
             || is_visible_result(&self.view().state, &context.principal.identity, digest);
-        let fetched = self.fetch_visible(context, digest).await?;
-        if matches!(fetched, Err(FetchError::NotFound(_) | FetchError::Unavailable { .. }))
-            && !is_result()
-            && let Some(png) = self.archived_image(&context.principal.identity, digest).await?
-        {
-            return Ok(png);
-        }
+        let fetched = self.fetch_visible_or_archived(context, digest).await?;
         fetched.map_err(|error| match error {
             FetchError::NotFound(_) if is_result() => {
                 errors::image_lost(digest).status(Code::NotFound)

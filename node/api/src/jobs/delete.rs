@@ -4,9 +4,9 @@ use crate::convert::{self, Invalid};
 use crate::{Gateway, RequestContext, tenant_for, visible_job};
 use atelier_auth::Permission;
 use atelier_state::limits::FORGET_JOBS_MAX;
-use atelier_state::{Archive, Command, Forget, JobId};
+use atelier_state::{Command, Forget, JobId, LogIndex, features};
 use std::collections::BTreeSet;
-use tonic::Status;
+use tonic::{Code, Status};
 
 /// Jobs in one request; more are refused.
 const DELETE_JOBS_MAX: usize = 1_000;
@@ -17,7 +17,7 @@ const DELETE_JOBS_MAX: usize = 1_000;
 pub struct DeletedJobs {
     /// Deleted with their images.
     pub deleted: Vec<JobId>,
-    /// Not deleted, because they are kept.
+    /// Not deleted, because they are kept, or were released when their archiving may have begun.
     pub kept: Vec<JobId>,
     /// Not deleted, because they are queued or running.
     pub unfinished: Vec<JobId>,
@@ -42,8 +42,8 @@ impl Gateway {
             context.require(if is_owner { Permission::Generate } else { Permission::Admin })?;
             let ids = parse_ids(ids)?;
             self.freshen(context).await?;
-            let (mut outcome, foreign) = self.plan_deletion(context, ids);
-            let delete = self.carry_out_deletion(context, &mut outcome);
+            let (mut outcome, planned, foreign) = self.plan_deletion(context, ids);
+            let delete = self.carry_out_deletion(context, &planned, &mut outcome);
             if foreign == 0 {
                 // The audit log is bounded: tenants must not be able to push records out of it.
                 delete.await?;
@@ -58,45 +58,85 @@ impl Gateway {
         .await
     }
 
-    /// Also counts the jobs to be deleted that belong to other tenants than the caller's.
+    /// Returns the jobs that stay, those to be deleted, and how many of these are other tenants'.
     fn plan_deletion(
         &self,
         context: &RequestContext,
         ids: BTreeSet<JobId>,
-    ) -> (DeletedJobs, usize) {
+    ) -> (DeletedJobs, Vec<(JobId, LogIndex)>, usize) {
         let (state, identity) = (self.view().state, &context.principal.identity);
-        let (mut plan, mut foreign) = (DeletedJobs::default(), 0);
+        let (mut plan, mut planned, mut foreign) = (DeletedJobs::default(), Vec::new(), 0);
         for id in ids {
             match visible_job(&state, identity, id) {
                 None => plan.missing.push(id),
                 Some(job) if !job.phase.is_terminal() => plan.unfinished.push(id),
-                Some(job) if job.archive != Archive::NotKept => plan.kept.push(id),
+                Some(job) if !job.can_be_deleted() => plan.kept.push(id),
                 Some(job) => {
                     foreign += usize::from(*job.submit.tenant != *tenant_for(identity, ""));
-                    plan.deleted.push(id);
+                    planned.push((id, job.accepted));
                 }
             }
         }
-        (plan, foreign)
+        (plan, planned, foreign)
     }
 
     async fn carry_out_deletion(
         &self,
         context: &RequestContext,
-        plan: &mut DeletedJobs,
+        planned: &[(JobId, LogIndex)],
+        outcome: &mut DeletedJobs,
     ) -> Result<(), Status> {
         let (what, begun) = ("deleting jobs", self.parts.clock.now());
-        for jobs in plan.deleted.chunks(FORGET_JOBS_MAX) {
-            let command = Command::Forget(Forget { jobs: jobs.to_vec() });
-            let (index, _) = self.propose(command, self.time_left(context, begun), what).await?;
-            self.show(index, what).await?;
-            let key = context.principal.identity.key().map(|key| &*key.name);
-            tracing::info!(jobs = jobs.len(), key, "jobs deleted");
+        for chunk in planned.chunks(FORGET_JOBS_MAX) {
+            let mut jobs = chunk.to_vec();
+            while !jobs.is_empty() {
+                let command = match self.view().state.features() >= features::KEPT_BY_INDEX {
+                    true => Command::Delete(jobs.clone()),
+                    false => Command::Forget(Forget { jobs: jobs.iter().map(|it| it.0).collect() }),
+                };
+                match self.propose(command, self.time_left(context, begun), what).await {
+                    Ok((index, _)) => {
+                        self.show(index, what).await?;
+                        let key = context.principal.identity.key().map(|key| &*key.name);
+                        tracing::info!(jobs = jobs.len(), key, "jobs deleted");
+                        self.record_deleted(std::mem::take(&mut jobs), outcome);
+                    }
+                    // `apply` refuses them all if one was purged or kept since the plan.
+                    Err(refusal)
+                        if matches!(refusal.code(), Code::NotFound | Code::InvalidArgument) =>
+                    {
+                        self.catch_up_with_leader().await;
+                        if !self.replan(&mut jobs, outcome) {
+                            return Err(self.may_be_stale());
+                        }
+                    }
+                    Err(status) => return Err(status),
+                }
+            }
         }
-        // `apply` leaves a job that was kept meanwhile.
-        let state = self.view().state;
-        plan.kept.extend(plan.deleted.extract_if(.., |id| state.job(*id).is_some()));
         Ok(())
+    }
+
+    fn record_deleted(&self, jobs: Vec<(JobId, LogIndex)>, outcome: &mut DeletedJobs) {
+        let state = self.view().state;
+        for (id, accepted) in jobs {
+            // `Forget` leaves a job that was kept meanwhile.
+            let is_left = state.job(id).is_some_and(|job| job.accepted == accepted);
+            if is_left { outcome.kept.push(id) } else { outcome.deleted.push(id) }
+        }
+    }
+
+    /// Moves the jobs that can no longer be deleted to the outcome, and returns whether there were any.
+    fn replan(&self, jobs: &mut Vec<(JobId, LogIndex)>, outcome: &mut DeletedJobs) -> bool {
+        let (state, planned) = (self.view().state, std::mem::take(jobs));
+        for &(id, accepted) in &planned {
+            match state.job(id).filter(|job| job.accepted == accepted) {
+                None => outcome.missing.push(id),
+                Some(job) if !job.can_be_deleted() => outcome.kept.push(id),
+                Some(_) => jobs.push((id, accepted)),
+            }
+        }
+        jobs.len() < planned.len()
     }
 }
 

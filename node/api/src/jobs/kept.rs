@@ -4,19 +4,17 @@ use super::archive::not_read;
 use crate::convert::{self, Invalid};
 use crate::{Gateway, RequestContext, beside, visible_job};
 use atelier_auth::{Identity, Permission};
-use atelier_ports::archive::ArchiveError;
+use atelier_ports::archive::ArchivePage;
 use atelier_proto::client::v1 as wire;
 use atelier_state::mutants::FeatureBug;
-use atelier_state::{Archive, Digest, Job, JobId, State};
-use futures_util::{StreamExt, stream};
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use atelier_state::{Archive, Job, JobId, State};
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use tonic::Status;
 
 const PAGE_JOBS_DEFAULT: u32 = 50;
-/// A larger page is refused: each purged job takes four requests to the storage.
+/// A larger page is refused: each purged job takes a request to the storage.
 const PAGE_JOBS_MAX: u32 = 100;
-const CONCURRENT_READS: usize = 25;
 
 /// One page of kept jobs.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -28,7 +26,7 @@ pub struct KeptJobs {
     pub damaged: Vec<JobId>,
     /// The cursor of the next page.
     pub next: Option<JobId>,
-    /// The id and tenant of each job of this page whose id now leads to another tenant's job.
+    /// The id and tenant of each job of this page whose id leads to another job.
     pub shadowed: Vec<(JobId, String)>,
 }
 
@@ -50,110 +48,90 @@ impl Gateway {
             self.freshen(context).await?;
             // The state comes first: a job that is purged meanwhile is then in both.
             let (state, identity) = (self.view().state, &context.principal.identity);
-            let archived = match &self.parts.archive {
-                Some(archive) => archive.job_ids(identity.confined_to()).await,
-                None => Ok(Arc::default()),
+            let Some(highest) = after.map_or(Some(u128::MAX), |id| id.0.checked_sub(1)).map(JobId)
+            else {
+                return Ok(KeptJobs::default());
             };
-            let archived = archived.map_err(not_read)?;
-            let reused =
-                match self.parts.archive.as_ref().filter(|_| identity.confined_to().is_none()) {
-                    Some(archive) => Some(archive.reused_ids().await.map_err(not_read)?),
-                    None => None,
-                };
-            let turn = self.reading.lists.of(&context.principal.client).wait().await;
-            let (walked, caller) = (state.clone(), identity.clone());
-            let (mut ids, next) = beside(move || {
-                let _turn = turn;
-                let mut ids = BTreeMap::<JobId, Wanted>::new();
-                let listed = kept_ids(&walked, &caller, &archived, only_purged);
-                let shadowed = reused.map(|it| maybe_shadowed(&walked, &archived, &it));
-                let is_later = |id: &JobId| after.is_none_or(|after| *id < after);
-                // The newest, and one more that shows whether a page follows.
-                let mut want = |id, change: fn(&mut Wanted)| {
-                    change(ids.entry(id).or_default());
-                    if ids.len() > limit + 1 {
-                        ids.pop_first();
-                    }
-                };
-                listed.into_iter().filter(is_later).for_each(|id| want(id, |it| it.current = true));
-                let shadowed = shadowed.into_iter().flatten().filter(is_later);
-                shadowed.for_each(|id| want(id, |it| it.shadowed = true));
-                let ids = Vec::from_iter(ids.into_iter().rev());
-                let next = (ids.len() > limit).then(|| ids[limit - 1].0);
-                (ids, next)
-            })
-            .await?;
-            ids.truncate(limit);
-            Ok(KeptJobs { next, ..self.read_page(&state, identity, ids).await? })
+            let mut retained = Vec::new();
+            if !only_purged {
+                let turn = self.reading.lists.of(&context.principal.client).wait().await;
+                let (walked, caller) = (state.clone(), identity.clone());
+                retained = beside(move || {
+                    let _turn = turn;
+                    retained_ids(&walked, &caller, highest, limit + 1)
+                })
+                .await?;
+            }
+            // If the state fills the page, the archive is needed only for the ids between its jobs.
+            let lowest = (retained.len() > limit).then(|| retained[limit - 1]);
+            let mut archived = match &self.parts.archive {
+                Some(archive) if !FeatureBug::PurgedJobUnlisted.is_on() => {
+                    let ids = lowest.unwrap_or(JobId(0))..=highest;
+                    let page = archive.page(&state, identity.confined_to(), ids, limit);
+                    page.await.map_err(not_read)?
+                }
+                _ => ArchivePage::default(),
+            };
+            archived.next = archived.next.or(lowest);
+            if only_purged {
+                archived.jobs.retain(|job| !state.job(job.id()).is_some_and(|it| is_copy(job, it)));
+            }
+            Ok(merge(&state, identity, &retained, &archived, limit))
         })
         .await
     }
+}
 
-    async fn read_page(
-        &self,
-        state: &State,
-        identity: &Identity,
-        ids: Vec<(JobId, Wanted)>,
-    ) -> Result<KeptJobs, Status> {
-        let read = |(id, is_shadowed): (JobId, bool)| async move {
-            let job = match (visible_job(state, identity, id), &self.parts.archive) {
-                (Some(job), _) if is_shadowed => self.shadowed_job(id, &job.submit.tenant).await,
-                (None, Some(archive)) => archive.job(id, identity.confined_to()).await,
-                // A restore can bring a job back as it was before it was kept.
-                (Some(job), Some(archive)) if job.archive == Archive::NotKept => {
-                    let found = archive.job(id, Some(&job.submit.tenant)).await;
-                    found.map(|found| found.filter(|it| digests(it).eq(digests(job))))
-                }
-                (job, _) => Ok(job.cloned()),
-            };
-            (id, is_shadowed, job)
-        };
-        let mut wanted = Vec::new();
-        for (id, Wanted { current, shadowed }) in ids {
-            wanted.extend(current.then_some((id, false)));
-            wanted.extend(shadowed.then_some((id, true)));
-        }
-        let mut reads = stream::iter(wanted).map(read).buffered(CONCURRENT_READS);
-        let mut page = KeptJobs::default();
-        while let Some((id, is_shadowed, read)) = reads.next().await {
-            match read {
-                Ok(None) => {}
-                Ok(Some(job)) => {
-                    page.shadowed.extend(is_shadowed.then(|| (id, job.submit.tenant.to_string())));
-                    page.jobs.push(convert::job(&job, 0));
-                }
-                Err(ArchiveError::Damaged(_)) => page.damaged.push(id),
-                Err(error) => return Err(not_read(error)),
+/// Lists, in descending order, the highest ids of the state's kept jobs that a caller may see.
+fn retained_ids(state: &State, caller: &Identity, highest: JobId, count: usize) -> Vec<JobId> {
+    let mut ids = BTreeSet::new();
+    for (id, job) in state.succeeded() {
+        if job.archive != Archive::NotKept && *id <= highest && caller.sees(&job.submit.tenant) {
+            ids.insert(*id);
+            if ids.len() > count {
+                ids.pop_first();
             }
         }
-        page.damaged.dedup();
-        Ok(page)
     }
+    ids.into_iter().rev().collect()
+}
 
-    async fn shadowed_job(&self, id: JobId, tenant: &str) -> Result<Option<Job>, ArchiveError> {
-        let Some(archive) = &self.parts.archive else { return Ok(None) };
-        Ok(archive.job(id, None).await?.filter(|first| *first.submit.tenant != *tenant))
+/// Makes a page of `limit` ids from the state's jobs and the archive's.
+fn merge(
+    state: &State,
+    caller: &Identity,
+    retained: &[JobId],
+    archived: &ArchivePage,
+    limit: usize,
+) -> KeptJobs {
+    let mut jobs: Vec<(&Job, bool)> =
+        retained.iter().filter_map(|id| Some((state.job(*id)?, false))).collect();
+    let mut last = None;
+    for job in &archived.jobs {
+        let id = job.id();
+        let is_first = last.replace(id) != Some(id) && !archived.damaged.contains(&id);
+        // An id leads to the job in the state, and after its purge to the first archived one.
+        let is_reached = visible_job(state, caller, id).map_or(is_first, |it| is_copy(job, it));
+        jobs.push((job, !is_reached));
+    }
+    jobs.sort_by_key(|(job, _)| Reverse(job.id()));
+    let ids = jobs.iter().map(|(job, _)| job.id()).chain(archived.damaged.iter().copied());
+    let ids: BTreeSet<JobId> = ids.filter(|id| Some(*id) >= archived.next).collect();
+    let next = if ids.len() > limit { ids.into_iter().nth_back(limit - 1) } else { archived.next };
+    jobs.retain(|(job, _)| Some(job.id()) >= next);
+    let shadowed = jobs.iter().filter(|(_, is_shadowed)| *is_shadowed);
+    KeptJobs {
+        jobs: jobs.iter().map(|(job, _)| convert::job(job, 0)).collect(),
+        damaged: archived.damaged.iter().copied().filter(|id| Some(*id) >= next).collect(),
+        next,
+        shadowed: shadowed.map(|(job, _)| (job.id(), job.submit.tenant.to_string())).collect(),
     }
 }
 
-/// Which jobs with one id a page reads.
-#[derive(Clone, Copy, Default)]
-struct Wanted {
-    /// The one that the id leads to.
-    current: bool,
-    /// Another tenant's archived one, if there is any.
-    shadowed: bool,
-}
-
-/// Lists the archived ids that a job in the state has without being the first archived under them.
-fn maybe_shadowed(state: &State, archived: &[JobId], reused: &[JobId]) -> Vec<JobId> {
-    let is_other =
-        |job: &Job| job.archive != Archive::Archived || reused.binary_search(&job.id()).is_ok();
-    archived.iter().copied().filter(|id| state.job(*id).is_some_and(is_other)).collect()
-}
-
-fn digests(job: &Job) -> impl Iterator<Item = Digest> {
-    job.artifacts.iter().map(|image| image.digest)
+/// Whether an archived job is the state's, which a release or a restore has left as not kept.
+fn is_copy(archived: &Job, job: &Job) -> bool {
+    let digests = |job: &Job| Vec::from_iter(job.artifacts.iter().map(|image| image.digest));
+    archived.is_same_job(job) && digests(archived) == digests(job)
 }
 
 fn page_size(limit: Option<u32>) -> Result<usize, Invalid> {
@@ -161,19 +139,4 @@ fn page_size(limit: Option<u32>) -> Result<usize, Invalid> {
         limit @ 1..=PAGE_JOBS_MAX => Ok(limit as usize),
         limit => Err(Invalid::of(vec![format!("limit {limit}: expected 1 to {PAGE_JOBS_MAX}")])),
     }
-}
-
-/// Lists the ids that lead to a kept job. A job in the state comes before an archived one.
-fn kept_ids(state: &State, caller: &Identity, archived: &[JobId], only_purged: bool) -> Vec<JobId> {
-    let is_purged = |id: &JobId| {
-        visible_job(state, caller, *id).is_none() && !FeatureBug::PurgedJobUnlisted.is_on()
-    };
-    let mut ids: Vec<JobId> = archived.iter().copied().filter(is_purged).collect();
-    if !only_purged {
-        let kept = state.succeeded().filter(|(id, job)| {
-            job.archive != Archive::NotKept || archived.binary_search(id).is_ok()
-        });
-        ids.extend(kept.filter(|(_, job)| caller.sees(&job.submit.tenant)).map(|(id, _)| *id));
-    }
-    ids
 }

@@ -64,7 +64,7 @@ impl Gateway {
         self.parts.leader.last_index(CATCH_UP_MAX).await.is_ok()
     }
 
-    fn may_be_stale(&self) -> Status {
+    pub(crate) fn may_be_stale(&self) -> Status {
         let (raft, applied) = (self.raft_status(), self.view().applied.0);
         let cause = match raft.leader {
             None => errors::read_without_leader(raft.node, applied),

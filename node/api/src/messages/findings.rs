@@ -117,6 +117,10 @@ crate::message_catalog! {
     pub(crate) fix_archive() =
         "repair the object storage, or start the nodes that hold the images; archiving resumes \
          by itself. Release a job whose image is lost with `atelier job keep --undo ID`";
+    pub(crate) archive_needs_level(level, needed) =
+        "at feature level {level} only nodes of the previous version archive; this one needs {needed}";
+    pub(crate) fix_archive_level() =
+        "upgrade or remove the remaining members; no job is purged while it awaits archiving";
     pub(crate) fix_archive_storage() = "set storage.url on every node, and restart them in turn";
 
     // Backups.

@@ -1,5 +1,8 @@
 //! Keeping jobs, and reading them after their purge.
 
+mod deletion;
+mod pages;
+
 use super::models::context;
 use super::tenants::keyed;
 use super::*;
@@ -14,11 +17,40 @@ fn kept_cat() -> wire::SubmitRequest {
 }
 
 fn raise(world: &World) {
-    world.log.apply(&[Command::RaiseFeatures(RaiseFeatures { level: features::ARCHIVE })]);
+    raise_to(world, features::KEPT_BY_INDEX);
+}
+
+fn raise_to(world: &World, level: u32) {
+    world.log.apply(&[Command::RaiseFeatures(RaiseFeatures { level })]);
+}
+
+/// Submits and completes a job of a tenant, and returns the digest of its image.
+async fn complete(world: &World, job: JobId, tenant: &str, keep: bool, png: Bytes) -> Digest {
+    let request = wire::SubmitRequest { job_id: job.to_string(), keep, ..cat() };
+    world.gateway.submit_job(&keyed(Role::Generate, tenant), request).await.expect("accepted");
+    let (bytes, media_type, holders) = (png.len() as u64, "image/png".to_owned(), vec![NodeId(1)]);
+    let digest = world.gateway.artifact_store().put(png).await.expect("stored");
+    let artifacts = vec![ArtifactRef { digest, bytes, media_type, holders }];
+    let (token, warnings) = (world.assign(job, 1), Vec::new());
+    let complete = Complete { job, token, artifacts, warnings, finished_ms: 1 };
+    world.log.apply(&[Command::Complete(complete)]);
+    digest
+}
+
+async fn archive_all(world: &World, archiver: &Arc<Archiver>) {
+    let mut view = world.log.view();
+    tokio::select! {
+        () = archiver.clone().run(CancellationToken::new()) => unreachable!("it is not shut down"),
+        _ = view.wait_for(|view| view.state.archive_backlog_count() == 0) => {}
+    }
+}
+
+fn purge(world: &World, jobs: impl IntoIterator<Item = u128>) {
+    world.log.apply(&[Command::Forget(Forget { jobs: jobs.into_iter().map(JobId).collect() })]);
 }
 
 /// Gives the node object storage, and replaces its artifact store with an empty one.
-fn add_storage(world: &mut World, blobs: &MemoryBlobs) -> Arc<Archiver> {
+fn add_storage(world: &mut World, blobs: &(impl BlobStore + Clone)) -> Arc<Archiver> {
     let empty = Arc::into_inner(self::world().gateway.parts.artifacts).expect("nothing shares it");
     world.gateway.parts.artifacts = Arc::new(empty.with_bucket(Some(Arc::new(blobs.clone()))));
     let log = world.log.clone();
@@ -100,7 +132,8 @@ async fn a_purged_job_and_its_image_are_served_to_its_tenant_from_the_archive() 
         assert_eq!([job.code(), image.code()], [Code::NotFound; 2]);
     }
 
-    let name = format!("results/ada/{id}/0.png");
+    let directory = format!("results/cluster-0000000000000000/ada/{id}-{}", before.log_index);
+    let name = format!("{directory}/0.png");
     blobs.put(&name, "other".into()).await.expect("memory takes it");
     let damaged = world.gateway.read_artifact(&ada, &digest).await.expect_err("damaged");
     assert!(
@@ -110,14 +143,14 @@ async fn a_purged_job_and_its_image_are_served_to_its_tenant_from_the_archive() 
 
     let list = || world.gateway.read_kept_jobs(&ada, None, None, false);
     assert_eq!(list().await.expect("listed").jobs, [before]);
-    blobs.put(&format!("results/ada/{id}/job.json"), "{}".into()).await.expect("memory takes it");
+    blobs.put(&format!("{directory}/job.json"), "{}".into()).await.expect("memory takes it");
     assert_eq!(list().await.expect("listed").damaged, [job]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_setting_of_a_later_level_is_refused_before_it_reaches_the_log() {
     let world = world();
-    raise(&world);
+    raise_to(&world, features::ARCHIVE);
     let before = world.gateway.view().applied;
     let value = Some(wire::SettingValue { value: Some(wire::setting_value::Value::Number(600)) });
     let changes = vec![wire::SettingChange { key: "models.phase_timeout_s".to_owned(), value }];
@@ -165,4 +198,51 @@ async fn a_reused_id_does_not_hide_another_tenants_kept_job() {
     assert_eq!(tenants(keyed(Role::Admin, ""), false).await, ["bob", "ada"]);
     assert_eq!(tenants(keyed(Role::Admin, ""), true).await, ["ada"]);
     assert_eq!(tenants(keyed(Role::Generate, "bob"), false).await, ["bob"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_purged_image_is_an_input_for_its_tenant_and_is_stored_again() {
+    let (mut world, blobs) = (world(), MemoryBlobs::default());
+    raise(&world);
+    world.register(1);
+    let archiver = add_storage(&mut world, &blobs);
+    let png = atelier_imaging::to_png(&image::RgbImage::new(64, 64));
+    let digest = complete(&world, JobId(1), "ada", true, png).await.to_string();
+    archive_all(&world, &archiver).await;
+    purge(&world, [1]);
+    add_storage(&mut world, &blobs);
+
+    let source = Some(wire::Source { image: digest, strength: 0.6, ..Default::default() });
+    let asked =
+        wire::TextToImage { prompt: "a dog".to_owned(), steps: 8, source, ..Default::default() };
+    let parameters = Some(wire::submit_request::Parameters::TextToImage(asked));
+    let request = wire::SubmitRequest { parameters, ..cat() };
+    let other = world.gateway.submit_job(&keyed(Role::Generate, "bob"), request.clone()).await;
+    assert_eq!(other.expect_err("not visible").code(), Code::NotFound);
+    let own = world.gateway.submit_job(&keyed(Role::Generate, "ada"), request).await;
+    let job = world.gateway.read_job(&context(), &own.expect("accepted").job_id).await;
+    let Some(wire::job::Parameters::TextToImage(asked)) = job.expect("known").parameters else {
+        panic!("the parameters come back")
+    };
+    let input = asked.source.expect("it has one").image.parse().expect("a digest");
+    assert!(matches!(world.gateway.parts.artifacts.here(input).await, Ok(Some(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn below_level_19_nothing_is_written_and_the_doctor_says_why() {
+    let (mut world, blobs) = (world(), MemoryBlobs::default());
+    raise_to(&world, features::FLEET);
+    world.register(1);
+    let archiver = add_storage(&mut world, &blobs);
+    complete(&world, JobId(1), "ada", true, "png".into()).await;
+    let archived = tokio::time::timeout(Duration::from_secs(60), archive_all(&world, &archiver));
+    assert!(archived.await.is_err());
+    assert_eq!(blobs.list("").await, Ok(Vec::new()));
+    let finding =
+        crate::diagnostics::archive::check(&world.gateway.view().state, Some(&*archiver), 1);
+    assert!(format!("{finding:?}").contains("at feature level 17"), "{finding:?}");
+
+    raise(&world);
+    archive_all(&world, &archiver).await;
+    assert_eq!(blobs.list("results").await.expect("listed").len(), 2);
 }

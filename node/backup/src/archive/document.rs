@@ -35,13 +35,17 @@ pub(super) fn images(job: &Job) -> Vec<Image> {
     results.chain(inputs).collect()
 }
 
-/// Describes a job and its stored files. `record` is the job as the cluster serves it.
-pub(super) fn encode(job: &Job, stored: &[Image]) -> Bytes {
+/// Describes a job and its files, even lost inputs. `record` is the job as the cluster serves it.
+///
+/// Every node must encode the same bytes, so a change of them needs a feature level.
+pub(super) fn encode(job: &Job) -> Bytes {
+    let images = images(job);
     let file = |Image { file, digest, seed }: &Image| json!({ "file": file, "digest": digest.to_string(), "seed": seed });
     let warning = |Warning { code, field, message }: &Warning| json!({ "code": code, "field": field, "message": message });
-    let (results, inputs): (Vec<&Image>, _) = stored.iter().partition(|it| it.seed.is_some());
+    let (results, inputs): (Vec<&Image>, _) = images.iter().partition(|it| it.seed.is_some());
     let mut record = Job { archive: Archive::Archived, ..job.clone() };
-    // They change over time, and every node must encode the same bytes.
+    // These change over time.
+    record.submit.keep = true;
     record.artifacts.iter_mut().for_each(|artifact| artifact.holders.clear());
     let record = encode_job(&record);
     let mut document = json!({
@@ -103,21 +107,6 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Job> {
     let document: Value = serde_json::from_slice(bytes).ok()?;
     let record = STANDARD.decode(document.get("record")?.as_str()?).ok()?;
     decode_job(record.into()).ok()
-}
-
-/// Whether a document describes this request with these images, and has not been edited.
-pub(super) fn is_of(bytes: &[u8], job: &Job, stored: &[Image]) -> bool {
-    let text = |bytes: &[u8]| {
-        let mut document: Value = serde_json::from_slice(bytes).ok()?;
-        document.as_object_mut()?.remove("record");
-        Some(document)
-    };
-    decode(bytes).is_some_and(|other| {
-        let digests = |job: &Job| Vec::from_iter(job.artifacts.iter().map(|it| it.digest));
-        (other.id(), &other.submit.tenant, &other.submit.parameters, digests(&other))
-            == (job.id(), &job.submit.tenant, &job.submit.parameters, digests(job))
-            && text(bytes) == text(&encode(&other, stored))
-    })
 }
 
 /// `None` for a kind that this version does not know.

@@ -1,7 +1,7 @@
 //! Decides which jobs a node archives next, and how long it waits after a failure.
 
 use atelier_ports::RaftStatus;
-use atelier_state::{Job, JobId, LogIndex, State};
+use atelier_state::{Job, JobId, LogIndex, State, features};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(30);
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
     /// Jobs of the backlog that were tried. One that succeeded stays until its mark is applied.
-    tried: BTreeMap<JobId, (Backoff, Option<String>)>,
+    tried: BTreeMap<(JobId, LogIndex), (Backoff, Option<String>)>,
     /// Pauses all jobs while the storage fails.
     storage: Backoff,
     /// The applied index at a recent time.
@@ -43,14 +43,19 @@ impl Backoff {
 
 impl Schedule {
     pub(super) fn due(&mut self, state: &State, raft: &RaftStatus, now: Duration) -> Vec<Job> {
-        self.tried.retain(|job, _| state.job(*job).is_some_and(Job::awaits_archiving));
+        self.tried.retain(|(job, accepted), _| {
+            state.job(*job).is_some_and(|job| job.accepted == *accepted && job.awaits_archiving())
+        });
         if now >= self.noted.0 + TAKEOVER {
             self.overdue = std::mem::replace(&mut self.noted, (now, state.applied())).1;
         }
-        if now < self.storage.until || !raft.follows_closely() {
+        let has_level = state.features() >= features::KEPT_BY_INDEX;
+        if !has_level || now < self.storage.until || !raft.follows_closely() {
             return Vec::new();
         }
-        let is_due = |job: &&Job| self.tried.get(&job.id()).is_none_or(|(it, _)| now >= it.until);
+        let is_due = |job: &&Job| {
+            self.tried.get(&(job.id(), job.accepted)).is_none_or(|(it, _)| now >= it.until)
+        };
         let own = |job: &&Job| raft.is_leader || job.finished <= self.overdue;
         let due = state.archive_backlog().take_while(own).filter(is_due);
         let mut window: Vec<&Job> = due.take(WINDOW_JOBS).collect();
@@ -62,8 +67,12 @@ impl Schedule {
         window.into_iter().take(JOBS_AT_ONCE).cloned().collect()
     }
 
-    pub(super) fn record(&mut self, job: JobId, failure: Option<String>, now: Duration) {
-        let (backoff, last) = self.tried.entry(job).or_default();
+    pub(super) fn was_tried(&self, job: &Job) -> bool {
+        self.tried.contains_key(&(job.id(), job.accepted))
+    }
+
+    pub(super) fn record(&mut self, job: &Job, failure: Option<String>, now: Duration) {
+        let (backoff, last) = self.tried.entry((job.id(), job.accepted)).or_default();
         backoff.extend(now);
         *last = failure;
     }
@@ -78,10 +87,8 @@ impl Schedule {
 
     /// Describes the failure of the job that is retried last.
     pub(super) fn failure(&self) -> Option<String> {
-        let failed = self
-            .tried
-            .iter()
-            .filter_map(|(job, (backoff, failure))| Some((backoff.until, job, failure.as_ref()?)));
+        let tried = self.tried.iter();
+        let failed = tried.filter_map(|(key, (it, why))| Some((it.until, key.0, why.as_ref()?)));
         failed.max().map(|(_, job, failure)| format!("job {job}: {failure}"))
     }
 }

@@ -19,41 +19,37 @@ use atelier_state::{
 use bytes::Bytes;
 use futures_util::future::{pending, ready};
 use serde_json::Value;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
-/// Storage that can be taken down: writes then fail, and reads hang.
+/// Storage that can be taken down: writes then fail, and listings hang.
 #[derive(Default)]
 struct Bucket {
     objects: MemoryBlobs,
     is_down: AtomicBool,
     truncates: AtomicBool,
-    lists: AtomicUsize,
+    requests: AtomicUsize,
 }
 
 impl BlobStore for Bucket {
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<(), BlobError>> {
-        if !self.is_down.load(Ordering::Relaxed) {
+        self.requests.fetch_add(1, Relaxed);
+        if !self.is_down.load(Relaxed) {
             return self
                 .objects
-                .put(name, bytes.slice(usize::from(self.truncates.load(Ordering::Relaxed))..));
+                .put(name, bytes.slice(usize::from(self.truncates.load(Relaxed))..));
         }
         let cause = atelier_ports::blobs::BlobFault::Unreachable;
         Box::pin(ready(Err(BlobError { object: name.to_owned(), cause, detail: String::new() })))
     }
 
     fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Bytes>, BlobError>> {
-        match self.is_down.load(Ordering::Relaxed) {
-            true => Box::pin(pending()),
-            false => self.objects.get(name),
-        }
+        self.requests.fetch_add(1, Relaxed);
+        self.objects.get(name)
     }
 
     fn list<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<Listed>, BlobError>> {
-        self.lists.fetch_add(usize::from(directory.ends_with("/jobs")), Ordering::Relaxed);
-        Box::pin(async move {
-            tokio::task::yield_now().await;
-            self.objects.list(directory).await
-        })
+        self.requests.fetch_add(1, Relaxed);
+        if self.is_down.load(Relaxed) { Box::pin(pending()) } else { self.objects.list(directory) }
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), BlobError>> {
@@ -73,10 +69,10 @@ struct World {
 }
 
 fn world() -> World {
-    world_at(Arc::default(), "test")
+    world_at(Arc::default(), "test", 7)
 }
 
-fn world_at(bucket: Arc<Bucket>, cluster: &str) -> World {
+fn world_at(bucket: Arc<Bucket>, cluster: &str, id: u64) -> World {
     let log = Arc::new(MemoryLog::led_by_itself());
     let clock = Arc::new(TokioClock(tokio::time::Instant::now()));
     let shelf = MemoryShelf::new(clock.clone());
@@ -97,7 +93,7 @@ fn world_at(bucket: Arc<Bucket>, cluster: &str) -> World {
         view: log.view(),
         clock,
         propose: Arc::new(move |command| {
-            assert_eq!(committer.apply(&[command]).replies, [Reply::Done]);
+            committer.apply(&[command]);
             Box::pin(ready(Ok(())))
         }),
     });
@@ -112,8 +108,9 @@ fn world_at(bucket: Arc<Bucket>, cluster: &str) -> World {
         witness: false,
         serves: None,
     };
-    let raise = RaiseFeatures { level: features::ARCHIVE };
-    log.apply(&[Command::RaiseFeatures(raise), Command::RegisterNode(register)]);
+    let raise = Command::RaiseFeatures(RaiseFeatures { level: features::KEPT_BY_INDEX });
+    let identify = Command::ChangeCluster(ClusterChange::Identify { id, is_upgraded: false });
+    log.apply(&[raise, identify, Command::RegisterNode(register)]);
     World { log, shelf, bucket, archiver }
 }
 
@@ -149,19 +146,14 @@ impl World {
         assert!(self.archiver.archive_due().await && self.backlog().is_empty());
         self.log.apply(&[Command::Forget(Forget { jobs: vec![JobId(job)] })]);
         self.shelf.remove(image).await.expect("removed");
-        tokio::time::advance(schedule::BACKOFF_MAX).await;
-        self.archiver.archive_due().await;
         image
     }
 
     async fn image_of(&self, job: u128, tenant: &str) -> Bytes {
         let job = self.archiver.job(JobId(job), Some(tenant)).await.expect("read").expect("found");
-        let artifacts = &self.archiver.parts.artifacts;
-        artifacts
-            .fetch_archived_of(job.artifacts[0].digest, Some(tenant))
-            .await
-            .expect("intact")
-            .bytes
+        let image =
+            self.archiver.parts.artifacts.fetch_archived_of(job.artifacts[0].digest, Some(tenant));
+        image.await.expect("intact").bytes
     }
 
     fn backlog(&self) -> Vec<u128> {
@@ -171,10 +163,6 @@ impl World {
     async fn object(&self, name: &str) -> Bytes {
         self.bucket.get(name).await.expect("it responds").expect(name)
     }
-
-    async fn json(&self, name: &str) -> Value {
-        serde_json::from_slice(&self.object(name).await).expect("it is JSON")
-    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -183,15 +171,14 @@ async fn a_kept_job_becomes_plain_files_and_is_read_back_verified() {
     let (result, input) = (world.store("result").await, world.store("input").await);
     world.complete(1, "a/b", result, Some(Source { image: input, strength: 0.5, mask: None }));
     assert!(world.archiver.archive_due().await);
+    assert_eq!(world.bucket.requests.load(Relaxed), 10 + 4, "an input adds four");
 
-    let directory = format!("results/a%2Fb/{job}");
+    let directory = format!("results/cluster-0000000000000007/a%2Fb/{job}-2");
     assert_eq!(world.object(&format!("{directory}/0.png")).await, "result");
     assert_eq!(world.object(&format!("{directory}/input.png")).await, "input");
     let name = format!("{directory}/job.json");
-    let document = world.json(&name).await;
+    let document: Value = serde_json::from_slice(&world.object(&name).await).expect("it is JSON");
     assert_eq!((&document["prompt"], &document["images"][0]["seed"]), (&"a cat".into(), &7.into()));
-    let entry = world.json(&format!("index/images/{result}")).await;
-    assert_eq!(entry["object"], format!("{directory}/0.png"));
     let mut marked = world.log.view.borrow().state.job(job).cloned();
     marked.iter_mut().for_each(|job| job.artifacts[0].holders.clear());
     assert_eq!(marked.as_ref().map(|job| job.archive), Some(Archive::Archived));
@@ -218,57 +205,43 @@ async fn a_tenant_finds_only_its_own_jobs_and_images_even_shared_ones() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reused_id_replaces_nothing() {
+async fn a_late_writer_changes_no_object_and_marks_no_later_job() {
     let world = world();
-    world.keep(1, "a", "first").await;
-    let second = world.keep(1, "a", "second").await;
-    world.keep(1, "b", "third").await;
-    assert_eq!(world.object(&format!("results/a/{}/0.png", JobId(1))).await, "first");
-    assert_eq!([world.image_of(1, "a").await, world.image_of(1, "b").await], ["first", "third"]);
-    let kept = world.archiver.parts.artifacts.fetch_archived(second).await;
-    assert_eq!(kept.expect("it is kept too").bytes, "second");
+    let input = world.store("input").await;
+    let source = Source { image: input, strength: 0.5, mask: None };
+    world.complete(1, "a", world.store("first").await, Some(source));
+    let (state, status) = (world.archiver.state(), world.log.status.borrow().clone());
+    world.archiver.archive_due().await;
+    let name = format!("results/cluster-0000000000000007/a/{}-2/job.json", JobId(1));
+    let before = (world.object(&name).await, world.bucket.list("").await);
+
+    world.shelf.remove(input).await.expect("removed");
+    world.log.apply(&[Command::Forget(Forget { jobs: vec![JobId(1)] })]);
+    world.complete(1, "a", world.store("second").await, None);
+    let first = state.job(JobId(1)).expect("it was there");
+    world.archiver.archive(&status, first).await.expect("written");
+    assert_eq!((world.object(&name).await, world.bucket.list("").await), before);
+    assert_eq!(world.backlog(), [1]);
+    world.archiver.archive_due().await;
+    assert_eq!(world.image_of(1, "a").await, "first");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restored_copy_that_archives_first_does_not_change_the_live_clusters_result() {
+async fn a_cluster_finds_what_it_or_an_ancestor_kept_and_a_job_of_both_once() {
     let live = world();
-    let copy = world_at(live.bucket.clone(), "test@1-00000009");
-    copy.keep(1, "a", "of the copy").await;
-    live.keep(1, "a", "of the live cluster").await;
-    assert_eq!(live.image_of(1, "a").await, "of the live cluster");
-    live.keep(2, "a", "before the restore").await;
-    assert_eq!(copy.image_of(2, "a").await, "before the restore");
-}
-
-#[tokio::test(start_paused = true)]
-async fn only_the_cluster_that_kept_a_result_and_its_restores_find_it() {
-    let old = world();
-    let legacy = old.keep(1, "a", "before the upgrade").await;
-    let identified = |cluster: &str, id, is_upgraded| {
-        let world = world_at(old.bucket.clone(), cluster);
-        let raise = Command::RaiseFeatures(RaiseFeatures { level: features::CLUSTER_ID });
-        world
-            .log
-            .apply(&[raise, Command::ChangeCluster(ClusterChange::Identify { id, is_upgraded })]);
-        world
-    };
-    let later = identified("test", 7, true).keep(2, "a", "after it").await;
-    for (cluster, id, is_upgraded, finds) in [
-        ("test", 7, true, true),
-        ("test@1-1", 8, true, true),
-        ("test", 9, false, false),
-        ("other", 9, true, false),
-    ] {
-        let archiver = identified(cluster, id, is_upgraded).archiver;
-        for (job, image) in [(1, legacy), (2, later)] {
-            let found = archiver.job(JobId(job), None).await.map(|job| job.is_some());
-            let images = [archiver.owns_image(image).await, archiver.has_image(image, "a").await];
-            assert_eq!(
-                (found, images),
-                (Ok(finds), [Ok(finds), Ok(finds)]),
-                "{cluster} {id}, job {job}"
-            );
-        }
+    let [copy, other] =
+        [("test@1-9", 7), ("test", 8)].map(|(name, id)| world_at(live.bucket.clone(), name, id));
+    let of_copy = copy.keep(1, "a", "of the copy").await;
+    let of_live = live.keep(1, "a", "live").await;
+    copy.keep(2, "a", "later").await;
+    for (world, jobs, images) in
+        [(copy, 2, [true; 2]), (live, 1, [true, false]), (other, 0, [false; 2])]
+    {
+        let (archiver, state) = (&world.archiver, world.archiver.state());
+        let page = archiver.page(&state, None, JobId(0)..=JobId(9), 9).await.expect("listed");
+        assert_eq!(page.jobs.len(), jobs);
+        let found = [archiver.owns_image(of_live).await, archiver.has_image(of_copy, "a").await];
+        assert_eq!(found, images.map(Ok));
     }
 }
 
@@ -278,7 +251,8 @@ async fn a_shared_image_outlives_the_files_of_either_tenant() {
         let world = world();
         let image = world.keep(1, "a", "same").await;
         world.keep(2, "b", "same").await;
-        for object in world.bucket.list(&format!("results/{leaves}")).await.expect("listed") {
+        let directory = format!("results/cluster-0000000000000007/{leaves}");
+        for object in world.bucket.list(&directory).await.expect("listed") {
             world.bucket.delete(&object.name).await.expect("deleted");
         }
         assert_eq!(world.image_of(job, stays).await, "same");
@@ -290,7 +264,7 @@ async fn a_shared_image_outlives_the_files_of_either_tenant() {
 async fn a_result_that_is_stored_wrongly_is_not_marked_as_archived() {
     let world = world();
     world.complete(1, "a", world.store("one").await, None);
-    world.bucket.truncates.store(true, Ordering::Relaxed);
+    world.bucket.truncates.store(true, Relaxed);
     world.archiver.archive_due().await;
     assert_eq!(world.backlog(), [1]);
     assert!(world.archiver.failure().is_some_and(|text| text.contains("0.png is damaged")));
@@ -300,7 +274,7 @@ async fn a_result_that_is_stored_wrongly_is_not_marked_as_archived() {
 async fn an_outage_is_reported_and_archiving_resumes_after_a_backoff() {
     let world = world();
     world.complete(1, "a", world.store("one").await, None);
-    world.bucket.is_down.store(true, Ordering::Relaxed);
+    world.bucket.is_down.store(true, Relaxed);
     assert!(world.archiver.archive_due().await);
     assert!(world.archiver.failure().is_some_and(|text| text.contains("does not respond")));
     let read = world.archiver.job(JobId(1), None).await;
@@ -309,7 +283,7 @@ async fn an_outage_is_reported_and_archiving_resumes_after_a_backoff() {
     assert!(!world.archiver.archive_due().await, "it backs off");
     assert_eq!(world.backlog(), [1]);
 
-    world.bucket.is_down.store(false, Ordering::Relaxed);
+    world.bucket.is_down.store(false, Relaxed);
     tokio::time::advance(schedule::BACKOFF_MAX).await;
     assert!(world.archiver.archive_due().await);
     assert_eq!((world.backlog(), world.archiver.failure()), (Vec::new(), None));
@@ -335,22 +309,6 @@ async fn a_follower_takes_over_jobs_that_have_waited() {
     }
     assert!(world.archiver.archive_due().await);
     assert!(world.backlog().is_empty());
-}
-
-#[tokio::test(start_paused = true)]
-async fn concurrent_and_later_pages_share_a_listing_that_misses_no_purged_job() {
-    let world = world();
-    world.keep(1, "a", "one").await;
-    let ids = |tenant| world.archiver.job_ids(tenant);
-    for listed in join_all([ids(None), ids(None), ids(Some("a"))]).await {
-        assert_eq!(*listed.expect("listed"), [JobId(1)]);
-    }
-    world.complete(2, "b", world.store("two").await, None);
-    assert!(world.archiver.archive_due().await);
-    world.log.apply(&[Command::Forget(Forget { jobs: vec![JobId(2)] })]);
-    assert_eq!(*ids(None).await.expect("listed"), [JobId(1), JobId(2)]);
-    assert_eq!(*ids(Some("a")).await.expect("listed"), [JobId(1)]);
-    assert_eq!(world.bucket.lists.load(Ordering::Relaxed), 2);
 }
 
 #[test]

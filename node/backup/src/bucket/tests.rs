@@ -318,10 +318,11 @@ async fn images_that_are_purged_and_collected_during_a_backup_are_in_it() {
 async fn an_object_that_is_stored_wrongly_is_written_again_and_at_last_removed() {
     let site = Site::new();
     site.bucket.lossy_puts.store(1, SeqCst);
-    put_verified(&*site.bucket, "week/image", "pixels".into()).await.expect("stored again");
+    write::put_verified(&*site.bucket, "week/image", "pixels".into()).await.expect("stored again");
     assert_eq!(site.bucket.get("week/image").await, Ok(Some("pixels".into())));
     site.bucket.lossy_puts.store(i64::MAX, SeqCst);
-    let error = put_verified(&*site.bucket, "week/image", "pixels".into()).await.expect_err("lost");
+    let error =
+        write::put_verified(&*site.bucket, "week/image", "pixels".into()).await.expect_err("lost");
     assert!(error.to_string().contains("week/image") && site.names().await.is_empty(), "{error}");
 }
 

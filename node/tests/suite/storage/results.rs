@@ -46,8 +46,8 @@ async fn a_kept_result_is_served_from_the_bucket_after_its_purge() {
     let objects = names(&*bucket, "results").await;
     assert_eq!(objects.len(), 4, "{objects:#?}");
     let read = async |file: &str| {
-        let end = format!("/{}/{file}", kept[0].job.job);
-        let name = objects.iter().find(|name| name.ends_with(&end)).expect(file);
+        let job = format!("/{}-", kept[0].job.job);
+        let name = objects.iter().find(|it| it.contains(&job) && it.ends_with(file)).expect(file);
         bucket.get(name).await.unwrap().unwrap()
     };
     assert_eq!(read("0.png").await, kept[0].images[0].bytes);

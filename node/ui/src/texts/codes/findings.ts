@@ -85,6 +85,8 @@ export const findings: Record<string, string> = {
   archive_at_limit: "新的保留请求会被拒绝（archive.backlog_max）",
   fix_archive:
     "请修复对象存储，或启动持有图片的节点；归档会自动继续。图片已丢失的任务可用 `atelier job keep --undo ID` 释放",
+  archive_needs_level: "在功能级别 {level}，只有旧版本的节点会归档；本节点需要级别 {needed}",
+  fix_archive_level: "请升级或移除其余成员；等待归档的任务不会被清除",
   fix_archive_storage: "请在每个节点上设置 storage.url，并依次重启",
 
   // Backups.
