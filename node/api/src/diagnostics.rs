@@ -7,6 +7,7 @@
 
 pub(crate) mod archive;
 mod backups;
+pub(crate) mod copies;
 mod shared_config;
 mod versions;
 
@@ -109,7 +110,9 @@ impl Gateway {
         let status = self.examined_members();
         let others = status.addresses.iter().filter(|(node, _)| **node != status.node);
         let others = others.take(NODES_MAX).map(|(node, address)| self.ask_other(*node, address));
-        let (own, others) = tokio::join!(self.examine_self(), join_all(others));
+        let (mut own, others, copies) =
+            tokio::join!(self.examine_self(), join_all(others), self.polled_copy_findings());
+        own.findings.extend(copies);
         let mut all = vec![own];
         all.extend(others);
         tell_silent_once(&mut all);

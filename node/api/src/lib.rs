@@ -24,6 +24,7 @@ mod diagnostics;
 pub mod error;
 mod grpc;
 pub mod input_images;
+mod inventory;
 mod jobs;
 pub mod limits;
 mod members;
@@ -172,6 +173,8 @@ pub struct Gateway {
     acknowledged: AtomicU64,
     mute: mute::Mute,
     mounts: diagnostics::Mounts,
+    departures: members::departure::Departures,
+    reports: inventory::Reports,
     /// Each [`RelayMeter`] holds a clone until its request is counted.
     open_meters: Arc<()>,
 }
@@ -184,6 +187,8 @@ impl Gateway {
         Gateway {
             mute: mute::Mute::new(parts.clock.clone()),
             mounts: Default::default(),
+            departures: Default::default(),
+            reports: Default::default(),
             open_meters: Arc::default(),
             turns: input_images::Turns::default(),
             sent_uploads: input_images::SentUploads::default(),

@@ -1,6 +1,7 @@
 //! Lists and changes the members of the cluster.
 
 pub(crate) mod admin;
+pub(crate) mod departure;
 mod ephemeral;
 pub(crate) mod leader;
 pub(crate) mod linearizable_read;
@@ -12,16 +13,15 @@ use super::{CATCH_UP_MAX, Gateway, OPINIONS_MAX};
 use crate::RequestContext;
 use crate::messages::errors;
 use atelier_ports::members::Change;
-use atelier_ports::{Purpose, RaftStatus};
+use atelier_ports::RaftStatus;
 use atelier_proto::client::v1 as wire;
-use atelier_proto::peer::v1::EntrustRequest;
 use atelier_state::mutants::{self, Mutant};
 use atelier_state::{
     AllocateNode, Author, Command, Node, NodeId, RemoveNode, Reply, State, features,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use tonic::{Code, Request, Status};
+use tonic::{Code, Status};
 
 impl Gateway {
     /// Lists the members. Without a leader, only this node counts as alive.
@@ -230,8 +230,9 @@ impl Gateway {
             let begun = self.parts.clock.now();
             let is_accepted = request.accept_two_voters || request.force;
             self.check_pair(is_accepted, deadline, |voters| voters.remove(&node)).await?;
-            if !request.force {
-                self.entrust(node, deadline / 2).await?;
+            let mut departure = self.begin_departure(node, deadline);
+            if !request.force && !request.skip_hand_over {
+                self.hand_over(&mut departure, None, deadline).await?;
             }
             let left = deadline.saturating_sub(self.parts.clock.now().saturating_sub(begun));
             self.parts.leader.change(&Change::Remove(node), request.force, left).await?;
@@ -260,58 +261,6 @@ impl Gateway {
             return Err(errors::two_voters().status(Code::FailedPrecondition));
         }
         Ok(())
-    }
-
-    /// Has a member that is about to leave send to others what lies there alone. Of one that is silent nothing can be had.
-    ///
-    /// # Errors
-    /// UNAVAILABLE while it still sends, FAILED_PRECONDITION where nobody takes it.
-    pub(super) async fn entrust(&self, leaves: NodeId, within: Duration) -> Result<(), Status> {
-        let (status, state, opinions) =
-            (self.raft_status(), self.view().state, self.opinions().await);
-        let is_alive = |node: &NodeId| opinions.get(node).is_some_and(|opinion| opinion.alive);
-        let has_images = is_alive(&leaves) && !state.is_ephemeral(leaves);
-        let Some(address) = status.addresses.get(&leaves).filter(|_| has_images) else {
-            return Ok(());
-        };
-        let is_leaving = |node| state.node(node).is_some_and(|node| node.draining);
-        let others = status.addresses.keys().copied().filter(|node| *node != leaves);
-        let staying = others.filter(|node| is_alive(node) && !is_leaving(*node));
-        let sent = self.entrusted(leaves, address, staying.collect());
-        let alone = tokio::select! {
-            alone = sent => alone?,
-            () = self.parts.clock.sleep(within) => {
-                return Err(unavailable(errors::images_still_copying(leaves), None));
-            }
-        };
-        if alone == 0 {
-            return Ok(());
-        }
-        Err(errors::images_only_on_node(alone, leaves).status(Code::FailedPrecondition))
-    }
-
-    /// How many artifacts a member could give to nobody.
-    async fn entrusted(
-        &self,
-        leaves: NodeId,
-        address: &str,
-        staying: BTreeSet<NodeId>,
-    ) -> Result<u64, Status> {
-        let why = |reason: &str| unavailable(errors::images_not_listed(leaves, reason), None);
-        if leaves == self.raft_status().node {
-            let alone = self.parts.artifacts.entrust(&staying).await;
-            return alone.map(|alone| alone as u64).map_err(|error| why(&error.to_string()));
-        }
-        let peer = self.parts.leader.lines.peer(address, Purpose::Artifact);
-        let mut peer = peer.map_err(|error| why(&error.to_string()))?;
-        let staying = staying.into_iter().map(|node| node.0).collect();
-        let request = EntrustRequest { cluster: self.cluster(), staying };
-        match peer.entrust(Request::new(request)).await {
-            Ok(reply) => Ok(reply.into_inner().alone),
-            // One of an earlier version.
-            Err(status) if status.code() == Code::Unimplemented => Ok(0),
-            Err(status) => Err(why(status.message())),
-        }
     }
 
     /// Drops a node from the roster, and gives back what it held.

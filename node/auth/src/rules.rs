@@ -176,6 +176,7 @@ const HTTP: &[(&str, Permission)] = &[
     ("GET /api/v1/trail", View),
     ("GET /api/v1/backups", View),
     ("GET /api/v1/findings", View),
+    ("GET /api/v1/inventory", View),
     ("GET /api/v1/scaling", View),
     ("GET /sdapi/v1/memory", View),
     // Routine maintenance.

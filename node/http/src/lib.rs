@@ -16,6 +16,7 @@ mod admin;
 mod artifact;
 mod backups;
 mod connections;
+mod inventory;
 mod keys;
 mod models;
 mod native;
@@ -83,6 +84,7 @@ pub fn router(http: HttpState) -> Router {
         .merge(models::router())
         .merge(regions::router())
         .merge(backups::router())
+        .merge(inventory::router())
         .merge(keys::router())
         .merge(usage::router())
         .merge(atelier_http_compat::router())

@@ -8,6 +8,7 @@ use super::fields::Fields;
 use super::query::Query;
 use super::request::HttpRequest;
 use super::{HttpState, ok};
+use crate::inventory::holders;
 use crate::native::responses::models::{Loras, Registry};
 use atelier_proto::client::v1 as wire;
 use axum::Router;
@@ -31,11 +32,11 @@ pub(super) fn router() -> Router<HttpState> {
         .route("/api/v1/loras", get(loras))
 }
 
-async fn list(State(http): State<HttpState>, call: HttpRequest) -> Answer {
-    Ok(ok(&Registry::new(
-        &http.gateway.read_models(&call.context()).await?,
-        &http.links(&call.identity),
-    )))
+async fn list(State(http): State<HttpState>, call: HttpRequest, uri: Uri) -> Answer {
+    let (query, context) = (Query::of(&uri)?, call.context());
+    let models = http.gateway.read_models(&context).await?;
+    let items = holders(&http, &context, &query).await?;
+    Ok(ok(&Registry::new(&models, &http.links(&call.identity)).with_holders(&items)))
 }
 
 async fn start(State(http): State<HttpState>, request: Request) -> Answer {
@@ -84,7 +85,8 @@ async fn roll_back(State(http): State<HttpState>, request: Request) -> Answer {
 async fn loras(State(http): State<HttpState>, call: HttpRequest, uri: Uri) -> Answer {
     let query = Query::of(&uri)?;
     let listed = http.gateway.read_loras(&call.context(), query.says("refresh")).await?;
-    Ok(ok(&Loras::new(&listed.loras)))
+    let items = holders(&http, &call.context(), &query).await?;
+    Ok(ok(&Loras::new(&listed.loras).with_holders(&items)))
 }
 
 /// Reads a body that only names a rollout.

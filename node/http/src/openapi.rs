@@ -23,6 +23,9 @@ const STALE: Parameter =
 const PREVIEWS: Parameter =
     ("previews", "boolean", "Adds a preview image to step events, as a data: URL");
 
+const HOLDERS: Parameter =
+    ("holders", "boolean", "Asks the members which files they store; not for generate keys");
+
 const FORMAT: Parameter = ("format", "string", "png, jpeg or webp; by default the stored bytes");
 const QUALITY: Parameter = ("quality", "integer", "JPEG quality, 1 to 100");
 const THUMBNAIL: Parameter =
@@ -79,7 +82,15 @@ const QUERIES: &[(&str, &[Parameter])] = &[
     ("/api/v1/config", &[STALE]),
     ("/api/v1/config/history", &[STALE]),
     ("/api/v1/trail", &[("limit", "integer", "Number of records; 0 returns all"), STALE]),
-    ("/api/v1/loras", &[("refresh", "boolean", "Every node lists its loras/ folder again")]),
+    ("/api/v1/models", &[HOLDERS]),
+    ("/api/v1/loras", &[("refresh", "boolean", "Every node lists its loras/ folder again"), HOLDERS]),
+    (
+        "/api/v1/inventory",
+        &[
+            ("registered", "boolean", "Only model versions, LoRAs and ControlNets, which is cheap"),
+            ("without", "integer", "Reports as if this member were gone"),
+        ],
+    ),
     (
         "/sdapi/v1/progress",
         &[
@@ -204,6 +215,7 @@ pub(super) const ROUTES: &[Route] = &[
         "Transfer",
         "Leader",
     ),
+    ("get", "/api/v1/inventory", "cluster", "Which members store what", "", "Inventory"),
     ("get", "/api/v1/scaling", "cluster", "The slots that the backlog needs", "", "Scaling"),
     ("get", "/api/v1/usage", "cluster", "The usage of each tenant", "", "Usage"),
     ("get", "/api/v1/backups", "cluster", "Lists backups", "", "Backups"),

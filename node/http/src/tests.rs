@@ -7,6 +7,7 @@ mod contract;
 mod fields;
 mod guidance;
 mod input_images;
+mod inventory;
 mod keys;
 mod kserve;
 mod loras;

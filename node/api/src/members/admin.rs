@@ -66,8 +66,9 @@ impl Gateway {
             let is_repeat = self.raft_status().voters.contains(&comes);
             let gives_a_vote = !self.raft_status().learners.contains(&leaves);
             let begun = self.parts.clock.now();
-            if !request.force {
-                self.entrust(leaves, deadline / 2).await?;
+            let mut departure = self.begin_departure(leaves, deadline);
+            if !request.force && !request.skip_hand_over {
+                self.hand_over(&mut departure, Some(comes), deadline).await?;
             }
             self.inherit_labels(leaves, comes, &author, deadline).await?;
             let change = Change::Replace(leaves, comes);

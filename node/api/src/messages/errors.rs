@@ -478,13 +478,20 @@ crate::message_catalog! {
         "the leader received the change but did not respond, so it may have been made; check \
          `atelier member list` before you retry";
     pub(crate) transfer_refused(reason) = "leadership was not transferred: {reason}";
-    pub(crate) images_still_copying(node) =
-        "node {node} is still copying its images to other nodes; retry to continue";
-    pub(crate) images_only_on_node(count, node) =
-        "{count} images are stored only on node {node}, and no other member accepted them; check \
-         the others' free disk space, or force the removal and lose the images";
-    pub(crate) images_not_listed(node, reason) =
-        "node {node} could not report which images only it stores: {reason}; retry";
+    pub(crate) hand_over_in_progress(node, percent) =
+        "the staying members are still copying the data of node {node} ({percent}%); retry to \
+         continue";
+    pub(crate) hand_over_awaits_replacement(node) =
+        "the replacement, node {node}, cannot store data yet, and no other member can; start it \
+         and retry";
+    pub(crate) hand_over_incomplete(node, names) =
+        "node {node} was not removed, because the staying members lack {names}";
+    pub(crate) hand_over_more(count) = "they lack {count} more";
+    pub(crate) hand_over_failed(cause) =
+        "copying failed ({cause}); correct that and retry, or add --force to accept the loss";
+    pub(crate) hand_over_node_unresponsive(node) =
+        "node {node} does not respond; start it and retry, or add --force to accept the loss";
+    pub(crate) inventory_busy() = "other inventory reports are in progress; retry later";
     pub(crate) snapshot_failed(reason) = "{reason}";
     pub(crate) archive_backlog_full(limit) =
         "{limit} kept jobs await archiving, which is the limit; repair the object storage (see \

@@ -259,4 +259,30 @@ crate::message_catalog! {
     pub(crate) fix_rollback() =
         "the stable version is still active; fix the cause, then run `atelier model rollout NAME` \
          again";
+
+    // The copies of stored files and images.
+    pub(crate) check_copies() = "copies";
+    pub(crate) copies_sufficient() = "every file and image has enough copies";
+    pub(crate) copies_missing(item) = "no responding member has {item}";
+    pub(crate) copies_too_few(item, copies, wanted) = "{item} has {copies} of {wanted} copies";
+    pub(crate) copies_in_one_region(item) = "{item} is in one region only";
+    pub(crate) copies_held_by(nodes) = "stored on: {nodes}";
+    pub(crate) copies_of_jobs(missing, short) =
+        "images and files of jobs: {missing} missing, {short} with too few copies or in one region";
+    pub(crate) copies_not_counted(nodes) = "unresponsive nodes, which may have copies: {nodes}";
+    pub(crate) copies_unchecked() = "the time ran out before all copies were checked";
+    pub(crate) copies_need_upgrade(nodes) =
+        "the copies cannot be counted, because these nodes run an older release: {nodes}";
+    pub(crate) fix_copies_upgrade() = "finish the upgrade, then run `atelier doctor` again";
+    pub(crate) fix_copies_unresponsive() =
+        "start the unresponsive nodes; if one is lost for good, run `atelier member replace`";
+    pub(crate) fix_copies_add_again() =
+        "upload it again under the same name with `atelier model add`, `lora add` or `controlnet \
+         add`, or remove it";
+    pub(crate) fix_copies_lost() =
+        "generate the missing images again with `atelier job retry ID`, or purge their jobs";
+    pub(crate) fix_copies_repair() =
+        "the cluster makes the copies by itself; if this lasts, check the free disk space and the \
+         logs of the other members, in every region";
+    pub(crate) fix_copies_unchecked() = "run `atelier doctor` again with a larger --timeout";
 }

@@ -112,6 +112,8 @@ const FAMILIES: &[(&str, &str)] = &[
     ("atelier_image_store_limit_bytes", "gauge"),
     ("atelier_image_store_used_bytes", "gauge"),
     ("atelier_images", "counter"),
+    ("atelier_inventory_missing", "gauge"),
+    ("atelier_inventory_short", "gauge"),
     ("atelier_job_attempts", "counter"),
     ("atelier_job_duration_seconds", "histogram"),
     ("atelier_jobs", "counter"),
@@ -229,7 +231,8 @@ fn the_tenants_with_the_least_usage_share_a_series() {
 
 /// The names that a query can select, with the suffixes of each metric's type.
 fn series_names() -> BTreeSet<String> {
-    let mut names = BTreeSet::from(["up".to_owned()]);
+    // The second has samples only on a leader that lacks copies; a test with processes checks it.
+    let mut names = BTreeSet::from(["up", "atelier_inventory_at_risk"].map(str::to_owned));
     let texts = [complete(), with_served_models(), with_usage()];
     for (family, kind) in texts.iter().flat_map(|text| families(text)) {
         let suffixes: &[&str] = match kind.as_str() {

@@ -64,6 +64,7 @@ macro_rules! string_enum {
 pub(crate) mod admin;
 pub(crate) mod backups;
 pub(crate) mod cluster;
+pub(crate) mod inventory;
 pub(crate) mod jobs;
 pub(crate) mod models;
 pub(crate) mod usage;
@@ -84,6 +85,7 @@ pub(crate) mod usage;
     cluster::Leader,
     cluster::Queue,
     cluster::Regions,
+    inventory::Inventory,
     jobs::Accepted,
     jobs::DeletedJobs,
     jobs::JobEvent,

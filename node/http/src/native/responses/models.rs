@@ -44,6 +44,9 @@ responses! {
         files: Vec<VersionFile> = list(&version.files, |file| {
             VersionFile::new(&file.content.clone().unwrap_or_default(), &file.path)
         }),
+    } optional {
+        /// With holders=true: the permanent members that have all of its files
+        holders: Vec<u64> = None,
     };
 
     VersionFile(content: &wire::Blob, path: &str) {
@@ -143,5 +146,35 @@ responses! {
         bytes: u64,
         /// The nodes that have it in their loras/ folder
         nodes: Vec<u64>,
+    } optional {
+        /// With holders=true, if it is registered: the permanent members that have it
+        holders: Vec<u64> = None,
     };
+}
+
+impl Registry {
+    /// Adds the holders of the versions that are among the items.
+    pub(crate) fn with_holders(mut self, items: &[wire::InventoryItem]) -> Self {
+        for version in &mut self.versions {
+            // A version without a name is listed under its label.
+            let name = if version.name.is_empty() { &version.model } else { &version.name };
+            version.holders = holders(items, "model", name);
+        }
+        self
+    }
+}
+
+impl Loras {
+    /// Adds the holders of the LoRAs that are among the items.
+    pub(crate) fn with_holders(mut self, items: &[wire::InventoryItem]) -> Self {
+        for lora in &mut self.loras {
+            lora.holders = holders(items, "lora", &lora.name);
+        }
+        self
+    }
+}
+
+fn holders(items: &[wire::InventoryItem], kind: &str, name: &str) -> Option<Vec<u64>> {
+    let item = items.iter().find(|item| item.kind == kind && item.name == name)?;
+    Some(item.holders.clone())
 }
