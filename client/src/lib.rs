@@ -48,6 +48,8 @@ mod convert;
 mod error;
 mod fleet;
 mod generate;
+mod hand_over;
+mod inventory;
 mod job_info;
 mod jobs;
 mod leader_check;
@@ -81,6 +83,8 @@ pub use controlnets::{ControlNetEntry, JOB_OPTIONS_LEVEL, check_controlnet_name}
 pub use error::{ArtifactError, ConnectError, Denial, Error, GenerateError, Tried};
 pub use fleet::{FLEET_LEVEL, Scaling, Usage, UsageQuery, UsageRow, WaitingReason};
 pub use generate::{Generated, Image};
+pub use hand_over::{HandOverProgress, MemberRemoval};
+pub use inventory::{CopyCondition, Inventory, InventoryItem, InventoryScope};
 pub use job_info::{JobInfo, JobInfoPage};
 pub use jobs::{DELETE_JOBS_MAX, DeletedJobs, KEPT_PAGE_JOBS_MAX, KeptPage, KeptQuery};
 pub use models::{MODEL_REGISTRY_LEVEL, check_lora_name, check_version_name};

@@ -69,12 +69,14 @@ impl Client {
         convert::member(reply)
     }
 
-    /// Removes a member.
+    /// Removes a member, once the others have copied its data.
     ///
     /// # Errors
     /// - [`Error::NotFound`]: no such member.
-    /// - [`Error::Conflict`]: the rest would have no quorum or be two voters, or another change is
-    ///   under way.
+    /// - [`Error::Conflict`]: the rest would have no quorum, be two voters or lack data, or another
+    ///   change is under way.
+    /// - [`Error::Unavailable`]: the copying takes longer than the deadline; retry, or use
+    ///   [`Client::remove_member_with_progress`].
     /// - [`Error::UnknownChange`]: list the members to see whether it is gone.
     ///
     /// # Cancel safety

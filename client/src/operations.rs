@@ -42,8 +42,10 @@ impl Client {
     ///
     /// # Errors
     /// - [`Error::NotFound`]: no such member.
-    /// - [`Error::Conflict`]: the new member has not caught up, too few voters respond, or another
-    ///   change is under way.
+    /// - [`Error::Conflict`]: the new member has not caught up, too few voters respond, data would
+    ///   be lost, or another change is under way.
+    /// - [`Error::Unavailable`]: copying the old member's data takes longer than the deadline;
+    ///   retry, or use [`Client::replace_member_with_progress`].
     /// - [`Error::UnknownChange`]: list the members, and retry if they are unchanged.
     ///
     /// # Cancel safety

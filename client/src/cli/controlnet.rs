@@ -10,10 +10,12 @@ use crate::cli::connection::args::StaleArgs;
 use crate::cli::connection::context::{Context, PATIENCE_CHANGE};
 use crate::cli::connection::reader::Reader;
 use crate::cli::failure::{Exit, Failure};
+use crate::cli::holders::{Holders, cell};
 use crate::cli::model::args::AuditArgs;
 use crate::cli::model::describe::DIGITS;
 use crate::cli::model::{header, upload};
 use crate::cli::output::format::OutputArgs;
+use crate::cli::output::json::model::ControlNetView;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::size;
 
@@ -88,16 +90,21 @@ pub(crate) async fn run(context: &Context, command: ControlNetCommand) -> Result
 
 async fn list(context: &Context, stale: StaleArgs) -> Result<Exit, Failure> {
     let reader = Reader::new(context, stale).await?;
-    let entries = reader.client.controlnets().await.map_err(refused)?;
+    let (entries, holders) =
+        tokio::join!(reader.client.controlnets(), Holders::read(&reader.client));
+    let entries = entries.map_err(refused)?.into_iter();
     if context.output.is_json() {
-        reader.document(context, body(entries))?;
+        let controlnets = entries.map(|entry| ControlNetView::listed(entry, &holders)).collect();
+        reader.document(context, Body::Controlnets { controlnets })?;
         return Ok(Exit::Ok);
     }
     let row = |ControlNetEntry { name, digest, bytes, .. }| {
-        vec![name, size(bytes), format!("{digest:.DIGITS$}")]
+        let stored_on = cell(holders.of("controlnet", &name));
+        vec![name, size(bytes), format!("{digest:.DIGITS$}"), stored_on]
     };
-    let rows: Vec<_> = entries.into_iter().map(row).collect();
-    context.output.table(&["name", "size", "digest"], &rows)?;
+    let rows: Vec<_> = entries.map(row).collect();
+    context.output.table(&["name", "size", "digest", "stored on"], &rows)?;
+    holders.note_unresponsive();
     reader.told();
     Ok(Exit::Ok)
 }

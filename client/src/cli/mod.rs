@@ -20,6 +20,7 @@ mod drill;
 mod failure;
 #[cfg(test)]
 mod fixtures;
+mod holders;
 mod job;
 mod lora;
 mod manual;

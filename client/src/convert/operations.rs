@@ -93,7 +93,7 @@ pub(crate) fn examination(reply: wire::ExamineReply) -> Result<Examination, Erro
     Ok(Examination { node: reply.node, findings, wall_ms: reply.wall_ms })
 }
 
-fn finding(finding: wire::Finding) -> Result<Finding, Error> {
+pub(crate) fn finding(finding: wire::Finding) -> Result<Finding, Error> {
     let level = match wire::FindingLevel::try_from(finding.level) {
         Ok(wire::FindingLevel::Ok) => FindingLevel::Ok,
         Ok(wire::FindingLevel::Warn) => FindingLevel::Warn,

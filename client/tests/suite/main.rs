@@ -10,6 +10,7 @@ mod commands;
 mod demo;
 mod fleet;
 mod jobs;
+mod hand_over;
 mod library;
 mod minority;
 mod operate;

@@ -8,6 +8,7 @@ pub(crate) mod args;
 mod bundle;
 mod check;
 mod clocks;
+mod copies;
 mod fleet;
 mod layout;
 mod models;
@@ -83,11 +84,13 @@ pub(crate) async fn run(context: &Context, args: DoctorArgs) -> Result<Exit, Fai
     }
     let visits = places.into_iter().map(|(node, address)| visit(context, node, address));
     let visits = join_all(visits).await;
+    // After the visits, whose round trips and disk timings it would distort.
+    let copies = copies::diagnose(context, &survey).await;
     let paused = paused(context, &client, &survey).await;
     // Without a leader it is not known which workers are alive.
     let scaling = scaling.filter(|_| survey.leader().is_some());
     let fleet = scaling.and_then(|scaling| fleet::summary(&survey.members, &scaling));
-    let of_queue = paused.into_iter().chain(fleet).collect();
+    let of_queue = paused.into_iter().chain(fleet).chain(copies).collect();
     let mut checks = judge(&survey, registry.as_ref(), regions.as_ref(), of_queue, &visits);
     let of_nodes = checks.iter().position(|check| check.node.is_some()).unwrap_or(checks.len());
     checks.splice(of_nodes..of_nodes, access::diagnose(context, &client, &survey, now_ms()).await);

@@ -10,8 +10,10 @@ use atelier_prompt::safetensors;
 use crate::cli::connection::context::{Context, PATIENCE_CHANGE};
 use crate::cli::connection::reader::Reader;
 use crate::cli::failure::{Exit, Failure};
+use crate::cli::holders::{Holders, cell};
 use crate::cli::model::describe::DIGITS;
 use crate::cli::model::{header, upload};
+use crate::cli::output::json::model::LoraView;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{dash, joined, named, note, size};
 use args::LoraCommand;
@@ -33,14 +35,17 @@ pub(crate) async fn run(context: &Context, command: LoraCommand) -> Result<Exit,
         }
         LoraCommand::List { refresh, stale } => {
             let reader = Reader::new(context, stale).await?;
-            let loras = reader.client.loras(refresh).await.map_err(refused)?;
+            let (loras, holders) =
+                tokio::join!(reader.client.loras(refresh), Holders::read(&reader.client));
+            let loras = loras.map_err(refused)?;
             if context.output.is_json() {
-                reader.document(context, body(loras))?;
+                let loras = loras.into_iter().map(|it| LoraView::listed(it, &holders)).collect();
+                reader.document(context, Body::Loras { loras })?;
             } else {
-                let rows: Vec<_> = loras.iter().map(row).collect();
-                context
-                    .output
-                    .table(&["name", "source", "size", "digest", "in loras/ of"], &rows)?;
+                let rows: Vec<_> = loras.iter().map(|lora| row(lora, &holders)).collect();
+                let header = ["name", "source", "size", "digest", "in loras/ of", "stored on"];
+                context.output.table(&header, &rows)?;
+                holders.note_unresponsive();
                 reader.told();
             }
             Ok(Exit::Ok)
@@ -74,13 +79,14 @@ fn files(path: &Path) -> Result<(PathBuf, Option<PathBuf>), Failure> {
     Ok((weights, config))
 }
 
-fn row(lora: &LoraEntry) -> Vec<String> {
+fn row(lora: &LoraEntry, holders: &Holders) -> Vec<String> {
     vec![
         lora.name.clone(),
         if lora.registered { "registry" } else { "folder" }.to_owned(),
         size(lora.bytes),
         dash(lora.digest.as_ref().map(|digest| format!("{digest:.DIGITS$}"))),
         dash(joined(&lora.nodes)),
+        cell(holders.of("lora", &lora.name)),
     ]
 }
 

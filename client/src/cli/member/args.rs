@@ -1,6 +1,6 @@
 //! Arguments of `atelier member`.
 
-use atelier_client::{Member, MemberChange, NodeId};
+use atelier_client::{Member, MemberChange, MemberRemoval, NodeId};
 use clap::Subcommand;
 
 use super::lookup::find;
@@ -54,6 +54,9 @@ pub(crate) enum MemberCommand {
         /// Member id
         #[arg(value_parser = node)]
         node: NodeId,
+        /// Do not wait for the other members to copy its data; first lists what will be lost
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         consent: Consent,
     },
@@ -65,6 +68,9 @@ pub(crate) enum MemberCommand {
         /// The replacement: a new node's address (http://host:port) or a learner's id
         #[arg(long, value_name = "URL|ID", value_parser = newcomer)]
         by: Newcomer,
+        /// Do not wait for the other members to copy its data; first lists what will be lost
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         consent: Consent,
     },
@@ -141,9 +147,24 @@ pub(crate) struct Consent {
     /// Reason to record in the audit log
     #[arg(long, alias = "why", default_value = "", value_name = "TEXT", hide_default_value = true)]
     pub(crate) reason: String,
+    /// Whether the data of a leaving member may be lost; see [`Consent::with_force`].
+    #[arg(skip)]
+    pub(crate) accepts_loss: bool,
 }
 
 impl Consent {
+    /// Adds the `--force` of a removal or replacement, which `--force-unsafe` implies.
+    pub(crate) fn with_force(self, force: bool) -> Self {
+        Self { accepts_loss: force || self.force_unsafe, ..self }
+    }
+
+    /// Returns how a member is to be removed or replaced.
+    pub(crate) fn removal(&self) -> MemberRemoval<'_> {
+        let mut removal = MemberRemoval::from(self.how());
+        removal.skip_hand_over = self.accepts_loss;
+        removal
+    }
+
     /// The change as the cluster is asked for it.
     pub(crate) fn how(&self) -> MemberChange<'_> {
         MemberChange {

@@ -2,6 +2,7 @@
 
 pub(crate) mod args;
 mod drain;
+mod hand_over;
 mod join;
 pub(crate) mod lookup;
 mod wait;
@@ -13,7 +14,7 @@ use crate::cli::connection::context::{Context, PATIENCE_CHANGE};
 use crate::cli::connection::reader::Reader;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::operator;
-use crate::cli::output::json::member::MemberView;
+use crate::cli::output::json::member::{LossView, MemberView};
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{dash, note};
 use crate::cli::quorum::{Change, ChangeKind, Voters};
@@ -56,13 +57,13 @@ pub(crate) async fn run(context: &Context, command: MemberCommand) -> Result<Exi
         MemberCommand::Label { node, labels, dry_run } => {
             return drain::label(context, &client, find(node)?, labels, dry_run).await;
         }
-        MemberCommand::Replace { node, by, consent } => {
+        MemberCommand::Replace { node, by, force, consent } => {
             let leaves = find(node)?;
             let comes = by.known(&members, node).transpose()?;
             comes.into_iter().chain([leaves]).try_for_each(check_permanent)?;
             check_newcomer(leaves, comes)?;
             let change = Change::replace(&members, leaves, comes);
-            return replace(context, &client, &change, &by, &consent).await;
+            return replace(context, &client, &change, &by, &consent.with_force(force)).await;
         }
         MemberCommand::Add { address, consent } => {
             if consent.dry_run {
@@ -75,7 +76,9 @@ pub(crate) async fn run(context: &Context, command: MemberCommand) -> Result<Exi
             (Change::promote(&members, find(node)?), consent)
         }
         MemberCommand::Demote { node, consent } => (Change::demote(&members, find(node)?), consent),
-        MemberCommand::Remove { node, consent } => (Change::remove(&members, find(node)?), consent),
+        MemberCommand::Remove { node, force, consent } => {
+ (Change::remove(&members, find(node)?), consent.with_force(force))
+ }
     };
     carry_out(context, &client, &change, &consent).await
 }
@@ -143,8 +146,8 @@ fn check_newcomer(leaves: &Member, comes: Option<&Member>) -> Result<(), Failure
 }
 
 /// Shows what the change does to the quorum, refuses what must not be, asks. Returns whether to go
-/// on.
-async fn agreed(context: &Context, change: &Change, consent: &Consent) -> Result<bool, Failure> {
+/// on, and what will be lost if the change is forced.
+async fn agreed(context: &Context, change: &Change, consent: &Consent) -> Result<(bool, Option<LossView>), Failure> {
     if !context.output.is_json() {
         note(&change.describe());
     }
@@ -169,14 +172,18 @@ async fn agreed(context: &Context, change: &Change, consent: &Consent) -> Result
             .hint("use one or three voters; a node with witness = true is a cheap third voter")
             .hint("as an intermediate step while resizing, add --accept-two-voters"));
     }
+    let loss = match change.node.filter(|_| consent.accepts_loss) {
+        Some(node) => Some(hand_over::announce_loss(context, node).await?),
+        None => None,
+    };
     if consent.dry_run {
         note("dry run: nothing was changed");
-        return Ok(false);
+        return Ok((false, loss));
     }
     if change.kind.is_grave() && !consent.yes {
         confirm(change).await?;
     }
-    Ok(true)
+    Ok((true, loss))
 }
 
 /// Refuses a change that would now lead to something else than was shown: somebody else may have changed the members
@@ -206,8 +213,9 @@ async fn carry_out(
     change: &Change,
     consent: &Consent,
 ) -> Result<Exit, Failure> {
-    if !agreed(context, change, consent).await? {
-        return report(context, change, change.node, Done::No);
+    let (is_agreed, loss) = agreed(context, change, consent).await?;
+    if !is_agreed {
+        return report(context, change, change.node, Done::No, loss);
     }
     let how = consent.how();
     let node = match (change.kind, change.node) {
@@ -222,7 +230,8 @@ async fn carry_out(
         }
         (ChangeKind::Remove, Some(node)) => {
             check_unchanged(client, change).await?;
-            client.remove_member(node, how).await?;
+            let progress = hand_over::show_progress(context, node);
+            client.remove_member_with_progress(node, consent.removal(), progress).await?;
             node
         }
         (ChangeKind::Replace | ChangeKind::Add, _) | (_, None) => {
@@ -233,7 +242,7 @@ async fn carry_out(
         ChangeKind::Add => way_in(client).await,
         _ => WayIn::default(),
     };
-    report(context, change, Some(node), Done::Yes(way))
+    report(context, change, Some(node), Done::Yes(way), loss)
 }
 
 /// Replaces a member. A newcomer that has no id yet gets one, and is waited for.
@@ -245,8 +254,9 @@ async fn replace(
     consent: &Consent,
 ) -> Result<Exit, Failure> {
     let Some(leaves) = change.node else { return Ok(Exit::Ok) };
-    if !agreed(context, change, consent).await? {
-        return report(context, change, change.node, Done::No);
+    let (is_agreed, loss) = agreed(context, change, consent).await?;
+    if !is_agreed {
+        return report(context, change, change.node, Done::No, loss);
     }
     // Before a learner is added in vain, and again when it has caught up, which takes its time.
     check_unchanged(client, change).await?;
@@ -267,8 +277,9 @@ async fn replace(
     wait::caught_up(context, client, comes).await?;
     check_unchanged(client, change).await?;
     let comes = Replacement::Learner(comes);
-    let member = client.replace_member(leaves, &comes, consent.how()).await?;
-    report(context, change, Some(member.node), Done::Yes(WayIn::default()))
+    let (how, progress) = (consent.removal(), hand_over::show_progress(context, leaves));
+    let member = client.replace_member_with_progress(leaves, &comes, how, progress).await?;
+    report(context, change, Some(member.node), Done::Yes(WayIn::default()), loss)
 }
 
 /// Whether a change was made.
@@ -283,10 +294,11 @@ fn report(
     change: &Change,
     node: Option<NodeId>,
     done: Done,
+    loss: Option<LossView>,
 ) -> Result<Exit, Failure> {
     if context.output.is_json() {
         let done = matches!(done, Done::Yes(_));
-        context.output.document(&Document::change(change, node, done))?;
+        context.output.document(&Document::change(change, node, done).with_loss(loss))?;
         return Ok(Exit::Ok);
     }
     let (Some(node), Done::Yes(way)) = (node, done) else { return Ok(Exit::Ok) };

@@ -21,6 +21,8 @@ use tokio::time::timeout;
 use crate::cli::connection::context::{Context, PATIENCE_ASK, PATIENCE_CHANGE};
 use crate::cli::connection::reader::{Reader, furthest};
 use crate::cli::failure::{Exit, Failure};
+use crate::cli::holders::Holders;
+use crate::cli::output::json::model::ModelsView;
 use crate::cli::output::json::{Body, Document};
 use args::ModelCommand;
 
@@ -30,10 +32,16 @@ const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) async fn run(context: &Context, command: ModelCommand) -> Result<Exit, Failure> {
     match command {
         ModelCommand::List(stale) => {
-            show(context, Reader::new(context, stale).await?, status::print_versions).await
+            let reader = Reader::new(context, stale).await?;
+            let (models, holders) =
+                tokio::join!(reader.client.models(), Holders::read(&reader.client));
+            let print = |models: &Models| status::print_versions(context, models, &holders);
+            show(context, &reader, models.map_err(refused)?, &holders, print)
         }
         ModelCommand::Status(stale) => {
-            show(context, Reader::new(context, stale).await?, status::print).await
+            let reader = Reader::new(context, stale).await?;
+            let models = reader.client.models().await.map_err(refused)?;
+            show(context, &reader, models, &Holders::default(), |it| status::print(context, it))
         }
         ModelCommand::Adopt { name, audit } => {
             let client = context.client(PATIENCE_CHANGE)?;
@@ -65,16 +73,18 @@ pub(crate) async fn details(context: &Context, survey: &Survey) -> Option<Models
     timeout(DETAILS_TIMEOUT, client.models()).await.ok()?.ok()
 }
 
-async fn show(
+fn show(
     context: &Context,
-    reader: Reader,
-    print: fn(&Context, &Models) -> Result<(), Failure>,
+    reader: &Reader,
+    models: Models,
+    holders: &Holders,
+    print: impl Fn(&Models) -> Result<(), Failure>,
 ) -> Result<Exit, Failure> {
-    let models = reader.client.models().await.map_err(refused)?;
     if context.output.is_json() {
-        reader.document(context, Body::Models(Box::new(models.into())))?;
+        reader.document(context, Body::Models(Box::new(ModelsView::listed(models, holders))))?;
     } else {
-        print(context, &models)?;
+        print(&models)?;
+        holders.note_unresponsive();
         reader.told();
     }
     Ok(Exit::Ok)

@@ -5,17 +5,20 @@ use atelier_client::{ModelVersion, Models, NodeModel, Probe, ProbeImage, Rollout
 use super::describe::{self, DIGITS};
 use crate::cli::connection::context::Context;
 use crate::cli::failure::Failure;
+use crate::cli::holders::{Holders, cell};
 use crate::cli::output::text::{dash, joined, size};
 
-pub(super) fn print_versions(context: &Context, models: &Models) -> Result<(), Failure> {
+pub(super) fn print_versions(context: &Context, models: &Models, holders: &Holders) -> Result<(), Failure> {
     let row = |version: &ModelVersion| {
-        let holders = models.nodes.iter().filter(|node| node.stored.contains(&version.id));
+        // Without the inventory, only the nodes that have an engine are known.
+        let engines = models.nodes.iter().filter(|node| node.stored.contains(&version.id));
+        let engines = Some(Vec::from_iter(engines.map(|it| it.node))).filter(|it| !it.is_empty());
         vec![
             dash(Some(&version.name).filter(|name| !name.is_empty())),
             version.model.clone(),
             dash(role(models, version)),
             size(version.bytes),
-            dash(joined(holders.map(|node| node.node))),
+            cell(holders.of_version(version).or(engines)),
             dash((version.added_ms > 0).then(|| context.output.moment(version.added_ms))),
         ]
     };

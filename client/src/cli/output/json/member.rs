@@ -84,6 +84,25 @@ pub(crate) struct VotersView {
     pub(crate) tolerates: usize,
 }
 
+/// What no other responding member stores when one is removed by force.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct LossView {
+    /// Includes the items that are not listed.
+    pub(crate) count: u64,
+    pub(crate) items: Vec<LostItemView>,
+    /// Other members that did not respond, and may have copies.
+    pub(crate) unresponsive: Vec<u64>,
+    /// Why more may be lost than is counted.
+    pub(crate) incomplete: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct LostItemView {
+    pub(crate) kind: String,
+    pub(crate) name: String,
+    pub(crate) description: String,
+}
+
 impl From<&Member> for MemberView {
     fn from(member: &Member) -> Self {
         Self {

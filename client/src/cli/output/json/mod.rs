@@ -30,7 +30,7 @@ use cluster::{
 };
 use fleet::{ScalingView, UsageView};
 use job::{JobView, ProgressView, Seconds};
-use member::{MemberView, StatusView, VotersView};
+use member::{LossView, MemberView, StatusView, VotersView};
 use model::{ControlNetView, LoraView, ModelsView};
 use queue::{NotPurgedView, QueueView, SettingDifference, SettingView, TrailView, VersionView};
 use region::RegionsView;
@@ -224,6 +224,9 @@ pub(crate) struct ChangeView {
     before: VotersView,
     after: VotersView,
     warnings: Vec<String>,
+    /// Only for a forced removal or replacement.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lost: Option<LossView>,
 }
 
 #[derive(Debug, Serialize)]
@@ -274,8 +277,17 @@ impl Document {
             before: view(change.before),
             after: view(change.after),
             warnings: change.warnings.clone(),
+            lost: None,
         })
         .into()
+    }
+
+    /// Adds what is lost to the document of a membership change.
+    pub(crate) fn with_loss(mut self, loss: Option<LossView>) -> Self {
+        if let Body::MemberChange(change) = &mut self.body {
+            change.lost = loss;
+        }
+        self
     }
 }
 

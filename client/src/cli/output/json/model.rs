@@ -6,6 +6,8 @@ use atelier_client::{
 };
 use serde::Serialize;
 
+use crate::cli::holders::Holders;
+
 #[derive(Debug, Serialize)]
 pub(crate) struct ModelsView {
     active: String,
@@ -26,6 +28,9 @@ struct VersionView {
     bytes: u64,
     added_ms: u64,
     files: Vec<FileView>,
+    /// Only in a list, and only if the caller may read the inventory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    holders: Option<Vec<u64>>,
 }
 
 #[derive(Debug, Serialize)]
@@ -106,6 +111,9 @@ pub(crate) struct LoraView {
     digest: String,
     bytes: u64,
     nodes: Vec<u64>,
+    /// Only in a list, and only if the caller may read the inventory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    holders: Option<Vec<u64>>,
 }
 
 impl From<Models> for ModelsView {
@@ -128,7 +136,7 @@ impl From<ModelVersion> for VersionView {
         let ModelVersion { id, name, model, bytes, added_ms, files, .. } = version;
         let files = files.into_iter();
         let files = files.map(|it| FileView { path: it.path, digest: it.digest, bytes: it.bytes });
-        Self { id, name, model, bytes, added_ms, files: files.collect() }
+        Self { id, name, model, bytes, added_ms, files: files.collect(), holders: None }
     }
 }
 
@@ -194,7 +202,7 @@ impl From<ProbeImage> for ProbeImageView {
 
 impl From<LoraEntry> for LoraView {
     fn from(LoraEntry { name, registered, digest, bytes, nodes, .. }: LoraEntry) -> Self {
-        Self { name, registered, digest: digest.unwrap_or_default(), bytes, nodes }
+        Self { name, registered, digest: digest.unwrap_or_default(), bytes, nodes, holders: None }
     }
 }
 
@@ -203,10 +211,36 @@ pub(crate) struct ControlNetView {
     name: String,
     digest: String,
     bytes: u64,
+    /// Only in a list, and only if the caller may read the inventory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    holders: Option<Vec<u64>>,
 }
 
 impl From<ControlNetEntry> for ControlNetView {
     fn from(ControlNetEntry { name, digest, bytes, .. }: ControlNetEntry) -> Self {
-        Self { name, digest, bytes }
+        Self { name, digest, bytes, holders: None }
+    }
+}
+
+impl ModelsView {
+    pub(crate) fn listed(models: Models, holders: &Holders) -> Self {
+        let of_versions = Vec::from_iter(models.versions.iter().map(|it| holders.of_version(it)));
+        let mut view = Self::from(models);
+        for (version, holders) in view.versions.iter_mut().zip(of_versions) {
+            version.holders = holders;
+        }
+        view
+    }
+}
+
+impl LoraView {
+    pub(crate) fn listed(lora: LoraEntry, holders: &Holders) -> Self {
+        Self { holders: holders.of("lora", &lora.name), ..lora.into() }
+    }
+}
+
+impl ControlNetView {
+    pub(crate) fn listed(entry: ControlNetEntry, holders: &Holders) -> Self {
+        Self { holders: holders.of("controlnet", &entry.name), ..entry.into() }
     }
 }
