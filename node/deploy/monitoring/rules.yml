@@ -259,6 +259,38 @@ groups:
           summary: 'At least {{ $value }} images have copies in only one region'
           action: 'They are copied once another region responds and has disk space. Check both with `atelier doctor`.'
 
+      - alert: AtelierFileMissing
+        # The leader's report can be 5 minutes old, and a restart of the holders must not page.
+        expr: max by (job, kind, name) (atelier_inventory_at_risk{condition="missing"}) > 0
+        for: 10m
+        labels: {severity: page}
+        annotations:
+          summary: 'No responding member has the {{ $labels.kind }} {{ $labels.name }}'
+          action: 'Start the nodes that are down, or upload it again. `atelier doctor` tells which.'
+
+      - alert: AtelierFileLacksCopies
+        # Copying a large model takes minutes.
+        expr: max by (job, kind, name) (atelier_inventory_at_risk{condition!="missing"}) > 0
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'The {{ $labels.kind }} {{ $labels.name }} has too few copies, or is in one region only'
+          action: '`atelier doctor` names its holders. Start the nodes that are down, and check the free disk space.'
+
+      - alert: AtelierImagesLackCopies
+        # The counts include the files that the two alerts above name.
+        expr: |
+          max by (job) (atelier_inventory_missing + atelier_inventory_short)
+            - on (job) (
+              count by (job) (max by (job, kind, name) (atelier_inventory_at_risk))
+                or on (job) 0 * max by (job) (atelier_inventory_missing)
+            ) > 0
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: '{{ $value }} images or files of jobs are missing or lack copies'
+          action: '`atelier doctor` names some of the jobs, and gives the remedy.'
+
       - alert: AtelierWorkerOutOfRotation
         expr: atelier_worker_in_rotation == 0 unless atelier_worker_breaker_open > 0
         for: 5m

@@ -357,6 +357,32 @@ tests:
           - {labels: '{alertname="AtelierWorkerSlow", job="atelier", instance="a"}', value: 1}
           - {labels: '{alertname="AtelierBreakerOpen", job="atelier", instance="b"}', value: 1}
 
+  - name: a file that lacks copies is named, and images are counted apart from it
+    interval: 1m
+    input_series:
+      - {series: 'atelier_inventory_at_risk{job="atelier", instance="a", kind="lora", name="ink", condition="missing"}', values: '1x40'}
+      - {series: 'atelier_inventory_at_risk{job="atelier", instance="a", kind="model", name="v2", condition="too_few"}', values: '1x40'}
+      - {series: 'atelier_inventory_missing{job="atelier", instance="a"}', values: '1x40'}
+      - {series: 'atelier_inventory_short{job="atelier", instance="a"}', values: '1x40'}
+      - {series: 'atelier_inventory_missing{job="images", instance="a"}', values: '2x40'}
+      - {series: 'atelier_inventory_short{job="images", instance="a"}', values: '5x40'}
+      - {series: 'atelier_inventory_at_risk{job="repaired", instance="a", kind="lora", name="ink", condition="too_few"}', values: '1x15'}
+    alert_rule_test:
+      - {eval_time: 8m, alertname: AtelierFileMissing}
+      - eval_time: 12m
+        alertname: AtelierFileMissing
+        exp_alerts:
+          - exp_labels: {severity: page, job: atelier, kind: lora, name: ink}
+            exp_annotations:
+              summary: 'No responding member has the lora ink'
+              action: 'Start the nodes that are down, or upload it again. `atelier doctor` tells which.'
+    promql_expr_test:
+      - expr: 'count by (alertname, job, name) (ALERTS{alertname=~"Atelier.*Copies", alertstate="firing"})'
+        eval_time: 35m
+        exp_samples:
+          - {labels: '{alertname="AtelierFileLacksCopies", job="atelier", name="v2"}', value: 1}
+          - {labels: '{alertname="AtelierImagesLackCopies", job="images"}', value: 1}
+
   - name: a drill is overdue after 90 days, and only with a primary region
     interval: 1m
     input_series:

@@ -9,6 +9,7 @@ mod attempts;
 mod backups;
 mod fleet;
 mod gpu;
+mod inventory;
 mod outputs;
 mod regions;
 mod served;
@@ -96,6 +97,7 @@ struct Scraped {
     image_store_used: Gauge,
     image_store_limit: Gauge,
     uploads: uploads::Uploads,
+    inventory: inventory::Inventory,
     ready: Gauge,
     engine_state: Family<Engine, Gauge>,
     model: Family<Model, Gauge>,
@@ -346,6 +348,7 @@ impl Metrics {
         scraped.served.register(registry);
         scraped.fleet.register(registry);
         scraped.uploads.register(registry);
+        scraped.inventory.register(registry);
     }
 
     fn register_raft(&mut self) {
@@ -572,6 +575,8 @@ impl Metrics {
             self.scraped.image_store_limit.set(usage.bytes_max as i64);
         }
         self.scraped.uploads.scrape(artifacts.as_deref());
+        let report = artifacts.as_ref().and_then(|artifacts| artifacts.last_report());
+        self.scraped.inventory.scrape(report.as_deref(), observed.state);
         let in_one_region = artifacts.map_or(0, |artifacts| artifacts.in_one_region());
         self.scraped.artifacts_in_one_region.set(in_one_region as i64);
     }
