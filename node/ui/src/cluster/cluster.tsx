@@ -13,8 +13,8 @@ import { QueuePanel } from "./queue-panel";
 import { RegionsPanel } from "./regions-panel";
 import { ScalingPanel } from "./scaling-panel";
 import {
-  backups, cluster, config, ended, findings, keys, models, queue, regions, running, scaling, trail,
-  useSources,
+  backups, cluster, config, ended, findings, inventory, keys, models, queue, regions, running,
+  scaling, trail, useSources,
 } from "./state";
 import { Summary } from "./summary";
 import { TrailPanel } from "./trail-panel";
@@ -22,7 +22,7 @@ import { UsagePanel } from "./usage-panel";
 
 export function ClusterPage() {
   useSources([
-    cluster, models, regions, queue, scaling, trail, findings, backups,
+    cluster, models, regions, queue, scaling, trail, findings, backups, inventory,
     may("generate") && running, may("generate") && ended, may("admin") && keys,
     may("admin") && config,
   ]);

@@ -6,10 +6,10 @@ import { bytes, moment } from "../format";
 import { locale, t } from "../texts";
 import type { Models, ModelVersion, NodeModel } from "../wire";
 import { askRollout } from "./model-actions";
-import { nodeState, rolloutInProgress, versionName } from "./models";
+import { nodeState, rolloutInProgress, storedOn, versionName } from "./models";
 import { Panel, Table } from "./panel";
 import { RolloutSection } from "./rollout";
-import { models } from "./state";
+import { inventory, models } from "./state";
 
 /** The feature level of the model registry. */
 const REGISTRY_LEVEL = 8;
@@ -76,9 +76,6 @@ function VersionRow({ current, version }: { current: Models; version: ModelVersi
   const { id } = version;
   const name = versionName(current, id);
   const rollout = rolloutInProgress(current);
-  const holders = current.nodes.filter(
-    ({ stored, loaded }) => stored.includes(id) || loaded === version.model,
-  );
   return (
     <tr>
       <th scope="row" data-name={t.value.version}>
@@ -94,7 +91,7 @@ function VersionRow({ current, version }: { current: Models; version: ModelVersi
         {bytes(version.bytes)}
       </td>
       <td class="fixed" data-name={t.value.storedOn}>
-        {t.value.nodesOf(holders.length, current.nodes.length)}
+        {storedOn(current, version, inventory.seen.value.data, t.value)}
       </td>
       <td data-name={t.value.added}>{moment(version.added_ms, clusterNow(), locale.value)}</td>
       <td class="acts">

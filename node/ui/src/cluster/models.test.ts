@@ -1,9 +1,9 @@
 import { expect, it } from "vitest";
 import { member } from "../fixtures";
 import { en } from "../texts/en";
-import type { Models, NodeModel, Rollout } from "../wire";
+import type { Models, NodeModel, Rollout, Schemas } from "../wire";
 import { startRollout } from "./cli";
-import { canRollBack, hasWrongVersion, nodeState, progressOf, versionName } from "./models";
+import { canRollBack, hasWrongVersion, nodeState, progressOf, storedOn, versionName } from "./models";
 
 const node = (id: number, changes: Partial<NodeModel> = {}): NodeModel => ({
   node: id,
@@ -120,4 +120,15 @@ it("the equivalent command has a soak time only without --manual", () => {
   expect(startRollout("v2", { ...plan, manual: true }, "new VAE")).toBe(
     'atelier model rollout v2 --share 25 --manual --reason "new VAE"',
   );
+});
+
+it("a version's holders come from the inventory, which includes nodes without an engine", () => {
+  const current = models([node(1)]);
+  const [version] = current.versions;
+  if (!version) throw new Error("the fixture has versions");
+  const inventory = (holders: number[]) =>
+    ({ items: [{ kind: "model", name: version.name, holders }] }) as Schemas["Inventory"];
+  expect(storedOn(current, version, inventory([2, 3]), en)).toBe("Nodes: 2, 3");
+  expect(storedOn(current, version, inventory([]), en)).toBe("No responding node");
+  expect(storedOn(current, version, null, en)).toBe("1 of 1 nodes");
 });

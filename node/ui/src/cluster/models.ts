@@ -2,7 +2,7 @@
 
 import { age } from "../format";
 import type { Texts } from "../texts/en";
-import type { Member, Models, NodeModel, Rollout, RolloutPhase } from "../wire";
+import type { Member, Models, ModelVersion, NodeModel, Rollout, RolloutPhase, Schemas } from "../wire";
 import { usualModel } from "./quorum";
 
 const LABEL_DIGITS = 12;
@@ -95,4 +95,17 @@ export function progressOf(models: Models, nowMs: number, t: Texts): Progress | 
     default:
       return null;
   }
+}
+
+/** Names the members that store a version. Without an inventory, counts the nodes with an engine. */
+export function storedOn(
+  { nodes }: Models,
+  { id, name, model }: ModelVersion,
+  inventory: Schemas["Inventory"] | null,
+  t: Texts,
+): string {
+  const item = inventory?.items.find((it) => it.kind === "model" && it.name === (name || model));
+  if (item) return item.holders.length > 0 ? t.nodeIds(item.holders.join(t.comma)) : t.noHolder;
+  const engines = nodes.filter(({ stored, loaded }) => stored.includes(id) || loaded === model);
+  return t.nodesOf(engines.length, nodes.length);
 }

@@ -93,6 +93,8 @@ export const config = new Source(getConfig, 4_000);
 export const history = new Source(getHistory, 4_000);
 /** Each look makes every peer sync its disk and hash what changed, so it is not asked for all the time. */
 export const findings = new Source(getFindings, 20_000);
+/** Each request asks every member, so it is rarer than those for the models. */
+export const inventory = new Source(() => call<Schemas["Inventory"]>("/api/v1/inventory?registered=1"), 10_000);
 /** Each request lists the bucket. */
 export const backups = new Source(() => call<Schemas["Backups"]>("/api/v1/backups", {}, BACKUPS_TIMEOUT_MS), 30_000);
 export const keys = new Source(() => call<Schemas["Keys"]>("/api/v1/keys?stale=1"), 4_000);

@@ -38,6 +38,8 @@ export const modelsEn = {
   previousVersion: "previous",
   candidate: "candidate",
   storedOn: "Stored on",
+  nodeIds: (ids: string) => `Nodes: ${ids}`,
+  noHolder: "No responding node",
   nodesOf: (some: number, all: number) => `${some} of ${all} nodes`,
   added: "Added",
   addVersionWith: "To add a version, run",

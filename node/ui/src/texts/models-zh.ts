@@ -41,6 +41,8 @@ export const modelsZh: typeof modelsEn = {
   previousVersion: "上一版",
   candidate: "候选",
   storedOn: "存储于",
+  nodeIds: (ids) => `节点 ${ids}`,
+  noHolder: "没有响应的节点存有它",
   nodesOf: (some, all) => `${some} / ${all} 个节点`,
   added: "添加时间",
   addVersionWith: "要添加版本，请运行",

@@ -259,10 +259,14 @@ export const errors: Record<string, string> = {
   membership_change_unanswered:
     "领导者已收到变更但没有响应，变更可能已生效；请先查看成员列表再重试",
   transfer_refused: "未能移交领导权：接任者必须是正在运行且日志已跟上的投票成员（{reason}）",
-  images_still_copying: "节点 {node} 仍在把图片复制到其他节点；重试即可继续",
-  images_only_on_node:
-    "有 {count} 张图片只存于节点 {node}，其他成员都未能接收；请检查它们的磁盘空间，或强制移除并丢失这些图片",
-  images_not_listed: "节点 {node} 无法报告哪些图片只存于该节点（{reason}）；请重试",
+  hand_over_in_progress: "留下的成员仍在复制节点 {node} 的数据（{percent}%）；重试即可继续",
+  hand_over_awaits_replacement:
+    "接替的节点 {node} 尚不能存储数据，也没有其他成员可以存储；请启动它后重试",
+  hand_over_incomplete: "节点 {node} 未被移除，因为留下的成员缺少 {names}",
+  hand_over_more: "另外还缺少 {count} 项",
+  hand_over_failed: "复制失败（{cause}）；请排除原因后重试，或加上 --force 接受数据丢失",
+  hand_over_node_unresponsive: "节点 {node} 没有响应；请启动它后重试，或加上 --force 接受数据丢失",
+  inventory_busy: "其他存储清单报告正在生成；请稍后重试",
   node_muted: "此节点因演练而静默；请使用其他节点",
   mute_out_of_range:
     "静默 {duration_s} 秒、延迟 {delay_ms} 毫秒：时长应为 1 到 {duration_max} 秒，延迟最多 {delay_max} 毫秒",
