@@ -115,7 +115,10 @@ impl Client {
             } else if moved.elapsed() >= STALL_MAX.max(self.options().deadline) {
                 let address = self.choose(Wish::Leader).address;
                 let why = format!("copying has made no progress for {:.0?}", moved.elapsed());
-                return Err(Error::Unavailable { tried: vec![Tried { address, why }], leader: None });
+                return Err(Error::Unavailable {
+                    tried: vec![Tried { address, why }],
+                    leader: None,
+                });
             }
             sleep(self.options().backoff_min).await;
         }

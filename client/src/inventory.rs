@@ -133,7 +133,8 @@ fn item_from_wire(item: wire::InventoryItem) -> InventoryItem {
         Condition::Missing => CopyCondition::Missing,
         Condition::Unspecified => CopyCondition::Unknown,
     };
-    let wire::InventoryItem { kind, name, description, registered, holders, copies, wanted, .. } =
-        item;
+    let wire::InventoryItem {
+        kind, name, description, registered, holders, copies, wanted, ..
+    } = item;
     InventoryItem { kind, name, description, registered, holders, copies, wanted, condition }
 }

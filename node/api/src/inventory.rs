@@ -114,7 +114,8 @@ impl Gateway {
         let opinions = self.opinions().await;
         let is_too_old = |node: &u64| {
             let opinion = opinions.get(&NodeId(*node));
-            opinion.is_some_and(|it| it.alive && (1..features::KEPT_BY_INDEX).contains(&it.features))
+            opinion
+                .is_some_and(|it| it.alive && (1..features::KEPT_BY_INDEX).contains(&it.features))
         };
         nodes.iter().copied().filter(is_too_old).collect()
     }

@@ -12,8 +12,8 @@ use super::error::{behind_for_clients, internal, unavailable};
 use super::{CATCH_UP_MAX, Gateway, OPINIONS_MAX};
 use crate::RequestContext;
 use crate::messages::errors;
-use atelier_ports::members::Change;
 use atelier_ports::RaftStatus;
+use atelier_ports::members::Change;
 use atelier_proto::client::v1 as wire;
 use atelier_state::mutants::{self, Mutant};
 use atelier_state::{

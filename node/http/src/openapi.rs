@@ -83,7 +83,10 @@ const QUERIES: &[(&str, &[Parameter])] = &[
     ("/api/v1/config/history", &[STALE]),
     ("/api/v1/trail", &[("limit", "integer", "Number of records; 0 returns all"), STALE]),
     ("/api/v1/models", &[HOLDERS]),
-    ("/api/v1/loras", &[("refresh", "boolean", "Every node lists its loras/ folder again"), HOLDERS]),
+    (
+        "/api/v1/loras",
+        &[("refresh", "boolean", "Every node lists its loras/ folder again"), HOLDERS],
+    ),
     (
         "/api/v1/inventory",
         &[

@@ -22,6 +22,7 @@ mod engines;
 mod entrance;
 mod expired_uploads;
 mod hub;
+mod inventory;
 mod job_commands;
 mod keys;
 mod kills;

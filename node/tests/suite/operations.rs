@@ -229,7 +229,7 @@ impl Newcomer {
         Newcomer { directory, grpc: ports[0], http: ports[1], child: None }
     }
 
-    fn address(&self) -> String {
+    pub(crate) fn address(&self) -> String {
         format!("http://127.0.0.1:{}", self.grpc)
     }
 

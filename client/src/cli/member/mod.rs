@@ -77,8 +77,8 @@ pub(crate) async fn run(context: &Context, command: MemberCommand) -> Result<Exi
         }
         MemberCommand::Demote { node, consent } => (Change::demote(&members, find(node)?), consent),
         MemberCommand::Remove { node, force, consent } => {
- (Change::remove(&members, find(node)?), consent.with_force(force))
- }
+            (Change::remove(&members, find(node)?), consent.with_force(force))
+        }
     };
     carry_out(context, &client, &change, &consent).await
 }
@@ -147,7 +147,11 @@ fn check_newcomer(leaves: &Member, comes: Option<&Member>) -> Result<(), Failure
 
 /// Shows what the change does to the quorum, refuses what must not be, asks. Returns whether to go
 /// on, and what will be lost if the change is forced.
-async fn agreed(context: &Context, change: &Change, consent: &Consent) -> Result<(bool, Option<LossView>), Failure> {
+async fn agreed(
+    context: &Context,
+    change: &Change,
+    consent: &Consent,
+) -> Result<(bool, Option<LossView>), Failure> {
     if !context.output.is_json() {
         note(&change.describe());
     }

@@ -8,7 +8,11 @@ use crate::cli::failure::Failure;
 use crate::cli::holders::{Holders, cell};
 use crate::cli::output::text::{dash, joined, size};
 
-pub(super) fn print_versions(context: &Context, models: &Models, holders: &Holders) -> Result<(), Failure> {
+pub(super) fn print_versions(
+    context: &Context,
+    models: &Models,
+    holders: &Holders,
+) -> Result<(), Failure> {
     let row = |version: &ModelVersion| {
         // Without the inventory, only the nodes that have an engine are known.
         let engines = models.nodes.iter().filter(|node| node.stored.contains(&version.id));

@@ -118,7 +118,8 @@ impl Gateway {
     async fn parts_in_transfer(&self, staying: &BTreeSet<NodeId>) -> u64 {
         let Some(models) = &self.parts.models else { return 0 };
         let transfers = join_all(staying.iter().map(|node| models.transfer_of(*node))).await;
-        let parts = |(bytes, total): (u64, u64)| bytes.saturating_mul(PARTS_PER_BLOB).checked_div(total);
+        let parts =
+            |(bytes, total): (u64, u64)| bytes.saturating_mul(PARTS_PER_BLOB).checked_div(total);
         transfers.into_iter().filter_map(parts).max().unwrap_or(0)
     }
 

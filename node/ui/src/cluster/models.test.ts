@@ -3,7 +3,14 @@ import { member } from "../fixtures";
 import { en } from "../texts/en";
 import type { Models, NodeModel, Rollout, Schemas } from "../wire";
 import { startRollout } from "./cli";
-import { canRollBack, hasWrongVersion, nodeState, progressOf, storedOn, versionName } from "./models";
+import {
+  canRollBack,
+  hasWrongVersion,
+  nodeState,
+  progressOf,
+  storedOn,
+  versionName,
+} from "./models";
 
 const node = (id: number, changes: Partial<NodeModel> = {}): NodeModel => ({
   node: id,

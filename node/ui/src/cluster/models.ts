@@ -2,7 +2,15 @@
 
 import { age } from "../format";
 import type { Texts } from "../texts/en";
-import type { Member, Models, ModelVersion, NodeModel, Rollout, RolloutPhase, Schemas } from "../wire";
+import type {
+  Member,
+  Models,
+  ModelVersion,
+  NodeModel,
+  Rollout,
+  RolloutPhase,
+  Schemas,
+} from "../wire";
 import { usualModel } from "./quorum";
 
 const LABEL_DIGITS = 12;
