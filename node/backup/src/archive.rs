@@ -71,8 +71,6 @@ enum Failure {
     Storage(#[from] BucketError),
     #[error(transparent)]
     Image(#[from] FetchError),
-    #[error("{0} is damaged: it differs from what was just written")]
-    Damaged(String),
     #[error("cannot mark it as archived: {0}")]
     Mark(String),
 }
@@ -127,10 +125,9 @@ impl Archiver {
                 Err(error) => tracing::warn!(%job, %error, "cannot archive a job; will retry"),
             }
         }
-        let is_storage = |it: &Failure| matches!(it, Failure::Storage(_) | Failure::Damaged(_));
         if outcomes.iter().any(Result::is_ok) {
             schedule.storage_works();
-        } else if outcomes.iter().any(|outcome| outcome.as_ref().is_err_and(is_storage)) {
+        } else if outcomes.iter().any(|outcome| matches!(outcome, Err(Failure::Storage(_)))) {
             schedule.storage_fails(clock.now());
         }
         !jobs.is_empty()

@@ -19,7 +19,7 @@ mod requests;
 mod run;
 mod schedule;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod write;
 
 pub use encryption::{Identities, Recipients};
@@ -90,7 +90,7 @@ pub enum BucketError {
 }
 
 impl BucketError {
-    fn damaged(object: String, why: impl Into<String>) -> BucketError {
+    pub(crate) fn damaged(object: String, why: impl Into<String>) -> BucketError {
         BucketError::Damaged { object, why: why.into() }
     }
 }

@@ -67,7 +67,7 @@ pub(crate) fn world_in(directory: Arc<TempDir>) -> World {
         incarnation: 1,
         slots: 9,
         class: String::new(),
-        model: String::new(),
+        model: "toy".to_owned(),
         witness: false,
         serves: None,
     })]);

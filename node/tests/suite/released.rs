@@ -188,6 +188,7 @@ async fn a_bucket_of_each_release_gives_its_backup_and_its_kept_result() {
         assert_complete(&cluster, &expected).await;
         assert_key_and_lora_work(&cluster, &expected);
         let kept = fs::read_to_string(expected.join("kept.id")).unwrap();
+        assert_eq!(json(&curl(&cluster, "kept", &[]))["jobs"][0]["id"], kept.trim());
         let kept = curl(&cluster, &format!("jobs/{}/images/0", kept.trim()), &[]);
         assert_same_image(&kept, &fs::read(expected.join("kept.image")).unwrap());
     }

@@ -51,7 +51,9 @@ fn purge(world: &World, jobs: impl IntoIterator<Item = u128>) {
 
 /// Gives the node object storage, and replaces its artifact store with an empty one.
 fn add_storage(world: &mut World, blobs: &(impl BlobStore + Clone)) -> Arc<Archiver> {
-    let empty = Arc::into_inner(self::world().gateway.parts.artifacts).expect("nothing shares it");
+    let other =
+        crate::testing::world_of(world.log.clone(), Arc::new(atelier_net::system::TonicDial));
+    let empty = Arc::into_inner(other.gateway.parts.artifacts).expect("nothing shares it");
     world.gateway.parts.artifacts = Arc::new(empty.with_bucket(Some(Arc::new(blobs.clone()))));
     let log = world.log.clone();
     let archiver = Arc::new(Archiver::new(ArchiverParts {

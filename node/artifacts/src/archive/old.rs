@@ -75,15 +75,11 @@ impl OldIndex {
         Ok(!self.find(state, ("images", image.to_string()), tenant).await?.is_empty())
     }
 
-    /// Lists the job ids in ascending order, including those of other clusters. If a call is
-    /// cancelled, the next one continues its listing.
-    pub async fn ids(&self, state: &State, tenant: Option<&str>) -> Result<Ids, BlobError> {
-        self.list(state, format!("{}/jobs", index(tenant))).await
-    }
-
-    /// As [`OldIndex::ids`], for the ids under which several tenants have archived a job.
-    pub async fn reused_ids(&self, state: &State) -> Result<Ids, BlobError> {
-        self.list(state, "index/reused".to_owned()).await
+    /// Lists all job ids, including those of other clusters, and those that several tenants have
+    /// used, both ascending. If a call is cancelled, the next one continues its listing.
+    pub async fn ids(&self, state: &State, tenant: Option<&str>) -> Result<(Ids, Ids), BlobError> {
+        let all = self.list(state, format!("{}/jobs", index(tenant))).await?;
+        Ok((all, self.list(state, "index/reused".to_owned()).await?))
     }
 
     async fn list(&self, state: &State, directory: String) -> Result<Ids, BlobError> {

@@ -2,11 +2,11 @@
 
 use super::Archiver;
 use super::layout::{self, Entry, Layout};
-use super::read::LIST_MAX;
+use super::read::{LIST_MAX, OLD_READ_MAX};
 use atelier_ports::archive::{ArchiveError, ArchivePage};
 use atelier_ports::blobs::BlobError;
 use atelier_state::{Archive, JobId, State};
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, future::try_join, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
@@ -26,12 +26,8 @@ impl Archiver {
         ids: RangeInclusive<JobId>,
         limit: usize,
     ) -> Result<ArchivePage, ArchiveError> {
-        let listings = async {
-            let scanned = self.scan(state, tenant, &ids, limit).await?;
-            let (old, reused) = (self.old.ids(state, tenant), self.old.reused_ids(state));
-            Ok::<_, BlobError>((scanned, old.await?, reused.await?))
-        };
-        let ((mut found, lowest), old, reused) = self.read(listings, LIST_MAX).await?;
+        let listings = try_join(self.scan(state, tenant, &ids, limit), self.old.ids(state, tenant));
+        let ((mut found, lowest), (old, reused)) = self.read(listings, LIST_MAX).await?;
         let ids = lowest.unwrap_or(*ids.start())..=*ids.end();
         // The old index has only ids. One stands for a retained job that is not in the new index.
         let is_retained = |id: &JobId| {
@@ -62,10 +58,11 @@ impl Archiver {
             wanted.extend((count > 0).then_some((id, old.contains(&id), entries)));
         }
         let read = |(id, is_old, entries): (JobId, bool, Vec<Entry>)| async move {
-            let old = if is_old { self.old_records(state, id, tenant).await? } else { Vec::new() };
-            let mut jobs = Vec::new();
-            let records: Vec<_> =
-                old.into_iter().chain(entries.into_iter().map(|it| it.record)).collect();
+            let (mut records, mut jobs) = (Vec::new(), Vec::new());
+            if is_old {
+                records = self.read(self.old.records(state, id, tenant), OLD_READ_MAX).await?;
+            }
+            records.extend(entries.into_iter().map(|it| it.record));
             for record in records {
                 jobs.push(self.read_record(record, id, tenant).await);
             }

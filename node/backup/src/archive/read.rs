@@ -1,18 +1,21 @@
 //! Reads archived jobs for the API: first those of the old index, which are the older ones.
 
-use super::layout::{self, Entry, Layout};
+use super::layout::{self, Layout};
 use super::{Archiver, document};
 use atelier_artifacts::{IMAGE_COPIES_MAX, digest_of, image_index};
 use atelier_ports::archive::{ArchiveError, ArchivePage, ArchiveService};
 use atelier_ports::blobs::{BlobError, BlobFault};
 use atelier_state::{Digest, Job, JobId, State};
 use futures_util::future::BoxFuture;
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a client waits for one small request.
 const READ_MAX: Duration = Duration::from_secs(3);
+/// The same for a lookup in the old index, which takes several.
+pub(super) const OLD_READ_MAX: Duration = Duration::from_secs(6);
 /// How long a client waits for a listing. The generated proxies resend a request after 20 s.
 pub(super) const LIST_MAX: Duration = Duration::from_secs(15);
 
@@ -24,9 +27,12 @@ impl ArchiveService for Archiver {
     ) -> BoxFuture<'a, Result<Option<Job>, ArchiveError>> {
         Box::pin(async move {
             let state = self.state();
-            let directory = Layout::new(&state, &self.cluster).job(job, tenant);
-            let new = layout::results(self.entries(&state, &directory, READ_MAX).await?);
-            let old = self.old_records(&state, job, tenant).await?;
+            let layout = Layout::new(&state, &self.cluster);
+            let listed =
+                self.read(self.parts.blobs.list(&layout.job(job, tenant)), READ_MAX).await?;
+            let new =
+                layout::results(listed.iter().filter_map(|it| layout.parse(&it.name)).collect());
+            let old = self.read(self.old.records(&state, job, tenant), OLD_READ_MAX).await?;
             let first = old.into_iter().chain(new.into_iter().map(|it| it.record)).next();
             let Some(record) = first else { return Ok(None) };
             self.read_record(record, job, tenant).await.map(Some)
@@ -55,24 +61,15 @@ impl ArchiveService for Archiver {
         Box::pin(self.read_page(state, tenant, ids, limit))
     }
 
-    // This and the next method read the whole index. Only released programs call them.
     fn job_ids<'a>(
         &'a self,
         tenant: Option<&'a str>,
     ) -> BoxFuture<'a, Result<Arc<[JobId]>, ArchiveError>> {
-        Box::pin(async move {
-            let state = self.state();
-            let old = self.read(self.old.ids(&state, tenant), LIST_MAX).await?;
-            self.add_ids(&old, tenant, |_| true).await
-        })
+        Box::pin(self.all_ids(tenant, false))
     }
 
     fn reused_ids(&self) -> BoxFuture<'_, Result<Arc<[JobId]>, ArchiveError>> {
-        Box::pin(async move {
-            let state = self.state();
-            let old = self.read(self.old.reused_ids(&state), LIST_MAX).await?;
-            self.add_ids(&old, None, |all| all.iter().any(|it| it.tenant != all[0].tenant)).await
-        })
+        Box::pin(self.all_ids(None, true))
     }
 
     fn failure(&self) -> Option<String> {
@@ -88,41 +85,26 @@ impl Archiver {
         let (names, layout) =
             (self.read(names, READ_MAX).await?, Layout::new(&state, &self.cluster));
         Ok(names.iter().any(|name| layout.parse(name).is_some_and(|it| it.rank.is_some()))
-            || self.read(self.old.has_image(&state, image, tenant), 2 * READ_MAX).await?)
+            || self.read(self.old.has_image(&state, image, tenant), OLD_READ_MAX).await?)
     }
 
-    async fn add_ids(
+    /// Reads the whole index. Only released programs ask for this.
+    async fn all_ids(
         &self,
-        old: &[JobId],
         tenant: Option<&str>,
-        is_wanted: fn(&[Entry]) -> bool,
+        only_reused: bool,
     ) -> Result<Arc<[JobId]>, ArchiveError> {
         let state = self.state();
-        let directory = Layout::new(&state, &self.cluster).jobs(tenant);
-        let entries = self.entries(&state, &directory, LIST_MAX).await?;
-        let new = entries.chunk_by(|a, b| a.job == b.job).filter(|all| is_wanted(all));
-        let ids = new.map(|all| all[0].job).chain(old.iter().copied());
-        Ok(std::collections::BTreeSet::from_iter(ids).into_iter().collect())
-    }
-
-    async fn entries(
-        &self,
-        state: &State,
-        directory: &str,
-        timeout: Duration,
-    ) -> Result<Vec<Entry>, ArchiveError> {
-        let listed = self.read(self.parts.blobs.list(directory), timeout).await?;
-        let layout = Layout::new(state, &self.cluster);
-        Ok(listed.iter().filter_map(|it| layout.parse(&it.name)).collect())
-    }
-
-    pub(super) async fn old_records(
-        &self,
-        state: &State,
-        job: JobId,
-        tenant: Option<&str>,
-    ) -> Result<Vec<(String, Option<String>)>, ArchiveError> {
-        self.read(self.old.records(state, job, tenant), 2 * READ_MAX).await
+        let (old, reused) = self.read(self.old.ids(&state, tenant), LIST_MAX).await?;
+        let layout = Layout::new(&state, &self.cluster);
+        let listed = self.read(self.parts.blobs.list(&layout.jobs(tenant)), LIST_MAX).await?;
+        let entries = Vec::from_iter(listed.iter().filter_map(|it| layout.parse(&it.name)));
+        let mut ids = BTreeSet::from_iter(if only_reused { reused } else { old }.iter().copied());
+        for all in entries.chunk_by(|a, b| a.job == b.job) {
+            let is_reused = all.iter().any(|it| it.tenant != all[0].tenant);
+            ids.extend((is_reused || !only_reused).then_some(all[0].job));
+        }
+        Ok(ids.into_iter().collect())
     }
 
     /// Reads a `job.json`, and verifies its digest, its id and its tenant.

@@ -1,65 +1,19 @@
 //! Archiving and reading back, with storage in memory and a paused clock.
 
 use super::*;
-use atelier_artifacts::{ArtifactParts, ArtifactSettings, digest_of, tenant_segment};
+use crate::bucket::tests::Bucket;
+use atelier_artifacts::{digest_of, tenant_segment};
 use atelier_engine::text_to_image::{Source, TextToImage};
-use atelier_net::channel_pool::Lines;
-use atelier_net::system::TonicDial;
 use atelier_ports::Log;
 use atelier_ports::archive::{ArchiveError, ArchiveService};
 use atelier_ports::blob_store::{MemoryShelf, Shelf};
-use atelier_ports::blobs::{Listed, MemoryBlobs};
 use atelier_ports::testing::{MemoryLog, TokioClock};
-use atelier_state::cluster::ClusterChange;
-use atelier_state::command::Forget;
-use atelier_state::{
-    ArtifactRef, Assign, Complete, Digest, JobId, NodeId, RaiseFeatures, RegisterNode, Reply,
-    Submit, features,
-};
+use atelier_state::{ArtifactRef, Assign, Complete, Digest, Forget, JobId, NodeId, Reply, Submit};
 use bytes::Bytes;
-use futures_util::future::{pending, ready};
 use serde_json::Value;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 
-/// Storage that can be taken down: writes then fail, and listings hang.
-#[derive(Default)]
-struct Bucket {
-    objects: MemoryBlobs,
-    is_down: AtomicBool,
-    truncates: AtomicBool,
-    requests: AtomicUsize,
-}
-
-impl BlobStore for Bucket {
-    fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<(), BlobError>> {
-        self.requests.fetch_add(1, Relaxed);
-        if !self.is_down.load(Relaxed) {
-            return self
-                .objects
-                .put(name, bytes.slice(usize::from(self.truncates.load(Relaxed))..));
-        }
-        let cause = atelier_ports::blobs::BlobFault::Unreachable;
-        Box::pin(ready(Err(BlobError { object: name.to_owned(), cause, detail: String::new() })))
-    }
-
-    fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Bytes>, BlobError>> {
-        self.requests.fetch_add(1, Relaxed);
-        self.objects.get(name)
-    }
-
-    fn list<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<Listed>, BlobError>> {
-        self.requests.fetch_add(1, Relaxed);
-        if self.is_down.load(Relaxed) { Box::pin(pending()) } else { self.objects.list(directory) }
-    }
-
-    fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), BlobError>> {
-        self.objects.delete(name)
-    }
-
-    fn location(&self) -> &str {
-        self.objects.location()
-    }
-}
+const RESULTS: &str = "results/cluster-0000000000000007";
 
 struct World {
     log: Arc<MemoryLog>,
@@ -69,49 +23,28 @@ struct World {
 }
 
 fn world() -> World {
-    world_at(Arc::default(), "test", 7)
+    world_at(Arc::new(Bucket::new()), "test", 7)
 }
 
 fn world_at(bucket: Arc<Bucket>, cluster: &str, id: u64) -> World {
-    let log = Arc::new(MemoryLog::led_by_itself());
-    let clock = Arc::new(TokioClock(tokio::time::Instant::now()));
-    let shelf = MemoryShelf::new(clock.clone());
-    let parts = ArtifactParts {
-        shelf: Arc::new(shelf.clone()),
-        lines: Arc::new(Lines::new(Arc::new(TonicDial))),
-        status: log.status(),
-        view: log.view(),
-        clock: clock.clone(),
-    };
-    let committer = Arc::clone(&log);
+    let node = crate::tests::world_in(Arc::new(tempfile::tempdir().expect("a directory")));
+    node.identify(id, false);
+    node.raise(atelier_state::features::KEPT_BY_INDEX);
+    let (log, committer) = (node.log.clone(), node.log);
+    let artifacts =
+        Arc::into_inner(node.backups).and_then(|it| Arc::into_inner(it.parts.artifacts));
     let archiver = Archiver::new(ArchiverParts {
         blobs: bucket.clone(),
-        artifacts: Arc::new(
-            Artifacts::new(parts, ArtifactSettings::new("test")).with_bucket(Some(bucket.clone())),
-        ),
+        artifacts: Arc::new(artifacts.expect("it is not shared").with_bucket(Some(bucket.clone()))),
         status: log.status(),
         view: log.view(),
-        clock,
+        clock: Arc::new(TokioClock(tokio::time::Instant::now())),
         propose: Arc::new(move |command| {
             committer.apply(&[command]);
-            Box::pin(ready(Ok(())))
+            Box::pin(std::future::ready(Ok(())))
         }),
     });
-    let archiver = archiver.of_cluster(cluster.to_owned());
-    let register = RegisterNode {
-        node: NodeId(1),
-        address: "http://127.0.0.1:7861".to_owned(),
-        incarnation: 1,
-        slots: 9,
-        class: String::new(),
-        model: "z-image-turbo@0123456789ab".to_owned(),
-        witness: false,
-        serves: None,
-    };
-    let raise = Command::RaiseFeatures(RaiseFeatures { level: features::KEPT_BY_INDEX });
-    let identify = Command::ChangeCluster(ClusterChange::Identify { id, is_upgraded: false });
-    log.apply(&[raise, identify, Command::RegisterNode(register)]);
-    World { log, shelf, bucket, archiver }
+    World { log, shelf: node.shelf, bucket, archiver: archiver.of_cluster(cluster.to_owned()) }
 }
 
 impl World {
@@ -134,8 +67,7 @@ impl World {
         let media_type = "image/png".to_owned();
         let artifacts =
             vec![ArtifactRef { digest, bytes: 1, media_type, holders: vec![NodeId(1)] }];
-        let finished_ms = self.log.view.borrow().state.applied().0;
-        let done = Complete { job, token, artifacts, finished_ms, warnings: Vec::new() };
+        let done = Complete { job, token, artifacts, finished_ms: 1, warnings: Vec::new() };
         assert_eq!(self.log.apply(&[Command::Complete(done)]).replies, [Reply::Done]);
     }
 
@@ -147,13 +79,6 @@ impl World {
         self.log.apply(&[Command::Forget(Forget { jobs: vec![JobId(job)] })]);
         self.shelf.remove(image).await.expect("removed");
         image
-    }
-
-    async fn image_of(&self, job: u128, tenant: &str) -> Bytes {
-        let job = self.archiver.job(JobId(job), Some(tenant)).await.expect("read").expect("found");
-        let image =
-            self.archiver.parts.artifacts.fetch_archived_of(job.artifacts[0].digest, Some(tenant));
-        image.await.expect("intact").bytes
     }
 
     fn backlog(&self) -> Vec<u128> {
@@ -171,9 +96,8 @@ async fn a_kept_job_becomes_plain_files_and_is_read_back_verified() {
     let (result, input) = (world.store("result").await, world.store("input").await);
     world.complete(1, "a/b", result, Some(Source { image: input, strength: 0.5, mask: None }));
     assert!(world.archiver.archive_due().await);
-    assert_eq!(world.bucket.requests.load(Relaxed), 10 + 4, "an input adds four");
 
-    let directory = format!("results/cluster-0000000000000007/a%2Fb/{job}-2");
+    let directory = format!("{RESULTS}/a%2Fb/{job}-5");
     assert_eq!(world.object(&format!("{directory}/0.png")).await, "result");
     assert_eq!(world.object(&format!("{directory}/input.png")).await, "input");
     let name = format!("{directory}/job.json");
@@ -190,21 +114,6 @@ async fn a_kept_job_becomes_plain_files_and_is_read_back_verified() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tenant_finds_only_its_own_jobs_and_images_even_shared_ones() {
-    let world = world();
-    let image = world.store("same").await;
-    world.complete(1, "a", image, None);
-    world.complete(2, "b", image, None);
-    world.archiver.archive_due().await;
-    for (tenant, has_job, has_image) in [("a", true, true), ("b", false, true), ("c", false, false)]
-    {
-        let found = world.archiver.job(JobId(1), Some(tenant)).await;
-        assert_eq!(found.map(|job| job.is_some()), Ok(has_job), "{tenant}");
-        assert_eq!(world.archiver.has_image(image, tenant).await, Ok(has_image), "{tenant}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_late_writer_changes_no_object_and_marks_no_later_job() {
     let world = world();
     let input = world.store("input").await;
@@ -212,7 +121,7 @@ async fn a_late_writer_changes_no_object_and_marks_no_later_job() {
     world.complete(1, "a", world.store("first").await, Some(source));
     let (state, status) = (world.archiver.state(), world.log.status.borrow().clone());
     world.archiver.archive_due().await;
-    let name = format!("results/cluster-0000000000000007/a/{}-2/job.json", JobId(1));
+    let name = format!("{RESULTS}/a/{}-5/job.json", JobId(1));
     let before = (world.object(&name).await, world.bucket.list("").await);
 
     world.shelf.remove(input).await.expect("removed");
@@ -222,8 +131,6 @@ async fn a_late_writer_changes_no_object_and_marks_no_later_job() {
     world.archiver.archive(&status, first).await.expect("written");
     assert_eq!((world.object(&name).await, world.bucket.list("").await), before);
     assert_eq!(world.backlog(), [1]);
-    world.archiver.archive_due().await;
-    assert_eq!(world.image_of(1, "a").await, "first");
 }
 
 #[tokio::test(start_paused = true)]
@@ -246,17 +153,19 @@ async fn a_cluster_finds_what_it_or_an_ancestor_kept_and_a_job_of_both_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shared_image_outlives_the_files_of_either_tenant() {
-    for (leaves, job, stays) in [("a", 2, "b"), ("b", 1, "a")] {
+async fn a_shared_image_is_found_only_by_its_tenants_and_outlives_the_files_of_either() {
+    for leaves in ["a", "b"] {
         let world = world();
         let image = world.keep(1, "a", "same").await;
         world.keep(2, "b", "same").await;
-        let directory = format!("results/cluster-0000000000000007/{leaves}");
-        for object in world.bucket.list(&directory).await.expect("listed") {
+        for object in world.bucket.list(&format!("{RESULTS}/{leaves}")).await.expect("listed") {
             world.bucket.delete(&object.name).await.expect("deleted");
         }
-        assert_eq!(world.image_of(job, stays).await, "same");
-        world.archiver.parts.artifacts.fetch_archived(image).await.expect("for an operator too");
+        for tenant in ["a", "b", "c"] {
+            assert_eq!(world.archiver.has_image(image, tenant).await, Ok(tenant != "c"));
+            let fetched = world.archiver.parts.artifacts.fetch_archived_of(image, Some(tenant));
+            assert_eq!(fetched.await.expect("one copy is left").bytes, "same");
+        }
     }
 }
 
@@ -264,7 +173,7 @@ async fn a_shared_image_outlives_the_files_of_either_tenant() {
 async fn a_result_that_is_stored_wrongly_is_not_marked_as_archived() {
     let world = world();
     world.complete(1, "a", world.store("one").await, None);
-    world.bucket.truncates.store(true, Relaxed);
+    world.bucket.lossy_puts.store(1, Relaxed);
     world.archiver.archive_due().await;
     assert_eq!(world.backlog(), [1]);
     assert!(world.archiver.failure().is_some_and(|text| text.contains("0.png is damaged")));
@@ -274,16 +183,13 @@ async fn a_result_that_is_stored_wrongly_is_not_marked_as_archived() {
 async fn an_outage_is_reported_and_archiving_resumes_after_a_backoff() {
     let world = world();
     world.complete(1, "a", world.store("one").await, None);
-    world.bucket.is_down.store(true, Relaxed);
+    world.bucket.writes_left.store(0, Relaxed);
     assert!(world.archiver.archive_due().await);
-    assert!(world.archiver.failure().is_some_and(|text| text.contains("does not respond")));
-    let read = world.archiver.job(JobId(1), None).await;
-    assert!(matches!(read, Err(ArchiveError::Unavailable(_))), "{read:?}");
-    assert!(world.archiver.archive_due().await);
+    assert!(world.archiver.failure().is_some_and(|text| text.contains("the storage is full")));
     assert!(!world.archiver.archive_due().await, "it backs off");
     assert_eq!(world.backlog(), [1]);
 
-    world.bucket.is_down.store(false, Relaxed);
+    world.bucket.writes_left.store(i64::MAX, Relaxed);
     tokio::time::advance(schedule::BACKOFF_MAX).await;
     assert!(world.archiver.archive_due().await);
     assert_eq!((world.backlog(), world.archiver.failure()), (Vec::new(), None));

@@ -5,6 +5,7 @@
 use super::document::{self, Image};
 use super::layout::Layout;
 use super::{Archiver, Failure};
+use crate::BucketError;
 use atelier_artifacts::{FetchError, digest_of, image_index};
 use atelier_state::Job;
 use bytes::Bytes;
@@ -46,7 +47,8 @@ impl Archiver {
             return Ok(());
         }
         blobs.put(name, bytes.clone()).await?;
-        let is_intact = blobs.get(name).await? == Some(bytes);
-        if is_intact { Ok(()) } else { Err(Failure::Damaged(name.to_owned())) }
+        let damaged =
+            || BucketError::damaged(name.to_owned(), "it differs from what was just written");
+        Ok((blobs.get(name).await? == Some(bytes)).then_some(()).ok_or_else(damaged)?)
     }
 }

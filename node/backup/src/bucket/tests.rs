@@ -19,17 +19,23 @@ use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
 const DAY_MS: i64 = 86_400_000;
 
 /// A bucket that accepts a number of puts and deletes, and records the puts.
-struct Bucket {
+pub(crate) struct Bucket {
     objects: MemoryBlobs,
-    writes_left: AtomicI64,
+    pub(crate) writes_left: AtomicI64,
     puts: Mutex<Vec<String>>,
     objects_listed: AtomicI64,
     image_reads_left: AtomicI64,
     /// So many puts lose their first byte.
-    lossy_puts: AtomicI64,
+    pub(crate) lossy_puts: AtomicI64,
 }
 
 impl Bucket {
+    pub(crate) fn new() -> Bucket {
+        let (objects, puts, objects_listed, lossy_puts) = Default::default();
+        let [writes_left, image_reads_left] = [i64::MAX; 2].map(AtomicI64::new);
+        Bucket { objects, writes_left, puts, objects_listed, image_reads_left, lossy_puts }
+    }
+
     fn admit(&self, name: &str) -> Result<(), BlobError> {
         let full = || BlobError { object: name.into(), cause: BlobFault::Full, detail: "".into() };
         (self.writes_left.fetch_sub(1, SeqCst) > 0).then_some(()).ok_or_else(full)
@@ -113,16 +119,7 @@ struct Site {
 
 impl Site {
     fn new() -> Site {
-        let (objects, puts, objects_listed, lossy_puts) = Default::default();
-        let [writes_left, image_reads_left] = [i64::MAX; 2].map(AtomicI64::new);
-        let bucket = Arc::new(Bucket {
-            objects,
-            writes_left,
-            puts,
-            objects_listed,
-            image_reads_left,
-            lossy_puts,
-        });
+        let bucket = Arc::new(Bucket::new());
         let clock = Arc::new(SteppedClock(TokioClock(tokio::time::Instant::now()), 0.into()));
         Site { world: world(), bucket, clock, settings: BackupSettings::default() }
     }

@@ -20,6 +20,7 @@ struct Counts {
     listings: usize,
     names: usize,
     reads: usize,
+    writes: usize,
 }
 
 impl Counted {
@@ -34,6 +35,7 @@ impl Counted {
 
 impl BlobStore for Counted {
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<(), BlobError>> {
+        self.counts().writes += 1;
         self.objects.put(name, bytes)
     }
 
@@ -111,6 +113,7 @@ async fn a_page_takes_one_short_listing_and_a_read_for_each_purged_job() {
     for job in (1..=120).rev() {
         image = keep(&world, &archiver, job, ["bob", "ada"][job as usize % 2]).await;
     }
+    assert_eq!(blobs.take(), Counts { listings: 0, names: 0, reads: 5 * 120, writes: 5 * 120 });
     purge(&world, 1..=60);
     let callers = [keyed(Role::Generate, "ada"), keyed(Role::Admin, "")];
     world.gateway.read_kept_jobs(&callers[0], None, None, false).await.expect("listed");
@@ -120,14 +123,14 @@ async fn a_page_takes_one_short_listing_and_a_read_for_each_purged_job() {
             blobs.take();
             let page = world.gateway.read_kept_jobs(caller, Some(5), after.as_deref(), false).await;
             assert_eq!(page.expect("listed").jobs.len(), 5);
-            assert_eq!(blobs.take(), Counts { listings: 1, names: 12, reads });
+            assert_eq!(blobs.take(), Counts { listings: 1, names: 12, reads, writes: 0 });
         }
         world.gateway.read_job(caller, &JobId(1).to_string()).await.expect("archived");
-        assert_eq!(blobs.take(), Counts { listings: 1, names: 1, reads: 1 });
+        assert_eq!(blobs.take(), Counts { listings: 1, names: 1, reads: 1, writes: 0 });
     }
     assert_eq!(archiver.owns_image(image).await, Ok(true));
     world.gateway.parts.artifacts.fetch_archived_of(image, Some("ada")).await.expect("archived");
-    assert_eq!(blobs.take(), Counts { listings: 2, names: 2, reads: 2 });
+    assert_eq!(blobs.take(), Counts { listings: 2, names: 2, reads: 2, writes: 0 });
 
     let page = world.gateway.read_kept_jobs(&callers[1], Some(5), None, true).await;
     assert_eq!((page.expect("listed").jobs.len(), blobs.take().reads), (5, 5));
