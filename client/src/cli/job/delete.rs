@@ -55,7 +55,8 @@ pub(super) async fn run(context: &Context, args: DeleteArgs) -> Result<Exit, Fai
     verdict(&outcome, "were not")
 }
 
-/// Sorts the jobs as a deletion would. It does not check the permission to delete them.
+/// Sorts the jobs as a deletion would. It does not check the permission to delete them, and cannot
+/// tell that a job was released only after its success.
 async fn predict(client: &Client, ids: &[JobId]) -> Result<DeletedJobs, Failure> {
     let read = |id: JobId| async move { (id, client.job_info(id).await) };
     let mut reads = stream::iter(ids.iter().copied().map(read)).buffered(READS_MAX);
@@ -97,7 +98,7 @@ fn verdict(outcome: &DeletedJobs, verb: &str) -> Result<Exit, Failure> {
         (
             &outcome.kept,
             "kept",
-            "`atelier job keep --undo ID` releases a kept job that is not archived yet",
+            "a job that was kept when it succeeded may be in the archive, and cannot be deleted",
         ),
         (
             &outcome.unfinished,
