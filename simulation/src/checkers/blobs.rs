@@ -55,28 +55,24 @@ pub(crate) fn needed(state: &State) -> Vec<Needed> {
     all
 }
 
-/// Checks that the objects below `results/`, given with their digests, have a job's description,
-/// results and input images in the directory of its id and accepted index.
+/// Checks that one directory has a job's description, results and input images. `objects` are
+/// those with the job's id in their name, each with its digest.
 pub(crate) fn check_archived(job: &Job, objects: &BTreeMap<String, Digest>) -> Result<(), String> {
-    let is_own = |directory: &&str| {
-        let name = directory.rsplit('/').next().unwrap_or_default();
-        let accepted = name.strip_prefix(&format!("{}-", job.id()));
-        accepted.and_then(|it| it.parse().ok()) == Some(job.accepted.0)
-    };
-    let mut described = objects.keys().filter_map(|name| name.strip_suffix("/job.json"));
-    let Some(directory) = described.find(is_own) else {
-        let names = Vec::from_iter(objects.keys());
-        return Err(format!("it was accepted at {}, but the bucket has {names:?}", job.accepted.0));
-    };
-    for (at, image) in job.artifacts.iter().enumerate() {
-        let name = format!("{directory}/{at}.png");
-        ensure(objects.get(&name) == Some(&image.digest), || format!("{name} is not its image"))?;
-    }
-    let has = |digest: &Digest| {
-        objects.iter().any(|(name, it)| it == digest && name.starts_with(&format!("{directory}/")))
-    };
     let inputs = pictures_of(&job.submit.kind, &job.submit.parameters);
-    ensure(inputs.iter().all(has), || format!("{directory} lacks an input image"))
+    let is_own = |directory: &str| {
+        let result = |at: usize| objects.get(&format!("{directory}{at}.png"));
+        let has =
+            |digest| objects.iter().any(|(name, it)| it == digest && name.starts_with(directory));
+        job.artifacts.iter().enumerate().all(|(at, image)| result(at) == Some(&image.digest))
+            && inputs.iter().all(has)
+    };
+    let mut described = objects.keys().filter_map(|name| name.strip_suffix("job.json"));
+    ensure(described.any(is_own), || {
+        let (accepted, names) = (job.accepted.0, Vec::from_iter(objects.keys()));
+        format!(
+            "the bucket lacks its images: it was accepted at {accepted}, and there is {names:?}"
+        )
+    })
 }
 
 #[cfg(test)]
@@ -85,18 +81,18 @@ mod tests {
     use atelier_state::{ArtifactRef, Command, JobId, LogIndex, Submit};
 
     #[test]
-    fn an_archived_job_needs_its_own_image_under_its_accepted_index() {
+    fn an_archived_job_needs_its_description_and_its_own_image() {
         let (mut state, id, own) = (State::new(), JobId(1), Digest([1; 32]));
         state.apply(LogIndex(1), &Command::Submit(Submit::new(id, "k", Default::default())));
         let mut job = state.job(id).expect("it is accepted").clone();
         let (media_type, holders) = ("image/png".to_owned(), Vec::new());
         job.artifacts.push(ArtifactRef { digest: own, bytes: 1, media_type, holders });
-        let check = |accepted: u64, image| {
-            let name = |file| format!("results/cluster-0/shop/{id}-{accepted}/{file}");
-            check_archived(&job, &[(name("job.json"), own), (name("0.png"), image)].into())
+        let check = |description: &str, image| {
+            let name = |file: &str| format!("results/cluster-0/shop/{id}-1/{file}");
+            check_archived(&job, &[(name(description), own), (name("0.png"), image)].into())
         };
-        assert_eq!(check(1, own), Ok(()));
-        assert!(check(2, own).is_err(), "another job with its id");
-        assert!(check(1, Digest([2; 32])).is_err(), "another image");
+        assert_eq!(check("job.json", own), Ok(()));
+        assert!(check("1.png", own).is_err(), "no description");
+        assert!(check("job.json", Digest([2; 32])).is_err(), "another job with its id");
     }
 }

@@ -98,12 +98,12 @@ impl Storage {
         Ok(Some(Complete { directory, log_index }))
     }
 
-    /// Checks that a writer has written only below its cluster's id, or under a content's name.
-    pub(crate) fn check_owner(&self, writer: u64, id: u64) -> Result<(), String> {
-        let own = format!("cluster-{id:016x}");
+    /// Checks that a writer has written only below its cluster's ids, or under a content's name.
+    pub(crate) fn check_owner(&self, writer: u64, ids: &[u64]) -> Result<(), String> {
+        let own = Vec::from_iter(ids.iter().map(|id| format!("cluster-{id:016x}")));
         let mut written = self.folders.iter().filter(|((it, _), _)| *it == writer);
-        match written.find(|((_, folder), _)| *folder != own) {
-            Some((_, name)) => Err(format!("cluster {writer} wrote {name}, outside {own}")),
+        match written.find(|((_, folder), _)| !own.contains(folder)) {
+            Some((_, name)) => Err(format!("cluster {writer} wrote {name}, outside {own:?}")),
             None => Ok(()),
         }
     }
@@ -199,7 +199,7 @@ mod tests {
                 storage.put(0, &name.replace("ID", "00000000000000ab"), None, b""),
                 Ok(None)
             );
-            storage.check_owner(0, 0xab).is_ok()
+            storage.check_owner(0, &[0xab]).is_ok()
         };
         for name in ["results/cluster-ID/a/j", "backups/a/cluster-ID/b", "models/blobs/d/0"] {
             assert!(is_allowed(name), "{name}");

@@ -1,11 +1,13 @@
-//! Checks that every backup which was reported complete restores.
+//! Checks that every backup which was reported complete restores, and that a restore passes over
+//! no newer backup by itself.
 
 use super::bucket::{Bucket, LOCATION};
 use super::context::{Context, retry};
 use super::rest::Broken;
 use super::versions::Defect;
 use crate::checkers::storage::Complete;
-use atelier_peer::backup::{Backup, RestoreError, Selection};
+use atelier_client::StoredBackup;
+use atelier_peer::backup::{Backup, Preference, RestoreError, Selected, Selection};
 use atelier_peer::parameters::pictures_of;
 use atelier_peer::ports::blobs::{BlobStore, MemoryBlobs};
 use atelier_peer::tasks::Group;
@@ -13,14 +15,15 @@ use atelier_state::{LogIndex, State};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Reads the backup that `restore --from` would select below a directory of the bucket.
+/// Reads the newest complete backup below a directory of the bucket.
 pub(super) async fn fetch(bucket: &Bucket, directory: &str) -> Result<Backup, RestoreError> {
     let url = format!("{LOCATION}/{directory}");
-    // The URL is tried with each prefix that could be the storage's root.
-    let open = |root: &str| -> Result<Arc<dyn BlobStore>, String> {
-        Ok(if root == LOCATION { Arc::new(bucket.clone()) } else { Arc::<MemoryBlobs>::default() })
-    };
-    Backup::fetch(Selection { url: &url, ..Selection::default() }, open).await
+    Backup::fetch(Selection { url: &url, ..Selection::default() }, |root| open(bucket, root)).await
+}
+
+/// A URL is tried with each prefix that could be the storage's root.
+fn open(bucket: &Bucket, root: &str) -> Result<Arc<dyn BlobStore>, String> {
+    Ok(if root == LOCATION { Arc::new(bucket.clone()) } else { Arc::<MemoryBlobs>::default() })
 }
 
 /// After healing: makes one more backup, then restores each complete one as the bucket was when it
@@ -61,7 +64,24 @@ async fn back_up(context: &Context, machine: u64) -> Result<(), String> {
     let lacks_files = made.missing_model_files > 0 && !may_lack_files;
     match lacks_files || made.missing_images > context.ledger().lost.len() as u64 {
         true => Err(format!("a backup after healing is incomplete: {made:?}")),
-        false => Ok(()),
+        false => check_selection(context, &made).await,
+    }
+}
+
+/// Checks that a restore from the cluster's folder takes the newest backup, or asks for a choice
+/// because that one is incomplete.
+async fn check_selection(context: &Context, newest: &StoredBackup) -> Result<(), String> {
+    let Some(bucket) = context.bucket().map(Bucket::copy) else { return Ok(()) };
+    let url = newest.place.rsplitn(3, '/').last().unwrap_or_default();
+    let (selection, wish) = (Selection { url, ..Selection::default() }, Preference::default());
+    let select = Backup::select_in_bucket(selection, &wish, |root| open(&bucket, root));
+    match Group::new(0).member(select).await.map_err(|error| error.to_string())? {
+        Selected::Backup(backup) if backup.state.applied().0 >= newest.log_index => Ok(()),
+        Selected::Undecided(_) if newest.missing_images + newest.missing_model_files > 0 => {
+            context.count("a restore needs a choice");
+            Ok(())
+        }
+        _ => Err(format!("a restore does not take the newest backup: {newest:?}")),
     }
 }
 

@@ -13,6 +13,7 @@ use crate::checkers::blobs::{Needed, check_archived, needed};
 use crate::checkers::storage::Description;
 use atelier_peer::ports::Log;
 use atelier_peer::view::View;
+use atelier_state::features::CLUSTER_ID;
 use atelier_state::{Archive, Digest, JobId, LogIndex, State};
 use std::collections::BTreeSet;
 
@@ -55,8 +56,10 @@ impl BlobMonitor {
         if self.members.iter().all(|machine| *machine > context.plan.shape.peers) {
             context.count("every permanent node is replaced");
         }
-        let id = self.state().map_or(0, |state| state.cluster().id);
-        context.bucket().map_or(Ok(()), |it| it.check_owner(id)).map_err(|it| ("storage", it))
+        let mut ids = Vec::from_iter(self.state().map(|state| state.cluster().id));
+        // Until an upgrade gives the cluster an id, it uses 0.
+        ids.extend((1..CLUSTER_ID).contains(&context.plan.shape.level).then_some(0));
+        context.bucket().map_or(Ok(()), |it| it.check_owner(&ids)).map_err(|it| ("storage", it))
     }
 
     fn state(&self) -> Option<&State> {

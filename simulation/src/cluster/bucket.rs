@@ -118,17 +118,19 @@ impl Bucket {
         std::mem::take(&mut self.shared().finished)
     }
 
-    /// Returns the digests of the archived objects that have a job's id in their name.
+    /// Returns the digests of the archived objects with a job's id in their name, except those of
+    /// restored copies.
     pub(super) fn results_of(&self, job: JobId) -> BTreeMap<String, Digest> {
         let (shared, id) = (self.shared(), job.to_string());
-        let is_of_job = |name: &str| name.starts_with("results/") && name.contains(&id);
+        let is_of_job =
+            |name: &str| name.starts_with("results/") && name.contains(&id) && !name.contains('@');
         let objects = shared.objects.iter().filter(|(name, _)| is_of_job(name));
         objects.map(|(name, bytes)| (name.clone(), blob_of(bytes).digest)).collect()
     }
 
-    /// Checks that this writer has written only below the id of its cluster.
-    pub(super) fn check_owner(&self, id: u64) -> Result<(), String> {
-        self.shared().checker.check_owner(self.writer, id)
+    /// Checks that this writer has written only below the ids that its cluster has had.
+    pub(super) fn check_owner(&self, ids: &[u64]) -> Result<(), String> {
+        self.shared().checker.check_owner(self.writer, ids)
     }
 
     pub(super) fn completed(&self) -> Vec<(Complete, Bucket)> {

@@ -239,7 +239,7 @@ impl<'a> Neighbour<'a> {
     /// Checks that it has written only below its own id.
     fn check_owner(&self) -> Result<(), String> {
         let both = self.hardware.bucket().zip(self.state());
-        both.map_or(Ok(()), |(bucket, state)| bucket.check_owner(state.cluster().id))
+        both.map_or(Ok(()), |(bucket, state)| bucket.check_owner(&[state.cluster().id]))
     }
 
     async fn generate(&self, job: Submission, keep: bool) -> Option<Ended> {
