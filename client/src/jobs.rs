@@ -49,7 +49,7 @@ pub struct KeptPage {
 pub struct DeletedJobs {
     /// Deleted with their images.
     pub deleted: Vec<JobId>,
-    /// Not deleted, because they are kept.
+    /// Not deleted, because they are kept, or were released only after their success.
     pub kept: Vec<JobId>,
     /// Not deleted, because they are queued or running.
     pub unfinished: Vec<JobId>,
