@@ -65,11 +65,6 @@ pub trait ArchiveService: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(ArchiveError::Unavailable(reason))))
     }
 
-    /// Lists, in ascending order, the ids under which more than one tenant has archived a job.
-    fn reused_ids(&self) -> BoxFuture<'_, Result<Arc<[JobId]>, ArchiveError>> {
-        Box::pin(std::future::ready(Ok(Arc::default())))
-    }
-
     /// Returns why this node last failed to archive a job that still awaits archiving.
     fn failure(&self) -> Option<String>;
 }

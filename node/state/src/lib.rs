@@ -43,7 +43,6 @@ pub mod fleet;
 pub mod job;
 pub mod keys;
 pub mod lease;
-mod legacy;
 pub mod limits;
 pub mod lists;
 pub mod mutants;

@@ -4,7 +4,6 @@
 //!   index/jobs/<job>                     index/images/<digest>
 //!   index/tenants/<tenant>/jobs/<job>    index/tenants/<tenant>/images/<digest>
 //!   index/runs/<job or digest>/<run>     each cluster and tenant that has archived it
-//!   index/reused/<job>                   a second tenant has archived a job with this id
 //! ```
 //!
 //! All clusters in a bucket share it. The first four name the first writer's object, and the runs
@@ -75,11 +74,11 @@ impl OldIndex {
         Ok(!self.find(state, ("images", image.to_string()), tenant).await?.is_empty())
     }
 
-    /// Lists all job ids, including those of other clusters, and those that several tenants have
-    /// used, both ascending. If a call is cancelled, the next one continues its listing.
+    /// Lists all job ids, and the job id of each run, both ascending and including those of other
+    /// clusters. If a call is cancelled, the next one continues its listing.
     pub async fn ids(&self, state: &State, tenant: Option<&str>) -> Result<(Ids, Ids), BlobError> {
         let all = self.list(state, format!("{}/jobs", index(tenant))).await?;
-        Ok((all, self.list(state, "index/reused".to_owned()).await?))
+        Ok((all, self.list(state, "index/runs".to_owned()).await?))
     }
 
     async fn list(&self, state: &State, directory: String) -> Result<Ids, BlobError> {
@@ -93,7 +92,8 @@ impl OldIndex {
         let mut listing = listing.lock().await;
         while !listing.is_complete {
             let mut names = self.bucket.list_page(&directory, &listing.last, PAGE_NAMES).await?;
-            let ids = names.iter().filter_map(|it| it.rsplit('/').next()?.parse::<JobId>().ok());
+            let keys = names.iter().filter_map(|it| it.get(directory.len()..)?.split('/').nth(1));
+            let ids = keys.filter_map(|key| key.parse::<JobId>().ok());
             Arc::make_mut(&mut listing.ids).extend(ids);
             listing.is_complete = names.len() < PAGE_NAMES;
             listing.last = names.pop().unwrap_or_default();

@@ -27,14 +27,15 @@ impl Archiver {
         limit: usize,
     ) -> Result<ArchivePage, ArchiveError> {
         let listings = try_join(self.scan(state, tenant, &ids, limit), self.old.ids(state, tenant));
-        let ((mut found, lowest), (old, reused)) = self.read(listings, LIST_MAX).await?;
+        let ((mut found, lowest), (old, runs)) = self.read(listings, LIST_MAX).await?;
         let ids = lowest.unwrap_or(*ids.start())..=*ids.end();
-        // The old index has only ids. One stands for a retained job that is not in the new index.
+        // The old index has only ids. One with a single run stands for a retained job that is not in
+        // the new index.
         let is_retained = |id: &JobId| {
             state.job(*id).is_some_and(|job| {
                 job.archive == Archive::Archived
-                    && tenant
-                        .map_or(reused.binary_search(id).is_err(), |it| *job.submit.tenant == *it)
+                    && tenant.is_none_or(|it| *job.submit.tenant == *it)
+                    && runs.get(runs.partition_point(|run| run < id) + 1) != Some(id)
                     && !found.get(id).is_some_and(|all| all.iter().any(|it| it.is_of(job)))
             })
         };

@@ -65,11 +65,15 @@ impl ArchiveService for Archiver {
         &'a self,
         tenant: Option<&'a str>,
     ) -> BoxFuture<'a, Result<Arc<[JobId]>, ArchiveError>> {
-        Box::pin(self.all_ids(tenant, false))
-    }
-
-    fn reused_ids(&self) -> BoxFuture<'_, Result<Arc<[JobId]>, ArchiveError>> {
-        Box::pin(self.all_ids(None, true))
+        // This reads the whole index. Only released programs call it.
+        Box::pin(async move {
+            let state = self.state();
+            let (old, _) = self.read(self.old.ids(&state, tenant), LIST_MAX).await?;
+            let layout = Layout::new(&state, &self.cluster);
+            let listed = self.read(self.parts.blobs.list(&layout.jobs(tenant)), LIST_MAX).await?;
+            let new = listed.iter().filter_map(|it| Some(layout.parse(&it.name)?.job));
+            Ok(BTreeSet::from_iter(new.chain(old.iter().copied())).into_iter().collect())
+        })
     }
 
     fn failure(&self) -> Option<String> {
@@ -86,25 +90,6 @@ impl Archiver {
             (self.read(names, READ_MAX).await?, Layout::new(&state, &self.cluster));
         Ok(names.iter().any(|name| layout.parse(name).is_some_and(|it| it.rank.is_some()))
             || self.read(self.old.has_image(&state, image, tenant), OLD_READ_MAX).await?)
-    }
-
-    /// Reads the whole index. Only released programs ask for this.
-    async fn all_ids(
-        &self,
-        tenant: Option<&str>,
-        only_reused: bool,
-    ) -> Result<Arc<[JobId]>, ArchiveError> {
-        let state = self.state();
-        let (old, reused) = self.read(self.old.ids(&state, tenant), LIST_MAX).await?;
-        let layout = Layout::new(&state, &self.cluster);
-        let listed = self.read(self.parts.blobs.list(&layout.jobs(tenant)), LIST_MAX).await?;
-        let entries = Vec::from_iter(listed.iter().filter_map(|it| layout.parse(&it.name)));
-        let mut ids = BTreeSet::from_iter(if only_reused { reused } else { old }.iter().copied());
-        for all in entries.chunk_by(|a, b| a.job == b.job) {
-            let is_reused = all.iter().any(|it| it.tenant != all[0].tenant);
-            ids.extend((is_reused || !only_reused).then_some(all[0].job));
-        }
-        Ok(ids.into_iter().collect())
     }
 
     /// Reads a `job.json`, and verifies its digest, its id and its tenant.

@@ -231,3 +231,17 @@ async fn a_listing_of_a_huge_old_index_continues_after_its_deadline() {
     assert_eq!(list().await.expect_err("it takes too long").code(), Code::Unavailable);
     assert_eq!(list().await.expect("listed").jobs.len(), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_old_result_is_listed_while_a_later_old_one_with_its_id_is_retained() {
+    let blobs = Counted::default();
+    keep_in_old_layout(&blobs, 2, true).await;
+    let (world, _) = cluster(&blobs, 7, true);
+    complete(&world, JobId(2), "bob", true, "later".into()).await;
+    let archive = atelier_state::Archive::Archived;
+    world.log.apply(&[Command::SetArchive(atelier_state::SetArchive { job: JobId(2), archive })]);
+    blobs.put(&format!("index/runs/{}/of-bob", JobId(2)), "{}".into()).await.expect("stored");
+    let admin = keyed(Role::Admin, "");
+    let page = world.gateway.read_kept_jobs(&admin, None, None, true).await.expect("listed");
+    assert_eq!(page.shadowed, [(JobId(2), "ada".to_owned())]);
+}
