@@ -56,6 +56,17 @@ impl BlobMonitor {
         if self.members.iter().all(|machine| *machine > context.plan.shape.peers) {
             context.count("every permanent node is replaced");
         }
+        let plan = &context.plan;
+        let must_finish = plan.shape.may_replace_all()
+            && plan.faults_of_permanent_nodes().next().is_none()
+            && plan.versions().all(|it| it.1 != Some(Defect::TooLarge));
+        let mut leaving = plan.acts.iter().filter_map(|act| act.kind.leaves());
+        if let Some(machine) = leaving.find(|it| must_finish && self.members.contains(it)) {
+            return Err((
+                "liveness",
+                format!("machine {machine} cannot leave, and there was no fault"),
+            ));
+        }
         let mut ids = Vec::from_iter(self.state().map(|state| state.cluster().id));
         // Until an upgrade gives the cluster an id, it uses 0.
         ids.extend((1..CLUSTER_ID).contains(&context.plan.shape.level).then_some(0));

@@ -14,6 +14,7 @@ use super::versions::Defect;
 use super::{sites, sizes};
 use crate::plan::{TIME_MS_MAX, within};
 use crate::world::Rng;
+use atelier_state::features::FLEET;
 use serde::{Deserialize, Serialize};
 
 /// How long a result or an upload can take to reach the log without a fault: a client's deadline,
@@ -51,7 +52,7 @@ impl Shape {
         self.busy.is_some() && self.spares >= self.peers
     }
 
-    /// Returns the number of machines, from the first, whose addresses clients and new nodes have.
+    /// Returns the number of machines, from the first, whose addresses clients have.
     pub(super) fn endpoints(&self) -> u64 {
         if self.may_replace_all() { self.peers + self.spares } else { self.peers }
     }
@@ -65,6 +66,10 @@ impl Plan {
         let mut plan = self;
         let rng = &mut Rng::of(plan.shape.seed, "cluster load");
         plan.shape.step_ms = plan.shape.step_ms.min(rng.between(20..=100));
+        // The tenants need their keys from the start, so an upgrade is from a recent level.
+        if plan.shape.level > 0 {
+            plan.shape.level = plan.shape.level.max(FLEET);
+        }
         plan.shape.busy = Some(Busy {
             bucket_ms: rng.between(400..=1_200),
             collect_ms: rng.between(2_000..=5_000),

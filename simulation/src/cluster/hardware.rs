@@ -152,6 +152,11 @@ impl Hardware {
         has_engine && self.site() != Some(Site::Witness) && !self.serves_chat()
     }
 
+    /// Lists the machines that it may join through once the peers are gone, newest first.
+    pub(super) fn successors(&self) -> impl Iterator<Item = u64> {
+        (self.shape.peers + 1..=self.shape.endpoints()).rev().filter(|_| self.id > self.shape.peers)
+    }
+
     /// Whether its processes are ephemeral workers.
     pub(super) fn is_ephemeral(&self) -> bool {
         self.shape.workers().contains(&self.id)
@@ -234,15 +239,14 @@ impl Hardware {
         let member = |id| Member { id, address: address(id) };
         let is_spare = self.id > self.shape.peers;
         // It asks another one with each start, so that one that is down or gone keeps it out for a while only.
-        let others = Vec::from_iter((1..=self.shape.endpoints()).filter(|it| *it != self.id));
-        let through = || address(others[life as usize % others.len()]);
+        let through = 1 + life % self.shape.peers;
         let heartbeat_ms = match self.shape.heartbeat_ms {
             0 => config.raft.heartbeat_ms,
             drawn => drawn,
         };
         config.node = if is_spare { 0 } else { self.id };
         config.cluster = CLUSTER.to_owned();
-        config.join_through = if is_spare { through() } else { String::new() };
+        config.join_through = if is_spare { address(through) } else { String::new() };
         config.witness = self.site() == Some(Site::Witness);
         config.cluster_token = "a-token-of-the-simulation".to_owned();
         config.listen.advertise = address(self.id);

@@ -299,7 +299,12 @@ impl Host {
 
     fn starting(&self, life: u64) -> impl Future<Output = Result<Peer, StartError>> + use<> {
         let dial = SimulatedDial { network: self.network.clone(), from: address(self.id) };
-        let (config, overrides) = (self.hardware.config(life), self.hardware.overrides(life));
+        let (mut config, overrides) = (self.hardware.config(life), self.hardware.overrides(life));
+        if let Some(member) =
+            self.hardware.successors().map(address).find(|it| self.network.has(it))
+        {
+            config.join_through = member;
+        }
         let outside = self.hardware.outside(life, Arc::new(dial));
         async move { Peer::start_with(&config, outside, None, overrides).await }
     }

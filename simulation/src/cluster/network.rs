@@ -178,6 +178,11 @@ impl Network {
         self.links().sites = (sites, latency);
     }
 
+    /// Whether a process answers at an address.
+    pub(crate) fn has(&self, address: &str) -> bool {
+        self.links().hosts.contains_key(address)
+    }
+
     /// Lets nobody answer at an address any more.
     pub(crate) fn leave(&self, address: &str) {
         self.links().hosts.remove(address);
