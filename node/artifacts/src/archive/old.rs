@@ -13,11 +13,10 @@ use super::tenant_segment;
 use atelier_ports::blobs::{BlobError, BlobStore};
 use atelier_ports::lineage::{base_of, generation_of};
 use atelier_state::{Digest, JobId, State, features};
-use futures_util::TryFutureExt;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use tokio::sync::{Mutex, OnceCell};
+use std::sync::{Arc, OnceLock};
+use tokio::sync::Mutex;
 
 const PAGE_NAMES: usize = 1_000;
 
@@ -30,7 +29,7 @@ type Ids = Arc<Vec<JobId>>;
 pub struct OldIndex {
     bucket: Arc<dyn BlobStore>,
     cluster: String,
-    exists: OnceCell<bool>,
+    exists: OnceLock<bool>,
     listings: Mutex<BTreeMap<String, Arc<Mutex<Listing>>>>,
 }
 
@@ -44,7 +43,7 @@ struct Listing {
 impl OldIndex {
     /// Creates the view of the cluster with this name and lineage.
     pub fn new(bucket: Arc<dyn BlobStore>, cluster: String) -> OldIndex {
-        OldIndex { bucket, cluster, exists: OnceCell::new(), listings: Mutex::default() }
+        OldIndex { bucket, cluster, exists: OnceLock::new(), listings: Mutex::default() }
     }
 
     /// Returns the name and digest of each `job.json` of this cluster with an id, oldest first. For
@@ -106,8 +105,15 @@ impl OldIndex {
             // A new cluster has no id yet, and must not be taken for one that predates ids.
             return Ok(state.features() > features::FIRST);
         }
-        let probe = || self.bucket.list_page("index/jobs", "", 1).map_ok(|it| !it.is_empty());
-        self.exists.get_or_try_init(probe).await.copied()
+        if let Some(exists) = self.exists.get() {
+            return Ok(*exists);
+        }
+        // A storage without any index may be a mount point whose file system comes later.
+        if self.bucket.list_page("index", "", 1).await?.is_empty() {
+            return Ok(false);
+        }
+        let exists = !self.bucket.list_page("index/jobs", "", 1).await?.is_empty();
+        Ok(*self.exists.get_or_init(|| exists))
     }
 
     /// Lists the index objects with which this cluster has archived a job or an image.

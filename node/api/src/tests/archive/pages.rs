@@ -233,6 +233,15 @@ async fn a_listing_of_a_huge_old_index_continues_after_its_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn old_results_are_found_in_a_storage_that_was_empty_at_first() {
+    let (blobs, admin) = (Counted::default(), keyed(Role::Admin, ""));
+    let (world, _) = cluster(&blobs, 7, true);
+    assert!(list_all(&world, &admin, true).await.is_empty());
+    keep_in_old_layout(&blobs, 2, true).await;
+    assert_eq!(list_all(&world, &admin, true).await, [2]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_old_result_is_listed_while_a_later_old_one_with_its_id_is_retained() {
     let blobs = Counted::default();
     keep_in_old_layout(&blobs, 2, true).await;
