@@ -155,7 +155,8 @@ impl Shelf for DirectoryShelf {
 
     fn has(&self, digests: Vec<Digest>) -> BoxFuture<'_, Vec<bool>> {
         let found = self.beside(move |shelf| {
-            Ok(digests.into_iter().map(|digest| shelf.path(digest).exists()).collect())
+            let found = digests.into_iter().map(|digest| shelf.path(digest).try_exists());
+            Ok(found.collect::<io::Result<_>>().unwrap_or_default())
         });
         Box::pin(async move { found.await.unwrap_or_default() })
     }

@@ -33,12 +33,13 @@ pub trait Shelf: Send + Sync + 'static {
     /// Where the medium fails.
     fn length(&self, digest: Digest) -> BoxFuture<'_, Result<Option<u64>, ShelfError>>;
 
-    /// Says for each digest whether it is stored, unverified. One that cannot be read is not.
+    /// Says for each digest whether it is stored, unverified. Says nothing if the medium fails.
     fn has(&self, digests: Vec<Digest>) -> BoxFuture<'_, Vec<bool>> {
         Box::pin(async move {
             let mut stored = Vec::new();
             for digest in digests {
-                stored.push(matches!(self.length(digest).await, Ok(Some(_))));
+                let Ok(length) = self.length(digest).await else { return Vec::new() };
+                stored.push(length.is_some());
             }
             stored
         })

@@ -116,6 +116,12 @@ impl Need {
     pub(crate) fn image(digest: Digest, owner: Owner, care: Care) -> Need {
         Need { digest, file: None, owner, care }
     }
+
+    /// Whether its job is purged or archived in a later state, so that its blob may be deleted.
+    pub(crate) fn has_lapsed(&self, state: &State) -> bool {
+        self.owner.job().is_some_and(|job| state.job(job).is_none())
+            || matches!(self.owner, Owner::Result(_)) && state.is_archived(&self.digest)
+    }
 }
 
 impl Owner {

@@ -74,13 +74,8 @@ impl Survey<'_> {
             let named = named(&state, need.digest);
             holders.sort_by_key(|node| (named.iter().take_while(|it| *it != node).count(), *node));
         }
-        // What was purged or archived since the survey began may have been deleted.
         let state = self.artifacts.state();
-        batch.retain(|(need, holders)| {
-            let is_purged = need.owner.job().is_some_and(|job| state.job(job).is_none());
-            let is_result = matches!(need.owner, super::Owner::Result(_));
-            !holders.is_empty() || !(is_purged || is_result && state.is_archived(&need.digest))
-        });
+        batch.retain(|(need, holders)| !holders.is_empty() || !need.has_lapsed(&state));
         Some(batch)
     }
 
