@@ -232,7 +232,7 @@ impl Gateway {
             self.check_pair(is_accepted, deadline, |voters| voters.remove(&node)).await?;
             let mut departure = self.begin_departure(node, deadline);
             if !request.force && !request.skip_hand_over {
-                self.hand_over(&mut departure, None, deadline).await?;
+                self.hand_over(&mut departure, None, &author, deadline).await?;
             }
             let left = deadline.saturating_sub(self.parts.clock.now().saturating_sub(begun));
             self.parts.leader.change(&Change::Remove(node), request.force, left).await?;

@@ -71,6 +71,14 @@ impl Artifacts {
         now
     }
 
+    /// Whether a new image stays on the node that made it, which must then finish its jobs before a
+    /// hand-over.
+    pub fn keeps_single_copies(&self) -> bool {
+        let status = self.parts.status.borrow().clone();
+        let goal = self.goal(&status);
+        goal.copies == 1 && goal.regions.is_empty()
+    }
+
     fn join_hand_over(
         self: &Arc<Self>,
         leaves: NodeId,
@@ -148,7 +156,8 @@ impl Artifacts {
                 match self.copy_blob(&need, &status, &goal, &mut holders).await {
                     Ok(()) => done += 1,
                     // Every node has answered, so it is lost or collected already.
-                    Err(CopyError::Fetch(FetchError::NotFound(_))) => {}
+                    Err(CopyError::Fetch(FetchError::NotFound(_)))
+                        if !is_confirmed || need.has_lapsed(&self.state()) => {}
                     Err(error) => {
                         is_unreachable |= !is_confirmed && matches!(error, CopyError::Fetch(_));
                         cause = cause.or(is_confirmed.then(|| error.to_string()));

@@ -387,6 +387,9 @@ async fn peers_that_leave_one_after_another_take_no_picture_along() {
     for job in &drawn {
         assert_eq!(last.fetch(job).await.expect("the last one has it").len(), 1);
     }
+    // Otherwise it could finish a job between its hand-over and its removal.
+    let trail = last.trail(50).await.unwrap();
+    assert!(trail.iter().any(|record| record.act == "node 2: drain"), "{trail:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -68,7 +68,7 @@ impl Gateway {
             let begun = self.parts.clock.now();
             let mut departure = self.begin_departure(leaves, deadline);
             if !request.force && !request.skip_hand_over {
-                self.hand_over(&mut departure, Some(comes), deadline).await?;
+                self.hand_over(&mut departure, Some(comes), &author, deadline).await?;
             }
             self.inherit_labels(leaves, comes, &author, deadline).await?;
             let change = Change::Replace(leaves, comes);

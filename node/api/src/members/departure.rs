@@ -5,7 +5,7 @@ use crate::error::unavailable;
 use crate::messages::errors;
 use atelier_artifacts::inventory::{HandOver, Owner};
 use atelier_proto::metadata::{DATA_AT_RISK, HAND_OVER, HAND_OVER_ITEM};
-use atelier_state::{Node, NodeId, State};
+use atelier_state::{Author, Command, Node, NodeId, SetNode, State};
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -76,6 +76,22 @@ impl Gateway {
         &self,
         departure: &mut Departure<'_>,
         replacement: Option<NodeId>,
+        author: &Author,
+        deadline: Duration,
+    ) -> Result<(), Status> {
+        self.copy_everything(departure, replacement, deadline).await?;
+        // Only now, so that the node keeps working during a long copy, and after a refusal.
+        if self.must_drain(departure.node) {
+            self.drain(departure.node, author.clone(), deadline / 2).await?;
+            self.copy_everything(departure, replacement, deadline).await?;
+        }
+        Ok(())
+    }
+
+    async fn copy_everything(
+        &self,
+        departure: &mut Departure<'_>,
+        replacement: Option<NodeId>,
         deadline: Duration,
     ) -> Result<(), Status> {
         let (leaves, within) = (departure.node, deadline / 2);
@@ -90,8 +106,15 @@ impl Gateway {
             return Err(unavailable(errors::hand_over_awaits_replacement(node), None));
         }
         let within = within.min(PROGRESS_EVERY);
-        let copying = match self.parts.artifacts.hand_over(leaves, staying.clone(), within).await {
-            HandOver::Done => {
+        let outcome = match self.has_jobs_to_finish(leaves) {
+            true => {
+                self.parts.clock.sleep(within).await;
+                None
+            }
+            false => Some(self.parts.artifacts.hand_over(leaves, staying.clone(), within).await),
+        };
+        let copying = match outcome {
+            Some(HandOver::Done) => {
                 // A removal through another node may have taken one of them meanwhile.
                 self.know_the_newest(within).await?;
                 let members = self.raft_status().addresses;
@@ -100,18 +123,40 @@ impl Gateway {
                 }
                 in_progress(leaves, 0, 0, "")
             }
-            HandOver::Copying { done, total, name, .. } => {
+            Some(HandOver::Copying { done, total, name, .. }) => {
                 let total = total * PARTS_PER_BLOB;
                 let done = done * PARTS_PER_BLOB + self.parts_in_transfer(&staying).await;
                 in_progress(leaves, done.min(total), total, &name)
             }
-            HandOver::Refused { count, names, cause, .. } => {
+            Some(HandOver::Refused { count, names, cause, .. }) => {
                 return Err(refusal(leaves, count, &names, cause.as_deref()));
             }
             _ => in_progress(leaves, 0, 0, ""),
         };
         departure.expects_retry = true;
         Err(copying)
+    }
+
+    /// Whether a member can still generate an image that only it would have.
+    fn must_drain(&self, node: NodeId) -> bool {
+        let state = self.view().state;
+        let generates = |it: &Node| it.is_open() && it.slots > 0 && it.serves.is_none();
+        !state.is_ephemeral(node)
+            && state.node(node).is_some_and(generates)
+            && self.parts.artifacts.keeps_single_copies()
+    }
+
+    fn has_jobs_to_finish(&self, node: NodeId) -> bool {
+        let state = self.view().state;
+        state.node(node).is_some_and(|it| it.draining && it.serves.is_none())
+            && state.leases_of(node).next().is_some()
+            && self.parts.artifacts.keeps_single_copies()
+    }
+
+    async fn drain(&self, node: NodeId, author: Author, within: Duration) -> Result<(), Status> {
+        let (labels_set, labels_removed) = Default::default();
+        let set = SetNode { node, draining: Some(true), labels_set, labels_removed, author };
+        self.propose(Command::SetNode(set), within, &format!("node {node}")).await.map(drop)
     }
 
     /// Returns how far the staying members are with the files that they are fetching.
