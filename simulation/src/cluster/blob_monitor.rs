@@ -171,7 +171,9 @@ impl BlobMonitor {
         let purged = then.jobs().filter(|(id, _)| now.job(**id).is_none());
         let images: Vec<_> = purged.flat_map(|(_, job)| &job.artifacts).collect();
         let is_collected = |digest| !context.hosts.iter().any(|host| host.holds(digest));
-        let is_archived = |id| now.job(id).is_some_and(|job| job.archive == Archive::Archived);
+        let is_archived = |state: &State, id: JobId| {
+            state.job(id).is_some_and(|it| it.archive == Archive::Archived)
+        };
         for (happened, name) in [
             (!images.is_empty(), "a job is purged during a backup"),
             (
@@ -179,7 +181,7 @@ impl BlobMonitor {
                 "an image is collected during a backup",
             ),
             (
-                then.archive_backlog().any(|it| is_archived(it.id())),
+                now.jobs().any(|(id, _)| is_archived(now, *id) && !is_archived(then, *id)),
                 "a job is archived during a backup",
             ),
             (self.departures_ms.last() >= Some(&begin_ms), "a member leaves during a backup"),
