@@ -215,9 +215,11 @@ fn refusals(cluster: &Production) {
 }
 
 /// Whether MinIO has an object whose key ends so.
-fn has_file(directory: &Path, end: &str) -> bool {
-    let mut entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    directory.ends_with(end) || entries.any(|entry| has_file(&entry.path(), end))
+fn has_file(path: &Path, job: &str, name: &str) -> bool {
+    let mut entries = fs::read_dir(path).into_iter().flatten().flatten();
+    let folder = path.parent().and_then(Path::file_name).unwrap_or_default().to_string_lossy();
+    path.ends_with(name) && folder.starts_with(&format!("{job}-"))
+        || entries.any(|entry| has_file(&entry.path(), job, name))
 }
 
 #[test]
@@ -227,7 +229,7 @@ fn a_waiting_job_keeps_its_controlnet_and_image_through_a_lost_site_and_a_restor
         json!({ "control": "union", "control_image": PHOTO, "steps": 2, "upscale": 1.25 });
     let request = with_prompt(inline(&cluster, &options));
     let (kept, first) = keep(&cluster, request.clone());
-    assert!(has_file(&cluster.minio.data_directory(), &format!("{kept}/control.png")));
+    assert!(has_file(&cluster.minio.data_directory(), &kept, "control.png"));
     cluster.cli(&["queue", "pause"]).ok();
     let waiting = cluster.submit(PRIMARY, &request);
     add(&cluster, "2.0");
