@@ -3,9 +3,10 @@
 //! One copy is enough here. Repair makes the others as soon as the membership has changed.
 
 use super::copies::Goal;
-use super::inventory::{NAMES_MAX, Owner, Scope};
+use super::inventory::{NAMES_MAX, Need, Owner, Scope};
 use super::models::lock;
 use super::repair::CopyError;
+use super::reserve::stores_no_images;
 use super::{Artifacts, FetchError};
 use atelier_ports::blob_store::ShelfError;
 use atelier_ports::tasks;
@@ -18,6 +19,8 @@ use tokio::sync::watch;
 
 /// Blobs arrive during a long copy, so a pass that has copied any is followed by another.
 const PASSES_MAX: usize = 4;
+/// Images that a member reads for one request.
+const VERIFIED_AT_ONCE: usize = 32;
 /// An outcome that nobody has fetched is outdated after this time.
 const OUTCOME_KEPT: Duration = Duration::from_secs(10);
 
@@ -29,9 +32,9 @@ pub enum HandOver {
     Done,
     /// It continues in the background.
     Copying {
-        /// The blobs that have been copied.
+        /// The blobs that have been verified, or in the next phase copied.
         done: u64,
-        /// The blobs to copy.
+        /// The blobs of this phase.
         total: u64,
         /// What is being copied; empty while the members are asked.
         name: String,
@@ -121,6 +124,49 @@ impl Artifacts {
         }
     }
 
+    /// Lists the blobs that only the leaving node may have, with their holders.
+    async fn find_at_risk(
+        &self,
+        leaves: NodeId,
+        goal: &Goal,
+        progress: &watch::Sender<HandOver>,
+    ) -> Vec<(Need, Vec<NodeId>)> {
+        // A witness has images only from before it became one.
+        let is_likely_holder = !stores_no_images(&self.state(), leaves);
+        let two = Goal { copies: 2, ..goal.clone() };
+        let (mut survey, mut at_risk) = (self.survey(Scope::All, &two).await, Vec::new());
+        survey.left.retain(|it| it.file.is_none() || !FeatureBug::HandOverSkipsFiles.is_on());
+        let mut last_copies = BTreeMap::<NodeId, Vec<Need>>::new();
+        while let Some(batch) = survey.next().await {
+            for (need, holders) in batch {
+                let is_held = holders.contains(&leaves);
+                let may_hold = is_likely_holder && survey.silent_about(&need).contains(&leaves);
+                match holders.iter().find(|node| !goal.excluded.contains(node)).copied() {
+                    None if is_held || may_hold => at_risk.push((need, holders)),
+                    Some(node) if is_held && need.file.is_none() && !two.is_met(&holders) => {
+                        last_copies.entry(node).or_default().push(need);
+                    }
+                    _ => {}
+                }
+            }
+        }
+        // An image that will have one copy is read there, while an intact one can still be had.
+        let (mut done, total) = (0, last_copies.values().map(|it| it.len() as u64).sum());
+        for (node, mut needs) in last_copies {
+            needs.retain(|need| !lock(&self.verified).contains(&(node, need.digest)));
+            for batch in needs.chunks(VERIFIED_AT_ONCE) {
+                progress.send_replace(HandOver::Copying { done, total, name: String::new() });
+                let digests = Vec::from_iter(batch.iter().map(|need| need.digest));
+                let intact = self.intact_on(node, &digests).await;
+                let damaged = batch.iter().filter(|need| !intact.contains(&need.digest));
+                at_risk.extend(damaged.map(|need| (need.clone(), vec![leaves])));
+                lock(&self.verified).extend(intact.into_iter().map(|digest| (node, digest)));
+                done += batch.len() as u64;
+            }
+        }
+        at_risk
+    }
+
     async fn copy_to_staying(
         &self,
         leaves: NodeId,
@@ -131,19 +177,10 @@ impl Artifacts {
         for _ in 0..PASSES_MAX {
             let status = self.parts.status.borrow().clone();
             let mut excluded = self.goal(&status).excluded;
-            // A witness has images only from before it became one.
-            let is_likely_holder = !excluded.contains(&leaves);
             let members = status.addresses.keys().chain([&status.node]);
             excluded.extend(members.filter(|node| **node == leaves || !staying.contains(node)));
             let goal = Goal { copies: 1, excluded, ..Goal::default() };
-            let (mut survey, mut at_risk) = (self.survey(Scope::All, &goal).await, Vec::new());
-            survey.left.retain(|it| it.file.is_none() || !FeatureBug::HandOverSkipsFiles.is_on());
-            while let Some(batch) = survey.next().await {
-                at_risk.extend(batch.into_iter().filter(|(need, holders)| {
-                    let may_hold = is_likely_holder && survey.silent_about(need).contains(&leaves);
-                    !goal.is_met(holders) && (may_hold || holders.contains(&leaves))
-                }));
-            }
+            let at_risk = self.find_at_risk(leaves, &goal, progress).await;
             let (before, total, mut is_unreachable) = (done, done + at_risk.len() as u64, false);
             for (need, mut holders) in at_risk {
                 let (name, is_confirmed) = (need.owner.to_string(), !holders.is_empty());

@@ -185,6 +185,8 @@ pub struct Artifacts {
     models: Option<Arc<models::Models>>,
     pins: inventory::Pins,
     hand_overs: Mutex<hand_over::HandOvers>,
+    // The copies that a hand-over has read, so that a repeat continues. Cleared when the members change.
+    verified: Mutex<BTreeSet<(NodeId, Digest)>>,
     last_report: Mutex<Option<Arc<inventory::Report>>>,
     // The last known holders of this node's blobs that the log names none for; renewed by each repair.
     located: Mutex<BTreeMap<Digest, Vec<NodeId>>>,
@@ -197,7 +199,7 @@ impl Artifacts {
     pub fn new(mut parts: ArtifactParts, settings: ArtifactSettings) -> Artifacts {
         assert!(settings.copies > 0);
         let (rotation, peers) = (AtomicUsize::new(0), PeerHealth::new(settings.shy));
-        let (pins, hand_overs, last_report, located, exposed) = Default::default();
+        let (pins, hand_overs, verified, last_report, located, exposed) = Default::default();
         let cache = settings.bytes_max.map(|max| Arc::new(Cache::new(parts.shelf.clone(), max)));
         if let Some(cache) = &cache {
             parts.shelf = cache.clone();
@@ -216,6 +218,7 @@ impl Artifacts {
             models: None,
             pins,
             hand_overs,
+            verified,
             last_report,
             located,
             exposed,

@@ -190,7 +190,7 @@ impl Artifacts {
             };
             tokio::select! {
                 biased;
-                () = until(&mut status, has_changed) => {}
+                () = until(&mut status, has_changed) => lock(&self.verified).clear(),
                 () = self.regions_need_repair(&conditions, &mut checked) => {}
                 () = self.parts.clock.sleep(self.settings.collect_every) => {}
             }

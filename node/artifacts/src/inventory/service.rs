@@ -40,6 +40,13 @@ impl Artifacts {
         Some([reply.stored, reply.files_stored].concat()).filter(|it| it.len() == needs.len())
     }
 
+    /// Has a member read images, and returns those that are intact there.
+    pub(crate) async fn intact_on(&self, node: NodeId, images: &[Digest]) -> Vec<Digest> {
+        let request = FindArtifactsRequest { verify: true, ..self.question(images.iter().copied()) };
+        let reply = self.ask(node, request, self.settings.copy_deadline).await.unwrap_or_default();
+        images.iter().zip(reply.stored).filter_map(|(it, is_intact)| is_intact.then_some(*it)).collect()
+    }
+
     pub(super) fn question(&self, digests: impl Iterator<Item = Digest>) -> FindArtifactsRequest {
         let digests = digests.map(|digest| Bytes::copy_from_slice(&digest.0)).collect();
         FindArtifactsRequest {
@@ -73,7 +80,7 @@ impl Artifacts {
     }
 
     async fn answer(&self, request: FindArtifactsRequest) -> Result<FindArtifactsReply, Status> {
-        let FindArtifactsRequest { cluster, digests, files, pinned_at } = request;
+        let FindArtifactsRequest { cluster, digests, files, pinned_at, verify } = request;
         if cluster != self.settings.cluster {
             return Err(Status::permission_denied("this node belongs to another cluster"));
         }
@@ -89,6 +96,11 @@ impl Artifacts {
         let mut reply = FindArtifactsReply::default();
         match pinned_at {
             Some(index) => reply.pinned = self.pinned_here(&digests, LogIndex(index)).await,
+            None if verify => {
+                for digest in digests {
+                    reply.stored.push(matches!(self.parts.shelf.get(digest).await, Ok(Some(_))));
+                }
+            }
             None => reply.stored = self.parts.shelf.has(digests).await,
         }
         if let Some(models) = self.models.as_ref().filter(|_| pinned_at.is_none()) {

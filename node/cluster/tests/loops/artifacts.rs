@@ -460,6 +460,18 @@ async fn who_leaves_gives_away_what_lies_there_alone() {
 }
 
 #[tokio::test]
+async fn a_damaged_copy_on_a_staying_node_is_replaced_before_the_other_leaves() {
+    let (cluster, disks) = disks(2, &[]).await;
+    let (staying, cat) = (&disks[1].peer.artifacts, picture(1, 5000));
+    let kept = staying.keep(cat.clone()).await.unwrap();
+    name_held(&cluster, kept.digest, kept.holders);
+    spoil(disks[1].directory.path(), kept.digest);
+    assert_eq!(disks[0].peer.artifacts.entrust(&[NodeId(2)].into()).await, Ok(0));
+    assert_eq!(staying.here(kept.digest).await, Ok(Some(cat)));
+    end(disks).await;
+}
+
+#[tokio::test]
 async fn a_silent_node_that_may_have_the_only_copy_is_not_handed_over() {
     let (cluster, disks) = disks(3, &[3]).await;
     let digest = disks[2].peer.artifacts.put(picture(1, 5000)).await.unwrap();
