@@ -109,6 +109,8 @@ async fn a_dead_sole_holder_is_removed_only_by_force() {
     let finding = diagnosis(&cluster);
     assert!(finding["fix"].as_str().unwrap().contains("start the unresponsive"), "{finding}");
 
+    let dry = cluster.run_cli(&["member", "remove", "3", "--dry-run", "--accept-two-voters"]);
+    assert!(dry.status.success() && text_of(&dry).contains("LoRA ink"), "{}", text_of(&dry));
     let remove = ["member", "remove", "3", "--yes", "--accept-two-voters"];
     let refused = cluster.run_cli(&remove);
     let text = text_of(&refused);

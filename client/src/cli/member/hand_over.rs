@@ -36,6 +36,7 @@ fn describe_progress(HandOverProgress { done, total, item, .. }: &HandOverProgre
     let percent = (u128::from(*done) * 100).checked_div(u128::from(*total));
     let item = if item.is_empty() { String::new() } else { format!(" ({})", plain(item)) };
     match percent {
+        Some(percent) if item.is_empty() => format!("verifying the staying copies: {percent}%"),
         Some(percent) => format!("copying data to the staying members: {percent}%{item}"),
         None => "checking what the staying members store".to_owned(),
     }
@@ -51,6 +52,18 @@ pub(super) async fn announce_loss(context: &Context, node: NodeId) -> Result<Los
     };
     note(&describe_loss(&loss, node));
     Ok(loss)
+}
+
+/// For a dry run: prints what the hand-over would have to copy, or else refuse.
+pub(super) async fn announce_risk(context: &Context, node: NodeId) -> Result<(), Failure> {
+    let client = context.any_client(PATIENCE_CHANGE)?;
+    let inventory = client.inventory(InventoryScope::Without(node)).await.ok().flatten();
+    let loss = inventory.map(|inventory| loss_of(&inventory, node));
+    if let Some(loss) = loss.filter(|loss| loss.count > 0) {
+        note(&describe_loss(&loss, node));
+        note(&format!("the command first copies this from member {node}, and refuses if it cannot"));
+    }
+    Ok(())
 }
 
 fn loss_of(inventory: &Inventory, node: NodeId) -> LossView {

@@ -181,6 +181,10 @@ async fn agreed(
         None => None,
     };
     if consent.dry_run {
+        let leaves = matches!(change.kind, ChangeKind::Remove | ChangeKind::Replace);
+        if let Some(node) = change.node.filter(|_| leaves && loss.is_none()) {
+            hand_over::announce_risk(context, node).await?;
+        }
         note("dry run: nothing was changed");
         return Ok((false, loss));
     }
