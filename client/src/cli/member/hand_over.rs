@@ -61,7 +61,9 @@ pub(super) async fn announce_risk(context: &Context, node: NodeId) -> Result<(),
     let loss = inventory.map(|inventory| loss_of(&inventory, node));
     if let Some(loss) = loss.filter(|loss| loss.count > 0) {
         note(&describe_loss(&loss, node));
-        note(&format!("the command first copies this from member {node}, and refuses if it cannot"));
+        note(&format!(
+            "the command first copies this from member {node}, and refuses if it cannot"
+        ));
     }
     Ok(())
 }

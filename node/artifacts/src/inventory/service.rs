@@ -42,9 +42,14 @@ impl Artifacts {
 
     /// Has a member read images, and returns those that are intact there.
     pub(crate) async fn intact_on(&self, node: NodeId, images: &[Digest]) -> Vec<Digest> {
-        let request = FindArtifactsRequest { verify: true, ..self.question(images.iter().copied()) };
+        let request =
+            FindArtifactsRequest { verify: true, ..self.question(images.iter().copied()) };
         let reply = self.ask(node, request, self.settings.copy_deadline).await.unwrap_or_default();
-        images.iter().zip(reply.stored).filter_map(|(it, is_intact)| is_intact.then_some(*it)).collect()
+        images
+            .iter()
+            .zip(reply.stored)
+            .filter_map(|(it, is_intact)| is_intact.then_some(*it))
+            .collect()
     }
 
     pub(super) fn question(&self, digests: impl Iterator<Item = Digest>) -> FindArtifactsRequest {
