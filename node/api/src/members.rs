@@ -20,6 +20,7 @@ use atelier_state::{
     AllocateNode, Author, Command, Node, NodeId, RemoveNode, Reply, State, features,
 };
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tonic::{Code, Status};
 
@@ -101,6 +102,10 @@ impl Gateway {
     pub(super) async fn know_the_newest(&self, within: Duration) -> Result<(), Status> {
         if mutants::is(Mutant::LetInTwice) {
             return Ok(());
+        }
+        // It would wait until it exits, and leave the client with an unknown outcome.
+        if self.departures.is_removed.load(Ordering::Relaxed) {
+            return Err(self.may_be_stale());
         }
         let last = self.parts.leader.last_index(within).await?;
         self.reach(last).await?;
@@ -270,6 +275,7 @@ impl Gateway {
         author: Author,
         deadline: Duration,
     ) -> Result<(), Status> {
+        self.departures.is_removed.fetch_or(node == self.raft_status().node, Ordering::Relaxed);
         // Before feature level 2 an author would be refused, and the removal with it.
         let knows_authors = self.view().state.features() >= features::SETTINGS;
         let author = if knows_authors { author } else { Author::default() };

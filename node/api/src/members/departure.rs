@@ -8,6 +8,7 @@ use atelier_proto::metadata::{DATA_AT_RISK, HAND_OVER, HAND_OVER_ITEM};
 use atelier_state::{Author, Command, Node, NodeId, SetNode, State};
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tonic::metadata::MetadataValue;
@@ -27,7 +28,11 @@ const NAMED_MAX: usize = 12;
 /// Of two overlapping removals, the later one sees the earlier one here. It therefore copies
 /// everything to members that neither of them removes.
 #[derive(Default)]
-pub(crate) struct Departures(Mutex<BTreeMap<NodeId, Duration>>);
+pub(crate) struct Departures {
+    leaving: Mutex<BTreeMap<NodeId, Duration>>,
+    /// This node has removed itself. Its log has ended, so its own state may never show that.
+    pub(super) is_removed: AtomicBool,
+}
 
 /// Marks a member as leaving until it is dropped.
 pub(super) struct Departure<'a> {
@@ -50,7 +55,7 @@ impl Departures {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Duration>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.leaving.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
