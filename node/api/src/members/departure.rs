@@ -5,7 +5,7 @@ use crate::error::unavailable;
 use crate::messages::errors;
 use atelier_artifacts::inventory::{HandOver, Owner};
 use atelier_proto::metadata::{DATA_AT_RISK, HAND_OVER, HAND_OVER_ITEM};
-use atelier_state::{Author, Command, Node, NodeId, SetNode, State};
+use atelier_state::{Author, Command, Node, NodeId, SetNode, State, features};
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
@@ -146,7 +146,8 @@ impl Gateway {
     fn must_drain(&self, node: NodeId) -> bool {
         let state = self.view().state;
         let generates = |it: &Node| it.is_open() && it.slots > 0 && it.serves.is_none();
-        !state.is_ephemeral(node)
+        state.features() >= features::SETTINGS
+            && !state.is_ephemeral(node)
             && state.node(node).is_some_and(generates)
             && self.parts.artifacts.keeps_single_copies()
     }
