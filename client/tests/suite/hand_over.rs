@@ -19,7 +19,7 @@ fn a_removal_waits_beyond_its_timeout_while_data_is_copied() {
     let output = run(&peers[0], &[&REMOVE[..], &["--timeout", "3s"]].concat());
     assert_eq!(code(&output), 0, "{}", stderr(&output));
     assert_eq!(peers[0].calls("remove_member").len(), 71, "all on the same node");
-    assert!(stderr(&output).contains("to the staying members: 25%"), "{}", stderr(&output));
+    assert!(stderr(&output).contains("the staying copies: 25%"), "{}", stderr(&output));
 }
 
 #[test]
