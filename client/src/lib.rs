@@ -53,6 +53,9 @@ mod inventory;
 mod job_info;
 mod jobs;
 mod leader_check;
+// For `atelier bench` and the benchmarks of this workspace. It is no part of the library's API.
+#[doc(hidden)]
+pub mod load;
 mod members;
 mod models;
 pub mod mutants;

@@ -102,7 +102,7 @@ mod tests {
 
     use super::*;
 
-    const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/nvml.c");
+    const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/nvml.c");
 
     #[test]
     fn only_gpus_that_may_be_opened_are_counted() {

@@ -1,26 +1,21 @@
 //! The memory that a large upload to object storage takes, and what a hanging bucket costs submits:
 //! `make bench-bucket`.
 
-#[path = "../../tests/support/backups.rs"]
-mod backups;
-#[path = "report/mod.rs"]
-mod report;
-#[path = "../../tests/support/mod.rs"]
-mod support;
-
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use atelier_bench::report::{Report, median, milliseconds, seconds};
 use atelier_client::{Author, Client, Submission, TextToImage};
 use atelier_testing::Minio;
-use backups::{Backups, archived, start_cluster};
+use atelier_testing::support::backups::{Backups, archived, start_cluster};
+use atelier_testing::support::models::{list, small_cat};
+use atelier_testing::support::{
+    Cluster, Setup, number, peak_resident_bytes, resident_bytes, today,
+};
 use futures_util::future::join_all;
-use report::{Report, median, milliseconds, seconds};
 use serde_json::Value;
-use support::models::{list, small_cat};
-use support::{Cluster, Setup, number, peak_resident_bytes, resident_bytes, today};
 
 /// The default size. A smaller run leaves `docs/benchmarks.md` as it is.
 const GIGABYTES: f64 = 5.0;

@@ -1,19 +1,16 @@
 //! Measures the whole path with real processes and writes `docs/benchmarks.md`, each figure beside the
 //! machine's own limit in the same run. `make bench` calls it; `make bench ONLY=submit` runs one part.
 
-#[path = "report/mod.rs"]
-mod report;
-#[path = "../../tests/support/mod.rs"]
-mod support;
-
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use atelier_bench::report::{
+    Report, longest, median, milliseconds, seconds, spread, syncs_per_second,
+};
 use atelier_client::{Client, Phase};
 use atelier_diffusion::{AnyPipeline, BackendChoice, Request};
-use report::{Report, longest, median, milliseconds, seconds, spread, syncs_per_second};
-use support::{Cluster, Setup, denoising, picture, resident_bytes, until};
+use atelier_testing::support::{self, Cluster, Setup, denoising, picture, resident_bytes, until};
 
 const PROMPT: &str = "a cat on a blue background";
 const PICTURES: usize = 20;

@@ -5,15 +5,13 @@
 //! PyTorch and diffusers (`pip install -r node/diffusion/toy/requirements.txt`) only our own
 //! figures are printed, and nothing is written.
 
-#[path = "report/mod.rs"]
-mod report;
-
 use std::hint::black_box;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use atelier_bench::report::{Report, median, milliseconds};
 use atelier_diffusion::kernels::{ConvKind, Kernels, Mask, Then};
 use atelier_diffusion::noise::{Purpose, normal};
 use atelier_diffusion::synthetic::{self, Recipe, Scale};
@@ -21,7 +19,6 @@ use atelier_diffusion::tap::Tap;
 use atelier_diffusion::{Image, Pipeline, Precision, Request};
 use burn::backend::flex::{Flex, FlexDevice};
 use burn::tensor::{DType, Tensor, TensorData};
-use report::{Report, median, milliseconds};
 
 const PROMPT: &str = "a cat on a blue background";
 /// What each figure is the median of.

@@ -1,16 +1,11 @@
 //! Measures the time from the loss of the primary region to the next job that is accepted through
 //! nginx, HAProxy, keepalived and gdnsd. `make bench-region` calls it.
 
-#[path = "report/mod.rs"]
-mod report;
-#[path = "../../tests/support/mod.rs"]
-mod support;
-
 use std::time::Duration;
 
-use report::{Report, longest, median, seconds};
-use support::entrance::{self, Entrance, Loss, Rig};
-use support::{network, number};
+use atelier_bench::report::{Report, longest, median, seconds};
+use atelier_testing::support::entrance::{self, Entrance, Loss, Rig};
+use atelier_testing::support::{network, number};
 
 /// Losses of each kind; `ENTRANCE_RUNS` replaces it.
 const RUNS: u64 = 3;

@@ -8,18 +8,13 @@
 //! and one that has spoken with the leader until then, which has to find out by itself that it is gone. At last the lead is
 //! handed over in good order.
 
-#[path = "report/mod.rs"]
-mod report;
-#[path = "../../tests/support/mod.rs"]
-mod support;
-
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use atelier_bench::report::{Report, longest, median, seconds};
 use atelier_client::{Client, Options};
-use report::{Report, longest, median, seconds};
-use support::network::{self, Network};
-use support::{Cluster, PATIENCE, Setup, picture};
+use atelier_testing::support::network::{self, Network};
+use atelier_testing::support::{Cluster, PATIENCE, Setup, picture};
 
 const PEERS: u64 = 3;
 /// Runs of each kind; `RUNS` replaces it.

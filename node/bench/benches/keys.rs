@@ -3,24 +3,16 @@
 //! An open and a closed cluster run side by side and take the load in turns, so that noise from the
 //! machine affects both.
 
-#[path = "../../tests/support/keys.rs"]
-mod access;
-#[path = "../../../client/src/cli/bench/load.rs"]
-#[allow(dead_code, unused_imports, reason = "its tests run with the command line")]
-mod load;
-#[path = "report/mod.rs"]
-mod report;
-#[path = "../../tests/support/mod.rs"]
-mod support;
-
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use access::{Uses, cli, close, connection, create, open_cluster, revoke, succeeds};
+use atelier_bench::report::{Report, longest, median, milliseconds};
+use atelier_client::load::{self, Limit};
 use atelier_client::{ApiKey, Client, Submission, TextToImage};
-use load::Limit;
-use report::{Report, longest, median, milliseconds};
-use support::{Cluster, number};
+use atelier_testing::support::keys::{
+    self, Uses, cli, close, connection, create, open_cluster, revoke, succeeds,
+};
+use atelier_testing::support::{self, Cluster, number};
 
 /// Callers, and the clients that they share: three rows of `make bench-queue`.
 const LEVELS: [(usize, usize); 3] = [(1, 1), (64, 64), (512, 4)];
@@ -54,7 +46,7 @@ async fn main() {
     let revoked = revocations(&closed, &admin).await;
     for level in LEVELS {
         let anonymous = callers(level, || open.client());
-        let keyed = callers(level, || access::client(&closed, &key));
+        let keyed = callers(level, || keys::client(&closed, &key));
         let figure = match level {
             (1, _) => "submits with a key, 1 client".to_owned(),
             (callers, clients) => {

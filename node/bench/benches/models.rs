@@ -3,23 +3,18 @@
 //!
 //! The version is the toy model plus incompressible files of `GB` gigabytes. It is never loaded.
 
-#[path = "report/mod.rs"]
-mod report;
-#[path = "../../tests/support/mod.rs"]
-mod support;
-
 use std::fs::File;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use atelier_bench::report::{Report, seconds};
 use atelier_client::{Author, Client, ModelVersion};
-use report::{Report, seconds};
+use atelier_testing::support::models::{is_served_by, list};
+use atelier_testing::support::{Cluster, Setup, peak_resident_bytes, resident_bytes, today};
 use rustix::fs::{Advice, fadvise};
 use serde_json::Value;
-use support::models::{is_served_by, list};
-use support::{Cluster, Setup, peak_resident_bytes, resident_bytes, today};
 
 /// The default size. A smaller run leaves `docs/benchmarks.md` as it is.
 const GIGABYTES: f64 = 5.0;

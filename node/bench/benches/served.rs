@@ -3,19 +3,14 @@
 //! One llama.cpp server takes the load in turns, directly and through the cluster, so that noise
 //! from the machine affects both.
 
-#[path = "report/mod.rs"]
-mod report;
-#[path = "../../tests/support/mod.rs"]
-mod support;
-#[path = "../../tests/support/served.rs"]
-mod workers;
-
 use std::time::{Duration, Instant};
 
+use atelier_bench::report::{Report, median, milliseconds};
+use atelier_testing::support::{
+    self, Cluster, PATIENCE, Setup, free_ports, number, picture, served,
+};
 use futures_util::future::join_all;
-use report::{Report, median, milliseconds};
 use serde_json::json;
-use support::{Cluster, PATIENCE, Setup, free_ports, number, picture};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
@@ -53,13 +48,13 @@ async fn main() {
 
 /// Starts a cluster whose node 2 runs the server, and returns the server's port too.
 async fn start(slots: u64) -> (Cluster, u16) {
-    let mut command = workers::llama_server(slots as usize)
+    let mut command = served::llama_server(slots as usize)
         .expect("llama.cpp or its model is missing; install micromamba and run .ci/setup full");
     let port = free_ports(1)[0];
     command.extend(["--verbosity", "1", "--port", &port.to_string()].map(str::to_owned));
     let setup = Setup { engine: false, log: "warn", slots: slots as u32, ..Setup::default() };
     let mut cluster = Cluster::prepare(setup);
-    workers::serve(&cluster, 2, MODEL, port, &format!("command = {command:?}"));
+    served::serve(&cluster, 2, MODEL, port, &format!("command = {command:?}"));
     cluster.start_all();
     let start = Instant::now();
     while !cluster.get(1, "/v1/models").await.1.contains(&format!("{MODEL:?}")) {

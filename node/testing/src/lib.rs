@@ -1,12 +1,19 @@
 //! What tests and benchmarks of real processes share: the built programs, free ports, an S3 server,
 //! the production layout, and what happens when a prerequisite is missing.
+//!
+//! The hidden modules `disk` and `support` serve this workspace alone, and change with its tests.
 
 #![forbid(unsafe_code)]
 
 mod controlnet;
+#[doc(hidden)]
+pub mod disk;
 mod lora;
 mod minio;
 mod production;
+#[cfg(feature = "support")]
+#[doc(hidden)]
+pub mod support;
 
 pub use controlnet::write_controlnet;
 pub use lora::lora;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::support::{self, free_ports, get};
 
 const PATIENCE: Duration = Duration::from_secs(30);
-const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/nvml.c");
+const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/nvml.c");
 
 /// The lines that a peer's metrics have of cards.
 async fn told(libraries: &Path) -> Vec<String> {

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 
-use crate::support::hub::{COMMIT, MockHub, REPOSITORY, sha256};
+use crate::mock_hub::{COMMIT, MockHub, REPOSITORY, sha256};
 use crate::support::{Setup, today};
 use atelier_peer::engine_link::frame::read_frame;
 use atelier_proto::engine::v1::{EngineReply, Ready, engine_reply::Reply};

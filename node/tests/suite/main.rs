@@ -31,6 +31,7 @@ mod limits;
 mod load;
 mod logs;
 mod loras;
+mod mock_hub;
 mod model_files;
 mod monitoring;
 mod operations;
@@ -52,8 +53,6 @@ mod sites;
 mod slow_worker;
 mod steady;
 mod storage;
-#[path = "../support/mod.rs"]
-mod support;
 mod tls;
 mod too_large;
 mod traces;
@@ -61,3 +60,5 @@ mod upgrade;
 mod vanished;
 mod versions;
 mod warnings;
+
+use atelier_testing::support;

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use crate::support::{Cluster, Setup, picture, today};
 
-const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/noisy.c");
+const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/noisy.c");
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_library_prints_goes_to_the_log() {

@@ -53,8 +53,9 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("simulation", "client clock peer proto state", "testing"),
     ("clock", "", ""),
     ("card", "", ""),
-    ("bench", "", "client diffusion net peer ports proto raft state storage testing"),
-    ("testing", "", ""),
+    ("bench", "peer", "client diffusion net state testing"),
+    // Only with its feature `support`, which the tests of lower crates leave off.
+    ("testing", "client proto", ""),
 ];
 
 fn metadata() -> cargo_metadata::Metadata {

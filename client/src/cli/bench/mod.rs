@@ -1,6 +1,5 @@
 //! `atelier bench queue`: measures the cluster's throughput and request latency.
 
-mod load;
 mod open_loop;
 mod requests;
 
@@ -10,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use atelier_client::load::{self, Figures, Limit};
 use atelier_client::{BATCH_JOBS_MAX, Client, Options};
 use clap::{Subcommand, ValueEnum, value_parser};
 
@@ -19,7 +19,6 @@ use crate::cli::output::format::OutputArgs;
 use crate::cli::output::json::{BenchView, Body, Document};
 use crate::cli::output::text::note;
 use crate::cli::parse::duration;
-use load::{Figures, Limit};
 use requests::{Calls, What};
 
 /// How long the disk is measured.

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep_until;
 
-use super::load::{Counted, Figures, Limit, Times, count_error, gather};
+use atelier_client::load::{Counted, Figures, Limit, Times, count_error, gather};
 
 /// The runtime's timer wakes a client up to so much late; that is not the cluster's doing.
 const TIMER_GRAIN: Duration = Duration::from_millis(1);

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use atelier_bench::report::{Report, milliseconds, syncs_per_second};
+use atelier_client::load::{self, Figures, Limit};
 use atelier_client::{BATCH_JOBS_MAX, BatchOutcome, Client};
+use atelier_testing::support::{Cluster, Setup};
 
-use crate::load::{self, Figures, Limit};
 use crate::queue::{clients, job};
-use crate::report::{Report, milliseconds, syncs_per_second};
-use crate::support::{Cluster, Setup};
 use crate::{extent, write};
 
 /// Clients, and the calls of each: in all fewer jobs than may wait.

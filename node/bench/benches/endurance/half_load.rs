@@ -1,14 +1,14 @@
 //! How long a durable submit takes at half of the highest rate, while snapshots are made and the
 //! log is purged.
 
+use atelier_bench::report::{Report, milliseconds, syncs_per_second};
 use atelier_client::Client;
+use atelier_client::load::{self, Limit};
+use atelier_testing::support::Cluster;
 
-use crate::load::{self, Limit};
 use crate::pace::{Window, open_loop};
 use crate::queue::{clients, drained, ended, submit};
-use crate::report::{Report, milliseconds, syncs_per_second};
 use crate::sample::upkeep;
-use crate::support::Cluster;
 use crate::{extent, instant, write};
 
 const MINUTES: u64 = 10;

@@ -9,15 +9,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use atelier_bench::peer::FAILS;
+use atelier_bench::report::{Report, milliseconds};
 use atelier_client::{Client, Error, JobId, Options, Submission};
+use atelier_testing::support::{Cluster, PATIENCE, Setup};
 use tokio::sync::Semaphore;
 
 use crate::pace::{Window, open_loop};
-use crate::peer::FAILS;
 use crate::queue::{BYTES, clients, number, own, pause, set};
-use crate::report::{Report, milliseconds};
 use crate::sample::{Sample, mib, upkeep};
-use crate::support::{Cluster, PATIENCE, Setup};
 use crate::{extent, instant, write};
 
 const MINUTES: u64 = 60;
@@ -72,7 +72,7 @@ struct Minute {
 
 pub(crate) async fn measure() {
     let (minutes, short) = extent("MINUTES", MINUTES);
-    let rate = crate::support::number("RATE", SUBMITS_PER_SECOND);
+    let rate = atelier_testing::support::number("RATE", SUBMITS_PER_SECOND);
     let thirds = minutes > 0 && minutes.is_multiple_of(THIRDS as u64);
     assert!(thirds, "MINUTES={minutes}: expected a multiple of {THIRDS}");
     let cluster = Cluster::start(Setup { settings: RAFT.to_owned(), ..instant() });

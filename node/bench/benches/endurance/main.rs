@@ -5,16 +5,6 @@
 //! `MINUTES`, `JOBS` and `ROUNDS` change how long they take; below what they are by default nothing
 //! is written.
 
-#[path = "../../../../client/src/cli/bench/load.rs"]
-#[allow(dead_code, unused_imports, reason = "its tests run with the command line")]
-mod load;
-#[path = "../queue/peer.rs"]
-mod peer;
-#[path = "../report/mod.rs"]
-mod report;
-#[path = "../../../tests/support/mod.rs"]
-mod support;
-
 mod batch;
 mod half_load;
 mod hour;
@@ -26,8 +16,9 @@ mod waiting;
 
 use std::path::Path;
 
-use report::Report;
-use support::Setup;
+use atelier_bench::peer;
+use atelier_bench::report::Report;
+use atelier_testing::support::{self, Setup};
 use tracing_subscriber::EnvFilter;
 
 const PARTS: [&str; 5] = ["half-load", "waiting", "retained", "hour", "batch"];

@@ -67,7 +67,7 @@ impl Window {
 
     /// In words.
     pub(crate) fn told(&mut self) -> String {
-        let milliseconds = crate::report::milliseconds;
+        let milliseconds = atelier_bench::report::milliseconds;
         format!(
             "p50 {}, p99 {}, p99.9 {}, max {}",
             milliseconds(self.times.at(0.5)),

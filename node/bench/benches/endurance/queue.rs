@@ -4,13 +4,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use atelier_bench::peer::OWN;
 use atelier_client::{
     Author, BATCH_JOBS_MAX, BatchOutcome, Client, Error, Options, QueueStats, SettingChange,
     SettingValue, Submission, TextToImage,
 };
-
-use crate::peer::OWN;
-use crate::support::{Cluster, PATIENCE, patient};
+use atelier_testing::support::{Cluster, PATIENCE, patient};
 
 /// Bytes of a job's prompt.
 pub(crate) const BYTES: usize = 256;

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
+use atelier_bench::report::{Report, longest, seconds};
+use atelier_testing::support::{Cluster, PATIENCE};
 use tokio::net::TcpStream;
 
 use crate::queue::{drained, fill, number, one_peer, own, set, until};
-use crate::report::{Report, longest, seconds};
 use crate::sample::{Sample, mib};
-use crate::support::{Cluster, PATIENCE};
 use crate::{extent, instant, write};
 
 /// As many as the setting `retention.jobs` takes.

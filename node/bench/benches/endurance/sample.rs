@@ -3,8 +3,9 @@
 use std::fs;
 use std::path::Path;
 
+use atelier_testing::support::{Cluster, resident_bytes};
+
 use crate::queue::one_peer;
-use crate::support::{Cluster, resident_bytes};
 
 /// What the peers log: openraft says when it makes a snapshot and purges.
 pub(crate) const LOGGED: &str =

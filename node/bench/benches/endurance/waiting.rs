@@ -7,12 +7,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use atelier_bench::report::{Report, median, milliseconds};
+use atelier_client::load::{self, Figures, Limit};
 use atelier_client::{Client, Submission};
+use atelier_testing::support::Cluster;
 
-use crate::load::{self, Figures, Limit};
 use crate::queue::{clients, drained, ended, fill, job, number, pause, set, until};
-use crate::report::{Report, median, milliseconds};
-use crate::support::Cluster;
 use crate::{extent, instant, write};
 
 const ROUNDS: u64 = 5;

@@ -1,10 +1,5 @@
 //! A fleet that grows and shrinks, and what a member costs the leader: `make bench-fleet`.
 
-#[path = "../report/mod.rs"]
-mod report;
-#[path = "../../../tests/support/mod.rs"]
-mod support;
-
 mod autoscaler;
 mod ledger;
 mod worker;
@@ -13,13 +8,13 @@ use std::ops::Range;
 use std::process::{Child, Command};
 use std::time::{Duration, Instant, SystemTime};
 
+use atelier_bench::report::Report;
 use atelier_client::{Client, Scaling};
 use atelier_testing::Production;
+use atelier_testing::support::{number, resident_bytes};
 use autoscaler::{Autoscaler, COOLDOWN_S, worker_command, worker_log};
 use ledger::Ledger;
-use report::Report;
 use rustix::process::{Pid, Signal, kill_process};
-use support::{number, resident_bytes};
 use tokio::time::sleep;
 
 /// The largest fleet; `WORKERS` replaces it.

@@ -7,7 +7,9 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use atelier_bench::peer;
 use atelier_peer::ports::engine::{Engine, Inputs, Work};
+use atelier_testing::support;
 use axum::extract::State;
 use axum::routing::post;
 use axum::{Json, Router};
@@ -18,8 +20,6 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
-
-use crate::{peer, support};
 
 /// The argument that makes this program the server.
 pub(crate) const WORD: &str = "serve-engine";

@@ -3,17 +3,6 @@
 //! The engine is the same everywhere, and done at once or after a fixed time. Without a peer it stands behind a small
 //! HTTP server and Debian's nginx: what people had before. All of it shares the machine's cores with the clients.
 
-#[path = "../../../../client/src/cli/bench/load.rs"]
-#[allow(dead_code, unused_imports, reason = "its tests run with the command line")]
-mod load;
-#[path = "../queue/peer.rs"]
-#[allow(dead_code, reason = "other benchmarks ask for more of it")]
-mod peer;
-#[path = "../report/mod.rs"]
-mod report;
-#[path = "../../../tests/support/mod.rs"]
-mod support;
-
 mod direct;
 mod http;
 
@@ -21,10 +10,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use atelier_bench::peer;
+use atelier_bench::report::{Report, milliseconds};
+use atelier_client::load::{self, Figures, Limit};
+use atelier_testing::support::{Cluster, Setup};
 use http::Door;
-use load::{Figures, Limit};
-use report::{Report, milliseconds};
-use support::{Cluster, Setup};
 
 /// Clients, and the calls of each.
 const LEVELS: [(usize, u64); 2] = [(1, 1_000), (16, 200)];

@@ -4,28 +4,21 @@
 //! them share the machine's cores with the clients. `ONLY=etcd,atelier` runs some of the systems,
 //! `ROUNDS=1` shortens the run; then nothing is written.
 
-#[path = "../../../../client/src/cli/bench/load.rs"]
-#[allow(dead_code, unused_imports, reason = "its tests run with the command line")]
-mod load;
-#[path = "../report/mod.rs"]
-mod report;
-#[path = "../../../tests/support/mod.rs"]
-mod support;
-
 mod baselines;
 mod calls;
-mod peer;
 mod table;
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use atelier_bench::peer;
+use atelier_bench::report;
+use atelier_client::load::{self, Figures, Limit};
 use atelier_client::{Client, Submission, TextToImage};
+use atelier_testing::support::{Cluster, Setup};
 use baselines::Processes;
 use calls::{BYTES, Consumed, Etcd, Nats, Nothing, Rabbit};
-use load::{Figures, Limit};
-use support::{Cluster, Setup};
 use table::Table;
 
 /// Clients, and the calls of each. In all less than the jobs that may wait in Atelier's queue.

@@ -2,9 +2,10 @@
 
 use std::fmt::Write as _;
 
+use atelier_bench::report::{keep, machine, milliseconds};
+use atelier_client::load::Figures;
+
 use crate::Work;
-use crate::load::Figures;
-use crate::report::{keep, machine, milliseconds};
 
 const SECTION: &str = "Queue throughput";
 

@@ -4,7 +4,8 @@ use std::fs;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::support::{Cluster, PATIENCE, Setup, command_line};
+use atelier_testing::support::{Cluster, PATIENCE, Setup, command_line};
+
 use crate::wan::Wan;
 use crate::{NODES, PRIMARY, STANDBY, WITNESS};
 

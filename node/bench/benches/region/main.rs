@@ -4,18 +4,14 @@
 //! images, loses both nodes of the primary while each runs a job, and brings them back.
 
 mod layout;
-#[path = "../report/mod.rs"]
-mod report;
-#[path = "../../../tests/support/mod.rs"]
-mod support;
 mod wan;
 
 use std::time::{Duration, Instant};
 
+use atelier_bench::report::{Report, longest, median, milliseconds, seconds};
 use atelier_client::{Client, Event, Job, JobId, Phase};
+use atelier_testing::support::{Cluster, denoising, ends, number, picture, until};
 use futures_util::future::join_all;
-use report::{Report, longest, median, milliseconds, seconds};
-use support::{Cluster, denoising, ends, number, picture, until};
 use wan::{ROUND_TRIP, Wan};
 
 const NODES: u64 = 4;

@@ -12,7 +12,8 @@ use std::sync::{Arc, Condvar, Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::support::{Cluster, children_of, free_ports};
+use atelier_testing::support::{Cluster, children_of, free_ports};
+
 use crate::{NODES, PRIMARY};
 
 pub(crate) const ROUND_TRIP: Duration = Duration::from_millis(30);

@@ -1,12 +1,8 @@
 //! What was acknowledged outlives a power cut at any moment: while the store is opened, and while a tree is written
 //! anew, too. The same child as in `kill`, on a disk of its own.
 
-#[path = "../../../tests/support/disk.rs"]
-#[allow(dead_code, unreachable_pub)]
-mod disk;
-
 use crate::kill::{Place, kill_again_and_again, rounds};
-use disk::{Disk, PowerSwitch, with_own_mounts};
+use atelier_testing::disk::{Disk, PowerSwitch, with_own_mounts};
 
 const ROUNDS_DEFAULT: u32 = 12;
 const DISK_BYTES: u64 = 96 << 20;

@@ -1,7 +1,5 @@
 //! API keys on clusters of real processes: revocation, closing under load, and [`secure`] clusters.
 
-#[path = "../../support/keys.rs"]
-pub(crate) mod access;
 mod clients;
 mod secure;
 
@@ -18,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::operations::until;
 use crate::support::Cluster;
+pub(crate) use crate::support::keys as access;
 use access::{JOB, JOBS, Uses, cli, close, connection, create, open_cluster, request, revoke};
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,8 +4,6 @@
 //! nodes, and acts on them when the script asks.
 
 mod proxied;
-#[path = "../../support/served.rs"]
-mod workers;
 
 use std::io::Write;
 use std::path::Path;
@@ -20,8 +18,8 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout};
 
 use crate::keys::access::{cli, close, create};
+use crate::support::served::{self, serve};
 use crate::support::{Cluster, PATIENCE, Setup, ends, free_ports, picture};
-use workers::serve;
 
 #[tokio::test]
 async fn chat_and_embeddings_work_with_api_keys_and_a_supervised_server() {
@@ -91,7 +89,7 @@ fn has_espeak() -> bool {
 }
 
 fn llama_server() -> Option<Vec<String>> {
-    let command = workers::llama_server(1);
+    let command = served::llama_server(1);
     if command.is_none() {
         skip("llama.cpp or its model is missing", "install micromamba and run .ci/setup full");
     }

@@ -2,9 +2,9 @@
 
 use atelier_testing::Minio;
 
-use super::backups::{Backups, start_cluster};
 use super::proxy::{Interruption, Proxy};
 use super::{generate, names, open, verify};
+use crate::support::backups::{Backups, start_cluster};
 use crate::support::models::{small_cat, text_of};
 use crate::support::{Cluster, Dice, PATIENCE, Setup};
 

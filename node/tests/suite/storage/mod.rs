@@ -1,7 +1,5 @@
 //! Backups and kept results of real nodes in a real S3 server.
 
-#[path = "../../support/backups.rs"]
-mod backups;
 mod kills;
 mod proxy;
 mod restore;

@@ -8,8 +8,8 @@ use atelier_ports::blobs::BlobStore;
 use atelier_proto::client::v1::StoredBackup;
 use atelier_testing::Minio;
 
-use super::backups::{Backups, start_cluster};
 use super::{generate, names, open, verify};
+use crate::support::backups::{Backups, start_cluster};
 use crate::support::models::{copy_toy, fill_tensor, is_served_by, small_cat, text_of};
 use crate::support::{Cluster, Setup, today};
 

@@ -8,8 +8,8 @@ use atelier_client::{ArchiveState, Author, Client, Generated, Phase};
 use atelier_testing::Minio;
 use serde_json::Value;
 
-use super::backups::{archived, start_cluster};
 use super::{generate, names, open};
+use crate::support::backups::{archived, start_cluster};
 use crate::support::models::{json_of, list, small_cat};
 use crate::support::{Cluster, PATIENCE, Setup};
 

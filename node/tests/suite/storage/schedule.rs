@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use atelier_testing::Minio;
 
-use super::backups::{Backups, start_cluster};
 use super::proxy::Proxy;
 use super::{generate, verify};
 use crate::clock::library;
+use crate::support::backups::{Backups, start_cluster};
 use crate::support::models::text_of;
 use crate::support::{PATIENCE, Setup};
 

@@ -1,6 +1,5 @@
 //! How fast the log accepts entries: beside a plain file, and through three Raft nodes.
 
-#[path = "../../raft/tests/raft/harness.rs"]
 #[allow(dead_code, reason = "the benchmark uses a part of it")]
 mod harness;
 

@@ -1,16 +1,13 @@
 //! Workers of served models, for the tests and the benchmark.
 
-#![allow(dead_code, clippy::unwrap_used, missing_docs, unreachable_pub)]
-
 use std::fs;
-use std::path::Path;
 
 use crate::support::Cluster;
 
 /// Returns the command of a llama.cpp server with the chat model, without its port. Returns `None`
 /// if either is not installed.
 pub fn llama_server(slots: usize) -> Option<Vec<String>> {
-    let temporary = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    let temporary = crate::build_directory().with_file_name("tmp");
     let program = temporary.with_file_name("llama").join("bin/llama-server");
     let model = temporary.join("chat.gguf");
     let options = format!(

@@ -1,8 +1,6 @@
 //! The table of one benchmark, kept as a section of its own in `docs/benchmarks.md`, and what stands
 //! beside its figures.
 
-#![allow(dead_code, missing_docs, unreachable_pub)]
-
 use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::Write as _;

@@ -12,42 +12,42 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use ring::digest::{Algorithm, SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
 use serde_json::{Value, json};
 
-pub const REPOSITORY: &str = "Tongyi-MAI/Z-Image-Turbo";
-pub const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
+pub(crate) const REPOSITORY: &str = "Tongyi-MAI/Z-Image-Turbo";
+pub(crate) const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
 const PAGE_ENTRIES: usize = 5;
 
 /// What the hub serves and how it misbehaves.
 #[derive(Default)]
-pub struct State {
-    pub files: BTreeMap<String, Vec<u8>>,
+pub(crate) struct State {
+    pub(crate) files: BTreeMap<String, Vec<u8>>,
     /// Required on the hub's own host name.
-    pub token: Option<&'static str>,
+    pub(crate) token: Option<&'static str>,
     /// Responses with weights end after this many bytes.
-    pub cut_after: Option<usize>,
-    pub ignores_ranges: bool,
+    pub(crate) cut_after: Option<usize>,
+    pub(crate) ignores_ranges: bool,
     /// Weights are served with a flipped bit.
-    pub corrupts: bool,
+    pub(crate) corrupts: bool,
     /// The next so many requests get 503.
-    pub outages: u32,
+    pub(crate) outages: u32,
     /// Added to the file list.
-    pub extra_entries: Vec<Value>,
-    pub requests: Vec<Request>,
+    pub(crate) extra_entries: Vec<Value>,
+    pub(crate) requests: Vec<Request>,
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Request {
-    pub target: String,
-    pub authorization: Option<String>,
-    pub offset: usize,
+pub(crate) struct Request {
+    pub(crate) target: String,
+    pub(crate) authorization: Option<String>,
+    pub(crate) offset: usize,
 }
 
-pub struct MockHub {
+pub(crate) struct MockHub {
     port: u16,
     state: Arc<Mutex<State>>,
 }
 
 impl MockHub {
-    pub fn serve(directory: &Path) -> MockHub {
+    pub(crate) fn serve(directory: &Path) -> MockHub {
         let listed = atelier_peer::model_files::files_below(directory).unwrap().into_iter();
         let read = |path: &Path| fs::read(directory.join(path)).unwrap();
         let files = listed.map(|(path, _)| (path.display().to_string(), read(&path))).collect();
@@ -65,16 +65,16 @@ impl MockHub {
         MockHub { port, state }
     }
 
-    pub fn endpoint(&self) -> String {
+    pub(crate) fn endpoint(&self) -> String {
         format!("http://127.0.0.1:{}", self.port)
     }
 
-    pub fn state(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap()
     }
 
     /// The requests for weights that followed the redirect.
-    pub fn downloads(&self) -> Vec<Request> {
+    pub(crate) fn downloads(&self) -> Vec<Request> {
         let requests = self.state().requests.clone();
         requests.into_iter().filter(|request| request.target.starts_with("/cdn/")).collect()
     }
@@ -138,7 +138,7 @@ impl State {
     }
 }
 
-pub fn sha256(content: &[u8]) -> String {
+pub(crate) fn sha256(content: &[u8]) -> String {
     hex(&SHA256, content)
 }
 

@@ -1,7 +1,5 @@
 //! API keys on plaintext test clusters, for the tests and the benchmark of keys.
 
-#![allow(dead_code, clippy::unwrap_used, missing_docs, unreachable_pub)]
-
 use std::process::Command;
 use std::time::{Duration, Instant};
 

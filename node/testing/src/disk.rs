@@ -35,10 +35,7 @@ pub fn with_own_mounts(test: &str, body: impl FnOnce()) {
         return fs::write(witness, "").expect("the witness of a test that ran");
     }
     if let Some(reason) = unfit() {
-        return atelier_testing::skip(
-            &reason,
-            "it needs root, loop devices, e2fsprogs and python3",
-        );
+        return crate::skip(&reason, "it needs root, loop devices, e2fsprogs and python3");
     }
     let this = std::env::current_exe().expect("this program");
     let place = tempfile::tempdir().expect("a directory");

@@ -20,13 +20,13 @@ use tokio_util::sync::CancellationToken;
 
 const PICTURE: &[u8] = b"drawn at once";
 /// A job with this in its prompt fails, every time.
-pub(crate) const FAILS: &str = "fails at once";
+pub const FAILS: &str = "fails at once";
 /// A job with this in its prompt has a picture of its own: its parameters.
-pub(crate) const OWN: &str = "a picture of its own";
+pub const OWN: &str = "a picture of its own";
 /// A job with this in its prompt takes [`PACE`].
-pub(crate) const SLEEPS: &str = "at an even pace";
+pub const SLEEPS: &str = "at an even pace";
 /// What a picture takes that is asked for so, whatever the machine does besides.
-pub(crate) const PACE: Duration = Duration::from_millis(200);
+pub const PACE: Duration = Duration::from_millis(200);
 
 struct InstantEngine {
     state: watch::Sender<EngineState>,
@@ -68,7 +68,7 @@ impl Engine for InstantEngine {
 }
 
 /// The engine, for whoever measures it without a peer.
-pub(crate) fn engine() -> Arc<dyn Engine> {
+pub fn engine() -> Arc<dyn Engine> {
     let info = EngineInfo {
         class: "instant".to_owned(),
         model: "none".to_owned(),
@@ -80,12 +80,12 @@ pub(crate) fn engine() -> Arc<dyn Engine> {
 }
 
 /// Runs a peer of this configuration until a signal ends it, or the benchmark that started it ends.
-pub(crate) fn run(config: &Path) {
+pub fn run(config: &Path) {
     run_with(config, 1);
 }
 
 /// The same, with results that so many peers keep.
-pub(crate) fn run_with(config: &Path, copies: usize) {
+pub fn run_with(config: &Path, copies: usize) {
     set_parent_process_death_signal(Some(Signal::KILL)).expect("Linux ends it with its parent");
     let text = std::fs::read_to_string(config).expect("a configuration");
     let file = Some((config.display().to_string(), text));

@@ -18,7 +18,7 @@ const ERRORS_MAX: usize = 16;
 
 /// When a client stops calling.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Limit {
+pub enum Limit {
     /// After so many calls of each client.
     Calls(u64),
     /// After so much time.
@@ -27,31 +27,31 @@ pub(crate) enum Limit {
 
 /// What came of a run.
 #[derive(Clone, Debug)]
-pub(crate) struct Figures {
+pub struct Figures {
     /// Calls that were answered.
-    pub(crate) done: u64,
+    pub done: u64,
     /// From the first call to the last answer.
-    pub(crate) elapsed: Duration,
+    pub elapsed: Duration,
     /// What each call that was answered took.
-    pub(crate) times: Times,
+    pub times: Times,
     /// Calls that failed, by their text.
-    pub(crate) errors: BTreeMap<String, u64>,
+    pub errors: BTreeMap<String, u64>,
 }
 
 impl Figures {
     /// Calls that were answered, a second.
-    pub(crate) fn rate(&self) -> f64 {
+    pub fn rate(&self) -> f64 {
         self.done as f64 / self.elapsed.as_secs_f64().max(1e-9)
     }
 
     /// Calls that failed.
-    pub(crate) fn failed(&self) -> u64 {
+    pub fn failed(&self) -> u64 {
         self.errors.values().sum()
     }
 }
 
 /// Runs one loop for each client and returns when the last has ended.
-pub(crate) async fn run<C, F>(
+pub async fn run<C, F>(
     clients: &[Arc<C>],
     limit: Limit,
     call: impl Fn(Arc<C>) -> F + Clone + Send + 'static,
@@ -69,10 +69,10 @@ where
 }
 
 /// What one loop has counted.
-pub(crate) type Counted = (Times, BTreeMap<String, u64>);
+pub type Counted = (Times, BTreeMap<String, u64>);
 
 /// Waits for the loops, and puts together what they have counted.
-pub(crate) async fn gather(begun: Instant, loops: Vec<JoinHandle<Counted>>) -> Figures {
+pub async fn gather(begun: Instant, loops: Vec<JoinHandle<Counted>>) -> Figures {
     let (mut times, mut errors) = (Times::default(), BTreeMap::new());
     for one in loops {
         match one.await {
@@ -117,7 +117,7 @@ where
 }
 
 /// Counts calls that failed with one text.
-pub(crate) fn count_error(errors: &mut BTreeMap<String, u64>, text: String, count: u64) {
+pub fn count_error(errors: &mut BTreeMap<String, u64>, text: String, count: u64) {
     let known = errors.contains_key(&text) || errors.len() < ERRORS_MAX;
     let text = if known { text } else { "other errors".to_owned() };
     *errors.entry(text).or_default() += count;
@@ -125,7 +125,7 @@ pub(crate) fn count_error(errors: &mut BTreeMap<String, u64>, text: String, coun
 
 /// Times in buckets: a bound on memory, however long a run takes.
 #[derive(Clone, Debug)]
-pub(crate) struct Times {
+pub struct Times {
     buckets: Vec<u64>,
     count: u64,
     max: Duration,
@@ -140,7 +140,7 @@ impl Default for Times {
 
 impl Times {
     /// Counts a call that was answered.
-    pub(crate) fn record(&mut self, time: Duration) {
+    pub fn record(&mut self, time: Duration) {
         let micros = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let last = self.buckets.len() - 1;
         self.buckets[bucket_of(micros).min(last)] += 1;
@@ -157,7 +157,7 @@ impl Times {
     }
 
     /// The time that this share of the calls did not exceed; zero when there was none.
-    pub(crate) fn at(&self, share: f64) -> Duration {
+    pub fn at(&self, share: f64) -> Duration {
         let rank = ((self.count as f64 * share).ceil() as u64).max(1);
         let mut passed = 0;
         for (bucket, count) in self.buckets.iter().enumerate() {
@@ -170,7 +170,7 @@ impl Times {
     }
 
     /// The longest, exactly.
-    pub(crate) fn max(&self) -> Duration {
+    pub fn max(&self) -> Duration {
         self.max
     }
 }

@@ -3,16 +3,17 @@
 //! Owns the processes that it starts and ends every one of them by its pid. What is waited for is an
 //! observed state with a deadline, never a time.
 
-#![allow(dead_code, clippy::unwrap_used, missing_docs, unreachable_pub)]
+#![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 
-pub mod disk;
+pub mod backups;
 pub mod entrance;
-pub mod hub;
+pub mod keys;
 pub mod models;
 pub mod network;
+pub mod served;
 pub mod writers;
 
-pub use atelier_testing::free_ports;
+pub use crate::{disk, free_ports};
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -66,13 +67,10 @@ pub struct Setup {
 
 impl Default for Setup {
     fn default() -> Self {
-        let node =
-            Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().find(|at| at.ends_with("node"));
-        let model = node.expect("this package is in node/").join("diffusion/toy/model");
         Self {
             peers: 3,
             engine: true,
-            model,
+            model: crate::Model::toy().path,
             slots: 1,
             program: today(),
             environment: Vec::new(),
@@ -89,12 +87,12 @@ impl Default for Setup {
 
 /// The daemon of this build.
 pub fn today() -> PathBuf {
-    atelier_testing::program("atelierd")
+    crate::program("atelierd")
 }
 
 /// The command line, which is built beside the daemon.
 pub fn command_line() -> PathBuf {
-    atelier_testing::program("atelier")
+    crate::program("atelier")
 }
 
 /// A cluster; its processes end with it.

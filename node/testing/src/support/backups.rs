@@ -1,7 +1,5 @@
 //! Requests backups to object storage over gRPC, for the tests and the benchmark of object storage.
 
-#![allow(dead_code, clippy::unwrap_used, missing_docs, unreachable_pub)]
-
 use std::time::{Duration, Instant};
 
 use atelier_client::{ARCHIVE_LEVEL, ArchiveState, Client, JobId};
