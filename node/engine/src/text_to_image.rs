@@ -51,27 +51,27 @@ pub const PROMPT_BYTES_MAX: usize = 8 * 1024;
 /// Bytes of a negative prompt; longer ones are refused.
 pub const NEGATIVE_BYTES_MAX: usize = 4 * 1024;
 /// Guidance at most; the base model is used with 3 to 5.
-pub const GUIDANCE_MAX: f32 = 30.0;
+pub const GUIDANCE_MAX: f32 = atelier_prompt::options::GUIDANCE_MAX;
 /// Guidance of the base model where a request names none; the default of diffusers' `ZImagePipeline`.
 pub const GUIDANCE_DEFAULT: f32 = 5.0;
 /// Share of a picture that is drawn anew, at least: less leaves no step to run.
-pub const STRENGTH_MIN: f64 = 0.001;
+pub const STRENGTH_MIN: f64 = atelier_prompt::options::STRENGTH_MIN;
 /// Where a job leaves it open; the reference's default.
-pub const STRENGTH_DEFAULT: f64 = 0.6;
+pub const STRENGTH_DEFAULT: f64 = atelier_prompt::infotext::STRENGTH_DEFAULT;
 /// LoRAs of one job; more are refused.
 pub const LORAS_MAX: usize = 4;
 /// Weight of a LoRA, either way; most are used with 0.5 to 1, those that are sliders beyond.
-pub const LORA_WEIGHT_MAX: f64 = 10.0;
+pub const LORA_WEIGHT_MAX: f64 = atelier_prompt::options::LORA_WEIGHT_MAX;
 /// Pixels of one side, at least.
-pub const SIDE_MIN: u32 = 64;
+pub const SIDE_MIN: u32 = *atelier_prompt::options::SIDES.start();
 /// Pixels of one side, at most; the model was trained up to this.
-pub const SIDE_MAX: u32 = 2048;
+pub const SIDE_MAX: u32 = *atelier_prompt::options::SIDES.end();
 /// Sides are a multiple of this: the autoencoder's 8 times the transformer's patch of 2.
-pub const SIDE_MULTIPLE: u32 = 16;
+pub const SIDE_MULTIPLE: u32 = atelier_prompt::options::SIDE_MULTIPLE;
 /// The most denoising steps of one image. Turbo needs 8.
-pub const STEPS_MAX: u32 = 50;
+pub const STEPS_MAX: u32 = atelier_prompt::options::STEPS_MAX;
 /// Pictures of one job, at most.
-pub const IMAGES_MAX: u32 = 16;
+pub const IMAGES_MAX: u32 = atelier_prompt::options::IMAGES_MAX;
 
 const _: () = assert!(IMAGES_MAX as usize <= atelier_state::limits::ARTIFACTS_MAX);
 // Both prompts with all numbers, digests and names of LoRAs and two ControlNets fit into a job's

@@ -141,7 +141,7 @@ pub fn loras(fields: &mut Fields, name: &str) -> Vec<wire::Lora> {
 
 /// Reads the sampler, ControlNet and upscale options, except the control image.
 pub fn read_options(fields: &mut Fields, image: &mut wire::TextToImage) {
-    options::NAMES.into_iter().for_each(|name| read_option(fields, name, name, image));
+    options::named().for_each(|option| read_option(fields, option.name, option.name, image));
 }
 
 /// Reads one option from a field.

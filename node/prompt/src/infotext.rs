@@ -2,7 +2,7 @@
 //!
 //! The text depends only on the job and the image, so every node and client writes the same bytes.
 
-use crate::options::{self, NOISES, SAMPLERS, SCHEDULERS, label_of};
+use crate::options::{self, NOISES, Parameter, SAMPLERS, SCHEDULERS, Values, label_of};
 use crate::{embed, escaped, label};
 use atelier_proto::client::v1 as wire;
 use serde_json::{Map, Value, json};
@@ -86,32 +86,22 @@ fn option_pairs(
     parameters: &wire::TextToImage,
     (width, height): (u32, u32),
 ) -> Vec<(&'static str, String)> {
-    let pair = |(name, value): (&str, Value)| {
+    let pair = |(option, value): (&Parameter, Value)| {
         let text = options::text_of(&value);
-        Some(match name {
-            "shift" => ("Shift", text),
-            "control" => ("ControlNet", text),
-            "control_start" => ("ControlNet start", text),
-            "control_end" => ("ControlNet end", text),
-            "control_preprocess" => ("ControlNet preprocessor", text),
-            "canny_low" => ("Canny low", text),
-            "canny_high" => ("Canny high", text),
+        Some(match (option.name, &option.values) {
+            ("sampler" | "scheduler" | "noise" | "upscale_height", _) => return None,
             // The size and not the factor, which the webui rounds differently.
-            "upscale" | "upscale_width" => ("Hires resize", format!("{width}x{height}")),
-            "upscale_strength" if parameters.source.is_some() => ("Hires denoising strength", text),
-            "upscale_strength" => ("Denoising strength", text),
-            "upscale_steps" => ("Hires steps", text),
-            "upscale_sampler" => ("Hires sampler", label_of(&SAMPLERS, &text).to_owned()),
-            "upscale_scheduler" => ("Hires schedule type", label_of(&SCHEDULERS, &text).to_owned()),
-            "upscale_control" => ("Hires ControlNet", text),
-            _ => return None,
+            ("upscale" | "upscale_width", _) => ("Hires resize", format!("{width}x{height}")),
+            ("upscale_strength", _) if parameters.source.is_none() => ("Denoising strength", text),
+            (_, Values::Choice(choices)) => (option.infotext_key, label_of(choices, &text).into()),
+            _ => (option.infotext_key, text),
         })
     };
     let hashes = options::controls(parameters).filter_map(|control| {
         Some(format!("{}: {}", control.name.replace([':', ','], ""), control.file.as_ref()?.digest))
     });
     let hashes = ("ControlNet hashes", hashes.collect::<Vec<_>>().join(", "));
-    options::values(parameters).into_iter().filter_map(pair).chain([hashes]).collect()
+    options::stored(parameters).into_iter().filter_map(pair).chain([hashes]).collect()
 }
 
 /// Returns a job's prompt followed by the tags of its LoRAs.

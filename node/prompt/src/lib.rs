@@ -19,6 +19,7 @@ pub mod infotext;
 mod invariants;
 pub mod json;
 pub mod label;
+mod legacy;
 pub mod options;
 pub mod safetensors;
 mod tags;

@@ -1,14 +1,7 @@
-//! The defaults of the options, and the rules between them.
+//! The form in which a job stores its options, and the rules between them.
 
-use super::{NOISES, OptionError, PREPROCESSORS, SAMPLERS, SCHEDULERS, set, text_of, values};
+use super::{Group, OptionError, SIDE_MULTIPLE, SIDES, clear, load, named, set, stored, text_of};
 use atelier_proto::client::v1 as wire;
-use std::ops::RangeInclusive;
-
-/// The lowest strength of an upscale. Its schedule has `steps / strength` steps, of 1,000 at most.
-pub const UPSCALE_STRENGTH_MIN: f64 = 0.05;
-/// The pixels that a side may have.
-pub(super) const SIDES: RangeInclusive<u32> = 64..=2048;
-const SIDE_MULTIPLE: u32 = 16;
 
 /// Whether a job has any option.
 pub fn are_set(image: &wire::TextToImage) -> bool {
@@ -39,31 +32,35 @@ pub fn skips_first_pass(image: &wire::TextToImage) -> bool {
 /// # Errors
 /// The first option that is invalid, or that lacks another one.
 pub fn normalize(image: &mut wire::TextToImage) -> Result<(), OptionError> {
-    for (name, value) in values(image) {
-        set(image, name, &text_of(&value))?;
+    for (option, value) in stored(image) {
+        set(image, option.name, &text_of(&value))?;
     }
-    let clear = |field: &mut String, default: &str| {
-        if field == default {
-            field.clear();
+    for (option, value) in stored(image) {
+        if !option.stores_default && option.default == Some(text_of(&value).as_str()) {
+            clear(option, image);
         }
-    };
-    if let Some(sampling) = &mut image.sampling {
-        clear(&mut sampling.sampler, SAMPLERS[0].name);
-        clear(&mut sampling.scheduler, SCHEDULERS[0].name);
-        clear(&mut sampling.noise, NOISES[0].name);
     }
-    if let Some(control) = &mut image.control {
-        clear(&mut control.preprocess, PREPROCESSORS[0].name);
-        control.end = if control.end == 1.0 { 0.0 } else { control.end };
+    let is_canny = image.control.as_ref().is_some_and(|control| !control.preprocess.is_empty());
+    for option in named().filter(|option| option.stores_default) {
+        let applies = match option.group {
+            Group::Upscaling => image.upscale.is_some(),
+            _ => is_canny,
+        };
+        if let Some(default) = option.default
+            && applies
+            && load(option, image).is_none()
+        {
+            set(image, option.name, default)?;
+        }
     }
     image.sampling.take_if(|sampling| *sampling == wire::Sampling::default());
     image.control.take_if(|control| *control == wire::Control::default());
     let has_mask = image.source.as_ref().is_some_and(|source| !source.mask.is_empty());
-    image.control.iter_mut().try_for_each(|control| complete_control(control, has_mask))?;
-    image.upscale.iter_mut().try_for_each(complete_upscale)
+    image.control.iter().try_for_each(|control| check_control(control, has_mask))?;
+    image.upscale.iter().try_for_each(check_upscale)
 }
 
-fn complete_control(control: &mut wire::Control, has_mask: bool) -> Result<(), OptionError> {
+fn check_control(control: &wire::Control, has_mask: bool) -> Result<(), OptionError> {
     let is_canny = !control.preprocess.is_empty();
     if control.name.is_empty() {
         let expected = "the name of the ControlNet that the control image or option is for";
@@ -81,10 +78,7 @@ fn complete_control(control: &mut wire::Control, has_mask: bool) -> Result<(), O
         let expected = format_args!("less than control_end, which is {end}");
         return Err(OptionError::new("control_start", expected, control.start));
     }
-    if is_canny {
-        control.canny_low = or(control.canny_low, 100);
-        control.canny_high = or(control.canny_high, 200);
-    } else if control.canny_low > 0 || control.canny_high > 0 {
+    if !is_canny && (control.canny_low > 0 || control.canny_high > 0) {
         return Err(OptionError::new(
             "control_preprocess",
             "canny, since its thresholds are set",
@@ -98,8 +92,7 @@ fn complete_control(control: &mut wire::Control, has_mask: bool) -> Result<(), O
     Ok(())
 }
 
-/// The defaults are those of ComfyUI's upscaling template.
-fn complete_upscale(upscale: &mut wire::Upscale) -> Result<(), OptionError> {
+fn check_upscale(upscale: &wire::Upscale) -> Result<(), OptionError> {
     let expected = "a factor, or else upscale_width and upscale_height";
     let both = "a number, since the other side is set";
     match (upscale.factor > 0.0, upscale.width > 0, upscale.height > 0) {
@@ -126,10 +119,6 @@ fn complete_upscale(upscale: &mut wire::Upscale) -> Result<(), OptionError> {
             return Err(OptionError::new("upscale_control", "a name and a scale", "other fields"));
         }
     }
-    upscale.strength = or(upscale.strength, 0.33);
-    upscale.steps = or(upscale.steps, 5);
-    upscale.sampler = or(std::mem::take(&mut upscale.sampler), "dpmpp_2m_sde".to_owned());
-    upscale.scheduler = or(std::mem::take(&mut upscale.scheduler), "beta".to_owned());
     Ok(())
 }
 

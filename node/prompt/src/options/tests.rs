@@ -90,3 +90,45 @@ fn an_upscale_rounds_to_16_pixels_and_names_the_largest_factor() {
     assert!(error.contains("at most 1.54 for 1328x1024"), "{error}");
     assert_eq!(size("1.54", (1328, 1024)), Ok((2048, 1584)));
 }
+
+#[test]
+fn every_row_has_help_and_stores_what_its_schema_allows() {
+    assert!(parameters().all(|row| !row.help.is_empty()));
+    for option in named() {
+        let schema = option.schema();
+        let is_valid = |value: &Value| {
+            set(&mut wire::TextToImage::default(), option.name, &text_of(value)).is_ok()
+        };
+        assert!(option.default.is_none() || is_valid(&option.default_value()), "{}", option.name);
+        assert!(schema["enum"].as_array().into_iter().flatten().all(is_valid), "{}", option.name);
+        let Some((min, max)) = schema["minimum"].as_f64().zip(schema["maximum"].as_f64()) else {
+            continue;
+        };
+        let valid = [min - 1.0, min, max, max + 1.0].map(|it| is_valid(&it.into()));
+        assert_eq!(valid, [false, true, true, false], "{}", option.name);
+        let mut image = wire::TextToImage::default();
+        set(&mut image, option.name, &max.to_string()).expect("valid");
+        assert_eq!(texts(&image), format!("{}={max}", option.name));
+        assert_eq!((level(&image), kind(&image)), (option.level, option.kind));
+    }
+}
+
+/// Otherwise an older engine would accept a job with a newer option, and ignore the option.
+#[test]
+fn options_share_a_kind_exactly_if_they_share_a_level() {
+    for (a, b) in named().flat_map(|a| named().map(move |b| (a, b))) {
+        assert_eq!(a.level == b.level, a.kind == b.kind, "{} and {}", a.name, b.name);
+    }
+    let released = named().filter(|option| option.level == LEVEL);
+    assert_eq!(released.count(), 18, "a new option needs `since` with a new level and kind");
+}
+
+#[test]
+fn a_schema_has_a_default_only_if_any_request_may_send_it() {
+    let schema = |name| parameter(name).expect(name).schema();
+    assert_eq!(schema("priority")["default"], 5);
+    assert_eq!(schema("canny_low")["description"], "Lower threshold of canny. The default is 100");
+    assert!(["strength", "canny_low", "noise"].iter().all(|it| schema(it)["default"].is_null()));
+    let strength = parameter("strength").expect("a row").default_value();
+    assert_eq!(strength, crate::infotext::STRENGTH_DEFAULT);
+}

@@ -1,0 +1,163 @@
+//! The table of parameters. `docs/development.md` describes how to add a row.
+
+use super::parameter::Group::{Basic, ControlNet, InputImage, Sampling, Upscaling};
+use super::parameter::{Access, Field, Group, Parameter, Values};
+use super::{Choice, NOISES, PREPROCESSORS, SAMPLERS, SCHEDULERS};
+use atelier_proto::client::v1 as wire;
+use std::ops::RangeInclusive;
+
+/// The pixels that a side may have. The model was trained up to the largest.
+pub const SIDES: RangeInclusive<u32> = 64..=2048;
+/// Sides are a multiple of this: the autoencoder's 8 times the transformer's patch of 2.
+pub const SIDE_MULTIPLE: u32 = 16;
+/// The most denoising steps of one pass. Turbo needs 8.
+pub const STEPS_MAX: u32 = 50;
+/// The most images of one job.
+pub const IMAGES_MAX: u32 = 16;
+/// The highest guidance. The base model is used with 3 to 5.
+pub const GUIDANCE_MAX: f32 = 30.0;
+/// The lowest strength. Less leaves no step to run.
+pub const STRENGTH_MIN: f64 = 0.001;
+/// The lowest strength of an upscale. Its schedule has `steps / strength` steps, of 1,000 at most.
+pub const UPSCALE_STRENGTH_MIN: f64 = 0.05;
+/// The largest magnitude of a LoRA's weight.
+pub const LORA_WEIGHT_MAX: f64 = 10.0;
+
+pub(super) static BASIC: &[Parameter] = &[
+    Parameter::new(Basic, "width", Values::Side(SIDES))
+        .help("Pixels; the default depends on the model"),
+    Parameter::new(Basic, "height", Values::Side(SIDES))
+        .help("Pixels; the default depends on the model"),
+    Parameter::new(Basic, "steps", Values::Integer(1..=STEPS_MAX))
+        .help("Denoising steps; the default depends on the model"),
+    Parameter::new(Basic, "images", Values::Integer(1..=IMAGES_MAX))
+        .help("Number of images; image i, counted from 0, uses seed + i")
+        .or("1"),
+    Parameter::new(Basic, "guidance", Values::Number(0.0..=GUIDANCE_MAX as f64))
+        .help("0 is none. The default is 5 for the base model and none for Turbo"),
+    Parameter::new(InputImage, "strength", Values::Number(STRENGTH_MIN..=1.0))
+        .help("How much of the input image is changed")
+        .or("0.6"),
+    Parameter::new(Basic, "priority", Values::Integer(0..=9)).help("9 is the highest").or("5"),
+    Parameter::new(Basic, "lora_weight", Values::Number(-LORA_WEIGHT_MAX..=LORA_WEIGHT_MAX))
+        .help("The weight of a LoRA; not 0")
+        .or("1"),
+];
+
+pub(super) static NAMED: &[Parameter] = &[
+    choice(Sampling, "sampler", &SAMPLERS, |job| &mut sampling(job).sampler)
+        .help("Sampler")
+        .or("euler"),
+    choice(Sampling, "scheduler", &SCHEDULERS, |job| &mut sampling(job).scheduler)
+        .help("Noise schedule")
+        .or("linear"),
+    number(Sampling, "shift", 0.1..=20.0, |job| &mut sampling(job).shift)
+        .help("Shift of the noise schedule, by default the model's")
+        .infotext("Shift"),
+    choice(Sampling, "noise", &NOISES, |job| &mut sampling(job).noise)
+        .help(
+            "Initial noise; torch gives the seeds of ComfyUI and diffusers, and the setting \
+             jobs.torch_noise makes it the default",
+        )
+        .or("philox"),
+    controlnet(ControlNet, "control", control)
+        .help("A registered ControlNet, by default at scale 1")
+        .infotext("ControlNet"),
+    number(ControlNet, "control_start", 0.0..=1.0, |job| &mut control(job).start)
+        .help("Fraction of the steps from which the ControlNet applies")
+        .or("0")
+        .infotext("ControlNet start"),
+    number(ControlNet, "control_end", 0.01..=1.0, |job| &mut control(job).end)
+        .help("Fraction of the steps at which the ControlNet ends")
+        .or("1")
+        .infotext("ControlNet end"),
+    choice(ControlNet, "control_preprocess", &PREPROCESSORS, |job| &mut control(job).preprocess)
+        .help("Preprocessor; canny detects the edges of the control image")
+        .or("none")
+        .infotext("ControlNet preprocessor"),
+    integer(ControlNet, "canny_low", 1..=255, |job| &mut control(job).canny_low)
+        .help("Lower threshold of canny")
+        .or_stored("100")
+        .infotext("Canny low"),
+    integer(ControlNet, "canny_high", 1..=255, |job| &mut control(job).canny_high)
+        .help("Upper threshold of canny")
+        .or_stored("200")
+        .infotext("Canny high"),
+    number(Upscaling, "upscale", 1.0..=4.0, |job| &mut upscale(job).factor).help(
+        "Enlarges each image by this factor and refines it; an input image without strength, mask \
+         and control is upscaled itself",
+    ),
+    side(Upscaling, "upscale_width", |job| &mut upscale(job).width)
+        .help("Final width instead of a factor, together with the final height"),
+    side(Upscaling, "upscale_height", |job| &mut upscale(job).height)
+        .help("Final height instead of a factor, together with the final width"),
+    // The defaults are those of ComfyUI's upscaling template.
+    number(Upscaling, "upscale_strength", UPSCALE_STRENGTH_MIN..=1.0, |job| {
+        &mut upscale(job).strength
+    })
+    .help("How much the second pass changes, as ComfyUI's denoise")
+    .or_stored("0.33")
+    .infotext("Hires denoising strength"),
+    integer(Upscaling, "upscale_steps", 1..=STEPS_MAX, |job| &mut upscale(job).steps)
+        .help("Steps that the second pass runs")
+        .or_stored("5")
+        .infotext("Hires steps"),
+    choice(Upscaling, "upscale_sampler", &SAMPLERS, |job| &mut upscale(job).sampler)
+        .help("Sampler of the second pass")
+        .or_stored("dpmpp_2m_sde")
+        .infotext("Hires sampler"),
+    choice(Upscaling, "upscale_scheduler", &SCHEDULERS, |job| &mut upscale(job).scheduler)
+        .help("Noise schedule of the second pass")
+        .or_stored("beta")
+        .infotext("Hires schedule type"),
+    controlnet(Upscaling, "upscale_control", |job| upscale(job).control.get_or_insert_default())
+        .help("A Tile ControlNet for the second pass, by default at scale 1")
+        .infotext("Hires ControlNet"),
+];
+
+fn sampling(job: &mut wire::TextToImage) -> &mut wire::Sampling {
+    job.sampling.get_or_insert_default()
+}
+
+fn control(job: &mut wire::TextToImage) -> &mut wire::Control {
+    job.control.get_or_insert_default()
+}
+
+fn upscale(job: &mut wire::TextToImage) -> &mut wire::Upscale {
+    job.upscale.get_or_insert_default()
+}
+
+const fn number(
+    group: Group,
+    name: &'static str,
+    range: RangeInclusive<f64>,
+    field: Access<f64>,
+) -> Parameter {
+    Parameter::new(group, name, Values::Number(range)).stored_in(Field::Number(field))
+}
+
+const fn integer(
+    group: Group,
+    name: &'static str,
+    range: RangeInclusive<u32>,
+    field: Access<u32>,
+) -> Parameter {
+    Parameter::new(group, name, Values::Integer(range)).stored_in(Field::Integer(field))
+}
+
+const fn side(group: Group, name: &'static str, field: Access<u32>) -> Parameter {
+    Parameter::new(group, name, Values::Side(SIDES)).stored_in(Field::Integer(field))
+}
+
+const fn choice(
+    group: Group,
+    name: &'static str,
+    choices: &'static [Choice],
+    field: Access<String>,
+) -> Parameter {
+    Parameter::new(group, name, Values::Choice(choices)).stored_in(Field::Text(field))
+}
+
+const fn controlnet(group: Group, name: &'static str, field: Access<wire::Control>) -> Parameter {
+    Parameter::new(group, name, Values::ControlNet(0.01..=4.0)).stored_in(Field::ControlNet(field))
+}
