@@ -12,8 +12,8 @@ use std::io::Write;
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
-use atelier_peer::artifacts::models::bucket::{download_version, find_version};
-use atelier_peer::blobs::{self, S3File, S3Folder, StorageSettings};
+use atelier_artifacts::models::bucket::{download_version, find_version};
+use atelier_blobs::{self as blobs, S3File, S3Folder, StorageSettings};
 use atelier_peer::config::{Config, Faults, Sources};
 use futures_util::{StreamExt, stream};
 use indicatif::DecimalBytes;

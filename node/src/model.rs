@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use atelier_diffusion::ModelSource;
-use atelier_peer::model_files::{
+use atelier_engine::model_files::{
     Blob, Digest, FileStamp, Listing, Manifest, ModelFile, ModelFiles,
 };
 

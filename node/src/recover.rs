@@ -4,12 +4,12 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use atelier_net::system::{SystemClock, SystemEntropy};
 use atelier_peer::config::{Config, Fault, Faults};
 use atelier_peer::peer::{Others, others_of_survivor};
-use atelier_peer::ports::{Clock, Entropy, Store};
-use atelier_peer::raft::{RecoverError, Recovered, Recovery, base_of, recover};
-use atelier_peer::real::{SystemClock, SystemEntropy};
-use atelier_peer::storage::{OpenError, SledStore, identity};
+use atelier_ports::{Clock, Entropy, Store};
+use atelier_raft::{RecoverError, Recovered, Recovery, base_of, recover};
+use atelier_storage::{OpenError, SledStore, identity};
 
 use crate::cli::{Recover, sources_of};
 use crate::misconfigured;

@@ -11,11 +11,12 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use atelier_peer::backup::{Backup, Contents, Pictures, replace_keys};
+use atelier_backup::{Backup, Contents, Pictures};
+use atelier_net::system::{SystemClock, SystemEntropy};
 use atelier_peer::config::Config;
-use atelier_peer::ports::{Clock, Entropy};
-use atelier_peer::raft::base_of;
-use atelier_peer::real::{SystemClock, SystemEntropy};
+use atelier_peer::peer::replace_keys;
+use atelier_ports::{Clock, Entropy};
+use atelier_raft::base_of;
 use reqwest::{Client, Method};
 use serde::Serialize;
 use serde_json::{Value, json};

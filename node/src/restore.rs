@@ -9,16 +9,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use atelier_peer::backup::{
+use atelier_backup::{
     Backup, Contents, Identities, Pictures, Preference, Restoration, RestoreError, Selected,
-    Selection, age, check_empty, check_whole, find_in, replace_keys, restore_all,
+    Selection, age, check_empty, check_whole, find_in,
 };
-use atelier_peer::blobs;
+use atelier_blobs as blobs;
+use atelier_net::system::{SystemClock, SystemEntropy};
 use atelier_peer::config::Config;
-use atelier_peer::peer::majority_beside;
-use atelier_peer::ports::blobs::BlobStore;
-use atelier_peer::ports::{Clock, Entropy};
-use atelier_peer::real::{SystemClock, SystemEntropy};
+use atelier_peer::peer::{majority_beside, replace_keys, restore_all};
+use atelier_ports::blobs::BlobStore;
+use atelier_ports::{Clock, Entropy};
 use tokio::runtime::Runtime;
 
 use crate::bucket::with_standard_variables;

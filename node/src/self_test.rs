@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use atelier_diffusion::{AnyPipeline, Request};
-use atelier_peer::model_files::FileStamp;
+use atelier_engine::model_files::FileStamp;
 
 const SIDE: u32 = 32;
 /// Records that are kept, one for each model and class; with more the oldest are removed.

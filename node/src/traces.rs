@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result};
 use atelier_peer::config::Config;
-use atelier_peer::ports::traces::{Attribute, Context, Side, Span, Traces};
+use atelier_ports::traces::{Attribute, Context, Side, Span, Traces};
 use opentelemetry::trace::{
     Link, SpanContext, SpanId, SpanKind, Status, TraceFlags, TraceId, TraceState,
 };

@@ -6,11 +6,11 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
-use atelier_peer::backup::{Backup, Contents, Preference, RestoreTarget, Selection, restore_to};
+use atelier_backup::{Backup, Contents, Preference, RestoreTarget, Selection, restore_to};
+use atelier_net::system::SystemClock;
 use atelier_peer::config::Config;
 use atelier_peer::peer::{Signals, running_cluster};
-use atelier_peer::ports::Clock;
-use atelier_peer::real::SystemClock;
+use atelier_ports::Clock;
 use tokio::runtime::Runtime;
 
 use crate::cli::{Verify, sources};

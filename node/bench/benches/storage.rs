@@ -2,13 +2,13 @@
 //! a real store, and its disk, its memory and its next start are measured. `make bench-storage JOBS=1000000` runs it.
 
 use atelier_net::system::{SystemEntropy, TonicDial};
-use atelier_peer::ports::{Log, Store, Tree};
-use atelier_peer::raft::{RaftNode, RaftOptions};
-use atelier_peer::storage::SledStore;
+use atelier_ports::{Log, Store, Tree};
+use atelier_raft::{RaftNode, RaftOptions};
 use atelier_state::command::{Assign, Complete, Forget, RegisterNode};
 use atelier_state::job::{ArtifactRef, Digest};
 use atelier_state::limits::FORGET_JOBS_MAX;
 use atelier_state::{Command, FencingToken, JobId, LogIndex, NodeId, Reply, Submit};
+use atelier_storage::SledStore;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;

@@ -8,11 +8,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use atelier_peer::config::{Config, Setting, Sources};
-use atelier_peer::peer::{Listeners, Outside, Peer, Signals};
-use atelier_peer::ports::engine::{
+use atelier_engine::port::{
     Engine, EngineError, EngineEvent, EngineInfo, EngineState, ImageDefaults, Output, Work,
 };
+use atelier_peer::config::{Config, Setting, Sources};
+use atelier_peer::peer::{Listeners, Outside, Peer, Signals};
 use futures_util::future::BoxFuture;
 use rustix::process::{Signal, set_parent_process_death_signal};
 use tokio::sync::{mpsc, watch};

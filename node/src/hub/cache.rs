@@ -13,8 +13,8 @@ use std::io;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
+use atelier_engine::model_files::Listing;
 use atelier_peer::config::HubId;
-use atelier_peer::model_files::Listing;
 use serde::{Deserialize, Serialize};
 
 use super::HubError;

@@ -3,7 +3,7 @@
 use std::io::{BufRead, IsTerminal, stderr, stdin};
 
 use anyhow::{Context, Result, bail};
-use atelier_peer::backup::{StoredBackup, age, condition};
+use atelier_backup::{StoredBackup, age, condition};
 
 const PROBLEM: &str = "the newest backup is incomplete, and an older one is complete:";
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
-use atelier_peer::blobs::{self, StorageSettings};
+use atelier_blobs::{self as blobs, StorageSettings};
 use atelier_testing::Minio;
 
 use crate::support::models::{
@@ -34,7 +34,7 @@ async fn put_folder(minio: &Minio, folder: &Path, prefix: &str) {
         ..StorageSettings::default()
     };
     let bucket = blobs::open(&settings).unwrap();
-    for (path, _) in atelier_peer::model_files::Listing::of_model(folder).files {
+    for (path, _) in atelier_engine::model_files::Listing::of_model(folder).files {
         let bytes = fs::read(folder.join(&path)).unwrap();
         bucket.put(path.to_str().unwrap(), bytes.into()).await.unwrap();
     }

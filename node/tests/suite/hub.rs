@@ -6,7 +6,7 @@ use std::process::{Child, Command, Output, Stdio};
 
 use crate::mock_hub::{COMMIT, MockHub, REPOSITORY, sha256};
 use crate::support::{Setup, today};
-use atelier_peer::engine_link::frame::read_frame;
+use atelier_engine::process::frame::read_frame;
 use atelier_proto::engine::v1::{EngineReply, Ready, engine_reply::Reply};
 use serde_json::{Value, json};
 use tempfile::TempDir;

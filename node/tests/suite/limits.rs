@@ -1,7 +1,7 @@
 //! The APIs and the model check parameters separately, because the model knows nothing of jobs.
 
 use atelier_diffusion::request as model;
-use atelier_peer::parameters as api;
+use atelier_engine::text_to_image as api;
 
 #[test]
 fn the_api_and_the_model_have_the_same_limits() {

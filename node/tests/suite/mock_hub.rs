@@ -48,7 +48,7 @@ pub(crate) struct MockHub {
 
 impl MockHub {
     pub(crate) fn serve(directory: &Path) -> MockHub {
-        let listed = atelier_peer::model_files::files_below(directory).unwrap().into_iter();
+        let listed = atelier_engine::model_files::files_below(directory).unwrap().into_iter();
         let read = |path: &Path| fs::read(directory.join(path)).unwrap();
         let files = listed.map(|(path, _)| (path.display().to_string(), read(&path))).collect();
         let state = Arc::new(Mutex::new(State { files, ..State::default() }));

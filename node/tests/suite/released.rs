@@ -209,7 +209,7 @@ async fn an_upgraded_cluster_continues_and_prunes_its_bucket_and_adds_nothing_to
         let config = fs::read_to_string(cluster.config(1)).unwrap();
         fs::write(cluster.config(1), format!("{config}storage = false\n")).unwrap();
         cluster.start_all();
-        risen(&cluster.client(), atelier_peer::raft::codec::SNAPSHOT_FORMAT).await;
+        risen(&cluster.client(), atelier_raft::codec::SNAPSHOT_FORMAT).await;
         cluster.terminate(1);
         fs::write(cluster.config(1), config).unwrap();
         cluster.start_all();

@@ -11,7 +11,7 @@ use crate::support::{Cluster, PATIENCE, Setup, picture, today};
 use atelier_client::{Client, Phase};
 
 /// What this build raises the cluster to: the feature level is the format of its snapshots.
-const LEVEL: u32 = atelier_peer::raft::codec::SNAPSHOT_FORMAT;
+const LEVEL: u32 = atelier_raft::codec::SNAPSHOT_FORMAT;
 const PROMPT: &str = "a cat on a blue background";
 
 /// The feature level as every peer of this build tells it; those of an older one tell none.

@@ -3,7 +3,7 @@
 //! Both follow the documentation, and share nothing with the product's inventory.
 
 use super::ensure;
-use atelier_peer::parameters::{loras_of, pictures_of};
+use atelier_engine::text_to_image::{loras_of, pictures_of};
 use atelier_state::{Archive, Digest, Job, State};
 use std::collections::BTreeMap;
 

@@ -3,7 +3,7 @@
 use super::files::blob_of;
 use crate::checkers::storage::{Complete, Description, Storage};
 use crate::world::Rng;
-use atelier_peer::ports::blobs::{BlobError, BlobFault, BlobStore, Listed};
+use atelier_ports::blobs::{BlobError, BlobFault, BlobStore, Listed};
 use atelier_state::{Digest, JobId};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;

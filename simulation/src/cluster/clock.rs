@@ -1,7 +1,7 @@
 //! One peer's clock: the world's virtual time, and a wall clock that may be wrong.
 
 use super::Since;
-use atelier_peer::ports::Clock;
+use atelier_ports::Clock;
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};

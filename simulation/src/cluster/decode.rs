@@ -4,8 +4,8 @@
 //! writes and reads the same mistake is found out. Layout of the tree: `node/storage/src/log.rs`.
 
 use crate::checkers::raft::{Change, Entry, LeaderId, LogId, Membership};
-use atelier_peer::ports::Batch;
-use atelier_peer::storage::frame;
+use atelier_ports::Batch;
+use atelier_storage::frame;
 use bytes::Bytes;
 
 /// Returns the changes of a batch.

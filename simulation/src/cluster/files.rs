@@ -3,7 +3,7 @@
 //! They outlive a machine's processes. Unlike the log, they lose nothing in a power cut.
 
 use super::versions;
-use atelier_peer::model_files::{FileStamp, ModelFile, ModelFiles};
+use atelier_engine::model_files::{FileStamp, ModelFile, ModelFiles};
 use atelier_state::Digest;
 use atelier_state::registry::Blob;
 use bytes::Bytes;

@@ -11,7 +11,7 @@ use super::rest::{Broken, Machine};
 use super::sites::allows_deed;
 use crate::plan::within;
 use crate::world::{Rng, Trouble};
-use atelier_peer::ports::Log;
+use atelier_ports::Log;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;

@@ -6,7 +6,7 @@ use super::eye::{CORRUPTED, Onlooker};
 use super::host::Host;
 use super::rest::Machine;
 use crate::world::Damage;
-use atelier_peer::ports::Log;
+use atelier_ports::Log;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 

@@ -12,7 +12,7 @@ use super::rest::Machine;
 use crate::operations::Server;
 use crate::world::{Failure, SimulatedDisk};
 use atelier_peer::peer::{OriginError, Peer, StartError};
-use atelier_peer::tasks::Group;
+use atelier_ports::tasks::Group;
 use atelier_state::Digest;
 use bytes::Bytes;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

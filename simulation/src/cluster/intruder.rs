@@ -9,7 +9,7 @@ use super::host::Host;
 use super::rest::{Broken, Machine, id_in_state};
 use crate::checkers::access::Withdrawn;
 use atelier_client::{Author, Client, KeyRole, NewKey, Options};
-use atelier_peer::ports::Log;
+use atelier_ports::Log;
 use atelier_state::features;
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,8 +2,8 @@
 
 use super::engine::{MADE, STEPS};
 use super::versions::Defect;
-use atelier_peer::model_files::ModelFiles;
-use atelier_peer::ports::engine::{EngineInfo, EngineState, ImageDefaults};
+use atelier_engine::model_files::ModelFiles;
+use atelier_engine::port::{EngineInfo, EngineState, ImageDefaults};
 use atelier_state::registry::Manifest;
 use std::sync::Arc;
 

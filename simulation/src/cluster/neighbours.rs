@@ -14,11 +14,11 @@ use super::network::{Network, SimulatedDial};
 use super::plan::Shape;
 use super::rest::{Broken, id_in_state};
 use super::{Since, backups, orders};
+use atelier_backup::{Backup, BucketError, RestoreError, RestoreTarget, restore_into};
 use atelier_client::{Client, Phase as Ended, Submission};
-use atelier_peer::backup::{Backup, BucketError, RestoreError, RestoreTarget, restore_into};
 use atelier_peer::peer::Peer;
-use atelier_peer::ports::Log;
-use atelier_peer::tasks::Group;
+use atelier_ports::Log;
+use atelier_ports::tasks::Group;
 use atelier_state::{NodeId, Phase, State};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -156,7 +156,7 @@ impl<'a> Neighbour<'a> {
         let data =
             files.as_ref().map(|files| files.data()).unwrap_or_else(|| "/no-model-files".into());
         let target = RestoreTarget { data, node: Some(NodeId(1)), address: address(1) };
-        let now_ms = atelier_peer::ports::Clock::wall_ms(clock);
+        let now_ms = atelier_ports::Clock::wall_ms(clock);
         let chance = (self.context.now_ms() as u32).to_le_bytes();
         restore_into(backup, &target, (shelf, || Ok(disk.open())), now_ms, chance).await?;
         disk.kill();

@@ -14,8 +14,8 @@ use super::{chat, greedy, regeneration, versions};
 use atelier_client::{
     Accepted, ArchiveState, Author, Client, Error, JobRequest, Lora, Source, Submission,
 };
-use atelier_peer::parameters::{loras_of, pictures_of};
-use atelier_peer::view::View;
+use atelier_engine::text_to_image::{loras_of, pictures_of};
+use atelier_ports::view::View;
 use atelier_state::features::MODEL_REGISTRY;
 use atelier_state::{CancelCause, Job, Phase};
 use bytes::Bytes;

@@ -12,7 +12,7 @@ use super::loaded::UNVERSIONED;
 use super::{Event, Plan, Shape, served, versions};
 use atelier_client::Phase as Ended;
 use atelier_peer::peer::Peer;
-use atelier_peer::ports::Log;
+use atelier_ports::Log;
 use atelier_state::{ArtifactRef, Digest, Job, JobId, Phase};
 use bytes::Bytes;
 use std::collections::BTreeMap;

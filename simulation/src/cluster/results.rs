@@ -9,7 +9,7 @@ use super::files::blob_of;
 use super::orders::FIRST;
 use super::rest::{Broken, Machine};
 use atelier_client::{Artifact, ArtifactError, Client, Error};
-use atelier_peer::ports::shelf::Shelf;
+use atelier_ports::blob_store::Shelf;
 use atelier_state::ArtifactRef;
 
 /// An order that has succeeded. If it is kept, it has been archived.

@@ -10,7 +10,7 @@ use super::plan::FaultKind;
 use super::rest::{Broken, Machine};
 use super::sites::{LEARNER, Site, Sites};
 use crate::checkers::sites::{Switches, check_copies, check_votes};
-use atelier_peer::ports::Log;
+use atelier_ports::Log;
 use atelier_state::regions::{RegionsChange, SwitchCause};
 use atelier_state::{Archive, Command, Digest, JobId, LogIndex, Phase};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,8 +1,8 @@
 //! Everything that can happen in the core rig.
 
 use crate::world::Course;
-use atelier_peer::liveness::Beat;
-use atelier_peer::view::View;
+use atelier_cluster::liveness::Beat;
+use atelier_ports::view::View;
 use atelier_state::{Command, FencingToken, JobId, Reply};
 
 /// One attempt: a job under a lease.

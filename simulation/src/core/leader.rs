@@ -1,4 +1,4 @@
-//! The leader's loop, modelled after `atelier_peer::leader`; what it decides with is the real code.
+//! The leader's loop, modelled after `atelier_cluster::leader`; what it decides with is the real code.
 //!
 //! One round is decided, proposed and applied before the next is decided, unless it takes longer
 //! than the leader waits. A leadership that ends takes its memory along.
@@ -9,9 +9,9 @@ use super::plant::Plant;
 use super::scene::Scene;
 use crate::checkers::overtaking::awaits_another_node;
 use crate::history::Fact;
-use atelier_peer::leader::{Deciders, Moment};
-use atelier_peer::liveness::{Beat, Liveness};
-use atelier_peer::view::View;
+use atelier_cluster::leader::{Deciders, Moment};
+use atelier_cluster::liveness::{Beat, Liveness};
+use atelier_ports::view::View;
 use atelier_state::{Command, NodeId};
 use std::collections::BTreeSet;
 use std::time::Duration;

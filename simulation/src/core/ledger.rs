@@ -8,7 +8,7 @@ use crate::checkers::audit;
 use crate::differences;
 use crate::history::Fact;
 use crate::operations::Call;
-use atelier_peer::view::View;
+use atelier_ports::view::View;
 use atelier_state::{Command, LogIndex, Reply, State};
 
 /// The applied log.

@@ -17,7 +17,7 @@ use crate::history::Fact;
 use crate::names::Names;
 use crate::plan::{Ask, FaultKind, Plan, Request, Shape, Wish};
 use crate::world::{Agenda, Drawing, Nature, Rng, SimulatedClock};
-use atelier_peer::liveness::Beat;
+use atelier_cluster::liveness::Beat;
 use atelier_state::{Command, Job, LogIndex, Reply};
 
 /// Events of one run. Filled by loops that never rest; at the brim the run fails.

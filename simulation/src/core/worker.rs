@@ -1,4 +1,4 @@
-//! A worker, modelled after `atelier_peer::supervisor`; the real code decides which attempts it starts
+//! A worker, modelled after `atelier_cluster::worker`; the real code decides which attempts it starts
 //! and stops.
 //!
 //! - It registers its process and its slots, and again when the roster shows others.
@@ -12,10 +12,10 @@ use super::plant::Plant;
 use super::scene::Scene;
 use crate::history::Fact;
 use crate::world::{Course, Drawing, ends};
-use atelier_peer::liveness::Beat;
-use atelier_peer::ports::engine::Vitals;
-use atelier_peer::supervisor::{Duties, Duty};
-use atelier_peer::view::View;
+use atelier_cluster::liveness::Beat;
+use atelier_cluster::worker::{Duties, Duty};
+use atelier_engine::port::Vitals;
+use atelier_ports::view::View;
 use atelier_state::limits::{FEATURES, FEATURES_FIRST};
 use atelier_state::{
     ArtifactRef, Command, Complete, Digest, Fail, NodeId, RegisterNode, Reply, Revoke, RevokeReason,

@@ -2,9 +2,9 @@
 
 use crate::checkers::raft::Change;
 use crate::cluster::{decode, log};
-use atelier_peer::ports::{Batch, Store, Tree};
-use atelier_peer::raft::codec::entry_commands;
-use atelier_peer::storage::SledStore;
+use atelier_ports::{Batch, Store, Tree};
+use atelier_raft::codec::entry_commands;
+use atelier_storage::SledStore;
 use std::path::Path;
 
 /// Reads the entries up to an index from the directory of a peer that has ended; none where a snapshot has taken the place of

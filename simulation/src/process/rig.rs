@@ -15,7 +15,7 @@ use crate::cluster::operator::{self, Desk};
 use crate::cluster::{self, Fault, FaultKind, Plan, Run, Since, links};
 use crate::world::{Failed, Failure};
 use atelier_client::{Client, Phase, Status, Submission};
-use atelier_peer::raft::INVARIANT_BROKEN;
+use atelier_raft::INVARIANT_BROKEN;
 use rustix::process::Signal;
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -4,7 +4,7 @@
 //! still with its peer, and draw its randomness from the peer's seed.
 
 use super::sockets::Sockets;
-use atelier_peer::tasks::Group;
+use atelier_ports::tasks::Group;
 use bytes::Bytes;
 use futures_util::stream;
 use http_body::Frame;

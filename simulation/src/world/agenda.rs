@@ -1,7 +1,7 @@
 //! What will happen, and when. Time jumps from one event to the next, so waiting costs nothing.
 
 use super::SimulatedClock;
-use atelier_peer::ports::Clock;
+use atelier_ports::Clock;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Time that stands still until somebody moves it.
 
-use atelier_peer::ports::Clock;
+use atelier_ports::Clock;
 use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::future::Future;

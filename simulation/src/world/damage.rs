@@ -2,8 +2,8 @@
 //! single values that were written wrong.
 
 use super::Rng;
-use atelier_peer::ports::Tree;
-use atelier_peer::storage::frame;
+use atelier_ports::Tree;
+use atelier_storage::frame;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Entropy that a seed decides.
 
 use super::Rng;
-use atelier_peer::ports::Entropy;
+use atelier_ports::Entropy;
 use std::sync::{Mutex, PoisonError};
 
 /// The entropy of one simulated process.

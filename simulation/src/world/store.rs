@@ -7,7 +7,7 @@
 //! which the seed decides.
 
 use super::{Damage, Image, Rng};
-use atelier_peer::ports::{Batch, Store, StoreError, Tree};
+use atelier_ports::{Batch, Store, StoreError, Tree};
 use atelier_state::mutants::{self, Mutant};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, ready};

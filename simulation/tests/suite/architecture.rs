@@ -46,14 +46,22 @@ const EDGES: &[(&str, &str, &str)] = &[
          upstream",
         "testing",
     ),
-    ("node", "diffusion imaging peer prompt", "client ports proto testing"),
+    (
+        "node",
+        "artifacts backup blobs diffusion engine imaging net peer ports prompt raft storage",
+        "client proto testing",
+    ),
     ("client", "prompt proto", ""),
     // `clock` has unsafe code, which the simulation forbids: libraries read the system's clock without a port.
     // `proto`: the operator registers model versions that have no files to upload.
-    ("simulation", "client clock peer proto state", "testing"),
+    (
+        "simulation",
+        "backup client clock cluster engine net peer ports proto raft state storage",
+        "testing",
+    ),
     ("clock", "", ""),
     ("card", "", ""),
-    ("bench", "peer", "client diffusion net state testing"),
+    ("bench", "engine peer", "client diffusion net ports raft state storage testing"),
     // Only with its feature `support`, which the tests of lower crates leave off.
     ("testing", "client proto", ""),
 ];

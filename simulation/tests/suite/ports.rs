@@ -1,6 +1,6 @@
 //! The simulated ports keep the promises of the real ones, and fail as real ones do.
 
-use atelier_peer::ports::{Batch, Clock, Entropy, Store, StoreError, Tree, contract};
+use atelier_ports::{Batch, Clock, Entropy, Store, StoreError, Tree, contract};
 use atelier_simulation::world::{
     Failed, Failure, SimulatedClock, SimulatedDisk, SimulatedEntropy, SimulatedStore,
 };

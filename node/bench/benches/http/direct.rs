@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use atelier_bench::peer;
-use atelier_peer::ports::engine::{Engine, Inputs, Work};
+use atelier_engine::port::{Engine, Inputs, Work};
 use atelier_testing::support;
 use axum::extract::State;
 use axum::routing::post;

@@ -13,11 +13,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::Arc;
 
+use atelier_engine::port::{
+    Engine, EngineError, EngineEvent, EngineInfo, EngineState, ImageDefaults, Output, Work,
+};
 use atelier_peer::config::{Config, Member};
 use atelier_peer::peer::{Listeners, Outside, Peer};
-use atelier_peer::ports::engine::{
-    self, Engine, EngineError, EngineEvent, EngineInfo, EngineState, ImageDefaults, Work,
-};
 use futures_util::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
@@ -32,10 +32,10 @@ impl Engine for Instant {
         _request: Work,
         _events: mpsc::Sender<EngineEvent>,
         _stop: CancellationToken,
-    ) -> BoxFuture<'_, Result<Vec<engine::Output>, EngineError>> {
+    ) -> BoxFuture<'_, Result<Vec<Output>, EngineError>> {
         let (media_type, data) = ("image/png".to_owned(), b"a picture".as_slice().into());
         Box::pin(async {
-            Ok(vec![engine::Output { image: 0, media_type, data, warnings: Vec::new() }])
+            Ok(vec![Output { image: 0, media_type, data, warnings: Vec::new() }])
         })
     }
 

@@ -5,11 +5,11 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use atelier_peer::parameters::TextToImage;
-use atelier_peer::ports::engine::{
+use atelier_engine::port::{
     Engine, EngineError, EngineEvent, EngineInfo, EngineState, EngineStep, ImageDefaults, Output,
     Preview, StageTimes, Work,
 };
+use atelier_engine::text_to_image::TextToImage;
 use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;

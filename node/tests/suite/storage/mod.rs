@@ -9,8 +9,8 @@ mod schedule;
 use std::process::{Command, Output};
 use std::sync::Arc;
 
+use atelier_blobs::{self as blobs, StorageSettings};
 use atelier_client::{Client, Generated};
-use atelier_peer::blobs::{self, StorageSettings};
 use atelier_ports::blobs::BlobStore;
 use atelier_testing::Minio;
 
