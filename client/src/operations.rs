@@ -186,7 +186,7 @@ impl Client {
     /// Changes nothing.
     pub async fn examine(&self) -> Result<Examination, Error> {
         let reply = self
-            .call(Kind::Local, wire::ExamineRequest {}, |mut rpc, request| async move {
+            .call(Kind::Local, wire::ExamineRequest::default(), |mut rpc, request| async move {
                 rpc.examine(request).await
             })
             .await?;

@@ -132,7 +132,7 @@ impl Gateway {
             let peer = self.parts.leader.lines.front(address);
             let invalid = |error| (text::peer_address_invalid(error), text::fix_advertise());
             let mut peer = peer.map_err(invalid)?;
-            let mut request = Request::new(wire::ExamineRequest {});
+            let mut request = Request::new(wire::ExamineRequest::default());
             request.set_timeout(EXAMINE_MAX);
             let reply = peer.examine(request).await;
             reply.map_err(|error| unreachable(address, &error))
@@ -169,7 +169,14 @@ impl Gateway {
         findings.extend(ways.into_iter().chain(config));
         let (wall_ms, version) =
             (self.parts.clock.own_wall_ms(), env!("CARGO_PKG_VERSION").to_owned());
-        wire::ExamineReply { node: status.node.0, findings, wall_ms, version, model_files }
+        wire::ExamineReply {
+            node: status.node.0,
+            findings,
+            wall_ms,
+            version,
+            model_files,
+            ..Default::default()
+        }
     }
 
     async fn check_disk(&self) -> Vec<wire::Finding> {
@@ -363,7 +370,16 @@ fn finding(check: Message, level: Level, found: Messages, fix: Messages) -> wire
     let (check, check_details) = Messages::from(check).into_parts();
     let ((found, found_details), (fix, fix_details)) = (found.into_parts(), fix.into_parts());
     let level = level.into();
-    wire::Finding { check, level, found, fix, check_details, found_details, fix_details }
+    wire::Finding {
+        check,
+        level,
+        found,
+        fix,
+        check_details,
+        found_details,
+        fix_details,
+        cluster_wide: false,
+    }
 }
 
 fn passed(check: Message, found: impl Into<Messages>) -> wire::Finding {
