@@ -22,8 +22,19 @@ from ._errors import (
 from ._fleet import Scaling, Usage, UsageRow
 from ._image import Image
 from ._inputs import ImageInput
-from ._models import DeletedJobs, Event, FailedAttempt, Job, JobWarning, Phase, Progress, Upload
-from ._request import Options, Request, new_job_id
+from ._models import (
+    DeletedJobs,
+    Event,
+    FailedAttempt,
+    Job,
+    JobWarning,
+    Options,
+    Phase,
+    Progress,
+    Request,
+    Upload,
+)
+from ._request import new_job_id
 from ._warnings import AtelierWarning
 
 __version__ = "0.2.0"

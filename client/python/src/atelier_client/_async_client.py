@@ -15,8 +15,8 @@ from ._errors import ConfigurationError
 from ._fleet import Scaling, Usage, UsageRow
 from ._inputs import ImageInput, read_image
 from ._jobs import Jobs, within
-from ._models import DeletedJobs, Event, Job, Phase, Upload, parse
-from ._request import Options, Request, check_size, id_of, prepare, remember_content
+from ._models import DeletedJobs, Event, Job, Options, Phase, Request, Upload, parse
+from ._request import check_size, id_of, prepare, remember_content
 from ._retry import Nodes
 from ._runtime import Runner, clean_up
 from ._transport import Transport

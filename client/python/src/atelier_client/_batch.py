@@ -9,9 +9,9 @@ from operator import length_hint
 from typing import Any
 
 from ._errors import AtelierError, AuthenticationError, ConfigurationError, PermissionDeniedError
-from ._models import Job
+from ._models import Job, Options, Request
 from ._progress import job_bar
-from ._request import Options, Request, Submission, check_names, encode_options, prepare
+from ._request import Submission, check_names, encode_options, prepare
 from ._runtime import Runner, Task
 from ._warnings import Reporter
 

@@ -10,8 +10,7 @@ from typing_extensions import Self, Unpack
 
 from ._async_client import AsyncClient
 from ._config import CA
-from ._models import Job
-from ._request import Options, Request
+from ._models import Job, Options, Request
 from ._runtime import complete
 
 P = ParamSpec("P")

@@ -1,4 +1,4 @@
-"""The options of a job, and the request that they become. The server checks their values."""
+"""The request that a job's options become. The server checks their values."""
 
 import base64
 import difflib
@@ -8,79 +8,16 @@ import secrets
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from typing import Any, Literal, TypedDict
+from typing import Any
 
 from ._errors import InvalidRequestError
-from ._inputs import ImageInput, read_image
-from ._models import Job, Upload
+from ._inputs import read_image
+from ._models import Job, Options, Upload
 
 _CROCKFORD = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
 _ULID = re.compile(f"[0-7][{_CROCKFORD}]{{25}}")
 _BODY_BYTES_MAX = 64 << 20
 _IMAGE_OPTIONS = ("image", "mask", "control_image")
-
-
-class Options(TypedDict, total=False):
-    """The keyword arguments of `generate`, `submit` and `map`. `None` selects the default."""
-
-    seed: int | None
-    """0 to 2**64 - 1; random by default. Image i of a job uses seed + i."""
-    count: int | None
-    width: int | None
-    height: int | None
-    steps: int | None
-    guidance: float | None
-    negative_prompt: str | None
-    raw_prompt: bool | None
-    """Turns off prompt syntax, such as LoRA tags."""
-    loras: Mapping[str, float] | None
-    """Weights by name."""
-    model_version: str | None
-    sampler: str | None
-    scheduler: str | None
-    shift: float | None
-    noise: Literal["philox", "torch"] | None
-
-    image: ImageInput | Upload | None
-    mask: ImageInput | Upload | None
-    """Light areas are regenerated; with transparency, opaque areas are."""
-    strength: float | None
-
-    control: str | None
-    """A ControlNet, as NAME or NAME:SCALE."""
-    control_image: ImageInput | Upload | None
-    control_start: float | None
-    control_end: float | None
-    control_preprocess: Literal["none", "canny"] | None
-    canny_low: int | None
-    canny_high: int | None
-
-    upscale: float | None
-    upscale_width: int | None
-    upscale_height: int | None
-    upscale_strength: float | None
-    upscale_steps: int | None
-    upscale_sampler: str | None
-    upscale_scheduler: str | None
-    upscale_control: str | None
-
-    priority: int | None
-    """0 to 9; higher runs first."""
-    tenant: str | None
-    deadline_s: int | None
-    max_runtime_s: int | None
-    keep: bool | None
-    """Archives the images in object storage."""
-    id: str | None
-    """A ULID, as from `new_job_id`. Repeating the request with it returns the same job."""
-    idempotency_key: str | None
-    """The same as `id`, with a name of your choice."""
-
-
-class Request(Options):
-    """An item of `map`: a prompt with options of its own."""
-
-    prompt: str
 
 
 @dataclass(frozen=True, repr=False)

@@ -4,8 +4,10 @@ import inspect
 import threading
 import warnings
 from collections import OrderedDict
+from typing import TYPE_CHECKING
 
-from ._models import Job, JobWarning
+if TYPE_CHECKING:
+    from ._models import Job, JobWarning
 
 # Beyond this the oldest is forgotten, and may be reported again.
 _REMEMBERED_MAX = 10_000
@@ -28,7 +30,7 @@ class Reporter:
         self._reported: OrderedDict[tuple[str, JobWarning], None] = OrderedDict()
         self._lock = threading.Lock()
 
-    def report(self, job: Job) -> Job:
+    def report(self, job: "Job") -> "Job":
         for it in job.warnings:
             with self._lock:
                 if (job.id, it) in self._reported:
