@@ -1,7 +1,7 @@
 //! The client: sends a call to an endpoint, and to others until the budget says stop.
 
 use std::future::Future;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -65,8 +65,8 @@ struct Shared {
     has_registry: AtomicBool,
     /// Whether the cluster is known to keep results.
     has_archive: AtomicBool,
-    /// Whether the cluster is known to apply samplers, ControlNets and upscales.
-    has_options: AtomicBool,
+    /// The feature level that the cluster had when options were last checked.
+    options_level: AtomicU32,
     /// When the members are asked for again.
     learn_at: Mutex<Instant>,
 }
@@ -133,7 +133,7 @@ impl Client {
             members_denied,
             has_registry,
             has_archive: AtomicBool::new(false),
-            has_options: AtomicBool::new(false),
+            options_level: AtomicU32::new(0),
             learn_at,
         };
         Ok(Self { shared: Arc::new(shared), model_version: Arc::default(), keeps: false })
@@ -169,10 +169,11 @@ impl Client {
     }
 
     /// An older node would ignore a job's options. Every key may read the models, unlike the status.
-    pub(crate) async fn check_options_level(&self) -> Result<(), Error> {
-        if !self.shared.has_options.load(Ordering::Relaxed) {
-            crate::controlnets::check_level(self.models().await?.features)?;
-            self.shared.has_options.store(true, Ordering::Relaxed);
+    pub(crate) async fn check_options_level(&self, needed: u32) -> Result<(), Error> {
+        if self.shared.options_level.load(Ordering::Relaxed) < needed {
+            let features = self.models().await?.features;
+            crate::controlnets::check_level(needed, features)?;
+            self.shared.options_level.store(features, Ordering::Relaxed);
         }
         Ok(())
     }
@@ -180,8 +181,8 @@ impl Client {
     /// Returns a request's message, with this client's model version and `keep` as defaults. An
     /// older node would ignore both, so the cluster's feature level is checked once.
     pub(crate) async fn prepare(&self, request: &JobRequest) -> Result<wire::SubmitRequest, Error> {
-        if request.has_options() {
-            self.check_options_level().await?;
+        if let Some(level) = request.options_level() {
+            self.check_options_level(level).await?;
         }
         let mut request = request.to_wire();
         request.keep |= self.keeps;

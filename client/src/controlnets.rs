@@ -35,7 +35,7 @@ impl Client {
     /// # Cancel safety
     /// Changes nothing.
     pub async fn controlnets(&self) -> Result<Vec<ControlNetEntry>, Error> {
-        self.check_options_level().await?;
+        self.check_options_level(JOB_OPTIONS_LEVEL).await?;
         let send = |line, request| async move { rpc(line).list_control_nets(request).await };
         self.call_over(Kind::Read, wire::ListControlNetsRequest {}, send).await.map(entries)
     }
@@ -52,7 +52,7 @@ impl Client {
         name: &str,
         author: &Author,
     ) -> Result<Vec<ControlNetEntry>, Error> {
-        self.check_options_level().await?;
+        self.check_options_level(JOB_OPTIONS_LEVEL).await?;
         let author = Some(convert::author_to_wire(author));
         let request = wire::RemoveControlNetRequest { name: name.to_owned(), author };
         let send = |line, request| async move { rpc(line).remove_control_net(request).await };
@@ -72,10 +72,10 @@ pub fn check_controlnet_name(name: &str) -> Result<(), Error> {
     is_valid.then_some(()).ok_or_else(|| Error::Invalid { message: rule.to_owned() })
 }
 
-pub(crate) fn check_level(features: u32) -> Result<(), Error> {
-    (features >= JOB_OPTIONS_LEVEL).then_some(()).ok_or_else(|| Error::Conflict {
+pub(crate) fn check_level(needed: u32, features: u32) -> Result<(), Error> {
+    (features >= needed).then_some(()).ok_or_else(|| Error::Conflict {
         message: format!(
-            "samplers, ControlNets and upscaling need feature level {JOB_OPTIONS_LEVEL}, but the \
+            "samplers, ControlNets and upscaling need feature level {needed}, but the \
              cluster is at level {features}; upgrade every node"
         ),
         leader: None,

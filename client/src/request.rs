@@ -303,12 +303,11 @@ impl JobRequest {
         })
     }
 
-    /// Whether an option differs from what a node without options does.
-    pub(crate) fn has_options(&self) -> bool {
-        options::are_set(&self.image) && {
-            let mut image = self.image.clone();
-            options::normalize(&mut image).is_err() || options::are_set(&image)
-        }
+    /// Returns the feature level of the options that differ from what a node without them does.
+    pub(crate) fn options_level(&self) -> Option<u32> {
+        let mut image = options::are_set(&self.image).then(|| self.image.clone())?;
+        let has_options = options::normalize(&mut image).is_err() || options::are_set(&image);
+        has_options.then(|| options::level(&image))
     }
 
     pub(crate) fn uploads(&self) -> impl Iterator<Item = &UploadedImage> {

@@ -185,7 +185,7 @@ impl Client {
     ) -> Result<Vec<ControlNetEntry>, UploadError> {
         check_controlnet_name(name)?;
         let local = vec![LocalFile::open(file).await?];
-        self.check_options_level().await?;
+        self.check_options_level(crate::JOB_OPTIONS_LEVEL).await?;
         let hashed = hash_all(local, &mut on_progress).await?;
         let request = wire::AddControlNetRequest {
             name: name.to_owned(),

@@ -16,7 +16,7 @@ pub use names::{Choice, NOISES, PREPROCESSORS, SAMPLERS, SCHEDULERS, find, label
 pub use parameter::{Group, Parameter, Values};
 pub use rules::{are_set, controls, controls_mut, normalize, output_size, skips_first_pass};
 pub use table::{
-    GUIDANCE_MAX, IMAGES_MAX, LORA_WEIGHT_MAX, SIDE_MULTIPLE, SIDES, STEPS_MAX, STRENGTH_MIN,
+    GUIDANCE_MAX, IMAGES_MAX, LORA_WEIGHT_MAX, PRIORITY_MAX, SIDE_MULTIPLE, SIDES, STEPS_MAX, STRENGTH_MIN,
     UPSCALE_STRENGTH_MIN,
 };
 
@@ -62,14 +62,14 @@ pub fn named() -> impl Iterator<Item = &'static Parameter> {
     table::NAMED.iter()
 }
 
-/// Lists the basic numeric parameters, and then the named options.
-pub fn parameters() -> impl Iterator<Item = &'static Parameter> {
-    table::BASIC.iter().chain(named())
+/// Lists the basic numeric parameters, which each interface reads itself.
+pub fn basic() -> impl Iterator<Item = &'static Parameter> {
+    table::BASIC.iter()
 }
 
-/// Finds one of [`parameters`].
+/// Finds a basic parameter or a named option.
 pub fn parameter(name: &str) -> Option<&'static Parameter> {
-    parameters().find(|parameter| parameter.name == name)
+    basic().chain(named()).find(|parameter| parameter.name == name)
 }
 
 /// Sets an option from its text. Samplers and schedules may have the webui's names.

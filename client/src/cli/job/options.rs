@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use atelier_client::{JobId, JobRequest, Lora};
+use atelier_prompt::options::{self, PRIORITY_MAX, STRENGTH_MIN};
 use clap::builder::NonEmptyStringValueParser;
 
 use super::named_options::NamedOptions;
@@ -11,7 +12,7 @@ use crate::cli::failure::{Exit, Failure};
 use crate::cli::parse::{duration, whole};
 
 /// Images of one job; the cluster refuses more.
-pub(crate) const IMAGES_MAX: u64 = 16;
+pub(crate) const IMAGES_MAX: u64 = options::IMAGES_MAX as u64;
 /// The length of a W3C `traceparent`; any other value of its variable is not one.
 const TRACEPARENT_BYTES: usize = 55;
 
@@ -72,7 +73,7 @@ pub(crate) struct JobOptions {
     #[arg(
         long,
         requires = "image",
-        value_parser = |text: &str| text.parse().map_err(|_| STRENGTH.to_owned()).and_then(strength),
+        value_parser = |text: &str| strength(text.parse().unwrap_or(f64::NAN)),
         allow_negative_numbers = true
     )]
     pub(crate) strength: Option<f64>,
@@ -103,7 +104,7 @@ pub(crate) struct JobOptions {
     /// Priority, 0 to 9; higher runs first [default: 5]
     #[arg(
         long,
-        value_parser = |text: &str| whole::<u8>(text, 0, 9),
+        value_parser = |text: &str| whole::<u8>(text, 0, PRIORITY_MAX.into()),
         allow_negative_numbers = true
     )]
     pub(crate) priority: Option<u8>,
@@ -179,11 +180,11 @@ impl JobOptions {
     }
 }
 
-const STRENGTH: &str = "expected 0.001 to 1; omit it for the default";
-
 /// Refuses a strength that the cluster would, and 0, which it takes for the default.
 pub(crate) fn strength(strength: f64) -> Result<f64, String> {
-    if (0.001..=1.0).contains(&strength) { Ok(strength) } else { Err(STRENGTH.to_owned()) }
+    let is_valid = (STRENGTH_MIN..=1.0).contains(&strength);
+    let why = || format!("expected {STRENGTH_MIN} to 1; omit it for the default");
+    is_valid.then_some(strength).ok_or_else(why)
 }
 
 /// Reads a time of whole seconds.

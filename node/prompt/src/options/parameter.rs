@@ -25,7 +25,7 @@ pub struct Parameter {
     /// Its key in the text that images carry; its name unless the webui has one.
     pub infotext_key: &'static str,
     /// The kind of a job whose newest option it is. An engine refuses a kind that it does not know.
-    pub(super) kind: &'static str,
+    pub kind: &'static str,
     /// Whether a job stores the default. Otherwise the default is stored as 0 or empty.
     pub(super) stores_default: bool,
     pub(super) field: Field,
@@ -45,6 +45,19 @@ pub enum Group {
     ControlNet,
     /// The second pass.
     Upscaling,
+}
+
+impl Group {
+    /// Returns its heading.
+    pub fn title(self) -> &'static str {
+        match self {
+            Group::Basic => "Basic",
+            Group::InputImage => "Input image",
+            Group::Sampling => "Sampling",
+            Group::ControlNet => "ControlNet",
+            Group::Upscaling => "Upscaling",
+        }
+    }
 }
 
 /// The values that a parameter may have.

@@ -22,6 +22,8 @@ pub const STRENGTH_MIN: f64 = 0.001;
 pub const UPSCALE_STRENGTH_MIN: f64 = 0.05;
 /// The largest magnitude of a LoRA's weight.
 pub const LORA_WEIGHT_MAX: f64 = 10.0;
+/// The highest priority.
+pub const PRIORITY_MAX: u8 = 9;
 
 pub(super) static BASIC: &[Parameter] = &[
     Parameter::new(Basic, "width", Values::Side(SIDES))
@@ -38,7 +40,7 @@ pub(super) static BASIC: &[Parameter] = &[
     Parameter::new(InputImage, "strength", Values::Number(STRENGTH_MIN..=1.0))
         .help("How much of the input image is changed")
         .or("0.6"),
-    Parameter::new(Basic, "priority", Values::Integer(0..=9)).help("9 is the highest").or("5"),
+    Parameter::new(Basic, "priority", Values::Integer(0..=PRIORITY_MAX as u32)).help("9 is the highest").or("5"),
     Parameter::new(Basic, "lora_weight", Values::Number(-LORA_WEIGHT_MAX..=LORA_WEIGHT_MAX))
         .help("The weight of a LoRA; not 0")
         .or("1"),
@@ -47,10 +49,12 @@ pub(super) static BASIC: &[Parameter] = &[
 pub(super) static NAMED: &[Parameter] = &[
     choice(Sampling, "sampler", &SAMPLERS, |job| &mut sampling(job).sampler)
         .help("Sampler")
-        .or("euler"),
+        .or("euler")
+        .infotext("Sampler"),
     choice(Sampling, "scheduler", &SCHEDULERS, |job| &mut sampling(job).scheduler)
         .help("Noise schedule")
-        .or("linear"),
+        .or("linear")
+        .infotext("Schedule type"),
     number(Sampling, "shift", 0.1..=20.0, |job| &mut sampling(job).shift)
         .help("Shift of the noise schedule, by default the model's")
         .infotext("Shift"),
@@ -59,9 +63,10 @@ pub(super) static NAMED: &[Parameter] = &[
             "Initial noise; torch gives the seeds of ComfyUI and diffusers, and the setting \
              jobs.torch_noise makes it the default",
         )
-        .or("philox"),
+        .or("philox")
+        .infotext("RNG"),
     controlnet(ControlNet, "control", control)
-        .help("A registered ControlNet, by default at scale 1")
+        .help("A ControlNet that `atelier controlnet list` shows, by default at scale 1")
         .infotext("ControlNet"),
     number(ControlNet, "control_start", 0.0..=1.0, |job| &mut control(job).start)
         .help("Fraction of the steps from which the ControlNet applies")

@@ -93,7 +93,7 @@ fn an_upscale_rounds_to_16_pixels_and_names_the_largest_factor() {
 
 #[test]
 fn every_row_has_help_and_stores_what_its_schema_allows() {
-    assert!(parameters().all(|row| !row.help.is_empty()));
+    assert!(basic().chain(named()).all(|row| !row.help.is_empty()));
     for option in named() {
         let schema = option.schema();
         let is_valid = |value: &Value| {

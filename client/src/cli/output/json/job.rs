@@ -4,6 +4,7 @@ use atelier_client::{
     ArchiveState, Artifact, FailedAttempt, Job, JobDetails, JobInfo, Lora, Progress, TextToImage,
     WaitingReason, Warning,
 };
+use atelier_prompt::options::named;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
@@ -133,7 +134,10 @@ impl JobView {
         let image = job.control_image().map(|digest| ("control_image".to_owned(), digest.into()));
         let options: Map<_, _> = job.options().into_iter().map(typed).chain(image).collect();
         if let Some(parameters) = self.parameters.as_mut().filter(|_| !options.is_empty()) {
-            (parameters.kind, parameters.options) = ("text_to_image/v5", options);
+            let rows = named().filter(|row| options.contains_key(row.name));
+            let newest = rows.max_by_key(|row| row.level);
+            parameters.kind = newest.map_or(parameters.kind, |row| row.kind);
+            parameters.options = options;
         }
         self
     }

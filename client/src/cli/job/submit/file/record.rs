@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 
 use crate::cli::job::options::{JobOptions, NEEDS_GUIDANCE, strength};
 
-/// The fields of a row other than [`options::NAMES`].
+/// The fields of a row other than [`options::named`].
 const FIELDS: &[&str] = &[
     "prompt",
     "width",
@@ -42,7 +42,7 @@ const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 
 /// Lists the fields that a row may have.
 pub(super) fn field_names() -> impl Iterator<Item = &'static str> {
-    FIELDS.iter().copied().chain(options::NAMES)
+    FIELDS.iter().copied().chain(options::named().map(|option| option.name))
 }
 
 /// Whether a row may have this field.
@@ -84,7 +84,7 @@ impl Record {
         job.guidance = self.guidance()?.or(job.guidance);
         job.negative_prompt = self.text("negative_prompt")?.unwrap_or(job.negative_prompt);
         job.loras = self.loras().map_err(|why| format!("loras: {why}"))?.unwrap_or(job.loras);
-        job.priority = self.whole("priority", 9)?.or(job.priority);
+        job.priority = self.whole("priority", options::PRIORITY_MAX)?.or(job.priority);
         job.tenant = self.text("tenant")?.unwrap_or(job.tenant);
         job.idempotency_key = self.text("idempotency_key")?.unwrap_or_default();
         let id = self.text("job_id")?.map(|text| text.parse::<JobId>()).transpose();
@@ -95,7 +95,7 @@ impl Record {
         job.raw_prompt = self.flag("raw_prompt")?.unwrap_or(job.raw_prompt);
         let control_image = self.text("control_image")?.filter(|path| !path.is_empty());
         job.named.control_image = control_image.map(PathBuf::from).or(job.named.control_image);
-        for name in options::NAMES {
+        for name in options::named().map(|option| option.name) {
             let Some(text) = self.filled(name).map(options::text_of) else { continue };
             job.named.set(name, &if self.is_table { with_decimal_points(&text) } else { text })?;
         }
