@@ -15,7 +15,7 @@ use super::source::{self, Given};
 use super::sse::{self, JOBS_MAX};
 use super::{HttpState, ok, reply};
 use atelier_api::{GenerateRequest, Interface};
-use atelier_prompt::options::{Choice, SAMPLERS, SCHEDULERS};
+use atelier_prompt::options::{self, Choice, SAMPLERS, SCHEDULERS};
 use atelier_proto::client::v1 as wire;
 use atelier_state::{CancelCause, features};
 use axum::Router;
@@ -25,6 +25,7 @@ use axum::response::Response;
 use axum::routing::{get, post};
 use responses::cluster::{Cluster, Queue, Takes};
 use responses::jobs::{Accepted, Job};
+use responses::options::JobParameters;
 
 type Answer = Result<Response, Problem>;
 
@@ -241,6 +242,8 @@ async fn takes(http: &HttpState, feature_level: u32) -> Takes {
         height: known(model.height),
         steps: known(model.steps),
         loras: model.loras,
+        parameters: JobParameters::new(options::basic(), feature_level),
+        options: JobParameters::new(options::named(), feature_level),
     }
 }
 

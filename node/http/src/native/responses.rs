@@ -67,6 +67,7 @@ pub(crate) mod cluster;
 pub(crate) mod inventory;
 pub(crate) mod jobs;
 pub(crate) mod models;
+pub(crate) mod options;
 pub(crate) mod usage;
 
 /// The top-level responses. The types that they contain are collected automatically.

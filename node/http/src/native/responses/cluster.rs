@@ -1,5 +1,6 @@
 //! The cluster, its queue and its regions.
 
+use super::options::{JobParameter, JobParameters};
 use super::{Moment, list, non_empty, wire};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -56,6 +57,12 @@ pub(crate) struct Takes {
     pub(crate) model: Option<String>,
     /// The name of each registered version, by its label
     pub(crate) version_names: BTreeMap<String, String>,
+    /// The basic numeric parameters, by name. A request calls images count
+    #[schema(value_type = BTreeMap<String, JobParameter>)]
+    pub(crate) parameters: JobParameters,
+    /// The sampling, ControlNet and upscale options, by name
+    #[schema(value_type = BTreeMap<String, JobParameter>)]
+    pub(crate) options: JobParameters,
 }
 
 responses! {

@@ -9,7 +9,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 use std::collections::BTreeMap;
-use utoipa::ToSchema;
+use utoipa::openapi::{RefOr, Schema};
+use utoipa::{PartialSchema, ToSchema};
 
 string_enum! { Phase from wire::Phase {
     Queued, Leased as "running", Succeeded, Failed, Cancelled, Unspecified as "unknown",
@@ -24,11 +25,11 @@ struct Mask(Option<String>);
 struct Stage(String);
 
 responses! {
-    Job(job: &wire::Job, params: &wire::TextToImage, links: &Links) {
+    JobFields(job: &wire::Job, params: &wire::TextToImage, links: &Links) {
         id: String = job.job_id.clone(),
         phase: Phase = job.phase().into(),
         prompt: String = params.prompt.clone(),
-        /// 0: the model's default
+        /// Of the first pass; 0: the model's default
         width: u32 = params.width,
         /// As width
         height: u32 = params.height,
@@ -94,27 +95,6 @@ responses! {
         strength: f64 =
             params.source.as_ref().filter(|_| !options::skips_first_pass(params)).map(strength_of),
         mask: Mask = params.source.as_ref().map(|it| Mask(non_empty(&it.mask))),
-        /// Absent: euler. This and the following options are as in the request
-        sampler: String = option(params, "sampler"),
-        scheduler: String = option(params, "scheduler"),
-        shift: f64 = option(params, "shift"),
-        /// Absent: philox
-        noise: String = option(params, "noise"),
-        control: String = option(params, "control"),
-        control_start: f64 = option(params, "control_start"),
-        control_end: f64 = option(params, "control_end"),
-        control_preprocess: String = option(params, "control_preprocess"),
-        canny_low: u32 = option(params, "canny_low"),
-        canny_high: u32 = option(params, "canny_high"),
-        /// width and height are those of the first pass
-        upscale: f64 = option(params, "upscale"),
-        upscale_width: u32 = option(params, "upscale_width"),
-        upscale_height: u32 = option(params, "upscale_height"),
-        upscale_strength: f64 = option(params, "upscale_strength"),
-        upscale_steps: u32 = option(params, "upscale_steps"),
-        upscale_sampler: String = option(params, "upscale_sampler"),
-        upscale_scheduler: String = option(params, "upscale_scheduler"),
-        upscale_control: String = option(params, "upscale_control"),
         /// Digest of the control image, before preprocessing
         control_image: String = params.control.as_ref().and_then(|it| non_empty(&it.image)),
         /// The BLAKE3 of the file of each ControlNet that the job uses, by name
@@ -212,7 +192,36 @@ responses! {
     };
 }
 
+/// A job's fields, and the options that it has.
+#[derive(Serialize)]
+pub(crate) struct Job {
+    #[serde(flatten)]
+    fields: JobFields,
+    #[serde(flatten)]
+    options: serde_json::Map<String, serde_json::Value>,
+}
+
+impl PartialSchema for Job {
+    fn schema() -> RefOr<Schema> {
+        let mut schema = JobFields::schema();
+        if let RefOr::T(Schema::Object(object)) = &mut schema {
+            object.properties.extend(super::options::properties());
+        }
+        schema
+    }
+}
+
+impl ToSchema for Job {
+    fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
+        JobFields::schemas(schemas);
+    }
+}
+
 impl Job {
+    pub(crate) fn new(job: &wire::Job, params: &wire::TextToImage, links: &Links) -> Job {
+        Job { fields: JobFields::new(job, params, links), options: super::options::of_job(params) }
+    }
+
     /// The images of a job whose id leads to another tenant's job are linked by their digests.
     fn kept(page: &atelier_api::KeptJobs, job: &wire::Job, links: &Links) -> Job {
         let mut kept = Job::new(job, &picture_of(job), links);
@@ -221,20 +230,17 @@ impl Job {
             .iter()
             .any(|(id, tenant)| *tenant == job.tenant && id.to_string() == job.job_id)
         {
-            kept.images.iter_mut().for_each(|image| image.url.clone_from(&image.artifact_url));
+            kept.fields.images.iter_mut().for_each(|image| image.url.clone_from(&image.artifact_url));
         }
         kept
     }
 
     pub(crate) fn with_events_url(job: &wire::Job, links: &Links) -> Job {
-        let events_url = Some(links.public(&format!("/api/v1/jobs/{}/events", job.job_id)));
-        Job { events_url, ..Job::new(job, &picture_of(job), links) }
+        let mut linked = Job::new(job, &picture_of(job), links);
+        let path = format!("/api/v1/jobs/{}/events", job.job_id);
+        linked.fields.events_url = Some(links.public(&path));
+        linked
     }
-}
-
-fn option<T: serde::de::DeserializeOwned>(params: &wire::TextToImage, name: &str) -> Option<T> {
-    let (_, value) = options::values(params).into_iter().find(|(own, _)| *own == name)?;
-    serde_json::from_value(value).ok()
 }
 
 fn lora_digests(params: &wire::TextToImage) -> Option<BTreeMap<String, String>> {
