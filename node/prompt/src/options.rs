@@ -16,8 +16,8 @@ pub use names::{Choice, NOISES, PREPROCESSORS, SAMPLERS, SCHEDULERS, find, label
 pub use parameter::{Group, Parameter, Values};
 pub use rules::{are_set, controls, controls_mut, normalize, output_size, skips_first_pass};
 pub use table::{
-    GUIDANCE_MAX, IMAGES_MAX, LORA_WEIGHT_MAX, PRIORITY_MAX, SIDE_MULTIPLE, SIDES, STEPS_MAX, STRENGTH_MIN,
-    UPSCALE_STRENGTH_MIN,
+    GUIDANCE_MAX, IMAGES_MAX, LORA_WEIGHT_MAX, PRIORITY_MAX, SIDE_MULTIPLE, SIDES, STEPS_MAX,
+    STRENGTH_MIN, UPSCALE_STRENGTH_MIN,
 };
 
 use atelier_proto::client::v1 as wire;

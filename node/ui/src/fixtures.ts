@@ -1,5 +1,6 @@
 /** Jobs and members for tests: whole ones, of which a test says what matters to it. */
 
+import { BUILT_TABLE } from "./draw/table";
 import type { Cluster, Job, Member, Progress, Queue, Takes } from "./wire";
 
 export function job(changes: Partial<Job> = {}): Job {
@@ -38,6 +39,7 @@ export function takes(changes: Partial<Takes> = {}): Takes {
     image: true, guidance: false, keep: false, width: null, height: null, steps: null, loras: [],
     samplers: ["euler"], schedulers: ["linear"], controlnets: [], controlnet_digests: {},
     upscale: false, noise: "philox", paused: false, retention_age_s: 0, retention_jobs: 0, model: null, version_names: {},
+    ...BUILT_TABLE,
     ...changes,
   };
 }

@@ -40,7 +40,9 @@ pub(super) static BASIC: &[Parameter] = &[
     Parameter::new(InputImage, "strength", Values::Number(STRENGTH_MIN..=1.0))
         .help("How much of the input image is changed")
         .or("0.6"),
-    Parameter::new(Basic, "priority", Values::Integer(0..=PRIORITY_MAX as u32)).help("9 is the highest").or("5"),
+    Parameter::new(Basic, "priority", Values::Integer(0..=PRIORITY_MAX as u32))
+        .help("9 is the highest")
+        .or("5"),
     Parameter::new(Basic, "lora_weight", Values::Number(-LORA_WEIGHT_MAX..=LORA_WEIGHT_MAX))
         .help("The weight of a LoRA; not 0")
         .or("1"),

@@ -8,23 +8,31 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import { t } from "../texts";
-import {
-  ADVANCED_DEFAULTS,
-  type AdvancedField,
-  CHOICES,
-  type ChoiceName,
-  isUpscaleOnly,
-  type NumberName,
-  RANGES,
-} from "./advanced";
-import { displayName } from "./advanced-text";
+import { type AdvancedField, isUpscaleOnly, LISTS, type ListName } from "./advanced";
 import { chooseControlImage, control } from "./control-image";
 import { Field, NumberField } from "./fields";
 import { change, fillings, form } from "./form-state";
 import type { Faults } from "./order";
 import { source } from "./source";
 import { Chosen, ImageInput } from "./source-field";
+import {
+  defaultOf,
+  displayValue,
+  type Group,
+  labelOf,
+  type OptionName,
+  parameter,
+  plainOptions,
+  rangeOf,
+} from "./table";
 import { takes } from "./takes";
+
+/** What the arrow keys add to a number that need not be whole. */
+const INCREMENTS: Partial<Record<OptionName, number>> = {
+  shift: 0.1,
+  upscale: 0.25,
+  upscale_strength: 0.01,
+};
 
 interface Props {
   faults: Faults;
@@ -41,20 +49,21 @@ export function AdvancedSections({ faults }: Props) {
 }
 
 function Sampling({ faults }: Props) {
-  const { sampler, scheduler, shift, noise } = form.value;
-  const usualNoise = takes.value.noise || "philox";
+  const { sampler, scheduler, noise } = form.value;
+  const usualNoise = takes.value.noise || defaultOf("noise");
   const hasFirstPass = !isUpscaleOnly(form.value, source.value !== null);
   const changed = [
-    hasFirstPass && sampler !== ADVANCED_DEFAULTS.sampler && displayName(sampler),
-    hasFirstPass && scheduler !== ADVANCED_DEFAULTS.scheduler && displayName(scheduler),
-    shift !== "" && `${t.value.shift} ${shift}`,
+    hasFirstPass && sampler !== defaultOf("sampler") && displayValue("sampler", sampler),
+    hasFirstPass && scheduler !== defaultOf("scheduler") && displayValue("scheduler", scheduler),
+    ...plainOptions("Sampling")
+      .filter(isChanged)
+      .map((name) => `${labelOf(t.value, name)} ${form.value[name]}`),
     noise !== usualNoise && noise,
   ];
   const summary = changed.filter(Boolean).join(t.value.comma);
   const noises: Choice[] = [
     ["", t.value.noiseDefault(usualNoise)],
-    ["philox", "philox"],
-    ["torch", "torch"],
+    ...(parameter("noise").choices ?? []).map(({ name }): Choice => [name, name]),
   ];
   return (
     <Section title={t.value.sampling} summary={summary} offered={takes.value.samplers.length > 1}>
@@ -65,7 +74,7 @@ function Sampling({ faults }: Props) {
         </div>
       )}
       <div class="fields">
-        <RangeField name="shift" faults={faults} placeholder={t.value.stepsDefault} />
+        <OptionFields names={offered("Sampling")} faults={faults} />
         <SelectField name="noise" choices={noises} faults={faults} />
       </div>
       <p class="hint">{t.value.noiseHint}</p>
@@ -75,20 +84,23 @@ function Sampling({ faults }: Props) {
 
 function Control({ faults }: Props) {
   const { control: name, control_preprocess: preprocess } = form.value;
-  const preprocessors: Choice[] = [
-    ["none", t.value.choiceNone],
-    ["canny", t.value.canny],
-  ];
+  const labels: Record<string, string> = { none: t.value.choiceNone, canny: t.value.canny };
+  const preprocessors = choicesOf("control_preprocess").map(
+    ([it, label]): Choice => [it, labels[it] ?? label],
+  );
   return (
     <Section title="ControlNet" summary={name} offered={takes.value.controlnets.length > 0}>
       <ListField name="control" faults={faults} />
       {name !== "" && (
         <>
           <ControlImageField fault={faults.control_image} />
-          <RangeFields names={["control_scale", "control_start", "control_end"]} faults={faults} />
+          <div class="fields">
+            <RangeField name="control" field="control_scale" faults={faults} />
+            <OptionFields names={offered("ControlNet")} faults={faults} />
+          </div>
           <SelectField name="control_preprocess" choices={preprocessors} faults={faults} />
           {preprocess === "canny" && (
-            <RangeFields names={["canny_low", "canny_high"]} faults={faults} />
+            <OptionRow names={["canny_low", "canny_high"]} faults={faults} />
           )}
         </>
       )}
@@ -134,7 +146,8 @@ function Upscaling({ faults }: Props) {
     ["factor", t.value.upscaleByFactor],
     ["size", t.value.upscaleToSize],
   ];
-  const target: NumberName[] = by === "size" ? ["upscale_width", "upscale_height"] : ["upscale"];
+  const plain = offered("Upscaling");
+  const target: OptionName[] = by === "size" ? ["upscale_width", "upscale_height"] : ["upscale"];
   const hasTile = takes.value.controlnets.length > 0 || upscale_control !== "";
   return (
     <Section title={t.value.upscaling} summary={summary} offered={takes.value.upscale}>
@@ -142,16 +155,15 @@ function Upscaling({ faults }: Props) {
       {by !== "" && (
         <>
           {source.value && <UpscaleOnlyField fault={faults.upscale_only} />}
-          <RangeFields names={target} faults={faults} />
-          <RangeFields names={["upscale_strength", "upscale_steps"]} faults={faults} />
-          <div class="fields">
-            <ListField name="upscale_sampler" faults={faults} />
-            <ListField name="upscale_scheduler" faults={faults} />
-          </div>
+          <OptionRow names={target} faults={faults} />
+          <OptionRow names={plain.filter((name) => !parameter(name).choices)} faults={faults} />
+          <OptionRow names={plain.filter((name) => parameter(name).choices)} faults={faults} />
           {hasTile && (
             <div class="fields">
               <ListField name="upscale_control" faults={faults} />
-              {upscale_control && <RangeField name="upscale_control_scale" faults={faults} />}
+              {upscale_control && (
+                <RangeField name="upscale_control" field="upscale_control_scale" faults={faults} />
+              )}
             </div>
           )}
         </>
@@ -208,7 +220,7 @@ function Section({ title, summary, offered, children }: SectionProps) {
 type Choice = [value: string, label: string];
 
 interface SelectProps extends Props {
-  name: Exclude<AdvancedField, NumberName>;
+  name: OptionName | "upscale_by";
   choices: Choice[];
 }
 
@@ -216,7 +228,7 @@ function SelectField({ name, choices, faults }: SelectProps) {
   const value = form.value[name];
   const isListed = choices.some(([choice]) => choice === value);
   return (
-    <Field name={name} label={t.value[name]} fault={faults[name]}>
+    <Field name={name} label={labelOf(t.value, name)} fault={faults[name]}>
       <select
         id={name}
         value={value}
@@ -230,7 +242,9 @@ function SelectField({ name, choices, faults }: SelectProps) {
           </option>
         ))}
         {!isListed && (
-          <option value={value}>{t.value.choiceUnavailable(displayName(value))}</option>
+          <option value={value}>
+            {t.value.choiceUnavailable(name === "upscale_by" ? value : displayValue(name, value))}
+          </option>
         )}
       </select>
     </Field>
@@ -238,41 +252,63 @@ function SelectField({ name, choices, faults }: SelectProps) {
 }
 
 /** A choice among the samplers, schedules or ControlNets that the cluster lists. */
-function ListField({ name, faults }: Props & { name: ChoiceName }) {
-  const names = takes.value[CHOICES[name]];
-  const choices: Choice[] =
-    CHOICES[name] === "controlnets"
-      ? [["", t.value.choiceNone], ...names.map((it): Choice => [it, it])]
-      : names.map((it) => [it, displayName(it)]);
+function ListField({ name, faults }: Props & { name: ListName }) {
+  const choices = takes.value[LISTS[name]].map((it): Choice => [it, displayValue(name, it)]);
+  if (LISTS[name] === "controlnets") choices.unshift(["", t.value.choiceNone]);
   return <SelectField name={name} choices={choices} faults={faults} />;
 }
 
-function RangeFields({ names, faults }: Props & { names: NumberName[] }) {
+function choicesOf(name: OptionName): Choice[] {
+  return (parameter(name).choices ?? []).map((choice) => [choice.name, choice.label]);
+}
+
+function isChanged(name: OptionName): boolean {
+  return Boolean(form.value[name]) && form.value[name] !== defaultOf(name);
+}
+
+/** Lists the plain options that the cluster supports or that hold a value. */
+function offered(group: Group): OptionName[] {
+  return plainOptions(group).filter((name) => parameter(name).available || isChanged(name));
+}
+
+function OptionRow(props: Props & { names: OptionName[] }) {
   return (
     <div class="fields">
-      {names.map((name) => (
-        <RangeField key={name} name={name} faults={faults} />
-      ))}
+      <OptionFields {...props} />
     </div>
   );
 }
 
+function OptionFields({ names, faults }: Props & { names: OptionName[] }) {
+  return names.map((name) =>
+    parameter(name).choices ? (
+      <SelectField key={name} name={name} choices={choicesOf(name)} faults={faults} />
+    ) : (
+      <RangeField key={name} name={name} faults={faults} />
+    ),
+  );
+}
+
+/** An option's number. That of a ControlNet is its scale, which has a field of its own. */
 function RangeField({
   name,
+  field = name,
   faults,
-  placeholder,
-}: Props & { name: NumberName; placeholder?: string }) {
-  const { least, most, step, fallback } = RANGES[name];
+}: Props & { name: OptionName; field?: AdvancedField }) {
+  const { least, most } = rangeOf(name);
+  const { value_type, multiple_of = 1 } = parameter(name);
+  const step = value_type === "integer" ? multiple_of : (INCREMENTS[name] ?? 0.05);
+  const usual = name === "shift" ? t.value.stepsDefault : defaultOf(name);
   return (
     <NumberField
-      name={name}
-      label={t.value[name]}
+      name={field}
+      label={labelOf(t.value, field)}
       // The arrow keys count steps from the minimum.
-      least={least < step ? 0 : least}
+      least={least > 0 && least < step ? 0 : least}
       most={most}
       step={step}
-      placeholder={placeholder ?? String(fallback ?? "")}
-      fault={faults[name]}
+      placeholder={field === name ? usual : "1"}
+      fault={faults[field]}
     />
   );
 }

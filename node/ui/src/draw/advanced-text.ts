@@ -1,33 +1,15 @@
 /** Sampling, ControlNet and upscaling as the pairs of a PNG's `parameters` text. Pure. */
 
 import type { Job } from "../wire";
-import { type Advanced, advancedOfJob, NO_ADVANCED, splitControl } from "./advanced";
-
-/** The names that stable-diffusion-webui uses, by the API's. */
-const SAMPLERS = new Map([
-  ["euler", "Euler"],
-  ["res_multistep", "Res Multistep"],
-  ["dpmpp_2m", "DPM++ 2M"],
-  ["dpmpp_2m_sde", "DPM++ 2M SDE"],
-  ["euler_ancestral", "Euler a"],
-  ["lcm", "LCM"],
-]);
-const SCHEDULERS = new Map([
-  ["linear", "Linear"],
-  ["simple", "Simple"],
-  ["beta", "Beta"],
-  ["beta57", "Beta57"],
-  ["sgm_uniform", "SGM Uniform"],
-]);
-const PREPROCESSORS = new Map([
-  ["none", "None"],
-  ["canny", "Canny"],
-]);
-
-/** Returns the display name of a sampler or schedule. */
-export function displayName(name: string): string {
-  return SAMPLERS.get(name) ?? SCHEDULERS.get(name) ?? name;
-}
+import { type Advanced, advancedOfJob, noAdvanced, splitControl } from "./advanced";
+import {
+  defaultOf,
+  displayValue,
+  type OptionName,
+  optionNames,
+  parameter,
+  plainOptions,
+} from "./table";
 
 type Pairs = Record<string, string | undefined>;
 
@@ -40,30 +22,24 @@ export interface Imported {
 /** Reads the pairs. Numbers are copied unchecked: the form reports one that is out of range. */
 export function importAdvanced(pairs: Pairs): Imported {
   const unsupported: string[] = [];
-  const named = (key: string, names: Map<string, string>, fallback: string) => {
+  const fields = noAdvanced();
+  const read = (name: OptionName, fallback = fields[name]) => {
+    const { choices, infotext_key: key = name } = parameter(name);
+    if (!choices) return pairs[key] ?? "";
     // ComfyUI's `_gpu` variant differs only in where it generates its noise.
     const text = pairs[key]?.toLowerCase().replace(/_gpu$/, "") ?? "";
     if (text === "" || text.startsWith("use same ")) return fallback;
-    if (text === "automatic" && names === SCHEDULERS) return "linear";
-    const found = [...names].find(([name, shown]) => text === name || text === shown.toLowerCase());
+    if (text === "automatic" && name.endsWith("scheduler")) return defaultOf("scheduler");
+    const found = choices.find((it) => text === it.name || text === it.label.toLowerCase());
     if (!found) unsupported.push(`${key}: ${pairs[key]}`);
-    return found?.[0] ?? fallback;
+    return found?.name ?? fallback;
   };
-  const [control, control_scale] = splitControl(pairs.ControlNet);
-  const fields: Advanced = {
-    ...NO_ADVANCED,
-    sampler: named("Sampler", SAMPLERS, "euler"),
-    scheduler: named("Schedule type", SCHEDULERS, "linear"),
-    shift: pairs.Shift ?? "",
-    noise: pairs.RNG === "CPU" ? "torch" : "philox",
-    control,
-    control_scale,
-    control_start: pairs["ControlNet start"] ?? "",
-    control_end: pairs["ControlNet end"] ?? "",
-    control_preprocess: named("ControlNet preprocessor", PREPROCESSORS, "none"),
-    canny_low: pairs["Canny low"] ?? "",
-    canny_high: pairs["Canny high"] ?? "",
-  };
+  for (const name of [...optionNames("Sampling"), ...optionNames("ControlNet")]) {
+    if (name !== "noise") fields[name] = read(name);
+  }
+  // The webui also names generators that this one does not have.
+  fields.noise = pairs.RNG === "CPU" ? "torch" : "philox";
+  [fields.control, fields.control_scale] = splitControl(fields.control);
   // The webui's ControlNet extension writes its units in a format of its own.
   unsupported.push(...Object.keys(pairs).filter((key) => /^ControlNet \d+$/.test(key)));
   const size = /^(\d+)x(\d+)$/.exec(pairs["Hires resize"] ?? "");
@@ -76,12 +52,16 @@ export function importAdvanced(pairs: Pairs): Imported {
   } else {
     return { fields, unsupported };
   }
-  fields.upscale_strength = pairs["Hires denoising strength"] ?? pairs["Denoising strength"] ?? "";
+  // What the second pass leaves open is as in the first.
+  const first: Partial<Record<OptionName, string>> = {
+    upscale_sampler: fields.sampler,
+    upscale_scheduler: fields.scheduler,
+  };
+  for (const name of plainOptions("Upscaling")) fields[name] = read(name, first[name]);
+  fields.upscale_strength ||= pairs["Denoising strength"] ?? "";
   fields.upscale_only = pairs["Denoising strength"] === "0" && "Hires denoising strength" in pairs;
-  fields.upscale_steps = (Number(pairs["Hires steps"]) ? pairs["Hires steps"] : pairs.Steps) ?? "";
-  fields.upscale_sampler = named("Hires sampler", SAMPLERS, fields.sampler);
-  fields.upscale_scheduler = named("Hires schedule type", SCHEDULERS, fields.scheduler);
-  [fields.upscale_control, fields.upscale_control_scale] = splitControl(pairs["Hires ControlNet"]);
+  if (!Number(fields.upscale_steps)) fields.upscale_steps = pairs.Steps ?? "";
+  [fields.upscale_control, fields.upscale_control_scale] = splitControl(read("upscale_control"));
   return { fields, unsupported };
 }
 
@@ -99,28 +79,25 @@ export function isOfTwoJobs(pairs: Pairs): boolean {
 
 /** Returns a job's pairs from `RNG` on, as `Key: value`. `size` is that of its images. */
 export function advancedPairs(job: Job, size: { width: number; height: number }): string[] {
-  const fields = advancedOfJob(job);
-  const pairs: Record<string, string | number | undefined> = {
-    RNG: job.noise === "torch" ? "CPU" : undefined,
-    "Denoising strength": fields.upscale_only ? 0 : job.strength,
-    Shift: job.shift,
-    ControlNet: job.control,
-    "ControlNet start": job.control_start,
-    "ControlNet end": job.control_end,
-    "ControlNet preprocessor": job.control_preprocess,
-    "Canny low": job.canny_low,
-    "Canny high": job.canny_high,
+  const pairOf = (name: OptionName): [string, string | number | undefined] => {
+    const value = job[name];
+    const { infotext_key: key = name } = parameter(name);
+    if (name === "upscale" || name === "upscale_width") {
+      return ["Hires resize", value && `${size.width}x${size.height}`];
+    }
+    if (name === "upscale_strength" && !job.image) return ["Denoising strength", value];
+    return [key, value && displayValue(name, String(value))];
   };
-  const upscale = fields.upscale_by !== "" && {
-    "Hires resize": `${size.width}x${size.height}`,
-    [job.image ? "Hires denoising strength" : "Denoising strength"]: job.upscale_strength,
-    "Hires steps": job.upscale_steps,
-    "Hires sampler": displayName(fields.upscale_sampler),
-    "Hires schedule type": displayName(fields.upscale_scheduler),
-    "Hires ControlNet": job.upscale_control,
-  };
+  const elsewhere = ["sampler", "scheduler", "noise", "upscale_height"];
+  const pairs = [
+    pairOf("noise"),
+    ["Denoising strength", advancedOfJob(job).upscale_only ? 0 : job.strength],
+    ...optionNames()
+      .filter((name) => !elsewhere.includes(name))
+      .map(pairOf),
+  ];
   const quoted = (text: string) => (/[,:"\n]/.test(text) ? JSON.stringify(text) : text);
-  return [...Object.entries(pairs), ...Object.entries(upscale || {})]
+  return pairs
     .filter(([, value]) => value !== undefined)
     .map(([key, value]) => `${key}: ${quoted(String(value))}`);
 }

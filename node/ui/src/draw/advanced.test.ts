@@ -1,10 +1,12 @@
-import { expect, it } from "vitest";
+import { expect, it, onTestFinished } from "vitest";
 import { job, takes } from "../fixtures";
 import { en } from "../texts/en";
+import { parameterRows } from "../viewer/parameter-rows";
 import { upscaleFactorFor } from "./advanced";
 import { importAdvanced } from "./advanced-text";
 import { type Besides, EMPTY, type Form, formFrom, formOf, orderOf } from "./order";
 import { fromJob, fromPng, infotext } from "./parameters";
+import { BUILT_TABLE, parameter, table } from "./table";
 
 const current = takes({
   samplers: ["euler", "res_multistep", "dpmpp_2m_sde", "lcm"],
@@ -170,4 +172,21 @@ it("an import lists what it cannot apply", () => {
     "ControlNet 0",
     "Hires sampler: DDIM",
   ]);
+});
+
+it("an option that only the node knows is reused, checked, shown and imported", () => {
+  const grain = { ...parameter("shift"), minimum: 0, maximum: 2, infotext_key: "Grain" };
+  table.value = { ...BUILT_TABLE, options: { ...BUILT_TABLE.options, grain } };
+  onTestFinished(() => {
+    table.value = BUILT_TABLE;
+  });
+  const grainy = { ...job(), grain: 1.5 };
+  expect(read(fromJob(grainy, 0)).order).toMatchObject({ grain: 1.5 });
+  expect(read({ ...fromJob(grainy, 0), ...fromJob(job(), 0) }).order).not.toHaveProperty("grain");
+  expect(parameterRows({ job: grainy }, en, current)).toContainEqual({
+    label: "grain",
+    value: "1.5",
+  });
+  expect(infotext(grainy, 0, 64, 64, "")).toContain("Grain: 1.5");
+  expect(read(imported({ Grain: "3" })).faults).toEqual({ grain: en.faultNumber("grain", 0, 2) });
 });

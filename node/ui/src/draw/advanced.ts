@@ -5,86 +5,51 @@
 
 import type { Texts } from "../texts/en";
 import type { Job, Order, Takes } from "../wire";
+import {
+  defaultOf,
+  type Group,
+  labelOf,
+  type OptionName,
+  optionNames,
+  parameter,
+  plainOptions,
+  rangeOf,
+} from "./table";
+
+type ControlName = "control" | "upscale_control";
+/** `upscale_by` is "", "factor" or "size". */
+export type AdvancedField = OptionName | `${ControlName}_scale` | "upscale_by";
 
 /** Every field as typed. An empty field is left out of the request. */
-export const ADVANCED_DEFAULTS = {
-  sampler: "euler",
-  scheduler: "linear",
-  shift: "",
-  noise: "",
-  control: "",
-  control_scale: "",
-  control_start: "",
-  control_end: "",
-  control_preprocess: "none",
-  canny_low: "",
-  canny_high: "",
-  /** "", "factor" or "size". */
-  upscale_by: "",
-  upscale: "2",
-  upscale_width: "",
-  upscale_height: "",
-  upscale_strength: "",
-  upscale_steps: "",
-  upscale_sampler: "dpmpp_2m_sde",
-  upscale_scheduler: "beta",
-  upscale_control: "",
-  upscale_control_scale: "",
-};
-
-export type AdvancedField = keyof typeof ADVANCED_DEFAULTS;
-
 export interface Advanced extends Record<AdvancedField, string> {
   /** Upscales the input image itself, without a first pass. */
   upscale_only: boolean;
 }
 
-export const NO_ADVANCED: Advanced = { ...ADVANCED_DEFAULTS, upscale_only: false };
-export const ADVANCED_FIELDS = Object.keys(ADVANCED_DEFAULTS) as AdvancedField[];
-
-export const UPSCALE_SIDE_MAX = 2_048;
-
-interface Range {
-  least: number;
-  most: number;
-  /** The increment of the input. With 1 or more, only integers are valid. */
-  step: number;
-  /** What the server uses for an empty field. */
-  fallback?: number;
+/** Returns the fields of a request without options. */
+export function noAdvanced(): Advanced {
+  const initial = (name: OptionName) => [name, parameter(name).choices ? defaultOf(name) : ""];
+  return {
+    ...Object.fromEntries(optionNames().map(initial)),
+    // The cluster decides the default noise.
+    noise: "",
+    control_scale: "",
+    upscale_by: "",
+    upscale: "2",
+    upscale_control_scale: "",
+    upscale_only: false,
+  };
 }
 
-const SCALE = { least: 0.01, most: 4, step: 0.05, fallback: 1 };
-const UPSCALED_SIDE = { least: 64, most: UPSCALE_SIDE_MAX, step: 16 };
-
-const ranges = {
-  shift: { least: 0.1, most: 20, step: 0.1 },
-  control_scale: SCALE,
-  control_start: { least: 0, most: 1, step: 0.05, fallback: 0 },
-  control_end: { least: 0.01, most: 1, step: 0.05, fallback: 1 },
-  canny_low: { least: 1, most: 255, step: 1, fallback: 100 },
-  canny_high: { least: 1, most: 255, step: 1, fallback: 200 },
-  upscale: { least: 1, most: 4, step: 0.25 },
-  upscale_width: UPSCALED_SIDE,
-  upscale_height: UPSCALED_SIDE,
-  upscale_strength: { least: 0.05, most: 1, step: 0.01, fallback: 0.33 },
-  upscale_steps: { least: 1, most: 50, step: 1, fallback: 5 },
-  upscale_control_scale: SCALE,
-};
-
-export type NumberName = keyof typeof ranges;
-export const RANGES: Record<NumberName, Range> = ranges;
-
-/** The fields whose choices the cluster lists, and where. */
-export const CHOICES = {
+/** The fields whose choices depend on the cluster, and where it lists them. */
+export const LISTS = {
   sampler: "samplers",
   scheduler: "schedulers",
   control: "controlnets",
-  upscale_sampler: "samplers",
-  upscale_scheduler: "schedulers",
   upscale_control: "controlnets",
 } as const;
 
-export type ChoiceName = keyof typeof CHOICES;
+export type ListName = keyof typeof LISTS;
 
 export type AdvancedFaults = Partial<Record<keyof Advanced | "control_image", string>>;
 
@@ -105,9 +70,8 @@ export function splitControl(text = ""): [name: string, scale: string] {
 
 /** Copies the fields of a job or of a request. */
 export function advancedOf(from: Job | Order, hasSource: boolean): Advanced {
-  const values: Partial<Record<AdvancedField, string | number>> = from;
-  const fields = { ...NO_ADVANCED };
-  for (const name of ADVANCED_FIELDS) fields[name] = String(values[name] ?? fields[name]);
+  const fields = noAdvanced();
+  for (const name of optionNames()) fields[name] = String(from[name] ?? fields[name]);
   [fields.control, fields.control_scale] = splitControl(from.control);
   [fields.upscale_control, fields.upscale_control_scale] = splitControl(from.upscale_control);
   if (from.upscale) fields.upscale_by = "factor";
@@ -119,7 +83,7 @@ export function advancedOf(from: Job | Order, hasSource: boolean): Advanced {
 
 /** Copies the fields of a job. Its absent `noise` is philox, whatever the cluster's default is. */
 export function advancedOfJob(job: Job): Advanced {
-  return { ...advancedOf(job, job.image !== undefined), noise: job.noise ?? "philox" };
+  return { ...advancedOf(job, job.image !== undefined), noise: job.noise ?? defaultOf("noise") };
 }
 
 export function isUpscaleOnly(fields: Advanced, hasSource: boolean): boolean {
@@ -128,7 +92,7 @@ export function isUpscaleOnly(fields: Advanced, hasSource: boolean): boolean {
 
 /** Returns 2, or the largest factor below it that fits. It is 1 if the image cannot grow. */
 export function upscaleFactorFor(width: number, height: number): number {
-  const fits = Math.floor((UPSCALE_SIDE_MAX / Math.max(width, height)) * 100) / 100;
+  const fits = Math.floor((rangeOf("upscale_width").most / Math.max(width, height)) * 100) / 100;
   return Math.max(1, Math.min(2, fits));
 }
 
@@ -158,10 +122,10 @@ class Reader {
 
   sampling(): void {
     if (!isUpscaleOnly(this.fields, this.context.source)) {
-      this.choice("sampler");
-      this.choice("scheduler");
+      this.listed("sampler");
+      this.listed("scheduler");
     }
-    this.numbers("shift");
+    this.plain("Sampling");
     const { noise } = this.fields;
     // An older node does not know the field, and always uses philox.
     const isImplied = noise === "philox" && this.context.takes?.noise === "";
@@ -172,10 +136,12 @@ class Reader {
     const { source, mask, controlImage } = this.context;
     this.controlNet("control");
     if (!controlImage && !(source && mask)) this.faults.control_image = this.t.faultControlImage;
-    this.numbers("control_start", "control_end");
+    this.plain("ControlNet");
     if (!controlImage) return;
     this.order.control_preprocess = this.fields.control_preprocess;
-    if (this.fields.control_preprocess === "canny") this.numbers("canny_low", "canny_high");
+    if (this.fields.control_preprocess !== "canny") return;
+    this.optional("canny_low");
+    this.optional("canny_high");
   }
 
   upscaling(): void {
@@ -189,42 +155,46 @@ class Reader {
       const value = this.number(name);
       if (value !== undefined) this.order[name] = value;
     }
-    this.numbers("upscale_strength", "upscale_steps");
-    this.choice("upscale_sampler");
-    this.choice("upscale_scheduler");
+    this.plain("Upscaling");
     if (fields.upscale_control !== "") this.controlNet("upscale_control");
   }
 
-  private choice(name: ChoiceName): void {
+  private plain(group: Group): void {
+    for (const name of plainOptions(group)) this.optional(name);
+  }
+
+  private optional(name: OptionName): void {
+    const text = this.fields[name] ?? "";
+    if (text.trim() === "") return;
+    if (!parameter(name).choices) {
+      const value = this.number(name);
+      if (value !== undefined) this.order[name] = value;
+    } else if (text !== defaultOf(name)) this.order[name] = text;
+  }
+
+  private listed(name: ListName): void {
     const value = this.fields[name];
-    if (value === ADVANCED_DEFAULTS[name]) return;
+    if (value === defaultOf(name)) return;
     this.order[name] = value;
-    if (this.context.takes?.[CHOICES[name]].includes(value) === false) {
+    if (this.context.takes?.[LISTS[name]].includes(value) === false) {
       this.faults[name] = this.t.faultUnavailable(this.t[name], value);
     }
   }
 
-  private controlNet(name: "control" | "upscale_control"): void {
-    this.choice(name);
+  private controlNet(name: ControlName): void {
+    this.listed(name);
     const scale = `${name}_scale` as const;
-    if (this.fields[scale].trim() !== "") this.order[name] += `:${this.number(scale)}`;
+    if (this.fields[scale].trim() !== "") this.order[name] += `:${this.number(name, scale)}`;
   }
 
-  /** Reads optional numbers. */
-  private numbers(...names: NumberName[]): void {
-    for (const name of names) {
-      const value = this.fields[name].trim() === "" ? undefined : this.number(name);
-      if (value !== undefined) this.order[name] = value;
-    }
-  }
-
-  /** Returns a valid number, or records a fault. */
-  private number(name: NumberName): number | undefined {
-    const { least, most, step } = RANGES[name];
-    const value = Number(this.fields[name]);
-    if (value >= least && value <= most && (step < 1 || Number.isInteger(value))) return value;
-    const fault = step < 1 ? this.t.faultNumber : this.t.faultRange;
-    this.faults[name] = fault(this.t[name], least, most);
+  /** Returns a field's number if it is in the option's range, or records a fault. */
+  private number(name: OptionName, field: AdvancedField = name): number | undefined {
+    const { least, most } = rangeOf(name);
+    const isWhole = parameter(name).value_type === "integer";
+    const value = Number(this.fields[field]);
+    if (value >= least && value <= most && (!isWhole || Number.isInteger(value))) return value;
+    const fault = isWhole ? this.t.faultRange : this.t.faultNumber;
+    this.faults[field] = fault(labelOf(this.t, field), least, most);
     return undefined;
   }
 }

@@ -1,7 +1,7 @@
 /** Labelled fields of the form, each with a place for its fault. */
 
 import type { ComponentChildren } from "preact";
-import type { NumberName } from "./advanced";
+import type { AdvancedField } from "./advanced";
 import { change, form } from "./form-state";
 
 interface FieldProps {
@@ -24,7 +24,7 @@ export function Field({ name, label, fault, children }: FieldProps) {
 }
 
 interface NumberProps {
-  name: "width" | "height" | "steps" | "count" | "guidance" | NumberName;
+  name: "width" | "height" | "steps" | "count" | "guidance" | AdvancedField;
   label: string;
   least: number;
   most: number;

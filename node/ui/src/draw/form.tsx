@@ -15,13 +15,11 @@ import { showNewResults } from "./current-image";
 import { jobsOfBatch, rows } from "./jobs";
 import { LoraField } from "./lora-field";
 import { orderOf, PRESETS, presetOf, type Faults, type Form } from "./order";
-import {
-  COUNT_MAX, GUIDANCE_MAX, PRIORITY_DEFAULT, PRIORITY_MAX, SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE, STEPS_MAX,
-} from "./parameters";
 import { offer, readPng } from "./received";
 import { SourceField } from "./source-field";
 import { settled, source, type Source } from "./source";
 import { generate } from "./submission";
+import { defaultOf, parameter, rangeOf } from "./table";
 import { takes, takesKnown } from "./takes";
 
 const CUSTOM = "custom";
@@ -92,10 +90,10 @@ export function OrderForm() {
       <SeedField fault={faults.seed} />
       <div class="fields">
         {!isUpscaleOnly(form.value, source.value !== null) && (
-          <NumberField name="steps" label={t.value.steps} least={1} most={STEPS_MAX} fault={faults.steps}
+          <NumberField name="steps" label={t.value.steps} {...rangeOf("steps")} fault={faults.steps}
             placeholder={takes.value.steps ? String(takes.value.steps) : t.value.stepsDefault} />
         )}
-        <NumberField name="count" label={t.value.count} least={1} most={COUNT_MAX} fault={faults.count} />
+        <NumberField name="count" label={t.value.count} {...rangeOf("images")} fault={faults.count} />
         <PriorityField />
       </div>
       <AdvancedSections faults={faults} />
@@ -155,7 +153,7 @@ function GuidanceFields({ faults }: { faults: Faults }) {
           onInput={(event) => change({ negative: event.currentTarget.value })}
         />
       </Field>
-      <NumberField name="guidance" label={t.value.guidance} least={0} most={GUIDANCE_MAX} step={0.5}
+      <NumberField name="guidance" label={t.value.guidance} {...rangeOf("guidance")} step={0.5}
         placeholder={t.value.guidanceDefault} fault={faults.guidance} />
     </>
   );
@@ -165,6 +163,7 @@ function SizeFields({ faults }: { faults: Faults }) {
   const { custom } = form.value;
   const from = source.value;
   const { width, height } = takes.value;
+  const step = parameter("width").multiple_of ?? 1;
   const modelSize = t.value.sizeDefault(width && height ? `${width} × ${height}` : "");
   const unsaid = from ? t.value.sizeOfSource : controlImageInUse() ? t.value.sizeOfControl : modelSize;
   const choose = (chosen: string) => {
@@ -194,10 +193,8 @@ function SizeFields({ faults }: { faults: Faults }) {
       )}
       {custom && (
         <div class="fields">
-          <NumberField name="width" label={t.value.width} least={SIDE_MIN} most={SIDE_MAX} step={SIDE_MULTIPLE}
-            fault={faults.width} />
-          <NumberField name="height" label={t.value.height} least={SIDE_MIN} most={SIDE_MAX} step={SIDE_MULTIPLE}
-            fault={faults.height} />
+          <NumberField name="width" label={t.value.width} {...rangeOf("width")} step={step} fault={faults.width} />
+          <NumberField name="height" label={t.value.height} {...rangeOf("height")} step={step} fault={faults.height} />
         </div>
       )}
     </>
@@ -246,10 +243,11 @@ function SeedField({ fault }: { fault: string | undefined }) {
 }
 
 function PriorityField() {
-  const values = Array.from({ length: PRIORITY_MAX + 1 }, (_, index) => PRIORITY_MAX - index);
+  const { least, most } = rangeOf("priority");
+  const values = Array.from({ length: most - least + 1 }, (_, index) => most - index);
   return (
     <Field name="priority" label={t.value.priority} fault={undefined}>
-      <select id="priority" title={t.value.priorityHint} value={form.value.priority || String(PRIORITY_DEFAULT)}
+      <select id="priority" title={t.value.priorityHint} value={form.value.priority || defaultOf("priority")}
         onChange={(event) => change({ priority: event.currentTarget.value })}>
         {values.map((value) => <option key={value} value={String(value)}>{value}</option>)}
       </select>

@@ -3,7 +3,8 @@
 import { Icon } from "../parts/icon";
 import { t } from "../texts";
 import { change, form } from "./form-state";
-import { addLora, changeLora, LORAS_MAX, type LoraTag, lorasOf, WEIGHT_MAX } from "./loras";
+import { addLora, changeLora, LORAS_MAX, type LoraTag, lorasOf } from "./loras";
+import { rangeOf } from "./table";
 import { takes } from "./takes";
 
 export function LoraField({ fault }: { fault: string | undefined }) {
@@ -51,8 +52,8 @@ function LoraRow({ lora: { name, weight }, index }: { lora: LoraTag; index: numb
       </span>
       <input
         type="number"
-        min={-WEIGHT_MAX}
-        max={WEIGHT_MAX}
+        min={rangeOf("lora_weight").least}
+        max={rangeOf("lora_weight").most}
         step={0.05}
         value={weight}
         aria-label={t.value.loraWeight(name)}

@@ -5,9 +5,9 @@
  */
 
 import type { Texts } from "../texts/en";
+import { rangeOf } from "./table";
 
 export const LORAS_MAX = 4;
-export const WEIGHT_MAX = 10;
 
 /** After an odd number of backslashes, a tag is escaped. */
 const TAG = / ?(?<=(?:^|[^\\])(?:\\\\)*)<lora:([^:>]*)(?::([^>]*))?>/g;
@@ -46,8 +46,11 @@ export function withoutLoras(prompt: string): string {
 /** Returns why the server would reject a prompt's tags. It ignores a tag of weight 0. */
 export function loraFault(prompt: string, t: Texts): string | undefined {
   const tags = lorasOf(prompt);
-  const bad = tags.find(({ weight }) => weight === "" || !(Math.abs(Number(weight)) <= WEIGHT_MAX));
-  if (bad) return t.faultNumber(t.loraWeight(bad.name), -WEIGHT_MAX, WEIGHT_MAX);
+  const { least, most } = rangeOf("lora_weight");
+  const isValid = (weight: string) =>
+    weight !== "" && Number(weight) >= least && Number(weight) <= most;
+  const bad = tags.find(({ weight }) => !isValid(weight));
+  if (bad) return t.faultNumber(t.loraWeight(bad.name), least, most);
   const used = tags.filter(({ weight }) => Number(weight) !== 0);
   return used.length > LORAS_MAX ? t.faultLoraCount(LORAS_MAX) : undefined;
 }

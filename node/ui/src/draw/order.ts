@@ -2,14 +2,10 @@
 
 import type { Texts } from "../texts/en";
 import type { Order } from "../wire";
-import {
-  ADVANCED_FIELDS, advancedOf, isUpscaleOnly, NO_ADVANCED, readAdvanced, type Context,
-} from "./advanced";
+import { advancedOf, isUpscaleOnly, noAdvanced, readAdvanced, type Context } from "./advanced";
 import { loraFault, withoutLoras } from "./loras";
-import {
-  COUNT_MAX, GUIDANCE_MAX, nearestSide, NEGATIVE_BYTES_MAX, PRIORITY_DEFAULT, PRIORITY_MAX, PROMPT_BYTES_MAX, SIDE_MAX,
-  SIDE_MIN, SIDE_MULTIPLE, STEPS_MAX, STRENGTH_DEFAULT, STRENGTH_MIN, type Parameters,
-} from "./parameters";
+import { nearestSide, NEGATIVE_BYTES_MAX, PROMPT_BYTES_MAX, type Parameters } from "./parameters";
+import { defaultOf, rangeOf } from "./table";
 
 /** Every field as typed. An empty seed is one by chance, so a seed that is there is a locked one. */
 export interface Form extends Required<Parameters> {
@@ -20,8 +16,8 @@ export interface Form extends Required<Parameters> {
 }
 
 export const EMPTY: Form = {
-  prompt: "", width: "", height: "", steps: "", seed: "", count: "1", priority: String(PRIORITY_DEFAULT), custom: false,
-  negative: "", guidance: "", guided: false, strength: String(STRENGTH_DEFAULT), ...NO_ADVANCED,
+  prompt: "", width: "", height: "", steps: "", seed: "", count: "1", priority: defaultOf("priority"), custom: false,
+  negative: "", guidance: "", guided: false, strength: defaultOf("strength"), ...noAdvanced(),
 };
 
 /** Width and height; the empty one is the model's default. */
@@ -30,23 +26,10 @@ export const PRESETS = [
   "1280x720",
 ];
 
-const TYPED = [
-  "prompt", "width", "height", "steps", "seed", "count", "priority", "negative", "guidance", "strength",
-  ...ADVANCED_FIELDS,
-] as const;
-
 /** Reads a form that was remembered, by whatever version of the page. */
 export function formFrom(raw: unknown): Form {
-  const known: Form = { ...EMPTY };
-  if (typeof raw !== "object" || raw === null) return known;
-  const typed = raw as Partial<Record<keyof Form, unknown>>;
-  for (const name of TYPED) {
-    if (typeof typed[name] === "string") known[name] = typed[name];
-  }
-  known.custom = typed.custom === true;
-  known.guided = typed.guided === true;
-  known.upscale_only = typed.upscale_only === true;
-  return known;
+  const isField = ([name, value]: [string, unknown]) => typeof value === typeof Reflect.get(EMPTY, name);
+  return { ...EMPTY, ...Object.fromEntries(Object.entries(raw ?? {}).filter(isField)) };
 }
 
 /** The sides as a preset's name. */
@@ -85,14 +68,13 @@ function readBasic(form: Form, t: Texts, besides: Besides): { order: Order; faul
   if (form.custom || form.width !== "" || form.height !== "") {
     for (const name of ["width", "height"] as const) {
       const side = whole(form[name]);
-      const fits = side !== null && side >= SIDE_MIN && side <= SIDE_MAX && side % SIDE_MULTIPLE === 0;
-      if (fits) order[name] = side;
+      if (side !== null && side === nearestSide(side)) order[name] = side;
       else faults[name] = t.faultSide(t[name], nearestSide(side ?? 512));
     }
   }
   const hasFirstPass = !isUpscaleOnly(form, besides.source);
-  const ranges = [["steps", 1, STEPS_MAX], ["count", 1, COUNT_MAX], ["priority", 0, PRIORITY_MAX]] as const;
-  for (const [name, least, most] of ranges) {
+  for (const name of ["steps", "count", "priority"] as const) {
+    const { least, most } = rangeOf(name === "count" ? "images" : name);
     if (form[name].trim() === "" || (name === "steps" && !hasFirstPass)) continue;
     const value = whole(form[name]);
     if (value !== null && value >= least && value <= most) order[name] = value;
@@ -103,16 +85,17 @@ function readBasic(form: Form, t: Texts, besides: Besides): { order: Order; faul
   else if (seed !== "") faults.seed = t.faultSeed;
   const seedMax = 2n ** 64n - BigInt(order.count ?? 1);
   if (BigInt(order.seed ?? 0) > seedMax) faults.seed = t.faultSeedMax(String(seedMax));
-  const number = (name: "strength" | "guidance", least: number, most: number) => {
+  const number = (name: "strength" | "guidance") => {
+    const { least, most } = rangeOf(name);
     const value = form[name].trim() === "" ? undefined : Number(form[name]);
     if (value === undefined || (value >= least && value <= most)) return value;
     faults[name] = t.faultNumber(t[name], least, most);
     return undefined;
   };
   // The server skips the first pass when there is no strength.
-  if (besides.source && hasFirstPass) order.strength = number("strength", STRENGTH_MIN, 1) ?? STRENGTH_DEFAULT;
+  if (besides.source && hasFirstPass) order.strength = number("strength") ?? Number(defaultOf("strength"));
   if (!besides.guidance && !form.guided) return { order, faults };
-  const guidance = number("guidance", 0, GUIDANCE_MAX);
+  const guidance = number("guidance");
   if (guidance !== undefined) order.guidance = guidance;
   const negative = trimmed(form.negative);
   if (negative !== "") order.negative_prompt = negative;
@@ -145,7 +128,7 @@ export function formOf(order: Order, hasSource = false): Form {
     negative: order.negative_prompt ?? "",
     guidance: text(order.guidance),
     guided: (order.guidance ?? 0) > 0,
-    strength: text(order.strength ?? STRENGTH_DEFAULT),
+    strength: text(order.strength) || defaultOf("strength"),
     ...advancedOf(order, hasSource),
   };
 }

@@ -1,11 +1,11 @@
 import { expect, it } from "vitest";
 import { job } from "../fixtures";
 import { en } from "../texts/en";
-import { NO_ADVANCED } from "./advanced";
+import { noAdvanced } from "./advanced";
 import { EMPTY, orderOf } from "./order";
 import { fromJob, fromPng, infotext, nearestSide } from "./parameters";
 
-const plain = { ...NO_ADVANCED, noise: "philox" };
+const plain = { ...noAdvanced(), noise: "philox" };
 const unguided = { negative: "", guidance: "", ...plain };
 const image = { digest: "d", bytes: 1, media_type: "image/png", seed: "8", url: "", artifact_url: "" };
 

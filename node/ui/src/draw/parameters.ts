@@ -3,20 +3,11 @@
 import { model } from "../format";
 import type { Job, PngInfo } from "../wire";
 import { advancedOfJob, type Advanced } from "./advanced";
-import { advancedPairs, displayName, importAdvanced } from "./advanced-text";
+import { advancedPairs, importAdvanced } from "./advanced-text";
+import { defaultOf, displayValue, parameter, rangeOf } from "./table";
 
 export const PROMPT_BYTES_MAX = 8_192;
 export const NEGATIVE_BYTES_MAX = 4_096;
-export const SIDE_MULTIPLE = 16;
-export const SIDE_MIN = 64;
-export const SIDE_MAX = 2_048;
-export const STEPS_MAX = 50;
-export const COUNT_MAX = 16;
-export const PRIORITY_MAX = 9;
-export const PRIORITY_DEFAULT = 5;
-export const STRENGTH_MIN = 0.001;
-export const STRENGTH_DEFAULT = 0.6;
-export const GUIDANCE_MAX = 30;
 
 /** What a form can be filled with; an empty text leaves it to the model or to chance. */
 export interface Parameters extends Advanced {
@@ -35,8 +26,8 @@ export interface Parameters extends Advanced {
 
 /** The side next to what is asked for that can be drawn. */
 export function nearestSide(side: number): number {
-  const rounded = Math.round(side / SIDE_MULTIPLE) * SIDE_MULTIPLE;
-  return Math.min(Math.max(rounded, SIDE_MIN), SIDE_MAX);
+  const [{ least, most }, multiple] = [rangeOf("width"), parameter("width").multiple_of ?? 1];
+  return Math.min(Math.max(Math.round(side / multiple) * multiple, least), most);
 }
 
 /** Reads what a PNG says, by whichever tool. What cannot be drawn here is brought into range. */
@@ -54,17 +45,18 @@ export function fromPng(png: PngInfo): Parameters | null {
     prompt,
     width: side(size?.[1]),
     height: side(size?.[2]),
-    steps: Number.isInteger(steps) && steps > 0 ? String(Math.min(steps, STEPS_MAX)) : "",
+    steps: Number.isInteger(steps) && steps > 0 ? String(Math.min(steps, rangeOf("steps").most)) : "",
     seed: /^\d+$/.test(parameters["Seed"] ?? "") ? (parameters["Seed"] ?? "") : "",
     negative: parameters["Negative prompt"] ?? negative,
-    guidance: within(String(decimal(Number(parameters["CFG scale"]) - 1)), 0, GUIDANCE_MAX),
-    ...strengthFrom(isOfUpscale ? "" : within(parameters["Denoising strength"], STRENGTH_MIN, 1)),
+    guidance: within(String(decimal(Number(parameters["CFG scale"]) - 1)), "guidance"),
+    ...strengthFrom(isOfUpscale ? "" : within(parameters["Denoising strength"], "strength")),
     ...fields,
   };
 }
 
 /** A number in its range as text; none for 0, and for what is no number. */
-function within(text: string | undefined, least: number, most: number): string {
+function within(text: string | undefined, name: "guidance" | "strength"): string {
+  const { least, most } = rangeOf(name);
   const value = Number(text ?? "");
   return value > 0 ? String(Math.min(Math.max(value, least), most)) : "";
 }
@@ -124,8 +116,8 @@ export function infotext(job: Job, index: number, width: number, height: number,
   const size = job.upscale || job.upscale_width ? job : { width, height };
   const pairs = [
     ...(job.steps > 0 ? [`Steps: ${job.steps}`] : []),
-    `Sampler: ${displayName(job.sampler ?? "euler")}`,
-    ...(job.scheduler ? [`Schedule type: ${displayName(job.scheduler)}`] : []),
+    `Sampler: ${displayValue("sampler", job.sampler ?? defaultOf("sampler"))}`,
+    ...(job.scheduler ? [`Schedule type: ${displayValue("scheduler", job.scheduler)}`] : []),
     `CFG scale: ${guidance ? decimal(guidance + 1) : 1}`,
     `Seed: ${job.images[index]?.seed ?? job.seed}`,
     ...(size.width > 0 ? [`Size: ${size.width}x${size.height}`] : []),

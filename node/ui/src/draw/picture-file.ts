@@ -3,7 +3,7 @@
  * can be drawn. What already is one stays as it is, to the byte.
  */
 
-import { SIDE_MAX } from "./parameters";
+import { rangeOf } from "./table";
 
 export const PICTURE_BYTES_MAX = 64 << 20;
 /** What is offered in the browser's dialog; others that it can read are made into PNGs. */
@@ -31,7 +31,7 @@ export function typeOf(head: Uint8Array): string {
 
 /** The sides within what can be drawn, in proportion. */
 export function fitted(width: number, height: number): { width: number; height: number } {
-  const scale = Math.min(1, SIDE_MAX / Math.max(width, height));
+  const scale = Math.min(1, rangeOf("width").most / Math.max(width, height));
   const side = (length: number) => Math.max(1, Math.round(length * scale));
   return { width: side(width), height: side(height) };
 }

@@ -10,7 +10,7 @@ import { isUpscaleOnly } from "./advanced";
 import { change, form } from "./form-state";
 import { levelOf } from "./mask";
 import { MaskDialog } from "./mask-dialog";
-import { STRENGTH_DEFAULT } from "./parameters";
+import { defaultOf } from "./table";
 import { PICTURE_TYPES } from "./picture-file";
 import { receiveSource } from "./received";
 import { removeSource, source, sourceProblem, type Source } from "./source";
@@ -99,7 +99,7 @@ export function Chosen({ source, alt, remove }: { source: Source; alt: string; r
 
 function StrengthField() {
   const typed = form.value.strength;
-  const strength = Number(typed) || STRENGTH_DEFAULT;
+  const strength = Number(typed) || Number(defaultOf("strength"));
   const meaning = t.value.strengthMeans(levelOf(strength));
   return (
     <div class="field">

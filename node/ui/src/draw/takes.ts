@@ -6,6 +6,7 @@ import { getCapabilities } from "../api";
 import { whileVisible } from "../parts/visible";
 import { t } from "../texts";
 import type { Takes } from "../wire";
+import { BUILT_TABLE, table } from "./table";
 
 const REFRESH_MS = 5_000;
 
@@ -14,6 +15,7 @@ const NOTHING: Takes = {
   image: false, guidance: false, keep: false, width: null, height: null, steps: null, loras: [],
   samplers: ["euler"], schedulers: ["linear"], controlnets: [], controlnet_digests: {},
   upscale: false, noise: "", paused: false, retention_age_s: 0, retention_jobs: 0, model: null, version_names: {},
+  ...BUILT_TABLE,
 };
 
 /** Nothing is offered until the node has responded. */
@@ -31,7 +33,7 @@ export function watchCapabilities(): void {
 export async function lookWhatIsTaken(): Promise<boolean> {
   try {
     const read = { ...NOTHING, ...(await getCapabilities()) };
-    if (JSON.stringify(read) !== JSON.stringify(takes.peek())) takes.value = read;
+    if (JSON.stringify(read) !== JSON.stringify(takes.peek())) table.value = takes.value = read;
     takesKnown.value = true;
     return true;
   } catch {

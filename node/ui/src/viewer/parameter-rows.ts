@@ -1,7 +1,14 @@
 /** A job's parameters as labelled text, for the viewer and the comparison. Pure. */
 
-import { advancedOfJob, RANGES } from "../draw/advanced";
-import { displayName } from "../draw/advanced-text";
+import { advancedOfJob } from "../draw/advanced";
+import {
+  defaultOf,
+  displayValue,
+  labelOf,
+  type OptionName,
+  optionNames,
+  plainOptions,
+} from "../draw/table";
 import { model } from "../format";
 import type { Texts } from "../texts/en";
 import type { Job, Takes } from "../wire";
@@ -80,39 +87,39 @@ function sampling({ job, seed, size }: Subject, t: Texts, takes: Takes): Entry[]
     [t.size, size ? sizeText(size) : requested],
     [t.steps, hasFirstPass && (job.steps || defaultSteps)],
     [t.guidance, job.guidance],
-    [t.sampler, hasFirstPass && displayName(fields.sampler)],
-    [t.scheduler, hasFirstPass && displayName(fields.scheduler)],
-    [t.shift, job.shift],
+    [t.sampler, hasFirstPass && displayValue("sampler", fields.sampler)],
+    [t.scheduler, hasFirstPass && displayValue("scheduler", fields.scheduler)],
+    ...options(plainOptions("Sampling"), job, t),
     [t.noise, fields.noise],
   ];
 }
 
 function controlNet(job: Job, t: Texts): Entry[] {
   if (!job.control) return [];
-  const low = job.canny_low ?? RANGES.canny_low.fallback;
-  const high = job.canny_high ?? RANGES.canny_high.fallback;
+  const span = (from: OptionName, to: OptionName) =>
+    `${job[from] ?? defaultOf(from)}–${job[to] ?? defaultOf(to)}`;
+  const others = plainOptions("ControlNet").filter(
+    (it) => it !== "control_start" && it !== "control_end",
+  );
   return [
     ["ControlNet", job.control],
     [t.controlImage, job.control_image, "control"],
-    [t.controlRange, `${job.control_start ?? 0}–${job.control_end ?? 1}`],
-    [t.control_preprocess, job.control_preprocess === "canny" && `${t.canny}, ${low}–${high}`],
+    [t.controlRange, span("control_start", "control_end")],
+    [
+      t.control_preprocess,
+      job.control_preprocess === "canny" && `${t.canny}, ${span("canny_low", "canny_high")}`,
+    ],
+    ...options(others, job, t),
   ];
 }
 
 function upscaling(job: Job, t: Texts): Entry[] {
-  const fields = advancedOfJob(job);
-  if (fields.upscale_by === "") return [];
-  return [
-    [t.sizeBeforeUpscaling, sizeText(job)],
-    [t.upscale, job.upscale],
-    [t.upscale_width, job.upscale_width],
-    [t.upscale_height, job.upscale_height],
-    [t.upscale_strength, job.upscale_strength ?? RANGES.upscale_strength.fallback],
-    [t.upscale_steps, job.upscale_steps ?? RANGES.upscale_steps.fallback],
-    [t.upscale_sampler, displayName(fields.upscale_sampler)],
-    [t.upscale_scheduler, displayName(fields.upscale_scheduler)],
-    [t.upscale_control, job.upscale_control],
-  ];
+  if (advancedOfJob(job).upscale_by === "") return [];
+  return [[t.sizeBeforeUpscaling, sizeText(job)], ...options(optionNames("Upscaling"), job, t)];
+}
+
+function options(names: OptionName[], job: Job, t: Texts): Entry[] {
+  return names.map((name) => [labelOf(t, name), displayValue(name, String(job[name] ?? ""))]);
 }
 
 function weights(type: string, digests: Record<string, string> | undefined, t: Texts): Entry[] {

@@ -1,7 +1,7 @@
 /** The actions that put an image or its parameters into the form, from any page. */
 
 import { call, getPicture } from "../api";
-import { NO_ADVANCED } from "../draw/advanced";
+import { noAdvanced } from "../draw/advanced";
 import { chooseControlImage, control, reuseControlImage } from "../draw/control-image";
 import { change, fill, fillings, form, reuseWarnings } from "../draw/form-state";
 import type { Tile } from "../draw/gallery-state";
@@ -51,7 +51,7 @@ export async function sendToUpscale(tile: Tile, factor: number): Promise<void> {
   openForm();
   if (!(await beginFromPicture(tile.picture.url, fileName(tile)))) return;
   const upscale = { upscale_by: "factor", upscale: String(factor), upscale_only: true };
-  const parameters = { ...fromJob(tile.job, tile.index), ...NO_ADVANCED, ...upscale };
+  const parameters = { ...fromJob(tile.job, tile.index), ...noAdvanced(), ...upscale };
   fill({ ...parameters, width: "", height: "" }, t.value.upscaleReady);
 }
 

@@ -230,7 +230,10 @@ impl Job {
             .iter()
             .any(|(id, tenant)| *tenant == job.tenant && id.to_string() == job.job_id)
         {
-            kept.fields.images.iter_mut().for_each(|image| image.url.clone_from(&image.artifact_url));
+            kept.fields
+                .images
+                .iter_mut()
+                .for_each(|image| image.url.clone_from(&image.artifact_url));
         }
         kept
     }

@@ -3,8 +3,8 @@
 use atelier_prompt::options::{self, Parameter, SIDE_MULTIPLE, Values};
 use serde::{Serialize, Serializer};
 use serde_json::Value;
-use utoipa::openapi::schema::{ObjectBuilder, Schema, Type};
 use utoipa::openapi::RefOr;
+use utoipa::openapi::schema::{ObjectBuilder, Schema, Type};
 
 responses! {
     /// The type, range and default of one parameter of a job
