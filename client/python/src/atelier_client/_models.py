@@ -173,7 +173,7 @@ class Options(TypedDict, total=False):
     """The keyword arguments of `generate`, `submit` and `map`. `None` selects the default."""
 
     seed: int | None
-    """0 to 2**64 - 1; random by default. Image i of a job uses seed + i."""
+    """0 to 2**64 - 1; by default a hash of the idempotency key or id. Image i uses seed + i."""
     count: int | None
     width: int | None
     height: int | None
