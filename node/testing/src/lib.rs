@@ -10,6 +10,7 @@ mod controlnet;
 pub mod disk;
 mod lora;
 mod minio;
+mod process;
 mod production;
 #[cfg(feature = "support")]
 #[doc(hidden)]

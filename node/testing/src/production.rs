@@ -4,13 +4,13 @@ mod workers;
 
 pub use workers::Worker;
 
+use crate::process::Process;
 use crate::{Minio, free_ports, lora, program, skip};
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
@@ -85,7 +85,7 @@ impl Ran {
 /// Programs run in its directory, which has `peer-N.toml`, `atelier-data-N` and `backup.key`.
 /// Dropping it kills the processes and deletes the files. Its methods panic when they fail.
 pub struct Production {
-    nodes: BTreeMap<u64, Child>,
+    nodes: BTreeMap<u64, Process>,
     /// The HTTP port of each node. Its gRPC port is the next.
     ports: Vec<u16>,
     /// `None` if no voter has an engine.
@@ -221,22 +221,16 @@ impl Production {
 
     /// Starts a node from its configuration, which names no model.
     pub fn start_node(&mut self, node: u64, arguments: &[&str]) {
-        let log =
-            OpenOptions::new().create(true).append(true).open(self.path(&format!("{node}.log")));
-        let (log, mut start) = (log.expect("the log opens"), self.command("atelierd"));
+        let (log, mut start) = (self.path(&format!("{node}.log")), self.command("atelierd"));
         start.args(["start", "--config", &format!("peer-{node}.toml")]).args(arguments);
-        start.stdin(Stdio::null()).stdout(log.try_clone().expect("the log is shared")).stderr(log);
-        assert!(
-            self.nodes.insert(node, start.spawn().expect("it starts")).is_none(),
-            "it runs already"
-        );
+        let process = Process::start(&mut start, &log, &log);
+        assert!(self.nodes.insert(node, process).is_none(), "it runs already");
     }
 
     /// Waits until a node's `/readyz` succeeds.
     pub fn until_ready(&mut self, node: u64) {
         eventually(&format!("node {node} is ready"), || {
-            let ended =
-                self.nodes.get_mut(&node).expect("it was started").try_wait().expect("wait");
+            let ended = self.nodes.get_mut(&node).expect("it was started").ended();
             assert_eq!(ended, None, "{}", self.read(&format!("{node}.log")));
             (self.http(node, "", "/readyz", None).0 == 200).then_some(())
         });
@@ -244,18 +238,12 @@ impl Production {
 
     /// Shuts a node down with SIGTERM, and waits until it has exited with code 0.
     pub fn stop(&mut self, node: u64) {
-        let mut child = self.nodes.remove(&node).expect("it runs");
-        kill_process(Pid::from_child(&child), Signal::TERM).expect("it gets the signal");
-        assert!(child.wait().expect("it ends").success());
+        Process::stop_all([self.nodes.remove(&node).expect("it runs")]);
     }
 
     /// Kills nodes, all before any is waited for. Their engines exit when their pipes close.
     pub fn kill(&mut self, nodes: &[u64]) {
-        let mut children: Vec<Child> =
-            nodes.iter().filter_map(|node| self.nodes.remove(node)).collect();
-        // Both fail only if it has ended already.
-        children.iter_mut().for_each(|child| drop(child.kill()));
-        children.iter_mut().for_each(|child| drop(child.wait()));
+        Process::kill_all(nodes.iter().filter_map(|node| self.nodes.remove(node)));
     }
 
     /// Kills all nodes, and deletes their data directories.
@@ -363,7 +351,11 @@ fn port_pairs() -> Vec<u16> {
 ///
 /// # Panics
 /// If it never does.
-pub fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
+pub fn eventually<T>(what: &str, attempt: impl FnMut() -> Option<T>) -> T {
+    poll(what, Duration::from_millis(100), attempt)
+}
+
+pub(crate) fn poll<T>(what: &str, pause: Duration, mut attempt: impl FnMut() -> Option<T>) -> T {
     let begun = Instant::now();
     loop {
         if let Some(value) = attempt() {
@@ -373,6 +365,6 @@ pub fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
             begun.elapsed().as_secs() < WAIT_MAX_S.load(Ordering::Relaxed),
             "timed out until {what}"
         );
-        std::thread::sleep(Duration::from_millis(100));
+        std::thread::sleep(pause);
     }
 }

@@ -1,16 +1,16 @@
 //! Ephemeral workers in the production layout.
 
-use super::{Production, eventually};
-use rustix::process::{Pid, Signal, kill_process};
+use super::Production;
+use crate::process::Process;
+use rustix::process::Signal;
 use serde_json::Value;
-use std::fs::{self, File};
+use std::fs;
 use std::path::PathBuf;
-use std::process::{Child, Stdio};
 
 /// An ephemeral worker. Dropping it kills it without notice.
 #[derive(Debug)]
 pub struct Worker {
-    child: Child,
+    process: Process,
     log: PathBuf,
 }
 
@@ -32,7 +32,7 @@ impl Production {
     /// Returns the process id of a running node.
     #[must_use]
     pub fn pid(&self, node: u64) -> u32 {
-        self.nodes[&node].id()
+        self.nodes[&node].pid()
     }
 
     /// Returns the JSON of a route, read with the admin key; null if the request fails.
@@ -48,13 +48,11 @@ impl Production {
     pub fn start_worker(&self, name: &str, through: &[u64], token: &str, flags: &[&str]) -> Worker {
         let (directory, log) = (self.path(name), self.path(&format!("{name}.log")));
         fs::create_dir(&directory).expect("the name is new");
-        let (file, mut start) = (File::create(&log).expect("a log"), self.command("atelierd"));
+        let mut start = self.command("atelierd");
         start.current_dir(&directory).env("HOME", &directory);
         let urls = Vec::from_iter(through.iter().map(|node| self.grpc(*node))).join(",");
         start.args(["start", "--ephemeral", "--join", &urls, "--token", token]);
-        start.args(flags).stdin(Stdio::null());
-        start.stdout(file.try_clone().expect("the log is shared")).stderr(file);
-        Worker { child: start.spawn().expect("it starts"), log }
+        Worker { process: Process::start(start.args(flags), &log, &log), log }
     }
 }
 
@@ -62,27 +60,22 @@ impl Worker {
     /// Returns what it has printed.
     #[must_use]
     pub fn log(&self) -> String {
-        fs::read_to_string(&self.log).unwrap_or_default()
+        self.process.output()
     }
 
     /// Waits until it serves, and returns its HTTP URL.
     pub fn until_ready(&mut self) -> String {
-        eventually("the worker is ready", || {
-            assert_eq!(self.child.try_wait().expect("wait"), None, "it has ended");
-            let log = self.log();
-            let url = log.lines().find_map(|line| line.strip_prefix("Running on local URL: "));
-            url.map(str::to_owned)
-        })
+        self.process.until_ready()
     }
 
     /// Sends it a signal.
     pub fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).expect("it gets the signal");
+        self.process.signal(signal);
     }
 
     /// Waits until it has exited, and returns its exit code.
     pub fn until_ended(&mut self) -> Option<i32> {
-        eventually("the worker ends", || self.child.try_wait().expect("wait")).code()
+        self.process.until_ended().code()
     }
 
     /// Shuts it down with SIGTERM, and waits until it has exited with code 0.
@@ -94,8 +87,6 @@ impl Worker {
 
 impl Drop for Worker {
     fn drop(&mut self) {
-        // Both fail only if it has ended already.
-        drop((self.child.kill(), self.child.wait()));
         if std::thread::panicking() {
             eprintln!("{}:\n{}", self.log.display(), self.log());
         }

@@ -16,13 +16,13 @@ pub mod writers;
 pub use crate::{disk, free_ports};
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{BufRead, BufReader};
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::{Arc, mpsc};
+use std::process::{Command, ExitStatus};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::process::Process;
 use atelier_client::{Client, Event, Job, JobId, Options, Phase, Submission, TextToImage};
 use network::Network;
 use rustix::process::{Pid, Signal, kill_process};
@@ -30,9 +30,7 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// How long a peer may take until it says that it is ready; debug builds and loaded machines are slow.
-const READY: Duration = Duration::from_secs(120);
-/// How long anything else may take that a test waits for.
+/// How long anything may take that a test waits for.
 pub const PATIENCE: Duration = Duration::from_secs(120);
 /// The lease time of test clusters: short, so that tests are.
 pub const LEASE_MS: u64 = 2_000;
@@ -112,7 +110,7 @@ pub struct Peer {
     log: PathBuf,
     program: PathBuf,
     network: Option<Arc<Network>>,
-    child: Option<Child>,
+    child: Option<Process>,
 }
 
 impl Cluster {
@@ -154,56 +152,34 @@ impl Cluster {
 
     /// Starts every peer that does not run, side by side, and waits until all are ready.
     pub fn start_all(&mut self) {
-        let waiting: Vec<_> = self
-            .peers
-            .values_mut()
-            .filter(|peer| peer.child.is_none())
-            .map(|peer| (peer.id, peer.spawn(&self.setup)))
-            .collect();
-        for (id, ready) in waiting {
-            if ready.recv_timeout(READY).is_err() {
-                panic!("peer {id} is not ready:\n{}", self.log_of(id));
-            }
-        }
+        let stopped = self.peers.values().filter(|peer| peer.child.is_none());
+        self.start_these(&Vec::from_iter(stopped.map(|peer| peer.id)));
     }
 
     /// Starts these peers alone, and waits until they are ready.
     pub fn start_these(&mut self, ids: &[u64]) {
-        let start = |id: &u64| (*id, self.peers.get_mut(id).unwrap().spawn(&self.setup));
-        let waiting: Vec<_> = ids.iter().map(start).collect();
-        for (id, ready) in waiting {
-            if ready.recv_timeout(READY).is_err() {
-                panic!("peer {id} is not ready:\n{}", self.log_of(id));
-            }
+        ids.iter().for_each(|id| self.start_one(*id));
+        for id in ids {
+            self.peers.get_mut(id).unwrap().child.as_mut().expect("it was started").until_ready();
         }
     }
 
     /// Starts a peer that must not run, waits until it has ended, and returns its code and what it logged.
     pub fn start_until_it_ends(&mut self, id: u64) -> (Option<i32>, String) {
         let before = self.log_of(id).len();
-        drop(self.peers.get_mut(&id).unwrap().spawn(&self.setup));
-        let mut child = self.peers.get_mut(&id).unwrap().child.take().expect("it was started");
-        let start = Instant::now();
-        let ended = loop {
-            if let Some(ended) = child.try_wait().expect("it is a child") {
-                break ended;
-            }
-            if start.elapsed() > READY {
-                child.kill().expect("it runs");
-                panic!("peer {id} runs, and must not:\n{}", self.log_of(id));
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        };
-        (ended.code(), self.log_of(id)[before..].to_owned())
+        self.start_one(id);
+        (self.ended(id).code(), self.log_of(id)[before..].to_owned())
     }
 
     /// Tells a peer to leave, waits until it has with success, and returns how long that took.
     pub fn terminate(&mut self, id: u64) -> Duration {
         let start = Instant::now();
-        send(self.pid(id), Signal::TERM);
-        let mut child = self.peers.get_mut(&id).unwrap().child.take().expect("the peer runs");
-        assert!(child.wait().expect("it ends").success(), "peer {id} left badly");
+        Process::stop_all([self.take(id)]);
         start.elapsed()
+    }
+
+    fn take(&mut self, id: u64) -> Process {
+        self.peers.get_mut(&id).unwrap().child.take().expect("the peer runs")
     }
 
     /// Changes a peer's configuration for its next start: a line more, and a line of the engine's.
@@ -226,37 +202,24 @@ impl Cluster {
 
     /// Starts one peer again without waiting.
     pub fn start_one(&mut self, id: u64) {
-        drop(self.peers.get_mut(&id).unwrap().spawn(&self.setup));
+        self.peers.get_mut(&id).unwrap().spawn(&self.setup);
     }
 
     /// Ends a peer as a power switch would end its process.
     pub fn kill(&mut self, id: u64) {
-        let mut child = self.peers.get_mut(&id).unwrap().child.take().expect("the peer runs");
-        let ended = child.try_wait().expect("wait");
-        assert!(ended.is_none(), "peer {id} had ended by itself:\n{}", self.log_of(id));
-        child.kill().expect("kill -9");
-        child.wait().expect("it ends");
+        let mut process = self.take(id);
+        assert_eq!(process.ended(), None, "peer {id} had ended by itself:\n{}", self.log_of(id));
+        Process::kill_all([process]);
     }
 
     /// Ends all peers before any is waited for.
     pub fn kill_all(&mut self) {
-        let mut children: Vec<Child> =
-            self.peers.values_mut().filter_map(|peer| peer.child.take()).collect();
-        children.iter_mut().for_each(|child| child.kill().expect("kill -9"));
-        for mut child in children {
-            child.wait().expect("it ends");
-        }
+        Process::kill_all(self.peers.values_mut().filter_map(|peer| peer.child.take()));
     }
 
     /// Tells all peers to leave, and waits until each has, with success.
     pub fn terminate_all(&mut self) {
-        for id in self.ids() {
-            send(self.pid(id), Signal::TERM);
-        }
-        for peer in self.peers.values_mut() {
-            let mut child = peer.child.take().expect("the peer runs");
-            assert!(child.wait().expect("it ends").success(), "peer {} left badly", peer.id);
-        }
+        Process::stop_all(self.ids().into_iter().map(|id| self.take(id)));
     }
 
     /// Freezes a peer and the engine that it owns.
@@ -282,7 +245,7 @@ impl Cluster {
     }
 
     pub fn pid(&self, id: u64) -> u32 {
-        self.peers[&id].child.as_ref().expect("the peer runs").id()
+        self.peers[&id].child.as_ref().expect("the peer runs").pid()
     }
 
     /// The pids of the engines that a peer has.
@@ -323,17 +286,7 @@ impl Cluster {
 
     /// Waits until a peer has ended by itself.
     pub fn ended(&mut self, id: u64) -> ExitStatus {
-        let child = self.peers.get_mut(&id).unwrap().child.as_mut().expect("the peer was started");
-        let start = Instant::now();
-        let status = loop {
-            if let Some(status) = child.try_wait().expect("wait") {
-                break status;
-            }
-            assert!(start.elapsed() < PATIENCE, "peer {id} does not end");
-            std::thread::sleep(Duration::from_millis(20));
-        };
-        self.peers.get_mut(&id).unwrap().child = None;
-        status
+        self.take(id).until_ended()
     }
 
     /// Waits until a peer, which may be starting, says that it is not ready for a reason with this in it.
@@ -448,13 +401,7 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        for peer in self.peers.values_mut() {
-            if let Some(mut child) = peer.child.take() {
-                // A frozen process takes SIGKILL too.
-                let _ = child.kill();
-                let _ = child.wait();
-            }
-        }
+        self.kill_all();
         if std::thread::panicking() {
             for id in self.ids() {
                 eprintln!("--- log of peer {id}\n{}", tail(&self.log_of(id), 60));
@@ -464,35 +411,16 @@ impl Drop for Cluster {
 }
 
 impl Peer {
-    /// Starts the process; the receiver hears when it is ready.
-    fn spawn(&mut self, setup: &Setup) -> mpsc::Receiver<()> {
-        let log = File::options().append(true).create(true).open(&self.log).expect("a log file");
+    fn spawn(&mut self, setup: &Setup) {
         let mut command = match &self.network {
             Some(network) => network.command(self.id, &self.program),
             None => Command::new(&self.program),
         };
-        let mut child = command
-            // Earlier releases reject this variable as an unknown key.
-            .env_remove("ATELIER_PROGRAMS")
-            .envs(setup.environment.iter().cloned())
-            .args(["start", "--config"])
-            .arg(&self.config)
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(log)
-            .spawn()
-            .expect("start atelierd");
-        let stdout = child.stdout.take().expect("stdout is a pipe");
-        self.child = Some(child);
-        let (ready, heard) = mpsc::channel();
-        std::thread::spawn(move || {
-            for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-                if line.starts_with("Running on local URL") {
-                    let _ = ready.send(());
-                }
-            }
-        });
-        heard
+        // Earlier releases reject this variable as an unknown key.
+        command.env_remove("ATELIER_PROGRAMS").envs(setup.environment.iter().cloned());
+        command.args(["start", "--config"]).arg(&self.config);
+        let out = self.log.with_extension("out");
+        self.child = Some(Process::start(&mut command, &out, &self.log));
     }
 }
 
