@@ -70,12 +70,12 @@ demo: tools $(PAGE) ## Build, start three nodes and generate an image: make demo
 
 drill: tools $(PAGE) ## Start two regions and a witness, and rehearse the loss of the primary: make drill FOR=20s
 	@$(BUILD) $(if $(WITH_CUDA),--release)
-	@.ci/drill "$(TARGET)/$(if $(WITH_CUDA),release,debug)" "$$MODEL" demo/drill.html --for "$${FOR:-20s}"
+	@node/scripts/drill "$(TARGET)/$(if $(WITH_CUDA),release,debug)" "$$MODEL" demo/drill.html --for "$${FOR:-20s}"
 
 package: tools $(PAGE) ## Build a tarball, a Debian package and the Python wheel in target/package/; CUDA=0 leaves CUDA out.
 	@echo "building $(BACKENDS)"
 	@$(BUILD) --release
-	@.ci/package
+	@node/scripts/package
 
 page: $(PAGE) ## Build the web UI, if npm is installed.
 	@[ -n "$(PAGE)" ] || echo "npm is missing, so atelierd gets the basic web UI; run: apt-get install -y nodejs npm"
@@ -159,10 +159,10 @@ parity: tools ## Compare the model with golden tensors: make parity GOLDEN=DIR O
 	@"$(TARGET)/debug/parity" "$(GOLDEN)" "$(OUT)"
 
 card: tools ## Test the CUDA engine's kernels, parity, memory and cuDNN plans; uses a simulated GPU if there is no real one.
-	@.ci/card
+	@node/scripts/card
 
 gpu-report: tools ## Run the GPU checklist and write target/gpu-report.md: make gpu-report MODEL=DIR
-	@$(if $(filter file,$(origin MODEL)),MODEL=) FULL="$(FULL)" .ci/card report
+	@$(if $(filter file,$(origin MODEL)),MODEL=) FULL="$(FULL)" node/scripts/card report
 
 acceptance: tools ## Generate and score 100 fixed prompts with the bundled model.
 	@cargo test --locked -p atelier-diffusion -p workspace-hack --test suite acceptance:: -- --nocapture

@@ -8,7 +8,7 @@ use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 use std::path::{Path, PathBuf};
 
-/// The version and the compiled back ends. `.ci/package` reads both.
+/// The version and the compiled back ends. `node/scripts/package` reads both.
 const VERSION: &str = if cfg!(feature = "cuda") {
     concat!(env!("CARGO_PKG_VERSION"), " (cpu, cuda)")
 } else {

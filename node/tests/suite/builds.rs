@@ -49,7 +49,7 @@ fn programs_without_cuda_are_not_packaged_by_default() {
         fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
     }
     let path = programs.path().display();
-    let line = format!("ATELIER_PROGRAMS='{path}' CARGO_TARGET_DIR='{path}' .ci/package");
+    let line = format!("ATELIER_PROGRAMS='{path}' CARGO_TARGET_DIR='{path}' node/scripts/package");
     assert_fails(&run(NO_DRIVER, &line), "was built without CUDA");
 }
 

@@ -1,7 +1,7 @@
 """Checks that the real cuDNN plans the engine's graphs, with engines that the startup checks run.
 
 A cuDNN engine is a family of kernels. cuDNN chooses one by the shapes and the GPU, so a startup
-check at the wrong shapes proves nothing about a job. `.ci/card plans` records the graphs and runs
+check at the wrong shapes proves nothing about a job. `make card` records the graphs and runs
 this, with cuDNN, NVRTC and stub_driver.c on the library path. No GPU is used.
 """
 

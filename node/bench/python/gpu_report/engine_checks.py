@@ -21,7 +21,7 @@ from harness import (
     verdict,
 )
 
-CARD = ROOT / ".ci/card"
+CARD = ROOT / "node/scripts/card"
 # The mean difference between the GPU's and the CPU's image, of 255.
 DIFFERENCE_MAX = 2.0
 LOADING_BYTES_MAX = 2 << 30
