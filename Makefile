@@ -21,7 +21,7 @@ ROUNDS  ?= 200
 JOBS    ?= 1000000
 
 # Handed over by the environment, so that the shell never reads a prompt.
-export MODEL PROMPT SEED PYTHON
+export MODEL PROMPT SEED PYTHON JOBS
 TARGET = $(or $(CARGO_TARGET_DIR),target)
 BIN = $(TARGET)/release
 
@@ -53,14 +53,10 @@ SUITE = cargo test --locked --workspace --test suite
 # The benchmarks start the release programs.
 BENCH = $(BUILD) --release && cargo bench --locked --workspace --bench
 
-.PHONY: help tools demo drill disaster package page page-test python-test setup test lint test-full test-crate check simulate reproduce mutants coverage fuzz parity card gpu-report bench bench-failover bench-region bench-clean acceptance verify fix train kills power-cut resume soak bench-engine bench-vae bench-queue storage upgrade bench-storage bench-endurance bench-doors bench-http bench-keys bench-log bench-models bench-bucket bench-served bench-fleet
+# Every target but the web UI's file.
+.PHONY: $(shell sed -nE 's/^([a-z-]+):.*/\1/p' Makefile)
 
-help: ## List the targets.
-	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
-
-tools: ## List the build tools that are missing on this machine.
-	@command -v cc >/dev/null || { echo "a C linker is missing; run: apt-get install -y build-essential" >&2; exit 1; }
-	@command -v cargo >/dev/null || { echo "cargo is missing; install Rust 1.95 or newer from your distribution or rustup" >&2; exit 1; }
+##@ Most people need these
 
 demo: tools $(PAGE) ## Build, start three nodes and generate an image: make demo PROMPT="a dog" SEED=7 MODEL=DIR SIZE=256 STEPS=8 PRECISION=q8_0 PEERS=3
 	@echo "building $(BACKENDS); the first time takes minutes, later ones seconds"
@@ -68,14 +64,47 @@ demo: tools $(PAGE) ## Build, start three nodes and generate an image: make demo
 	@"$(TARGET)/$(if $(WITH_CUDA),release,debug)/atelier" demo --model "$$MODEL" --prompt "$$PROMPT" --seed "$$SEED" --directory demo \
 		$${SIZE:+--size "$$SIZE"} $${STEPS:+--steps "$$STEPS"} $${PRECISION:+--precision "$$PRECISION"} $${PEERS:+--peers "$$PEERS"}
 
-drill: tools $(PAGE) ## Start two regions and a witness, and rehearse the loss of the primary: make drill FOR=20s
-	@$(BUILD) $(if $(WITH_CUDA),--release)
-	@node/scripts/drill "$(TARGET)/$(if $(WITH_CUDA),release,debug)" "$$MODEL" demo/drill.html --for "$${FOR:-20s}"
+test: tools ## Run the tests and a sample of simulation seeds. CI runs this and make lint.
+	@.ci/test
+
+test-crate: tools ## Test one crate, reusing the build of make test: make test-crate P=http ONLY=openai
+	@cargo test --locked -p "atelier-$(P)" -p workspace-hack --tests -- $(ONLY)
+
+lint: tools ## Check the formatting, and run clippy with and without CUDA, Ruff and mypy.
+	@.ci/lint
+
+fix: ## Format and apply lint suggestions; changes files.
+	@cargo fmt --all
+	@cargo fmt --manifest-path simulation/fuzz/Cargo.toml
+	@cargo clippy --workspace --fix --allow-dirty --allow-staged --all-targets
+
+simulate: tools ## Run random fault simulations: make simulate SEEDS=1000, MINUTES=60, RIG=cluster SEEDS=100, RIG=wire SEEDS=20, RIG=process SEEDS=5
+	@[ "$(RIG)" != process ] || cargo build --release --locked -q -p atelier-node
+	@$(SIMULATION) run --rig "$(RIG)" $(if $(MINUTES),--minutes "$(MINUTES)",--seeds "$(SEEDS)")
+
+bench: tools ## Benchmark the cluster against the machine's own limits; writes docs/benchmarks.md.
+	@$(BENCH) cluster
+	@[ -n "$(ONLY)" ] || $(MAKE) --no-print-directory bench-failover
 
 package: tools $(PAGE) ## Build a tarball, a Debian package and the Python wheel in target/package/; CUDA=0 leaves CUDA out.
 	@echo "building $(BACKENDS)"
 	@$(BUILD) --release
 	@node/scripts/package
+
+##@ Build and run
+
+help: ## List the targets; ALL=1 describes each.
+	@awk -v all="$(ALL)" -f node/scripts/help.awk Makefile
+
+tools: ## List the build tools that are missing on this machine.
+	@command -v cc >/dev/null || { echo "a C linker is missing; run: apt-get install -y build-essential" >&2; exit 1; }
+	@command -v cargo >/dev/null || { echo "cargo is missing; install Rust 1.95 or newer from your distribution or rustup" >&2; exit 1; }
+
+setup: tools ## Install what the tests need; Debian packages need root.
+	@.ci/setup
+
+check: tools ## Type-check the cluster, without burn.
+	@cargo check --locked
 
 page: $(PAGE) ## Build the web UI, if npm is installed.
 	@[ -n "$(PAGE)" ] || echo "npm is missing, so atelierd gets the basic web UI; run: apt-get install -y nodejs npm"
@@ -86,61 +115,46 @@ node/ui/dist/index.html: node/ui/package-lock.json node/ui/index.html node/ui/vi
 	@(cd node/ui && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error && npm run --silent build) \
 		|| echo "the web UI could not be built, so atelierd gets the basic one; docs/development.md has what it needs" >&2
 
-page-test: tools ## Run the web UI's unit tests, and browser tests against three nodes: make page-test, or ALL=1 for every test
-	@.ci/setup full
-	@.ci/page unit
-	@$(BUILD) --bin production-layout --bin checkpoint
-	@.ci/page e2e $(if $(ALL),all)
+drill: tools $(PAGE) ## Start two regions and a witness, and rehearse the loss of the primary: make drill FOR=20s
+	@$(BUILD) $(if $(WITH_CUDA),--release)
+	@node/scripts/drill "$(TARGET)/$(if $(WITH_CUDA),release,debug)" "$$MODEL" demo/drill.html --for "$${FOR:-20s}"
+
+train: ## Train the bundled model again (an hour or two on two cores; see its README for what it needs).
+	@cd node/diffusion/toy && python3 train.py
+
+##@ More tests
+
+test-full: tools ## make test and make lint, the API check, the slow tests, make card, trained weights, the release build, the packages, Kubernetes, the upgrade, the browser, all seeds, mutants and fuzzing.
+	@.ci/test-full
+
+verify: test lint ## Run the tests and lints that a change must pass; modifies no files.
+	@cargo doc --locked --no-deps -q
 
 python-test: tools ## The Python client's tests: make python-test ONLY=failover
 	@.ci/setup
 	@cargo build --locked --workspace --bins
 	@.ci/python-client -k "$(ONLY)"
 
-setup: tools ## Install what the tests need; Debian packages need root.
-	@.ci/setup
+page-test: tools ## Run the web UI's unit tests, and browser tests against three nodes: make page-test, or ALL=1 for every test
+	@.ci/setup full
+	@.ci/page unit
+	@$(BUILD) --bin production-layout --bin checkpoint
+	@.ci/page e2e $(if $(ALL),all)
 
-test: tools ## The tests and a sample of simulation seeds. CI runs this and make lint.
-	@.ci/test
+parity: tools ## Compare the model with golden tensors: make parity GOLDEN=DIR OUT=DIR
+	@cargo build --locked --workspace --bin parity
+	@"$(TARGET)/debug/parity" "$(GOLDEN)" "$(OUT)"
 
-lint: tools ## Check the formatting, and run clippy with and without CUDA, Ruff and mypy.
-	@.ci/lint
+acceptance: tools ## Generate and score 100 fixed prompts with the bundled model.
+	@cargo test --locked -p atelier-diffusion -p workspace-hack --test suite acceptance:: -- --nocapture
 
-test-full: tools ## make test and make lint, the API check, the slow tests, make card, trained weights, the release build, the packages, Kubernetes, the upgrade, the browser, all seeds, mutants and fuzzing.
-	@.ci/test-full
+card: tools ## Test the CUDA engine's kernels, parity, memory and cuDNN plans; uses a simulated GPU if there is no real one.
+	@node/scripts/card
 
-test-crate: tools ## The tests of one crate, reusing the build of make test: make test-crate P=http ONLY=openai
-	@cargo test --locked -p "atelier-$(P)" -p workspace-hack --tests -- $(ONLY)
+gpu-report: tools ## Run the GPU checklist and write target/gpu-report.md: make gpu-report MODEL=DIR
+	@$(if $(filter file,$(origin MODEL)),MODEL=) FULL="$(FULL)" node/scripts/card report
 
-check: tools ## Type-check the cluster, without burn.
-	@cargo check --locked
-
-simulate: tools ## Run random fault simulations: make simulate SEEDS=1000, MINUTES=60, RIG=cluster SEEDS=100, RIG=wire SEEDS=20, RIG=process SEEDS=5
-	@[ "$(RIG)" != process ] || cargo build --release --locked -q -p atelier-node
-	@$(SIMULATION) run --rig "$(RIG)" $(if $(MINUTES),--minutes "$(MINUTES)",--seeds "$(SEEDS)")
-
-reproduce: tools ## Replay one simulation step by step: make reproduce SEED=7
-	@[ "$(RIG)" != process ] || cargo build --release --locked -q -p atelier-node
-	@$(SIMULATION) reproduce --rig "$(RIG)" --seed "$(SEED)"
-
-mutants: tools ## Inject known bugs one at a time, and check that each is detected: make mutants ONLY=lost-wakeup
-	@cargo run --profile simulation --locked -p atelier-simulation --features mutants -- mutants $(ONLY:%=--only %)
-
-coverage: tools ## Report which faults and code paths the simulation reaches: make coverage RIG=cluster SEEDS=100
-	@$(SIMULATION) coverage --rig "$(RIG)" --seeds "$(SEEDS)"
-
-fuzz: tools ## Fuzz each parser for some minutes: make fuzz MINUTES=10 TARGET=prompt
-	@.ci/fuzz "$(or $(MINUTES),1)" $(if $(filter command line,$(origin TARGET)),$(TARGET))
-
-disaster: tools ## Lose a site and then every disk, with a generated full-size checkpoint; needs 40 GB of disk.
-	@.ci/setup
-	@cargo build --locked --workspace --bin checkpoint
-	@model=$$(mktemp -d); trap 'rm -rf "$$model"' EXIT; \
-		"$(TARGET)/debug/checkpoint" generate "$$model/z-image" --format gguf --quantization q4_k_m && \
-		CI=true FULL_SIZE_MODEL="$$model/z-image" $(SUITE) production::disaster:: -- --nocapture
-
-power-cut: tools ## Simulate repeated power cuts on three nodes' disks; needs root: make power-cut CUTS=20
-	@POWER_CUTS="$(CUTS)" $(SUITE) power_cut:: -- --nocapture
+##@ Fault tests
 
 kills: tools ## Kill nodes with SIGKILL at random times, including during startup: make kills ROUNDS=200
 	@ROUNDS="$(ROUNDS)" $(SUITE) kills:: -- --nocapture
@@ -151,31 +165,56 @@ resume: tools ## Kill workers at random steps; plain, multistep, controlled and 
 soak: tools ## Cancel jobs at random times and check for leaks: make soak CANCELS=1000
 	@CANCELS="$(CANCELS)" $(SUITE) cancel:: -- --nocapture
 
+power-cut: tools ## Simulate repeated power cuts on three nodes' disks; needs root: make power-cut CUTS=20
+	@POWER_CUTS="$(CUTS)" $(SUITE) power_cut:: -- --nocapture
+
 storage: tools ## Repeatedly kill and corrupt one node's store: make storage ROUNDS=200
 	@ATELIER_TEST_ROUNDS="$(ROUNDS)" cargo test --locked --workspace --test raft -- --nocapture --test-threads 1 kill:: power:: damage::
 
-parity: tools ## Compare the model with golden tensors: make parity GOLDEN=DIR OUT=DIR
-	@cargo build --locked --workspace --bin parity
-	@"$(TARGET)/debug/parity" "$(GOLDEN)" "$(OUT)"
-
-card: tools ## Test the CUDA engine's kernels, parity, memory and cuDNN plans; uses a simulated GPU if there is no real one.
-	@node/scripts/card
-
-gpu-report: tools ## Run the GPU checklist and write target/gpu-report.md: make gpu-report MODEL=DIR
-	@$(if $(filter file,$(origin MODEL)),MODEL=) FULL="$(FULL)" node/scripts/card report
-
-acceptance: tools ## Generate and score 100 fixed prompts with the bundled model.
-	@cargo test --locked -p atelier-diffusion -p workspace-hack --test suite acceptance:: -- --nocapture
+disaster: tools ## Lose a site and then every disk, with a generated full-size checkpoint; needs 40 GB of disk.
+	@.ci/setup
+	@cargo build --locked --workspace --bin checkpoint
+	@model=$$(mktemp -d); trap 'rm -rf "$$model"' EXIT; \
+		"$(TARGET)/debug/checkpoint" generate "$$model/z-image" --format gguf --quantization q4_k_m && \
+		CI=true FULL_SIZE_MODEL="$$model/z-image" $(SUITE) production::disaster:: -- --nocapture
 
 upgrade: tools ## Upgrade a cluster under load from each release, or from a commit: make upgrade PREVIOUS=HEAD~1
 	@.ci/upgrade $(PREVIOUS)
 
-bench: tools ## Benchmark the cluster against the machine's own limits; writes docs/benchmarks.md.
-	@export ONLY="$(ONLY)"; $(BENCH) cluster
-	@[ -n "$(ONLY)" ] || $(MAKE) --no-print-directory bench-failover
+fuzz: tools ## Fuzz each parser for some minutes: make fuzz MINUTES=10 TARGET=prompt
+	@.ci/fuzz "$(or $(MINUTES),1)" $(if $(filter command line,$(origin TARGET)),$(TARGET))
 
-bench-failover: tools ## Measure 60 leader failovers of three kinds: make bench-failover RUNS=20
-	@$(BENCH) failover
+##@ Simulation
+
+reproduce: tools ## Replay one simulation step by step: make reproduce SEED=7
+	@[ "$(RIG)" != process ] || cargo build --release --locked -q -p atelier-node
+	@$(SIMULATION) reproduce --rig "$(RIG)" --seed "$(SEED)"
+
+coverage: tools ## Report which faults and code paths the simulation reaches: make coverage RIG=cluster SEEDS=100
+	@$(SIMULATION) coverage --rig "$(RIG)" --seeds "$(SEEDS)"
+
+mutants: tools ## Inject known bugs one at a time, and check that each is detected: make mutants ONLY=lost-wakeup
+	@cargo run --profile simulation --locked -p atelier-simulation --features mutants -- mutants $(ONLY:%=--only %)
+
+##@ Benchmarks
+
+# Each runs the benchmark of its name, which reads its variables from the environment.
+BENCHES = bucket endurance failover fleet http keys log models queue served storage
+$(BENCHES:%=bench-%): bench-%: tools
+	@$(BENCH) $*
+
+bench-bucket: ## Memory of a large backup to MinIO, and submits while it hangs; needs 2 x GB of disk: make bench-bucket GB=5 PAIRS=15
+bench-endurance: ## Measure hours of load, 100,000 queued jobs and 1,000,000 retained jobs: make bench-endurance ONLY=half-load MINUTES=10
+bench-failover: ## Measure 60 leader failovers of three kinds: make bench-failover RUNS=20
+bench-fleet: setup ## Scale from 0 to 32 ephemeral workers and back while half are killed, and measure a member's cost: make bench-fleet WORKERS=32
+bench-http: ## Compare HTTP with nginx and the engine alone, and three nodes' throughput with one's.
+bench-keys: ## Measure the cost of API keys, and the time that a revocation takes: make bench-keys PAIRS=11
+bench-log: ## Measure entries per second of one log, of a plain file and of three Raft nodes.
+bench-models: ## Compare a model's transfer to two nodes with a plain copy; needs 4 x GB of disk: make bench-models GB=5
+bench-queue: ## Compare the queue with etcd, RabbitMQ and NATS; writes its section of docs/benchmarks.md.
+bench-served: ## Compare llama.cpp's throughput and first token through the cluster and directly: make bench-served STREAMS=8 PAIRS=5
+bench-storage: ## Measure the disk use, memory and restart time of one node's store after many jobs: make bench-storage JOBS=1000000
+bench-doors: bench-http
 
 bench-region: tools ## Measure region failover at a 30 ms round trip, and through each load balancer: make bench-region RUNS=20
 	@$(BENCH) region
@@ -202,49 +241,5 @@ bench-vae: tools ## Compare the VAE in strips with the VAE at once, in time and 
 		"$(BIN)/checkpoint" generate "$$model/vae" --scale medium --set 'vae.block_out_channels=[128,256,512,512]' >/dev/null && \
 		"$(BIN)/examples/vae_cost" "$$model/vae" $(EDGE:%=--edge %) $(RUNS:%=--runs %)
 
-bench-queue: tools ## Compare the queue with etcd, RabbitMQ and NATS; writes its section of docs/benchmarks.md.
-	@$(BENCH) queue
-
-bench-keys: tools ## Measure the cost of API keys, and the time that a revocation takes: make bench-keys PAIRS=11
-	@export PAIRS="$(PAIRS)"; $(BENCH) keys
-
-bench-doors: bench-http
-
-bench-log: tools ## Measure entries per second of one log, of a plain file and of three Raft nodes.
-	@$(BENCH) log
-
-bench-models: tools ## Compare a model's transfer to two nodes with a plain copy; needs 4 x GB of disk: make bench-models GB=5
-	@export GB="$(GB)"; $(BENCH) models
-
-bench-bucket: tools ## Memory of a large backup to MinIO, and submits while it hangs; needs 2 x GB of disk: make bench-bucket GB=5 PAIRS=15
-	@export GB="$(GB)" PAIRS="$(PAIRS)"; $(BENCH) bucket
-
-bench-served: tools ## Compare llama.cpp's throughput and first token through the cluster and directly: make bench-served STREAMS=8 PAIRS=5
-	@export STREAMS="$(STREAMS)" PAIRS="$(PAIRS)"; $(BENCH) served
-
-bench-fleet: tools ## Scale from 0 to 32 ephemeral workers and back while half are killed, and measure a member's cost: make bench-fleet WORKERS=32
-	@.ci/setup
-	@export WORKERS="$(WORKERS)"; $(BENCH) fleet
-
-bench-http: tools ## Compare HTTP with nginx and the engine alone, and three nodes' throughput with one's.
-	@$(BENCH) http
-
-bench-endurance: tools ## Measure hours of load, 100,000 queued jobs and 1,000,000 retained jobs: make bench-endurance ONLY=half-load MINUTES=10
-	@export ONLY="$(ONLY)" MINUTES="$(MINUTES)" RATE="$(RATE)" JOBS="$(JOBS)"; $(BENCH) endurance
-
-bench-storage: tools ## Measure the disk use, memory and restart time of one node's store after many jobs: make bench-storage JOBS=1000000
-	@export JOBS="$(JOBS)"; $(BENCH) storage
-
 bench-clean: tools ## Time make demo and make test in a fresh clone.
 	@.ci/clean
-
-verify: test lint ## Run the tests and lints that a change must pass; modifies no files.
-	@cargo doc --locked --no-deps -q
-
-fix: ## Format and apply lint suggestions; changes files.
-	@cargo fmt --all
-	@cargo fmt --manifest-path simulation/fuzz/Cargo.toml
-	@cargo clippy --workspace --fix --allow-dirty --allow-staged --all-targets
-
-train: ## Train the bundled model again (an hour or two on two cores; see its README for what it needs).
-	@cd node/diffusion/toy && python3 train.py
