@@ -108,6 +108,15 @@ fn nothing_is_left_to_do_and_no_test_is_skipped() {
     }
 }
 
+#[test]
+fn only_fuzz_targets_include_modules_by_path() {
+    let attribute = ["#[pa", "th"].concat();
+    for (name, text) in sources() {
+        let is_allowed = name.starts_with("simulation/fuzz/") || !text.contains(&attribute);
+        assert!(is_allowed, "{name} has {attribute}]; share the module through a crate");
+    }
+}
+
 /// The library crates of a node, by directory below `node/`.
 const NODE_CRATES: [&str; 23] = [
     "api",
