@@ -354,16 +354,26 @@ fn a_gguf_type_that_is_not_supported_is_named() {
 
 #[test]
 fn a_damaged_gguf_is_refused_wherever_it_is_cut_or_changed() {
+    damage_a_gguf(1);
+}
+
+#[test]
+fn a_damaged_gguf_is_refused_at_a_sample_of_places() {
+    damage_a_gguf(11);
+}
+
+/// Cuts and changes a file at every `stride`th byte.
+fn damage_a_gguf(stride: usize) {
     let copy = Copy::new();
     let tensors = [Quantised { name: "x".into(), shape: vec![2, 32], kind: 8, bytes: vec![1; 68] }];
     let whole = gguf(&tensors);
     let path = copy.cleared("transformer", "z_image_turbo.gguf");
-    for length in 0..whole.len() {
+    for length in (0..whole.len()).step_by(stride) {
         std::fs::write(&path, &whole[..length]).expect("a file of the copy");
         let text = copy.refusal();
         assert!(text.contains("z_image_turbo.gguf"), "cut after {length}: {text}");
     }
-    for at in 4..whole.len() - 68 {
+    for at in (4..whole.len() - 68).step_by(stride) {
         for byte in [0x00, 0x7F, 0xFF] {
             let mut changed = whole.clone();
             changed[at] = byte;
