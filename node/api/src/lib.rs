@@ -23,6 +23,7 @@ mod convert;
 mod diagnostics;
 pub mod error;
 mod grpc;
+pub mod image_parameters;
 pub mod input_images;
 mod inventory;
 mod jobs;

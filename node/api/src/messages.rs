@@ -6,6 +6,7 @@
 pub(crate) mod errors;
 mod excerpt;
 pub(crate) mod findings;
+pub(crate) mod image_parameters;
 mod parameters;
 pub(crate) mod tenants;
 pub(crate) mod warnings;
@@ -13,6 +14,10 @@ pub(crate) mod warnings;
 pub use errors::invalid_request;
 pub use excerpt::{FAULTS_MAX, excerpt, faults_omitted};
 pub(crate) use excerpt::{first_faults, status_text};
+pub use image_parameters::{
+    checkpoint_replaced, control_image_missing, control_unit_differs, controlnet_replaced,
+    lora_replaced,
+};
 pub(crate) use parameters::describe_unknown_lora;
 pub use parameters::{describe_fault, describe_option};
 

@@ -7,11 +7,8 @@
 mod controlnet;
 mod hires;
 mod ignored_params;
-mod image_text;
 mod img2img;
 mod interrupt;
-#[cfg(test)]
-mod invariants;
 mod metadata;
 mod params;
 mod png_info;
@@ -190,8 +187,8 @@ async fn read_info(http: &HttpState, request: Request) -> Result<Response, Probl
     }
     fields.end()?;
     let respond = move || {
-        let info = image_text::read(&picture.unwrap_or_default());
-        Ok(info.map(|info| ok(&info.into_json())))
+        let found = atelier_api::image_parameters::read(&picture.unwrap_or_default());
+        Ok(found.map(|found| ok(&png_info::response(found))))
     };
     let refusal = |message| Problem::new(StatusCode::BAD_REQUEST, "invalid_argument", message);
     http.gateway.beside(respond).await?.map_err(refusal)

@@ -2,6 +2,11 @@
 //!
 //! Codes and argument names are stable. `node/ui/src/texts/codes/` translates each code.
 
+pub use atelier_api::messages::{
+    checkpoint_replaced, control_image_missing, control_unit_differs, controlnet_replaced,
+    lora_replaced,
+};
+
 atelier_api::message_catalog! {
     // Capacity and timeouts.
     pub too_many_requests(limit) =
@@ -85,25 +90,9 @@ atelier_api::message_catalog! {
     pub scripts_ignored() = "not used: there are no scripts other than ControlNet";
     pub control_option_ignored(name) = "ControlNet: {name} not used: it is not supported";
     pub control_without_model() = "ControlNet: an enabled unit was not used: it names no model";
-    pub image_text_too_long(keyword, max) =
-        "the image's \"{keyword}\" text has more than {max} bytes and was not read; enter the \
-         parameters by hand";
-    pub image_json_too_large(keyword, values_max, depth_max) =
-        "the image's \"{keyword}\" text has more than {values_max} JSON values or {depth_max} \
-         levels and was not read; enter the parameters by hand";
-    pub infotext_too_large(bytes_max, pairs_max) =
-        "the generation parameters have more than {bytes_max} bytes or {pairs_max} pairs; send \
-         only the prompts and the settings that you need";
-    pub control_unit_differs() =
-        "the ControlNet unit was used as it was sent, but the image had another model, weight, \
-         range or preprocessor";
     pub control_first_pass_only() =
         "the ControlNet was applied to the first pass only; for the second, add a unit with the \
          module tile_resample and no image";
-    pub control_image_missing() =
-        "the image was generated with a ControlNet; send its control image in a ControlNet unit";
-    pub controlnet_replaced(name) =
-        "the ControlNet {name} has another file than the one that the image was generated with";
     pub styles_ignored() = "not used: no styles are stored; put them in the prompt";
     pub feature_ignored() = "not used: this feature is not supported";
     pub schedule_ignored() = "not used: /sdapi/v1/schedulers lists the supported schedules";
@@ -111,10 +100,6 @@ atelier_api::message_catalog! {
     pub settings_ignored(names) = "not used: {names} cannot be changed";
     pub sampler_replaced(requested, used) =
         "{requested} requested, {used} used; /sdapi/v1/samplers lists the supported ones";
-    pub checkpoint_replaced(requested, used) =
-        "{requested} requested, {used} used, which the cluster serves";
-    pub lora_replaced(name) =
-        "the LoRA {name} is not the file that the image was generated with";
     pub input_image_missing() =
         "the image was generated from an input image; send that to /sdapi/v1/img2img, or to \
          /api/v1/jobs if it was also upscaled";

@@ -11,29 +11,21 @@ mod imaging {
     pub(crate) mod error;
     pub(crate) mod format;
 }
-#[path = "../../../node/http-compat/src/sdapi"]
-mod sdapi {
-    mod image_text;
+#[path = "../../../node/api/src/image_parameters"]
+mod image_parameters {
     pub(crate) mod invariants;
+    mod reader;
 }
 
-// `image_text` words its refusals with the API's crates. These stand-ins save compiling them.
-extern crate self as atelier_api;
-
+// The reader words its refusals with the API's messages. These stand-ins save compiling that crate.
 mod messages {
     pub(crate) type Message = ();
-    pub(crate) fn image_text_too_long(_: &str, _: usize) {}
-    pub(crate) fn image_json_too_large(_: &str, _: usize, _: usize) {}
-    pub(crate) fn infotext_too_large(_: usize, _: usize) {}
-}
-
-mod job {
-    pub(crate) fn warnings_json(warnings: &[()]) -> serde_json::Value {
-        warnings.len().into()
+    pub(crate) mod image_parameters {
+        pub(crate) fn image_text_too_long(_: &str, _: usize) {}
+        pub(crate) fn image_json_too_large(_: &str, _: usize, _: usize) {}
+        pub(crate) fn infotext_too_large(_: usize, _: usize) {}
     }
 }
-
-fn warning(_: &str, (): messages::Message) {}
 
 use imaging::container;
 use imaging::error::Error;
@@ -48,5 +40,5 @@ fn check_container(file: &[u8]) {
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| atelier_fuzz::within_memory(bytes, |bytes| {
     check_container(bytes);
-    sdapi::invariants::check(bytes);
+    image_parameters::invariants::check(bytes);
 }));

@@ -89,7 +89,7 @@ impl Hires {
             }
         }
         let hires = Hires { frame, strength: params::strength(fields), order };
-        if http.gateway.has_options() && !reused.is_of_two_jobs() {
+        if http.gateway.has_options() && !reused.parameters.is_of_two_jobs() {
             params.order.image.upscale = hires.as_upscale(params, reused, drawer.steps);
         }
         Some(hires)
@@ -109,7 +109,7 @@ impl Hires {
             == (&first.prompt, &first.loras, &first.guidance)
             && self.strength >= UPSCALE_STRENGTH_MIN
             && (width >= from.0 && height >= from.1)
-            && (stretch <= SIDE_MULTIPLE || reused.is_of_upscale());
+            && (stretch <= SIDE_MULTIPLE || reused.parameters.is_of_upscale());
         let sampling = own.sampling.clone().unwrap_or_default();
         fits.then(|| wire::Upscale {
             factor: 0.0,

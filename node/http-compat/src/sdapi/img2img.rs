@@ -60,7 +60,7 @@ pub(super) async fn handle(http: &HttpState, request: Request) -> Result<Respons
         let reason = "a control image is not cropped to the mask; set inpaint_full_res to false";
         controlnet::refuse(&mut fields, reason);
     }
-    warnings.extend(reused.compare_unit(unit.as_ref().map(|it| &it.control)));
+    warnings.extend(reused.parameters.compare_unit(unit.as_ref().map(|it| &it.control)));
     let mut params = Params::read(http, &reused, &mut fields);
     params.end(fields)?;
     let image = bytes_of(http, &call, image).await?.unwrap_or_default();

@@ -24,7 +24,7 @@ pub(super) async fn handle(http: &HttpState, request: Request) -> Result<Respons
     let mut warnings = Vec::new();
     let units = controlnet::take_units(&mut fields, &mut warnings);
     let mut params = Params::read(http, &reused, &mut fields);
-    if reused.needs_input_image() {
+    if reused.parameters.needs_input_image() {
         params.order.job.warnings.push(warning("infotext", messages::input_image_missing()));
     }
     // A unit without an image gets the enlarged one, in the second pass.
@@ -47,7 +47,7 @@ pub(super) async fn handle(http: &HttpState, request: Request) -> Result<Respons
         }
         _ => {}
     }
-    warnings.extend(reused.compare_unit(unit.as_ref().map(|it| &it.control)));
+    warnings.extend(reused.parameters.compare_unit(unit.as_ref().map(|it| &it.control)));
     params.order.job.warnings.extend(warnings);
     params.end(fields)?;
     params.set_size(frame(params.size));

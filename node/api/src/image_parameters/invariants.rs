@@ -1,17 +1,14 @@
 //! What holds for the parameters in every image. A property test and `make fuzz` both check it.
 
-use super::image_text;
 use atelier_prompt::embed::{KEYWORD, SIGNATURE};
 use atelier_prompt::infotext;
 
 /// Checks the bytes as a file, as the webui's or SwarmUI's text, and as ComfyUI's graph.
 pub(crate) fn check(bytes: &[u8]) {
     for file in [bytes.to_vec(), png_with(KEYWORD, bytes), png_with("prompt", bytes)] {
-        let Ok(info) = image_text::read(&file) else { continue };
-        let body = info.into_json();
-        assert!(body["info"].as_str().is_some_and(infotext::is_within_limits));
-        let parameters = body["parameters"].as_object().expect("an object");
-        assert!(parameters.len() <= 3 * infotext::PAIRS_MAX + 2);
+        let Ok(found) = super::reader::read(&file) else { continue };
+        assert!(infotext::is_within_limits(&found.text));
+        assert!(infotext::read(&found.text).len() <= 3 * infotext::PAIRS_MAX + 2);
     }
 }
 

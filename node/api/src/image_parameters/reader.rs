@@ -2,17 +2,14 @@
 //!
 //! SwarmUI's and ComfyUI's JSON is translated to the webui's text.
 
-use crate::job::warnings_json;
-use crate::messages;
-use atelier_api::messages::Message;
-use atelier_api::warning;
+use crate::messages::{Message, image_parameters as messages};
 use atelier_engine::text_to_image::STEPS_MAX;
 use atelier_imaging::metadata::{png_text, user_comment};
 use atelier_prompt::embed::{KEYWORD, SIGNATURE};
 use atelier_prompt::infotext::{self, quoted};
 use atelier_prompt::json::{DEPTH_MAX, measure};
 use atelier_prompt::options::{SAMPLERS, find as find_choice};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// JSON values of a text. A node of a ComfyUI graph has about 20.
@@ -24,32 +21,21 @@ const COMFYUI_SHIFT: u32 = 3;
 
 /// The generation parameters of an image.
 #[derive(Debug)]
-pub(super) struct Info {
+#[non_exhaustive]
+pub struct ImageParameters {
     /// As the webui's text.
-    text: String,
-    /// The texts that they were read from.
-    items: BTreeMap<&'static str, String>,
+    pub text: String,
+    /// The texts that they were read from, by keyword.
+    pub items: BTreeMap<&'static str, String>,
     /// Why `items` lacks a graph, which was not needed.
-    omitted: Option<Message>,
-}
-
-impl Info {
-    /// Returns the response of `/sdapi/v1/png-info`.
-    pub(super) fn into_json(self) -> Value {
-        let parameters = infotext::read(&self.text);
-        let mut body = json!({ "info": self.text, "items": self.items, "parameters": parameters });
-        if let Some(message) = self.omitted {
-            body["warnings"] = warnings_json(&[warning("image", message)]);
-        }
-        body
-    }
+    pub omitted: Option<Message>,
 }
 
 /// Reads the parameters, which are empty if the file has none.
 ///
 /// # Errors
 /// If the text that holds them is above a limit.
-pub(super) fn read(file: &[u8]) -> Result<Info, Message> {
+pub fn read(file: &[u8]) -> Result<ImageParameters, Message> {
     let own =
         if file.starts_with(SIGNATURE) { png_text(file, KEYWORD) } else { user_comment(file) };
     let own = own.map_err(|it| messages::image_text_too_long(KEYWORD, it.bytes_max))?;
@@ -75,10 +61,11 @@ pub(super) fn read(file: &[u8]) -> Result<Info, Message> {
         return Err(too_large());
     }
     let items = [(KEYWORD, own), (GRAPH, graph)].into_iter();
-    Ok(Info { text, items: items.filter_map(|(key, text)| Some((key, text?))).collect(), omitted })
+    let items = items.filter_map(|(key, text)| Some((key, text?))).collect();
+    Ok(ImageParameters { text, items, omitted })
 }
 
-fn too_large() -> Message {
+pub(super) fn too_large() -> Message {
     messages::infotext_too_large(infotext::BYTES_MAX, infotext::PAIRS_MAX)
 }
 
@@ -247,6 +234,7 @@ mod tests {
     use atelier_prompt::embed;
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
+    use serde_json::json;
 
     fn text_of(file: &[u8]) -> String {
         read(file).expect("within the limits").text
@@ -288,7 +276,7 @@ mod tests {
         let plain = atelier_imaging::to_png(&image);
         for text in ["a cat", "a café, at night", "蓝色背景上的猫"] {
             let (png, exif) = (embed::in_png(&plain, text), Some(embed::as_exif(text)));
-            assert_eq!(atelier_api::input_images::read(&png).expect("an image"), image);
+            assert_eq!(crate::input_images::read(&png).expect("an image"), image);
             let jpeg = atelier_imaging::to_jpeg(&image, 90, exif.clone());
             let webp = atelier_imaging::to_webp(&image, exif);
             assert_eq!([png, jpeg, webp].map(|file| text_of(&file)), [text; 3]);
@@ -314,9 +302,9 @@ mod tests {
     #[test]
     fn a_long_graph_beside_the_parameters_is_only_a_warning() {
         let file = embed::in_png(&png_with(GRAPH, &"x".repeat(2 << 20)).into(), "a cat");
-        let body = read(&file).expect("parameters").into_json();
-        assert_eq!(body["info"], "a cat");
-        assert_eq!(body["warnings"][0]["code"], "image_text_too_long");
+        let found = read(&file).expect("parameters");
+        assert_eq!(found.text, "a cat");
+        assert_eq!(found.omitted, Some(messages::image_text_too_long(GRAPH, 1 << 20)));
     }
 
     #[test]
