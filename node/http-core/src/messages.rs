@@ -67,12 +67,6 @@ atelier_api::message_catalog! {
     pub data_url_required(field) =
         "{field}: expected image_url with a data: URL in base64; this server fetches no URLs and \
          has no file ids";
-    pub edit_field_ignored(field) =
-        "{field} was ignored; send requests with an input image to /v1/images/edits";
-    pub size_field_ignored(field) =
-        "{field} was ignored: another field sets a different size, or its value is not supported; \
-         send only size, such as 1024x768";
-    pub openai_option_ignored(field) = "{field} was ignored: this model has no such option";
     pub range_not_satisfiable(bytes, range) =
         "Range: expected a part of {bytes} bytes, got \"{range}\"";
     pub path_not_found(path) = "no path {path}; GET /openapi.json lists the API's paths";
@@ -86,7 +80,15 @@ atelier_api::message_catalog! {
          rebinding; add it to listen.hosts in the configuration of each node, or use a node's IP \
          address";
 
-    // stable-diffusion-webui. Most are warnings about one field.
+    // Warnings of the OpenAI API.
+    pub edit_field_ignored(field) =
+        "{field} was ignored; send requests with an input image to /v1/images/edits";
+    pub size_field_ignored(field) =
+        "{field} was ignored: another field sets a different size, or its value is not supported; \
+         send only size, such as 1024x768";
+    pub openai_option_ignored(field) = "{field} was ignored: this model has no such option";
+
+    // Warnings of stable-diffusion-webui's API. Most are about one field.
     pub scripts_ignored() = "not used: there are no scripts other than ControlNet";
     pub control_option_ignored(name) = "ControlNet: {name} not used: it is not supported";
     pub control_without_model() = "ControlNet: an enabled unit was not used: it names no model";
@@ -127,9 +129,9 @@ atelier_api::message_catalog! {
     pub images_skipped(images) =
         "by the client: image {images}; a preview is returned if no image is left";
     pub images_unfinished(reason) = "some images are missing: {reason}";
-    pub generated_image_unreadable(reason) = "a generated image could not be read: {reason}";
 
     // Jobs and models.
+    pub generated_image_unreadable(reason) = "a generated image could not be read: {reason}";
     pub job_cancelled(job, reason) =
         "job {job} was cancelled: {reason}; to run it again, use another Idempotency-Key or none";
     pub job_version_retired(job, active) =

@@ -4,6 +4,7 @@ mod architecture;
 mod busy;
 mod checkers;
 mod cluster;
+mod codes;
 mod command_line;
 mod core_rig;
 mod features;

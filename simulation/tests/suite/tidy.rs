@@ -10,7 +10,7 @@ const FUNCTION_LINES_MAX: usize = 70;
 /// The model is read beside the paper, top to bottom.
 const LONG_FILES: [&str; 1] = ["node/diffusion/src/transformer.rs"];
 
-fn root() -> PathBuf {
+pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace holds this crate").into()
 }
 
@@ -26,7 +26,7 @@ fn sources_below(folder: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-fn sources() -> Vec<(String, String)> {
+pub(crate) fn sources() -> Vec<(String, String)> {
     let mut paths = Vec::new();
     for folder in ["proto", "node", "client", "simulation"] {
         sources_below(&root().join(folder), &mut paths);

@@ -3,7 +3,7 @@
 use super::{Unreadable, Uploader};
 use crate::error::not_fetched;
 use crate::jobs::submit::level_needed;
-use crate::messages::errors;
+use crate::messages::{errors, warnings};
 use crate::{Gateway, RequestContext, convert, jobs::guidance, warning};
 use atelier_artifacts::FetchError;
 use atelier_engine::text_to_image::{SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE, STRENGTH_MIN};
@@ -61,7 +61,7 @@ impl Gateway {
         }
         if steps > 0 && (STRENGTH_MIN..1.0 / f64::from(steps)).contains(&source.strength) {
             let needed = (1.0 / source.strength).ceil();
-            let message = errors::strength_below_one_step(source.strength, steps, needed);
+            let message = warnings::strength_below_one_step(source.strength, steps, needed);
             fitted.warnings.push(warning("strength", message));
         }
         Ok(fitted.warnings)
@@ -111,7 +111,7 @@ fn fitted_control(mut image: Bytes, is_map: bool, asked: Size) -> Result<Fitted,
     }
     let mut fitted = fitted(image, None, asked)?;
     if opaque.pixels().all(|pixel| pixel == opaque.get_pixel(0, 0)) {
-        fitted.warnings.push(warning("image", errors::control_image_blank()));
+        fitted.warnings.push(warning("image", warnings::control_image_blank()));
     }
     Ok(fitted)
 }
@@ -125,13 +125,13 @@ fn fitted(image: Bytes, mask: Option<Bytes>, asked: Size) -> Result<Fitted, Unre
         return Ok(fitted);
     }
     if header.is_profile_ignored {
-        fitted.warnings.push(warning("image", errors::color_profile_ignored()));
+        fitted.warnings.push(warning("image", warnings::color_profile_ignored()));
     }
     // Where both sides are open, both are rounded.
     let rounding = if asked == (0, 0) { SIDE_MULTIPLE } else { SIDE_MULTIPLE / 2 };
     if shape_difference(own, size) > f64::from(rounding) {
         let percent = (Crop::new(own, size).lost() * 100.0).ceil();
-        let message = errors::image_cropped(text(own), text(size), percent);
+        let message = warnings::image_cropped(text(own), text(size), percent);
         fitted.warnings.push(warning("image", message));
     }
     if own != size || !header.is_rgb {
@@ -141,12 +141,12 @@ fn fitted(image: Bytes, mask: Option<Bytes>, asked: Size) -> Result<Fitted, Unre
     let Some(mask) = &fitted.mask else { return Ok(fitted) };
     let mask = imaging::mask(&imaging::decode(mask)?);
     if shape_difference(own, mask.dimensions()) > f64::from(SIDE_MULTIPLE / 2) {
-        let message = errors::mask_stretched(text(mask.dimensions()), text(own));
+        let message = warnings::mask_stretched(text(mask.dimensions()), text(own));
         fitted.warnings.push(warning("mask", message));
     }
     let mask = imaging::cover_mask(&mask, own, size);
     if imaging::selects_nothing(&mask) {
-        fitted.warnings.push(warning("mask", errors::mask_empty()));
+        fitted.warnings.push(warning("mask", warnings::mask_empty()));
     }
     fitted.mask = Some(imaging::mask_to_png(&mask));
     Ok(fitted)

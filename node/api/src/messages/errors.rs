@@ -232,23 +232,6 @@ crate::message_catalog! {
         "the image could not be stored: {reason}; send it to another node";
     pub(crate) image_upload_timeout(seconds, bytes) =
         "image: no data arrived for {seconds} s after {bytes} bytes; send it again";
-    pub(crate) image_cropped(from, to, percent) =
-        "the input image of {from} was cropped at its centre to fit {to}, which cuts off \
-         {percent}%; omit the size to keep all of it";
-    pub(crate) color_profile_ignored() =
-        "the input image's colour profile is CMYK, damaged or above 4 MiB and was not applied, so \
-         colours may differ; convert the image to sRGB first";
-    pub(crate) mask_stretched(mask, image) =
-        "the mask of {mask} was stretched over the input image of {image}; send a mask with the \
-         image's aspect ratio";
-    pub(crate) control_image_blank() =
-        "the control image has only one colour; draw a map in light colours on black, or use canny";
-    pub(crate) mask_empty() =
-        "the mask selects nothing within the output, so nothing is regenerated; paint the area \
-         to regenerate white on black";
-    pub(crate) strength_below_one_step(strength, steps, needed) =
-        "strength {strength} is less than one of {steps} steps, and one whole step runs, so the \
-         image changes more than requested; this strength needs {needed} steps";
     pub(crate) mask_not_transparent() =
         "expected transparent pixels in the area to repaint, got none; make that area \
          transparent, or leave the mask out";

@@ -15,6 +15,7 @@ const STATUS_BYTES_MAX: usize = 3 * 1_024;
 const ELLIPSIS: &str = "...";
 
 crate::message_catalog! {
+    // Long lists of faults.
     pub faults_omitted(count) = "{count} more faults were omitted; fix these and retry";
 }
 

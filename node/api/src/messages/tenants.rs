@@ -1,6 +1,7 @@
 //! The refusals that keep one tenant from using up what all share.
 
 crate::message_catalog! {
+    // Limits of keys and tenants.
     pub(crate) job_exceeds_key_limit(images, limit) =
         "the job has {images} images, and the API key may request {limit} a day; request fewer \
          images, or ask an admin to raise the limit with `atelier key limit`";

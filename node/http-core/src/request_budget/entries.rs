@@ -18,6 +18,7 @@ const ENTRIES_MAX: u64 = 32_768;
 const FIELDS_MAX: u64 = 262_144;
 
 atelier_api::message_catalog! {
+    // gRPC messages.
     pub(crate) message_too_many_entries(field, max) =
         "{field}: expected at most {max} list and map entries in one message, got more; split the \
          request";
