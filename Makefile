@@ -44,6 +44,8 @@ BACKENDS = $(if $(WITH_CUDA),with CUDA (CUDA=0 leaves it out),for the CPU only (
 # The page is built where Node is; a program without it has a plain one, which still draws.
 PAGE := $(if $(shell command -v npm 2>/dev/null),node/ui/dist/index.html)
 BUILD = cargo build --locked --workspace --bin atelier --bin atelierd $(if $(WITH_CUDA),--features atelier-node/cuda)
+# A short-lived cluster does without jemalloc.
+QUICK = --no-default-features --features atelier-client/cli
 
 # The rig of processes looks for the daemon beside itself.
 SIMULATION = cargo run --profile $(if $(filter process,$(RIG)),release,simulation) --locked -p atelier-simulation --
@@ -60,7 +62,7 @@ BENCH = $(BUILD) --release && cargo bench --locked --workspace --bench
 
 demo: tools $(PAGE) ## Build, start three nodes and generate an image: make demo PROMPT="a dog" SEED=7 MODEL=DIR SIZE=256 STEPS=8 PRECISION=q8_0 PEERS=3
 	@echo "building $(BACKENDS); the first time takes minutes, later ones seconds"
-	@$(BUILD) $(if $(WITH_CUDA),--release)
+	@$(BUILD) $(if $(WITH_CUDA),--release,$(QUICK))
 	@"$(TARGET)/$(if $(WITH_CUDA),release,debug)/atelier" demo --model "$$MODEL" --prompt "$$PROMPT" --seed "$$SEED" --directory demo \
 		$${SIZE:+--size "$$SIZE"} $${STEPS:+--steps "$$STEPS"} $${PRECISION:+--precision "$$PRECISION"} $${PEERS:+--peers "$$PEERS"}
 
@@ -116,7 +118,7 @@ node/ui/dist/index.html: node/ui/package-lock.json node/ui/index.html node/ui/vi
 		|| echo "the web UI could not be built, so atelierd gets the basic one; docs/development.md has what it needs" >&2
 
 drill: tools $(PAGE) ## Start two regions and a witness, and rehearse the loss of the primary: make drill FOR=20s
-	@$(BUILD) $(if $(WITH_CUDA),--release)
+	@$(BUILD) $(if $(WITH_CUDA),--release,$(QUICK))
 	@node/scripts/drill "$(TARGET)/$(if $(WITH_CUDA),release,debug)" "$$MODEL" demo/drill.html --for "$${FOR:-20s}"
 
 train: ## Train the bundled model again (an hour or two on two cores; see its README for what it needs).

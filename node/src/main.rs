@@ -39,6 +39,7 @@ use std::io::stderr;
 use std::process::ExitCode;
 
 /// Gives memory back that a peer no longer needs; `allocator.c` sets how fast.
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
