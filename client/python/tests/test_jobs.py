@@ -69,8 +69,8 @@ def test_list_pages_lazily_and_filters(cluster, connect, relay, tag, monkeypatch
     assert len(list(client.list(search=tag, phase=["failed", "cancelled"], tenant="app"))) == 5
     assert not list(client.list(search=tag, phase="succeeded"))
     assert not list(client.list(search=tag, node=3))
-    with pytest.raises(TypeError, match="remove search"):
-        list(client.list(kept=True, search=tag))
+    with pytest.raises(TypeError, match="remove node"):
+        list(client.list(kept=True, node=3))
 
 
 def test_a_kept_job_outlives_delete_and_purge(cluster, client):

@@ -78,14 +78,14 @@ def call_everything(cluster, client, finished):
     client.get(finished).images[0].pil()
     list(client.list(phase="failed", tenant="app", node=1, search="cat"))
     client.usage(until="2999-01-01", tenant="app")
-    for jobs in (client.list(), client.list(kept=True)):
+    for jobs in (client.list(), client.list(kept=True, tenant="app", search="cat")):
         assert next(jobs).id != next(jobs).id
 
 
 @pytest.mark.parametrize(
     ("model", "name", "unused", "added"),
     [
-        (atelier.Request, "Order", {"wait"}, {"idempotency_key"}),
+        (atelier.Request, "JobRequest", {"wait"}, {"idempotency_key"}),
         (atelier.Job, "Job", {"events_url", "served_model", "path"}, set()),
         (atelier.Event, "JobEvent", set(), {"type"}),
         (atelier.Progress, "Progress", set(), set()),
@@ -95,7 +95,7 @@ def call_everything(cluster, client, finished):
         (atelier.Scaling, "Scaling", set(), set()),
         (atelier.Usage, "Usage", set(), set()),
         (atelier.UsageRow, "UsageRow", set(), set()),
-        (atelier.Upload, "Kept", {"bytes", "media_type", "width", "height"}, set()),
+        (atelier.Upload, "Upload", {"bytes", "media_type", "width", "height"}, set()),
     ],
 )
 def test_fields_and_types(model, name, unused, added):
@@ -104,7 +104,8 @@ def test_fields_and_types(model, name, unused, added):
     for field in hints.keys() - added - {"loras", "job", "progress", "preview"}:
         schema = properties[field]
         schema = SCHEMAS[schema["$ref"].split("/")[-1]] if "$ref" in schema else schema
-        if "enum" in schema:
+        # A request may name a sampler that only a later server has.
+        if "enum" in schema and model is not atelier.Request:
             assert literals(hints[field]) == set(schema["enum"]) - {None}, field
         else:
             names = [schema["type"]] if isinstance(schema["type"], str) else schema["type"]
@@ -131,7 +132,7 @@ def classes(hint):
 
 
 def test_event_types_are_documented():
-    assert set(get_args(EventType)) <= set(re.findall(r"\w+", json.dumps(SCHEMAS["Events"])))
+    assert set(get_args(EventType)) <= set(re.findall(r"\w+", json.dumps(SCHEMAS["JobEventStream"])))
 
 
 def test_both_clients_have_the_same_methods():

@@ -5,6 +5,7 @@
 //! is spoken both ways, because Triton's client uses it unless it is told not to.
 
 pub(super) mod grpc;
+mod schemas;
 mod tensors;
 
 use super::error::{Fault, Problem};
@@ -14,14 +15,15 @@ use super::job::picture_of;
 use super::request::{BODY_BYTES_MAX, HttpRequest};
 use super::{HttpState, headers, ok, reply};
 use crate::messages;
+use crate::routes::{BYTES, Route, get, post};
+use crate::schema::{boolean, record};
 use atelier_api::{GenerateRequest, Interface};
+use atelier_http_core::probes::readiness_schema;
 use atelier_prompt::{embed, label};
 use atelier_proto::client::v1 as wire;
-use axum::Router;
 use axum::extract::{Path, Request, State};
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -43,17 +45,33 @@ const INPUTS: [(&str, &str, i64); 6] = [
 ];
 const OUTPUTS: [(&str, &str, i64); 2] = [("image", "BYTES", -1), ("seed", "INT64", -1)];
 
-pub(super) fn router() -> Router<HttpState> {
-    Router::new()
-        .route("/v2", get(server))
-        .route("/v2/health/live", get(live))
-        .route("/v2/health/ready", get(ready))
-        .route("/v2/models/{model}", get(model))
-        .route("/v2/models/{model}/ready", get(model_ready))
-        .route("/v2/models/{model}/infer", post(infer))
-        .route("/v2/models/{model}/versions/{version}", get(version))
-        .route("/v2/models/{model}/versions/{version}/ready", get(version_ready))
-        .route("/v2/models/{model}/versions/{version}/infer", post(infer_version))
+pub(super) fn routes() -> Vec<Route> {
+    let inference = |route: Route| {
+        let route = route.submits_job().body(schemas::request).returns(schemas::response);
+        route.returns_as(BYTES, schemas::binary_response)
+    };
+    vec![
+        get("/v2", server).named("kserveGetServer", "The server").returns(schemas::server),
+        get("/v2/health/live", live)
+            .named("kserveIsLive", "Liveness")
+            .returns(|| record([("live", boolean())]).named("InferenceLiveness")),
+        get("/v2/health/ready", ready).named("kserveIsReady", "Readiness").probes(readiness_schema),
+        get("/v2/models/{model}", model)
+            .named("kserveGetModel", "A model's inputs and outputs")
+            .returns(schemas::model),
+        get("/v2/models/{model}/versions/{version}", version)
+            .named("kserveGetModelVersion", "A version's inputs and outputs")
+            .returns(schemas::model),
+        get("/v2/models/{model}/ready", model_ready)
+            .named("kserveIsModelReady", "A model's readiness")
+            .probes(readiness_schema),
+        get("/v2/models/{model}/versions/{version}/ready", version_ready)
+            .named("kserveIsModelVersionReady", "A version's readiness")
+            .probes(readiness_schema),
+        inference(post("/v2/models/{model}/infer", infer)).named("kserveInfer", "Generates images"),
+        inference(post("/v2/models/{model}/versions/{version}/infer", infer_version))
+            .named("kserveInferWithVersion", "Generates images with one version"),
+    ]
 }
 
 async fn server() -> Response {

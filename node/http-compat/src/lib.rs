@@ -19,11 +19,31 @@ pub use kserve::grpc::Inference;
 
 use atelier_http_core::{
     HttpState, error, fields, format, generate, headers, job, messages, ok, query, reply, request,
-    source, sse,
+    routes, schema, source, sse,
 };
 use axum::Router;
 
 /// Returns the routes of all three APIs.
 pub fn router() -> Router<HttpState> {
-    sdapi::router().merge(openai::router()).merge(served::router()).merge(kserve::router())
+    routes::router(declared())
+}
+
+/// Describes the routes of [`router`].
+pub fn operations() -> Vec<routes::Operation> {
+    routes::operations(declared())
+}
+
+fn declared() -> Vec<routes::Route> {
+    let groups = [
+        routes::tagged("sdapi", sdapi::routes()),
+        routes::tagged("openai", openai::routes()),
+        routes::tagged("openai", served::routes()),
+        routes::tagged("kserve", kserve::routes()),
+    ];
+    groups.into_iter().flatten().collect()
+}
+
+/// Describes the `warnings` of a response, which are those of the native API.
+fn warnings_schema() -> schema::Schema {
+    schema::array(schema::reference("Warning"))
 }

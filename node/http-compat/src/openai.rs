@@ -14,20 +14,26 @@ use self::edit::Edit;
 use super::error::Problem;
 use super::fields::Fields;
 use super::format::Format;
-use super::generate::{loras, read_options, succeeded};
+use super::generate::{loras, succeeded};
 use super::job::{self, picture_of};
 use super::request::{HttpRequest, digits};
 use super::{HttpState, headers, ok, reply, source};
 use crate::messages;
+use crate::routes::{EVENT_STREAM, Route, get, post};
+use crate::schema::{
+    Schema, any, any_of, array, choice, integer, object, parameter, range, record, string,
+};
+use crate::source::Picture;
 use atelier_api::{GenerateRequest, Interface, JobWaiter, Keys, png_header};
+use atelier_http_core::body::{Body, Field};
+use atelier_http_core::job_fields::JobFields;
+use atelier_http_core::request_bodies;
 use atelier_prompt::options::output_size;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1::Drawer;
-use axum::Router;
 use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-use axum::routing::{get, post};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -42,13 +48,79 @@ const PARTIALS_MAX: u32 = 3;
 /// How the events of a call's stream are named.
 const GENERATION: &str = "image_generation";
 const EDIT: &str = "image_edit";
+const RESPONSE_FORMATS: [&str; 2] = ["b64_json", "url"];
+const BACKGROUNDS: [&str; 2] = ["auto", "opaque"];
 
-pub(super) fn router() -> Router<HttpState> {
-    Router::new()
-        .route("/v1/images/generations", post(generations))
-        .route("/v1/images/edits", post(edits))
-        .route("/v1/models", get(models))
-        .route("/v1/models/{model}", get(model))
+request_bodies! {
+    ImageRequest(strict: false) {
+        ..common: JobFields,
+        ..format: Format,
+        /// A model version of this cluster must be active; any other name is ignored
+        model: Value = string(),
+        n: u32 = range(1, IMAGES_MAX).or(1),
+        /// The default is b64_json, and both if model begins with dall-e-
+        response_format: String = choice(&RESPONSE_FORMATS),
+        background: String = choice(&BACKGROUNDS),
+        stream: bool = any().or(false),
+        partial_images: u32 = range(0, PARTIALS_MAX).or(0),
+        num_inference_steps: u32 = parameter("steps"),
+        guidance_scale: f64 = parameter("guidance"),
+        /// Responds as soon as the job is accepted; the job survives a disconnect
+        r#async: bool = any().or(false),
+    }
+}
+
+pub(super) fn routes() -> Vec<Route> {
+    let images = |route: Route| {
+        route.submits_job().returns(response_schema).returns_as(EVENT_STREAM, stream_schema)
+    };
+    vec![
+        images(post("/v1/images/generations", generations))
+            .named("createImage", "Generates images from a prompt")
+            .body(|| request_schema().named("ImageGenerationRequest")),
+        images(post("/v1/images/edits", edits))
+            .named("createImageEdit", "Edits an input image, with an optional mask")
+            .body(|| request_schema().and(Edit::json_schema()))
+            .body_as("multipart/form-data", || request_schema().and(Edit::form_schema())),
+        get("/v1/models", models).named("listModels", "The image and served models").returns(
+            || {
+                record([("object", choice(&["list"])), ("data", array(model_schema()))])
+                    .named("Models")
+            },
+        ),
+        get("/v1/models/{model}", model).named("getModel", "One model").returns(model_schema),
+    ]
+}
+
+fn request_schema() -> Schema {
+    let more = object([("steps", parameter("steps")), ("control_image", Picture::schema())]);
+    ImageRequest::schema().and(size::schema()).and(more)
+}
+
+fn response_schema() -> Schema {
+    let image = object([("b64_json", string()), ("url", string())]).named("GeneratedImage");
+    let images = record([
+        ("created", integer().about("Seconds since 1970 in UTC")),
+        ("data", array(image)),
+        ("output_format", choice(&["png", "jpeg", "webp"])),
+        ("size", string().nullable().about("Such as 1024x1024")),
+    ]);
+    let images = images.and(object([("warnings", crate::warnings_schema())]));
+    let job = record([("id", string()), ("object", choice(&["job"])), ("url", string())]);
+    any_of(images.named("ImagesResponse"), job.about("If async is true").named("AsyncImageJob"))
+}
+
+fn stream_schema() -> Schema {
+    string().about(
+        "If stream is true: server-sent events image_generation.partial_image and \
+         image_generation.completed, for an edit image_edit.…, or error",
+    )
+}
+
+fn model_schema() -> Schema {
+    record([("id", string()), ("object", choice(&["model"]))])
+        .and(record([("created", integer()), ("owned_by", string())]))
+        .named("Model")
 }
 
 /// A call, read.
@@ -268,67 +340,57 @@ fn asked(
     call: &HttpRequest,
 ) -> Result<Asked, Problem> {
     ignored::accept_aliases(fields);
-    let images = fields.small("n").unwrap_or(1);
+    let sent = ImageRequest::read(fields);
+    let images = sent.n.unwrap_or(1);
     if !(1..=IMAGES_MAX).contains(&images) {
         let message =
             format!("n {images}: expected 1 to {IMAGES_MAX}; send several requests for more");
         fields.fault("n", message, "value_error");
     }
-    let partials = fields.small("partial_images").unwrap_or(0);
+    let partials = sent.partial_images.unwrap_or(0);
     if partials > PARTIALS_MAX {
         let message = format!("partial_images {partials}: expected 0 to {PARTIALS_MAX}");
         fields.fault("partial_images", message, "value_error");
     }
     let ((width, height), warnings) = size::read(fields, drawer);
-    one_of(fields, "response_format", &["b64_json", "url"]);
-    let format = Format::read(fields);
-    one_of(fields, "background", &["auto", "opaque"]);
-    let prompt = fields.text("prompt").unwrap_or_default();
-    let mut order = GenerateRequest::new(Interface::OpenAi, prompt);
+    one_of(fields, "response_format", sent.response_format.as_deref(), &RESPONSE_FORMATS);
+    one_of(fields, "background", sent.background.as_deref(), &BACKGROUNDS);
+    let mut order = sent.common.into_request(Interface::OpenAi);
     let GenerateRequest { image, job, .. } = &mut order;
     (image.width, image.height, image.images) = (width, height, images);
-    image.steps = fields.small("num_inference_steps").unwrap_or(0);
-    image.loras = [loras(fields, "loras"), loras(fields, "lora")].concat();
-    read_options(fields, image);
-    let model = fields.value("model").and_then(Value::as_str).unwrap_or_default();
+    image.steps = sent.num_inference_steps.unwrap_or(0);
+    image.loras.extend(loras(fields, "lora"));
+    let model = sent.model.as_ref().and_then(Value::as_str).unwrap_or_default();
     job.model_version = http.gateway.pin_if_version(model);
     job.idempotency_key = call.idempotency_key()?.unwrap_or_default();
-    job.deadline_s = fields.small("deadline_s").unwrap_or(0);
-    job.keep = fields.flag("keep").unwrap_or(false);
     job.warnings = warnings;
-    order.set_seed(fields.seed("seed"));
-    order.set_priority(fields.priority());
     // vLLM-Omni's `true_cfg_scale` counts as the webui does.
-    let scale = fields.float("guidance_scale");
-    let scale = scale.or_else(|| Some(fields.float("true_cfg_scale")? - 1.0));
+    let scale = sent.guidance_scale.or_else(|| Some(fields.float("true_cfg_scale")? - 1.0));
     order.guidance = scale.map(|scale| scale as f32);
-    order.negative_prompt = fields.text("negative_prompt").unwrap_or_default();
     http.interpret_with_prompt(fields, &mut order);
     order.job.warnings.extend(ignored::options(fields));
     Ok(Asked {
         order,
-        delivery: delivery(fields),
-        format,
-        is_async: fields.flag("async").unwrap_or(false),
-        streams: fields.flag("stream").unwrap_or(false),
+        delivery: delivery(sent.response_format.as_deref(), model),
+        format: sent.format,
+        is_async: sent.r#async.unwrap_or(false),
+        streams: sent.stream.unwrap_or(false),
         partials,
         events: GENERATION,
     })
 }
 
-fn one_of(fields: &mut Fields, name: &str, known: &[&str]) {
-    let Some(got) = fields.text(name) else { return };
-    if !known.contains(&got.as_str()) {
+fn one_of(fields: &mut Fields, name: &str, got: Option<&str>, known: &[&str]) {
+    if let Some(got) = got.filter(|got| !known.contains(got)) {
         let message = format!("{name}: expected one of {}, got {got:?}", known.join(", "));
         fields.fault(name, message, "value_error");
     }
 }
 
-fn delivery(fields: &Fields) -> Delivery {
-    let text = |name| fields.value(name).and_then(Value::as_str);
-    match text("response_format") {
+fn delivery(response_format: Option<&str>, model: &str) -> Delivery {
+    match response_format {
         Some("url") => Delivery::Url,
-        None if text("model").is_some_and(|model| model.starts_with("dall-e-")) => Delivery::Both,
+        None if model.starts_with("dall-e-") => Delivery::Both,
         _ => Delivery::Base64,
     }
 }

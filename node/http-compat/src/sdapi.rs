@@ -23,28 +23,57 @@ use super::fields::Fields;
 use super::request::{HttpRequest, PICTURE_BODY_BYTES_MAX, digits};
 use super::{HttpState, ok, source};
 use crate::messages;
+use crate::routes::{Route, post};
+use crate::schema::{Schema, any, map, record, string};
 use atelier_api::Keys;
-use axum::Router;
+use atelier_http_core::body::Body;
+use atelier_http_core::request_bodies;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-use axum::routing::post;
 
 /// What the idempotency keys of these calls begin with.
 const KEY: &str = "sdapi:";
 
-pub(super) fn router() -> Router<HttpState> {
-    Router::new()
-        .route("/sdapi/v1/txt2img", post(txt2img))
-        .route("/sdapi/v1/img2img", post(img2img))
-        .route("/sdapi/v1/extra-single-image", post(unsupported))
-        .route("/sdapi/v1/extra-batch-images", post(unsupported))
-        .route("/sdapi/v1/interrogate", post(unsupported))
-        .route("/sdapi/v1/png-info", post(png_info))
-        .merge(progress::router())
-        .merge(interrupt::router())
-        .merge(metadata::router())
-        .merge(controlnet::router())
+pub(super) fn routes() -> Vec<Route> {
+    let missing = |path, id| post(path, unsupported).named(id, "Not supported: returns 501");
+    let own = vec![
+        post("/sdapi/v1/txt2img", txt2img)
+            .named("webuiTxt2img", "Generates images from a prompt")
+            .submits_job()
+            .body(|| params::schema().and(hires::schema()).named("Txt2ImgRequest"))
+            .returns(response::schema),
+        post("/sdapi/v1/img2img", img2img)
+            .named("webuiImg2img", "Generates images from an input image")
+            .submits_job()
+            .body(|| params::schema().and(img2img::schema()).named("Img2ImgRequest"))
+            .returns(response::schema),
+        post("/sdapi/v1/png-info", png_info)
+            .named("webuiPngInfo", "Reads the parameters embedded in an image")
+            .body(PngInfoRequest::schema)
+            .returns(|| {
+                let pairs = record([("items", map(string())), ("parameters", map(string()))]);
+                pairs.and(record([("info", string())])).named("PngInfo")
+            }),
+        missing("/sdapi/v1/extra-single-image", "webuiExtraSingleImage"),
+        missing("/sdapi/v1/extra-batch-images", "webuiExtraBatchImages"),
+        missing("/sdapi/v1/interrogate", "webuiInterrogate"),
+    ];
+    let groups =
+        [own, progress::routes(), interrupt::routes(), metadata::routes(), controlnet::routes()];
+    groups.into_iter().flatten().collect()
+}
+
+request_bodies! {
+    PngInfoRequest(strict: false) {
+        /// An image in base64
+        image: String = string().required(),
+    }
+}
+
+/// Describes a response without content, which is `{}` or `null`.
+fn empty() -> Schema {
+    any().with("type", "object").nullable().with("maxProperties", 0)
 }
 
 /// The calls of one caller.
@@ -178,7 +207,7 @@ async fn read_info(http: &HttpState, request: Request) -> Result<Response, Probl
     // Held until the picture was read: so many at a time.
     let (_call, body) = HttpRequest::read(http, request, PICTURE_BODY_BYTES_MAX).await?;
     let mut fields = Fields::read(&body)?;
-    let image = fields.text("image").unwrap_or_default();
+    let image = PngInfoRequest::read(&mut fields).image.unwrap_or_default();
     let base64 = image.rsplit_once("base64,").map_or(image.as_str(), |(_, base64)| base64);
     let picture = source::bytes_of(base64);
     if picture.is_none() {

@@ -19,22 +19,25 @@ use self::exchange::{Exchange, Form};
 use self::failure::Failure;
 use self::read_ahead::ReadAhead;
 use self::usage_support::UsageSupport;
-use super::error::{Fault, Problem};
+use super::error::{Fault, Problem, schema_at};
 use super::fields::Fields;
 use super::request::{BODY_BYTES_MAX, HttpRequest};
 use super::{HttpState, headers, sse};
 use crate::messages;
+use crate::routes::{BYTES, EVENT_STREAM, JSON, Route, post};
+use crate::schema::{Schema, any, any_of, binary, map, record, string};
 use atelier_api::{RelayOrder, beside};
+use atelier_http_core::body::Body as _;
+use atelier_http_core::job_fields::Priority;
+use atelier_http_core::request_bodies;
 use atelier_openai::InvalidRequest;
 use atelier_ports::Clock;
 use atelier_ports::relay::{RELAY_ENDPOINTS, RELAY_REQUEST_BYTES_MAX};
 use atelier_proto::peer::v1::relay_request::Endpoint;
-use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-use axum::routing::post;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use std::convert::Infallible;
@@ -44,9 +47,9 @@ use std::time::Duration;
 /// The longest pause in an event stream.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
-pub(super) fn router() -> Router<HttpState> {
+pub(super) fn routes() -> Vec<Route> {
     let (read_ahead, support) = (ReadAhead::default(), UsageSupport::default());
-    RELAY_ENDPOINTS.iter().fold(Router::new(), |router, &(path, endpoint)| {
+    let route = |&(path, endpoint): &(&'static str, Endpoint)| {
         let (read_ahead, support) = (read_ahead.clone(), support.clone());
         let handler = move |State(http): State<HttpState>, request: Request| async move {
             match open(&http, request, path, endpoint, support).await {
@@ -54,8 +57,47 @@ pub(super) fn router() -> Router<HttpState> {
                 Err(problem) => problem.openai(),
             }
         };
-        router.route(path, post(handler))
-    })
+        described(post(path, handler), endpoint)
+    };
+    RELAY_ENDPOINTS.iter().map(route).collect()
+}
+
+request_bodies! {
+    /// A request as OpenAI defines it, at most 8 MiB. Other fields are passed to the upstream
+    ServedModelRequest(strict: false) {
+        priority: Priority,
+        /// Seconds until the request fails; the default is jobs.deadline_s, or 1800 if that is 0
+        deadline_s: u32,
+    }
+}
+
+fn described(route: Route, endpoint: Endpoint) -> Route {
+    fn upstream() -> Schema {
+        let about = "The upstream's response, with the served name as its model";
+        map(any()).about(about).named("ServedModelResponse")
+    }
+    let events = || string().about("The upstream's events, then [DONE] or an error event");
+    let route = match endpoint {
+        Endpoint::ChatCompletions => route.named("createChatCompletion", "Completes a chat"),
+        Endpoint::Embeddings => route.named("createEmbedding", "Embeds text"),
+        Endpoint::Speech => route.named("createSpeech", "Synthesizes speech"),
+        _ => route.named("createCompletion", "Completes a text"),
+    };
+    let route = match endpoint {
+        Endpoint::Embeddings => route.returns(upstream),
+        Endpoint::Speech => {
+            let audio = route.returns_as(BYTES, binary).returns_as("audio/*", binary);
+            audio.returns_as(EVENT_STREAM, string)
+        }
+        _ => route.returns(upstream).returns_as(EVENT_STREAM, events),
+    };
+    let error: fn() -> Schema =
+        || any_of(schema_at("/v1"), any().about("The body of the upstream's 4xx"));
+    let body = || {
+        let model = record([("model", string().about("The name of a served model"))]);
+        ServedModelRequest::schema().and(model).with("additionalProperties", true)
+    };
+    route.for_tenant().body(body).response("default", "An error", Some((JSON, error)))
 }
 
 /// Reads a request and opens its relay.
@@ -76,11 +118,12 @@ async fn open(
     })?;
     let options = ["priority", "deadline_s"].map(|name| (name.to_owned(), request.take(name)));
     let mut fields = Fields::of(options.into_iter().collect());
+    let sent = ServedModelRequest::read(&mut fields);
     let order = RelayOrder {
         model: request.model().to_owned(),
         path,
-        priority: fields.priority().and_then(|priority| priority.try_into().ok()),
-        deadline_s: fields.small("deadline_s").unwrap_or(0),
+        priority: sent.priority.and_then(|priority| priority.0.try_into().ok()),
+        deadline_s: sent.deadline_s.unwrap_or(0),
     };
     fields.end()?;
     let context = call.context();

@@ -13,6 +13,7 @@
 //! | DEADLINE_EXCEEDED | 504 | the outcome is not known: repeat under the same key |
 
 use super::headers::put;
+use super::schema::{Schema, any_of, array, choice, map, object, record, string};
 use crate::messages;
 use atelier_api::error::status;
 use atelier_api::messages::{
@@ -317,6 +318,41 @@ pub fn dialect_at(path: &str) -> &'static str {
         "sdapi" | "internal" | "controlnet" => "sdapi",
         _ => "own",
     }
+}
+
+/// Describes the body of [`Problem::at`].
+pub fn schema_at(path: &str) -> Schema {
+    match dialect_at(path) {
+        "openai" => {
+            let kind = choice(&["invalid_request_error", "rate_limit_error", "server_error"]);
+            let texts = record([("message", string()), ("code", string())]);
+            let error = texts.and(record([("type", kind), ("param", string().nullable())]));
+            record([("error", error)]).named("OpenAiError")
+        }
+        "kserve" => record([("error", string())]).named("InferenceError"),
+        "sdapi" => {
+            let fault = record([("loc", array(string())), ("msg", string()), ("type", string())]);
+            record([("detail", any_of(string(), array(fault.named("WebuiFault"))))])
+                .and(object(["error", "body", "errors"].map(|name| (name, string()))))
+                .named("WebuiError")
+        }
+        _ => {
+            let error = object([
+                ("code", string().about("The kind of error; stable").required()),
+                ("message", string().about("The cause and the remedy, in English").required()),
+                ("details", details_schema()),
+            ]);
+            record([("error", error.named("ApiError"))]).named("ErrorResponse")
+        }
+    }
+}
+
+/// Describes the result of [`details`].
+pub fn details_schema() -> Schema {
+    let args = map(string()).about("The values that the text contains, by name");
+    array(record([("code", string()), ("args", args)]).named("Detail"))
+        .about("The parts of an English text as stable codes; empty if the text has no codes")
+        .named("Details")
 }
 
 #[cfg(test)]

@@ -1,8 +1,10 @@
 //! Converts stored PNG images to the format that a client requests.
 
 use super::HttpState;
+use super::body::Body;
 use super::error::Problem;
 use super::fields::Fields;
+use super::schema::{Schema, choice, object, range};
 use atelier_api::input_images;
 use atelier_prompt::embed;
 use bytes::Bytes;
@@ -18,6 +20,19 @@ pub enum Format {
     Jpeg(u8),
     /// Without loss.
     Webp,
+}
+
+impl Body for Format {
+    fn read(fields: &mut Fields) -> Format {
+        Format::read(fields)
+    }
+
+    fn schema() -> Schema {
+        object([
+            ("output_format", choice(&["png", "jpeg", "webp"]).or("png")),
+            ("output_compression", range(0, 100).about("The quality of a JPEG")),
+        ])
+    }
 }
 
 impl Format {

@@ -10,6 +10,7 @@
 // Its items are public only for the two crates above it; `atelier-http` exports the stable ones.
 #![allow(missing_docs)]
 
+pub mod body;
 pub mod cors;
 pub mod csrf;
 pub mod error;
@@ -19,6 +20,7 @@ pub mod forwarded;
 pub mod generate;
 pub mod headers;
 pub mod job;
+pub mod job_fields;
 pub mod large_request;
 pub mod links;
 pub mod messages;
@@ -26,6 +28,8 @@ pub mod probes;
 pub mod query;
 pub mod request;
 pub mod request_budget;
+pub mod routes;
+pub mod schema;
 pub mod source;
 pub mod sse;
 mod state;

@@ -6,6 +6,8 @@
 pub mod entrance;
 
 use crate::HttpState;
+use crate::routes::{self, Operation, Route, get, tagged};
+use crate::schema::{Property, Schema, array, boolean, choice, object, record, string};
 use atelier_api::exposition;
 use atelier_api::health::Health;
 use atelier_api::metrics::{Metrics, Observed};
@@ -16,7 +18,6 @@ use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
 use serde_json::json;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -62,13 +63,45 @@ pub fn router(
     probes: Probes,
     of_gateway: impl Fn() -> Vec<String> + Send + Sync + 'static,
 ) -> Router {
-    Router::new()
-        .route("/health", get(health))
-        .route("/livez", get(liveness))
-        .route("/readyz", get(readiness))
-        .route("/startupz", get(startup))
-        .route("/metrics", get(metrics))
-        .with_state(Readiness { probes, of_gateway: Arc::new(of_gateway) })
+    routes::router(declared()).with_state(Readiness { probes, of_gateway: Arc::new(of_gateway) })
+}
+
+/// Describes the routes of [`router`] and of [`entrance::router`].
+pub fn operations() -> Vec<Operation> {
+    let own = routes::operations(tagged("probes", declared()));
+    [own, routes::operations(tagged("probes", entrance::declared()))].concat()
+}
+
+fn declared() -> Vec<Route<Readiness>> {
+    vec![
+        get("/livez", liveness)
+            .named("getLiveness", "Liveness; never depends on a quorum")
+            .returns(|| record([("alive", boolean())]).named("Liveness")),
+        get("/readyz", readiness)
+            .named("getReadiness", "Readiness, with the reasons if not ready")
+            .probes(readiness_schema),
+        get("/startupz", startup)
+            .named("getStartup", "Whether the node has been ready since it started")
+            .probes(|| record([("started", boolean()), reasons_field()]).named("Startup")),
+        get("/health", health).named("getHealth", "Readiness as healthy or unhealthy").probes(
+            || {
+                let status = choice(&["healthy", "unhealthy"]).required();
+                object([("status", status), reasons_field()]).named("Health")
+            },
+        ),
+        get("/metrics", metrics)
+            .named("getMetrics", "OpenMetrics")
+            .returns_as("text/plain", string)
+            .returns_as("application/openmetrics-text", string),
+    ]
+}
+
+pub fn readiness_schema() -> Schema {
+    record([("ready", boolean()), reasons_field()]).named("Readiness")
+}
+
+fn reasons_field() -> Property {
+    ("reasons", array(string()).about("Why the node is not ready; empty if it is"))
 }
 
 /// The process turns around; never depends on a quorum, nor on a storage that has stopped: a restart would take away what

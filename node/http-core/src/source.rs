@@ -1,9 +1,11 @@
 //! Reads input images from request bodies, by digest or in base64.
 
 use super::HttpState;
+use super::body::{Body, Field};
 use super::error::{Fault, Problem};
 use super::fields::Fields;
 use super::request::HttpRequest;
+use super::schema::{Schema, object, parameter, string};
 use atelier_engine::text_to_image::check_strength;
 use atelier_proto::client::v1 as wire;
 use atelier_state::Digest;
@@ -45,6 +47,32 @@ impl Given {
             fields.out_of_range("strength", error);
         }
         Given { image, mask, strength: strength.unwrap_or(0.0) }
+    }
+}
+
+impl Body for Given {
+    fn read(fields: &mut Fields) -> Given {
+        Given::read(fields)
+    }
+
+    fn schema() -> Schema {
+        let image = "The input image for img2img: its digest, or PNG, JPEG or WebP in base64";
+        let mask = "Like image. Light areas are repainted; with transparency, opaque areas are";
+        object([
+            ("image", string().about(image)),
+            ("mask", string().about(mask)),
+            ("strength", parameter("strength")),
+        ])
+    }
+}
+
+impl Field for Picture {
+    fn read(fields: &mut Fields, name: &str) -> Option<Picture> {
+        picture(fields, name)
+    }
+
+    fn schema() -> Schema {
+        string().about("An image's digest, or PNG, JPEG or WebP in base64")
     }
 }
 

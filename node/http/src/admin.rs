@@ -3,21 +3,24 @@
 //! Each act is one that `atelier` does by gRPC too, and stands in the trail. Its body has to be sent as JSON, which a
 //! page of another site cannot do without asking first, and it is told no; one that passes for ours is found by its name.
 
-use super::error::{Fault, Problem};
+use super::error::Problem;
 use super::fields::Fields;
 use super::query::Query;
 use super::request::HttpRequest;
 use super::{HttpState, csrf, ok};
 use crate::messages;
-use crate::native::responses::admin::{Config, ConfigHistory, Findings, Trail};
+use crate::native::responses::admin::{AuditLog, Config, ConfigHistory, Findings};
 use crate::native::responses::cluster::{Leader, Member, Queue};
+use crate::native::responses::schema_of;
+use crate::routes::{Route, get, patch, post};
+use crate::schema::{Schema, any, map, range};
 use atelier_api::RequestContext;
+use atelier_http_core::body::Body;
+use atelier_http_core::request_bodies;
 use atelier_proto::client::v1 as wire;
-use axum::Router;
 use axum::extract::{Path, Request, State};
-use axum::http::{StatusCode, Uri, header};
+use axum::http::{StatusCode, header};
 use axum::response::Response;
-use axum::routing::{get, post};
 use serde_json::Value;
 
 type Answer = Result<Response, Problem>;
@@ -26,24 +29,94 @@ const PAUSED: &str = "queue.paused";
 /// Records of the trail that are told where no limit is asked for.
 const TRAIL_DEFAULT: u32 = 100;
 
-pub(super) fn router() -> Router<HttpState> {
-    Router::new()
-        .route("/api/v1/config", get(config).patch(set_config))
-        .route("/api/v1/config/history", get(history))
-        .route("/api/v1/trail", get(trail))
-        .route("/api/v1/findings", get(findings))
-        .route("/api/v1/queue/pause", post(pause))
-        .route("/api/v1/queue/resume", post(unpause))
-        .route("/api/v1/members/{node}/drain", post(drain))
-        .route("/api/v1/members/{node}/resume", post(resume))
-        .route("/api/v1/cluster/transfer-leader", post(transfer_leader))
+request_bodies! {
+    pub(super) Author(strict: false) {
+        /// The author, for the audit log; by default the client's address
+        who: String,
+        /// For the audit log
+        reason: String,
+        /// An alias of reason
+        why: String,
+    }
+
+    ConfigRequest(strict: false) {
+        ..author: Author,
+        /// Keys and their new values
+        set: Value = map(setting_value()).required(),
+        /// The change is rejected if the settings have another version
+        expect_version: u64,
+    }
+
+    TransferLeaderRequest(strict: false) {
+        ..author: Author,
+        /// A voter; by default the most up-to-date one
+        to: u64,
+    }
 }
 
-/// Reads the body of an admin action, its context, and the author that it names.
+impl From<Author> for wire::Author {
+    fn from(Author { who, reason, why }: Author) -> wire::Author {
+        let (who, why) = (who.unwrap_or_default(), reason.or(why).unwrap_or_default());
+        wire::Author { who, why, at_ms: 0 }
+    }
+}
+
+pub(super) fn routes() -> Vec<Route> {
+    let limit = range(0, u32::MAX).or(TRAIL_DEFAULT).about("Number of records; 0 returns all");
+    vec![
+        get("/api/v1/config", config)
+            .named("getConfig", "The settings of the cluster")
+            .allows_stale()
+            .returns(schema_of::<Config>),
+        patch("/api/v1/config", set_config)
+            .named("changeConfig", "Changes settings, with optional compare-and-set")
+            .body(ConfigRequest::schema)
+            .returns(schema_of::<Config>),
+        get("/api/v1/config/history", history)
+            .named("getConfigHistory", "The history of the settings")
+            .allows_stale()
+            .returns(schema_of::<ConfigHistory>),
+        get("/api/v1/trail", trail)
+            .named("getAuditLog", "The audit log, newest first")
+            .query("limit", limit)
+            .allows_stale()
+            .returns(schema_of::<AuditLog>),
+        get("/api/v1/findings", findings)
+            .named("getFindings", "Diagnostics of the cluster and every node, with remedies")
+            .returns(schema_of::<Findings>),
+        post("/api/v1/queue/pause", pause)
+            .named("pauseQueue", "Pauses the queue")
+            .body(Author::schema)
+            .returns(schema_of::<Queue>),
+        post("/api/v1/queue/resume", unpause)
+            .named("resumeQueue", "Resumes the queue")
+            .body(Author::schema)
+            .returns(schema_of::<Queue>),
+        post("/api/v1/members/{node}/drain", drain)
+            .named("drainMember", "Drains a member: it gets no new jobs")
+            .body(Author::schema)
+            .returns(schema_of::<Member>),
+        post("/api/v1/members/{node}/resume", resume)
+            .named("resumeMember", "Resumes a drained member")
+            .body(Author::schema)
+            .returns(schema_of::<Member>),
+        post("/api/v1/cluster/transfer-leader", transfer_leader)
+            .named("transferLeader", "Transfers leadership to a voter")
+            .body(TransferLeaderRequest::schema)
+            .returns(schema_of::<Leader>),
+    ]
+}
+
+pub(super) fn setting_value() -> Schema {
+    let types = any().with("type", vec!["integer", "boolean", "null"]);
+    types.with("minimum", 0).about("null: the default").named("SettingValue")
+}
+
+/// Reads the body of an admin action, and its context.
 pub(super) async fn act(
     http: &HttpState,
     request: Request,
-) -> Result<(Fields, RequestContext, Option<wire::Author>), Problem> {
+) -> Result<(Fields, RequestContext), Problem> {
     let kind = request.headers().get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
     if !kind.is_some_and(|kind| kind.starts_with("application/json")) {
         let text = messages::json_required(kind.unwrap_or("none"));
@@ -51,32 +124,32 @@ pub(super) async fn act(
         return Err(Problem::new(status, "unsupported_media_type", text));
     }
     csrf::check_name(http, request.headers())?;
-    let (call, mut fields, _) = HttpRequest::fields(http, request).await?;
-    let (mut context, who) = (call.context(), fields.text("who"));
+    let (call, fields, _) = HttpRequest::fields(http, request).await?;
+    let mut context = call.context();
     // An explicitly empty author is recorded as empty, not as the address.
-    context.principal.address.take_if(|_| who.as_deref() == Some(""));
-    let why = fields.text("reason").or(fields.text("why")).unwrap_or_default();
-    Ok((fields, context, Some(wire::Author { who: who.unwrap_or_default(), why, at_ms: 0 })))
+    context.principal.address.take_if(|_| fields.value("who").is_some_and(|who| who == ""));
+    Ok((fields, context))
 }
 
-async fn config(State(http): State<HttpState>, call: HttpRequest, uri: Uri) -> Answer {
-    let context = call.read_context(&Query::of(&uri)?);
+async fn config(State(http): State<HttpState>, call: HttpRequest, query: Query) -> Answer {
+    let context = call.read_context(&query);
     Ok(ok(&Config::new(&http.gateway.read_settings(&context).await?)))
 }
 
 async fn set_config(State(http): State<HttpState>, request: Request) -> Answer {
-    let (mut fields, context, author) = act(&http, request).await?;
-    let changes = changes(&mut fields);
-    let expected_version = fields.number("expect_version");
+    let (mut fields, context) = act(&http, request).await?;
+    let sent = ConfigRequest::read(&mut fields);
+    let changes = changes(sent.set, &mut fields);
     fields.end()?;
+    let (expected_version, author) = (sent.expect_version, Some(sent.author.into()));
     let request = wire::SetSettingsRequest { expected_version, changes, author };
     Ok(ok(&Config::new(&http.gateway.change_settings(&context, request).await?)))
 }
 
 /// What `set` asks to change: a number or a flag for each key, and null for its default.
-fn changes(fields: &mut Fields) -> Vec<wire::SettingChange> {
+fn changes(set: Option<Value>, fields: &mut Fields) -> Vec<wire::SettingChange> {
     use wire::setting_value::Value::{Flag, Number};
-    let Some(Value::Object(asked)) = fields.value("set").cloned() else {
+    let Some(Value::Object(asked)) = set else {
         let message =
             "set: expected an object of keys and values, such as {\"queue.jobs_max\": 5000}"
                 .to_owned();
@@ -104,25 +177,16 @@ fn changes(fields: &mut Fields) -> Vec<wire::SettingChange> {
     changes
 }
 
-async fn history(State(http): State<HttpState>, call: HttpRequest, uri: Uri) -> Answer {
-    let context = call.read_context(&Query::of(&uri)?);
+async fn history(State(http): State<HttpState>, call: HttpRequest, query: Query) -> Answer {
+    let context = call.read_context(&query);
     let history = http.gateway.read_settings_history(&context).await?.into_inner();
     Ok(ok(&ConfigHistory::new(&history.versions)))
 }
 
-async fn trail(State(http): State<HttpState>, call: HttpRequest, uri: Uri) -> Answer {
-    let query = Query::of(&uri)?;
-    let limit = match query.get("limit").map(str::parse) {
-        None => TRAIL_DEFAULT,
-        Some(Ok(limit)) => limit,
-        Some(Err(_)) => {
-            let message = "limit: expected a number; 0 returns all records".to_owned();
-            let fault = Fault { field: "limit".to_owned(), message, kind: "value_error" };
-            return Err(Problem::invalid(vec![fault]));
-        }
-    };
+async fn trail(State(http): State<HttpState>, call: HttpRequest, query: Query) -> Answer {
+    let limit = query.number("limit").unwrap_or(TRAIL_DEFAULT);
     let trail = http.gateway.read_audit_log(&call.read_context(&query), limit).await?.into_inner();
-    Ok(ok(&Trail::new(&trail.records)))
+    Ok(ok(&AuditLog::new(&trail.records)))
 }
 
 /// What every member finds about itself, as far as they answer.
@@ -140,7 +204,8 @@ async fn unpause(State(http): State<HttpState>, request: Request) -> Answer {
 }
 
 async fn set_paused(http: &HttpState, request: Request, paused: bool) -> Answer {
-    let (fields, context, author) = act(http, request).await?;
+    let (mut fields, context) = act(http, request).await?;
+    let author = Some(Author::read(&mut fields).into());
     fields.end()?;
     let value = wire::SettingValue { value: Some(wire::setting_value::Value::Flag(paused)) };
     let changes = vec![wire::SettingChange { key: PAUSED.to_owned(), value: Some(value) }];
@@ -158,7 +223,8 @@ async fn resume(State(http): State<HttpState>, node: Path<String>, request: Requ
 }
 
 async fn set_draining(http: &HttpState, node: &str, request: Request, draining: bool) -> Answer {
-    let (mut fields, context, author) = act(http, request).await?;
+    let (mut fields, context) = act(http, request).await?;
+    let author = Some(Author::read(&mut fields).into());
     let node = node.parse().unwrap_or_else(|_| {
         let message = format!("node: expected the id of a member in the path, got {node:?}");
         fields.fault("node", message, "int_type");
@@ -176,8 +242,9 @@ async fn set_draining(http: &HttpState, node: &str, request: Request, draining: 
 }
 
 async fn transfer_leader(State(http): State<HttpState>, request: Request) -> Answer {
-    let (mut fields, context, author) = act(&http, request).await?;
-    let node = fields.number("to").unwrap_or(0);
+    let (mut fields, context) = act(&http, request).await?;
+    let sent = TransferLeaderRequest::read(&mut fields);
+    let (node, author) = (sent.to.unwrap_or(0), Some(sent.author.into()));
     fields.end()?;
     let moved = http.gateway.transfer_leadership(&context, node, author).await?;
     Ok(ok(&Leader::new(moved.leader)))

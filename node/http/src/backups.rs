@@ -3,16 +3,33 @@
 use crate::admin::act;
 use crate::error::Problem;
 use crate::native::responses::backups::{Backups, StartedBackup};
+use crate::native::responses::schema_of;
 use crate::request::HttpRequest;
+use crate::routes::{Route, get, post};
 use crate::{HttpState, ok, reply};
-use axum::Router;
+use atelier_http_core::body::Body;
+use atelier_http_core::request_bodies;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-use axum::routing::get;
 
-pub(super) fn router() -> Router<HttpState> {
-    Router::new().route("/api/v1/backups", get(list).post(start))
+request_bodies! {
+    BackupRequest(strict: true) {
+        /// Makes a full backup even if none is due
+        full: bool,
+    }
+}
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        get("/api/v1/backups", list)
+            .named("listBackups", "Lists backups")
+            .returns(schema_of::<Backups>),
+        post("/api/v1/backups", start)
+            .named("startBackup", "Backs up to object storage; 202 if it continues after 10 s")
+            .body(BackupRequest::schema)
+            .returns(schema_of::<StartedBackup>),
+    ]
 }
 
 async fn list(State(http): State<HttpState>, call: HttpRequest) -> Response {
@@ -21,9 +38,8 @@ async fn list(State(http): State<HttpState>, call: HttpRequest) -> Response {
 }
 
 async fn start(State(http): State<HttpState>, request: Request) -> Result<Response, Problem> {
-    let (mut fields, context, _) = act(&http, request).await?;
-    fields.only(&["full"]);
-    let is_full = fields.flag("full").unwrap_or(false);
+    let (mut fields, context) = act(&http, request).await?;
+    let is_full = BackupRequest::read(&mut fields).full.unwrap_or(false);
     fields.end()?;
     let backup = http.gateway.back_up_to_storage(&context, is_full).await?;
     let status = if backup.is_some() { StatusCode::CREATED } else { StatusCode::ACCEPTED };

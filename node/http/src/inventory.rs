@@ -1,37 +1,37 @@
 //! `GET /api/v1/inventory`, and the holders that the lists of models and LoRAs take from it.
 
-use crate::error::{Fault, Problem};
+use crate::error::Problem;
 use crate::native::responses::inventory::Inventory;
+use crate::native::responses::schema_of;
 use crate::query::Query;
 use crate::request::HttpRequest;
+use crate::routes::{Route, get};
+use crate::schema::{at_least, boolean};
 use crate::{HttpState, ok};
 use atelier_api::RequestContext;
 use atelier_proto::client::v1 as wire;
-use axum::Router;
 use axum::extract::State;
-use axum::http::Uri;
 use axum::response::Response;
-use axum::routing::get;
-use std::num::NonZeroU64;
 
-pub(super) fn router() -> Router<HttpState> {
-    Router::new().route("/api/v1/inventory", get(inventory))
+pub(super) fn routes() -> Vec<Route> {
+    let registered = "Only model versions, LoRAs and ControlNets, which is cheap";
+    vec![
+        get("/api/v1/inventory", inventory)
+            .named("getInventory", "Which members store what")
+            .query("registered", boolean().about(registered))
+            .query("without", at_least(1).about("Reports as if this member were gone"))
+            .returns(schema_of::<Inventory>),
+    ]
 }
 
 async fn inventory(
     State(http): State<HttpState>,
     call: HttpRequest,
-    uri: Uri,
+    query: Query,
 ) -> Result<Response, Problem> {
-    let query = Query::of(&uri)?;
-    let Ok(without) = query.get("without").map(str::parse::<NonZeroU64>).transpose() else {
-        let message = "without: expected the id of a member".to_owned();
-        let fault = Fault { field: "without".to_owned(), message, kind: "int_type" };
-        return Err(Problem::invalid(vec![fault]));
-    };
     let request = wire::GetInventoryRequest {
         registered_only: query.says("registered"),
-        without_node: without.map_or(0, NonZeroU64::get),
+        without_node: query.number("without").unwrap_or(0),
     };
     Ok(ok(&Inventory::new(&http.gateway.read_inventory(&call.context(), request).await?)))
 }

@@ -2,28 +2,64 @@
 //!
 //! Anonymous access is changed only over gRPC.
 
-use super::admin::act;
+use super::admin::{Author, act};
 use super::error::Problem;
 use super::query::Query;
 use super::request::HttpRequest;
 use super::{HttpState, csrf, ok, reply};
 use crate::native::responses::admin::{Caller, Key, Keys, NewKey};
+use crate::native::responses::schema_of;
+use crate::routes::{Route, delete, get, post};
+use crate::schema::{Schema, choice, string};
 use atelier_api::messages::Messages;
+use atelier_http_core::body::Body;
+use atelier_http_core::request_bodies;
 use atelier_proto::client::v1 as wire;
-use axum::Router;
 use axum::extract::{Path, Request, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::Response;
-use axum::routing::{delete, get};
 use tonic::{Code, Status};
 
 type Answer = Result<Response, Problem>;
 
-pub(super) fn router() -> Router<HttpState> {
-    Router::new()
-        .route("/api/v1/auth/whoami", get(who_am_i))
-        .route("/api/v1/keys", get(list).post(create))
-        .route("/api/v1/keys/{name}", delete(revoke))
+request_bodies! {
+    // A misspelled expiry must not create a key that never expires.
+    KeyRequest(strict: true) {
+        ..author: Author,
+        name: String = key_name().required(),
+        role: String = role().required(),
+        /// By default the key's name for the role generate, otherwise none
+        tenant: String,
+        /// By default, or if 0, the key never expires
+        expires_in_s: u64,
+    }
+}
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        get("/api/v1/auth/whoami", who_am_i)
+            .named("getCaller", "The caller's key and role")
+            .returns(schema_of::<Caller>),
+        get("/api/v1/keys", list)
+            .named("listKeys", "Lists API keys by name")
+            .allows_stale()
+            .returns(schema_of::<Keys>),
+        post("/api/v1/keys", create)
+            .named("createKey", "Creates a key and returns it once")
+            .body(KeyRequest::schema)
+            .returns(schema_of::<NewKey>),
+        delete("/api/v1/keys/{name}", revoke)
+            .named("revokeKey", "Revokes a key")
+            .returns(schema_of::<Key>),
+    ]
+}
+
+pub(super) fn key_name() -> Schema {
+    string().with("pattern", "^[A-Za-z0-9][A-Za-z0-9._@-]{0,63}$")
+}
+
+pub(super) fn role() -> Schema {
+    choice(&["generate", "view", "operate", "admin"]).named("Role")
 }
 
 async fn who_am_i(State(http): State<HttpState>, call: HttpRequest) -> Response {
@@ -31,21 +67,20 @@ async fn who_am_i(State(http): State<HttpState>, call: HttpRequest) -> Response 
     uncached(ok(&Caller::new(&caller)))
 }
 
-async fn list(State(http): State<HttpState>, call: HttpRequest, uri: Uri) -> Answer {
-    let listed = http.gateway.read_keys(&call.read_context(&Query::of(&uri)?)).await?;
+async fn list(State(http): State<HttpState>, call: HttpRequest, query: Query) -> Answer {
+    let listed = http.gateway.read_keys(&call.read_context(&query)).await?;
     Ok(ok(&Keys::new(&listed.keys, &listed.anonymous)))
 }
 
 async fn create(State(http): State<HttpState>, request: Request) -> Answer {
-    let (mut fields, context, author) = act(&http, request).await?;
-    // A misspelled expiry must not create a key that never expires.
-    fields.only(&["name", "role", "tenant", "expires_in_s", "who", "reason", "why"]);
-    let wire::Author { who, why, .. } = author.unwrap_or_default();
+    let (mut fields, context) = act(&http, request).await?;
+    let sent = KeyRequest::read(&mut fields);
+    let wire::Author { who, why, .. } = sent.author.into();
     let request = wire::CreateKeyRequest {
-        name: fields.text("name").unwrap_or_default(),
-        role: fields.text("role").unwrap_or_default(),
-        tenant: fields.text("tenant").unwrap_or_default(),
-        expires_in_s: fields.number("expires_in_s").unwrap_or_default(),
+        name: sent.name.unwrap_or_default(),
+        role: sent.role.unwrap_or_default(),
+        tenant: sent.tenant.unwrap_or_default(),
+        expires_in_s: sent.expires_in_s.unwrap_or_default(),
         fingerprint: String::new(),
         who,
         why,

@@ -43,7 +43,7 @@ use atelier_api::traced::traced;
 use atelier_http_core::large_request::isolated;
 use atelier_http_core::{
     CALLS_MAX, Open, cors, csrf, error, fields, format, forwarded, generate, headers, job, links,
-    messages, ok, probes, query, reply, request, request_budget, source,
+    messages, ok, probes, query, reply, request, request_budget, routes, schema, source,
 };
 use atelier_ports::relay::RELAY_ENDPOINTS;
 use axum::extract::rejection::RawPathParamsRejection;
@@ -78,15 +78,7 @@ pub fn router(http: HttpState) -> Router {
     let gateway = http.gateway.clone();
     let probes = probes::router(http.probes.clone(), move || gateway.unready_reasons());
     let probes = probes.merge(entrance).layer(authorize.clone());
-    let dialects = Router::new()
-        .merge(native::router())
-        .merge(admin::router())
-        .merge(models::router())
-        .merge(regions::router())
-        .merge(backups::router())
-        .merge(inventory::router())
-        .merge(keys::router())
-        .merge(usage::router())
+    let dialects = routes::router(native_routes())
         .merge(atelier_http_compat::router())
         .merge(openapi::router())
         .merge(web_ui::router())
@@ -103,6 +95,30 @@ pub fn router(http: HttpState) -> Router {
         .layer(from_fn_with_state(proxies, forwarded::apply))
         .layer(from_fn(short_head))
         .layer(from_fn_with_state(origins, cors::apply))
+}
+
+fn native_routes() -> Vec<routes::Route> {
+    let cluster = [
+        native::cluster_routes(),
+        admin::routes(),
+        regions::routes(),
+        inventory::routes(),
+        usage::routes(),
+        backups::routes(),
+    ];
+    let groups = [
+        routes::tagged("jobs", native::job_routes()),
+        routes::tagged("cluster", cluster.into_iter().flatten().collect()),
+        routes::tagged("models", models::routes()),
+        routes::tagged("keys", keys::routes()),
+    ];
+    groups.into_iter().flatten().collect()
+}
+
+/// Describes every route except the web UI's files and the document itself.
+fn operations() -> Vec<routes::Operation> {
+    let native = routes::operations(native_routes());
+    [native, atelier_http_compat::operations(), probes::operations()].concat()
 }
 
 /// Refuses a head that no client of ours has.
@@ -214,13 +230,13 @@ pub(crate) fn png_of_tests(width: u32, height: u32) -> bytes::Bytes {
 /// Every path and method of the contract, for tests that ask for each.
 #[cfg(any(test, feature = "testing"))]
 pub fn paths_of_tests() -> Vec<(&'static str, &'static str)> {
-    openapi::ROUTES.iter().map(|route| (route.0, route.1)).collect()
+    operations().iter().map(|operation| (operation.method, operation.path)).collect()
 }
 
 /// The contract, for tests that hold answers against it.
 #[cfg(test)]
 pub(crate) fn contract_of_tests() -> serde_json::Value {
-    openapi::document()
+    openapi::DOCUMENT.clone()
 }
 
 #[cfg(test)]

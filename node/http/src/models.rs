@@ -2,103 +2,143 @@
 //!
 //! Versions and LoRAs are added only over gRPC.
 
-use super::admin::act;
+use super::admin::{Author, act};
 use super::error::Problem;
 use super::fields::Fields;
 use super::query::Query;
 use super::request::HttpRequest;
 use super::{HttpState, ok};
 use crate::inventory::holders;
-use crate::native::responses::models::{Loras, Registry};
+use crate::native::responses::models::{Loras, ModelRegistry};
+use crate::native::responses::schema_of;
+use crate::routes::{Route, get, post};
+use crate::schema::{any, boolean, range, string};
+use atelier_http_core::body::Body;
+use atelier_http_core::request_bodies;
 use atelier_proto::client::v1 as wire;
-use axum::Router;
 use axum::extract::{Request, State};
-use axum::http::Uri;
 use axum::response::Response;
-use axum::routing::{get, post};
 
 type Answer = Result<Response, Problem>;
 
-/// A misspelled `dry_run` or `manual` must not start an automatic rollout.
-const ROLLOUT_FIELDS: [&str; 8] =
-    ["name", "share_percent", "soak_s", "manual", "dry_run", "who", "reason", "why"];
+request_bodies! {
+    // A misspelled `dry_run` or `manual` must not start an automatic rollout.
+    RolloutRequest(strict: true) {
+        ..author: Author,
+        /// The candidate's name, or at least 8 digits of its id
+        name: String = string().with("minLength", 1).required(),
+        /// The canary's share of the jobs
+        share_percent: u32 = range(0, 100).or(10),
+        /// Length of the canary phase
+        soak_s: u32 = any().or(300),
+        /// Stays in the canary phase until it is promoted
+        manual: bool = any().or(false),
+        /// Returns the rollout that would start
+        dry_run: bool = any().or(false),
+    }
 
-pub(super) fn router() -> Router<HttpState> {
-    Router::new()
-        .route("/api/v1/models", get(list))
-        .route("/api/v1/models/rollout", post(start))
-        .route("/api/v1/models/promote", post(promote))
-        .route("/api/v1/models/rollback", post(roll_back))
-        .route("/api/v1/loras", get(loras))
+    RolloutActionRequest(strict: false) {
+        ..author: Author,
+        /// The rollout's number; another rollout is left alone
+        rollout: u64 = any().required(),
+    }
 }
 
-async fn list(State(http): State<HttpState>, call: HttpRequest, uri: Uri) -> Answer {
-    let (query, context) = (Query::of(&uri)?, call.context());
+pub(super) fn routes() -> Vec<Route> {
+    let registry = schema_of::<ModelRegistry>;
+    let holders = boolean().about("Asks the members which files they store; not for generate keys");
+    vec![
+        get("/api/v1/models", list)
+            .named("listModelVersions", "The versions, each node's version, and the last rollout")
+            .query("holders", holders.clone())
+            .returns(registry),
+        post("/api/v1/models/rollout", start)
+            .named("startRollout", "Starts a rollout")
+            .body(RolloutRequest::schema)
+            .returns(registry),
+        post("/api/v1/models/promote", promote)
+            .named("promoteRollout", "Ends the canary phase and switches the other nodes")
+            .body(RolloutActionRequest::schema)
+            .returns(registry),
+        post("/api/v1/models/rollback", roll_back)
+            .named("rollBackRollout", "Aborts the rollout, or reverts it if it has succeeded")
+            .body(RolloutActionRequest::schema)
+            .returns(registry),
+        get("/api/v1/loras", loras)
+            .named("listLoras", "Registered LoRAs and those in the nodes' loras/ folders")
+            .query("refresh", boolean().about("Every node lists its loras/ folder again"))
+            .query("holders", holders)
+            .returns(schema_of::<Loras>),
+    ]
+}
+
+async fn list(State(http): State<HttpState>, call: HttpRequest, query: Query) -> Answer {
+    let context = call.context();
     let models = http.gateway.read_models(&context).await?;
     let items = holders(&http, &context, &query).await?;
-    Ok(ok(&Registry::new(&models, &http.links(&call.identity)).with_holders(&items)))
+    Ok(ok(&ModelRegistry::new(&models, &http.links(&call.identity)).with_holders(&items)))
 }
 
 async fn start(State(http): State<HttpState>, request: Request) -> Answer {
-    let (mut fields, context, author) = act(&http, request).await?;
-    let name = fields.text("name").unwrap_or_default();
+    let (mut fields, context) = act(&http, request).await?;
+    let sent = RolloutRequest::read(&mut fields);
+    let name = sent.name.unwrap_or_default();
     if name.is_empty() {
         let message = "name: expected a model version, got none; GET /api/v1/models lists them";
         fields.fault("name", message.to_owned(), "missing");
     }
     let request = wire::StartRolloutRequest {
         name,
-        share_percent: fields.small("share_percent"),
-        soak_s: fields.small("soak_s"),
-        manual: fields.flag("manual").unwrap_or(false),
-        dry_run: fields.flag("dry_run").unwrap_or(false),
+        share_percent: sent.share_percent,
+        soak_s: sent.soak_s,
+        manual: sent.manual.unwrap_or(false),
+        dry_run: sent.dry_run.unwrap_or(false),
         request_id: request_id(&http),
-        author,
+        author: Some(sent.author.into()),
     };
-    fields.only(&ROLLOUT_FIELDS);
     fields.end()?;
-    Ok(ok(&Registry::new(
+    Ok(ok(&ModelRegistry::new(
         &http.gateway.start_rollout(&context, request).await?,
         &http.links(&context.principal.identity),
     )))
 }
 
 async fn promote(State(http): State<HttpState>, request: Request) -> Answer {
-    let (fields, context, author) = act(&http, request).await?;
-    let request = wire::PromoteRolloutRequest { rollout: rollout_number(fields)?, author };
-    Ok(ok(&Registry::new(
+    let (fields, context) = act(&http, request).await?;
+    let (rollout, author) = rollout_action(fields)?;
+    let request = wire::PromoteRolloutRequest { rollout, author };
+    Ok(ok(&ModelRegistry::new(
         &http.gateway.promote_rollout(&context, request).await?,
         &http.links(&context.principal.identity),
     )))
 }
 
 async fn roll_back(State(http): State<HttpState>, request: Request) -> Answer {
-    let (fields, context, author) = act(&http, request).await?;
-    let rollout = rollout_number(fields)?;
+    let (fields, context) = act(&http, request).await?;
+    let (rollout, author) = rollout_action(fields)?;
     let request = wire::RollBackRequest { rollout, request_id: request_id(&http), author };
-    Ok(ok(&Registry::new(
+    Ok(ok(&ModelRegistry::new(
         &http.gateway.roll_back(&context, request).await?,
         &http.links(&context.principal.identity),
     )))
 }
 
-async fn loras(State(http): State<HttpState>, call: HttpRequest, uri: Uri) -> Answer {
-    let query = Query::of(&uri)?;
+async fn loras(State(http): State<HttpState>, call: HttpRequest, query: Query) -> Answer {
     let listed = http.gateway.read_loras(&call.context(), query.says("refresh")).await?;
     let items = holders(&http, &call.context(), &query).await?;
     Ok(ok(&Loras::new(&listed.loras).with_holders(&items)))
 }
 
 /// Reads a body that only names a rollout.
-fn rollout_number(mut fields: Fields) -> Result<u64, Problem> {
-    let number = fields.number("rollout");
-    if number.is_none() {
+fn rollout_action(mut fields: Fields) -> Result<(u64, Option<wire::Author>), Problem> {
+    let RolloutActionRequest { rollout, author } = RolloutActionRequest::read(&mut fields);
+    if rollout.is_none() {
         let message = "rollout: expected the rollout's number, got none; GET /api/v1/models has \
                        it as rollout.number";
         fields.fault("rollout", message.to_owned(), "missing");
     }
     fields.end()?;
-    Ok(number.unwrap_or_default())
+    Ok((rollout.unwrap_or_default(), Some(author.into())))
 }
 
 fn request_id(http: &HttpState) -> u64 {

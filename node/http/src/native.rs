@@ -6,58 +6,117 @@ pub(crate) mod responses;
 
 use super::error::{Fault, Problem};
 use super::fields::Fields;
-use super::generate::{self, succeeded};
+use super::generate::succeeded;
 use super::headers::{self, tell_job, tell_replayed};
-use super::openapi;
 use super::query::Query;
 use super::request::HttpRequest;
-use super::source::{self, Given};
+use super::routes::{Route, delete, get, post};
+use super::schema::{Schema, array, boolean, parameter, string};
+use super::source::{Given, Picture};
 use super::sse::{self, JOBS_MAX};
 use super::{HttpState, ok, reply};
 use atelier_api::{GenerateRequest, Interface};
+use atelier_http_core::body::Body;
+use atelier_http_core::job_fields::JobFields;
+use atelier_http_core::request_bodies;
 use atelier_prompt::options::{self, Choice, SAMPLERS, SCHEDULERS};
 use atelier_proto::client::v1 as wire;
 use atelier_state::{CancelCause, features};
-use axum::Router;
 use axum::extract::{Path, Request, State};
-use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
+use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::Response;
-use axum::routing::{get, post};
 use responses::cluster::{Cluster, Queue, Takes};
-use responses::jobs::{Accepted, Job};
+use responses::jobs::{AcceptedJob, Job};
 use responses::options::JobParameters;
+use responses::schema_of;
 
 type Answer = Result<Response, Problem>;
 
-pub(super) fn router() -> Router<HttpState> {
-    Router::new()
-        .route("/api/v1/jobs", get(lists::jobs).post(submit))
-        .route("/api/v1/jobs/delete", post(lists::delete))
-        .route("/api/v1/kept", get(lists::kept))
-        .route("/api/v1/jobs/{id}", get(one).delete(cancel))
-        .route("/api/v1/jobs/{id}/cancel", post(cancel))
-        .route("/api/v1/jobs/{id}/keep", post(keep).delete(keep))
-        .route("/api/v1/jobs/{id}/retry", post(retry))
-        .route("/api/v1/jobs/{id}/events", get(events))
-        .route("/api/v1/jobs/{id}/images/{index}", get(images::image))
-        .route("/api/v1/events", get(all_events))
-        .route("/api/v1/artifacts", post(images::put))
-        .route("/api/v1/artifacts/{digest}", get(images::bytes))
-        .route("/api/v1/capabilities", get(capabilities))
-        .route("/api/v1/cluster", get(cluster))
-        .route("/api/v1/queue", get(queue))
+request_bodies! {
+    /// A null field is treated as omitted
+    JobRequest(strict: true) {
+        ..common: JobFields,
+        ..source: Given,
+        count: u32 = parameter("images"),
+        width: u32 = parameter("width"),
+        height: u32 = parameter("height"),
+        steps: u32 = parameter("steps"),
+        guidance: f64 = parameter("guidance"),
+        /// The ControlNet's input, like image. Optional only with a mask
+        control_image: Picture,
+        /// A client-chosen job id (ULID); a retry with it gets the same job
+        id: String = job_id(),
+        /// The tenant whose fair share the job counts against; overrides X-Tenant
+        tenant: String,
+        /// Time limit of one attempt. 0: the cluster's setting
+        max_runtime_s: u32,
+        /// A version's name, id or label. The job runs on that version, or is refused or cancelled
+        model_version: String,
+        /// Responds when the job has ended
+        wait: bool = boolean().or(false),
+    }
+}
+
+pub(super) fn job_routes() -> Vec<Route> {
+    let job = schema_of::<Job>;
+    let ids = array(job_id()).with("minItems", 1).with("maxItems", JOBS_MAX).required();
+    let routes = vec![
+        post("/api/v1/jobs", submit)
+            .named("submitJob", "Submits a job, which survives a disconnect even with wait")
+            .submits_job()
+            .body(JobRequest::schema)
+            .returns(job),
+        get("/api/v1/jobs/{id}", one).named("getJob", "Reads a job").allows_stale().returns(job),
+        post("/api/v1/jobs/{id}/cancel", cancel).named("cancelJob", "Cancels a job").returns(job),
+        delete("/api/v1/jobs/{id}", cancel)
+            .named("cancelJobWithDelete", "Cancels a job")
+            .returns(job),
+        post("/api/v1/jobs/{id}/keep", keep)
+            .named("keepJob", "Archives a job's results")
+            .returns(job),
+        delete("/api/v1/jobs/{id}/keep", keep)
+            .named("stopKeepingJob", "Stops keeping an unarchived job")
+            .returns(job),
+        post("/api/v1/jobs/{id}/retry", retry)
+            .named("retryJob", "Submits a failed job again")
+            .returns(schema_of::<AcceptedJob>),
+        sse::described(get("/api/v1/jobs/{id}/events", events))
+            .named("watchJob", "Streams a job's events; resumes from Last-Event-ID"),
+        sse::described(get("/api/v1/events", all_events))
+            .named("watchJobs", "Streams the events of several jobs")
+            .query("jobs", ids.about("Comma-separated or repeated")),
+        get("/api/v1/capabilities", capabilities)
+            .named("getCapabilities", "What a job may request, and the defaults")
+            .returns(schema_of::<Takes>),
+    ];
+    routes.into_iter().chain(lists::routes()).chain(images::routes()).collect()
+}
+
+pub(super) fn cluster_routes() -> Vec<Route> {
+    vec![
+        get("/api/v1/cluster", cluster)
+            .named("getCluster", "The members and this node's Raft status")
+            .returns(schema_of::<Cluster>),
+        get("/api/v1/queue", queue)
+            .named("getQueue", "Queue statistics by priority and tenant")
+            .allows_stale()
+            .returns(schema_of::<Queue>),
+    ]
+}
+
+pub(super) fn job_id() -> Schema {
+    string().with("pattern", "^[0-7][0-9A-HJKMNP-TV-Za-hjkmnp-tv-z]{25}$").about("A job's id")
 }
 
 async fn submit(State(http): State<HttpState>, request: Request) -> Answer {
     let (mut call, mut fields, body) = HttpRequest::fields_with_pictures(&http, request).await?;
-    let given = Given::read(&mut fields);
-    let control_image = source::picture(&mut fields, "control_image");
-    let mut order = generate_request(&http, &mut fields);
+    let mut sent = JobRequest::read(&mut fields);
+    let (given, control_image) = (std::mem::take(&mut sent.source), sent.control_image.take());
+    let waits = sent.wait.unwrap_or(false);
+    let mut order = generate_request(&http, sent, &mut fields);
     // A proxy gives each of a client's retries a new request id, which would conflict with the job's id.
     let key = if order.job.job_id.is_empty() { call.key(&body) } else { call.idempotency_key() };
     order.job.idempotency_key = key?.unwrap_or_default();
-    let waits = fields.flag("wait").unwrap_or(false);
-    fields.only(&openapi::fields_of("Order"));
     fields.end()?;
     drop(body);
     if control_image.is_some() || given.image.is_some() {
@@ -98,31 +157,21 @@ async fn submit(State(http): State<HttpState>, request: Request) -> Answer {
     Ok(response)
 }
 
-fn generate_request(http: &HttpState, fields: &mut Fields) -> GenerateRequest {
-    let prompt = fields.text("prompt").unwrap_or_default();
-    let mut request = GenerateRequest::new(Interface::Native, prompt);
+fn generate_request(http: &HttpState, sent: JobRequest, fields: &mut Fields) -> GenerateRequest {
+    let mut request = sent.common.into_request(Interface::Native);
     let GenerateRequest { image, job, .. } = &mut request;
-    image.images = fields.small("count").unwrap_or(1);
+    image.images = sent.count.unwrap_or(1);
     if image.images == 0 {
         let message = "count 0: expected at least 1; leave it out for one image".to_owned();
         fields.fault("count", message, "value_error");
     }
-    image.width = fields.small("width").unwrap_or(0);
-    image.height = fields.small("height").unwrap_or(0);
-    image.steps = fields.small("steps").unwrap_or(0);
-    image.loras = generate::loras(fields, "loras");
-    generate::read_options(fields, image);
-    job.job_id = fields.text("id").unwrap_or_default();
-    job.tenant = fields.text("tenant").unwrap_or_default();
-    job.deadline_s = fields.small("deadline_s").unwrap_or(0);
-    job.max_runtime_s = fields.small("max_runtime_s").unwrap_or(0);
-    job.keep = fields.flag("keep").unwrap_or(false);
-    job.model_version =
-        http.gateway.version_named(&fields.text("model_version").unwrap_or_default());
-    request.set_seed(fields.seed("seed"));
-    request.set_priority(fields.priority());
-    request.guidance = fields.float("guidance").map(|scale| scale as f32);
-    request.negative_prompt = fields.text("negative_prompt").unwrap_or_default();
+    (image.width, image.height) = (sent.width.unwrap_or(0), sent.height.unwrap_or(0));
+    image.steps = sent.steps.unwrap_or(0);
+    job.job_id = sent.id.unwrap_or_default();
+    job.tenant = sent.tenant.unwrap_or_default();
+    job.max_runtime_s = sent.max_runtime_s.unwrap_or(0);
+    job.model_version = http.gateway.version_named(&sent.model_version.unwrap_or_default());
+    request.guidance = sent.guidance.map(|scale| scale as f32);
     http.interpret_with_prompt(fields, &mut request);
     request
 }
@@ -131,9 +180,9 @@ async fn one(
     State(http): State<HttpState>,
     Path(job_id): Path<String>,
     call: HttpRequest,
-    uri: Uri,
+    query: Query,
 ) -> Answer {
-    let found = http.gateway.read_job(&call.read_context(&Query::of(&uri)?), &job_id).await?;
+    let found = http.gateway.read_job(&call.read_context(&query), &job_id).await?;
     let mut response = ok(&Job::with_events_url(&found, &http.links(&call.identity)));
     tell_job(&http, &found, response.headers_mut());
     Ok(response)
@@ -165,7 +214,7 @@ async fn retry(
     call: HttpRequest,
 ) -> Answer {
     let accepted = http.gateway.retry(&call.context(), &job_id).await?;
-    let body = Accepted::new(&accepted.job_id, accepted.log_index);
+    let body = AcceptedJob::new(&accepted.job_id, accepted.log_index);
     let mut response = reply(StatusCode::ACCEPTED, &body);
     headers::put(response.headers_mut(), "x-job-id", &accepted.job_id);
     let location = HeaderValue::try_from(format!("/api/v1/jobs/{}", accepted.job_id)).ok();
@@ -176,16 +225,14 @@ async fn retry(
 async fn events(
     State(http): State<HttpState>,
     Path(job_id): Path<String>,
-    request: Request,
+    call: HttpRequest,
+    query: Query,
 ) -> Answer {
-    let query = Query::of(request.uri())?;
-    let (call, _) = HttpRequest::split(request);
     sse::events(&http, call, &[job_id], query.says("previews")).await
 }
 
 /// One stream for a page: browsers open six connections to a host.
-async fn all_events(State(http): State<HttpState>, request: Request) -> Answer {
-    let query = Query::of(request.uri())?;
+async fn all_events(State(http): State<HttpState>, call: HttpRequest, query: Query) -> Answer {
     let jobs = query.all("jobs").flat_map(|ids| ids.split(',')).filter(|id| !id.is_empty());
     let jobs: Vec<String> = jobs.map(str::to_owned).collect();
     if !(1..=JOBS_MAX).contains(&jobs.len()) {
@@ -195,7 +242,6 @@ async fn all_events(State(http): State<HttpState>, request: Request) -> Answer {
         let fault = Fault { field: "jobs".to_owned(), message, kind: "value_error" };
         return Err(Problem::invalid(vec![fault]));
     }
-    let (call, _) = HttpRequest::split(request);
     sse::events(&http, call, &jobs, query.says("previews")).await
 }
 
@@ -247,8 +293,8 @@ async fn takes(http: &HttpState, feature_level: u32) -> Takes {
     }
 }
 
-async fn queue(State(http): State<HttpState>, call: HttpRequest, uri: Uri) -> Answer {
-    let context = call.read_context(&Query::of(&uri)?);
+async fn queue(State(http): State<HttpState>, call: HttpRequest, query: Query) -> Answer {
+    let context = call.read_context(&query);
     Ok(ok(&Queue::new(&http.gateway.read_queue(&context).await?)))
 }
 

@@ -6,13 +6,17 @@ use super::error::Problem;
 use super::request::HttpRequest;
 use super::{HttpState, ok};
 use crate::native::responses::cluster::Regions;
-use axum::Router;
+use crate::native::responses::schema_of;
+use crate::routes::{Route, get};
 use axum::extract::State;
 use axum::response::Response;
-use axum::routing::get;
 
-pub(super) fn router() -> Router<HttpState> {
-    Router::new().route("/api/v1/regions", get(read))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        get("/api/v1/regions", read)
+            .named("getRegions", "The regions, the workers' health and the last drill")
+            .returns(schema_of::<Regions>),
+    ]
 }
 
 async fn read(State(http): State<HttpState>, call: HttpRequest) -> Result<Response, Problem> {

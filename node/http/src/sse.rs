@@ -13,7 +13,10 @@ use super::error::Problem;
 use super::job::is_terminal;
 use super::links::Links;
 use super::native::responses::jobs::JobEvent;
+use super::native::responses::schema_of;
 use super::request::HttpRequest;
+use super::routes::{EVENT_STREAM, Route};
+use super::schema::{Schema, boolean, string};
 use atelier_api::WatchUntil;
 use atelier_http_core::sse::{answer, event};
 use atelier_proto::client::v1 as wire;
@@ -51,6 +54,22 @@ struct Teller {
     heard: u64,
     together: Arc<Together>,
     links: Links,
+}
+
+/// Declares the parameters and responses of a route that calls [`events`].
+pub(super) fn described(route: Route) -> Route {
+    route
+        .query("previews", boolean().about("Adds a preview image to step events, as a data: URL"))
+        .header("Last-Event-ID", string().about("The id of the last event that was received"))
+        .returns_as(EVENT_STREAM, stream_schema)
+        .response("204", "The client has received the last event; browsers stop reconnecting", None)
+}
+
+fn stream_schema() -> Schema {
+    let about = "Server-sent events queued, started, step, retrying, restarted, completed, failed \
+                 and cancelled, whose data are a JobEvent; lost, if this node cannot continue";
+    let data = schema_of::<JobEvent>().json().clone();
+    string().about(about).with("x-event-data", data).named("JobEventStream")
 }
 
 /// Where a client stood: the log index of the last event that it has seen.

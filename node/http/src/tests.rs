@@ -16,6 +16,7 @@ mod models;
 mod native;
 mod openai;
 mod openai_fields;
+mod queries;
 mod regions;
 mod remote_waiters;
 mod sdapi;
@@ -399,21 +400,9 @@ fn http_sources() -> Vec<String> {
 }
 
 #[test]
-fn every_path_for_programs_is_in_the_contract() {
-    let told: BTreeSet<_> = crate::paths_of_tests().into_iter().map(|(_, path)| path).collect();
-    let mut found = 0;
-    for source in http_sources() {
-        for route in source.split(".route(").skip(1) {
-            let path = route.trim_start().strip_prefix('"').and_then(|rest| rest.split('"').next());
-            // The page is for people, and the contract does not name itself.
-            let Some(path) = path.filter(|path| !["/", "/openapi.json"].contains(path)) else {
-                continue;
-            };
-            assert!(told.contains(path), "{path} is not in ROUTES of openapi.rs");
-            found += 1;
-        }
-    }
-    assert!(found >= 60, "only {found} were found: routes are written in another way now");
+fn only_the_web_ui_and_the_document_have_undeclared_routes() {
+    let routes = http_sources().iter().map(|it| it.matches(".route(").count()).sum::<usize>();
+    assert_eq!(routes, 4, "declare a new route with atelier_http_core::routes");
 }
 
 #[tokio::test(start_paused = true)]
@@ -424,7 +413,7 @@ async fn every_query_parameter_that_is_read_is_in_the_contract_and_no_other() {
     let told = parameters.filter(|one| one["in"] == "query").map(|one| one["name"].to_string());
     let mut read = BTreeSet::new();
     for source in http_sources() {
-        for call in ["query.get(", "query.all(", "query.says("] {
+        for call in ["query.get(", "query.all(", "query.says(", "query.number("] {
             let names = source.split(call).skip(1).filter_map(|rest| rest.split(')').next());
             read.extend(names.map(str::to_owned));
         }
@@ -432,7 +421,7 @@ async fn every_query_parameter_that_is_read_is_in_the_contract_and_no_other() {
     assert_eq!(
         told.collect::<BTreeSet<_>>(),
         read,
-        "QUERIES of openapi.rs has what the contract tells"
+        "each parameter that a handler reads is declared on its route"
     );
 }
 

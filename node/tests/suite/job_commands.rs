@@ -148,5 +148,12 @@ async fn a_job_from_before_the_first_worker_shows_the_defaults_that_it_ran_with(
         let body: Value = serde_json::from_str(&cluster.get(1, &path).await.1).unwrap();
         assert_eq!(body.pointer(at).unwrap()["width"], size.0, "{body}");
     }
+    for (filter, count) in
+        [("search=CAT", 1), ("search=dog", 0), ("tenant=default", 1), ("tenant=other", 0)]
+    {
+        let page = cluster.get(1, &format!("/api/v1/kept?{filter}")).await.1;
+        let page: Value = serde_json::from_str(&page).unwrap();
+        assert_eq!(page["jobs"].as_array().unwrap().len(), count, "{filter}");
+    }
     assert!(client.submit_request(&request).await.unwrap().duplicate, "a retry is the same job");
 }

@@ -8,14 +8,14 @@ export type Schemas = components["schemas"];
 export type Picture = Omit<Schemas["Image"], "seed"> & { seed: string };
 export type Job = Omit<Schemas["Job"], "seed" | "images"> & { seed: string; images: Picture[] };
 export type JobList = Omit<Schemas["Jobs"], "jobs"> & { jobs: Job[] };
-export type Order = Omit<Schemas["Order"], "seed"> & { seed?: string };
+export type Order = Omit<Schemas["JobRequest"], "seed"> & { seed?: string };
 
 export type Detail = Schemas["Details"][number];
 export type Level = Exclude<Schemas["FindingLevel"], "unknown">;
-export type Models = Schemas["Registry"];
-export type PngInfo = Omit<Schemas["WebuiPictureInfo"], "items">;
+export type Models = Schemas["ModelRegistry"];
+export type PngInfo = Omit<Schemas["PngInfo"], "items">;
 export type RolloutPlan = Pick<Rollout, "share_percent" | "soak_s" | "manual">;
-export type Uploaded = Schemas["Kept"];
+export type Uploaded = Schemas["Upload"];
 
 export type Cluster = Schemas["Cluster"];
 export type Config = Schemas["Config"];
@@ -36,6 +36,6 @@ export type RolloutPhase = Schemas["RolloutPhase"];
 export type Setting = Schemas["Setting"];
 export type SettingChange = Schemas["SettingChange"];
 export type SettingValue = Schemas["SettingValue"];
-export type Takes = Schemas["Takes"];
-export type TrailRecord = Schemas["TrailRecord"];
+export type Takes = Schemas["Capabilities"];
+export type TrailRecord = Schemas["AuditRecord"];
 export type WorkerHealth = Schemas["WorkerHealth"];

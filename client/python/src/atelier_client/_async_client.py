@@ -193,7 +193,7 @@ class AsyncClient:
         """Yields jobs, newest first, and reads further pages as needed.
 
         `search` is a part of the prompt, in any case. `kept` lists the kept jobs instead, and
-        `purged` those of them that are only in object storage; neither takes a filter.
+        `purged` those of them that are only in object storage; neither takes `phase` or `node`.
         """
         phases = phase if phase is None or isinstance(phase, str) else ",".join(phase)
         filters = {"phase": phases, "tenant": tenant, "node": node, "search": search}
@@ -201,9 +201,9 @@ class AsyncClient:
             raise ValueError(f"{empty[0]} is empty; leave it out to list all jobs")
         path, params = "/jobs", {name: it for name, it in filters.items() if it is not None}
         if kept or purged:
-            if params:
-                raise TypeError(f"kept jobs cannot be filtered; remove {', '.join(params)}")
-            path, params = "/kept", {"purged": purged}
+            if other := ", ".join(name for name in ("phase", "node") if name in params):
+                raise TypeError(f"kept jobs are filtered only by tenant and search; remove {other}")
+            path, params = "/kept", {**params, "purged": purged}
         while True:
             page = await self._request("GET", path, params={**params, "limit": _PAGE_JOBS})
             for job_id in page.get("damaged", []):

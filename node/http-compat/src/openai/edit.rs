@@ -4,6 +4,7 @@ use crate::error::Problem;
 use crate::fields::Fields;
 use crate::multipart::Parts;
 use crate::request::HttpRequest;
+use crate::schema::{Schema, array, binary, object, parameter, record, string};
 use crate::source::{self, Given, Picture, bytes_of};
 use crate::{HttpState, messages};
 use atelier_engine::text_to_image::check_strength;
@@ -23,7 +24,28 @@ pub(super) struct Edit {
     pub(super) control_image: Option<Picture>,
 }
 
+const MASK_HELP: &str =
+    "Transparent areas are repainted. For dall-e-2 the default is the image's own transparency";
+
 impl Edit {
+    pub(super) fn json_schema() -> Schema {
+        let image = record([("image_url", string().with("pattern", "^data:"))]).named("ImageUrl");
+        let images = array(image.clone()).with("minItems", 1).with("maxItems", 1).required();
+        object([("images", images), ("mask", image), ("strength", parameter("strength"))])
+            .about(&format!("The mask: {MASK_HELP}"))
+            .named("ImageEditRequest")
+    }
+
+    pub(super) fn form_schema() -> Schema {
+        object([
+            ("image", binary().about("A PNG, JPEG or WebP").required()),
+            ("mask", binary().about(MASK_HELP)),
+            ("control_image", binary()),
+            ("strength", parameter("strength")),
+        ])
+        .named("ImageEditForm")
+    }
+
     /// Reads a request. Also returns its other fields, and bytes that are equal for a retry.
     ///
     /// # Errors

@@ -5,6 +5,7 @@
 
 use crate::fields::Fields;
 use crate::messages;
+use crate::schema::{Schema, any, any_of, map, object, parameter, string};
 use atelier_api::{or_default, warning};
 use atelier_engine::text_to_image::{SIDE_MULTIPLE, check_side};
 use atelier_proto::client::v1 as wire;
@@ -15,6 +16,20 @@ use serde_json::Value;
 type Size = (u32, u32);
 
 const OPEN: Size = (0, 0);
+
+pub(super) fn schema() -> Schema {
+    let image_size = "Such as 1024x768, or an object with width and height. Used if size, width \
+                      and height are not set";
+    let ratio = "Such as 16:9, with as many pixels as the model's default size. Used if no other \
+                 field sets the size";
+    object([
+        ("size", string().with("pattern", "^(auto|[0-9]+x[0-9]+)$").or("auto")),
+        ("width", parameter("width").about("Used if size is not set")),
+        ("height", parameter("height").about("Used if size is not set")),
+        ("image_size", any_of(string(), map(any())).about(image_size)),
+        ("aspect_ratio", string().about(ratio)),
+    ])
+}
 
 pub(super) fn read(fields: &mut Fields, model: &Drawer) -> (Size, Vec<wire::Warning>) {
     let mut size = standard(fields);

@@ -9,15 +9,15 @@ use crate::error::Problem;
 use crate::fields::Fields;
 use crate::generate::read_option;
 use crate::request::HttpRequest;
+use crate::routes::{Route, get};
+use crate::schema::{any, map};
 use crate::source::{self, Picture};
 use crate::{HttpState, messages, ok};
 use atelier_api::warning;
 use atelier_imaging::webui::{Frame, Resize};
 use atelier_imaging::{decode, flatten, flatten_map, to_png};
 use atelier_proto::client::v1 as wire;
-use axum::Router;
 use axum::extract::State;
-use axum::routing::get;
 use serde_json::{Map, Value, json};
 
 const FIELD: &str = "alwayson_scripts";
@@ -28,7 +28,7 @@ const HARMLESS: &str = "low_vram lowvram processor_res pixel_perfect save_detect
     input_mode output_dir threshold_a threshold_b inpaint_crop_input_image union_control_type \
     pulid_mode";
 
-pub(super) fn router() -> Router<HttpState> {
+pub(super) fn routes() -> Vec<Route> {
     fn models(http: &HttpState) -> Vec<String> {
         http.gateway.controlnets().controlnets.into_iter().map(|it| it.name).collect()
     }
@@ -43,12 +43,18 @@ pub(super) fn router() -> Router<HttpState> {
         ok(&json!({ "control_types": { "All": all } }))
     };
     let modules = async || ok(&json!({ "module_list": MODULES, "module_detail": {} }));
-    Router::new()
-        .route("/controlnet/version", get(async || ok(&json!({ "version": 3 }))))
-        .route("/controlnet/model_list", get(model_list))
-        .route("/controlnet/module_list", get(modules))
-        .route("/controlnet/control_types", get(types))
-        .route("/controlnet/settings", get(async || ok(&json!({ "control_net_unit_count": 2 }))))
+    let version = async || ok(&json!({ "version": 3 }));
+    let settings = async || ok(&json!({ "control_net_unit_count": 2 }));
+    let routes: [Route; 5] = [
+        get("/controlnet/version", version).named("controlnetGetVersion", "The API's version"),
+        get("/controlnet/model_list", model_list).named("controlnetListModels", "The ControlNets"),
+        get("/controlnet/module_list", modules).named("controlnetListModules", "The preprocessors"),
+        get("/controlnet/control_types", types).named("controlnetListTypes", "Both lists by type"),
+        get("/controlnet/settings", settings).named("controlnetGetSettings", "The number of units"),
+    ];
+    let response =
+        || map(any()).about("As the ControlNet extension responds").named("ControlNetInfo");
+    routes.map(|route| route.returns(response)).into()
 }
 
 /// An enabled unit.

@@ -13,6 +13,7 @@ use crate::error::Problem;
 use crate::fields::Fields;
 use crate::generate::read_option;
 use crate::request::HttpRequest;
+use crate::schema::{Schema, at_least, boolean, number, object, range, string};
 use crate::{HttpState, messages};
 use atelier_api::{GenerateRequest, or_default, warning};
 use atelier_engine::text_to_image::{SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE};
@@ -40,6 +41,19 @@ pub(super) struct Hires {
     strength: f64,
     /// The prompt, guidance, steps, sampler and Tile ControlNet of its jobs.
     order: GenerateRequest,
+}
+
+/// Describes the fields of [`Hires::read`].
+pub(super) fn schema() -> Schema {
+    let texts = ["hr_sampler_name", "hr_scheduler", "hr_prompt", "hr_negative_prompt"];
+    object([
+        ("enable_hr", boolean().about("Scales each image up and refines it with img2img")),
+        ("hr_scale", number().or(SCALE_DEFAULT)),
+        ("hr_resize_x", range(0, SIDE_MAX).about("The final width, instead of hr_scale")),
+        ("hr_resize_y", range(0, SIDE_MAX).about("The final height, instead of hr_scale")),
+        ("hr_second_pass_steps", at_least(0).about("0: as steps")),
+    ])
+    .and(object(texts.map(|name| (name, string().about("By default that of the first pass")))))
 }
 
 impl Hires {

@@ -8,6 +8,7 @@ use super::{Name, controlnet, ignored_params};
 use crate::error::{Fault, Problem};
 use crate::fields::Fields;
 use crate::request::{HttpRequest, SMALL_BYTES};
+use crate::schema::{Schema, array, at_least, boolean, object, range, string};
 use crate::source::{self, Given, Picture};
 use crate::{HttpState, messages};
 use atelier_api::input_images::Unreadable;
@@ -139,6 +140,25 @@ pub(super) async fn bytes_of(
         Some(Picture::Sent(bytes)) => Some(bytes),
         Some(Picture::Kept(digest)) => Some(http.picture(call, &digest).await?),
     })
+}
+
+/// Describes the fields that only img2img has.
+pub(super) fn schema() -> Schema {
+    let mask = "In base64. Light areas are repainted; with transparency, opaque areas are";
+    let fill = "0: the surrounding colours; 1: the original; 2 and 3: as 0";
+    let only_masked = "Generates only the masked area, and returns the input image's size";
+    object([
+        ("init_images", array(string()).about("In base64; the first one is used").required()),
+        ("resize_mode", range(0, 3).about("0: stretch; 1: crop; 2: pad; 3: as 0")),
+        ("mask", string().about(mask)),
+        ("inpainting_mask_invert", range(0, 1)),
+        ("mask_blur", range(0, BLUR_MAX).about("Sets mask_blur_x and mask_blur_y")),
+        ("mask_blur_x", range(0, BLUR_MAX).or(BLUR_DEFAULT)),
+        ("mask_blur_y", range(0, BLUR_MAX).or(BLUR_DEFAULT)),
+        ("inpainting_fill", range(0, 3).about(fill)),
+        ("inpaint_full_res", boolean().or(true).about(only_masked)),
+        ("inpaint_full_res_padding", at_least(0).or(0)),
+    ])
 }
 
 impl Options {

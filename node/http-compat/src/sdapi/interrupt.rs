@@ -9,15 +9,14 @@ use super::progress::look;
 use crate::error::Problem;
 use crate::job::picture_of;
 use crate::request::HttpRequest;
+use crate::routes::{Route, post};
 use crate::{HttpState, ok};
 use atelier_api::{BETWEEN_JOBS_MS, KeyedJob};
 use atelier_prompt::options::output_size;
 use atelier_proto::client::v1 as wire;
 use atelier_state::{CancelCause, Digest, JobId, PartialResult};
-use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::Response;
-use axum::routing::post;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
@@ -39,8 +38,15 @@ pub(super) struct Left {
     pub(super) skipped: Option<u32>,
 }
 
-pub(super) fn router() -> Router<HttpState> {
-    Router::new().route("/sdapi/v1/interrupt", post(interrupt)).route("/sdapi/v1/skip", post(skip))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        post("/sdapi/v1/interrupt", interrupt)
+            .named("webuiInterrupt", "Ends the client's jobs, which return their finished images")
+            .returns(super::empty),
+        post("/sdapi/v1/skip", skip)
+            .named("webuiSkip", "Skips the client's current image and continues with the rest")
+            .returns(super::empty),
+    ]
 }
 
 /// Ends the caller's calls that are drawn. As at the webui those that wait are drawn then; where none has begun they are meant.

@@ -1,51 +1,91 @@
 //! Metadata routes: the model, samplers, options, and lists that are always empty here.
 
-use super::ignored_params;
+use super::{empty, ignored_params};
 use crate::error::Problem;
 use crate::fields::Fields;
 use crate::job::{first_warnings, warnings_json};
 use crate::request::HttpRequest;
+use crate::routes::{Route, get, post};
+use crate::schema::{Schema, any, array, integer, map, object, record, string};
 use crate::{HttpState, messages, ok};
 use atelier_api::warning;
 use atelier_prompt::label::hash_of;
 use atelier_prompt::options::{Choice, SAMPLERS, SCHEDULERS};
 use atelier_proto::client::v1 as wire;
-use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::Response;
-use axum::routing::{MethodRouter, get, post};
 use serde_json::{Value, json};
 
-pub(super) fn router() -> Router<HttpState> {
-    // Lists of what this model has none of.
-    let none = || fixed(json!([]));
-    Router::new()
-        .route("/sdapi/v1/options", get(options).post(set_options))
-        .route("/sdapi/v1/sd-models", get(models))
-        .route("/sdapi/v1/samplers", get(samplers))
-        .route("/sdapi/v1/schedulers", get(schedulers))
-        .route("/sdapi/v1/upscalers", get(upscalers))
-        .route("/sdapi/v1/scripts", fixed(json!({ "txt2img": [], "img2img": [] })))
-        .route("/sdapi/v1/embeddings", fixed(json!({ "loaded": {}, "skipped": {} })))
-        .route("/sdapi/v1/cmd-flags", fixed(json!({})))
-        .route("/sdapi/v1/memory", get(memory))
-        .route("/sdapi/v1/refresh-checkpoints", post(refreshed))
-        .route("/sdapi/v1/refresh-vae", post(refreshed))
-        .route("/sdapi/v1/refresh-loras", post(refresh_loras))
-        .route("/sdapi/v1/sd-vae", none())
-        .route("/sdapi/v1/latent-upscale-modes", none())
-        .route("/sdapi/v1/loras", get(loras))
-        .route("/sdapi/v1/hypernetworks", none())
-        .route("/sdapi/v1/face-restorers", none())
-        .route("/sdapi/v1/realesrgan-models", none())
-        .route("/sdapi/v1/prompt-styles", none())
-        .route("/sdapi/v1/script-info", none())
-        .route("/sdapi/v1/extensions", none())
-        .route("/sdapi/v1/sd-modules", none())
+pub(super) fn routes() -> Vec<Route> {
+    let refresh = |path, id| post(path, refreshed).named(id, "Does nothing").returns(empty);
+    let own = vec![
+        get("/sdapi/v1/options", options)
+            .named("webuiGetOptions", "The options, including the served model")
+            .returns(options_schema),
+        post("/sdapi/v1/options", set_options)
+            .named("webuiSetOptions", "Accepts options; cannot change the model")
+            .body(options_schema)
+            .returns(|| object([("warnings", crate::warnings_schema())]).nullable()),
+        get("/sdapi/v1/sd-models", models).named("webuiListModels", "The model").returns(|| {
+            let texts =
+                record(["title", "model_name", "hash", "filename"].map(|it| (it, string())));
+            let nulls = record(["sha256", "config"].map(|it| (it, string().nullable())));
+            array(texts.and(nulls).named("WebuiModel"))
+        }),
+        get("/sdapi/v1/memory", memory)
+            .named("webuiGetMemory", "RAM and GPU memory, in bytes")
+            .returns(memory_schema),
+        post("/sdapi/v1/refresh-loras", refresh_loras)
+            .named("webuiRefreshLoras", "Lists the loras/ folders again")
+            .returns(empty),
+        refresh("/sdapi/v1/refresh-checkpoints", "webuiRefreshCheckpoints"),
+        refresh("/sdapi/v1/refresh-vae", "webuiRefreshVae"),
+    ];
+    let lists: [Route; 4] = [
+        get("/sdapi/v1/samplers", samplers).named("webuiListSamplers", "The samplers"),
+        get("/sdapi/v1/schedulers", schedulers).named("webuiListSchedulers", "The noise schedules"),
+        get("/sdapi/v1/upscalers", upscalers).named("webuiListUpscalers", "The hires upscaler"),
+        get("/sdapi/v1/loras", loras).named("webuiListLoras", "The available LoRAs"),
+    ];
+    let names = || {
+        array(record([("name", string())]).with("additionalProperties", true).named("WebuiChoice"))
+    };
+    let lists = lists.map(|route| route.returns(names));
+    own.into_iter().chain(lists).chain(empty_lists()).collect()
 }
 
-fn fixed(body: Value) -> MethodRouter<HttpState> {
-    get(async move || ok(&body))
+/// The routes that list what this model has none of.
+fn empty_lists() -> Vec<Route> {
+    let fixed = |path, id, body: Value| -> Route {
+        let schema: fn() -> Schema = if body.is_array() { || array(any()) } else { || map(any()) };
+        get(path, async move || ok(&body)).named(id, "Empty; for compatibility").returns(schema)
+    };
+    vec![
+        fixed("/sdapi/v1/scripts", "webuiListScripts", json!({ "txt2img": [], "img2img": [] })),
+        fixed("/sdapi/v1/embeddings", "webuiGetEmbeddings", json!({ "loaded": {}, "skipped": {} })),
+        fixed("/sdapi/v1/cmd-flags", "webuiGetCommandFlags", json!({})),
+        fixed("/sdapi/v1/sd-vae", "webuiListVaes", json!([])),
+        fixed("/sdapi/v1/latent-upscale-modes", "webuiListLatentUpscaleModes", json!([])),
+        fixed("/sdapi/v1/hypernetworks", "webuiListHypernetworks", json!([])),
+        fixed("/sdapi/v1/face-restorers", "webuiListFaceRestorers", json!([])),
+        fixed("/sdapi/v1/realesrgan-models", "webuiListRealesrganModels", json!([])),
+        fixed("/sdapi/v1/prompt-styles", "webuiListPromptStyles", json!([])),
+        fixed("/sdapi/v1/script-info", "webuiListScriptInfo", json!([])),
+        fixed("/sdapi/v1/extensions", "webuiListExtensions", json!([])),
+        fixed("/sdapi/v1/sd-modules", "webuiListModules", json!([])),
+    ]
+}
+
+fn options_schema() -> Schema {
+    object(["sd_model_checkpoint", "sd_checkpoint_hash", "samples_format"].map(|it| (it, string())))
+        .and(object([("CLIP_stop_at_last_layers", integer())]))
+        .named("WebuiOptions")
+}
+
+fn memory_schema() -> Schema {
+    let bytes = record(["free", "used", "total"].map(|it| (it, integer()))).named("MemoryUsage");
+    let cuda = object([("system", bytes.clone()), ("events", map(any())), ("error", string())]);
+    record([("ram", bytes), ("cuda", cuda)]).named("WebuiMemory")
 }
 
 /// What tools show for the model, and send back to choose it.

@@ -6,12 +6,16 @@ use crate::error::Problem;
 use crate::fields::Fields;
 use crate::generate::loras;
 use crate::request::SMALL_BYTES;
+use crate::schema::{
+    Schema, any, at_least, boolean, fraction, map, number, object, parameter, range, string,
+};
 use crate::{HttpState, messages};
 use atelier_api::messages::excerpt;
 use atelier_api::{GenerateRequest, warning};
 use atelier_engine::text_to_image::{
     IMAGES_MAX, SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE, STEPS_MAX, STRENGTH_MIN, check_images,
 };
+use atelier_http_core::job_fields::seed_schema;
 use atelier_imaging::webui::{Frame, Size};
 use atelier_proto::client::v1 as wire;
 use serde_json::Value;
@@ -33,6 +37,36 @@ pub(super) struct Params {
     pub(super) batch_size: u32,
     /// The request's fields, for the response.
     pub(super) echo: Value,
+}
+
+/// Describes the fields that txt2img and img2img share.
+pub(super) fn schema() -> Schema {
+    let side = || range(0, SIDE_MAX).about("Pixels, at least 64; 0: the model's default");
+    let strength = "Of img2img or the hires fix; 0 leaves the image unchanged";
+    let settings = "A model version of this cluster in sd_model_checkpoint must be active";
+    object([
+        ("prompt", string().about("With LoRAs as <lora:NAME:WEIGHT>")),
+        ("negative_prompt", string().about("At most 4,096 bytes of UTF-8")),
+        ("width", side()),
+        ("height", side()),
+        ("steps", at_least(0).about("0: the model's default; more than 50 are reduced to 50")),
+        ("seed", seed_schema()),
+        ("batch_size", range(1, IMAGES_MAX)),
+        ("n_iter", range(1, IMAGES_MAX)),
+        ("cfg_scale", number()),
+        ("sampler_name", string().about("One of /sdapi/v1/samplers")),
+        ("scheduler", string().about("One of /sdapi/v1/schedulers")),
+        ("shift", parameter("shift")),
+        ("noise", parameter("noise")),
+        ("alwayson_scripts", map(any()).about("The ControlNet units, in controlnet.args")),
+        ("send_images", boolean().or(true)),
+        ("keep", boolean().or(false).about("Archives the results in object storage")),
+        ("denoising_strength", fraction().or(DENOISING_DEFAULT).about(strength)),
+        ("force_task_id", string()),
+        ("infotext", string().about("An image's parameters, for the fields that are omitted")),
+        ("override_settings", map(any()).about(settings)),
+    ])
+    .about("Unsupported fields are accepted, and reported in the response's warnings")
 }
 
 impl Params {

@@ -6,14 +6,16 @@ use crate::error::Problem;
 use crate::job::{is_terminal, picture_of};
 use crate::query::Query;
 use crate::request::HttpRequest;
+use crate::routes::{Route, get, post};
+use crate::schema::{Schema, array, boolean, fraction, integer, number, object, record, string};
 use crate::{HttpState, ok};
 use atelier_api::{Keys, Part, WatchUntil};
+use atelier_http_core::body::Body;
+use atelier_http_core::request_bodies;
 use atelier_proto::client::v1 as wire;
 use atelier_state::JobId;
-use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::Response;
-use axum::routing::{get, post};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -23,12 +25,61 @@ use std::time::Duration;
 
 /// For a worker to tell the step of a job; a poll that hears none tells what it knows.
 const LOOK_MAX: Duration = Duration::from_millis(400);
-pub(super) fn router() -> Router<HttpState> {
-    Router::new()
-        .route("/sdapi/v1/progress", get(progress))
-        .route("/internal/progress", post(task_progress))
-        .route("/internal/pendingTasks", get(pending))
-        .route("/internal/ping", get(ping))
+
+request_bodies! {
+    WebuiTaskRequest(strict: false) {
+        /// A request's force_task_id
+        id_task: String = string().required(),
+        live_preview: bool = boolean().or(true),
+    }
+}
+
+pub(super) fn routes() -> Vec<Route> {
+    let task = "A request's force_task_id; by default the client's first job";
+    vec![
+        get("/sdapi/v1/progress", progress)
+            .named("webuiGetProgress", "Progress of the client's own job")
+            .query("task_id", string().about(task))
+            .query("skip_current_image", boolean().about("Omits the preview"))
+            .returns(progress_schema),
+        post("/internal/progress", task_progress)
+            .named("webuiGetTaskProgress", "The progress of a named task")
+            .body(WebuiTaskRequest::schema)
+            .returns(task_schema),
+        get("/internal/pendingTasks", pending)
+            .named("webuiListPendingTasks", "The client's unfinished jobs")
+            .returns(|| {
+                record([("size", integer()), ("tasks", array(string()))]).named("WebuiTasks")
+            }),
+        get("/internal/ping", ping).named("webuiPing", "Does nothing").returns(super::empty),
+    ]
+}
+
+fn progress_schema() -> Schema {
+    let counts = ["job_count", "job_no", "sampling_step", "sampling_steps"];
+    let state = record(counts.map(|name| (name, integer())))
+        .and(object([("job", string().required()), ("job_timestamp", string())]))
+        .and(object(["skipped", "interrupted", "stopping_generation"].map(|it| (it, boolean()))));
+    record([
+        ("progress", fraction()),
+        ("eta_relative", number().about("Seconds")),
+        ("state", state),
+        ("current_image", string().nullable().about("A preview in base64")),
+        ("textinfo", string().nullable()),
+    ])
+    .named("WebuiProgress")
+}
+
+fn task_schema() -> Schema {
+    object([
+        ("progress", fraction().required()),
+        ("eta", number().about("Seconds")),
+        ("live_preview", string().nullable().about("A data: URL")),
+        ("id_live_preview", integer()),
+        ("textinfo", string().nullable()),
+    ])
+    .and(record(["active", "queued", "completed"].map(|name| (name, boolean()))))
+    .named("WebuiTaskProgress")
 }
 
 async fn ping() -> Response {
@@ -105,10 +156,8 @@ pub(super) async fn look(
     Ok(last.unwrap_or_default())
 }
 
-async fn progress(State(http): State<HttpState>, request: Request) -> Response {
+async fn progress(State(http): State<HttpState>, call: HttpRequest, query: Query) -> Response {
     let result = async {
-        let query = Query::of(request.uri())?;
-        let (call, _) = HttpRequest::split(request);
         let previews = !query.says("skip_current_image");
         let event = seen(&http, &call, query.get("task_id"), previews).await?;
         Ok::<_, Problem>(ok(&told(&event, position(&http, &event))))
@@ -201,8 +250,8 @@ fn told(event: &wire::JobEvent, position: Part) -> Value {
 async fn task_progress(State(http): State<HttpState>, request: Request) -> Response {
     let result = async {
         let (call, mut fields, _) = HttpRequest::fields(&http, request).await?;
-        let task = fields.text("id_task").unwrap_or_default();
-        let previews = fields.flag("live_preview").unwrap_or(true);
+        let sent = WebuiTaskRequest::read(&mut fields);
+        let (task, previews) = (sent.id_task.unwrap_or_default(), sent.live_preview != Some(false));
         fields.end()?;
         let event = seen(&http, &call, Some(&task), previews).await?;
         Ok::<_, Problem>(ok(&told_of_task(&event, position(&http, &event))))

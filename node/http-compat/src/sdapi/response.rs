@@ -5,6 +5,7 @@ use super::results::Drawn;
 use crate::error::Problem;
 use crate::job::{first_warnings, warnings_json};
 use crate::request::HttpRequest;
+use crate::schema::{Schema, any, array, map, record, string};
 use crate::{HttpState, headers, messages, ok};
 use atelier_api::{png_header, warning};
 use atelier_imaging::webui::{Finish, RgbImage, Size};
@@ -38,6 +39,17 @@ pub(super) struct Output {
     pub(super) warnings: Vec<wire::Warning>,
     /// How the first job was accepted, and the last job. `None` if no job was needed.
     jobs: Option<(wire::SubmitReply, wire::Job)>,
+}
+
+/// Describes the body of [`Output::respond`].
+pub(super) fn schema() -> Schema {
+    record([
+        ("images", array(string()).about("PNGs in base64")),
+        ("parameters", map(any()).about("The request's fields")),
+        ("warnings", crate::warnings_schema()),
+        ("info", string().about("JSON encoded as a string, as in stable-diffusion-webui")),
+    ])
+    .named("WebuiImages")
 }
 
 impl From<Drawn> for Output {

@@ -3,13 +3,13 @@
 //! Unlike readiness, they tolerate an election and ignore the engine: a node forwards every job to
 //! the leader, so it only has to reach a leader that has a quorum.
 
-use super::{answer, ok_if};
+use super::{answer, ok_if, readiness_schema};
 use crate::HttpState;
+use crate::routes::{self, Route, get};
 use atelier_ports::RaftStatus;
 use axum::Router;
 use axum::extract::State;
 use axum::response::Response;
-use axum::routing::get;
 use serde_json::json;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -32,10 +32,18 @@ impl Confirmed {
 }
 
 pub fn router(http: HttpState) -> Router {
-    Router::new()
-        .route("/entrancez", get(any_region))
-        .route("/entrancez/active", get(active_region))
-        .with_state(http)
+    routes::router(declared()).with_state(http)
+}
+
+pub(super) fn declared() -> Vec<Route> {
+    vec![
+        get("/entrancez", any_region)
+            .named("getEntrance", "Whether a load balancer should use this node")
+            .probes(readiness_schema),
+        get("/entrancez/active", active_region)
+            .named("getActiveEntrance", "The same as /entrancez, in the active region only")
+            .probes(readiness_schema),
+    ]
 }
 
 async fn any_region(State(http): State<HttpState>) -> Response {

@@ -1,41 +1,67 @@
 //! Uploads and downloads of images.
 
-use super::responses::jobs::Kept;
+use super::responses::jobs::Upload;
+use super::responses::schema_of;
 use super::{Answer, invalid};
 use crate::artifact::{self, Entity};
-use crate::error::{Fault, Problem};
+use crate::error::Problem;
 use crate::format::Format;
 use crate::headers::tell_job;
 use crate::query::Query;
 use crate::request::{HttpRequest, PICTURE_BODY_BYTES_MAX, digits};
+use crate::routes::{BYTES, Route, get, post};
+use crate::schema::{binary, choice, range};
 use crate::{HttpState, Open, job, messages, reply};
 use atelier_api::png_header;
 use axum::Extension;
 use axum::extract::{Path, Request, State};
-use axum::http::{HeaderValue, StatusCode, Uri, header};
+use axum::http::{HeaderValue, StatusCode, header};
 use bytes::Bytes;
 
+pub(super) fn routes() -> Vec<Route> {
+    let download = |route: Route| {
+        let thumbnail = "Returns a JPEG with no side above this; not with format or quality";
+        let route = route
+            .query("format", choice(&["png", "jpeg", "jpg", "webp"]).about("By default as stored"))
+            .query("quality", range(1, 100).about("The quality of a JPEG"))
+            .query("thumbnail", range(16, 1024).about(thumbnail))
+            .response("304", "The client has the image that If-None-Match names", None);
+        let media_types = [BYTES, "image/png", "image/jpeg", "image/webp"];
+        media_types.into_iter().fold(route, |route, it| route.returns_as(it, binary))
+    };
+    vec![
+        download(get("/api/v1/jobs/{id}/images/{index}", image))
+            .named("downloadImage", "Downloads an image with its parameters embedded")
+            .allows_stale(),
+        download(get("/api/v1/artifacts/{digest}", bytes))
+            .named("downloadArtifact", "Downloads an image without parameters; supports Range"),
+        post("/api/v1/artifacts", put)
+            .named("uploadImage", "Uploads an input image: raw PNG, JPEG or WebP")
+            .body_as(BYTES, binary)
+            .returns(schema_of::<Upload>),
+    ]
+}
+
 /// Takes a picture to begin from.
-pub(super) async fn put(State(http): State<HttpState>, request: Request) -> Answer {
+async fn put(State(http): State<HttpState>, request: Request) -> Answer {
     let (call, body) = HttpRequest::read(&http, request, PICTURE_BODY_BYTES_MAX).await?;
     let (kept, size) = http.gateway.store_image(&call.context(), body).await?;
     let location =
         http.links(&call.identity).signed(&format!("/api/v1/artifacts/{}", kept.digest), "");
-    let mut response = reply(StatusCode::CREATED, &Kept::new(&kept, size));
+    let mut response = reply(StatusCode::CREATED, &Upload::new(&kept, size));
     let location = HeaderValue::try_from(location).ok();
     response.headers_mut().extend(location.map(|location| (header::LOCATION, location)));
     Ok(response)
 }
 
-pub(super) async fn bytes(
+async fn bytes(
     State(http): State<HttpState>,
     Extension(open): Extension<Open>,
     Path(digest): Path<String>,
-    uri: Uri,
+    query: Query,
     call: HttpRequest,
 ) -> Answer {
-    let query = Query::of(&uri)?;
-    let format = format(&query)?;
+    let format = format(&query);
     http.take_room(&open, http.gateway.artifact_bytes(&digest).await).await?;
     if let Some(side) = thumbnail_side(&query)? {
         return thumbnail(&http, &call, &digest, side).await;
@@ -64,33 +90,19 @@ async fn serve_converted(
 }
 
 /// The format that a query asks for.
-fn format(query: &Query) -> Result<Option<Format>, Problem> {
-    let Some(name) = query.get("format") else { return Ok(None) };
-    let quality = query.get("quality").map(|text| {
-        text.parse().ok().filter(|quality| (1..=100).contains(quality)).ok_or_else(|| {
-            let message = format!("quality: expected 1 to 100, got {text:?}");
-            let fault = Fault { field: "quality".to_owned(), message, kind: "value_error" };
-            Problem::invalid(vec![fault])
-        })
-    });
-    let format = Format::named(name, quality.transpose()?);
-    format.map(Some).ok_or_else(|| {
-        let message = format!("format: expected png, jpeg or webp, got {name:?}");
-        let fault = Fault { field: "format".to_owned(), message, kind: "value_error" };
-        Problem::invalid(vec![fault])
-    })
+fn format(query: &Query) -> Option<Format> {
+    Format::named(query.get("format")?, query.number("quality"))
 }
 
 /// A picture of a job by its number, with the text that says how to draw it again.
-pub(super) async fn image(
+async fn image(
     State(http): State<HttpState>,
     Extension(open): Extension<Open>,
     Path((job_id, index)): Path<(String, String)>,
-    uri: Uri,
+    query: Query,
     call: HttpRequest,
 ) -> Answer {
-    let query = Query::of(&uri)?;
-    let format = format(&query)?.unwrap_or(Format::Png);
+    let format = format(&query).unwrap_or(Format::Png);
     // A finished job's images never change, so reading them needs no leader.
     let context = call.read_context(&query);
     let found = match http.gateway.read_job_locally(&context, &job_id).await {
@@ -130,14 +142,11 @@ fn media_type(http: &HttpState, digest: &str, bytes: &[u8]) -> String {
 
 /// Returns the longer side of the thumbnail that a query asks for.
 fn thumbnail_side(query: &Query) -> Result<Option<u32>, Problem> {
-    let Some(text) = query.get("thumbnail") else { return Ok(None) };
-    if query.get("format").or(query.get("quality")).is_some() {
+    let side = query.number("thumbnail");
+    if side.is_some() && query.get("format").or(query.get("quality")).is_some() {
         return Err(invalid("thumbnail", "it is always a JPEG; leave out format and quality"));
     }
-    match text.parse() {
-        Ok(side @ 16..=1024) => Ok(Some(side)),
-        _ => Err(invalid("thumbnail", &format!("expected 16 to 1024 pixels, got {text:?}"))),
-    }
+    Ok(side)
 }
 
 async fn thumbnail(http: &HttpState, call: &HttpRequest, digest: &str, side: u32) -> Answer {

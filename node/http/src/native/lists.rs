@@ -1,40 +1,62 @@
 //! Requests about many jobs: listing them, listing the kept ones, and deleting.
 
 use super::responses::jobs::{DeletedJobs, Jobs, KeptJobs};
-use super::{Answer, invalid};
+use super::responses::schema_of;
+use super::{Answer, invalid, job_id};
 use crate::admin::act;
-use crate::error::{Fault, Problem};
 use crate::job::phase_of;
 use crate::query::Query;
 use crate::request::HttpRequest;
+use crate::routes::{Route, get, post};
+use crate::schema::{array, at_least, boolean, choice, range, string};
 use crate::{HttpState, ok};
 use atelier_api::JobFilter;
+use atelier_http_core::body::Body;
+use atelier_http_core::request_bodies;
 use atelier_proto::client::v1 as wire;
 use axum::extract::{Request, State};
-use axum::http::Uri;
+use serde_json::Value;
 
-pub(super) async fn jobs(State(http): State<HttpState>, call: HttpRequest, uri: Uri) -> Answer {
-    let query = Query::of(&uri)?;
-    let mut faults = Vec::new();
-    let mut fault = |field: &str, expected: &str| {
-        let message = format!("{field}: expected {expected}");
-        faults.push(Fault { field: field.to_owned(), message, kind: "value_error" });
+request_bodies! {
+    DeleteJobsRequest(strict: true) {
+        ids: Value = array(job_id()).with("minItems", 1).with("maxItems", 1_000).required(),
+    }
+}
+
+pub(super) fn routes() -> Vec<Route> {
+    let page = |route: Route| {
+        route
+            .query("after", string().about("The next cursor of the previous page"))
+            .query("tenant", string().about("Only this tenant's jobs"))
+            .query("search", string().about("Only jobs whose prompt has this text, in any case"))
+            .allows_stale()
     };
-    let mut phases = Vec::new();
-    for name in query.all("phase").flat_map(|names| names.split(',')) {
-        let known = "queued, running, succeeded, failed or cancelled";
-        match phase_of(name) {
-            Some(phase) => phases.push(i32::from(phase)),
-            None => fault("phase", &format!("{known}, got {name:?}")),
-        }
-    }
-    let limit = query.get("limit").map_or(Ok(0), str::parse);
-    let limit = limit.inspect_err(|_| fault("limit", "a number from 1 to 1000")).unwrap_or(0);
-    let node = filled(query.get("node")).map(str::parse).transpose();
-    let node = node.inspect_err(|_| fault("node", "a node's id")).unwrap_or(None);
-    if !faults.is_empty() {
-        return Err(Problem::invalid(faults));
-    }
+    let phases = choice(&["queued", "running", "leased", "succeeded", "failed", "cancelled"]);
+    let node = at_least(0).with("allowEmptyValue", true);
+    vec![
+        page(get("/api/v1/jobs", jobs))
+            .named("listJobs", "Lists jobs, newest first")
+            .query("limit", range(0, 1_000).about("Jobs per page; by default, or if 0, 100"))
+            .query("phase", array(phases).about("Comma-separated or repeated; leased is running"))
+            .query("node", node.about("Only jobs that this node runs or ran last"))
+            .query("served_model", string().about("Lists the requests to this model instead"))
+            .returns(schema_of::<Jobs>),
+        page(get("/api/v1/kept", kept))
+            .named("listKeptJobs", "Lists kept jobs, including purged ones")
+            .query("limit", range(1, 100).about("Jobs per page before filtering; by default 50"))
+            .query("purged", boolean().about("Only those that /api/v1/jobs no longer lists"))
+            .returns(schema_of::<KeptJobs>),
+        post("/api/v1/jobs/delete", delete)
+            .named("deleteJobs", "Deletes finished jobs that are not kept, with their images")
+            .body(DeleteJobsRequest::schema)
+            .returns(schema_of::<DeletedJobs>),
+    ]
+}
+
+async fn jobs(State(http): State<HttpState>, call: HttpRequest, query: Query) -> Answer {
+    let names = query.all("phase").flat_map(|names| names.split(','));
+    let phases = names.filter_map(phase_of).map(i32::from).collect();
+    let (limit, node) = (query.number("limit").unwrap_or(0), query.number("node"));
     let after = query.get("after").unwrap_or_default().to_owned();
     let served_model = query.get("served_model").unwrap_or_default().to_owned();
     let request = wire::ListJobsRequest { phases, limit, after, served_model };
@@ -43,20 +65,21 @@ pub(super) async fn jobs(State(http): State<HttpState>, call: HttpRequest, uri: 
     Ok(ok(&Jobs::new(&listed.into_inner(), &http.links(&call.identity))))
 }
 
-pub(super) async fn kept(State(http): State<HttpState>, call: HttpRequest, uri: Uri) -> Answer {
-    let query = Query::of(&uri)?;
-    let limit = query.get("limit").map(str::parse).transpose();
-    let limit = limit.map_err(|_| invalid("limit", "expected a number from 1 to 100"))?;
-    let (context, after) = (call.read_context(&query), filled(query.get("after")));
+async fn kept(State(http): State<HttpState>, call: HttpRequest, query: Query) -> Answer {
+    let (context, limit) = (call.read_context(&query), query.number("limit"));
+    let (after, search) = (filled(query.get("after")), filled(query.get("search")));
     let purged = query.says("purged");
-    let page = http.gateway.search_kept_jobs(&context, limit, after, purged, None).await?;
+    let mut page = http.gateway.search_kept_jobs(&context, limit, after, purged, search).await?;
+    if let Some(tenant) = filled(query.get("tenant")) {
+        page.jobs.retain(|job| job.tenant == tenant);
+    }
     Ok(ok(&KeptJobs::new(&page, &http.links(&call.identity))))
 }
 
-pub(super) async fn delete(State(http): State<HttpState>, request: Request) -> Answer {
-    let (mut fields, context, _) = act(&http, request).await?;
-    fields.only(&["ids"]);
-    let ids = serde_json::from_value::<Vec<String>>(fields.take("ids").unwrap_or_default());
+async fn delete(State(http): State<HttpState>, request: Request) -> Answer {
+    let (mut fields, context) = act(&http, request).await?;
+    let ids = DeleteJobsRequest::read(&mut fields).ids.unwrap_or_default();
+    let ids = serde_json::from_value::<Vec<String>>(ids);
     fields.end()?;
     let ids = ids.map_err(|_| invalid("ids", "expected an array of job ids"))?;
     Ok(ok(&DeletedJobs::new(&http.gateway.delete_jobs(&context, &ids).await?)))

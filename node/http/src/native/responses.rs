@@ -2,10 +2,12 @@
 //!
 //! A type's name is its schema's name, and its doc comments are the schema's descriptions.
 
+use crate::schema::{Schema, choice, reference};
 use atelier_proto::client::v1 as wire;
 use serde::Serialize;
-use serde_json::{Map, Value, json};
-use utoipa::{OpenApi, ToSchema};
+use serde_json::{Value, json};
+use utoipa::ToSchema;
+use utoipa::openapi::RefOr;
 
 /// Declares response structs, each with a function `new` that takes the given arguments.
 ///
@@ -70,40 +72,33 @@ pub(crate) mod models;
 pub(crate) mod options;
 pub(crate) mod usage;
 
-/// The top-level responses. The types that they contain are collected automatically.
-#[derive(OpenApi)]
-#[openapi(components(schemas(
-    admin::Caller,
-    admin::Config,
-    admin::ConfigHistory,
-    admin::Findings,
-    admin::Keys,
-    admin::NewKey,
-    admin::Trail,
-    backups::Backups,
-    backups::StartedBackup,
-    cluster::Cluster,
-    cluster::Leader,
-    cluster::Queue,
-    cluster::Regions,
-    inventory::Inventory,
-    jobs::Accepted,
-    jobs::DeletedJobs,
-    jobs::JobEvent,
-    jobs::Jobs,
-    jobs::Kept,
-    jobs::KeptJobs,
-    models::Loras,
-    models::Registry,
-    usage::Scaling,
-    usage::Usage,
-)))]
-struct Responses;
+/// Refers to a response's schema, and defines it and the schemas that it contains.
+pub(crate) fn schema_of<T: ToSchema>() -> Schema {
+    let mut derived = vec![(T::name().into_owned(), T::schema())];
+    T::schemas(&mut derived);
+    reference(&T::name()).with("$defs", definitions(derived))
+}
 
-/// Returns the schemas of all responses by name.
-pub(crate) fn schemas() -> Map<String, Value> {
-    let schemas = Responses::openapi().components.unwrap_or_default().schemas;
-    schemas.into_iter().map(|(name, schema)| (name, without_formats(json!(schema)))).collect()
+fn definitions(derived: Vec<(String, RefOr<utoipa::openapi::Schema>)>) -> Vec<Value> {
+    let define = |(name, schema): (String, RefOr<utoipa::openapi::Schema>)| {
+        let schema = refined(&name).unwrap_or_else(|| without_formats(json!(schema)).into());
+        schema.named(&name).json().clone()
+    };
+    derived.into_iter().map(define).collect()
+}
+
+/// Returns the schema of a type that allows more values than a response has.
+fn refined(name: &str) -> Option<Schema> {
+    Some(match name {
+        "Stage" => choice(&["encode", "denoise", "decode"]),
+        "Role" => crate::keys::role(),
+        "AnonymousAccess" => {
+            choice(&["admin", "generate", "none"]).about("What callers without a key may do")
+        }
+        "SettingValue" => crate::admin::setting_value(),
+        "Details" => crate::error::details_schema(),
+        _ => return None,
+    })
 }
 
 /// Removes the number formats: utoipa describes `u64` as `int64`, which a seed can exceed.
@@ -117,6 +112,7 @@ fn without_formats(mut schema: Value) -> Value {
 
 /// Milliseconds since 1970 in UTC; 0: never
 #[derive(Serialize, ToSchema)]
+#[schema(as = Timestamp)]
 struct Moment(u64);
 
 impl From<u64> for Moment {

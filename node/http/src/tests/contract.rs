@@ -75,10 +75,7 @@ async fn the_contracts_bounds_are_those_that_are_enforced() {
     let door = door().risen();
     let schemas = &CONTRACT["components"]["schemas"];
     for name in ["width", "height", "steps", "count", "priority"] {
-        let mut schema = &schemas["Order"]["properties"][name];
-        if let Some(named) = schema["$ref"].as_str().and_then(|path| path.rsplit('/').next()) {
-            schema = &schemas[named];
-        }
+        let schema = &schemas["JobRequest"]["properties"][name];
         let most = schema["maximum"].as_u64().expect("a bound");
         let beyond = most + schema["multipleOf"].as_u64().unwrap_or(1);
         for (asked, expect) in [(most, StatusCode::ACCEPTED), (beyond, StatusCode::BAD_REQUEST)] {
@@ -104,9 +101,7 @@ fn every_schema_that_is_named_is_there_and_used() {
     let schemas = CONTRACT["components"]["schemas"].as_object().expect("schemas");
     let named =
         text.split("#/components/schemas/").skip(1).filter_map(|rest| rest.split('"').next());
-    let mut named: BTreeSet<&str> = named.collect();
-    // The data of events, which no answer as a whole is.
-    named.insert("JobEvent");
+    let named: BTreeSet<&str> = named.collect();
     assert_eq!(named, schemas.keys().map(String::as_str).collect());
 }
 
@@ -124,4 +119,59 @@ async fn capabilities_escaped_prompts_and_the_leased_alias_are_served() {
     let raw = door.post("/api/v1/jobs", &request).await.json();
     let again = door.post("/api/v1/jobs", &json!({ "prompt": raw["prompt_escaped"] })).await.json();
     assert_eq!(again["prompt"], request["prompt"]);
+}
+
+#[test]
+fn every_operation_has_its_own_id_and_a_permission() {
+    let mut ids = BTreeSet::new();
+    for operation in crate::operations() {
+        let (method, path) = (operation.method.to_uppercase(), operation.path);
+        assert!(!operation.id.is_empty() && ids.insert(operation.id), "{method} {path}");
+        assert!(atelier_auth::Rule::of_http(&method, path).is_some(), "{method} {path}");
+    }
+}
+
+/// The other APIs read some fields only under conditions, so their schemas are not derived.
+#[tokio::test(start_paused = true)]
+async fn every_documented_field_of_the_other_apis_is_read() {
+    use base64::Engine as _;
+    let png = base64::engine::general_purpose::STANDARD.encode(crate::png_of_tests(64, 64));
+    let cases = [
+        ("/v1/images/generations", "ImageGenerationRequest", json!({})),
+        ("/sdapi/v1/txt2img", "Txt2ImgRequest", json!({ "enable_hr": true, "hr_scale": 1 })),
+        ("/sdapi/v1/img2img", "Img2ImgRequest", json!({ "init_images": [&png], "mask": &png })),
+    ];
+    // These take a value of any type, so it does not show whether they were read.
+    let lenient = ["model", "image_size", "aspect_ratio", "alwayson_scripts", "override_settings"];
+    for (path, schema, mut valid) in cases {
+        (valid["prompt"], valid["width"], valid["height"]) = (json!("a cat"), json!(64), json!(64));
+        let (door, schema) = (door().risen(), &CONTRACT["components"]["schemas"][schema]);
+        let names = schema["properties"].as_object().expect("fields").keys();
+        for name in names.filter(|name| !lenient.contains(&name.as_str())) {
+            let mut body = valid.clone();
+            body[name] = json!([[1]]);
+            let status = door.drawn(post(path, &body)).await.status;
+            assert!(status.is_client_error(), "{path}: {name}: {status}");
+        }
+    }
+}
+
+#[test]
+fn the_manual_lists_the_native_routes() {
+    let mut table = "| Route | Permission | Purpose |\n|---|---|---|\n".to_owned();
+    for operation in crate::operations().iter().filter(|it| it.path.starts_with("/api/v1/")) {
+        let (method, path) = (operation.method.to_uppercase(), operation.path);
+        let rule = atelier_auth::Rule::of_http(&method, path).expect("a rule");
+        let permission = rule.permission.code();
+        table += &format!("| `{method} {path}` | {permission} | {} |\n", operation.summary);
+    }
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/http-api.md");
+    let page = std::fs::read_to_string(path).expect("the page");
+    let start = page.find("| Route | Permission |").expect("the table");
+    let end = start + page[start..].find("\n\n").expect("its end") + 1;
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
+        std::fs::write(path, [&page[..start], &table, &page[end..]].concat()).expect("written");
+    } else {
+        assert_eq!(page[start..end], table, "UPDATE_GOLDEN=1 rewrites the table");
+    }
 }

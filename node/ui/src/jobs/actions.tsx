@@ -47,6 +47,6 @@ export function JobActions({ job }: { job: Job }) {
 }
 
 async function retryAndOpen(id: string): Promise<void> {
-  const retry = await send<Schemas["Accepted"]>("POST", `/api/v1/jobs/${id}/retry`, {});
+  const retry = await send<Schemas["AcceptedJob"]>("POST", `/api/v1/jobs/${id}/retry`, {});
   location.hash = `#/jobs/${retry.id}`;
 }

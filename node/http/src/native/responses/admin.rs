@@ -75,12 +75,12 @@ responses! {
         after: SettingValue = change.value.into(),
     };
 
-    Trail(records: &[wire::TrailRecord]) {
-        records: Vec<TrailRecord> =
-            list(records, |it| TrailRecord::new(&it.author.clone().unwrap_or_default(), it)),
+    AuditLog(records: &[wire::TrailRecord]) {
+        records: Vec<AuditRecord> =
+            list(records, |it| AuditRecord::new(&it.author.clone().unwrap_or_default(), it)),
     };
 
-    TrailRecord(author: &wire::Author, record: &wire::TrailRecord) {
+    AuditRecord(author: &wire::Author, record: &wire::TrailRecord) {
         log_index: u64 = record.log_index,
         act: String = record.act.clone(),
         at_ms: Moment,

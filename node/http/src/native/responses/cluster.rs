@@ -20,6 +20,7 @@ enum SwitchCause {
 
 /// What a job may request, and the model's defaults
 #[derive(Serialize, ToSchema)]
+#[schema(as = Capabilities)]
 pub(crate) struct Takes {
     /// Whether input images are accepted
     pub(crate) image: bool,

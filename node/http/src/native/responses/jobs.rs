@@ -158,7 +158,10 @@ responses! {
         missing: Vec<String> = list(&outcome.missing, ToString::to_string),
     };
 
-    Accepted(job_id: &str, index: u64) { id: String = job_id.to_owned(), log_index: u64 = index, };
+    AcceptedJob(job_id: &str, index: u64) {
+        id: String = job_id.to_owned(),
+        log_index: u64 = index,
+    };
 
     /// The data of one event of a job
     JobEvent(job: &wire::Job, progress: Option<&wire::Progress>, png: &[u8], links: &Links) {
@@ -182,7 +185,7 @@ responses! {
         steps: u32,
     };
 
-    Kept(artifact: &wire::Artifact, size: (u32, u32)) {
+    Upload(artifact: &wire::Artifact, size: (u32, u32)) {
         /// Pass as image, mask or control_image when submitting a job
         digest: String,
         bytes: u64,

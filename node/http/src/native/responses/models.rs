@@ -13,7 +13,7 @@ string_enum! { RollbackCause from wire::rollback::Cause {
 } }
 
 responses! {
-    Registry(reply: &wire::ModelsReply, links: &Links) {
+    ModelRegistry(reply: &wire::ModelsReply, links: &Links) {
         /// Id of the active version; empty until a node has loaded one
         active: String,
         /// false: the active version follows the majority of the generating nodes
@@ -152,7 +152,7 @@ responses! {
     };
 }
 
-impl Registry {
+impl ModelRegistry {
     /// Adds the holders of the versions that are among the items.
     pub(crate) fn with_holders(mut self, items: &[wire::InventoryItem]) -> Self {
         for version in &mut self.versions {
