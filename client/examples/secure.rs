@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use atelier_client::{Client, Options, Submission, TextToImage, Tls};
+use atelier_client::{Client, JobRequest, Options, Tls};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -26,9 +26,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     };
     let client = Client::connect(["https://peer-1.example.org:7861"], options)?;
 
-    let wanted = Submission::new(TextToImage::new("a cat on a blue background"));
-    let drawn = client.generate(&wanted, |_| ()).await?;
-    std::fs::write("cat.png", &drawn.images[0].bytes)?;
+    let wanted = JobRequest::new("a cat on a blue background");
+    let (_, images) = client.run(&wanted, |_, _| ()).await?;
+    std::fs::write("cat.png", &images[0].bytes)?;
     println!("cat.png; known by now: {}", client.endpoints().join(", "));
     Ok(())
 }

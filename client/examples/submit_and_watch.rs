@@ -3,19 +3,16 @@
 //! This is how a service does it that may be restarted meanwhile: the id is all it has to remember.
 //! An outcome that nobody knows is no failure: the same submission again settles it.
 
-use atelier_client::{Client, Error, Options, Submission, TextToImage};
+use atelier_client::{Client, Error, JobRequest, Options};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let client = Client::connect(endpoints(), Options::default())?;
 
-    let wanted = Submission {
-        tenant: "examples".to_owned(),
-        priority: Some(7),
-        ..Submission::new(TextToImage { seed: 7, ..TextToImage::new("a dog on a red background") })
-    };
+    let wanted =
+        JobRequest::new("a dog on a red background").seed(7).tenant("examples").priority(7);
     let accepted = loop {
-        match client.submit(&wanted).await {
+        match client.submit_request(&wanted).await {
             Ok(accepted) => break accepted,
             // It may be accepted or not. Under the same id it is one job, whatever happened.
             Err(Error::UnknownOutcome { .. }) => {}
@@ -38,9 +35,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
     }
 
-    let job = client.job(accepted.job).await?;
+    let job = client.job_info(accepted.job).await?;
     for (number, image) in client.fetch(&job).await?.iter().enumerate() {
-        std::fs::write(format!("{}-{number}.png", job.job), &image.bytes)?;
+        std::fs::write(format!("{}-{number}.png", job.id()), &image.bytes)?;
     }
     Ok(())
 }

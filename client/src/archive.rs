@@ -35,7 +35,7 @@ impl fmt::Display for ArchiveState {
     }
 }
 
-/// A job with everything else that the cluster reports about it.
+/// A job and its archive state, as [`Client::keep`] and [`Client::stop_keeping`] return them.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct JobDetails {
@@ -50,17 +50,6 @@ pub struct JobDetails {
 }
 
 impl Client {
-    /// Reads one job with its warnings and its archive state.
-    ///
-    /// # Errors
-    /// As [`Client::job`].
-    ///
-    /// # Cancel safety
-    /// Changes nothing.
-    pub async fn job_details(&self, job: JobId) -> Result<JobDetails, Error> {
-        self.job_info(job).await.map(JobDetails::from)
-    }
-
     /// Has a job's results archived once it has succeeded. Repeating it is harmless.
     ///
     /// # Errors

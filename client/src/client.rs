@@ -23,7 +23,7 @@ use crate::mutants::{self, Mutant};
 use crate::options::Options;
 use crate::pool::{self, Dial, Endpoint, Pool, Scheme};
 use crate::request::JobRequest;
-use crate::types::{Accepted, Job, JobId, JobPage, Member, Phase, Status, Submission, Warning};
+use crate::types::{Accepted, Job, JobId, Member, Phase, Status};
 use crate::wait::Waiter;
 
 /// The generated stub that a call is made on.
@@ -141,16 +141,16 @@ impl Client {
 
     /// Returns a clone whose jobs run only on one model version; an empty `version` allows any.
     ///
-    /// `version` is a version's name, its id, or [`Job::model`]. It applies to [`Client::submit`],
-    /// [`Client::submit_batch`] and [`Client::generate`]. A job is refused unless that version is
-    /// active, and is cancelled if another one becomes active before it runs.
+    /// `version` is a version's name, its id, or [`Job::model`]. It is the default of
+    /// [`JobRequest::model_version`]. A job is refused unless that version is active, and is
+    /// cancelled if another one becomes active before it runs.
     pub fn with_model_version(&self, version: &str) -> Self {
         Self { model_version: version.into(), ..self.clone() }
     }
 
     /// Returns a clone whose jobs are kept, as by [`Client::keep`], or are not.
     ///
-    /// It applies to [`Client::submit`], [`Client::submit_batch`] and [`Client::generate`].
+    /// It applies to every request, besides [`JobRequest::keep`].
     pub fn with_keep(&self, keep: bool) -> Self {
         Self { keeps: keep, ..self.clone() }
     }
@@ -273,66 +273,6 @@ impl Client {
         convert::accepted(&self.call_from(self.choose(Wish::Leader), budget, request, send).await?)
     }
 
-    /// As [`Client::submit_request`], with its errors and cancel safety, for a [`Submission`].
-    pub async fn submit(&self, submission: &Submission) -> Result<Accepted, Error> {
-        self.submit_request(&submission.into()).await
-    }
-
-    /// Reads one job, as the responding node sees it.
-    ///
-    /// # Errors
-    /// [`Error::NotFound`] when that node knows no such job, [`Error::Unavailable`] and
-    /// [`Error::Deadline`] when none responds.
-    ///
-    /// # Cancel safety
-    /// Changes nothing.
-    pub async fn job(&self, job: JobId) -> Result<Job, Error> {
-        Ok(self.job_with_warnings(job).await?.0)
-    }
-
-    /// Reads one job and its warnings. The engine's are added when the job succeeds.
-    ///
-    /// # Errors
-    /// As [`Client::job`].
-    ///
-    /// # Cancel safety
-    /// Changes nothing.
-    pub async fn job_with_warnings(&self, job: JobId) -> Result<(Job, Vec<Warning>), Error> {
-        self.job_details(job).await.map(|details| (details.job, details.warnings))
-    }
-
-    /// Lists image jobs in these phases, or in all if none is given, newest first. A limit of 0
-    /// means 100; the maximum is 1000.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`] and [`Error::Deadline`] when no node responds.
-    ///
-    /// # Cancel safety
-    /// Changes nothing.
-    pub async fn jobs(&self, phases: &[Phase], limit: u32) -> Result<JobPage, Error> {
-        self.jobs_after(phases, limit, "").await
-    }
-
-    /// As [`Client::jobs`], continuing after an earlier page. `after` is that page's
-    /// [`next`](JobPage::next), for the same phases; it is empty for the first page.
-    ///
-    /// New jobs do not shift the pages. A job that changes phase may be missed or returned twice.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`] if `after` is not from a page of these phases; otherwise as
-    /// [`Client::jobs`].
-    ///
-    /// # Cancel safety
-    /// Changes nothing.
-    pub async fn jobs_after(
-        &self,
-        phases: &[Phase],
-        limit: u32,
-        after: &str,
-    ) -> Result<JobPage, Error> {
-        self.served_jobs("", phases, limit, after).await
-    }
-
     /// Cancels a job and returns it. Cancelling a cancelled job succeeds, so concurrent callers all
     /// get the cancelled job.
     ///
@@ -363,7 +303,7 @@ impl Client {
     /// A job of which the cluster said that it is over. A peer that lags still shows it running.
     async fn ended(&self, job: JobId, begun: Instant) -> Option<Job> {
         while begun.elapsed() < self.options().deadline {
-            let known = self.job(job).await.ok()?;
+            let known = self.job_info(job).await.ok()?.into_summary();
             if known.phase.is_terminal() {
                 return Some(known);
             }

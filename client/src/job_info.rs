@@ -1,5 +1,7 @@
 //! The job type that can grow. It wraps the wire message, so a new property needs only a method.
 
+use std::ops::Deref;
+
 use atelier_prompt::{embed, infotext, options};
 use atelier_proto::client::v1 as wire;
 use bytes::Bytes;
@@ -15,7 +17,7 @@ use crate::types::{Job, JobId, Phase, Warning};
 /// Everything that the cluster reports about a job.
 ///
 /// Its parameters may differ from those that were sent: the node interprets the prompt's syntax and
-/// supplies defaults.
+/// supplies defaults. It dereferences to its [`Job`], so `job.artifacts` and `job.node` work.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct JobInfo {
@@ -44,6 +46,11 @@ impl JobInfo {
     /// Returns the properties that [`Job`] has, such as its parameters, attempts and artifacts.
     pub const fn summary(&self) -> &Job {
         &self.summary
+    }
+
+    /// Returns its [`Job`], and drops the rest.
+    pub fn into_summary(self) -> Job {
+        self.summary
     }
 
     /// Returns the seed of its first image; `None` for a request to a served model.
@@ -104,8 +111,16 @@ impl JobInfo {
     }
 }
 
+impl Deref for JobInfo {
+    type Target = Job;
+
+    fn deref(&self) -> &Job {
+        &self.summary
+    }
+}
+
 /// A page of jobs, newest first.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct JobInfoPage {
     /// At most as many as were asked for.
@@ -132,10 +147,11 @@ impl From<JobInfo> for JobDetails {
 }
 
 impl Client {
-    /// Reads one job.
+    /// Reads one job, as the responding node sees it.
     ///
     /// # Errors
-    /// As [`Client::job`].
+    /// [`Error::NotFound`] when that node knows no such job, [`Error::Unavailable`] and
+    /// [`Error::Deadline`] when none responds.
     ///
     /// # Cancel safety
     /// Changes nothing.
@@ -147,10 +163,15 @@ impl Client {
         JobInfo::new(reply)
     }
 
-    /// As [`Client::served_jobs`], and returns [`JobInfo`]s. An empty `model` lists image jobs.
+    /// Lists the requests to a served model, or the image jobs if `model` is empty, newest first.
+    ///
+    /// No `phases` means all. A limit of 0 means 100; the maximum is 1000. `after` is the previous
+    /// page's [`next`](JobInfoPage::next), and empty for the first page. New jobs do not shift the
+    /// pages. A job that changes phase may be missed or returned twice.
     ///
     /// # Errors
-    /// As [`Client::jobs_after`].
+    /// [`Error::Invalid`] if `after` is not from a page of these phases; [`Error::Unavailable`] and
+    /// [`Error::Deadline`] when no node responds.
     ///
     /// # Cancel safety
     /// Changes nothing.

@@ -61,7 +61,7 @@ impl Client {
     /// As [`Client::job_infos`], for the image jobs whose prompt contains `text`, in any case.
     ///
     /// # Errors
-    /// [`Error::Conflict`] if the node is too old to search; otherwise as [`Client::jobs_after`].
+    /// [`Error::Conflict`] if the node is too old to search; otherwise as [`Client::job_infos`].
     ///
     /// # Cancel safety
     /// Changes nothing.

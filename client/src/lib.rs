@@ -1,10 +1,10 @@
 //! The client library for an Atelier cluster: submit a job to any node and fetch its images.
 //!
 //! ```text
-//!   caller ──► Client ──► generate ──┬─► submit ─┐
+//!   caller ──► Client ──► run ───────┬─► submit ─┐
 //!                │                   ├─► watch ──┤      pool                    any node
 //!                │                   └─► fetch ──┤   ┌───────────┐
-//!                └── job jobs cancel members … ──┴──►│ endpoint  │── client.v1 ──► node 1
+//!                └── job_info cancel members … ──┴──►│ endpoint  │── client.v1 ──► node 1
 //!                                          ▲         │ endpoint  │── client.v1 ──► node 2
 //!                                        budget      │ endpoint  │── client.v1 ──► node 3
 //!                            (when to try again)     └───────────┘
@@ -54,6 +54,7 @@ mod job_info;
 mod jobs;
 mod leader_check;
 // For `atelier bench` and the benchmarks of this workspace. It is no part of the library's API.
+mod legacy;
 #[doc(hidden)]
 pub mod load;
 mod members;
@@ -85,11 +86,13 @@ pub use client::Client;
 pub use controlnets::{ControlNetEntry, JOB_OPTIONS_LEVEL, check_controlnet_name};
 pub use error::{ArtifactError, ConnectError, Denial, Error, GenerateError, Tried};
 pub use fleet::{FLEET_LEVEL, Scaling, Usage, UsageQuery, UsageRow, WaitingReason};
-pub use generate::{Generated, Image};
+pub use generate::Image;
 pub use hand_over::{HandOverProgress, MemberRemoval};
 pub use inventory::{CopyCondition, Inventory, InventoryItem, InventoryScope};
 pub use job_info::{JobInfo, JobInfoPage};
 pub use jobs::{DELETE_JOBS_MAX, DeletedJobs, KEPT_PAGE_JOBS_MAX, KeptPage, KeptQuery};
+#[doc(hidden)]
+pub use legacy::{Generated, JobPage, Submission};
 pub use models::{MODEL_REGISTRY_LEVEL, check_lora_name, check_version_name};
 pub use mute::MutePlan;
 pub use options::{Entropy, Options, Tls};
@@ -101,11 +104,11 @@ pub use served::ServedQueue;
 pub use survey::{Answer, Survey};
 pub use types::{
     Accepted, Artifact, Author, Backup, BatchOutcome, BatchRefusal, Event, Examination,
-    FailedAttempt, Finding, FindingLevel, Guidance, Job, JobId, JobPage, Lora, MarkDigest, Member,
+    FailedAttempt, Finding, FindingLevel, Guidance, Job, JobId, Lora, MarkDigest, Member,
     MemberChange, MemberUpdate, NodeId, ParseJobIdError, Phase, Preview, PriorityStats, Progress,
     Purged, QueueStats, RefusalKind, Replacement, Role, Setting, SettingChange, SettingValue,
-    Settings, SettingsVersion, Snapshot, Source, Stage, Status, Submission, TenantStats,
-    TextToImage, TrailRecord, Warning,
+    Settings, SettingsVersion, Snapshot, Source, Stage, Status, TenantStats, TextToImage,
+    TrailRecord, Warning,
 };
 pub use types::{
     AnonymousAccess, AnonymousCaller, AnonymousChange, KeyInfo, KeyList, KeyRole, NewKey, WhoAmI,

@@ -7,7 +7,7 @@ use crate::client::{Client, Rpc};
 use crate::convert;
 use crate::error::Error;
 use crate::request::JobRequest;
-use crate::types::{Accepted, Author, BatchOutcome, JobId, Phase, Purged, QueueStats, Submission};
+use crate::types::{Accepted, Author, BatchOutcome, JobId, Phase, Purged, QueueStats};
 
 /// The maximum number of jobs in a batch.
 pub const BATCH_JOBS_MAX: usize = 1_000;
@@ -25,31 +25,6 @@ impl Client {
     ///
     /// # Cancel safety
     /// When dropped the outcomes are unknown: submit the same values again.
-    pub async fn submit_batch(
-        &self,
-        submissions: &[Submission],
-    ) -> Result<Vec<BatchOutcome>, Error> {
-        self.submit_batch_keeping(submissions, |_| self.keeps).await
-    }
-
-    /// Like [`Client::submit_batch`], and keeps exactly the jobs at whose index `keeps` is true.
-    ///
-    /// # Errors
-    /// As [`Client::submit_batch`]; [`Error::Conflict`] below [`crate::ARCHIVE_LEVEL`].
-    ///
-    /// # Cancel safety
-    /// As [`Client::submit_batch`].
-    pub async fn submit_batch_keeping(
-        &self,
-        submissions: &[Submission],
-        keeps: impl Fn(usize) -> bool,
-    ) -> Result<Vec<BatchOutcome>, Error> {
-        let request = |(at, submission)| JobRequest::from(submission).keep(keeps(at));
-        let requests: Vec<_> = submissions.iter().enumerate().map(request).collect();
-        self.with_keep(false).submit_requests(&requests).await
-    }
-
-    /// As [`Client::submit_batch`], with its errors and cancel safety, for [`JobRequest`]s.
     pub async fn submit_requests(
         &self,
         requests: &[JobRequest],

@@ -4,7 +4,7 @@ use atelier_prompt::options;
 use atelier_proto::client::v1 as wire;
 
 use crate::error::Error;
-use crate::types::{Artifact, JobId, Lora, Submission};
+use crate::types::{Artifact, JobId};
 use crate::uploaded_image::UploadedImage;
 
 /// One job to submit. The same value may be submitted any number of times: it stays one job.
@@ -40,7 +40,7 @@ impl JobRequest {
         Self::with_id(JobId::generate(), prompt.into())
     }
 
-    fn with_id(id: JobId, prompt: String) -> Self {
+    pub(crate) fn with_id(id: JobId, prompt: String) -> Self {
         let image = wire::TextToImage { prompt, images: 1, ..Default::default() };
         Self {
             id,
@@ -49,6 +49,12 @@ impl JobRequest {
             job: wire::SubmitRequest::default(),
             uploads: Uploads::default(),
         }
+    }
+
+    /// Replaces the prompt.
+    pub fn prompt(mut self, text: impl Into<String>) -> Self {
+        self.image.prompt = text.into();
+        self
     }
 
     /// Sets whether the prompts reach the model as they are, with LoRA tags and weights as words.
@@ -287,6 +293,11 @@ impl JobRequest {
         &self.image.prompt
     }
 
+    /// Returns the deduplication key; empty for none.
+    pub fn get_idempotency_key(&self) -> &str {
+        &self.job.idempotency_key
+    }
+
     /// Returns the seed that is sent.
     ///
     /// Unless one is set, it is a 32-bit hash of the idempotency key, or else of the random job id.
@@ -328,33 +339,5 @@ impl JobRequest {
         }
         let parameters = Some(wire::submit_request::Parameters::TextToImage(image));
         wire::SubmitRequest { job_id: self.id.to_string(), parameters, ..self.job.clone() }
-    }
-}
-
-impl From<&Submission> for JobRequest {
-    fn from(submission: &Submission) -> Self {
-        let image = &submission.parameters;
-        let mut request = Self::with_id(submission.job, image.prompt.clone())
-            .width(image.width)
-            .height(image.height)
-            .steps(image.steps)
-            .seed(image.seed)
-            .images(image.images)
-            .tenant(&submission.tenant)
-            .idempotency_key(&submission.idempotency_key)
-            .priority(submission.priority)
-            .trace(&submission.traceparent, "")
-            .deadline_s(submission.deadline_s)
-            .max_runtime_s(submission.max_runtime_s);
-        if let Some(guidance) = &image.guidance {
-            request = request.guidance(guidance.scale).negative_prompt(&guidance.negative_prompt);
-        }
-        if let Some(source) = image.source.clone() {
-            let (image, mask) = (source.image, source.mask.unwrap_or_default());
-            request.image.source = Some(wire::Source { image, mask, strength: 0.0 });
-            request = source.strength.into_iter().fold(request, Self::strength);
-        }
-        let add = |request: Self, Lora { name, weight }: &Lora| request.lora(name, *weight);
-        image.loras.iter().fold(request, add)
     }
 }

@@ -2,12 +2,10 @@
 
 use atelier_proto::client::v1 as wire;
 
-use crate::archive::JobDetails;
 use crate::budget::Kind;
 use crate::client::Client;
 use crate::error::Error;
-use crate::job_info::JobInfoPage;
-use crate::types::{Job, JobPage, Member, NodeId, Phase};
+use crate::types::{Job, Member, NodeId};
 
 /// Precedes a served model's name in [`Member::model`] and [`Job::model`].
 const PREFIX: &str = "upstream:";
@@ -64,26 +62,6 @@ impl Client {
             })
             .await?;
         Ok(reply.served.into_iter().map(queue).collect())
-    }
-
-    /// As [`Client::jobs_after`], for the requests to a served model; an empty `model` lists image
-    /// jobs.
-    ///
-    /// # Errors
-    /// As [`Client::jobs_after`].
-    ///
-    /// # Cancel safety
-    /// Changes nothing.
-    pub async fn served_jobs(
-        &self,
-        model: &str,
-        phases: &[Phase],
-        limit: u32,
-        after: &str,
-    ) -> Result<JobPage, Error> {
-        let JobInfoPage { jobs, total, next } = self.job_infos(model, phases, limit, after).await?;
-        let jobs = jobs.into_iter().map(|info| JobDetails::from(info).job).collect();
-        Ok(JobPage { jobs, total, next })
     }
 }
 

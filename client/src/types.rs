@@ -201,44 +201,6 @@ impl TextToImage {
     }
 }
 
-/// One job to submit. The same value may be submitted any number of times: it stays one job.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Submission {
-    /// The job's id. Create it once, and reuse it for every retry.
-    pub job: JobId,
-    /// The tenant that owns the job; empty for "default".
-    pub tenant: String,
-    /// The deduplication key: a later submission with it returns the first job. Empty for none.
-    pub idempotency_key: String,
-    /// 0 to 9, higher goes first; `None` for the cluster's default.
-    pub priority: Option<u8>,
-    /// W3C trace context that the job continues; empty for none.
-    pub traceparent: String,
-    /// Seconds from acceptance after which the job is failed, whatever it is doing; `None` for
-    /// the cluster's setting.
-    pub deadline_s: Option<u32>,
-    /// Seconds that one attempt may take; `None` for the cluster's setting.
-    pub max_runtime_s: Option<u32>,
-    /// What to generate.
-    pub parameters: TextToImage,
-}
-
-impl Submission {
-    /// A job under a new id, with default tenant and priority.
-    pub fn new(parameters: TextToImage) -> Self {
-        Self {
-            job: JobId::generate(),
-            tenant: String::new(),
-            idempotency_key: String::new(),
-            priority: None,
-            traceparent: String::new(),
-            deadline_s: None,
-            max_runtime_s: None,
-            parameters,
-        }
-    }
-}
-
 /// The cluster holds the job: it is in the replicated log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Accepted {
@@ -349,18 +311,6 @@ pub struct Job {
     pub retry_of: Option<JobId>,
     /// Its parameters; `None` for a kind that this client does not know.
     pub parameters: Option<TextToImage>,
-}
-
-/// A page of jobs, newest first.
-#[derive(Clone, Debug, PartialEq)]
-pub struct JobPage {
-    /// At most as many as were asked for.
-    pub jobs: Vec<Job>,
-    /// How many there are in the requested phases.
-    pub total: u64,
-    /// Where the next page begins, for [`Client::jobs_after`](crate::Client::jobs_after); `None`
-    /// after the last page.
-    pub next: Option<String>,
 }
 
 /// A stage of generating one image, in order.

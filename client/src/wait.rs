@@ -19,14 +19,13 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Status, Streaming};
 
-use crate::archive::JobDetails;
 use crate::balancer::Wish;
 use crate::budget::{Backoff, Class, Failure};
 use crate::client::Client;
 use crate::error::{Error, Tried};
 use crate::job_info::JobInfo;
 use crate::pool::Endpoint;
-use crate::types::{Accepted, Job, JobId};
+use crate::types::{Accepted, JobId};
 
 /// Jobs that one message names; more go into the next.
 const NAMED_MAX: usize = 1_000;
@@ -83,11 +82,6 @@ impl Client {
     ///
     /// # Cancel safety
     /// Changes nothing.
-    pub async fn wait(&self, accepted: &Accepted) -> Result<Job, Error> {
-        Ok(JobDetails::from(self.wait_info(accepted).await?).job)
-    }
-
-    /// As [`Client::wait`], with its errors and cancel safety, and returns a [`JobInfo`].
     pub async fn wait_info(&self, accepted: &Accepted) -> Result<JobInfo, Error> {
         let answered = self.waiter().push(self, accepted)?;
         let end = async { answered.await.unwrap_or_else(|_| Err(lost())) };

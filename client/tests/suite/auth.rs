@@ -58,7 +58,7 @@ fn secret(key: &ApiKey) -> &str {
 async fn the_key_is_sent_with_every_request_and_hidden_from_debug() {
     let (_world, peers, key) = secured("none");
     let client = Client::connect_with_key([&peers[0].address], quick(), &key).unwrap();
-    client.generate(&wanted(), |_| ()).await.unwrap();
+    client.run(&wanted(), |_, _| ()).await.unwrap();
     assert_eq!(client.survey().await.statuses().count(), 2);
     assert!(peers.iter().all(|peer| peer.calls("unauthenticated").is_empty()));
     assert!(!format!("{client:?} {key:?}").contains(secret(&key)));
@@ -75,13 +75,13 @@ async fn a_denied_request_is_not_retried() {
     assert_eq!((error.denial(), count("unauthenticated")), (Some(Denial::Unauthenticated), 1));
 
     let client = Client::connect_with_key(addresses(), options, &key).unwrap();
-    let accepted = client.submit(&wanted()).await.unwrap();
-    let job = client.finish(accepted.job, |_| ()).await.unwrap();
+    let accepted = client.submit_request(&wanted()).await.unwrap();
+    let job = client.follow(accepted.job, |_, _| ()).await.unwrap();
     let before = count("watch");
     deny(&peers, &["watch", "await", "get_artifact"]);
-    let error = client.wait(&accepted).await.unwrap_err();
+    let error = client.wait_info(&accepted).await.unwrap_err();
     assert_eq!(error.denial(), Some(Denial::PermissionDenied));
-    let watched = client.finish(accepted.job, |_| ()).await;
+    let watched = client.follow(accepted.job, |_, _| ()).await;
     assert!(
         matches!(watched, Err(GenerateError::Watch { source, .. }) if source.denial().is_some())
     );

@@ -48,7 +48,7 @@ async fn the_library_neither_learns_nor_surveys_ephemeral_workers() {
     let (_world, peers) = fleet();
     let options = Options { learn_members: true, ..quick() };
     let client = Client::connect([&peers[0].address], options).unwrap();
-    client.generate(&wanted(), |_| ()).await.unwrap();
+    client.run(&wanted(), |_, _| ()).await.unwrap();
     let survey = client.survey().await;
     assert_eq!(survey.members.iter().filter(|member| member.is_ephemeral()).count(), 2);
     assert_eq!((survey.answers.len(), client.endpoints().len()), (3, 3));
@@ -186,7 +186,7 @@ async fn a_limit_that_outlasts_the_deadline_is_not_waited_for() {
     peers[0].script("submit", key_limit(86_400));
     let on_repeat = OnRepeat::from_fn(|repeat| panic!("it waits: {repeat:?}"));
     let client = Client::connect([&peers[0].address], Options { on_repeat, ..quick() }).unwrap();
-    let error = client.submit(&wanted()).await.unwrap_err();
+    let error = client.submit_request(&wanted()).await.unwrap_err();
     let day = Some(Duration::from_secs(86_400));
     assert!(matches!(&error, Error::Full { retry_after, .. } if *retry_after == day), "{error}");
     assert_eq!(error.to_string(), LIMITED);

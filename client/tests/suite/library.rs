@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use atelier_client::{
-    Artifact, ArtifactError, Client, Error, Event, GenerateError, JobId, Lora, OnRepeat, Options,
-    Phase, Repeat, Source, Stage,
+    Artifact, ArtifactError, Client, Error, Event, GenerateError, JobId, JobInfo, Lora, OnRepeat,
+    Options, Phase, Repeat, Source, Stage,
 };
 use atelier_proto::client::v1 as wire;
 use tonic::Code;
@@ -24,10 +24,10 @@ async fn a_submit_reaches_the_first_endpoint_that_lives() {
     let endpoints = [&absent.address, &gone.address, &peers[0].address];
     let client = Client::connect(endpoints, quick()).unwrap();
     let submission = wanted();
-    let accepted = client.submit(&submission).await.unwrap();
-    assert_eq!(accepted.job, submission.job);
+    let accepted = client.submit_request(&submission).await.unwrap();
+    assert_eq!(accepted.job, submission.get_job_id());
     assert!(!accepted.duplicate);
-    assert_eq!(peers[0].calls("submit"), [submission.job.to_string()]);
+    assert_eq!(peers[0].calls("submit"), [submission.get_job_id().to_string()]);
 }
 
 #[tokio::test]
@@ -39,9 +39,9 @@ async fn every_repeat_carries_the_same_job_id() {
     peers[2].script("submit", unavailable());
     let client = client(&[&peers[0], &peers[1], &peers[2]], quick());
     let submission = wanted();
-    client.submit(&submission).await.unwrap();
+    client.submit_request(&submission).await.unwrap();
     let asked: Vec<_> = peers.iter().flat_map(|peer| peer.calls("submit")).collect();
-    assert_eq!(asked, vec![submission.job.to_string(); 5]);
+    assert_eq!(asked, vec![submission.get_job_id().to_string(); 5]);
 }
 
 #[tokio::test]
@@ -51,7 +51,7 @@ async fn a_leader_that_is_named_is_asked_next() {
     peers[0].script("submit", Act::Refuse(Code::Unavailable, "not the leader", hint));
     // The leader is not among the endpoints that the client was given.
     let client = client(&[&peers[0], &peers[1]], quick());
-    client.submit(&wanted()).await.unwrap();
+    client.submit_request(&wanted()).await.unwrap();
     assert_eq!(peers[1].calls("submit").len(), 0);
     assert_eq!(peers[2].calls("submit").len(), 1);
 }
@@ -65,7 +65,7 @@ async fn a_full_queue_is_asked_again_when_it_said() {
     let on_repeat = OnRepeat::from_fn(move |repeat| tell.send(repeat.clone()).unwrap());
     let client = client(&[&peers[0]], Options { on_repeat, ..quick() });
     let begun = Instant::now();
-    client.submit(&wanted()).await.unwrap();
+    client.submit_request(&wanted()).await.unwrap();
     assert!(begun.elapsed() >= Duration::from_secs(1));
     assert_eq!(peers[0].calls("submit").len(), 2);
     let Repeat { last, full, pause, left, .. } = told.try_recv().unwrap();
@@ -78,7 +78,7 @@ async fn a_queue_that_is_full_beyond_the_deadline_is_an_error_of_its_own() {
     let (_, peers) = cluster(1);
     let later = vec![("retry-after", "60".to_owned())];
     peers[0].script("submit", Act::Refuse(Code::ResourceExhausted, "10000 jobs wait", later));
-    let error = client(&[&peers[0]], quick()).submit(&wanted()).await.unwrap_err();
+    let error = client(&[&peers[0]], quick()).submit_request(&wanted()).await.unwrap_err();
     assert!(matches!(error, Error::Full { retry_after: Some(after), .. } if after.as_secs() == 60));
 }
 
@@ -88,9 +88,9 @@ async fn an_outcome_that_nobody_knows_is_settled_by_the_same_id() {
     peers[0].script("submit", Act::DoAndHang);
     let options = Options { deadline: Duration::from_millis(200), ..quick() };
     let submission = wanted();
-    let error = client(&[&peers[0]], options).submit(&submission).await.unwrap_err();
-    assert!(matches!(error, Error::UnknownOutcome { job, .. } if job == submission.job));
-    let accepted = client(&[&peers[0]], quick()).submit(&submission).await.unwrap();
+    let error = client(&[&peers[0]], options).submit_request(&submission).await.unwrap_err();
+    assert!(matches!(error, Error::UnknownOutcome { job, .. } if job == submission.get_job_id()));
+    let accepted = client(&[&peers[0]], quick()).submit_request(&submission).await.unwrap();
     assert!(accepted.duplicate);
 }
 
@@ -104,8 +104,8 @@ async fn a_peer_that_froze_is_left_before_its_connection_tells() {
         (Duration::from_millis(200), Duration::from_secs(3_600));
     let options = Options { connect_timeout, attempt_timeout, ..quick() };
     let submission = wanted();
-    client(&[&peers[0], &peers[1]], options).submit(&submission).await.unwrap();
-    assert_eq!(peers[1].calls("submit"), [submission.job.to_string()]);
+    client(&[&peers[0], &peers[1]], options).submit_request(&submission).await.unwrap();
+    assert_eq!(peers[1].calls("submit"), [submission.get_job_id().to_string()]);
 }
 
 #[tokio::test]
@@ -114,7 +114,7 @@ async fn a_peer_that_is_slow_and_says_so_is_waited_for() {
     peers[0].script("submit", Act::Hang);
     let options = Options { attempt_timeout: Duration::from_millis(500), ..quick() };
     let begun = Instant::now();
-    client(&[&peers[0], &peers[1]], options.clone()).submit(&wanted()).await.unwrap();
+    client(&[&peers[0], &peers[1]], options.clone()).submit_request(&wanted()).await.unwrap();
     assert!(begun.elapsed() >= options.attempt_timeout, "after {:?}", begun.elapsed());
     assert!(!peers[0].calls("status").is_empty() && peers[1].calls("submit").len() == 1);
 }
@@ -124,7 +124,7 @@ async fn nobody_there_is_not_an_unknown_outcome() {
     let options = Options { deadline: Duration::from_millis(200), ..quick() };
     let (absent, gone) = (nobody(), nobody());
     let client = Client::connect([&absent.address, &gone.address], options).unwrap();
-    let error = client.submit(&wanted()).await.unwrap_err();
+    let error = client.submit_request(&wanted()).await.unwrap_err();
     assert!(matches!(error, Error::Unavailable { tried, .. } if tried.len() == 2));
 }
 
@@ -139,13 +139,12 @@ async fn a_picture_is_sent_whole_and_again_where_a_peer_refuses() {
     assert_eq!(kept, Artifact { media_type: "image/png".into(), ..artifact_of(&picture) });
     assert_eq!(client.artifact(&kept).await.unwrap(), picture);
 
-    let mut submission = wanted();
+    let submission = wanted().input_image(&kept).strength(0.5);
     let source = Source { strength: Some(0.5), ..Source::new(&kept) };
-    submission.parameters.source = Some(source.clone());
     let loras: Vec<Lora> = ["ink", "pixel:art:-0.5"].map(|text| text.parse().unwrap()).into();
-    submission.parameters.loras.clone_from(&loras);
-    client.submit(&submission).await.unwrap();
-    let told = client.job(submission.job).await.unwrap().parameters.unwrap();
+    let submission = loras.iter().fold(submission, |job, lora| job.lora(&lora.name, lora.weight));
+    client.submit_request(&submission).await.unwrap();
+    let told = client.job_info(submission.get_job_id()).await.unwrap().parameters.clone().unwrap();
     assert_eq!(told.source, Some(source));
     assert_eq!(told.loras, loras);
     let read = loras.into_iter().map(|lora| (lora.name, lora.weight)).collect::<Vec<_>>();
@@ -168,7 +167,7 @@ async fn a_watch_outlives_its_peer_and_tells_nothing_twice() {
     let (_, mut peers) = cluster(2);
     peers[0].script("watch", Act::StallAfter(5));
     let client = client(&[&peers[0], &peers[1]], quick());
-    let job = client.submit(&wanted()).await.unwrap().job;
+    let job = client.submit_request(&wanted()).await.unwrap().job;
     let mut watch = client.watch(job);
     let mut told = Vec::new();
     while let Some(event) = watch.next().await {
@@ -198,12 +197,12 @@ async fn previews_come_where_they_are_asked_for() {
     let (_, peers) = cluster(1);
     let shown = async |options| {
         let client = client(&[&peers[0]], options);
-        let job = client.submit(&wanted()).await.unwrap().job;
+        let job = client.submit_request(&wanted()).await.unwrap().job;
         let mut shown = Vec::new();
-        let tell = |event: &Event| {
+        let tell = |_: &JobInfo, event: &Event| {
             shown.extend(event.preview.clone().map(|preview| preview.png));
         };
-        client.finish(job, tell).await.unwrap();
+        client.follow(job, tell).await.unwrap();
         shown
     };
     assert_eq!(shown(quick()).await, Vec::<Vec<u8>>::new());
@@ -216,7 +215,7 @@ async fn a_watch_learns_of_peers_that_it_was_not_told_of() {
     let (_, mut peers) = cluster(2);
     peers[0].script("watch", Act::StallAfter(1));
     let client = client(&[&peers[0]], Options { learn_members: true, ..quick() });
-    let job = client.submit(&wanted()).await.unwrap().job;
+    let job = client.submit_request(&wanted()).await.unwrap().job;
     let mut watch = client.watch(job);
     watch.next().await.unwrap().unwrap();
     peers[0].kill();
@@ -235,8 +234,8 @@ async fn a_watch_leaves_a_peer_that_knows_nothing_new() {
     peers[1].script("watch", Act::RepeatAfter(1));
     let options = Options { watch_silence: Duration::from_millis(100), ..quick() };
     let client = client(&[&peers[0], &peers[1], &peers[2]], options);
-    let job = client.submit(&wanted()).await.unwrap().job;
-    assert_eq!(client.finish(job, |_| {}).await.unwrap().phase, Phase::Succeeded);
+    let job = client.submit_request(&wanted()).await.unwrap().job;
+    assert_eq!(client.follow(job, |_, _| ()).await.unwrap().phase, Phase::Succeeded);
     assert_eq!(peers[2].calls("watch").len(), 1);
 }
 
@@ -249,8 +248,8 @@ async fn a_watch_ends_before_its_job_only_at_its_deadline() {
     peers[0].script("watch", Act::StallAfter(3));
     let options = Options { watch_deadline: Some(Duration::from_millis(500)), ..quick() };
     let client = client(&[&peers[0]], options);
-    let job = client.submit(&wanted()).await.unwrap().job;
-    let error = client.finish(job, |_| {}).await.unwrap_err();
+    let job = client.submit_request(&wanted()).await.unwrap().job;
+    let error = client.follow(job, |_, _| ()).await.unwrap_err();
     assert!(matches!(
         error,
         GenerateError::Watch { job: of, source: Error::Deadline { .. } } if of == job
@@ -265,7 +264,7 @@ async fn a_job_that_a_peer_does_not_know_yet_is_looked_for_elsewhere() {
         peers[0].script("watch", Act::Refuse(Code::NotFound, "no such job", Vec::new()));
     }
     let client = client(&[&peers[0], &peers[1]], quick());
-    let job = client.submit(&wanted()).await.unwrap().job;
+    let job = client.submit_request(&wanted()).await.unwrap().job;
     assert!(client.watch(job).next().await.unwrap().is_ok());
     let mut unknown = client.watch(JobId::generate());
     assert!(matches!(unknown.next().await, Some(Err(Error::NotFound { .. }))));
@@ -275,19 +274,18 @@ async fn a_job_that_a_peer_does_not_know_yet_is_looked_for_elsewhere() {
 #[tokio::test]
 async fn generate_returns_every_image_as_its_digest_names_it() {
     let (_, peers) = cluster(1);
-    let mut submission = wanted();
-    submission.parameters.images = 3;
+    let submission = wanted().images(3);
     let client = client(&[&peers[0]], quick());
     // On another thread, as a server that uses the library would.
     let drawing = tokio::spawn(async move {
         let mut events = 0;
-        let drawn = client.generate(&submission, |_| events += 1).await.unwrap();
-        (events, drawn)
+        let generated = client.run(&submission, |_, _| events += 1).await.unwrap();
+        (events, generated)
     });
-    let (events, drawn) = drawing.await.unwrap();
+    let (events, (job, images)) = drawing.await.unwrap();
     assert_eq!(events, 8);
-    assert_eq!(drawn.job.node, Some(2));
-    let images: Vec<_> = drawn.images.into_iter().map(|image| image.bytes).collect();
+    assert_eq!(job.node, Some(2));
+    let images: Vec<_> = images.into_iter().map(|image| image.bytes).collect();
     assert_eq!(images, [picture(0), picture(1), picture(2)]);
 }
 
@@ -295,7 +293,7 @@ async fn generate_returns_every_image_as_its_digest_names_it() {
 async fn a_job_that_the_cluster_gave_up_is_told_with_its_error() {
     let (world, peers) = cluster(1);
     lock(&world).end = Some(wire::Phase::Failed);
-    let error = client(&[&peers[0]], quick()).generate(&wanted(), |_| {}).await.unwrap_err();
+    let error = client(&[&peers[0]], quick()).run(&wanted(), |_, _| ()).await.unwrap_err();
     assert!(error.to_string().contains("the engine ran out of memory"), "{error}");
     assert!(matches!(error, GenerateError::Failed(job) if job.attempts == 3));
 }
@@ -342,9 +340,9 @@ async fn a_sound_copy_is_found_behind_bad_ones() {
 async fn an_answer_that_breaks_the_contract_is_malformed() {
     let (world, peers) = cluster(1);
     let client = client(&[&peers[0]], quick());
-    let job = client.submit(&wanted()).await.unwrap().job;
+    let job = client.submit_request(&wanted()).await.unwrap().job;
     lock(&world).jobs.values_mut().for_each(|job| job.artifacts[0].digest = "../etc".into());
-    let error = client.job(job).await.unwrap_err();
+    let error = client.job_info(job).await.unwrap_err();
     assert!(matches!(error, Error::Malformed { .. }), "{error}");
 }
 
@@ -371,7 +369,7 @@ async fn the_time_left_is_passed_on_with_every_attempt() {
         deadline: Duration::from_secs(20),
         ..quick()
     };
-    client(&[&peers[0], &peers[1]], options).submit(&wanted()).await.unwrap();
+    client(&[&peers[0], &peers[1]], options).submit_request(&wanted()).await.unwrap();
     for peer in &peers {
         let allowed = peer.calls("submit-timeout").join(" ");
         let micros: u64 = allowed.strip_suffix('u').unwrap().parse().unwrap();
@@ -387,8 +385,8 @@ async fn streams_are_told_their_time_as_well() {
         deadline: Duration::from_secs(20),
         ..quick()
     };
-    client(&[&peers[0]], options).generate(&wanted(), |_| {}).await.unwrap();
-    client(&[&peers[0]], quick()).generate(&wanted(), |_| {}).await.unwrap();
+    client(&[&peers[0]], options).run(&wanted(), |_, _| ()).await.unwrap();
+    client(&[&peers[0]], quick()).run(&wanted(), |_, _| ()).await.unwrap();
     let told = |method: &str| -> Vec<u64> {
         let seconds =
             |told: &String| told.trim_end_matches('u').parse::<u64>().unwrap() / 1_000_000;
@@ -406,17 +404,17 @@ async fn submits_go_to_the_leader_once_it_is_known() {
     let options = Options { learn_members: true, ..quick() };
     // Peer 1 leads, and is not among the endpoints that the client was given.
     let client = client(&[&peers[1], &peers[2]], options);
-    client.submit(&wanted()).await.unwrap();
+    client.submit_request(&wanted()).await.unwrap();
     let begun = Instant::now();
     while peers[0].calls("submit").is_empty() {
         assert!(begun.elapsed() < Duration::from_secs(120), "the leader was not found");
-        client.submit(&wanted()).await.unwrap();
+        client.submit_request(&wanted()).await.unwrap();
     }
     // It is asked itself before anything is sent its way: members may be told under addresses that
     // only the cluster's own network can reach.
     assert_eq!(peers[0].calls("status").len(), 1);
     let before = peers[0].calls("submit").len();
-    client.submit(&wanted()).await.unwrap();
+    client.submit_request(&wanted()).await.unwrap();
     assert_eq!(peers[0].calls("submit").len(), before + 1);
 }
 
@@ -424,10 +422,10 @@ async fn submits_go_to_the_leader_once_it_is_known() {
 async fn a_leader_that_dies_is_left_for_another_peer() {
     let (_, mut peers) = cluster(2);
     let client = client(&[&peers[0], &peers[1]], Options { learn_members: true, ..quick() });
-    client.submit(&wanted()).await.unwrap();
+    client.submit_request(&wanted()).await.unwrap();
     peers[0].kill();
     for _ in 0..20 {
-        client.submit(&wanted()).await.unwrap();
+        client.submit_request(&wanted()).await.unwrap();
     }
     assert_eq!(peers[1].calls("submit").len(), 20);
 }
@@ -438,21 +436,21 @@ async fn reads_go_to_the_own_region_once_it_is_known() {
     for (member, region) in lock(&world).members.iter_mut().zip(["south", "south", "north"]) {
         member.labels.insert("region".to_owned(), region.to_owned());
     }
-    let job = client(&[&peers[0]], quick()).submit(&wanted()).await.unwrap().job;
+    let job = client(&[&peers[0]], quick()).submit_request(&wanted()).await.unwrap().job;
     let options = Options { learn_members: true, region: Some("north".to_owned()), ..quick() };
     let client = client(&[&peers[0], &peers[1], &peers[2]], options);
     let begun = Instant::now();
     while peers[2].calls("get_job").is_empty() {
         assert!(begun.elapsed() < Duration::from_secs(120), "the own region was not found");
-        client.job(job).await.unwrap();
+        client.job_info(job).await.unwrap();
     }
     let before = peers[2].calls("get_job").len();
     for _ in 0..5 {
-        client.job(job).await.unwrap();
+        client.job_info(job).await.unwrap();
     }
     assert_eq!(peers[2].calls("get_job").len(), before + 5);
     // What goes through the log still saves the hop.
-    client.submit(&wanted()).await.unwrap();
+    client.submit_request(&wanted()).await.unwrap();
     assert_eq!(peers[0].calls("submit").len(), 2);
 }
 
@@ -460,18 +458,18 @@ async fn reads_go_to_the_own_region_once_it_is_known() {
 async fn a_read_goes_past_an_endpoint_that_is_busy() {
     let (_, peers) = cluster(2);
     let client = client(&[&peers[0], &peers[1]], quick());
-    let job = client.submit(&wanted()).await.unwrap().job;
+    let job = client.submit_request(&wanted()).await.unwrap().job;
     peers[0].script("get_job", Act::Hang);
     let hanging = tokio::spawn({
         let client = client.clone();
-        async move { client.job(job).await }
+        async move { client.job_info(job).await }
     });
     let begun = Instant::now();
     while peers[0].calls("get_job").is_empty() {
         assert!(begun.elapsed() < Duration::from_secs(120), "the first read was not sent");
         tokio::task::yield_now().await;
     }
-    client.job(job).await.unwrap();
+    client.job_info(job).await.unwrap();
     assert_eq!((peers[0].calls("get_job").len(), peers[1].calls("get_job").len()), (1, 1));
     hanging.abort();
 }
@@ -481,19 +479,19 @@ async fn whom_surveys_find_silent_is_left_alone() {
     let (_, mut peers) = cluster(2);
     // Without repeats only the breaker leads past the dead one.
     let client = client(&[&peers[0], &peers[1]], Options { retries_max: 0, ..quick() });
-    let job = client.submit(&wanted()).await.unwrap().job;
+    let job = client.submit_request(&wanted()).await.unwrap().job;
     peers[0].kill();
     for _ in 0..5 {
         client.survey().await;
     }
-    client.job(job).await.unwrap();
+    client.job_info(job).await.unwrap();
 }
 
 #[tokio::test]
 async fn whoever_cancels_second_is_answered_with_the_cancelled_job() {
     let (world, peers) = cluster(1);
     let client = client(&[&peers[0]], quick());
-    let job = client.submit(&wanted()).await.unwrap().job;
+    let job = client.submit_request(&wanted()).await.unwrap().job;
     let over = || Act::Refuse(Code::FailedPrecondition, "the job is over", Vec::new());
     peers[0].script("cancel_job", over());
     lock(&world).end = Some(wire::Phase::Cancelled);

@@ -166,7 +166,7 @@ async fn a_client_that_wants_no_confirmation_learns_of_others_where_its_endpoint
     }
     let options = Options { learn_members: true, ..quick() };
     let client = Client::connect([&peers[1].address], options).unwrap();
-    client.submit(&wanted()).await.unwrap();
+    client.submit_request(&wanted()).await.unwrap();
     assert_eq!((peers[0].calls("submit").len(), peers[1].calls("submit").len()), (1, 1));
     client.settings().await.unwrap();
 }
@@ -178,7 +178,7 @@ async fn where_no_leader_confirms_it_the_library_says_so_and_sends_nothing() {
     let deadline = std::time::Duration::from_millis(200);
     let options = Options { leader_confirmed: true, deadline, ..quick() };
     let client = Client::connect(peers.iter().map(|peer| &peer.address), options).unwrap();
-    let error = client.submit(&wanted()).await.unwrap_err();
+    let error = client.submit_request(&wanted()).await.unwrap_err();
     let Error::NoLeader { tried, .. } = &error else { panic!("{error}") };
     assert_eq!(tried.len(), 3, "every endpoint was asked: {error}");
     assert!(matches!(client.settings().await, Err(Error::NoLeader { .. })));

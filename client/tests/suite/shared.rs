@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use atelier_client::{Accepted, Client, Error, Options, Phase, Submission};
+use atelier_client::{Accepted, Client, Error, JobRequest, Options, Phase};
 use atelier_proto::client::v1 as wire;
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
@@ -17,12 +17,12 @@ fn client(peers: &[Peer]) -> Client {
     Client::connect(peers.iter().map(|peer| &peer.address), quick()).unwrap()
 }
 
-fn submissions() -> Vec<Submission> {
+fn submissions() -> Vec<JobRequest> {
     (0..CALLERS).map(|_| wanted()).collect()
 }
 
-async fn submit_all(client: &Client, submissions: &[Submission]) -> Vec<Result<Accepted, Error>> {
-    join_all(submissions.iter().map(|submission| client.submit(submission))).await
+async fn submit_all(client: &Client, submissions: &[JobRequest]) -> Vec<Result<Accepted, Error>> {
+    join_all(submissions.iter().map(|submission| client.submit_request(submission))).await
 }
 
 async fn accept_all(client: &Client) -> Vec<Accepted> {
@@ -41,7 +41,7 @@ async fn submissions_that_meet_share_calls_and_each_has_its_own_answer() {
     let accepted = submit_all(&client(&peers), &submissions).await;
     for (submission, accepted) in submissions.iter().zip(accepted) {
         let accepted = accepted.unwrap();
-        assert_eq!((accepted.job, accepted.duplicate), (submission.job, false));
+        assert_eq!((accepted.job, accepted.duplicate), (submission.get_job_id(), false));
     }
     assert_eq!(lock(&world).jobs.len(), CALLERS);
     let sent = calls(&peers, "submit") + calls(&peers, "submit_batch");
@@ -52,12 +52,12 @@ async fn submissions_that_meet_share_calls_and_each_has_its_own_answer() {
 async fn one_that_is_refused_is_told_why_and_leaves_the_others() {
     let (world, peers) = cluster(1);
     let mut submissions = submissions();
-    submissions[7].parameters.prompt.clear();
+    submissions[7] = JobRequest::new("");
     peers[0].script("submit", Act::Refuse(Code::InvalidArgument, "expected a prompt", Vec::new()));
     let accepted = submit_all(&client(&peers), &submissions).await;
     for (number, accepted) in accepted.into_iter().enumerate() {
         match accepted {
-            Ok(accepted) => assert_eq!(accepted.job, submissions[number].job),
+            Ok(accepted) => assert_eq!(accepted.job, submissions[number].get_job_id()),
             Err(Error::Invalid { message }) => {
                 assert_eq!((number, message.as_str()), (7, "expected a prompt"));
             }
@@ -78,7 +78,7 @@ async fn a_shared_call_that_fails_is_repeated_by_each_under_its_own_id() {
     let accepted = submit_all(&client(&peers), &submissions).await;
     assert!(accepted.iter().all(Result::is_ok), "{accepted:?}");
     let accepted: BTreeSet<String> = lock(&world).jobs.keys().cloned().collect();
-    let asked = submissions.iter().map(|submission| submission.job.to_string());
+    let asked = submissions.iter().map(|submission| submission.get_job_id().to_string());
     assert_eq!(accepted, asked.collect());
 }
 
@@ -98,7 +98,7 @@ async fn waits_share_one_stream() {
     let (_, peers) = cluster(1);
     let client = client(&peers);
     let accepted = accept_all(&client).await;
-    let ended = join_all(accepted.iter().map(|accepted| client.wait(accepted))).await;
+    let ended = join_all(accepted.iter().map(|accepted| client.wait_info(accepted))).await;
     for (accepted, ended) in accepted.iter().zip(ended) {
         let job = ended.unwrap();
         assert_eq!((job.job, job.phase), (accepted.job, Phase::Succeeded));
@@ -112,8 +112,8 @@ async fn a_wait_tells_of_a_failed_job_as_it_is() {
     let (world, peers) = cluster(1);
     lock(&world).end = Some(wire::Phase::Failed);
     let client = client(&peers);
-    let accepted = client.submit(&wanted()).await.unwrap();
-    assert_eq!(client.wait(&accepted).await.unwrap().phase, Phase::Failed);
+    let accepted = client.submit_request(&wanted()).await.unwrap();
+    assert_eq!(client.wait_info(&accepted).await.unwrap().phase, Phase::Failed);
 }
 
 #[tokio::test]
@@ -123,7 +123,7 @@ async fn waits_go_on_at_another_peer_when_theirs_ends_or_falls_silent() {
         let client = client(&peers);
         let accepted = accept_all(&client).await;
         peers.iter().for_each(|peer| peer.script("await", act.clone()));
-        let ended = join_all(accepted.iter().map(|accepted| client.wait(accepted))).await;
+        let ended = join_all(accepted.iter().map(|accepted| client.wait_info(accepted))).await;
         assert!(ended.iter().all(Result::is_ok), "{ended:?}");
         assert!(calls(&peers, "await") >= 2);
     }
@@ -138,11 +138,11 @@ async fn a_peer_that_tells_of_no_end_is_left_though_more_is_waited_for() {
     peers.iter().for_each(|peer| peer.script("await", Act::StallAfter(0)));
     let others = async {
         for accepted in accepted.iter().skip(1).cycle() {
-            drop(timeout(Duration::from_millis(20), client.wait(accepted)).await);
+            drop(timeout(Duration::from_millis(20), client.wait_info(accepted)).await);
         }
     };
     tokio::select! {
-        ended = client.wait(&accepted[0]) => assert!(ended.is_ok(), "{ended:?}"),
+        ended = client.wait_info(&accepted[0]) => assert!(ended.is_ok(), "{ended:?}"),
         () = others => unreachable!("it goes round and round"),
         () = sleep(Duration::from_secs(10)) => panic!("the silent peer is never left"),
     }
@@ -152,8 +152,8 @@ async fn a_peer_that_tells_of_no_end_is_left_though_more_is_waited_for() {
 async fn a_job_that_nobody_knows_is_not_waited_for() {
     let (world, peers) = cluster(1);
     let client = client(&peers);
-    let accepted = client.submit(&wanted()).await.unwrap();
+    let accepted = client.submit_request(&wanted()).await.unwrap();
     lock(&world).jobs.clear();
-    let error = client.wait(&accepted).await.unwrap_err();
+    let error = client.wait_info(&accepted).await.unwrap_err();
     assert!(matches!(error, Error::NotFound { .. }), "{error}");
 }

@@ -691,6 +691,6 @@ pub(crate) fn quick() -> atelier_client::Options {
 }
 
 /// A picture to be drawn, under a new id.
-pub(crate) fn wanted() -> atelier_client::Submission {
-    atelier_client::Submission::new(atelier_client::TextToImage::new("a cat on a blue background"))
+pub(crate) fn wanted() -> atelier_client::JobRequest {
+    atelier_client::JobRequest::new("a cat on a blue background")
 }

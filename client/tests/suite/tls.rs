@@ -64,7 +64,7 @@ async fn a_client_with_a_certificate_is_served_over_tls() {
     // The scheme of an address does not decide: with TLS nothing goes out plain.
     for address in [peer.address.clone(), peer.address.replace("http://", "https://")] {
         let client = Client::connect([address], options.clone()).unwrap();
-        client.submit(&wanted()).await.unwrap();
+        client.submit_request(&wanted()).await.unwrap();
     }
     assert_eq!(peer.calls("submit").len(), 2);
 }
@@ -79,7 +79,7 @@ async fn who_cannot_prove_itself_is_not_spoken_with() {
     let plain = Options { retries_max: 2, ..quick() };
     for options in [without, forged, other_ca, plain] {
         let client = Client::connect([&peer.address], options).unwrap();
-        let error = client.submit(&wanted()).await.unwrap_err();
+        let error = client.submit_request(&wanted()).await.unwrap_err();
         assert!(
             matches!(error, Error::Unavailable { .. } | Error::UnknownOutcome { .. }),
             "{error}"

@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use atelier_client::{
-    Author, Client, Error, Options, Submission, TextToImage, UploadError, UploadStage,
-};
+use atelier_client::{Author, Client, Error, JobRequest, Options, UploadError, UploadStage};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::models_server::{Models, ModelsServer};
 use atelier_proto::pieces::{self, PIECE_BYTES};
@@ -158,8 +156,8 @@ async fn a_full_disk_is_not_retried() {
 async fn an_older_cluster_is_told_to_upgrade_and_gets_no_job_that_names_a_version() {
     let (_world, peers) = cluster(1);
     let client = Client::connect([&peers[0].address], Options::default()).unwrap();
-    let job = Submission::new(TextToImage::new("a cat"));
-    let submitted = client.with_model_version("v1").submit(&job).await;
+    let job = JobRequest::new("a cat");
+    let submitted = client.with_model_version("v1").submit_request(&job).await;
     for error in [client.models().await.unwrap_err(), submitted.unwrap_err()] {
         assert!(matches!(error, Error::Conflict { .. }), "{error}");
         assert!(error.to_string().contains("upgrade every node"), "{error}");

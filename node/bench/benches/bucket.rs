@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use atelier_bench::report::{Report, median, milliseconds, seconds};
-use atelier_client::{Author, Client, Submission, TextToImage};
+use atelier_client::{Author, Client, JobRequest};
 use atelier_testing::Minio;
 use atelier_testing::support::backups::{Backups, archived, start_cluster};
 use atelier_testing::support::models::{list, small_cat};
@@ -52,7 +52,7 @@ async fn submit_latency(report: &mut Report, pairs: u64) {
     let (client, mut backups) = (cluster.client(), Backups::of(&cluster));
     let mut results = Vec::new();
     for _ in 0..pairs {
-        results.push(client.generate(&small_cat(), |_| ()).await.expect("a result").job.job);
+        results.push(client.run(&small_cat(), |_, _| ()).await.expect("a result").0.id());
     }
     cluster.cli(&["config", "set", "queue.jobs_max=500000"]);
     cluster.cli(&["queue", "pause"]);
@@ -90,8 +90,8 @@ async fn submit_p99(client: &Client) -> Duration {
     let caller = async |_| {
         let mut times = Vec::new();
         while Instant::now() < end {
-            let (job, start) = (Submission::new(TextToImage::new("a cat")), Instant::now());
-            client.submit(&job).await.expect("the job is accepted");
+            let (job, start) = (JobRequest::new("a cat").seed(0), Instant::now());
+            client.submit_request(&job).await.expect("the job is accepted");
             times.push(start.elapsed());
         }
         times
@@ -115,7 +115,7 @@ async fn upload_memory(report: &mut Report, bytes: u64) {
     cluster.terminate(1);
     cluster.configure(1, &minio.settings_toml(), "enabled = false");
     cluster.start_all();
-    cluster.client().submit(&small_cat()).await.expect("the node leads");
+    cluster.client().submit_request(&small_cat()).await.expect("the node leads");
 
     let (before, start) = (resident_bytes(cluster.pid(1)), Instant::now());
     let backup = Backups::of(&cluster).make(true).await;

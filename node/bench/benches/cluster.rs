@@ -55,7 +55,7 @@ async fn pictures(report: &mut Report) {
             let mut through = Vec::new();
             for seed in 0..PICTURES as u64 {
                 let start = Instant::now();
-                client.generate(&picture(PROMPT, seed, 0), |_| ()).await.expect("a picture");
+                client.run(&picture(PROMPT, seed, 0), |_, _| ()).await.expect("a picture");
                 through.push(start.elapsed());
             }
             let whole = median(&mut through);
@@ -100,7 +100,7 @@ async fn rate(client: &Client) -> f64 {
     let start = Instant::now();
     let mut jobs = Vec::new();
     for seed in 0..PICTURES as u64 {
-        jobs.push(client.submit(&picture(PROMPT, seed, 0)).await.expect("room").job);
+        jobs.push(client.submit_request(&picture(PROMPT, seed, 0)).await.expect("room").job);
     }
     support::ends(client, &jobs).await;
     PICTURES as f64 / start.elapsed().as_secs_f64()
@@ -110,7 +110,7 @@ async fn rate(client: &Client) -> f64 {
 async fn warm_up(client: &Client, peers: u64) {
     let mut jobs = Vec::new();
     for seed in 0..3 * peers {
-        jobs.push(client.submit(&picture(PROMPT, seed, 0)).await.expect("room").job);
+        jobs.push(client.submit_request(&picture(PROMPT, seed, 0)).await.expect("room").job);
     }
     support::ends(client, &jobs).await;
 }
@@ -128,7 +128,7 @@ async fn submits(report: &mut Report) {
                 let mut times = Vec::new();
                 for seed in 0..each {
                     let start = Instant::now();
-                    client.submit(&picture(PROMPT, seed, 0)).await.expect("accepted");
+                    client.submit_request(&picture(PROMPT, seed, 0)).await.expect("accepted");
                     times.push(start.elapsed());
                 }
                 times
@@ -154,12 +154,12 @@ async fn lost_workers(report: &mut Report) {
     for seed in 0..LOSSES as u64 {
         let client = cluster.client();
         let wanted = support::slow(picture(PROMPT, seed, 0));
-        client.submit(&wanted).await.expect("accepted");
-        let seen = until(&client, wanted.job, |event| denoising(event, 2)).await;
+        client.submit_request(&wanted).await.expect("accepted");
+        let seen = until(&client, wanted.get_job_id(), |event| denoising(event, 2)).await;
         let worker = seen.job.node.expect("somebody draws");
         let start = Instant::now();
         cluster.kill(worker);
-        let elsewhere = until(&client, wanted.job, |event| {
+        let elsewhere = until(&client, wanted.get_job_id(), |event| {
             event.job.phase == Phase::Succeeded
                 || event.progress.as_ref().is_some_and(|p| p.token > seen.job.token)
         });

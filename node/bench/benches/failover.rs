@@ -115,7 +115,7 @@ async fn lose(cluster: &mut Cluster, loss: Loss, network: Option<&Network>) -> L
     // The first of equals is asked first, and who has answered stays preferred.
     let all = [vec![cluster.address(leader)], survivors.clone()].concat();
     let known = client_of(all);
-    known.submit(&picture("leader", 0, 0)).await.expect("the leader answers");
+    known.submit_request(&picture("leader", 0, 0)).await.expect("the leader answers");
     let start = Instant::now();
     match loss {
         Loss::Kill => cluster.kill(leader),
@@ -139,7 +139,7 @@ fn client_of(addresses: Vec<String>) -> Client {
 
 /// Submits, and returns how long after the loss that was accepted.
 async fn accepted(client: Client, start: Instant) -> Duration {
-    client.submit(&picture("lost leader", 0, 0)).await.expect("the survivors go on");
+    client.submit_request(&picture("lost leader", 0, 0)).await.expect("the survivors go on");
     start.elapsed()
 }
 

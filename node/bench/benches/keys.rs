@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use atelier_bench::report::{Report, longest, median, milliseconds};
 use atelier_client::load::{self, Limit};
-use atelier_client::{ApiKey, Client, Submission, TextToImage};
+use atelier_client::{ApiKey, Client, JobRequest};
 use atelier_testing::support::keys::{
     self, Uses, cli, close, connection, create, open_cluster, revoke, succeeds,
 };
@@ -93,8 +93,8 @@ async fn compare(anonymous: &[Arc<Client>], keyed: &[Arc<Client>], pairs: u64) -
 
 async fn rate(clients: &[Arc<Client>], limit: Limit) -> f64 {
     let figures = load::run(clients, limit, |client| async move {
-        let job = Submission::new(TextToImage::new("x".repeat(PROMPT_BYTES)));
-        client.submit(&job).await.map(drop).map_err(|error| error.to_string())
+        let job = JobRequest::new("x".repeat(PROMPT_BYTES)).seed(0);
+        client.submit_request(&job).await.map(drop).map_err(|error| error.to_string())
     });
     let figures = figures.await;
     assert_eq!(figures.failed(), 0, "{:?}", figures.errors);

@@ -104,7 +104,10 @@ async fn compare_first_token(report: &mut Report, addresses: &[String; 2], clust
         }
         // No node generates images, so this job costs one commit.
         let start = Instant::now();
-        leader.submit(&picture("a cat", pair as u64, 1)).await.expect("the job is accepted");
+        leader
+            .submit_request(&picture("a cat", pair as u64, 1))
+            .await
+            .expect("the job is accepted");
         commits.push(start.elapsed());
     }
     let delay_ms = |(through, alone): (&Duration, &Duration)| {

@@ -2,9 +2,7 @@
 
 use crate::operations::{TOKEN, two_newcomers_vote};
 use crate::support::{Cluster, PATIENCE, Setup, ends, picture};
-use atelier_client::{
-    Author, Client, Error, Generated, JobId, Phase, SettingChange, SettingValue, Settings,
-};
+use atelier_client::{Author, Client, Error, JobId, Phase, SettingChange, SettingValue, Settings};
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
@@ -49,18 +47,18 @@ async fn a_lost_cluster_comes_back_from_a_backup() {
     let more = format!("cluster_token = \"{TOKEN}\"");
     let mut cluster = Cluster::start(Setup { settings, more, ..Setup::default() });
     let client = cluster.client();
-    let mut drawn: Vec<Generated> = Vec::new();
+    let mut drawn = Vec::new();
     for seed in 0..3 {
-        drawn.push(client.generate(&picture(PROMPT, seed, 0), |_| ()).await.unwrap());
+        drawn.push(client.run(&picture(PROMPT, seed, 0), |_, _| ()).await.unwrap());
     }
     let settings = allow(&client, 7).await;
     let mut waiting: Vec<JobId> = Vec::new();
     for seed in 0..6 {
-        waiting.push(client.submit(&picture(PROMPT, seed, 50)).await.unwrap().job);
+        waiting.push(client.submit_request(&picture(PROMPT, seed, 50)).await.unwrap().job);
     }
     // Another peer's than the one that will go on from it. It looks for a job until it has come as far.
     let other = cluster.client_of(2);
-    other.job(waiting[5]).await.unwrap();
+    other.job_info(waiting[5]).await.unwrap();
     let made = other.back_up().await.unwrap().expect("it has a directory");
     assert_eq!((made.pictures >= 3, made.missing), (true, 0), "{made:?}");
     let (_, metrics) = cluster.get(2, "/metrics").await;
@@ -92,14 +90,14 @@ async fn a_lost_cluster_comes_back_from_a_backup() {
 
     cluster.start_these(&[1]);
     let alone = cluster.client_of(1);
-    for before in &drawn {
-        let job = alone.job(before.job.job).await.unwrap();
-        assert_eq!((job.phase, &job.artifacts), (Phase::Succeeded, &before.job.artifacts));
-        assert_eq!(alone.fetch(&job).await.unwrap(), before.images);
+    for (before, images) in &drawn {
+        let job = alone.job_info(before.id()).await.unwrap();
+        assert_eq!((job.phase, &job.artifacts), (Phase::Succeeded, &before.artifacts));
+        assert_eq!(alone.fetch(&job).await.unwrap(), *images);
     }
     assert_eq!(alone.settings().await.unwrap(), settings);
     ends(&alone, &waiting).await;
-    alone.generate(&picture(PROMPT, 99, 0), |_| ()).await.expect("a fresh job is drawn");
+    alone.run(&picture(PROMPT, 99, 0), |_, _| ()).await.expect("a fresh job is drawn");
     let status = alone.status().await.unwrap();
     assert!(status.cluster.starts_with("test@1-") && status.members.len() == 1, "{status:?}");
     // The others still have their old configuration, and wait in vain for the cluster that it names.

@@ -66,7 +66,7 @@ async fn a_backup_that_is_requested_at_the_first_start_has_the_model() {
             restore(&cluster, &format!("file://{}/bucket", folder.path().display()), &[]);
         assert!(code == Some(0) && text.contains("active model"), "{peers} nodes: {text}");
         cluster.start_these(&[1]);
-        cluster.client_of(1).generate(&small_cat(), |_| ()).await.unwrap();
+        cluster.client_of(1).run(&small_cat(), |_, _| ()).await.unwrap();
     }
 }
 
@@ -82,7 +82,7 @@ async fn a_restore_needs_a_choice_when_the_newest_backup_is_incomplete() {
     let mut cluster = Cluster::start(setup(folder.path(), 1));
     cluster.await_models("the model is served", |models| is_served_by(models, 1));
     cluster.cli(&["cluster", "backup"]);
-    cluster.client().generate(&small_cat(), |_| ()).await.unwrap();
+    cluster.client().run(&small_cat(), |_, _| ()).await.unwrap();
     for image in fs::read_dir(cluster.data_of(1).join("artifacts")).unwrap() {
         fs::remove_file(image.unwrap().path()).unwrap();
     }
@@ -125,8 +125,8 @@ async fn the_folder_of_one_node_leads_to_the_newest_backup_of_its_cluster() {
     let folder = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(Setup { engine: false, ..setup(folder.path(), 3) });
     cluster.client_of(1).back_up().await.unwrap();
-    let job = cluster.client().submit(&small_cat()).await.unwrap().job;
-    cluster.client_of(2).job(job).await.unwrap();
+    let job = cluster.client().submit_request(&small_cat()).await.unwrap().job;
+    cluster.client_of(2).job_info(job).await.unwrap();
     let newest = cluster.client_of(2).back_up().await.unwrap().unwrap().place;
     lose_disks(&mut cluster);
 

@@ -2,7 +2,7 @@
 //! where a mask says so, and the same bytes whoever draws them.
 
 use crate::support::{Cluster, Setup, denoising, picture, risen, slow, until};
-use atelier_client::{Artifact, Client, Error, Guidance, Job, JobId, Source, Submission};
+use atelier_client::{Artifact, Client, Error, Guidance, Job, JobId, JobRequest};
 use atelier_diffusion::Image;
 
 const CAT: &str = "a cat on a blue background";
@@ -28,18 +28,15 @@ fn both(one: &Image, other: &Image) -> f64 {
 }
 
 /// A dog that begins from a picture.
-fn dog(image: &Artifact, strength: f64, mask: Option<&Artifact>, steps: u32) -> Submission {
-    let mut wanted = picture(DOG, 11, steps);
-    let mask = mask.map(|mask| mask.digest.clone());
-    wanted.parameters.source =
-        Some(Source { strength: Some(strength), mask, ..Source::new(image) });
-    wanted
+fn dog(image: &Artifact, strength: f64, mask: Option<&Artifact>, steps: u32) -> JobRequest {
+    let wanted = picture(DOG, 11, steps).input_image(image).strength(strength);
+    mask.into_iter().fold(wanted, JobRequest::mask)
 }
 
-async fn draw(client: &Client, wanted: &Submission) -> (Job, Image, Vec<u8>) {
-    let mut drawn = client.generate(wanted, |_| ()).await.unwrap();
-    let bytes = drawn.images.remove(0).bytes;
-    (drawn.job, Image::from_png(&bytes).unwrap(), bytes.to_vec())
+async fn draw(client: &Client, wanted: &JobRequest) -> (Job, Image, Vec<u8>) {
+    let (job, mut images) = client.run(wanted, |_, _| ()).await.unwrap();
+    let bytes = images.remove(0).bytes;
+    (job.into_summary(), Image::from_png(&bytes).unwrap(), bytes.to_vec())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -54,8 +51,7 @@ async fn a_picture_begins_from_another_one_by_strength_and_mask() {
     let told = job.parameters.expect("they are told");
     assert_eq!((told.width, told.height), (SIDE, SIDE), "the source's own size");
     let (_, far, again) = draw(&client, &dog(&source, 0.9, None, STEPS)).await;
-    let mut same = dog(&source, 0.5, None, STEPS);
-    same.parameters.prompt = CAT.to_owned();
+    let same = dog(&source, 0.5, None, STEPS).prompt(CAT);
     let (_, same_words, _) = draw(&client, &same).await;
     let [same_words, near, far] = [same_words, near, far].map(|drawn| both(&cat, &drawn));
     println!(
@@ -79,7 +75,8 @@ async fn a_picture_begins_from_another_one_by_strength_and_mask() {
     let refused = client.put_artifact(&b"not a picture"[..]).await.expect_err("refused");
     assert!(matches!(refused, Error::Invalid { .. }), "{refused}");
     let unknown = Artifact { digest: "0".repeat(64), ..source };
-    let refused = client.submit(&dog(&unknown, 0.5, None, STEPS)).await.expect_err("refused");
+    let refused =
+        client.submit_request(&dog(&unknown, 0.5, None, STEPS)).await.expect_err("refused");
     assert!(matches!(refused, Error::NotFound { .. }), "{refused}");
 }
 
@@ -94,12 +91,12 @@ async fn its_bytes_are_the_same_after_the_death_of_whoever_drew_it() {
     let (_, _, undisturbed) = draw(&client, &wanted).await;
 
     // The peer that took the picture may be the one that dies: another one has it as well.
-    let again = Submission { job: JobId::generate(), ..wanted };
-    let accepted = client.submit(&again).await.unwrap();
+    let again = wanted.job_id(JobId::generate());
+    let accepted = client.submit_request(&again).await.unwrap();
     let event = until(&client, accepted.job, |event| denoising(event, 25)).await;
     let worker = event.job.node.expect("somebody draws it");
     cluster.kill(worker);
-    let finished = client.finish(accepted.job, |_| ()).await.unwrap();
+    let finished = client.follow(accepted.job, |_, _| ()).await.unwrap();
     assert_ne!(finished.node, Some(worker), "another peer finished it");
     let drawn = client.fetch(&finished).await.unwrap().remove(0).bytes;
     assert_eq!(drawn.to_vec(), undisturbed);
@@ -111,14 +108,13 @@ async fn guidance_leads_a_picture_away_from_a_text() {
     let client = cluster.client();
     risen(&client, 4).await;
     let (_, plain, _) = draw(&client, &picture(CAT, 7, STEPS)).await;
-    let mut wanted = picture(CAT, 7, STEPS);
     let negative_prompt = "a blue background".to_owned();
-    wanted.parameters.guidance = Some(Guidance { scale: 2.0, negative_prompt });
+    let wanted = picture(CAT, 7, STEPS).guidance(2.0).negative_prompt(&negative_prompt);
     let (job, guided, _) = draw(&client, &wanted).await;
-    assert_eq!(job.parameters.and_then(|told| told.guidance), wanted.parameters.guidance);
+    let guidance = job.parameters.and_then(|told| told.guidance);
+    assert_eq!(guidance, Some(Guidance { scale: 2.0, negative_prompt }));
     assert!(both(&plain, &guided) > 1.0, "it is another picture");
-    wanted.parameters.guidance.as_mut().unwrap().scale = 31.0;
-    let wanted = Submission { job: JobId::generate(), ..wanted };
-    let refused = client.submit(&wanted).await.expect_err("refused");
+    let wanted = wanted.guidance(31.0).job_id(JobId::generate());
+    let refused = client.submit_request(&wanted).await.expect_err("refused");
     assert!(refused.to_string().contains("at most 30"), "{refused}");
 }

@@ -51,8 +51,8 @@ async fn cancelled_jobs_leave_nothing_behind() {
     let cluster = Cluster::start(Setup { peers: 1, jobs, settings, ..Setup::default() });
     let client = cluster.client();
     set(&client, &[("retention.jobs", SettingValue::Number(JOBS_KEPT))]).await;
-    let undisturbed = client.generate(&picture(PROMPT, 7, 1), |_| ()).await.unwrap();
-    let undisturbed = undisturbed.images[0].bytes.to_vec();
+    let (_, undisturbed) = client.run(&picture(PROMPT, 7, 1), |_, _| ()).await.unwrap();
+    let undisturbed = undisturbed[0].bytes.to_vec();
     let (peer, engines) = (cluster.pid(1), cluster.engines(1));
     let memory = || [peer, engines[0]].map(resident_bytes);
     let mut before = memory();
@@ -81,30 +81,33 @@ async fn cancelled_jobs_leave_nothing_behind() {
 
 /// Generates an image of one step, which must be the same as ever.
 async fn next_picture(client: &Client, undisturbed: &[u8]) {
-    let next = client.generate(&picture(PROMPT, 7, 1), |_| ()).await.unwrap();
-    assert_eq!((next.job.leases, next.job.attempts), (1, 0));
-    assert!(next.images[0].bytes == undisturbed, "other bytes than undisturbed");
+    let (next, images) = client.run(&picture(PROMPT, 7, 1), |_, _| ()).await.unwrap();
+    assert_eq!((next.leases, next.attempts), (1, 0));
+    assert!(images[0].bytes == undisturbed, "other bytes than undisturbed");
 }
 
 async fn cancel_at(client: &Client, moment: Moment) {
     let unwanted = slow(picture(PROMPT, 4, 0));
-    client.submit(&unwanted).await.unwrap();
+    client.submit_request(&unwanted).await.unwrap();
     match moment {
         Moment::Accepted => {}
         Moment::Queued => {
-            until(client, unwanted.job, |event| event.job.phase == Phase::Leased).await;
+            until(client, unwanted.get_job_id(), |event| event.job.phase == Phase::Leased).await;
             let behind = slow(picture(PROMPT, 5, 0));
-            client.submit(&behind).await.unwrap();
-            cancel(client, behind.job).await;
+            client.submit_request(&behind).await.unwrap();
+            cancel(client, behind.get_job_id()).await;
         }
         Moment::Leased => {
-            drop(until(client, unwanted.job, |event| event.job.phase == Phase::Leased).await);
+            drop(
+                until(client, unwanted.get_job_id(), |event| event.job.phase == Phase::Leased)
+                    .await,
+            );
         }
         Moment::Step(step) => {
-            until(client, unwanted.job, |event| denoising(event, step)).await;
+            until(client, unwanted.get_job_id(), |event| denoising(event, step)).await;
         }
     }
-    cancel(client, unwanted.job).await;
+    cancel(client, unwanted.get_job_id()).await;
 }
 
 async fn cancel(client: &Client, job: JobId) {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::support::{Cluster, Setup, picture, today};
-use atelier_client::{NodeId, Phase, Submission};
+use atelier_client::{NodeId, Phase};
 
 const PROMPT: &str = "a cat on a blue background";
 const JOBS: u64 = 5;
@@ -46,10 +46,10 @@ async fn a_wrong_clock_leads(offset: &str) {
     let client = cluster.client();
     let mut jobs = Vec::new();
     for seed in 0..JOBS {
-        jobs.push(client.submit(&picture(PROMPT, seed, 1)).await.unwrap().job);
+        jobs.push(client.submit_request(&picture(PROMPT, seed, 1)).await.unwrap().job);
     }
     for job in &jobs {
-        assert_eq!(client.finish(*job, |_| ()).await.unwrap().phase, Phase::Succeeded);
+        assert_eq!(client.follow(*job, |_, _| ()).await.unwrap().phase, Phase::Succeeded);
     }
 
     cluster.terminate(WRONG);
@@ -60,15 +60,15 @@ async fn a_wrong_clock_leads(offset: &str) {
     tokio::time::sleep(LED).await;
 
     for job in &jobs {
-        let known = client.job(*job).await.expect("nothing is forgotten");
+        let known = client.job_info(*job).await.expect("nothing is forgotten");
         assert_eq!(known.phase, Phase::Succeeded);
     }
     // Accepted by the peer itself, and by another one.
     for id in [WRONG, 1] {
-        let wanted = Submission { deadline_s: Some(60), ..picture(PROMPT, 100 + id, 1) };
+        let wanted = picture(PROMPT, 100 + id, 1).deadline_s(60);
         let direct = cluster.client_of(id);
-        direct.submit(&wanted).await.unwrap();
-        let ended = direct.finish(wanted.job, |_| ()).await.unwrap();
+        direct.submit_request(&wanted).await.unwrap();
+        let ended = direct.follow(wanted.get_job_id(), |_, _| ()).await.unwrap();
         assert_eq!(ended.phase, Phase::Succeeded, "{}", ended.error);
     }
     let stats = client.queue_stats().await.unwrap();

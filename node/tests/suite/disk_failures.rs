@@ -46,7 +46,7 @@ async fn stand_aside(failure: Failure) {
     let mut cluster = Cluster::start(Setup { engine: false, data, ..Setup::default() });
     let victim = cluster.leader().await;
     let disk = &disks[victim as usize - 1];
-    let before = cluster.client().submit(&picture("a cat", 0, 0)).await.unwrap().job;
+    let before = cluster.client().submit_request(&picture("a cat", 0, 0)).await.unwrap().job;
 
     let (ballast, says) = match failure {
         Failure::Full => (Some(disk.fill()), "No space left on device"),
@@ -76,7 +76,10 @@ async fn stand_aside(failure: Failure) {
     cluster.agree().await;
     let client = cluster.client_of(victim);
     for job in acknowledged.iter().chain([&before]) {
-        client.job(*job).await.unwrap_or_else(|error| panic!("{job} was acknowledged: {error}"));
+        client
+            .job_info(*job)
+            .await
+            .unwrap_or_else(|error| panic!("{job} was acknowledged: {error}"));
     }
     println!("{failure:?}: peer {victim} stood aside, {} jobs went on", acknowledged.len());
     drop(cluster);
@@ -108,7 +111,7 @@ async fn write_until_unready(cluster: &Cluster, victim: u64, says: &str) -> Vec<
 
 /// Submits and cancels again, so that the queue does not fill.
 async fn submit(client: &Client) -> JobId {
-    let job = client.submit(&picture("a cat", 1, 0)).await.expect("a majority accepts").job;
+    let job = client.submit_request(&picture("a cat", 1, 0)).await.expect("a majority accepts").job;
     client.cancel(job).await.expect("a majority accepts");
     job
 }
@@ -217,8 +220,8 @@ fn cut(whole: &[u8]) -> Vec<u8> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_artifact_is_set_aside_and_never_served() {
     let cluster = Cluster::start(Setup::default());
-    let drawn = cluster.client().generate(&picture("a cat", 7, 0), |_| ()).await.unwrap();
-    let artifact = &drawn.job.artifacts[0];
+    let (drawn, images) = cluster.client().run(&picture("a cat", 7, 0), |_, _| ()).await.unwrap();
+    let artifact = &drawn.artifacts[0];
     let holder = cluster.ids().into_iter().find(|id| file_of(&cluster, *id, artifact).exists());
     let holder = holder.expect("somebody holds it");
     let file = file_of(&cluster, holder, artifact);
@@ -226,8 +229,8 @@ async fn a_damaged_artifact_is_set_aside_and_never_served() {
         let whole = fs::read(&file).unwrap();
         fs::write(&file, damage(&whole)).unwrap();
         let client = cluster.client_of(holder);
-        let fetched = client.fetch(&drawn.job).await.expect("another peer has it whole");
-        assert_eq!(fetched[0].bytes, drawn.images[0].bytes);
+        let fetched = client.fetch(&drawn).await.expect("another peer has it whole");
+        assert_eq!(fetched[0].bytes, images[0].bytes);
         assert_eq!(fs::read(&file).unwrap(), whole, "it was fetched again");
         assert!(Path::new(&file).with_extension("corrupt").exists(), "nothing is deleted");
     }

@@ -14,34 +14,33 @@ async fn every_peer_draws_the_same_bytes() {
     let cluster = Cluster::start(Setup::default());
     let mut pictures = Vec::new();
     for id in cluster.ids() {
-        let drawn = cluster.client_of(id).generate(&picture(PROMPT, 7, 0), |_| ()).await;
-        let drawn = drawn.expect("a picture through any peer");
-        assert_eq!(drawn.job.leases, 1);
-        assert!(drawn.images[0].bytes.starts_with(b"\x89PNG\r\n\x1a\n"));
-        pictures.push(drawn.images[0].bytes.clone());
+        let drawn = cluster.client_of(id).run(&picture(PROMPT, 7, 0), |_, _| ()).await;
+        let (job, images) = drawn.expect("a picture through any peer");
+        assert_eq!(job.leases, 1);
+        assert!(images[0].bytes.starts_with(b"\x89PNG\r\n\x1a\n"));
+        pictures.push(images[0].bytes.clone());
     }
     assert!(pictures.windows(2).all(|pair| pair[0] == pair[1]), "one request, one picture");
 
-    let other = cluster.client().generate(&picture(PROMPT, 8, 0), |_| ()).await.unwrap();
-    assert_ne!(other.images[0].bytes, pictures[0], "another seed, another picture");
+    let (_, other) = cluster.client().run(&picture(PROMPT, 8, 0), |_, _| ()).await.unwrap();
+    assert_ne!(other[0].bytes, pictures[0], "another seed, another picture");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn image_i_of_a_job_is_the_picture_of_the_seed_plus_i() {
     let cluster = Cluster::start(Setup { peers: 1, ..Setup::default() });
     let client = cluster.client();
-    let mut several = picture(PROMPT, 7, 0);
-    several.parameters.images = 3;
-    let together = client.generate(&several, |_| ()).await.unwrap().job.artifacts;
+    let several = picture(PROMPT, 7, 0).images(3);
+    let (together, _) = client.run(&several, |_, _| ()).await.unwrap();
     let mut alone = Vec::new();
     for seed in 7..10 {
-        let drawn = client.generate(&picture(PROMPT, seed, 0), |_| ()).await.unwrap();
-        alone.extend(drawn.job.artifacts);
+        let (drawn, _) = client.run(&picture(PROMPT, seed, 0), |_, _| ()).await.unwrap();
+        alone.extend_from_slice(&drawn.artifacts);
     }
     let digests = |artifacts: &[Artifact]| -> Vec<String> {
         artifacts.iter().map(|artifact| artifact.digest.clone()).collect()
     };
-    assert_eq!(digests(&together), digests(&alone));
+    assert_eq!(digests(&together.artifacts), digests(&alone));
     assert!(alone[0].digest != alone[1].digest && alone[1].digest != alone[2].digest);
 }
 
@@ -49,11 +48,11 @@ async fn image_i_of_a_job_is_the_picture_of_the_seed_plus_i() {
 async fn a_repeated_submit_is_one_job() {
     let cluster = Cluster::start(Setup::default());
     let wanted = picture(PROMPT, 3, 0);
-    let first = cluster.client_of(1).submit(&wanted).await.unwrap();
-    let again = cluster.client_of(2).submit(&wanted).await.unwrap();
+    let first = cluster.client_of(1).submit_request(&wanted).await.unwrap();
+    let again = cluster.client_of(2).submit_request(&wanted).await.unwrap();
     assert!(!first.duplicate && again.duplicate);
     assert_eq!((again.job, again.log_index), (first.job, first.log_index));
-    assert_eq!(cluster.client().jobs(&[], 0).await.unwrap().total, 1);
+    assert_eq!(cluster.client().job_infos("", &[], 0, "").await.unwrap().total, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -66,17 +65,17 @@ async fn a_killed_leader_loses_no_job() {
     wait_for(&cluster, "three jobs run", |leased, queued| leased == 3 && queued >= 10).await;
     let waiting = tokio::spawn({
         let (client, wanted) = (client.clone(), picture("a dog on a red background", 5, 0));
-        async move { client.generate(&wanted, |_| ()).await }
+        async move { client.run(&wanted, |_, _| ()).await }
     });
     cluster.kill(leader);
 
     let jobs = ends(&client, &jobs).await;
-    let drawn = waiting.await.unwrap().expect("the waiting call returns its picture");
-    assert_eq!(drawn.images.len(), 1);
+    let (_, images) = waiting.await.unwrap().expect("the waiting call returns its picture");
+    assert_eq!(images.len(), 1);
     for job in &jobs {
         assert_eq!((job.phase, job.artifacts.len()), (Phase::Succeeded, 1), "{job:?}");
     }
-    let page = client.jobs(&[], 1000).await.unwrap();
+    let page = client.job_infos("", &[], 1000, "").await.unwrap();
     assert_eq!(page.total, 24, "nothing accepted is lost, nothing is accepted twice");
 
     // The killed one comes back and agrees.
@@ -88,20 +87,20 @@ async fn a_killed_leader_loses_no_job() {
 async fn a_killed_worker_does_not_change_the_picture() {
     let mut cluster = Cluster::start(Setup::default());
     let client = cluster.client();
-    let undisturbed = client.generate(&slow(picture(PROMPT, 7, 0)), |_| ()).await.unwrap();
+    let (_, undisturbed) = client.run(&slow(picture(PROMPT, 7, 0)), |_, _| ()).await.unwrap();
 
     let wanted = slow(picture(PROMPT, 7, 0));
-    client.submit(&wanted).await.unwrap();
-    let seen = until(&client, wanted.job, |event| denoising(event, 5)).await;
+    client.submit_request(&wanted).await.unwrap();
+    let seen = until(&client, wanted.get_job_id(), |event| denoising(event, 5)).await;
     let worker = seen.job.node.expect("somebody draws it");
     cluster.kill(worker);
 
-    let drawn = client.generate(&wanted, |_| ()).await.expect("another worker draws it");
-    assert!(drawn.accepted.duplicate);
-    assert_ne!(drawn.job.node, Some(worker));
-    assert!(drawn.job.leases >= 2 && drawn.job.token > seen.job.token);
-    assert_eq!(drawn.job.attempts, 0, "a lost worker is no failed attempt");
-    assert_eq!(drawn.images[0].bytes, undisturbed.images[0].bytes);
+    let (drawn, images) = client.run(&wanted, |_, _| ()).await.expect("another worker draws it");
+    assert_eq!(drawn.log_index, seen.job.log_index, "it is the same job");
+    assert_ne!(drawn.node, Some(worker));
+    assert!(drawn.leases >= 2 && drawn.token > seen.job.token);
+    assert_eq!(drawn.attempts, 0, "a lost worker is no failed attempt");
+    assert_eq!(images[0].bytes, undisturbed[0].bytes);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -109,27 +108,27 @@ async fn a_worker_that_slept_beyond_its_lease_is_refused() {
     let cluster = Cluster::start(Setup::default());
     let client = cluster.client();
     let wanted = slow(picture(PROMPT, 9, 0));
-    client.submit(&wanted).await.unwrap();
-    let seen = until(&client, wanted.job, |event| denoising(event, 2)).await;
+    client.submit_request(&wanted).await.unwrap();
+    let seen = until(&client, wanted.get_job_id(), |event| denoising(event, 2)).await;
     let sleeper = seen.job.node.expect("somebody draws it");
     cluster.freeze(sleeper);
 
-    let job = client.finish(wanted.job, |_| ()).await.expect("another worker draws it");
+    let job = client.follow(wanted.get_job_id(), |_, _| ()).await.expect("another worker draws it");
     assert_ne!(job.node, Some(sleeper));
     cluster.thaw(sleeper);
     // The sleeper catches up, learns of its loss, and works again.
     cluster.agree().await;
-    let after = cluster.client_of(sleeper).job(wanted.job).await.unwrap();
-    assert_eq!((after.artifacts, after.token), (job.artifacts, job.token));
-    let next = cluster.client_of(sleeper).generate(&picture(PROMPT, 10, 0), |_| ()).await;
-    assert_eq!(next.unwrap().job.phase, Phase::Succeeded);
+    let after = cluster.client_of(sleeper).job_info(wanted.get_job_id()).await.unwrap();
+    assert_eq!((&after.artifacts, after.token), (&job.artifacts, job.token));
+    let next = cluster.client_of(sleeper).run(&picture(PROMPT, 10, 0), |_, _| ()).await;
+    assert_eq!(next.unwrap().0.phase, Phase::Succeeded);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_restart_at_once_and_nothing_is_lost() {
     let mut cluster = Cluster::start(Setup::default());
     let client = cluster.client();
-    let done = client.generate(&picture(PROMPT, 1, 0), |_| ()).await.unwrap();
+    let (done, images) = client.run(&picture(PROMPT, 1, 0), |_, _| ()).await.unwrap();
     let jobs = submit_many(&cluster, 12).await;
     wait_for(&cluster, "jobs run and wait", |leased, queued| leased > 0 && queued > 0).await;
     cluster.kill_all();
@@ -138,10 +137,10 @@ async fn all_restart_at_once_and_nothing_is_lost() {
     for job in ends(&client, &jobs).await {
         assert_eq!((job.phase, job.artifacts.len()), (Phase::Succeeded, 1));
     }
-    let again = client.job(done.job.job).await.unwrap();
-    assert_eq!(again.artifacts, done.job.artifacts);
+    let again = client.job_info(done.id()).await.unwrap();
+    assert_eq!(again.artifacts, done.artifacts);
     let kept = client.fetch(&again).await.expect("a result outlives a restart");
-    assert_eq!(kept[0].bytes, done.images[0].bytes);
+    assert_eq!(kept[0].bytes, images[0].bytes);
     cluster.agree().await;
 }
 
@@ -150,15 +149,15 @@ async fn a_killed_engine_costs_an_attempt_not_the_peer() {
     let cluster = Cluster::start(Setup { peers: 1, ..Setup::default() });
     let client = cluster.client();
     let wanted = slow(picture(PROMPT, 4, 0));
-    client.submit(&wanted).await.unwrap();
-    until(&client, wanted.job, |event| denoising(event, 2)).await;
+    client.submit_request(&wanted).await.unwrap();
+    until(&client, wanted.get_job_id(), |event| denoising(event, 2)).await;
     let (peer, engines) = (cluster.pid(1), cluster.engines(1));
     assert_eq!(engines.len(), 1, "one engine, one process");
     let engine = rustix::process::Pid::from_raw(engines[0] as i32).unwrap();
     rustix::process::kill_process(engine, rustix::process::Signal::KILL).unwrap();
 
-    let drawn = client.generate(&wanted, |_| ()).await.expect("the next engine draws it");
-    assert_eq!((drawn.job.attempts, drawn.job.leases), (1, 2));
+    let (drawn, _) = client.run(&wanted, |_, _| ()).await.expect("the next engine draws it");
+    assert_eq!((drawn.attempts, drawn.leases), (1, 2));
     assert_eq!(cluster.pid(1), peer);
     assert_ne!(cluster.engines(1), engines);
 }
@@ -168,14 +167,14 @@ async fn a_cancelled_job_frees_its_worker() {
     let cluster = Cluster::start(Setup { peers: 1, ..Setup::default() });
     let client = cluster.client();
     let unwanted = slow(picture(PROMPT, 4, 0));
-    client.submit(&unwanted).await.unwrap();
-    until(&client, unwanted.job, |event| denoising(event, 1)).await;
-    assert_eq!(client.cancel(unwanted.job).await.unwrap().phase, Phase::Cancelled);
+    client.submit_request(&unwanted).await.unwrap();
+    until(&client, unwanted.get_job_id(), |event| denoising(event, 1)).await;
+    assert_eq!(client.cancel(unwanted.get_job_id()).await.unwrap().phase, Phase::Cancelled);
 
     let start = Instant::now();
-    let next = client.generate(&picture(PROMPT, 5, 1), |_| ()).await.unwrap();
-    assert_eq!(next.job.leases, 1, "after {:?}", start.elapsed());
-    assert_eq!(client.job(unwanted.job).await.unwrap().phase, Phase::Cancelled);
+    let (next, _) = client.run(&picture(PROMPT, 5, 1), |_, _| ()).await.unwrap();
+    assert_eq!(next.leases, 1, "after {:?}", start.elapsed());
+    assert_eq!(client.job_info(unwanted.get_job_id()).await.unwrap().phase, Phase::Cancelled);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -212,7 +211,8 @@ async fn alone(cluster: &Cluster, left: u64) {
         ..Default::default()
     };
     let client = atelier_client::Client::connect([cluster.address(left)], options).unwrap();
-    let error = client.submit(&picture(PROMPT, 1, 0)).await.expect_err("no majority, no promise");
+    let error =
+        client.submit_request(&picture(PROMPT, 1, 0)).await.expect_err("no majority, no promise");
     let status = client.status().await.expect("a peer that is left alone tells how it is");
     assert_eq!(status.node, left);
     use atelier_client::Error::{Unavailable, UnknownOutcome};
@@ -257,7 +257,7 @@ async fn submit_many(cluster: &Cluster, count: u64) -> Vec<JobId> {
         let id = cluster.ids()[(seed % cluster.setup.peers) as usize];
         let quick = picture(PROMPT, seed, 0);
         let wanted = if seed < cluster.setup.peers { slow(quick) } else { quick };
-        let accepted = cluster.client_of(id).submit(&wanted).await;
+        let accepted = cluster.client_of(id).submit_request(&wanted).await;
         jobs.push(accepted.expect("the queue has room").job);
     }
     set_paused(&client, false).await;

@@ -1,7 +1,7 @@
 //! Several engines of one peer, each a process of its own.
 
 use crate::support::{Cluster, PATIENCE, Setup, denoising, ends, picture, risen, slow, until};
-use atelier_client::{Client, FindingLevel, Guidance, Phase};
+use atelier_client::{Client, FindingLevel, JobRequest, Phase};
 use rustix::process::Signal;
 use std::fs;
 use std::process::Command;
@@ -32,15 +32,16 @@ async fn one_peer_draws_two_jobs_at_a_time_and_goes_on_with_one_engine() {
 
     let wanted = [7, 8].map(|seed| slow(picture(PROMPT, seed, 0)));
     for wanted in &wanted {
-        client.submit(wanted).await.unwrap();
+        client.submit_request(wanted).await.unwrap();
     }
-    let [first, second] = wanted.map(|wanted| wanted.job);
+    let [first, second] = wanted.map(|wanted| wanted.get_job_id());
     let seen = tokio::join!(
         until(&client, first, |event| denoising(event, 2)),
         until(&client, second, |event| denoising(event, 2)),
     );
     // Neither waited for the other's end.
-    let phases = [client.job(first).await.unwrap().phase, client.job(second).await.unwrap().phase];
+    let phases =
+        [client.job_info(first).await.unwrap().phase, client.job_info(second).await.unwrap().phase];
     assert_eq!(phases, [Phase::Leased, Phase::Leased], "{seen:?}");
 
     cluster.signal_engine(1, Signal::KILL);
@@ -63,7 +64,7 @@ async fn a_peer_whose_idle_engine_dies_or_hangs_is_not_ready_until_it_has_anothe
         let engines = cluster.engines(1);
         assert!(engines.len() == 1 && !engines.contains(&lost), "{lost} is replaced: {engines:?}");
     }
-    cluster.client().generate(&picture(PROMPT, 7, 2), |_| ()).await.expect("it draws");
+    cluster.client().run(&picture(PROMPT, 7, 2), |_, _| ()).await.expect("it draws");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -89,7 +90,7 @@ async fn a_machine_that_draws_otherwise_than_before_is_not_drawn_on() {
 
     fs::remove_file(record).unwrap();
     cluster.ready(1).await;
-    cluster.client().generate(&picture(PROMPT, 7, 2), |_| ()).await.expect("it draws again");
+    cluster.client().run(&picture(PROMPT, 7, 2), |_, _| ()).await.expect("it draws again");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -109,11 +110,9 @@ async fn the_base_model_gets_default_guidance_also_through_a_node_without_an_eng
     risen(&client, 4).await;
     slots(&client, 1).await;
     let generate = async |scale: Option<f32>| {
-        let mut wanted = picture(PROMPT, 7, 2);
-        wanted.parameters.guidance =
-            scale.map(|scale| Guidance { scale, negative_prompt: String::new() });
-        let mut generated = client.generate(&wanted, |_| ()).await.unwrap();
-        (generated.job.parameters.unwrap().guidance, generated.images.remove(0).bytes)
+        let wanted = scale.into_iter().fold(picture(PROMPT, 7, 2), JobRequest::guidance);
+        let (job, mut images) = client.run(&wanted, |_, _| ()).await.unwrap();
+        (job.into_summary().parameters.unwrap().guidance, images.remove(0).bytes)
     };
     let (default, none) = (generate(None).await, generate(Some(0.0)).await);
     assert!(default == generate(Some(5.0)).await, "got {:?}", default.0);

@@ -36,7 +36,7 @@ fn delete_images(cluster: &Cluster) {
 }
 
 async fn source_of(client: &Client, job: JobId) -> Source {
-    client.job(job).await.unwrap().parameters.unwrap().source.unwrap()
+    client.job_info(job).await.unwrap().into_summary().parameters.unwrap().source.unwrap()
 }
 
 /// A running `atelier job submit`.

@@ -135,13 +135,13 @@ async fn a_job_from_before_the_first_worker_shows_the_defaults_that_it_ran_with(
     fs::write(cluster.config(1), config.replace("enabled = false", "enabled = true")).unwrap();
     cluster.start_all();
 
-    let ended = client.finish(id, |_| ()).await.unwrap();
+    let ended = client.follow(id, |_, _| ()).await.unwrap();
     let image = atelier_diffusion::Image::from_png(&client.fetch(&ended).await.unwrap()[0].bytes);
     let size = image.map(|image| (image.width, image.height)).unwrap();
-    let listed = client.jobs(&[Phase::Succeeded], 1).await.unwrap().jobs.remove(0);
+    let listed = client.job_infos("", &[Phase::Succeeded], 1, "").await.unwrap().jobs.remove(0);
     let kept = client.kept_jobs(&KeptQuery::default()).await.unwrap().jobs.remove(0);
-    for job in [ended, listed, kept.summary().clone(), client.job(id).await.unwrap()] {
-        let shown = job.parameters.unwrap();
+    for job in [ended, listed, kept, client.job_info(id).await.unwrap()] {
+        let shown = job.parameters.as_ref().unwrap();
         assert_eq!(((shown.width, shown.height), shown.steps), (size, 8));
     }
     for (path, at) in [(format!("/api/v1/jobs/{id}"), ""), ("/api/v1/kept".into(), "/jobs/0")] {

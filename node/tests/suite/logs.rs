@@ -79,15 +79,14 @@ async fn administer(client: &Client) -> Vec<TrailRecord> {
 
 /// Draws one job, and lets one fail: its engine dies, and no other one tries.
 async fn draw_and_fail(cluster: &Cluster, client: &Client) -> JobId {
-    client.generate(&picture(PROMPT, 7, 4), |_| ()).await.expect("it is drawn");
-    let mut long = picture(PROMPT, 8, 50);
-    long.parameters.images = 16;
-    client.submit(&long).await.unwrap();
-    let drawn = until(client, long.job, |event| denoising(event, 1)).await;
+    client.run(&picture(PROMPT, 7, 4), |_, _| ()).await.expect("it is drawn");
+    let long = picture(PROMPT, 8, 50).images(16);
+    client.submit_request(&long).await.unwrap();
+    let drawn = until(client, long.get_job_id(), |event| denoising(event, 1)).await;
     cluster.signal_engine(drawn.job.node.unwrap(), Signal::KILL);
-    let ended = client.finish(long.job, |_| ()).await;
+    let ended = client.follow(long.get_job_id(), |_, _| ()).await;
     assert!(matches!(ended, Err(GenerateError::Failed(_))), "{ended:?}");
-    long.job
+    long.get_job_id()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,7 +2,7 @@
 
 use crate::support::models::{copy_toy, find, is_served_by};
 use crate::support::{Cluster, Setup, denoising, picture, slow, until};
-use atelier_client::{Client, Error, JobId, Lora, Submission};
+use atelier_client::{Client, Error, JobId, JobRequest};
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -37,17 +37,14 @@ fn model() -> (TempDir, PathBuf) {
     (folder, model)
 }
 
-fn cat(loras: &[(&str, f64)], steps: u32) -> Submission {
-    let mut wanted = picture(CAT, 7, steps);
-    let lora = |(name, weight): &(&str, f64)| Lora { name: (*name).to_owned(), weight: *weight };
-    wanted.parameters.loras = loras.iter().map(lora).collect();
-    wanted
+fn cat(loras: &[(&str, f64)], steps: u32) -> JobRequest {
+    loras.iter().fold(picture(CAT, 7, steps), |job, (name, weight)| job.lora(*name, *weight))
 }
 
-async fn draw(client: &Client, wanted: Submission) -> Vec<u8> {
-    let wanted = Submission { job: JobId::generate(), ..wanted };
-    let mut drawn = client.generate(&wanted, |_| ()).await.unwrap();
-    drawn.images.remove(0).bytes
+async fn draw(client: &Client, wanted: JobRequest) -> Vec<u8> {
+    let wanted = wanted.job_id(JobId::generate());
+    let (_, mut images) = client.run(&wanted, |_, _| ()).await.unwrap();
+    images.remove(0).bytes
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -69,20 +66,20 @@ async fn a_lora_changes_the_pictures_of_its_own_job_whoever_draws_them() {
         assert!(drawn == if number % 2 == 0 { &inked[..] } else { &plain }, "picture {number}");
     }
 
-    let refused = client.submit(&cat(&[("pixel", 1.0)], STEPS)).await.expect_err("refused");
+    let refused = client.submit_request(&cat(&[("pixel", 1.0)], STEPS)).await.expect_err("refused");
     assert!(matches!(refused, Error::Invalid { .. }), "{refused}");
     assert!(refused.to_string().contains("this model has ink, other"), "{refused}");
-    let unfit = client.generate(&cat(&[("other", 1.0)], STEPS), |_| ()).await.expect_err("failed");
+    let unfit = client.run(&cat(&[("other", 1.0)], STEPS), |_, _| ()).await.expect_err("failed");
     assert!(unfit.to_string().contains("other: the LoRA changes none"), "{unfit}");
 
     // Whoever goes on from another peer's checkpoint draws with the same LoRA.
     let long = slow(cat(&[("ink", 0.8)], 0));
     let undisturbed = draw(&client, long.clone()).await;
-    let again = Submission { job: JobId::generate(), ..long };
-    let accepted = client.submit(&again).await.unwrap();
+    let again = long.job_id(JobId::generate());
+    let accepted = client.submit_request(&again).await.unwrap();
     let event = until(&client, accepted.job, |event| denoising(event, 25)).await;
     cluster.kill(event.job.node.expect("somebody draws it"));
-    let finished = client.finish(accepted.job, |_| ()).await.unwrap();
+    let finished = client.follow(accepted.job, |_, _| ()).await.unwrap();
     assert_eq!(client.fetch(&finished).await.unwrap().remove(0).bytes, undisturbed);
 }
 
@@ -92,12 +89,12 @@ async fn on_every_worker(cluster: &Cluster, name: &str) -> Vec<u8> {
     let (mut workers, mut images) = (BTreeSet::new(), BTreeSet::new());
     while workers.len() < cluster.peers.len() {
         assert!(start.elapsed() < crate::support::PATIENCE, "only {workers:?} get jobs");
-        let generate = |_| async { client.generate(&cat(&[(name, 0.8)], 2), |_| ()).await };
+        let generate = |_| async { client.run(&cat(&[(name, 0.8)], 2), |_, _| ()).await };
         for generated in futures_util::future::join_all((0..6).map(generate)).await {
-            let mut generated = generated.unwrap();
-            assert_eq!(generated.job.failed_attempts, []);
-            workers.insert(generated.job.node);
-            images.insert(generated.images.remove(0).bytes);
+            let (job, mut generated) = generated.unwrap();
+            assert_eq!(job.failed_attempts, []);
+            workers.insert(job.node);
+            images.insert(generated.remove(0).bytes);
         }
     }
     assert_eq!(images.len(), 1, "the workers' images differ");
@@ -141,15 +138,15 @@ async fn a_lora_is_added_and_replaced_without_a_restart() {
     assert!(wash != first);
 
     cluster.cli(&["queue", "pause"]);
-    let before = client.submit(&cat(&[("ink", 0.8)], 2)).await.unwrap();
+    let before = client.submit_request(&cat(&[("ink", 0.8)], 2)).await.unwrap();
     add_ink(0.3);
-    let after = client.submit(&cat(&[("ink", 0.8)], 2)).await.unwrap();
+    let after = client.submit_request(&cat(&[("ink", 0.8)], 2)).await.unwrap();
     cluster.cli(&["lora", "remove", "ink"]);
-    let refused = client.submit(&cat(&[("ink", 0.8)], 2)).await.expect_err("refused");
+    let refused = client.submit_request(&cat(&[("ink", 0.8)], 2)).await.expect_err("refused");
     assert!(matches!(refused, Error::Invalid { .. }), "{refused}");
     cluster.cli(&["queue", "resume"]);
     for (accepted, image) in [(before, first), (after, wash)] {
-        let job = client.finish(accepted.job, |_| ()).await.unwrap();
+        let job = client.follow(accepted.job, |_, _| ()).await.unwrap();
         assert!(client.fetch(&job).await.unwrap()[0].bytes == image);
     }
     assert_eq!(engines(), engines_before);

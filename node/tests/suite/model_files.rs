@@ -78,7 +78,7 @@ async fn a_changed_file_of_one_peer_is_named() {
     assert!(model.fix.contains("restore"), "{model:?}");
     assert_eq!(judged(&cluster, 1, FindingLevel::Ok).await.found, models[0]);
     // It goes on with what it has in memory.
-    cluster.client().generate(&picture("a cat", 7, 2), |_| ()).await.unwrap();
+    cluster.client().run(&picture("a cat", 7, 2), |_, _| ()).await.unwrap();
 
     // A restarted engine must not switch the node to another model.
     cluster.signal_engine(2, rustix::process::Signal::KILL);

@@ -174,8 +174,8 @@ async fn an_operator_hears_of_a_peer_that_was_killed() {
     promtool(&["test", "rules", "rules_test.yml"], "");
     let mut cluster = Cluster::start(Setup::default());
     let (client, wanted) = (cluster.client(), picture("a cat on a blue background", 1, 2));
-    client.submit(&wanted).await.unwrap();
-    client.finish(wanted.job, |_| ()).await.unwrap();
+    client.submit_request(&wanted).await.unwrap();
+    client.follow(wanted.get_job_id(), |_, _| ()).await.unwrap();
     for id in cluster.ids() {
         promtool(&["check", "metrics"], &cluster.get(id, "/metrics").await.1);
     }

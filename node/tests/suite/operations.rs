@@ -36,7 +36,7 @@ impl Load {
                 let mut seed = at * 1_000_000;
                 while !stop.load(Ordering::SeqCst) {
                     let begun = Instant::now();
-                    match client.submit(&picture(PROMPT, seed, steps)).await {
+                    match client.submit_request(&picture(PROMPT, seed, steps)).await {
                         Ok(accepted) => jobs.push(accepted.job),
                         Err(error) => failed.push(error),
                     }
@@ -90,7 +90,7 @@ async fn level_two(cluster: &Cluster) {
 
 async fn succeed(client: &Client, jobs: &[JobId]) {
     for job in jobs {
-        let ended = client.finish(*job, |_| ()).await.expect("an accepted job succeeds");
+        let ended = client.follow(*job, |_, _| ()).await.expect("an accepted job succeeds");
         assert_eq!((ended.phase, ended.attempts), (Phase::Succeeded, 0), "{ended:?}");
     }
 }
@@ -101,7 +101,7 @@ async fn a_rolling_restart_loses_no_job_and_fails_no_call() {
     let load = Load::start(&cluster, 4, 6, Duration::from_millis(50));
     // Somebody watches a job through all of it.
     let (client, watched) = (cluster.client(), picture(PROMPT, 77, 50));
-    let watcher = tokio::spawn(async move { client.generate(&watched, |_| ()).await });
+    let watcher = tokio::spawn(async move { client.run(&watched, |_, _| ()).await });
     for id in cluster.ids() {
         let led = cluster.leader().await == id;
         let left = cluster.terminate(id);
@@ -113,12 +113,12 @@ async fn a_rolling_restart_loses_no_job_and_fails_no_call() {
         println!("peer {id} left in {left:?}; the slowest call took {slowest:.0} ms");
     }
     let jobs = load.end().await;
-    let drawn = watcher.await.unwrap().expect("the watched job succeeds");
-    assert_eq!(drawn.images.len(), 1);
+    let (_, images) = watcher.await.unwrap().expect("the watched job succeeds");
+    assert_eq!(images.len(), 1);
     println!("{} jobs were accepted", jobs.len());
     let client = cluster.client();
     succeed(&client, &jobs).await;
-    assert_eq!(client.jobs(&[], 1).await.unwrap().total, jobs.len() as u64 + 1);
+    assert_eq!(client.job_infos("", &[], 1, "").await.unwrap().total, jobs.len() as u64 + 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -144,7 +144,7 @@ async fn a_planned_transfer_fails_no_call() {
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     let jobs = load.end().await;
-    assert_eq!(client.jobs(&[], 1).await.unwrap().total, jobs.len() as u64);
+    assert_eq!(client.job_infos("", &[], 1, "").await.unwrap().total, jobs.len() as u64);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -158,8 +158,8 @@ async fn a_drained_member_gets_no_jobs_until_it_is_resumed() {
     assert!(drained.draining);
     let mut workers = Vec::new();
     for seed in 0..9 {
-        let drawn = client.generate(&picture(PROMPT, seed, 0), |_| ()).await.unwrap();
-        workers.push(drawn.job.node.unwrap());
+        let (drawn, _) = client.run(&picture(PROMPT, seed, 0), |_, _| ()).await.unwrap();
+        workers.push(drawn.node.unwrap());
     }
     assert!(!workers.contains(&1), "{workers:?}");
     // It hands the lead on by itself, should it have it.
@@ -168,8 +168,8 @@ async fn a_drained_member_gets_no_jobs_until_it_is_resumed() {
     let resumed = client.set_member(1, &drain(false)).await.expect("resumed");
     assert!(!resumed.draining);
     until("it draws again", || async {
-        let drawn = client.generate(&picture(PROMPT, 5, 0), |_| ()).await.unwrap();
-        (drawn.job.node == Some(1)).then_some(())
+        let (drawn, _) = client.run(&picture(PROMPT, 5, 0), |_, _| ()).await.unwrap();
+        (drawn.node == Some(1)).then_some(())
     })
     .await;
 }
@@ -374,7 +374,7 @@ async fn peers_that_leave_one_after_another_take_no_picture_along() {
     let client = cluster.client();
     let mut jobs = Vec::new();
     for seed in 0..12 {
-        jobs.push(client.submit(&picture(PROMPT, seed, 0)).await.unwrap().job);
+        jobs.push(client.submit_request(&picture(PROMPT, seed, 0)).await.unwrap().job);
     }
     let drawn = ends(&client, &jobs).await;
     assert!([1, 2].iter().all(|node| drawn.iter().any(|job| job.node == Some(*node))), "{drawn:?}");
@@ -408,8 +408,8 @@ async fn a_witness_votes_draws_nothing_and_hands_the_lead_on() {
     assert_eq!((known.role, known.slots), (Role::Voter, 0));
     client.transfer_leader(Some(3)).await.expect("it may lead for a while");
     until("it hands the lead on", || async { (cluster.leader().await != 3).then_some(()) }).await;
-    let drawn = client.generate(&picture(PROMPT, 5, 0), |_| ()).await.unwrap();
-    assert_ne!(drawn.job.node, Some(3));
+    let (drawn, _) = client.run(&picture(PROMPT, 5, 0), |_, _| ()).await.unwrap();
+    assert_ne!(drawn.node, Some(3));
 }
 
 /// What `cluster recover --dry-run -o json` prints, with a `#` for each number.
@@ -434,7 +434,7 @@ async fn of_two_survivors_the_one_that_has_come_further_is_recovered() {
     cluster.kill(1);
     let client = cluster.client_of(5);
     for seed in 0..3 {
-        client.submit(&picture(PROMPT, seed, 1)).await.unwrap();
+        client.submit_request(&picture(PROMPT, seed, 1)).await.unwrap();
     }
     until("the other survivor has them", || async {
         (client.status().await.ok()?.queued == 3).then_some(())
@@ -465,13 +465,13 @@ async fn a_survivor_that_was_recovered_by_mistake_costs_the_majority_nothing() {
         cluster.thaw(living);
     }
     let client = cluster.client_of(1);
-    let job = client.submit(&picture(PROMPT, 1, 1)).await.expect("they go on").job;
+    let job = client.submit_request(&picture(PROMPT, 1, 1)).await.expect("they go on").job;
     // As that of a peer which has joined, its configuration names nobody else.
     let config = fs::read_to_string(cluster.config(2)).unwrap();
     fs::write(cluster.config(2), config.replace("\npeers = ", "\n# peers = ")).unwrap();
     let (code, log) = cluster.start_until_it_ends(2);
     assert!(code == Some(1) && log.contains("which is not lost"), "{log}");
-    assert_eq!(client.job(job).await.expect("it is there").phase, Phase::Queued);
+    assert_eq!(client.job_info(job).await.expect("it is there").phase, Phase::Queued);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -479,7 +479,7 @@ async fn a_survivor_is_recovered_and_the_lost_never_come_back() {
     let token = format!("cluster_token = \"{TOKEN}\"");
     let mut cluster = Cluster::start(Setup { more: token, ..Setup::default() });
     let client = cluster.client();
-    let done = client.generate(&picture(PROMPT, 1, 0), |_| ()).await.unwrap();
+    let (done, _) = client.run(&picture(PROMPT, 1, 0), |_, _| ()).await.unwrap();
     let survivor = 2;
     let (code, text) = recover(&cluster, survivor, &["--majority-is-lost"]);
     assert_eq!(code, Some(4), "it runs: {text}");
@@ -490,7 +490,7 @@ async fn a_survivor_is_recovered_and_the_lost_never_come_back() {
     cluster.start_these(&[survivor]);
     let mut jobs = Vec::new();
     for seed in 0..12 {
-        jobs.push(client.submit(&picture(PROMPT, seed, 50)).await.unwrap().job);
+        jobs.push(client.submit_request(&picture(PROMPT, seed, 50)).await.unwrap().job);
     }
     until("the survivor has them all", || async {
         let known = cluster.client_of(survivor).status().await.ok()?;
@@ -520,7 +520,7 @@ async fn a_survivor_is_recovered_and_the_lost_never_come_back() {
 
     cluster.start_these(&[survivor]);
     let alone = cluster.client_of(survivor);
-    let again = alone.job(done.job.job).await.unwrap();
+    let again = alone.job_info(done.id()).await.unwrap();
     assert_eq!(again.phase, Phase::Succeeded);
     succeed(&alone, &jobs).await;
     let status = alone.status().await.unwrap();
@@ -557,7 +557,7 @@ async fn a_majority_that_was_given_up_accepts_nothing_and_remembers_it() {
     let insists = tokio::spawn(async move {
         let job = picture(PROMPT, 1, 1);
         let soon = Duration::from_millis(200);
-        while !matches!(tokio::time::timeout(soon, client.submit(&job)).await, Ok(Ok(_))) {}
+        while !matches!(tokio::time::timeout(soon, client.submit_request(&job)).await, Ok(Ok(_))) {}
     });
     cluster.start_one(3);
     let (code, log) = cluster.start_until_it_ends(1);

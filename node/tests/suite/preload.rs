@@ -20,7 +20,7 @@ async fn what_a_library_prints_goes_to_the_log() {
     fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
 
     let cluster = Cluster::start(Setup { peers: 1, program, ..Setup::default() });
-    cluster.client().generate(&picture("a cat", 7, 1), |_| ()).await.unwrap();
+    cluster.client().run(&picture("a cat", 7, 1), |_, _| ()).await.unwrap();
     let log = cluster.log_of(1);
     assert!(log.contains("noisy: loaded") && log.contains("noisy: running"), "{log}");
 }

@@ -44,7 +44,7 @@ fn client_of(cluster: &Cluster, id: u64, previews: bool) -> Client {
 async fn a_peer_that_does_not_draw_shows_what_the_picture_will_be() {
     let cluster = Cluster::start(Setup::default());
     let wanted = picture(PROMPT, 7, STEPS);
-    let asked = cluster.client().submit(&wanted).await.unwrap().job;
+    let asked = cluster.client().submit_request(&wanted).await.unwrap().job;
     // Who will draw it is not known before; so all are asked.
     let watches = cluster.ids().into_iter().map(|id| {
         let watch = watch(client_of(&cluster, id, true), asked);
@@ -68,8 +68,8 @@ async fn a_peer_that_does_not_draw_shows_what_the_picture_will_be() {
 
     // The same job again, with nobody looking.
     let again = picture(PROMPT, 7, STEPS);
-    let again = cluster.client().generate(&again, |_| ()).await.unwrap();
-    assert_eq!(again.job.artifacts, unasked.job.artifacts, "whoever looks changes nothing");
+    let (again, _) = cluster.client().run(&again, |_, _| ()).await.unwrap();
+    assert_eq!(again.artifacts, unasked.job.artifacts, "whoever looks changes nothing");
 }
 
 /// Compares a preview with the picture that it was one of.

@@ -23,7 +23,7 @@ async fn finished_images_survive_the_loss_of_the_primary_region() {
     }
     let mut generated = Vec::new();
     for seed in 0..8 {
-        generated.push(client.generate(&picture("a cat", seed, 1), |_| ()).await.unwrap());
+        generated.push(client.run(&picture("a cat", seed, 1), |_, _| ()).await.unwrap());
     }
     // On a loaded machine the standby may be skipped as unresponsive, and get its copy later.
     let start = Instant::now();
@@ -41,8 +41,8 @@ async fn finished_images_survive_the_loss_of_the_primary_region() {
     cluster.start_these(&[3]);
 
     let standby = cluster.client_of(3);
-    for before in &generated {
-        assert_eq!(standby.fetch(&before.job).await.unwrap(), before.images);
+    for (job, images) in &generated {
+        assert_eq!(standby.fetch(job).await.unwrap(), *images);
     }
 }
 
@@ -51,8 +51,8 @@ async fn a_job_whose_image_is_lost_says_so_and_can_be_retried() {
     let cluster = Cluster::start(Setup { peers: 1, ..Setup::default() });
     let client = cluster.client();
     risen(&client, FEATURES).await;
-    let first = client.generate(&picture("a cat", 1, 1), |_| ()).await.unwrap();
-    let (id, image) = (first.job.job, &first.job.artifacts[0]);
+    let (first, images) = client.run(&picture("a cat", 1, 1), |_, _| ()).await.unwrap();
+    let (id, image) = (first.id(), &first.artifacts[0]);
     assert!(matches!(client.retry(id).await, Err(Error::Conflict { .. })));
     assert!(!client.is_artifact_lost(image).await);
 
@@ -66,8 +66,8 @@ async fn a_job_whose_image_is_lost_says_so_and_can_be_retried() {
     assert!(warning.contains(&format!("atelier job retry {id}")), "{warning}");
 
     let retried = client.retry(id).await.unwrap();
-    let again = client.finish(retried.job, |_| ()).await.unwrap();
+    let again = client.follow(retried.job, |_, _| ()).await.unwrap();
     assert_eq!((again.phase, again.retry_of), (Phase::Succeeded, Some(id)));
-    assert_eq!(client.fetch(&first.job).await.unwrap(), first.images);
+    assert_eq!(client.fetch(&first).await.unwrap(), images);
     assert_eq!(client.retry(id).await.unwrap().job, retried.job, "a repeat creates no other job");
 }

@@ -5,9 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use crate::support::{Cluster, Dice, Setup, denoising, number, risen, until};
-use atelier_client::{
-    Client, JOB_OPTIONS_LEVEL, JobId, JobRequest, Phase, Submission, TextToImage,
-};
+use atelier_client::{Client, JOB_OPTIONS_LEVEL, JobId, JobRequest, Phase};
 use rustix::process::Signal;
 
 const STEPS: u32 = 30;
@@ -32,9 +30,8 @@ enum Blow {
 
 const BLOWS: [Blow; 4] = [Blow::Peer, Blow::Engine, Blow::Freeze, Blow::Peer];
 
-fn wanted(seed: u64) -> Submission {
-    let asked = TextToImage::new("a cat on a blue background");
-    Submission::new(TextToImage { seed, steps: STEPS, width: SIDE, height: SIDE, ..asked })
+fn wanted(seed: u64) -> JobRequest {
+    JobRequest::new("a cat on a blue background").seed(seed).steps(STEPS).width(SIDE).height(SIDE)
 }
 
 /// Returns a job of each kind of state that a checkpoint holds. Each has `STEPS` steps in all.
@@ -45,18 +42,17 @@ async fn kinds(cluster: &Cluster, client: &Client) -> [(&'static str, JobRequest
     let file = folder.path().join("union.safetensors");
     atelier_testing::write_controlnet("lite", &file);
     cluster.cli(&["controlnet", "add", "union", file.to_str().unwrap()]);
-    let job = |seed| JobRequest::from(&wanted(seed));
-    let (_, mut images) = client.run(&job(9).steps(2), |_, _| ()).await.unwrap();
+    let (_, mut images) = client.run(&wanted(9).steps(2), |_, _| ()).await.unwrap();
     let image = client.put_artifact(images.remove(0).bytes).await.unwrap();
-    let controlled = job(2).control("union", 0.8).control_image(&image).sampler("dpmpp_2m");
-    let upscaled = job(3).width(SIDE / 2).height(SIDE / 2).steps(FIRST_PASS_STEPS).upscale(2.0);
+    let controlled = wanted(2).control("union", 0.8).control_image(&image).sampler("dpmpp_2m");
+    let upscaled = wanted(3).width(SIDE / 2).height(SIDE / 2).steps(FIRST_PASS_STEPS).upscale(2.0);
     let upscaled = upscaled.option("upscale_steps", STEPS - FIRST_PASS_STEPS).unwrap();
     [
-        ("multistep", job(1).sampler("res_multistep").scheduler("simple").noise("torch")),
+        ("multistep", wanted(1).sampler("res_multistep").scheduler("simple").noise("torch")),
         ("controlled", controlled.option("control_preprocess", "canny").unwrap()),
         ("upscaled", upscaled.option("upscale_control", "union:0.5").unwrap()),
-        ("plain", job(0)),
-        ("stochastic", job(4).sampler("euler_ancestral")),
+        ("plain", wanted(0)),
+        ("stochastic", wanted(4).sampler("euler_ancestral")),
     ]
 }
 
@@ -172,18 +168,18 @@ async fn an_engine_that_hangs_is_killed_and_its_job_goes_on() {
     let (jobs, engines) = ("checkpoint_steps = 1", "silence_ms = 3000");
     let cluster = Cluster::start(Setup { peers: 1, log: LOG, jobs, engines, ..Setup::default() });
     let client = cluster.client();
-    let undisturbed = client.generate(&wanted(7), |_| ()).await.unwrap();
+    let (_, undisturbed) = client.run(&wanted(7), |_, _| ()).await.unwrap();
     let job = wanted(7);
-    client.submit(&job).await.unwrap();
-    until(&client, job.job, |event| denoising(event, 5)).await;
+    client.submit_request(&job).await.unwrap();
+    until(&client, job.get_job_id(), |event| denoising(event, 5)).await;
     let hung = cluster.signal_engine(1, Signal::STOP);
     let begun = Instant::now();
-    let drawn = client.generate(&job, |_| ()).await.expect("another engine goes on");
+    let (drawn, images) = client.run(&job, |_, _| ()).await.expect("another engine goes on");
     assert!(begun.elapsed() > Duration::from_millis(2_900), "{:?}", begun.elapsed());
-    assert_eq!((drawn.job.attempts, drawn.job.leases), (1, 2), "a hang is a failed attempt");
-    assert!(drawn.images[0].bytes == undisturbed.images[0].bytes);
+    assert_eq!((drawn.attempts, drawn.leases), (1, 2), "a hang is a failed attempt");
+    assert!(images[0].bytes == undisturbed[0].bytes);
     assert!(!cluster.engines(1).contains(&hung), "its memory is free");
-    let (lost, again) = last_two(&attempts(&cluster, job.job));
+    let (lost, again) = last_two(&attempts(&cluster, job.get_job_id()));
     assert!(again.resumed > 0 && lost.reached <= again.resumed + 1, "{lost:?} {again:?}");
 }
 
@@ -193,16 +189,16 @@ async fn a_peer_that_leaves_hands_its_job_over() {
     let mut cluster =
         Cluster::start(Setup { log: LOG, jobs: "checkpoint_steps = 100", ..Setup::default() });
     let client = cluster.client();
-    let undisturbed = client.generate(&wanted(7), |_| ()).await.unwrap();
+    let (_, undisturbed) = client.run(&wanted(7), |_, _| ()).await.unwrap();
     let job = wanted(7);
-    client.submit(&job).await.unwrap();
-    let seen = until(&client, job.job, |event| denoising(event, 5)).await;
+    client.submit_request(&job).await.unwrap();
+    let seen = until(&client, job.get_job_id(), |event| denoising(event, 5)).await;
     let leaving = seen.job.node.expect("somebody draws it");
     cluster.terminate(leaving);
-    let drawn = client.generate(&job, |_| ()).await.expect("another peer goes on");
-    assert_eq!((drawn.job.attempts, drawn.job.leases), (0, 2), "leaving is no failed attempt");
-    assert!(drawn.images[0].bytes == undisturbed.images[0].bytes);
-    let (lost, again) = last_two(&attempts(&cluster, job.job));
+    let (drawn, images) = client.run(&job, |_, _| ()).await.expect("another peer goes on");
+    assert_eq!((drawn.attempts, drawn.leases), (0, 2), "leaving is no failed attempt");
+    assert!(images[0].bytes == undisturbed[0].bytes);
+    let (lost, again) = last_two(&attempts(&cluster, job.get_job_id()));
     assert_eq!(again.resumed, lost.reached, "no step is drawn again");
 }
 
@@ -214,18 +210,18 @@ async fn a_job_waits_with_its_checkpoint_for_the_only_engine() {
     [2, 3].into_iter().for_each(|id| cluster.configure(id, "", "enabled = false"));
     cluster.start_all();
     let client = cluster.client();
-    let undisturbed = client.generate(&wanted(7), |_| ()).await.unwrap();
+    let (_, undisturbed) = client.run(&wanted(7), |_, _| ()).await.unwrap();
     let job = wanted(7);
-    client.submit(&job).await.unwrap();
-    until(&client, job.job, |event| denoising(event, 5)).await;
+    client.submit_request(&job).await.unwrap();
+    until(&client, job.get_job_id(), |event| denoising(event, 5)).await;
     cluster.kill(1);
-    until(&client, job.job, |event| event.job.phase == Phase::Queued).await;
+    until(&client, job.get_job_id(), |event| event.job.phase == Phase::Queued).await;
     // Longer than the lease and the collection of checkpoints; OUTAGE_S=180 is a full-size reload.
     tokio::time::sleep(Duration::from_secs(number("OUTAGE_S", 3))).await;
     cluster.start_all();
-    let drawn = client.generate(&job, |_| ()).await.expect("the restarted node resumes it");
-    assert_eq!(drawn.job.attempts, 0, "waiting is no failed attempt");
-    assert!(drawn.images[0].bytes == undisturbed.images[0].bytes);
-    let (lost, again) = last_two(&attempts(&cluster, job.job));
+    let (drawn, images) = client.run(&job, |_, _| ()).await.expect("the restarted node resumes it");
+    assert_eq!(drawn.attempts, 0, "waiting is no failed attempt");
+    assert!(images[0].bytes == undisturbed[0].bytes);
+    let (lost, again) = last_two(&attempts(&cluster, job.get_job_id()));
     assert!(again.resumed > 0 && lost.reached <= again.resumed + 2, "{lost:?} {again:?}");
 }

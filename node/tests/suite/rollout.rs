@@ -51,8 +51,8 @@ impl Load {
 }
 
 async fn generate(client: &Client) -> Outcome {
-    let generated = client.generate(&small_cat(), |_| ()).await.unwrap();
-    (generated.job.model, blake3::hash(&generated.images[0].bytes).to_string())
+    let (generated, images) = client.run(&small_cat(), |_, _| ()).await.unwrap();
+    (generated.model.clone(), blake3::hash(&images[0].bytes).to_string())
 }
 
 /// Starts three nodes whose model is adopted as `v1`.

@@ -41,14 +41,14 @@ async fn start(directory: &Path, ports: &[u16], flags: &[&str]) -> (Node, Client
 async fn a_node_without_an_id_generates_and_keeps_its_jobs_after_a_kill() {
     let (directory, ports) = (tempfile::tempdir().unwrap(), free_ports(2));
     let (node, client) = start(directory.path(), &ports, &[]).await;
-    let generated = client.generate(&picture("a cat", 7, 2), |_| ()).await.unwrap();
+    let (generated, images) = client.run(&picture("a cat", 7, 2), |_, _| ()).await.unwrap();
     assert_eq!(client.status().await.unwrap().leader, Some(1));
     drop(node);
 
     let (_node, client) = start(directory.path(), &ports, &[]).await;
-    let job = client.job(generated.job.job).await.unwrap();
+    let job = client.job_info(generated.id()).await.unwrap();
     assert_eq!(job.phase, Phase::Succeeded);
-    assert_eq!(client.fetch(&job).await.unwrap(), generated.images);
+    assert_eq!(client.fetch(&job).await.unwrap(), images);
 }
 
 #[tokio::test(flavor = "multi_thread")]

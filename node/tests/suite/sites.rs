@@ -62,7 +62,7 @@ async fn until_votes(client: &Client, voters: [&String; 3]) -> Vec<Member> {
 }
 
 async fn generate(client: &Client, seed: u64) {
-    let accepted = client.submit(&picture("a cat", seed, 1)).await.unwrap();
+    let accepted = client.submit_request(&picture("a cat", seed, 1)).await.unwrap();
     assert_eq!(ends(client, &[accepted.job]).await.len(), 1);
 }
 

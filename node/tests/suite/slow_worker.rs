@@ -40,7 +40,7 @@ async fn generate_until_jobs_leave(client: &Client, node: NodeId) -> Result<(), 
     let mut on_node = Vec::new();
     while !(on_node.contains(&true) && on_node.ends_with(&[false; 3])) {
         let job = picture("a cat on a blue background", on_node.len() as u64, 4);
-        on_node.push(client.generate(&job, |_| ()).await?.job.node == Some(node));
+        on_node.push(client.run(&job, |_, _| ()).await?.0.node == Some(node));
     }
     Ok(())
 }

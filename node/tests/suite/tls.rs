@@ -95,13 +95,13 @@ async fn a_cluster_draws_over_tls_and_takes_a_renewed_certificate() {
     let addresses: Vec<String> = cluster.ids().into_iter().map(|id| cluster.address(id)).collect();
 
     let client = Client::connect(&addresses, certificates.options(true)).unwrap();
-    let drawn =
-        client.generate(&picture("a cat on a blue background", 7, 2), |_| ()).await.unwrap();
-    assert!(drawn.images[0].bytes.starts_with(b"\x89PNG"));
+    let (_, drawn) =
+        client.run(&picture("a cat on a blue background", 7, 2), |_, _| ()).await.unwrap();
+    assert!(drawn[0].bytes.starts_with(b"\x89PNG"));
 
     let options = Options { deadline: Duration::from_secs(5), ..certificates.options(false) };
     let stranger = Client::connect(&addresses, options).unwrap();
-    stranger.submit(&picture("a dog", 7, 2)).await.expect_err("it has no certificate");
+    stranger.submit_request(&picture("a dog", 7, 2)).await.expect_err("it has no certificate");
 
     let port = cluster.peers[&2].http;
     let body = r#"{"prompt": "a cat", "response_format": "url"}"#;
@@ -128,5 +128,5 @@ async fn a_cluster_draws_over_tls_and_takes_a_renewed_certificate() {
         assert!(begun.elapsed() < PATIENCE, "the old certificate is still shown");
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
-    client.submit(&picture("a cat", 8, 2)).await.expect("connections that are open go on");
+    client.submit_request(&picture("a cat", 8, 2)).await.expect("connections that are open go on");
 }

@@ -37,9 +37,8 @@ async fn run() {
     risen(&client, CAUSES_LEVEL).await;
 
     for seed in 0..JOBS {
-        let mut large = picture("a cat", seed, 1);
-        (large.parameters.width, large.parameters.height) = (2048, 2048);
-        let Err(GenerateError::Failed(job)) = client.generate(&large, |_| ()).await else {
+        let large = picture("a cat", seed, 1).width(2048).height(2048);
+        let Err(GenerateError::Failed(job)) = client.run(&large, |_, _| ()).await else {
             panic!("the job did not fail");
         };
         assert_eq!((job.attempts, job.leases), (1, 1));
@@ -47,7 +46,7 @@ async fn run() {
         assert!(job.error.contains("GB"), "{}", job.error);
     }
 
-    client.generate(&picture("a cat", 7, 1), |_| ()).await.unwrap();
+    client.run(&picture("a cat", 7, 1), |_, _| ()).await.unwrap();
     let (_, metrics) = cluster.get(1, "/metrics").await;
     assert!(metrics.contains(&format!("atelier_jobs_too_large_total {JOBS}\n")), "{metrics}");
     assert!(!cluster.log_of(1).contains("circuit breaker opened"));

@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use crate::support::{Cluster, PATIENCE, Setup, denoising, free_ports, picture, until};
-use atelier_client::Submission;
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
     TraceService, TraceServiceServer,
 };
@@ -147,7 +146,7 @@ async fn one_trace_leads_from_the_client_through_the_log_to_the_engines_of_two_p
     let running = until(&client, job, |event| denoising(event, 3)).await;
     let lost = running.job.node.unwrap();
     cluster.kill(lost);
-    client.finish(job, |_| ()).await.unwrap();
+    client.follow(job, |_, _| ()).await.unwrap();
     let first = collected.has(TRACE, "the lost attempt", |all| attempt(all, 1)).await;
     let second = collected.has(TRACE, "the second attempt", |all| attempt(all, 2)).await;
     assert_eq!(number(&first, "atelier.worker"), Some(lost as i64), "told by whoever leads");
@@ -167,9 +166,9 @@ async fn one_trace_leads_from_the_client_through_the_log_to_the_engines_of_two_p
     // The same by gRPC.
     let trace = TRACE.replace('0', "1");
     let traceparent = format!("00-{trace}-{CALLER}-01");
-    let wanted = Submission { traceparent, ..picture("a dog on a red background", 1, 2) };
-    client.submit(&wanted).await.unwrap();
-    client.finish(wanted.job, |_| ()).await.unwrap();
+    let wanted = picture("a dog on a red background", 1, 2).trace(traceparent, "");
+    client.submit_request(&wanted).await.unwrap();
+    client.follow(wanted.get_job_id(), |_, _| ()).await.unwrap();
     let call = "atelier.client.v1.Atelier/Submit";
     let call = collected.has(&trace, "the call", |all| named(all, call)).await;
     let drawn = collected.has(&trace, "the attempt", |all| attempt(all, 1)).await;
@@ -193,8 +192,8 @@ async fn a_collector_that_is_away_stops_nothing_and_is_told_of_once() {
         assert!(begun.elapsed() < PATIENCE, "{drawn} pictures, {} complaints", complaints());
         submit(cluster.peers[&1].http, "a cat on a blue background", 2).await;
         let wanted = picture("a cat on a blue background", drawn, 2);
-        client.submit(&wanted).await.unwrap();
-        client.finish(wanted.job, |_| ()).await.unwrap();
+        client.submit_request(&wanted).await.unwrap();
+        client.follow(wanted.get_job_id(), |_, _| ()).await.unwrap();
         drawn += 1;
     }
     assert_eq!(complaints(), 1, "{}", cluster.log_of(1));
@@ -224,8 +223,8 @@ async fn the_standard_variables_configure_a_tls_collector_with_an_api_key() {
     let cluster = Cluster::start(Setup { environment, peers: 1, ..Setup::default() });
 
     let (client, unsampled) = (cluster.client(), picture("a dog on a red background", 1, 1));
-    client.submit(&unsampled).await.unwrap();
-    client.finish(unsampled.job, |_| ()).await.unwrap();
+    client.submit_request(&unsampled).await.unwrap();
+    client.follow(unsampled.get_job_id(), |_, _| ()).await.unwrap();
     submit(cluster.peers[&1].http, "a cat on a blue background", 1).await;
     collected.has(TRACE, "the request", |all| named(all, "POST /api/v1/jobs")).await;
     let all = collected.0.lock().unwrap();

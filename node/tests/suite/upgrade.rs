@@ -56,13 +56,13 @@ async fn a_cluster_is_upgraded_peer_by_peer_and_loses_nothing() {
         let mut jobs = Vec::new();
         while !ended.load(Ordering::SeqCst) {
             let wanted = picture(PROMPT, jobs.len() as u64, 6);
-            jobs.push(client.submit(&wanted).await.expect("no call fails").job);
+            jobs.push(client.submit_request(&wanted).await.expect("no call fails").job);
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         jobs
     });
     let first = picture("a dog on a red background", 0, 6);
-    cluster.client().generate(&first, |_| ()).await.expect("the previous build generates");
+    cluster.client().run(&first, |_, _| ()).await.expect("the previous build generates");
     for (upgraded, id) in ids.iter().enumerate() {
         cluster.terminate(*id);
         cluster.upgrade(*id, today());
@@ -79,7 +79,7 @@ async fn a_cluster_is_upgraded_peer_by_peer_and_loses_nothing() {
     let jobs = load.await.unwrap();
     let client = cluster.client();
     for job in &jobs {
-        let job = client.finish(*job, |_| ()).await.expect("an accepted job succeeds");
+        let job = client.follow(*job, |_, _| ()).await.expect("an accepted job succeeds");
         assert_eq!(job.phase, Phase::Succeeded);
     }
     assert_states_agree(&cluster, &ids).await;

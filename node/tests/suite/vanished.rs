@@ -38,7 +38,7 @@ fn a_client_that_vanishes_takes_its_job_along() {
         let mut curl = curl.stdout(Stdio::null()).spawn().expect("run curl");
 
         let client = cluster.client();
-        let jobs = async |phase| client.jobs(&[phase], 1).await.unwrap().total;
+        let jobs = async |phase| client.job_infos("", &[phase], 1, "").await.unwrap().total;
         let begun = Instant::now();
         while jobs(Phase::Queued).await == 0 {
             assert!(begun.elapsed() < PATIENCE, "its job does not come");

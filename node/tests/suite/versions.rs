@@ -16,11 +16,11 @@ use crate::support::{Cluster, Setup, get};
 /// Sends twelve equal requests at once. Returns their workers, and the one image that they gave.
 async fn generate_twelve(cluster: &Cluster) -> (BTreeSet<u64>, Vec<u8>) {
     let client = cluster.client();
-    let generate = |_| async { client.generate(&small_cat(), |_| ()).await.unwrap() };
+    let generate = |_| async { client.run(&small_cat(), |_, _| ()).await.unwrap() };
     let all = join_all((0..12).map(generate)).await;
-    let image = all[0].images[0].bytes.clone();
-    assert!(all.iter().all(|it| it.images[0].bytes == image), "the images differ");
-    (all.iter().filter_map(|it| it.job.node).collect(), image)
+    let image = all[0].1[0].bytes.clone();
+    assert!(all.iter().all(|(_, images)| images[0].bytes == image), "the images differ");
+    (all.iter().filter_map(|(job, _)| job.node).collect(), image)
 }
 
 /// Sums the sizes of the regular files below a directory, without following links.
@@ -56,8 +56,8 @@ async fn the_cluster_follows_the_majority_and_names_the_node_that_differs() {
     let (_, metrics) = cluster.get(3, "/metrics").await;
     assert!(metrics.contains(TRANSFORMER), "{metrics}");
     // The odd node still serves the API, with the cluster's version.
-    let through_odd = cluster.client_of(3).generate(&small_cat(), |_| ()).await.unwrap();
-    assert_eq!(through_odd.job.model, old);
+    let (through_odd, _) = cluster.client_of(3).run(&small_cat(), |_, _| ()).await.unwrap();
+    assert_eq!(through_odd.model, old);
     cluster.cli(&["job", "submit", "a cat", "--steps", "1", "--model-version", old]);
     cluster.cli_refuses(&["job", "submit", "a cat", "--model-version", new], old);
 

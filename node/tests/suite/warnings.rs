@@ -2,7 +2,6 @@
 
 use crate::support::models::{json_of, text_of};
 use crate::support::{Cluster, Setup, command_line, picture, risen};
-use atelier_client::Guidance;
 use serde_json::{Value, json};
 use std::process::Command;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -29,13 +28,12 @@ async fn truncated_prompt_is_a_warning_on_every_interface() {
     risen(&client, WARNINGS_LEVEL).await;
     let long = "a cat, ".repeat(300);
 
-    let short = client.submit(&picture("a cat", 7, 1)).await.unwrap().job;
-    assert_eq!(client.finish_with_warnings(short, |_| ()).await.unwrap().1, []);
-    let mut guided = picture("a cat", 7, 1);
-    guided.parameters.guidance = Some(Guidance { scale: 2.0, negative_prompt: long.clone() });
-    let guided = client.submit(&guided).await.unwrap().job;
-    let (_, warnings) = client.finish_with_warnings(guided, |_| ()).await.unwrap();
-    let found: Vec<_> = warnings.iter().map(|it| (&*it.code, &*it.field)).collect();
+    let short = client.submit_request(&picture("a cat", 7, 1)).await.unwrap().job;
+    assert_eq!(client.follow(short, |_, _| ()).await.unwrap().warnings(), []);
+    let guided = picture("a cat", 7, 1).guidance(2.0).negative_prompt(&long);
+    let guided = client.submit_request(&guided).await.unwrap().job;
+    let guided = client.follow(guided, |_, _| ()).await.unwrap();
+    let found: Vec<_> = guided.warnings().iter().map(|it| (&*it.code, &*it.field)).collect();
     let distilled = ("guidance_on_distilled_model", "guidance");
     assert_eq!(found, [distilled, ("prompt_truncated", "negative_prompt")]);
 

@@ -6,7 +6,7 @@ use super::plan::{Plan, Wish};
 use crate::operations::{Call, Key};
 use crate::world::Rng;
 use atelier_client::{
-    Client, ConnectError, Entropy, Error, Job, JobId, Line, Options, Phase, Submission, TextToImage,
+    Client, ConnectError, Entropy, Error, JobId, JobInfo, JobRequest, Line, Options, Phase,
 };
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -34,7 +34,7 @@ pub(crate) struct Answers {
     pub(crate) accepted: bool,
     pub(crate) cancelled: bool,
     /// As a wait returned it.
-    pub(crate) ended: Option<Job>,
+    pub(crate) ended: Option<JobInfo>,
 }
 
 impl Told {
@@ -81,11 +81,9 @@ pub(crate) fn job_id(job: u64) -> JobId {
 }
 
 /// The job of a number, always the same one, with the idempotency key of its wish.
-pub(crate) fn submission(job: u64) -> Submission {
-    let mut parameters = TextToImage::new(format!("picture {job}"));
-    parameters.seed = job;
-    let idempotency_key = format!("wish {job}");
-    Submission { job: job_id(job), idempotency_key, ..Submission::new(parameters) }
+pub(crate) fn submission(job: u64) -> JobRequest {
+    let request = JobRequest::new(format!("picture {job}")).seed(job).job_id(job_id(job));
+    request.idempotency_key(format!("wish {job}"))
 }
 
 /// How clients reach the peers of a rig.
@@ -150,7 +148,7 @@ async fn fulfil(client: &Client, wish: &Wish, (told, diary): (&Told, &Diary), or
     sleep_until(origin + Duration::from_millis(wish.at_ms)).await;
     let (submission, key) = (submission(wish.job), Key::Job(wish.job));
     let accepted = loop {
-        let (asked, call) = (client.submit(&submission), submit_call(&submission));
+        let (asked, call) = (client.submit_request(&submission), submit_call(&submission));
         match diary.write(wish.client, (key, call), asked, diary::submitted).await {
             Ok(accepted) => break accepted,
             // Whatever the reason, the same value may be submitted again.
@@ -171,7 +169,7 @@ async fn fulfil(client: &Client, wish: &Wish, (told, diary): (&Told, &Diary), or
         told.change(wish.job, |answers| answers.cancelled = cancelled);
     }
     let ended = loop {
-        let asked = client.wait(&accepted);
+        let asked = client.wait_info(&accepted);
         match diary.write(wish.client, (key, Call::Read), asked, diary::read).await {
             Ok(job) => break job,
             Err(_) => sleep(PAUSE).await,

@@ -13,7 +13,7 @@ use super::regeneration::Regeneration;
 use crate::operations::{Answer, Call, Key, Outcome};
 use crate::plan::within;
 use crate::world::Rng;
-use atelier_client::{Author, Client, Error, Event, SettingChange, SettingValue, Submission};
+use atelier_client::{Author, Client, Error, Event, JobRequest, SettingChange, SettingValue};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -203,7 +203,7 @@ impl Doer {
     async fn act(&self, kind: DeedKind, watch: u64) {
         match kind {
             DeedKind::Read { job } => {
-                let asked = self.client.job(job_id(job));
+                let asked = self.client.job_info(job_id(job));
                 self.write((Key::Job(job), Call::Read), asked, diary::read).await.ok();
             }
             DeedKind::Watch { job } if self.host.is_none() => {
@@ -216,8 +216,8 @@ impl Doer {
             DeedKind::Again { job } => self.submit(job, submission(job)).await,
             DeedKind::Twin { job } => {
                 // The first one must be accepted before: else this one would be the job of the key.
-                if self.client.job(job_id(job)).await.is_ok() {
-                    let twin = Submission { job: job_id(TWINS + job), ..submission(job) };
+                if self.client.job_info(job_id(job)).await.is_ok() {
+                    let twin = submission(job).job_id(job_id(TWINS + job));
                     self.submit(TWINS + job, twin).await;
                 }
             }
@@ -232,8 +232,8 @@ impl Doer {
         }
     }
 
-    async fn submit(&self, job: u64, submission: Submission) {
-        let asked = self.client.submit(&submission);
+    async fn submit(&self, job: u64, submission: JobRequest) {
+        let asked = self.client.submit_request(&submission);
         let call = submit_call(&submission);
         self.write((Key::Job(job), call), asked, diary::submitted).await.ok();
     }
@@ -278,8 +278,8 @@ impl Doer {
 }
 
 /// The submission as the history tells it.
-pub(crate) fn submit_call(submission: &Submission) -> Call {
-    let key = Some(submission.idempotency_key.clone()).filter(|key| !key.is_empty());
+pub(crate) fn submit_call(submission: &JobRequest) -> Call {
+    let key = Some(submission.get_idempotency_key().to_owned()).filter(|key| !key.is_empty());
     // The peers decide how many attempts a job may have.
     Call::Submit { key, attempts_max: 0 }
 }

@@ -4,7 +4,7 @@ use super::Since;
 use crate::operations::{
     Answer, Call, Key, Operation, Outcome, Phase, Recorder, Seen, Server, Ticket,
 };
-use atelier_client::{Accepted, Error, Job, JobId, Settings};
+use atelier_client::{Accepted, Error, Job, JobId, JobInfo, Settings};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -148,7 +148,7 @@ pub(crate) fn cancelled(result: &Result<Job, Error>) -> Outcome {
 }
 
 /// What came of a read, which changes nothing: without an answer it never was.
-pub(crate) fn read(result: &Result<Job, Error>) -> Outcome {
+pub(crate) fn read(result: &Result<JobInfo, Error>) -> Outcome {
     match result {
         Ok(job) => done(Answer::Job(seen(job))),
         Err(Error::NotFound { .. }) => done(Answer::NoJob),

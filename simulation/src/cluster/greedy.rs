@@ -13,7 +13,7 @@ use crate::checkers::capacity;
 use crate::checkers::retention::Retention;
 use crate::plan::within;
 use crate::world::Rng;
-use atelier_client::{Error, Submission};
+use atelier_client::{Error, JobRequest};
 use atelier_state::{Job, LogIndex, Phase, State, features};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -172,12 +172,10 @@ pub(super) async fn submit(context: &Context, Flood { first, jobs, kind }: Flood
         FloodKind::Oversized => sizes::OVERSIZED_JOB,
     };
     let job = |number: u64| {
-        let mut job = Submission { tenant: Key::Greedy.name().to_owned(), ..submission(number) };
-        job.parameters.prompt = format!("{subject} {number}");
-        job
+        submission(number).tenant(Key::Greedy.name()).prompt(format!("{subject} {number}"))
     };
-    let batch: Vec<Submission> = numbers.clone().map(job).collect();
-    let submitted = retry(|_| async { client.submit_batch(&batch).await.ok() }).await;
+    let batch: Vec<JobRequest> = numbers.clone().map(job).collect();
+    let submitted = retry(|_| async { client.submit_requests(&batch).await.ok() }).await;
     if submitted.is_none() || kind != FloodKind::Cancelled {
         return;
     }

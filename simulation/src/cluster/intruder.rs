@@ -86,7 +86,7 @@ impl Intruder {
                 .filter(|it| [200, 401].contains(it))
                 .map(|it| it == 200);
         }
-        match self.client().jobs(&[], 1).await {
+        match self.client().job_infos("", &[], 1, "").await {
             Ok(_) => Some(true),
             Err(error) => error.denial().map(|_| false),
         }
@@ -105,7 +105,7 @@ impl Intruder {
             let new = NewKey::new(name, KeyRole::Admin);
             self.client().create_key(&secret(number), &new, &Author::default()).await.is_ok()
         } else {
-            self.client().submit(&submission(number)).await.is_ok()
+            self.client().submit_request(&submission(number)).await.is_ok()
         };
         if is_accepted {
             self.accuse("a write");

@@ -15,7 +15,7 @@ use super::plan::Shape;
 use super::rest::{Broken, id_in_state};
 use super::{Since, backups, orders};
 use atelier_backup::{Backup, BucketError, RestoreError, RestoreTarget, restore_into};
-use atelier_client::{Client, Phase as Ended, Submission};
+use atelier_client::{Client, JobRequest, Phase as Ended};
 use atelier_peer::peer::Peer;
 use atelier_ports::Log;
 use atelier_ports::tasks::Group;
@@ -176,7 +176,7 @@ impl<'a> Neighbour<'a> {
 
     /// Checks that a restored node finishes the backup's jobs on the stable version, and is as closed.
     async fn check_restored(&self, backup: &State) -> Result<(), String> {
-        match retry(|_| self.generate(submission(JOB), false)).await {
+        match retry(|_| self.generate(submission(JOB))).await {
             Some(Ended::Succeeded) => {}
             other => return Err(format!("a new job ends as {other:?}")),
         }
@@ -210,7 +210,7 @@ impl<'a> Neighbour<'a> {
             .rollout_in_progress()
             .inspect(|_| self.context.count("a restore ends a rollout"));
         let anonymous = clients::client(&Caller::new(&self.network, None), "visitor", 0, &[1]);
-        if backup.auth().is_closed() && anonymous.jobs(&[], 1).await.is_ok() {
+        if backup.auth().is_closed() && anonymous.job_infos("", &[], 1, "").await.is_ok() {
             return Err("it is open, and the cluster was closed".to_owned());
         }
         Ok(())
@@ -220,13 +220,9 @@ impl<'a> Neighbour<'a> {
     async fn use_storage(&self) {
         let results = self.context.ledger().results.clone();
         for result in results.iter().filter(|it| it.order.keep).take(3) {
-            let (tenant, idempotency_key) = (result.tenant.name().to_owned(), String::new());
-            let job = Submission {
-                tenant,
-                idempotency_key,
-                ..submission(orders::FIRST + result.order.number)
-            };
-            let _ = timeout(BACKUPS_MAX, self.generate(job, true)).await;
+            let job = submission(orders::FIRST + result.order.number).idempotency_key("");
+            let job = job.tenant(result.tenant.name()).keep(true);
+            let _ = timeout(BACKUPS_MAX, self.generate(job)).await;
         }
         let back_up = async {
             for _ in 0..=keep_full(&self.context.plan.shape) {
@@ -242,9 +238,9 @@ impl<'a> Neighbour<'a> {
         both.map_or(Ok(()), |(bucket, state)| bucket.check_owner(&[state.cluster().id]))
     }
 
-    async fn generate(&self, job: Submission, keep: bool) -> Option<Ended> {
-        let client = self.client().with_keep(keep);
-        Some(client.wait(&client.submit(&job).await.ok()?).await.ok()?.phase)
+    async fn generate(&self, job: JobRequest) -> Option<Ended> {
+        let client = self.client();
+        Some(client.wait_info(&client.submit_request(&job).await.ok()?).await.ok()?.phase)
     }
 
     fn client(&self) -> Client {

@@ -11,9 +11,7 @@ use super::files::{self, CONTROLNET, blob_of, lora_name};
 use super::rest::{Broken, Machine, has_expected_image, id_in_state};
 use super::results::{self, Finished};
 use super::{chat, greedy, regeneration, versions};
-use atelier_client::{
-    Accepted, ArchiveState, Author, Client, Error, JobRequest, Lora, Source, Submission,
-};
+use atelier_client::{Accepted, ArchiveState, Author, Client, Error, JobRequest};
 use atelier_engine::text_to_image::{loras_of, pictures_of};
 use atelier_ports::view::View;
 use atelier_state::features::MODEL_REGISTRY;
@@ -120,7 +118,7 @@ impl<'a> Customer<'a> {
         if is_protected {
             self.check_input_copies(accepted)?;
         }
-        persist(|_| async { self.client.wait(&accepted).await.ok() }).await;
+        persist(|_| async { self.client.wait_info(&accepted).await.ok() }).await;
         let job =
             persist(|_| async { self.job(accepted).filter(|job| job.phase.is_terminal()) }).await;
         let impaired = context.impaired(sent_ms, context.now_ms());
@@ -130,8 +128,8 @@ impl<'a> Customer<'a> {
         self.check_outcome(&job, must_have_inputs)?;
         let Some(image) = job.artifacts.first() else { return Ok(None) };
         let is_archived = async || {
-            let details = self.client.job_details(job_id(number)).await.ok()?;
-            Some(details.archive == ArchiveState::Archived)
+            let job = self.client.job_info(job_id(number)).await.ok()?;
+            Some(job.archive() == ArchiveState::Archived)
         };
         if order.keep {
             persist(|_| async { is_archived().await.filter(|it| *it) }).await;
@@ -195,16 +193,18 @@ impl<'a> Customer<'a> {
     /// Returns `None` if it should be repeated, and `Some(None)` if the job is refused.
     async fn submit(&self, run: &str, attempt: u64) -> Option<Option<Accepted>> {
         let Order { number, lora, input, max_runtime_s, keep, large, .. } = self.order;
-        let (tenant, idempotency_key) = (self.tenant.name().to_owned(), format!("{run}-{number}"));
-        let mut job =
-            Submission { tenant, idempotency_key, max_runtime_s, ..submission(FIRST + number) };
-        job.parameters.prompt = format!("{run} {} {number}", if large { LARGE } else { "sketch" });
-        job.parameters.loras.extend(lora.map(|it| Lora { name: lora_name(it), weight: 1.0 }));
-        if input {
-            job.parameters.source =
-                Some(Source::new(&self.client.put_artifact(png(number)).await.ok()?));
+        let prompt = format!("{run} {} {number}", if large { LARGE } else { "sketch" });
+        let mut request = submission(FIRST + number).prompt(prompt).tenant(self.tenant.name());
+        request = request.idempotency_key(format!("{run}-{number}")).max_runtime_s(max_runtime_s);
+        if let Some(lora) = lora {
+            request = request.lora(lora_name(lora), 1.0);
         }
-        let (mut request, mut control_image) = (JobRequest::from(&job), None);
+        let (mut input_image, mut control_image) = (None, None);
+        if input {
+            let image = self.client.put_artifact(png(number)).await.ok()?;
+            request = request.input_image(&image);
+            input_image = Some(image.digest);
+        }
         if self.order.control {
             let image = self.client.put_artifact(png(FIRST + number)).await.ok()?;
             request = request.control(CONTROLNET, 1.0).control_image(&image);
@@ -213,15 +213,11 @@ impl<'a> Customer<'a> {
         let version = self.version().unwrap_or_default();
         if self.order.http {
             let machine = 1 + (self.machine + attempt) % self.context.plan.shape.endpoints();
-            return self.submit_over_http(&job, control_image, &version, machine).await;
+            return self
+                .submit_over_http(&request, [input_image, control_image], &version, machine)
+                .await;
         }
-        match self
-            .client
-            .with_keep(keep)
-            .with_model_version(&version)
-            .submit_request(&request)
-            .await
-        {
+        match self.client.submit_request(&request.keep(keep).model_version(version)).await {
             Ok(accepted) => Some(Some(accepted)),
             Err(
                 Error::Invalid { .. }
@@ -235,23 +231,22 @@ impl<'a> Customer<'a> {
 
     async fn submit_over_http(
         &self,
-        job: &Submission,
-        control_image: Option<String>,
+        job: &JobRequest,
+        [input_image, control_image]: [Option<String>; 2],
         version: &str,
         machine: u64,
     ) -> Option<Option<Accepted>> {
-        let parameters = &job.parameters;
-        let tags: String =
-            parameters.loras.iter().map(|it| format!(" <lora:{}:1>", it.name)).collect();
+        let id = job.get_job_id();
+        let tag = self.order.lora.map(|it| format!(" <lora:{}:1>", lora_name(it)));
         let mut body = json!({
-            "id": job.job.to_string(),
-            "prompt": format!("{}{tags}", parameters.prompt),
-            "seed": parameters.seed,
-            "tenant": job.tenant,
+            "id": id.to_string(),
+            "prompt": job.get_prompt().to_owned() + &tag.unwrap_or_default(),
+            "seed": job.get_seed(),
+            "tenant": self.tenant.name(),
             "keep": self.order.keep,
-            "max_runtime_s": job.max_runtime_s,
+            "max_runtime_s": self.order.max_runtime_s,
             "model_version": Some(version).filter(|it| !it.is_empty()),
-            "image": parameters.source.as_ref().map(|source| &source.image),
+            "image": input_image,
             "control": control_image.as_ref().map(|_| CONTROLNET),
             "control_image": control_image,
         });
@@ -260,7 +255,7 @@ impl<'a> Customer<'a> {
             self.caller.fetch(machine, "/api/v1/jobs", Some(body.to_string().into())).await?;
         let log_index = serde_json::from_slice::<Value>(&reply).ok()?["log_index"].as_u64();
         match status {
-            202 => Some(Some(Accepted { job: job.job, duplicate: false, log_index: log_index? })),
+            202 => Some(Some(Accepted { job: id, duplicate: false, log_index: log_index? })),
             400 | 404 | 409 | 412 | 422 => Some(None),
             _ => None,
         }

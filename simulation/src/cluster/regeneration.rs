@@ -9,7 +9,7 @@ use super::features::Key;
 use super::plan::Plan;
 use super::rest::{Broken, id_in_state};
 use crate::plan::{TIME_MS_MAX, within};
-use atelier_client::{ArchiveState, Artifact, ArtifactError, Author, Client, Error, Submission};
+use atelier_client::{ArchiveState, Artifact, ArtifactError, Author, Client, Error};
 use atelier_state::features::KEPT_BY_INDEX;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -108,15 +108,14 @@ impl Regenerator<'_> {
     /// Returns the image of a new kept job; `None` unless it succeeds.
     async fn generate(&self, round: u64, releases_at_once: bool) -> Option<Artifact> {
         let prompt = format!("draft {round} of {}", self.number);
-        let (tenant, idempotency_key) = (TENANT.name().to_owned(), prompt.clone());
-        let mut job = Submission { tenant, idempotency_key, ..submission(self.number) };
-        job.parameters.prompt = prompt;
-        let accepted = retry(|_| async { self.client.submit(&job).await.ok() }).await?;
+        let job =
+            submission(self.number).tenant(TENANT.name()).idempotency_key(&prompt).prompt(prompt);
+        let accepted = retry(|_| async { self.client.submit_request(&job).await.ok() }).await?;
         if releases_at_once {
             self.release().await?;
         }
-        let ended = retry(|_| async { self.client.wait(&accepted).await.ok() }).await?;
-        ended.artifacts.into_iter().next()
+        let ended = retry(|_| async { self.client.wait_info(&accepted).await.ok() }).await?;
+        ended.artifacts.first().cloned()
     }
 
     async fn release(&self) -> Option<ArchiveState> {
@@ -167,7 +166,7 @@ pub(super) async fn judge(context: &Context, members: &[u64]) -> Result<(), Brok
 impl Deleted {
     /// Returns `None` if the node cannot tell now. Another job may have the id.
     async fn is_served(&self, client: &Client) -> Option<bool> {
-        match client.job(job_id(self.number)).await {
+        match client.job_info(job_id(self.number)).await {
             Ok(job) if job.artifacts.contains(&self.image) => return Some(true),
             Ok(_) | Err(Error::NotFound { .. }) => {}
             Err(_) => return None,

@@ -237,10 +237,10 @@ pub(crate) async fn draw_fresh(
         let client = clients::client(reach, &format!("prober-{id}"), seed, &[*id]);
         let fresh = async {
             let submission = clients::submission(1_000_000 + id);
-            let accepted = client.submit(&submission).await.map_err(|e| e.to_string())?;
+            let accepted = client.submit_request(&submission).await.map_err(|e| e.to_string())?;
             let mut watch = client.watch(accepted.job);
             while watch.next().await.transpose().map_err(|e| e.to_string())?.is_some() {}
-            let job = client.wait(&accepted).await.map_err(|e| e.to_string())?;
+            let job = client.wait_info(&accepted).await.map_err(|e| e.to_string())?;
             match job.phase {
                 Ended::Succeeded if job.leases > 1 => {
                     Err(format!("nothing disturbs it, and it took {} leases", job.leases))

@@ -32,7 +32,7 @@ impl Finished {
     /// Reads the job and its image. Returns `None` if the node cannot tell now.
     pub(super) async fn read(&self, client: &Client) -> Option<Result<(), String>> {
         if !self.is_reused {
-            match client.job(job_id(FIRST + self.order.number)).await {
+            match client.job_info(job_id(FIRST + self.order.number)).await {
                 Ok(job) if job.artifacts == [self.artifact()] => {}
                 Ok(job) => return Some(Err(format!("the job now has {:?}", job.artifacts))),
                 Err(error @ Error::NotFound { .. }) => return Some(Err(error.to_string())),
@@ -145,11 +145,12 @@ pub(super) async fn check_privacy(
         }
     } else {
         let client = context.client_of(&caller, machine);
-        let error = client.job(id).await.err();
+        let error = client.job_info(id).await.err();
         is_refused = matches!(error, Some(Error::NotFound { .. }));
         errors.push(error.map(|error| error.to_string()));
         errors.push(client.artifact(&result.artifact()).await.err().map(|error| error.to_string()));
-        let listed = client.jobs(&[], 100).await.map(|page| page.jobs).unwrap_or_default();
+        let listed =
+            client.job_infos("", &[], 100, "").await.map(|page| page.jobs).unwrap_or_default();
         errors.extend(listed.iter().any(|job| job.tenant != other.name()).then_some(None));
     }
     is_refused.then(|| context.count("another tenant is refused"));

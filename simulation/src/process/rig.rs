@@ -14,7 +14,7 @@ use crate::cluster::diary::{Diary, Serving};
 use crate::cluster::operator::{self, Desk};
 use crate::cluster::{self, Fault, FaultKind, Plan, Run, Since, links};
 use crate::world::{Failed, Failure};
-use atelier_client::{Client, Phase, Status, Submission};
+use atelier_client::{Client, JobInfo, JobRequest, Phase, Status};
 use atelier_raft::INVARIANT_BROKEN;
 use rustix::process::Signal;
 use std::collections::BTreeMap;
@@ -265,15 +265,11 @@ impl Rig {
                 continue;
             };
             let first = clients::submission(number);
-            let again = Submission {
-                job: clients::job_id(AGAIN + number),
-                idempotency_key: String::new(),
-                ..first
-            };
+            let again = first.job_id(clients::job_id(AGAIN + number)).idempotency_key("");
             let drawn = draw(client, &again)
                 .await
                 .map_err(|why| ("liveness", format!("job {number} is drawn again: {why}")))?;
-            let digests = |job: &atelier_client::Job| -> Vec<String> {
+            let digests = |job: &JobInfo| -> Vec<String> {
                 job.artifacts.iter().map(|artifact| artifact.digest.clone()).collect()
             };
             if digests(&drawn) != digests(&ended) || drawn.artifacts.is_empty() {
@@ -348,10 +344,11 @@ async fn see_reigns(machine: u64, client: Client, chronicle: Chronicle) {
     }
 }
 
-async fn draw(client: &Client, submission: &Submission) -> Result<atelier_client::Job, String> {
+async fn draw(client: &Client, submission: &JobRequest) -> Result<JobInfo, String> {
     let fresh = async {
-        let accepted = client.submit(submission).await.map_err(|error| error.to_string())?;
-        let job = client.wait(&accepted).await.map_err(|error| error.to_string())?;
+        let accepted =
+            client.submit_request(submission).await.map_err(|error| error.to_string())?;
+        let job = client.wait_info(&accepted).await.map_err(|error| error.to_string())?;
         match job.phase {
             Phase::Succeeded => Ok(job),
             other => Err(format!("it ended as {other:?}: {}", job.error)),
@@ -366,7 +363,7 @@ async fn judge_at(
     number: u64,
     answers: &Answers,
 ) -> Result<(), Broken> {
-    let asked = client.job(clients::job_id(number)).await;
+    let asked = client.job_info(clients::job_id(number)).await;
     let job = asked.map_err(|error| {
         ("kept", format!("job {number} was accepted, peer {host} says: {error}"))
     })?;

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use atelier_client::{BatchOutcome, Client, Submission, TextToImage};
+use atelier_client::{BatchOutcome, Client, JobRequest};
 
 /// Whose the jobs of a benchmark are, so that they are known for what they are.
 const TENANT: &str = "bench";
@@ -52,17 +52,18 @@ impl Calls {
         if let What::Batch(jobs) = self.what {
             return self.batch(client, jobs).await;
         }
-        let accepted = client.submit(&self.wanted()).await.map_err(|error| error.to_string())?;
+        let accepted =
+            client.submit_request(&self.wanted()).await.map_err(|error| error.to_string())?;
         self.jobs.fetch_add(1, Ordering::Relaxed);
         if self.what == What::Cycle {
-            client.finish(accepted.job, |_| ()).await.map_err(|error| error.to_string())?;
+            client.follow(accepted.job, |_, _| ()).await.map_err(|error| error.to_string())?;
         }
         Ok(())
     }
 
     async fn batch(&self, client: &Client, jobs: u32) -> Result<(), String> {
         let wanted: Vec<_> = (0..jobs).map(|_| self.wanted()).collect();
-        let outcomes = client.submit_batch(&wanted).await.map_err(|error| error.to_string())?;
+        let outcomes = client.submit_requests(&wanted).await.map_err(|error| error.to_string())?;
         let mut refused = Vec::new();
         for outcome in outcomes {
             match outcome {
@@ -73,9 +74,7 @@ impl Calls {
         refused.into_iter().next().map_or(Ok(()), Err)
     }
 
-    fn wanted(&self) -> Submission {
-        let mut wanted = Submission::new(TextToImage::new("x".repeat(self.bytes)));
-        wanted.tenant = TENANT.to_owned();
-        wanted
+    fn wanted(&self) -> JobRequest {
+        JobRequest::new("x".repeat(self.bytes)).seed(0).tenant(TENANT)
     }
 }

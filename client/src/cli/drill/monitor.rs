@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use atelier_client::{
-    Author, Client, Entropy, Error, JobId, NodeId, Phase, Role, Submission, TextToImage,
+    Author, Client, Entropy, Error, JobId, JobInfo, JobRequest, NodeId, Phase, Role,
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::task::JoinSet;
@@ -81,20 +81,19 @@ impl Monitor {
     }
 
     async fn run_probe(self: Arc<Self>, number: usize, job: JobId) {
-        let image = TextToImage::new(format!("{}{number}", self.prompt));
+        let request = JobRequest::new(format!("{}{number}", self.prompt)).job_id(job);
         // Distinct images, so that a copy of one cannot stand in for another.
         let seed = self.first_seed + number as u64;
-        let image = TextToImage { width: SIDE, height: SIDE, steps: 1, seed, ..image };
-        let (tenant, priority) = (TENANT.to_owned(), Some(PRIORITY));
-        let submission = Submission { job, tenant, priority, ..Submission::new(image) };
-        let accepted = match self.everyone.submit(&submission).await {
+        let request = request.width(SIDE).height(SIDE).steps(1).seed(seed);
+        let request = request.tenant(TENANT).priority(PRIORITY);
+        let accepted = match self.everyone.submit_request(&request).await {
             Ok(accepted) => accepted,
             Err(error) => return self.recording().last_error = Some(error.to_string()),
         };
         self.update(number, |probe| {
             (probe.accepted_ms, probe.outcome) = (Some(self.now_ms()), Outcome::Unfinished);
         });
-        match self.survivors.wait(&accepted).await {
+        match self.survivors.wait_info(&accepted).await.map(JobInfo::into_summary) {
             Ok(job) if job.phase == Phase::Succeeded => self.update(number, |probe| {
                 (probe.finished_ms, probe.node) = (Some(self.now_ms()), job.node);
                 (probe.outcome, probe.ended) = (Outcome::Succeeded, Some(job));
@@ -195,7 +194,7 @@ impl Monitor {
         let accepted: Vec<_> =
             self.recording().probes.iter().enumerate().filter_map(accepted).collect();
         let look_up = |(number, job)| async move {
-            match self.everyone.job(job).await {
+            match self.everyone.job_info(job).await {
                 Ok(job) => Ok(job.log_index),
                 Err(Error::NotFound { .. }) => {
                     self.update(number, |probe| probe.outcome = Outcome::Lost);
@@ -214,7 +213,7 @@ impl Monitor {
     async fn find_duplicates(&self, since: u64) -> Result<(), Error> {
         let (mut jobs, mut numbers, mut after) = (BTreeSet::new(), BTreeSet::new(), String::new());
         loop {
-            let page = self.everyone.jobs_after(&[], PAGE_JOBS, &after).await?;
+            let page = self.everyone.job_infos("", &[], PAGE_JOBS, &after).await?;
             for job in page.jobs.iter().filter(|job| jobs.insert(job.job)) {
                 let prompt = job.parameters.as_ref().map_or("", |image| &image.prompt);
                 let number = prompt.strip_prefix(&self.prompt).and_then(|it| it.parse().ok());

@@ -30,7 +30,7 @@ pub(crate) async fn purge(context: &Context, args: PurgeArgs) -> Result<Exit, Fa
     let (ids, left) = sorted(&client, args.ids).await?;
     let wanted = match phases.is_empty() {
         true => ids.len() as u64,
-        false => client.jobs(&phases, 1).await?.total,
+        false => client.job_infos("", &phases, 1, "").await?.total,
     };
     if args.dry_run {
         note("dry run: nothing was changed");
@@ -67,16 +67,16 @@ async fn sorted(
     ids: Vec<JobId>,
 ) -> Result<(Vec<JobId>, Vec<NotPurgedView>), Failure> {
     let ids: BTreeSet<JobId> = ids.into_iter().collect();
-    let look = |id: JobId| async move { (id, client.job_details(id).await) };
+    let look = |id: JobId| async move { (id, client.job_info(id).await) };
     let mut looks = stream::iter(ids.into_iter().map(look)).buffered(LOOKS_MAX);
     let (mut over, mut left) = (Vec::new(), Vec::new());
     while let Some((id, known)) = looks.next().await {
         match known {
-            Ok(it) if it.job.phase == Phase::Succeeded && it.archive == ArchiveState::Pending => {
+            Ok(it) if it.phase == Phase::Succeeded && it.archive() == ArchiveState::Pending => {
                 left.push(NotPurgedView::in_phase(id, Phase::Succeeded));
             }
-            Ok(it) if it.job.phase.is_terminal() => over.push(id),
-            Ok(it) => left.push(NotPurgedView::in_phase(id, it.job.phase)),
+            Ok(it) if it.phase.is_terminal() => over.push(id),
+            Ok(it) => left.push(NotPurgedView::in_phase(id, it.phase)),
             Err(Error::NotFound { .. }) => left.push(NotPurgedView::unknown(id)),
             Err(error) => return Err(error.into()),
         }

@@ -22,7 +22,8 @@ pub(crate) async fn finish(
         changed.set(Instant::now());
         on_event(job, event);
     });
-    let is_running = async || client.job(job).await.is_ok_and(|job| job.phase == Phase::Leased);
+    let is_running =
+        async || client.job_info(job).await.is_ok_and(|job| job.phase == Phase::Leased);
     tokio::select! {
         biased;
         result = finished => result,

@@ -164,9 +164,9 @@ fn tenants(queue: &QueueStats) -> Option<String> {
 }
 
 fn running(snapshot: &Snapshot<'_>) -> Option<String> {
-    let page = &snapshot.reading.running;
-    let rows: Vec<_> = page.jobs.iter().map(|job| job_row(snapshot, job)).collect();
-    let more = page.total.saturating_sub(rows.len() as u64);
+    let reading = &snapshot.reading;
+    let rows: Vec<_> = reading.running.iter().map(|job| job_row(snapshot, job)).collect();
+    let more = reading.running_total.saturating_sub(rows.len() as u64);
     let more = if more > 0 { format!("\nand {more} more jobs") } else { String::new() };
     let header = ["running", "node", "stage", "tenant", "priority", "leases", "submitted"];
     (!rows.is_empty()).then(|| aligned(&header, &rows) + &more)

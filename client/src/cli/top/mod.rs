@@ -137,7 +137,7 @@ impl View {
             self.silence = Some(reading.at.saturating_duration_since(last.at));
             return Ok(());
         }
-        self.steps.follow(&reading.running.jobs);
+        self.steps.follow(&reading.running);
         self.silence = None;
         self.before = self.newest.replace(reading);
         Ok(())

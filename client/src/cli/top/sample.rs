@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
-use atelier_client::{Client, Job, JobId, JobPage, Phase, Progress, QueueStats, Survey};
+use atelier_client::{
+    Client, Job, JobId, JobInfo, JobInfoPage, Phase, Progress, QueueStats, Survey,
+};
 use tokio::time::Instant;
 
 use crate::cli::cluster::status;
@@ -23,7 +25,9 @@ pub(super) struct Reading {
     /// `None` where nobody told.
     pub(super) queue: Option<QueueStats>,
     /// Jobs that are being drawn, at most [`RUNNING_MAX`] of them.
-    pub(super) running: JobPage,
+    pub(super) running: Vec<Job>,
+    /// How many jobs run, including those beyond `running`.
+    pub(super) running_total: u64,
 }
 
 impl Reading {
@@ -33,13 +37,22 @@ impl Reading {
         let at = Instant::now();
         let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let wall_ms = u64::try_from(since_1970.unwrap_or_default().as_millis()).unwrap_or(u64::MAX);
-        let none = JobPage { jobs: Vec::new(), total: 0, next: None };
+
         if survey.statuses().next().is_none() {
-            return Self { at, wall_ms, survey, queue: None, running: none };
+            return Self {
+                at,
+                wall_ms,
+                survey,
+                queue: None,
+                running: Vec::new(),
+                running_total: 0,
+            };
         }
-        let running = client.jobs(&[Phase::Leased], RUNNING_MAX);
+        let running = client.job_infos("", &[Phase::Leased], RUNNING_MAX, "");
         let (queue, running) = tokio::join!(client.queue_stats(), running);
-        Self { at, wall_ms, survey, queue: queue.ok(), running: running.unwrap_or(none) }
+        let JobInfoPage { jobs, total: running_total, .. } = running.unwrap_or_default();
+        let running = jobs.into_iter().map(JobInfo::into_summary).collect();
+        Self { at, wall_ms, survey, queue: queue.ok(), running, running_total }
     }
 
     /// Whether anybody answered.
@@ -111,17 +124,17 @@ impl Snapshot<'_> {
 
     pub(super) fn view(&self) -> TopView {
         let status = status::view(&self.reading.survey);
-        let running =
-            self.reading.running.jobs.iter().map(|job| RunningView {
-                job: job.into(),
-                progress: self.step(job).map(Into::into),
-            });
+        let running = self
+            .reading
+            .running
+            .iter()
+            .map(|job| RunningView { job: job.into(), progress: self.step(job).map(Into::into) });
         TopView {
             stale: status.leader.is_none(),
             status,
             queue: self.reading.queue.as_ref().map(QueueView::from),
             running: running.collect(),
-            running_total: self.reading.running.total,
+            running_total: self.reading.running_total,
             rates: self.rates.map(|rates| RatesView {
                 seconds: rates.between.as_secs_f64(),
                 accepted_per_second: rates.accepted,

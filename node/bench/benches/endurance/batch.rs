@@ -46,7 +46,7 @@ async fn round(count: usize, calls: u64) -> (Figures, f64) {
 
 async fn call(client: Arc<Client>) -> Result<(), String> {
     let wanted: Vec<_> = (0..BATCH_JOBS_MAX).map(|_| job()).collect();
-    let outcomes = client.submit_batch(&wanted).await.map_err(|error| error.to_string())?;
+    let outcomes = client.submit_requests(&wanted).await.map_err(|error| error.to_string())?;
     let refused = outcomes.iter().find(|outcome| !matches!(outcome, BatchOutcome::Accepted(_)));
     refused.map_or(Ok(()), |refused| Err(format!("{refused:?}")))
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use atelier_bench::peer::FAILS;
 use atelier_bench::report::{Report, milliseconds};
-use atelier_client::{Client, Error, JobId, Options, Submission};
+use atelier_client::{Client, Error, JobId, JobRequest, Options};
 use atelier_testing::support::{Cluster, PATIENCE, Setup};
 use tokio::sync::Semaphore;
 
@@ -116,10 +116,10 @@ async fn submits(clients: Vec<Client>, rate: u64, minutes: u64) -> Vec<Window> {
         let watches = watches.clone();
         async move {
             let wanted = mixed(number);
-            match client.submit(&wanted).await {
+            match client.submit_request(&wanted).await {
                 Ok(_) => {
                     // Beside: what follows is not the submit's time.
-                    tokio::spawn(follow(client, wanted.job, number, watches));
+                    tokio::spawn(follow(client, wanted.get_job_id(), number, watches));
                     Ok(())
                 }
                 Err(Error::Full { message, .. }) => Err(format!("{REFUSED}{message}")),
@@ -131,16 +131,17 @@ async fn submits(clients: Vec<Client>, rate: u64, minutes: u64) -> Vec<Window> {
 }
 
 /// The job of a number: whose it is, and what will become of it.
-fn mixed(number: u64) -> Submission {
+fn mixed(number: u64) -> JobRequest {
     let tenant = match number % 4 {
         0 => "greedy".to_owned(),
         _ => format!("tenant-{}", number % TENANTS),
     };
     let mut job = own(number);
     if number.is_multiple_of(20) {
-        job.parameters.prompt = format!("{FAILS:<BYTES$}");
+        job = job.prompt(format!("{FAILS:<BYTES$}"));
     }
-    Submission { tenant, idempotency_key: format!("key-{}", job.job), ..job }
+    let key = format!("key-{}", job.get_job_id());
+    job.tenant(tenant).idempotency_key(key)
 }
 
 /// Cancels a job or watches it to its end, where it is its turn.
@@ -150,7 +151,7 @@ async fn follow(client: Client, job: JobId, number: u64, watches: Arc<Semaphore>
         1 => drop(client.cancel(job).await),
         2 => {
             if let Ok(_permit) = watches.try_acquire_owned() {
-                drop(client.finish(job, |_| ()).await);
+                drop(client.follow(job, |_, _| ()).await);
             }
         }
         _ => {}

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use atelier_bench::peer::OWN;
 use atelier_client::{
-    Author, BATCH_JOBS_MAX, BatchOutcome, Client, Error, Options, QueueStats, SettingChange,
-    SettingValue, Submission, TextToImage,
+    Author, BATCH_JOBS_MAX, BatchOutcome, Client, Error, JobRequest, Options, QueueStats,
+    SettingChange, SettingValue,
 };
 use atelier_testing::support::{Cluster, PATIENCE, patient};
 
@@ -21,13 +21,13 @@ const LOOK: Duration = Duration::from_millis(5);
 const STILL_MAX: Duration = PATIENCE;
 
 /// A small job.
-pub(crate) fn job() -> Submission {
-    Submission::new(TextToImage::new("x".repeat(BYTES)))
+pub(crate) fn job() -> JobRequest {
+    JobRequest::new("x".repeat(BYTES)).seed(0)
 }
 
 /// A small job whose picture is no other job's.
-pub(crate) fn own(number: u64) -> Submission {
-    Submission::new(TextToImage { seed: number, ..TextToImage::new(format!("{OWN:<BYTES$}")) })
+pub(crate) fn own(number: u64) -> JobRequest {
+    JobRequest::new(format!("{OWN:<BYTES$}")).seed(number)
 }
 
 /// So many clients, each with connections of its own.
@@ -44,7 +44,7 @@ pub(crate) fn one_peer(cluster: &Cluster, id: u64) -> Client {
 
 /// Submits one small job.
 pub(crate) async fn submit(client: Arc<Client>) -> Result<(), String> {
-    client.submit(&job()).await.map(drop).map_err(|error| error.to_string())
+    client.submit_request(&job()).await.map(drop).map_err(|error| error.to_string())
 }
 
 /// Changes settings, once the cluster has them.
@@ -82,7 +82,7 @@ pub(crate) async fn fill(
     client: &Client,
     jobs: u64,
     waiting_max: u64,
-    make: impl Fn(u64) -> Submission,
+    make: impl Fn(u64) -> JobRequest,
 ) {
     let batch = BATCH_JOBS_MAX as u64;
     let mut left = jobs;
@@ -91,10 +91,10 @@ pub(crate) async fn fill(
         let mut batches = tokio::task::JoinSet::new();
         for _ in 0..FILLERS {
             let count = left.min(batch);
-            let wanted: Vec<Submission> = (left - count..left).map(&make).collect();
+            let wanted: Vec<JobRequest> = (left - count..left).map(&make).collect();
             left -= count;
             let client = client.clone();
-            batches.spawn(async move { accepted(client.submit_batch(&wanted).await) });
+            batches.spawn(async move { accepted(client.submit_requests(&wanted).await) });
         }
         batches.join_all().await;
     }

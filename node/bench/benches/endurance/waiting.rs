@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use atelier_bench::report::{Report, median, milliseconds};
 use atelier_client::load::{self, Figures, Limit};
-use atelier_client::{Client, Submission};
+use atelier_client::{Client, JobRequest};
 use atelier_testing::support::Cluster;
 
 use crate::queue::{clients, drained, ended, fill, job, number, pause, set, until};
@@ -66,12 +66,12 @@ pub(crate) async fn measure() {
     write(&report, short);
 }
 
-fn urgent() -> Submission {
-    Submission { priority: Some(9), ..job() }
+fn urgent() -> JobRequest {
+    job().priority(9)
 }
 
-fn patient() -> Submission {
-    Submission { priority: Some(0), ..job() }
+fn patient() -> JobRequest {
+    job().priority(0)
 }
 
 /// Measures with whatever waits. The queue is paused before and after.
@@ -92,15 +92,15 @@ async fn round(clients: &[Arc<Client>]) -> Round {
     Round { submits, watches, cycles }
 }
 
-async fn call(client: Arc<Client>, wanted: Submission) -> Result<(), String> {
-    client.submit(&wanted).await.map(drop).map_err(|error| error.to_string())
+async fn call(client: Arc<Client>, wanted: JobRequest) -> Result<(), String> {
+    client.submit_request(&wanted).await.map(drop).map_err(|error| error.to_string())
 }
 
 /// From the submit of a job that comes last to the first that is told of it.
 async fn watch(client: Arc<Client>) -> Result<(), String> {
     let wanted = patient();
-    client.submit(&wanted).await.map_err(|error| error.to_string())?;
-    match client.watch(wanted.job).next().await {
+    client.submit_request(&wanted).await.map_err(|error| error.to_string())?;
+    match client.watch(wanted.get_job_id()).next().await {
         Some(Ok(event)) if event.job.position.is_some() => Ok(()),
         other => Err(format!("expected a job with its position, got {other:?}")),
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use atelier_client::{Client, Job, JobId, JobRequest, Options, Phase, Tls, UsageQuery};
+use atelier_client::{Client, Job, JobId, JobInfo, JobRequest, Options, Phase, Tls, UsageQuery};
 use atelier_testing::Production;
 use futures_util::{StreamExt, stream};
 
@@ -31,8 +31,8 @@ pub(crate) fn connect(cluster: &Production, node: u64, key: &str) -> Client {
 pub(crate) async fn jobs(admin: &Client) -> Vec<Job> {
     let (mut jobs, mut after) = (Vec::new(), Some(String::new()));
     while let Some(cursor) = after {
-        let page = admin.jobs_after(&[], 500, &cursor).await.expect("a page of jobs");
-        jobs.extend(page.jobs);
+        let page = admin.job_infos("", &[], 500, &cursor).await.expect("a page of jobs");
+        jobs.extend(page.jobs.into_iter().map(JobInfo::into_summary));
         after = page.next;
     }
     jobs

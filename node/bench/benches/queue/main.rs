@@ -15,7 +15,7 @@ use std::time::Duration;
 use atelier_bench::peer;
 use atelier_bench::report;
 use atelier_client::load::{self, Figures, Limit};
-use atelier_client::{Client, Submission, TextToImage};
+use atelier_client::{Client, JobRequest};
 use atelier_testing::support::{Cluster, Setup};
 use baselines::Processes;
 use calls::{BYTES, Consumed, Etcd, Nats, Nothing, Rabbit};
@@ -105,7 +105,7 @@ async fn atelier(table: &mut Table) {
             let clients = atelier_clients(&cluster, clients, most).await;
             let syncs = report::syncs_per_second();
             let figures = measure(&clients, calls, |client| async move {
-                client.submit(&job()).await.map(drop).map_err(|error| error.to_string())
+                client.submit_request(&job()).await.map(drop).map_err(|error| error.to_string())
             });
             let figures = figures.await;
             table.add("atelier", work, clients.len(), figures, Some(syncs));
@@ -118,8 +118,9 @@ async fn atelier(table: &mut Table) {
         let clients = atelier_clients(&cluster, clients, TOGETHER).await;
         for _ in 0..table.rounds {
             let figures = measure(&clients, calls, |client| async move {
-                let accepted = client.submit(&job()).await.map_err(|error| error.to_string())?;
-                client.wait(&accepted).await.map(drop).map_err(|error| error.to_string())
+                let accepted =
+                    client.submit_request(&job()).await.map_err(|error| error.to_string())?;
+                client.wait_info(&accepted).await.map(drop).map_err(|error| error.to_string())
             });
             table.add("atelier", Work::Cycle, clients.len(), figures.await, None);
         }
@@ -144,8 +145,8 @@ async fn calls_for_nothing(table: &mut Table) {
     }
 }
 
-fn job() -> Submission {
-    Submission::new(TextToImage::new("x".repeat(BYTES)))
+fn job() -> JobRequest {
+    JobRequest::new("x".repeat(BYTES)).seed(0)
 }
 
 /// As many clients as there are callers, but no more than `most`, which callers share then.

@@ -9,7 +9,7 @@ mod wan;
 use std::time::{Duration, Instant};
 
 use atelier_bench::report::{Report, longest, median, milliseconds, seconds};
-use atelier_client::{Client, Event, Job, JobId, Phase};
+use atelier_client::{Client, Event, Job, JobId, JobInfo, Phase};
 use atelier_testing::support::{Cluster, denoising, ends, number, picture, until};
 use futures_util::future::join_all;
 use wan::{ROUND_TRIP, Wan};
@@ -76,7 +76,8 @@ async fn measure(wan: &Wan, loss: Loss) -> Run {
     let start = Instant::now();
     lose(&mut cluster, wan, loss);
     let submit = async {
-        let accepted = standby.submit(&picture("after", 0, 1)).await.expect("the standby serves");
+        let accepted =
+            standby.submit_request(&picture("after", 0, 1)).await.expect("the standby serves");
         (accepted.job, start.elapsed())
     };
     let again = join_all(running.iter().map(|job| runs_again(&standby, job, start)));
@@ -85,7 +86,7 @@ async fn measure(wan: &Wan, loss: Loss) -> Run {
     let mut results = Vec::new();
     let mut unreadable = 0;
     for job in &jobs {
-        let Ok(job) = standby.finish(*job, |_| ()).await else { continue };
+        let Ok(job) = standby.follow(*job, |_, _| ()).await else { continue };
         unreadable += usize::from(standby.fetch(&job).await.is_err());
         results.push(job);
     }
@@ -93,9 +94,9 @@ async fn measure(wan: &Wan, loss: Loss) -> Run {
     // The primary may return with results of its own, which must not count a second time.
     restore(&mut cluster, wan, loss);
     cluster.agree().await;
-    let listed = primary.jobs(&[], 100).await.expect("the primary is back").jobs;
-    let is_other_result = |job: &&Job| {
-        let is_same = |it: &Job| (it.job, it.token) == (job.job, job.token);
+    let listed = primary.job_infos("", &[], 100, "").await.expect("the primary is back").jobs;
+    let is_other_result = |job: &&JobInfo| {
+        let is_same = |it: &JobInfo| (it.job, it.token) == (job.job, job.token);
         job.phase == Phase::Succeeded && !results.iter().any(is_same)
     };
     let duplicated = listed.iter().filter(|it| is_other_result(it) || !jobs.contains(&it.job));
@@ -118,7 +119,8 @@ async fn generate_images(client: &Client) -> (Vec<Duration>, Vec<JobId>) {
     let (mut submits, mut jobs) = (Vec::new(), Vec::new());
     for seed in 0..IMAGES {
         let start = Instant::now();
-        let job = client.submit(&picture("before", seed, 1)).await.expect("it is accepted").job;
+        let job =
+            client.submit_request(&picture("before", seed, 1)).await.expect("it is accepted").job;
         submits.push(start.elapsed());
         ends(client, &[job]).await;
         jobs.push(job);
@@ -129,9 +131,8 @@ async fn generate_images(client: &Client) -> (Vec<Duration>, Vec<JobId>) {
 /// Gives each node of the primary a job, and returns the jobs when they are denoising.
 async fn start_slow_jobs(primary: &Client, standby: &Client) -> Vec<Job> {
     let start = |seed| async move {
-        let mut submission = picture("during", seed, 50);
-        (submission.parameters.width, submission.parameters.height) = (SLOW_SIDE, SLOW_SIDE);
-        let job = primary.submit(&submission).await.expect("it is accepted").job;
+        let submission = picture("during", seed, 50).width(SLOW_SIDE).height(SLOW_SIDE);
+        let job = primary.submit_request(&submission).await.expect("it is accepted").job;
         until(standby, job, |event| denoising(event, 1)).await.job
     };
     join_all(PRIMARY.map(start)).await

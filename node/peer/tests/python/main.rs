@@ -34,9 +34,7 @@ impl Engine for Instant {
         _stop: CancellationToken,
     ) -> BoxFuture<'_, Result<Vec<Output>, EngineError>> {
         let (media_type, data) = ("image/png".to_owned(), b"a picture".as_slice().into());
-        Box::pin(async {
-            Ok(vec![Output { image: 0, media_type, data, warnings: Vec::new() }])
-        })
+        Box::pin(async { Ok(vec![Output { image: 0, media_type, data, warnings: Vec::new() }]) })
     }
 
     fn ready(&self) -> watch::Receiver<EngineState> {

@@ -69,7 +69,7 @@ impl Backups {
 /// Waits until a kept job is archived.
 pub async fn archived(client: &Client, job: JobId) {
     let start = Instant::now();
-    while client.job_details(job).await.unwrap().archive != ArchiveState::Archived {
+    while client.job_info(job).await.unwrap().archive() != ArchiveState::Archived {
         assert!(start.elapsed() < PATIENCE, "job {job} is not archived");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }

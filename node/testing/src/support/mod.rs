@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::process::Process;
-use atelier_client::{Client, Event, Job, JobId, Options, Phase, Submission, TextToImage};
+use atelier_client::{Client, Event, JobId, JobInfo, JobRequest, Options, Phase};
 use network::Network;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
@@ -430,14 +430,13 @@ pub fn patient() -> Options {
 }
 
 /// A picture of the bundled model.
-pub fn picture(prompt: &str, seed: u64, steps: u32) -> Submission {
-    Submission::new(TextToImage { seed, steps, ..TextToImage::new(prompt) })
+pub fn picture(prompt: &str, seed: u64, steps: u32) -> JobRequest {
+    JobRequest::new(prompt).seed(seed).steps(steps)
 }
 
 /// The same picture, larger and of more steps, so that its job can be met in the middle.
-pub fn slow(mut wanted: Submission) -> Submission {
-    wanted.parameters = TextToImage { steps: 50, width: 256, height: 256, ..wanted.parameters };
-    wanted
+pub fn slow(wanted: JobRequest) -> JobRequest {
+    wanted.steps(50).width(256).height(256)
 }
 
 /// Follows a job until an event is as wanted.
@@ -454,10 +453,10 @@ pub async fn until(client: &Client, job: JobId, wanted: impl Fn(&Event) -> bool)
 }
 
 /// Waits for the ends of jobs, in order.
-pub async fn ends(client: &Client, jobs: &[JobId]) -> Vec<Job> {
+pub async fn ends(client: &Client, jobs: &[JobId]) -> Vec<JobInfo> {
     let mut ended = Vec::new();
     for job in jobs {
-        ended.push(client.finish(*job, |_| ()).await.expect("an accepted job succeeds"));
+        ended.push(client.follow(*job, |_, _| ()).await.expect("an accepted job succeeds"));
     }
     ended
 }

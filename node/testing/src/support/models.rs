@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use atelier_client::Submission;
+use atelier_client::JobRequest;
 use serde_json::Value;
 
 use super::{Cluster, PATIENCE, Setup, command_line, picture, risen};
@@ -48,10 +48,8 @@ pub fn fill_tensor(model: &Path, value: f32) {
 }
 
 /// Returns a new job whose small image depends only on the model.
-pub fn small_cat() -> Submission {
-    let mut job = picture("a cat on a blue background", 7, 2);
-    (job.parameters.width, job.parameters.height) = (64, 64);
-    job
+pub fn small_cat() -> JobRequest {
+    picture("a cat on a blue background", 7, 2).width(64).height(64)
 }
 
 /// Returns the elements of a JSON array.

@@ -54,7 +54,9 @@ impl Writers {
 /// Submits for ever, and cancels some; notes what was acknowledged and nothing else.
 async fn write(client: Client, told: Arc<Mutex<Acknowledged>>) {
     for seed in 0.. {
-        let Ok(accepted) = client.submit(&picture("a cat", seed, 0)).await else { continue };
+        let Ok(accepted) = client.submit_request(&picture("a cat", seed, 0)).await else {
+            continue;
+        };
         told.lock().unwrap().insert(accepted.job, false);
         if seed % 3 != 0 && client.cancel(accepted.job).await.is_ok() {
             told.lock().unwrap().insert(accepted.job, true);
@@ -67,7 +69,7 @@ pub async fn look_for(cluster: &Cluster, acknowledged: &Acknowledged) {
     // Each is asked for its share of the jobs.
     let clients: Vec<Client> = cluster.ids().into_iter().map(|id| cluster.client_of(id)).collect();
     for ((job, cancelled), client) in acknowledged.iter().zip(clients.iter().cycle()) {
-        let found = client.job(*job).await;
+        let found = client.job_info(*job).await;
         let found = found.unwrap_or_else(|error| panic!("{job} was acknowledged: {error}"));
         // A cancellation that nobody was told of may have come through.
         let expected =

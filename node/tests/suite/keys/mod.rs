@@ -54,7 +54,7 @@ async fn closing_a_cluster_under_load_fails_no_request_with_a_key() {
     load.advances().await;
     let accepted = load.stop().await;
     assert!(uses.all_continue(), "streams with a key stay open");
-    let jobs = access::client(&cluster, &admin).jobs(&[], 1).await.unwrap();
+    let jobs = access::client(&cluster, &admin).job_infos("", &[], 1, "").await.unwrap();
     assert_eq!(jobs.total, accepted + 1, "one job is that of the streams");
 }
 

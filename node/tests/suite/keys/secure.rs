@@ -45,8 +45,8 @@ async fn a_secure_cluster_is_closed_from_the_start_and_stores_no_secret() {
     secure.cluster.start_one(JOINER);
     assert_eq!(secure.first_status(JOINER, JOBS).await, 401);
     let joined = secure.client(JOINER, &generate);
-    let generated = joined.generate(&picture("a cat", 1, 2), |_| ()).await.unwrap();
-    assert!(generated.images[0].bytes.starts_with(b"\x89PNG"));
+    let (_, generated) = joined.run(&picture("a cat", 1, 2), |_, _| ()).await.unwrap();
+    assert!(generated[0].bytes.starts_with(b"\x89PNG"));
 
     let mut recover = secure.cli(None);
     recover.env_remove("ATELIER_CA");

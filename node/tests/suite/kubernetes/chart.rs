@@ -28,8 +28,8 @@ fn workers_scale_to_zero_and_back() {
 
         // The first worker brings the model.
         let first = start_worker(&mut plane, (&network, 4)).await;
-        let accepted = client.submit(&picture("a red circle", 1, 2)).await.unwrap();
-        let first_job = client.finish(accepted.job, |_| ()).await.unwrap();
+        let accepted = client.submit_request(&picture("a red circle", 1, 2)).await.unwrap();
+        let first_job = client.follow(accepted.job, |_, _| ()).await.unwrap();
         assert_eq!(client.members().await.unwrap().len(), 4);
 
         deploy(&plane, "workers.gpus=0,model.claim=atelier-model,workers.replicas=3");
@@ -51,7 +51,7 @@ fn workers_scale_to_zero_and_back() {
         assert_eq!(read_trigger(&plane, (&network, 5)), 0);
 
         // The next worker has no model, and fetches it from the voters.
-        let accepted = client.submit(&picture("a blue square", 2, 2)).await.unwrap();
+        let accepted = client.submit_request(&picture("a blue square", 2, 2)).await.unwrap();
         eventually(async || match read_trigger(&plane, (&network, 5)) {
             0 => Err("a job waits, but no slot is needed".to_owned()),
             _ => Ok(()),
@@ -59,7 +59,7 @@ fn workers_scale_to_zero_and_back() {
         .await;
         plane.kubectl(&["scale", "deployment/atelier-worker", "--replicas=1"]);
         start_worker(&mut plane, (&network, 5)).await;
-        let job = client.finish(accepted.job, |_| ()).await.unwrap();
+        let job = client.follow(accepted.job, |_, _| ()).await.unwrap();
         assert_eq!(job.artifacts.len(), 1, "{job:?}");
         assert_eq!(job.model, first_job.model);
     });

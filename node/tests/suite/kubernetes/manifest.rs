@@ -29,8 +29,8 @@ fn three_pods_form_a_cluster() {
         }
 
         let client = admin_client(&studio);
-        let accepted = client.submit(&picture("a red circle", 1, 2)).await.unwrap();
-        let job = client.finish(accepted.job, |_| ()).await.unwrap();
+        let accepted = client.submit_request(&picture("a red circle", 1, 2)).await.unwrap();
+        let job = client.follow(accepted.job, |_, _| ()).await.unwrap();
         assert_eq!(job.artifacts.len(), 1, "{job:?}");
     });
 }

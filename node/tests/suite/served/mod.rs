@@ -97,7 +97,7 @@ fn llama_server() -> Option<Vec<String>> {
 }
 
 async fn image(client: &Client) -> Vec<u8> {
-    let accepted = client.submit(&picture("a red circle", 7, 4)).await.unwrap();
+    let accepted = client.submit_request(&picture("a red circle", 7, 4)).await.unwrap();
     let job = ends(client, &[accepted.job]).await.remove(0);
     client.artifact(&job.artifacts[0]).await.unwrap()
 }

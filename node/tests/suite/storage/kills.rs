@@ -73,6 +73,6 @@ async fn fifty_kills_during_upload_leave_only_backups_that_restore() {
 /// Starts the node and changes its state, so that each backup differs.
 async fn restart(cluster: &mut Cluster) -> Backups {
     cluster.start_all();
-    cluster.client().submit(&small_cat()).await.unwrap();
+    cluster.client().submit_request(&small_cat()).await.unwrap();
     Backups::of(cluster)
 }

@@ -10,7 +10,7 @@ use std::process::{Command, Output};
 use std::sync::Arc;
 
 use atelier_blobs::{self as blobs, StorageSettings};
-use atelier_client::{Client, Generated};
+use atelier_client::{Client, Image, JobInfo};
 use atelier_ports::blobs::BlobStore;
 use atelier_testing::Minio;
 
@@ -34,10 +34,8 @@ async fn names(bucket: &dyn BlobStore, directory: &str) -> Vec<String> {
 }
 
 /// Generates a small image that differs for each seed.
-async fn generate(client: &Client, seed: u64) -> Generated {
-    let mut job = small_cat();
-    job.parameters.seed = seed;
-    client.generate(&job, |_| ()).await.unwrap()
+async fn generate(client: &Client, seed: u64) -> (JobInfo, Vec<Image>) {
+    client.run(&small_cat().seed(seed), |_, _| ()).await.unwrap()
 }
 
 /// Runs `atelier backup verify` with the storage settings of node 1.

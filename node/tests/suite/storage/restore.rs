@@ -42,7 +42,7 @@ async fn an_empty_machine_restores_state_images_and_model_from_the_bucket() {
     let listed = lost.cli(&["backup", "list"]).to_string();
     assert!(listed.contains(&previous.place) && listed.contains(&newest.place), "{listed}");
     let active = lost.cli(&["model", "status"])["active"].clone();
-    let later = generate(&client, 2).await;
+    let (later, later_images) = generate(&client, 2).await;
     drop(lost);
     fs::remove_dir_all(&model).unwrap();
 
@@ -64,13 +64,13 @@ async fn an_empty_machine_restores_state_images_and_model_from_the_bucket() {
     let models = empty.await_models("the model is served", |models| is_served_by(models, 1));
     assert_eq!(models["active"], active);
     let client = empty.client();
-    for before in &generated {
-        let job = client.job(before.job.job).await.unwrap();
-        assert_eq!(job, before.job);
-        assert_eq!(client.fetch(&job).await.unwrap(), before.images);
+    for (before, images) in &generated {
+        let job = client.job_info(before.id()).await.unwrap();
+        assert_eq!(job.summary(), before.summary());
+        assert_eq!(client.fetch(&job).await.unwrap(), *images);
     }
-    assert!(client.job(later.job.job).await.is_err(), "it was submitted after the backup");
-    assert_eq!(generate(&client, 2).await.images, later.images);
+    assert!(client.job_info(later.id()).await.is_err(), "it was submitted after the backup");
+    assert_eq!(generate(&client, 2).await.1, later_images);
 
     minio.restart();
     let listed = empty.cli(&["backup", "list"]).to_string();
@@ -99,7 +99,7 @@ fn assert_fails(output: &Output, expected: &[&str]) {
 
 /// No object has the prompt or an image in plain form, and the `age` program finds both.
 async fn only_the_identity_opens_it(bucket: &dyn BlobStore, folder: &Path, identity: &str) {
-    let (prompt, file) = (small_cat().parameters.prompt, folder.join("object"));
+    let (prompt, file) = (small_cat().get_prompt().to_owned(), folder.join("object"));
     let (png, mut opened) = (b"\x89PNG\r\n".as_slice(), Vec::new());
     let has = |bytes: &[u8], part: &[u8]| bytes.windows(part.len()).any(|window| window == part);
     for name in names(bucket, "backups").await {

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use atelier_client::{ArchiveState, Author, Client, Generated, Phase};
+use atelier_client::{ArchiveState, Author, Client, JobId, Phase};
 use atelier_testing::Minio;
 use serde_json::Value;
 
@@ -20,39 +20,39 @@ async fn a_kept_result_is_served_from_the_bucket_after_its_purge() {
     let mut cluster = start_cluster(setup).await;
     let (client, bucket) = (cluster.client(), open(&minio));
     let kept = [generate(&client.with_keep(true), 0).await, generate(&client, 1).await];
-    cluster.cli(&["job", "keep", &kept[1].job.job.to_string()]);
-    let other = generate(&client, 2).await;
-    for result in &kept {
-        archived(&client, result.job.job).await;
+    cluster.cli(&["job", "keep", &kept[1].0.id().to_string()]);
+    let (other, _) = generate(&client, 2).await;
+    for (job, _) in &kept {
+        archived(&client, job.id()).await;
     }
     assert_eq!(purge(&client).await, 3);
 
     cluster.terminate_all();
     for id in cluster.ids() {
-        for result in &kept {
-            delete_files(&cluster.data_of(id), &result.job.artifacts[0].digest.to_string());
+        for (job, _) in &kept {
+            delete_files(&cluster.data_of(id), &job.artifacts[0].digest.to_string());
         }
     }
     cluster.start_all();
     for id in cluster.ids() {
         let client = cluster.client_of(id);
-        for result in &kept {
-            let job = client.job(result.job.job).await.unwrap();
-            assert_eq!(client.fetch(&job).await.unwrap(), result.images);
+        for (job, images) in &kept {
+            let job = client.job_info(job.id()).await.unwrap();
+            assert_eq!(client.fetch(&job).await.unwrap(), *images);
         }
     }
-    assert!(cluster.client().job(other.job.job).await.is_err(), "it was not kept");
+    assert!(cluster.client().job_info(other.id()).await.is_err(), "it was not kept");
 
     let objects = names(&*bucket, "results").await;
     assert_eq!(objects.len(), 4, "{objects:#?}");
     let read = async |file: &str| {
-        let job = format!("/{}-", kept[0].job.job);
+        let job = format!("/{}-", kept[0].0.id());
         let name = objects.iter().find(|it| it.contains(&job) && it.ends_with(file)).expect(file);
         bucket.get(name).await.unwrap().unwrap()
     };
-    assert_eq!(read("0.png").await, kept[0].images[0].bytes);
+    assert_eq!(read("0.png").await, kept[0].1[0].bytes);
     let document: Value = serde_json::from_slice(&read("job.json").await).unwrap();
-    assert!(document.to_string().contains(&small_cat().parameters.prompt), "{document}");
+    assert!(document.to_string().contains(small_cat().get_prompt()), "{document}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -68,7 +68,7 @@ async fn a_failing_bucket_delays_only_backups_and_archiving() {
     doctor_reports(&cluster, "archive", "access is denied");
     doctor_reports(&cluster, "backup", "access is denied");
     minio.write_credentials(Minio::SECRET);
-    archived(&client, first.job.job).await;
+    archived(&client, first).await;
     assert_eq!(purge(&client).await, 1);
 
     minio.pause();
@@ -77,7 +77,7 @@ async fn a_failing_bucket_delays_only_backups_and_archiving() {
     minio.kill();
     doctor_reports(&cluster, "archive", "does not respond");
     minio.restart();
-    archived(&client, second.job.job).await;
+    archived(&client, second).await;
     cluster.cli(&["cluster", "backup"]);
     for check in ["archive", "backup"] {
         assert_eq!(findings(&cluster, check)[0]["level"], "ok", "{check}");
@@ -85,14 +85,14 @@ async fn a_failing_bucket_delays_only_backups_and_archiving() {
 }
 
 /// Generates a kept and an ordinary result, and checks that a purge deletes only the latter.
-async fn jobs_continue(client: &Client, seed: u64) -> Generated {
-    let kept = generate(&client.with_keep(true), seed).await;
+async fn jobs_continue(client: &Client, seed: u64) -> JobId {
+    let (kept, images) = generate(&client.with_keep(true), seed).await;
     generate(client, seed + 1).await;
     assert_eq!(purge(client).await, 1);
-    let details = client.job_details(kept.job.job).await.unwrap();
-    assert_eq!(details.archive, ArchiveState::Pending);
-    assert_eq!(client.fetch(&details.job).await.unwrap(), kept.images);
-    kept
+    let job = client.job_info(kept.id()).await.unwrap();
+    assert_eq!(job.archive(), ArchiveState::Pending);
+    assert_eq!(client.fetch(&job).await.unwrap(), images);
+    kept.id()
 }
 
 async fn purge(client: &Client) -> u32 {

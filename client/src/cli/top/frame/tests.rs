@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use atelier_client::{
-    Answer, Error, JobId, JobPage, Phase, Progress, Role, Survey, TextToImage, Tried,
-};
+use atelier_client::{Answer, Error, JobId, Phase, Progress, Role, Survey, TextToImage, Tried};
 use tokio::time::Instant;
 
 use super::*;
@@ -127,14 +125,15 @@ fn reading(answers: Vec<Answer>) -> Reading {
         wall_ms: NOW_MS,
         survey: Survey { answers, members: (1..=3).map(member).collect() },
         queue: Some(queue()),
-        running: JobPage { jobs: vec![job(1, 61), job(2, 62), job(3, 63)], total: 40, next: None },
+        running: vec![job(1, 61), job(2, 62), job(3, 63)],
+        running_total: 40,
     }
 }
 
 fn snapshot(reading: &Reading) -> Snapshot<'_> {
     let told =
         [step(61, Stage::Denoise, 5), step(50, Stage::Denoise, 7), step(63, Stage::Decode, 0)];
-    let steps = reading.running.jobs.iter().map(|job| job.job).zip(told).collect();
+    let steps = reading.running.iter().map(|job| job.job).zip(told).collect();
     let between = Duration::from_secs(1);
     let rates = Rates { between, accepted: 12.0, ended: 11.5, entries: 40.25 };
     Snapshot { reading, rates: Some(rates), steps, silence: None }
@@ -164,7 +163,7 @@ fn what_is_wrong_is_said_above_what_is_left() {
         (member.leader, member.alive) = (false, member.node == 2);
     }
     reading.queue = None;
-    reading.running = JobPage { jobs: Vec::new(), total: 0, next: None };
+    (reading.running, reading.running_total) = (Vec::new(), 0);
     let mut snapshot = snapshot(&reading);
     snapshot.rates = None;
     check(&lines(&snapshot), "top-leaderless.txt");
