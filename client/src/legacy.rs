@@ -1,5 +1,7 @@
 //! What only programs written against a release use. Each call is an adapter for the current one.
 
+#![expect(clippy::disallowed_methods, reason = "adapters call each other")]
+
 use crate::{
     Accepted, Artifact, BatchOutcome, Client, Error, Event, GenerateError, Image, Job, JobDetails,
     JobId, JobInfo, JobInfoPage, JobRequest, Lora, Phase, TextToImage, Warning,

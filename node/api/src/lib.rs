@@ -27,6 +27,7 @@ pub mod image_parameters;
 pub mod input_images;
 mod inventory;
 mod jobs;
+mod legacy;
 pub mod limits;
 mod members;
 pub mod messages;
@@ -59,11 +60,11 @@ pub use jobs::{
     BETWEEN_JOBS_MS, DeletedJobs, FieldFault, GenerateRequest, Interface, JobFilter, JobWaiter,
     KeptJobs, KeyedJob, Keys, Part, RelayMeter, loras_from_json,
 };
+#[doc(hidden)]
+pub use legacy::{Lookout, TokenDoor};
 pub use members::leader::Leader;
 pub use messages::warning;
 pub use operations::{JobEvents, Listed, WatchUntil, beside};
-#[doc(hidden)]
-pub use {auth::join::JoinAuth as TokenDoor, jobs::notifier::JobNotifier as Lookout};
 
 use atelier_artifacts::Artifacts;
 use atelier_artifacts::checkpoints::Checkpoints;
@@ -226,11 +227,6 @@ impl Gateway {
     /// Returns the memory budget for responses, which all transports share.
     pub fn response_budget(&self) -> &Reading {
         &self.reading
-    }
-
-    /// Returns the jobs that clients of this node wait for.
-    pub fn awaited(&self) -> &Arc<AwaitedJobs> {
-        &self.parts.awaited
     }
 
     /// Whether the node is shutting down and accepts no new jobs.

@@ -37,18 +37,13 @@ impl Artifacts {
 
     /// Reads an image from the bucket, whether or not the cluster still has its job.
     ///
+    /// It begins with a tenant's own copy. Any tenant's copy with this digest will do, so the caller
+    /// checks the permission.
+    ///
     /// # Errors
     /// [`FetchError::NotFound`] if this node has no bucket, or the bucket's index lacks the image.
     /// [`FetchError::Archive`] if the bucket fails, or an object is missing or damaged.
-    pub async fn fetch_archived(&self, digest: Digest) -> Result<ArchivedImage, FetchError> {
-        self.fetch_archived_of(digest, None).await
-    }
-
-    /// As [`Artifacts::fetch_archived`], beginning with a tenant's own copy. Any tenant's copy with
-    /// this digest will do, so the caller checks the permission.
-    ///
-    /// # Errors
-    /// As [`Artifacts::fetch_archived`]. Only the log names objects and the storage.
+    /// Only the log names objects and the storage.
     pub async fn fetch_archived_of(
         &self,
         digest: Digest,

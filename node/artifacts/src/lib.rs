@@ -17,6 +17,7 @@ mod directory;
 mod fetch;
 mod hand_over;
 pub mod inventory;
+mod legacy;
 pub mod models;
 mod peers;
 mod repair;

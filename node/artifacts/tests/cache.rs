@@ -192,10 +192,21 @@ async fn reaching_the_limit_starts_an_eviction_that_spares_fresh_uploads() {
 async fn a_damaged_archived_image_is_never_served_and_the_error_names_no_tenant() {
     let node = Node::new();
     let digest = node.generate(1).await;
-    assert_eq!(node.artifacts.fetch_archived(digest).await, Err(FetchError::NotFound(digest)));
+    assert_eq!(
+        node.artifacts.fetch_archived_of(digest, None).await,
+        Err(FetchError::NotFound(digest))
+    );
+    node.archive(1, digest).await;
+    assert_eq!(node.artifacts.fetch_archived_of(digest, None).await.unwrap().tenant, "a");
+    node.blobs.put("results/a/1/0.png", image(2)).await.unwrap();
+    let error = node.artifacts.fetch_archived_of(digest, None).await.unwrap_err().to_string();
+    assert!(error.contains("damaged") && !error.contains("results/"), "{error}");
+}
+
+#[tokio::test]
+async fn legacy_fetch_archived_finds_the_image_of_any_tenant() {
+    let node = Node::new();
+    let digest = node.generate(1).await;
     node.archive(1, digest).await;
     assert_eq!(node.artifacts.fetch_archived(digest).await.unwrap().tenant, "a");
-    node.blobs.put("results/a/1/0.png", image(2)).await.unwrap();
-    let error = node.artifacts.fetch_archived(digest).await.unwrap_err().to_string();
-    assert!(error.contains("damaged") && !error.contains("results/"), "{error}");
 }

@@ -240,19 +240,6 @@ impl Authenticator {
         }
     }
 
-    /// Resolves once an identity loses access: by revocation, expiry, or a lower anonymous level.
-    ///
-    /// # Cancel safety
-    /// Changes nothing.
-    pub async fn until_revoked(self, identity: Identity) -> Denial {
-        loop {
-            self.0.clock.sleep(RECHECK_INTERVAL).await;
-            if let Err(denial) = self.recheck(&identity) {
-                return denial;
-            }
-        }
-    }
-
     /// Checks that an identity which was admitted still has its access.
     ///
     /// # Errors
@@ -283,8 +270,8 @@ impl Authenticator {
         identity.key().map(sign).unwrap_or_default()
     }
 
-    /// As [`Authenticator::until_revoked`], but also resolves once this node is cut off, unless the
-    /// request's rule works without a quorum.
+    /// Resolves once an identity loses access: by revocation, expiry, or a lower anonymous level.
+    /// Also resolves once this node is cut off, unless the request's rule works without a quorum.
     ///
     /// # Cancel safety
     /// Changes nothing.

@@ -15,6 +15,7 @@ mod anonymous;
 mod authenticator;
 mod credential;
 mod identity;
+mod legacy;
 mod rules;
 mod signed_url;
 

@@ -21,6 +21,7 @@ pub mod archive;
 mod bucket;
 mod directory;
 mod file;
+mod legacy;
 mod owner;
 mod restore;
 #[cfg(test)]
@@ -29,10 +30,12 @@ mod tests;
 pub use bucket::{BucketBackups, BucketError, BucketParts, Identities, Recipients, Selection};
 pub use directory::find_in;
 pub use file::Head;
+#[doc(hidden)]
+pub use legacy::Restored;
 pub use owner::{Preference, Running, condition};
 pub use restore::{
-    Backup, CACHE_FOLDER, Contents, Pictures, Restoration, RestoreError, RestoreTarget, Restored,
-    Selected, check_empty, check_whole, restore_into, restore_to,
+    Backup, CACHE_FOLDER, Contents, Pictures, Restoration, RestoreError, RestoreTarget, Selected,
+    check_empty, check_whole, restore_into, restore_to,
 };
 
 pub use atelier_ports::backups::{StoredBackup, age};

@@ -88,15 +88,6 @@ pub struct Restoration {
     pub contents: Contents,
 }
 
-/// A [`Restoration`] without the condition of the model files.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Restored {
-    /// The cluster's name with its new lineage.
-    pub cluster: String,
-    /// The condition of the images; only intact ones are restored.
-    pub pictures: Pictures,
-}
-
 /// The condition of a backup's images and model files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Contents {
@@ -325,13 +316,6 @@ impl Backup {
     /// [`RestoreError::Bucket`] and [`RestoreError::Fallback`], for a backup in a bucket.
     pub async fn check(&self) -> Result<Contents, RestoreError> {
         self.read_contents(&self.head.pictures, async |_, _| Ok(()), None).await
-    }
-
-    /// Returns the images' part of [`Backup::check`]. Where that fails, all count as missing.
-    pub async fn check_pictures(&self) -> Pictures {
-        let missing = || self.head.pictures.iter().copied().collect();
-        let unread = |_| Pictures { missing: missing(), ..Pictures::default() };
-        self.check().await.map_or_else(unread, |contents| contents.pictures)
     }
 
     async fn read_contents(

@@ -290,9 +290,18 @@ async fn pictures_that_are_damaged_and_that_are_missing_are_told_before_they_are
     let pictures = path.with_file_name("pictures");
     fs::write(pictures.join(damaged.to_string()), "tow").expect("written");
     fs::remove_file(pictures.join(missing.to_string())).expect("removed");
-    let found = Backup::open(&path, "test").expect("the rest is whole").check_pictures().await;
+    let found = Backup::open(&path, "test").expect("the rest is whole").check().await;
+    let found = found.expect("a directory is readable").pictures;
     assert_eq!(found, Pictures { whole: 1, damaged: vec![damaged], missing: vec![missing] });
     assert!(pictures.join(whole.to_string()).exists());
+}
+
+#[tokio::test]
+async fn legacy_check_pictures_counts_the_images() {
+    let world = world();
+    world.draw(1, "one").await;
+    let backup = Backup::open(&world.back_up().await.place, "test").expect("whole");
+    assert_eq!(backup.check_pictures().await, Pictures { whole: 1, ..Pictures::default() });
 }
 
 #[tokio::test(start_paused = true)]

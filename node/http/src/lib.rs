@@ -18,6 +18,7 @@ mod backups;
 mod connections;
 mod inventory;
 mod keys;
+mod legacy;
 mod models;
 mod native;
 mod openapi;
@@ -29,13 +30,13 @@ mod web_ui;
 
 pub use access::authorize_grpc;
 pub use atelier_http_compat::Inference;
-#[doc(hidden)]
-pub use atelier_http_core::HttpState as Front;
 pub use atelier_http_core::cors::AllowedOrigins;
 pub use atelier_http_core::probes::Probes;
 pub use atelier_http_core::request_budget::{Intake, Senders, arriving};
 pub use atelier_http_core::{HttpState, TrustedProxies};
 pub use connections::{Bounds, Quiet, Seat, serve};
+#[doc(hidden)]
+pub use legacy::Front;
 
 use atelier_api::limits::fair_semaphore::CALLER;
 use atelier_api::metrics::Answer;

@@ -15,10 +15,11 @@
 #![forbid(unsafe_code)]
 
 pub mod config;
+mod legacy;
 pub mod peer;
-mod reexports;
 
-pub use reexports::*;
+#[doc(hidden)]
+pub use legacy::*;
 
 /// Whether bugs are planted in this build; the daemon refuses to be built with them.
 pub const MUTANTS: bool = atelier_state::mutants::ARE_IN;

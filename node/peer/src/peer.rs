@@ -39,13 +39,16 @@ mod succession;
 mod upstream;
 mod votes;
 
-pub use atelier_net::grpc_server::grpc_server;
+#[doc(hidden)]
+pub use crate::legacy::in_peer::grpc_server;
 pub use bootstrap::OriginError;
 pub use environment::{Instruments, Outside};
 pub use ephemeral::claim_directory;
 pub use liveness_probe::{Others, majority_beside, others_of_survivor, running_cluster};
 pub use overrides::Overrides;
-pub use restore::{replace_keys, restore, restore_all};
+#[doc(hidden)]
+pub use restore::restore;
+pub use restore::{replace_keys, restore_all};
 pub use run::{Place, RunError, Signals, run};
 pub use serve::Listeners;
 

@@ -7,8 +7,9 @@ use crate::{embed, escaped, label};
 use atelier_proto::client::v1 as wire;
 use serde_json::{Map, Value, json};
 
-/// The default sampler.
-pub const SAMPLER: &str = "Euler";
+#[doc(hidden)]
+pub use crate::legacy::SAMPLER;
+
 /// The strength of a job that sets none.
 pub const STRENGTH_DEFAULT: f64 = 0.6;
 /// A last line with fewer pairs belongs to the prompt.

@@ -1,5 +1,8 @@
 //! What only programs that were written against a release use.
 
+/// The label of the default sampler.
+pub const SAMPLER: &str = "Euler";
+
 /// The names of the options of 0.2.0. [`crate::options::named`] also lists later ones.
 pub const NAMES: [&str; 18] = [
     "sampler",

@@ -15,7 +15,7 @@ const CHECKPOINT_STEPS: u32 = 1;
 /// The steps of an upscale's first pass, at half the size. The second has the rest of `STEPS`.
 const FIRST_PASS_STEPS: u32 = 10;
 /// The supervisor's trace tells every step that came from an engine.
-const LOG: &str = "info,atelier_peer::supervisor=trace";
+const LOG: &str = "info,atelier_cluster::worker=trace";
 
 /// What a round does to the worker of a running job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,6 +10,7 @@ mod core_rig;
 mod features;
 mod fleet;
 mod greedy;
+mod legacy;
 mod linear;
 mod mutants;
 mod operations;

@@ -98,11 +98,6 @@ impl Gateway {
         self.parts.authenticator.check(attempt).map_err(denied)
     }
 
-    /// As [`Gateway::track_policy`], for a node whose configuration names no peers.
-    pub async fn keep_policy_current(&self) {
-        self.track_policy(&[]).await;
-    }
-
     /// Keeps the authenticator informed that this node's state is current; never returns. Until it
     /// first is, asks the members and the configured `peers` whether the cluster is closed.
     ///

@@ -70,14 +70,8 @@ impl Gateway {
         Ok(is_known())
     }
 
-    /// Whether a worker of a served model holds a lease, which shows that it is up.
-    pub fn is_serving(&self, model: &str) -> bool {
-        let state = self.view().state;
-        let mut workers = state.nodes().filter(|(_, node)| node.serves.as_deref() == Some(model));
-        workers.any(|(id, _)| state.leased_count_of(id) > 0)
-    }
-
-    /// As [`Gateway::is_serving`], without the workers that were declined for a request.
+    /// Whether a worker of a served model holds a lease, which shows that it is up. Workers that
+    /// were declined for the request do not count.
     pub fn is_serving_for(&self, model: &str, job: JobId) -> bool {
         let state = self.view().state;
         let mut workers = state.nodes_of(Some(model));

@@ -76,7 +76,9 @@ async fn a_cut_off_node_of_a_closed_cluster_serves_only_status() {
 #[tokio::test(start_paused = true)]
 async fn closing_and_expiry_end_requests_within_a_second() {
     let (log, node) = node(None);
-    let ended = |identity| timeout(Duration::from_secs(1), node.clone().until_revoked(identity));
+    let rule = Rule::of_rpc(QUEUE).expect("a row");
+    let ended =
+        |identity| timeout(Duration::from_secs(1), node.clone().until_denied(identity, rule));
     let admin = first_admin(fingerprint(1));
     change(&log, AuthChange::Create(admin.clone()));
     let anonymous = Identity::Anonymous(Some(Role::Admin));
@@ -139,4 +141,15 @@ async fn an_expired_key_is_refused() {
     }
     assert!(check(&node, QUEUE, Some(1)).is_ok());
     assert_eq!(check(&node, QUEUE, Some(2)), Err(Denial::ExpiredKey));
+}
+
+#[tokio::test(start_paused = true)]
+async fn legacy_until_revoked_reports_an_expired_key() {
+    let (log, node) = node(None);
+    let admin = first_admin(fingerprint(1));
+    change(&log, AuthChange::Create(admin.clone()));
+    let valid = node.clone().until_revoked(Identity::Key(Arc::new(admin.clone())));
+    assert!(timeout(Duration::from_secs(600), valid).await.is_err());
+    let expired = Identity::Key(Arc::new(ApiKey { expires_ms: 1, ..admin }));
+    assert_eq!(node.until_revoked(expired).await, Denial::ExpiredKey);
 }

@@ -1,6 +1,5 @@
 //! What a simulated world replaces in a node besides its ports.
 
-use super::{Listeners, Outside, Peer, StartError};
 use crate::config::Config;
 use atelier_artifacts::ArtifactSettings;
 use atelier_ports::Line;
@@ -29,21 +28,5 @@ impl Overrides {
             collect_every: self.collect_every.unwrap_or(defaults.collect_every),
             ..defaults
         }
-    }
-}
-
-impl Peer {
-    /// As [`Peer::start`]. Requests to `engine.upstream` go over `line`, if there is one.
-    ///
-    /// # Errors
-    /// As [`Peer::start`].
-    pub async fn start_with_upstream(
-        config: &Config,
-        outside: Outside,
-        listeners: Option<Listeners>,
-        line: Option<Line>,
-    ) -> Result<Peer, StartError> {
-        let overrides = Overrides { upstream: line, ..Overrides::default() };
-        Peer::start_with(config, outside, listeners, overrides).await
     }
 }

@@ -1,11 +1,13 @@
 //! Restores a backup into the data directory that a configuration names.
 
 use crate::config::Config;
-use atelier_backup::{Backup, Restoration, RestoreError, RestoreTarget, Restored, restore_to};
+use atelier_backup::{Backup, Restoration, RestoreError, RestoreTarget, restore_to};
 use atelier_ports::Entropy;
 use atelier_proto::credentials::{Fingerprint, KEY_RANDOM_BYTES, new_key};
 use atelier_state::auth::{ApiKey, Role};
 use atelier_state::{Digest, NodeId, features};
+
+pub use crate::legacy::in_peer::restore;
 
 /// Calls [`restore_to`] for the node of a configuration. Node 0 stands for the backup's own node.
 ///
@@ -45,20 +47,6 @@ pub fn replace_keys(
     let key = ApiKey { id, name, role, tenant, created_ms: now_ms, expires_ms: 0, hash };
     backup.replace_keys(key, closes)?;
     Ok(Some(secret))
-}
-
-/// Calls [`restore_all`], and reports only on the images.
-///
-/// # Errors
-/// As [`restore_to`].
-pub async fn restore(
-    backup: &Backup,
-    config: &Config,
-    now_ms: u64,
-    chance: [u8; 4],
-) -> Result<Restored, RestoreError> {
-    let Restoration { cluster, contents } = restore_all(backup, config, now_ms, chance).await?;
-    Ok(Restored { cluster, pictures: contents.pictures })
 }
 
 #[cfg(test)]
