@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
+use super::support::clock::skipping;
 use super::support::{Act, Peer, cluster, lock, quick, unavailable, wanted};
 
 const CALLERS: usize = 40;
@@ -88,7 +89,10 @@ async fn a_shared_call_without_an_answer_may_have_been_accepted() {
     peers[0].script("submit", Act::DoAndHang);
     peers[0].script("submit_batch", Act::DoAndHang);
     peers[0].script("submit_batch", Act::DoAndHang);
-    let accepted = submit_all(&client(&peers), &submissions()).await;
+    let options = Options { deadline: Duration::from_secs(120), ..quick() };
+    let wait = options.attempt_timeout;
+    let client = Client::connect([&peers[0].address], options).unwrap();
+    let accepted = skipping(wait, &peers, submit_all(&client, &submissions())).await;
     assert!(accepted.iter().all(Result::is_ok), "a repeat finds the first: {accepted:?}");
     assert_eq!(lock(&world).jobs.len(), CALLERS);
 }
@@ -123,7 +127,8 @@ async fn waits_go_on_at_another_peer_when_theirs_ends_or_falls_silent() {
         let client = client(&peers);
         let accepted = accept_all(&client).await;
         peers.iter().for_each(|peer| peer.script("await", act.clone()));
-        let ended = join_all(accepted.iter().map(|accepted| client.wait_info(accepted))).await;
+        let waits = join_all(accepted.iter().map(|accepted| client.wait_info(accepted)));
+        let ended = skipping(quick().watch_silence, &peers, waits).await;
         assert!(ended.iter().all(Result::is_ok), "{ended:?}");
         assert!(calls(&peers, "await") >= 2);
     }

@@ -3,6 +3,7 @@
 //! Peers of one [`World`] share jobs and artifacts, as a cluster does. A peer runs on a runtime of
 //! its own, so that killing it closes its connections at once.
 
+pub(crate) mod clock;
 mod accept;
 pub(crate) mod auth;
 pub(crate) mod fleet;
