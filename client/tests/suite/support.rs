@@ -3,9 +3,9 @@
 //! Peers of one [`World`] share jobs and artifacts, as a cluster does. A peer runs on a runtime of
 //! its own, so that killing it closes its connections at once.
 
-pub(crate) mod clock;
 mod accept;
 pub(crate) mod auth;
+pub(crate) mod clock;
 pub(crate) mod fleet;
 mod nobody;
 mod operate;

@@ -36,7 +36,9 @@ impl Load {
                 let mut seed = at * 1_000_000;
                 while !stop.load(Ordering::SeqCst) {
                     let begun = Instant::now();
-                    match client.submit_request(&picture(PROMPT, seed, steps)).await {
+                    // Small, since the whole backlog is generated before a test ends.
+                    let request = picture(PROMPT, seed, steps).width(64).height(64);
+                    match client.submit_request(&request).await {
                         Ok(accepted) => jobs.push(accepted.job),
                         Err(error) => failed.push(error),
                     }
