@@ -10,6 +10,7 @@
 #![forbid(unsafe_code)]
 
 pub mod gpu;
+mod legacy;
 pub mod model_files;
 pub mod port;
 pub mod process;

@@ -7,6 +7,8 @@ pub mod check;
 mod listing;
 pub mod loras;
 
+#[doc(hidden)]
+pub use crate::legacy::FILES_MAX;
 pub use atelier_state::Digest;
 pub use atelier_state::registry::{Blob, Manifest};
 pub use listing::Listing;
@@ -19,8 +21,6 @@ use std::time::{Duration, SystemTime};
 
 /// Files that a listing of a model's directory returns, without `loras/`.
 pub const DIRECTORY_FILES_MAX: usize = 4096;
-/// The former name of [`DIRECTORY_FILES_MAX`].
-pub const FILES_MAX: usize = DIRECTORY_FILES_MAX;
 /// Weights and configurations in `loras/`. Further ones are ignored, with a warning.
 pub const LORA_FILES_MAX: usize = 10_000;
 /// The digest of a file in [`ModelFiles::library`].

@@ -49,8 +49,7 @@ thread_local! {
 
 /// Runs jobs. Work beyond its capacity waits.
 ///
-/// An implementation must define [`Engine::run`] or its former name, [`Engine::draw`]: by default
-/// each calls the other. With neither, both return [`EngineError::Failed`].
+/// An implementation must define [`Engine::run`]; otherwise it returns [`EngineError::Failed`].
 pub trait Engine: Send + Sync + 'static {
     /// Runs one piece of work.
     ///
@@ -91,6 +90,7 @@ pub trait Engine: Send + Sync + 'static {
     }
 
     /// The former name of [`Engine::run`].
+    #[doc(hidden)]
     fn draw(
         &self,
         work: Work,
@@ -155,12 +155,8 @@ pub struct Vitals {
     pub celsius: Option<i32>,
 }
 
-/// The former name of [`Inputs`].
-pub use Inputs as Pictures;
-/// The former name of [`Output`].
-pub use Output as Picture;
-/// The former name of [`Work`].
-pub use Work as DrawRequest;
+#[doc(hidden)]
+pub use crate::legacy::{DrawRequest, Picture, Pictures};
 pub use atelier_proto::engine::v1::ControlNetCapacity;
 
 /// One piece of work.

@@ -9,6 +9,8 @@ mod pixel_steps;
 mod validate;
 mod with_options;
 
+#[doc(hidden)]
+pub use crate::legacy::{LORAS_LEVEL, PICTURES_LEVEL};
 pub use lora::{
     Lora, blob_from_wire, blob_to_wire, lora_files_from_wire, lora_files_to_wire, loras_of,
 };
@@ -19,7 +21,7 @@ pub use with_options::{decode_whole, encode_whole, option_values, skips_first_pa
 use crate::port::EngineInfo;
 use atelier_proto::client::v1 as wire;
 use atelier_state::limits::{NAME_BYTES_MAX, PARAMETERS_BYTES_MAX};
-use atelier_state::{Digest, features};
+use atelier_state::Digest;
 use bytes::Bytes;
 use prost::Message;
 
@@ -28,12 +30,8 @@ pub const TEXT_TO_IMAGE_KIND: &str = "text_to_image/v1";
 /// The kind of those with guidance or a picture to begin from. Another one, since an engine of an earlier version would
 /// leave both out and draw something else; it refuses a kind that it does not know.
 pub const TEXT_TO_IMAGE_2_KIND: &str = "text_to_image/v2";
-/// The feature level from which on a cluster takes the second kind.
-pub const PICTURES_LEVEL: u32 = features::INPUT_IMAGES;
 /// The kind of those with LoRAs, for the same reason.
 pub const TEXT_TO_IMAGE_3_KIND: &str = "text_to_image/v3";
-/// The feature level from which on a cluster takes the third kind.
-pub const LORAS_LEVEL: u32 = features::LORAS;
 /// The kind of jobs that name their LoRAs' files by digest.
 pub const TEXT_TO_IMAGE_4_KIND: &str = "text_to_image/v4";
 /// The kind of jobs with a sampler, a ControlNet, an upscale or another such option.
