@@ -10,17 +10,14 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use atelier_diffusion::tokenizer::Tokenizer;
 use atelier_diffusion::{
-    AnyPipeline, AnyRun, BeginError, GuidanceRequest, Image, LoadSettings, Mask, Options, Request,
-    RequestError, Source, StepError,
+    AnyPipeline, AnyRun, BeginError, LoadSettings, Options, Request, RequestError, StepError,
 };
-use atelier_peer::engine_link::serve::options::Options as OrderOptions;
-use atelier_peer::engine_link::{
-    DrawFailure, DrawOrder, DrawSource, EngineServer, OrderError, Teller, Told, Warning,
-};
-use atelier_peer::ports::engine::{
+use atelier_engine::port::{
     ControlNetCapacity, EngineInfo, EngineStep, ImageDefaults, Output, Point, Preview, StageTimes,
 };
+use atelier_engine::process::{DrawFailure, EngineServer, Order, OrderError, Teller, Told};
 use atelier_prompt::label::{STEPS_BASE, STEPS_DISTILLED};
+use atelier_state::Warning;
 use bytes::Bytes;
 
 use crate::cli::Engine;
@@ -74,22 +71,15 @@ pub(crate) fn run(arguments: &Engine, settings: &LoadSettings, frames: impl Writ
         server.has_capacity(ControlNetCapacity { available_bytes, bits_per_weight });
     }
     let mut model = Adapted::new(pipeline, info.files.directory.clone());
-    server.serve_with_causes(io::stdin(), &info, |order, options, tell| {
-        draw(&mut model, order, options, tell)
-    })?;
+    server.run(io::stdin(), &info, |order, tell| draw(&mut model, order, tell))?;
     Ok(())
 }
 
 /// Draws every image of an order that is not finished, telling each step.
-fn draw(
-    model: &mut Adapted,
-    order: &DrawOrder,
-    options: &OrderOptions,
-    tell: &mut Teller<'_>,
-) -> Result<(), OrderError> {
-    let request = request(order)?;
+fn draw(model: &mut Adapted, order: &Order, tell: &mut Teller<'_>) -> Result<(), OrderError> {
+    let request = job_options::request(order)?;
     let (begun, first) = (Instant::now(), order.resume.as_ref().map_or(0, |point| point.image));
-    let (options, controlnets) = job_options::read(options)?;
+    let (options, controlnets) = job_options::read(order)?;
     let mut reported = begun;
     let pipeline = model.with_all(order, &controlnets, &mut |_, _| {
         if reported.elapsed() >= LOADING_REPORT {
@@ -114,7 +104,7 @@ fn draw(
     }
     let mut drawing =
         Drawing { pipeline, order, request, options, warnings, is_tiled, spent, tell };
-    (first..order.images).try_for_each(|image| drawing.draw_one(image))
+    (first..order.job.images).try_for_each(|image| drawing.draw_one(image))
 }
 
 /// Returns a warning for each prompt that the model reads only in part.
@@ -146,31 +136,10 @@ fn tiling() -> Warning {
     }
 }
 
-/// The request for the first image of an order.
-fn request(order: &DrawOrder) -> Result<Request, DrawFailure> {
-    let guidance = order.guidance.as_ref().map(|guidance| GuidanceRequest {
-        scale: guidance.scale,
-        negative_prompt: guidance.negative_prompt.clone(),
-        truncation: 1.0,
-        normalization: 0.0,
-    });
-    let source = order.source.as_ref().map(source).transpose()?;
-    let plain = Request::new(&order.prompt, order.width, order.height);
-    Ok(Request { steps: order.steps, seed: order.seed, guidance, source, ..plain })
-}
-
-fn source(source: &DrawSource) -> Result<Source, DrawFailure> {
-    let read = |bytes: &Bytes| {
-        Image::from_png(bytes).map_err(|error| DrawFailure::Refused(error.to_string()))
-    };
-    let mask = source.mask.as_ref().map(read).transpose()?.as_ref().map(Mask::from_image);
-    Ok(Source { image: read(&source.image)?, strength: source.strength, mask })
-}
-
 /// An order on its way.
 struct Drawing<'a, 'b> {
     pipeline: &'a AnyPipeline,
-    order: &'a DrawOrder,
+    order: &'a Order,
     request: Request,
     options: Options,
     warnings: Vec<Warning>,
@@ -183,13 +152,14 @@ impl Drawing<'_, '_> {
     fn draw_one(&mut self, image: u32) -> Result<(), OrderError> {
         let order = self.order;
         // Image i of a job is image 0 of a job with the seed plus i, so that any one can be drawn again alone.
-        self.request.seed = order.seed.wrapping_add(u64::from(image));
+        self.request.seed = order.job.seed.wrapping_add(u64::from(image));
 
         let begun = Instant::now();
         let mut run = self.pipeline.begin_with(&self.request, &self.options).map_err(not_begun)?;
         self.spent.encode_us += micros(begun);
         if self.is_tiled {
-            tracing::warn!(order.width, order.height, "too little memory for the VAE; using tiles");
+            let (width, height) = (order.job.width, order.job.height);
+            tracing::warn!(width, height, "too little memory for the VAE; using tiles");
         }
         let mut goes_on = self.step("encode", image, (1, 1), None);
         if goes_on && self.resume(image, &mut *run) {
@@ -220,7 +190,7 @@ impl Drawing<'_, '_> {
         let picture = Output { image, media_type: MEDIA_TYPE.to_owned(), data, warnings };
         let mut goes_on = (self.tell)(Told::Picture(picture));
         let next = Point { image: image + 1, step: 0, latents: Bytes::new() };
-        if next.image == order.images {
+        if next.image == order.job.images {
             return Ok(());
         }
         if goes_on && begun.elapsed() > CHECKPOINT_WORTH {
@@ -333,6 +303,8 @@ mod tests {
     use atelier_diffusion::config::PipelineConfig;
     use atelier_diffusion::layout::Layout;
     use atelier_diffusion::{BackendChoice, MemoryPlan, Placement, Precision, Watch};
+    use atelier_engine::text_to_image::JobSpec;
+    use atelier_proto::client::v1 as wire;
 
     use super::*;
 
@@ -348,21 +320,11 @@ mod tests {
             LoadSettings { backend: BackendChoice::Cpu, text_encoder: None, memory_bytes };
         let watch = &mut Watch { progress: &mut |_| {}, bytes: None };
         let pipeline = AnyPipeline::load_with(&settings, &toy, watch).expect("the toy");
-        let order = DrawOrder {
-            work: 1,
-            prompt: "a cat".to_owned(),
-            width: size[1],
-            height: size[0],
-            steps: 1,
-            seed: 7,
-            images: 2,
-            checkpoint_steps: 1,
-            resume: None,
-            guidance: None,
-            source: None,
-            loras: Vec::new(),
-            lora_paths: Default::default(),
-        };
+        let (prompt, [height, width]) = ("a cat".to_owned(), size);
+        let job = wire::TextToImage { prompt, width, height, ..Default::default() };
+        let job = JobSpec::new(wire::TextToImage { steps: 1, seed: 7, images: 2, ..job });
+        let mut order = Order::new(1, job.expect("valid"));
+        order.checkpoint_steps = 1;
         let (mut codes, mut last) = (Vec::new(), None);
         let mut tell = |told| {
             match told {
@@ -372,8 +334,7 @@ mod tests {
             }
             true
         };
-        draw(&mut Adapted::new(pipeline, toy), &order, &OrderOptions::default(), &mut tell)
-            .expect("an image");
+        draw(&mut Adapted::new(pipeline, toy), &order, &mut tell).expect("an image");
         (codes, last)
     }
 

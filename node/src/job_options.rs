@@ -1,11 +1,13 @@
-//! Turns an order's sampler, ControlNets and upscale into the model's options.
+//! Turns a job's parameters into the model's request and options.
 
 use std::fmt::Display;
 use std::str::FromStr;
 
-use atelier_diffusion::{Control, Image, Options, Upscale};
-use atelier_peer::engine_link::DrawFailure;
-use atelier_peer::engine_link::serve::options as wire;
+use atelier_diffusion::{Control, GuidanceRequest, Image, Mask, Options, Request, Source, Upscale};
+use atelier_engine::process::{DrawFailure, Order, OrderError};
+use atelier_prompt::infotext::strength_of;
+use atelier_prompt::options::skips_first_pass;
+use atelier_proto::client::v1 as wire;
 
 /// A ControlNet's file on this node.
 #[derive(Clone, PartialEq, Eq)]
@@ -15,41 +17,61 @@ pub(crate) struct ControlNetFile {
     pub(crate) digest: String,
 }
 
+/// Returns the request for an order's first image.
+///
+/// # Errors
+/// For a missing or unreadable image.
+pub(crate) fn request(order: &Order) -> Result<Request, OrderError> {
+    let job = &order.job;
+    let guidance = job.guidance.as_ref().map(|guidance| GuidanceRequest {
+        scale: guidance.scale,
+        negative_prompt: guidance.negative_prompt.clone(),
+        truncation: 1.0,
+        normalization: 0.0,
+    });
+    let source = job.source.as_ref().map(|asked| source(asked, order)).transpose()?;
+    let plain = Request::new(&job.prompt, job.width, job.height);
+    Ok(Request { steps: job.steps, seed: job.seed, guidance, source, ..plain })
+}
+
 /// Returns the options, and the distinct files that their ControlNets index.
 ///
 /// # Errors
-/// [`DrawFailure::Refused`] for an unknown name or an unreadable image.
-pub(crate) fn read(order: &wire::Options) -> Result<(Options, Vec<ControlNetFile>), DrawFailure> {
-    let (mut options, mut files) = (Options::default(), Vec::new());
-    let sampling = order.sampling.clone().unwrap_or_default();
+/// For an unknown name, a missing file and an unreadable image.
+pub(crate) fn read(order: &Order) -> Result<(Options, Vec<ControlNetFile>), OrderError> {
+    let (job, mut options, mut files) = (&order.job, Options::default(), Vec::new());
+    let sampling = job.sampling.clone().unwrap_or_default();
     options.sampler = named(&sampling.sampler)?;
     options.scheduler = named(&sampling.scheduler)?;
     options.noise = named(&sampling.noise)?;
     options.shift = (sampling.shift != 0.0).then_some(sampling.shift as f32);
-    if let Some(asked) = &order.control {
-        let mut first = control(asked, order, &mut files);
-        first.image = control_image(asked, &order.control_image)?;
-        options.control = Some(first);
-    }
-    if let Some(asked) = &order.upscale {
-        let mut upscale = Upscale::new(asked.width, asked.height);
+    options.control = job.control.as_ref().map(|it| control(it, order, &mut files)).transpose()?;
+    if let Some(asked) = &job.upscale {
+        let (width, height) = job.output_size().map_err(refused)?;
+        let mut upscale = Upscale::new(width, height);
         (upscale.strength, upscale.steps) = (asked.strength, asked.steps);
         (upscale.sampler, upscale.scheduler) = (named(&asked.sampler)?, named(&asked.scheduler)?);
-        upscale.control = asked.control.as_ref().map(|tile| control(tile, order, &mut files));
-        upscale.skips_first_pass = order.skips_first_pass;
+        let tile = asked.control.as_ref().map(|tile| control(tile, order, &mut files));
+        (upscale.control, upscale.skips_first_pass) = (tile.transpose()?, skips_first_pass(job));
         options.upscale = Some(upscale);
     }
     Ok((options, files))
 }
 
+fn source(asked: &wire::Source, order: &Order) -> Result<Source, OrderError> {
+    let mask = (!asked.mask.is_empty()).then(|| image(order, &asked.mask)).transpose()?;
+    let mask = mask.as_ref().map(Mask::from_image);
+    Ok(Source { image: image(order, &asked.image)?, strength: strength_of(asked), mask })
+}
+
 fn control(
     asked: &wire::Control,
-    order: &wire::Options,
+    order: &Order,
     files: &mut Vec<ControlNetFile>,
-) -> Control {
+) -> Result<Control, OrderError> {
     let digest = asked.file.clone().unwrap_or_default().digest;
+    let path = order.path(&digest)?.to_owned();
     let net = files.iter().position(|file| file.digest == digest).unwrap_or_else(|| {
-        let path = order.paths.get(&digest).cloned().unwrap_or_default().into();
         files.push(ControlNetFile { name: asked.name.clone(), path, digest });
         files.len() - 1
     });
@@ -57,28 +79,32 @@ fn control(
     let mut control = Control::new(net);
     (control.scale, control.start, control.end) =
         (or_one(asked.scale), asked.start as f32, or_one(asked.end));
-    control
+    control.image = (!asked.image.is_empty()).then(|| control_image(asked, order)).transpose()?;
+    Ok(control)
 }
 
-fn control_image(asked: &wire::Control, png: &[u8]) -> Result<Option<Image>, DrawFailure> {
-    let image = match asked.preprocess.as_str() {
-        _ if png.is_empty() => return Ok(None),
-        "" => Image::from_png(png),
+fn control_image(asked: &wire::Control, order: &Order) -> Result<Image, OrderError> {
+    match asked.preprocess.as_str() {
+        "" => image(order, &asked.image),
         "canny" => {
+            let png = order.input(&asked.image)?;
             let edges = atelier_imaging::canny(png, asked.canny_low, asked.canny_high);
-            Image::from_png(&edges.map_err(refused)?)
+            Image::from_png(&edges.map_err(refused)?).map_err(refused)
         }
-        other => return Err(refused(format!("the preprocessor {other:?} is not known"))),
-    };
-    image.map(Some).map_err(refused)
+        other => Err(refused(format!("the preprocessor {other:?} is not known"))),
+    }
 }
 
-fn named<T: Default + FromStr<Err: Display>>(name: &str) -> Result<T, DrawFailure> {
+fn image(order: &Order, digest: &str) -> Result<Image, OrderError> {
+    Image::from_png(order.input(digest)?).map_err(refused)
+}
+
+fn named<T: Default + FromStr<Err: Display>>(name: &str) -> Result<T, OrderError> {
     if name.is_empty() { Ok(T::default()) } else { name.parse().map_err(refused) }
 }
 
-fn refused(error: impl Display) -> DrawFailure {
-    DrawFailure::Refused(error.to_string())
+fn refused(error: impl Display) -> OrderError {
+    DrawFailure::Refused(error.to_string()).into()
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 //!
 //! Owns which of them are on. Those of the last order stay, since jobs of one kind often follow one another.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
 use std::path::PathBuf;
@@ -11,9 +10,10 @@ use anyhow::{Context, Result, bail};
 use atelier_diffusion::{AnyPipeline, ControlNetError};
 
 use atelier_diffusion::lora::{Lora as Change, LoraError};
-use atelier_peer::engine_link::{DrawFailure, DrawOrder, OrderError};
-use atelier_peer::model_files::{Blob, Digest, FileStamp, ModelFile, ModelFiles};
-use atelier_peer::parameters::Lora;
+use atelier_engine::model_files::{Blob, FileStamp, ModelFile, ModelFiles};
+use atelier_engine::process::{DrawFailure, Order, OrderError};
+use atelier_engine::text_to_image::lora_files_from_wire;
+use atelier_proto::client::v1::Lora;
 
 use crate::job_options::ControlNetFile;
 
@@ -65,7 +65,7 @@ impl Adapted {
     /// As [`Adapted::with`], for either kind.
     pub(crate) fn with_all(
         &mut self,
-        order: &DrawOrder,
+        order: &Order,
         controlnets: &[ControlNetFile],
         progress: &mut dyn FnMut(u64, u64),
     ) -> Result<&AnyPipeline, OrderError> {
@@ -73,7 +73,7 @@ impl Adapted {
         if !self.controlnets.iter().all(|loaded| controlnets.contains(loaded)) {
             self.load(&[], progress)?;
         }
-        self.with(&order.loras, &order.lora_paths)?;
+        self.with(order)?;
         if self.controlnets != controlnets {
             self.load(controlnets, progress)?;
         }
@@ -110,18 +110,15 @@ impl Adapted {
         Ok(())
     }
 
-    /// Returns the model with these LoRAs and no others. `paths` locates their files.
+    /// Returns the model with an order's LoRAs and no others.
     ///
     /// # Errors
     /// A file is missing or damaged, or memory is short: another node may succeed. A LoRA does not
     /// fit the model.
-    fn with(
-        &mut self,
-        asked: &[Lora],
-        paths: &BTreeMap<Digest, PathBuf>,
-    ) -> Result<&AnyPipeline, OrderError> {
+    fn with(&mut self, order: &Order) -> Result<&AnyPipeline, OrderError> {
+        let asked = &order.job.loras;
         let failed = |error: anyhow::Error| OrderError::storage(format!("{error:#}"));
-        let located = asked.iter().map(|lora| self.locate(lora, paths));
+        let located = asked.iter().map(|lora| self.locate(lora, order));
         let located = located.collect::<Result<Vec<_>>>().map_err(failed)?;
         if self.on == located {
             return Ok(&self.pipeline);
@@ -141,11 +138,12 @@ impl Adapted {
         Ok(&self.pipeline)
     }
 
-    fn locate(&self, lora: &Lora, paths: &BTreeMap<Digest, PathBuf>) -> Result<Located> {
+    fn locate(&self, lora: &Lora, order: &Order) -> Result<Located> {
         let weight = lora.weight;
-        if let Some(files) = lora.files {
+        if lora.files.is_some() {
+            let files = lora_files_from_wire(lora.files.clone())?;
             let stored = |blob: Blob| -> Result<LoraFile> {
-                let path = paths.get(&blob.digest).context("a LoRA's file has no path")?.clone();
+                let path = order.path(&blob.digest.to_string())?.to_owned();
                 Ok(LoraFile { path, expected: Expected::Content(blob) })
             };
             let config = files.config.map(stored).transpose()?;

@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use atelier_diffusion::{
     AnyPipeline, LoadProgress, LoadSettings, ModelPaths, ModelSource, Watch, WeightPrecision,
 };
-use atelier_peer::engine_link::EngineServer;
+use atelier_engine::process::EngineServer;
 
 use crate::cli::Engine;
 use crate::locate;

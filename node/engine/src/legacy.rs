@@ -1,5 +1,12 @@
 //! What only programs written against a release use. Each item is re-exported at its old path.
 
+#![allow(missing_docs)]
+
+pub(crate) mod parameters;
+pub(crate) mod serve;
+#[cfg(test)]
+mod tests;
+
 pub use crate::port::{Inputs as Pictures, Output as Picture, Work as DrawRequest};
 
 use atelier_state::features;

@@ -14,15 +14,20 @@ pub mod child;
 mod convert;
 pub mod frame;
 mod keeper;
+mod order;
 mod order_error;
 mod pipes;
 pub mod pool;
+mod released_draw;
 mod resource_usage;
 pub mod serve;
 mod watchdog;
 mod work;
 
+#[doc(hidden)]
+pub use crate::legacy::serve::{DrawOrder, DrawSource};
 pub use child::{ChildEngine, ChildSettings};
+pub use order::Order;
 pub use order_error::OrderError;
 pub use pool::{Fleet, OwnCards};
-pub use serve::{DrawFailure, DrawOrder, DrawSource, EngineServer, ServeError, Teller, Told};
+pub use serve::{DrawFailure, EngineServer, ServeError, Teller, Told};

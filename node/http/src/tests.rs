@@ -32,6 +32,7 @@ use atelier_api::testing::{World, cat, step, world, world_of};
 use atelier_cluster::progress::ProgressBoard;
 use atelier_engine::port::EngineStep;
 use atelier_engine::testing::{PAPER_STEPS, PaperEngine};
+use atelier_engine::text_to_image::JobSpec;
 use atelier_ports::testing::MemoryLog;
 use atelier_ports::{Dial, Log, ProposeError};
 use atelier_proto::client::v1 as wire;
@@ -100,6 +101,10 @@ fn door_of(world: World) -> Door {
     let front = HttpState::new(gateway.clone(), probes);
     let router = router(front.clone());
     Door { log, board, leaving, gateway, front, router }
+}
+
+fn spec_of(submit: &atelier_state::Submit) -> JobSpec {
+    JobSpec::decode(&submit.kind, &submit.parameters).expect("parameters")
 }
 
 impl Door {
@@ -172,9 +177,7 @@ impl Door {
     fn images_of(&self, job: JobId) -> u32 {
         let state = self.log.view.borrow().state.clone();
         let submit = &state.job(job).expect("known").submit;
-        let asked =
-            atelier_engine::text_to_image::TextToImage::decode(&submit.kind, &submit.parameters);
-        asked.expect("parameters").images
+        spec_of(submit).images
     }
 
     /// Draws whatever comes, until it is dropped.

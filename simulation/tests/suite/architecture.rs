@@ -48,8 +48,9 @@ const EDGES: &[(&str, &str, &str)] = &[
     ),
     (
         "node",
-        "artifacts backup blobs diffusion engine imaging net peer ports prompt raft storage",
-        "client proto testing",
+        "artifacts backup blobs diffusion engine imaging net peer ports prompt proto raft state \
+         storage",
+        "client testing",
     ),
     ("client", "prompt proto", ""),
     // `clock` has unsafe code, which the simulation forbids: libraries read the system's clock without a port.

@@ -1,6 +1,6 @@
 //! Narrows a list of jobs.
 
-use atelier_engine::text_to_image::decode_whole;
+use atelier_engine::text_to_image::JobSpec;
 use atelier_proto::client::v1 as wire;
 use atelier_state::{Job, NodeId};
 
@@ -32,7 +32,7 @@ impl JobFilter {
 
     pub(crate) fn matches(&self, job: &Job) -> bool {
         let has_text = |text: &str| {
-            let parameters = decode_whole(&job.submit.kind, &job.submit.parameters);
+            let parameters = JobSpec::decode(&job.submit.kind, &job.submit.parameters);
             parameters.is_ok_and(|it| contains(&it.prompt, text))
         };
         self.tenant.as_deref().is_none_or(|tenant| *job.submit.tenant == *tenant)

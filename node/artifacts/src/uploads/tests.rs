@@ -2,12 +2,13 @@
 
 use super::*;
 use crate::{ArtifactParts, ArtifactSettings};
-use atelier_engine::text_to_image::{Source, TextToImage};
+use atelier_engine::text_to_image::JobSpec;
 use atelier_net::channel_pool::Lines;
 use atelier_net::system::TonicDial;
 use atelier_ports::blob_store::MemoryShelf;
 use atelier_ports::view::View;
 use atelier_ports::{Clock, RaftStatus};
+use atelier_proto::client::v1::{Source, TextToImage};
 use atelier_state::{
     ArtifactRef, Assign, Command, Complete, JobId, LogIndex, NodeId, RegisterNode, Reply, Submit,
 };
@@ -70,8 +71,9 @@ impl Node {
     }
 
     fn submit(&self, job: JobId, image: Digest) {
-        let source = Some(Source { image, strength: 0.5, mask: None });
+        let source = Some(Source { image: image.to_string(), strength: 0.5, mask: String::new() });
         let asked = TextToImage { prompt: "a cat".into(), source, ..Default::default() };
+        let asked = JobSpec::new(asked).expect("valid");
         let submit = Submit::new(job, asked.kind(), asked.encode());
         self.apply(&Command::Submit(Submit { tenant: "a".into(), ..submit }));
     }

@@ -1,6 +1,6 @@
 //! `job.json`: how a job's images were made, readable without Atelier.
 
-use atelier_engine::text_to_image::{TextToImage, decode_whole, option_values, skips_first_pass};
+use atelier_engine::text_to_image::{JobSpec, option_values, skips_first_pass};
 use atelier_proto::client::v1 as wire;
 use atelier_raft::codec::{decode_job, encode_job};
 use atelier_state::{Archive, Digest, Job, Warning};
@@ -26,12 +26,13 @@ pub(super) fn images(job: &Job) -> Vec<Image> {
         digest: artifact.digest,
         seed: Some(first_seed.saturating_add(at)),
     });
-    let source = parameters.and_then(|parameters| parameters.source);
-    let inputs = source.into_iter().flat_map(|it| [("input", Some(it.image)), ("mask", it.mask)]);
-    let control = whole(job).control.map(|control| ("control", control.image.parse().ok()));
-    let inputs = inputs.chain(control).filter_map(|(name, digest)| {
-        Some(Image { file: format!("{name}.png"), digest: digest?, seed: None })
-    });
+    let wire::TextToImage { source, control, .. } =
+        parameters.map(JobSpec::into_wire).unwrap_or_default();
+    let inputs = source.into_iter().flat_map(|it| [("input", it.image), ("mask", it.mask)]);
+    let inputs =
+        inputs.chain(control.map(|it| ("control", it.image))).filter_map(|(name, digest)| {
+            Some(Image { file: format!("{name}.png"), digest: digest.parse().ok()?, seed: None })
+        });
     results.chain(inputs).collect()
 }
 
@@ -61,12 +62,12 @@ pub(super) fn encode(job: &Job) -> Bytes {
     });
     if let Some(parameters) = parameters(job) {
         add_parameters(&mut document, &parameters);
+        add_options(&mut document, parameters.into_wire());
     }
-    add_options(&mut document, whole(job));
     format!("{document:#}\n").into()
 }
 
-fn add_parameters(document: &mut Value, parameters: &TextToImage) {
+fn add_parameters(document: &mut Value, parameters: &JobSpec) {
     document["prompt"] = json!(parameters.prompt);
     document["width"] = json!(parameters.width);
     document["height"] = json!(parameters.height);
@@ -80,8 +81,8 @@ fn add_parameters(document: &mut Value, parameters: &TextToImage) {
     if let Some(source) = &parameters.source {
         document["strength"] = json!(source.strength);
     }
-    let loras = parameters.to_wire().loras.into_iter().map(|lora| {
-        let digest = lora.files.and_then(|files| Some(files.weights?.digest));
+    let loras = parameters.loras.iter().map(|lora| {
+        let digest = lora.files.as_ref().and_then(|files| Some(&files.weights.as_ref()?.digest));
         json!({ "name": lora.name, "weight": lora.weight, "digest": digest })
     });
     document["loras"] = loras.collect();
@@ -110,13 +111,8 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Job> {
 }
 
 /// `None` for a kind that this version does not know.
-fn parameters(job: &Job) -> Option<TextToImage> {
-    TextToImage::decode(&job.submit.kind, &job.submit.parameters).ok()
-}
-
-/// The parameters with their options; empty for a kind that this version does not know.
-fn whole(job: &Job) -> wire::TextToImage {
-    decode_whole(&job.submit.kind, &job.submit.parameters).unwrap_or_default()
+fn parameters(job: &Job) -> Option<JobSpec> {
+    JobSpec::decode(&job.submit.kind, &job.submit.parameters).ok()
 }
 
 #[cfg(test)]

@@ -3,11 +3,12 @@
 use super::*;
 use crate::bucket::tests::Bucket;
 use atelier_artifacts::{digest_of, tenant_segment};
-use atelier_engine::text_to_image::{Source, TextToImage};
+use atelier_engine::text_to_image::JobSpec;
 use atelier_ports::Log;
 use atelier_ports::archive::{ArchiveError, ArchiveService};
 use atelier_ports::blob_store::{MemoryShelf, Shelf};
 use atelier_ports::testing::{MemoryLog, TokioClock};
+use atelier_proto::client::v1::{Source, TextToImage};
 use atelier_state::{ArtifactRef, Assign, Complete, Digest, Forget, JobId, NodeId, Reply, Submit};
 use bytes::Bytes;
 use serde_json::Value;
@@ -55,8 +56,11 @@ impl World {
     }
 
     /// Completes a kept job.
-    fn complete(&self, job: u128, tenant: &str, digest: Digest, source: Option<Source>) {
+    fn complete(&self, job: u128, tenant: &str, digest: Digest, input: Option<Digest>) {
+        let source =
+            input.map(|it| Source { image: it.to_string(), strength: 0.5, mask: "".into() });
         let asked = TextToImage { prompt: "a cat".into(), seed: 7, source, ..Default::default() };
+        let asked = JobSpec::new(asked).expect("valid");
         let job = JobId(job);
         let submit = Submit::new(job, asked.kind(), asked.encode());
         self.log.apply(&[Command::Submit(Submit { tenant: tenant.into(), keep: true, ..submit })]);
@@ -94,7 +98,7 @@ impl World {
 async fn a_kept_job_becomes_plain_files_and_is_read_back_verified() {
     let (world, job) = (world(), JobId(1));
     let (result, input) = (world.store("result").await, world.store("input").await);
-    world.complete(1, "a/b", result, Some(Source { image: input, strength: 0.5, mask: None }));
+    world.complete(1, "a/b", result, Some(input));
     assert!(world.archiver.archive_due().await);
 
     let directory = format!("{RESULTS}/a%2Fb/{job}-5");
@@ -117,8 +121,7 @@ async fn a_kept_job_becomes_plain_files_and_is_read_back_verified() {
 async fn a_late_writer_changes_no_object_and_marks_no_later_job() {
     let world = world();
     let input = world.store("input").await;
-    let source = Source { image: input, strength: 0.5, mask: None };
-    world.complete(1, "a", world.store("first").await, Some(source));
+    world.complete(1, "a", world.store("first").await, Some(input));
     let (state, status) = (world.archiver.state(), world.log.status.borrow().clone());
     world.archiver.archive_due().await;
     let name = format!("{RESULTS}/a/{}-5/job.json", JobId(1));

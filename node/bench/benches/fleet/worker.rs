@@ -4,10 +4,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use atelier_engine::port::{EngineInfo, EngineStep, ImageDefaults, Output, StageTimes};
+use atelier_engine::process::{DrawFailure, EngineServer, Order, OrderError, Teller, Told};
 use atelier_peer::config::{Config, Sources};
-use atelier_peer::engine_link::{DrawFailure, DrawOrder, EngineServer, Teller, Told};
 use atelier_peer::peer::{Instruments, Place, Signals, claim_directory, run};
-use atelier_peer::ports::engine::{EngineInfo, EngineStep, ImageDefaults, Output, StageTimes};
 use rustix::process::{Signal, set_parent_process_death_signal};
 
 /// The engine time of every job.
@@ -52,21 +52,21 @@ pub(crate) fn run_engine() {
     let info =
         EngineInfo { class, model, serves: None, images: Some(DEFAULTS), files: Arc::default() };
     // It fails only when the node was killed.
-    drop(EngineServer::new(io::stdout()).serve(io::stdin(), &info, generate));
+    drop(EngineServer::new(io::stdout()).run(io::stdin(), &info, generate));
 }
 
-fn generate(order: &DrawOrder, tell: &mut Teller<'_>) -> Result<(), DrawFailure> {
-    let (begun, steps) = (Instant::now(), order.steps);
-    for number in 0..order.images {
-        let data = image(order.seed + u64::from(number)).into();
+fn generate(order: &Order, tell: &mut Teller<'_>) -> Result<(), OrderError> {
+    let (begun, steps) = (Instant::now(), order.job.steps);
+    for number in 0..order.job.images {
+        let data = image(order.job.seed + u64::from(number)).into();
         for step in 1..=steps {
-            let due = JOB * (number * steps + step) / (order.images * steps);
+            let due = JOB * (number * steps + step) / (order.job.images * steps);
             std::thread::sleep(due.saturating_sub(begun.elapsed()));
             let spent = StageTimes { denoise_us: due.as_micros() as u64, ..StageTimes::default() };
             let stage = "denoise".to_owned();
             let step = EngineStep { stage, image: number, step, steps, spent, preview: None };
             if !tell(Told::Step(step)) {
-                return Err(DrawFailure::Stopped);
+                return Err(DrawFailure::Stopped.into());
             }
         }
         let (media_type, warnings) = ("image/png".to_owned(), Vec::new());

@@ -2,7 +2,8 @@
 
 use super::Shared;
 use atelier_engine::port::{Engine, EngineError, EngineInfo, ImageDefaults, Inputs, Work};
-use atelier_engine::text_to_image::{GUIDANCE_DEFAULT, Guidance, SIDE_MIN, TextToImage};
+use atelier_engine::text_to_image::{GUIDANCE_DEFAULT, JobSpec, SIDE_MIN};
+use atelier_proto::client::v1 as wire;
 use atelier_state::ArtifactRef;
 use atelier_state::registry::{PROBE_MEDIA_TYPE, PROBE_PROMPTS, ProbeRun};
 use std::collections::BTreeMap;
@@ -23,23 +24,23 @@ pub(super) async fn run(
     let (clock, side) =
         (&shared.parts.clock, info.image_defaults().width.clamp(SIDE_MIN, SIDE_MAX));
     let ImageDefaults { steps, guided, .. } = info.image_defaults();
-    let guidance = Guidance { scale: GUIDANCE_DEFAULT, negative_prompt: String::new() };
+    let guidance = wire::Guidance { scale: GUIDANCE_DEFAULT, negative_prompt: String::new() };
     let mut images = Vec::new();
     for (seed, prompt) in (0..).zip(PROBE_PROMPTS) {
-        let parameters = TextToImage {
+        let job = JobSpec::new(wire::TextToImage {
             prompt: prompt.to_owned(),
             width: side,
             height: side,
             seed,
-            images: 1,
             guidance: guided.then(|| guidance.clone()),
-            ..TextToImage::default()
-        };
+            ..Default::default()
+        });
+        let job = job.map_err(|faults| EngineError::Refused(format!("{faults:?}")))?;
         let request = Work {
             work: FIRST_WORK + seed,
             token: None,
-            kind: parameters.kind().to_owned(),
-            parameters: parameters.encode(),
+            kind: job.kind().to_owned(),
+            parameters: job.encode(),
             inputs: Inputs::default(),
             checkpoint_steps: 0,
             resume: None,

@@ -69,12 +69,13 @@ fn backlog_s(state: &State) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use atelier_engine::text_to_image::{TEXT_TO_IMAGE_KIND, TextToImage};
+    use atelier_engine::text_to_image::TEXT_TO_IMAGE_KIND;
     use atelier_state::usage::Consumption;
     use atelier_state::{
         ArtifactRef, Assign, Command, Complete, Digest, JobId, LogIndex, NodeId, RaiseFeatures,
         RegisterNode, Reply, SetSettings, SettingChange, SettingValue, Submit, features,
     };
+    use prost::Message;
 
     fn apply(state: &mut State, command: Command) -> Reply {
         let reply = state.apply(LogIndex(state.applied().0 + 1), &command);
@@ -83,9 +84,12 @@ mod tests {
     }
 
     fn submit(state: &mut State, jobs: std::ops::Range<u128>, steps: u32) {
-        let job = TextToImage { width: 100, height: 100, steps, images: 1, ..Default::default() };
+        let job = wire::TextToImage { width: 100, height: 100, steps, ..Default::default() };
         for id in jobs.map(JobId) {
-            apply(state, Command::Submit(Submit::new(id, TEXT_TO_IMAGE_KIND, job.encode())));
+            apply(
+                state,
+                Command::Submit(Submit::new(id, TEXT_TO_IMAGE_KIND, job.encode_to_vec().into())),
+            );
         }
     }
 

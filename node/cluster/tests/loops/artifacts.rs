@@ -8,9 +8,9 @@ use atelier_artifacts::{
     KeepError,
 };
 use atelier_cluster::liveness::LivenessTable;
-use atelier_engine::text_to_image::{Source, TextToImage};
 use atelier_ports::Log;
 use atelier_ports::blob_store::{MemoryShelf, Shelf, ShelfError};
+use atelier_proto::client::v1::{Source, TextToImage};
 use atelier_state::{
     ArtifactRef, Assign, Cancel, Command, Complete, Digest, FencingToken, JobId, NodeId,
     RegisterNode, Reply, SetNode, Submit,
@@ -303,8 +303,8 @@ async fn only_what_is_old_and_unnamed_is_collected() {
     for old in [named, unnamed, begun_from] {
         age(disk.directory.path(), old);
     }
-    let source = Source { image: begun_from, strength: 0.5, mask: None };
-    let wanted = TextToImage { source: Some(source), ..TextToImage::default() };
+    let source = Source { image: begun_from.to_string(), strength: 0.5, mask: String::new() };
+    let wanted = spec(TextToImage { source: Some(source), ..TextToImage::default() });
     let (kind, parameters) = (wanted.kind().into(), wanted.encode());
     cluster.apply(Command::Submit(Submit { kind, parameters, ..submit(2) }));
 

@@ -2,19 +2,20 @@
 //!
 //! The harness prints to standard output, so a shell hands the pipe to the child as descriptor 3.
 
-use crate::support::{eventually, info, ms};
+use crate::support::{eventually, info, ms, spec};
 use atelier_engine::port::{
     Engine, EngineCheckpoint, EngineError, EngineEvent, EngineInfo, EngineState, EngineStep,
     Inputs, Output, Point, Preview, Resume, StageTimes, Work,
 };
 use atelier_engine::process::child::ChildCommand;
 use atelier_engine::process::{
-    ChildEngine, ChildSettings, DrawFailure, DrawOrder, EngineServer, Teller, Told,
+    ChildEngine, ChildSettings, DrawFailure, EngineServer, Order, OrderError, Teller, Told,
 };
-use atelier_engine::text_to_image::{Guidance, Lora, Source, TEXT_TO_IMAGE_KIND, TextToImage};
+use atelier_engine::text_to_image::TEXT_TO_IMAGE_KIND;
+use atelier_proto::client::v1::{self as wire, TextToImage};
 use atelier_state::Digest;
-use atelier_state::registry::{Blob, LoraFiles};
 use bytes::Bytes;
+use prost::Message;
 use std::io::Write;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -54,7 +55,7 @@ fn child_process() {
         server.self_tested(ms(20));
     }
     let ready = EngineInfo { class: format!("pid {}", std::process::id()), ..info() };
-    let ended = server.serve(std::io::stdin(), &ready, |order, told| draw(order, told, &mut raw));
+    let ended = server.run(std::io::stdin(), &ready, |order, told| draw(order, told, &mut raw));
     if let Err(error) = ended {
         eprintln!("{error}");
         std::process::exit(1);
@@ -66,27 +67,24 @@ fn preview(step: u32) -> Option<Preview> {
     Preview::new(vec![step as u8; step as usize - 1].into())
 }
 
-fn repeat_until_stopped(told: &mut Teller<'_>, step: u32, steps: u32) -> Result<(), DrawFailure> {
+fn repeat_until_stopped(told: &mut Teller<'_>, step: u32, steps: u32) -> Result<(), OrderError> {
     loop {
         let (stage, spent) = ("denoise".to_owned(), StageTimes::default());
         if !told(Told::Step(EngineStep { stage, image: 0, step, steps, spent, preview: None })) {
             told(Told::Checkpoint(Point { image: 0, step, latents: vec![0; 8].into() }));
-            return Err(DrawFailure::Stopped);
+            return Err(DrawFailure::Stopped.into());
         }
         std::thread::sleep(STEP);
     }
 }
 
-fn draw(
-    order: &DrawOrder,
-    told: &mut Teller<'_>,
-    raw: &mut std::fs::File,
-) -> Result<(), DrawFailure> {
+fn draw(order: &Order, told: &mut Teller<'_>, raw: &mut std::fs::File) -> Result<(), OrderError> {
+    let job = &order.job;
     let (first, done) = order.resume.as_ref().map_or((0, 0), |point| (point.image, point.step));
-    for step in done + 1..=order.steps {
+    for step in done + 1..=job.steps {
         std::thread::sleep(STEP);
         let stage = "denoise".to_owned();
-        let (image, steps, spent) = (first, order.steps, StageTimes::default());
+        let (image, steps, spent) = (first, job.steps, StageTimes::default());
         let preview = preview(step);
         let goes_on = told(Told::Step(EngineStep { stage, image, step, steps, spent, preview }));
         let due = order.checkpoint_steps > 0 && step.is_multiple_of(order.checkpoint_steps);
@@ -94,9 +92,9 @@ fn draw(
             told(Told::Checkpoint(Point { image, step, latents: vec![step as u8; 8].into() }));
         }
         if !goes_on {
-            return Err(DrawFailure::Stopped);
+            return Err(DrawFailure::Stopped.into());
         }
-        match order.prompt.as_str() {
+        match job.prompt.as_str() {
             "crash" => {
                 eprintln!("CUDA error 700: illegal address");
                 std::process::abort();
@@ -108,9 +106,9 @@ fn draw(
                 raw.write_all(&[0, 0, 1, 0, 1]).expect("the peer reads");
                 std::process::exit(0);
             }
-            "refuse" => return Err(DrawFailure::Refused("prompt is empty".to_owned())),
-            "fail" => return Err(DrawFailure::Failed("out of memory".to_owned())),
-            "nan" => return Err(DrawFailure::Numeric("no number".to_owned())),
+            "refuse" => return Err(DrawFailure::Refused("prompt is empty".to_owned()).into()),
+            "fail" => return Err(DrawFailure::Failed("out of memory".to_owned()).into()),
+            "nan" => return Err(DrawFailure::Numeric("no number".to_owned()).into()),
             "huge" => {
                 let data = vec![0; 65 * 1024 * 1024].into();
                 told(Told::Picture(Output {
@@ -124,28 +122,31 @@ fn draw(
             _ => {}
         }
     }
-    let missing = u32::from(order.prompt == "one too few");
-    for image in first..order.images - missing {
-        let DrawOrder { prompt, width, height, steps, .. } = order;
-        let mut text =
-            format!("{prompt} {width}x{height} {steps} seed {}", order.seed + u64::from(image));
-        if let Some(guidance) = &order.guidance {
-            text += &format!(" not {} by {}", guidance.negative_prompt, guidance.scale);
-        }
-        if let Some(source) = &order.source {
-            let mask = source.mask.as_deref();
-            text += &format!(" from {:?} {mask:?} by {}", &source.image[..], source.strength);
-        }
-        for lora in &order.loras {
-            text += &format!(" with {} by {}", lora.name, lora.weight);
-            if let Some(files) = lora.files {
-                text += &format!(" at {}", order.lora_paths[&files.weights.digest].display());
-            }
-        }
-        let (media_type, data) = ("image/png".to_owned(), text.into_bytes().into());
+    let missing = u32::from(job.prompt == "one too few");
+    for image in first..job.images - missing {
+        let (media_type, data) = ("image/png".to_owned(), describe(order, image)?.into());
         told(Told::Picture(Output { image, media_type, data, warnings: Vec::new() }));
     }
     Ok(())
+}
+
+fn describe(order: &Order, image: u32) -> Result<String, OrderError> {
+    let TextToImage { prompt, width, height, steps, seed, .. } = &*order.job;
+    let mut text = format!("{prompt} {width}x{height} {steps} seed {}", seed + u64::from(image));
+    if let Some(guidance) = &order.job.guidance {
+        text += &format!(" not {} by {}", guidance.negative_prompt, guidance.scale);
+    }
+    if let Some(source) = &order.job.source {
+        let (image, mask) = (order.input(&source.image)?, order.input(&source.mask)?);
+        text += &format!(" from {:?} {:?} by {}", &image[..], &mask[..], source.strength);
+    }
+    for lora in &order.job.loras {
+        let weights = lora.files.clone().and_then(|files| files.weights).unwrap_or_default();
+        let path = order.path(&weights.digest)?.display();
+        text += &format!(" with {} by {} at {path}", lora.name, lora.weight);
+    }
+    text.extend(order.job.sampling.as_ref().map(|it| format!(" shift {}", it.shift)));
+    Ok(text)
 }
 
 // ------------------------------------------------------------------------------------- in the peer
@@ -212,7 +213,7 @@ fn request(prompt: &str, steps: u32, images: u32) -> Work {
         work: WORKS.fetch_add(1, std::sync::atomic::Ordering::SeqCst),
         token: None,
         kind: TEXT_TO_IMAGE_KIND.to_owned(),
-        parameters: parameters.encode(),
+        parameters: spec(parameters).encode(),
         inputs: Inputs::default(),
         lora_paths: Default::default(),
         checkpoint_steps: 0,
@@ -263,19 +264,26 @@ async fn pictures_and_steps_come_from_the_child() {
 async fn everything_that_a_job_asks_for_reaches_the_child() {
     let link = link("draws");
     let (cat, mask) = (Digest([1; 32]), Digest([2; 32]));
-    let files = LoraFiles { weights: Blob { digest: Digest([3; 32]), bytes: 9 }, config: None };
-    let asked = TextToImage {
+    let weights = Digest([3; 32]);
+    let blob = Some(wire::Blob { digest: weights.to_string(), bytes: 9 });
+    let files = Some(wire::LoraFiles { weights: blob, config: None });
+    let asked = spec(TextToImage {
         prompt: "a dog".to_owned(),
         steps: 1,
-        guidance: Some(Guidance { scale: 2.5, negative_prompt: "a cat".to_owned() }),
-        source: Some(Source { image: cat, strength: 0.0, mask: Some(mask) }),
-        loras: vec![Lora { name: "ink".to_owned(), weight: 0.8, files: Some(files) }],
+        guidance: Some(wire::Guidance { scale: 2.5, negative_prompt: "a cat".to_owned() }),
+        source: Some(wire::Source {
+            image: cat.to_string(),
+            strength: 0.5,
+            mask: mask.to_string(),
+        }),
+        loras: vec![wire::Lora { name: "ink".to_owned(), weight: 0.8, files }],
+        sampling: Some(wire::Sampling { shift: 3.0, ..Default::default() }),
         ..TextToImage::default()
-    };
+    });
     let (kind, parameters) = (asked.kind().to_owned(), asked.encode());
     let pictures =
         Inputs([(cat, Bytes::from_static(&[7])), (mask, Bytes::from_static(&[8]))].into());
-    let lora_paths = [(files.weights.digest, "/ink".into())].into();
+    let lora_paths = [(weights, "/ink".into())].into();
     let wanted = Work { kind, parameters, inputs: pictures, lora_paths, ..request("", 1, 1) };
     let draw = async |wanted: Work| {
         let (events, _told) = mpsc::channel(64);
@@ -283,7 +291,7 @@ async fn everything_that_a_job_asks_for_reaches_the_child() {
     };
     let drawn = draw(wanted.clone()).await.unwrap().remove(0).data;
     let expected =
-        "a dog 64x64 1 seed 0 not a cat by 2.5 from [7] Some([8]) by 0.6 with ink by 0.8 at /ink";
+        "a dog 64x64 1 seed 0 not a cat by 2.5 from [7] [8] by 0.5 with ink by 0.8 at /ink shift 3";
     assert_eq!(drawn, expected);
     let pathless = draw(Work { lora_paths: Default::default(), ..wanted.clone() }).await;
     assert!(matches!(pathless, Err(EngineError::Failed(_))), "{pathless:?}");
@@ -431,7 +439,7 @@ async fn refusals_and_failures_leave_the_child_alive() {
     // What the parameters themselves forbid never reaches the child.
     let wide = TextToImage { width: 1000, ..TextToImage::default() };
     let (events, _told) = mpsc::channel(64);
-    let request = Work { parameters: wide.encode(), ..request("", 1, 1) };
+    let request = Work { parameters: wide.encode_to_vec().into(), ..request("", 1, 1) };
     let wide = link.engine.run(request.clone(), events.clone(), CancellationToken::new()).await;
     assert_eq!(wide, refused("width 1000 is not a multiple of 16 from 64 to 2048; use 1008"));
     let speech = Work { kind: "speech/v1".to_owned(), ..request };
@@ -559,6 +567,13 @@ async fn an_error_printed_after_the_pipe_closed_is_the_reason() {
     assert!(reason.ends_with("error: no weights (exit status: 1)"), "{reason}");
     let reason = unfit_reason(shell("kill -9 $$")).await;
     assert!(reason.ends_with("possibly for lack of memory"), "{reason}");
+}
+
+#[tokio::test]
+async fn an_engine_that_would_ignore_the_job_is_unfit() {
+    // A frame of two bytes: `Ready` with no field set.
+    let reason = unfit_reason(shell(r"printf '\0\0\0\2\22\0'; read line")).await;
+    assert!(reason.contains("older than this node"), "{reason}");
 }
 
 fn shell(script: &'static str) -> ChildCommand {

@@ -6,7 +6,7 @@ use atelier_engine::port::{
     Engine, EngineCheckpoint, EngineError, EngineEvent, EngineInfo, EngineState, EngineStep,
     ImageDefaults, Output, Point, StageTimes, Work,
 };
-use atelier_engine::text_to_image::TextToImage;
+use atelier_engine::text_to_image::JobSpec;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -84,7 +84,7 @@ impl FakeEngine {
         else {
             panic!("a test draws with an engine that is ready");
         };
-        let asked = TextToImage::decode(&request.kind, &request.parameters).expect("whole");
+        let asked = JobSpec::decode(&request.kind, &request.parameters).expect("whole");
         let resume = request.resume.filter(|resume| resume.class == class);
         let (first, done) = resume.map_or((0, 0), |resume| {
             let Point { image, step, latents } = resume.point;

@@ -4,9 +4,9 @@ use crate::support::*;
 use atelier_artifacts::checkpoints::{Checkpoint, order_digest};
 use atelier_cluster::liveness::LivenessTable;
 use atelier_engine::port::{EngineError, Point};
-use atelier_engine::text_to_image::TextToImage;
 use atelier_ports::Purpose;
 use atelier_ports::blob_store::MemoryShelf;
+use atelier_proto::client::v1::TextToImage;
 use atelier_proto::peer::v1 as pb;
 use atelier_state::{
     Author, Cancel, Command, Digest, FencingToken, JobId, NodeId, RemoveNode, Submit,
@@ -37,7 +37,7 @@ async fn peers(count: u64) -> (Arc<PerfectCluster>, Vec<Arc<TestPeer>>) {
 
 fn of_images(images: u32) -> Submit {
     let parameters = TextToImage { prompt: "a cat".to_owned(), images, ..TextToImage::default() };
-    Submit { parameters: parameters.encode(), ..submit(1) }
+    Submit { parameters: spec(parameters).encode(), ..submit(1) }
 }
 
 fn checkpoint(job: u128, token: u64, step: u32) -> Checkpoint {
@@ -257,7 +257,7 @@ async fn resumed_job_has_the_engine_warnings_once_from_their_level_on() {
         let engine = FakeEngine::failing([EngineError::Crashed("fault".to_owned())]);
         let _worker = peer.work_as(Some(engine.clone()), |settings| settings.checkpoint_steps = 1);
         let asked = TextToImage { prompt: LONG_PROMPT.to_owned(), images: 2, ..Default::default() };
-        cluster.apply(Command::Submit(Submit { parameters: asked.encode(), ..submit(1) }));
+        cluster.apply(Command::Submit(Submit { parameters: spec(asked).encode(), ..submit(1) }));
         let job = cluster.phase(JOB, "succeeded").await;
         assert_eq!(engine.first_steps(), [(0, 1), (0, 2)]);
         let expected = Vec::from_iter((level == features::WARNINGS).then(truncated));

@@ -11,7 +11,7 @@ use atelier_cluster::proposer::{Proposer, ProposerParts, ProposerSettings};
 use atelier_cluster::traces::Tracer;
 use atelier_cluster::worker::{Supervisor, SupervisorParts, SupervisorSettings};
 use atelier_engine::port::Engine;
-use atelier_engine::text_to_image::{TEXT_TO_IMAGE_KIND, TextToImage};
+use atelier_engine::text_to_image::{JobSpec, TEXT_TO_IMAGE_KIND};
 use atelier_net::channel_pool::Lines;
 use atelier_ports::blob_store::{MemoryShelf, Shelf};
 use atelier_ports::members::{Members, MembersError};
@@ -19,6 +19,7 @@ use atelier_ports::view::View;
 use atelier_ports::{
     Clock, Dial, DialError, Entropy, Line, Log, ProposeError, Proposed, Purpose, RaftStatus,
 };
+use atelier_proto::client::v1::TextToImage;
 use atelier_state::{Command, Job, JobId, LogIndex, NodeId, Phase, Reply, State, Submit, audit};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -335,9 +336,13 @@ pub fn submit(job: u128) -> Submit {
         ..Submit::new(
             JobId(job),
             TEXT_TO_IMAGE_KIND,
-            TextToImage { prompt, ..TextToImage::default() }.encode(),
+            spec(TextToImage { prompt, ..TextToImage::default() }).encode(),
         )
     }
+}
+
+pub fn spec(parameters: TextToImage) -> JobSpec {
+    JobSpec::new(parameters).expect("valid")
 }
 
 pub fn picture_of(submit: &Submit) -> Bytes {

@@ -254,6 +254,11 @@ impl Keeper {
                 Reply::Loading(wire::Loading { bytes, bytes_total: total }) => {
                     self.report_loading(EngineState::Loading { bytes, total });
                 }
+                Reply::Ready(ready) if !ready.reads_job => {
+                    let cause = "the engine's program is older than this node, and cannot read its \
+                                 jobs; restart the node so that both have the same version";
+                    return Err(Crash::new(cause.to_owned()));
+                }
                 Reply::Ready(ready) => {
                     let self_test = Duration::from_micros(ready.self_test_us);
                     self.capacity.send_replace(ready.controlnet_capacity);

@@ -3,20 +3,20 @@
 //! Owns the loop of the engine's process. It must not know how a picture is drawn. A second thread
 //! reads the requests, so that Stop and the end of the peer are seen while a picture is drawn.
 
-use super::convert::{loras_from_wire, ready_to_wire};
+#[doc(hidden)]
+pub use crate::legacy::serve::{DrawOrder, DrawSource, options};
+
+use super::convert::ready_to_wire;
 use super::frame::{FrameError, read_frame, write_frame};
+use super::order::Order;
 use super::order_error::OrderError;
 use crate::port::{ControlNetCapacity, EngineInfo, EngineStep, Output, Point, Preview, StageTimes};
-use crate::text_to_image::{Guidance, Lora};
 use atelier_proto::engine::v1::{
     self as wire, EngineReply, EngineRequest, engine_reply::Reply, engine_request::Request,
 };
-use atelier_state::{Digest, Warning};
-use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
+use atelier_state::Warning;
+use std::collections::BTreeSet;
 use std::io::{Read, Write};
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::Duration;
 
@@ -25,63 +25,6 @@ const WORKS_WAITING_MAX: usize = 1;
 /// Orders that end in [`DrawFailure::Numeric`] with none drawn between them; the last one ends the engine. One alone may
 /// be the order's fault, and loading takes long.
 const NUMERIC_FAILURES_MAX: u32 = 3;
-
-/// The sampler, ControlNets and upscale of an order, and the messages within them.
-pub mod options {
-    pub use atelier_proto::client::v1::{Control, Sampling, Upscale};
-    pub use atelier_proto::engine::v1::Options;
-}
-
-/// What is to be drawn; sizes and steps are never 0.
-#[derive(Clone, Debug, PartialEq)]
-pub struct DrawOrder {
-    /// The peer's name for it.
-    pub work: u64,
-    /// What to draw.
-    pub prompt: String,
-    /// Pixels.
-    pub width: u32,
-    /// Pixels.
-    pub height: u32,
-    /// Forwards of the transformer.
-    pub steps: u32,
-    /// Of image 0; image i is drawn from seed + i.
-    pub seed: u64,
-    /// How many.
-    pub images: u32,
-    /// Steps between checkpoints; 0: after each step that costs more than a quarter of a second.
-    pub checkpoint_steps: u32,
-    /// Where to go on; earlier images are neither drawn nor told.
-    pub resume: Option<Point>,
-    /// None: as Turbo is drawn.
-    pub guidance: Option<Guidance>,
-    /// None: from noise alone.
-    pub source: Option<DrawSource>,
-    /// What changes the model for this order alone.
-    pub loras: Vec<Lora>,
-    /// Where each file of the LoRAs is.
-    pub lora_paths: BTreeMap<Digest, PathBuf>,
-}
-
-/// A picture to begin from.
-#[derive(Clone, PartialEq)]
-pub struct DrawSource {
-    /// PNG of the size that is drawn.
-    pub image: Bytes,
-    /// How much is drawn anew, 0.001 to 1.
-    pub strength: f64,
-    /// PNG of the same size: what is light is drawn anew; none: all is.
-    pub mask: Option<Bytes>,
-}
-
-impl fmt::Debug for DrawSource {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Pixels do not belong into logs.
-        let DrawSource { image, strength, mask } = self;
-        let mask = mask.as_ref().map(Bytes::len);
-        write!(f, "image of {} bytes, mask of {mask:?}, strength {strength}", image.len())
-    }
-}
 
 /// What is told while an order is drawn.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -163,44 +106,6 @@ impl<W: Write> EngineServer<W> {
         self.capacity = Some(capacity);
     }
 
-    /// As [`EngineServer::serve_with_options`], for an engine without options: it refuses an order
-    /// that has any.
-    ///
-    /// # Errors
-    /// As [`ServeError`] tells; end the process then.
-    pub fn serve<R, D>(self, requests: R, ready: &EngineInfo, mut draw: D) -> Result<(), ServeError>
-    where
-        R: Read + Send + 'static,
-        D: FnMut(&DrawOrder, &mut Teller<'_>) -> Result<(), DrawFailure>,
-    {
-        self.serve_with_options(requests, ready, |order, options, tell| {
-            if *options != wire::Options::default() {
-                let reason = "this engine has no samplers, ControlNets or upscaling";
-                return Err(DrawFailure::Refused(reason.to_owned()));
-            }
-            draw(order, tell)
-        })
-    }
-
-    /// As [`EngineServer::serve_with_causes`], for an engine that names no causes.
-    ///
-    /// # Errors
-    /// As [`ServeError`] tells; end the process then.
-    pub fn serve_with_options<R, D>(
-        self,
-        requests: R,
-        ready: &EngineInfo,
-        mut draw: D,
-    ) -> Result<(), ServeError>
-    where
-        R: Read + Send + 'static,
-        D: FnMut(&DrawOrder, &wire::Options, &mut Teller<'_>) -> Result<(), DrawFailure>,
-    {
-        self.serve_with_causes(requests, ready, |order, options, tell| {
-            Ok(draw(order, options, tell)?)
-        })
-    }
-
     /// Announces itself, then generates what is requested until the node closes the pipe.
     ///
     /// `draw` reports each step and each image to its last argument, and stops when that returns
@@ -208,7 +113,7 @@ impl<W: Write> EngineServer<W> {
     ///
     /// # Errors
     /// As [`ServeError`] tells; end the process then.
-    pub fn serve_with_causes<R, D>(
+    pub fn run<R, D>(
         mut self,
         requests: R,
         ready: &EngineInfo,
@@ -216,7 +121,7 @@ impl<W: Write> EngineServer<W> {
     ) -> Result<(), ServeError>
     where
         R: Read + Send + 'static,
-        D: FnMut(&DrawOrder, &wire::Options, &mut Teller<'_>) -> Result<(), OrderError>,
+        D: FnMut(&Order, &mut Teller<'_>) -> Result<(), OrderError>,
     {
         let ready = ready_to_wire(ready, self.self_test);
         let ready = wire::Ready { controlnet_capacity: self.capacity, ..ready };
@@ -230,20 +135,23 @@ impl<W: Write> EngineServer<W> {
         });
         let mut numeric_failures = 0;
         for asked in waiting {
-            let (order, options) = match asked.map_err(ServeError::Requests)? {
-                Asked::Draw(order) => *order,
+            let request = match asked.map_err(ServeError::Requests)? {
+                Asked::Draw(request) => *request,
                 Asked::Ping => {
                     answer(&mut self.answers, Reply::Pong(wire::Pong {}))?;
                     continue;
                 }
             };
-            let result =
-                self.draw_one(&order, &halt, &mut |order: &DrawOrder, tell: &mut Teller<'_>| {
-                    draw(order, &options, tell)
-                })?;
-            halt.forget(order.work);
-            // A client chooses the weights of LoRAs and ControlNets, and must not restart the engine.
-            let is_plain = order.loras.is_empty() && options.paths.is_empty();
+            let work = request.work;
+            let (result, is_plain) = match Order::from_wire(request) {
+                // A client chooses LoRAs and ControlNets, and must not restart the engine.
+                Ok(order) => (
+                    self.draw_one(&order, &halt, &mut draw)?,
+                    order.job.loras.is_empty() && order.paths.is_empty(),
+                ),
+                Err(error) => (Err(error), false),
+            };
+            halt.forget(work);
             match &result {
                 Ok(()) => numeric_failures = 0,
                 Err(OrderError { failure: DrawFailure::Numeric(error), .. }) if is_plain => {
@@ -255,23 +163,20 @@ impl<W: Write> EngineServer<W> {
                 }
                 Err(_) => {}
             }
-            let done = Reply::Done(wire::Done { work: order.work });
-            answer(
-                &mut self.answers,
-                result.map_or_else(|it| it.into_wire(order.work), |()| done),
-            )?;
+            let done = Reply::Done(wire::Done { work });
+            answer(&mut self.answers, result.map_or_else(|it| it.into_wire(work), |()| done))?;
         }
         Ok(())
     }
 
     fn draw_one<D>(
         &mut self,
-        order: &DrawOrder,
+        order: &Order,
         halt: &Halt,
         draw: &mut D,
     ) -> Result<Result<(), OrderError>, FrameError>
     where
-        D: FnMut(&DrawOrder, &mut Teller<'_>) -> Result<(), OrderError>,
+        D: FnMut(&Order, &mut Teller<'_>) -> Result<(), OrderError>,
     {
         if halt.holds(order.work) {
             return Ok(Err(DrawFailure::Stopped.into()));
@@ -296,7 +201,7 @@ impl<W: Write> EngineServer<W> {
 
 /// What the thread that draws is asked for.
 enum Asked {
-    Draw(Box<(DrawOrder, wire::Options)>),
+    Draw(Box<wire::Draw>),
     /// A sign of life: it would not come from a thread that hangs.
     Ping,
 }
@@ -350,9 +255,8 @@ fn read_requests(
 ) {
     loop {
         let sent = match read_frame::<EngineRequest>(&mut requests) {
-            Ok(Some(EngineRequest { request: Some(Request::Draw(mut draw)) })) => {
-                let options = draw.options.take().unwrap_or_default();
-                orders.send(Ok(Asked::Draw(Box::new((order_from_wire(draw), options)))))
+            Ok(Some(EngineRequest { request: Some(Request::Draw(draw)) })) => {
+                orders.send(Ok(Asked::Draw(Box::new(draw))))
             }
             Ok(Some(EngineRequest { request: Some(Request::Ping(_)) })) => {
                 orders.send(Ok(Asked::Ping))
@@ -409,36 +313,5 @@ fn told_to_wire(work: u64, told: Told) -> Reply {
             let warnings = warnings.into_iter().map(encode).collect();
             Reply::Picture(wire::Picture { work, image, media_type, data, warnings })
         }
-    }
-}
-
-fn order_from_wire(draw: wire::Draw) -> DrawOrder {
-    let wire::Draw { work, prompt, width, height, steps, seed, images, checkpoint_steps, .. } =
-        draw;
-    let resume = draw.resume;
-    let resume = resume.map(|wire::Point { image, step, latents }| Point { image, step, latents });
-    let guidance = draw
-        .guidance
-        .map(|wire::Guidance { scale, negative_prompt }| Guidance { scale, negative_prompt });
-    let source = draw.source.map(|wire::Source { image, strength, mask }| DrawSource {
-        image,
-        strength,
-        mask: (!mask.is_empty()).then_some(mask),
-    });
-    let (loras, lora_paths) = loras_from_wire(draw.loras);
-    DrawOrder {
-        work,
-        prompt,
-        width,
-        height,
-        steps,
-        seed,
-        images,
-        checkpoint_steps,
-        resume,
-        guidance,
-        source,
-        loras,
-        lora_paths,
     }
 }

@@ -1,17 +1,15 @@
 //! Carries one request through a ready engine process, and checks the order of its replies.
 
 use super::child::ChildSettings;
-use super::convert::{lora_to_wire, options_to_wire};
-use super::order_error;
 use super::pipes::{Crash, Process};
 use super::watchdog::Patience;
+use super::{order, order_error};
 use crate::port::{
-    EngineCheckpoint, EngineError, EngineEvent, EngineInfo, EngineStep, Inputs, Output, Point,
-    Preview, Resume, StageTimes, Work, WorkError,
+    EngineCheckpoint, EngineError, EngineEvent, EngineInfo, EngineStep, Output, Point, Preview,
+    Resume, StageTimes, Work, WorkError,
 };
-use crate::text_to_image::{Guidance, ParametersError, Source, TextToImage, decode_whole};
-use atelier_prompt::options::output_size;
-use atelier_proto::client::v1 as client;
+use crate::text_to_image::{JobSpec, ParametersError, check_limits};
+use atelier_prompt::options;
 use atelier_proto::engine::v1::{
     self as wire, EngineRequest, engine_reply::Reply, engine_request::Request,
 };
@@ -29,10 +27,8 @@ pub(super) type Answer = oneshot::Sender<Result<Vec<Output>, WorkError>>;
 #[derive(Debug)]
 pub(super) struct Queued {
     work: u64,
-    parameters: TextToImage,
-    source: Option<wire::Source>,
-    loras: Vec<wire::Lora>,
-    options: Option<wire::Options>,
+    job: JobSpec,
+    files: wire::Job,
     checkpoint_steps: u32,
     resume: Option<Resume>,
     events: mpsc::Sender<EngineEvent>,
@@ -50,19 +46,12 @@ impl Queued {
         answer: Answer,
     ) -> Result<Queued, WorkError> {
         let refuse = |error: ParametersError| EngineError::Refused(error.to_string());
-        let whole = decode_whole(&request.kind, &request.parameters).map_err(refuse)?;
-        let missing = |error: EngineError| WorkError::storage(error.to_string());
-        let options = options_to_wire(&whole, &request).map_err(missing)?;
-        let parameters = TextToImage::from_wire(whole).map_err(refuse)?;
-        parameters.validate().map_err(refuse)?;
-        let source = parameters.source.as_ref().map(|source| begin_from(source, &request.inputs));
-        let loras = parameters.loras.iter().map(|lora| lora_to_wire(lora, &request.lora_paths));
+        let job = JobSpec::decode(&request.kind, &request.parameters).map_err(refuse)?;
+        check_limits(&job).map_err(refuse)?;
         Ok(Queued {
             work: request.work,
-            source: source.transpose().map_err(missing)?,
-            loras: loras.collect::<Result<_, _>>().map_err(missing)?,
-            parameters,
-            options,
+            files: order::files_of(&job, &request)?,
+            job,
             checkpoint_steps: request.checkpoint_steps,
             resume: request.resume,
             events,
@@ -83,25 +72,26 @@ pub(super) async fn carry(
     settings: &ChildSettings,
 ) -> Result<(), (Crash, Answer)> {
     work.begun.store(true, Ordering::SeqCst);
-    let Queued { events, stop, answer, .. } = work;
-    let Queued { work, parameters, source, loras, options, checkpoint_steps, resume, .. } = work;
-    let draw = draw_request(parameters.resolve(info), source, loras, options);
-    let result = match draw {
+    let Queued { work, job, files, checkpoint_steps, resume, events, stop, answer, .. } = work;
+    let job = job.with_defaults(info.image_defaults());
+    let result = match job.output_size() {
         _ if stop.is_cancelled() => Err(EngineError::Stopped.into()),
-        Err(refused) => Err(refused.into()),
-        Ok(draw) => {
-            let resume = resume.and_then(|resume| usable(resume, info, &draw));
+        Err(error) => Err(EngineError::Refused(error.to_string()).into()),
+        Ok((width, height)) => {
+            let resume = resume.and_then(|resume| usable(resume, info, &job));
             let mut drawing = Drawing {
                 work,
                 class: info.class.clone(),
                 model: info.model.clone(),
                 next: resume.as_ref().map_or(0, |point| point.image),
-                images: draw.images,
+                images: job.images,
                 pictures: Vec::new(),
                 events,
-                patience: patience(&draw, settings, self_test),
+                patience: patience(&job, width * height, settings, self_test),
             };
-            let draw = wire::Draw { work, checkpoint_steps, resume, ..draw };
+            let (kind, parameters) = (job.kind().to_owned(), job.encode());
+            let job = Some(wire::Job { kind, parameters, ..files });
+            let draw = wire::Draw { work, job, checkpoint_steps, resume, ..Default::default() };
             let request = EngineRequest { request: Some(Request::Draw(draw)) };
             match drawing.run(process, request, &stop).await {
                 Ok(result) => result,
@@ -115,25 +105,19 @@ pub(super) async fn carry(
 }
 
 /// Returns where to go on, unless that was told of another engine or lies outside of the work.
-fn usable(resume: Resume, info: &EngineInfo, draw: &wire::Draw) -> Option<wire::Point> {
+fn usable(resume: Resume, info: &EngineInfo, job: &JobSpec) -> Option<wire::Point> {
     let Resume { class, model, point: Point { image, step, latents } } = resume;
     let ours = class == info.class && model == info.model;
-    let steps = draw.steps + upscale_of(draw).map_or(0, |upscale| upscale.steps);
-    (ours && image < draw.images && step <= steps).then_some(wire::Point { image, step, latents })
+    let steps = job.steps + job.upscale.as_ref().map_or(0, |upscale| upscale.steps);
+    (ours && image < job.images && step <= steps).then_some(wire::Point { image, step, latents })
 }
 
-fn upscale_of(draw: &wire::Draw) -> Option<&client::Upscale> {
-    draw.options.as_ref()?.upscale.as_ref()
-}
-
-/// Allows for the largest pass, and for ControlNets, which at most double a step.
-fn patience(draw: &wire::Draw, settings: &ChildSettings, self_test: Duration) -> Patience {
-    let (options, upscale) = (draw.options.as_ref(), upscale_of(draw));
-    let pixels = upscale.map_or(draw.width * draw.height, |it| it.width * it.height);
-    let is_controlled = options.is_some_and(|options| !options.paths.is_empty());
+/// Allows for the `pixels` of the largest pass, and for ControlNets, which at most double a step.
+fn patience(job: &JobSpec, pixels: u32, settings: &ChildSettings, self_test: Duration) -> Patience {
+    let is_controlled = options::controls(job).next().is_some();
     let patience = Patience::new(settings, self_test, pixels * (1 + u32::from(is_controlled)));
-    let has_two_passes = upscale.is_some() && options.is_some_and(|it| !it.skips_first_pass);
-    if has_two_passes { patience.with_second_pass_after(draw.steps) } else { patience }
+    let has_two_passes = job.upscale.is_some() && !options::skips_first_pass(job);
+    if has_two_passes { patience.with_second_pass_after(job.steps) } else { patience }
 }
 
 /// One piece of work on its way.
@@ -242,43 +226,6 @@ impl Drawing {
         self.pictures.push(Output { image, media_type, data, warnings });
         Ok(())
     }
-}
-
-/// Returns what the engine is to generate, from parameters whose defaults are filled in.
-fn draw_request(
-    parameters: TextToImage,
-    source: Option<wire::Source>,
-    loras: Vec<wire::Lora>,
-    mut options: Option<wire::Options>,
-) -> Result<wire::Draw, EngineError> {
-    let TextToImage { prompt, width, height, steps, seed, images, .. } = parameters;
-    let TextToImage { guidance, source: named, .. } = parameters;
-    let guidance = guidance
-        .map(|Guidance { scale, negative_prompt }| wire::Guidance { scale, negative_prompt });
-    // What was left open has been filled in since the bytes were found.
-    let strength = named.map_or(0.0, |source| source.strength);
-    let source = source.map(|source| wire::Source { strength, ..source });
-    if let Some(upscale) = options.as_mut().and_then(|options| options.upscale.as_mut()) {
-        let job = client::TextToImage { upscale: Some(upscale.clone()), ..Default::default() };
-        let size = output_size(&job, (width, height));
-        (upscale.width, upscale.height) =
-            size.map_err(|it| EngineError::Refused(it.to_string()))?;
-    }
-    let draw = wire::Draw { prompt, guidance, source, loras, options, ..Default::default() };
-    Ok(wire::Draw { width, height, steps, seed, images, ..draw })
-}
-
-/// The bytes of a picture to begin from.
-///
-/// # Errors
-/// [`EngineError::Failed`] where they did not come with the request.
-fn begin_from(source: &Source, pictures: &Inputs) -> Result<wire::Source, EngineError> {
-    let bytes = |digest| {
-        let missing = || EngineError::Failed(format!("the input image {digest} is missing"));
-        pictures.0.get(digest).cloned().ok_or_else(missing)
-    };
-    let mask = source.mask.as_ref().map(bytes).transpose()?.unwrap_or_default();
-    Ok(wire::Source { image: bytes(&source.image)?, strength: source.strength, mask })
 }
 
 fn step_from_wire(step: wire::Step) -> EngineStep {

@@ -1,6 +1,6 @@
 //! The size of a job, for usage totals and for the scaling signal.
 
-use super::decode_whole;
+use super::JobSpec;
 use crate::port::ImageDefaults;
 use atelier_prompt::options;
 
@@ -8,16 +8,16 @@ use atelier_prompt::options;
 ///
 /// The steps are the job's own, also where an input image or a checkpoint skips some.
 pub fn pixel_steps(kind: &str, parameters: &[u8], defaults: ImageDefaults) -> u64 {
-    let Ok(job) = decode_whole(kind, parameters) else { return 0 };
-    let or = |value, default| if value == 0 { default } else { value };
-    let size = (or(job.width, defaults.width), or(job.height, defaults.height));
+    let Ok(job) = JobSpec::decode(kind, parameters) else { return 0 };
+    let job = job.with_defaults(defaults);
+    let size = (job.width, job.height);
     let pass = |(width, height): (u32, u32), steps: u32| {
         (u64::from(width) * u64::from(height)).saturating_mul(steps.into())
     };
-    let steps = if options::skips_first_pass(&job) { 0 } else { or(job.steps, defaults.steps) };
+    let steps = if options::skips_first_pass(&job) { 0 } else { job.steps };
     let upscale_steps = job.upscale.as_ref().map_or(0, |upscale| upscale.steps);
-    let upscale = pass(options::output_size(&job, size).unwrap_or(size), upscale_steps);
-    pass(size, steps).saturating_add(upscale).saturating_mul(job.images.max(1).into())
+    let upscale = pass(job.output_size().unwrap_or(size), upscale_steps);
+    pass(size, steps).saturating_add(upscale).saturating_mul(job.images.into())
 }
 
 #[cfg(test)]

@@ -1,10 +1,12 @@
 //! Checks a job's parameters against their limits. The APIs and the engine all use these checks.
 
 use super::{
-    GUIDANCE_MAX, IMAGES_MAX, LORA_WEIGHT_MAX, LORAS_MAX, Lora, NEGATIVE_BYTES_MAX,
-    PROMPT_BYTES_MAX, ParametersError, SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE, STEPS_MAX, STRENGTH_MIN,
-    TextToImage,
+    GUIDANCE_MAX, IMAGES_MAX, LORA_WEIGHT_MAX, LORAS_MAX, NEGATIVE_BYTES_MAX, PROMPT_BYTES_MAX,
+    ParametersError, SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE, STEPS_MAX, STRENGTH_MIN,
+    lora_files_from_wire,
 };
+use atelier_proto::client::v1 as wire;
+use atelier_state::Digest;
 use atelier_state::limits::NAME_BYTES_MAX;
 
 /// A reason to reject a new job's parameters.
@@ -21,67 +23,73 @@ pub enum Fault {
     },
 }
 
-impl TextToImage {
-    /// Returns every reason to reject a new job with these parameters, in the order of the fields.
-    /// A value of 0 that selects a default is valid.
-    pub fn faults(&self) -> Vec<Fault> {
-        let &TextToImage { seed, images, steps, .. } = self;
-        let prompt_bytes = self.prompt.len();
-        let mut faults: Vec<Fault> = limits([
-            ensure(prompt_bytes <= PROMPT_BYTES_MAX, ParametersError::Prompt(prompt_bytes)),
-            check_side("width", self.width),
-            check_side("height", self.height),
-            ensure(steps <= STEPS_MAX, ParametersError::Steps(steps)),
-            check_images(images),
-        ])
-        .collect();
-        if seed.checked_add(u64::from(images.saturating_sub(1))).is_none() {
-            faults.push(Fault::SeedOverflow { seed, images });
-        }
-        if let Some(guidance) = &self.guidance {
-            let (bytes, scale) = (guidance.negative_prompt.len(), guidance.scale);
-            faults.extend(limits([
-                ensure(bytes <= NEGATIVE_BYTES_MAX, ParametersError::Negative(bytes)),
-                // Also rejects NaN.
-                ensure(scale > 0.0 && scale <= GUIDANCE_MAX, ParametersError::Guidance(scale)),
-            ]));
-        }
-        let loras = self.loras.len();
-        faults.extend(limits([ensure(loras <= LORAS_MAX, ParametersError::Loras(loras))]));
-        faults.extend(limits(self.loras.iter().map(Lora::validate)));
-        let strength = self.source.as_ref().map(|source| source.strength);
-        faults.extend(limits(strength.filter(|strength| *strength != 0.0).map(check_strength)));
-        faults
+/// Returns every reason to reject a new job, in the order of the fields. A value of 0 that selects
+/// a default is valid.
+pub(crate) fn faults(job: &wire::TextToImage) -> Vec<Fault> {
+    let &wire::TextToImage { seed, images, steps, .. } = job;
+    let prompt_bytes = job.prompt.len();
+    let mut faults: Vec<Fault> = limits([
+        ensure(prompt_bytes <= PROMPT_BYTES_MAX, ParametersError::Prompt(prompt_bytes)),
+        check_side("width", job.width),
+        check_side("height", job.height),
+        ensure(steps <= STEPS_MAX, ParametersError::Steps(steps)),
+        check_images(images),
+    ])
+    .collect();
+    if seed.checked_add(u64::from(images.saturating_sub(1))).is_none() {
+        faults.push(Fault::SeedOverflow { seed, images });
     }
-
-    /// Checks the limits that an engine needs.
-    ///
-    /// # Errors
-    /// The first [`Fault::Limit`] of [`TextToImage::faults`].
-    pub fn validate(&self) -> Result<(), ParametersError> {
-        self.faults().into_iter().try_for_each(|fault| match fault {
-            Fault::Limit(error) => Err(error),
-            Fault::SeedOverflow { .. } => Ok(()),
-        })
+    if let Some(guidance) = &job.guidance {
+        let (bytes, scale) = (guidance.negative_prompt.len(), guidance.scale);
+        faults.extend(limits([
+            ensure(bytes <= NEGATIVE_BYTES_MAX, ParametersError::Negative(bytes)),
+            // Also rejects NaN.
+            ensure(scale > 0.0 && scale <= GUIDANCE_MAX, ParametersError::Guidance(scale)),
+        ]));
     }
+    let loras = job.loras.len();
+    faults.extend(limits([ensure(loras <= LORAS_MAX, ParametersError::Loras(loras))]));
+    faults.extend(limits(job.loras.iter().map(check_lora)));
+    faults.extend(limits(job.source.as_ref().map(check_source)));
+    faults
 }
 
-impl Lora {
-    /// Checks every bound.
-    ///
-    /// # Errors
-    /// [`ParametersError::LoraName`] and [`ParametersError::LoraWeight`].
-    pub fn validate(&self) -> Result<(), ParametersError> {
-        let Lora { name, weight, .. } = self;
-        if !(1..=NAME_BYTES_MAX).contains(&name.len()) {
-            return Err(ParametersError::LoraName(name.len()));
-        }
-        // A number that is none is refused as well.
-        if !(weight.abs() > 0.0 && weight.abs() <= LORA_WEIGHT_MAX) {
-            return Err(ParametersError::LoraWeight { name: name.clone(), weight: *weight });
-        }
-        Ok(())
+/// Checks the limits that an engine needs. A stored job's seed may overflow, and then wraps.
+pub(crate) fn check_limits(job: &wire::TextToImage) -> Result<(), ParametersError> {
+    faults(job).into_iter().try_for_each(|fault| match fault {
+        Fault::Limit(error) => Err(error),
+        Fault::SeedOverflow { .. } => Ok(()),
+    })
+}
+
+pub(crate) fn check_lora(lora: &wire::Lora) -> Result<(), ParametersError> {
+    let wire::Lora { name, weight, files } = lora;
+    if !(1..=NAME_BYTES_MAX).contains(&name.len()) {
+        return Err(ParametersError::LoraName(name.len()));
     }
+    // Also rejects NaN.
+    if !(weight.abs() > 0.0 && weight.abs() <= LORA_WEIGHT_MAX) {
+        return Err(ParametersError::LoraWeight { name: name.clone(), weight: *weight });
+    }
+    if files.is_some() {
+        lora_files_from_wire(files.clone())?;
+    }
+    Ok(())
+}
+
+fn check_source(source: &wire::Source) -> Result<(), ParametersError> {
+    input_digest("source.image", &source.image)?;
+    if !source.mask.is_empty() {
+        input_digest("source.mask", &source.mask)?;
+    }
+    if source.strength == 0.0 { Ok(()) } else { check_strength(source.strength) }
+}
+
+pub(crate) fn input_digest(field: &str, text: &str) -> Result<Digest, ParametersError> {
+    text.parse::<Digest>().map_err(|error| {
+        let hint = "expected the digest that was returned when the image was uploaded";
+        ParametersError::Malformed(format!("{field}: {error}; {hint}"))
+    })
 }
 
 /// Checks a width or a height; 0 selects the model's default.
@@ -121,24 +129,4 @@ fn limits(
     checks: impl IntoIterator<Item = Result<(), ParametersError>>,
 ) -> impl Iterator<Item = Fault> {
     checks.into_iter().filter_map(Result::err).map(Fault::Limit)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_fault_is_reported_in_field_order() {
-        let valid = TextToImage { steps: STEPS_MAX, seed: u64::MAX, ..TextToImage::default() };
-        assert_eq!(valid.faults(), []);
-        let invalid = TextToImage { width: 100, steps: STEPS_MAX + 1, images: 2, ..valid };
-        let side = ParametersError::Side { name: "width", got: 100, near: 96 };
-        let expected = [
-            Fault::Limit(side.clone()),
-            Fault::Limit(ParametersError::Steps(STEPS_MAX + 1)),
-            Fault::SeedOverflow { seed: u64::MAX, images: 2 },
-        ];
-        assert_eq!(invalid.faults(), expected);
-        assert_eq!(invalid.validate(), Err(side));
-    }
 }

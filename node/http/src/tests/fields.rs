@@ -1,13 +1,12 @@
 //! A field of another product's API is applied, refused or named in a warning.
 
 use super::*;
-use atelier_engine::text_to_image::TextToImage;
 
 const OPENAI: &str = "/v1/images/generations";
 const SDAPI: &str = "/sdapi/v1/txt2img";
 
 /// Returns the job's parameters and the fields that have a warning.
-async fn generate(path: &str, mut body: Value) -> (TextToImage, Vec<String>) {
+async fn generate(path: &str, mut body: Value) -> (JobSpec, Vec<String>) {
     let door = door().risen();
     door.with_worker();
     body["prompt"] = body.get("prompt").cloned().unwrap_or(json!("a cat"));
@@ -17,7 +16,7 @@ async fn generate(path: &str, mut body: Value) -> (TextToImage, Vec<String>) {
     let submit = &state.jobs().next().expect("a job").1.submit;
     let warnings = response.json()["warnings"].as_array().expect("a list").clone();
     let fields = warnings.iter().map(|it| it["field"].as_str().expect("a name").to_owned());
-    (TextToImage::decode(&submit.kind, &submit.parameters).expect("parameters"), fields.collect())
+    (spec_of(submit), fields.collect())
 }
 
 #[tokio::test(start_paused = true)]

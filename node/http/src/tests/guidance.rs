@@ -1,7 +1,6 @@
 //! The base model's default guidance, through every API.
 
 use super::*;
-use atelier_engine::text_to_image::TextToImage;
 use atelier_state::JobId;
 
 const BASE: &str = "z-image@0123456789ab";
@@ -14,10 +13,9 @@ impl Door {
     fn stored_guidance(&self) -> Option<(f32, String)> {
         let state = self.log.view.borrow().state.clone();
         let (_, job) = state.jobs().max_by_key(|(_, job)| job.sequence).expect("a job");
-        let asked = TextToImage::decode(&job.submit.kind, &job.submit.parameters);
-        let asked = asked.expect("parameters");
+        let asked = spec_of(&job.submit);
         assert_eq!(asked.kind(), &*job.submit.kind);
-        asked.guidance.map(|guidance| (guidance.scale, guidance.negative_prompt))
+        asked.into_wire().guidance.map(|guidance| (guidance.scale, guidance.negative_prompt))
     }
 }
 

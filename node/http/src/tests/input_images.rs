@@ -3,7 +3,6 @@
 use super::*;
 use atelier_api::input_images;
 use atelier_api::limits::fair_semaphore::CALLER;
-use atelier_engine::text_to_image::{Source, TextToImage};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
@@ -22,15 +21,15 @@ pub(super) fn put(bytes: &Bytes) -> HttpRequest<Body> {
 
 impl Door {
     /// What the newest job begins from, with its own size.
-    pub(super) fn source(&self) -> (TextToImage, Source) {
+    pub(super) fn source(&self) -> (JobSpec, wire::Source) {
         let state = self.log.view.borrow().state.clone();
         let (_, job) = state.jobs().max_by_key(|(_, job)| job.sequence).expect("a job");
-        let asked = TextToImage::decode(&job.submit.kind, &job.submit.parameters);
-        let asked = asked.expect("parameters");
-        (asked.clone(), asked.source.expect("a picture to begin from"))
+        let asked = spec_of(&job.submit);
+        (asked.clone(), asked.into_wire().source.expect("a picture to begin from"))
     }
 
-    async fn size_of(&self, digest: Digest) -> (u32, u32) {
+    async fn size_of(&self, digest: &str) -> (u32, u32) {
+        let digest = digest.parse().expect("a digest");
         let bytes = self.gateway.artifact_store().fetch(digest).await.expect("it is kept");
         input_images::read(&bytes).expect("a picture").dimensions()
     }
@@ -52,7 +51,7 @@ async fn a_picture_is_kept_and_a_job_begins_from_it_at_the_size_that_is_drawn() 
     assert_eq!(told.json()["strength"], json!(0.6));
     let (asked, source) = door.source();
     assert_eq!((asked.width, asked.height), (64, 128));
-    assert_eq!(door.size_of(source.image).await, (64, 128));
+    assert_eq!(door.size_of(&source.image).await, (64, 128));
 
     let body = json!({ "prompt": "a cat", "image": "0".repeat(64) });
     let told = door.post(JOBS, &body).await;
@@ -65,8 +64,8 @@ async fn a_picture_is_kept_and_a_job_begins_from_it_at_the_size_that_is_drawn() 
     assert_eq!(door.post(JOBS, &body).await.status, StatusCode::ACCEPTED);
     let (asked, source) = door.source();
     assert_eq!((asked.width, asked.height), (96, 64), "near its own size");
-    assert_eq!((door.size_of(source.image).await, source.strength), ((96, 64), 0.25));
-    assert_eq!(door.size_of(source.mask.expect("a mask")).await, (96, 64));
+    assert_eq!((door.size_of(&source.image).await, source.strength), ((96, 64), 0.25));
+    assert_eq!(door.size_of(&source.mask).await, (96, 64));
 }
 
 #[tokio::test]
@@ -131,8 +130,12 @@ async fn webui_draws_a_picture_anew() {
     assert!(text.contains("Model: z-image-turbo, Denoising strength: 0.3"), "{text}");
     let (asked, source) = door.source();
     assert_eq!((asked.width, source.strength, asked.seed), (64, 0.3, 5));
-    let mask =
-        door.gateway.artifact_store().fetch(source.mask.expect("a mask")).await.expect("kept");
+    let mask = door
+        .gateway
+        .artifact_store()
+        .fetch(source.mask.parse().expect("a mask"))
+        .await
+        .expect("kept");
     let inverted = input_images::read(&mask).expect("a picture");
     assert_eq!(inverted.get_pixel(3, 3).0, [255; 3], "a dark mask, inverted");
     let told = door.post(REDRAW, &json!({ "prompt": "a cat", "init_images": [] })).await;
@@ -168,7 +171,7 @@ async fn openai_edits_a_picture_and_a_repeat_is_the_same_job() {
     assert_eq!(told.status, StatusCode::OK, "{:?}", told.body);
     assert!(told.json()["data"][0]["b64_json"].is_string());
     let (asked, source) = door.source();
-    assert_eq!((asked.seed, asked.width, source.mask), (5, 64, None));
+    assert_eq!((asked.seed, asked.width, &*source.mask), (5, 64, ""));
     // The library cuts the parts of a repeat by other words.
     let again = with(edit(&parts, "second"), "x-stainless-retry-count", "1");
     assert_eq!(door.drawn(again).await.status, StatusCode::OK);

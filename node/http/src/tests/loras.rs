@@ -1,7 +1,7 @@
 //! LoRAs, through the dialects that name them.
 
 use super::*;
-use atelier_engine::text_to_image::{Lora, TextToImage};
+use atelier_engine::text_to_image::lora_files_to_wire;
 use atelier_state::registry::{Blob, LoraFiles};
 
 const JOBS: &str = "/api/v1/jobs";
@@ -23,15 +23,15 @@ fn door_with_loras() -> Door {
 
 impl Door {
     /// What the newest job asks for.
-    fn asked(&self) -> TextToImage {
+    fn asked(&self) -> JobSpec {
         let state = self.log.view.borrow().state.clone();
         let (_, job) = state.jobs().max_by_key(|(_, job)| job.sequence).expect("a job");
-        TextToImage::decode(&job.submit.kind, &job.submit.parameters).expect("parameters")
+        spec_of(&job.submit)
     }
 }
 
-fn lora(name: &str, weight: f64) -> Lora {
-    Lora { name: name.to_owned(), weight, files: Some(files(name)) }
+fn lora(name: &str, weight: f64) -> wire::Lora {
+    wire::Lora { name: name.to_owned(), weight, files: Some(lora_files_to_wire(files(name))) }
 }
 
 #[tokio::test]

@@ -32,11 +32,11 @@ impl Door {
             atelier_api::input_images::read(&png).expect("present")
         };
         let (_, source) = self.source();
-        let mask = match source.mask {
-            Some(mask) => Some(read(mask).await),
-            None => None,
+        let mask = match source.mask.parse::<Digest>() {
+            Ok(mask) => Some(read(mask).await),
+            Err(_) => None,
         };
-        (read(source.image).await, mask)
+        (read(source.image.parse().expect("a digest")).await, mask)
     }
 
     /// Submits a job on an image and returns the codes of its warnings.

@@ -1,7 +1,6 @@
 //! Every field of OpenAI's API that would change the image is honoured, refused or reported.
 
 use super::*;
-use atelier_engine::text_to_image::TextToImage;
 
 const GENERATIONS: &str = "/v1/images/generations";
 
@@ -14,7 +13,7 @@ async fn generate(mut body: Value) -> (Value, (u32, u32), Vec<String>) {
     assert_eq!(response.status, StatusCode::OK, "{:?}", response.body);
     let state = door.log.view.borrow().state.clone();
     let (_, job) = state.jobs().next().expect("present");
-    let job = TextToImage::decode(&job.submit.kind, &job.submit.parameters).expect("present");
+    let job = spec_of(&job.submit);
     let response = response.json();
     let warnings = response["warnings"].as_array().expect("present").iter();
     let fields =

@@ -116,9 +116,7 @@ async fn what_a_call_leaves_open_is_taken_from_its_infotext() {
     assert_eq!(info["extra_generation_params"], json!({}));
     let state = door.log.view.borrow().state.clone();
     let submit = &state.jobs().next().expect("it was submitted").1.submit;
-    let asked =
-        atelier_engine::text_to_image::TextToImage::decode(&submit.kind, &submit.parameters);
-    let asked = asked.expect("parameters");
+    let asked = spec_of(submit);
     assert_eq!((asked.width, asked.height), (64, 80));
 }
 

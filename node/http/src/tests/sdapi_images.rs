@@ -1,7 +1,6 @@
 //! Sizes, masks, the hires fix and prompt syntax on `/sdapi/v1`.
 
 use super::*;
-use atelier_engine::text_to_image::TextToImage;
 use atelier_imaging::webui::{RgbImage, Size};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
@@ -46,13 +45,11 @@ fn inpainting(more: Value) -> Value {
 
 impl Door {
     /// The parameters of all jobs, oldest first.
-    fn submitted(&self) -> Vec<TextToImage> {
+    fn submitted(&self) -> Vec<wire::TextToImage> {
         let state = self.log.view.borrow().state.clone();
         let mut jobs: Vec<_> = state.jobs().map(|(_, job)| job).collect();
         jobs.sort_by_key(|job| job.sequence);
-        let decoded =
-            jobs.iter().map(|it| TextToImage::decode(&it.submit.kind, &it.submit.parameters));
-        decoded.map(|it| it.expect("parameters")).collect()
+        jobs.iter().map(|it| spec_of(&it.submit).into_wire()).collect()
     }
 
     async fn lease_next(&self) -> (JobId, FencingToken) {
@@ -91,7 +88,8 @@ impl Door {
     /// The input image of the newest job.
     async fn job_input(&self) -> RgbImage {
         let source = self.submitted().pop().and_then(|it| it.source).expect("an img2img job");
-        pixels(&self.gateway.artifact_store().fetch(source.image).await.expect("stored"))
+        let digest = source.image.parse().expect("a digest");
+        pixels(&self.gateway.artifact_store().fetch(digest).await.expect("stored"))
     }
 }
 

@@ -9,7 +9,7 @@ use atelier_engine::port::{
     Engine, EngineError, EngineEvent, EngineInfo, EngineState, EngineStep, ImageDefaults, Output,
     Preview, StageTimes, Work,
 };
-use atelier_engine::text_to_image::TextToImage;
+use atelier_engine::text_to_image::JobSpec;
 use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -31,13 +31,15 @@ impl Engine for Painter {
         stop: CancellationToken,
     ) -> BoxFuture<'_, Result<Vec<Output>, EngineError>> {
         Box::pin(async move {
-            let asked = TextToImage::decode(&request.kind, &request.parameters).unwrap();
+            let asked = JobSpec::decode(&request.kind, &request.parameters).unwrap();
             let pace = if asked.prompt.contains("slow") { SLOW } else { Duration::ZERO };
             let side = |side: u32| if side == 0 { 64 } else { side };
             let mut pictures = Vec::new();
             for image in 0..asked.images.max(1) {
                 // What begins from a picture is that picture, so that the client can see that it came.
-                let begun = asked.source.as_ref().map(|source| &request.inputs.0[&source.image]);
+                let begun = asked.source.as_ref().map(|it| it.image.parse().unwrap());
+                let begun =
+                    begun.and_then(|digest: atelier_state::Digest| request.inputs.0.get(&digest));
                 let (width, height) = (side(asked.width), side(asked.height));
                 let plain = || png(width, height, asked.seed as u8 + image as u8);
                 let data = begun.map_or_else(plain, |begun| begun.to_vec());

@@ -2,8 +2,9 @@
 
 use super::Stopwatch;
 use atelier_engine::port::{ENGINE_EVENTS_MAX, Engine, EngineError, EngineInfo, Inputs, Work};
-use atelier_engine::text_to_image::{SIDE_MIN, TextToImage};
+use atelier_engine::text_to_image::{JobSpec, SIDE_MIN};
 use atelier_ports::Clock;
+use atelier_proto::client::v1 as wire;
 use atelier_state::registry::PROBE_PROMPTS;
 use std::collections::BTreeMap;
 use tokio::sync::mpsc;
@@ -27,19 +28,19 @@ pub(super) async fn run(
     info: &EngineInfo,
     work: u64,
 ) -> Result<Stopwatch, EngineError> {
-    let parameters = TextToImage {
+    let job = JobSpec::new(wire::TextToImage {
         prompt: PROBE_PROMPTS[0].to_owned(),
         width: side(info),
         height: side(info),
         steps: STEPS,
-        images: 1,
-        ..TextToImage::default()
-    };
+        ..Default::default()
+    });
+    let job = job.map_err(|faults| EngineError::Refused(format!("{faults:?}")))?;
     let request = Work {
         work,
         token: None,
-        kind: parameters.kind().to_owned(),
-        parameters: parameters.encode(),
+        kind: job.kind().to_owned(),
+        parameters: job.encode(),
         inputs: Inputs::default(),
         checkpoint_steps: 0,
         resume: None,

@@ -5,7 +5,7 @@
 
 use super::probe;
 use atelier_engine::port::{EngineEvent, EngineInfo, Work};
-use atelier_engine::text_to_image::{TextToImage, decode_whole};
+use atelier_engine::text_to_image::JobSpec;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ const UNMEASURED_MAX: Duration = Duration::from_secs(60);
 
 /// Times the denoising steps of one request.
 pub(in crate::worker) struct Stopwatch {
-    parameters: Option<TextToImage>,
+    parameters: Option<JobSpec>,
     last: Option<Mark>,
     steps: u64,
     elapsed: Duration,
@@ -50,9 +50,8 @@ pub(super) struct Timing {
 impl Stopwatch {
     pub(in crate::worker) fn new(request: &Work) -> Stopwatch {
         // A ControlNet or an upscale makes steps longer, and the worker would count as slow.
-        let whole = decode_whole(&request.kind, &request.parameters).ok();
-        let plain = whole.filter(|job| job.control.is_none() && job.upscale.is_none());
-        let parameters = plain.and_then(|job| TextToImage::from_wire(job).ok());
+        let job = JobSpec::decode(&request.kind, &request.parameters).ok();
+        let parameters = job.filter(|job| job.control.is_none() && job.upscale.is_none());
         Stopwatch { parameters, last: None, steps: 0, elapsed: Duration::ZERO, engine_us: 0 }
     }
 
@@ -74,7 +73,7 @@ impl Stopwatch {
     }
 
     pub(super) fn finish(self, info: &EngineInfo) -> Timing {
-        let parameters = self.parameters.map(|parameters| parameters.resolve(info));
+        let parameters = self.parameters.map(|job| job.with_defaults(info.image_defaults()));
         let is_guided = parameters.as_ref().is_some_and(|it| it.guidance.is_some());
         Timing {
             pixels: parameters.map_or(0, |it| u64::from(it.width) * u64::from(it.height)),

@@ -6,7 +6,7 @@ use super::speed::{Stopwatch, Timing};
 use atelier_engine::port::{
     EngineEvent, EngineInfo, EngineStep, ImageDefaults, Inputs, StageTimes, Work,
 };
-use atelier_engine::text_to_image::TextToImage;
+use atelier_engine::text_to_image::JobSpec;
 use atelier_state::job::JobId;
 use atelier_state::regions::WorkerHealth;
 use atelier_state::settings::Settings;
@@ -257,7 +257,7 @@ fn slow_and_unmeasured_workers_probe_when_idle() {
 
 #[test]
 fn a_pause_between_steps_counts_and_skipped_steps_do_not() {
-    let parameters = TextToImage::default();
+    let parameters = JobSpec::new(Default::default()).expect("valid");
     let mut stopwatch = Stopwatch::new(&Work {
         work: 1,
         token: None,
