@@ -17,7 +17,7 @@ pub(super) use settings::{labels, setting_changes, settings, settings_history, t
 use crate::messages::{Message, describe_fault, first_faults, invalid_request};
 use crate::{RequestContext, Trace};
 use atelier_engine::port::Vitals;
-use atelier_engine::text_to_image::{TextToImage, decode_whole, encode_whole};
+use atelier_engine::text_to_image::JobSpec;
 use atelier_ports::RaftStatus;
 use atelier_ports::traces::{Context, STATE_BYTES_MAX};
 use atelier_proto::client::v1 as wire;
@@ -27,6 +27,7 @@ use atelier_state::{
     Archive, ArtifactRef, Attempt, CancelCause, Digest, Job, JobId, NodeId, Phase, State, Submit,
     Warning, warning,
 };
+use bytes::Bytes;
 use std::collections::BTreeMap;
 
 /// The tenant of a job that names none.
@@ -73,22 +74,27 @@ pub(crate) struct Stamp {
     pub(crate) has_warnings: bool,
 }
 
-/// Checks a submission whose LoRAs and model version are resolved, and makes its command.
+/// A valid submission. It lacks only the [`Stamp`], which is made just before it is proposed.
+pub(crate) struct NewJob {
+    spec: JobSpec,
+    id: Option<JobId>,
+    deadline_s: u32,
+    /// The rest of the command, as far as the request decides it.
+    submit: Submit,
+}
+
+/// Checks a submission whose parameters and model version are resolved.
 ///
 /// # Errors
 /// [`Invalid`] with every fault.
-pub(crate) fn submit(
+pub(crate) fn new_job(
     request: wire::SubmitRequest,
     context: &RequestContext,
-    stamp: Stamp,
-) -> Result<Submit, Invalid> {
+) -> Result<NewJob, Invalid> {
     let mut faults = Vec::new();
-    let job = match request.job_id.as_str() {
-        "" => stamp.job,
-        text => job_id(text).unwrap_or_else(|invalid| {
-            faults.extend(invalid.texts());
-            stamp.job
-        }),
+    let id = match request.job_id.as_str() {
+        "" => None,
+        text => job_id(text).map_err(|invalid| faults.extend(invalid.texts())).ok(),
     };
     let key = or_default(request.idempotency_key, context.idempotency_key.clone());
     let (traceparent, tracestate) =
@@ -106,51 +112,51 @@ pub(crate) fn submit(
             PRIORITY_DEFAULT
         }
     };
-    let mut options = wire::TextToImage::default();
-    let parameters = match request.parameters {
-        Some(wire::submit_request::Parameters::TextToImage(asked)) => {
-            options.clone_from(&asked);
-            let images = asked.images.max(1);
-            TextToImage::from_wire(wire::TextToImage { images, ..asked }).unwrap_or_else(|error| {
-                faults.push(error.to_string());
-                TextToImage::default()
-            })
-        }
-        None => {
-            faults.push("parameters: expected text_to_image, got nothing; set a prompt".into());
-            TextToImage::default()
+    let image = request.parameters.map(|wire::submit_request::Parameters::TextToImage(it)| it);
+    if image.is_none() {
+        faults.push("parameters: expected text_to_image, got nothing; set a prompt".into());
+    }
+    let spec = match JobSpec::new(image.unwrap_or_default()) {
+        Ok(spec) if faults.is_empty() => spec,
+        checked => {
+            let of_image = checked.err().into_iter().flatten().map(|it| describe_fault(&it));
+            let faults = Vec::from_iter(faults.into_iter().map(invalid_request).chain(of_image));
+            return Err(Invalid(first_faults(faults.into_iter())));
         }
     };
-    let mut faults: Vec<Message> = faults.into_iter().map(invalid_request).collect();
-    faults.extend(parameters.faults().iter().map(describe_fault));
-    if !faults.is_empty() {
-        return Err(Invalid(first_faults(faults.into_iter())));
-    }
-    let tenant = or_default(tenant, TENANT_DEFAULT.to_owned());
-    let deadline_s = or_default(u64::from(request.deadline_s), stamp.deadline_s);
-    let (cost, (kind, bytes)) = (parameters.images.max(1), encode_whole(&parameters, options));
-    Ok(Submit {
-        tenant: tenant.into(),
+    let submit = Submit {
+        tenant: or_default(tenant, TENANT_DEFAULT.to_owned()).into(),
         idempotency_key: (!key.is_empty()).then(|| key.into()),
         priority,
         traceparent,
-        tracestate: if stamp.has_tracestates { tracestate } else { String::new() },
-        submitted_ms: stamp.now_ms,
-        attempts_max: stamp.attempts_max,
-        deadline_ms: if deadline_s > 0 { stamp.now_ms + 1_000 * deadline_s } else { 0 },
-        max_runtime_s: or_default(request.max_runtime_s, stamp.max_runtime_s),
-        cost: if stamp.has_costs { cost } else { 1 },
+        tracestate,
+        max_runtime_s: request.max_runtime_s,
         model: (!request.model_version.is_empty()).then(|| request.model_version.into()),
-        warnings: if stamp.has_warnings { stored_warnings(request.warnings) } else { Vec::new() },
+        warnings: stored_warnings(request.warnings),
         keep: request.keep,
-        ..Submit::new(job, kind, bytes)
-    })
+        ..Submit::new(JobId(0), spec.kind(), Bytes::new())
+    };
+    Ok(NewJob { spec, id, deadline_s: request.deadline_s, submit })
 }
 
-/// Reduces a request's warnings to those that its job will store.
-pub(crate) fn with_stored_warnings(request: wire::SubmitRequest) -> wire::SubmitRequest {
-    let warnings = stored_warnings(request.warnings).iter().map(warning_to_wire).collect();
-    wire::SubmitRequest { warnings, ..request }
+impl NewJob {
+    /// Makes the command that accepts it.
+    pub(crate) fn stamped(self, stamp: Stamp) -> Submit {
+        let NewJob { spec, id, deadline_s, submit } = self;
+        let deadline_s = or_default(u64::from(deadline_s), stamp.deadline_s);
+        Submit {
+            job: id.unwrap_or(stamp.job),
+            parameters: spec.encode(),
+            tracestate: if stamp.has_tracestates { submit.tracestate } else { String::new() },
+            submitted_ms: stamp.now_ms,
+            attempts_max: stamp.attempts_max,
+            deadline_ms: if deadline_s > 0 { stamp.now_ms + 1_000 * deadline_s } else { 0 },
+            max_runtime_s: or_default(submit.max_runtime_s, stamp.max_runtime_s),
+            cost: if stamp.has_costs { spec.images } else { 1 },
+            warnings: if stamp.has_warnings { submit.warnings } else { Vec::new() },
+            ..submit
+        }
+    }
 }
 
 fn stored_warnings(warnings: Vec<wire::Warning>) -> Vec<Warning> {
@@ -320,7 +326,7 @@ fn failed_attempt(attempt: &Attempt) -> wire::FailedAttempt {
 
 /// None for a kind that this version does not know.
 fn parameters(job: &Job) -> Option<wire::TextToImage> {
-    decode_whole(&job.submit.kind, &job.submit.parameters).ok()
+    JobSpec::decode(&job.submit.kind, &job.submit.parameters).ok().map(JobSpec::into_wire)
 }
 
 fn artifact(artifact: &ArtifactRef) -> wire::Artifact {

@@ -7,7 +7,7 @@ mod fit;
 mod renew;
 mod store;
 
-pub(crate) use renew::{SentUploads, inputs_of};
+pub(crate) use renew::SentUploads;
 pub(crate) use store::Uploader;
 
 use super::error::{internal, unavailable};

@@ -12,7 +12,7 @@ mod reply;
 mod rollouts;
 mod uploads;
 
-pub(crate) use pin::check_served;
+pub(crate) use pin::{check_served, label_of};
 pub(crate) use uploads::not_stored;
 
 use crate::error::refused;

@@ -8,6 +8,7 @@ mod operate;
 mod preview;
 pub(crate) mod regions;
 mod requests;
+mod retries;
 mod served_queues;
 mod tenants;
 mod wait;

@@ -34,6 +34,14 @@ fn context(metadata: &MetadataMap) -> RequestContext {
     crate::grpc::context_of(&tonic::Request::from_parts(metadata.clone(), Default::default(), ()))
 }
 
+fn submit(
+    request: wire::SubmitRequest,
+    context: &RequestContext,
+    stamp: Stamp,
+) -> Result<Submit, Invalid> {
+    Ok(new_job(request, context)?.stamped(stamp))
+}
+
 fn submitted(request: wire::SubmitRequest) -> Result<Submit, Invalid> {
     submit(request, &context(&MetadataMap::new()), stamp())
 }
@@ -125,7 +133,7 @@ fn what_is_left_out_gets_a_default() {
     assert_eq!(submit.priority, PRIORITY_DEFAULT);
     assert_eq!(submit.idempotency_key, None);
     assert_eq!((submit.submitted_ms, submit.attempts_max), (9, 3));
-    let asked = TextToImage::decode(&submit.kind, &submit.parameters).expect("ours");
+    let asked = JobSpec::decode(&submit.kind, &submit.parameters).expect("ours");
     assert_eq!((asked.width, asked.steps, asked.images), (0, 0, 1));
 }
 
@@ -329,8 +337,8 @@ proptest! {
         let asked = wire::TextToImage { prompt, width, height, steps, seed, images, ..plain };
         let request = wire::SubmitRequest { tenant, priority, ..request(asked) };
         if let Ok(submit) = submitted(request) {
-            let asked = TextToImage::decode(&submit.kind, &submit.parameters).expect("ours");
-            prop_assert_eq!(asked.validate(), Ok(()));
+            let asked = JobSpec::decode(&submit.kind, &submit.parameters).expect("ours");
+            prop_assert_eq!(JobSpec::new(asked.clone().into_wire()), Ok(asked));
             let mut state = State::new();
             let command = atelier_state::Command::Submit(submit);
             let reply = state.apply(atelier_state::LogIndex(1), &command);

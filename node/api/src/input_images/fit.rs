@@ -4,7 +4,7 @@ use super::{Unreadable, Uploader};
 use crate::error::not_fetched;
 use crate::jobs::submit::level_needed;
 use crate::messages::{errors, warnings};
-use crate::{Gateway, RequestContext, convert, jobs::guidance, warning};
+use crate::{Gateway, RequestContext, convert, warning};
 use atelier_artifacts::FetchError;
 use atelier_engine::text_to_image::{SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE, STRENGTH_MIN};
 use atelier_imaging::{self as imaging, Crop};
@@ -36,7 +36,7 @@ impl Gateway {
         uploader: &Uploader,
         asked: &mut wire::TextToImage,
     ) -> Result<Vec<wire::Warning>, Status> {
-        if asked.guidance.as_ref().is_none_or(guidance::is_off) && asked.source.is_none() {
+        if asked.guidance.is_none() && asked.source.is_none() {
             return Ok(Vec::new());
         }
         level_needed(&self.view().state, features::INPUT_IMAGES, errors::input_images_need_level)?;

@@ -6,6 +6,7 @@
 
 use super::Uploader;
 use crate::Gateway;
+use atelier_engine::text_to_image::input_images;
 use atelier_proto::client::v1 as wire;
 use atelier_state::Digest;
 use std::collections::BTreeMap;
@@ -43,13 +44,6 @@ impl SentUploads {
     }
 }
 
-/// Lists the input image, mask and control image of a request.
-pub(crate) fn inputs_of(image: &wire::TextToImage) -> Vec<Digest> {
-    let source = image.source.iter().flat_map(|source| [&source.image, &source.mask]);
-    let control = image.control.iter().map(|control| &control.image);
-    source.chain(control).filter_map(|digest| digest.parse().ok()).collect()
-}
-
 impl Gateway {
     /// Renews those of a request's `inputs` that fitting has replaced in `fitted`.
     pub(crate) async fn renew_uploads(
@@ -61,7 +55,7 @@ impl Gateway {
         if inputs.is_empty() {
             return;
         }
-        let (named, state) = (inputs_of(fitted), self.view().state);
+        let (named, state) = (input_images(fitted), self.view().state);
         // A result stays for as long as its job does.
         inputs.retain(|it| !named.contains(it) && state.artifact_holders(it).is_none());
         drop(state);

@@ -163,7 +163,7 @@ fn describe(lost: &Lost) -> Message {
 }
 
 /// Returns the name of a LoRA or a ControlNet that was sent as a path or a file name.
-pub(crate) fn file_stem(sent: &str) -> String {
+pub(super) fn file_stem(sent: &str) -> String {
     let path = sent.replace('\\', "/");
     let is_known =
         |extension: &str| LORA_EXTENSIONS.iter().any(|it| it.eq_ignore_ascii_case(extension));

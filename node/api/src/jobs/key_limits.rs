@@ -3,10 +3,10 @@
 //! `apply` still decides: requests that run at the same time do not see each other here.
 
 use super::submit::tenant_of;
+use crate::convert::NewJob;
 use crate::error::refused;
 use crate::messages::tenants;
 use crate::{CATCH_UP_MAX, Gateway, GenerateRequest, RequestContext, or_default};
-use atelier_proto::client::v1 as wire;
 use atelier_state::usage::KeyLimit;
 use atelier_state::{JobId, Submit};
 use bytes::Bytes;
@@ -60,16 +60,15 @@ impl Gateway {
         context: &RequestContext,
         allowance: &mut Option<Allowance<'_>>,
         request: GenerateRequest,
-    ) -> Result<wire::SubmitRequest, Status> {
+    ) -> Result<NewJob, Status> {
         let outline = allowance.is_some().then(|| self.outline(context, &request));
         let mut limited = allowance.as_mut().zip(outline);
         if let Some((allowance, outline)) = &mut limited {
             allowance.check(outline).await?;
         }
+        // An invalid job is never proposed, so it must not count against later ones.
         let job = self.resolve(context, request).await?;
         if let Some((allowance, outline)) = limited {
-            // An invalid job is never proposed, so it must not count against later ones.
-            self.submit_command(job.clone(), context, &self.view().state)?;
             allowance.take(&outline);
         }
         Ok(job)

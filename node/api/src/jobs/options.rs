@@ -1,5 +1,6 @@
 //! Decides a request's sampler, ControlNets and upscale.
 
+use super::interpret::file_stem;
 use super::request::{GenerateRequest, Interface};
 use super::submit::level_needed;
 use crate::Gateway;
@@ -34,42 +35,42 @@ impl Gateway {
         let is_dropped = is_named && job.sampling.is_none();
         is_dropped.then(|| warning("sampler", warnings::sampling_needs_upgrade()))
     }
+}
 
-    /// Checks the options and fills in their defaults. `first` is the job that the request retries.
-    ///
-    /// # Errors
-    /// INVALID_ARGUMENT for an invalid option, FAILED_PRECONDITION below their feature level, and
-    /// as [`Gateway::resolve_controlnets`].
-    pub(super) async fn resolve_options(
-        &self,
-        state: &State,
-        request: &mut GenerateRequest,
-        first: Option<&wire::TextToImage>,
-    ) -> Result<(), Status> {
-        let GenerateRequest { image, job, interface, .. } = request;
-        let sampling = image.sampling.get_or_insert_default();
-        let names_sampling = !(sampling.sampler.is_empty() && sampling.scheduler.is_empty());
-        if sampling.noise.is_empty() {
-            sampling.noise = match first {
-                Some(first) => first.sampling.clone().unwrap_or_default().noise,
-                None => self.default_noise().to_owned(),
-            };
-        }
-        options::normalize(image).map_err(invalid)?;
-        // The webui's clients always name a sampler, and older nodes replace it by Euler.
-        let is_older = first.map_or(!self.has_options(), |first| !options::are_set(first));
-        if *interface == Interface::Webui && is_older && image.sampling.take().is_some() {
-            job.warnings.push(warning("sampler", warnings::sampling_needs_upgrade()));
-        }
-        if !options::are_set(image) {
-            return Ok(());
-        }
-        level_needed(state, features::JOB_OPTIONS, errors::options_need_level)?;
-        if options::skips_first_pass(image) && (names_sampling || image.steps > 0) {
-            job.warnings.push(warning("upscale", warnings::first_pass_skipped()));
-        }
-        self.resolve_controlnets(state, image, first).await
+/// Checks the options and gives them the form that a job stores, apart from their files.
+///
+/// # Errors
+/// INVALID_ARGUMENT for an invalid option, FAILED_PRECONDITION below their feature level.
+pub(super) fn normalize(
+    state: &State,
+    request: &mut GenerateRequest,
+    default_noise: &str,
+) -> Result<(), Status> {
+    let GenerateRequest { image, job, interface, .. } = request;
+    let sampling = image.sampling.get_or_insert_default();
+    let names_sampling = !(sampling.sampler.is_empty() && sampling.scheduler.is_empty());
+    if sampling.noise.is_empty() {
+        default_noise.clone_into(&mut sampling.noise);
     }
+    options::normalize(image).map_err(invalid)?;
+    // The webui's clients always name a sampler, and older nodes replace it by Euler.
+    let is_older = state.features() < features::JOB_OPTIONS;
+    if *interface == Interface::Webui && is_older && image.sampling.take().is_some() {
+        job.warnings.push(warning("sampler", warnings::sampling_needs_upgrade()));
+    }
+    if !options::are_set(image) {
+        return Ok(());
+    }
+    level_needed(state, options::level(image), errors::options_need_level)?;
+    if options::skips_first_pass(image) && (names_sampling || image.steps > 0) {
+        job.warnings.push(warning("upscale", warnings::first_pass_skipped()));
+    }
+    for control in options::controls_mut(image) {
+        if !state.registry().controlnets().any(|(name, _)| name == control.name) {
+            control.name = file_stem(&control.name);
+        }
+    }
+    Ok(())
 }
 
 /// Checks what depends on a job's size and steps, once they are known.

@@ -92,16 +92,14 @@ impl Gateway {
                 }
                 let job =
                     async { self.resolve_within(&context, &mut allowance, request?).await }.await;
-                jobs.push(job.map(convert::with_stored_warnings));
+                jobs.push(job);
             }
             let deadline = self.settle(self.time_left(&context, begun)).await;
             let state = self.view().state;
             let mut room = Capacity::beside(&state, self);
             let (mut commands, mut outcomes, mut places) = (Vec::new(), Vec::new(), Vec::new());
             for (place, job) in jobs.into_iter().enumerate() {
-                let submit = job.and_then(|job| {
-                    self.submit_command(job, &context, &state).map_err(Status::from)
-                });
+                let submit = job.map(|job| job.stamped(self.stamp(&state)));
                 let submit = submit.and_then(|submit| room.take(&state, &submit).map(|()| submit));
                 match submit {
                     Ok(submit) => {

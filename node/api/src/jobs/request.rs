@@ -4,7 +4,9 @@
 //! `Gateway::resolve` turns the result into a job.
 
 use crate::messages::{warning, warnings};
-use atelier_engine::text_to_image::TextToImage;
+use crate::or_default;
+use atelier_engine::text_to_image::GUIDANCE_DEFAULT;
+use atelier_prompt::options::controls;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::submit_request::Parameters;
 
@@ -89,21 +91,29 @@ impl GenerateRequest {
         self.job.warnings.extend(each.chain(rest));
     }
 
-    /// Takes over the prompts of the job that it retries, if a released node stored them with syntax
-    /// that is interpreted now. Over HTTP, those nodes removed only LoRA tags.
-    pub(super) fn follow(&mut self, first: &TextToImage) {
-        let Some((prompt, negative_prompt)) = &self.sent else { return };
-        let mut parts = prompt.split("<lora:");
-        let head = parts.next().unwrap_or_default();
-        let rest: String =
-            parts.map(|it| it.split_once('>').map_or(it, |(_, rest)| rest)).collect();
-        if first.prompt == *prompt || first.prompt == format!("{head}{rest}").trim() {
-            self.image.prompt.clone_from(&first.prompt);
-        }
-        if let Some((own, first)) = self.image.guidance.as_mut().zip(first.guidance.as_ref())
-            && first.negative_prompt == *negative_prompt
-        {
-            own.negative_prompt.clone_from(negative_prompt);
+    /// Whether it names a model version, a LoRA or a ControlNet, or may do so in a prompt's tag.
+    pub(super) fn may_use_registry(&self) -> bool {
+        let has_tags =
+            self.sent.is_none() && !self.job.raw_prompt && self.image.prompt.contains('<');
+        let has_files = !self.image.loras.is_empty() || controls(&self.image).next().is_some();
+        has_tags || has_files || !self.job.model_version.is_empty()
+    }
+
+    /// Gives its guidance the form of a job's. In a request, absent guidance is the model's default
+    /// and a scale of 0 is none. In a job, absent guidance is none.
+    pub(super) fn fill_guidance(&mut self, is_guided: bool) {
+        let default = wire::Guidance { scale: GUIDANCE_DEFAULT, ..Default::default() };
+        let guidance = self.image.guidance.take().or(is_guided.then_some(default));
+        self.image.guidance = guidance.filter(|guidance| *guidance != wire::Guidance::default());
+    }
+
+    /// Fills in the steps and the size that it leaves open.
+    pub(super) fn fill_size(&mut self, width: u32, height: u32, steps: u32) {
+        let image = &mut self.image;
+        image.steps = or_default(image.steps, steps);
+        if !has_input(image) {
+            (image.width, image.height) =
+                (or_default(image.width, width), or_default(image.height, height));
         }
     }
 
@@ -119,6 +129,6 @@ impl GenerateRequest {
 }
 
 /// Whether a request has an input image or a control image.
-pub(super) fn has_input(image: &wire::TextToImage) -> bool {
+fn has_input(image: &wire::TextToImage) -> bool {
     image.source.is_some() || image.control.as_ref().is_some_and(|it| !it.image.is_empty())
 }

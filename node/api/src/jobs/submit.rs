@@ -1,26 +1,16 @@
 //! Accepts one job. Batches and retries share this code.
 
-use super::request::has_input;
 use crate::GenerateRequest;
 use crate::context::IDENTITY;
 use crate::convert::{Stamp, or_default};
-use crate::error::{
-    bytes_full, image_store_full, internal, no_space, refused, status, unavailable,
-};
-use crate::input_images::{Uploader, inputs_of};
+use crate::error::{bytes_full, image_store_full, internal, no_space, status, unavailable};
 use crate::messages::{Message, errors};
 use crate::{Gateway, RequestContext, tenant_for};
 use atelier_artifacts::CacheUsage;
-use atelier_engine::text_to_image::{TextToImage, decode_whole, pictures_of};
-use atelier_prompt::options;
 use atelier_proto::client::v1 as wire;
-use atelier_proto::client::v1::submit_request::Parameters;
-use atelier_state::{Command, Job, Refusal, Reply, State, Submit, features};
+use atelier_state::{Command, Reply, State, Submit, features};
 use std::time::Duration;
 use tonic::{Code, Status};
-
-/// Seeds that a node chooses are below this, so that every API's clients can write them.
-const SEEDS: u64 = 4_294_967_294;
 
 impl Gateway {
     /// Accepts one job.
@@ -42,12 +32,12 @@ impl Gateway {
             let (begun, request) = (self.parts.clock.now(), request?);
             self.check_key_limits(context, &request).await?;
             self.catch_up_with_registry(context, [&request]).await;
-            let request = self.resolve(context, request).await?;
+            let job = self.resolve(context, request).await?;
             // The time before this depends on the request's input image and LoRAs, not on the node.
             let resolved = self.parts.clock.now();
             let deadline = self.settle(self.time_left(context, begun)).await;
             let state = self.view().state;
-            let submit = self.submit_command(request, context, &state)?;
+            let submit = job.stamped(self.stamp(&state));
             Capacity::beside(&state, self).take(&state, &submit)?;
             drop(state);
             let keep = submit.keep;
@@ -63,28 +53,19 @@ impl Gateway {
         result
     }
 
-    /// Converts and interprets a gRPC request.
+    /// Converts a gRPC request.
     pub(crate) fn read_request(
         &self,
         context: &RequestContext,
         request: wire::SubmitRequest,
     ) -> Result<GenerateRequest, Status> {
-        let mut request = GenerateRequest::from_wire(request).map_err(|empty| {
-            let invalid = crate::convert::submit(*empty, context, self.stamp(&self.view().state));
-            invalid.err().map_or_else(|| internal("a job without parameters"), Status::from)
-        })?;
-        // A released node stored the prompts with their syntax, and a retry must equal that job.
-        let (state, tenant) = (self.view().state, tenant_of(context, &request.job));
-        let first = first_job(&state, context, &tenant, &request.job).and_then(parameters_of);
-        request.job.raw_prompt |= first.is_some_and(|first| {
-            let negative = first.guidance.map(|it| it.negative_prompt).unwrap_or_default();
-            first.prompt == request.image.prompt && negative == request.negative_prompt
-        });
-        self.interpret(&mut request).map_err(|(_, fault)| fault.status(Code::InvalidArgument))?;
-        Ok(request)
+        GenerateRequest::from_wire(request).map_err(|empty| {
+            let invalid = crate::convert::new_job(*empty, context).err();
+            invalid.map_or_else(|| internal("a job without parameters"), Status::from)
+        })
     }
 
-    /// Catches up with the leader if a request names a version, a LoRA or a ControlNet, which
+    /// Catches up with the leader if a request may name a version, a LoRA or a ControlNet, which
     /// another node may just have changed. Without a leader, the proposal reports the failure.
     /// Returns whether it was needed.
     pub(crate) async fn catch_up_with_registry(
@@ -92,91 +73,11 @@ impl Gateway {
         context: &RequestContext,
         requests: impl IntoIterator<Item = &GenerateRequest>,
     ) -> bool {
-        let uses_registry = |GenerateRequest { image, job, .. }: &GenerateRequest| {
-            let has_controlnet = options::controls(image).next().is_some();
-            !job.model_version.is_empty() || !image.loras.is_empty() || has_controlnet
-        };
-        let is_needed = requests.into_iter().any(uses_registry);
+        let is_needed = requests.into_iter().any(GenerateRequest::may_use_registry);
         if is_needed {
             let _ = self.freshen(context).await;
         }
         is_needed
-    }
-
-    /// Turns a request of any interface into a job: interprets it, resolves its tenant, seed,
-    /// defaults, model version, LoRAs and options, and fits its input images.
-    ///
-    /// A retry gets what the first request got, even if the model or a LoRA has changed since.
-    ///
-    /// # Errors
-    /// As [`Gateway::interpret`], [`Gateway::pin`], [`Gateway::resolve_loras`] and [`Gateway::fit`].
-    pub(crate) async fn resolve(
-        &self,
-        context: &RequestContext,
-        mut request: GenerateRequest,
-    ) -> Result<wire::SubmitRequest, Status> {
-        self.interpret(&mut request).map_err(|(_, fault)| fault.status(Code::InvalidArgument))?;
-        self.choose_seed(context, &mut request);
-        let state = self.view().state;
-        request.job.tenant = tenant_of(context, &request.job);
-        if request.job.keep {
-            self.check_can_keep(&state)?;
-        }
-        let first = first_job(&state, context, &request.job.tenant, &request.job);
-        // Job ids are global. Refusing here keeps the other job's parameters out of later errors.
-        if let Some(other) = first.filter(|it| !context.principal.identity.sees(&it.submit.tenant))
-        {
-            return Err(refused(&Refusal::IdempotencyConflict(other.id())));
-        }
-        let stored = first.and_then(parameters_of);
-        stored.iter().for_each(|stored| request.follow(stored));
-        let whole = first.and_then(|it| decode_whole(&it.submit.kind, &it.submit.parameters).ok());
-        self.resolve_options(&state, &mut request, whole.as_ref()).await?;
-        if request.needs_defaults() {
-            self.fill_defaults(&mut request.image, stored).await;
-        }
-        let GenerateRequest { mut image, mut job, .. } = request;
-        job.model_version = self.pin(&state, &job.model_version, first)?;
-        self.resolve_loras(&state, &mut image.loras, first).await?;
-        let accepted = first.map(|it| pictures_of(&it.submit.kind, &it.submit.parameters));
-        let uploader =
-            Uploader { tenant: job.tenant.clone(), accepted: accepted.unwrap_or_default() };
-        drop(state);
-        let inputs = inputs_of(&image);
-        job.warnings.extend(self.fit(context, &uploader, &mut image).await?);
-        job.warnings.extend(self.fit_control_image(context, &uploader, &mut image).await?);
-        self.renew_uploads(&uploader, inputs, &image).await;
-        job.warnings.extend(super::options::check(&image)?);
-        Ok(wire::SubmitRequest { parameters: Some(Parameters::TextToImage(image)), ..job })
-    }
-
-    /// Derives a random seed from the key or the job id, so that a retry is the same request.
-    pub(crate) fn choose_seed(&self, context: &RequestContext, request: &mut GenerateRequest) {
-        if !request.job.random_seed {
-            return;
-        }
-        let names = [&request.job.idempotency_key, &context.idempotency_key, &request.job.job_id];
-        let mut bytes = [0; 8];
-        match names.into_iter().find(|name| !name.is_empty()) {
-            Some(name) => bytes.copy_from_slice(&blake3::hash(name.as_bytes()).as_bytes()[..8]),
-            None => self.parts.entropy.fill(&mut bytes),
-        }
-        request.set_seed(Some(u64::from_be_bytes(bytes) % SEEDS));
-    }
-
-    async fn fill_defaults(&self, image: &mut wire::TextToImage, first: Option<TextToImage>) {
-        let (width, height, steps) = match first {
-            Some(first) => (first.width, first.height, first.steps),
-            None => {
-                let defaults = self.model_defaults().await;
-                (defaults.width, defaults.height, defaults.steps)
-            }
-        };
-        image.steps = or_default(image.steps, steps);
-        if !has_input(image) {
-            (image.width, image.height) =
-                (or_default(image.width, width), or_default(image.height, height));
-        }
     }
 
     /// Proposes a job, and records the time since `resolved` as the time to accept it.
@@ -268,22 +169,6 @@ impl Gateway {
 pub(super) fn tenant_of(context: &RequestContext, request: &wire::SubmitRequest) -> String {
     let named = or_default(&*request.tenant, context.tenant.as_deref().unwrap_or_default());
     tenant_for(&context.principal.identity, named).to_owned()
-}
-
-fn parameters_of(job: &Job) -> Option<TextToImage> {
-    TextToImage::decode(&job.submit.kind, &job.submit.parameters).ok()
-}
-
-/// Finds the job that a request retries, by its id or its idempotency key.
-fn first_job<'a>(
-    state: &'a State,
-    context: &RequestContext,
-    tenant: &str,
-    request: &wire::SubmitRequest,
-) -> Option<&'a Job> {
-    let key = or_default(&*request.idempotency_key, &context.idempotency_key);
-    let by_key = || state.job(state.key_owner(tenant, key)?);
-    request.job_id.parse().ok().and_then(|id| state.job(id)).or_else(by_key)
 }
 
 /// Refuses what an engine of an earlier version would draw otherwise, until all are of today's.

@@ -3,7 +3,6 @@
 mod capacity;
 
 use crate::error::refused;
-use crate::jobs::file_stem;
 use crate::jobs::submit::level_needed;
 use crate::messages::errors;
 use crate::models::{excerpt, header, malformed, not_stored};
@@ -87,32 +86,20 @@ impl Gateway {
 
     /// Sets the files of a job's ControlNets, replacing any that the client sent.
     ///
-    /// A retry keeps those of the `first` job, even if a ControlNet was replaced or removed.
-    ///
     /// # Errors
     /// INVALID_ARGUMENT for an unknown name, FAILED_PRECONDITION if no worker has the memory.
     pub(crate) async fn resolve_controlnets(
         &self,
         state: &State,
         image: &mut wire::TextToImage,
-        first: Option<&wire::TextToImage>,
     ) -> Result<(), Status> {
         let mut files = Vec::new();
         for control in options::controls_mut(image) {
-            if !state.registry().controlnets().any(|(name, _)| name == control.name) {
-                control.name = file_stem(&control.name);
-            }
-            let mut earlier = first.into_iter().flat_map(options::controls);
-            control.file = match earlier.find(|earlier| earlier.name == control.name) {
-                Some(earlier) => earlier.file.clone(),
-                None => {
-                    let file = find(state, &control.name)?;
-                    files.extend((!files.contains(&file)).then_some(file));
-                    Some(blob_to_wire(file))
-                }
-            };
+            let file = find(state, &control.name)?;
+            files.extend((!files.contains(&file)).then_some(file));
+            control.file = Some(blob_to_wire(file));
         }
-        self.check_capacity(&files).await
+        if files.is_empty() { Ok(()) } else { self.check_capacity(&files).await }
     }
 
     /// Checks a file that is on this node, and returns the number of its weights.

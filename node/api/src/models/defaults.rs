@@ -16,6 +16,8 @@ use tonic::Request;
 const TOLD_MAX: Duration = Duration::from_millis(500);
 /// How many are asked at once.
 const ASKED_MAX: usize = 3;
+/// Prefix of the name that engines register for a model that was not distilled.
+const BASE_MODEL: &str = "z-image@";
 
 /// The last description that a peer gave, with the result of [`Gateway::newest`] at that time.
 #[derive(Debug, Default)]
@@ -69,6 +71,13 @@ impl Gateway {
     /// Empty until a node has loaded a model.
     pub fn newest_model(&self) -> String {
         self.newest().1
+    }
+
+    /// Whether the model uses guidance, according to this node's engine or else its label. Asks no
+    /// other node, so it never delays a submission.
+    pub(crate) fn model_is_guided(&self) -> bool {
+        let own = self.serving_engine().map(|info| info.image_defaults().guided);
+        own.unwrap_or_else(|| self.newest_model().starts_with(BASE_MODEL))
     }
 
     /// Returns this node's engine if it is ready, and no other version is the only one served.

@@ -2,10 +2,9 @@
 
 use super::{excerpt, name_of};
 use crate::Gateway;
-use crate::error::refused;
 use crate::jobs::submit::level_needed;
 use crate::messages::errors;
-use atelier_state::{Job, Refusal, State, features};
+use atelier_state::{State, features};
 use tonic::{Code, Status};
 
 impl Gateway {
@@ -21,28 +20,13 @@ impl Gateway {
 
     /// Returns the label that a job is pinned to; empty if it is not pinned.
     ///
-    /// A retry keeps the pin of the `first` job, even if that version has been replaced since.
-    ///
     /// # Errors
     /// NOT_FOUND for an unknown version, FAILED_PRECONDITION for one that is not active.
-    pub(crate) fn pin(
-        &self,
-        state: &State,
-        text: &str,
-        first: Option<&Job>,
-    ) -> Result<String, Status> {
+    pub(crate) fn pin(&self, state: &State, text: &str) -> Result<String, Status> {
         if text.is_empty() {
             return Ok(String::new());
         }
-        let label = label_of(state, text);
-        if let Some(first) = first {
-            let used = first.submit.model.as_deref().or(first.model.as_deref());
-            if label.zip(used).is_some_and(|(label, used)| label != used) {
-                return Err(refused(&Refusal::IdempotencyConflict(first.id())));
-            }
-            return Ok(first.submit.model.as_deref().unwrap_or_default().to_owned());
-        }
-        let Some(label) = label else {
+        let Some(label) = label_of(state, text) else {
             let message = match self.newest_model().as_str() {
                 "" => errors::model_none_registered(excerpt(text)),
                 active => errors::model_version_unknown(excerpt(text), describe(state, active)),
@@ -75,7 +59,7 @@ pub(crate) fn check_served(state: &State, label: &str) -> Result<(), Status> {
 }
 
 /// Finds a registered version, or a loaded one by its label or the label's digits.
-fn label_of<'a>(state: &'a State, text: &str) -> Option<&'a str> {
+pub(crate) fn label_of<'a>(state: &'a State, text: &str) -> Option<&'a str> {
     let is_named = |label: &&str| {
         let digits = label.rsplit_once('@').map_or(*label, |(_, digits)| digits);
         label.eq_ignore_ascii_case(text) || digits.eq_ignore_ascii_case(text)

@@ -6,10 +6,10 @@ use crate::jobs::submit::level_needed;
 use crate::messages::{describe_unknown_lora, errors};
 use crate::models::not_stored;
 use atelier_engine::model_files::loras;
-use atelier_engine::text_to_image::{LORAS_MAX, TextToImage, lora_files_to_wire};
+use atelier_engine::text_to_image::{LORAS_MAX, lora_files_to_wire};
 use atelier_proto::client::v1 as wire;
 use atelier_state::registry::LoraFiles;
-use atelier_state::{Job, State, features};
+use atelier_state::{State, features};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -25,15 +25,12 @@ pub(crate) struct LastRefresh(Mutex<Option<Duration>>);
 impl Gateway {
     /// Sets the files of a job's LoRAs, replacing any that the client sent.
     ///
-    /// A retry keeps the files of the `first` job, even if a LoRA was replaced or removed.
-    ///
     /// # Errors
     /// INVALID_ARGUMENT for an unknown name, FAILED_PRECONDITION below feature level 5.
     pub(crate) async fn resolve_loras(
         &self,
         state: &State,
         asked: &mut [wire::Lora],
-        first: Option<&Job>,
     ) -> Result<(), Status> {
         asked.iter_mut().for_each(|lora| lora.files = None);
         // Validation refuses too many.
@@ -41,12 +38,7 @@ impl Gateway {
             return Ok(());
         }
         level_needed(state, features::LORAS, errors::loras_need_level)?;
-        if let Some(Job { submit, .. }) = first {
-            let first = TextToImage::decode(&submit.kind, &submit.parameters).unwrap_or_default();
-            for (lora, first) in asked.iter_mut().zip(first.loras) {
-                lora.files = first.files.map(lora_files_to_wire);
-            }
-        } else if state.features() >= features::MODEL_REGISTRY {
+        if state.features() >= features::MODEL_REGISTRY {
             for lora in asked {
                 lora.files = Some(lora_files_to_wire(self.lora_files(state, &lora.name).await?));
             }

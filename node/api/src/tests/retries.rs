@@ -1,0 +1,115 @@
+//! What a retry inherits from its first job, and which requests are not retries.
+
+use super::models::{context, raise, refusal};
+use super::tenants::keyed;
+use super::*;
+use atelier_state::auth::Role;
+use atelier_state::registry::{Blob, LoraFiles, RegistryChange};
+use atelier_state::{Reply, SetSettings, SettingChange, SettingValue, features};
+use wire::submit_request::Parameters;
+
+fn upgraded() -> World {
+    let world = world();
+    world.log.apply(&[Command::RaiseFeatures(RaiseFeatures { level: features::JOB_OPTIONS })]);
+    world
+}
+
+fn request(key: &str, change: impl FnOnce(&mut wire::TextToImage)) -> wire::SubmitRequest {
+    let mut image = wire::TextToImage { prompt: "a cat".to_owned(), ..Default::default() };
+    change(&mut image);
+    let parameters = Some(Parameters::TextToImage(image));
+    wire::SubmitRequest { idempotency_key: key.to_owned(), parameters, ..Default::default() }
+}
+
+fn tile(name: &str) -> Option<wire::Upscale> {
+    let control = Some(wire::Control { name: name.to_owned(), ..Default::default() });
+    Some(wire::Upscale { factor: 2.0, control, ..Default::default() })
+}
+
+impl World {
+    /// Registers or removes a LoRA and, if the feature level allows, a ControlNet of this name.
+    fn set_files(&self, name: &str, content: Option<u8>) {
+        let blob = content.map(|byte| Blob { digest: Digest([byte; 32]), bytes: 9 });
+        let files = blob.map(|weights| LoraFiles { weights, config: None });
+        let lora = RegistryChange::SetLora(name.to_owned(), files);
+        let controlnet = RegistryChange::set_controlnet(name, blob);
+        for change in [lora].into_iter().chain(self.gateway.has_options().then_some(controlnet)) {
+            assert_eq!(self.log.apply(&[Command::registry(change, 1)]).replies, [Reply::Done]);
+        }
+    }
+
+    async fn is_retry(&self, request: wire::SubmitRequest) -> bool {
+        self.gateway.submit_job(&context(), request).await.expect("accepted").duplicate
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_is_the_first_job_after_its_files_and_defaults_have_changed() {
+    let world = upgraded();
+    world.set_files("ink", Some(1));
+    let asked = request("k", |image| {
+        (image.prompt, image.upscale) = ("a cat <lora:ink>".to_owned(), tile("ink.safetensors"));
+    });
+    assert!(!world.is_retry(asked.clone()).await);
+
+    let value = Some(SettingValue::Flag(true));
+    let changes = vec![SettingChange { key: "jobs.torch_noise".to_owned(), value }];
+    let author = Author { who: "ada".to_owned(), ..Author::default() };
+    world.log.apply(&[Command::SetSettings(SetSettings { expected_version: 0, changes, author })]);
+    assert_eq!(world.gateway.default_noise(), "torch");
+    for content in [Some(2), None] {
+        world.set_files("ink", content);
+        assert!(world.is_retry(asked.clone()).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_different_request_with_the_same_key_or_id_is_refused() {
+    let world = upgraded();
+    world.set_files("ink", Some(1));
+    world.set_files("oil", Some(1));
+    let first = |image: &mut wire::TextToImage| {
+        (image.prompt, image.upscale) = ("a cat <lora:ink>".to_owned(), tile("ink"));
+    };
+    let accepted = world.gateway.submit_job(&context(), request("k", first)).await;
+    let job_id = accepted.expect("accepted").job_id;
+    let changes: [fn(&mut wire::TextToImage); 10] = [
+        |it| it.prompt = "a dog <lora:ink>".to_owned(),
+        |it| it.prompt = "a cat <lora:oil>".to_owned(),
+        |it| it.prompt = "a cat <lora:ink> <lora:oil>".to_owned(),
+        |it| it.prompt = "a cat".to_owned(),
+        |it| it.seed = 1,
+        |it| it.steps = 3,
+        |it| it.guidance = Some(wire::Guidance { scale: 2.0, ..Default::default() }),
+        |it| it.sampling = Some(wire::Sampling { noise: "torch".into(), ..Default::default() }),
+        |it| it.upscale = tile("oil"),
+        |it| it.upscale = None,
+    ];
+    for (at, change) in changes.into_iter().enumerate() {
+        let by_key = request("k", |image| {
+            first(image);
+            change(image);
+        });
+        for other in [wire::SubmitRequest { job_id: job_id.clone(), ..by_key.clone() }, by_key] {
+            let refused = world.gateway.submit_job(&context(), other).await;
+            assert_eq!(refusal(refused).1, "idempotency_conflict", "change {at}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tenant_inherits_nothing_from_another() {
+    let world = world();
+    world.log.apply(&[raise()]);
+    let (ada, bob) = (keyed(Role::Generate, "ada"), keyed(Role::Generate, "bob"));
+    let asked = request("k", |image| image.prompt = "a cat <lora:ink>".to_owned());
+    world.set_files("ink", Some(1));
+    let job_id = world.gateway.submit_job(&ada, asked.clone()).await.expect("accepted").job_id;
+    world.set_files("ink", None);
+    let by_key = world.gateway.submit_job(&bob, asked.clone()).await;
+    assert_eq!(refusal(by_key).1, "lora_none_loaded");
+    let by_id = wire::SubmitRequest { job_id, ..asked };
+    let refused = world.gateway.submit_job(&bob, by_id.clone()).await;
+    assert_eq!(refusal(refused).1, "idempotency_conflict");
+    assert!(world.gateway.submit_job(&ada, by_id).await.expect("accepted").duplicate);
+}
