@@ -7,8 +7,9 @@ use anyhow::{Context, Result};
 use atelier_net::system::{SystemClock, SystemEntropy};
 use atelier_peer::config::{Config, Fault, Faults};
 use atelier_peer::peer::{Others, others_of_survivor};
+use atelier_ports::lineage::base_of;
 use atelier_ports::{Clock, Entropy, Store};
-use atelier_raft::{RecoverError, Recovered, Recovery, base_of, recover};
+use atelier_raft::{RecoverError, Recovered, Recovery, recover};
 use atelier_storage::{OpenError, SledStore, identity};
 
 use crate::cli::{Recover, sources_of};

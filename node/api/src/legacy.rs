@@ -6,6 +6,12 @@ use std::sync::Arc;
 
 pub use crate::auth::join::JoinAuth as TokenDoor;
 pub use crate::jobs::notifier::JobNotifier as Lookout;
+pub use atelier_metrics::{exposition, health, metered, metrics};
+
+/// Reads the size of a PNG from its header, without decoding the image.
+pub mod png_header {
+    pub use atelier_prompt::embed::{HEAD_BYTES, SIGNATURE, size_of};
+}
 
 impl Gateway {
     /// Superseded by [`Gateway::track_policy`].

@@ -42,12 +42,6 @@ pub mod testing;
 pub mod traced;
 mod usage;
 
-/// Reads the size of a PNG from its header, without decoding the image.
-pub mod png_header {
-    pub use atelier_prompt::embed::{HEAD_BYTES, SIGNATURE, size_of};
-}
-
-pub use atelier_metrics::{exposition, health, metered, metrics};
 pub use auth::access::denied;
 pub use auth::join::JoinAuth;
 pub use auth::tenancy::{tenant_for, visible_job};
@@ -61,7 +55,7 @@ pub use jobs::{
     KeptJobs, KeyedJob, Keys, Part, RelayMeter, loras_from_json,
 };
 #[doc(hidden)]
-pub use legacy::{Lookout, TokenDoor};
+pub use legacy::{Lookout, TokenDoor, exposition, health, metered, metrics, png_header};
 pub use members::leader::Leader;
 pub use messages::warning;
 pub use operations::{JobEvents, Listed, WatchUntil, beside};
@@ -74,6 +68,7 @@ use atelier_cluster::progress::ProgressFollower;
 use atelier_cluster::proposer::Proposer;
 use atelier_cluster::traces::Tracer;
 use atelier_cluster::waiters::AwaitedJobs;
+use atelier_metrics::metrics::Metrics;
 use atelier_ports::archive::ArchiveService;
 use atelier_ports::backups::{BackupService, BucketBackupService};
 use atelier_ports::maintenance::Upkeep;
@@ -87,7 +82,6 @@ use error::unavailable;
 use limits::response_budget::Reading;
 use members::linearizable_read::Reads;
 use messages::errors;
-use metrics::Metrics;
 use settings::Stamps;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -3,7 +3,6 @@
 use crate::diagnostics::Examined;
 use crate::jobs::notifier::JobNotifier;
 use crate::members::leader::Leader;
-use crate::metrics::Metrics;
 use crate::{Gateway, GatewayParts};
 use atelier_artifacts::checkpoints::{CheckpointParts, CheckpointSettings, Checkpoints};
 use atelier_artifacts::models::{ModelParts, Models};
@@ -15,6 +14,7 @@ use atelier_cluster::progress::{ProgressBoard, ProgressFollower};
 use atelier_cluster::proposer::{Proposer, ProposerParts, ProposerSettings};
 use atelier_cluster::traces::Tracer;
 use atelier_engine::port::{Engine, EngineStep, StageTimes};
+use atelier_metrics::metrics::Metrics;
 use atelier_net::channel_pool::Lines;
 use atelier_net::system::TonicDial;
 use atelier_ports::blob_store::MemoryShelf;

@@ -24,10 +24,11 @@ use crate::schema::{
     Schema, any, any_of, array, choice, integer, object, parameter, range, record, string,
 };
 use crate::source::Picture;
-use atelier_api::{GenerateRequest, Interface, JobWaiter, Keys, png_header};
+use atelier_api::{GenerateRequest, Interface, JobWaiter, Keys};
 use atelier_http_core::body::{Body, Field};
 use atelier_http_core::job_fields::JobFields;
 use atelier_http_core::request_bodies;
+use atelier_prompt::embed;
 use atelier_prompt::options::output_size;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1::Drawer;
@@ -444,7 +445,7 @@ async fn finished(
 }
 
 fn size_of(png: &Bytes) -> Option<String> {
-    png_header::size_of(png).map(|(width, height)| format!("{width}x{height}"))
+    embed::size_of(png).map(|(width, height)| format!("{width}x{height}"))
 }
 
 /// Says in the library's headers what came of the call.

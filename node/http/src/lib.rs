@@ -39,13 +39,13 @@ pub use connections::{Bounds, Quiet, Seat, serve};
 pub use legacy::Front;
 
 use atelier_api::limits::fair_semaphore::CALLER;
-use atelier_api::metrics::Answer;
 use atelier_api::traced::traced;
 use atelier_http_core::large_request::isolated;
 use atelier_http_core::{
     CALLS_MAX, Open, cors, csrf, error, fields, format, forwarded, generate, headers, job, links,
     messages, ok, probes, query, reply, request, request_budget, routes, schema, source,
 };
+use atelier_metrics::metrics::Answer;
 use atelier_ports::relay::RELAY_ENDPOINTS;
 use axum::extract::rejection::RawPathParamsRejection;
 use axum::extract::{ConnectInfo, MatchedPath, RawPathParams, Request, State};

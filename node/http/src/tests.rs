@@ -27,12 +27,12 @@ mod traces;
 
 use crate::{HttpState, Probes, router};
 use atelier_api::Gateway;
-use atelier_api::health::Health;
 use atelier_api::testing::{World, cat, step, world, world_of};
 use atelier_cluster::progress::ProgressBoard;
 use atelier_engine::port::EngineStep;
 use atelier_engine::testing::{PAPER_STEPS, PaperEngine};
 use atelier_engine::text_to_image::JobSpec;
+use atelier_metrics::health::Health;
 use atelier_ports::testing::MemoryLog;
 use atelier_ports::{Dial, Log, ProposeError};
 use atelier_proto::client::v1 as wire;

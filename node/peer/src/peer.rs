@@ -53,8 +53,6 @@ pub use run::{Place, RunError, Signals, run};
 pub use serve::Listeners;
 
 use crate::config::{Config, Shutdown};
-use atelier_api::metered::{MeteredEngine, MeteredShelf, MeteredStore};
-use atelier_api::metrics::Metrics;
 use atelier_api::{JobNotifier, Leader as WayToLeader};
 use atelier_artifacts::checkpoints::{CheckpointParts, CheckpointSettings, Checkpoints};
 use atelier_artifacts::models::Models;
@@ -71,6 +69,8 @@ use atelier_cluster::waiters::AwaitedJobs;
 use atelier_cluster::worker::{Supervisor, SupervisorParts, SupervisorSettings};
 use atelier_engine::port::Engine;
 use atelier_http::Probes;
+use atelier_metrics::metered::{MeteredEngine, MeteredShelf, MeteredStore};
+use atelier_metrics::metrics::Metrics;
 use atelier_net::channel_pool::Lines;
 use atelier_net::tls::TlsError;
 use atelier_ports::blob_store::ShelfError;

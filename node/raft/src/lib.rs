@@ -34,6 +34,7 @@ mod force_new_cluster;
 mod heartbeats;
 mod invariants;
 mod leader_transfer;
+mod legacy;
 #[cfg(test)]
 mod log_model;
 mod log_storage;
@@ -55,9 +56,10 @@ mod suite;
 mod types;
 mod vote_move;
 
-pub use atelier_ports::lineage::{base_of, generation_of};
 pub use invariants::BROKEN as INVARIANT_BROKEN;
 pub use leader_transfer::{SnapshotError, TransferError};
+#[doc(hidden)]
+pub use legacy::{base_of, generation_of};
 pub use members::{ChangeMembersError, InitializeClusterError};
 pub use node::{RaftNode, StartError};
 pub use options::RaftOptions;

@@ -33,17 +33,17 @@ const EDGES: &[(&str, &str, &str)] = &[
         "artifacts auth cluster engine imaging limits metrics net ports prompt proto state",
         "backup",
     ),
-    ("http-core", "api auth engine imaging ports prompt proto state", ""),
+    ("http-core", "api auth engine imaging metrics ports prompt proto state", ""),
     ("http-compat", "api engine http-core imaging openai ports prompt proto state", ""),
     (
         "http",
-        "api auth http-compat http-core net ports prompt proto state",
+        "api auth http-compat http-core metrics net ports prompt proto state",
         "artifacts cluster engine imaging",
     ),
     (
         "peer",
-        "api artifacts auth backup blobs cluster engine http net ports proto raft state storage \
-         upstream",
+        "api artifacts auth backup blobs cluster engine http metrics net ports proto raft state \
+         storage upstream",
         "testing",
     ),
     (

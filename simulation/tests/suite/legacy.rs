@@ -104,7 +104,9 @@ fn names_after<'a>(path: &str, code: &'a str) -> Vec<&'a str> {
         Some(list) => list.split(';').next().unwrap_or_default().split(',').collect(),
         None => vec![rest],
     });
-    items.filter_map(|item| words(item).next()).collect()
+    // A log filter, such as `atelier_peer::raft=debug`, may name a former module.
+    let name = |item: &'a str| words(item).next().filter(|it| !item.starts_with(&format!("{it}=")));
+    items.filter_map(name).collect()
 }
 
 fn last_words(list: &str) -> impl Iterator<Item = &str> {

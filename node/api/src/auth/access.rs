@@ -209,7 +209,8 @@ impl Gateway {
         checked.unwrap_or(Ok(())).map_err(denied)
     }
 
-    /// Returns the reasons, beyond those of [`Health`](crate::health::Health), why clients that come
+    /// Returns the reasons, beyond those of [`Health`](atelier_metrics::health::Health),
+    /// why clients that come
     /// here are not served.
     pub fn unready_reasons(&self) -> Vec<String> {
         let now_s = i64::try_from(self.parts.clock.own_wall_ms() / 1_000).unwrap_or(i64::MAX);

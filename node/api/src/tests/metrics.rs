@@ -1,12 +1,12 @@
 //! The names and labels of the metrics, which rules and dashboards rely on.
 
 use super::served_queues::register;
-use crate::metrics::{Answer, Metrics, Observed};
 use crate::testing::families;
 use atelier_engine::gpu::{Card, Cards};
 use atelier_engine::port::Engine as _;
 use atelier_engine::port::EngineState;
 use atelier_engine::testing::PaperEngine;
+use atelier_metrics::metrics::{Answer, Metrics, Observed};
 use atelier_net::tls::Ending;
 use atelier_ports::RaftStatus;
 use atelier_proto::peer::v1::RelayTicket;

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::messages::Messages;
-use crate::metrics::Observed;
 use atelier_engine::text_to_image::blob_to_wire;
+use atelier_metrics::metrics::Observed;
 use atelier_state::registry::{
     Blob, Manifest, NodeModels, RegistryChange, Rollback, RollbackCause, RolloutStep, StorageFault,
     StorageFaultKind,

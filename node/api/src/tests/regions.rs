@@ -2,7 +2,7 @@
 
 use super::models::{context, refusal};
 use super::*;
-use crate::metrics::Observed;
+use atelier_metrics::metrics::Observed;
 use atelier_state::regions::{RegionsChange, WorkerHealth};
 use atelier_state::{Author, RegisterNode, SetNode, features};
 

@@ -9,7 +9,7 @@ use crate::restore::{Backup, Origin, Pictures, RestoreError, Selected};
 use atelier_artifacts::digest_of;
 use atelier_artifacts::models::bucket as models;
 use atelier_ports::blobs::{BlobFault, BlobStore};
-use atelier_raft::base_of;
+use atelier_ports::lineage::base_of;
 use atelier_state::{Digest, State};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};

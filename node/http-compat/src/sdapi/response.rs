@@ -7,7 +7,7 @@ use crate::job::{first_warnings, warnings_json};
 use crate::request::HttpRequest;
 use crate::schema::{Schema, any, array, map, record, string};
 use crate::{HttpState, headers, messages, ok};
-use atelier_api::{png_header, warning};
+use atelier_api::warning;
 use atelier_imaging::webui::{Finish, RgbImage, Size};
 use atelier_imaging::{self as imaging, to_png};
 use atelier_prompt::infotext::{self, strength_of};
@@ -160,7 +160,7 @@ impl Output {
     }
 
     fn size_of(&self, png: Option<&Bytes>) -> Size {
-        let own = || png.and_then(|png| png_header::size_of(png));
+        let own = || png.and_then(|png| embed::size_of(png));
         self.size.or_else(own).unwrap_or((self.job_params.width, self.job_params.height))
     }
 

@@ -9,8 +9,9 @@ use super::{Name, controlnet, ignored_params};
 use crate::error::Problem;
 use crate::request::HttpRequest;
 use crate::{HttpState, messages};
-use atelier_api::{or_default, png_header, warning};
+use atelier_api::{or_default, warning};
 use atelier_imaging::webui::Finish;
+use atelier_prompt::embed;
 use axum::extract::Request;
 use axum::response::Response;
 
@@ -64,7 +65,7 @@ pub(super) async fn handle(http: &HttpState, request: Request) -> Result<Respons
             let mut output = Output::from(Drawn::of(http, &call, &params.order, None).await?);
             if params.size != (params.order.image.width, params.order.image.height) {
                 // A side that was left out is the model's default.
-                let own = output.images.first().and_then(|(_, png)| png_header::size_of(png));
+                let own = output.images.first().and_then(|(_, png)| embed::size_of(png));
                 let (own, (width, height)) = (own.unwrap_or_default(), params.size);
                 let size = (or_default(width, own.0), or_default(height, own.1));
                 output.finish(http, &call, Finish::from(frame(size))).await?;

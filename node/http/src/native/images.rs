@@ -12,7 +12,7 @@ use crate::request::{HttpRequest, PICTURE_BODY_BYTES_MAX, digits};
 use crate::routes::{BYTES, Route, get, post};
 use crate::schema::{binary, choice, range};
 use crate::{HttpState, Open, job, messages, reply};
-use atelier_api::png_header;
+use atelier_prompt::embed;
 use axum::Extension;
 use axum::extract::{Path, Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
@@ -133,7 +133,7 @@ async fn image(
 /// What the job that has it calls an artifact. One that no job has as its result is a picture to begin from.
 fn media_type(http: &HttpState, digest: &str, bytes: &[u8]) -> String {
     let known = http.gateway.media_type(digest);
-    let unnamed = match png_header::size_of(bytes) {
+    let unnamed = match embed::size_of(bytes) {
         Some(_) => "image/png",
         None => "application/octet-stream",
     };

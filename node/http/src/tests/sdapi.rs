@@ -221,7 +221,7 @@ async fn check_interruptions(door: Door) {
         });
     });
     let finished = finished.await;
-    assert_eq!(atelier_api::png_header::size_of(&picture(&finished)), Some((48, 32)));
+    assert_eq!(atelier_prompt::embed::size_of(&picture(&finished)), Some((48, 32)));
     assert_eq!(info(&finished)["all_seeds"], json!([5]));
     let seen = interrupted(&door, async |(job, token)| {
         let preview = Preview::new(crate::png_of_tests(16, 16));
@@ -236,7 +236,7 @@ async fn check_interruptions(door: Door) {
         });
     });
     let seen = seen.await;
-    assert_eq!(atelier_api::png_header::size_of(&picture(&seen)), Some((64, 128)), "as asked for");
+    assert_eq!(atelier_prompt::embed::size_of(&picture(&seen)), Some((64, 128)), "as asked for");
     let none = interrupted(&door, async |_| {}).await;
     assert_eq!(none.json()["images"], json!([]));
     let state = door.log.view().borrow().state.clone();

@@ -2,12 +2,12 @@
 
 use super::{Outside, Task};
 use crate::config::Config;
-use atelier_api::metrics::Metrics;
 use atelier_artifacts::Artifacts;
 use atelier_artifacts::models::Models;
 use atelier_backup::{BackupParts, Backups, BucketBackups, BucketParts};
 use atelier_cluster::liveness::LivenessTable;
 use atelier_cluster::models::is_first_model_pending;
+use atelier_metrics::metrics::Metrics;
 use atelier_ports::Log;
 use atelier_raft::RaftNode;
 use atelier_state::State;

@@ -6,10 +6,10 @@
 use super::{Outside, StartError};
 use crate::config::Config;
 use atelier_net::channel_pool::Lines;
+use atelier_ports::lineage::{base_of, generation_of};
 use atelier_ports::tasks;
 use atelier_ports::{Purpose, Store};
 use atelier_proto::peer::v1 as wire;
-use atelier_raft::{base_of, generation_of};
 use atelier_storage::{OpenError, identity};
 use futures_util::future::join_all;
 use std::error::Error as _;

@@ -2,7 +2,7 @@
 
 use super::Task;
 use crate::config::Config;
-use atelier_api::metrics::Metrics;
+use atelier_metrics::metrics::Metrics;
 use atelier_net::tls::Tls;
 use atelier_ports::Clock;
 use atelier_ports::tasks;

@@ -2,9 +2,9 @@
 
 use super::Task;
 use atelier_api::Gateway;
-use atelier_api::health::Health;
-use atelier_api::metrics::Metrics;
 use atelier_engine::port::Engine;
+use atelier_metrics::health::Health;
+use atelier_metrics::metrics::Metrics;
 use atelier_proto::client::v1::atelier_server;
 use atelier_proto::inference::v2::grpc_inference_service_server;
 use std::sync::Arc;
