@@ -86,7 +86,7 @@ impl Gateway {
 
     /// Clients of other products' APIs send a scale and a negative prompt by default, so there both
     /// are dropped for a distilled model. Atelier's own interfaces have them only on purpose.
-    fn decide_guidance(
+    pub(super) fn decide_guidance(
         &self,
         request: &mut GenerateRequest,
         is_guided: bool,

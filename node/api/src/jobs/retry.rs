@@ -67,6 +67,10 @@ impl Gateway {
         if request.needs_defaults() {
             request.fill_size(spec.width, spec.height, spec.steps);
         }
+        if spec.guidance.is_some() {
+            // Interpretation has dropped the guidance if the model is a distilled one by now.
+            self.decide_guidance(request, true).map_err(|_| conflict(job))?;
+        }
         request.fill_guidance(spec.guidance.is_some());
         inherit_syntax(spec, request);
         inherit_files(spec, &mut request.image).ok_or_else(|| conflict(job))?;

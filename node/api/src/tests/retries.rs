@@ -5,7 +5,7 @@ use super::tenants::keyed;
 use super::*;
 use atelier_state::auth::Role;
 use atelier_state::registry::{Blob, LoraFiles, RegistryChange};
-use atelier_state::{Reply, SetSettings, SettingChange, SettingValue, features};
+use atelier_state::{RegisterNode, Reply, SetSettings, SettingChange, SettingValue, features};
 use wire::submit_request::Parameters;
 
 fn upgraded() -> World {
@@ -112,4 +112,30 @@ async fn a_tenant_inherits_nothing_from_another() {
     let refused = world.gateway.submit_job(&bob, by_id.clone()).await;
     assert_eq!(refusal(refused).1, "idempotency_conflict");
     assert!(world.gateway.submit_job(&ada, by_id).await.expect("accepted").duplicate);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_guided_job_is_found_after_the_model_has_become_a_distilled_one() {
+    let world = upgraded();
+    let submit = async |scale| {
+        let mut request = GenerateRequest::new(Interface::OpenAi, "a cat".to_owned());
+        (request.image.width, request.image.height, request.image.steps) = (64, 64, 1);
+        (request.guidance, request.job.idempotency_key) = (Some(scale), "k".to_owned());
+        world.gateway.submit_images(&context(), request).await
+    };
+    for (incarnation, model) in [(1, "z-image@0123456789ab"), (2, "z-image-turbo@0123456789ab")] {
+        world.log.apply(&[Command::RegisterNode(RegisterNode {
+            node: NodeId(1),
+            address: "http://127.0.0.1:1".to_owned(),
+            incarnation,
+            slots: 1,
+            class: "flex".to_owned(),
+            model: model.to_owned(),
+            witness: false,
+            serves: None,
+        })]);
+        assert_eq!(world.gateway.model_is_guided(), incarnation == 1);
+        assert_eq!(submit(3.0).await.expect("accepted").duplicate, incarnation == 2);
+        assert_eq!(refusal(submit(4.0).await).1, "idempotency_conflict");
+    }
 }
