@@ -7,12 +7,12 @@ use super::sizes::needed_bytes;
 use super::versions::Defect;
 use crate::checkers::capacity::TOO_LARGE;
 use crate::world::Trouble;
-use atelier_peer::parameters::{loras_of, pictures_of};
-use atelier_peer::ports::engine::{
+use atelier_engine::port::{
     ControlNetCapacity, Engine, EngineCheckpoint, EngineError, EngineEvent, EngineState,
     EngineStep, Output, Point, StageTimes, StoredVersion, Work, WorkError,
 };
-use atelier_peer::tasks;
+use atelier_engine::text_to_image::{loras_of, pictures_of};
+use atelier_ports::tasks;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, ready};
 use std::sync::atomic::{AtomicBool, Ordering};
