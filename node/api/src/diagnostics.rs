@@ -3,11 +3,10 @@
 //! Owns the checks and what to do about each. Everything is looked at now, nothing is remembered; what only a client
 //! can see, such as the way to this peer, is the client's to judge.
 //!
-//! Every text comes from the catalog in `messages/findings.rs`.
+//! Every text comes from `atelier_health`, as do the rules that need only a measurement.
 
 pub(crate) mod archive;
 mod backups;
-pub(crate) mod copies;
 mod shared_config;
 mod versions;
 
@@ -15,12 +14,11 @@ pub use shared_config::SharedConfig;
 
 use super::Gateway;
 use crate::RequestContext;
-use crate::messages::{Message, Messages, findings as text};
-use atelier_artifacts::CacheUsage;
 use atelier_cluster::cluster_time::APART_MAX;
 use atelier_engine::model_files::check::{Difference, Look, ModelCheck};
 use atelier_engine::port::{Engine, EngineInfo, EngineState};
-use atelier_net::tls::{Ending, Tls};
+use atelier_health::{Message, failure, node as rules, passed, text, warning};
+use atelier_net::tls::Tls;
 use atelier_ports::lineage::base_of;
 use atelier_ports::mount::Mount;
 use atelier_ports::tasks;
@@ -41,8 +39,6 @@ use tonic::{Code, Request, Status};
 const GREET_MAX: Duration = Duration::from_secs(2);
 /// For another peer to examine itself. The page, which asks for all of them, waits a little longer.
 const EXAMINE_MAX: Duration = Duration::from_secs(6);
-/// Clocks further apart than this confuse people who read times; nothing else reads them.
-const SKEW_WARN_MS: u64 = 1_000;
 /// For a model's files to be read, where one may have changed; whoever asks again after that is told.
 const READ_MAX: Duration = Duration::from_secs(3);
 /// For a directory or the object storage to respond.
@@ -53,19 +49,6 @@ const FSYNCS_MAX: Duration = Duration::from_secs(5);
 const NAMED_MAX: usize = 3;
 /// Writes whose time is measured; the slowest counts.
 const FSYNCS: usize = 8;
-/// An fsync above this is slow for a disk that every acknowledgement waits for.
-const FSYNC_WARN: Duration = Duration::from_millis(50);
-/// And above this an election timeout is near.
-const FSYNC_FAIL: Duration = Duration::from_millis(500);
-/// Free bytes below which somebody should look.
-const DISK_WARN_BYTES: u64 = 2 << 30;
-/// Free bytes below which the log may soon not be written.
-const DISK_FAIL_BYTES: u64 = 200 << 20;
-
-/// Seconds before a certificate ends in which somebody should renew it.
-const CERTIFICATE_WARN_S: i64 = 14 * 86_400;
-/// And in which it is urgent: from its end on nobody believes this peer.
-const CERTIFICATE_FAIL_S: i64 = 2 * 86_400;
 
 /// What the checks look at beside the gateway's own parts.
 #[derive(Clone, Default)]
@@ -158,7 +141,8 @@ impl Gateway {
         let (disk, backups, (model, model_files), ways, config) =
             tokio::join!(disk, backups, model, ways, config);
         let mut findings = [vec![part_in_raft(&status)], disk].concat();
-        findings.extend(self.parts.artifacts.usage().map(image_store));
+        let usage = self.parts.artifacts.usage();
+        findings.extend(usage.map(|it| rules::image_store(it.bytes, it.bytes_max, it.is_full)));
         findings.extend(self.check_certificates(&status).into_iter().chain(backups));
         let (state, now_ms) = (self.view().state, self.parts.clock.wall_ms());
         findings.extend(archive::check(&state, self.parts.archive.as_deref(), now_ms));
@@ -206,7 +190,11 @@ impl Gateway {
     fn check_certificates(&self, status: &RaftStatus) -> Vec<wire::Finding> {
         let Some(tls) = &self.parts.examined.tls else { return Vec::new() };
         let now_s = i64::try_from(self.parts.clock.own_wall_ms() / 1_000).unwrap_or(i64::MAX);
-        let mut findings: Vec<_> = tls.endings().iter().map(|it| certificate(it, now_s)).collect();
+        let mut findings = Vec::from_iter(
+            tls.endings()
+                .iter()
+                .map(|it| rules::certificate(it.setting, it.unix_s.saturating_sub(now_s))),
+        );
         findings.extend(tls.refused().as_deref().map(refused));
         let own = status.addresses.get(&status.node).filter(|_| status.addresses.len() > 1);
         findings.extend(own.into_iter().flat_map(|own| tls.defects_at(own)).map(|defect| {
@@ -326,14 +314,7 @@ impl Gateway {
         if let Some(why) = self.certificate_rejected(address).await {
             return fail(text::peer_certificate_rejected(why), text::fix_peer_certificate());
         }
-        let found = text::peer_latency(ms(round_trip), skew);
-        match u128::from(skew) {
-            skew if skew > APART_MAX.as_millis() => {
-                failure(check(), vec![found, text::peer_clock_ignored()], text::fix_clock())
-            }
-            skew if skew > SKEW_WARN_MS.into() => warning(check(), found, text::fix_clock()),
-            _ => passed(check(), found),
-        }
+        rules::connection(node.0, round_trip, skew, APART_MAX)
     }
 }
 
@@ -364,41 +345,6 @@ fn tell_silent_once(all: &mut [wire::ExamineReply]) {
     }
 }
 
-type Level = wire::FindingLevel;
-
-fn finding(check: Message, level: Level, found: Messages, fix: Messages) -> wire::Finding {
-    let (check, check_details) = Messages::from(check).into_parts();
-    let ((found, found_details), (fix, fix_details)) = (found.into_parts(), fix.into_parts());
-    let level = level.into();
-    wire::Finding {
-        check,
-        level,
-        found,
-        fix,
-        check_details,
-        found_details,
-        fix_details,
-        cluster_wide: false,
-    }
-}
-
-fn passed(check: Message, found: impl Into<Messages>) -> wire::Finding {
-    finding(check, Level::Ok, found.into(), Messages::default())
-}
-
-fn warning(check: Message, found: impl Into<Messages>, fix: Message) -> wire::Finding {
-    finding(check, Level::Warn, found.into(), fix.into())
-}
-
-fn failure(check: Message, found: impl Into<Messages>, fix: Message) -> wire::Finding {
-    finding(check, Level::Fail, found.into(), fix.into())
-}
-
-/// Formats a duration as milliseconds.
-fn ms(time: Duration) -> String {
-    format!("{:.1}", time.as_secs_f64() * 1e3)
-}
-
 fn part_in_raft(status: &RaftStatus) -> wire::Finding {
     let (check, lag) = (text::check_raft(), status.committed.0.saturating_sub(status.applied.0));
     if let Some(stopped) = &status.stopped {
@@ -421,14 +367,7 @@ fn fsync(data: &Path, clock: &dyn Clock) -> wire::Finding {
         Err(error) => {
             failure(check, text::fsync_failed(data.display(), error), text::fix_disk_error())
         }
-        Ok(slowest) => {
-            let found = text::fsync_latency(FSYNCS, ms(slowest));
-            match slowest {
-                _ if slowest > FSYNC_FAIL => failure(check, found, text::fix_slow_disk()),
-                _ if slowest > FSYNC_WARN => warning(check, found, text::fix_slow_disk()),
-                _ => passed(check, found),
-            }
-        }
+        Ok(slowest) => rules::fsync(FSYNCS, slowest),
     }
 }
 
@@ -455,37 +394,7 @@ fn space(data: &Path) -> wire::Finding {
     let check = text::check_disk();
     match rustix::fs::statvfs(data) {
         Err(error) => warning(check, text::disk_unreadable(error), text::fix_disk_error()),
-        Ok(stat) => {
-            let free = stat.f_bavail.saturating_mul(stat.f_frsize);
-            let found = text::disk_free(format!("{:.1}", free as f64 / f64::from(1 << 30)));
-            match free {
-                _ if free < DISK_FAIL_BYTES => failure(check, found, text::fix_disk_space()),
-                _ if free < DISK_WARN_BYTES => warning(check, found, text::fix_disk_space()),
-                _ => passed(check, found),
-            }
-        }
-    }
-}
-
-fn image_store(usage: CacheUsage) -> wire::Finding {
-    let found = text::image_store_used(usage.bytes / 1_000_000, usage.bytes_max / 1_000_000);
-    match usage.is_full {
-        true => failure(text::check_image_store(), found, text::fix_image_store_full()),
-        false => passed(text::check_image_store(), found),
-    }
-}
-
-fn certificate(ending: &Ending, now_s: i64) -> wire::Finding {
-    let left_s = ending.unix_s.saturating_sub(now_s);
-    let found = match left_s {
-        ..=0 => text::certificate_expired(ending.setting),
-        _ => text::certificate_expires(ending.setting, format!("{:.1}", left_s as f64 / 86_400.0)),
-    };
-    let (check, fix) = (text::check_certificate(), text::fix_renew_certificate());
-    match left_s {
-        _ if left_s < CERTIFICATE_FAIL_S => failure(check, found, fix),
-        _ if left_s < CERTIFICATE_WARN_S => warning(check, found, fix),
-        _ => passed(check, found),
+        Ok(stat) => rules::disk_space(stat.f_bavail.saturating_mul(stat.f_frsize)),
     }
 }
 
@@ -580,6 +489,7 @@ fn differences(model: &str, files: &[(PathBuf, Difference)]) -> Vec<Message> {
 mod tests {
     use super::*;
     use atelier_engine::testing::PaperEngine;
+    use wire::FindingLevel as Level;
 
     #[test]
     fn a_peer_that_stopped_is_not_told_to_restart_where_its_reason_says_otherwise() {
@@ -640,24 +550,9 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_told_of_before_it_ends() {
-        let told = |days: i64| {
-            let ending = Ending { setting: "tls.ca", unix_s: 1_000 + days * 86_400 };
-            let told = certificate(&ending, 1_000);
-            (told.level(), told.found, told.fix.is_empty())
-        };
-        let ends = |days: i64| format!("tls.ca expires in {days}.0 days");
-        assert_eq!(told(80), (Level::Ok, ends(80), true));
-        assert_eq!(told(13), (Level::Warn, ends(13), false));
-        assert_eq!(told(1), (Level::Fail, ends(1), false));
-        assert_eq!(told(0), (Level::Fail, "tls.ca has expired".to_owned(), false));
-    }
-
-    #[test]
     fn what_happened_to_a_model_is_told_in_few_words() {
         let file = |name: &str| (PathBuf::from(name), Difference::Changed);
-        let found =
-            |files: &[(PathBuf, Difference)]| Messages::from(differences("m", files)).to_string();
+        let found = |files: &[(PathBuf, Difference)]| Message::join(&differences("m", files));
         let head = "the files of m differ from those that were loaded";
         let missing = (PathBuf::from("vae/b"), Difference::Missing);
         assert_eq!(found(&[file("a"), missing]), format!("{head}; a changed; vae/b is missing"));

@@ -1,10 +1,10 @@
 //! Reports which members store the files and images that the cluster needs.
 
-use crate::diagnostics::copies;
 use crate::messages::errors;
 use crate::{Gateway, RequestContext, error};
 use atelier_artifacts::inventory::{Condition, Item, Report, Scope};
 use atelier_auth::Permission;
+use atelier_health::copies;
 use atelier_proto::client::v1 as wire;
 use atelier_state::{NodeId, features};
 use std::sync::{Mutex, PoisonError};

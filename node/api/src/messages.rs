@@ -5,7 +5,6 @@
 
 pub(crate) mod errors;
 mod excerpt;
-pub(crate) mod findings;
 pub(crate) mod image_parameters;
 mod parameters;
 pub(crate) mod tenants;
@@ -96,11 +95,6 @@ impl Messages {
     /// Returns each message's code and arguments, in order.
     pub fn coded(&self) -> &[wire::CodedMessage] {
         &self.coded
-    }
-
-    /// Returns the English text and the codes.
-    pub(crate) fn into_parts(self) -> (String, Vec<wire::CodedMessage>) {
-        (self.text, self.coded)
     }
 }
 

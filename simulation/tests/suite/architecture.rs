@@ -14,6 +14,7 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("imaging", "", ""),
     ("openai", "", ""),
     ("prompt", "proto", ""),
+    ("health", "proto", ""),
     ("ports", "proto state", ""),
     ("auth", "ports proto state", ""),
     ("blobs", "ports", "testing"),
@@ -30,7 +31,7 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("metrics", "artifacts cluster engine net ports prompt state", ""),
     (
         "api",
-        "artifacts auth cluster engine imaging limits metrics net ports prompt proto state",
+        "artifacts auth cluster engine health imaging limits metrics net ports prompt proto state",
         "backup",
     ),
     ("http-core", "api auth engine imaging metrics ports prompt proto state", ""),

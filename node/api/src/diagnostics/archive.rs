@@ -1,14 +1,11 @@
 //! The check of the jobs that await archiving.
 
-use super::{failure, passed, warning};
-use crate::messages::findings as text;
 use atelier_cluster::status::backlog_age_s;
+use atelier_health::thresholds::ARCHIVE_WARN_S;
+use atelier_health::{failure, passed, text, warning};
 use atelier_ports::archive::ArchiveService;
 use atelier_proto::client::v1 as wire;
 use atelier_state::{State, features};
-
-/// The wait for archiving above which the check warns, even if no attempt has failed.
-const LATE_S: u64 = 15 * 60;
 
 /// Returns nothing on a node without storage while no job waits.
 pub(crate) fn check(
@@ -35,7 +32,7 @@ pub(crate) fn check(
     Some(if count >= state.settings().archive_backlog_max() {
         found.push(text::archive_at_limit());
         failure(check, found, fix)
-    } else if failed.is_some() || lacks_level || age_s > LATE_S {
+    } else if failed.is_some() || lacks_level || age_s > ARCHIVE_WARN_S {
         warning(check, found, fix)
     } else {
         passed(check, found)

@@ -1,8 +1,8 @@
 //! The checks of the backups in a directory and in object storage.
 
-use super::{FILE_SYSTEM_MAX, passed, warning};
+use super::FILE_SYSTEM_MAX;
 use crate::Gateway;
-use crate::messages::{Message, findings as text};
+use atelier_health::{Message, passed, text, warning};
 use atelier_ports::backups::{Notices, Standing};
 use atelier_proto::client::v1 as wire;
 

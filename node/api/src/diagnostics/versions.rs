@@ -1,10 +1,10 @@
 //! The checks of a node's model version, its stored versions, and the rollout.
 
-use super::{NAMED_MAX, failure, passed, warning};
-use crate::messages::{Message, findings as text};
+use super::NAMED_MAX;
 use crate::models::name_of;
 use atelier_cluster::status::mismatch::{self, Mismatch};
 use atelier_cluster::status::{late_rollout_s, recent_rollback};
+use atelier_health::{Message, failure, passed, text, warning};
 use atelier_ports::RaftStatus;
 use atelier_proto::client::v1 as wire;
 use atelier_state::registry::{

@@ -1,10 +1,10 @@
 import { expect, it } from "vitest";
 import { findingInChinese, kinds, refusalInChinese, templates } from "./messages";
-import { filesOf, GATEWAY, httpFiles, source } from "./peers-source";
+import { filesOf, GATEWAY, HEALTH, httpFiles, source } from "./peers-source";
 
 /** The code and the argument names of every message in the server's catalogs. */
 function catalog(): [code: string, args: string[]][] {
-  const entries = [...filesOf(GATEWAY), ...httpFiles()]
+  const entries = [...filesOf(GATEWAY), ...filesOf(HEALTH), ...httpFiles()]
     .map(source)
     .filter((text) => text.includes("message_catalog!"))
     .join("\n")

@@ -5,6 +5,7 @@ import { join } from "node:path";
 
 export const NODE = join(import.meta.dirname, "../../..");
 export const GATEWAY = join(NODE, "api/src");
+export const HEALTH = join(NODE, "health/src");
 
 /** Source without its tests and comments, and with each literal in one line. */
 export function source(path: string): string {

@@ -1,4 +1,4 @@
-/** Chinese for the codes in `node/api/src/messages/findings.rs`. */
+/** Chinese for the codes in `node/health/src/text/node.rs`. */
 
 export const findings: Record<string, string> = {
   // The names of checks.

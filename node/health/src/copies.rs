@@ -1,7 +1,7 @@
-//! The check of the copies of stored files and images. Does no IO.
+//! The check of the copies of stored files and images.
 
-use super::{failure, passed, warning};
-use crate::messages::{Message, findings as text};
+use crate::finding::joined;
+use crate::{Message, failure, passed, text, warning};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::inventory_item::Condition;
 
@@ -11,7 +11,7 @@ const JOB_ITEMS_NAMED_MAX: usize = 3;
 /// Returns a finding for each registered item that is not safe, and one for all items of jobs.
 ///
 /// While nodes are `too_old` to report what they store, any item may only seem to lack copies.
-pub(crate) fn check(report: &wire::InventoryReport, too_old: &[u64]) -> Vec<wire::Finding> {
+pub fn check(report: &wire::InventoryReport, too_old: &[u64]) -> Vec<wire::Finding> {
     if !too_old.is_empty() && report.short + report.missing > 0 {
         let (found, fix) = (text::copies_need_upgrade(joined(too_old)), text::fix_copies_upgrade());
         return vec![warning(text::check_copies(), found, fix)];
@@ -73,10 +73,6 @@ fn with_unresponsive(
     }
     found.push(text::copies_not_counted(joined(&report.unresponsive)));
     (found, text::fix_copies_unresponsive())
-}
-
-fn joined(nodes: &[u64]) -> String {
-    nodes.iter().map(u64::to_string).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

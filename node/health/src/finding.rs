@@ -1,0 +1,106 @@
+//! Builds findings from coded messages.
+
+use atelier_proto::client::v1::{CodedMessage, Finding, FindingLevel};
+use std::fmt;
+
+/// The longest argument of a message, in bytes. The middle of a longer one is omitted.
+const ARGUMENT_BYTES_MAX: usize = 1_024;
+
+/// One entry of [`text`](crate::text), with its arguments filled in. `Display` gives the English.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Message {
+    coded: CodedMessage,
+    text: String,
+}
+
+impl Message {
+    pub(crate) fn new(code: &str, args: &[(&str, &str)], text: String) -> Message {
+        let args = args.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
+        Message { coded: CodedMessage { code: code.to_owned(), args }, text }
+    }
+
+    /// Joins the English texts of several messages, as a finding does.
+    pub fn join(messages: &[Message]) -> String {
+        Vec::from_iter(messages.iter().map(|it| it.text.as_str())).join("; ")
+    }
+}
+
+impl fmt::Display for Message {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.text)
+    }
+}
+
+impl From<Message> for Vec<Message> {
+    fn from(message: Message) -> Self {
+        vec![message]
+    }
+}
+
+/// Returns a finding that needs no action.
+pub fn passed(check: Message, found: impl Into<Vec<Message>>) -> Finding {
+    finding(check, FindingLevel::Ok, found, Vec::<Message>::new())
+}
+
+/// Returns a warning with its remedy.
+pub fn warning(
+    check: Message,
+    found: impl Into<Vec<Message>>,
+    fix: impl Into<Vec<Message>>,
+) -> Finding {
+    finding(check, FindingLevel::Warn, found, fix)
+}
+
+/// Returns a failure with its remedy.
+pub fn failure(
+    check: Message,
+    found: impl Into<Vec<Message>>,
+    fix: impl Into<Vec<Message>>,
+) -> Finding {
+    finding(check, FindingLevel::Fail, found, fix)
+}
+
+pub(crate) fn finding(
+    check: Message,
+    level: FindingLevel,
+    found: impl Into<Vec<Message>>,
+    fix: impl Into<Vec<Message>>,
+) -> Finding {
+    let ((found, found_details), (fix, fix_details)) = (parts(found.into()), parts(fix.into()));
+    Finding {
+        check: check.text,
+        check_details: vec![check.coded],
+        level: level.into(),
+        found,
+        found_details,
+        fix,
+        fix_details,
+        cluster_wide: false,
+    }
+}
+
+pub(crate) fn parts(messages: Vec<Message>) -> (String, Vec<CodedMessage>) {
+    (Message::join(&messages), messages.into_iter().map(|it| it.coded).collect())
+}
+
+/// Formats an argument. Of a long one it keeps the start and the end, which may give a remedy.
+pub(crate) fn argument(value: impl fmt::Display) -> String {
+    let (mut text, half) = (value.to_string(), ARGUMENT_BYTES_MAX / 2 - 2);
+    if text.len() > ARGUMENT_BYTES_MAX {
+        let middle = text.floor_char_boundary(half)..text.ceil_char_boundary(text.len() - half);
+        text.replace_range(middle, "...");
+    }
+    text
+}
+
+/// Formats a list as one argument.
+pub(crate) fn joined(items: impl IntoIterator<Item = impl ToString>) -> String {
+    Vec::from_iter(items.into_iter().map(|item| item.to_string())).join(", ")
+}
+
+#[test]
+fn a_long_argument_keeps_its_start_and_its_end() {
+    let text = crate::text::raft_stopped(format!("disk {}: replace it", "猫".repeat(9_000)));
+    assert!(text.coded.args["reason"].len() <= ARGUMENT_BYTES_MAX);
+    assert!(text.text.contains("disk 猫") && text.text.ends_with("猫: replace it"), "{text}");
+}
