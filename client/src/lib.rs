@@ -53,8 +53,8 @@ mod inventory;
 mod job_info;
 mod jobs;
 mod leader_check;
-// For `atelier bench` and the benchmarks of this workspace. It is no part of the library's API.
 mod legacy;
+// For `atelier bench` and the benchmarks of this workspace. It is no part of the library's API.
 #[doc(hidden)]
 pub mod load;
 mod members;
@@ -76,6 +76,8 @@ mod upload;
 mod uploaded_image;
 mod wait;
 mod watch;
+#[cfg(feature = "cli")]
+mod wire_call;
 
 pub use api_key::{ApiKey, ParseApiKeyError};
 pub use archive::{ARCHIVE_LEVEL, ArchiveState, JobDetails};

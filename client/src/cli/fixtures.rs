@@ -23,9 +23,3 @@ pub(crate) fn member(node: u64, model: &str) -> Member {
         features: 2,
     }
 }
-
-/// A live ephemeral worker with one slot.
-pub(crate) fn ephemeral(node: u64) -> Member {
-    let labels = [(atelier_proto::metadata::EPHEMERAL_LABEL.to_owned(), "true".to_owned())].into();
-    Member { role: atelier_client::Role::Learner, labels, ..member(node, "toy@a") }
-}

@@ -1,42 +1,29 @@
 //! Computes the effect of a membership change on the quorum. Does no IO.
 
-use std::collections::BTreeMap;
-
 use atelier_client::{Member, NodeId, Role};
+pub(crate) use atelier_health::Voters;
+use atelier_proto::client::v1 as wire;
 
-/// Those who vote, and how many of them are alive.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Voters {
-    pub(crate) total: usize,
-    pub(crate) alive: usize,
-}
-
-impl Voters {
-    pub(crate) fn of(members: &[Member]) -> Self {
-        let voters = members.iter().filter(|member| member.role == Role::Voter);
-        let alive = voters.clone().filter(|member| member.alive).count();
-        Self { total: voters.count(), alive }
-    }
-
-    /// How many must agree.
-    pub(crate) const fn quorum(self) -> usize {
-        self.total / 2 + 1
-    }
-
-    /// How many may fail before nothing can be decided.
-    pub(crate) const fn tolerates(self) -> usize {
-        self.total.saturating_sub(self.quorum())
-    }
-
-    /// How many of those alive may fail before nothing can be decided.
-    pub(crate) const fn spare(self) -> usize {
-        self.alive.saturating_sub(self.quorum())
-    }
-
-    /// Whether those alive can decide.
-    pub(crate) const fn decides(self) -> bool {
-        self.total > 0 && self.alive >= self.quorum()
-    }
+/// Returns what the health rules read of each member.
+pub(crate) fn to_wire(members: &[Member]) -> Vec<wire::Member> {
+    let role = |it: &Member| {
+        if it.role == Role::Voter { wire::MemberRole::Voter } else { wire::MemberRole::Learner }
+    };
+    let member = |it: &Member| wire::Member {
+        node: it.node,
+        address: it.address.clone(),
+        role: role(it).into(),
+        leader: it.leader,
+        alive: it.alive,
+        slots: it.slots,
+        model: it.model.clone(),
+        serves: it.served_model().unwrap_or_default().to_owned(),
+        witness: it.witness,
+        draining: it.draining,
+        labels: it.labels.clone(),
+        ..wire::Member::default()
+    };
+    members.iter().map(member).collect()
 }
 
 /// What is done to a member.
@@ -121,7 +108,7 @@ impl Change {
     ) -> Self {
         let address = address.to_owned();
         let warnings = zone_warning(after).into_iter().collect();
-        let (before, after) = (Voters::of(before), Voters::of(after));
+        let (before, after) = (Voters::of(&to_wire(before)), Voters::of(&to_wire(after)));
         Self { kind, node, address, before, after, warnings }
     }
 
@@ -187,23 +174,14 @@ fn without(members: &[Member], node: NodeId) -> Vec<Member> {
 
 /// The zone whose loss would take the quorum along, where there is more than one zone.
 pub(crate) fn zone_warning(members: &[Member]) -> Option<String> {
-    let voters: Vec<&Member> = members.iter().filter(|one| one.role == Role::Voter).collect();
-    let mut zones: BTreeMap<&str, usize> = BTreeMap::new();
-    for zone in voters.iter().filter_map(|voter| voter.labels.get("zone")) {
-        *zones.entry(zone).or_default() += 1;
-    }
-    let (zone, count) = zones.iter().max_by_key(|(_, count)| **count)?;
-    let total = voters.len();
-    // Of two voters both are needed, wherever they are: that is told apart.
-    (*count > 1 && (total - count) * 2 <= total).then(|| {
-        format!("{count} of {total} voters are in zone {zone}: losing that zone loses the quorum")
-    })
+    atelier_health::zone_majority(&to_wire(members)).map(|found| found.to_string())
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 mod tests {
     use super::*;
+    use std::collections::BTreeMap;
 
     fn members(text: &str) -> Vec<Member> {
         let member = |(at, letter): (usize, char)| Member {

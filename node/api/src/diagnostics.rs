@@ -7,6 +7,7 @@
 
 pub(crate) mod archive;
 mod backups;
+mod cluster;
 mod shared_config;
 mod versions;
 
@@ -14,6 +15,7 @@ pub use shared_config::SharedConfig;
 
 use super::Gateway;
 use crate::RequestContext;
+use crate::members::status::small_digest;
 use atelier_cluster::cluster_time::APART_MAX;
 use atelier_engine::model_files::check::{Difference, Look, ModelCheck};
 use atelier_engine::port::{Engine, EngineInfo, EngineState};
@@ -26,7 +28,6 @@ use atelier_ports::{Clock, Purpose, RaftStatus};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1 as peer_wire;
 use atelier_state::NodeId;
-use atelier_state::limits::NODES_MAX;
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -37,8 +38,6 @@ use tonic::{Code, Request, Status};
 
 /// For another peer to answer who it is.
 const GREET_MAX: Duration = Duration::from_secs(2);
-/// For another peer to examine itself. The page, which asks for all of them, waits a little longer.
-const EXAMINE_MAX: Duration = Duration::from_secs(6);
 /// For a model's files to be read, where one may have changed; whoever asks again after that is told.
 const READ_MAX: Duration = Duration::from_secs(3);
 /// For a directory or the object storage to respond.
@@ -75,31 +74,27 @@ pub(crate) struct Mounts {
 }
 
 impl Gateway {
-    /// Runs this node's diagnostics.
+    /// Runs the diagnostics of this node, or of the member that the request names.
     pub(crate) async fn examine(
         &self,
         context: &RequestContext,
+        wire::ExamineRequest { node }: wire::ExamineRequest,
     ) -> Result<wire::ExamineReply, Status> {
-        self.measured(context, "Examine", async { Ok(self.examine_self().await) }).await
+        self.measured(context, "Examine", async {
+            if node == 0 || node == self.raft_status().node.0 {
+                return Ok(self.examine_self().await);
+            }
+            self.relay_examination(NodeId(node)).await
+        })
+        .await
     }
 
-    /// Runs the diagnostics of every member, this node first. The transport records the metrics.
-    pub async fn diagnose_all(&self, context: &RequestContext) -> Vec<wire::ExamineReply> {
-        context.run(self.examine_all()).await
-    }
-
-    /// What each member finds, this peer first. One that does not answer is a finding itself.
-    pub(super) async fn examine_all(&self) -> Vec<wire::ExamineReply> {
-        let status = self.examined_members();
-        let others = status.addresses.iter().filter(|(node, _)| **node != status.node);
-        let others = others.take(NODES_MAX).map(|(node, address)| self.ask_other(*node, address));
-        let (mut own, others, copies) =
-            tokio::join!(self.examine_self(), join_all(others), self.polled_copy_findings());
-        own.findings.extend(copies);
-        let mut all = vec![own];
-        all.extend(others);
-        tell_silent_once(&mut all);
-        all
+    async fn within<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            done = work => Some(done),
+            () = self.parts.clock.sleep(limit) => None,
+        }
     }
 
     /// Returns Raft's status without the addresses of ephemeral workers, whose absence is no fault.
@@ -107,26 +102,6 @@ impl Gateway {
         let (mut status, state) = (self.raft_status(), self.view().state);
         status.addresses.retain(|node, _| !state.is_ephemeral(*node));
         status
-    }
-
-    /// Lets another member examine itself.
-    async fn ask_other(&self, node: NodeId, address: &str) -> wire::ExamineReply {
-        let ask = async {
-            let peer = self.parts.leader.lines.front(address);
-            let invalid = |error| (text::peer_address_invalid(error), text::fix_advertise());
-            let mut peer = peer.map_err(invalid)?;
-            let mut request = Request::new(wire::ExamineRequest::default());
-            request.set_timeout(EXAMINE_MAX);
-            let reply = peer.examine(request).await;
-            reply.map_err(|error| unreachable(address, &error))
-        };
-        let findings = match ask.await.map(tonic::Response::into_inner) {
-            Ok(reply) if reply.node == node.0 => return reply,
-            // Another one is at its address, which the way there tells already.
-            Ok(_) => Vec::new(),
-            Err((why, fix)) => vec![failure(text::check_responds(), why, fix)],
-        };
-        wire::ExamineReply { node: node.0, findings, ..wire::ExamineReply::default() }
     }
 
     /// Looks at everything, the others side by side.
@@ -151,15 +126,19 @@ impl Gateway {
             .extend(device(&engines, self.parts.metrics.cards().len()).into_iter().chain(model));
         findings.extend(versions::check(&state, &status, now_ms));
         findings.extend(ways.into_iter().chain(config));
-        let (wall_ms, version) =
-            (self.parts.clock.own_wall_ms(), env!("CARGO_PKG_VERSION").to_owned());
+        let view = self.view();
+        let state_digest = small_digest(&view.state).await.unwrap_or_default();
         wire::ExamineReply {
             node: status.node.0,
             findings,
-            wall_ms,
-            version,
+            wall_ms: self.parts.clock.own_wall_ms(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
             model_files,
-            ..Default::default()
+            relayed_by: 0,
+            applied_index: view.applied.0,
+            state_digest,
+            exposed: self.parts.examined.is_exposed,
+            tls: self.has_tls(),
         }
     }
 
@@ -247,10 +226,7 @@ impl Gateway {
     }
 
     async fn certificate_rejected(&self, address: &str) -> Option<String> {
-        tokio::select! {
-            why = self.parts.examined.tls.as_ref()?.rejects(address) => why,
-            () = self.parts.clock.sleep(GREET_MAX) => None,
-        }
+        self.within(GREET_MAX, self.parts.examined.tls.as_ref()?.rejects(address)).await?
     }
 
     /// Asks another member who it is: shows the way there, its name, and its clock.
@@ -330,19 +306,6 @@ fn unreachable(address: &str, error: &Status) -> (Message, Message) {
 /// Whether a member listens there.
 fn is_at(status: &RaftStatus, node: NodeId, address: &str) -> bool {
     status.addresses.get(&node).is_some_and(|known| known == address)
-}
-
-/// Takes away what each member finds about its way to one that does not answer: a dead peer is one fault.
-fn tell_silent_once(all: &mut [wire::ExamineReply]) {
-    let responds = text::check_responds().to_string();
-    let is_silent =
-        |reply: &&wire::ExamineReply| reply.findings.iter().any(|it| it.check == responds);
-    let silent = all.iter().filter(is_silent).map(|reply| reply.node);
-    let ways: BTreeSet<String> =
-        silent.map(|node| text::check_connection(node).to_string()).collect();
-    for reply in all {
-        reply.findings.retain(|finding| !ways.contains(&finding.check));
-    }
 }
 
 fn part_in_raft(status: &RaftStatus) -> wire::Finding {

@@ -275,7 +275,7 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::ExamineRequest>,
     ) -> Result<Response<wire::ExamineReply>, Status> {
-        self.examine(&self.context_of(&request)).await.map(Response::new)
+        self.examine(&self.context_of(&request), *request.get_ref()).await.map(Response::new)
     }
 }
 

@@ -8,7 +8,7 @@ mod header;
 pub(crate) mod loras;
 mod names;
 mod pin;
-mod reply;
+pub(crate) mod reply;
 mod rollouts;
 mod uploads;
 

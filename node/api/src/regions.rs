@@ -2,7 +2,7 @@
 //!
 //! Every change first catches up with the leader, and returns once the local view shows it.
 
-mod reply;
+pub(crate) mod reply;
 
 use crate::jobs::submit::level_needed;
 use crate::messages::{Message, errors};

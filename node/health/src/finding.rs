@@ -2,6 +2,7 @@
 
 use atelier_proto::client::v1::{CodedMessage, Finding, FindingLevel};
 use std::fmt;
+use time::{OffsetDateTime, PrimitiveDateTime};
 
 /// The longest argument of a message, in bytes. The middle of a longer one is omitted.
 const ARGUMENT_BYTES_MAX: usize = 1_024;
@@ -96,6 +97,14 @@ pub(crate) fn argument(value: impl fmt::Display) -> String {
 /// Formats a list as one argument.
 pub(crate) fn joined(items: impl IntoIterator<Item = impl ToString>) -> String {
     Vec::from_iter(items.into_iter().map(|item| item.to_string())).join(", ")
+}
+
+/// Formats a time as RFC 3339 does.
+pub(crate) fn utc(unix_ms: u64) -> String {
+    let at = OffsetDateTime::from_unix_timestamp_nanos(i128::from(unix_ms) * 1_000_000);
+    let at = at.unwrap_or(PrimitiveDateTime::MAX.assume_utc());
+    let (hour, minute, second, ms) = at.to_hms_milli();
+    format!("{}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z", at.date())
 }
 
 #[test]

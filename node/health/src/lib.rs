@@ -1,14 +1,36 @@
 //! The health rules of a cluster and its nodes. Does no IO and reads no clock.
 //!
-//! A node applies [`node`] and [`copies`] to its own measurements. A finding's texts are in
-//! [`text`], each with a stable code. The rules' limits are in [`thresholds`].
+//! ```text
+//! a node's measurements ── node, copies ──▶ its findings ─┐
+//!                      members, models, regions, queue ───┴─▶ Facts ── judge ──▶ all findings
+//! ```
+//!
+//! `atelier doctor` gathers the [`Facts`] over gRPC, and `/api/v1/findings` on a node. A finding's
+//! texts are in [`text`], each with a stable code. The rules' limits are in [`thresholds`].
 
 #![forbid(unsafe_code)]
 
+mod access;
+mod clocks;
 pub mod copies;
+mod facts;
 mod finding;
+#[cfg(test)]
+mod fixtures;
+mod fleet;
+mod layout;
+mod models;
 pub mod node;
+mod queue;
+mod quorum;
+mod regions;
+mod report;
 pub mod text;
 pub mod thresholds;
+mod visits;
 
+pub use facts::{Facts, Visit};
 pub use finding::{Message, failure, passed, warning};
+pub use layout::zone_majority;
+pub use quorum::{Unformed, Voters};
+pub use report::judge;

@@ -18,6 +18,8 @@ macro_rules! message_catalog {
     )*};
 }
 
+mod cluster;
 mod node;
 
+pub use cluster::*;
 pub use node::*;

@@ -18,3 +18,39 @@ pub const CERTIFICATE_WARN_DAYS: i64 = 14;
 pub const CERTIFICATE_FAIL_DAYS: i64 = 2;
 /// A longer wait for archiving is a warning, even if no attempt has failed.
 pub const ARCHIVE_WARN_S: u64 = 15 * 60;
+/// A longer round trip from a client is a warning: the node is not in the client's region.
+pub const ROUND_TRIP_WARN: Duration = Duration::from_millis(200);
+/// A standby with a smaller share of the primary's ready slots is a warning.
+pub const STANDBY_PERCENT_MIN: u32 = 50;
+/// A drill is due this many days after the last one.
+pub const DRILL_DAYS_MAX: u64 = 90;
+/// An API key that expires within this many days is a warning.
+pub const KEY_WARN_DAYS: u64 = 14;
+/// A queue that holds this share of `queue.jobs_max` is a warning.
+pub const QUEUE_WARN_PERCENT: u64 = 90;
+
+pub(crate) const DAY_MS: u64 = 86_400_000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_alerts_have_the_same_thresholds() {
+        let rules = include_str!("../../deploy/monitoring/rules.yml");
+        let limits = |comparison: &str| -> Vec<&str> {
+            rules.lines().filter_map(|line| Some(line.split_once(comparison)?.1.trim())).collect()
+        };
+        let standby = f64::from(STANDBY_PERCENT_MIN) / 100.0;
+        assert_eq!(limits("(atelier_standby_capacity_ratio) <"), [standby.to_string()]);
+        assert_eq!(
+            limits("(atelier_last_drill_timestamp_seconds) >"),
+            [format!("{DRILL_DAYS_MAX} * 86400")]
+        );
+        assert_eq!(limits("(atelier_archive_oldest_age_seconds) >"), [ARCHIVE_WARN_S.to_string()]);
+        assert_eq!(
+            limits("atelier_certificate_expiry_timestamp_seconds - time() <"),
+            [CERTIFICATE_WARN_DAYS, CERTIFICATE_FAIL_DAYS].map(|days| format!("{days} * 86400"))
+        );
+    }
+}

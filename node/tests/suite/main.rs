@@ -21,6 +21,7 @@ mod end_to_end;
 mod engines;
 mod entrance;
 mod expired_uploads;
+mod findings;
 mod hub;
 mod inventory;
 mod job_commands;

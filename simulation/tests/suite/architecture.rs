@@ -53,7 +53,7 @@ const EDGES: &[(&str, &str, &str)] = &[
          storage",
         "client testing",
     ),
-    ("client", "prompt proto", ""),
+    ("client", "health prompt proto", ""),
     // `clock` has unsafe code, which the simulation forbids: libraries read the system's clock without a port.
     // `proto`: the operator registers model versions that have no files to upload.
     (

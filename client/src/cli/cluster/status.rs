@@ -5,13 +5,13 @@ use atelier_client::{Error, NodeId, Status, Survey};
 use super::status_table;
 use crate::cli::address::same;
 use crate::cli::connection::context::{Context, PATIENCE_ASK};
-use crate::cli::connection::explain::{Unformed, no_response};
+use crate::cli::connection::explain::{no_response, unformed};
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::model::{self, describe};
 use crate::cli::output::json::member::{Counts, MemberView, PeerView, StatusView, VotersView};
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{dash, note, wrapped};
-use crate::cli::quorum::{Voters, zone_warning};
+use crate::cli::quorum::{Voters, to_wire, zone_warning};
 use crate::cli::region;
 
 /// The columns in a pipe. A terminal gets the narrower `status_table`.
@@ -61,10 +61,10 @@ pub(crate) fn view(survey: &Survey) -> StatusView {
         cluster: newest(survey).map(|one| one.cluster.clone()).filter(|name| !name.is_empty()),
         features: newest(survey).map(|one| one.features),
         paused: newest(survey).map(|one| one.paused),
-        voters: Voters::of(&survey.members).into(),
+        voters: Voters::of(&to_wire(&survey.members)).into(),
         warnings: zone_warning(&survey.members)
             .into_iter()
-            .chain(Unformed::of(survey).map(|unformed| unformed.words()))
+            .chain(unformed(survey).map(|it| atelier_health::Message::join(&it.found())))
             .collect(),
         rollout: None,
         regions: None,

@@ -1,6 +1,7 @@
 //! Diagnoses why no node could serve a command: unreachable nodes, lost quorum or an election.
 
 use atelier_client::{Member, Role, Survey};
+use atelier_health::{Message, Unformed};
 
 use super::args::ENDPOINT_DEFAULT;
 use super::context::{Context, PATIENCE_ASK};
@@ -69,10 +70,10 @@ fn nobody(asks_default: bool) -> Vec<String> {
 }
 
 fn explained(failure: Failure, survey: &Survey) -> Failure {
-    if let Some(unformed) = Unformed::of(survey) {
+    if let Some(unformed) = unformed(survey) {
         return failure
-            .why([unformed.words()])
-            .hint(unformed.next())
+            .why([Message::join(&unformed.found())])
+            .hint(Message::join(&unformed.fix()))
             .hint("`atelier doctor` diagnoses each node and suggests remedies");
     }
     let (arithmetic, leader) = arithmetic(survey);
@@ -89,57 +90,28 @@ fn explained(failure: Failure, survey: &Survey) -> Failure {
         .hint("`atelier doctor` diagnoses each node and suggests remedies")
 }
 
-/// A cluster that has not decided anything yet: too few of its first members are started, or reach
-/// one another.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Unformed {
-    /// Who answers, and waits.
-    here: Vec<String>,
-    /// Who does not answer, of those that are known from here.
-    missing: Vec<String>,
-}
-
-impl Unformed {
-    /// `None` where nobody answers, and where somebody has ever seen a decision.
-    pub(crate) fn of(survey: &Survey) -> Option<Self> {
-        let has_decided = survey.statuses().any(|status| status.commit_index > 0);
-        if has_decided || survey.statuses().next().is_none() {
-            return None;
-        }
-        let mut unformed = Self { here: Vec::new(), missing: Vec::new() };
-        for answer in &survey.answers {
-            let whose = match &answer.status {
-                Ok(_) => &mut unformed.here,
-                Err(_) => &mut unformed.missing,
-            };
-            whose.push(answer.address.clone());
-        }
-        // A member that cannot be dialled was not asked.
-        let silent = survey.members.iter().filter(|member| survey.of(member.node).is_none());
-        for member in silent {
-            if !unformed.missing.iter().any(|known| same(known, &member.address)) {
-                unformed.missing.push(member.address.clone());
-            }
-        }
-        Some(unformed)
+/// Describes a cluster whose responding nodes have not committed anything yet.
+pub(crate) fn unformed(survey: &Survey) -> Option<Unformed> {
+    let has_decided = survey.statuses().any(|status| status.commit_index > 0);
+    if has_decided || survey.statuses().next().is_none() {
+        return None;
     }
-
-    pub(crate) fn words(&self) -> String {
-        let verb = if self.here.len() == 1 { "responds" } else { "respond" };
-        let here = format!("the cluster has not formed yet: {} {verb}", self.here.join(", "));
-        match self.missing.as_slice() {
-            [] => format!("{here}; the other initial members are not running or not reachable"),
-            missing => format!("{here}; waiting for: {}", missing.join(", ")),
-        }
-    }
-
-    pub(crate) fn next(&self) -> String {
-        let start = match self.missing.as_slice() {
-            [] => "start the other nodes listed under `peers` in this node's configuration".into(),
-            missing => format!("start `atelierd` at {}", missing.join(" and at ")),
+    let mut unformed = Unformed::default();
+    for answer in &survey.answers {
+        let whose = match &answer.status {
+            Ok(_) => &mut unformed.here,
+            Err(_) => &mut unformed.missing,
         };
-        format!("{start}; the node with the lowest id forms the cluster")
+        whose.push(answer.address.clone());
     }
+    // A member that cannot be dialled was not asked.
+    let silent = survey.members.iter().filter(|member| survey.of(member.node).is_none());
+    for member in silent {
+        if !unformed.missing.iter().any(|known| same(known, &member.address)) {
+            unformed.missing.push(member.address.clone());
+        }
+    }
+    Some(unformed)
 }
 
 /// Endpoints that answer and belong to no cluster, or to another one.

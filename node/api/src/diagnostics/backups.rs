@@ -12,7 +12,7 @@ impl Gateway {
             let backups = self.parts.backups.as_ref()?;
             let place = backups.directory().display().to_string();
             let hangs = || Err(text::path_hangs(&place).to_string());
-            let read = self.within(backups.refresh()).await.unwrap_or_else(hangs);
+            let read = self.within(FILE_SYSTEM_MAX, backups.refresh()).await.unwrap_or_else(hangs);
             let (mut standing, is_late) = backups.standing();
             standing.failed = read.err().or(standing.failed);
             let newest = newest(
@@ -26,21 +26,13 @@ impl Gateway {
         let in_bucket = async {
             let backups = self.parts.bucket_backups.as_ref()?;
             // A slow bucket leaves the last known status.
-            self.within(backups.refresh()).await;
+            self.within(FILE_SYSTEM_MAX, backups.refresh()).await;
             let (place, now_ms) = (backups.location(), self.parts.clock.wall_ms());
             let newest = newest(place, backups.standing(), text::fix_backup_storage(), now_ms);
             Some([vec![newest], notices(place, backups.notices())].concat())
         };
         let (in_directory, in_bucket) = tokio::join!(in_directory, in_bucket);
         in_directory.into_iter().chain(in_bucket).flatten().collect()
-    }
-
-    async fn within<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        tokio::select! {
-            biased;
-            done = work => Some(done),
-            () = self.parts.clock.sleep(FILE_SYSTEM_MAX) => None,
-        }
     }
 }
 

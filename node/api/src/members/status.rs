@@ -51,7 +51,7 @@ impl Gateway {
 
 /// The digest for a status; nothing where the state is large. A status is asked for by every client and every page, again
 /// and again, and whoever waits for seconds takes this peer for dead.
-async fn small_digest(state: &State) -> Result<String, Status> {
+pub(crate) async fn small_digest(state: &State) -> Result<String, Status> {
     if state.unfinished_bytes() + state.ended_bytes() > DIGEST_BYTES_MAX {
         return Ok(String::new());
     }

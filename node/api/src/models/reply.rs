@@ -34,7 +34,7 @@ impl Gateway {
     }
 }
 
-fn models(state: &State, alive: &BTreeSet<NodeId>) -> wire::ModelsReply {
+pub(crate) fn models(state: &State, alive: &BTreeSet<NodeId>) -> wire::ModelsReply {
     let registry = state.registry();
     let id = |id: Option<VersionId>| id.map(|id| id.to_string()).unwrap_or_default();
     let nodes = registry.nodes.iter().map(|(id, it)| node(state, *id, it, alive.contains(id)));

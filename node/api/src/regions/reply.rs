@@ -9,7 +9,7 @@ use atelier_state::{NodeId, State};
 use std::collections::{BTreeMap, BTreeSet};
 use wire::region_switch::Cause;
 
-pub(super) fn of(state: &State, raft: &RaftStatus, alive: &BTreeSet<NodeId>) -> wire::RegionsReply {
+pub(crate) fn of(state: &State, raft: &RaftStatus, alive: &BTreeSet<NodeId>) -> wire::RegionsReply {
     let regions = state.regions();
     let members = || raft.voters.union(&raft.learners).copied();
     // The primary is listed even if its last member has left.

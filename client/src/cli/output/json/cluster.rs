@@ -80,6 +80,8 @@ pub(crate) struct CheckView {
     pub(crate) level: &'static str,
     pub(crate) found: String,
     pub(crate) fix: Option<String>,
+    /// The code of each message in `found`; none from a node that is too old to send them.
+    pub(crate) codes: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]

@@ -99,7 +99,9 @@ responses! {
     };
 
     Finding(finding: &wire::Finding, node: u64) {
+        /// The node that it is about; the responding node if it is about the whole cluster
         node: u64 = node,
+        cluster_wide: bool,
         check: String,
         level: FindingLevel = finding.level().into(),
         found: String,

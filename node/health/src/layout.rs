@@ -1,19 +1,12 @@
-//! Says which failures the layout survives, by the votes and engines that remain. Does no IO.
+//! Says which failures the layout survives, by the votes and engines that remain.
 //!
 //! It assumes that every other member is up; the `quorum` check covers those that are down.
 
-use std::collections::BTreeSet;
-
-use atelier_client::{FindingLevel, Member, NodeId, Role};
-
-use super::check::check;
-use crate::cli::output::json::cluster::CheckView;
-use crate::cli::output::text::named;
-use crate::cli::quorum::Voters;
-
-const ADD_WITNESS: &str = "give each region one vote and add a witness at a third site; until \
-     then, after such a loss, follow \"Two machines\" in docs/disaster-recovery.md";
-const ADD_ENGINE: &str = "run an engine in a second region";
+use crate::facts::Roles;
+use crate::finding::{finding, joined};
+use crate::{Message, Voters, text};
+use atelier_proto::client::v1::{Finding, FindingLevel, Member};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What remains of the cluster after a loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,68 +17,83 @@ enum Outcome {
     NoEngine,
 }
 
+/// What a loss leads to, and the remedies if that is a fault.
+type Verdict = (Vec<Message>, Vec<Message>);
+
+/// Names the zone whose loss would lose the quorum, if it has more than one voter.
+pub fn zone_majority(members: &[Member]) -> Option<Message> {
+    let voters = members.iter().filter(|member| member.is_voter());
+    let mut zones: BTreeMap<&str, usize> = BTreeMap::new();
+    for zone in voters.clone().filter_map(|voter| voter.labels.get("zone")) {
+        *zones.entry(zone).or_default() += 1;
+    }
+    let (zone, count) = zones.into_iter().max_by_key(|(_, count)| *count)?;
+    let left = Voters { total: voters.clone().count(), alive: voters.count() - count };
+    (count > 1 && !left.decides()).then(|| text::zone_has_majority(count, left.total, zone))
+}
+
 /// Returns one finding for the loss of any node, and one for the loss of each region.
 ///
 /// Only a cluster in several regions gets warnings: any other does not claim to have a standby.
-pub(super) fn survival(members: &[Member]) -> Vec<CheckView> {
+pub(crate) fn survival(members: &[Member]) -> Vec<Finding> {
     if members.is_empty() {
         return Vec::new();
     }
     let permanent = || members.iter().filter(|member| !member.is_ephemeral());
-    let mut regions: BTreeSet<&str> = permanent().filter_map(region_of).collect();
+    let mut regions: BTreeSet<&str> = permanent().filter_map(Member::region).collect();
     if regions.len() < 2 {
         regions.clear();
     }
-    let mut checks = vec![node_loss(members, !regions.is_empty())];
-    checks.extend(regions.into_iter().map(|region| region_loss(members, region)));
-    if permanent().any(|member| !member.alive) {
-        checks.iter_mut().for_each(|it| it.found.insert_str(0, "with every member up, it "));
-    }
-    checks
+    let report = |check, (mut found, fixes): Verdict| {
+        found.extend(permanent().any(|member| !member.alive).then(text::assumes_all_up));
+        let level = if fixes.is_empty() { FindingLevel::Ok } else { FindingLevel::Warn };
+        finding(check, level, found, fixes)
+    };
+    let mut findings =
+        vec![report(text::check_node_loss(), node_loss(members, !regions.is_empty()))];
+    findings.extend(
+        regions.iter().map(|it| report(text::check_region_loss(), region_loss(members, it))),
+    );
+    findings
 }
 
-fn node_loss(members: &[Member], warns: bool) -> CheckView {
-    let causing = |wanted: Outcome| -> Vec<NodeId> {
+fn node_loss(members: &[Member], warns: bool) -> Verdict {
+    let causing = |wanted: Outcome| {
         let nodes = members.iter().map(|member| member.node);
-        nodes.filter(|node| outcome(members, |it| it.node == *node) == wanted).collect()
+        let nodes = joined(nodes.filter(|node| outcome(members, |it| it.node == *node) == wanted));
+        (!nodes.is_empty()).then_some(nodes)
     };
     let (mut found, mut fixes) = (Vec::new(), Vec::new());
-    for (outcome, effect, fix) in [
-        (Outcome::NoQuorum, "no quorum remains, so failover is manual", ADD_WITNESS),
-        (Outcome::NoEngine, "no engine remains", ADD_ENGINE),
-    ] {
-        let nodes = causing(outcome);
-        if !nodes.is_empty() {
-            let any = if nodes.len() > 1 { "any of " } else { "" };
-            found.push(format!("does not survive the loss of {any}{}: {effect}", named(&nodes)));
-            fixes.extend(warns.then_some(fix));
-        }
+    if let Some(nodes) = causing(Outcome::NoQuorum) {
+        found.push(text::node_loss_ends_quorum(nodes));
+        fixes.extend(warns.then(text::fix_add_witness));
+    }
+    if let Some(nodes) = causing(Outcome::NoEngine) {
+        found.push(text::node_loss_ends_engines(nodes));
+        fixes.extend(warns.then(text::fix_add_engine));
     }
     if found.is_empty() {
-        found.push("survives the loss of any one node".to_owned());
+        found.push(text::survives_node_loss());
     }
-    let level = if fixes.is_empty() { FindingLevel::Ok } else { FindingLevel::Warn };
-    check(None, "node loss", level, found.join("; "), &fixes.join("; "))
+    (found, fixes)
 }
 
-fn region_loss(members: &[Member], region: &str) -> CheckView {
-    let is_lost = |member: &Member| region_of(member) == Some(region);
-    let Voters { total, alive } = voters_without(members, is_lost);
+fn region_loss(members: &[Member], region: &str) -> Verdict {
+    let is_lost = |member: &Member| member.region() == Some(region);
+    let Voters { total, alive } = Voters::counting(members, |member| !is_lost(member));
     let left = members.iter().filter(|member| !is_lost(member) && has_engine(members, member));
-    let slots: u32 = left.map(|member| member.slots).sum();
-    let (verdict, level, effect, fix) = match outcome(members, is_lost) {
-        Outcome::Serves => ("survives", FindingLevel::Ok, "", ""),
-        Outcome::NoQuorum => {
-            ("does not survive", FindingLevel::Warn, ", so failover is manual", ADD_WITNESS)
+    let slots: u64 = left.map(|member| u64::from(member.slots)).sum();
+    let (found, fix) = match outcome(members, is_lost) {
+        Outcome::Serves => (text::survives_region_loss(region, alive, total, slots), None),
+        Outcome::NoQuorum => (
+            text::region_loss_ends_quorum(region, alive, total, slots),
+            Some(text::fix_add_witness()),
+        ),
+        Outcome::NoEngine => {
+            (text::region_loss_ends_engines(region, alive, total), Some(text::fix_add_engine()))
         }
-        Outcome::NoEngine => ("does not survive", FindingLevel::Warn, "", ADD_ENGINE),
     };
-    let unit = if slots == 1 { "slot" } else { "slots" };
-    let found = format!(
-        "{verdict} the loss of region {region}: {alive} of {total} votes and {slots} {unit} \
-         remain{effect}"
-    );
-    check(None, "region loss", level, found, fix)
+    (vec![found], Vec::from_iter(fix))
 }
 
 fn outcome(members: &[Member], is_lost: impl Fn(&Member) -> bool) -> Outcome {
@@ -96,43 +104,32 @@ fn outcome(members: &[Member], is_lost: impl Fn(&Member) -> bool) -> Outcome {
         && !members.iter().any(Member::is_ephemeral);
     if !left.any(|member| has_engine(members, member) || !needs_engine) {
         Outcome::NoEngine
-    } else if voters_without(members, &is_lost).decides() {
+    } else if Voters::counting(members, |member| !is_lost(member)).decides() {
         Outcome::Serves
     } else {
         Outcome::NoQuorum
     }
 }
 
-fn voters_without(members: &[Member], is_lost: impl Fn(&Member) -> bool) -> Voters {
-    let voters = members.iter().filter(|member| member.role == Role::Voter);
-    Voters { total: voters.clone().count(), alive: voters.filter(|it| !is_lost(it)).count() }
-}
-
 /// A node with an upstream counts only in a cluster without image workers.
 fn has_engine(members: &[Member], member: &Member) -> bool {
-    let generates = |it: &Member| it.slots > 0 && it.served_model().is_none();
     let is_gone = member.draining || (member.is_ephemeral() && !member.alive);
-    member.slots > 0 && !is_gone && (generates(member) || !members.iter().any(generates))
-}
-
-fn region_of(member: &Member) -> Option<&str> {
-    member.labels.get("region").map(String::as_str).filter(|region| !region.is_empty())
+    member.slots > 0 && !is_gone && (member.generates() || !members.iter().any(Member::generates))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::fixtures::{ephemeral, member};
-    use Role::{Learner, Voter};
+    use crate::fixtures::{ephemeral, labelled, level, member};
+    use atelier_proto::client::v1::MemberRole::{self as Role, Learner, Voter};
 
     /// Returns the level and the text of each finding for members given as region, role and slots.
     fn findings(layout: &[(&str, Role, u32)]) -> Vec<String> {
         let placed = |(node, &(region, role, slots)): (u64, &(&str, Role, u32))| {
-            let labels = [("region".to_owned(), region.to_owned())].into();
-            Member { role, slots, labels, ..member(node, "toy@a") }
+            labelled(Member { role: role.into(), slots, ..member(node, "toy@a") }, "region", region)
         };
         let members: Vec<_> = (1..).zip(layout).map(placed).collect();
-        survival(&members).into_iter().map(|it| format!("{}: {}", it.level, it.found)).collect()
+        survival(&members).into_iter().map(|it| format!("{}: {}", level(&it), it.found)).collect()
     }
 
     #[test]
@@ -151,10 +148,7 @@ mod tests {
 
     #[test]
     fn ephemeral_workers_are_no_single_point_of_failure() {
-        let placed = |mut member: Member, region: &str| {
-            member.labels.insert("region".to_owned(), region.to_owned());
-            member
-        };
+        let placed = |member: Member, region: &str| labelled(member, "region", region);
         let voter = |(node, region)| placed(Member { slots: 0, ..member(node, "") }, region);
         let mut members = [(1, "n"), (2, "s"), (3, "w")].map(voter).to_vec();
         let vanished = Member { alive: false, ..ephemeral(5) };
@@ -169,7 +163,7 @@ mod tests {
     #[test]
     fn during_an_outage_the_findings_say_what_they_assume() {
         let members = [member(1, "toy@a"), Member { alive: false, ..member(2, "toy@a") }];
-        assert!(survival(&members)[0].found.starts_with("with every member up, it "));
+        assert!(survival(&members)[0].found.ends_with("assumes that every member is up"));
     }
 
     #[test]

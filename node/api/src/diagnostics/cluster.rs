@@ -1,0 +1,144 @@
+//! Gathers the facts about the whole cluster for the health rules. Needs no leader.
+
+use super::unreachable;
+use crate::messages::errors;
+use crate::{Gateway, RequestContext, convert, models, regions};
+use atelier_auth::Permission;
+use atelier_health::{Facts, Message, Unformed, Visit, text, warning};
+use atelier_ports::RaftStatus;
+use atelier_proto::client::v1 as wire;
+use atelier_state::limits::NODES_MAX;
+use atelier_state::{NodeId, features};
+use futures_util::future::join_all;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tonic::{Code, Request, Status};
+
+/// For each part of a diagnosis; the parts run concurrently. The web UI waits for 8 s.
+const DEADLINE: Duration = Duration::from_secs(7);
+
+impl Gateway {
+    /// Returns the findings of every member, this node first. Its reply also has those about the
+    /// whole cluster. The transport records the metrics.
+    pub async fn diagnose_all(&self, context: &RequestContext) -> Vec<wire::ExamineReply> {
+        let facts = context.run(Box::pin(self.facts(context))).await;
+        let findings = atelier_health::judge(&facts);
+        let emptied = |Visit { node, reply, .. }: Visit| {
+            let reply = if reply.node == node { reply } else { wire::ExamineReply::default() };
+            wire::ExamineReply { node, findings: Vec::new(), ..reply }
+        };
+        let mut replies = Vec::from_iter(facts.visits.into_iter().map(emptied));
+        for (node, finding) in findings {
+            if let Some(reply) =
+                replies.iter_mut().find(|it| node.is_none_or(|node| it.node == node))
+            {
+                reply.findings.push(wire::Finding { cluster_wide: node.is_none(), ..finding });
+            }
+        }
+        replies
+    }
+
+    /// Lets another member examine itself for a client that cannot reach it.
+    pub(super) async fn relay_examination(
+        &self,
+        node: NodeId,
+    ) -> Result<wire::ExamineReply, Status> {
+        let status = self.examined_members();
+        let Some(address) = status.addresses.get(&node) else {
+            return Err(errors::member_not_found(node).status(Code::NotFound));
+        };
+        let reply = self.visit_other(node, address).await.reply;
+        Ok(wire::ExamineReply { relayed_by: status.node.0, ..reply })
+    }
+
+    async fn facts(&self, context: &RequestContext) -> Facts {
+        let status = self.examined_members();
+        let others = status.addresses.iter().filter(|(node, _)| **node != status.node);
+        let others = others.take(NODES_MAX).map(|(node, address)| self.visit_other(*node, address));
+        let (own, others, copies, mut facts) = tokio::join!(
+            self.visit(status.node, async { Ok(self.examine_self().await) }),
+            join_all(others),
+            self.within(DEADLINE, self.polled_copy_findings()),
+            self.replicated_facts(context),
+        );
+        facts.visits = [own].into_iter().chain(others).collect();
+        facts.copies = copies.unwrap_or_else(|| {
+            let (found, fix) = (text::copies_unchecked(), text::fix_copies_unchecked());
+            vec![warning(text::check_copies(), found, fix)]
+        });
+        facts.unformed = unformed(&status, &facts.visits);
+        facts
+    }
+
+    /// Reads what the caller could also read from other routes.
+    async fn replicated_facts(&self, context: &RequestContext) -> Facts {
+        let (opinions, ()) = tokio::join!(self.opinions(), self.catch_up_briefly());
+        let alive: BTreeSet<NodeId> =
+            opinions.iter().filter_map(|(node, it)| it.alive.then_some(*node)).collect();
+        let (state, raft) = (self.view().state, self.raft_status());
+        let mut facts = Facts::default();
+        facts.now_ms = self.parts.clock.wall_ms();
+        facts.members = convert::members(&raft, &state, &opinions);
+        facts.models = Some(models::reply::models(&state, &alive));
+        facts.regions = Some(regions::reply::of(&state, &raft, &alive));
+        facts.queue = convert::queue_stats(&state, context.principal.identity.confined_to());
+        if facts.queue.paused {
+            facts.history = convert::settings_history(&state).versions;
+        }
+        if state.features() >= features::FLEET {
+            facts.scaling = self.read_scaling(context).await.ok();
+        }
+        facts.keys = self.visible_keys(context).await;
+        facts
+    }
+
+    /// Only an admin sees all keys, and only on a node that cannot have missed a revocation.
+    async fn visible_keys(&self, context: &RequestContext) -> Option<wire::ListKeysReply> {
+        let is_admin = context.principal.identity.may(Permission::Admin);
+        if is_admin && self.authenticator().check_current().is_ok() {
+            let stale = RequestContext { allows_stale: true, ..context.clone() };
+            return self.read_keys(&stale).await.ok();
+        }
+        let wire::WhoAmIReply { key, anonymous, .. } = self.read_identity(context);
+        Some(wire::ListKeysReply { keys: Vec::from_iter(key), anonymous })
+    }
+
+    async fn visit_other(&self, node: NodeId, address: &str) -> Visit {
+        let ask = async {
+            let invalid = |error| (text::peer_address_invalid(error), text::fix_advertise());
+            let mut peer = self.parts.leader.lines.front(address).map_err(invalid)?;
+            let reply = peer.examine(Request::new(wire::ExamineRequest::default())).await;
+            reply.map(tonic::Response::into_inner).map_err(|error| unreachable(address, &error))
+        };
+        self.visit(node, ask).await
+    }
+
+    /// A member that does not respond in time is a finding itself.
+    async fn visit(
+        &self,
+        node: NodeId,
+        examination: impl Future<Output = Result<wire::ExamineReply, (Message, Message)>>,
+    ) -> Visit {
+        match self.within(DEADLINE, examination).await {
+            Some(Ok(reply)) => Visit::new(node.0, reply, self.parts.clock.own_wall_ms()),
+            Some(Err((found, fix))) => Visit::failed(node.0, found, fix),
+            None => {
+                let found = text::examination_timed_out(DEADLINE.as_secs());
+                Visit::failed(node.0, found, text::fix_unreachable())
+            }
+        }
+    }
+}
+
+fn unformed(status: &RaftStatus, visits: &[Visit]) -> Option<Unformed> {
+    if status.committed.0 > 0 || visits.iter().any(|visit| visit.reply.applied_index > 0) {
+        return None;
+    }
+    let mut unformed = Unformed::default();
+    for visit in visits {
+        let list = if visit.is_examined() { &mut unformed.here } else { &mut unformed.missing };
+        let address = status.addresses.get(&NodeId(visit.node)).cloned();
+        list.push(address.unwrap_or_else(|| format!("node {}", visit.node)));
+    }
+    Some(unformed)
+}
