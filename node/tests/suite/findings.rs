@@ -31,10 +31,9 @@ fn route(cluster: &Cluster, key: Option<&ApiKey>) -> (u16, Vec<Value>) {
         let node = Some(&it["node"]).filter(|_| it["cluster_wide"] == false);
         let fix = Some(&it["fix"]).filter(|fix| *fix != "");
         let codes = Vec::from_iter(list(&it["found_details"]).iter().map(|it| &it["code"]));
-        let (check, level, found) = (&it["check"], &it["level"], &it["found"]);
-        json!({
-            "node": node, "check": check, "level": level, "found": found, "fix": fix, "codes": codes,
-        })
+        let mut check = it.clone();
+        (check["node"], check["fix"], check["codes"]) = (json!(node), json!(fix), json!(codes));
+        check
     };
     let findings = body["findings"].as_array().into_iter().flatten();
     (response[9..12].parse().unwrap(), findings.map(check).collect())

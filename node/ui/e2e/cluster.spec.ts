@@ -165,10 +165,10 @@ test("the queue is paused and resumed", async ({ page }) => {
   await dialog.getByLabel("Reason").fill("new disks");
   await expect(dialog.locator("code")).toHaveText('atelier queue pause --reason "new disks"');
   await dialog.getByRole("button", { name: "Confirm" }).click();
-  await expect(page.getByText("The queue is paused: jobs are accepted but not started")).toBeVisible();
+  await expect(page.getByText("queue: paused since")).toBeVisible();
   await page.locator("#queue").getByRole("button", { name: "Resume" }).click();
   await dialog.getByRole("button", { name: "Confirm" }).click();
-  await expect(page.getByText("The queue is paused: jobs are accepted but not started")).toBeHidden();
+  await expect(page.getByText("queue: paused since")).toBeHidden();
   await open(page, "#/settings");
   await expect(page.locator("#history")).toContainText("queue.paused");
 });

@@ -160,7 +160,8 @@ message_catalog! {
         "{model} is lost with region {region}; slots: {slots}";
     pub served_by_no_node(model) = "{model} has no ready node";
     pub fix_serve_elsewhere() = "run a worker for it in another region";
-    pub fix_serve_model() = "start or resume a node that serves it, and check its `engine.upstream`";
+    pub fix_serve_model() =
+        "start or resume a node that serves it, and check its `engine.upstream`";
 
     // The queue and the fleet.
     pub paused_since(time, who, why) =
@@ -192,7 +193,8 @@ message_catalog! {
     pub fix_round_trip() =
         "the node is distant or overloaded; `raft.heartbeat_ms` must exceed the round trip between \
          nodes";
-    pub fix_relay(node) = "upgrade node {node}, or run `atelier doctor` where every member is reachable";
+    pub fix_relay(node) =
+        "upgrade node {node}, or run `atelier doctor` where every member is reachable";
     pub fix_unreachable_from_client() =
         "check that the node is running and that its gRPC port is reachable from this machine";
     pub fix_endpoint() =

@@ -1,19 +1,19 @@
 /** What needs a person, with what to do. Said aloud when it changes. */
 
-import { locale, t } from "../texts";
+import { t } from "../texts";
 import { attention } from "./attention";
-import { cluster, findings, models, queue } from "./state";
+import { findings } from "./state";
 
 export function AttentionPanel() {
-  const [members, counts, found] = [cluster.seen.value.data, queue.seen.value.data, findings.seen.value.data];
-  const callouts = attention(members, counts, found, t.value, locale.value, models.seen.value.data);
-  const isKnown = members !== null;
+  const found = findings.seen.value.data;
+  const callouts = attention(found?.findings ?? [], t.value);
+  const isKnown = found !== null;
   const lacksFindings = findings.seen.value.problem?.refusal === "missing";
   return (
     <section class="panel" aria-labelledby="attention-title">
       <div class="section-head"><h2 id="attention-title">{t.value.attentionTitle}</h2></div>
       <div aria-live="polite">
-        {callouts.length === 0 && (
+        {callouts.length === 0 && !lacksFindings && (
           <p class={isKnown ? "callout ok" : "empty"}>{isKnown ? t.value.attentionNone : t.value.attentionChecking}</p>
         )}
         {callouts.map(({ level, what, fix }) => (

@@ -1,11 +1,7 @@
-/** What needs a person, out of everything that the page knows. Pure. */
+/** Words the server's findings for the Attention panel. The rules are in `node/health`. */
 
-import { count } from "../format";
 import type { Texts } from "../texts/en";
-import type { Cluster, Findings, Level, Models, Queue } from "../wire";
-import { hasVanished, isEphemeral } from "./fleet";
-import { hasWrongVersion } from "./models";
-import { quorumOf } from "./quorum";
+import type { Finding, Level } from "../wire";
 
 export interface Callout {
   level: Exclude<Level, "ok">;
@@ -13,70 +9,20 @@ export interface Callout {
   fix: string;
 }
 
-/** Above this share of what may wait, somebody should know before submits are refused. */
-const FULL_SHARE = 0.9;
-/** Votes that survive a failure. */
-const VOTERS_MIN = 3;
-
-/** Failures first. */
-export function attention(
-  cluster: Cluster | null, queue: Queue | null, findings: Findings | null, t: Texts, language: string,
-  models: Models | null = null,
-): Callout[] {
-  const found = [
-    ...(cluster ? [...ofVotes(cluster, t), ...ofMembers(cluster, models, t)] : []),
-    ...(queue ? ofQueue(queue, t, language) : []),
-    ...(findings ? ofFindings(findings, cluster, t) : []),
-  ];
-  return [...found.filter(({ level }) => level === "fail"), ...found.filter(({ level }) => level === "warn")];
+/** Returns the failures, then the warnings. */
+export function attention(findings: Finding[], t: Texts): Callout[] {
+  const callouts = findings.filter(({ level }) => level !== "ok").map((it) => callout(it, t));
+  return ["fail", "warn"].flatMap((level) => callouts.filter((it) => it.level === level));
 }
 
-function ofVotes({ leader, members }: Cluster, t: Texts): Callout[] {
-  const { voters, alive, needed, margin } = quorumOf(members);
-  const found: Callout[] = [];
-  if (leader === 0) found.push({ level: "fail", what: t.noLeader, fix: t.noLeaderFix });
-  // Without a leader nobody knows who is alive.
-  else if (margin < 0) found.push({ level: "fail", what: t.quorumLost(alive, needed), fix: t.quorumLostFix });
-  else if (voters < VOTERS_MIN) found.push({ level: "warn", what: t.fewVoters(voters), fix: t.fewVotersFix });
-  else if (margin === 0) found.push({ level: "warn", what: t.noMargin(alive), fix: t.noMarginFix });
-  return found;
-}
-
-function ofMembers({ leader, members }: Cluster, models: Models | null, t: Texts): Callout[] {
-  return members.flatMap((member) => {
-    if (isEphemeral(member) && !member.alive) return [];
-    const found: Callout[] = [];
-    if (leader !== 0 && !member.alive) {
-      const level = member.role === "voter" ? "fail" : "warn";
-      found.push({ level, what: t.notAlive(member.node, member.address), fix: t.notAliveFix });
-    }
-    // With a registry, the findings name the node and the file that differs.
-    if (!models?.active && hasWrongVersion(member, members, null)) {
-      found.push({ level: "warn", what: t.modelDiffers(member.node), fix: t.modelDiffersFix });
-    }
-    return found;
-  });
-}
-
-function ofQueue(queue: Queue, t: Texts, language: string): Callout[] {
-  const found: Callout[] = [];
-  if (queue.paused) found.push({ level: "warn", what: t.paused, fix: t.pausedFix });
-  // Those that are delayed are among them.
-  if (queue.jobs_max > 0 && queue.queued >= queue.jobs_max * FULL_SHARE) {
-    const what = t.queueNearlyFull(count(queue.queued, language), count(queue.jobs_max, language));
-    found.push({ level: "warn", what, fix: t.queueNearlyFullFix });
-  }
-  return found;
-}
-
-function ofFindings(told: Findings, cluster: Cluster | null, t: Texts): Callout[] {
-  // Whoever is not alive is told already.
-  const isDead = (node: number) =>
-    cluster !== null && cluster.leader !== 0 && cluster.members.some((member) => member.node === node && !member.alive);
-  return told.findings.flatMap(({ node, check, level, found, fix, ...codes }) => {
-    if (level === "ok" || (check === "answers" && isDead(node))) return [];
-    if (hasVanished(node, cluster?.members ?? [])) return [];
-    const what = t.findingOf(node, t.diagnostic(check, codes.check_details), t.diagnostic(found, codes.found_details));
-    return [{ level: level === "fail" ? level : "warn", what, fix: t.diagnostic(fix, codes.fix_details) }];
-  });
+function callout(finding: Finding, t: Texts): Callout {
+  const check = t.diagnostic(finding.check, finding.check_details);
+  const found = t.diagnostic(finding.found, finding.found_details);
+  return {
+    level: finding.level === "fail" ? "fail" : "warn",
+    what: finding.cluster_wide
+      ? t.findingOfCluster(check, found)
+      : t.findingOf(finding.node, check, found),
+    fix: t.diagnostic(finding.fix, finding.fix_details),
+  };
 }

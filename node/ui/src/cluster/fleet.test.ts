@@ -1,23 +1,11 @@
 import { expect, it } from "vitest";
 import { track, words } from "../draw/tracked";
-import { cluster, job, member } from "../fixtures";
+import { job } from "../fixtures";
 import { en } from "../texts/en";
 import { zh } from "../texts/zh";
 import type { Config } from "../wire";
-import { attention } from "./attention";
 import { limitKey } from "./cli";
 import { limitOf } from "./fleet";
-
-const voters = [1, 2, 3].map((node) => member(node, { slots: 0, model: "", engine: "" }));
-
-it("a vanished ephemeral worker needs no attention, unlike a permanent one", () => {
-  const callouts = (labels: Record<string, string>) => {
-    const worker = member(4, { role: "learner", alive: false, labels });
-    return attention(cluster([...voters, worker]), null, null, en, "en");
-  };
-  expect(callouts({ "atelier/ephemeral": "true" })).toEqual([]);
-  expect(callouts({})).toHaveLength(1);
-});
 
 it("a queued job says why it waits", () => {
   const waiting = track("01J", job({ position: 2, waiting_reason: "no_worker" }));

@@ -9,11 +9,6 @@ export function isEphemeral(member: Member): boolean {
   return member.labels["atelier/ephemeral"] === "true";
 }
 
-/** Whether a node is an ephemeral worker that has vanished, which is routine. */
-export function hasVanished(node: number, members: Member[]): boolean {
-  return members.some((member) => member.node === node && isEphemeral(member) && !member.alive);
-}
-
 export function limitSetting(kind: KeyLimit, name: string): string {
   return `limits.${kind}.${name}`;
 }

@@ -78,7 +78,7 @@ function Row({ told, member, placed }: { told: Cluster; member: Member; placed: 
       <td class="draws" data-name={t.value.draws}><Draws member={member} /></td>
       {placed && <td data-name={t.value.place}>{placeOf(member) || t.value.none}</td>}
       <td class="fixed" data-name={t.value.model}>
-        <Model member={member} differs={hasWrongVersion(member, told.members, models.seen.value.data)} />
+        <Model member={member} differs={hasWrongVersion(member, models.seen.value.data)} />
         {examined !== undefined && examined.model_files > 0 && (
           <span class="vitals" title={t.value.filesWholeHint}>{t.value.filesWhole(examined.model_files)}</span>
         )}

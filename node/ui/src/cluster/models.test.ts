@@ -107,12 +107,11 @@ it("a node is compared with its target, not with the majority", () => {
     member(2, { model: "z@bb" }),
     member(3, { model: "z@bb" }),
   ];
-  const wrong = (current: Models | null) =>
-    members.map((one) => hasWrongVersion(one, members, current));
+  const wrong = (current: Models | null) => members.map((one) => hasWrongVersion(one, current));
   const nodes = [node(1), node(2), node(3)];
   expect(wrong(models(nodes))).toEqual([false, true, true]);
   expect(wrong(models(nodes, { phase: "switching" }))).toEqual([false, false, false]);
-  expect(wrong(null)).toEqual([true, false, false]);
+  expect(wrong(null)).toEqual([false, false, false]);
 });
 
 it("a node with another version switches only if the active one is pinned", () => {

@@ -11,7 +11,6 @@ import type {
   RolloutPhase,
   Schemas,
 } from "../wire";
-import { usualModel } from "./quorum";
 
 const LABEL_DIGITS = 12;
 
@@ -40,10 +39,9 @@ export function phasesOf(rollout: Rollout): RolloutPhase[] {
     : ["fetching", "probing", "canary", "switching"];
 }
 
-/** Whether a member has another version than it should. Without a registry, the majority decides. */
-export function hasWrongVersion(member: Member, members: Member[], models: Models | null): boolean {
-  if (member.model === "") return false;
-  if (!models?.active) return member.model !== usualModel(members);
+/** Whether a member has another version than the registry assigns to it. */
+export function hasWrongVersion(member: Member, models: Models | null): boolean {
+  if (member.model === "" || !models?.active) return false;
   const target = models.nodes.find(({ node }) => node === member.node)?.target;
   return !!target && member.model !== target && rolloutInProgress(models) === null;
 }

@@ -1,6 +1,6 @@
 import { expect, it } from "vitest";
 import { cluster, member } from "../fixtures";
-import { drained, lagOf, lastIndex, quorumOf, usualModel } from "./quorum";
+import { drained, lagOf, lastIndex, quorumOf } from "./quorum";
 
 it("a majority of the voters must agree, learners do not count", () => {
   const of = (alive: number, voters: number) =>
@@ -19,12 +19,6 @@ it("draining takes the slots of a member that drew, and none of one that did not
   expect(drained(members, 2)).toEqual({ before: 3, after: 1 });
   expect(drained(members, 3)).toEqual({ before: 3, after: 3 });
   expect(drained([member(1)], 1).after).toBe(0);
-});
-
-it("the usual model is most members', and of nobody none", () => {
-  expect(usualModel([member(1, { model: "z@b" }), member(2), member(3), member(4, { model: "" })])).toBe("z@aa");
-  expect(usualModel([member(1, { model: "z@b" }), member(2, { model: "z@a" })])).toBe("z@a");
-  expect(usualModel([])).toBe("");
 });
 
 it("the leader's last index is its own word, also where the peer that answers is behind", () => {

@@ -1,4 +1,4 @@
-/** The arithmetic of votes, as `atelier` shows it. Pure. */
+/** Counts votes, slots and log entries for display. Whether they are enough is a finding. */
 
 import type { Cluster, Member } from "../wire";
 
@@ -33,14 +33,6 @@ export function drained(all: Member[], node: number): { before: number; after: n
   const members = all.filter((member) => (member.serves ?? null) === serves);
   const left = members.map((member) => (member.node === node ? { ...member, draining: true } : member));
   return { before: slotsThatDraw(members), after: slotsThatDraw(left) };
-}
-
-/** The model that most members have which have one; of equally many the first by name. */
-export function usualModel(members: Member[]): string {
-  const counts = new Map<string, number>();
-  for (const { model } of members) if (model !== "") counts.set(model, (counts.get(model) ?? 0) + 1);
-  const sorted = [...counts].sort(([a, many], [b, more]) => more - many || (a < b ? -1 : 1));
-  return sorted[0]?.[0] ?? "";
 }
 
 /** The leader's last index: by the leader itself, else what the peer that answered has, which may be behind. */

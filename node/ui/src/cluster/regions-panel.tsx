@@ -1,13 +1,11 @@
-/** The regions, the workers that need attention, and the last drill. */
+/** The regions, the last switch and the last drill. */
 
 import { clusterNow } from "../api";
 import { moment, span } from "../format";
 import { locale, t } from "../texts";
 import type { Region, Regions } from "../wire";
-import { rolloutInProgress } from "./models";
 import { Columns, Panel, Table } from "./panel";
-import { DRILL_DAYS_MAX, isDrillDue, regionWarnings } from "./regions";
-import { cluster, models, regions } from "./state";
+import { regions } from "./state";
 
 export function RegionsPanel() {
   const current = regions.seen.value.data;
@@ -27,10 +25,7 @@ export function RegionsPanel() {
 
 function Content({ current }: { current: Regions }) {
   const texts = t.value;
-  const registry = models.seen.value.data;
   const last = current.last_switch;
-  const isRollingOut = Boolean(registry && rolloutInProgress(registry));
-  const warnings = regionWarnings(current, isRollingOut, texts, cluster.seen.value.data?.members);
   return (
     <>
       {current.regions.length > 0 ? (
@@ -40,11 +35,6 @@ function Content({ current }: { current: Regions }) {
           {texts.regionsNone} <code class="code">atelier member label ID region=NAME</code>
         </p>
       )}
-      {warnings.map((warning) => (
-        <p key={warning} class="bad">
-          {warning}
-        </p>
-      ))}
       {last && <p class="hint">{texts.lastSwitch(when(last.at_ms), last.from, last.cause)}</p>}
       <LastDrill current={current} />
     </>
@@ -57,13 +47,11 @@ function when(atMs: number): string {
 
 function LastDrill({ current }: { current: Regions }) {
   const drill = current.last_drill;
-  const isDue = isDrillDue(current, clusterNow());
   return (
-    <p class={isDue || drill?.passed === false ? "bad" : "hint"}>
+    <p class={drill?.passed === false ? "bad" : "hint"}>
       {drill
         ? t.value.lastDrill(when(drill.at_ms), drill.target, drill.passed, span(drill.rto_ms))
-        : t.value.drillNever}{" "}
-      {isDue && t.value.drillDue(DRILL_DAYS_MAX)}
+        : t.value.drillNever}
     </p>
   );
 }

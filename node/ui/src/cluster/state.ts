@@ -1,6 +1,6 @@
 /** What the cluster page knows, asked for again while somebody looks at it. */
 
-import { effect, signal, untracked, type Signal } from "@preact/signals";
+import { computed, effect, signal, untracked, type Signal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 import {
   ApiError, call, getCluster, getConfig, getFindings, getHistory, getModels, getQueue, getRegions, getTrail,
@@ -8,6 +8,7 @@ import {
 } from "../api";
 import { whileVisible } from "../parts/visible";
 import type { Schemas } from "../wire";
+import { isEphemeral } from "./fleet";
 import { earlier, pointOf, withPoint, type Look, type Point } from "./rates";
 
 const TICK_MS = 2_000;
@@ -48,6 +49,11 @@ export class Source<T> {
   renew(): void {
     this.isOld = this.asking;
     void this.refresh();
+  }
+
+  /** Asks at the next tick at which no request is under way. */
+  expire(): void {
+    this.askedMs = 0;
   }
 
   private show(data: T): void {
@@ -98,6 +104,14 @@ export const inventory = new Source(() => call<Schemas["Inventory"]>("/api/v1/in
 /** Each request lists the bucket. */
 export const backups = new Source(() => call<Schemas["Backups"]>("/api/v1/backups", {}, BACKUPS_TIMEOUT_MS), 30_000);
 export const keys = new Source(() => call<Schemas["Keys"]>("/api/v1/keys?stale=1"), 4_000);
+
+/** What cheaper requests show of the cluster. When it changes, the findings are outdated. */
+const situation = computed(() => {
+  const members = cluster.seen.value.data?.members.filter((member) => !isEphemeral(member));
+  const states = members?.map(({ leader, alive, role, draining }) => [leader, alive, role, draining]);
+  return JSON.stringify([states, queue.seen.value.data?.paused, regions.seen.value.data?.active]);
+});
+situation.subscribe(() => findings.expire());
 
 /** Now, for ages; moves with each tick. */
 export const nowMs = signal(Date.now());

@@ -8,7 +8,9 @@ import { http } from "./codes/http";
 import { warnings } from "./codes/warnings";
 
 /** A template for each code of the server's catalogs; `{name}` stands for an argument. */
-export const templates = new Map(Object.entries({ ...cluster, ...errors, ...findings, ...http, ...warnings }));
+export const templates = new Map(
+  Object.entries({ ...cluster, ...errors, ...findings, ...http, ...warnings }),
+);
 
 /** The kinds of errors, by `error.code`. They introduce a message whose own codes are unknown. */
 export const kinds: Record<string, string> = {
