@@ -132,7 +132,9 @@ def classes(hint):
 
 
 def test_event_types_are_documented():
-    assert set(get_args(EventType)) <= set(re.findall(r"\w+", json.dumps(SCHEMAS["JobEventStream"])))
+    assert set(get_args(EventType)) <= set(
+        re.findall(r"\w+", json.dumps(SCHEMAS["JobEventStream"]))
+    )
 
 
 def test_both_clients_have_the_same_methods():

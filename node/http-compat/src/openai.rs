@@ -21,7 +21,7 @@ use super::{HttpState, headers, ok, reply, source};
 use crate::messages;
 use crate::routes::{EVENT_STREAM, Route, get, post};
 use crate::schema::{
-    Schema, any, any_of, array, choice, integer, object, parameter, range, record, string,
+    Schema, any, any_of, array, choice, events, integer, object, parameter, range, record, string,
 };
 use crate::source::Picture;
 use atelier_api::{GenerateRequest, Interface, JobWaiter, Keys};
@@ -112,7 +112,7 @@ fn response_schema() -> Schema {
 }
 
 fn stream_schema() -> Schema {
-    string().about(
+    events(
         "If stream is true: server-sent events image_generation.partial_image and \
          image_generation.completed, for an edit image_edit.…, or error",
     )

@@ -25,7 +25,7 @@ use super::request::{BODY_BYTES_MAX, HttpRequest};
 use super::{HttpState, headers, sse};
 use crate::messages;
 use crate::routes::{BYTES, EVENT_STREAM, JSON, Route, post};
-use crate::schema::{Schema, any, any_of, binary, map, record, string};
+use crate::schema::{Schema, any, any_of, binary, events, map, record, string};
 use atelier_api::{RelayOrder, beside};
 use atelier_http_core::body::Body as _;
 use atelier_http_core::job_fields::Priority;
@@ -76,7 +76,7 @@ fn described(route: Route, endpoint: Endpoint) -> Route {
         let about = "The upstream's response, with the served name as its model";
         map(any()).about(about).named("ServedModelResponse")
     }
-    let events = || string().about("The upstream's events, then [DONE] or an error event");
+    let stream = || events("The upstream's events; a failure ends them with an error event");
     let route = match endpoint {
         Endpoint::ChatCompletions => route.named("createChatCompletion", "Completes a chat"),
         Endpoint::Embeddings => route.named("createEmbedding", "Embeds text"),
@@ -87,9 +87,9 @@ fn described(route: Route, endpoint: Endpoint) -> Route {
         Endpoint::Embeddings => route.returns(upstream),
         Endpoint::Speech => {
             let audio = route.returns_as(BYTES, binary).returns_as("audio/*", binary);
-            audio.returns_as(EVENT_STREAM, string)
+            audio.returns_as(EVENT_STREAM, stream)
         }
-        _ => route.returns(upstream).returns_as(EVENT_STREAM, events),
+        _ => route.returns(upstream).returns_as(EVENT_STREAM, stream),
     };
     let error: fn() -> Schema =
         || any_of(schema_at("/v1"), any().about("The body of the upstream's 4xx"));

@@ -86,6 +86,12 @@ pub fn binary() -> Schema {
     string().with("format", "binary")
 }
 
+/// A stream of server-sent events. It has no type, since tools disagree on whether a schema
+/// describes the stream or each event.
+pub fn events(description: &str) -> Schema {
+    any().about(description)
+}
+
 /// One of these strings.
 pub fn choice(names: &[&str]) -> Schema {
     string().with("enum", names)

@@ -105,7 +105,8 @@ pub(super) fn cluster_routes() -> Vec<Route> {
 }
 
 pub(super) fn job_id() -> Schema {
-    string().with("pattern", "^[0-7][0-9A-HJKMNP-TV-Za-hjkmnp-tv-z]{25}$").about("A job's id")
+    let ulid = string().with("pattern", "^[0-7][0-9A-HJKMNP-TV-Za-hjkmnp-tv-z]{25}$");
+    ulid.with("not", serde_json::json!({ "const": "0".repeat(26) })).about("A job's id")
 }
 
 async fn submit(State(http): State<HttpState>, request: Request) -> Answer {

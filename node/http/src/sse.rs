@@ -16,7 +16,7 @@ use super::native::responses::jobs::JobEvent;
 use super::native::responses::schema_of;
 use super::request::HttpRequest;
 use super::routes::{EVENT_STREAM, Route};
-use super::schema::{Schema, boolean, string};
+use super::schema::{self, Schema, boolean, string};
 use atelier_api::WatchUntil;
 use atelier_http_core::sse::{answer, event};
 use atelier_proto::client::v1 as wire;
@@ -69,7 +69,7 @@ fn stream_schema() -> Schema {
     let about = "Server-sent events queued, started, step, retrying, restarted, completed, failed \
                  and cancelled, whose data are a JobEvent; lost, if this node cannot continue";
     let data = schema_of::<JobEvent>().json().clone();
-    string().about(about).with("x-event-data", data).named("JobEventStream")
+    schema::events(about).with("x-event-data", data).named("JobEventStream")
 }
 
 /// Where a client stood: the log index of the last event that it has seen.

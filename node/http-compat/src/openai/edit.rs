@@ -41,6 +41,8 @@ impl Edit {
             ("image", binary().about("A PNG, JPEG or WebP").required()),
             ("mask", binary().about(MASK_HELP)),
             ("control_image", binary()),
+            ("loras", string().about("As in a JSON request, encoded as JSON")),
+            ("image_size", string().about("Such as 1024x768")),
             ("strength", parameter("strength")),
         ])
         .named("ImageEditForm")

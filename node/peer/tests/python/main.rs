@@ -14,7 +14,7 @@ use std::process::{Command, Output};
 use std::sync::Arc;
 
 use atelier_engine::port::{
-    Engine, EngineError, EngineEvent, EngineInfo, EngineState, ImageDefaults, Output, Work,
+    self, Engine, EngineError, EngineEvent, EngineInfo, EngineState, ImageDefaults, Work,
 };
 use atelier_peer::config::{Config, Member};
 use atelier_peer::peer::{Listeners, Outside, Peer};
@@ -32,9 +32,11 @@ impl Engine for Instant {
         _request: Work,
         _events: mpsc::Sender<EngineEvent>,
         _stop: CancellationToken,
-    ) -> BoxFuture<'_, Result<Vec<Output>, EngineError>> {
+    ) -> BoxFuture<'_, Result<Vec<port::Output>, EngineError>> {
         let (media_type, data) = ("image/png".to_owned(), b"a picture".as_slice().into());
-        Box::pin(async { Ok(vec![Output { image: 0, media_type, data, warnings: Vec::new() }]) })
+        Box::pin(async {
+            Ok(vec![port::Output { image: 0, media_type, data, warnings: Vec::new() }])
+        })
     }
 
     fn ready(&self) -> watch::Receiver<EngineState> {
