@@ -30,14 +30,17 @@ fn run_at(peers: &[&Peer], args: &[&str]) -> Output {
 fn reads_pass_over_a_peer_that_is_cut_off() {
     let (world, peers) = cluster(3);
     submit(&peers[0], JOB);
+    // The submission reads the job's warnings from any member.
+    let methods = ["get_job", "list_jobs", "queue_stats", "get_settings", "trail"];
+    let before = methods.map(|method| peers[2].calls(method));
     lock(&world).cut_off.insert(3);
     for args in READS {
         // The majority is learned from the peer that is cut off.
         let output = run_at(&[&peers[2]], args);
         assert_eq!(code(&output), 0, "{args:?}: {}", stderr(&output));
     }
-    for method in ["get_job", "list_jobs", "queue_stats", "get_settings", "trail"] {
-        assert!(peers[2].calls(method).is_empty(), "{method} was asked of the minority");
+    for (method, before) in methods.into_iter().zip(before) {
+        assert_eq!(peers[2].calls(method), before, "{method} was asked of the minority");
     }
 }
 
