@@ -234,11 +234,5 @@ pub fn paths_of_tests() -> Vec<(&'static str, &'static str)> {
     operations().iter().map(|operation| (operation.method, operation.path)).collect()
 }
 
-/// The contract, for tests that hold answers against it.
-#[cfg(test)]
-pub(crate) fn contract_of_tests() -> serde_json::Value {
-    openapi::DOCUMENT.clone()
-}
-
 #[cfg(test)]
 mod tests;

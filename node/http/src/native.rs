@@ -89,7 +89,7 @@ pub(super) fn job_routes() -> Vec<Route> {
             .named("getCapabilities", "What a job may request, and the defaults")
             .returns(schema_of::<Takes>),
     ];
-    routes.into_iter().chain(lists::routes()).chain(images::routes()).collect()
+    lists::routes().into_iter().chain(routes).chain(images::routes()).collect()
 }
 
 pub(super) fn cluster_routes() -> Vec<Route> {

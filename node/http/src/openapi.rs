@@ -98,6 +98,10 @@ fn parameter(place: &str, name: &str, schema: &Schema) -> Value {
             parameter[keyword] = value;
         }
     }
+    if schema.json()["type"] == "boolean" {
+        // `?stale` and `?stale=` mean true.
+        parameter["allowEmptyValue"] = json!(true);
+    }
     parameter["schema"] = keywords.into();
     parameter
 }

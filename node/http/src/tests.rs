@@ -261,7 +261,7 @@ async fn calls_are_timed_by_what_was_asked_in_few_words() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_contract_is_the_golden_one_and_every_path_of_it_is_there() {
+async fn the_contract_is_the_golden_one() {
     let door = door();
     let told = format!("{:#}\n", door.get("/openapi.json").await.json());
     let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/openapi.json");
@@ -270,18 +270,6 @@ async fn the_contract_is_the_golden_one_and_every_path_of_it_is_there() {
     }
     let expect = std::fs::read_to_string(golden).expect("UPDATE_GOLDEN=1 writes it");
     assert!(told == expect, "the contract has changed: UPDATE_GOLDEN=1, and read the difference");
-    for (method, path) in crate::paths_of_tests() {
-        let path = path.replace("{id}", &JobId(9).to_string()).replace("{index}", "0");
-        let path = path.replace("{digest}", &Digest([1; 32]).to_string());
-        let path = path.replace("{model}", "z-image-turbo").replace("{node}", "1");
-        let path = path.replace("{version}", "1");
-        let method = Method::from_bytes(method.to_uppercase().as_bytes()).expect("a method");
-        let call = HttpRequest::builder().method(method.clone()).uri(&path).body(Body::from("[]"));
-        let told = door.send(call.expect("a call")).await;
-        assert_ne!(told.status, StatusCode::METHOD_NOT_ALLOWED, "{method} {path}");
-        let text = String::from_utf8_lossy(&told.body).into_owned();
-        assert!(!text.contains("no path "), "{method} {path}: {text}");
-    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,7 +6,7 @@ use super::*;
 use std::sync::LazyLock;
 
 static CONTRACT: LazyLock<Value> = LazyLock::new(|| {
-    let mut document = crate::contract_of_tests();
+    let mut document = crate::openapi::DOCUMENT.clone();
     close(&mut document["components"]["schemas"]);
     document
 });
