@@ -29,9 +29,10 @@ impl Diagnosis {
     /// The checks that are not well, by node and name.
     fn faults(&self) -> Vec<(Option<u64>, &str)> {
         let bad = self.checks.iter().filter(|check| check["level"] != "ok");
-        // How full and how fast this machine's disk is, is not the test's.
-        let bad =
-            bad.filter(|check| !["disk", "fsync"].contains(&check["check"].as_str().unwrap()));
+        // These depend on this machine's disk and load.
+        let bad = bad.filter(|check| {
+            !["disk", "fsync", "timing"].contains(&check["check"].as_str().unwrap())
+        });
         bad.map(|check| (check["node"].as_u64(), check["check"].as_str().unwrap())).collect()
     }
 

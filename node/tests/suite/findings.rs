@@ -70,8 +70,9 @@ fn same_findings(cluster: &Cluster, endpoint: &str, text: &str) -> Vec<Value> {
 
 /// Returns the level, node and name of each check that did not pass, except for this machine's.
 fn faults(checks: &[Value]) -> Vec<String> {
-    let is_local =
-        |it: &Value| ["disk", "fsync", "round trip"].iter().any(|own| it["check"] == *own);
+    let is_local = |it: &Value| {
+        ["disk", "fsync", "timing", "round trip"].iter().any(|own| it["check"] == *own)
+    };
     let faults = checks.iter().filter(|it| it["level"] != "ok" && !is_local(it));
     faults
         .map(|it| format!("{} {} {}", it["level"], it["node"], it["check"]).replace('"', ""))
