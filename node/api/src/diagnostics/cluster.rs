@@ -16,6 +16,8 @@ use tonic::{Code, Request, Status};
 
 /// For each part of a diagnosis; the parts run concurrently. The web UI waits for 8 s.
 const DEADLINE: Duration = Duration::from_secs(7);
+/// For the leader to respond. Longer than for a status, so that a busy leader is not called absent.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Gateway {
     /// Returns the findings of every member, this node first. Its reply also has those about the
@@ -72,7 +74,11 @@ impl Gateway {
 
     /// Reads what the caller could also read from other routes.
     async fn replicated_facts(&self, context: &RequestContext) -> Facts {
-        let (opinions, ()) = tokio::join!(self.opinions(), self.catch_up_briefly());
+        let opinions = self.parts.leader.opinions(LEADER_TIMEOUT);
+        let opinions = match tokio::join!(opinions, self.catch_up_briefly()) {
+            (Ok(opinions), ()) => opinions,
+            (Err(_), ()) => self.opinions().await,
+        };
         let alive: BTreeSet<NodeId> =
             opinions.iter().filter_map(|(node, it)| it.alive.then_some(*node)).collect();
         let (state, raft) = (self.view().state, self.raft_status());
