@@ -1,9 +1,9 @@
 //! The checks that NVIDIA's libraries must pass at startup.
 //!
 //! A library chooses its kernel by the shapes, so these are the shapes of a 1024×1024 job of the
-//! published model, and two of 512×512 that get other kernels; `.ci/card plans` verifies that with
-//! the real cuDNN. All operands are views of one buffer of known values, and some results in three
-//! rows are computed again on the host.
+//! published model, and two of 512×512 that get other kernels; `node/scripts/card plans` verifies
+//! that with the real cuDNN. All operands are views of one buffer of known values, and some results
+//! in three rows are computed again on the host.
 
 use burn::backend::cuda::{Cuda, CudaDevice};
 use burn::tensor::ops::ConvOptions;
