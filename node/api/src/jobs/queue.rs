@@ -81,6 +81,7 @@ impl Gateway {
             self.check_stays()?;
             convert::check_batch(&request)?;
             let begun = self.parts.clock.now();
+            self.parts.clock.settled().await;
             let context = context.for_batch();
             let mut allowance = Allowance::of(self, &context);
             let (mut jobs, mut has_caught_up) = (Vec::with_capacity(request.jobs.len()), false);
@@ -94,7 +95,7 @@ impl Gateway {
                     async { self.resolve_within(&context, &mut allowance, request?).await }.await;
                 jobs.push(job);
             }
-            let deadline = self.settle(self.time_left(&context, begun)).await;
+            let deadline = self.time_left(&context, begun);
             let state = self.view().state;
             let mut room = Capacity::beside(&state, self);
             let (mut commands, mut outcomes, mut places) = (Vec::new(), Vec::new(), Vec::new());

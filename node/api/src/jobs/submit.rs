@@ -30,12 +30,14 @@ impl Gateway {
         let accept = async {
             self.check_stays()?;
             let (begun, request) = (self.parts.clock.now(), request?);
+            // A node that has just started may not know the model yet, whose defaults the job gets.
+            self.parts.clock.settled().await;
             self.check_key_limits(context, &request).await?;
             self.catch_up_with_registry(context, [&request]).await;
             let job = self.resolve(context, request).await?;
             // The time before this depends on the request's input image and LoRAs, not on the node.
             let resolved = self.parts.clock.now();
-            let deadline = self.settle(self.time_left(context, begun)).await;
+            let deadline = self.time_left(context, begun);
             let state = self.view().state;
             let submit = job.stamped(self.stamp(&state));
             Capacity::beside(&state, self).take(&state, &submit)?;

@@ -3,9 +3,12 @@
 use super::models::{context, raise, refusal};
 use super::tenants::keyed;
 use super::*;
+use atelier_engine::text_to_image::JobSpec;
+use atelier_ports::testing::{MemoryLog, StillClock};
 use atelier_state::auth::Role;
 use atelier_state::registry::{Blob, LoraFiles, RegistryChange};
 use atelier_state::{RegisterNode, Reply, SetSettings, SettingChange, SettingValue, features};
+use futures_util::future::BoxFuture;
 use wire::submit_request::Parameters;
 
 fn upgraded() -> World {
@@ -24,6 +27,19 @@ fn request(key: &str, change: impl FnOnce(&mut wire::TextToImage)) -> wire::Subm
 fn tile(name: &str) -> Option<wire::Upscale> {
     let control = Some(wire::Control { name: name.to_owned(), ..Default::default() });
     Some(wire::Upscale { factor: 2.0, control, ..Default::default() })
+}
+
+fn register(incarnation: u64, model: &str) -> Command {
+    Command::RegisterNode(RegisterNode {
+        node: NodeId(1),
+        address: "http://127.0.0.1:1".to_owned(),
+        incarnation,
+        slots: 1,
+        class: "flex".to_owned(),
+        model: model.to_owned(),
+        witness: false,
+        serves: None,
+    })
 }
 
 impl World {
@@ -124,18 +140,42 @@ async fn a_guided_job_is_found_after_the_model_has_become_a_distilled_one() {
         world.gateway.submit_images(&context(), request).await
     };
     for (incarnation, model) in [(1, "z-image@0123456789ab"), (2, "z-image-turbo@0123456789ab")] {
-        world.log.apply(&[Command::RegisterNode(RegisterNode {
-            node: NodeId(1),
-            address: "http://127.0.0.1:1".to_owned(),
-            incarnation,
-            slots: 1,
-            class: "flex".to_owned(),
-            model: model.to_owned(),
-            witness: false,
-            serves: None,
-        })]);
+        world.log.apply(&[register(incarnation, model)]);
         assert_eq!(world.gateway.model_is_guided(), incarnation == 1);
         assert_eq!(submit(3.0).await.expect("accepted").duplicate, incarnation == 2);
         assert_eq!(refusal(submit(4.0).await).1, "idempotency_conflict");
     }
+}
+
+/// The clock of a new node, which receives the log while it waits for the cluster's time.
+struct CatchesUp(Arc<MemoryLog>);
+
+impl Clock for CatchesUp {
+    fn now(&self) -> Duration {
+        StillClock.now()
+    }
+
+    fn wall_ms(&self) -> u64 {
+        StillClock.wall_ms()
+    }
+
+    fn settled(&self) -> BoxFuture<'_, ()> {
+        let raise = Command::RaiseFeatures(RaiseFeatures { level: features::JOB_OPTIONS });
+        self.0.apply(&[raise, register(1, "z-image@0123456789ab")]);
+        Box::pin(std::future::ready(()))
+    }
+
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        StillClock.sleep(duration)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_just_started_gives_a_job_the_models_default_guidance() {
+    let mut world = world();
+    world.gateway.parts.clock = Arc::new(CatchesUp(world.log.clone()));
+    let reply = world.gateway.submit_job(&context(), request("k", |_| {})).await.expect("accepted");
+    let state = world.gateway.view().state;
+    let submit = &state.job(reply.job_id.parse().expect("an id")).expect("stored").submit;
+    assert!(JobSpec::decode(&submit.kind, &submit.parameters).expect("valid").guidance.is_some());
 }
