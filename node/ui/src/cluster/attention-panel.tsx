@@ -8,12 +8,12 @@ export function AttentionPanel() {
   const found = findings.seen.value.data;
   const callouts = attention(found?.findings ?? [], t.value);
   const isKnown = found !== null;
-  const lacksFindings = findings.seen.value.problem?.refusal === "missing";
+  const problem = findings.seen.value.problem;
   return (
     <section class="panel" aria-labelledby="attention-title">
       <div class="section-head"><h2 id="attention-title">{t.value.attentionTitle}</h2></div>
       <div aria-live="polite">
-        {callouts.length === 0 && !lacksFindings && (
+        {callouts.length === 0 && !problem && (
           <p class={isKnown ? "callout ok" : "empty"}>{isKnown ? t.value.attentionNone : t.value.attentionChecking}</p>
         )}
         {callouts.map(({ level, what, fix }) => (
@@ -24,7 +24,9 @@ export function AttentionPanel() {
           </div>
         ))}
       </div>
-      {lacksFindings && <p class="hint">{t.value.findingsMissing}</p>}
+      {problem && (
+        <p class="hint">{problem.refusal === "missing" ? t.value.findingsMissing : t.value.findingsOutdated}</p>
+      )}
     </section>
   );
 }

@@ -227,6 +227,7 @@ export const en = {
   attentionTitle: "Needs attention",
   attentionNone: "No problems found.",
   attentionChecking: "Checking …",
+  findingsOutdated: "The last check got no response, so this may be outdated. Run atelier doctor.",
   findingsMissing: "This node's version does not report diagnostics.",
   levelFail: "failure",
   levelWarn: "warning",

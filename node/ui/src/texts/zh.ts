@@ -265,6 +265,7 @@ export const zh: Texts = {
   attentionTitle: "需要处理",
   attentionNone: "目前没有需要人工处理的事项。",
   attentionChecking: "正在检查……",
+  findingsOutdated: "最近一次检查没有得到响应，以上内容可能已过时。请运行 atelier doctor。",
   findingsMissing: "此节点的版本不提供自检结果。",
   levelFail: "故障",
   levelWarn: "警告",
