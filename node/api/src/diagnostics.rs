@@ -8,9 +8,11 @@
 pub(crate) mod archive;
 mod backups;
 mod cluster;
+mod shared;
 mod shared_config;
 mod versions;
 
+pub(crate) use shared::SharedExamination;
 pub use shared_config::SharedConfig;
 
 use super::Gateway;
@@ -104,8 +106,14 @@ impl Gateway {
         status
     }
 
-    /// Looks at everything, the others side by side.
+    /// Examines this node, or joins the examination that is running.
     pub(super) async fn examine_self(&self) -> wire::ExamineReply {
+        let reply = self.examination.join(Box::pin(self.run_checks())).await;
+        wire::ExamineReply { wall_ms: self.parts.clock.own_wall_ms(), ..reply }
+    }
+
+    /// Looks at everything, the others side by side.
+    async fn run_checks(&self) -> wire::ExamineReply {
         let status = self.examined_members();
         let engine = self.parts.examined.engine.as_ref();
         let engines = engine.map_or_else(Vec::new, |engine| engine.engines());
@@ -131,14 +139,13 @@ impl Gateway {
         wire::ExamineReply {
             node: status.node.0,
             findings,
-            wall_ms: self.parts.clock.own_wall_ms(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             model_files,
-            relayed_by: 0,
             applied_index: view.applied.0,
             state_digest,
             exposed: self.parts.examined.is_exposed,
             tls: self.has_tls(),
+            ..Default::default()
         }
     }
 

@@ -169,6 +169,7 @@ pub struct Gateway {
     acknowledged: AtomicU64,
     mute: mute::Mute,
     mounts: diagnostics::Mounts,
+    examination: diagnostics::SharedExamination,
     departures: members::departure::Departures,
     reports: inventory::Reports,
     /// Each [`RelayMeter`] holds a clone until its request is counted.
@@ -183,6 +184,7 @@ impl Gateway {
         Gateway {
             mute: mute::Mute::new(parts.clock.clone()),
             mounts: Default::default(),
+            examination: Default::default(),
             departures: Default::default(),
             reports: Default::default(),
             open_meters: Arc::default(),
