@@ -10,7 +10,7 @@ const INTRODUCTION: &str = "\
 
 Codes and the names of their arguments are stable, and the wording may change. An [HTTP error](http-api.md#errors)
 has a `code` for its kind, and its `details` have the codes of its causes. A job's [warnings](http-api.md#warnings) have a
-`code` each. `{name}` stands for an argument.
+`code` each, and so have the parts of a finding of `atelier doctor`. `{name}` stands for an argument.
 
 ## Kinds of error
 
@@ -69,17 +69,25 @@ struct Group {
 #[test]
 fn the_page_of_codes_is_current() {
     let sources = product_sources();
-    let catalogs = sources.iter().filter(|(name, _)| !name.contains("findings"));
-    let groups = catalogs.flat_map(|(_, text)| groups_of(text));
+    let groups = |of_health: bool| {
+        let files = sources.iter().filter(move |it| it.0.starts_with("node/health/") == of_health);
+        files.flat_map(|(_, text)| groups_of(text))
+    };
+    let findings: Vec<_> = groups(true).collect();
     let (mut warnings, errors): (Vec<_>, Vec<_>) =
-        groups.partition(|group| group.title.starts_with("Warnings"));
+        groups(false).partition(|group| group.title.starts_with("Warnings"));
     let messages = OTHER_WARNINGS.map(|(code, text)| (code.to_owned(), text.to_owned())).into();
     warnings.push(Group { title: "Warnings about the generation".to_owned(), messages });
-    assert!(errors.len() > 10 && warnings.len() > 3, "the catalogs are found");
+    assert!(
+        errors.len() > 10 && warnings.len() > 3 && findings.len() > 10,
+        "the catalogs are found"
+    );
 
     let mut page = INTRODUCTION.to_owned();
     page.extend(KINDS.lines().map(|line| format!("| `{} |\n", line.replacen(" |", "` |", 1))));
-    for (title, groups) in [("Causes of errors", errors), ("Warnings", warnings)] {
+    for (title, groups) in
+        [("Causes of errors", errors), ("Warnings", warnings), ("Findings", findings)]
+    {
         page += &format!("\n## {title}\n");
         page.extend(groups.iter().map(table));
     }
@@ -126,23 +134,37 @@ fn product_sources() -> Vec<(String, String)> {
 
 /// Parses a file's catalog. Each of its groups begins with a comment, whose first sentence is the title.
 fn groups_of(source: &str) -> Vec<Group> {
-    let Some((_, rest)) = source.split_once("::message_catalog! {\n") else { return Vec::new() };
+    let Some((_, rest)) = source.split_once("message_catalog! {\n    //") else {
+        return Vec::new();
+    };
     let (catalog, _) = rest.split_once("\n}").expect("the catalog ends");
-    let joined: String = catalog.split("\\\n").map(str::trim_start).collect();
+    let joined: String = format!("//{catalog}").split("\\\n").map(str::trim_start).collect();
     let mut groups: Vec<Group> = Vec::new();
-    for line in joined.replace("=\n        ", "= ").lines().map(str::trim) {
+    for line in joined.replace("\n        ", " ").lines().map(str::trim) {
         if let Some(comment) = line.strip_prefix("// ") {
             let title = comment.split('.').next().unwrap_or_default().to_owned();
             groups.push(Group { title, messages: Vec::new() });
         } else if !line.is_empty() {
-            let (head, text) = line.split_once(") = \"").unwrap_or_else(|| panic!("{line}"));
-            let code = head.rsplit_once('(').and_then(|(start, _)| start.rsplit(' ').next());
-            let text = text.trim_end_matches("\";").replace("\\\"", "\"");
-            let group = groups.last_mut().unwrap_or_else(|| panic!("no comment above {line}"));
-            group.messages.push((code.expect("a code").to_owned(), text));
+            let group = groups.last_mut().expect("the catalog begins with a comment");
+            group
+                .messages
+                .push(message_of(line).unwrap_or_else(|| panic!("not a message: {line}")));
         }
     }
     groups
+}
+
+/// Returns the code and the text of a catalog's entry. Expressions after the text fill its `{}`,
+/// which become the arguments that they use.
+fn message_of(entry: &str) -> Option<(String, String)> {
+    let (head, rest) = entry.split_once(") = \"")?;
+    let (start, arguments) = head.rsplit_once('(')?;
+    let rest = rest.replace("\\\"", "\0");
+    let (text, expressions) = rest.split_once('"')?;
+    let words = expressions.split(|it: char| !it.is_alphanumeric() && it != '_');
+    let used = words.filter(|word| !word.is_empty() && arguments.split(", ").any(|it| it == *word));
+    let fill = |text: String, name| text.replacen("{}", &format!("{{{name}}}"), 1);
+    Some((start.rsplit(' ').next()?.to_owned(), used.fold(text.replace('\0', "\""), fill)))
 }
 
 fn table(group: &Group) -> String {

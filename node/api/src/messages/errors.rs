@@ -193,7 +193,8 @@ crate::message_catalog! {
          job";
     pub(crate) idempotency_conflict(job) =
         "this idempotency key or job id was used for another request, job {job}; repeat that \
-         request unchanged, or use a new key or id";
+         request unchanged, or use a new key or id. Once that job is purged, a changed default \
+         also counts as another request";
     pub(crate) lease_ended(token) = "the lease has ended; the newest token of this job is {token}";
     pub(crate) queue_paused() = "the queue is paused; resume it first";
 
