@@ -18,7 +18,7 @@ use atelier_engine::port::{
     ENGINE_EVENTS_MAX, Engine, EngineCheckpoint, EngineError, EngineEvent, EngineState, Inputs,
     Output, Work, WorkError,
 };
-use atelier_engine::text_to_image::{loras_of, pictures_of};
+use atelier_engine::text_to_image::{JobSpec, loras_of, pictures_of};
 use atelier_ports::Clock;
 use atelier_ports::model_store::ModelStore;
 use atelier_ports::view::View;
@@ -45,6 +45,9 @@ const RETRY: Duration = Duration::from_millis(200);
 const BOUNDARY_MAX: Duration = Duration::from_secs(3);
 /// For an engine to come back to work that it has not begun; then another peer may draw it.
 const AWAY_MAX: Duration = Duration::from_secs(3);
+
+/// For the state to get the defaults of a model that has just been loaded.
+const DEFAULTS_WAIT_MAX: Duration = Duration::from_secs(5);
 
 pub(super) struct AttemptParts {
     pub(super) engine: Arc<dyn Engine>,
@@ -141,6 +144,9 @@ async fn work(
         draw(parts, assignment, orders, &mut checkpointer, teller, trace, &mut consumed).await;
     let drawn = check_model(parts).map_err(WorkError::from).and(drawn);
     parts.clock.settled().await;
+    if drawn.is_ok() {
+        await_defaults(parts, assignment).await;
+    }
     let answer = answer_to(parts, assignment, drawn, orders, &mut checkpointer).await;
     let mut answer = match answer {
         Some(complete @ Command::Complete(_))
@@ -256,6 +262,27 @@ fn check_model(parts: &AttemptParts) -> Result<(), EngineError> {
     match parts.engine.engines().iter().any(is_other) {
         true => Err(EngineError::Unfit("it has loaded another model version".to_owned())),
         false => Ok(()),
+    }
+}
+
+/// Waits for the stored defaults of the job's model, if the job has left its size or steps to them.
+/// A fast first job would otherwise succeed, and show 0 for them, before its node has reported them.
+async fn await_defaults(parts: &AttemptParts, assignment: &Assignment) {
+    let job = JobSpec::decode(&assignment.kind, &assignment.parameters);
+    let is_open = job.is_ok_and(|job| [job.width, job.height, job.steps].contains(&0));
+    let has_files = matches!(
+        &*parts.engine.ready().borrow(),
+        EngineState::Ready(info) if info.files.manifest.is_some()
+    );
+    let Some(model) = parts.model.as_deref().filter(|_| is_open && has_files) else { return };
+    let is_settled = |view: &View| {
+        view.state.features() < features::FLEET || view.state.fleet().defaults.contains_key(model)
+    };
+    let mut view = parts.view.clone();
+    tokio::select! {
+        biased;
+        _ = view.wait_for(is_settled) => {}
+        () = parts.clock.sleep(DEFAULTS_WAIT_MAX) => {}
     }
 }
 
