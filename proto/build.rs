@@ -22,6 +22,7 @@ const FILES: &[&str] = &[
     "peer/v1/regions.proto",
     "peer/v1/registry.proto",
     "peer/v1/relay.proto",
+    "peer/v1/worker.proto",
 ];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -21,6 +21,7 @@ pub mod credentials;
 pub mod line;
 pub mod metadata;
 pub mod pieces;
+pub mod worker_token;
 
 /// What clients speak with any peer.
 pub mod client {

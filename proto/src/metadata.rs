@@ -18,3 +18,7 @@ pub const HAND_OVER_ITEM: &str = "atelier-hand-over-item-bin";
 pub const DATA_AT_RISK: &str = "atelier-data-at-risk";
 /// The label with the value `true` that a node reports for an ephemeral worker. Operators cannot set it.
 pub const EPHEMERAL_LABEL: &str = "atelier/ephemeral";
+/// On a request of the service `Workers`: the worker's key.
+pub const WORKER_KEY: &str = "atelier-worker-key";
+/// On a request of that service: `NODE:NONCE`, which the worker has enrolled with.
+pub const WORKER: &str = "atelier-worker";

@@ -289,6 +289,7 @@ impl Backup {
     pub fn replace_keys(&mut self, key: ApiKey, closes: bool) -> Result<(), RestoreError> {
         let mut snapshot = self.state.to_snapshot();
         snapshot.usage.keys.clear();
+        Arc::make_mut(&mut snapshot.fleet).keys.clear();
         let auth = Arc::make_mut(&mut snapshot.auth);
         auth.keys.clear();
         auth.keys.insert(key.id, Arc::new(key));

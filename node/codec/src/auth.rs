@@ -5,6 +5,7 @@ use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::auth_change::Change;
 use atelier_proto::peer::v1::on_behalf_of;
 use atelier_state::Digest;
+use atelier_state::NodeId;
 use atelier_state::auth::{Anonymous, ApiKey, Auth, AuthChange, Caller, Role};
 use std::sync::Arc;
 
@@ -32,6 +33,7 @@ pub(crate) fn caller_to_proto(caller: Caller) -> on_behalf_of::Caller {
     match caller {
         Caller::Key(id) => on_behalf_of::Caller::Key(id),
         Caller::Anonymous(level) => on_behalf_of::Caller::Anonymous(level as u32),
+        Caller::Worker(node) => on_behalf_of::Caller::Worker(node.0),
         other => crate::without_encoding(&other),
     }
 }
@@ -42,6 +44,7 @@ pub(crate) fn caller_from_proto(
     Ok(match caller.ok_or_else(|| DecodeError::missing("caller").newer())? {
         on_behalf_of::Caller::Key(id) => Caller::Key(id),
         on_behalf_of::Caller::Anonymous(level) => Caller::Anonymous(anonymous_from_proto(level)?),
+        on_behalf_of::Caller::Worker(node) => Caller::Worker(NodeId(node)),
     })
 }
 

@@ -296,6 +296,11 @@ fn level_14_from_proto(kind: Kind) -> Result<Command, DecodeError> {
         Kind::JoinFleet(pb::JoinFleet { address, region, nonce }) => {
             Command::ChangeFleet(FleetChange::Join { address, region, nonce })
         }
+        Kind::EnrollWorker(it) => Command::ChangeFleet(fleet::enrollment_from_proto(it)?),
+        Kind::CreateWorkerKey(it) => Command::ChangeFleet(fleet::new_key_from_proto(it)?),
+        Kind::RevokeWorkerKey(it) => {
+            Command::ChangeFleet(FleetChange::RevokeKey(it.id, author_from_proto(it.author)))
+        }
         Kind::SetDefaults(defaults) => {
             let (label, defaults) = fleet::defaults_from_proto(defaults);
             Command::ChangeFleet(FleetChange::SetDefaults(label, defaults))

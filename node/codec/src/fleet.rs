@@ -1,13 +1,16 @@
 //! Encodes and decodes the ephemeral workers and the usage.
 
-use crate::DecodeError;
 use crate::command::{job, job_bytes};
+use crate::records::{author_from_proto, author_to_proto};
+use crate::{DecodeError, array};
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::command::Command as Kind;
-use atelier_state::NodeId;
 use atelier_state::capacity::WorkerMemory;
-use atelier_state::fleet::{Fleet, FleetChange, ModelDefaults};
+use atelier_state::fleet::{Admission, Enrollment, Fleet, FleetChange, ModelDefaults, WorkerKey};
 use atelier_state::usage::{Charge, Consumption, KeyUsage, Totals, Usage};
+use atelier_state::{Digest, NodeId};
+use bytes::Bytes;
+use std::sync::Arc;
 
 pub(crate) fn change_to_proto(change: &FleetChange) -> Kind {
     match change.clone() {
@@ -16,8 +19,51 @@ pub(crate) fn change_to_proto(change: &FleetChange) -> Kind {
         }
         FleetChange::SetDefaults(label, it) => Kind::SetDefaults(defaults_to_proto(label, it)),
         FleetChange::ReportMemory(node, it) => Kind::ReportMemory(memory_to_proto((&node, &it))),
+        FleetChange::Enroll(Enrollment { admission, nonce, host, region, .. }) => {
+            let admission = Some(admission_to_proto(&admission));
+            Kind::EnrollWorker(pb::EnrollWorker { admission, nonce, host, region })
+        }
+        FleetChange::CreateKey(key, author) => Kind::CreateWorkerKey(pb::CreateWorkerKey {
+            key: Some(key_to_proto(&key)),
+            author: Some(author_to_proto(&author)),
+        }),
+        FleetChange::RevokeKey(id, author) => Kind::RevokeWorkerKey(pb::RevokeWorkerKey {
+            id,
+            author: Some(author_to_proto(&author)),
+        }),
         other => crate::without_encoding(&other),
     }
+}
+
+pub(crate) fn enrollment_from_proto(wire: pb::EnrollWorker) -> Result<FleetChange, DecodeError> {
+    let admission = admission_from_proto(&wire.admission.unwrap_or_default())?;
+    Ok(FleetChange::Enroll(Enrollment::new(admission, wire.nonce, wire.host, wire.region)))
+}
+
+pub(crate) fn new_key_from_proto(wire: pb::CreateWorkerKey) -> Result<FleetChange, DecodeError> {
+    let key = key_from_proto(wire.key.unwrap_or_default())?;
+    Ok(FleetChange::CreateKey(key, author_from_proto(wire.author)))
+}
+
+fn admission_to_proto(admission: &Admission) -> pb::Admission {
+    pb::Admission {
+        key: admission.key,
+        receipt_key: Bytes::copy_from_slice(&admission.receipt_key),
+    }
+}
+
+fn admission_from_proto(wire: &pb::Admission) -> Result<Admission, DecodeError> {
+    Ok(Admission::new(wire.key, array("admission.receipt_key", &wire.receipt_key)?))
+}
+
+fn key_to_proto(key: &WorkerKey) -> pb::WorkerKey {
+    let WorkerKey { id, name, created_ms, expires_ms, hash, .. } = key.clone();
+    pb::WorkerKey { id, name, created_ms, expires_ms, hash: Bytes::copy_from_slice(&hash.0) }
+}
+
+fn key_from_proto(wire: pb::WorkerKey) -> Result<WorkerKey, DecodeError> {
+    let hash = Digest(array("key.hash", &wire.hash)?);
+    Ok(WorkerKey::new(wire.id, wire.name, wire.created_ms, wire.expires_ms, hash))
 }
 
 fn defaults_to_proto(label: String, defaults: ModelDefaults) -> pb::VersionDefaults {
@@ -30,7 +76,7 @@ pub(crate) fn defaults_from_proto(defaults: pb::VersionDefaults) -> (String, Mod
     (label, ModelDefaults::new(width, height, steps, guided))
 }
 
-fn memory_to_proto((node, memory): (&NodeId, &WorkerMemory)) -> pb::WorkerMemory {
+pub(crate) fn memory_to_proto((node, memory): (&NodeId, &WorkerMemory)) -> pb::WorkerMemory {
     let WorkerMemory { class, model, spare_bytes, bits_per_thousand_weights, .. } = memory.clone();
     pb::WorkerMemory { node: node.0, class, model, spare_bytes, bits_per_thousand_weights }
 }
@@ -73,6 +119,13 @@ pub fn fleet_to_proto(fleet: &Fleet) -> pb::FleetSnapshot {
         used: fleet.is_used,
         defaults: defaults.collect(),
         memory: fleet.memory.iter().map(memory_to_proto).collect(),
+        admissions: fleet
+            .admissions
+            .iter()
+            .map(|(id, it)| (id.0, admission_to_proto(it)))
+            .collect(),
+        keys: fleet.keys.values().map(|key| key_to_proto(key)).collect(),
+        last_id: fleet.last_id,
     }
 }
 
@@ -83,6 +136,13 @@ pub fn fleet_from_proto(snapshot: pb::FleetSnapshot) -> Fleet {
     fleet.is_used = snapshot.used;
     fleet.defaults = snapshot.defaults.into_iter().map(defaults_from_proto).collect();
     fleet.memory = snapshot.memory.iter().map(memory_from_proto).collect();
+    // A malformed record admits no worker.
+    for (node, admission) in &snapshot.admissions {
+        fleet.admissions.extend(admission_from_proto(admission).map(|it| (NodeId(*node), it)));
+    }
+    let keys = snapshot.keys.into_iter().flat_map(key_from_proto);
+    fleet.keys = keys.map(|key| (key.id, Arc::new(key))).collect();
+    fleet.last_id = snapshot.last_id;
     fleet
 }
 

@@ -13,6 +13,7 @@ pub mod auth;
 pub mod cluster;
 pub mod command;
 pub mod fleet;
+pub mod part;
 pub mod records;
 pub mod regions;
 pub mod registry;

@@ -4,6 +4,7 @@ use super::DecodeError;
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::setting_value::Value;
 use atelier_state::{Author, SettingChange, SettingValue};
+use atelier_state::{Node, NodeId};
 
 /// Encodes the author of an admin action.
 pub fn author_to_proto(author: &Author) -> pb::Author {
@@ -44,4 +45,36 @@ pub fn value_from_proto(value: pb::SettingValue) -> Result<SettingValue, DecodeE
         Some(Value::Flag(flag)) => Ok(SettingValue::Flag(flag)),
         None => Err(DecodeError::missing("setting.value").newer()),
     }
+}
+
+/// Encodes a node's record.
+pub fn node_to_proto(id: NodeId, node: &Node) -> pb::NodeRecord {
+    pb::NodeRecord {
+        node: id.0,
+        address: node.address.clone(),
+        incarnation: node.incarnation,
+        slots: node.slots,
+        class: node.class.clone(),
+        model: node.model.to_string(),
+        witness: node.witness,
+        draining: node.draining,
+        labels: node.labels.clone(),
+        serves: node.serves.as_deref().map(str::to_owned),
+    }
+}
+
+/// Decodes a node's record.
+pub fn node_from_proto(node: pb::NodeRecord) -> (NodeId, Node) {
+    let record = Node {
+        address: node.address,
+        incarnation: node.incarnation,
+        slots: node.slots,
+        class: node.class,
+        model: node.model.into(),
+        witness: node.witness,
+        draining: node.draining,
+        labels: node.labels,
+        serves: node.serves.map(Into::into),
+    };
+    (NodeId(node.node), record)
 }

@@ -92,12 +92,12 @@ fn drill_from_proto(pb::DrillRecord { target, passed, rto_ms, at_ms }: pb::Drill
     Drill { target, passed, rto_ms, at_ms }
 }
 
-fn worker_to_proto((node, health): (NodeId, WorkerHealth)) -> pb::WorkerRecord {
+pub(crate) fn worker_to_proto((node, health): (NodeId, WorkerHealth)) -> pb::WorkerRecord {
     let WorkerHealth { cost_ns, breaker_open, responds_slowly } = health;
     pb::WorkerRecord { node: node.0, cost_ns, breaker_open, responds_slowly }
 }
 
-fn worker_from_proto(record: pb::WorkerRecord) -> (NodeId, WorkerHealth) {
+pub(crate) fn worker_from_proto(record: pb::WorkerRecord) -> (NodeId, WorkerHealth) {
     let pb::WorkerRecord { node, cost_ns, breaker_open, responds_slowly } = record;
     (NodeId(node), WorkerHealth { cost_ns, breaker_open, responds_slowly })
 }

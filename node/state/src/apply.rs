@@ -36,6 +36,7 @@ mod registry;
 mod rollout;
 mod submit;
 mod usage;
+mod workers;
 
 use crate::auth::Caller;
 use crate::blame::Cause;
@@ -104,6 +105,10 @@ impl State {
             Command::Delete(jobs) => self.delete(jobs),
             Command::ChangeRegions(change) => self.change_regions(index, change),
             Command::ChangeCluster(change) => self.change_cluster(index, change),
+            Command::OnBehalfOf(Caller::Worker(worker), command) => {
+                self.check_worker_command(*worker, command)?;
+                self.execute(index, command)
+            }
             Command::OnBehalfOf(_, command) if mutants::FeatureBug::RevokedKeyWrites.is_on() => {
                 self.execute(index, command)
             }

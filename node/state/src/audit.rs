@@ -17,6 +17,7 @@ mod tests;
 
 pub use step::check_step;
 
+use crate::features;
 use crate::job::{Job, Phase};
 use crate::limits;
 use crate::state::{JobBytes, State};
@@ -115,18 +116,22 @@ fn check_counts(state: &State) -> Result<(), Violation> {
         _ => (limits::JOBS_MAX, limits::QUEUE_JOBS_MAX),
     };
     ensure(jobs <= jobs_max, Invariant::S6, || format!("{jobs} jobs"))?;
+    let has_workers = state.features.0 >= features::WORKER_CLIENTS;
+    let leases_max = LEASES_MAX + if has_workers { WORKER_LEASES_MAX } else { 0 };
     // Leased jobs may come back to a full queue; then no others are accepted.
     ensure(
-        state.images.queue.len() + state.images.leased <= queue_max + LEASES_MAX,
+        state.images.queue.len() + state.images.leased <= queue_max + leases_max,
         Invariant::S6,
         || format!("{queued} jobs wait"),
     )?;
-    ensure(state.nodes.len() <= limits::NODES_MAX, Invariant::S6, || {
+    ensure(state.members_count() <= limits::NODES_MAX, Invariant::S6, || {
         format!("{} nodes", state.nodes.len())
     })
 }
 
 const LEASES_MAX: usize = limits::NODES_MAX * limits::SLOTS_MAX as usize;
+/// Ephemeral workers hold only image jobs.
+const WORKER_LEASES_MAX: usize = limits::WORKERS_MAX * limits::SLOTS_MAX as usize;
 
 /// Checks that sequences are given once, in the order of the log.
 fn check_sequences(state: &State) -> Result<(), Violation> {

@@ -4,6 +4,7 @@
 //! its own when the key is used.
 
 use crate::job::Digest;
+use crate::roster::NodeId;
 use crate::state::State;
 use imbl::OrdMap;
 use std::sync::Arc;
@@ -89,6 +90,8 @@ pub enum Caller {
     Key(u64),
     /// A caller without a key, who was admitted at this level.
     Anonymous(Anonymous),
+    /// The ephemeral worker with this id. Needs feature level 20.
+    Worker(NodeId),
 }
 
 /// Why the policy cannot be changed.
@@ -169,6 +172,8 @@ impl Auth {
             // Until the policy is configured, the first admin key is only in the nodes' files.
             Caller::Key(id) => self.keys.contains_key(&id) || !self.is_configured,
             Caller::Anonymous(level) => !self.is_closed() || self.anonymous == level,
+            // Workers have no access through this policy.
+            Caller::Worker(_) => false,
         }
     }
 

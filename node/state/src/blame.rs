@@ -95,6 +95,19 @@ impl Cause {
         Consequences { retry, breaker, strike }
     }
 
+    /// Returns the row for an attempt that ran on a rollout's candidate, or did not.
+    pub(crate) fn consequences_on(self, is_candidate: bool) -> Consequences {
+        let row = match self {
+            Cause::Worker | Cause::Model if is_candidate => Cause::Model,
+            Cause::Model => Cause::Worker,
+            cause => cause,
+        };
+        match is_candidate {
+            true => Consequences { breaker: Penalty::Never, ..row.consequences() },
+            false => Consequences { strike: Penalty::Never, ..row.consequences() },
+        }
+    }
+
     /// Returns the name of the party, for logs and metrics.
     pub fn code(self) -> &'static str {
         match self {
@@ -113,16 +126,7 @@ impl State {
     /// An engine cannot know whether it runs a candidate, so this decides between the worker and
     /// the model: on a candidate the version is on trial, and elsewhere the worker.
     pub fn consequences(&self, job: JobId, cause: Cause) -> Consequences {
-        let is_candidate = self.job(job).is_some_and(|job| self.runs_on_candidate(job));
-        let row = match cause {
-            Cause::Worker | Cause::Model if is_candidate => Cause::Model,
-            Cause::Model => Cause::Worker,
-            cause => cause,
-        };
-        match is_candidate {
-            true => Consequences { breaker: Penalty::Never, ..row.consequences() },
-            false => Consequences { strike: Penalty::Never, ..row.consequences() },
-        }
+        cause.consequences_on(self.job(job).is_some_and(|job| self.runs_on_candidate(job)))
     }
 }
 

@@ -432,6 +432,10 @@ impl Command {
     pub fn features(&self) -> u32 {
         let level = |is_first| if is_first { features::FIRST } else { features::SETTINGS };
         match self {
+            Command::OnBehalfOf(Caller::Worker(_), _)
+            | Command::ChangeFleet(
+                FleetChange::Enroll(_) | FleetChange::CreateKey(..) | FleetChange::RevokeKey(..),
+            ) => features::WORKER_CLIENTS,
             Command::SetArchiveOf(..) | Command::Delete(_) => features::KEPT_BY_INDEX,
             Command::Charge(_) => features::CAUSES,
             Command::Metered(_, it) if matches!(**it, Command::Cancel(_)) => features::CAUSES,

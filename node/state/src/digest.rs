@@ -95,6 +95,9 @@ impl State {
         if level >= features::CAUSES {
             encoder.memory(&self.fleet);
         }
+        if level >= features::WORKER_CLIENTS {
+            encoder.admissions(&self.fleet);
+        }
         Digest(*encoder.hasher.finalize().as_bytes())
     }
 

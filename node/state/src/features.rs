@@ -45,5 +45,7 @@ pub const FLEET: u32 = 17;
 pub const CAUSES: u32 = 18;
 /// Kept results that are named by their cluster and their accepted index.
 pub const KEPT_BY_INDEX: u32 = 19;
+/// Ephemeral workers that are clients instead of learners, and their keys.
+pub const WORKER_CLIENTS: u32 = 20;
 /// The highest level that this version supports; `RaiseFeatures` beyond it stops a node.
-pub const LATEST: u32 = KEPT_BY_INDEX;
+pub const LATEST: u32 = WORKER_CLIENTS;

@@ -3,15 +3,22 @@
 //! An ephemeral worker may vanish at any time, so it never votes and no stored file counts on it.
 
 use crate::capacity::WorkerMemory;
+use crate::job::Digest;
 use crate::roster::{Node, NodeId};
 use crate::state::State;
+use crate::trail::Author;
+use imbl::OrdMap;
 use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Precedes the host name in an ephemeral worker's address, which is for display: nothing dials it.
+pub const WORKER_SCHEME: &str = "worker://";
 
 /// The replicated facts about ephemeral workers. Empty below feature level 17.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Fleet {
-    /// The ephemeral workers, each with the nonce of its join request.
+    /// The ephemeral workers, each with the nonce by which it proves its id.
     pub ephemeral: BTreeMap<NodeId, u64>,
     /// Whether one has ever joined.
     pub is_used: bool,
@@ -19,6 +26,52 @@ pub struct Fleet {
     pub defaults: BTreeMap<String, ModelDefaults>,
     /// The memory of every image worker that knows it, ephemeral or not. Empty below level 18.
     pub memory: BTreeMap<NodeId, WorkerMemory>,
+    /// How each ephemeral worker was admitted. From here on feature level 20.
+    pub admissions: OrdMap<NodeId, Admission>,
+    /// The keys of workers, by id. They are apart from the API keys, so no API accepts one.
+    pub keys: OrdMap<u64, Arc<WorkerKey>>,
+    /// The last node id that was given; 0 before the first worker has enrolled.
+    pub last_id: u64,
+}
+
+/// How an ephemeral worker was admitted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Admission {
+    /// The id of its key; `None` for the cluster token.
+    pub key: Option<u64>,
+    /// Signs the receipts for its images, so that every node accepts them. The worker never gets it.
+    pub receipt_key: [u8; 32],
+}
+
+/// An ephemeral worker's request for an id.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Enrollment {
+    /// Its credential.
+    pub admission: Admission,
+    /// Random for each process. A repeat gets the same id.
+    pub nonce: u64,
+    /// Its host name: letters, digits, dots and hyphens.
+    pub host: String,
+    /// Its label `region`; empty for none.
+    pub region: String,
+}
+
+/// What the cluster knows about a key that admits workers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WorkerKey {
+    /// The public part of the key.
+    pub id: u64,
+    /// Unique among all keys.
+    pub name: String,
+    /// Wall clock in milliseconds.
+    pub created_ms: u64,
+    /// Wall clock in milliseconds; 0: never.
+    pub expires_ms: u64,
+    /// BLAKE3 of the whole key.
+    pub hash: Digest,
 }
 
 /// What a model version uses for the parameters that a job omits.
@@ -39,7 +92,7 @@ pub struct ModelDefaults {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum FleetChange {
-    /// Reserves a node id for an ephemeral worker. A repeat gets the same id.
+    /// Reserves a node id for a worker of 0.2.0, which was a learner. It occurs only in old logs.
     Join {
         /// Its gRPC URL.
         address: String,
@@ -52,6 +105,50 @@ pub enum FleetChange {
     SetDefaults(String, ModelDefaults),
     /// Records a worker's memory. Needs feature level 18.
     ReportMemory(NodeId, WorkerMemory),
+    /// Gives an ephemeral worker its id. From here on feature level 20.
+    Enroll(Enrollment),
+    /// Adds a worker key.
+    CreateKey(WorkerKey, Author),
+    /// Removes the worker key with this id, if it exists, and its workers.
+    RevokeKey(u64, Author),
+}
+
+/// Returns the address that is shown for an ephemeral worker.
+pub fn worker_address(host: &str) -> String {
+    format!("{WORKER_SCHEME}{host}")
+}
+
+impl Fleet {
+    /// Finds a worker key by its name.
+    pub fn key_named(&self, name: &str) -> Option<&Arc<WorkerKey>> {
+        self.keys.values().find(|key| key.name == name)
+    }
+}
+
+impl Admission {
+    /// Creates an admission.
+    pub fn new(key: Option<u64>, receipt_key: [u8; 32]) -> Admission {
+        Admission { key, receipt_key }
+    }
+}
+
+impl Enrollment {
+    /// Creates a request.
+    pub fn new(admission: Admission, nonce: u64, host: String, region: String) -> Enrollment {
+        Enrollment { admission, nonce, host, region }
+    }
+}
+
+impl WorkerKey {
+    /// Creates the record of a key.
+    pub fn new(id: u64, name: String, created_ms: u64, expires_ms: u64, hash: Digest) -> WorkerKey {
+        WorkerKey { id, name, created_ms, expires_ms, hash }
+    }
+
+    /// Whether it has expired at a wall clock time.
+    pub fn is_expired(&self, now_ms: u64) -> bool {
+        self.expires_ms != 0 && now_ms >= self.expires_ms
+    }
 }
 
 impl ModelDefaults {

@@ -51,6 +51,11 @@ pub const TRAIL_MAX: usize = 256;
 pub const LABELS_MAX: usize = 16;
 /// Nodes of the roster. Filled by operators; at the bound `AllocateNode` and `RegisterNode` are refused.
 pub const NODES_MAX: usize = 64;
+/// Ephemeral workers, which do not count towards [`NODES_MAX`]. Filled by the holders of worker keys;
+/// at the limit a new one is refused. The list of members then still fits into a 4 MiB response.
+pub const WORKERS_MAX: usize = 2_048;
+/// Bytes of an ephemeral worker's host name; longer ones are refused.
+pub const HOST_BYTES_MAX: usize = 63;
 /// Jobs that one node may hold at a time; more in `RegisterNode` is refused.
 pub const SLOTS_MAX: u32 = 64;
 /// Bytes of a job's parameters; longer ones are refused.

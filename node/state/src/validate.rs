@@ -104,6 +104,15 @@ fn check_fleet(change: &FleetChange) -> Result<(), Refusal> {
             length("address", address.len(), 1..=TEXT_BYTES_MAX)?;
             length("region", region.len(), 0..=NAME_BYTES_MAX)
         }
+        FleetChange::Enroll(it) => {
+            length("host", it.host.len(), 1..=crate::limits::HOST_BYTES_MAX)?;
+            if !it.host.chars().all(|c| c.is_ascii_alphanumeric() || ".-".contains(c)) {
+                return Err(invalid("host", "letters, digits and .-", format!("{:?}", it.host)));
+            }
+            length("region", it.region.len(), 0..=NAME_BYTES_MAX)
+        }
+        FleetChange::CreateKey(key, author) => check_key_name(&key.name).and(check_author(author)),
+        FleetChange::RevokeKey(_, author) => check_author(author),
         FleetChange::SetDefaults(label, _) => length("label", label.len(), 1..=TEXT_BYTES_MAX),
         FleetChange::ReportMemory(_, memory) => {
             length("class", memory.class.len(), 0..=TEXT_BYTES_MAX)?;
@@ -237,11 +246,16 @@ fn check_set_node(set: &SetNode) -> Result<(), Refusal> {
 
 fn check_auth(change: &AuthChange) -> Result<(), Refusal> {
     let (AuthChange::Create(key) | AuthChange::Init(key)) = change else { return Ok(()) };
-    length("name", key.name.len(), 1..=KEY_NAME_BYTES_MAX)?;
-    if !is_key_name(&key.name) {
-        return Err(invalid("name", "letters, digits and .-_@", format!("{:?}", key.name)));
-    }
+    check_key_name(&key.name)?;
     length("tenant", key.tenant.len(), usize::from(key.role == Role::Generate)..=NAME_BYTES_MAX)
+}
+
+fn check_key_name(name: &str) -> Result<(), Refusal> {
+    length("name", name.len(), 1..=KEY_NAME_BYTES_MAX)?;
+    if !is_key_name(name) {
+        return Err(invalid("name", "letters, digits and .-_@", format!("{name:?}")));
+    }
+    Ok(())
 }
 
 fn check_regions(change: &RegionsChange) -> Result<(), Refusal> {

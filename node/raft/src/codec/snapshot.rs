@@ -12,8 +12,8 @@ use atelier_codec::command::{
 };
 use atelier_codec::fleet::{fleet_from_proto, fleet_to_proto, usage_from_proto, usage_to_proto};
 use atelier_codec::records::{
-    author_from_proto, author_to_proto, change_from_proto, change_to_proto, value_from_proto,
-    value_to_proto,
+    author_from_proto, author_to_proto, change_from_proto, change_to_proto, node_from_proto,
+    node_to_proto, value_from_proto, value_to_proto,
 };
 use atelier_codec::regions::{regions_from_proto, regions_to_proto};
 use atelier_codec::registry::{registry_from_proto, registry_to_proto};
@@ -21,7 +21,7 @@ use atelier_codec::{DecodeError, array, check_format, parse};
 use atelier_proto::client::v1::Phase as PhaseNumber;
 use atelier_proto::peer::v1 as pb;
 use atelier_state::{
-    Attempt, Digest, FencingToken, Job, JobId, KeyRecord, Lease, LogIndex, Node, NodeId, Phase,
+    Attempt, Digest, FencingToken, Job, JobId, KeyRecord, Lease, LogIndex, NodeId, Phase,
     QueueRecord, SettingValue, SettingsRecord, Snapshot, State, TenantKey, TrailRecord, features,
     limits,
 };
@@ -495,36 +495,6 @@ fn job_from_proto(job: pb::JobRecord) -> Result<Job, DecodeError> {
         retry_at_ms: job.retry_at_ms,
         archive: archive_from_proto(job.archive)?,
     })
-}
-
-fn node_to_proto(id: NodeId, node: &Node) -> pb::NodeRecord {
-    pb::NodeRecord {
-        node: id.0,
-        address: node.address.clone(),
-        incarnation: node.incarnation,
-        slots: node.slots,
-        class: node.class.clone(),
-        model: node.model.to_string(),
-        witness: node.witness,
-        draining: node.draining,
-        labels: node.labels.clone(),
-        serves: node.serves.as_deref().map(str::to_owned),
-    }
-}
-
-fn node_from_proto(node: pb::NodeRecord) -> (NodeId, Node) {
-    let record = Node {
-        address: node.address,
-        incarnation: node.incarnation,
-        slots: node.slots,
-        class: node.class,
-        model: node.model.into(),
-        witness: node.witness,
-        draining: node.draining,
-        labels: node.labels,
-        serves: node.serves.map(Into::into),
-    };
-    (NodeId(node.node), record)
 }
 
 #[cfg(test)]

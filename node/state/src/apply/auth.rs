@@ -1,6 +1,6 @@
 //! Applies changes of the access policy.
 
-use crate::auth::{ApiKey, Auth, AuthChange};
+use crate::auth::{ApiKey, Auth, AuthChange, AuthRefusal};
 use crate::command::ChangeAuth;
 use crate::reply::{LogIndex, Refusal, Reply};
 use crate::state::State;
@@ -8,12 +8,25 @@ use crate::trail::TrailRecord;
 use std::sync::Arc;
 
 impl State {
+    /// As [`Auth::check`], and also refuses the name or id of a worker key.
+    ///
+    /// # Errors
+    /// The reason for which `apply` would refuse it.
+    pub fn check_auth_change(&self, change: &AuthChange) -> Result<(), AuthRefusal> {
+        if let AuthChange::Create(key) = change
+            && let Some(other) = self.fleet.keys.get(&key.id).or(self.fleet.key_named(&key.name))
+        {
+            return Err(AuthRefusal::Exists(other.name.clone()));
+        }
+        self.auth.check(change)
+    }
+
     pub(super) fn change_auth(
         &mut self,
         index: LogIndex,
         command: &ChangeAuth,
     ) -> Result<Reply, Refusal> {
-        let checked = self.auth.check(&command.change);
+        let checked = self.check_auth_change(&command.change);
         checked.map_err(|refusal| Refusal::Invalid(refusal.to_string()))?;
         let auth = Arc::make_mut(&mut self.auth);
         if let Some(act) = auth.change(&command.change) {

@@ -1,4 +1,4 @@
-//! Admits ephemeral workers, and records the defaults of model versions and the workers' memory.
+//! Applies changes of the fleet, and the joins of learners that old logs hold.
 
 use crate::capacity::AWAITED_WORKER;
 use crate::command::AllocateNode;
@@ -19,6 +19,9 @@ impl State {
             FleetChange::Join { address, region, nonce } => {
                 self.join(index, address, region, *nonce)
             }
+            FleetChange::Enroll(enrollment) => self.enroll(index, enrollment),
+            FleetChange::CreateKey(key, author) => self.create_worker_key(index, key, author),
+            FleetChange::RevokeKey(id, author) => Ok(self.revoke_worker_key(index, *id, author)),
             FleetChange::SetDefaults(label, defaults) => self.set_defaults(label, *defaults),
             FleetChange::ReportMemory(node, memory) => {
                 if *node != AWAITED_WORKER && self.node(*node).is_none() {

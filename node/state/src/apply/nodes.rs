@@ -25,7 +25,7 @@ impl State {
             }
             false => None,
         };
-        let node = node.unwrap_or(NodeId(index.0));
+        let node = node.unwrap_or(self.next_node_id(index));
         if node.0 == 0 || self.node(node).is_some() {
             return Err(Refusal::Invalid(format!(
                 "node: expected an id that is free, got {node}, the index of this entry; try again"
@@ -34,7 +34,10 @@ impl State {
         self.check_roster_room()?;
         let address = allocate.address.clone();
         self.nodes.insert(node, Node { address, ..Node::default() });
-        assert!(self.nodes.len() <= limits::NODES_MAX);
+        if self.fleet.last_id > 0 {
+            Arc::make_mut(&mut self.fleet).last_id = node.0;
+        }
+        assert!(self.members_count() <= limits::NODES_MAX);
         Ok(Reply::NodeAllocated { node })
     }
 
@@ -76,7 +79,7 @@ impl State {
         }
         self.nodes.insert(register.node, node);
         self.settle_reference_models();
-        assert!(self.nodes.len() <= limits::NODES_MAX);
+        assert!(self.members_count() <= limits::NODES_MAX);
         Ok(Reply::Done)
     }
 
@@ -88,25 +91,35 @@ impl State {
         if self.node(remove.node).is_none() {
             return Err(Refusal::UnknownNode);
         }
-        self.revoke_leases_of(remove.node);
-        self.nodes.remove(&remove.node);
-        self.settle_reference_models();
-        self.remove_node_models(remove.node);
-        self.remove_node_health(remove.node);
-        self.remove_node_storage(remove.node);
-        if self.fleet.memory.contains_key(&remove.node) {
-            Arc::make_mut(&mut self.fleet).memory.remove(&remove.node);
-        }
         let is_ephemeral = self.is_ephemeral(remove.node);
-        if is_ephemeral {
-            Arc::make_mut(&mut self.fleet).ephemeral.remove(&remove.node);
-        }
+        self.drop_node(remove.node);
         // Workers that come and go by themselves would push the operators' actions out of the log.
         if self.has_level_2() && !(is_ephemeral && remove.author == Author::default()) {
             let act = format!("remove node {}", remove.node);
             self.note_act(TrailRecord { index, act, author: remove.author.clone() });
         }
         Ok(Reply::Done)
+    }
+
+    /// Removes every record of a node, and returns its jobs to the queue.
+    pub(super) fn drop_node(&mut self, node: NodeId) {
+        self.revoke_leases_of(node);
+        self.nodes.remove(&node);
+        self.settle_reference_models();
+        self.remove_node_models(node);
+        self.remove_node_health(node);
+        self.remove_node_storage(node);
+        if self.is_ephemeral(node) || self.fleet.memory.contains_key(&node) {
+            let fleet = Arc::make_mut(&mut self.fleet);
+            fleet.memory.remove(&node);
+            fleet.ephemeral.remove(&node);
+            fleet.admissions.remove(&node);
+        }
+    }
+
+    /// Counts the nodes that [`limits::NODES_MAX`] applies to.
+    pub(crate) fn members_count(&self) -> usize {
+        self.nodes.len().saturating_sub(self.fleet.admissions.len())
     }
 
     pub(super) fn set_node(&mut self, index: LogIndex, set: &SetNode) -> Result<Reply, Refusal> {
@@ -134,7 +147,7 @@ impl State {
     }
 
     fn check_roster_room(&self) -> Result<(), Refusal> {
-        if self.nodes.len() >= limits::NODES_MAX { Err(Refusal::RosterFull) } else { Ok(()) }
+        if self.members_count() >= limits::NODES_MAX { Err(Refusal::RosterFull) } else { Ok(()) }
     }
 }
 

@@ -3,7 +3,7 @@
 use super::registry::Outcome;
 use crate::features;
 use crate::job::{Job, JobId};
-use crate::limits::{CANDIDATE_FAILURES_MAX, NODES_MAX};
+use crate::limits::{CANDIDATE_FAILURES_MAX, NODES_MAX, WORKERS_MAX};
 use crate::mutants::{self, Mutant};
 use crate::registry::{
     LABEL_DIGITS, ProbeRun, Registry, RegistryRefusal, Rollback, RollbackCause, Rollout,
@@ -101,7 +101,7 @@ impl Registry {
             (RolloutStep::Switch(node), Switching) => {
                 rollout.switched.retain(|node| self.nodes.contains_key(node));
                 rollout.switched.extend(self.nodes.contains_key(node).then_some(*node));
-                assert!(rollout.switched.len() <= NODES_MAX);
+                assert!(rollout.switched.len() <= NODES_MAX + WORKERS_MAX);
             }
             (RolloutStep::Finish, Switching) => {
                 rollout.enter(Succeeded, at_ms);

@@ -4,7 +4,7 @@ use super::{Invariant, Violation, ensure};
 use crate::capacity::AWAITED_WORKER;
 use crate::features;
 use crate::fleet::Fleet;
-use crate::limits::VERSIONS_MAX;
+use crate::limits::{VERSIONS_MAX, WORKERS_MAX};
 use crate::state::State;
 use crate::usage::{CHARGED_MAX, DAY_TENANTS_MAX, DAYS_MAX, ROWS_MAX, Usage};
 
@@ -24,7 +24,12 @@ pub(super) fn check(state: &State) -> Result<(), Violation> {
         && (state.features.0 >= features::CAUSES || fleet.memory.is_empty())
         && (fleet.is_used || fleet.ephemeral.is_empty())
         && fleet.defaults.len() <= VERSIONS_MAX + 1;
-    ensure(is_sound, Invariant::S6, || format!("the fleet is {fleet:?}"))?;
+    ensure(is_sound, Invariant::S6, || format!("the workers are {:?}", fleet.ephemeral.keys()))?;
+    let is_admitted = fleet.admissions.len() <= WORKERS_MAX
+        && fleet.admissions.keys().all(|node| state.is_ephemeral(*node))
+        && (state.features.0 >= features::WORKER_CLIENTS
+            || fleet.keys.is_empty() && fleet.admissions.is_empty() && fleet.last_id == 0);
+    ensure(is_admitted, Invariant::S6, || "the workers' admissions are unsound".to_owned())?;
     let is_bounded = usage.days.len() <= DAYS_MAX
         && usage.rows() <= ROWS_MAX
         && usage.charged.len() <= CHARGED_MAX

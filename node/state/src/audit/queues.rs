@@ -4,7 +4,9 @@ use super::{Invariant, LEASES_MAX, Violation, ensure};
 use crate::archive::Archive;
 use crate::features;
 use crate::job::Job;
-use crate::limits::{NAME_BYTES_MAX, NODES_MAX, SERVED_QUEUE_JOBS_MAX, SERVED_QUEUES_MAX};
+use crate::limits::{
+    NAME_BYTES_MAX, NODES_MAX, SERVED_QUEUE_JOBS_MAX, SERVED_QUEUES_MAX, WORKERS_MAX,
+};
 use crate::state::State;
 
 pub(super) fn check(state: &State) -> Result<(), Violation> {
@@ -39,7 +41,8 @@ fn check_routing(state: &State) -> Result<(), Violation> {
         let has_causes = state.features.0 >= features::CAUSES;
         let is_open =
             |job: &Job| (has_causes || job.submit.queue.is_some()) && !job.phase.is_terminal();
-        let is_valid = state.job(*id).is_some_and(is_open) && nodes.len() <= NODES_MAX + 1;
+        let is_valid =
+            state.job(*id).is_some_and(is_open) && nodes.len() <= NODES_MAX + WORKERS_MAX + 1;
         ensure(has_level && is_valid, Invariant::S6, || format!("job {id} has declined nodes"))?;
     }
     for served in state.reference_models.keys() {

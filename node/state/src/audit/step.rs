@@ -90,6 +90,7 @@ fn check_caller(before: &State, caller: Caller, reply: &Reply) -> Result<(), Vio
     let has_lost = match caller {
         Caller::Key(id) => auth.is_configured && auth.keys.get(&id).is_none(),
         Caller::Anonymous(level) => ![Anonymous::Admin, level].contains(&auth.anonymous),
+        Caller::Worker(_) => false,
     };
     ensure(!has_lost || matches!(reply, Reply::Refused(_)), Invariant::S8, || {
         format!("{caller:?} has no access, and got {reply:?}")

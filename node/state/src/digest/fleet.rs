@@ -3,12 +3,12 @@
 use super::Encoder;
 use crate::capacity::WorkerMemory;
 use crate::features;
-use crate::fleet::{Fleet, ModelDefaults};
+use crate::fleet::{Admission, Fleet, ModelDefaults, WorkerKey};
 use crate::usage::{Consumption, KeyUsage, Speed, Totals, Usage};
 
 impl Encoder {
     pub(super) fn fleet(&mut self, fleet: &Fleet) {
-        let Fleet { ephemeral, is_used, defaults, memory: _ } = fleet;
+        let Fleet { ephemeral, is_used, defaults, .. } = fleet;
         self.list(ephemeral, |out, (node, nonce)| out.tags(&[node.0, *nonce]));
         self.number(u64::from(*is_used));
         self.list(defaults, |out, (label, &ModelDefaults { width, height, steps, guided })| {
@@ -24,6 +24,20 @@ impl Encoder {
             out.text(model);
             out.tags(&[node.0, *spare_bytes, *bits_per_thousand_weights]);
         });
+    }
+
+    pub(super) fn admissions(&mut self, fleet: &Fleet) {
+        self.list(fleet.admissions.iter(), |out, (node, Admission { key, receipt_key })| {
+            out.tags(&[node.0, key.is_some().into(), key.unwrap_or(0)]);
+            out.bytes(receipt_key);
+        });
+        self.list(fleet.keys.values(), |out, key| {
+            let WorkerKey { id, name, created_ms, expires_ms, hash } = &**key;
+            out.tags(&[*id, *created_ms, *expires_ms]);
+            out.text(name);
+            out.bytes(&hash.0);
+        });
+        self.number(fleet.last_id);
     }
 
     pub(super) fn usage(&mut self, usage: &Usage, level: u32) {

@@ -38,6 +38,8 @@ pub enum FeatureBug {
     HandOverSkipsFiles,
     ArchiveMarkIgnoresIndex,
     ReleasedJobDeleted,
+    RevokedWorkerStays,
+    WorkerEndsForeignLease,
 }
 
 impl FeatureBug {
