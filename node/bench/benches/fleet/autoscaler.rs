@@ -16,7 +16,7 @@ pub(crate) struct Autoscaler {
 }
 
 /// Returns the command line of a worker in the primary region.
-pub(crate) fn worker_command(cluster: &Production) -> [String; 3] {
+fn worker_command(cluster: &Production) -> [String; 3] {
     let (through, token) = (cluster.grpc(Production::PRIMARY), cluster.token());
     let data = cluster.path("workers");
     let config = format!(

@@ -1,26 +1,27 @@
-//! A fleet that grows and shrinks, and what a member costs the leader: `make bench-fleet`.
+//! A fleet that grows and shrinks, and what a worker costs the leader: `make bench-fleet`.
 
 mod autoscaler;
+mod crowd;
 mod ledger;
+mod scale;
 mod worker;
 
 use std::ops::Range;
-use std::process::{Child, Command};
 use std::time::{Duration, Instant, SystemTime};
 
 use atelier_bench::report::Report;
 use atelier_client::{Client, Scaling};
 use atelier_testing::Production;
 use atelier_testing::support::{number, resident_bytes};
-use autoscaler::{Autoscaler, COOLDOWN_S, worker_command, worker_log};
+use autoscaler::{Autoscaler, COOLDOWN_S};
 use ledger::Ledger;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Signal, kill_process};
 use tokio::time::sleep;
 
-/// The largest fleet; `WORKERS` replaces it.
+/// The workers that are processes of their own; `WORKERS` replaces it.
 const WORKERS: u64 = 32;
-/// The idle workers of the last measurement. With the voters, they are one below the limit.
-const IDLE_WORKERS: usize = 60;
+/// The workers of the large fleet; `CROWD` replaces it.
+const CROWD: u64 = 1_000;
 /// The length of each measurement.
 const PERIOD: Duration = Duration::from_secs(30);
 /// The jobs of the burst, for each worker.
@@ -57,14 +58,18 @@ fn main() {
     match arguments.next().as_deref() {
         Some("worker") => return worker::run_worker(arguments.next().expect("a configuration")),
         Some("engine") => return worker::run_engine(),
+        Some("crowd") => return crowd::run(&arguments.collect::<Vec<_>>()),
         _ => {}
     }
     let workers = number("WORKERS", WORKERS).clamp(2, 40) as usize;
+    let crowd = number("CROWD", CROWD).clamp(2, 2_000) as usize;
     let report = Report::new("Fleet").about(&format!(
         "`make bench-fleet`: three voters without engines in the production layout (TLS, API keys, \
          two regions, a witness, a bucket), and ephemeral workers whose engine sleeps {} s for an \
-         image of {} MB. `autoscale.py` starts and stops the workers, with a cooldown of \
-         {COOLDOWN_S} s; `scaling.drain_s` is {DRAIN_S} and `members.ephemeral_ttl_s` is {TTL_S}. \
+         image of {} MB. First `autoscale.py` starts and stops up to {workers} processes, with a \
+         cooldown of {COOLDOWN_S} s; `scaling.drain_s` is {DRAIN_S} and `members.ephemeral_ttl_s` \
+         is {TTL_S}. Then two processes run {crowd} workers, each with the real worker loop and \
+         its own TLS connections. Their engines sleep longer, so that images arrive at the same rate. \
          Each rate is measured for {} s. All processes share one machine.",
         worker::JOB.as_secs(),
         worker::IMAGE_BYTES as f64 / 1e6,
@@ -72,9 +77,11 @@ fn main() {
     ));
     tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
         let mut bench = Bench::start(report);
-        bench.idle_members(workers).await;
         let one = bench.one_worker().await;
         bench.burst(workers, one).await;
+        let token = bench.cluster.worker_token("crowd");
+        let small = bench.small_crowd(&token, workers).await;
+        bench.large_crowd(&token, crowd, small).await;
         let is_correct = bench.check().await;
         bench.report.write();
         bench.costs.write_to("scaling.md");
@@ -89,39 +96,12 @@ impl Bench {
         cluster.cli(&["config", "set", &drain, &format!("members.ephemeral_ttl_s={TTL_S}")]).ok();
         let key = cluster.cli(&["key", "create", "autoscaler", "--role", "view"]).key();
         let admin = ledger::connect(&cluster, Production::PRIMARY, &cluster.admin_key);
-        let costs = Report::new("The cost of a member").about(
+        let costs = Report::new("The cost of a worker").about(
             "The leader's processor time and resident memory in \
-             [`make bench-fleet`](benchmarks.md#fleet). A job's cost includes the leader's share of \
-             storing its image.",
+             [`make bench-fleet`](benchmarks.md#fleet). A job's cost is all of the leader's time \
+             divided by the jobs, so it includes storing the image and every worker's heartbeats.",
         );
         Bench { ledger: Ledger::new(&cluster), cluster, admin, key, report, costs }
-    }
-
-    async fn idle_members(&mut self, workers: usize) {
-        let (alone, mut children) = (self.measure().await, Vec::<Child>::new());
-        for count in [workers, IDLE_WORKERS] {
-            let [program, arguments @ ..] = worker_command(&self.cluster);
-            let mut command = Command::new(program);
-            command.args(arguments).stdout(worker_log(&self.cluster));
-            children.resize_with(count, || command.spawn().expect("a worker"));
-            self.until("all are ready", |it| it.slots == count as u64).await;
-            let idle = self.measure().await;
-            let cpu = (idle.cpu - alone.cpu) / count as f64;
-            let memory = (idle.megabytes - alone.megabytes) / count as f64;
-            self.costs.row(
-                &format!("each of {count} idle workers"),
-                format!("{cpu:.2} ms of CPU a second, {memory:.2} MB"),
-                format!(
-                    "{:.0} ms a second and {:.0} MB in all; {:.0} ms and {:.0} MB without workers",
-                    idle.cpu, idle.megabytes, alone.cpu, alone.megabytes
-                ),
-            );
-        }
-        for child in &children {
-            kill_process(Pid::from_child(child), Signal::TERM).expect("it runs");
-        }
-        children.iter_mut().for_each(|child| assert!(child.wait().expect("it ends").success()));
-        self.until("all have left", |it| it.ephemeral_workers == 0).await;
     }
 
     /// Returns the jobs per second of one worker.
@@ -154,11 +134,6 @@ impl Bench {
             &format!("throughput of {workers} workers"),
             format!("{:.1} % of {workers} × one", 100.0 * all / one / workers as f64),
             format!("{all:.2} jobs/s; one worker: {one:.3} jobs/s"),
-        );
-        self.costs.row(
-            &format!("each job, with {workers} workers"),
-            format!("{:.1} ms of CPU", period.cpu / all),
-            format!("{:.0} ms a second and {:.0} MB in all", period.cpu, period.megabytes),
         );
         let repeated = jobs.iter().filter(|job| job.leases > 1).count();
         self.report.row(
@@ -202,7 +177,7 @@ impl Bench {
         let begun = Instant::now();
         loop {
             let scaling = self.admin.scaling().await.expect("the signal");
-            if is_met(&scaling) {
+            if is_met(&scaling) && !scaling.stale {
                 return begun.elapsed();
             }
             let log = || self.cluster.read("workers.log");
@@ -211,9 +186,12 @@ impl Bench {
         }
     }
 
+    async fn leader(&self) -> u64 {
+        self.admin.status().await.expect("the status").leader.expect("a leader")
+    }
+
     async fn measure(&self) -> Period {
-        let leader = self.admin.status().await.expect("the status").leader.expect("a leader");
-        let pid = self.cluster.pid(leader);
+        let pid = self.cluster.pid(self.leader().await);
         let (from, before) = (unix_ms(), cpu_ms(pid));
         sleep(PERIOD).await;
         let cpu = (cpu_ms(pid) - before) / PERIOD.as_secs_f64();

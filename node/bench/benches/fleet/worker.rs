@@ -46,13 +46,15 @@ pub(crate) fn run_worker(config: String) {
     runtime.shutdown_background();
 }
 
+pub(crate) fn engine_info() -> EngineInfo {
+    let (class, model) = ("timed".to_owned(), "timed".to_owned());
+    EngineInfo { class, model, serves: None, images: Some(DEFAULTS), files: Arc::default() }
+}
+
 /// Runs the engine until its node closes the pipe.
 pub(crate) fn run_engine() {
-    let (class, model) = ("timed".to_owned(), "timed".to_owned());
-    let info =
-        EngineInfo { class, model, serves: None, images: Some(DEFAULTS), files: Arc::default() };
     // It fails only when the node was killed.
-    drop(EngineServer::new(io::stdout()).run(io::stdin(), &info, generate));
+    drop(EngineServer::new(io::stdout()).run(io::stdin(), &engine_info(), generate));
 }
 
 fn generate(order: &Order, tell: &mut Teller<'_>) -> Result<(), OrderError> {
