@@ -22,3 +22,7 @@ pub const EPHEMERAL_LABEL: &str = "atelier/ephemeral";
 pub const WORKER_KEY: &str = "atelier-worker-key";
 /// On a request of that service: `NODE:NONCE`, which the worker has enrolled with.
 pub const WORKER: &str = "atelier-worker";
+/// On `ListKeys`, with any value: also list the keys of workers, whose role 0.2.0 cannot parse.
+pub const WITH_WORKER_KEYS: &str = "atelier-with-worker-keys";
+/// On `ListMembers` and `Status`, with any value: leave out the ephemeral workers.
+pub const WITHOUT_WORKERS: &str = "atelier-without-workers";

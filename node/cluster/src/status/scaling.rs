@@ -6,6 +6,8 @@
 //! ```
 //!
 //! Without the lower limit, the signal would fall with the backlog, and stop workers that are busy.
+//! The estimate may be wrong or missing, and a worker may never get ready. So for each `drain_s` that
+//! the oldest job has waited, the signal asks for one more slot than is ready.
 
 use atelier_engine::port::ImageDefaults;
 use atelier_engine::text_to_image::pixel_steps;
@@ -14,39 +16,108 @@ use atelier_state::{Job, State};
 
 /// The waiting jobs whose parameters are read. The others are taken to be of their mean size.
 const SAMPLE_JOBS_MAX: usize = 2_000;
+/// The unusable workers that are replaced however little work there is. Beyond them, no more slots
+/// are replaced than are needed, so that a fault on every new machine cannot rent without end.
+const REPLACED_WORKERS_MIN: u64 = 3;
 
-/// Returns the scaling signal.
+/// Returns the scaling signal without regard to the age of the queue.
 pub fn of(state: &State) -> wire::Scaling {
+    at(state, 0)
+}
+
+/// Returns the scaling signal at a wall clock time. Only the caller knows whether it is stale.
+pub fn at(state: &State, now_ms: u64) -> wire::Scaling {
     let counts = state.queue_counts(None);
     let (waiting, running) = (counts.queued as u64, counts.leased as u64);
     let (backlog_s, drain_s) = (backlog_s(state), state.settings().scaling_drain_s());
+    let (workers, oldest_wait_s) = (Workers::of(state), oldest_wait_s(state, now_ms));
     let for_backlog = (backlog_s.unwrap_or(0.0) / drain_s as f64).ceil() as u64;
+    let for_age = match oldest_wait_s.checked_div(drain_s) {
+        // The first slot was asked for at once, so its worker exists even if it is not ready.
+        Some(periods @ 1..) => workers.slots.max(1) + periods,
+        _ => 0,
+    };
     let startable = if state.paused() { 0 } else { waiting };
     // A rollout needs two workers: a canary that is alone gets every job.
-    let largest = state.ready_workers(None).map(|(_, node)| u64::from(node.slots)).max();
-    let for_rollout =
-        state.registry().rollout_in_progress().map_or(0, |_| largest.unwrap_or(1) + 1);
-    let slots_needed = for_backlog.max(running).max(1).min(startable + running).max(for_rollout);
-    let slots = |is_counted: &dyn Fn(bool) -> bool| -> u64 {
-        let workers = state.ready_workers(None).filter(|(id, _)| {
-            state.regions().is_in_rotation(*id) && is_counted(state.is_ephemeral(*id))
-        });
-        workers.map(|(_, node)| u64::from(node.slots)).sum()
-    };
-    let is_image = |job| state.job(job).is_some_and(|job| job.submit.queue.is_none());
-    let on_ephemeral =
-        state.leases().filter(|(job, it)| state.is_ephemeral(it.node) && is_image(*job));
-    let uncovered = slots_needed.saturating_sub(slots(&|is_ephemeral| !is_ephemeral));
+    let for_rollout = state.registry().rollout_in_progress().map_or(0, |_| workers.largest + 1);
+    let wanted = for_backlog.max(for_age).max(running).max(1);
+    let slots_needed = wanted.min(startable + running).max(for_rollout);
     wire::Scaling {
         slots_needed,
-        ephemeral_slots_needed: uncovered.max(on_ephemeral.count() as u64),
-        slots: slots(&|_| true),
+        ephemeral_slots_needed: workers.ephemeral_slots_for(slots_needed),
+        slots: workers.slots,
         ephemeral_workers: state.fleet().ephemeral.len() as u64,
         jobs_waiting: waiting,
         jobs_running: running,
         backlog_s,
         drain_s,
+        stale: false,
+        oldest_wait_s,
+        unusable_workers: workers.unusable.len() as u64,
     }
+}
+
+/// What the image workers provide.
+#[derive(Default)]
+struct Workers {
+    /// Those that are ready and in rotation.
+    slots: u64,
+    /// The part of `slots` on permanent nodes.
+    permanent_slots: u64,
+    /// The most slots that a ready worker has; at least 1.
+    largest: u64,
+    /// The slots of each ephemeral worker that responds, but is drained or out of rotation.
+    unusable: Vec<u64>,
+    /// The jobs that run on those.
+    jobs_on_unusable: u64,
+    /// The jobs that run on the other ephemeral workers.
+    jobs_on_usable: u64,
+}
+
+impl Workers {
+    fn of(state: &State) -> Workers {
+        let (regions, mut workers) =
+            (state.regions(), Workers { largest: 1, ..Workers::default() });
+        for (id, node) in state.ready_workers(None) {
+            workers.largest = workers.largest.max(node.slots.into());
+            let slots = if regions.is_in_rotation(id) { node.slots.into() } else { 0 };
+            workers.slots += slots;
+            workers.permanent_slots += if state.is_ephemeral(id) { 0 } else { slots };
+        }
+        for (id, node) in state.nodes_of(None).filter(|(id, _)| state.is_ephemeral(*id)) {
+            let jobs = state.leased_count_of(id) as u64;
+            // The process of an unresponsive one has probably ended, which its autoscaler sees.
+            let responds = !regions.unresponsive.contains(&id);
+            if responds && (node.draining || !regions.is_in_rotation(id)) {
+                workers.unusable.push(node.slots.max(1).into());
+                workers.jobs_on_unusable += jobs;
+            } else {
+                workers.jobs_on_usable += jobs;
+            }
+        }
+        workers
+    }
+
+    /// An autoscaler counts processes, so the result includes those that get no jobs.
+    fn ephemeral_slots_for(&self, slots_needed: u64) -> u64 {
+        let uncovered = slots_needed.saturating_sub(self.permanent_slots + self.jobs_on_unusable);
+        let needed = uncovered.max(self.jobs_on_usable);
+        let largest = self.unusable.iter().max().unwrap_or(&0);
+        let replaced_max = if needed == 0 { 0 } else { needed.max(REPLACED_WORKERS_MIN * largest) };
+        let replaced = self.unusable.iter().sum::<u64>().min(replaced_max);
+        needed + replaced.max(self.jobs_on_unusable)
+    }
+}
+
+/// Returns how long ago the oldest job that could start was submitted; 0 if there is none.
+fn oldest_wait_s(state: &State, now_ms: u64) -> u64 {
+    let counts = state.queue_counts(None);
+    let oldest_ms = match counts.delayed {
+        _ if state.paused() || counts.queued == 0 => None,
+        0 => Some(counts.oldest_ms),
+        _ => state.queued().take(SAMPLE_JOBS_MAX).map(|(_, job)| job.submit.submitted_ms).min(),
+    };
+    oldest_ms.map_or(0, |oldest_ms| now_ms.saturating_sub(oldest_ms) / 1_000)
 }
 
 fn backlog_s(state: &State) -> Option<f64> {
