@@ -15,6 +15,7 @@ mod regions;
 mod served;
 mod uploads;
 mod versions;
+mod workers;
 
 use atelier_artifacts::Artifacts;
 use atelier_cluster::worker::Assignment;
@@ -282,11 +283,15 @@ impl Metrics {
         registry.register_with_unit("job_duration", help, unit, durations);
         self.attempts.register(registry);
         self.cursor.get_mut().unwrap_or_else(PoisonError::into_inner).outputs.register(registry);
-        registry.register("steps", "Denoising steps run on this node", self.steps.clone());
-        let help = "Duration of one denoising step on this node";
+        registry.register(
+            "steps",
+            "Denoising steps run on this node and its workers",
+            self.steps.clone(),
+        );
+        let help = "Duration of one denoising step on this node and its workers";
         let step_duration = self.step_duration.clone();
         registry.register_with_unit("step_duration", help, Unit::Seconds, step_duration);
-        let help = "Duration of one stage of an image on this node";
+        let help = "Duration of one stage of an image on this node and its workers";
         let stage_duration = self.stage_duration.clone();
         registry.register_with_unit("stage_duration", help, Unit::Seconds, stage_duration);
     }
@@ -322,7 +327,7 @@ impl Metrics {
         registry.register("ready", "1 while this node is ready", scraped.ready.clone());
         let help = "Engines on this node, by state; none is 1 on a node without an engine";
         registry.register("engine_state", help, scraped.engine_state.clone());
-        let help = "Times that an engine on this node failed after it had been ready";
+        let help = "Times that a ready engine failed on this node or on its workers";
         registry.register("engine_restarts", help, self.engine_restarts.clone());
         let help = "1 for each model, version and determinism class loaded on this node";
         registry.register("model_info", help, scraped.model.clone());

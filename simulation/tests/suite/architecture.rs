@@ -28,7 +28,7 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("artifacts", "engine net ports proto state", ""),
     ("backup", "artifacts blobs engine ports proto raft state storage", "net"),
     ("cluster", "artifacts codec engine net ports proto state", ""),
-    ("metrics", "artifacts cluster engine net ports prompt state", ""),
+    ("metrics", "artifacts cluster engine net ports prompt proto state", ""),
     (
         "api",
         "artifacts auth cluster engine health imaging limits metrics net ports prompt proto state",

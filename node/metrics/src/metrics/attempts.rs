@@ -53,10 +53,11 @@ impl Attempts {
         registry.register("job_attempts", help, self.begun.clone());
         let help = "Jobs that this node declined because they did not fit into its memory";
         registry.register("jobs_too_large", help, self.too_large.clone());
-        registry.register("images", "Images generated on this node", self.images.clone());
+        let help = "Images generated on this node and its workers";
+        registry.register("images", help, self.images.clone());
         let help = "Pixels per image generated on this node";
         registry.register("image_pixels", help, self.pixels.clone());
-        let help = "Images per job generated on this node";
+        let help = "Images per job generated on this node and its workers";
         registry.register("batch_size", help, self.batch.clone());
     }
 
@@ -75,9 +76,13 @@ impl Attempts {
         }
     }
 
+    pub(super) fn count_images(&self, images: u32) {
+        self.images.inc_by(images.into());
+        self.batch.observe(images.into());
+    }
+
     pub(super) fn drew(&self, pictures: &[Output]) {
-        self.images.inc_by(pictures.len() as u64);
-        self.batch.observe(pictures.len() as f64);
+        self.count_images(pictures.len() as u32);
         for (width, height) in pictures.iter().filter_map(|picture| size_of(&picture.data)) {
             self.pixels.observe(f64::from(width) * f64::from(height));
         }

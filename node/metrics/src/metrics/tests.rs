@@ -75,3 +75,41 @@ fn only_another_leader_is_a_change_of_leader() {
     }
     assert_eq!(metrics.leader_changes.get(), 2);
 }
+
+#[test]
+fn a_workers_attempts_count_on_its_node_within_limits() {
+    use atelier_proto::peer::v1::AttemptTimes;
+    let check = |finished: &[AttemptTimes], restarts, samples: &[&str]| {
+        let (metrics, mut text) = (Metrics::new(Path::new("/"), None), String::new());
+        metrics.record_workers(finished, restarts);
+        text::encode(&mut text, &metrics.registry).expect("a String takes every write");
+        for sample in samples {
+            assert!(text.lines().any(|line| line == *sample), "{sample} in\n{text}");
+        }
+    };
+    let times = |images, steps, us| AttemptTimes {
+        images,
+        steps,
+        encode_us: us,
+        denoise_us: us,
+        decode_us: us,
+    };
+    let honest = [
+        "atelier_images_total 2",
+        "atelier_steps_total 16",
+        "atelier_step_duration_seconds_sum 0.5",
+        "atelier_step_duration_seconds_count 2",
+        "atelier_stage_duration_seconds_sum{stage=\"denoise\"} 4.0",
+        "atelier_stage_duration_seconds_count{stage=\"vae\"} 2",
+        "atelier_engine_restarts_total 1",
+    ];
+    check(&[times(2, 16, 4_000_000), times(0, 9, 9)], 1, &honest);
+    let capped = [
+        "atelier_images_total 1024",
+        "atelier_steps_total 51200",
+        "atelier_stage_duration_seconds_sum{stage=\"encode\"} 230400.0",
+        "atelier_engine_restarts_total 64",
+    ];
+    check(&[times(u32::MAX, u32::MAX, u64::MAX); 100], u64::MAX, &capped);
+    check(&[times(1, 0, 1)], 0, &["atelier_step_duration_seconds_count 0"]);
+}
