@@ -282,14 +282,22 @@ impl Backup {
         &self.notes
     }
 
-    /// Replaces the state's API keys with one. With `closes`, callers without a key get no access.
+    /// Replaces the state's API and worker keys with one API key. With `closes`, callers without a key
+    /// get no access.
     ///
     /// # Errors
     /// [`RestoreError::Snapshot`] if the cluster is closed and the key is not a permanent admin key.
     pub fn replace_keys(&mut self, key: ApiKey, closes: bool) -> Result<(), RestoreError> {
         let mut snapshot = self.state.to_snapshot();
         snapshot.usage.keys.clear();
-        Arc::make_mut(&mut snapshot.fleet).keys.clear();
+        let fleet = Arc::make_mut(&mut snapshot.fleet);
+        fleet.keys.clear();
+        // The restore removes the workers, after it has noted the memory of the largest.
+        for node in fleet.ephemeral.keys() {
+            if let Some(admission) = fleet.admissions.get_mut(node) {
+                admission.key = None;
+            }
+        }
         let auth = Arc::make_mut(&mut snapshot.auth);
         auth.keys.clear();
         auth.keys.insert(key.id, Arc::new(key));

@@ -8,8 +8,10 @@ use atelier_ports::blob_store::{MemoryShelf, Shelf};
 use atelier_ports::testing::{Counting, MemoryLog, StillClock};
 use atelier_ports::{Log, Store};
 use atelier_raft::{RaftNode, RaftOptions};
+use atelier_state::auth::{ApiKey, Role};
 use atelier_state::cluster::ClusterChange;
 use atelier_state::command::Forget;
+use atelier_state::fleet::{Admission, Enrollment, FleetChange, WorkerKey};
 use atelier_state::{
     ArtifactRef, Assign, Command, Complete, Digest, JobId, NodeId, Phase, RegisterNode, Reply,
     Submit,
@@ -367,5 +369,36 @@ async fn a_node_goes_on_alone_from_a_backup_and_draws_what_was_being_drawn() {
     assert_eq!((done.digest, done.holders.as_slice()), (picture, &[NodeId(5)][..]));
     assert!(state.node(NodeId(1)).is_none(), "who is gone has no place");
     assert_eq!(node.status().borrow().voters, [NodeId(5)].into());
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_with_new_keys_drops_the_worker_keys_and_their_workers() {
+    let world = world();
+    world.raise(features::WORKER_CLIENTS);
+    let key = WorkerKey::new(7, "rented".to_owned(), 1, 0, Digest([7; 32]));
+    let worker = Enrollment::new(Admission::new(Some(7), [0; 32]), 1, "gpu".into(), String::new());
+    let changes = [FleetChange::CreateKey(key, Default::default()), FleetChange::Enroll(worker)];
+    world.log.apply(&changes.map(Command::ChangeFleet));
+    let mut backup = Backup::open(&world.back_up().await.place, "test").expect("whole");
+    assert_eq!(backup.state.fleet().admissions.len(), 1);
+    let (name, tenant, hash) = ("admin".to_owned(), String::new(), Digest([1; 32]));
+    let key = ApiKey { id: 1, name, role: Role::Admin, tenant, created_ms: 1, expires_ms: 0, hash };
+    backup.replace_keys(key, true).expect("the state is sound");
+
+    let data = tempfile::tempdir().expect("a temporary directory");
+    let address = "http://127.0.0.1:7861".to_owned();
+    let target = RestoreTarget { data: data.path().into(), node: None, address };
+    let restored = restore_to(&backup, &target, 1, [0; 4]).await.expect("restored");
+    let options = RaftOptions::new(NodeId(1), restored.cluster, target.address);
+    let store: Arc<dyn Store> = Arc::new(SledStore::open(data.path()).expect("it opens"));
+    let entropy = Counting::default();
+    let node = RaftNode::start(options, store, Arc::new(TonicDial), &entropy).await;
+    let node = node.expect("it starts");
+    let mut view = node.view();
+    let is_done = |view: &View| view.state.features() > 1 && view.state.nodes().count() == 1;
+    let state = view.wait_for(is_done).await.expect("the worker is removed").state.clone();
+    assert!(state.fleet().keys.is_empty() && state.fleet().admissions.is_empty());
+    assert_eq!(state.trail().count(), backup.state.trail().count(), "workers leave unrecorded");
     node.shutdown().await;
 }

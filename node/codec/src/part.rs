@@ -22,7 +22,8 @@ pub fn part_to_proto(id: NodeId, part: &Part) -> pb::WorkerPart {
         peers: part.peers as u32,
         may_probe: part.may_probe,
         settings: Some(settings_to_proto(part.settings)),
-        registry: Some(registry::registry_to_proto(&part.registry)),
+        // The state takes a removed worker for a member that has not registered, which sees it all.
+        registry: part.is_ephemeral.then(|| registry::registry_to_proto(&part.registry)),
         target: part.target.map(|id| Bytes::copy_from_slice(&id.0)).unwrap_or_default(),
         allows_mixed: part.allows_mixed,
         may_add_model: part.may_add_model,

@@ -80,8 +80,12 @@ impl Alone<'_> {
             0 | 1 => Author::default(),
             _ => self.author.clone(),
         };
-        let removals =
-            others.map(|node| Command::RemoveNode(RemoveNode { node, author: author.clone() }));
+        let removals = others.map(|node| {
+            // With an author, a large fleet would push everything else out of the audit log.
+            let is_noted = !self.state.is_ephemeral(node);
+            let author = if is_noted { author.clone() } else { Author::default() };
+            Command::RemoveNode(RemoveNode { node, author })
+        });
         // Jobs that need a larger worker must not fail before the others have joined again.
         let largest = self.state.fleet().memory.values().max_by_key(|it| it.spare_bytes);
         let awaited = largest.map(|memory| {

@@ -31,7 +31,8 @@ pub enum Invariant {
     S2,
     /// A job has a lease exactly when it is Leased; a node is given no more leases than slots.
     S3,
-    /// Only the current token may complete, fail or revoke; tokens of one job strictly rise.
+    /// Only the current token may complete, fail or revoke, and an ephemeral worker only its own
+    /// lease; tokens of one job strictly rise.
     S4,
     /// Every accepted job is waiting, leased or terminal: nothing is forgotten but by Forget.
     S5,
@@ -124,9 +125,8 @@ fn check_counts(state: &State) -> Result<(), Violation> {
         Invariant::S6,
         || format!("{queued} jobs wait"),
     )?;
-    ensure(state.members_count() <= limits::NODES_MAX, Invariant::S6, || {
-        format!("{} nodes", state.nodes.len())
-    })
+    let members = state.nodes.keys().filter(|id| !state.fleet.admissions.contains_key(*id)).count();
+    ensure(members <= limits::NODES_MAX, Invariant::S6, || format!("{members} nodes"))
 }
 
 const LEASES_MAX: usize = limits::NODES_MAX * limits::SLOTS_MAX as usize;

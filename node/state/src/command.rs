@@ -432,8 +432,10 @@ impl Command {
     pub fn features(&self) -> u32 {
         let level = |is_first| if is_first { features::FIRST } else { features::SETTINGS };
         match self {
-            Command::OnBehalfOf(Caller::Worker(_), _)
-            | Command::ChangeFleet(
+            Command::OnBehalfOf(Caller::Worker(_), command) => {
+                command.features().max(features::WORKER_CLIENTS)
+            }
+            Command::ChangeFleet(
                 FleetChange::Enroll(_) | FleetChange::CreateKey(..) | FleetChange::RevokeKey(..),
             ) => features::WORKER_CLIENTS,
             Command::SetArchiveOf(..) | Command::Delete(_) => features::KEPT_BY_INDEX,

@@ -27,6 +27,7 @@ mod regions;
 mod registry;
 mod served;
 mod warnings;
+mod workers;
 
 /// The bytes of format 1, which the version before wrote. They never change.
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/entry.txt");

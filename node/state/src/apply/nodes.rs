@@ -25,7 +25,8 @@ impl State {
             }
             false => None,
         };
-        let node = node.unwrap_or(self.next_node_id(index));
+        let next = if self.fleet.last_id == 0 { NodeId(index.0) } else { self.free_node_id(index) };
+        let node = node.unwrap_or(next);
         if node.0 == 0 || self.node(node).is_some() {
             return Err(Refusal::Invalid(format!(
                 "node: expected an id that is free, got {node}, the index of this entry; try again"
@@ -118,7 +119,7 @@ impl State {
     }
 
     /// Counts the nodes that [`limits::NODES_MAX`] applies to.
-    pub(crate) fn members_count(&self) -> usize {
+    fn members_count(&self) -> usize {
         self.nodes.len().saturating_sub(self.fleet.admissions.len())
     }
 

@@ -33,9 +33,7 @@ impl State {
         if self.fleet.admissions.len() >= WORKERS_MAX {
             return Err(Refusal::RosterFull);
         }
-        // The first members have the ids that their operator chose.
-        let free = (self.next_node_id(index).0..).map(NodeId).find(|id| self.node(*id).is_none());
-        let node = free.expect("the roster is bounded");
+        let node = self.free_node_id(index);
         let mut record = Node { address: worker_address(host), ..Node::default() };
         if !region.is_empty() {
             record.labels.insert(REGION_LABEL.to_owned(), region.clone());
@@ -49,11 +47,10 @@ impl State {
     }
 
     /// Returns the entry's index, unless workers that shared earlier entries have used it up.
-    pub(super) fn next_node_id(&self, index: LogIndex) -> NodeId {
-        match self.fleet.last_id {
-            0 => NodeId(index.0),
-            last => NodeId(index.0.max(last + 1)),
-        }
+    pub(super) fn free_node_id(&self, index: LogIndex) -> NodeId {
+        let mut ids = (index.0.max(self.fleet.last_id + 1)..).map(NodeId);
+        // The first members have the ids that their operator chose.
+        ids.find(|id| self.node(*id).is_none()).expect("the roster is bounded")
     }
 
     pub(super) fn create_worker_key(

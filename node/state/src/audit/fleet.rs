@@ -1,6 +1,7 @@
 //! Checks the ephemeral workers and the usage.
 
 use super::{Invariant, Violation, ensure};
+use crate::auth::API_KEYS_MAX;
 use crate::capacity::AWAITED_WORKER;
 use crate::features;
 use crate::fleet::Fleet;
@@ -26,10 +27,15 @@ pub(super) fn check(state: &State) -> Result<(), Violation> {
         && fleet.defaults.len() <= VERSIONS_MAX + 1;
     ensure(is_sound, Invariant::S6, || format!("the workers are {:?}", fleet.ephemeral.keys()))?;
     let is_admitted = fleet.admissions.len() <= WORKERS_MAX
-        && fleet.admissions.keys().all(|node| state.is_ephemeral(*node))
+        && fleet.admissions.keys().all(|id| state.is_ephemeral(*id) && id.0 <= fleet.last_id)
+        && fleet.keys.len() <= API_KEYS_MAX
         && (state.features.0 >= features::WORKER_CLIENTS
             || fleet.keys.is_empty() && fleet.admissions.is_empty() && fleet.last_id == 0);
     ensure(is_admitted, Invariant::S6, || "the workers' admissions are unsound".to_owned())?;
+    for (node, admission) in &fleet.admissions {
+        let exists = admission.key.is_none_or(|key| fleet.keys.contains_key(&key));
+        ensure(exists, Invariant::S6, || format!("worker {node} has a key that does not exist"))?;
+    }
     let is_bounded = usage.days.len() <= DAYS_MAX
         && usage.rows() <= ROWS_MAX
         && usage.charged.len() <= CHARGED_MAX

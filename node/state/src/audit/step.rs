@@ -3,6 +3,7 @@
 //! Its cost grows with the number of changes: what two states share is passed over.
 
 mod rest;
+mod workers;
 
 use super::{Invariant, Violation, ensure, registry, violation};
 use crate::archive::Archive;
@@ -32,6 +33,9 @@ pub fn check_step(
 ) -> Result<(), Violation> {
     if let Command::OnBehalfOf(caller, _) = command {
         check_caller(before, *caller, reply)?;
+    }
+    if let Command::OnBehalfOf(Caller::Worker(worker), _) = command {
+        workers::check_confined(before, *worker, after)?;
     }
     let command = match command.action() {
         Command::TooLarge(fail, _) | Command::EndAttempt(fail, Cause::Capacity) => {
@@ -68,6 +72,7 @@ pub fn check_step(
         format!("{forgotten} jobs are gone, {} were counted", after.forgotten - before.forgotten)
     })?;
     step.check_nodes()?;
+    step.check_fleet()?;
     step.check_order()?;
     step.check_keys()?;
     step.check_records()?;
@@ -90,7 +95,7 @@ fn check_caller(before: &State, caller: Caller, reply: &Reply) -> Result<(), Vio
     let has_lost = match caller {
         Caller::Key(id) => auth.is_configured && auth.keys.get(&id).is_none(),
         Caller::Anonymous(level) => ![Anonymous::Admin, level].contains(&auth.anonymous),
-        Caller::Worker(_) => false,
+        Caller::Worker(node) => before.fleet.admissions.get(&node).is_none(),
     };
     ensure(!has_lost || matches!(reply, Reply::Refused(_)), Invariant::S8, || {
         format!("{caller:?} has no access, and got {reply:?}")
@@ -110,9 +115,11 @@ impl Step<'_> {
             (_, Reply::Refused(_)) => true,
             (Command::Submit(_), reply) => matches!(reply, Reply::Submitted { .. }),
             (Command::Assign(_), reply) => matches!(reply, Reply::Assigned { .. }),
-            (Command::AllocateNode(_) | Command::ChangeFleet(FleetChange::Join { .. }), reply) => {
-                matches!(reply, Reply::NodeAllocated { .. })
-            }
+            (
+                Command::AllocateNode(_)
+                | Command::ChangeFleet(FleetChange::Join { .. } | FleetChange::Enroll(_)),
+                reply,
+            ) => matches!(reply, Reply::NodeAllocated { .. }),
             (_, reply) => *reply == Reply::Done,
         };
         ensure(fits, Invariant::S8, || format!("{:?} answers {:?}", self.reply, self.command))
@@ -262,7 +269,7 @@ impl Step<'_> {
             }
             (Command::Cancel(cancel), Phase::Cancelled) => cancel.job == id,
             (Command::RegisterNode(register), Phase::Queued) => on_node(register.node),
-            (Command::RemoveNode(remove), Phase::Queued) => on_node(remove.node),
+            (_, Phase::Queued) => old.lease().is_some_and(|lease| self.removes(lease.node)),
             _ => false,
         };
         ensure(is_allowed, Invariant::S4, || {
@@ -313,7 +320,7 @@ impl Step<'_> {
         for item in self.before.nodes.diff(&self.after.nodes) {
             let (id, is_allowed) = match (item, self.command) {
                 (DiffItem::Add(id, node), Command::AllocateNode(_) | Command::ChangeFleet(_)) => {
-                    (id, id.0 == self.after.applied.0 && node.incarnation == 0)
+                    (id, self.is_new_id(*id) && node.incarnation == 0)
                 }
                 (DiffItem::Add(id, _), Command::RegisterNode(register)) => {
                     (id, register.node == *id)
@@ -328,8 +335,8 @@ impl Step<'_> {
                     let same = Node { draining, labels, ..old.1.clone() } == *new.1;
                     (new.0, set.node == *new.0 && same)
                 }
-                (DiffItem::Remove(id, _), Command::RemoveNode(remove)) => (id, remove.node == *id),
-                (DiffItem::Add(id, _) | DiffItem::Remove(id, _), _) => (id, false),
+                (DiffItem::Remove(id, _), _) => (id, self.removes(*id)),
+                (DiffItem::Add(id, _), _) => (id, false),
                 (DiffItem::Update { new, .. }, _) => (new.0, false),
             };
             ensure(is_allowed, Invariant::S3, || {
@@ -363,7 +370,7 @@ impl Step<'_> {
             (Command::Forget(forget), _) => {
                 forget.jobs.iter().all(|job| after.job(*job).is_none_or(|job| !job.can_be_purged()))
             }
-            (Command::ChangeFleet(_), Reply::NodeAllocated { node }) => after.is_ephemeral(*node),
+            (Command::ChangeFleet(change), _) => self.came_about_in_fleet(change),
             (Command::AllocateNode(_), Reply::NodeAllocated { node }) => {
                 after.node(*node).is_some() && self.before.node(*node).is_none()
             }

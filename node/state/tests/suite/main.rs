@@ -15,3 +15,4 @@ mod snapshots;
 mod steps;
 mod story;
 mod warnings;
+mod workers;

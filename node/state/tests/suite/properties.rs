@@ -4,6 +4,7 @@ mod commands;
 mod regions;
 mod registry;
 mod served;
+mod workers;
 
 use crate::story::apply_audited;
 use atelier_state::auth::Caller;
@@ -353,7 +354,14 @@ fn incarnation(state: &State, node: NodeId) -> u64 {
 }
 
 fn any_steps() -> impl Strategy<Value = Vec<Step>> {
-    prop_oneof![steps(), registry::steps(), regions::steps(), served::steps(), commands::steps()]
+    prop_oneof![
+        steps(),
+        registry::steps(),
+        regions::steps(),
+        served::steps(),
+        commands::steps(),
+        workers::steps()
+    ]
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {

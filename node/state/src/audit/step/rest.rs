@@ -6,6 +6,7 @@ use crate::audit::{Invariant, Violation, ensure};
 use crate::command::{Command, Submit, TenantKey};
 use crate::fair::{PRIORITIES, Tags};
 use crate::features;
+use crate::fleet::FleetChange;
 use crate::job::{Job, JobId, Phase};
 use crate::keys::{keys_max, request_digest};
 use crate::queues::FairQueue;
@@ -219,14 +220,18 @@ impl Step<'_> {
         );
         let counts = counts
             || matches!(self.command, Command::Revoke(it) if after.fits_no_stable_worker(it.job));
-        let may_register =
-            matches!(self.command, Command::ChangeRegistry(_) | Command::RemoveNode(_))
-                || matches!(self.command, Command::RegisterNode(it) if it.serves.is_some())
-                || counts && before.registry.rollout_in_progress().is_some();
+        let may_remove = matches!(
+            self.command,
+            Command::RemoveNode(_) | Command::ChangeFleet(FleetChange::RevokeKey(..))
+        );
+        let may_register = may_remove
+            || matches!(self.command, Command::ChangeRegistry(_))
+            || matches!(self.command, Command::RegisterNode(it) if it.serves.is_some())
+            || counts && before.registry.rollout_in_progress().is_some();
         ensure(may_register || before.registry == after.registry, Invariant::S10, || {
             format!("the registry changed by {:?}", self.command)
         })?;
-        let may_switch = matches!(self.command, Command::ChangeRegions(_) | Command::RemoveNode(_));
+        let may_switch = may_remove || matches!(self.command, Command::ChangeRegions(_));
         ensure(may_switch || before.regions == after.regions, Invariant::S8, || {
             format!("the regions changed by {:?}", self.command)
         })?;
@@ -234,7 +239,7 @@ impl Step<'_> {
         ensure(may_authorize || before.auth == after.auth, Invariant::S8, || {
             format!("the access policy changed by {:?}", self.command)
         })?;
-        let may_report = matches!(self.command, Command::ChangeCluster(_) | Command::RemoveNode(_));
+        let may_report = may_remove || matches!(self.command, Command::ChangeCluster(_));
         let keeps_id = [0, after.cluster.id].contains(&before.cluster.id);
         ensure(keeps_id && (may_report || before.cluster == after.cluster), Invariant::S8, || {
             format!("the cluster's id or storage changed by {:?}", self.command)
@@ -244,10 +249,8 @@ impl Step<'_> {
             || may_switch
             || may_register
             || is_risen
-            || matches!(
-                self.command,
-                Command::SetNode(_) | Command::RemoveNode(_) | Command::NoteAct(_)
-            );
+            || matches!(self.command, Command::SetNode(_) | Command::NoteAct(_))
+            || matches!(self.command, Command::ChangeFleet(FleetChange::CreateKey(..)));
         ensure(may_act || before.trail == after.trail, Invariant::S8, || {
             format!("the trail changed by {:?}", self.command)
         })
@@ -320,7 +323,6 @@ impl Step<'_> {
             Command::ChangeRegistry(_)
             | Command::ChangeRegions(_)
             | Command::ChangeAuth(_)
-            | Command::ChangeFleet(_)
             | Command::ChangeCluster(_) => true,
             _ => false,
         }

@@ -1,6 +1,6 @@
 //! A generator for each command, so that the properties hold for any mix of them.
 
-use super::{Op, Step, job, node, op, play, regions, registry, submits, text, token};
+use super::{Op, Step, job, node, op, play, regions, registry, submits, text, token, workers};
 use atelier_state::auth::{Anonymous, ApiKey, AuthChange, Caller, Role};
 use atelier_state::blame::Cause;
 use atelier_state::capacity::WorkerMemory;
@@ -20,7 +20,7 @@ use proptest::test_runner::TestRunner;
 use std::collections::BTreeSet;
 
 /// A new command makes this array too short.
-fn generators() -> [(&'static str, BoxedStrategy<Op>); Command::KINDS.len()] {
+pub(super) fn generators() -> [(&'static str, BoxedStrategy<Op>); Command::KINDS.len()] {
     let basic = |kind: &'static str| {
         let is_it = move |op: &Op| op.command(&State::new()).kind() == kind;
         let first = move |ops: Vec<Op>| ops.into_iter().find(is_it);
@@ -59,7 +59,7 @@ fn generators() -> [(&'static str, BoxedStrategy<Op>); Command::KINDS.len()] {
         ("FailExternal", external.boxed()),
         ("OnBehalfOf", on_behalf.boxed()),
         ("Decline", (job(), token()).prop_map(|(job, token)| Op::Decline(job, token)).boxed()),
-        plain("ChangeFleet", fleet_changes().boxed()),
+        plain("ChangeFleet", prop_oneof![fleet_changes(), workers::changes()].boxed()),
         ("Metered", (any::<[u64; 3]>(), endings).prop_map(metered).boxed()),
         plain("Charge", charges().boxed()),
         ("EndAttempt", ends(select(Cause::ALL.map(Some).to_vec()).boxed())),
@@ -126,6 +126,7 @@ fn kept_if_odd(command: Command) -> Command {
 fn callers() -> impl Strategy<Value = Caller> {
     prop_oneof![
         (1..4_u64).prop_map(Caller::Key),
+        node().prop_map(Caller::Worker),
         select(&Anonymous::ALL[..]).prop_map(Caller::Anonymous)
     ]
 }
