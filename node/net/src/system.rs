@@ -2,6 +2,8 @@
 //!
 //! The store is `storage::SledStore`, the log `raft::RaftNode`. Wall time and randomness are reached from here alone.
 
+use crate::dns::Resolver;
+use crate::tcp;
 use atelier_ports::{Clock, Dial, DialError, Entropy, Line, Purpose};
 use atelier_proto::line;
 use atelier_state::mutants::{self, Mutant};
@@ -11,10 +13,11 @@ use std::future::Future;
 use std::io::{self, Read};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
 use tonic::transport::{Endpoint, Uri};
 
-/// The longest time to connect. Nobody fills it; a peer further away than this is unreachable.
-const CONNECT_MS: u64 = 1_000;
+/// The longest time for each of TCP's and TLS's handshakes; a peer further away is unreachable.
+pub(crate) const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// A connection is asked for a sign of life this often, idle or not.
 const KEEP_ALIVE_MS: u64 = 2_000;
 /// A connection that gives no sign of life for this long is dropped.
@@ -98,17 +101,23 @@ impl TonicDial {
         F: Future<Output = io::Result<IO>> + Send + 'static,
         IO: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        Ok(line::over_connections(&endpoint(address)?, connect))
+        Ok(line::over_connections(&unbounded_endpoint(address)?.connect_timeout(CONNECT_MAX), connect))
     }
 }
 
 impl Dial for TonicDial {
     fn line(&self, address: &str, _purpose: Purpose) -> Result<Line, DialError> {
-        Ok(line::over(endpoint(address)?.connect_lazy()))
+        let connect = |place: String| async move { connect_to_peer(&place).await };
+        Ok(line::over_connections(&unbounded_endpoint(address)?, connect))
     }
 }
 
-fn endpoint(address: &str) -> Result<Endpoint, DialError> {
+pub(crate) async fn connect_to_peer(place: &str) -> io::Result<TcpStream> {
+    tcp::connect(Resolver::system(), place, CONNECT_MAX).await
+}
+
+/// Returns a peer's HTTP/2 settings. They have no connection timeout, which would include DNS.
+pub(crate) fn unbounded_endpoint(address: &str) -> Result<Endpoint, DialError> {
     let error = |reason: String| DialError::Address { address: address.to_owned(), reason };
     let uri: Uri =
         address.parse().map_err(|e: tonic::codegen::http::uri::InvalidUri| error(e.to_string()))?;
@@ -117,8 +126,6 @@ fn endpoint(address: &str) -> Result<Endpoint, DialError> {
     }
     let alive_ms = if mutants::is(Mutant::StuckConnectionKept) { 3_600_000 } else { KEEP_ALIVE_MS };
     Ok(Endpoint::from(uri)
-        .connect_timeout(Duration::from_millis(CONNECT_MS))
-        .tcp_nodelay(true)
         .http2_keep_alive_interval(Duration::from_millis(alive_ms))
         .keep_alive_timeout(Duration::from_millis(KEEP_ALIVE_TIMEOUT_MS))
         .keep_alive_while_idle(true)

@@ -12,6 +12,7 @@ mod credentials;
 mod defects;
 mod dial;
 mod files;
+pub(crate) mod pinned;
 mod plain;
 mod token;
 
@@ -21,6 +22,7 @@ pub use files::TlsFiles;
 
 pub use credentials::Ending;
 
+use crate::tcp::host_of;
 use credentials::{Configs, Credentials, Sources};
 use defects::{Defect, defects};
 use futures_util::{Stream, StreamExt};
@@ -74,7 +76,7 @@ impl Tls {
         Tls::open_with_tokens(files, &[])
     }
 
-    /// As [`Tls::open`], and also connects with the ephemeral workers that know one of these cluster
+    /// As [`Tls::open`], and also accepts the ephemeral workers that know one of these cluster
     /// tokens. A node that requires client certificates does not: a token must not replace one.
     ///
     /// # Errors
@@ -117,7 +119,7 @@ impl Tls {
     /// single node may have a public certificate, and `tls.ca` only for its clients.
     pub fn renew_at(&self, address: Option<&str>) {
         let Some(held) = self.credentials() else { return };
-        let (host, now) = (address.map(dial::host_of), UnixTime::now());
+        let (host, now) = (address.map(host_of), UnixTime::now());
         let accept = |new: Credentials| {
             let tolerated = defects(&held, host, now);
             let is_new = |it: &Defect| *it == Defect::Expired || !tolerated.contains(it);
@@ -153,13 +155,24 @@ impl Tls {
     /// Returns why other nodes would reject the certificate in use at an address.
     pub fn defects_at(&self, address: &str) -> Vec<TlsError> {
         let Some(held) = self.credentials() else { return Vec::new() };
-        let found = defects(&held, Some(dial::host_of(address)), UnixTime::now());
+        let found = defects(&held, Some(host_of(address)), UnixTime::now());
         found.into_iter().map(|defect| held.fault(defect)).collect()
     }
 
     /// When the certificates in use end, by setting.
     pub fn endings(&self) -> Vec<Ending> {
         self.credentials().map_or_else(Vec::new, |it| it.endings.clone())
+    }
+
+    /// Returns the SHA-256 of the certificates that a worker token pins: those of `tls.ca`, or, if it
+    /// does not sign this node's certificate, the last one in `tls.certificate`.
+    pub fn ca_sha256(&self) -> Vec<[u8; 32]> {
+        self.credentials().map_or_else(Vec::new, |it| it.ca_sha256.clone())
+    }
+
+    /// Whether the gRPC port refuses clients without a certificate, such as a worker with a token.
+    pub fn needs_client_certificate(&self) -> bool {
+        !self.files.ca.as_os_str().is_empty() && !self.files.client_certificate_optional
     }
 
     /// Why newer files are not taken; `None` where those in use are the newest.
@@ -222,4 +235,4 @@ fn identities(tokens: &[&str]) -> TokenIdentities {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -1,6 +1,7 @@
 //! Reads and validates certificates, and builds the TLS configurations.
 
 use super::TlsFiles;
+use super::pinned::Offer;
 use super::token::{Resolver, TokenIdentities, Verifier};
 use std::fmt::Display;
 use std::fs::File;
@@ -67,6 +68,8 @@ pub(super) struct Credentials {
     pub(super) chain: Vec<CertificateDer<'static>>,
     /// Empty without `tls.ca`.
     pub(super) roots: RootCertStore,
+    /// What a worker token pins.
+    pub(super) ca_sha256: Vec<[u8; 32]>,
     pub(super) configs: Configs,
 }
 
@@ -98,11 +101,13 @@ impl Credentials {
         let (chain, ending) = certificate.certificates()?;
         let secret = key.private_key()?;
         let (mut roots, mut endings) = (RootCertStore::empty(), vec![ending]);
+        let mut authorities = Vec::new();
         if let Some(ca) = ca {
-            let (authorities, ending) = ca.certificates()?;
-            for authority in authorities {
-                roots.add(authority).map_err(|error| ca.fault(error))?;
+            let (found, ending) = ca.certificates()?;
+            for authority in &found {
+                roots.add(authority.clone()).map_err(|error| ca.fault(error))?;
             }
+            authorities = found;
             endings.push(ending);
         }
         let provider = Arc::new(ring::default_provider());
@@ -124,9 +129,11 @@ impl Credentials {
         };
         let own =
             Arc::new(CertifiedKey::from_der(chain.clone(), secret, &provider).map_err(unfit)?);
-        let shown = Shown { provider, own, tokens: tokens.clone() };
+        let Offer { chain: offered, ca_sha256 } = Offer::of(&chain, &authorities);
+        let with_ca = Arc::new(CertifiedKey::new(offered, own.key.clone()));
+        let shown = Shown { provider, own, with_ca, tokens: tokens.clone() };
         let configs = shown.configs(clients, roots.clone(), true).map_err(unfit)?;
-        Ok(Credentials { configs, chain, roots, endings, sources })
+        Ok(Credentials { configs, chain, roots, ca_sha256, endings, sources })
     }
 
     /// Returns an error about `tls.certificate`.
@@ -140,6 +147,8 @@ struct Shown {
     /// Named, not the process's: a second one that a dependency brings would make rustls choose, which it does not.
     provider: Arc<CryptoProvider>,
     own: Arc<CertifiedKey>,
+    /// For the gRPC port, where workers look for the CA that they have pinned.
+    with_ca: Arc<CertifiedKey>,
     tokens: TokenIdentities,
 }
 
@@ -147,7 +156,7 @@ impl Configs {
     /// Returns the configurations of a node that has only the identity of its first token.
     pub(super) fn of_tokens(tokens: &TokenIdentities) -> Configs {
         let (provider, own) = (Arc::new(ring::default_provider()), tokens[0].key.clone());
-        let shown = Shown { provider, own, tokens: tokens.clone() };
+        let shown = Shown { provider, with_ca: own.clone(), own, tokens: tokens.clone() };
         // As a client it presents nothing, because other nodes would reject what their CA has not signed.
         let configs =
             shown.configs(WebPkiClientVerifier::no_client_auth(), RootCertStore::empty(), false);
@@ -160,15 +169,17 @@ impl Shown {
         &self,
         clients: Arc<dyn ClientCertVerifier>,
         roots: RootCertStore,
-        has_client_certificate: bool,
+        has_files: bool,
     ) -> Result<Configs, Error> {
         let algorithms = self.provider.signature_verification_algorithms;
-        let verifier = Arc::new(Verifier { roots, tokens: self.tokens.clone(), algorithms });
+        // Nodes never dial workers, so a node that finds a token's certificate has the wrong host.
+        let tokens = if has_files { TokenIdentities::default() } else { self.tokens.clone() };
+        let verifier = Arc::new(Verifier { roots, tokens, algorithms });
         let peers = ClientConfig::builder_with_provider(self.provider.clone())
             .with_safe_default_protocol_versions()?
             .dangerous()
             .with_custom_certificate_verifier(verifier);
-        let mut peers = match has_client_certificate {
+        let mut peers = match has_files {
             true => {
                 peers.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(self.own.clone())))
             }
@@ -176,18 +187,19 @@ impl Shown {
         };
         peers.alpn_protocols = vec![b"h2".to_vec()];
         Ok(Configs {
-            http: self.server(WebPkiClientVerifier::no_client_auth(), b"http/1.1")?,
-            grpc: self.server(clients, b"h2")?,
+            http: self.server(&self.own, WebPkiClientVerifier::no_client_auth(), b"http/1.1")?,
+            grpc: self.server(&self.with_ca, clients, b"h2")?,
             peers: Arc::new(peers),
         })
     }
 
     fn server(
         &self,
+        own: &Arc<CertifiedKey>,
         clients: Arc<dyn ClientCertVerifier>,
         protocol: &[u8],
     ) -> Result<Arc<ServerConfig>, Error> {
-        let resolver = Resolver { own: self.own.clone(), tokens: self.tokens.clone() };
+        let resolver = Resolver { own: own.clone(), tokens: self.tokens.clone() };
         let mut config = ServerConfig::builder_with_provider(self.provider.clone())
             .with_safe_default_protocol_versions()?
             .with_client_cert_verifier(clients)

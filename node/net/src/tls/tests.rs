@@ -10,9 +10,9 @@ use tokio::net::TcpListener;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
-type Authority = CertifiedIssuer<'static, KeyPair>;
+pub(crate) type Authority = CertifiedIssuer<'static, KeyPair>;
 
-fn authority() -> Authority {
+pub(crate) fn authority() -> Authority {
     let mut params = CertificateParams::new(Vec::new()).expect("no names");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("signed")
@@ -23,7 +23,7 @@ fn write(directory: &Path, authority: &Authority) -> TlsFiles {
     write_changed(directory, authority, |_| ())
 }
 
-fn write_changed(
+pub(crate) fn write_changed(
     directory: &Path,
     authority: &Authority,
     change: fn(&mut CertificateParams),
@@ -45,7 +45,7 @@ fn write_changed(
     }
 }
 
-fn open(files: &TlsFiles) -> Arc<Tls> {
+pub(crate) fn open(files: &TlsFiles) -> Arc<Tls> {
     Tls::open(files).expect("they fit").expect("they are named")
 }
 
@@ -56,7 +56,7 @@ fn peer(authority: &Authority) -> (TempDir, Arc<Tls>) {
 }
 
 /// A gRPC port that answers whether it is well.
-async fn served(tls: Arc<Tls>) -> String {
+pub(crate) async fn served(tls: Arc<Tls>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = format!("http://{}", listener.local_addr().expect("it is bound"));
     let (_, health) = tonic_health::server::health_reporter();
@@ -67,7 +67,7 @@ async fn served(tls: Arc<Tls>) -> String {
 }
 
 /// Asks as a peer does; what went wrong otherwise.
-async fn ask(dial: &dyn Dial, address: &str) -> Result<(), String> {
+pub(crate) async fn ask(dial: &dyn Dial, address: &str) -> Result<(), String> {
     let line = dial.line(address, Purpose::Control).expect("an address");
     let asked = HealthClient::new(line).check(HealthCheckRequest::default()).await;
     asked.map(drop).map_err(|status| status.message().to_owned())
@@ -238,12 +238,12 @@ async fn connects(one: &Arc<Tls>, other: &Arc<Tls>) -> [bool; 2] {
 }
 
 #[tokio::test]
-async fn a_worker_needs_only_one_of_the_tokens() {
+async fn a_worker_needs_only_one_of_the_tokens_and_is_never_taken_for_a_node() {
     let authority = authority();
     let node = node_with_tokens(&authority, true, &[TOKEN, NEXT_TOKEN]);
     let (old, new) = (Tls::of_tokens(&[TOKEN, ""]), Tls::of_tokens(&[NEXT_TOKEN]));
-    assert_eq!(connects(&old, &node).await, [true; 2]);
-    assert_eq!(connects(&new, &node).await, [true; 2]);
+    assert_eq!(connects(&old, &node).await, [true, false]);
+    assert_eq!(connects(&new, &node).await, [true, false]);
     assert_eq!(connects(&old, &old).await, [true; 2]);
     assert_eq!(connects(&old, &new).await, [false; 2]);
     assert_eq!(

@@ -5,9 +5,9 @@
 //!                   └─► a server name
 //! ```
 //!
-//! A worker presents that certificate to everyone. Another node presents it only to a client that
-//! asks for the server name. Each side accepts it by its key, at any host, so both prove that they
-//! know the token before it is sent. The token already gives every right of a node.
+//! A node presents that certificate only to a client that asks for the server name. A worker accepts
+//! it by its key, at any host, so the node proves that it knows the token before the worker sends
+//! its credential. A node with TLS files never accepts it.
 
 use rcgen::{CertificateParams, DnType, KeyPair, PKCS_ED25519};
 use ring::pbkdf2;

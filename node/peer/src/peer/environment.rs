@@ -9,6 +9,7 @@ use atelier_backup::check_whole;
 use atelier_cluster::cluster_time::{ClusterClock, ClusterTime};
 use atelier_engine::gpu::Cards;
 use atelier_engine::port::Engine;
+use atelier_net::redial::Redial;
 use atelier_net::system::{SystemClock, SystemEntropy, TonicDial};
 use atelier_net::tls::{Tls, TlsDial};
 use atelier_ports::blob_store::Shelf;
@@ -71,11 +72,12 @@ pub struct Instruments {
 
 impl Outside {
     /// Makes the clock follow the cluster's time, and connections to peers present the node
-    /// credential and obey a drill's mute.
+    /// credential, leave a wrong node and obey a drill's mute.
     pub(super) fn wrap_ports(&mut self, config: &Config) -> (Arc<ClusterTime>, Mute) {
         let (time, mute) = (Arc::<ClusterTime>::default(), Mute::new(self.clock.clone()));
         self.clock = Arc::new(ClusterClock { own: self.clock.clone(), time: time.clone() });
-        let (dial, clock) = (self.dial.clone(), self.clock.clone());
+        let clock = self.clock.clone();
+        let dial = Arc::new(Redial::new(self.dial.clone(), clock.clone()));
         let inner = Arc::new(CredentialDial::new(dial, &config.cluster_token, clock));
         self.dial = Arc::new(MutedDial { inner, mute: mute.clone() });
         (time, mute)
