@@ -149,6 +149,7 @@ pub(super) fn apply_all(config: &mut Config, sources: &Sources) -> Vec<Fault> {
         let name = if is_alias { MODEL_ALIAS.1 } else { variable };
         match fields::all().find(|field| variable_of(field.key) == name) {
             Some(field) => apply_text(config, field, value, variable, &mut faults),
+            None if is_service_link(variable, value) => {}
             None => {
                 let known = fields::all().map(|field| variable_of(field.key));
                 faults.push(unknown(variable, "variable", known, ""));
@@ -162,6 +163,20 @@ pub(super) fn apply_all(config: &mut Config, sources: &Sources) -> Vec<Fault> {
         }
     }
     faults
+}
+
+/// Whether Kubernetes sets this variable in every pod, for a Service such as `atelier` or
+/// `atelier-voters`: `NAME_SERVICE_HOST`, `NAME_SERVICE_PORT[_PORTNAME]`, `NAME_PORT=tcp://…` and
+/// `NAME_PORT_7860_TCP[_…]`.
+fn is_service_link(variable: &str, value: &str) -> bool {
+    let is_protocol = |word: &str| ["TCP", "UDP", "SCTP"].contains(&word);
+    let words = Vec::from_iter(variable.split('_'));
+    (1..words.len()).any(|start| match words[start..] {
+        ["SERVICE", "HOST"] | ["SERVICE", "PORT", ..] => true,
+        ["PORT"] => value.split_once("://").is_some_and(|it| is_protocol(&it.0.to_uppercase())),
+        ["PORT", port, protocol, ..] => port.parse::<u16>().is_ok() && is_protocol(protocol),
+        _ => false,
+    })
 }
 
 /// The environment variable of a key.
@@ -282,4 +297,31 @@ fn distance(a: &str, b: &str) -> usize {
         }
     }
     row[b.len()]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn faults(variable: &str, value: &str) -> usize {
+        let environment = vec![(variable.to_owned(), value.to_owned())];
+        apply_all(&mut Config::default(), &Sources { environment, ..Sources::default() }).len()
+    }
+
+    #[test]
+    fn the_variables_of_kubernetes_services_are_ignored() {
+        for service in ["ATELIER", "ATELIER_VOTERS"] {
+            for (suffix, value) in [
+                ("SERVICE_HOST", "10.0.0.9"),
+                ("SERVICE_PORT", "7860"),
+                ("SERVICE_PORT_GRPC", "7861"),
+                ("PORT", "tcp://10.0.0.9:7860"),
+                ("PORT_7860_TCP", "tcp://10.0.0.9:7860"),
+                ("PORT_7860_TCP_ADDR", "10.0.0.9"),
+            ] {
+                assert_eq!(faults(&format!("{service}_{suffix}"), value), 0, "{service}_{suffix}");
+            }
+        }
+        assert_eq!(faults("ATELIER_PORT", "8000"), 1, "a user expects this to have an effect");
+    }
 }
