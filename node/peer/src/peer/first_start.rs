@@ -16,12 +16,15 @@ use atelier_state::regions::{REGION_LABEL, RegionsChange};
 use atelier_state::{
     Author, ChangeRegions, Command, Node, NodeId, Reply, SetNode, State, features,
 };
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::watch;
 
 /// How long a new node that has a leader stays unready at most. A member that is down, or too old
 /// to raise the feature level, must not keep the others out of service.
 const FORMING_MAX: Duration = Duration::from_secs(15);
+/// How long the nodes of the primary region have to appear before a typing error is suspected.
+const PRIMARY_MISSING: Duration = Duration::from_secs(60);
 /// The timeout of a request to the leader.
 const REQUEST_MAX: Duration = Duration::from_secs(5);
 /// The pause after a failed request.
@@ -123,8 +126,28 @@ impl FirstStart {
             self.propose(|state, author| wanted.label(state, author)).await;
         }
         if !wanted.primary.is_empty() {
-            self.until(|state| state.regions().is_configured || wanted.is_primary_up(state)).await;
+            let is_due = |state: &State| state.regions().is_configured || wanted.is_primary_up(state);
+            tokio::select! {
+                biased;
+                () = self.until(is_due) => {}
+                () = self.warn_of_missing_primary() => self.until(is_due).await,
+            }
             self.propose(|state, author| wanted.init_primary(state, author)).await;
+        }
+    }
+
+    /// Completes after it has logged that no node is in the configured primary region.
+    async fn warn_of_missing_primary(&self) {
+        self.until(|state| self.wanted.is_known(state)).await;
+        self.leader.clock.sleep(PRIMARY_MISSING).await;
+        let state = self.leader.log.view().borrow().state.clone();
+        if let Some(regions) = regions_without(&state, &self.wanted.primary) {
+            tracing::warn!(
+                primary_region = self.wanted.primary,
+                ?regions,
+                "no node is in the primary region, so there is no failover between regions; \
+                 correct primary_region, or run `atelier region set-primary NAME`"
+            );
         }
     }
 
@@ -170,6 +193,12 @@ impl FirstStart {
         let view = view.wait_for(|view| view.applied >= index).await.ok()?;
         Some(view.state.clone())
     }
+}
+
+/// Returns the nodes' regions, if one is not among them.
+fn regions_without<'a>(state: &'a State, region: &str) -> Option<BTreeSet<&'a str>> {
+    let regions = BTreeSet::from_iter(state.nodes().filter_map(|(_, node)| node.region()));
+    (!regions.contains(region)).then_some(regions)
 }
 
 impl Wanted {
@@ -218,5 +247,23 @@ impl Wanted {
         let change = RegionsChange::InitPrimary(self.primary.clone());
         let command = Command::ChangeRegions(ChangeRegions { change, author });
         (!state.regions().is_configured).then_some(command)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use atelier_state::fleet::FleetChange;
+    use atelier_state::{LogIndex, RaiseFeatures};
+
+    #[test]
+    fn a_mistyped_primary_region_is_reported_with_those_that_exist() {
+        let mut state = State::new();
+        state.apply(LogIndex(1), &Command::RaiseFeatures(RaiseFeatures { level: features::FLEET }));
+        let (address, region) = ("http://a:1".to_owned(), "north".to_owned());
+        let join = FleetChange::Join { address, region, nonce: 1 };
+        state.apply(LogIndex(7), &Command::ChangeFleet(join));
+        assert_eq!(regions_without(&state, "nrth"), Some(["north"].into()));
+        assert_eq!(regions_without(&state, "north"), None);
     }
 }
