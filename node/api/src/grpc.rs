@@ -301,7 +301,9 @@ pub(crate) fn context_of<T>(request: &Request<T>) -> RequestContext {
         |key: &str| metadata.get(key).and_then(|value| str::from_utf8(value.as_bytes()).ok());
     // A structured header puts strings in quotes.
     let unquoted = |key: &str| text(key).unwrap_or_default().trim_matches('"').to_owned();
-    let address = request.remote_addr().map(|address| address.to_string());
+    let address = request
+        .remote_addr()
+        .map(|it| std::net::SocketAddr::new(it.ip().to_canonical(), it.port()).to_string());
     let state = text("tracestate").filter(|it| it.is_ascii()).unwrap_or_default().to_owned();
     let context = RequestContext {
         trace: Trace { parent: unquoted("traceparent"), state },

@@ -140,7 +140,9 @@ pub async fn arriving(State(intake): State<Intake>, request: Request, next: Next
 pub fn remote_address(extensions: &Extensions) -> Option<SocketAddr> {
     let tcp = extensions.get::<TcpConnectInfo>();
     let tls = extensions.get::<TlsConnectInfo<TcpConnectInfo>>();
-    tcp.or(tls.map(TlsConnectInfo::get_ref)).and_then(TcpConnectInfo::remote_addr)
+    let address = tcp.or(tls.map(TlsConnectInfo::get_ref))?.remote_addr()?;
+    // A listener at `[::]` reports IPv4 clients as `::ffff:a.b.c.d`.
+    Some(SocketAddr::new(address.ip().to_canonical(), address.port()))
 }
 
 impl Place {

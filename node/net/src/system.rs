@@ -101,7 +101,10 @@ impl TonicDial {
         F: Future<Output = io::Result<IO>> + Send + 'static,
         IO: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        Ok(line::over_connections(&unbounded_endpoint(address)?.connect_timeout(CONNECT_MAX), connect))
+        Ok(line::over_connections(
+            &unbounded_endpoint(address)?.connect_timeout(CONNECT_MAX),
+            connect,
+        ))
     }
 }
 

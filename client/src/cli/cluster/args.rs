@@ -82,6 +82,9 @@ pub(crate) struct InitArgs {
     /// Give only the primary site a vote; after its loss, run `atelier cluster recover` at another
     #[arg(long, conflicts_with_all = ["witness", "accept_two_voters"])]
     pub(crate) manual_failover: bool,
+    /// Give the voters no engine, for a cluster whose images come from workers
+    #[arg(long)]
+    pub(crate) no_engine: bool,
     /// The longest round trip between two nodes; above 100, longer timeouts are written
     #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(..=1_000))]
     pub(crate) round_trip_ms: Option<u64>,

@@ -48,13 +48,13 @@ pub(super) fn run(context: &Context, args: &InitArgs) -> Result<Exit, Failure> {
     if let Some(credentials) = credentials {
         note(&format!("wrote {} files to {}", files.len(), directory.display()));
         credentials.describe_files(&layout);
-        describe(&layout);
+        describe(&layout, args);
         secure::describe_commands(directory, &peers[0]);
         return Ok(Exit::Ok);
     }
     context.output.line(&token)?;
     note(&format!("wrote {}", files.join(", ")));
-    describe(&layout);
+    describe(&layout, args);
     note(&format!(
         "to add a node later: atelierd start --join {} --token TOKEN --data DIR --model DIR …",
         peers[0]
@@ -82,11 +82,22 @@ fn write(
 }
 
 /// Prints which file belongs on which machine, and what to do next.
-fn describe(layout: &Layout) {
+fn describe(layout: &Layout, args: &InitArgs) {
+    let start = "atelierd start --config peer-N.toml";
+    let has_engines = !args.no_engine || layout.voters().count() < layout.nodes.len();
+    let next = match has_engines {
+        true => format!(
+            "set engine.model in each file that has it, then on each machine, the learners last: \
+             {start}"
+        ),
+        false => format!(
+            "on each machine: {start}\nthen run `atelier model add`, and create a token for the \
+             workers: atelier worker token NAME"
+        ),
+    };
     if layout.nodes.iter().all(|node| node.role == Role::Voter && node.region.is_empty()) {
-        return note(
-            "set engine.model in each, then on each machine: atelierd start --config peer-N.toml",
-        );
+        let with_engines = format!("set engine.model in each, then on each machine: {start}");
+        return note(if has_engines { &with_engines } else { &next });
     }
     for (number, node) in (1..).zip(&layout.nodes) {
         let role = match node.role {
@@ -98,10 +109,7 @@ fn describe(layout: &Layout) {
             format!("  peer-{number}.toml  {role:7}  {}  {}", node.address, node.region).trim_end(),
         );
     }
-    note(
-        "set engine.model in each file that has it, then on each machine, the learners last: \
-         atelierd start --config peer-N.toml",
-    );
+    note(&next);
 }
 
 /// Warns that the generated files, unlike the server's defaults, listen beyond loopback.

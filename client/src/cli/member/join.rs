@@ -73,7 +73,7 @@ fn start_command(node: NodeId, address: &str, way: &WayIn) -> String {
         format!("--grpc {host}:{port} --http {host}:{http}")
     } else {
         // A name can be dialled and not listened on.
-        format!("--grpc 0.0.0.0:{port} --http 0.0.0.0:{http} --advertise {address}")
+        format!("--grpc '[::]:{port}' --http '[::]:{http}' --advertise {address}")
     };
     let join = match way {
         WayIn::Name(name) => {
@@ -98,8 +98,8 @@ mod tests {
         );
         assert_eq!(
             start_command(4, "http://peer-4:7891", &WayIn::Name(Some("studio".into()))),
-            "atelierd start --join --node 4 --cluster studio --grpc 0.0.0.0:7891 --http \
-             0.0.0.0:7890 --advertise http://peer-4:7891 --data DIR --model DIR"
+            "atelierd start --join --node 4 --cluster studio --grpc '[::]:7891' --http \
+             '[::]:7890' --advertise http://peer-4:7891 --data DIR --model DIR"
         );
     }
 

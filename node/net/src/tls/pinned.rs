@@ -88,7 +88,8 @@ fn signs(authority: &Certificate, chain: &[Certificate]) -> bool {
     roots.add_parsable_certificates([authority.clone()]);
     let algorithms = default_provider().signature_verification_algorithms.all;
     ParsedCertificate::try_from(&chain[0]).is_ok_and(|leaf| {
-        verify_server_cert_signed_by_trust_anchor(&leaf, &roots, &chain[1..], at, algorithms).is_ok()
+        verify_server_cert_signed_by_trust_anchor(&leaf, &roots, &chain[1..], at, algorithms)
+            .is_ok()
     })
 }
 

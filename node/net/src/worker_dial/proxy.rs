@@ -42,7 +42,8 @@ impl Proxy {
         get: impl Fn(&str) -> Option<String>,
     ) -> Result<Option<Proxy>, ProxyError> {
         let first = |names: [&'static str; 2]| {
-            let mut values = names.into_iter().filter_map(|it| Some((it, get(it)?.trim().to_owned())));
+            let mut values =
+                names.into_iter().filter_map(|it| Some((it, get(it)?.trim().to_owned())));
             values.find(|(_, value)| !value.is_empty())
         };
         let (_, exceptions) = first(["no_proxy", "NO_PROXY"]).unwrap_or_default();

@@ -69,10 +69,14 @@ async fn a_fingerprint_is_enough_for_every_node_of_the_ca() {
 #[tokio::test]
 async fn presenting_the_pinned_ca_does_not_replace_its_signature() {
     let (ours, theirs) = (authority(), authority());
-    let impostor = node_with(&theirs, |_| (), |files| {
-        let own = std::fs::read_to_string(&files.certificate).expect("it is there");
-        std::fs::write(&files.certificate, own + &ours.pem()).expect("written");
-    });
+    let impostor = node_with(
+        &theirs,
+        |_| (),
+        |files| {
+            let own = std::fs::read_to_string(&files.certificate).expect("it is there");
+            std::fs::write(&files.certificate, own + &ours.pem()).expect("written");
+        },
+    );
     for other in [impostor, node(&theirs, |_| ())] {
         let why = rejection(pinning(&node(&ours, |_| ()), &[]), &served(other).await).await;
         assert!(why.contains("not from the CA in the worker token"), "{why}");
@@ -174,7 +178,9 @@ async fn proxy(status: u16, node: &str) -> (Option<Proxy>, tokio::task::JoinHand
         client.write_all(format!("HTTP/1.1 {status} X\r\n\r\n").as_bytes()).await.expect("sent");
         if status == 200 {
             let mut node = TcpStream::connect(node).await.expect("it listens");
-            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut node).await });
+            tokio::spawn(
+                async move { tokio::io::copy_bidirectional(&mut client, &mut node).await },
+            );
         }
         String::from_utf8(request).expect("text")
     });
@@ -210,7 +216,10 @@ async fn after_a_proxys_refusal_the_direct_connection_is_tried() {
         let dial = WorkerDial::new(Trust::Plain, proxy(status, &node).await.0);
         let why = ask(&dial, &node).await.expect_err("both fail");
         assert!(why.contains(&format!("the proxy answered {status}")), "{why}");
-        assert!(why.contains("without the proxy: cannot connect") && !why.contains("cret"), "{why}");
+        assert!(
+            why.contains("without the proxy: cannot connect") && !why.contains("cret"),
+            "{why}"
+        );
     }
 }
 

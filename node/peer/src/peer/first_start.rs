@@ -126,7 +126,8 @@ impl FirstStart {
             self.propose(|state, author| wanted.label(state, author)).await;
         }
         if !wanted.primary.is_empty() {
-            let is_due = |state: &State| state.regions().is_configured || wanted.is_primary_up(state);
+            let is_due =
+                |state: &State| state.regions().is_configured || wanted.is_primary_up(state);
             tokio::select! {
                 biased;
                 () = self.until(is_due) => {}

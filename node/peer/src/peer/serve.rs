@@ -38,11 +38,10 @@ use atelier_state::limits::{PARAMETERS_BYTES_MAX, TEXT_BYTES_MAX};
 use atelier_upstream::RelayService;
 use axum::middleware::{from_fn, from_fn_with_state};
 use grpc_connections::guests;
-use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpSocket};
+use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic::transport::server::{Router, TcpIncoming};
@@ -115,15 +114,11 @@ impl Listeners {
 }
 
 pub(super) fn bind(key: &'static str, address: SocketAddr) -> Result<TcpListener, StartError> {
-    listen(address).map_err(|error| StartError::Listen { key, address, error })
-}
-
-fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    // Connections of the process before may still be ending.
-    socket.set_reuseaddr(true)?;
-    socket.bind(address)?;
-    socket.listen(UNACCEPTED_MAX)
+    atelier_net::tcp::listen(address, UNACCEPTED_MAX).map_err(|error| StartError::Listen {
+        key,
+        address,
+        error,
+    })
 }
 
 /// Serves both listeners, where there are any, until [`Servers::end`].

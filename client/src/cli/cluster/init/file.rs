@@ -39,6 +39,7 @@ pub(super) fn configuration(
     };
     let (witness, engine) = match node.role {
         Role::Witness => ("witness = true\n", "enabled = false\n"),
+        Role::Voter if args.no_engine => ("", "enabled = false\n"),
         Role::Voter | Role::Learner { .. } => ("", ENGINE),
     };
     let timing = timing(args.round_trip_ms.unwrap_or_default());
@@ -77,14 +78,15 @@ fn timing(round_trip_ms: u64) -> String {
     )
 }
 
-/// Where a peer listens that is dialled at a host: on loopback there alone, else everywhere in its family.
+/// Returns where a node listens that is dialled at a host. A name may have addresses of either family,
+/// and the server takes `[::]` for both, also on a machine without IPv6.
 pub(super) fn listener(host: &str) -> &str {
     match host.parse() {
         Ok(IpAddr::V4(address)) if address.is_loopback() => host,
         Ok(IpAddr::V6(address)) if address.is_loopback() => "[::1]",
-        Ok(IpAddr::V6(_)) => "[::]",
+        Ok(IpAddr::V4(_)) => "0.0.0.0",
         _ if host == "localhost" => "127.0.0.1",
-        _ => "0.0.0.0",
+        _ => "[::]",
     }
 }
 
@@ -121,12 +123,20 @@ mod tests {
             ("127.0.0.2", "127.0.0.2"),
             ("[::1]", "[::1]"),
             ("[fd00::7]", "[::]"),
-            ("peer-2", "0.0.0.0"),
+            ("10.0.0.7", "0.0.0.0"),
+            ("peer-2", "[::]"),
         ] {
             let listen = &files(&format!("http://{host}:7861")).unwrap()[0]["listen"];
             assert_eq!(listen["grpc"].as_str().unwrap(), format!("{listens}:7861"));
             assert_eq!(listen["http"].as_str().unwrap(), format!("{listens}:7860"));
         }
+    }
+
+    #[test]
+    fn no_engine_applies_to_the_voters() {
+        let files = files(&format!("{SITES} --manual-failover --no-engine")).unwrap();
+        let enabled = |file: &toml::Table| file["engine"].get("enabled")?.as_bool();
+        assert_eq!(Vec::from_iter(files.iter().map(enabled)), [Some(false), None, None]);
     }
 
     #[test]
