@@ -2,7 +2,6 @@
 
 pub(crate) mod admin;
 pub(crate) mod departure;
-mod ephemeral;
 pub(crate) mod leader;
 pub(crate) mod linearizable_read;
 pub(crate) mod status;

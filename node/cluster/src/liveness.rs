@@ -1,4 +1,4 @@
-//! Tracks heartbeats on the leader, and decides which members are alive.
+//! Tracks heartbeats on the leader, and decides which members and workers are alive.
 //!
 //! Owns the last beat of each node's process, in memory: fed by `Peer.Beat` and by the leader's own
 //! supervisor, read by the leader's loops and by `Peer.Liveness`. It must not know the log, and
@@ -9,6 +9,9 @@
 //! from the moment its leadership began (as etcd does with its leases). For assignments it waits
 //! until it hears. A region from which it hears nobody gets a third of that time.
 
+mod relay;
+mod workers;
+
 use crate::cluster_time::{ClusterTime, millis, signed};
 use atelier_engine::port::Vitals;
 use atelier_ports::RaftStatus;
@@ -18,10 +21,12 @@ use atelier_state::lease::FencingToken;
 use atelier_state::limits;
 use atelier_state::roster::{Node, NodeId};
 use atelier_state::state::State;
+use relay::Relay;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
+use workers::Worker;
 
 /// Leases that one beat may list. Filled by a worker; what is beyond is dropped, since no node
 /// holds more.
@@ -51,7 +56,10 @@ pub struct Liveness {
     led_since: Option<Duration>,
     // Where the log stood when the leadership began.
     led_from: LogIndex,
+    // Members only.
     heard: BTreeMap<NodeId, Heard>,
+    // Shared, so that the cost of a copy does not grow with the fleet.
+    workers: Arc<BTreeMap<NodeId, Worker>>,
     // On whose machines nobody listens.
     refusing: BTreeSet<NodeId>,
 }
@@ -77,6 +85,7 @@ impl Liveness {
             led_since: None,
             led_from: LogIndex(0),
             heard: BTreeMap::new(),
+            workers: Arc::default(),
             refusing: BTreeSet::new(),
         }
     }
@@ -85,12 +94,14 @@ impl Liveness {
     pub fn lead(&mut self, now: Duration) {
         self.led_since = Some(now);
         self.heard.clear();
+        self.workers = Arc::default();
     }
 
     /// Ends a leadership.
     pub fn follow(&mut self) {
         self.led_since = None;
         self.heard.clear();
+        self.workers = Arc::default();
     }
 
     /// Says whether this node leads, as far as its loops have noticed.
@@ -154,11 +165,14 @@ impl Liveness {
     /// Returns how long a node may be silent: the lease time, or two beats where its machine refuses connections. Its
     /// process has ended then; but a firewall refuses too, behind which it may work and speak.
     pub fn patience(&self, node: NodeId) -> Duration {
+        if self.workers.contains_key(&node) {
+            return self.worker_patience();
+        }
         if self.refusing.contains(&node) { self.lease / 4 } else { self.lease }
     }
 
-    /// Whether this leadership has heard from no node in the region of `node`, although every live
-    /// node sends a heartbeat as soon as it learns of a new leader.
+    /// Whether this leadership has heard from no member in the region of `node`, although every live
+    /// member sends a heartbeat as soon as it learns of a new leader.
     pub(crate) fn is_region_silent(&self, state: &State, node: NodeId) -> bool {
         let region = state.region_of(node);
         region.is_some() && self.heard.keys().all(|other| state.region_of(*other) != region)
@@ -179,32 +193,48 @@ impl Liveness {
     /// Says whether a node was heard of late, whichever its process.
     pub fn is_alive(&self, now: Duration, node: NodeId) -> bool {
         let patience = self.patience(node);
-        self.heard.get(&node).is_some_and(|heard| now.saturating_sub(heard.at) <= patience)
+        self.last_heard(node).is_some_and(|heard| now.saturating_sub(heard.at) <= patience)
+            && !self.has_left(now, node)
+    }
+
+    fn last_heard(&self, node: NodeId) -> Option<&Heard> {
+        self.heard.get(&node).or_else(|| self.workers.get(&node).map(|worker| &worker.heard))
+    }
+
+    /// Returns the incarnation that may be given jobs: it is alive, and has not detached.
+    fn available_process(&self, now: Duration, node: NodeId) -> Option<u64> {
+        let (heard, patience) = match self.workers.get(&node) {
+            Some(Worker { detached_at: Some(_), .. }) => return None,
+            Some(worker) => (&worker.heard, self.worker_patience()),
+            None => (self.heard.get(&node)?, self.patience(node)),
+        };
+        (now.saturating_sub(heard.at) <= patience).then_some(heard.incarnation)
+    }
+
+    /// Whether a node's registered process may be given jobs.
+    pub(crate) fn is_available(&self, now: Duration, id: NodeId, node: &Node) -> bool {
+        self.available_process(now, id) == Some(node.incarnation)
     }
 
     /// Returns the highest feature level that a node understands; none when it was not heard within
     /// the lease time.
     pub fn features(&self, now: Duration, node: NodeId) -> Option<u32> {
-        let heard = self.heard.get(&node).filter(|_| self.is_alive(now, node));
+        let heard = self.last_heard(node).filter(|_| self.is_alive(now, node));
         heard.map(|heard| heard.features)
     }
 
     /// Returns what a node's engine took of its machine by its last beat; nothing when it was not heard within the
     /// lease time.
     pub fn vitals(&self, now: Duration, node: NodeId) -> Vitals {
-        let heard = self.heard.get(&node).filter(|_| self.is_alive(now, node));
+        let heard = self.last_heard(node).filter(|_| self.is_alive(now, node));
         heard.map_or_else(Vitals::default, |heard| heard.vitals)
     }
 
-    /// Names the nodes of the roster whose registered process was heard within the lease time:
+    /// Names the nodes of the roster whose registered process is alive and, for a worker, attached:
     /// those that may be given work.
     pub fn alive(&self, now: Duration, state: &State) -> BTreeSet<NodeId> {
-        let speaks = |id: NodeId, node: &Node| {
-            let heard = self.heard.get(&id);
-            heard.is_some_and(|heard| heard.incarnation == node.incarnation)
-                && self.is_alive(now, id)
-        };
-        state.nodes().filter(|(id, node)| speaks(*id, node)).map(|(id, _)| id).collect()
+        let available = state.nodes().filter(|(id, node)| self.is_available(now, *id, node));
+        available.map(|(id, _)| id).collect()
     }
 
     /// Returns when a lease's holder last listed it; none when it never did.
@@ -214,7 +244,7 @@ impl Liveness {
         incarnation: u64,
         lease: (JobId, FencingToken),
     ) -> Option<Duration> {
-        let heard = self.heard.get(&node).filter(|heard| heard.incarnation == incarnation)?;
+        let heard = self.last_heard(node).filter(|heard| heard.incarnation == incarnation)?;
         heard.running.contains(&lease).then_some(heard.at)
     }
 
@@ -222,7 +252,7 @@ impl Liveness {
     ///
     /// What it has finished itself does not count: the next beat no longer lists it.
     pub fn lingering(&self, node: NodeId, state: &State) -> usize {
-        let Some(heard) = self.heard.get(&node) else { return 0 };
+        let Some(heard) = self.last_heard(node) else { return 0 };
         let ended = |(job, token): &&(JobId, FencingToken)| {
             let Some(job) = state.job(*job) else { return true };
             let newest = job.last_token == Some(*token);
@@ -246,6 +276,8 @@ pub struct LivenessTable {
     arrivals: watch::Sender<u64>,
     time: Arc<ClusterTime>,
     features: u32,
+    lease: Duration,
+    relay: Relay,
 }
 
 impl LivenessTable {
@@ -259,6 +291,8 @@ impl LivenessTable {
         LivenessTable {
             time,
             features,
+            lease,
+            relay: Relay::default(),
             liveness: Mutex::new(Liveness::new(lease)),
             arrivals: watch::Sender::new(0),
         }
@@ -287,6 +321,16 @@ impl LivenessTable {
     /// The highest feature level that this process understands.
     pub fn own_features(&self) -> u32 {
         self.features
+    }
+
+    /// Returns the lease time.
+    pub fn lease(&self) -> Duration {
+        self.lease
+    }
+
+    /// Returns this node's applied index if it leads with a quorum and records heartbeats.
+    pub(crate) fn applied_as_leader(&self, status: &RaftStatus) -> Option<LogIndex> {
+        (status.is_leader && status.quorum_acked && self.lock().leads()).then_some(status.applied)
     }
 
     /// Wakes at arrivals.

@@ -36,7 +36,7 @@ use atelier_state::roster::NodeId;
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
@@ -96,10 +96,11 @@ pub trait Door: Send + Sync + 'static {
         address: &'a str,
     ) -> BoxFuture<'a, Result<NodeId, Status>>;
 
-    /// As [`Door::let_in`], for an ephemeral worker.
+    /// Admitted an ephemeral worker as a learner in 0.2.0. Nothing calls it any more.
     ///
     /// # Errors
     /// As [`Door::let_in`]; by default UNIMPLEMENTED.
+    #[doc(hidden)]
     fn let_in_ephemeral<'a>(
         &'a self,
         _token: &'a str,
@@ -166,6 +167,37 @@ impl PeerService {
         if status.is_leader { Ok(()) } else { Err(not_leader(leader_of(&status))) }
     }
 
+    /// Describes every node of the state and of the membership.
+    fn peers(&self) -> Vec<PeerLiveness> {
+        let status = self.parts.log.status().borrow().clone();
+        let View { state, applied } = self.parts.log.view().borrow().clone();
+        let (now, liveness) = (self.parts.clock.now(), self.parts.liveness.get());
+        let roster = state.nodes().map(|(node, _)| node);
+        let nodes: BTreeSet<_> = roster.chain(status.addresses.keys().copied()).collect();
+        let matched = |node| {
+            let matched = status.matched.get(&node).copied().unwrap_or(LogIndex(0));
+            // Whatever was acknowledged is in the view; a status may be behind.
+            if node == status.node { matched.max(applied) } else { matched }
+        };
+        let member = |node: NodeId| PeerLiveness {
+            node: node.0,
+            // A leader that answers is alive, though it may not have heard of itself yet.
+            alive: node == status.node || liveness.answers(now, node, matched(node)),
+            matched_index: matched(node).0,
+            features: match node == status.node {
+                true => self.parts.liveness.own_features(),
+                false => liveness.features(now, node).unwrap_or(0),
+            },
+            vitals: vitals_to_wire(liveness.vitals(now, node)),
+            ..PeerLiveness::default()
+        };
+        let peer = |node| match state.admission(node) {
+            Some(_) => liveness.worker(now, node),
+            None => member(node),
+        };
+        nodes.into_iter().map(peer).collect()
+    }
+
     async fn collect_chunks(
         &self,
         mut chunks: Streaming<PutArtifactChunk>,
@@ -221,17 +253,22 @@ impl Peer for PeerService {
     }
 
     async fn beat(&self, request: Request<BeatRequest>) -> Result<Response<BeatReply>, Status> {
-        let request = request.into_inner();
+        let mut request = request.into_inner();
         self.check_cluster(&request.cluster)?;
         self.check_leads()?;
         let (clock, liveness) = (&self.parts.clock, &self.parts.liveness);
-        liveness.beat(clock.now(), read_beat(request)?);
-        let knows = liveness.time().is_agreed();
         let status = self.parts.log.status().borrow().clone();
+        // First, so that no heartbeat is confirmed which came before the table was ready.
+        let applied = liveness.applied_as_leader(&status);
+        let (node, workers) = (NodeId(request.node), std::mem::take(&mut request.workers));
+        liveness.beat(clock.now(), read_beat(request)?);
+        liveness.hear_workers(clock.now(), node, workers);
+        let knows = liveness.time().is_agreed();
         let unresponsive = liveness.unresponsive(clock.now(), &status);
         Ok(Response::new(BeatReply {
             wall_ms: if knows { clock.wall_ms() } else { 0 },
             unresponsive: unresponsive.iter().map(|node| node.0).collect(),
+            applied: Some(applied.map_or(0, |index| index.0)),
         }))
     }
 
@@ -408,6 +445,12 @@ impl Peer for PeerService {
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinReply>, Status> {
         let JoinRequest { token, address, features, ephemeral } = request.into_inner();
+        if ephemeral.is_some() {
+            return Err(Status::failed_precondition(
+                "ephemeral workers no longer join as learners; upgrade the worker to the version \
+                 that the voters run",
+            ));
+        }
         let Some(door) = &self.parts.door else {
             return Err(Status::failed_precondition(
                 "this cluster has no token; set cluster_token on its nodes, or use `atelier member add`",
@@ -423,10 +466,7 @@ impl Peer for PeerService {
                  that the members run"
             )));
         }
-        let NodeId(node) = match ephemeral {
-            Some(worker) => door.let_in_ephemeral(&token, worker).await?,
-            None => door.let_in(&token, &address).await?,
-        };
+        let NodeId(node) = door.let_in(&token, &address).await?;
         let (cluster, shared_config) = (self.parts.cluster.clone(), self.shared_config.clone());
         Ok(Response::new(JoinReply { cluster, node, shared_config }))
     }
@@ -435,33 +475,12 @@ impl Peer for PeerService {
         &self,
         request: Request<LivenessRequest>,
     ) -> Result<Response<LivenessReply>, Status> {
-        self.check_cluster(&request.into_inner().cluster)?;
+        let LivenessRequest { cluster, without_peers } = request.into_inner();
+        self.check_cluster(&cluster)?;
         self.check_leads()?;
         let read_index = self.parts.log.read_index().await.map_err(Status::unavailable)?;
-        let status = self.parts.log.status().borrow().clone();
-        let View { state, applied } = self.parts.log.view().borrow().clone();
-        let (now, liveness) = (self.parts.clock.now(), self.parts.liveness.get());
-        let roster = state.nodes().map(|(node, _)| node);
-        let nodes: std::collections::BTreeSet<_> =
-            roster.chain(status.addresses.keys().copied()).collect();
-        let matched = |node| {
-            let matched = status.matched.get(&node).copied().unwrap_or(LogIndex(0));
-            // Whatever was acknowledged is in the view; a status may be behind.
-            if node == status.node { matched.max(applied) } else { matched }
-        };
-        let peers = nodes.into_iter().map(|node| PeerLiveness {
-            node: node.0,
-            // A leader that answers is alive, though it may not have heard of itself yet.
-            alive: node == status.node || liveness.answers(now, node, matched(node)),
-            matched_index: matched(node).0,
-            features: match node == status.node {
-                true => self.parts.liveness.own_features(),
-                false => liveness.features(now, node).unwrap_or(0),
-            },
-            vitals: vitals_to_wire(liveness.vitals(now, node)),
-        });
-        let read_index = Some(read_index.0);
-        Ok(Response::new(LivenessReply { peers: peers.collect(), read_index }))
+        let peers = if without_peers { Vec::new() } else { self.peers() };
+        Ok(Response::new(LivenessReply { peers, read_index: Some(read_index.0) }))
     }
 }
 
@@ -523,7 +542,7 @@ fn exhausted(what: &str) -> Status {
 }
 
 fn read_beat(request: BeatRequest) -> Result<Beat, Status> {
-    let BeatRequest { cluster: _, node, incarnation, running, features, wall_ms, vitals } = request;
+    let BeatRequest { node, incarnation, running, features, wall_ms, vitals, .. } = request;
     if running.len() > BEAT_LEASES_MAX {
         let got = running.len();
         return Err(Status::invalid_argument(format!(

@@ -3,7 +3,6 @@
 use crate::messages::errors;
 use crate::{DEADLINE_DEFAULT, Gateway};
 use atelier_cluster::peer_service::Door;
-use atelier_proto::peer::v1::JoinFleet;
 use atelier_state::{Author, NodeId};
 use axum::http::Uri;
 use futures_util::future::BoxFuture;
@@ -72,17 +71,6 @@ impl Door for JoinAuth {
             let member = self.gateway.let_in(address, author, DEADLINE_DEFAULT).await?;
             tracing::info!(node = member.node, address, "node joins with the cluster token");
             Ok(NodeId(member.node))
-        })
-    }
-
-    fn let_in_ephemeral<'a>(
-        &'a self,
-        token: &'a str,
-        worker: JoinFleet,
-    ) -> BoxFuture<'a, Result<NodeId, Status>> {
-        Box::pin(async move {
-            self.check(token, &worker.address)?;
-            self.gateway.add_ephemeral(worker, DEADLINE_DEFAULT).await
         })
     }
 }

@@ -66,7 +66,7 @@ impl Leader {
         if mutants::is(Mutant::FollowerReadWithoutIndex) {
             return Ok(LogIndex(0));
         }
-        Ok(self.word(within).await?.read_index)
+        Ok(self.word(within, true).await?.read_index)
     }
 
     /// The leader's opinion of every member.
@@ -77,19 +77,24 @@ impl Leader {
         &self,
         within: Duration,
     ) -> Result<BTreeMap<NodeId, MemberLiveness>, Status> {
-        Ok(self.word(within).await?.opinions)
+        Ok(self.word(within, false).await?.opinions)
     }
 
-    async fn word(&self, within: Duration) -> Result<LeaderReport, Status> {
+    /// `without_peers` leaves the opinions out, whose cost grows with the fleet.
+    async fn word(&self, within: Duration, without_peers: bool) -> Result<LeaderReport, Status> {
         let ask = |leader| match leader {
-            None => self.own_word().boxed(),
-            Some(peer) => self.word_of(peer).boxed(),
+            None => self.own_word(without_peers).boxed(),
+            Some(peer) => self.word_of(peer, without_peers).boxed(),
         };
         self.retried(within, ask).await
     }
 
-    async fn word_of(&self, mut peer: PeerClient<Line>) -> Result<LeaderReport, Status> {
-        let request = wire::LivenessRequest { cluster: self.cluster.clone() };
+    async fn word_of(
+        &self,
+        mut peer: PeerClient<Line>,
+        without_peers: bool,
+    ) -> Result<LeaderReport, Status> {
+        let request = wire::LivenessRequest { cluster: self.cluster.clone(), without_peers };
         let reply =
             peer.liveness(bounded(request)).await.map_err(|status| match status.code() {
                 // A read may be repeated whatever came of it, but for another cluster's refusal.
@@ -113,12 +118,15 @@ impl Leader {
     }
 
     /// What this peer knows as the leader.
-    async fn own_word(&self) -> Result<LeaderReport, Status> {
+    async fn own_word(&self, without_peers: bool) -> Result<LeaderReport, Status> {
         let read_index = self
             .log
             .read_index()
             .await
             .map_err(|reason| unavailable(errors::leadership_unconfirmed(reason), None))?;
+        if without_peers {
+            return Ok(LeaderReport { read_index, opinions: BTreeMap::new() });
+        }
         let status = self.log.status().borrow().clone();
         let (now, liveness) = (self.clock.now(), self.liveness.get());
         let applied = self.log.view().borrow().applied;

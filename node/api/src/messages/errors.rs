@@ -433,8 +433,6 @@ crate::message_catalog! {
     pub(crate) node_draining() = "the node is being drained; resume it first";
     pub(crate) too_many_nodes(limit) =
         "the cluster has {limit} nodes, which is the limit; remove one first";
-    pub(crate) ephemeral_needs_level(needed, level) =
-        "ephemeral workers need a cluster of feature level {needed}, and this one is at {level}";
     pub(crate) usage_needs_level(needed, level) =
         "usage is counted from feature level {needed} on, and this cluster is at {level}";
     pub(crate) usage_day_invalid(field, got) =

@@ -1,4 +1,4 @@
-//! Sends heartbeats to the leader.
+//! Sends this node's heartbeats to the leader, with those of the workers that are attached to it.
 //!
 //! Owns the rhythm, eight beats a lease time, and its own task, so that a slow leader delays
 //! nothing. A beat that takes longer than a quarter of the lease time is given up: the next one
@@ -8,8 +8,8 @@ use super::{LeaseKey, SupervisorParts, SupervisorSettings};
 use crate::liveness::Beat;
 use crate::peer_service::vitals_to_wire;
 use atelier_ports::Purpose;
-use atelier_proto::peer::v1::{BeatRequest, RunningLease};
-use atelier_state::roster::NodeId;
+use atelier_proto::peer::v1::{BeatRequest, RelayedHeartbeat, RunningLease};
+use atelier_state::{LogIndex, NodeId};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -22,6 +22,15 @@ pub(super) struct Signs {
     pub(super) running: Vec<LeaseKey>,
 }
 
+/// What became of a heartbeat.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Outcome {
+    Lost,
+    /// The leader is not ready or has no quorum, so it may not have recorded the heartbeat.
+    Heard,
+    Confirmed,
+}
+
 pub(super) async fn run(
     parts: SupervisorParts,
     settings: SupervisorSettings,
@@ -32,45 +41,63 @@ pub(super) async fn run(
     let mut led = false;
     // The last leader that heard a beat, and when.
     let mut heard: Option<(NodeId, Duration)> = None;
+    // The leadership that has been sent a heartbeat of every attached worker.
+    let mut informed = None;
     loop {
-        let (leader, leads) = {
+        let (leader, leads, term) = {
             let status = status.borrow_and_update();
-            (status.leader, status.is_leader)
+            (status.leader, status.is_leader, status.term)
         };
         if let Some((before, at)) = heard.filter(|_| leads && !led) {
             (parts.taken_over)(before, parts.clock.now().saturating_sub(at));
         }
         led = leads;
         let said = signs.borrow().clone();
-        let is_heard = tokio::select! {
+        let is_new = leader.is_some() && informed != Some((leader, term));
+        let workers = parts.liveness.take_relayed(parts.clock.now(), is_new);
+        let outcome = tokio::select! {
             biased;
             () = end.cancelled() => return,
-            is_heard = beat(&parts, &settings, said) => is_heard,
+            outcome = beat(&parts, &settings, said, workers) => outcome,
             // The old leader may never respond, and the new one is waiting for a heartbeat.
-            Ok(_) = status.wait_for(|it| it.leader.is_some() && it.leader != leader) => false,
-            () = parts.clock.sleep(settings.lease / 4) => false,
+            Ok(_) = status.wait_for(|it| it.leader.is_some() && it.leader != leader) => Outcome::Lost,
+            () = parts.clock.sleep(settings.lease / 4) => Outcome::Lost,
         };
+        if outcome == Outcome::Confirmed {
+            informed = Some((leader, term));
+        }
+        let is_heard = outcome != Outcome::Lost;
         if let Some(leader) =
             leader.filter(|leader| is_heard && (leads || *leader != settings.node))
         {
             heard = Some((leader, parts.clock.now()));
         }
+        // The pause makes one request of a burst of workers that come or go.
+        let urgent = async {
+            parts.liveness.relay_is_urgent().await;
+            parts.clock.sleep(settings.lease / 128).await;
+        };
         tokio::select! {
             biased;
             () = end.cancelled() => return,
             // A new leader hears of everybody at once.
             Ok(_) = status.wait_for(|it| (it.leader, it.is_leader) != (leader, leads)) => {}
             () = parts.clock.sleep(settings.lease / 8) => {}
+            () = urgent => {}
         }
     }
 }
 
-/// Says whether a leader has heard it.
-async fn beat(parts: &SupervisorParts, settings: &SupervisorSettings, signs: Signs) -> bool {
+async fn beat(
+    parts: &SupervisorParts,
+    settings: &SupervisorSettings,
+    signs: Signs,
+    workers: Vec<RelayedHeartbeat>,
+) -> Outcome {
     let leader = {
         let status = parts.log.status();
         let status = status.borrow();
-        let Some(leader) = status.leader else { return false };
+        let Some(leader) = status.leader else { return Outcome::Lost };
         (leader != settings.node).then(|| status.addresses.get(&leader).cloned())
     };
     let Signs { incarnation, running } = signs;
@@ -79,14 +106,16 @@ async fn beat(parts: &SupervisorParts, settings: &SupervisorSettings, signs: Sig
         let (node, wall_ms) = (settings.node, parts.clock.own_wall_ms());
         let features = parts.liveness.own_features();
         let beat = Beat { node, incarnation, running, features, wall_ms, vitals };
-        parts.liveness.beat(parts.clock.now(), beat);
-        let status = parts.log.status().borrow().clone();
-        report_unresponsive(parts, &parts.liveness.unresponsive(parts.clock.now(), &status));
-        return true;
+        let (now, status) = (parts.clock.now(), parts.log.status().borrow().clone());
+        let applied = parts.liveness.applied_as_leader(&status);
+        parts.liveness.beat(now, beat);
+        parts.liveness.hear_workers(now, node, workers);
+        report_unresponsive(parts, &parts.liveness.unresponsive(now, &status));
+        return confirm(parts, now, applied);
     };
     let Some(Ok(mut peer)) = address.map(|address| parts.lines.peer(&address, Purpose::Control))
     else {
-        return false;
+        return Outcome::Lost;
     };
     let running = running
         .into_iter()
@@ -99,6 +128,7 @@ async fn beat(parts: &SupervisorParts, settings: &SupervisorSettings, signs: Sig
         running: running.collect(),
         wall_ms: parts.clock.own_wall_ms(),
         vitals: vitals_to_wire(vitals),
+        workers,
     };
     let asked = parts.clock.now();
     match peer.beat(request).await {
@@ -106,13 +136,26 @@ async fn beat(parts: &SupervisorParts, settings: &SupervisorSettings, signs: Sig
             let reply = reply.into_inner();
             learn_time(parts, asked, reply.wall_ms);
             report_unresponsive(parts, &reply.unresponsive.into_iter().map(NodeId).collect());
-            true
+            let applied = match reply.applied {
+                Some(applied) => (applied > 0).then_some(LogIndex(applied)),
+                // An older leader does not say whether it has a quorum.
+                None => Some(parts.log.status().borrow().committed),
+            };
+            confirm(parts, asked, applied)
         }
         Err(error) => {
             tracing::debug!(node = %settings.node, code = ?error.code(), "heartbeat failed");
-            false
+            Outcome::Lost
         }
     }
+}
+
+/// `applied` is the leader's index, if a quorum follows it.
+fn confirm(parts: &SupervisorParts, asked: Duration, applied: Option<LogIndex>) -> Outcome {
+    let Some(applied) = applied else { return Outcome::Heard };
+    let own = parts.log.view().borrow().applied;
+    parts.liveness.confirm(asked, applied, own);
+    Outcome::Confirmed
 }
 
 fn report_unresponsive(parts: &SupervisorParts, nodes: &BTreeSet<NodeId>) {

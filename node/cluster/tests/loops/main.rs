@@ -10,6 +10,7 @@ mod fleet;
 mod health;
 mod progress;
 mod proposer;
+mod relay;
 mod resume;
 mod service;
 mod support;

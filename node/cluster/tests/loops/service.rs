@@ -37,12 +37,12 @@ fn name() -> String {
 }
 
 fn beat(node: u64) -> BeatRequest {
-    let (running, features, wall_ms) = (Vec::new(), 2, 0);
-    BeatRequest { cluster: name(), node, incarnation: 5, running, features, wall_ms, vitals: None }
+    BeatRequest { cluster: name(), node, incarnation: 5, features: 2, ..BeatRequest::default() }
 }
 
 async fn alive(client: &mut PeerClient<Line>) -> Vec<(u64, bool)> {
-    let reply = client.liveness(LivenessRequest { cluster: name() }).await.unwrap();
+    let reply =
+        client.liveness(LivenessRequest { cluster: name(), without_peers: false }).await.unwrap();
     reply.into_inner().peers.iter().map(|peer| (peer.node, peer.alive)).collect()
 }
 
@@ -110,7 +110,10 @@ async fn whoever_does_not_lead_names_the_leader() {
     let propose = ProposeRequest { cluster: name(), commands: Vec::new() };
     let statuses = [
         client.beat(beat(9)).await.unwrap_err(),
-        client.liveness(LivenessRequest { cluster: name() }).await.unwrap_err(),
+        client
+            .liveness(LivenessRequest { cluster: name(), without_peers: false })
+            .await
+            .unwrap_err(),
         client.change_members(change.clone()).await.unwrap_err(),
         client.propose(propose).await.unwrap_err(),
     ];
@@ -150,7 +153,10 @@ async fn another_cluster_is_refused_by_every_call() {
     let watch = WatchProgressRequest { cluster: other(), ..WatchProgressRequest::default() };
     let statuses = [
         client.beat(BeatRequest { cluster: other(), ..beat(9) }).await.unwrap_err(),
-        client.liveness(LivenessRequest { cluster: other() }).await.unwrap_err(),
+        client
+            .liveness(LivenessRequest { cluster: other(), without_peers: false })
+            .await
+            .unwrap_err(),
         client
             .propose(ProposeRequest { cluster: other(), commands: Vec::new() })
             .await

@@ -189,6 +189,11 @@ impl PerfectCluster {
         inner.publish();
     }
 
+    /// Takes a leader's quorum away, until the next entry.
+    pub fn lose_quorum(&self, node: u64) {
+        self.lock().nodes[&NodeId(node)].0.send_modify(|status| status.quorum_acked = false);
+    }
+
     pub fn stop(&self, node: u64, reason: &str) {
         let inner = self.lock();
         let (status, _) = &inner.nodes[&NodeId(node)];

@@ -65,7 +65,7 @@ async fn peer_rpcs_need_the_node_credential(secure: &Secure) {
         let cluster = || NAME.to_owned();
         let disk = DiskRequest { cluster: cluster(), to: 1 };
         let library = ListLibraryRequest { cluster: cluster(), refresh: false };
-        let liveness = LivenessRequest { cluster: cluster() };
+        let liveness = LivenessRequest { cluster: cluster(), without_peers: false };
         for status in [
             RaftClient::new(line.clone()).disk(disk).await.unwrap_err(),
             PeerClient::new(line.clone()).liveness(liveness).await.unwrap_err(),

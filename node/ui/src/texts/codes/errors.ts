@@ -60,7 +60,6 @@ export const errors: Record<string, string> = {
     "该任务的 ControlNet 需要 {needed_gb} GB，而工作节点在模型之外最多只剩 {available_gb} GB；请改用 lite 版 ControlNet，或用 --precision q8_0 启动工作节点",
   options_need_level: "采样器、ControlNet 和放大需要集群达到功能级别 {needed}，目前是 {level}",
   loras_need_level: "LoRA 需要集群达到功能级别 {needed}，目前是 {level}",
-  ephemeral_needs_level: "临时工作节点需要集群达到功能级别 {needed}，目前是 {level}",
   usage_needs_level: "用量从功能级别 {needed} 起开始统计，而集群目前是 {level}",
   feature_level_rises:
     "所有成员都在运行且支持更高级别后，级别会自动提高：新建的集群请几秒后重试，否则请启动、升级或移除其余成员",
