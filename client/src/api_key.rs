@@ -61,6 +61,13 @@ impl ApiKey {
         &self.text
     }
 
+    /// Returns the bytes that the key's text is made of.
+    pub(crate) fn to_bytes(&self) -> [u8; KEY_RANDOM_BYTES] {
+        let digits = self.text[KEY_PREFIX.len()..].replace('_', "");
+        // Parsing has checked the digits and their number.
+        std::array::from_fn(|at| u8::from_str_radix(&digits[2 * at..][..2], 16).unwrap_or(0))
+    }
+
     /// Makes a connection send this key with every request, for
     /// [`Client::with_dialer`](crate::Client::with_dialer).
     pub fn authorize(&self, line: Line) -> Line {

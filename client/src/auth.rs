@@ -8,13 +8,14 @@ use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::auth_client::AuthClient;
 use atelier_proto::credentials::{NODE_CREDENTIAL, node_credential};
 use atelier_proto::line::Line;
+use atelier_proto::metadata::WITH_WORKER_KEYS;
 use futures_util::TryFutureExt;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Code, Request, Response, Status};
 
 use crate::api_key::ApiKey;
 use crate::budget::Kind;
-use crate::client::Client;
+use crate::client::{Client, flagged};
 use crate::convert::auth as convert;
 use crate::error::Error;
 use crate::types::{
@@ -37,12 +38,14 @@ impl Client {
         convert::who_am_i(self.call_auth(Kind::Local, wire::WhoAmIRequest {}, send).await?)
     }
 
-    /// Lists the registered keys.
+    /// Lists the registered keys, including those of workers.
     ///
     /// # Errors
     /// As [`Client::who_am_i`]; it is also denied to a caller that is not an admin.
     pub async fn keys(&self) -> Result<KeyList, Error> {
-        let send = |mut rpc: AuthRpc, request| async move { rpc.list_keys(request).await };
+        let send = |mut rpc: AuthRpc, request| async move {
+            rpc.list_keys(flagged(request, WITH_WORKER_KEYS)).await
+        };
         convert::keys(self.call_auth(Kind::Read, wire::ListKeysRequest {}, send).await?)
     }
 
@@ -64,7 +67,7 @@ impl Client {
         convert::key(self.call_auth(Kind::Repeatable("create the key"), request, send).await?)
     }
 
-    /// Revokes a key, and returns it.
+    /// Revokes a key, and returns it. The workers that have it are removed.
     ///
     /// # Errors
     /// - [`Error::NotFound`]: no key has the name, perhaps because an earlier attempt revoked it.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::atelier_client::AtelierClient;
 use atelier_proto::line::Line;
+use atelier_proto::metadata::WITHOUT_WORKERS;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response};
@@ -158,7 +159,7 @@ impl Client {
     /// An older node would ignore `keep`, so the cluster's feature level is checked once.
     pub(crate) async fn check_archive_level(&self) -> Result<(), Error> {
         if !self.shared.has_archive.load(Ordering::Relaxed) {
-            match self.status().await {
+            match self.status_without_workers().await {
                 // The key may not read the status; the node then checks the level.
                 Err(error) if error.denial().is_some() => {}
                 status => crate::archive::check_level(status?.features)?,
@@ -171,7 +172,7 @@ impl Client {
     /// An older node would ignore a job's options. Every key may read the models, unlike the status.
     pub(crate) async fn check_options_level(&self, needed: u32) -> Result<(), Error> {
         if self.shared.options_level.load(Ordering::Relaxed) < needed {
-            let features = self.models().await?.features;
+            let features = self.feature_level().await?;
             crate::controlnets::check_level(needed, features)?;
             self.shared.options_level.store(features, Ordering::Relaxed);
         }
@@ -193,7 +194,7 @@ impl Client {
             request.model_version.push_str(&self.model_version);
         }
         if !request.model_version.is_empty() && !self.shared.has_registry.load(Ordering::Relaxed) {
-            match self.status().await {
+            match self.status_without_workers().await {
                 // A node that checks API keys is newer than the registry.
                 Err(error) if error.denial().is_some() => {}
                 status => check_level(status?.features)?,
@@ -327,6 +328,12 @@ impl Client {
         convert::status(reply)
     }
 
+    async fn status_without_workers(&self) -> Result<wire::StatusReply, Error> {
+        let send =
+            |mut rpc: Rpc, request| async move { rpc.status(without_workers(request)).await };
+        self.call(Kind::Local, wire::StatusRequest {}, send).await
+    }
+
     pub(crate) fn options(&self) -> &Options {
         &self.shared.options
     }
@@ -429,7 +436,7 @@ impl Client {
         let mut request = Request::new(message);
         request.set_timeout(allowed);
         if self.options().stale_reads {
-            request.metadata_mut().insert(STALE_KEY, MetadataValue::from_static("yes"));
+            request = flagged(request, STALE_KEY);
         }
         let under_way = self.pool().begin(&endpoint.address);
         let sent = timeout(allowed, send(endpoint.line.clone(), request)).await;
@@ -513,7 +520,7 @@ impl Client {
     }
 
     async fn ask_for_members(&self) {
-        let members = self.members_as(Kind::Local);
+        let members = self.permanent_members();
         match timeout(LEARN_TIMEOUT, members).await {
             Ok(Ok(members)) => {
                 self.shared.learned.store(true, Ordering::Relaxed);
@@ -543,7 +550,8 @@ impl Client {
             let mut rpc = Self::rpc(&unseen);
             let client = self.clone();
             tokio::spawn(async move {
-                let asked = timeout(LEARN_TIMEOUT, rpc.status(wire::StatusRequest {})).await;
+                let request = without_workers(Request::new(wire::StatusRequest {}));
+                let asked = timeout(LEARN_TIMEOUT, rpc.status(request)).await;
                 if let Ok(Ok(_)) = asked {
                     client.pool().seen(&unseen.address, Instant::now());
                 }
@@ -559,6 +567,17 @@ impl Client {
 
 fn stub(line: Line) -> Rpc {
     AtelierClient::new(line).max_decoding_message_size(MESSAGE_BYTES_MAX)
+}
+
+/// Adds metadata whose presence is its meaning.
+pub(crate) fn flagged<Q>(mut request: Request<Q>, key: &'static str) -> Request<Q> {
+    request.metadata_mut().insert(key, MetadataValue::from_static("yes"));
+    request
+}
+
+/// Asks a node to leave out the ephemeral workers, of which there may be thousands.
+pub(crate) fn without_workers<Q>(request: Request<Q>) -> Request<Q> {
+    flagged(request, WITHOUT_WORKERS)
 }
 
 fn is_cancelled(job: &Job) -> bool {

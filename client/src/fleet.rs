@@ -1,10 +1,12 @@
 //! Ephemeral workers, the scaling signal and the usage of tenants.
 
 use std::fmt;
+use std::time::Duration;
 
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::fleet_client::FleetClient;
 use atelier_proto::metadata::EPHEMERAL_LABEL;
+use futures_util::future::select_ok;
 use tonic::{Code, Status};
 
 use crate::budget::Kind;
@@ -14,6 +16,8 @@ use crate::types::Member;
 
 /// The feature level from which a cluster has ephemeral workers, usage and limits of API keys.
 pub const FLEET_LEVEL: u32 = 17;
+/// How long the other nodes have to respond after one has returned a stale signal.
+const CURRENT_SIGNAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How many slots the image queue needs.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -21,7 +25,8 @@ pub const FLEET_LEVEL: u32 = 17;
 pub struct Scaling {
     /// The slots that would finish the backlog within `drain_s`.
     pub slots_needed: u64,
-    /// The part of `slots_needed` that the permanent workers do not provide.
+    /// The part of `slots_needed` that the permanent workers do not provide, plus the slots of
+    /// unusable workers.
     pub ephemeral_slots_needed: u64,
     /// The slots that are ready now.
     pub slots: u64,
@@ -35,6 +40,12 @@ pub struct Scaling {
     pub backlog_s: Option<f64>,
     /// The setting `scaling.drain_s`.
     pub drain_s: u64,
+    /// Whether every node that responded is cut off or behind. Do not scale on such a signal.
+    pub stale: bool,
+    /// How long the oldest job that could start has waited.
+    pub oldest_wait_s: u64,
+    /// The ephemeral workers that are drained or out of rotation.
+    pub unusable_workers: u64,
 }
 
 /// Selects the rows of [`Client::usage`]. The default is every tenant over the last 30 days.
@@ -126,17 +137,17 @@ impl fmt::Display for WaitingReason {
 }
 
 impl Member {
-    /// Returns whether it is an ephemeral worker: a learner that may vanish without notice.
-    ///
-    /// A client does not connect to it, because it may be unreachable or have a certificate that
-    /// the client cannot verify.
+    /// Returns whether it is an ephemeral worker: it may vanish without notice, and is listed as a
+    /// learner. It accepts no connections, so its address is only for display.
     pub fn is_ephemeral(&self) -> bool {
         self.labels.get(EPHEMERAL_LABEL).is_some_and(|value| value == "true")
     }
 }
 
 impl Client {
-    /// Reads the scaling signal from one node's state. Needs the role `view`, and no leader.
+    /// Reads the scaling signal. Needs the role `view`, and no leader.
+    ///
+    /// If a node's signal is stale, the other nodes are asked; check [`Scaling::stale`].
     ///
     /// # Errors
     /// - [`Error::Conflict`]: the node is too old; upgrade it.
@@ -148,7 +159,20 @@ impl Client {
         let send = |line, request| async move {
             FleetClient::new(line).get_scaling(request).await.map_err(explain_unimplemented)
         };
-        let reply = self.call_over(Kind::Local, wire::GetScalingRequest {}, send).await?;
+        let mut reply = self.call_over(Kind::Local, wire::GetScalingRequest {}, send).await?;
+        if reply.stale {
+            self.learn_members().await;
+            let endpoints = self.pool().endpoints();
+            let current = endpoints.iter().map(|endpoint| {
+                Box::pin(async move {
+                    let request = wire::GetScalingRequest {};
+                    let reply = self.attempt_over(endpoint, CURRENT_SIGNAL_TIMEOUT, request, send);
+                    reply.await.ok().filter(|reply| !reply.stale).ok_or(())
+                })
+            });
+            let current = Vec::from_iter(current);
+            reply = select_ok(current).await.map_or(reply, |(current, _)| current);
+        }
         Ok(Scaling {
             slots_needed: reply.slots_needed,
             ephemeral_slots_needed: reply.ephemeral_slots_needed,
@@ -158,6 +182,9 @@ impl Client {
             jobs_running: reply.jobs_running,
             backlog_s: reply.backlog_s,
             drain_s: reply.drain_s,
+            stale: reply.stale,
+            oldest_wait_s: reply.oldest_wait_s,
+            unusable_workers: reply.unusable_workers,
         })
     }
 

@@ -8,7 +8,7 @@ use atelier_proto::client::v1 as wire;
 use tokio::time::{Instant, timeout};
 
 use crate::budget::{Budget, Failure};
-use crate::client::Client;
+use crate::client::{Client, without_workers};
 use crate::convert;
 use crate::error::Error;
 use crate::pool::Endpoint;
@@ -62,7 +62,8 @@ impl Client {
     ) -> Result<Vec<Member>, Failure> {
         let address = &endpoint.address;
         let mut rpc = Self::rpc(endpoint);
-        let failed = match timeout(allowed, rpc.list_members(wire::ListMembersRequest {})).await {
+        let request = without_workers(tonic::Request::new(wire::ListMembersRequest {}));
+        let failed = match timeout(allowed, rpc.list_members(request)).await {
             Ok(Ok(reply)) => match convert::members(reply.into_inner().members) {
                 Ok(members) => {
                     self.pool().seen(address, Instant::now());

@@ -78,6 +78,7 @@ mod wait;
 mod watch;
 #[cfg(feature = "cli")]
 mod wire_call;
+mod workers;
 
 pub use api_key::{ApiKey, ParseApiKeyError};
 pub use archive::{ARCHIVE_LEVEL, ArchiveState, JobDetails};
@@ -123,3 +124,4 @@ pub use types::{
 pub use upload::{UploadError, UploadProgress, UploadStage};
 pub use uploaded_image::UploadedImage;
 pub use watch::Watch;
+pub use workers::{EphemeralWorker, NewWorkerToken, WORKER_TOKENS_LEVEL, WorkerToken};

@@ -3,13 +3,13 @@
 use atelier_proto::client::v1 as wire;
 
 use crate::budget::Kind;
-use crate::client::{Client, Rpc};
+use crate::client::{Client, Rpc, without_workers};
 use crate::convert::{self, operations};
 use crate::error::Error;
 use crate::types::{Member, MemberChange, NodeId};
 
 impl Client {
-    /// Lists the members as the responding node knows them.
+    /// Lists the members and the ephemeral workers as the responding node knows them.
     ///
     /// # Errors
     /// [`Error::Unavailable`] and [`Error::Deadline`] when no node responds.
@@ -17,13 +17,19 @@ impl Client {
     /// # Cancel safety
     /// Changes nothing.
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
-        self.members_as(Kind::Read).await
+        convert::members(self.wire_members().await?)
     }
 
-    pub(crate) async fn members_as(&self, kind: Kind) -> Result<Vec<Member>, Error> {
-        let request = wire::ListMembersRequest {};
+    pub(crate) async fn wire_members(&self) -> Result<Vec<wire::Member>, Error> {
         let send = |mut rpc: Rpc, request| async move { rpc.list_members(request).await };
-        convert::members(self.call(kind, request, send).await?.members)
+        Ok(self.call(Kind::Read, wire::ListMembersRequest {}, send).await?.members)
+    }
+
+    /// An older node lists its ephemeral workers too.
+    pub(crate) async fn permanent_members(&self) -> Result<Vec<Member>, Error> {
+        let send =
+            |mut rpc: Rpc, request| async move { rpc.list_members(without_workers(request)).await };
+        convert::members(self.call(Kind::Local, wire::ListMembersRequest {}, send).await?.members)
     }
 
     /// Adds a learner at an address under a new id; start its process with that id. `why` is the

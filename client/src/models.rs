@@ -36,6 +36,13 @@ impl Client {
         self.call_models(Kind::Read, wire::GetModelsRequest {}, send).await.map(convert::models)
     }
 
+    pub(crate) async fn feature_level(&self) -> Result<u32, Error> {
+        let send = |mut rpc: ModelsRpc, request| async move {
+            rpc.get_models(crate::client::without_workers(request)).await
+        };
+        Ok(self.call_models(Kind::Read, wire::GetModelsRequest {}, send).await?.features)
+    }
+
     /// Names and pins the version that the nodes have loaded, without a copy or a restart.
     ///
     /// # Errors

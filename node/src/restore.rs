@@ -238,8 +238,11 @@ fn tell_changes(backup: &Backup) {
 /// Lists the API keys of a backup, and warns of protections that the configuration lacks.
 fn tell_access(backup: &Backup, config: &Config, drops_keys: bool, now_ms: u64) {
     let auth = backup.state.auth();
-    let mut keys: Vec<_> = auth.keys.values().collect();
-    keys.sort_unstable_by_key(|key| &key.name);
+    let of_clients = auth.keys.values().map(|it| (&it.name, it.role.code(), it.is_expired(now_ms)));
+    let of_workers = backup.state.fleet().keys.values();
+    let of_workers = of_workers.map(|it| (&it.name, "worker", it.is_expired(now_ms)));
+    let mut keys: Vec<_> = of_clients.chain(of_workers).collect();
+    keys.sort_unstable();
     match (keys.is_empty(), drops_keys) {
         (true, _) => {}
         (false, true) => println!("API keys that are dropped:"),
@@ -247,9 +250,9 @@ fn tell_access(backup: &Backup, config: &Config, drops_keys: bool, now_ms: u64) 
             "API keys (revoke again any that were revoked after the backup, or use --drop-keys):"
         ),
     }
-    for key in keys {
-        let expired = if key.is_expired(now_ms) { ", expired" } else { "" };
-        println!("  {} ({}{expired})", key.name, key.role.code());
+    for (name, role, is_expired) in keys {
+        let expired = if is_expired { ", expired" } else { "" };
+        println!("  {name} ({role}{expired})");
     }
     if auth.is_closed() {
         let lacking = if config.cluster_token.is_empty() { ", and none is set" } else { "" };

@@ -49,3 +49,20 @@ def test_an_older_node_is_named_as_the_cause(cluster, relay):
     older = relay("/usage", lambda _: httpx.Response(404, json=body))
     with pytest.raises(atelier.ConfigurationError, match="upgrade"):
         cluster.client(older.url, retry_timeout=math.inf).usage()
+
+
+def test_a_stale_signal_is_returned_only_if_no_node_has_a_current_one(cluster, relay):
+    def signal(**fields):
+        def fault(forward):
+            response = forward()
+            response.read()
+            return httpx.Response(200, json=response.json() | fields)
+
+        return relay("/scaling", fault).url
+
+    stale, current = signal(stale=True, slots_needed=0), signal(stale=False, slots_needed=7)
+    with cluster.client([stale, current], api_key=cluster.admin_key) as client:
+        assert client.scaling().slots_needed == 7
+    only_stale = cluster.client([stale], api_key=cluster.admin_key)
+    with only_stale, pytest.warns(atelier.AtelierWarning, match="do not scale"):
+        assert only_stale.scaling().stale

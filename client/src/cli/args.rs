@@ -28,6 +28,7 @@ use crate::cli::queue::args::{QueueArgs, QueueCommand};
 use crate::cli::region::args::{RegionArgs, RegionCommand};
 use crate::cli::top::args::TopArgs;
 use crate::cli::usage::UsageArgs;
+use crate::cli::worker::args::{WorkerArgs, WorkerCommand};
 
 const EXIT_CODES: &str = "\
 Exit codes: 0 ok, 1 failed, 2 usage, 3 not found, 4 conflict or precondition, 5 unavailable or no
@@ -97,8 +98,8 @@ impl Args {
             (false, false) => {}
         }
         if args.connection.watch && !args.command.can_be_watched() {
-            let what = "--watch works only with status, job list, job show, member list, model \
-                 status, region status and queue stats";
+            let what = "--watch works only with status, job list, job show, member list, worker \
+                 list, model status, region status and queue stats";
             return Err(command.error(ErrorKind::ArgumentConflict, what));
         }
         Ok(args)
@@ -109,6 +110,7 @@ impl Args {
         let alias = match &self.command {
             Command::Job(args) => args.format(),
             Command::Member(args) => args.output.output,
+            Command::Worker(args) => args.output.output,
             Command::Model(args) => args.output.output,
             Command::Region(args) => args.output.output,
             Command::Controlnet(args) => args.output.output,
@@ -165,6 +167,8 @@ pub(crate) enum Command {
     Backup(BackupArgs),
     /// List, add, promote, replace, drain, label and remove members
     Member(MemberArgs),
+    /// List ephemeral workers, or create a token that starts them
+    Worker(WorkerArgs),
     /// Show the regions and worker health, set the primary region, switch or fail back
     Region(RegionArgs),
     /// List, add, roll out and roll back model versions
@@ -209,6 +213,7 @@ impl Command {
                 matches!(args.command, JobCommand::List(_) | JobCommand::Show { .. })
             }
             Self::Member(args) => matches!(args.command, MemberCommand::List { .. }),
+            Self::Worker(args) => matches!(args.command, WorkerCommand::List(_)),
             Self::Model(args) => matches!(args.command, ModelCommand::Status(_)),
             Self::Region(args) => matches!(args.command, RegionCommand::Status(_)),
             Self::Queue(args) => matches!(args.command, QueueCommand::Stats { .. }),

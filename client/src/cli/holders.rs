@@ -5,7 +5,7 @@ use std::time::Duration;
 use atelier_client::{Client, Inventory, InventoryScope, ModelVersion, NodeId};
 use tokio::time::timeout;
 
-use crate::cli::output::text::{joined, named, note};
+use crate::cli::output::text::{ids, named, note};
 
 /// How long the report may delay a list. A node waits at most 2 s for the members.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -41,7 +41,8 @@ impl Holders {
 /// Formats the column `stored on`, in which a dash means that the holders are not known.
 pub(crate) fn cell(holders: Option<Vec<NodeId>>) -> String {
     match holders {
-        Some(nodes) => joined(nodes).unwrap_or_else(|| "none".to_owned()),
+        Some(nodes) if nodes.is_empty() => "none".to_owned(),
+        Some(nodes) => ids(&nodes),
         None => "-".to_owned(),
     }
 }

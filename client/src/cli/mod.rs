@@ -34,6 +34,7 @@ mod quorum;
 mod region;
 mod top;
 mod usage;
+mod worker;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -140,6 +141,7 @@ async fn once(context: &Context, command: Command) -> Result<Exit, Failure> {
         Command::Completions(args) => manual::completions(context, args, Args::command()),
         Command::Man(args) => manual::manual(context, &args, Args::command()),
         Command::Member(args) => member::run(context, args.command).await,
+        Command::Worker(args) => worker::run(context, args.command).await,
         Command::Model(args) => model::run(context, args.command).await,
         Command::Region(args) => region::run(context, args.command).await,
         Command::Controlnet(args) => controlnet::run(context, args.command).await,

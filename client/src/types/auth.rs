@@ -18,6 +18,8 @@ pub enum KeyRole {
     Operate,
     /// Everything, including members, models and keys.
     Admin,
+    /// Run jobs as an ephemeral worker. No client API accepts such a key.
+    Worker,
 }
 
 /// What callers without a key may do.
@@ -143,6 +145,7 @@ impl KeyRole {
             Self::View => "view",
             Self::Operate => "operate",
             Self::Admin => "admin",
+            Self::Worker => "worker",
         }
     }
 }
@@ -162,9 +165,11 @@ impl FromStr for KeyRole {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let all = [Self::Generate, Self::View, Self::Operate, Self::Admin];
+        let all = [Self::Generate, Self::View, Self::Operate, Self::Admin, Self::Worker];
         let found = all.into_iter().find(|role| role.as_str() == text);
-        found.ok_or_else(|| format!("expected generate, view, operate or admin, got {text:?}"))
+        found.ok_or_else(|| {
+            format!("expected generate, view, operate, admin or worker, got {text:?}")
+        })
     }
 }
 

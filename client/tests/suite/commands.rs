@@ -118,6 +118,7 @@ fn help_is_as_recorded() {
         &["member"],
         &["member", "add"],
         &["member", "remove"],
+        &["worker", "token"],
         &["model"],
         &["lora"],
         &["demo"],

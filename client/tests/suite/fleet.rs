@@ -17,7 +17,7 @@ use super::support::{Act, Peer, World, cluster, lock, quick, wanted};
 const LIMITED: &str = "the API key has reached its limit";
 
 /// Three voters without engines, and two ephemeral workers, of which node 5 has vanished.
-fn fleet() -> (Arc<Mutex<World>>, Vec<Peer>) {
+pub(crate) fn fleet() -> (Arc<Mutex<World>>, Vec<Peer>) {
     let (shared, peers) = cluster(5);
     let mut world = lock(&shared);
     world.members[..3].iter_mut().for_each(|voter| voter.slots = 0);
@@ -30,7 +30,7 @@ fn fleet() -> (Arc<Mutex<World>>, Vec<Peer>) {
     (shared, peers)
 }
 
-fn change(world: &Mutex<World>, change: impl FnOnce(&mut Fleet)) {
+pub(crate) fn change(world: &Mutex<World>, change: impl FnOnce(&mut Fleet)) {
     change(lock(world).fleet.get_or_insert_default());
 }
 
@@ -52,6 +52,8 @@ async fn the_library_neither_learns_nor_surveys_ephemeral_workers() {
     let survey = client.survey().await;
     assert_eq!(survey.members.iter().filter(|member| member.is_ephemeral()).count(), 2);
     assert_eq!((survey.answers.len(), client.endpoints().len()), (3, 3));
+    let asked = Vec::from_iter(peers.iter().flat_map(|peer| peer.calls("list_members")));
+    assert!(!asked.is_empty() && asked.iter().all(|it| it == "permanent"), "{asked:?}");
 }
 
 #[test]
@@ -86,7 +88,14 @@ fn no_command_contacts_an_ephemeral_worker_or_misses_one() {
 #[test]
 fn an_ephemeral_worker_is_not_promoted_or_drilled() {
     let (_world, peers) = fleet();
-    for command in ["member promote 4", "member replace 3 --by 4", "drill node 4"] {
+    for command in [
+        "member promote 4",
+        "member demote 4",
+        "member replace 3 --by 4",
+        "cluster transfer-leader --to 4",
+        "cluster snapshot --node 4",
+        "drill node 4",
+    ] {
         let words: Vec<_> = command.split(' ').chain(["--dry-run"]).collect();
         failed(&run(&peers[0], &words), 4, "ephemeral worker");
     }
@@ -111,6 +120,21 @@ fn scaling_and_usage_need_a_recent_node() {
     change(&world, |fleet| (fleet.scaling.slots_needed, fleet.scaling.drain_s) = (7, 120));
     assert!(succeeded(&run(&peers[0], &["cluster", "scaling"])).contains("slots needed\t7\n"));
     golden("scaling.json", &succeeded(&run(&peers[0], &["cluster", "scaling", "-o", "json"])));
+}
+
+#[test]
+fn a_stale_signal_is_shown_only_if_no_node_has_a_current_one() {
+    let (world, peers) = fleet();
+    let signal = || run(&peers[0], &["cluster", "scaling", "-o", "json"]);
+    change(&world, |fleet| (fleet.scaling.slots_needed, fleet.stale) = (7, vec![1, 2]));
+    let current = signal();
+    assert_eq!(
+        (json(&current)["slots_needed"].take(), stderr(&current)),
+        (json!(7), String::new())
+    );
+    change(&world, |fleet| fleet.stale.push(3));
+    let stale = signal();
+    assert!(json(&stale)["stale"] == true && stderr(&stale).contains("do not scale on it"));
 }
 
 #[test]
@@ -163,6 +187,10 @@ fn limits_are_set_with_a_key_changed_and_listed() {
     assert_eq!(limits(&json(&admin("key list -o json"))["keys"][1]), json!([null, 100]));
     assert!(succeeded(&admin("key list")).ends_with("\t-\t100\n"));
     failed(&admin("key limit app"), 2, "--jobs-per-minute");
+
+    succeeded(&admin("key create shop --role generate --tenant shop --jobs-per-minute 9"));
+    let rotated = stderr(&admin("key create shop-2 --role generate --tenant shop"));
+    assert!(rotated.contains("key shop of this tenant is limited to 9 jobs"), "{rotated}");
 
     succeeded(&admin("key revoke app"));
     assert!(stderr(&admin("key create app --role generate")).contains("100 images a day"));

@@ -23,3 +23,4 @@ mod terminal;
 mod tls;
 mod top;
 mod upload;
+mod workers;

@@ -20,6 +20,7 @@ use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::atelier_server::{Atelier, AtelierServer};
 use atelier_proto::client::v1::auth_server::AuthServer;
 use atelier_proto::client::v1::fleet_server::FleetServer;
+use atelier_proto::client::v1::worker_tokens_server::WorkerTokensServer;
 use futures_util::{Stream, StreamExt, stream};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
@@ -160,6 +161,7 @@ impl Peer {
             .add_service(AtelierServer::with_interceptor(service.clone(), service.clone()))
             .add_service(AuthServer::with_interceptor(service.clone(), service.clone()))
             .add_service(FleetServer::with_interceptor(service.clone(), service.clone()))
+            .add_service(WorkerTokensServer::new(service.clone()))
             .serve_with_incoming(TcpIncoming::from(listener).with_nodelay(Some(true)));
         runtime.spawn(server);
         Self { address, service, runtime: Some(runtime) }
@@ -448,9 +450,9 @@ impl Atelier for Service {
 
     async fn list_members(
         &self,
-        _: Request<wire::ListMembersRequest>,
+        request: Request<wire::ListMembersRequest>,
     ) -> Result<Response<wire::ListMembersReply>, Status> {
-        self.enter("list_members", "").await?;
+        self.enter("list_members", fleet::roster(&request)).await?;
         let members = lock(&self.world).seen_by(self.node);
         Ok(Response::new(wire::ListMembersReply { members }))
     }

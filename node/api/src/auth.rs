@@ -1,4 +1,4 @@
-//! Creates, lists and revokes API keys.
+//! Creates, lists and revokes API keys and the keys of workers.
 //!
 //! A change returns only after this node has applied it, so the caller's next request sees it.
 
@@ -7,6 +7,7 @@ mod anonymous;
 pub(crate) mod join;
 pub(crate) mod own_figures;
 pub(crate) mod tenancy;
+pub(crate) mod worker_keys;
 
 use crate::convert::{self, Invalid};
 use crate::error::{refused, unavailable};
@@ -19,6 +20,7 @@ use atelier_proto::credentials::{Fingerprint, KEY_RANDOM_BYTES, new_key};
 use atelier_state::auth::{
     API_KEYS_MAX, ApiKey, AuthChange, AuthRefusal, KEY_NAME_BYTES_MAX, Role, is_key_name,
 };
+use atelier_state::fleet::FleetChange;
 use atelier_state::{Author, ChangeAuth, Command, Digest, State, features, validate};
 use tonic::{Code, Status};
 
@@ -40,7 +42,7 @@ impl Gateway {
         }
     }
 
-    /// Lists the keys by name, including expired ones.
+    /// Lists the keys by name, including expired ones and those of workers.
     ///
     /// # Errors
     /// UNAVAILABLE without a leader, unless the context allows stale reads.
@@ -49,6 +51,8 @@ impl Gateway {
             self.freshen(context).await?;
             let policy = self.authenticator().policy();
             let mut keys: Vec<_> = policy.keys.values().map(|key| describe(key)).collect();
+            let state = self.view().state;
+            keys.extend(state.fleet().keys.values().map(|key| worker_keys::describe(key)));
             keys.sort_unstable_by(|a, b| a.name.cmp(&b.name));
             Ok(wire::ListKeysReply { keys, anonymous: policy.anonymous.code().to_owned() })
         };
@@ -67,7 +71,16 @@ impl Gateway {
     ) -> Result<(wire::Key, String), Status> {
         let mut random = [0; KEY_RANDOM_BYTES];
         self.parts.entropy.fill(&mut random);
-        let secret = new_key(&random);
+        self.add_generated_key(context, request, &random).await
+    }
+
+    async fn add_generated_key(
+        &self,
+        context: &RequestContext,
+        request: wire::CreateKeyRequest,
+        random: &[u8; KEY_RANDOM_BYTES],
+    ) -> Result<(wire::Key, String), Status> {
+        let secret = new_key(random);
         let fingerprint = Fingerprint::of_key(&secret).expect("a new key is valid").to_string();
         let key = self.add_key(context, wire::CreateKeyRequest { fingerprint, ..request }).await?;
         Ok((key, secret))
@@ -100,7 +113,7 @@ impl Gateway {
         self.measured(context, "RecoverAdmin", recover).await
     }
 
-    /// Revokes a key, and returns what it was.
+    /// Revokes a key, and returns what it was. A worker key's workers are removed with it.
     ///
     /// # Errors
     /// NOT_FOUND for an unknown name, and FAILED_PRECONDITION for the last permanent admin key of a
@@ -114,6 +127,10 @@ impl Gateway {
         let remove = async {
             let author = self.author(context, Some(wire::Author { who, why, at_ms: 0 }))?;
             let state = self.settled_state(context).await?;
+            if let Some(key) = state.fleet().key_named(&name) {
+                self.change_worker_keys(context, FleetChange::RevokeKey(key.id, author)).await?;
+                return Ok(worker_keys::describe(key));
+            }
             let unknown = || errors::key_not_found(excerpt(&name)).status(Code::NotFound);
             let key = state.auth().key_named(&name).ok_or_else(unknown)?;
             self.change_auth(context, &state, AuthChange::Revoke(key.id), author).await?;
@@ -127,6 +144,9 @@ impl Gateway {
         context: &RequestContext,
         request: wire::CreateKeyRequest,
     ) -> Result<wire::Key, Status> {
+        if request.role == worker_keys::ROLE {
+            return self.store_worker_key(context, request).await;
+        }
         let key = key_of(&request, self.parts.clock.wall_ms())?;
         let named = wire::Author { who: request.who, why: request.why, at_ms: 0 };
         let author = self.author(context, Some(named))?;
@@ -160,7 +180,7 @@ impl Gateway {
         author: Author,
     ) -> Result<(), Status> {
         level_needed(state, features::API_KEYS, errors::keys_need_level)?;
-        state.auth().check(&change).map_err(status_of)?;
+        state.check_auth_change(&change).map_err(status_of)?;
         let command = Command::ChangeAuth(Box::new(ChangeAuth { change, author }));
         validate::check(&command).map_err(|refusal| refused(&refusal))?;
         let what = "the change of the access policy";
@@ -169,14 +189,20 @@ impl Gateway {
     }
 }
 
-fn key_of(request: &wire::CreateKeyRequest, now_ms: u64) -> Result<ApiKey, Status> {
+/// The checked fields that every kind of key has.
+struct KeyFields {
+    id: u64,
+    name: String,
+    expires_ms: u64,
+    hash: Digest,
+}
+
+fn fields_of(request: &wire::CreateKeyRequest, now_ms: u64) -> Result<KeyFields, Status> {
     let invalid = |message: crate::messages::Message| message.status(Code::InvalidArgument);
-    let wire::CreateKeyRequest { name, role, tenant, expires_in_s, fingerprint, .. } = request;
+    let wire::CreateKeyRequest { name, expires_in_s, fingerprint, .. } = request;
     if !is_key_name(name) {
         return Err(invalid(errors::key_name_invalid(excerpt(name), KEY_NAME_BYTES_MAX)));
     }
-    let known = Role::ALL.into_iter().find(|known| known.code() == role);
-    let role = known.ok_or_else(|| invalid(errors::key_role_unknown(excerpt(role))))?;
     // The message omits the value, which may be the key itself.
     let Fingerprint { id, hash } =
         fingerprint.parse().map_err(|_| invalid(errors::key_fingerprint_invalid()))?;
@@ -185,14 +211,21 @@ fn key_of(request: &wire::CreateKeyRequest, now_ms: u64) -> Result<ApiKey, Statu
         1..=EXPIRES_IN_S_MAX => now_ms + expires_in_s * 1_000,
         _ => return Err(invalid(errors::key_expiry_too_late(expires_in_s, EXPIRES_IN_S_MAX))),
     };
+    Ok(KeyFields { id, name: name.clone(), expires_ms, hash: Digest(*hash.as_bytes()) })
+}
+
+fn key_of(request: &wire::CreateKeyRequest, now_ms: u64) -> Result<ApiKey, Status> {
+    let KeyFields { id, name, expires_ms, hash } = fields_of(request, now_ms)?;
+    let wire::CreateKeyRequest { role, tenant, .. } = request;
+    let unknown = || errors::key_role_unknown(excerpt(role)).status(Code::InvalidArgument);
+    let role = Role::ALL.into_iter().find(|known| known.code() == role).ok_or_else(unknown)?;
     let mut faults = Vec::new();
     convert::check_name("tenant", tenant, &mut faults);
     if !faults.is_empty() {
         return Err(Invalid::of(faults).into());
     }
-    let tenant = if tenant.is_empty() && role == Role::Generate { name } else { tenant }.clone();
-    let hash = Digest(*hash.as_bytes());
-    Ok(ApiKey { id, name: name.clone(), role, tenant, created_ms: now_ms, expires_ms, hash })
+    let tenant = if tenant.is_empty() && role == Role::Generate { &name } else { tenant }.clone();
+    Ok(ApiKey { id, name, role, tenant, created_ms: now_ms, expires_ms, hash })
 }
 
 fn describe(key: &ApiKey) -> wire::Key {

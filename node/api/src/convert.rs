@@ -14,6 +14,7 @@ pub(super) use queue::{
 };
 pub(super) use settings::{labels, setting_changes, settings, settings_history, trail};
 
+use crate::members::Roster;
 use crate::messages::{Message, describe_fault, first_faults, invalid_request};
 use crate::{RequestContext, Trace};
 use atelier_engine::port::Vitals;
@@ -22,6 +23,7 @@ use atelier_ports::RaftStatus;
 use atelier_ports::traces::{Context, STATE_BYTES_MAX};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::metadata::EPHEMERAL_LABEL;
+use atelier_proto::peer::v1::WorkerStatus;
 use atelier_state::limits::{NAME_BYTES_MAX, PRIORITY_DEFAULT, PRIORITY_MAX, TEXT_BYTES_MAX};
 use atelier_state::{
     Archive, ArtifactRef, Attempt, CancelCause, Digest, Job, JobId, NodeId, Phase, State, Submit,
@@ -291,9 +293,14 @@ pub(crate) fn job(job: &Job, position: u64) -> wire::Job {
 /// As [`job`], with its model's defaults, or the reason why a queued job cannot start.
 pub(crate) fn job_in(state: &State, found: &Job, position: u64) -> wire::Job {
     let mut workers = state.ready_workers(found.submit.queue.as_deref());
+    // `avoids` may walk all workers, for a part of its result that is the same for each.
+    let mut lacks_worker = || {
+        workers.next().is_none_or(|(first, _)| state.avoids(found, first))
+            && workers.all(|(id, _)| state.is_declined(found.id(), id))
+    };
     let reason = match found.phase {
         Phase::Queued if state.paused() => "paused",
-        Phase::Queued if workers.all(|(id, _)| state.avoids(found, id)) => "no_worker",
+        Phase::Queued if lacks_worker() => "no_worker",
         _ => "",
     };
     wire::Job { waiting_reason: reason.to_owned(), ..with_defaults(state, job(found, position)) }
@@ -348,7 +355,7 @@ fn phase(phase: &Phase) -> wire::Phase {
 }
 
 /// What the leader knows of one member beside the roster.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct MemberLiveness {
     /// Heard from within the lease time.
     pub(crate) alive: bool,
@@ -358,16 +365,29 @@ pub(crate) struct MemberLiveness {
     pub(crate) features: u32,
     /// What its engine takes of its machine.
     pub(crate) vitals: Vitals,
+    /// What an ephemeral worker last reported.
+    pub(crate) worker: Option<WorkerStatus>,
+    /// The node that relays an ephemeral worker's heartbeats; 0: none.
+    pub(crate) attached_to: u64,
 }
 
-/// Every member of the Raft cluster, in order of their ids.
+/// Every member and every ephemeral worker, in order of their ids.
 pub(crate) fn members(
     status: &RaftStatus,
     state: &State,
     opinions: &BTreeMap<NodeId, MemberLiveness>,
 ) -> Vec<wire::Member> {
-    let all = status.voters.union(&status.learners);
-    all.map(|node| member(*node, status, state, opinions)).collect()
+    members_of(Roster::All, status, state, opinions)
+}
+
+pub(crate) fn members_of(
+    roster: Roster,
+    status: &RaftStatus,
+    state: &State,
+    opinions: &BTreeMap<NodeId, MemberLiveness>,
+) -> Vec<wire::Member> {
+    let ids = roster.ids(status, state).into_iter();
+    ids.map(|node| member(node, status, state, opinions)).collect()
 }
 
 /// One member, whether or not the roster knows it yet.
@@ -380,11 +400,13 @@ pub(crate) fn member(
     let role = match (status.voters.contains(&node), status.learners.contains(&node)) {
         (true, _) => wire::MemberRole::Voter,
         (false, true) => wire::MemberRole::Learner,
+        // Released clients refuse a list with any other role.
+        (false, false) if state.is_ephemeral(node) => wire::MemberRole::Learner,
         (false, false) => wire::MemberRole::Unspecified,
     };
     let known = state.node(node);
     let address = status.addresses.get(&node).cloned();
-    let opinion = opinions.get(&node).copied().unwrap_or_default();
+    let opinion = opinions.get(&node).cloned().unwrap_or_default();
     let mut labels = known.map(|n| n.labels.clone()).unwrap_or_default();
     labels.remove(EPHEMERAL_LABEL);
     labels.extend(state.is_ephemeral(node).then(|| (EPHEMERAL_LABEL.into(), "true".into())));
@@ -409,6 +431,24 @@ pub(crate) fn member(
         memory_total_bytes: opinion.vitals.memory_total,
         celsius: opinion.vitals.celsius,
         serves: known.and_then(|n| n.serves.as_deref()).unwrap_or_default().to_owned(),
+        worker: state.is_ephemeral(node).then(|| worker_report(node, state, opinion)),
+    }
+}
+
+fn worker_report(node: NodeId, state: &State, opinion: MemberLiveness) -> wire::WorkerReport {
+    const ENGINE_STATES: [&str; 4] = ["none", "loading", "ready", "unfit"];
+    let key = state.worker_key(node).and_then(|id| state.fleet().keys.get(&id));
+    let engine = opinion.worker.as_ref().and_then(|it| ENGINE_STATES.get(it.engine as usize));
+    let status = opinion.worker.unwrap_or_default();
+    wire::WorkerReport {
+        key: key.map(|key| key.name.clone()).unwrap_or_default(),
+        attached_to: opinion.attached_to,
+        engine: engine.copied().unwrap_or_default().to_owned(),
+        detail: status.detail,
+        gpu: status.gpu,
+        restarts: status.restarts,
+        version: status.version,
+        unfit_engines: status.unfit_engines,
     }
 }
 

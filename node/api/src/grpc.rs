@@ -9,11 +9,12 @@ mod models;
 mod regions;
 
 use crate::limits::guarded_body::kept;
+use crate::members::Roster;
 use crate::{Gateway, JobEvents, Listed, Principal, RequestContext, Trace, WatchUntil};
 use atelier_auth::{Identity, Permission};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::atelier_server::Atelier;
-use atelier_proto::metadata::STALE;
+use atelier_proto::metadata::{STALE, WITHOUT_WORKERS};
 use atelier_state::CancelCause;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
@@ -100,14 +101,16 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::StatusRequest>,
     ) -> Result<Response<wire::StatusReply>, Status> {
-        self.read_status(&self.context_of(&request)).await.map(Response::new)
+        self.read_status_of(&self.context_of(&request), roster_of(&request))
+            .await
+            .map(Response::new)
     }
 
     async fn list_members(
         &self,
         request: Request<wire::ListMembersRequest>,
     ) -> Result<Response<wire::ListMembersReply>, Status> {
-        self.list_members(&self.context_of(&request)).await.map(Response::new)
+        self.list_members(&self.context_of(&request), roster_of(&request)).await.map(Response::new)
     }
 
     async fn add_member(
@@ -315,6 +318,10 @@ pub(crate) fn context_of<T>(request: &Request<T>) -> RequestContext {
         Some(timeout) => context.with_timeout(timeout),
         None => context,
     }
+}
+
+fn roster_of<T>(request: &Request<T>) -> Roster {
+    if request.metadata().contains_key(WITHOUT_WORKERS) { Roster::Permanent } else { Roster::All }
 }
 
 /// Reads a `grpc-timeout`: up to eight digits and a unit.

@@ -83,7 +83,10 @@ impl Gateway {
         deadline: Duration,
     ) -> Result<wire::InventoryReport, Status> {
         let without = (request.without_node != 0).then_some(NodeId(request.without_node));
-        if let Some(node) = without.filter(|it| !self.raft_status().addresses.contains_key(it)) {
+        let is_known = |node: &NodeId| {
+            self.raft_status().addresses.contains_key(node) || self.view().state.is_ephemeral(*node)
+        };
+        if let Some(node) = without.filter(|node| !is_known(node)) {
             return Err(errors::member_not_found(node).status(Code::NotFound));
         }
         let (scope, permits, within) = match request.registered_only {

@@ -45,6 +45,7 @@ mod usage;
 pub use auth::access::denied;
 pub use auth::join::JoinAuth;
 pub use auth::tenancy::{tenant_for, visible_job};
+pub use auth::worker_keys::ROLE as WORKER_ROLE;
 pub use context::{Principal, RequestContext, Trace};
 pub use convert::{TENANT_DEFAULT, or_default};
 pub use diagnostics::{Examined, SharedConfig};

@@ -23,16 +23,34 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tonic::{Code, Status};
 
+/// The nodes that a reply is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Roster {
+    /// The members of Raft. The cost does not grow with the number of workers.
+    Permanent,
+    /// The ephemeral workers too.
+    All,
+}
+
+impl Roster {
+    /// Lists the ids in order.
+    pub(crate) fn ids(self, raft: &RaftStatus, state: &State) -> BTreeSet<NodeId> {
+        let workers = (self == Roster::All).then(|| state.fleet().admissions.keys());
+        raft.voters.union(&raft.learners).chain(workers.into_iter().flatten()).copied().collect()
+    }
+}
+
 impl Gateway {
     /// Lists the members. Without a leader, only this node counts as alive.
     pub(crate) async fn list_members(
         &self,
         context: &RequestContext,
+        roster: Roster,
     ) -> Result<wire::ListMembersReply, Status> {
         self.measured(context, "ListMembers", async {
-            let opinions = self.opinions().await;
+            let opinions = self.opinions_of(roster).await;
             let state = self.view().state;
-            let mut members = convert::members(&self.raft_status(), &state, &opinions);
+            let mut members = convert::members_of(roster, &self.raft_status(), &state, &opinions);
             if let Some(tenant) = context.principal.identity.confined_to() {
                 crate::auth::own_figures::confine_members(&state, tenant, &mut members);
             }
@@ -132,9 +150,7 @@ impl Gateway {
     /// A newcomer that was let in and has not come yet: it asks again.
     fn awaited_at(&self, address: &str) -> Option<NodeId> {
         let (status, state) = (self.raft_status(), self.view().state);
-        let came = |node: &NodeId| {
-            state.is_ephemeral(*node) || state.node(*node).is_none_or(Node::is_registered)
-        };
+        let came = |node: &NodeId| state.node(*node).is_none_or(Node::is_registered);
         let mut learners = status.learners.iter().copied();
         learners
             .find(|node| status.addresses.get(node).is_some_and(|at| at == address) && !came(node))
@@ -196,6 +212,7 @@ impl Gateway {
             let deadline = context.deadline;
             let node = convert::node(request.node)?;
             self.confirm_caller(deadline).await?;
+            self.check_permanent(node)?;
             let is_accepted = request.accept_two_voters || request.force;
             self.check_pair(is_accepted, deadline, |voters| voters.insert(node)).await?;
             let is_repeat = self.raft_status().voters.contains(&node);
@@ -231,6 +248,12 @@ impl Gateway {
             if !is_member && self.view().state.node(node).is_none() {
                 return Err(errors::member_not_found(node).status(Code::NotFound));
             }
+            if !is_member && self.view().state.is_ephemeral(node) {
+                self.forget_node(node, author, deadline).await?;
+                self.catch_up_with_own_writes().await;
+                tracing::info!(node = node.0, "worker removed");
+                return Ok(());
+            }
             let begun = self.parts.clock.now();
             let is_accepted = request.accept_two_voters || request.force;
             self.check_pair(is_accepted, deadline, |voters| voters.remove(&node)).await?;
@@ -245,6 +268,14 @@ impl Gateway {
             Ok(())
         })
         .await
+    }
+
+    /// Refuses to give an ephemeral worker a part in Raft.
+    pub(super) fn check_permanent(&self, node: NodeId) -> Result<(), Status> {
+        match self.view().state.is_ephemeral(node) {
+            true => Err(errors::member_is_worker(node).status(Code::FailedPrecondition)),
+            false => Ok(()),
+        }
     }
 
     /// Refuses a change of the voters that would leave two of them where there were not: both are needed, and one of
@@ -293,6 +324,10 @@ impl Gateway {
 
     /// The leader's opinions; without a leader only that this peer lives.
     pub(super) async fn opinions(&self) -> BTreeMap<NodeId, MemberLiveness> {
+        self.opinions_of(Roster::All).await
+    }
+
+    pub(super) async fn opinions_of(&self, roster: Roster) -> BTreeMap<NodeId, MemberLiveness> {
         let own = || {
             BTreeMap::from([(
                 self.raft_status().node,
@@ -303,7 +338,7 @@ impl Gateway {
                 },
             )])
         };
-        self.parts.leader.opinions(OPINIONS_MAX).await.unwrap_or_else(|_| own())
+        self.parts.leader.opinions_of(roster, OPINIONS_MAX).await.unwrap_or_else(|_| own())
     }
 
     /// A member as soon as this peer's status shows the change, or after a while as it is.
@@ -325,5 +360,5 @@ impl Gateway {
 /// A node that was allocated for an address and has not come there yet; to add it again changes nothing.
 fn announced(state: &State, address: &str) -> Option<NodeId> {
     let mut nodes = state.nodes().filter(|(_, node)| node.address == address);
-    nodes.find(|(id, node)| !node.is_registered() && !state.is_ephemeral(*id)).map(|(id, _)| id)
+    nodes.find(|(_, node)| !node.is_registered()).map(|(id, _)| id)
 }

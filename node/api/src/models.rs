@@ -17,6 +17,7 @@ pub(crate) use uploads::not_stored;
 
 use crate::error::refused;
 use crate::jobs::submit::level_needed;
+use crate::members::Roster;
 use crate::messages::{describe_fault, errors};
 use crate::{Gateway, OPINIONS_MAX, RequestContext, auth::tenancy};
 use atelier_engine::text_to_image::{Fault, ParametersError, blob_from_wire};
@@ -25,7 +26,7 @@ use atelier_proto::client::v1 as wire;
 use atelier_state::limits::NAME_BYTES_MAX;
 use atelier_state::registry::{Manifest, Registry, RegistryChange, RegistryRefusal, Version};
 use atelier_state::{Author, ChangeRegistry, Command, NodeId, State, features};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tonic::{Code, Status};
 
@@ -35,9 +36,24 @@ const STARTUP_WAIT_MAX: Duration = Duration::from_secs(3);
 impl Gateway {
     /// Reads the versions, the nodes' models and the rollout; needs no leader.
     pub async fn read_models(&self, context: &RequestContext) -> Result<wire::ModelsReply, Status> {
+        self.read_models_of(context, Roster::All).await
+    }
+
+    /// Returns the feature level, as the leader has it if that responds quickly.
+    pub async fn read_features(&self) -> u32 {
+        self.catch_up_briefly().await;
+        self.view().state.features()
+    }
+
+    pub(crate) async fn read_models_of(
+        &self,
+        context: &RequestContext,
+        roster: Roster,
+    ) -> Result<wire::ModelsReply, Status> {
         self.measured(context, "GetModels", async {
-            let (alive, ()) = tokio::join!(self.presumed_alive(), self.catch_up_briefly());
-            let mut reply = self.models_reply(&alive).await;
+            let (opinions, ()) = tokio::join!(self.opinions_of(roster), self.catch_up_briefly());
+            let alive = opinions.into_iter().filter_map(|(node, it)| it.alive.then_some(node));
+            let mut reply = self.models_reply_of(roster, &alive.collect()).await;
             if !tenancy::sees_everything(&context.principal.identity) {
                 reply.rollout.iter_mut().for_each(|rollout| rollout.probes.clear());
             }
@@ -89,8 +105,8 @@ impl Gateway {
             // Only permanent nodes with an engine report what they store, so a client cannot wait
             // for the copies of any other.
             let (state, node) = (self.view().state, self.raft_status().node);
-            let is_unreported = state.is_ephemeral(node)
-                || state.has_transient_workers() && !state.registry().nodes.contains_key(&node);
+            let is_unreported =
+                state.has_transient_workers() && !state.registry().nodes.contains_key(&node);
             drop(state);
             if let Some(models) = self.parts.models.as_ref().filter(|_| is_unreported) {
                 models.replicate(manifest.blobs()).await.map_err(not_stored)?;
@@ -211,7 +227,9 @@ fn adoptable<'a>(state: &'a State, alive: &BTreeSet<NodeId>) -> Option<&'a Manif
         })
     };
     let configured = || live().filter_map(|(_, models)| models.own.as_ref());
-    let votes = |manifest: &&Manifest| configured().filter(|it| it.id() == manifest.id()).count();
+    let mut counts = BTreeMap::<_, usize>::new();
+    configured().for_each(|manifest| *counts.entry(manifest.id()).or_default() += 1);
+    let votes = |manifest: &&Manifest| counts[&manifest.id()];
     active.filter(is_available).or_else(|| configured().max_by_key(votes)).or(active)
 }
 

@@ -17,10 +17,17 @@ use tonic::{Code, Status};
 const SINCE_DEFAULT: &str = "30d";
 
 impl Gateway {
-    /// Returns the scaling signal from this node's state; needs no leader.
+    /// Returns the scaling signal from this node's state, which is stale without a leader.
     pub async fn read_scaling(&self, context: &RequestContext) -> Result<wire::Scaling, Status> {
-        let state = self.view().state;
-        self.measured(context, "GetScaling", beside(move || scaling::of(&state))).await
+        let (state, clock, raft) = (self.view().state, &self.parts.clock, self.raft_status());
+        // An older leader does not report how far it has applied.
+        let stale = match state.features() >= features::WORKER_CLIENTS {
+            true => !self.parts.leader.liveness.is_current(clock.now()),
+            false => !(raft.is_led() && raft.follows_closely()),
+        };
+        let now_ms = clock.wall_ms();
+        let signal = move || wire::Scaling { stale, ..scaling::at(&state, now_ms) };
+        self.measured(context, "GetScaling", beside(signal)).await
     }
 
     /// Lists the usage that the caller may see.

@@ -245,6 +245,7 @@ const RPCS: &[(&str, Permission)] = &[
     ("/atelier.client.v1.Backups/ListBackups", View),
     ("/atelier.client.v1.Fleet/GetScaling", View),
     ("/atelier.client.v1.Fleet/GetUsage", Any),
+    ("/atelier.client.v1.WorkerTokens/GetWorkerAccess", Admin),
     ("/atelier.client.v1.Jobs/SearchJobs", Generate),
     ("/atelier.client.v1.Jobs/ListKeptJobs", Generate),
     // Its handler requires `Admin` of a caller without a tenant, and for another tenant's jobs.

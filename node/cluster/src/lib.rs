@@ -13,6 +13,7 @@
 
 pub mod cluster_time;
 pub mod leader;
+mod legacy;
 pub mod liveness;
 pub mod models;
 pub mod peer_service;

@@ -18,6 +18,7 @@ use atelier_engine::port::{Engine, EngineInfo, EngineState, Vitals};
 use atelier_ports::members::{Change, Members, MembersError};
 use atelier_ports::view::View;
 use atelier_ports::{Clock, Log, ProposeError, RaftStatus};
+use atelier_proto::metadata;
 use atelier_proto::peer::v1::change_members_request::Change as WireChange;
 use atelier_proto::peer::v1::peer_server::{Peer, PeerServer};
 use atelier_proto::peer::v1::{
@@ -167,12 +168,13 @@ impl PeerService {
         if status.is_leader { Ok(()) } else { Err(not_leader(leader_of(&status))) }
     }
 
-    /// Describes every node of the state and of the membership.
-    fn peers(&self) -> Vec<PeerLiveness> {
+    /// Describes the members, and with `with_workers` every other node of the state.
+    fn peers(&self, with_workers: bool) -> Vec<PeerLiveness> {
         let status = self.parts.log.status().borrow().clone();
         let View { state, applied } = self.parts.log.view().borrow().clone();
         let (now, liveness) = (self.parts.clock.now(), self.parts.liveness.get());
-        let roster = state.nodes().map(|(node, _)| node);
+        let roster =
+            with_workers.then(|| state.nodes().map(|(node, _)| node)).into_iter().flatten();
         let nodes: BTreeSet<_> = roster.chain(status.addresses.keys().copied()).collect();
         let matched = |node| {
             let matched = status.matched.get(&node).copied().unwrap_or(LogIndex(0));
@@ -475,11 +477,12 @@ impl Peer for PeerService {
         &self,
         request: Request<LivenessRequest>,
     ) -> Result<Response<LivenessReply>, Status> {
+        let with_workers = !request.metadata().contains_key(metadata::WITHOUT_WORKERS);
         let LivenessRequest { cluster, without_peers } = request.into_inner();
         self.check_cluster(&cluster)?;
         self.check_leads()?;
         let read_index = self.parts.log.read_index().await.map_err(Status::unavailable)?;
-        let peers = if without_peers { Vec::new() } else { self.peers() };
+        let peers = if without_peers { Vec::new() } else { self.peers(with_workers) };
         Ok(Response::new(LivenessReply { peers, read_index: Some(read_index.0) }))
     }
 }

@@ -11,6 +11,7 @@ use crate::native::responses::admin::{Caller, Key, Keys, NewKey};
 use crate::native::responses::schema_of;
 use crate::routes::{Route, delete, get, post};
 use crate::schema::{Schema, choice, string};
+use atelier_api::WORKER_ROLE;
 use atelier_api::messages::Messages;
 use atelier_http_core::body::Body;
 use atelier_http_core::request_bodies;
@@ -59,7 +60,7 @@ pub(super) fn key_name() -> Schema {
 }
 
 pub(super) fn role() -> Schema {
-    choice(&["generate", "view", "operate", "admin"]).named("Role")
+    choice(&["generate", "view", "operate", "admin", WORKER_ROLE]).named("Role")
 }
 
 async fn who_am_i(State(http): State<HttpState>, call: HttpRequest) -> Response {
@@ -86,8 +87,14 @@ async fn create(State(http): State<HttpState>, request: Request) -> Answer {
         why,
     };
     fields.end()?;
-    let (key, secret) = http.gateway.generate_key(&context, request).await.map_err(as_conflict)?;
-    Ok(uncached(reply(StatusCode::CREATED, &NewKey::new(&key, secret))))
+    let created = if request.role == WORKER_ROLE {
+        let created = http.gateway.generate_worker_token(&context, request).await;
+        created.map(|(key, token)| NewKey::new(&key, token.key(), Some(token.encode())))
+    } else {
+        let created = http.gateway.generate_key(&context, request).await;
+        created.map(|(key, secret)| NewKey::new(&key, secret, None))
+    };
+    Ok(uncached(reply(StatusCode::CREATED, &created.map_err(as_conflict)?)))
 }
 
 async fn revoke(

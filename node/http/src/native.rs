@@ -252,9 +252,8 @@ async fn cluster(State(http): State<HttpState>, call: HttpRequest) -> Answer {
     Ok(ok(&Cluster::new(&status, &http.gateway.active_model(), takes)))
 }
 
-async fn capabilities(State(http): State<HttpState>, call: HttpRequest) -> Answer {
-    let models = http.gateway.read_models(&call.context()).await?;
-    Ok(ok(&takes(&http, models.features).await))
+async fn capabilities(State(http): State<HttpState>) -> Answer {
+    Ok(ok(&takes(&http, http.gateway.read_features().await).await))
 }
 
 async fn takes(http: &HttpState, feature_level: u32) -> Takes {

@@ -248,8 +248,17 @@ class AsyncClient:
         return parse(Usage, data, rows=[parse(UsageRow, it) for it in data["rows"]])
 
     async def scaling(self) -> Scaling:
-        """Returns how many slots the image queue needs. It needs the role `view`."""
-        return parse(Scaling, await self._read_recent("/scaling"))
+        """Returns how many slots the image queue needs. It needs the role `view`.
+
+        If a node's signal is stale, the other URLs are asked. If all are stale, it warns.
+        """
+        data = await self._read_recent("/scaling")
+        if data.get("stale"):
+            data = await self._runner.run(self._transport.read_current("/scaling")) or data
+        if data.get("stale"):
+            message = "every node that responds is cut off or behind; do not scale on this signal"
+            warn(AtelierWarning(message, "scaling_stale"))
+        return parse(Scaling, data)
 
     async def close(self) -> None:
         """Interrupts the calls in progress and closes the connections. Images stay readable."""

@@ -33,7 +33,7 @@ class Scaling:
 
     slots_needed: int
     ephemeral_slots_needed: int
-    """The part of `slots_needed` that the permanent workers do not provide."""
+    """What the permanent workers do not provide, plus the slots of unusable workers."""
     slots: int
     ephemeral_workers: int
     jobs_waiting: int
@@ -41,3 +41,9 @@ class Scaling:
     backlog_s: float | None = None
     """The estimated engine time of those jobs; `None` until a job has been measured."""
     drain_s: int
+    stale: bool = False
+    """Whether every node that responded is cut off or behind. Do not scale on such a signal."""
+    oldest_wait_s: int = 0
+    """How long the oldest job that could start has waited."""
+    unusable_workers: int = 0
+    """The ephemeral workers that are drained or out of rotation."""

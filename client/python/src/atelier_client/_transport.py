@@ -54,6 +54,25 @@ class Transport:
                 pause = attempts.failed(failure)
             await asyncio.sleep(pause)
 
+    async def read_current(self, path: str) -> Any:
+        """Asks every node once, and returns the first JSON that is not `stale`, or `None`."""
+
+        async def read(url: str) -> Any:
+            attempts = Attempts(Nodes([url], retry_timeout=0))
+            with suppress(AtelierError, httpx.RequestError):
+                return await _read(self.open(attempts, "GET", path, _JSON), _JSON)
+            return None
+
+        tasks = [asyncio.create_task(read(url)) for url in self.nodes.urls]
+        try:
+            for response in asyncio.as_completed(tasks):
+                if (data := await response) and not data.get("stale"):
+                    return data
+            return None
+        finally:
+            for task in tasks:
+                task.cancel()
+
     @asynccontextmanager
     async def open(
         self, attempts: Attempts, method: str, path: str, expect: str, **options: Any

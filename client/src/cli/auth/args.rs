@@ -4,7 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use atelier_client::{AnonymousAccess, KeyRole};
-use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
+use clap::builder::{
+    NonEmptyStringValueParser, PossibleValue, PossibleValuesParser, TypedValueParser,
+};
 use clap::{Subcommand, value_parser};
 
 use super::limits::{IMAGES_PER_DAY_MAX, JOBS_PER_MINUTE_MAX};
@@ -25,7 +27,7 @@ pub(crate) struct KeyArgs {
 pub(crate) enum KeyCommand {
     /// Create an API key and print it, once
     Create(CreateArgs),
-    /// List the API keys, without their secrets
+    /// List the API keys and worker keys, without their secrets
     List(StaleArgs),
     /// Limit the jobs and images of an API key, or remove a limit
     #[command(mut_group("LimitArgs", |group| group.required(true)))]
@@ -37,7 +39,7 @@ pub(crate) enum KeyCommand {
         #[command(flatten)]
         audit: AuditArgs,
     },
-    /// Revoke an API key, and end its requests in progress
+    /// Revoke a key, and end its requests in progress or its workers
     Revoke {
         /// Key name
         name: String,
@@ -50,11 +52,10 @@ pub(crate) enum KeyCommand {
 pub(crate) struct CreateArgs {
     /// A unique name of letters, digits and .-_@
     pub(crate) name: String,
-    /// What the key may do
+    /// What the key may do; for a worker, use `atelier worker token`
     #[arg(
         long,
-        value_parser = PossibleValuesParser::new(["generate", "view", "operate", "admin"])
-            .try_map(|role| role.parse::<KeyRole>())
+        value_parser = PossibleValuesParser::new(roles()).try_map(|role| role.parse::<KeyRole>())
     )]
     pub(crate) role: KeyRole,
     /// Tenant of the key's jobs [default: NAME for the role generate, otherwise none]
@@ -67,6 +68,12 @@ pub(crate) struct CreateArgs {
     pub(crate) limits: LimitArgs,
     #[command(flatten)]
     pub(crate) audit: AuditArgs,
+}
+
+/// The role `worker` is parsed only to point to the right command.
+fn roles() -> [PossibleValue; 5] {
+    let roles = ["generate", "view", "operate", "admin", "worker"];
+    roles.map(|role| PossibleValue::new(role).hide(role == "worker"))
 }
 
 #[derive(Clone, Copy, Debug, clap::Args)]

@@ -3,10 +3,16 @@
 use crate::cli::connection::context::{Context, PATIENCE_ASK};
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::{Body, Document};
-use crate::cli::output::text::dash;
+use crate::cli::output::text::{dash, note};
 
 pub(super) async fn run(context: &Context) -> Result<Exit, Failure> {
     let scaling = context.any_client(PATIENCE_ASK)?.scaling().await?;
+    if scaling.stale {
+        note(
+            "warning: the signal is stale, because every node that responds is cut off or behind; \
+             do not scale on it, and run `atelier doctor`",
+        );
+    }
     if context.output.is_json() {
         context.output.document(&Document::from(Body::Scaling(scaling.into())))?;
         return Ok(Exit::Ok);
@@ -16,10 +22,13 @@ pub(super) async fn run(context: &Context) -> Result<Exit, Failure> {
         ("ephemeral slots needed", scaling.ephemeral_slots_needed.to_string()),
         ("slots ready", scaling.slots.to_string()),
         ("ephemeral workers", scaling.ephemeral_workers.to_string()),
+        ("unusable workers", scaling.unusable_workers.to_string()),
         ("jobs waiting", scaling.jobs_waiting.to_string()),
         ("jobs running", scaling.jobs_running.to_string()),
+        ("oldest wait", format!("{} s", scaling.oldest_wait_s)),
         ("backlog", dash(scaling.backlog_s.map(|seconds| format!("{seconds:.1} s")))),
         ("drain time", format!("{} s", scaling.drain_s)),
+        ("stale", if scaling.stale { "yes" } else { "no" }.to_owned()),
     ];
     let rows = rows.map(|(name, value)| vec![name.to_owned(), value]);
     context.output.table(&["field", "value"], &rows)?;

@@ -9,6 +9,7 @@ use super::outcome::exit_of;
 use crate::cli::connection::context::Context;
 use crate::cli::connection::reader::Reader;
 use crate::cli::failure::{Exit, Failure, reason};
+use crate::cli::member::lookup::check_permanent;
 use crate::cli::output::json::cluster::SnapshotView;
 use crate::cli::output::json::member::MemberView;
 use crate::cli::output::json::{Body, Document};
@@ -30,6 +31,7 @@ pub(super) async fn run(
         return Err(Failure::new(Exit::NotFound, format!("there is no member {node}"))
             .hint("`atelier member list` lists the members"));
     }
+    chosen.iter().copied().try_for_each(check_permanent)?;
     if dry_run {
         note("dry run: nothing was changed");
         if context.output.is_json() {

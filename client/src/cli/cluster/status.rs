@@ -13,6 +13,7 @@ use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{dash, note, wrapped};
 use crate::cli::quorum::{Voters, to_wire, zone_warning};
 use crate::cli::region;
+use crate::cli::worker::summary;
 
 /// The columns in a pipe. A terminal gets the narrower `status_table`.
 const HEADER: [&str; 13] = [
@@ -46,7 +47,11 @@ pub(crate) async fn run(context: &Context, stale: bool) -> Result<Exit, Failure>
     } else {
         let silent: Vec<String> = view.peers.iter().filter_map(silence).collect();
         let rollout = rollout.map(|rollout| describe::rollout(&models, rollout));
-        print(context, &view, &silent, region_line.into_iter().chain(rollout))?;
+        let is_terminal = context.output.is_terminal();
+        let workers = is_terminal.then(|| summary::take(&mut view.peers, |peer| &peer.member));
+        let workers = workers.flatten().unwrap_or_default();
+        let details = workers.lines().map(str::to_owned).chain(region_line).chain(rollout);
+        print(context, &view, &silent, details)?;
     }
     Ok(exit)
 }

@@ -17,7 +17,7 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     let client = context.client(PATIENCE_CHANGE)?;
     let members = client.members().await?;
-    to.map_or(Ok(()), |node| lookup::find(&members, node).map(drop))?;
+    to.map_or(Ok(()), |node| lookup::find(&members, node).and_then(lookup::check_permanent))?;
     let before = members.iter().find(|member| member.leader).map(|member| member.node);
     if let (Some(leader), false) = (to.filter(|_| to == before), context.output.is_json()) {
         context.output.line(&format!("member {leader} is already the leader"))?;

@@ -62,8 +62,8 @@ pub(crate) struct Connection {
     /// one id or key per line
     #[arg(long, global = true, help_heading = HEADING, value_enum, default_value = "text")]
     pub(crate) format: Format,
-    /// Repeat every 2s (status, job list, job show, member list, model status, region status,
-    /// queue stats)
+    /// Repeat every 2s (status, job list, job show, member list, worker list, model status,
+    /// region status, queue stats)
     #[arg(short, long, global = true, help_heading = HEADING)]
     pub(crate) watch: bool,
     /// Disable colours, like NO_COLOR

@@ -58,7 +58,8 @@ fn row(arg: &Arg) -> String {
     let mut help = arg.get_help().unwrap_or_else(|| panic!("{arg} has no help")).to_string();
     if arg.get_action().takes_values() {
         let values = arg.get_possible_values();
-        let values: Vec<_> = values.iter().map(|value| value.get_name()).collect();
+        let values: Vec<_> =
+            values.iter().filter(|it| !it.is_hide_set()).map(|it| it.get_name()).collect();
         if !values.is_empty() {
             help += &format!(" [values: {}]", values.join(", "));
         }

@@ -11,8 +11,10 @@ use atelier_proto::client::v1::{
     fleet_client::FleetClient, inventory_client::InventoryClient, models_client::ModelsClient,
     regions_client::RegionsClient,
 };
+use atelier_proto::metadata::WITH_WORKER_KEYS;
 use futures_util::future::join_all;
 use tokio::time::Instant;
+use tonic::metadata::MetadataValue;
 use tonic::{Code, Response};
 
 use crate::cli::address::same;
@@ -80,7 +82,11 @@ async fn provided<T>(condition: bool, read: impl Future<Output = Result<T, Error
 async fn keys(client: &Client) -> Option<wire::ListKeysReply> {
     let caller = read!(client, AuthClient.who_am_i, wire::WhoAmIRequest {}).await.ok()?;
     let own = wire::ListKeysReply { keys: Vec::from_iter(caller.key), anonymous: caller.anonymous };
-    Some(read!(client, AuthClient.list_keys, wire::ListKeysRequest {}).await.unwrap_or(own))
+    let all = client.read_wire(wire::ListKeysRequest {}, |line, mut request| async move {
+        request.metadata_mut().insert(WITH_WORKER_KEYS, MetadataValue::from_static("yes"));
+        AuthClient::new(line).list_keys(request).await
+    });
+    Some(all.await.unwrap_or(own))
 }
 
 /// Returns the permanent members, or before any is known, the nodes that respond.

@@ -12,7 +12,7 @@ use crate::cli::connection::context::Context;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::member::MemberView;
 use crate::cli::output::json::{Body, Document};
-use crate::cli::output::text::note;
+use crate::cli::output::text::{ids, note};
 
 /// Between two looks at what a draining member still draws.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -67,14 +67,14 @@ pub(crate) fn who_draws(members: &[Member], drained: NodeId) -> String {
     let served = members.iter().find(|it| it.node == drained).and_then(Member::served_model);
     let others =
         members.iter().filter(|it| it.node != drained && it.served_model() == served && draws(it));
-    let others: Vec<_> = others.map(|member| member.node.to_string()).collect();
+    let others: Vec<_> = others.map(|member| member.node).collect();
     match others.len() {
         0 => format!(
             "no worker will remain: jobs will wait until you run `atelier member resume \
              {drained}`"
         ),
-        1 => format!("member {} continues to run jobs", others.join("")),
-        _ => format!("members {} continue to run jobs", others.join(", ")),
+        1 => format!("member {} continues to run jobs", others[0]),
+        _ => format!("members {} continue to run jobs", ids(&others)),
     }
 }
 

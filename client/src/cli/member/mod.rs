@@ -18,9 +18,10 @@ use crate::cli::output::json::member::{LossView, MemberView};
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{dash, note};
 use crate::cli::quorum::{Change, ChangeKind, Voters};
+use crate::cli::worker::summary;
 use args::{Consent, MemberCommand, Newcomer};
 use join::{WayIn, started, way_in};
-use lookup::find;
+use lookup::{check_permanent, find};
 use wait::PATIENCE_WAIT;
 
 const HEADER: [&str; 11] = [
@@ -75,7 +76,10 @@ pub(crate) async fn run(context: &Context, command: MemberCommand) -> Result<Exi
             check_permanent(find(node)?)?;
             (Change::promote(&members, find(node)?), consent)
         }
-        MemberCommand::Demote { node, consent } => (Change::demote(&members, find(node)?), consent),
+        MemberCommand::Demote { node, consent } => {
+            check_permanent(find(node)?)?;
+            (Change::demote(&members, find(node)?), consent)
+        }
         MemberCommand::Remove { node, force, consent } => {
             (Change::remove(&members, find(node)?), consent.with_force(force))
         }
@@ -89,8 +93,10 @@ async fn list(context: &Context, reader: &Reader) -> Result<Exit, Failure> {
     if context.output.is_json() {
         reader.document(context, Body::Members { members: views.collect() })?;
     } else {
-        let rows: Vec<_> = views.map(|view| view.cells()).collect();
-        context.output.table(&HEADER, &rows)?;
+        let mut views = Vec::from_iter(views);
+        let workers = context.output.is_terminal().then(|| summary::take(&mut views, |it| it));
+        context.output.table(&HEADER, &Vec::from_iter(views.iter().map(MemberView::cells)))?;
+        workers.flatten().iter().for_each(|line| note(line));
         reader.told();
     }
     Ok(Exit::Ok)
@@ -111,17 +117,6 @@ fn check_vacant(members: &[Member], address: &str) -> Result<(), Failure> {
         .hint(format!(
             "if it lost its data directory: atelier member replace {node} --by {address}"
         )))
-}
-
-/// Refuses to promote an ephemeral worker or to involve it in a replacement, in a dry run as well.
-fn check_permanent(member: &Member) -> Result<(), Failure> {
-    if !member.is_ephemeral() {
-        return Ok(());
-    }
-    let node = member.node;
-    let what = format!("member {node} is an ephemeral worker, which cannot vote or be replaced");
-    Err(Failure::new(Exit::Conflict, what)
-        .hint("for a permanent member, start a node without --ephemeral"))
 }
 
 /// Refuses whoever cannot take a member's place, in a dry run as well.

@@ -8,6 +8,8 @@ use crate::cli::output::text::{named, size};
 pub(crate) const DIGITS: usize = 12;
 /// Differing files that are named in a sentence; the others are counted.
 const FILES_NAMED_MAX: usize = 8;
+/// Nodes that get a sentence each; the others are counted.
+const NODES_DESCRIBED_MAX: usize = 16;
 
 /// A version's name, or the start of its id if it has none or was removed.
 pub(crate) fn name(models: &Models, id: &str) -> String {
@@ -40,7 +42,16 @@ pub(crate) fn excluded_nodes(models: &Models) -> Vec<String> {
         (loaded != target).then(|| format!("node {} gets no jobs: {why}", node.node))
     };
     let is_excluded = |it: &&NodeModel| it.alive && !it.eligible && !switched.contains(&it.node);
-    models.nodes.iter().filter(is_excluded).filter_map(sentence).collect()
+    first_few(models.nodes.iter().filter(is_excluded).filter_map(sentence).collect(), "get no jobs")
+}
+
+fn first_few(mut sentences: Vec<String>, others: &str) -> Vec<String> {
+    let more = sentences.len().saturating_sub(NODES_DESCRIBED_MAX);
+    if more > 1 {
+        sentences.truncate(NODES_DESCRIBED_MAX);
+        sentences.push(format!("{more} more nodes {others}"));
+    }
+    sentences
 }
 
 /// The paths in which a node's model differs from the active version.
@@ -59,7 +70,7 @@ pub(super) fn faults(models: &Models) -> Vec<String> {
         let version = name(models, &fault.version);
         Some(format!("node {} cannot store {version}: {}", node.node, fault.detail))
     };
-    models.nodes.iter().filter_map(sentence).collect()
+    first_few(models.nodes.iter().filter_map(sentence).collect(), "cannot store a version")
 }
 
 /// A node's transfer in progress.

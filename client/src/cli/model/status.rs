@@ -7,6 +7,7 @@ use crate::cli::connection::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::holders::{Holders, cell};
 use crate::cli::output::text::{dash, joined, size};
+use crate::cli::worker::summary::merged;
 
 pub(super) fn print_versions(
     context: &Context,
@@ -42,6 +43,7 @@ pub(super) fn print(context: &Context, models: &Models) -> Result<(), Failure> {
     let output = context.output;
     output.line(&active(models))?;
     let rows: Vec<_> = models.nodes.iter().map(|node| node_row(models, node)).collect();
+    let rows = if output.is_terminal() { merged(rows) } else { rows };
     output.table(&["node", "loaded", "state", "stored"], &rows)?;
     for line in [describe::excluded_nodes(models), describe::faults(models)].concat() {
         output.line(&line)?;

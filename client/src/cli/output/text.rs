@@ -73,7 +73,15 @@ pub(crate) fn joined(items: impl IntoIterator<Item = impl ToString>) -> Option<S
 /// Lists ids as `node 1` or `nodes 1, 2`.
 pub(crate) fn named(nodes: &[u64]) -> String {
     let noun = if nodes.len() == 1 { "node" } else { "nodes" };
-    format!("{noun} {}", joined(nodes).unwrap_or_default())
+    format!("{noun} {}", ids(nodes))
+}
+
+/// Lists ids. Of more than a cluster can have members, it lists the first few and counts the rest.
+pub(crate) fn ids(nodes: &[u64]) -> String {
+    match nodes.len() {
+        0..=64 => joined(nodes).unwrap_or_default(),
+        count => format!("{} and {} more", ids(&nodes[..8]), count - 8),
+    }
 }
 
 /// A number of bytes in its largest decimal unit.
@@ -184,6 +192,12 @@ mod tests {
         let table = aligned(&["name"], &[vec![name.clone()], vec![ordinary.to_owned()]]);
         assert!(table.contains("a b c d e f") && table.contains(ordinary), "{table:?}");
         assert_eq!(plain_lines(&format!("{name}\n")), "a b c d e f\n");
+    }
+
+    #[test]
+    fn the_ids_of_a_fleet_are_counted() {
+        assert_eq!(named(&[1, 2]), "nodes 1, 2");
+        assert_eq!(named(&Vec::from_iter(1..=1_000)), "nodes 1, 2, 3, 4, 5, 6, 7, 8 and 992 more");
     }
 
     #[test]

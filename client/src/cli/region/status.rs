@@ -5,11 +5,13 @@ use atelier_client::{Region, RegionsStatus, Worker};
 use super::describe;
 use crate::cli::connection::context::Context;
 use crate::cli::failure::Failure;
-use crate::cli::output::text::{dash, joined, note};
+use crate::cli::output::text::{dash, ids, joined, note};
+use crate::cli::worker::summary::{ROWS_MAX, merged};
 
 const REGION_HEADER: [&str; 8] =
     ["region", "role", "healthy", "nodes", "voters", "ready slots", "leases", "models"];
 const WORKER_HEADER: [&str; 4] = ["node", "region", "ns/pixel", "health"];
+const SPEED_COLUMN: usize = 2;
 
 pub(super) fn print(context: &Context, status: &RegionsStatus) -> Result<(), Failure> {
     let output = context.output;
@@ -18,7 +20,13 @@ pub(super) fn print(context: &Context, status: &RegionsStatus) -> Result<(), Fai
         output.table(&REGION_HEADER, &rows)?;
         output.line("")?;
     }
-    output.table(&WORKER_HEADER, &status.workers.iter().map(worker_row).collect::<Vec<_>>())?;
+    let mut rows = Vec::from_iter(status.workers.iter().map(worker_row));
+    if output.is_terminal() && rows.len() > ROWS_MAX {
+        // No two workers have the same speed.
+        rows.iter_mut().for_each(|row| "-".clone_into(&mut row[SPEED_COLUMN]));
+        rows = merged(rows);
+    }
+    output.table(&WORKER_HEADER, &rows)?;
     note(&describe::summary(status).unwrap_or_else(|| describe::active(status)));
     if status.regions.is_empty() {
         note("no member has a region; set one with `atelier member label ID region=NAME`");
@@ -54,7 +62,7 @@ fn region_row(status: &RegionsStatus, region: &Region) -> Vec<String> {
         region.name.clone(),
         role.to_owned(),
         healthy.to_owned(),
-        dash(joined(&region.nodes)),
+        dash((!region.nodes.is_empty()).then(|| ids(&region.nodes))),
         region.voters.to_string(),
         region.ready_slots.to_string(),
         region.leases.to_string(),

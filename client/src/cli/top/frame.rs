@@ -8,6 +8,7 @@ use super::sample::Snapshot;
 use crate::cli::cluster::status;
 use crate::cli::output::json::member::{MemberView, StatusView};
 use crate::cli::output::text::{ago, aligned, dash, plain, short};
+use crate::cli::worker::summary;
 
 /// Tenants that are shown; who else waits is counted.
 const TENANTS_MAX: usize = 8;
@@ -110,7 +111,10 @@ fn members(snapshot: &Snapshot<'_>) -> String {
         survey.members.iter().partition(|member| member.is_ephemeral());
     let more = match ephemeral.len().saturating_sub(EPHEMERAL_MAX) {
         0 => String::new(),
-        more => format!("\nand {more} more ephemeral workers"),
+        more => {
+            let all = Vec::from_iter(ephemeral.iter().copied().map(MemberView::from));
+            format!("\nand {more} more; {}", summary::line(&all))
+        }
     };
     let shown = permanent.into_iter().chain(ephemeral.into_iter().take(EPHEMERAL_MAX));
     let rows: Vec<_> = shown.map(row).collect();

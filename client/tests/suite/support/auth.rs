@@ -3,6 +3,7 @@
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::auth_server::Auth;
 use atelier_proto::credentials::{Fingerprint, NODE_CREDENTIAL, node_credential};
+use atelier_proto::metadata::WITH_WORKER_KEYS;
 use tonic::service::Interceptor;
 use tonic::{Request, Response, Status};
 
@@ -74,11 +75,13 @@ impl Auth for Service {
 
     async fn list_keys(
         &self,
-        _: Request<wire::ListKeysRequest>,
+        request: Request<wire::ListKeysRequest>,
     ) -> Result<Response<wire::ListKeysReply>, Status> {
         self.enter("list_keys", "").await?;
         self.access(|access| {
-            let keys = access.keys.iter().map(|(_, key)| key.clone()).collect();
+            let lists_all = request.metadata().contains_key(WITH_WORKER_KEYS);
+            let keys = access.keys.iter().map(|(_, key)| key.clone());
+            let keys = keys.filter(|key| lists_all || key.role != "worker").collect();
             Ok(wire::ListKeysReply { keys, anonymous: access.anonymous.clone() })
         })
     }

@@ -67,9 +67,10 @@ pub(crate) fn confine_status(state: &State, tenant: &str, status: &mut wire::Sta
     confine_members(state, tenant, &mut status.members);
 }
 
-/// Counts only a tenant's leases on each member.
+/// Counts only a tenant's leases on each member, and leaves out the workers' keys and faults.
 pub(crate) fn confine_members(state: &State, tenant: &str, members: &mut [wire::Member]) {
     for member in members {
+        member.worker = None;
         let jobs = state.leases_of(NodeId(member.node));
         let jobs = jobs.filter_map(|(job, _)| state.job(job));
         member.leases = jobs.filter(|job| *job.submit.tenant == *tenant).count() as u32;

@@ -1,9 +1,10 @@
 //! The gRPC services `atelier.client.v1.Auth` and `atelier.peer.v1.Credentials`.
 
-use crate::{CATCH_UP_MAX, Gateway};
+use crate::{CATCH_UP_MAX, Gateway, WORKER_ROLE};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::auth_server::Auth;
 use atelier_proto::credentials::NODE_CREDENTIAL;
+use atelier_proto::metadata::WITH_WORKER_KEYS;
 use atelier_proto::peer::v1::credentials_server::Credentials;
 use atelier_proto::peer::v1::{InspectReply, InspectRequest};
 use tonic::{Request, Response, Status};
@@ -21,7 +22,11 @@ impl Auth for Gateway {
         &self,
         request: Request<wire::ListKeysRequest>,
     ) -> Result<Response<wire::ListKeysReply>, Status> {
-        self.read_keys(&self.context_of(&request)).await.map(Response::new)
+        let mut reply = self.read_keys(&self.context_of(&request)).await?;
+        if !request.metadata().contains_key(WITH_WORKER_KEYS) {
+            reply.keys.retain(|key| key.role != WORKER_ROLE);
+        }
+        Ok(Response::new(reply))
     }
 
     async fn create_key(

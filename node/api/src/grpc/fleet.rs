@@ -1,8 +1,9 @@
-//! The gRPC service `atelier.client.v1.Fleet`: translates each request to an operation.
+//! The gRPC services `Fleet` and `WorkerTokens`: translates each request to an operation.
 
 use crate::Gateway;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::fleet_server::Fleet;
+use atelier_proto::client::v1::worker_tokens_server::WorkerTokens;
 use tonic::{Request, Response, Status};
 
 #[tonic::async_trait]
@@ -20,5 +21,15 @@ impl Fleet for Gateway {
     ) -> Result<Response<wire::GetUsageReply>, Status> {
         let listed = self.read_usage(&self.context_of(&request), request.into_inner()).await?;
         Ok(self.respond(listed))
+    }
+}
+
+#[tonic::async_trait]
+impl WorkerTokens for Gateway {
+    async fn get_worker_access(
+        &self,
+        request: Request<wire::GetWorkerAccessRequest>,
+    ) -> Result<Response<wire::WorkerAccess>, Status> {
+        self.read_worker_access(&self.context_of(&request)).await.map(Response::new)
     }
 }

@@ -1,5 +1,6 @@
 //! The gRPC services `Models` and `ControlNets`: translates each request to an operation.
 
+use super::roster_of;
 use crate::Gateway;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::control_nets_server::ControlNets;
@@ -12,7 +13,9 @@ impl Models for Gateway {
         &self,
         request: Request<wire::GetModelsRequest>,
     ) -> Result<Response<wire::ModelsReply>, Status> {
-        self.read_models(&self.context_of(&request)).await.map(Response::new)
+        self.read_models_of(&self.context_of(&request), roster_of(&request))
+            .await
+            .map(Response::new)
     }
 
     async fn adopt_model(

@@ -30,6 +30,7 @@ impl Gateway {
             let deadline = context.deadline;
             let node = convert::node(request.node)?;
             self.confirm_caller(deadline).await?;
+            self.check_permanent(node)?;
             let is_accepted = request.accept_two_voters || request.force;
             self.check_pair(is_accepted, deadline, |voters| voters.remove(&node)).await?;
             let is_repeat = !self.raft_status().voters.contains(&node);
@@ -59,6 +60,8 @@ impl Gateway {
             let deadline = context.deadline;
             let leaves = convert::node(request.node)?;
             self.confirm_caller(deadline).await?;
+            self.check_permanent(leaves)?;
+            self.check_permanent(NodeId(request.comes))?;
             let comes = match request.comes {
                 0 => self.newcomer(leaves, &request.address, author.clone(), deadline).await?,
                 comes => convert::node(comes)?,
@@ -150,7 +153,8 @@ impl Gateway {
             let deadline = context.deadline;
             let node = convert::node(request.node)?;
             let status = self.raft_status();
-            if !status.voters.contains(&node) && !status.learners.contains(&node) {
+            let is_member = status.voters.contains(&node) || status.learners.contains(&node);
+            if !is_member && !self.view().state.is_ephemeral(node) {
                 return Err(errors::member_not_found(node).status(Code::NotFound));
             }
             convert::labels(&request.labels_set)?;
@@ -181,6 +185,7 @@ impl Gateway {
         self.measured(context, "TransferLeader", async {
             let deadline = context.deadline;
             self.confirm_caller(deadline).await?;
+            self.check_permanent(NodeId(to))?;
             let before = self.raft_status().leader;
             let to = (to != 0).then_some(NodeId(to));
             if to.is_none() || to != before {

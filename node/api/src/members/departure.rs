@@ -147,7 +147,6 @@ impl Gateway {
         let state = self.view().state;
         let generates = |it: &Node| it.is_open() && it.slots > 0 && it.serves.is_none();
         state.features() >= features::SETTINGS
-            && !state.is_ephemeral(node)
             && state.node(node).is_some_and(generates)
             && self.parts.artifacts.keeps_single_copies()
     }
@@ -189,10 +188,9 @@ impl Gateway {
     }
 }
 
-/// Whether a member is permanent and has ever started. A witness may have data from before it
-/// became one.
+/// Whether a member has ever started. A witness may have data from before it became one.
 fn may_store(state: &State, node: NodeId) -> bool {
-    !state.is_ephemeral(node) && state.node(node).is_none_or(Node::is_registered)
+    state.node(node).is_none_or(Node::is_registered)
 }
 
 /// A drained member may be the next to leave. If all are drained, that is maintenance, which keeps

@@ -3,6 +3,7 @@
 //! Owns the way to the leader: here when this peer leads, else one call over the network. It
 //! retries over elections until a deadline; every call it makes may be repeated without harm.
 
+use super::Roster;
 use crate::convert::MemberLiveness;
 use crate::error::{not_changed, unavailable};
 use crate::messages::errors;
@@ -10,7 +11,9 @@ use atelier_cluster::liveness::LivenessTable;
 use atelier_cluster::peer_service::vitals_from_wire;
 use atelier_net::channel_pool::Lines;
 use atelier_ports::members::{Change, Members};
+use atelier_ports::view::View;
 use atelier_ports::{Clock, Line, Log, Purpose};
+use atelier_proto::metadata::WITHOUT_WORKERS;
 use atelier_proto::peer::v1 as wire;
 use atelier_proto::peer::v1::peer_client::PeerClient;
 use atelier_state::mutants::{self, Mutant};
@@ -21,6 +24,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
 
 /// Between two attempts to reach a leader.
@@ -66,10 +70,10 @@ impl Leader {
         if mutants::is(Mutant::FollowerReadWithoutIndex) {
             return Ok(LogIndex(0));
         }
-        Ok(self.word(within, true).await?.read_index)
+        Ok(self.word(within, None).await?.read_index)
     }
 
-    /// The leader's opinion of every member.
+    /// The leader's opinion of every member and ephemeral worker.
     ///
     /// # Errors
     /// UNAVAILABLE when no leader answers in time.
@@ -77,14 +81,22 @@ impl Leader {
         &self,
         within: Duration,
     ) -> Result<BTreeMap<NodeId, MemberLiveness>, Status> {
-        Ok(self.word(within, false).await?.opinions)
+        self.opinions_of(Roster::All, within).await
     }
 
-    /// `without_peers` leaves the opinions out, whose cost grows with the fleet.
-    async fn word(&self, within: Duration, without_peers: bool) -> Result<LeaderReport, Status> {
+    pub(crate) async fn opinions_of(
+        &self,
+        roster: Roster,
+        within: Duration,
+    ) -> Result<BTreeMap<NodeId, MemberLiveness>, Status> {
+        Ok(self.word(within, Some(roster)).await?.opinions)
+    }
+
+    /// Without a roster it has only the read index.
+    async fn word(&self, within: Duration, roster: Option<Roster>) -> Result<LeaderReport, Status> {
         let ask = |leader| match leader {
-            None => self.own_word(without_peers).boxed(),
-            Some(peer) => self.word_of(peer, without_peers).boxed(),
+            None => self.own_word(roster).boxed(),
+            Some(peer) => self.word_of(peer, roster).boxed(),
         };
         self.retried(within, ask).await
     }
@@ -92,23 +104,20 @@ impl Leader {
     async fn word_of(
         &self,
         mut peer: PeerClient<Line>,
-        without_peers: bool,
+        roster: Option<Roster>,
     ) -> Result<LeaderReport, Status> {
-        let request = wire::LivenessRequest { cluster: self.cluster.clone(), without_peers };
-        let reply =
-            peer.liveness(bounded(request)).await.map_err(|status| match status.code() {
-                // A read may be repeated whatever came of it, but for another cluster's refusal.
-                Code::PermissionDenied => status,
-                _ => unavailable(errors::leader_unavailable(status.message()), None),
-            })?;
-        let opinion = |peer: wire::PeerLiveness| {
-            let wire::PeerLiveness { alive, matched_index: matched, features, .. } = peer;
-            let vitals = vitals_from_wire(peer.vitals);
-            let opinion = MemberLiveness { alive, matched, features, vitals };
-            (NodeId(peer.node), opinion)
-        };
+        let (cluster, without_peers) = (self.cluster.clone(), roster.is_none());
+        let mut request = bounded(wire::LivenessRequest { cluster, without_peers });
+        if roster == Some(Roster::Permanent) {
+            request.metadata_mut().insert(WITHOUT_WORKERS, MetadataValue::from_static("yes"));
+        }
+        let reply = peer.liveness(request).await.map_err(|status| match status.code() {
+            // A read may be repeated whatever came of it, but for another cluster's refusal.
+            Code::PermissionDenied => status,
+            _ => unavailable(errors::leader_unavailable(status.message()), None),
+        })?;
         let reply = reply.into_inner();
-        let opinions: BTreeMap<_, _> = reply.peers.into_iter().map(opinion).collect();
+        let opinions: BTreeMap<_, _> = reply.peers.into_iter().map(opinion_of).collect();
         // An older version's leader tells its own place among the others', and that is all that was acknowledged.
         let furthest = || opinions.values().map(|opinion| opinion.matched).max().unwrap_or(0);
         Ok(LeaderReport {
@@ -118,19 +127,22 @@ impl Leader {
     }
 
     /// What this peer knows as the leader.
-    async fn own_word(&self, without_peers: bool) -> Result<LeaderReport, Status> {
+    async fn own_word(&self, roster: Option<Roster>) -> Result<LeaderReport, Status> {
         let read_index = self
             .log
             .read_index()
             .await
             .map_err(|reason| unavailable(errors::leadership_unconfirmed(reason), None))?;
-        if without_peers {
+        let Some(roster) = roster else {
             return Ok(LeaderReport { read_index, opinions: BTreeMap::new() });
-        }
+        };
         let status = self.log.status().borrow().clone();
         let (now, liveness) = (self.clock.now(), self.liveness.get());
-        let applied = self.log.view().borrow().applied;
+        let View { state, applied } = self.log.view().borrow().clone();
         let opinion = |node: &NodeId| {
+            if state.admission(*node).is_some() {
+                return opinion_of(liveness.worker(now, *node));
+            }
             let own = *node == status.node;
             let matched = status.matched.get(node).map_or(0, |index| index.0);
             let matched = if own { status.last_log.max(applied).0 } else { matched };
@@ -140,10 +152,10 @@ impl Leader {
                 false => liveness.features(now, *node).unwrap_or(0),
             };
             let vitals = liveness.vitals(now, *node);
-            (*node, MemberLiveness { alive, matched, features, vitals })
+            (*node, MemberLiveness { alive, matched, features, vitals, ..Default::default() })
         };
-        let all = status.voters.union(&status.learners);
-        Ok(LeaderReport { read_index, opinions: all.map(opinion).collect() })
+        let opinions = roster.ids(&status, &state).iter().map(opinion).collect();
+        Ok(LeaderReport { read_index, opinions })
     }
 
     /// Changes the membership; a forced change is made though too few voters answer to agree upon it.
@@ -267,6 +279,13 @@ impl Leader {
         let peer = self.lines.peer(address, Purpose::Control).ok()?;
         Some(Some(peer))
     }
+}
+
+fn opinion_of(peer: wire::PeerLiveness) -> (NodeId, MemberLiveness) {
+    let wire::PeerLiveness { node, alive, matched_index, features, vitals, worker, attached_to } =
+        peer;
+    let (matched, vitals) = (matched_index, vitals_from_wire(vitals));
+    (NodeId(node), MemberLiveness { alive, matched, features, vitals, worker, attached_to })
 }
 
 fn bounded<T>(message: T) -> Request<T> {

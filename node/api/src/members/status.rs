@@ -1,5 +1,6 @@
 //! Reports this node's view of the cluster.
 
+use super::Roster;
 use crate::RequestContext;
 use crate::auth::own_figures::confine_status;
 use crate::{Gateway, beside, convert};
@@ -13,10 +14,18 @@ const DIGEST_BYTES_MAX: u64 = 4 * 1024 * 1024;
 impl Gateway {
     /// Reads this node's view of the cluster; needs no leader.
     pub async fn read_status(&self, context: &RequestContext) -> Result<wire::StatusReply, Status> {
+        self.read_status_of(context, Roster::All).await
+    }
+
+    pub(crate) async fn read_status_of(
+        &self,
+        context: &RequestContext,
+        roster: Roster,
+    ) -> Result<wire::StatusReply, Status> {
         self.measured(context, "Status", async {
-            let opinions = self.opinions().await;
+            let opinions = self.opinions_of(roster).await;
             let (view, raft) = (self.view(), self.raft_status());
-            let members = convert::members(&raft, &view.state, &opinions);
+            let members = convert::members_of(roster, &raft, &view.state, &opinions);
             let tenant = context.principal.identity.confined_to();
             // Its presence would show the size of the state.
             let digest =

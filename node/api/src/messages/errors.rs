@@ -389,7 +389,12 @@ crate::message_catalog! {
         "name \"{name}\": expected 1 to {max} letters, digits or .-_@, beginning with a letter or \
          a digit";
     pub(crate) key_role_unknown(role) =
-        "role \"{role}\": expected generate, view, operate or admin";
+        "role \"{role}\": expected generate, view, operate, admin or worker";
+    pub(crate) worker_keys_need_level(needed, level) =
+        "worker tokens need a cluster of feature level {needed}, and this one is at {level}";
+    pub(crate) worker_key_has_tenant() =
+        "a worker key has no tenant, because its workers run the jobs of all tenants; omit the \
+         tenant";
     pub(crate) key_fingerprint_invalid() =
         "fingerprint: expected ID:HASH, of 16 and 64 hexadecimal digits; never send the key itself";
     pub(crate) key_expiry_too_late(value, max) =
@@ -426,6 +431,9 @@ crate::message_catalog! {
 
     // Members and maintenance.
     pub(crate) member_not_found(node) = "no member {node}; `atelier member list` shows the members";
+    pub(crate) member_is_worker(node) =
+        "node {node} is an ephemeral worker, which takes no part in Raft; it can only be drained, \
+         labelled or removed";
     pub(crate) node_not_registered() = "no such node is registered";
     pub(crate) node_restarted(incarnation) =
         "the node has restarted, and its incarnation is now {incarnation}";

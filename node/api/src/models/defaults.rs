@@ -6,7 +6,7 @@ use atelier_engine::port::{EngineInfo, EngineState};
 use atelier_ports::Purpose;
 use atelier_proto::peer::v1::{Drawer, GreetRequest};
 use atelier_state::fleet::ModelDefaults;
-use atelier_state::{Node, features};
+use atelier_state::{Node, State, features};
 use futures_util::future::select_ok;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -45,7 +45,7 @@ impl Gateway {
             return drawer_to_wire(&info);
         }
         let state = self.view().state;
-        if let Some(stored) = state.active_defaults().filter(|_| !state.allows_mixed_versions()) {
+        if let Some(stored) = self.stored_defaults(&state) {
             let ModelDefaults { width, height, steps, guided, .. } = stored;
             return Drawer { width, height, steps, guided, loras: Vec::new() };
         }
@@ -70,7 +70,20 @@ impl Gateway {
     /// Returns the active version's label, or without one the model of the node that started last.
     /// Empty until a node has loaded a model.
     pub fn newest_model(&self) -> String {
-        self.newest().1
+        let active =
+            self.view().state.registry().active_version().map(|it| it.manifest.label().to_string());
+        active.unwrap_or_else(|| self.newest().1)
+    }
+
+    /// With mixed versions, the defaults count only while a node has that model loaded. A member is
+    /// asked then, which an ephemeral worker cannot be.
+    fn stored_defaults(&self, state: &State) -> Option<ModelDefaults> {
+        if !state.allows_mixed_versions() {
+            return state.active_defaults();
+        }
+        let (model, mut nodes) = (self.newest_model(), state.nodes_of(None));
+        let is_loaded = nodes.any(|(id, node)| *node.model == *model && state.is_ephemeral(id));
+        state.fleet().defaults.get(&model).copied().filter(|_| is_loaded)
     }
 
     /// Whether the model uses guidance, according to this node's engine or else its label. Asks no

@@ -1,6 +1,7 @@
 //! Converts the registry to the client protocol.
 
 use crate::Gateway;
+use crate::members::Roster;
 use atelier_cluster::status::mismatch::loaded_own;
 use atelier_engine::text_to_image::blob_to_wire;
 use atelier_proto::client::v1 as wire;
@@ -13,13 +14,24 @@ use futures_util::future::join_all;
 use std::collections::BTreeSet;
 
 impl Gateway {
-    /// Describes the local view's registry, with the progress of the nodes that lack a version.
+    /// Describes the local view's registry, with the progress of the members that lack a version.
     pub(super) async fn models_reply(&self, alive: &BTreeSet<NodeId>) -> wire::ModelsReply {
-        let mut reply = models(&self.view().state, alive);
+        self.models_reply_of(Roster::All, alive).await
+    }
+
+    pub(super) async fn models_reply_of(
+        &self,
+        roster: Roster,
+        alive: &BTreeSet<NodeId>,
+    ) -> wire::ModelsReply {
+        let state = self.view().state;
+        let mut reply = models_of(roster, &state, alive);
         if let Some(models) = &self.parts.models {
             let versions = &reply.versions;
             let lacks_version = |node: &&mut wire::NodeModel| {
-                node.alive && versions.iter().any(|version| !node.stored.contains(&version.id))
+                node.alive
+                    && !state.is_ephemeral(NodeId(node.node))
+                    && versions.iter().any(|version| !node.stored.contains(&version.id))
             };
             let mut asked = Vec::new();
             for node in reply.nodes.iter_mut().filter(lacks_version) {
@@ -35,9 +47,15 @@ impl Gateway {
 }
 
 pub(crate) fn models(state: &State, alive: &BTreeSet<NodeId>) -> wire::ModelsReply {
+    models_of(Roster::All, state, alive)
+}
+
+fn models_of(roster: Roster, state: &State, alive: &BTreeSet<NodeId>) -> wire::ModelsReply {
     let registry = state.registry();
     let id = |id: Option<VersionId>| id.map(|id| id.to_string()).unwrap_or_default();
-    let nodes = registry.nodes.iter().map(|(id, it)| node(state, *id, it, alive.contains(id)));
+    let nodes = registry.nodes.iter();
+    let nodes = nodes.filter(|(id, _)| roster == Roster::All || !state.is_ephemeral(**id));
+    let nodes = nodes.map(|(id, it)| node(state, *id, it, alive.contains(id)));
     wire::ModelsReply {
         active: id(registry.active),
         pinned: registry.pinned,

@@ -1,5 +1,6 @@
 //! Builds the response that describes the regions and the workers.
 
+use crate::members::Roster;
 use atelier_cluster::leader::failover::region_fault;
 use atelier_cluster::status::standby;
 use atelier_ports::RaftStatus;
@@ -11,7 +12,8 @@ use wire::region_switch::Cause;
 
 pub(crate) fn of(state: &State, raft: &RaftStatus, alive: &BTreeSet<NodeId>) -> wire::RegionsReply {
     let regions = state.regions();
-    let members = || raft.voters.union(&raft.learners).copied();
+    let ids = Roster::All.ids(raft, state);
+    let members = || ids.iter().copied();
     // The primary is listed even if its last member has left.
     let preferred = [regions.primary.as_str(), regions.active.as_str()];
     let mut by_name: BTreeMap<&str, Vec<NodeId>> =

@@ -13,7 +13,7 @@ use wire::rollout::Phase;
 
 const NODE: NodeId = NodeId(1);
 
-fn manifest(weights: u8) -> Manifest {
+pub(super) fn manifest(weights: u8) -> Manifest {
     let file = |path: &str, byte| (path.to_owned(), Blob { digest: Digest([byte; 32]), bytes: 9 });
     Manifest::new("z-image-turbo", [file("config.json", 0), file("vae/weights", weights)])
         .expect("valid")

@@ -122,7 +122,11 @@ async fn a_confined_caller_counts_only_its_own_jobs() {
     let (gateway, operator) = (&world.gateway, keyed(Role::Operate, ""));
     for (context, expected) in [(&bob, (2, 0, 0, 1)), (&operator, (5, 1, 1, 3))] {
         let status = gateway.read_status(context).await.expect("read");
-        let members = gateway.list_members(context).await.expect("listed").members;
+        let members = gateway
+            .list_members(context, crate::members::Roster::All)
+            .await
+            .expect("listed")
+            .members;
         assert_eq!(members[0].leases, status.members[0].leases);
         let position = gateway.read_job(context, &jobs[2]).await.expect("visible").position;
         assert_eq!((status.queued, status.leased, members[0].leases, position), expected);

@@ -9,6 +9,8 @@
 //! The estimate may be wrong or missing, and a worker may never get ready. So for each `drain_s` that
 //! the oldest job has waited, the signal asks for one more slot than is ready.
 
+#[doc(hidden)]
+pub use crate::legacy::scaling_of as of;
 use atelier_engine::port::ImageDefaults;
 use atelier_engine::text_to_image::pixel_steps;
 use atelier_proto::client::v1 as wire;
@@ -19,11 +21,6 @@ const SAMPLE_JOBS_MAX: usize = 2_000;
 /// The unusable workers that are replaced however little work there is. Beyond them, no more slots
 /// are replaced than are needed, so that a fault on every new machine cannot rent without end.
 const REPLACED_WORKERS_MIN: u64 = 3;
-
-/// Returns the scaling signal without regard to the age of the queue.
-pub fn of(state: &State) -> wire::Scaling {
-    at(state, 0)
-}
 
 /// Returns the scaling signal at a wall clock time. Only the caller knows whether it is stale.
 pub fn at(state: &State, now_ms: u64) -> wire::Scaling {
@@ -138,65 +135,4 @@ fn backlog_s(state: &State) -> Option<f64> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use atelier_engine::text_to_image::TEXT_TO_IMAGE_KIND;
-    use atelier_state::usage::Consumption;
-    use atelier_state::{
-        ArtifactRef, Assign, Command, Complete, Digest, JobId, LogIndex, NodeId, RaiseFeatures,
-        RegisterNode, Reply, SetSettings, SettingChange, SettingValue, Submit, features,
-    };
-    use prost::Message;
-
-    fn apply(state: &mut State, command: Command) -> Reply {
-        let reply = state.apply(LogIndex(state.applied().0 + 1), &command);
-        assert!(!matches!(reply, Reply::Refused(_)), "{reply:?}");
-        reply
-    }
-
-    fn submit(state: &mut State, jobs: std::ops::Range<u128>, steps: u32) {
-        let job = wire::TextToImage { width: 100, height: 100, steps, ..Default::default() };
-        for id in jobs.map(JobId) {
-            apply(
-                state,
-                Command::Submit(Submit::new(id, TEXT_TO_IMAGE_KIND, job.encode_to_vec().into())),
-            );
-        }
-    }
-
-    #[test]
-    fn the_signal_follows_the_measured_backlog() {
-        let (mut state, node) = (State::new(), NodeId(1));
-        let needed = |state: &State| (of(state).slots_needed, of(state).ephemeral_slots_needed);
-        apply(&mut state, Command::RaiseFeatures(RaiseFeatures { level: features::FLEET }));
-        assert_eq!(needed(&state), (0, 0));
-        submit(&mut state, 1..101, 10);
-        assert_eq!((needed(&state), of(&state).backlog_s), ((1, 1), None), "nothing is measured");
-
-        let (address, class, model) = ("http://a:1".to_owned(), String::new(), String::new());
-        let (incarnation, slots, witness, serves) = (1, 2, false, None);
-        let register =
-            RegisterNode { node, address, incarnation, slots, class, model, witness, serves };
-        apply(&mut state, Command::RegisterNode(register));
-        let assign = Command::Assign(Assign { job: JobId(1), node, incarnation });
-        let Reply::Assigned { token } = apply(&mut state, assign) else { unreachable!() };
-        let (digest, media_type, holders) = (Digest([1; 32]), "image/png".to_owned(), vec![node]);
-        let (artifacts, warnings) =
-            (vec![ArtifactRef { digest, bytes: 1, media_type, holders }], Vec::new());
-        let complete = Complete { job: JobId(1), token, artifacts, warnings, finished_ms: 1 };
-        let twelve_seconds = Consumption::new(100_000, 12_000_000, 0);
-        apply(&mut state, Command::Metered(twelve_seconds, Box::new(Command::Complete(complete))));
-        assert_eq!((needed(&state), of(&state).backlog_s), ((10, 8), Some(99.0 * 12.0)));
-
-        submit(&mut state, 101..102, 10_000);
-        assert_eq!(needed(&state), (100, 98), "no job runs on two slots");
-        let pause =
-            SettingChange { key: "queue.paused".into(), value: Some(SettingValue::Flag(true)) };
-        let (changes, author) = (vec![pause], Default::default());
-        apply(
-            &mut state,
-            Command::SetSettings(SetSettings { expected_version: 0, changes, author }),
-        );
-        assert_eq!(needed(&state), (0, 0));
-    }
-}
+mod tests;

@@ -32,6 +32,7 @@ async fn a_bad_request_creates_no_key() {
         json!({ "role": "view" }),
         json!({ "name": "a b", "role": "view" }),
         json!({ "name": "app", "role": "root" }),
+        json!({ "name": "app", "role": "worker", "tenant": "shop" }),
         json!({ "name": "app", "role": "view", "expires": 60 }),
         json!({ "name": "app", "role": "view", "expires_in_s": u64::MAX }),
         json!({ "name": "app", "role": "view", "tenant": "t".repeat(1_000) }),
@@ -43,4 +44,23 @@ async fn a_bad_request_creates_no_key() {
     for expected in [StatusCode::CREATED, StatusCode::CONFLICT] {
         assert_eq!(door.post("/api/v1/keys", &body).await.status, expected);
     }
+}
+
+#[tokio::test]
+async fn a_worker_key_comes_with_its_token_and_is_no_api_key() {
+    let door = door().risen();
+    let created = door.post("/api/v1/keys", &json!({ "name": "rented", "role": "worker" })).await;
+    assert_eq!(created.status, StatusCode::CREATED);
+    let created = created.json();
+    let token = created["token"].as_str().expect("a token");
+    let token: atelier_proto::worker_token::WorkerToken = token.parse().expect("valid");
+    assert_eq!(created["key"], token.key());
+    assert_eq!(door.get("/api/v1/keys").await.json()["keys"][0]["role"], "worker");
+
+    let call = HttpRequest::get("/api/v1/auth/whoami").body(Body::empty()).expect("a request");
+    let told = door.send(with(call, "authorization", &format!("Bearer {}", token.key()))).await;
+    assert_eq!(told.status, StatusCode::UNAUTHORIZED);
+    let call = HttpRequest::delete("/api/v1/keys/rented").body(Body::empty()).expect("a request");
+    assert_eq!(door.send(call).await.json()["role"], "worker");
+    assert_eq!(door.get("/api/v1/keys").await.json()["keys"], json!([]));
 }

@@ -31,6 +31,7 @@ use atelier_proto::client::v1::inventory_server::InventoryServer;
 use atelier_proto::client::v1::jobs_server::JobsServer;
 use atelier_proto::client::v1::models_server::ModelsServer;
 use atelier_proto::client::v1::regions_server::RegionsServer;
+use atelier_proto::client::v1::worker_tokens_server::WorkerTokensServer;
 use atelier_proto::peer::v1::credentials_server::CredentialsServer;
 use atelier_proto::peer::v1::raft_server::RaftServer;
 use atelier_raft::RaftService;
@@ -218,6 +219,7 @@ fn routes(
     let jobs = JobsServer::from_arc(gateway.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
     let controlnets = ControlNetsServer::from_arc(gateway.clone());
     let inventory = InventoryServer::from_arc(gateway.clone());
+    let tokens = WorkerTokensServer::from_arc(gateway.clone());
     let auth = AuthServer::from_arc(gateway.clone());
     let clients = AtelierServer::from_arc(gateway).max_decoding_message_size(REQUEST_BYTES_MAX);
     let inference =
@@ -225,7 +227,7 @@ fn routes(
     // What is added later is not traced: peers speak with one another a thousand times a second.
     let clients = Routes::new(clients).add_service(models).add_service(regions).add_service(auth);
     let clients = clients.add_service(backups).add_service(controlnets).add_service(fleet);
-    let clients = clients.add_service(inventory);
+    let clients = clients.add_service(inventory).add_service(tokens);
     let clients = clients.add_service(jobs).into_axum_router().merge(inference);
     let clients = clients.layer(from_fn(kept_while_read));
     let clients = clients.layer(from_fn_with_state(tracer, traced));

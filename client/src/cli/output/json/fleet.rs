@@ -1,6 +1,6 @@
-//! JSON output for `usage` and `cluster scaling`.
+//! JSON output for `usage`, `cluster scaling` and `worker list`.
 
-use atelier_client::{Scaling, Usage, UsageRow};
+use atelier_client::{EphemeralWorker, Scaling, Usage, UsageRow};
 use serde::Serialize;
 
 #[derive(Debug, Serialize)]
@@ -13,6 +13,29 @@ pub(crate) struct ScalingView {
     jobs_running: u64,
     backlog_s: Option<f64>,
     drain_s: u64,
+    stale: bool,
+    oldest_wait_s: u64,
+    unusable_workers: u64,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct WorkerView {
+    pub(super) node: u64,
+    host: String,
+    /// Null if it has the cluster token.
+    key: Option<String>,
+    region: Option<String>,
+    attached_to: Option<u64>,
+    alive: bool,
+    draining: bool,
+    engine_state: Option<String>,
+    fault: Option<String>,
+    gpu: Option<String>,
+    celsius: Option<i32>,
+    slots: u32,
+    leases: u32,
+    restarts: u64,
+    version: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -45,6 +68,32 @@ impl From<Scaling> for ScalingView {
             jobs_running: scaling.jobs_running,
             backlog_s: scaling.backlog_s,
             drain_s: scaling.drain_s,
+            stale: scaling.stale,
+            oldest_wait_s: scaling.oldest_wait_s,
+            unusable_workers: scaling.unusable_workers,
+        }
+    }
+}
+
+impl From<EphemeralWorker> for WorkerView {
+    fn from(worker: EphemeralWorker) -> Self {
+        let member = worker.member;
+        Self {
+            node: member.node,
+            host: worker.host,
+            key: worker.key,
+            region: member.labels.get("region").cloned(),
+            attached_to: worker.attached_to,
+            alive: member.alive,
+            draining: member.draining,
+            engine_state: worker.engine_state,
+            fault: worker.fault,
+            gpu: worker.gpu,
+            celsius: worker.celsius,
+            slots: member.slots,
+            leases: member.leases,
+            restarts: worker.restarts,
+            version: worker.version,
         }
     }
 }

@@ -67,7 +67,7 @@ pub(crate) struct MemberView {
     pub(crate) model: Option<String>,
     matched_index: Option<u64>,
     witness: Option<bool>,
-    draining: Option<bool>,
+    pub(crate) draining: Option<bool>,
     pub(crate) labels: BTreeMap<String, String>,
     features: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]

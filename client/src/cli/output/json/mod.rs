@@ -28,7 +28,7 @@ use auth::{AnonymousView, KeyView, LimitsView, WhoamiView};
 use cluster::{
     BackupView, ContextView, DoctorView, InitView, SnapshotView, TransferView, VerifyView,
 };
-use fleet::{ScalingView, UsageView};
+use fleet::{ScalingView, UsageView, WorkerView};
 use job::{JobView, ProgressView, Seconds};
 use member::{LossView, MemberView, StatusView, VotersView};
 use model::{ControlNetView, LoraView, ModelsView};
@@ -134,7 +134,25 @@ pub(crate) enum Body {
         #[serde(flatten)]
         info: KeyView,
     },
-    KeyRevoked(KeyView),
+    KeyRevoked {
+        #[serde(flatten)]
+        key: KeyView,
+        /// Only for a worker key: its workers just before.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        workers_removed: Option<usize>,
+    },
+    WorkerToken {
+        /// The secret.
+        token: String,
+        #[serde(flatten)]
+        info: KeyView,
+        addresses: Vec<String>,
+        tls: bool,
+        warnings: Vec<&'static str>,
+    },
+    Workers {
+        workers: Vec<WorkerView>,
+    },
     KeyLimits {
         name: String,
         #[serde(flatten)]
@@ -327,8 +345,12 @@ pub(crate) fn names(document: &Document) -> Vec<String> {
         "keys",
         "rows",
     ];
-    if let Body::Deleted { deleted, .. } = &document.body {
-        return deleted.clone();
+    match &document.body {
+        Body::Deleted { deleted, .. } => return deleted.clone(),
+        Body::Workers { workers } => return workers.iter().map(|it| it.node.to_string()).collect(),
+        // As for a new API key: the secret cannot be shown later.
+        Body::WorkerToken { token, .. } => return vec![token.clone()],
+        _ => {}
     }
     let document = value(document);
     let list = LISTS.iter().find_map(|list| document[*list].as_array());

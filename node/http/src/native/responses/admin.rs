@@ -150,7 +150,7 @@ responses! {
     };
 
     /// A Key with its secret
-    NewKey(key: &wire::Key, secret: String) {
+    NewKey(key: &wire::Key, secret: String, token: Option<String>) {
         /// The API key. It is not stored and cannot be shown again
         key: String = secret,
         id: String,
@@ -159,5 +159,8 @@ responses! {
         tenant: String,
         created_ms: u64,
         expires_ms: u64,
+    } optional {
+        /// For the role worker: the token that starts a worker. It contains the key
+        token: String = token,
     };
 }

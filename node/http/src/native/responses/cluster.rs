@@ -125,6 +125,26 @@ responses! {
         celsius: Option<i32>,
         /// The model of its upstream; its slots are then for that model only
         serves: Option<String> = non_empty(&member.serves),
+    } optional {
+        /// Only of an ephemeral worker
+        worker: WorkerReport = member.worker.as_ref().map(WorkerReport::new),
+    };
+
+    /// An ephemeral worker's key, and what its last heartbeat said
+    WorkerReport(report: &wire::WorkerReport) {
+        /// The name of its key; empty: it has the cluster token
+        key: String,
+        /// The node that it is connected to; 0: none
+        attached_to: u64,
+        /// none, loading, ready or unfit; empty: not heard from
+        engine: String,
+        /// Why an engine is unfit
+        detail: String,
+        gpu: String,
+        /// Of its engine processes
+        restarts: u64,
+        version: String,
+        unfit_engines: u32,
     };
 
     Leader(node: u64) { leader: u64 = node, };
@@ -183,7 +203,7 @@ responses! {
         failback_s: u64,
         /// By name
         regions: Vec<Region> = list(&reply.regions, Region::new),
-        /// Every member, by id
+        /// Every member and ephemeral worker, by id
         workers: Vec<WorkerHealth> = list(&reply.workers, WorkerHealth::new),
         last_drill: Option<Drill> = reply.last_drill.as_ref().map(Drill::new),
         /// Ready slots outside the primary, relative to the primary's; null if it has none

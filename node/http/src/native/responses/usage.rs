@@ -30,7 +30,7 @@ responses! {
     Scaling(scaling: &wire::Scaling) {
         /// To finish the backlog of the image queue within drain_s
         slots_needed: u64,
-        /// Of those, what the permanent workers do not provide
+        /// Of those, what the permanent workers do not provide, plus the slots of unusable workers
         ephemeral_slots_needed: u64,
         /// Ready now
         slots: u64,
@@ -42,5 +42,11 @@ responses! {
         backlog_s: Option<f64>,
         /// The setting scaling.drain_s
         drain_s: u64,
+        /// This node is cut off or behind; ask another, and do not scale on it
+        stale: bool,
+        /// Of the jobs that could start
+        oldest_wait_s: u64,
+        /// Ephemeral workers that are drained or out of rotation
+        unusable_workers: u64,
     };
 }

@@ -245,6 +245,7 @@ export const errors: Record<string, string> = {
   node_restarted: "该节点已重启，当前的运行编号是 {incarnation}",
   node_slots_full: "该节点的槽位都已占用",
   node_draining: "该节点正在排空；请先恢复",
+  member_is_worker: "节点 {node} 是临时工作节点，不参与 Raft；只能将其排空、设置标签或移除",
   too_many_nodes: "集群已有 {limit} 个节点，达到上限；请先移除一个",
   address_in_use: "节点 {node} 已使用地址 {address}；请先移除它，或换一个地址",
   address_in_use_by_live_node: "节点 {node} 仍在 {address} 运行；请先停止它，或换一个地址",
@@ -279,7 +280,9 @@ export const errors: Record<string, string> = {
   admin_key_pending:
     "auth.admin_key 中的密钥尚未保存，这需要功能级别 {needed}；请用当前版本启动所有成员后重试",
   key_name_invalid: "名称“{name}”：应为 1 到 {max} 个字母、数字或 .-_@，并以字母或数字开头",
-  key_role_unknown: "角色“{role}”：应为 generate、view、operate 或 admin",
+  key_role_unknown: "角色“{role}”：应为 generate、view、operate、admin 或 worker",
+  worker_keys_need_level: "工作节点令牌需要功能级别为 {needed} 的集群，而此集群为 {level}",
+  worker_key_has_tenant: "工作节点密钥没有租户，因为其工作节点会运行所有租户的任务；请不要指定租户",
   key_fingerprint_invalid: "指纹应为 ID:HASH，分别是 16 位和 64 位十六进制数字；切勿发送密钥本身",
   key_expiry_too_late: "expires_in_s {value}：最大为 {max}，0 表示永不过期",
   key_name_taken: "已存在名为 {name} 的密钥；请换一个名称，或先吊销它",
