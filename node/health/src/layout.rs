@@ -59,7 +59,7 @@ pub(crate) fn survival(members: &[Member]) -> Vec<Finding> {
 
 fn node_loss(members: &[Member], warns: bool) -> Verdict {
     let causing = |wanted: Outcome| {
-        let nodes = members.iter().map(|member| member.node);
+        let nodes = members.iter().filter(|it| !it.is_ephemeral()).map(|it| it.node);
         let nodes = joined(nodes.filter(|node| outcome(members, |it| it.node == *node) == wanted));
         (!nodes.is_empty()).then_some(nodes)
     };

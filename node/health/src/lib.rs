@@ -23,11 +23,13 @@ mod models;
 pub mod node;
 mod queue;
 mod quorum;
+mod region_names;
 mod regions;
 mod report;
 pub mod text;
 pub mod thresholds;
 mod visits;
+mod workers;
 
 pub use facts::{Facts, Visit};
 pub use finding::{Message, failure, passed, warning};

@@ -10,6 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The differing files of a node that a finding names. It counts the others.
 const FILES_NAMED_MAX: usize = 8;
+/// The nodes, and the models, that a finding names. There may be a thousand workers.
+const NODES_NAMED_MAX: usize = 8;
 
 /// Different models are expected during a rollout and with `models.allow_mixed`. Otherwise several
 /// families may be a choice, but one family with different files is a mistake. `registry` is `None`
@@ -21,12 +23,15 @@ pub(crate) fn compare(members: &[Member], registry: Option<&ModelsReply>) -> Fin
     for member in members.iter().filter(|member| member.generates()).filter(counts) {
         nodes.entry(&member.model).or_default().push(member.node);
     }
-    let each =
-        Vec::from_iter(nodes.iter().map(|(model, on)| text::model_on_nodes(model, joined(on))));
+    let each = first_few(nodes.iter(), |(model, on)| {
+        let (named, rest) = on.split_at(on.len().min(NODES_NAMED_MAX));
+        let more = (!rest.is_empty()).then(|| text::more_omitted(rest.len()));
+        [text::model_on_nodes(model, joined(named))].into_iter().chain(more).collect()
+    });
     let families: BTreeSet<_> = nodes.keys().map(|model| model.split('@').next()).collect();
     let has_duplicates = families.len() < nodes.len();
     let level = if has_duplicates { FindingLevel::Fail } else { FindingLevel::Warn };
-    if let Some(found) = registry.and_then(|it| against_registry(it, &each, level)) {
+    if let Some(found) = registry.and_then(|it| against_registry(it, nodes.len(), &each, level)) {
         return found;
     }
     if !has_duplicates {
@@ -72,6 +77,7 @@ pub(crate) fn rollout_in_progress(registry: &ModelsReply) -> Option<&Rollout> {
 /// Returns the finding if the registry explains the difference or names the files.
 fn against_registry(
     registry: &ModelsReply,
+    models: usize,
     each: &[Message],
     level: FindingLevel,
 ) -> Option<Finding> {
@@ -84,9 +90,10 @@ fn against_registry(
             false => warning(check, [vec![found], excluded].concat(), fix),
         });
     }
-    if registry.mixed && each.len() > 1 {
+    if registry.mixed && models > 1 {
         let mut found = [&[text::mixed_models_permitted()][..], each].concat();
-        found.extend(registry.nodes.iter().flat_map(differing_files));
+        let differing = registry.nodes.iter().filter(|it| !it.differing_files.is_empty());
+        found.extend(first_few(differing, differing_files));
         return Some(passed(check, found));
     }
     (!excluded.is_empty()).then(|| finding(check, level, excluded, fix))
@@ -95,14 +102,25 @@ fn against_registry(
 /// Describes the nodes that get no jobs because of their version, unless a rollout switches them.
 fn excluded_nodes(registry: &ModelsReply) -> Vec<Message> {
     let switched = rollout_in_progress(registry).map_or(&[][..], |rollout| &rollout.switched);
-    let mut found = Vec::new();
-    for it in registry.nodes.iter().filter(|it| it.alive && !it.eligible) {
+    let switched = BTreeSet::from_iter(switched);
+    let excluded = registry.nodes.iter().filter(|it| {
         let is_known = !it.loaded.is_empty() && !it.target.is_empty();
-        if is_known && it.loaded != it.target && !switched.contains(&it.node) {
-            found.push(text::node_gets_no_jobs(it.node, &it.loaded, &it.target));
-            found.extend(differing_files(it));
-        }
-    }
+        let differs = is_known && it.loaded != it.target;
+        it.alive && !it.eligible && differs && !switched.contains(&it.node)
+    });
+    first_few(excluded, |it| {
+        let found = text::node_gets_no_jobs(it.node, &it.loaded, &it.target);
+        [vec![found], differing_files(it)].concat()
+    })
+}
+
+/// Describes the first few items, and counts the others.
+fn first_few<T>(
+    mut items: impl Iterator<Item = T>,
+    describe: impl Fn(T) -> Vec<Message>,
+) -> Vec<Message> {
+    let mut found = Vec::from_iter(items.by_ref().take(NODES_NAMED_MAX).flat_map(describe));
+    found.extend(Some(items.count()).filter(|rest| *rest > 0).map(text::more_omitted));
     found
 }
 
@@ -156,6 +174,15 @@ mod tests {
         assert_eq!(check(&["toy@a", "toy@b", "toy@a"]), ("fail", found));
         let idle = Member { slots: 0, ..member(3, "") };
         assert_eq!(fixtures::level(&compare(&[member(1, "toy@a"), idle], None)), "ok");
+    }
+
+    #[test]
+    fn of_many_excluded_workers_only_the_first_are_named() {
+        let (loaded, target) = ("toy@b".to_owned(), "toy@a".to_owned());
+        let odd = NodeModel { alive: true, loaded, target, ..NodeModel::default() };
+        let nodes = (1..=1_000).map(|node| NodeModel { node, ..odd.clone() }).collect();
+        let (_, found) = compared(&["toy@b"], Some(&ModelsReply { nodes, ..Default::default() }));
+        assert!(found.len() < 1_000 && found.ends_with("; and 992 more"), "{found}");
     }
 
     #[test]

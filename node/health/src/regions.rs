@@ -57,10 +57,17 @@ pub(crate) fn of_the_workers(status: &RegionsReply, members: &[Member]) -> Vec<(
 
 fn active(status: &RegionsReply, primary: Option<&Region>) -> Finding {
     let name = &status.primary;
+    let primary = primary.filter(|region| !region.nodes.is_empty());
     if status.active == *name {
-        return passed(text::check_region(), text::primary_active(name));
+        return match primary {
+            Some(_) => passed(text::check_region(), text::primary_active(name)),
+            None => {
+                let found = text::primary_has_no_members(name);
+                warning(text::check_region(), found, text::fix_primary_name())
+            }
+        };
     }
-    let failback = match primary.filter(|region| !region.nodes.is_empty()) {
+    let failback = match primary {
         None => text::primary_has_no_members(name),
         Some(_) if status.held => text::failback_is_manual(name),
         Some(_) => text::failback_after(status.failback_s, name),
@@ -140,6 +147,7 @@ mod tests {
     fn healthy() -> RegionsReply {
         let region = |name: &str| Region {
             name: name.to_owned(),
+            nodes: vec![1],
             models: vec!["toy@a".to_owned()],
             ..Region::default()
         };
@@ -168,6 +176,7 @@ mod tests {
         let scaled = Circumstances { has_fleet: true, ..TODAY };
         assert!(warnings(|it| it.standby_capacity_percent = Some(0), scaled).is_empty());
         assert_eq!(warnings(|it| it.active = "south".to_owned(), TODAY), ["region"]);
+        assert_eq!(warnings(|it| it.regions[0].nodes.clear(), TODAY), ["region"]);
         assert_eq!(warnings(other_model, TODAY), ["standby model"]);
         assert!(warnings(other_model, Circumstances { is_rolling_out: true, ..TODAY }).is_empty());
     }

@@ -2,7 +2,10 @@
 
 use crate::facts::Roles;
 use crate::quorum::Electorate;
-use crate::{Facts, access, fleet, layout, models, queue, regions, text, visits, warning};
+use crate::{
+    Facts, access, fleet, layout, models, queue, region_names, regions, text, visits, warning,
+    workers,
+};
 use atelier_proto::client::v1::{Finding, Member};
 
 /// Returns all findings, each with the node that it is about. Those about the whole cluster come
@@ -30,18 +33,23 @@ pub fn judge(facts: &Facts) -> Vec<(Option<u64>, Finding)> {
         };
         cluster.extend(regions::of_the_cluster(regions, at));
     }
+    let primary = facts.regions.as_ref().map_or("", |regions| &regions.primary);
+    cluster.extend(region_names::check(&staying, primary));
     cluster.extend(facts.silent_endpoints.iter().map(|it| visits::silent_endpoint(it, has_leader)));
     cluster.extend(queue::check(&facts.queue, &facts.history));
     // Without a leader it is not known which workers are alive.
-    let scaling = facts.scaling.as_ref().filter(|_| has_leader);
-    cluster.extend(scaling.and_then(|scaling| fleet::summary(members, scaling)));
+    if has_leader {
+        cluster.extend(fleet::summary(facts).into_iter().chain(workers::check(facts)));
+    }
     cluster.extend(facts.copies.iter().cloned());
     cluster.extend(queue::drained(&staying));
     cluster.extend(models::served(&staying));
     cluster.extend(visits::backups(&facts.visits));
     let clocks = visits::clocks(&facts.visits);
     cluster.extend(clocks.of_the_observer().filter(|_| facts.is_client));
-    cluster.extend(facts.keys.iter().flat_map(|it| access::check(it, &facts.visits, facts.now_ms)));
+    if let Some(keys) = &facts.keys {
+        cluster.extend(access::check(keys, &facts.visits, &staying, facts.now_ms));
+    }
 
     let mut nodes = visits::of_the_nodes(&facts.visits, members, &clocks);
     nodes.extend(facts.regions.iter().flat_map(|it| regions::of_the_workers(it, &permanent)));
@@ -55,7 +63,7 @@ pub fn judge(facts: &Facts) -> Vec<(Option<u64>, Finding)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures::{ephemeral, level, member};
+    use crate::fixtures::{ephemeral, level, member, reporting};
     use crate::{Visit, failure, passed};
     use atelier_proto::client::v1::ExamineReply;
 
@@ -128,6 +136,15 @@ mod tests {
         let behind = Visit::reached_by(2, &gateway.reply).expect("node 1 reaches it");
         assert_eq!(faults(|facts| facts.visits[1] = behind), ["warn 2 answers"]);
         assert!(Visit::reached_by(3, &gateway.reply).is_none());
+    }
+
+    #[test]
+    fn faulty_workers_add_one_finding_and_none_about_members() {
+        let found = faults(|facts| {
+            let unfit = |node| reporting(node, |it| it.engine = "unfit".to_owned());
+            facts.members.extend((10..2_000).map(unfit));
+        });
+        assert_eq!(found, ["warn 0 workers"]);
     }
 
     #[test]

@@ -20,6 +20,8 @@ macro_rules! message_catalog {
 
 mod cluster;
 mod node;
+mod workers;
 
 pub use cluster::*;
 pub use node::*;
+pub use workers::*;

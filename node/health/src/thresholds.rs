@@ -28,6 +28,16 @@ pub const DRILL_DAYS_MAX: u64 = 90;
 pub const KEY_WARN_DAYS: u64 = 14;
 /// A queue that holds this share of `queue.jobs_max` is a warning.
 pub const QUEUE_WARN_PERCENT: u64 = 90;
+/// A worker whose GPU is hotter than this is a warning.
+pub const GPU_WARN_CELSIUS: i32 = 90;
+/// A worker whose engines have restarted this often is a warning.
+pub const RESTARTS_WARN: u64 = 3;
+/// Workers that still load are a warning once a job has waited this long without a ready slot.
+pub const LOADING_WARN_S: u64 = 15 * 60;
+/// The most ephemeral workers that a cluster admits. The nodes assert that it is their limit.
+pub const WORKERS_MAX: usize = 2_048;
+/// A fleet with this share of [`WORKERS_MAX`] is a warning.
+pub const WORKERS_WARN_PERCENT: usize = 90;
 
 pub(crate) const DAY_MS: u64 = 86_400_000;
 
@@ -48,6 +58,7 @@ mod tests {
             [format!("{DRILL_DAYS_MAX} * 86400")]
         );
         assert_eq!(limits("(atelier_archive_oldest_age_seconds) >"), [ARCHIVE_WARN_S.to_string()]);
+        assert_eq!(limits("_celsius >"), vec![GPU_WARN_CELSIUS.to_string(); 2]);
         assert_eq!(
             limits("atelier_certificate_expiry_timestamp_seconds - time() <"),
             [CERTIFICATE_WARN_DAYS, CERTIFICATE_FAIL_DAYS].map(|days| format!("{days} * 86400"))

@@ -1,5 +1,6 @@
 //! Reads the facts about a cluster that the health rules judge. Every read works without a leader.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use atelier_client::{
@@ -52,7 +53,8 @@ pub(super) async fn facts(context: &Context, survey: &Survey, source: &Source<'_
     let models = read!(client, ModelsClient.get_models, wire::GetModelsRequest {});
     let regions = read!(client, RegionsClient.get_regions, wire::GetRegionsRequest {});
     let scaling = read!(client, FleetClient.get_scaling, wire::GetScalingRequest {});
-    (facts.models, facts.regions, facts.scaling) = tokio::join!(
+    (facts.members, facts.models, facts.regions, facts.scaling) = tokio::join!(
+        members(survey, client),
         provided(level >= MODEL_REGISTRY_LEVEL, models),
         provided(level >= REGIONS_LEVEL, regions),
         provided(level >= FLEET_LEVEL, scaling),
@@ -67,11 +69,25 @@ pub(super) async fn facts(context: &Context, survey: &Survey, source: &Source<'_
     facts.visits = join_all(visits).await;
     // After the visits, whose round trips and disk timings it would distort.
     facts.copies = copies(context, survey).await;
-    facts.members = to_wire(&survey.members);
     facts.unformed = unformed(survey);
     facts.silent_endpoints = silent_endpoints(survey);
     (facts.is_client, facts.now_ms) = (true, now_ms());
     facts
+}
+
+/// Adds the workers' reports to the survey's members, whose type lacks them.
+async fn members(survey: &Survey, client: &Client) -> Vec<wire::Member> {
+    let mut members = to_wire(&survey.members);
+    let has_workers = survey.members.iter().any(|member| member.is_ephemeral());
+    let status = read!(client, AtelierClient.status, wire::StatusRequest {});
+    let reported = provided(has_workers, status).await.unwrap_or_default().members;
+    let mut reported = BTreeMap::from_iter(reported.into_iter().map(|it| (it.node, it)));
+    for member in &mut members {
+        if let Some(reported) = reported.remove(&member.node) {
+            (member.worker, member.celsius) = (reported.worker, reported.celsius);
+        }
+    }
+    members
 }
 
 async fn provided<T>(condition: bool, read: impl Future<Output = Result<T, Error>>) -> Option<T> {

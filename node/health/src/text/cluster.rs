@@ -179,8 +179,8 @@ message_catalog! {
         "ephemeral workers: {up} up, {leaving} leaving or unresponsive; slots: {slots} ready, \
          {needed} needed";
     pub fix_start_worker() =
-        "check the autoscaler, or start a worker: `atelierd start --join URL --token TOKEN \
-         --ephemeral`";
+        "check the autoscaler, or start a worker: `atelier worker token NAME`, then `atelierd \
+         worker TOKEN`";
 
     // Reaching the members.
     pub client_round_trip(round_trip_ms) = "{round_trip_ms} ms from here";

@@ -6,10 +6,11 @@ import { errors } from "./codes/errors";
 import { findings } from "./codes/findings";
 import { http } from "./codes/http";
 import { warnings } from "./codes/warnings";
+import { workers } from "./codes/workers";
 
 /** A template for each code of the server's catalogs; `{name}` stands for an argument. */
 export const templates = new Map(
-  Object.entries({ ...cluster, ...errors, ...findings, ...http, ...warnings }),
+  Object.entries({ ...cluster, ...errors, ...findings, ...http, ...warnings, ...workers }),
 );
 
 /** The kinds of errors, by `error.code`. They introduce a message whose own codes are unknown. */

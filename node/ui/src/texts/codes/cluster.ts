@@ -142,7 +142,7 @@ export const cluster: Record<string, string> = {
   fleet_idle: "没有工作节点，也没有任务在等待",
   fleet_size: "{up} 个在线，{leaving} 个正在退出或没有响应；{slots} 个槽位就绪，需要 {needed} 个",
   fix_start_worker:
-    "请检查自动扩缩容程序，或启动工作节点：`atelierd start --join URL --token TOKEN --ephemeral`",
+    "请检查自动扩缩容程序，或启动工作节点：先运行 `atelier worker token NAME`，再运行 `atelierd worker TOKEN`",
 
   // Reaching the members.
   client_round_trip: "从本机往返 {round_trip_ms} 毫秒",
