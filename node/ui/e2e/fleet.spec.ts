@@ -1,4 +1,7 @@
-import { expect, test } from "./production";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { join } from "node:path";
+import { expect, PROGRAMS, test } from "./production";
 import { expectAccessible } from "./test";
 
 const SMALL = { prompt: "a cat", width: 64, height: 64, steps: 2 };
@@ -32,4 +35,58 @@ test("a tenant sees only its own usage", async ({ page, cluster, api, signIn }) 
   await signIn(page, key, "#/jobs");
   await expect(page.locator("#usage").getByRole("rowheader")).toHaveText(["metered"]);
   await expectAccessible(page);
+});
+
+test("a worker is listed until its key is revoked", async ({ page, cluster, signIn }) => {
+  const token = (await cluster.cli("worker", "token", "rented")).trim();
+  const flags = ["--no-engine", "--http", "127.0.0.1:0", "--data", join(cluster.directory, "w")];
+  const worker = spawn(`${PROGRAMS}/atelierd`, ["worker", token, ...flags], { stdio: "ignore" });
+  const exit = once(worker, "exit");
+  try {
+    await signIn(page, "admin", "#/cluster");
+    const row = page.locator("#workers tbody tr");
+    await expect(row).toContainText(/no engine.*rented.*node \d/, { timeout: 60_000 });
+    await expect(page.locator("#members")).not.toContainText("worker://");
+    await expect(page.locator("#keys")).toContainText("atelier worker token NAME");
+    await expect(page.getByRole("button", { name: "Limits: rented" })).toBeHidden();
+    await page.getByRole("button", { name: "Revoke: rented" }).click();
+    await expect(page.getByRole("dialog")).toContainText("Its workers are removed");
+    await page.getByRole("button", { name: "Confirm" }).click();
+    await expect(page.locator("#workers")).toBeHidden();
+  } finally {
+    worker.kill("SIGKILL");
+    await exit;
+  }
+});
+
+test("of 1,000 workers the faulty one is first, and a stale signal is marked", async ({
+  page,
+  signIn,
+}) => {
+  const detail = "<img src=x> no CUDA";
+  await page.route("**/api/v1/cluster", async (route) => {
+    const json = await (await route.fetch()).json();
+    const workers = Array.from({ length: 1_000 }, (_, index) => ({
+      ...json.members[0],
+      node: 100 + index,
+      address: `worker://gpu-${index}`,
+      role: "learner",
+      leader: false,
+      labels: { "atelier/ephemeral": "true" },
+      worker: { key: "spot", attached_to: 1, ...(index === 999 && { engine: "unfit", detail }) },
+    }));
+    await route.fulfill({ json: { ...json, members: [...json.members, ...workers] } });
+  });
+  await page.route("**/api/v1/scaling", async (route) =>
+    route.fulfill({ json: { ...(await (await route.fetch()).json()), stale: true } }),
+  );
+  await signIn(page, "admin", "#/cluster");
+  const rows = page.locator("#workers tbody tr");
+  await expect(rows).toHaveCount(20);
+  await expect(rows.first()).toContainText(new RegExp(`gpu-999.*engine unfit.*${detail}`));
+  await expect(page.locator("#scaling")).toContainText("Do not scale on them");
+  await expectAccessible(page);
+  await page.getByLabel("Search workers").fill("gpu-500");
+  await expect(rows).toHaveCount(1);
+  await page.unrouteAll({ behavior: "ignoreErrors" });
 });

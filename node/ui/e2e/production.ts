@@ -7,6 +7,10 @@ import { createInterface } from "node:readline";
 import type { APIResponse, Page } from "@playwright/test";
 import { test as base, expect } from "./test";
 
+const { CARGO_TARGET_DIR = "target" } = process.env;
+/** The directory of the built programs. */
+export const PROGRAMS = resolve(import.meta.dirname, "../../..", CARGO_TARGET_DIR, "debug");
+
 export const ROLES = ["generate", "admin"] as const;
 export type Role = (typeof ROLES)[number];
 
@@ -60,9 +64,7 @@ function secretOf(cluster: Cluster, key: string): string {
 }
 
 async function runCluster(use: (cluster: Cluster) => Promise<void>): Promise<void> {
-  const { CARGO_TARGET_DIR = "target" } = process.env;
-  const target = resolve(import.meta.dirname, "../../..", CARGO_TARGET_DIR);
-  const child = spawn(`${target}/debug/production-layout`, { stdio: ["pipe", "pipe", "inherit"] });
+  const child = spawn(`${PROGRAMS}/production-layout`, { stdio: ["pipe", "pipe", "inherit"] });
   const exit = once(child, "exit");
   const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
   const read = async <T>(): Promise<T> => {

@@ -19,6 +19,7 @@ import {
 import { Summary } from "./summary";
 import { TrailPanel } from "./trail-panel";
 import { UsagePanel } from "./usage-panel";
+import { WorkersPanel } from "./workers-panel";
 
 export function ClusterPage() {
   useSources([
@@ -32,6 +33,7 @@ export function ClusterPage() {
       <Summary />
       <AttentionPanel />
       <MembersPanel />
+      <WorkersPanel />
       <RegionsPanel />
       <ModelsPanel />
       <div class="halves">

@@ -69,12 +69,12 @@ export function askLimitKey(name: string, current: Config): void {
   };
 }
 
-export function askRevokeKey(name: string): void {
+export function askRevokeKey(name: string, isWorker: boolean): void {
   const isOwn = caller.value?.key?.name === name;
   asked.value = {
     ...plain,
     title: t.value.confirmRevoke(name),
-    effects: [t.value.effectRevoke],
+    effects: [isWorker ? t.value.effectRevokeWorker : t.value.effectRevoke],
     warnings: isOwn ? [t.value.effectRevokeOwn] : [],
     takesReason: false,
     cli: () => cli.revokeKey(name),

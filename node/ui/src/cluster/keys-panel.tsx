@@ -44,6 +44,9 @@ export function KeysPanel() {
               ))}
             </Table>
           )}
+          <p class="hint">
+            {texts.workerKeyCreateWith} <code class="code">atelier worker token NAME</code>
+          </p>
           {anonymous !== "none" && (
             <p class="callout warn">
               {texts.anonymousRole(anonymous)} <code class="code">atelier auth anonymous none</code>
@@ -89,7 +92,9 @@ function Row({ entry }: { entry: Schemas["Key"] }) {
   const { name, role, tenant, created_ms, expires_ms } = entry;
   const texts = t.value;
   const now = clusterNow();
-  const settings = config.seen.value.data;
+  const isWorker = role === "worker";
+  // A worker key submits no jobs, so it has no limits.
+  const settings = isWorker ? null : config.seen.value.data;
   return (
     <tr>
       <th scope="row" data-name={texts.keyName}>
@@ -121,7 +126,7 @@ function Row({ entry }: { entry: Schemas["Key"] }) {
           type="button"
           class="quiet"
           aria-label={`${texts.keyRevoke}: ${name}`}
-          onClick={() => askRevokeKey(name)}
+          onClick={() => askRevokeKey(name, isWorker)}
         >
           {texts.keyRevoke}
         </button>

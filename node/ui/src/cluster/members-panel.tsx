@@ -25,10 +25,11 @@ export function MembersPanel() {
   return (
     <Panel id="members" title={t.value.membersTitle} source={cluster} aside={aside} folds>
       {(told) => {
-        const placed = told.members.some(placeOf);
+        const members = told.members.filter((member) => !isEphemeral(member));
+        const placed = members.some(placeOf);
         return (
           <Table label={t.value.membersTitle} head={<Head placed={placed} />} listed>
-            {told.members.map((member) => <Row key={member.node} told={told} member={member} placed={placed} />)}
+            {members.map((member) => <Row key={member.node} told={told} member={member} placed={placed} />)}
           </Table>
         );
       }}
@@ -72,7 +73,6 @@ function Row({ told, member, placed }: { told: Cluster; member: Member; placed: 
       <td class="fixed" data-name={t.value.role}>
         {isVoter ? t.value.voter : t.value.learner}
         {member.leader && <span class="tag strong">{t.value.leads}</span>}
-        {isEphemeral(member) && <span class="tag">{t.value.ephemeral}</span>}
         {member.witness && <span class="tag">{t.value.witness}</span>}
       </td>
       <td class="draws" data-name={t.value.draws}><Draws member={member} /></td>
@@ -114,7 +114,6 @@ function Row({ told, member, placed }: { told: Cluster; member: Member; placed: 
 function Liveness({ told, member }: { told: Cluster; member: Member }) {
   // Only a leader knows who is alive.
   if (told.leader === 0) return <span class="dot">{t.value.unknown}</span>;
-  if (!member.alive && isEphemeral(member)) return <span class="dot">{t.value.vanished}</span>;
   if (!member.alive) return <span class="dot fail">{t.value.dead}</span>;
   return <span class={`dot ${member.draining ? "warn" : "ok"}`}>{t.value.alive}</span>;
 }

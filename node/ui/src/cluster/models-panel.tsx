@@ -2,11 +2,11 @@
 
 import { may } from "../access";
 import { clusterNow } from "../api";
-import { bytes, moment } from "../format";
+import { bytes, count, moment } from "../format";
 import { locale, t } from "../texts";
 import type { Models, ModelVersion, NodeModel } from "../wire";
 import { askRollout } from "./model-actions";
-import { nodeState, rolloutInProgress, storedOn, versionName } from "./models";
+import { firstNodes, nodeState, rolloutInProgress, storedOn, versionName } from "./models";
 import { Panel, Table } from "./panel";
 import { RolloutSection } from "./rollout";
 import { inventory, models } from "./state";
@@ -14,6 +14,7 @@ import { inventory, models } from "./state";
 /** The feature level of the model registry. */
 const REGISTRY_LEVEL = 8;
 const FILES_SHOWN_MAX = 3;
+const NODES_SHOWN_MAX = 20;
 
 export function ModelsPanel() {
   const current = models.seen.value.data;
@@ -57,15 +58,23 @@ function Content({ current }: { current: Models }) {
             {texts.addVersionWith} <code class="code">atelier model add NAME SOURCE</code>
           </p>
         </div>
-        <Table
-          label={texts.nodeVersions}
-          head={head(texts.member, texts.loadedVersion, texts.state)}
-          listed
-        >
-          {current.nodes.map((node) => (
-            <NodeRow key={node.node} current={current} node={node} />
-          ))}
-        </Table>
+        <div>
+          <Table
+            label={texts.nodeVersions}
+            head={head(texts.member, texts.loadedVersion, texts.state)}
+            listed
+          >
+            {firstNodes(current, NODES_SHOWN_MAX).map((node) => (
+              <NodeRow key={node.node} current={current} node={node} />
+            ))}
+          </Table>
+          {current.nodes.length > NODES_SHOWN_MAX && (
+            <p class="hint">
+              {texts.moreRows(count(current.nodes.length - NODES_SHOWN_MAX, locale.value))}{" "}
+              <code class="code">atelier model status</code>
+            </p>
+          )}
+        </div>
       </div>
       {current.rollout && <RolloutSection current={current} rollout={current.rollout} />}
     </>

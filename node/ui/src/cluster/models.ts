@@ -60,6 +60,15 @@ export function nodeState(
   return { level: "warn", text: t.switchesTo(versionName(models, node.target)) };
 }
 
+/** Returns at most `limit` nodes by id. Of more, it keeps the canary and those with a problem. */
+export function firstNodes(models: Models, limit: number): NodeModel[] {
+  const canary = rolloutInProgress(models)?.canary;
+  const rank = ({ node, fault, alive, eligible }: NodeModel) =>
+    [node === canary, !!fault, alive && !eligible, true].indexOf(true);
+  const kept = models.nodes.toSorted((one, other) => rank(one) - rank(other)).slice(0, limit);
+  return kept.sort((one, other) => one.node - other.node);
+}
+
 export interface Progress {
   text: string;
   /** From 0 to 1; null if the phase has no known end. */

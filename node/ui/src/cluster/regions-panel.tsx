@@ -7,6 +7,8 @@ import type { Region, Regions } from "../wire";
 import { Columns, Panel, Table } from "./panel";
 import { regions } from "./state";
 
+const NODES_NAMED_MAX = 8;
+
 export function RegionsPanel() {
   const current = regions.seen.value.data;
   const percent = current?.standby_capacity_percent ?? null;
@@ -74,6 +76,10 @@ function RegionRow({ current, region }: { current: Regions; region: Region }) {
   const serves = isPrimary || region.models.length > 0;
   const fault = serves ? texts.regionUnhealthy : texts.regionNoEngine;
   const level = serves ? "fail" : "";
+  const nodes = region.nodes.slice(0, NODES_NAMED_MAX).map(texts.nodeName);
+  if (region.nodes.length > nodes.length) {
+    nodes.push(texts.moreNodes(region.nodes.length - nodes.length));
+  }
   return (
     <tr>
       <th scope="row" data-name={texts.regionName}>
@@ -88,7 +94,7 @@ function RegionRow({ current, region }: { current: Regions; region: Region }) {
           {region.healthy ? texts.regionHealthy : fault}
         </span>
       </td>
-      <td data-name={texts.regionNodes}>{region.nodes.map(texts.nodeName).join(texts.comma)}</td>
+      <td data-name={texts.regionNodes}>{nodes.join(texts.comma)}</td>
       <td data-name={texts.regionVoters}>{region.voters}</td>
       <td data-name={texts.regionReadySlots}>{region.ready_slots}</td>
       <td data-name={texts.regionRunning}>{region.leases}</td>

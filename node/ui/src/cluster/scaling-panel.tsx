@@ -23,10 +23,12 @@ function Content({ current }: { current: Schemas["Scaling"] }) {
     [texts.ephemeralSlotsNeeded, number(current.ephemeral_slots_needed)],
     [texts.regionReadySlots, number(current.slots)],
     [texts.ephemeralWorkers, number(current.ephemeral_workers)],
+    [texts.unusableWorkers, number(current.unusable_workers ?? 0)],
     [texts.backlog, backlog === null ? texts.none : span(backlog * 1_000)],
   ];
   return (
     <>
+      {current.stale && <p class="callout warn">{texts.scalingStale}</p>}
       <dl class="summary">
         {facts.map(([name, value]) => (
           <div key={name}>
@@ -36,7 +38,7 @@ function Content({ current }: { current: Schemas["Scaling"] }) {
         ))}
       </dl>
       <p class="hint">{texts.scalingHint(current.drain_s)}</p>
-      {current.slots === 0 && current.jobs_waiting > 0 && (
+      {!current.stale && current.slots === 0 && current.jobs_waiting > 0 && (
         <p class="callout warn">{texts.jobsWithoutWorker(number(current.jobs_waiting))}</p>
       )}
     </>

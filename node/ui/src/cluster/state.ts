@@ -109,7 +109,8 @@ export const keys = new Source(() => call<Schemas["Keys"]>("/api/v1/keys?stale=1
 const situation = computed(() => {
   const members = cluster.seen.value.data?.members.filter((member) => !isEphemeral(member));
   const states = members?.map(({ leader, alive, role, draining }) => [leader, alive, role, draining]);
-  return JSON.stringify([states, queue.seen.value.data?.paused, regions.seen.value.data?.active]);
+  const hasUnfit = cluster.seen.value.data?.members.some(({ worker }) => worker?.engine === "unfit");
+  return JSON.stringify([states, hasUnfit, queue.seen.value.data?.paused, regions.seen.value.data?.active]);
 });
 situation.subscribe(() => findings.expire());
 

@@ -1,19 +1,49 @@
 /** English texts for ephemeral workers, scaling, usage and the limits of API keys. */
 
+import type { WorkerState } from "../cluster/workers";
+
 const WAITING: Record<string, string> = {
   no_worker: "waiting for a worker to start",
   paused: "waiting for the queue to be resumed",
 };
 
+const WORKER_STATES: Record<WorkerState, string> = {
+  unfit: "engine unfit",
+  hot: "GPU hot",
+  restarting: "engine restarts",
+  detached: "detached",
+  loading: "loading",
+  none: "no engine",
+  draining: "draining",
+  ready: "ready",
+  gone: "gone",
+  unknown: "unknown",
+};
+
 export const fleetEn = {
-  ephemeral: "ephemeral",
-  vanished: "gone",
+  workerState: (state: WorkerState) => WORKER_STATES[state],
+  workerHost: "Host",
+  workerKey: "Key",
+  workerClusterToken: "(cluster token)",
+  workerAttachedTo: "Attached to",
+  workerGpu: "GPU and temperature",
+  workerFault: "Fault",
+  workerRestarts: (restarts: number) => `Engine restarts: ${restarts}`,
+  workerSearch: "Search workers",
+  moreRows: (rows: string) => `${rows} more are not shown. To list all:`,
+  moreNodes: (nodes: number) => `and ${nodes} more`,
+  workerKeyCreateWith: "A worker's key is part of its token. To create one:",
+  effectRevokeWorker:
+    "Its workers are removed at once, and their jobs return to the queue. This cannot be undone.",
   waitingReason: (reason: string) => WAITING[reason] ?? "waiting",
 
   scalingTitle: "Scaling",
   slotsNeeded: "Slots needed",
   ephemeralSlotsNeeded: "Of those, ephemeral",
   ephemeralWorkers: "Ephemeral workers",
+  unusableWorkers: "Of those, unusable",
+  scalingStale:
+    "This node is cut off or behind, so these numbers may be outdated. Do not scale on them.",
   backlog: "Backlog",
   scalingHint: (seconds: number) =>
     `The needed slots would finish the waiting and running jobs within ${seconds} s.`,

@@ -1,5 +1,6 @@
 /** Chinese texts for ephemeral workers, scaling, usage and the limits of API keys. */
 
+import type { WorkerState } from "../cluster/workers";
 import type { fleetEn } from "./fleet-en";
 
 const WAITING: Record<string, string> = {
@@ -7,15 +8,41 @@ const WAITING: Record<string, string> = {
   paused: "正在等待队列恢复",
 };
 
+const WORKER_STATES: Record<WorkerState, string> = {
+  unfit: "引擎无法启动",
+  hot: "GPU 过热",
+  restarting: "引擎反复重启",
+  detached: "未连接",
+  loading: "加载中",
+  none: "没有引擎",
+  draining: "排空中",
+  ready: "就绪",
+  gone: "已离线",
+  unknown: "未知",
+};
+
 export const fleetZh: typeof fleetEn = {
-  ephemeral: "临时",
-  vanished: "已离线",
+  workerState: (state) => WORKER_STATES[state],
+  workerHost: "主机",
+  workerKey: "密钥",
+  workerClusterToken: "（集群令牌）",
+  workerAttachedTo: "连接到",
+  workerGpu: "GPU 与温度",
+  workerFault: "故障",
+  workerRestarts: (restarts) => `引擎已重启 ${restarts} 次`,
+  workerSearch: "搜索工作节点",
+  moreRows: (rows) => `另有 ${rows} 个未显示。列出全部：`,
+  moreNodes: (nodes) => `另有 ${nodes} 个`,
+  workerKeyCreateWith: "工作节点的密钥包含在其令牌中。创建方法：",
+  effectRevokeWorker: "使用它的工作节点会立即被移除，其任务回到队列。此操作无法撤销。",
   waitingReason: (reason) => WAITING[reason] ?? "等待中",
 
   scalingTitle: "扩缩容",
   slotsNeeded: "所需槽位",
   ephemeralSlotsNeeded: "其中临时槽位",
   ephemeralWorkers: "临时工作节点",
+  unusableWorkers: "其中不可用",
+  scalingStale: "此节点已断开或落后，这些数字可能已过时。请勿据此扩缩容。",
   backlog: "积压",
   scalingHint: (seconds) => `所需槽位可在 ${seconds} 秒内完成等待中和运行中的任务。`,
   jobsWithoutWorker: (jobs) => `没有就绪的工作节点，${jobs} 个任务在等待。`,
