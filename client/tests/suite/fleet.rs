@@ -113,6 +113,19 @@ fn doctor_warns_if_jobs_wait_without_a_worker() {
 }
 
 #[test]
+fn doctor_names_an_unfit_worker_with_its_fault_as_plain_text() {
+    let (world, peers) = fleet();
+    change(&world, |fleet| fleet.scaling.jobs_waiting = 5);
+    let (engine, detail) = ("unfit".to_owned(), "no CUDA\x1b[2J\ndriver".to_owned());
+    let report = wire::WorkerReport { engine, detail, attached_to: 1, ..Default::default() };
+    lock(&world).members[3].worker = Some(report);
+    lock(&world).members[3].address = "worker://gpu-4".to_owned();
+    let output = stdout(&run(&peers[0], &["doctor"]));
+    let line = "fail\tcluster\tworkers\tworkers with an unfit engine: 1; node 4 (gpu-4): no CUDA [2J driver";
+    assert!(output.contains(line), "{output}");
+}
+
+#[test]
 fn scaling_and_usage_need_a_recent_node() {
     let (world, peers) = cluster(1);
     failed(&run(&peers[0], &["usage"]), 4, "feature level 17");

@@ -29,9 +29,10 @@ use atelier_ports::tasks;
 use atelier_ports::{Clock, Purpose, RaftStatus};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1 as peer_wire;
-use atelier_state::NodeId;
+use atelier_state::{NodeId, State};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
+use std::error::Error;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -76,6 +77,13 @@ pub(crate) struct Mounts {
 }
 
 impl Gateway {
+    /// Sets the configuration key `primary_region`, which the diagnostics check for a typing error.
+    #[must_use]
+    pub fn with_configured_primary(mut self, region: &str) -> Gateway {
+        region.clone_into(&mut self.configured_primary);
+        self
+    }
+
     /// Runs the diagnostics of this node, or of the member that the request names.
     pub(crate) async fn examine(
         &self,
@@ -99,13 +107,6 @@ impl Gateway {
         }
     }
 
-    /// Returns Raft's status without the addresses of ephemeral workers, whose absence is no fault.
-    fn examined_members(&self) -> RaftStatus {
-        let (mut status, state) = (self.raft_status(), self.view().state);
-        status.addresses.retain(|node, _| !state.is_ephemeral(*node));
-        status
-    }
-
     /// Examines this node, or joins the examination that is running.
     pub(super) async fn examine_self(&self) -> wire::ExamineReply {
         let reply = self.examination.join(Box::pin(self.run_checks())).await;
@@ -114,7 +115,7 @@ impl Gateway {
 
     /// Looks at everything, the others side by side.
     async fn run_checks(&self) -> wire::ExamineReply {
-        let status = self.examined_members();
+        let status = self.raft_status();
         let engine = self.parts.examined.engine.as_ref();
         let engines = engine.map_or_else(Vec::new, |engine| engine.engines());
         let others = status.addresses.iter().filter(|(node, _)| **node != status.node);
@@ -133,6 +134,7 @@ impl Gateway {
         findings
             .extend(device(&engines, self.parts.metrics.cards().len()).into_iter().chain(model));
         findings.extend(versions::check(&state, &status, now_ms));
+        findings.extend(configured_primary(&state, &self.configured_primary));
         findings.extend(ways.into_iter().chain(config));
         let view = self.view();
         let state_digest = small_digest(&view.state).await.unwrap_or_default();
@@ -307,7 +309,21 @@ fn unreachable(address: &str, error: &Status) -> (Message, Message) {
         Code::Unauthenticated => text::fix_cluster_token(),
         _ => text::fix_unreachable(),
     };
-    (text::peer_unreachable(address, error.message()), fix)
+    // The status may say only "transport error". Its root cause names DNS, TLS or the refusal.
+    let cause = std::iter::successors(error.source(), |it| (*it).source()).last();
+    let reason = match cause.map(ToString::to_string) {
+        Some(cause) if !error.message().contains(&cause) => format!("{}: {cause}", error.message()),
+        _ => error.message().to_owned(),
+    };
+    (text::peer_unreachable(address, reason), fix)
+}
+
+/// The key applies only once a node is in that region, so with a typing error it never does.
+fn configured_primary(state: &State, region: &str) -> Option<wire::Finding> {
+    let is_pending = !region.is_empty() && !state.regions().is_configured;
+    let is_missing = is_pending && state.nodes().all(|(_, node)| node.region() != Some(region));
+    let found = is_missing.then(|| text::configured_primary_unknown(region))?;
+    Some(warning(text::check_region(), found, text::fix_configured_primary()))
 }
 
 /// Whether a member listens there.
@@ -471,6 +487,24 @@ mod tests {
             RaftStatus { leader: Some(NodeId(1)), is_leader: true, ..RaftStatus::default() };
         let alone = part_in_raft(&status);
         assert!(alone.fix.contains("the other voters") && alone.fix.contains("network"));
+    }
+
+    #[test]
+    fn a_failed_connection_names_its_root_cause() {
+        let mut error = Status::unavailable("transport error");
+        error.set_source(Arc::new(std::io::Error::other("DNS has not answered")));
+        let (found, _) = unreachable("http://a:1", &error);
+        assert_eq!(found.to_string(), "http://a:1: transport error: DNS has not answered");
+    }
+
+    #[test]
+    fn a_configured_primary_that_never_applied_is_a_warning() {
+        let mut state = crate::tests::models::cluster_state();
+        assert_eq!(configured_primary(&state, ""), None);
+        let found = configured_primary(&state, "nroth").expect("no node is there");
+        assert_eq!(found.level(), Level::Warn);
+        crate::tests::regions::make_primary(&mut state);
+        assert_eq!(configured_primary(&state, "nroth"), None, "an operator has set another");
     }
 
     #[test]

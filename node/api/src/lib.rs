@@ -171,6 +171,8 @@ pub struct Gateway {
     mute: mute::Mute,
     mounts: diagnostics::Mounts,
     examination: diagnostics::SharedExamination,
+    /// The configuration key `primary_region`; empty for none.
+    configured_primary: String,
     departures: members::departure::Departures,
     reports: inventory::Reports,
     /// Each [`RelayMeter`] holds a clone until its request is counted.
@@ -181,11 +183,13 @@ impl Gateway {
     /// Creates the gateway of a node.
     pub fn new(parts: GatewayParts) -> Gateway {
         parts.metrics.observe_artifacts(&parts.artifacts);
+        parts.metrics.observe_workers(&parts.leader.liveness, &parts.clock);
         parts.metrics.observe_backups(parts.backups.as_ref(), parts.bucket_backups.as_ref());
         Gateway {
             mute: mute::Mute::new(parts.clock.clone()),
             mounts: Default::default(),
             examination: Default::default(),
+            configured_primary: String::new(),
             departures: Default::default(),
             reports: Default::default(),
             open_meters: Arc::default(),

@@ -58,7 +58,8 @@ groups:
           action: 'Check its disk and network. If it does not catch up, run `atelier member replace`.'
 
       - alert: AtelierNoWorkers
-        # A fleet that scales from zero needs a machine, the container image and the model.
+        # A fleet that scales from zero needs a machine, the container image and the model. A node
+        # that is cut off does not report the slots, so its outdated count cannot hide this.
         expr: |
           max by (job) (atelier_queue_depth) > 0
             and max by (job) (atelier_slots_ready) == 0
@@ -67,7 +68,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: 'Jobs have waited for 15 minutes, and no worker is ready'
-          action: 'Check the autoscaler, whether GPU machines are available, and the logs of new workers. `atelier doctor` shows engines that cannot start.'
+          action: 'Check the autoscaler, and whether GPU machines are available. `atelier doctor` names the workers that are loading or unfit. One that cannot connect, or has exited, has the cause in its own log.'
 
       - alert: AtelierQueueOld
         # The first worker gets the same 15 minutes to start as above.
@@ -140,12 +141,16 @@ groups:
 
       - alert: AtelierSlow
         # Job latency over all APIs. The mean is undefined while no job finishes, which resets
-        # `for`, so the range is as long as `for`.
+        # `for`, so the range is as long as `for`. With ephemeral workers, jobs wait for up to
+        # scaling.drain_s on purpose, so the limit is twice that.
         expr: |
           max by (job) (
             rate(atelier_job_duration_seconds_sum{outcome="succeeded"}[5m])
               / rate(atelier_job_duration_seconds_count{outcome="succeeded"}[5m])
-          ) > 2
+          ) > on (job) (
+            2 * max by (job) (atelier_scaling_drain_seconds)
+              or 2 * group by (job) (atelier_job_duration_seconds_count)
+          )
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -157,8 +162,8 @@ groups:
         expr: increase(atelier_engine_restarts_total[10m]) > 2.5
         labels: {severity: ticket}
         annotations:
-          summary: 'Engines on {{ $labels.instance }} restarted {{ $value | humanize }} times in 10 minutes'
-          action: 'The log of the node has the last output of each engine. Run `atelier member drain` while you investigate.'
+          summary: 'Engines on {{ $labels.instance }} or its workers restarted {{ $value | humanize }} times in 10 minutes'
+          action: '`atelier doctor` names such workers. The log of the node or worker has the last output of each engine. Run `atelier member drain` while you investigate.'
 
       - alert: AtelierEngineUnfit
         expr: atelier_engine_state{state="unfit"} > 0
@@ -167,14 +172,31 @@ groups:
           summary: 'An engine on {{ $labels.instance }} cannot start'
           action: '`atelier doctor` shows its last error. Fix the cause; the node retries the engine at least every 5 minutes.'
 
+      - alert: AtelierWorkerUnfit
+        # An unfit worker exits within seconds, and its replacement may fail alike, so this looks
+        # back. It does not page: AtelierNoWorkers does if no other worker runs the jobs.
+        expr: max by (job) (max_over_time(atelier_attached_workers{engine="unfit"}[15m])) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: 'An engine of an ephemeral worker could not start within the last 15 minutes'
+          action: '`atelier doctor` names the host and the error while the worker runs; afterwards its log has them. Check the GPU, driver and flags of the rented machines.'
+
+      - alert: AtelierWorkersUnusable
+        expr: max by (job) (atelier_unusable_workers) > 0
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: '{{ $value }} ephemeral workers are drained or out of rotation, and get no jobs'
+          action: '`atelier doctor` and `atelier member list` name them. Stop their machines, or resume them.'
+
       - alert: AtelierModelsDiffer
         expr: |
-          count by (job) (count by (job, version) (atelier_model_info)) > 1
+          count by (job) (count by (job, version) (atelier_model_info or atelier_attached_worker_models)) > 1
             unless max by (job) (atelier_model_rollout_phase{phase=~"probing|canary|switching"}) > 0
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: 'The nodes run {{ $value }} different model versions'
+          summary: 'The nodes and workers run {{ $value }} different model versions'
           action: '`atelier doctor` shows the version on each node.'
 
       - alert: AtelierModelMismatch
@@ -429,3 +451,12 @@ groups:
         annotations:
           summary: 'GPU {{ $labels.gpu }} on {{ $labels.instance }} is at {{ $value }} °C'
           action: 'It will throttle, then shut down. Check the cooling; `atelier member drain` removes the load.'
+
+      - alert: AtelierWorkerCardHot
+        # By cluster, because a worker can move to another node.
+        expr: max by (job) (atelier_attached_gpu_temperature_max_celsius) > 90
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'The GPU of an ephemeral worker is at {{ $value }} °C'
+          action: '`atelier doctor` names its host. It will throttle, then shut down; `atelier member drain` removes the load.'

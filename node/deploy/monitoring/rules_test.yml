@@ -419,6 +419,54 @@ tests:
           - {labels: '{alertname="AtelierNoWorkers", job="atelier"}', value: 1}
           - {labels: '{alertname="AtelierQueueOld", job="atelier"}', value: 1}
 
+  - name: unfit workers that exit and are replaced keep one alert firing, which ends after the last
+    interval: 10s
+    input_series:
+      # Each is seen by one or two scrapes, and the next attaches to another node.
+      - {series: 'atelier_attached_workers{job="atelier", instance="a", engine="unfit"}', values: '0 1 1 0x56 1 0x120'}
+      - {series: 'atelier_attached_workers{job="atelier", instance="b", engine="unfit"}', values: '0x30 1 0x150'}
+      - {series: 'atelier_attached_workers{job="well", instance="a", engine="ready"}', values: '5x180'}
+    promql_expr_test:
+      - expr: 'sum by (job) (count_over_time(ALERTS{alertname="AtelierWorkerUnfit", alertstate="firing"}[20m]))'
+        eval_time: 20m
+        exp_samples: [{labels: '{job="atelier"}', value: 120}]
+      - {expr: 'ALERTS{alertname="AtelierWorkerUnfit"}', eval_time: 26m, exp_samples: []}
+
+  - name: voters without engines alert for workers that are hot, unusable, restart or differ
+    interval: 1m
+    input_series:
+      # The hot worker moves from a to b.
+      - {series: 'atelier_attached_gpu_temperature_max_celsius{job="atelier", instance="a"}', values: '95x32 60x10'}
+      - {series: 'atelier_attached_gpu_temperature_max_celsius{job="atelier", instance="b"}', values: '60x32 95x10'}
+      - {series: 'atelier_unusable_workers{job="atelier", instance="a"}', values: '1x40'}
+      - {series: 'atelier_engine_restarts_total{job="atelier", instance="a"}', values: '0+1x40'}
+      - {series: 'atelier_attached_worker_models{job="atelier", instance="a", version="x"}', values: '7x40'}
+      - {series: 'atelier_attached_worker_models{job="atelier", instance="b", version="other"}', values: '1x40'}
+      - {series: 'atelier_attached_gpu_temperature_max_celsius{job="well", instance="a"}', values: '80x40'}
+      - {series: 'atelier_unusable_workers{job="well", instance="a"}', values: '0x25 1x15'}
+      - {series: 'atelier_attached_worker_models{job="well", instance="a", version="x"}', values: '7x40'}
+      - {series: 'atelier_model_info{job="well", instance="b", model="z", version="x", class="c"}', values: '1x40'}
+    promql_expr_test:
+      - expr: 'count by (alertname, job) (ALERTS{alertname=~"Atelier(Worker|Engine|Models).*", alertstate="firing"})'
+        eval_time: 35m
+        exp_samples:
+          - {labels: '{alertname="AtelierWorkerCardHot", job="atelier"}', value: 1}
+          - {labels: '{alertname="AtelierWorkersUnusable", job="atelier"}', value: 1}
+          - {labels: '{alertname="AtelierEngineRestarts", job="atelier"}', value: 1}
+          - {labels: '{alertname="AtelierModelsDiffer", job="atelier"}', value: 1}
+
+  - name: a fleet is slow only beyond twice the wait that its scaling aims at
+    interval: 1m
+    input_series:
+      - {series: 'atelier_scaling_drain_seconds{job="atelier", instance="a"}', values: '120x40'}
+      - {series: 'atelier_job_duration_seconds_sum{job="atelier", instance="a", outcome="succeeded"}', values: '0+1300x15 22500+3000x24'}
+      - {series: 'atelier_job_duration_seconds_count{job="atelier", instance="a", outcome="succeeded"}', values: '0+10x40'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertname="AtelierSlow"}', eval_time: 15m, exp_samples: []}
+      - expr: 'count(ALERTS{alertname="AtelierSlow", alertstate="firing"})'
+        eval_time: 30m
+        exp_samples: [{labels: '{}', value: 1}]
+
   - name: no alert fires for a fleet that is scaled to zero with an empty queue
     interval: 1m
     input_series:
@@ -433,7 +481,11 @@ tests:
       - {series: 'atelier_raft_is_voter{job="atelier", instance="c"}', values: '1x90'}
       - {series: 'atelier_raft_is_leader{job="atelier", instance="a"}', values: '1x90'}
       - {series: 'atelier_raft_members{job="atelier", instance="a", role="voter"}', values: '3x90'}
-      - {series: 'atelier_raft_members{job="atelier", instance="a", role="learner"}', values: '2x5 0x84'}
+      - {series: 'atelier_raft_members{job="atelier", instance="a", role="learner"}', values: '0x90'}
+      - {series: 'atelier_attached_workers{job="atelier", instance="a", engine="ready"}', values: '2x5 0x84'}
+      - {series: 'atelier_attached_workers{job="atelier", instance="a", engine="unfit"}', values: '0x90'}
+      - {series: 'atelier_unusable_workers{job="atelier", instance="a"}', values: '0x90'}
+      - {series: 'atelier_scaling_drain_seconds{job="atelier", instance="a"}', values: '120x90'}
       - {series: 'atelier_ephemeral_workers{job="atelier", instance="a"}', values: '2x5 0x84'}
       - {series: 'atelier_slots_ready{job="atelier", instance="a"}', values: '2x5 0x84'}
       - {series: 'atelier_queue_depth{job="atelier", instance="a", priority="5"}', values: '4x3 0x86'}

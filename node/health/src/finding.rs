@@ -88,8 +88,9 @@ pub(crate) fn parts(messages: Vec<Message>) -> (String, Vec<CodedMessage>) {
 ///
 /// It may come from a worker, so characters that steer a terminal or reorder text become spaces.
 pub(crate) fn argument(value: impl fmt::Display) -> String {
-    let steers =
-        |it: char| it.is_control() || matches!(it, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let steers = |it: char| {
+        it.is_control() || matches!(it, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    };
     let (mut text, half) = (value.to_string().replace(steers, " "), ARGUMENT_BYTES_MAX / 2 - 2);
     if text.len() > ARGUMENT_BYTES_MAX {
         let middle = text.floor_char_boundary(half)..text.ceil_char_boundary(text.len() - half);

@@ -37,7 +37,8 @@ fn only_workers(members: &[Member], known: &BTreeSet<&str>, primary: &str) -> Op
     let strays = Vec::from_iter(members.iter().filter(is_elsewhere));
     let regions = BTreeSet::from_iter(strays.iter().filter_map(|member| member.region()));
     regions.first()?;
-    let headline = text::workers_in_other_regions(strays.len(), joined(regions.iter().take(NAMED_MAX)));
+    let headline =
+        text::workers_in_other_regions(strays.len(), joined(regions.iter().take(NAMED_MAX)));
     let level = if primary.is_empty() { FindingLevel::Ok } else { FindingLevel::Warn };
     let found = [vec![headline], workers::examples(strays)].concat();
     Some(finding(text::check_region(), level, found, text::fix_worker_region()))

@@ -58,7 +58,7 @@ mod tests {
             [format!("{DRILL_DAYS_MAX} * 86400")]
         );
         assert_eq!(limits("(atelier_archive_oldest_age_seconds) >"), [ARCHIVE_WARN_S.to_string()]);
-        assert_eq!(limits("_celsius >"), vec![GPU_WARN_CELSIUS.to_string(); 2]);
+        assert_eq!(limits("_temperature_max_celsius) >"), [GPU_WARN_CELSIUS.to_string()]);
         assert_eq!(
             limits("atelier_certificate_expiry_timestamp_seconds - time() <"),
             [CERTIFICATE_WARN_DAYS, CERTIFICATE_FAIL_DAYS].map(|days| format!("{days} * 86400"))

@@ -10,6 +10,7 @@ mod backups;
 mod fleet;
 mod gpu;
 mod inventory;
+mod optional;
 mod outputs;
 mod regions;
 mod served;
@@ -118,6 +119,7 @@ struct Scraped {
     backups: backups::BackupNotices,
     served: served::Served,
     fleet: fleet::Fleet,
+    workers: workers::Workers,
     members: Family<Role, Gauge>,
 }
 
@@ -352,6 +354,7 @@ impl Metrics {
         scraped.backups.register(registry);
         scraped.served.register(registry);
         scraped.fleet.register(registry);
+        scraped.workers.register(registry);
         scraped.uploads.register(registry);
         scraped.inventory.register(registry);
     }
@@ -505,7 +508,8 @@ impl Metrics {
         self.scraped.archive.scrape(observed);
         self.scraped.backups.scrape();
         self.scraped.served.scrape(observed);
-        self.scraped.fleet.scrape(observed);
+        self.scraped.fleet.scrape(observed, self.scraped.workers.is_stale(observed));
+        self.scraped.workers.scrape(observed.state);
         let mut text = String::new();
         text::encode(&mut text, &self.registry).expect("a String takes every write");
         text
@@ -634,9 +638,7 @@ impl Metrics {
         scraped.applied_index.set(raft.applied.0 as i64);
         scraped.snapshot_index.set(raft.snapshot.0 as i64);
         scraped.follower_lag.clear();
-        // Each ephemeral worker would start a new series.
-        for (peer, matched) in raft.matched.iter().filter(|it| !observed.state.is_ephemeral(*it.0))
-        {
+        for (peer, matched) in &raft.matched {
             let lag = raft.last_log.0.saturating_sub(matched.0);
             scraped.follower_lag.get_or_create(&Peer { peer: peer.0 }).set(lag as i64);
         }

@@ -4,10 +4,10 @@ use super::unreachable;
 use crate::messages::errors;
 use crate::{Gateway, RequestContext, convert, models, regions};
 use atelier_auth::Permission;
-use atelier_health::{Facts, Message, Unformed, Visit, text, warning};
+use atelier_health::{Facts, Message, Unformed, Visit, text, thresholds, warning};
 use atelier_ports::RaftStatus;
 use atelier_proto::client::v1 as wire;
-use atelier_state::limits::NODES_MAX;
+use atelier_state::limits::{NODES_MAX, WORKERS_MAX};
 use atelier_state::{NodeId, features};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
@@ -18,6 +18,8 @@ use tonic::{Code, Request, Status};
 const DEADLINE: Duration = Duration::from_secs(7);
 /// For the leader to respond. Longer than for a status, so that a busy leader is not called absent.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
+
+const _: () = assert!(thresholds::WORKERS_MAX == WORKERS_MAX);
 
 impl Gateway {
     /// Returns the findings of every member, this node first. Its reply also has those about the
@@ -45,7 +47,7 @@ impl Gateway {
         &self,
         node: NodeId,
     ) -> Result<wire::ExamineReply, Status> {
-        let status = self.examined_members();
+        let status = self.raft_status();
         let Some(address) = status.addresses.get(&node) else {
             return Err(errors::member_not_found(node).status(Code::NotFound));
         };
@@ -54,7 +56,7 @@ impl Gateway {
     }
 
     async fn facts(&self, context: &RequestContext) -> Facts {
-        let status = self.examined_members();
+        let status = self.raft_status();
         let others = status.addresses.iter().filter(|(node, _)| **node != status.node);
         let others = others.take(NODES_MAX).map(|(node, address)| self.visit_other(*node, address));
         let (own, others, copies, mut facts) = tokio::join!(

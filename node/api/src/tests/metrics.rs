@@ -91,6 +91,7 @@ const FAMILIES: &[(&str, &str)] = &[
     ("atelier_artifacts", "gauge"),
     ("atelier_artifacts_corrupt", "counter"),
     ("atelier_artifacts_in_one_region", "gauge"),
+    ("atelier_attached_workers", "gauge"),
     ("atelier_backup_other_clusters", "gauge"),
     ("atelier_backup_prune_failing", "gauge"),
     ("atelier_batch_size", "histogram"),
@@ -159,6 +160,7 @@ const FAMILIES: &[(&str, &str)] = &[
     ("atelier_storage_backup_failing", "gauge"),
     ("atelier_storage_backup_missing", "gauge"),
     ("atelier_submissions", "counter"),
+    ("atelier_unusable_workers", "gauge"),
     ("atelier_uploads_bytes", "gauge"),
     ("atelier_uploads_refused", "counter"),
     ("atelier_worker_breaker_open", "gauge"),
@@ -229,11 +231,82 @@ fn the_tenants_with_the_least_usage_share_a_series() {
     }
 }
 
+/// The metrics of a node with attached workers: one unfit, one that lies, and healthy ones.
+fn with_workers(count: u64, is_current: bool) -> String {
+    use atelier_cluster::liveness::LivenessTable;
+    use atelier_ports::{Clock, testing::StillClock};
+    use atelier_proto::peer::v1::{RelayedHeartbeat, Vitals, WorkerStatus};
+    use atelier_state::fleet::{Admission, Enrollment, FleetChange, worker_address};
+    use atelier_state::{Command, RaiseFeatures, RegisterNode, Reply};
+    let (mut state, raft) = (crate::tests::models::cluster_state(), RaftStatus::default());
+    let active = state.registry().active_version().expect("one is loaded").manifest.label().clone();
+    let mut apply = |command| state.apply(LogIndex(state.applied().0 + 1), &command);
+    apply(Command::RaiseFeatures(RaiseFeatures { level: atelier_state::features::LATEST }));
+    let liveness = Arc::new(LivenessTable::new(Duration::from_secs(3)));
+    for number in 1..=count {
+        let (admission, host) = (Admission::new(None, [9; 32]), format!("gpu-{number}"));
+        let enrollment = Enrollment::new(admission, number, host.clone(), String::new());
+        let reply = apply(Command::ChangeFleet(FleetChange::Enroll(enrollment)));
+        let Reply::NodeAllocated { node } = reply else { panic!("not enrolled: {reply:?}") };
+        let (engine, model, celsius, memory_bytes) = match number {
+            1 => (3, String::new(), None, 0),
+            2 => (9, "invented@1".to_owned(), Some(i32::MAX), u64::MAX),
+            _ => (2, active.to_string(), Some(60), 1),
+        };
+        apply(Command::RegisterNode(RegisterNode {
+            node,
+            address: worker_address(&host),
+            incarnation: 1,
+            slots: u32::from(!model.is_empty()),
+            class: host.clone(),
+            model,
+            witness: false,
+            serves: None,
+        }));
+        let vitals = Some(Vitals { memory_bytes, memory_total_bytes: 8, celsius });
+        let status = Some(WorkerStatus { engine, gpu: host, vitals, ..Default::default() });
+        liveness.relay(RelayedHeartbeat { node: node.0, status, ..Default::default() });
+    }
+    let clock: Arc<dyn Clock> = Arc::new(StillClock);
+    if is_current {
+        liveness.confirm(clock.now(), state.applied(), state.applied());
+    }
+    let metrics = Metrics::new(Path::new("/"), None);
+    metrics.observe_workers(&liveness, &clock);
+    metrics.render(&Observed { state: &state, raft: &raft, ready: false, now_ms: 9 })
+}
+
+#[test]
+fn a_thousand_workers_have_as_many_series_as_three() {
+    let text = with_workers(1_000, true);
+    for sample in [
+        "atelier_attached_workers{engine=\"unfit\"} 1",
+        "atelier_attached_workers{engine=\"ready\"} 998",
+        "atelier_attached_worker_models{version=\"other\"} 1",
+        "atelier_attached_gpu_temperature_max_celsius 200",
+        "atelier_attached_gpu_memory_total_bytes 8000",
+        "atelier_ephemeral_workers 1000",
+        "atelier_scaling_drain_seconds 120",
+    ] {
+        assert!(text.lines().any(|line| line == sample), "{sample} in\n{text}");
+    }
+    assert_eq!(text.lines().count(), with_workers(3, true).lines().count());
+}
+
+#[test]
+fn a_node_that_is_not_current_omits_the_scaling_signal() {
+    let (current, stale) = (with_workers(3, true), with_workers(3, false));
+    for name in ["slots_needed", "ephemeral_slots_needed", "slots_ready", "ephemeral_workers"] {
+        let name = format!("atelier_{name}");
+        assert!(current.contains(&name) && !stale.contains(&name), "{name}");
+    }
+}
+
 /// The names that a query can select, with the suffixes of each metric's type.
 fn series_names() -> BTreeSet<String> {
     // The second has samples only on a leader that lacks copies; a test with processes checks it.
     let mut names = BTreeSet::from(["up", "atelier_inventory_at_risk"].map(str::to_owned));
-    let texts = [complete(), with_served_models(), with_usage()];
+    let texts = [complete(), with_served_models(), with_usage(), with_workers(3, true)];
     for (family, kind) in texts.iter().flat_map(|text| families(text)) {
         let suffixes: &[&str] = match kind.as_str() {
             "counter" => &["_total"],

@@ -68,7 +68,8 @@ message_catalog! {
         "it responded a moment ago: check whether it restarted or the network is unstable";
     pub fix_advertise() = "correct that node's listen.advertise";
     pub fix_wrong_process() =
-        "correct listen.advertise, or start the right node at that address";
+        "check that DNS has the node's current IP address; correct listen.advertise, or start the \
+         right node at that address";
     pub fix_rejoin() =
         "start it with an empty data directory and --join, then run `atelier member replace`";
     pub fix_replace_member(node, newcomer) =

@@ -54,6 +54,10 @@ message_catalog! {
     pub fix_primary_name() =
         "`atelier region status` lists the regions; choose one with `atelier region set-primary \
          NAME`, or start a worker in this one";
+    pub configured_primary_unknown(region) =
+        "primary_region is {region}, but no node is in that region, so none is primary";
+    pub fix_configured_primary() =
+        "start the nodes of that region; if it is mistyped, run `atelier region set-primary NAME`";
     pub workers_in_other_regions(count, regions) =
         "workers in regions without a permanent node ({regions}): {count}";
     pub fix_worker_region() =

@@ -1,11 +1,12 @@
 //! Metrics of scaling, ephemeral workers and the tenants' usage.
 
 use super::Observed;
+use super::optional::OptionalGauge;
 use atelier_cluster::status::scaling;
 use atelier_state::usage::{DAY_MS, OTHER_TENANTS, Totals};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
+use prometheus_client::registry::{Registry, Unit};
 use std::cmp::Reverse;
 use std::sync::atomic::AtomicU64;
 
@@ -27,10 +28,12 @@ const USAGE: [(&str, &str); 5] = [
 /// What is set at each scrape.
 #[derive(Default)]
 pub(super) struct Fleet {
-    slots_needed: Gauge,
-    ephemeral_slots_needed: Gauge,
-    slots_ready: Gauge,
-    ephemeral_workers: Gauge,
+    slots_needed: OptionalGauge,
+    ephemeral_slots_needed: OptionalGauge,
+    slots_ready: OptionalGauge,
+    ephemeral_workers: OptionalGauge,
+    unusable_workers: OptionalGauge,
+    drain: OptionalGauge,
     usage: [ByTenant; USAGE.len()],
 }
 
@@ -42,19 +45,30 @@ impl Fleet {
         registry.register("ephemeral_slots_needed", help, self.ephemeral_slots_needed.clone());
         let help = "Slots of the cluster that can be given image jobs";
         registry.register("slots_ready", help, self.slots_ready.clone());
-        let help = "Members that are ephemeral workers";
+        let help = "Ephemeral workers in the cluster, attached or not";
         registry.register("ephemeral_workers", help, self.ephemeral_workers.clone());
+        let help = "Ephemeral workers that are drained or out of rotation";
+        registry.register("unusable_workers", help, self.unusable_workers.clone());
+        let help = "The setting scaling.drain_s, once an ephemeral worker has joined";
+        registry.register_with_unit("scaling_drain", help, Unit::Seconds, self.drain.clone());
         for ((name, help), family) in USAGE.into_iter().zip(&self.usage) {
             registry.register(name, help, family.clone());
         }
     }
 
-    pub(super) fn scrape(&self, &Observed { state, now_ms, .. }: &Observed<'_>) {
-        let scaling = scaling::of(state);
-        self.slots_needed.set(scaling.slots_needed as i64);
-        self.ephemeral_slots_needed.set(scaling.ephemeral_slots_needed as i64);
-        self.slots_ready.set(scaling.slots as i64);
-        self.ephemeral_workers.set(scaling.ephemeral_workers as i64);
+    pub(super) fn scrape(&self, &Observed { state, now_ms, .. }: &Observed<'_>, is_stale: bool) {
+        let scaling = scaling::at(state, now_ms);
+        // Rules and autoscalers take the maximum over the nodes, which a stale value could set.
+        for (gauge, value) in [
+            (&self.slots_needed, scaling.slots_needed),
+            (&self.ephemeral_slots_needed, scaling.ephemeral_slots_needed),
+            (&self.slots_ready, scaling.slots),
+            (&self.ephemeral_workers, scaling.ephemeral_workers),
+            (&self.unusable_workers, scaling.unusable_workers),
+        ] {
+            gauge.set((!is_stale).then_some(value as i64));
+        }
+        self.drain.set(state.fleet().is_used.then_some(scaling.drain_s as i64));
         self.usage.iter().for_each(Family::clear);
         let mut tenants =
             Vec::from_iter(state.usage().days.get(&(now_ms / DAY_MS)).into_iter().flatten());

@@ -74,6 +74,7 @@ impl Shared {
             unfinished_bytes_max: UNFINISHED_BYTES_MAX,
             hosts: config.listen.hosts.clone(),
         })
+        .with_configured_primary(&config.primary_region)
     }
 }
 
