@@ -70,16 +70,20 @@ impl State {
 
     /// Whether a worker is left that can be tried, now or when it is back.
     pub(crate) fn may_fit_elsewhere(&self, too_small: &BTreeSet<NodeId>) -> bool {
-        let can_be_tried = |id, node: &Node| match node.slots {
+        self.triable_workers().any(|id| !too_small.contains(&id))
+    }
+
+    /// Walks the workers on which a job can be tried, now or when they are back.
+    pub(crate) fn triable_workers(&self) -> impl Iterator<Item = NodeId> {
+        let can_be_tried = move |id, node: &Node| match node.slots {
             // An engine that has never been ready may never be.
             0 => self.fleet.memory.contains_key(&id),
             // Only a pinned version is fetched by the nodes that lack it.
             _ => self.registry.pinned || self.has_eligible_version(id),
         };
-        let able = self.image_workers().filter(|(id, node)| can_be_tried(*id, node));
+        let able = self.image_workers().filter(move |(id, node)| can_be_tried(*id, node));
         let awaited = self.fleet.memory.contains_key(&AWAITED_WORKER).then_some(AWAITED_WORKER);
-        !FeatureBug::TooLargeFailsEarly.is_on()
-            && able.map(|(id, _)| id).chain(awaited).any(|id| !too_small.contains(&id))
+        able.map(|(id, _)| id).chain(awaited).filter(|_| !FeatureBug::TooLargeFailsEarly.is_on())
     }
 
     /// Whether a job is too large for every worker of the stable version, and there is one.

@@ -58,6 +58,7 @@ pub mod roster;
 pub mod routing;
 pub mod settings;
 pub mod snapshot;
+mod speeds;
 pub mod state;
 pub mod trail;
 pub mod usage;

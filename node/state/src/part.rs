@@ -206,11 +206,8 @@ impl State {
     }
 
     fn peers_of(&self, id: NodeId) -> Peers {
-        let class = |node| self.node(node).map(|node| &node.class);
-        let is_measured = |(other, health): (&NodeId, &WorkerHealth)| {
-            *other != id && health.cost_ns > 0 && class(*other) == class(id)
-        };
-        match self.regions.workers.iter().any(is_measured) {
+        let own = usize::from(self.regions.worker(id).cost_ns > 0);
+        match self.node(id).is_some_and(|node| self.speeds.count_of(&node.class) > own) {
             true if self.is_slow_worker(id) => Peers::Faster,
             true => Peers::Measured,
             false => Peers::Unmeasured,

@@ -8,8 +8,10 @@ use crate::queues::FairQueue;
 use crate::registry::RolloutPhase;
 use crate::roster::{Node, NodeId};
 use crate::state::State;
+use std::cell::OnceCell;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::Peekable;
 
 /// Jobs that one call passes over, in serving order, because no free node may run them. Beyond
 /// them it considers the first jobs of each tenant, so that one tenant's backlog blocks no other.
@@ -87,19 +89,29 @@ pub fn place_at_once(
 /// The free slots of the nodes that may be given the jobs of one queue.
 struct Slots<'a> {
     state: &'a State,
-    /// In order of ids.
-    nodes: Vec<Free<'a>>,
+    /// In order of ids. The busy ones are here too, because a job may have to wait for one of them.
+    nodes: Vec<Candidate<'a>>,
+    /// Those that had a free slot, in order of ids.
+    free: Vec<Free<'a>>,
     share: Option<Share>,
+    triable: OnceCell<BTreeSet<NodeId>>,
 }
 
-struct Free<'a> {
+#[derive(Clone, Copy)]
+struct Candidate<'a> {
     id: NodeId,
     node: &'a Node,
     slots: usize,
-    /// Whether it is as fast as its class, and whether it is in the active region.
-    preference: (bool, bool),
     /// 0 until it is measured, so that every node gets a first job.
     cost_ns: u64,
+}
+
+struct Free<'a> {
+    candidate: Candidate<'a>,
+    /// Whether it is as fast as its class, and whether it is in the active region.
+    preference: (bool, bool),
+    /// How often the cost of the fastest node must be doubled to come within a factor of two.
+    tier: u32,
 }
 
 /// The leases of a rollout's canary phase, those of this call included.
@@ -117,17 +129,11 @@ impl<'a> Slots<'a> {
         alive: &BTreeSet<NodeId>,
         taken: &BTreeMap<NodeId, usize>,
     ) -> Self {
-        let free = |id: &NodeId| {
-            let node = state.node(*id).filter(|node| node.serves.as_deref() == queue);
-            let node = node.filter(|node| node.is_open() && node.slots > 0)?;
-            let taken = state.leased_count_of(*id) + taken.get(id).copied().unwrap_or(0);
-            let slots = usize::try_from(node.slots).expect("a u32 fits").saturating_sub(taken);
-            let may_serve = !state.paused() && state.has_eligible_version(*id);
-            let preference = (!state.is_slow_worker(*id), state.is_in_active_region(*id));
-            let cost_ns = state.regions().worker(*id).cost_ns;
-            may_serve.then_some(Free { id: *id, node, slots, preference, cost_ns })
-        };
-        let mut nodes: Vec<Free> = alive.iter().filter_map(free).collect();
+        let mut nodes = open_nodes(state, queue, alive, taken);
+        if state.paused() || nodes.iter().all(|it| it.slots == 0) {
+            nodes.clear();
+        }
+        nodes.retain(|it| state.is_eligible(it.id, Some(it.node)));
         let rollout = state.registry().rollout.as_ref().filter(|_| queue.is_none());
         let share = rollout.filter(|it| it.phase == RolloutPhase::Canary).and_then(|rollout| {
             let (percent, leases) = (u64::from(rollout.plan.share_percent), rollout.leases);
@@ -137,70 +143,112 @@ impl<'a> Slots<'a> {
         let share = share.filter(|it| {
             !(FeatureBug::ShareZeroIgnored.is_on() && it.percent == 0 && nodes.len() == 1)
         });
-        let is_in_rotation = |free: &Free| state.regions().is_in_rotation(free.id);
+        let is_in_rotation = |it: &Candidate| state.regions().is_in_rotation(it.id);
         // A canary cannot stand in for the other nodes.
-        let takes_all = |free: &&Free| share.as_ref().is_none_or(|share| share.canary != free.id);
+        let takes_all = |it: &&Candidate| share.as_ref().is_none_or(|share| share.canary != it.id);
         if nodes.iter().filter(takes_all).any(is_in_rotation) {
             nodes.retain(is_in_rotation);
         }
-        Slots { state, nodes, share }
+        nodes.iter_mut().for_each(|it| it.cost_ns = state.regions().worker(it.id).cost_ns);
+        let fastest = nodes.iter().map(|it| it.cost_ns).filter(|cost| *cost > 0).min().unwrap_or(1);
+        let (factor, active) = (state.settings().health_slow_factor(), &state.regions().active);
+        let free = nodes.iter().filter(|it| it.slots > 0).map(|it| Free {
+            candidate: *it,
+            preference: (
+                !state.speeds.is_slow(it.node, it.cost_ns, factor),
+                active.is_empty() || it.node.region() == Some(active),
+            ),
+            tier: (it.cost_ns / fastest).checked_ilog2().unwrap_or(0),
+        });
+        Slots { state, free: free.collect(), nodes, share, triable: OnceCell::new() }
     }
 
     fn count(&self) -> usize {
-        self.nodes.iter().map(|free| free.slots).sum()
+        self.free.iter().map(|free| free.candidate.slots).sum()
     }
 
-    /// Returns the free nodes that may run a job.
-    fn allowed(&self, job: Option<&Job>) -> BTreeSet<NodeId> {
+    /// Returns the nodes for which [`State::avoids`] holds.
+    fn avoided(&self, job: &Job) -> Option<&'a BTreeSet<NodeId>> {
+        let declined = self.state.declined.get(&job.id())?;
+        let triable = || self.triable.get_or_init(|| self.state.triable_workers().collect());
+        (job.submit.queue.is_some() || !triable().is_subset(declined)).then_some(declined)
+    }
+
+    /// Returns the position of the free node that a job prefers, among those that may run it.
+    fn choose(&self, job: Option<&Job>) -> Option<usize> {
         let (state, share) = (self.state, self.share.as_ref());
-        let is_canary = |free: &Free| share.is_some_and(|it| it.canary == free.id);
-        let is_due = share.is_some_and(Share::is_due);
-        let free = self.nodes.iter().filter(|free| free.slots > 0);
-        let Some(job) = job else {
-            return free.filter(|free| is_due || !is_canary(free)).map(|free| free.id).collect();
+        let attempts = job.map_or(&[][..], |job| &job.attempts);
+        let avoided = job.and_then(|job| self.avoided(job));
+        let is_canary = |it: &Candidate| share.is_some_and(|share| share.canary == it.id);
+        let is_new = |it: &Candidate| attempts.iter().all(|attempt| attempt.node != it.id);
+        let avoids = |it: &Candidate| avoided.is_some_and(|nodes| nodes.contains(&it.id));
+        let fits = |it: &Candidate| {
+            !avoids(it) && job.is_none_or(|job| state.accepts_model(job, &it.node.model))
         };
-        let is_new = |free: &Free| job.attempts.iter().all(|attempt| attempt.node != free.id);
-        let accepts = |free: &Free| state.accepts_model(job, &free.node.model);
         let others = || self.nodes.iter().filter(|it| !is_canary(it));
-        let needs_new = job.attempts.len() + 1 == job.submit.attempts_max as usize
-            && others().any(|it| is_new(it) && accepts(it) && !state.avoids(job, it.id));
-        let needs_canary = share.is_some_and(|it| it.percent > 0)
-            && others().next().is_some()
-            && others().all(|it| state.avoids(job, it.id));
-        let allowed = free.filter(|free| {
-            !state.avoids(job, free.id)
-                && (!needs_new || is_new(free))
-                && (is_due || needs_canary || !is_canary(free))
-                && accepts(free)
+        let is_last = job.is_some_and(|job| attempts.len() + 1 == job.submit.attempts_max as usize);
+        let needs_new = is_last && !attempts.is_empty() && others().any(|it| is_new(it) && fits(it));
+        let needs_canary = || others().next().is_some() && others().all(avoids);
+        let admits_canary = share.is_some_and(|it| it.is_due() || (it.percent > 0 && needs_canary()));
+        let before = job.and_then(|job| state.node(job.last_node?));
+        let goes_on = |Candidate { node, .. }: &Candidate| {
+            before.is_some_and(|it| it.class == node.class && it.model == node.model)
+        };
+        // The last of equals wins: from the back, that is the least id.
+        let allowed = self.free.iter().enumerate().rev().filter(|(_, free)| {
+            let it = &free.candidate;
+            it.slots > 0
+                && (!needs_new || is_new(it))
+                && (admits_canary || !is_canary(it))
+                && fits(it)
         });
-        allowed.map(|free| free.id).collect()
+        let best = allowed.max_by_key(|(_, free)| {
+            let it = &free.candidate;
+            let speed = (Reverse(free.tier), it.slots, Reverse(it.cost_ns));
+            (is_new(it), goes_on(it), is_canary(it), free.preference, speed)
+        });
+        best.map(|(position, _)| position)
     }
 
     /// Takes the slot that the job prefers.
     fn give(&mut self, id: JobId, job: Option<&Job>) -> Option<Assign> {
-        let allowed = Some(self.allowed(job)).filter(|allowed| !allowed.is_empty())?;
-        let before = job.and_then(|job| self.state.node(job.last_node?));
-        let goes_on = |Free { node, .. }: &Free| {
-            before.is_some_and(|it| it.class == node.class && it.model == node.model)
-        };
-        let attempts = job.map_or(&[][..], |job| &job.attempts);
-        let is_new = |free: &Free| attempts.iter().all(|attempt| attempt.node != free.id);
-        let is_canary = |free: &Free| self.share.as_ref().is_some_and(|it| it.canary == free.id);
-        let fastest = self.nodes.iter().map(|free| free.cost_ns).filter(|cost| *cost > 0).min();
-        let tier = |free: &Free| (free.cost_ns / fastest.unwrap_or(1)).checked_ilog2().unwrap_or(0);
-        // The last of equals wins: from the back, that is the least id.
-        let open = self.nodes.iter_mut().rev().filter(|free| allowed.contains(&free.id));
-        let free = open.max_by_key(|it| {
-            let speed = (Reverse(tier(it)), it.slots, Reverse(it.cost_ns));
-            (is_new(it), goes_on(it), is_canary(it), it.preference, speed)
-        })?;
-        free.slots -= 1;
+        let position = self.choose(job)?;
+        let chosen = &mut self.free[position].candidate;
+        chosen.slots -= 1;
         if let Some(share) = &mut self.share {
             share.leases += 1;
-            share.canary_leases += u64::from(share.canary == free.id);
+            share.canary_leases += u64::from(share.canary == chosen.id);
         }
-        Some(Assign { job: id, node: free.id, incarnation: free.node.incarnation })
+        Some(Assign { job: id, node: chosen.id, incarnation: chosen.node.incarnation })
     }
+}
+
+/// Lists the live, open nodes of a queue with their free slots, and without their costs.
+///
+/// It runs several times for each job, so it merges three sorted lists and searches none.
+fn open_nodes<'a>(
+    state: &'a State,
+    queue: Option<&str>,
+    alive: &BTreeSet<NodeId>,
+    taken: &BTreeMap<NodeId, usize>,
+) -> Vec<Candidate<'a>> {
+    let mut alive = alive.iter().copied().peekable();
+    let mut holders = state.leases.iter().map(|(node, _)| *node).peekable();
+    let mut nodes = Vec::new();
+    for (id, node) in state.nodes() {
+        let is_open = node.serves.as_deref() == queue && node.is_open() && node.slots > 0;
+        if is_open && count_next(&mut alive, id) > 0 {
+            let taken = count_next(&mut holders, id) + taken.get(&id).copied().unwrap_or(0);
+            let slots = usize::try_from(node.slots).expect("a u32 fits").saturating_sub(taken);
+            nodes.push(Candidate { id, node, slots, cost_ns: 0 });
+        }
+    }
+    nodes
+}
+
+/// Advances ascending ids past `id`, and counts how often it occurs.
+fn count_next(ids: &mut Peekable<impl Iterator<Item = NodeId>>, id: NodeId) -> usize {
+    std::iter::from_fn(|| ids.next_if(|next| *next <= id)).filter(|next| *next == id).count()
 }
 
 impl Share {
@@ -209,3 +257,6 @@ impl Share {
         self.canary_leases * 100 < self.percent * (self.leases + 1)
     }
 }
+
+#[cfg(test)]
+mod tests;

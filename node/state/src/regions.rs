@@ -155,19 +155,7 @@ impl State {
     /// Whether a worker is `health.slow_factor` times slower than the median of the others of its class.
     pub fn is_slow_worker(&self, id: NodeId) -> bool {
         let (cost, factor) = (self.regions.worker(id).cost_ns, self.settings.health_slow_factor());
-        let Some(node) = self.node(id).filter(|_| cost > 0 && factor > 0) else { return false };
-        let is_peer = |other: NodeId| {
-            other != id
-                && self
-                    .node(other)
-                    .is_some_and(|it| it.class == node.class && it.serves == node.serves)
-        };
-        let peers =
-            self.regions.workers.iter().filter(|(other, it)| it.cost_ns > 0 && is_peer(**other));
-        let (count, faster) = peers.fold((0, 0), |(count, faster), (_, peer)| {
-            (count + 1, faster + usize::from(peer.cost_ns.saturating_mul(factor) <= cost))
-        });
-        faster > 0 && 2 * faster >= count
+        self.node(id).is_some_and(|node| self.speeds.is_slow(node, cost, factor))
     }
 
     /// Returns how long the primary must be healthy before a failback, in seconds.

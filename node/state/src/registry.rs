@@ -16,7 +16,7 @@ pub use rollout::{
 
 use crate::job::{ArtifactRef, Job, JobId};
 use crate::mutants::{self, Mutant};
-use crate::roster::NodeId;
+use crate::roster::{Node, NodeId};
 use crate::state::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -158,9 +158,13 @@ impl State {
 
     /// Returns the version that a node must have loaded to get jobs; `None` if any will do.
     pub fn target_version(&self, node: NodeId) -> Option<&Version> {
+        self.target_of(node, self.node(node))
+    }
+
+    fn target_of(&self, id: NodeId, node: Option<&Node>) -> Option<&Version> {
         match self.registry.rollout_in_progress() {
-            _ if self.node(node).is_some_and(|node| node.serves.is_some()) => None,
-            Some(rollout) if rollout.switched.contains(&node) => {
+            _ if node.is_some_and(|node| node.serves.is_some()) => None,
+            Some(rollout) if rollout.switched.contains(&id) => {
                 self.registry.version(rollout.plan.to)
             }
             _ if self.allows_mixed_versions() => None,
@@ -170,12 +174,17 @@ impl State {
 
     /// Whether a node's model version allows it to get jobs.
     pub fn has_eligible_version(&self, id: NodeId) -> bool {
-        let Some(target) = self.target_version(id) else { return true };
+        self.is_eligible(id, self.node(id))
+    }
+
+    /// As [`State::has_eligible_version`], for a caller that has the node's record.
+    pub(crate) fn is_eligible(&self, id: NodeId, node: Option<&Node>) -> bool {
+        let Some(target) = self.target_of(id, node) else { return true };
         let is_untested = self
             .registry
             .rollout_in_progress()
             .is_some_and(|rollout| rollout.switched.contains(&id) && !rollout.admits_candidate());
-        let is_loaded = self.node(id).is_some_and(|node| node.model == *target.manifest.label());
+        let is_loaded = node.is_some_and(|node| node.model == *target.manifest.label());
         (is_loaded || mutants::is(Mutant::LeaseToAnyVersion)) && !is_untested
     }
 

@@ -175,6 +175,7 @@ impl State {
         let images =
             FairQueue::restore(snapshot.assigned, snapshot.virtual_times, snapshot.finish_tags);
         state.images = images.ok_or(SnapshotError::RecordOrder("tenants"))?;
+        Arc::clone(&state.regions).workers.keys().for_each(|node| state.index_speed(*node));
         state.restore_served(snapshot.served)?;
         state.restore_keys(snapshot.keys)?;
         state.restore_jobs(snapshot.jobs)?;

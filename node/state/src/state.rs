@@ -21,6 +21,7 @@ use crate::registry::Registry;
 use crate::reply::LogIndex;
 use crate::roster::{Node, NodeId};
 use crate::settings::{Settings, SettingsRecord};
+use crate::speeds::Speeds;
 use crate::trail::TrailRecord;
 use crate::usage::Usage;
 use bytes::Bytes;
@@ -66,6 +67,7 @@ pub struct State {
     pub(crate) backlog: OrdSet<(LogIndex, JobId)>,
     pub(crate) bytes: JobBytes,
     pub(crate) lists: Lists,
+    pub(crate) speeds: Arc<Speeds>,
 }
 
 /// What the jobs take, as `Job::bytes` counts it.

@@ -78,7 +78,9 @@ impl State {
         if node.serves.is_some() {
             self.remove_node_models(register.node);
         }
+        self.unindex_speed(register.node);
         self.nodes.insert(register.node, node);
+        self.index_speed(register.node);
         self.settle_reference_models();
         assert!(self.members_count() <= limits::NODES_MAX);
         Ok(Reply::Done)
@@ -105,6 +107,7 @@ impl State {
     /// Removes every record of a node, and returns its jobs to the queue.
     pub(super) fn drop_node(&mut self, node: NodeId) {
         self.revoke_leases_of(node);
+        self.unindex_speed(node);
         self.nodes.remove(&node);
         self.settle_reference_models();
         self.remove_node_models(node);

@@ -26,8 +26,14 @@ impl State {
             }
             _ => {}
         }
-        let regions = Arc::make_mut(&mut self.regions);
-        if let Some(act) = regions.change(&command.change, command.author.at_ms) {
+        let reporter = match &command.change {
+            RegionsChange::Report(node, _) => Some(*node),
+            _ => None,
+        };
+        reporter.into_iter().for_each(|node| self.unindex_speed(node));
+        let act = Arc::make_mut(&mut self.regions).change(&command.change, command.author.at_ms);
+        reporter.into_iter().for_each(|node| self.index_speed(node));
+        if let Some(act) = act {
             self.note_act(TrailRecord { index, act, author: command.author.clone() });
         }
         Ok(Reply::Done)

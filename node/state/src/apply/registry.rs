@@ -22,13 +22,17 @@ impl State {
         command: &ChangeRegistry,
     ) -> Result<Reply, Refusal> {
         let at_ms = command.author.at_ms;
+        // A fleet sends many reports at once, so they share their entry's copy of the registry.
+        if let RegistryChange::Report(node, models) = &command.change {
+            let known = self.node(*node).ok_or(Refusal::UnknownNode)?;
+            let models = models.clone().filter(|_| known.serves.is_none());
+            Arc::make_mut(&mut self.registry).report(*node, models, at_ms);
+            return Ok(Reply::Done);
+        }
         // Changes are made to a copy, so that a refusal leaves nothing behind.
         let mut registry = Registry::clone(&self.registry);
         let act = match &command.change {
-            RegistryChange::Report(node, models) => {
-                let known = self.node(*node).ok_or(Refusal::UnknownNode)?;
-                registry.report(*node, models.clone().filter(|_| known.serves.is_none()), at_ms)
-            }
+            RegistryChange::Report(..) => unreachable!("it was applied above"),
             RegistryChange::Follow(version) => registry.follow(*version, at_ms),
             RegistryChange::Add { name, manifest, activates } => {
                 registry.add(name, manifest, *activates, at_ms)
@@ -58,16 +62,15 @@ impl State {
 }
 
 impl Registry {
-    fn report(&mut self, node: NodeId, models: Option<NodeModels>, at_ms: u64) -> Outcome {
+    fn report(&mut self, node: NodeId, models: Option<NodeModels>, at_ms: u64) {
         let Some(models) = models else {
             self.nodes.remove(&node);
-            return Ok(None);
+            return;
         };
         if let (None, Some(own)) = (self.active, &models.own) {
             self.activate(own, at_ms);
         }
         self.nodes.insert(node, models);
-        Ok(None)
     }
 
     fn follow(&mut self, version: VersionId, at_ms: u64) -> Outcome {

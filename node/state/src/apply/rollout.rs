@@ -226,7 +226,8 @@ impl State {
 
     /// Counts a lease towards the canary's share.
     pub(super) fn count_rollout_lease(&mut self, node: NodeId) {
-        if let Some(rollout) = self.rollout_mut().filter(|it| it.phase == RolloutPhase::Canary) {
+        if self.registry.rollout.as_ref().is_some_and(|it| it.phase == RolloutPhase::Canary) {
+            let rollout = self.rollout_mut().expect("it is in progress");
             rollout.leases += 1;
             rollout.candidate_leases += u64::from(rollout.switched.contains(&node));
         }
@@ -241,8 +242,12 @@ impl State {
         // The count stays what the promotion rested on.
         let counts =
             rollout.phase == RolloutPhase::Canary || self.features.0 < features::CLUSTER_ID;
+        let is_evidence = on_candidate && counts;
+        if !is_evidence && !is_strike {
+            return;
+        }
         let rollout = self.rollout_mut().expect("it is in progress");
-        rollout.succeeded += u64::from(on_candidate && counts);
+        rollout.succeeded += u64::from(is_evidence);
         rollout.strikes += u32::from(is_strike);
         if rollout.strikes >= STRIKES_MAX {
             let detail =

@@ -29,6 +29,9 @@ pub const PROBE_PROMPTS: [&str; 4] = [
 pub const PROBE_MEDIA_TYPE: &str = "image/png";
 /// Jobs that may fail on the candidate and succeed on the stable version; the last one rolls back.
 pub const STRIKES_MAX: u32 = 3;
+/// Ephemeral workers that extend the deadline for switching. A tenth of them switches at a time,
+/// rounded down, so no fleet needs more turns.
+const WORKER_TURNS_MAX: usize = 20;
 
 /// What an operator asks of a rollout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,7 +100,7 @@ pub enum RolloutPhase {
     Probing = 2,
     /// The canary gets its share of the jobs.
     Canary = 3,
-    /// The other nodes switch, one at a time.
+    /// The other nodes switch: one at a time, and ephemeral workers a tenth at a time.
     Switching = 4,
     /// The candidate is the active version.
     Succeeded = 5,
@@ -197,7 +200,12 @@ impl State {
             RolloutPhase::Canary if rollout.plan.manual => (SOAK_S_MAX, 1),
             RolloutPhase::Canary => (rollout.plan.soak_s, 1),
             // Each switched node extends it, so that one stuck node does not use the others' time.
-            RolloutPhase::Switching => (0, rollout.switched.len().max(1) as u64),
+            RolloutPhase::Switching => {
+                let is_member = |id: &&NodeId| self.node(**id).is_some() && !self.is_ephemeral(**id);
+                let members = rollout.switched.iter().filter(is_member).count();
+                let workers = WORKER_TURNS_MAX.min(rollout.switched.len() - members);
+                (0, (members + workers).max(1) as u64)
+            }
             _ => (0, 1),
         };
         let deadline_s = u64::from(planned_s) + timeouts * timeout_s;
