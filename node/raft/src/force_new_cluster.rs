@@ -8,7 +8,7 @@ use atelier_state::capacity::AWAITED_WORKER;
 use atelier_state::command::{RemoveNode, Revoke};
 use atelier_state::fleet::FleetChange;
 use atelier_state::lease::RevokeReason;
-use atelier_state::{Author, Command, State};
+use atelier_state::{Author, Command, NodeId, State};
 use atelier_storage::log::{Hard, put_entry, put_hard};
 use atelier_storage::{Identity, identity};
 use openraft::EntryPayload;
@@ -74,7 +74,9 @@ impl Alone<'_> {
         let revokes = self.state.leases_of(own).map(|(job, lease)| {
             Command::Revoke(Revoke { job, token: lease.token, reason: RevokeReason::Silent })
         });
-        let others = self.state.nodes().map(|(node, _)| node).filter(|node| *node != own);
+        // A restore may be given the id that a worker has in the backup.
+        let is_other = |node: &NodeId| *node != own || self.state.is_ephemeral(own);
+        let others = self.state.nodes().map(|(node, _)| node).filter(is_other);
         // Before feature level 2 an author would be refused, and the removal with it.
         let author = match self.state.features() {
             0 | 1 => Author::default(),
@@ -92,5 +94,47 @@ impl Alone<'_> {
             Command::ChangeFleet(FleetChange::ReportMemory(AWAITED_WORKER, memory.clone()))
         });
         revokes.chain(removals).chain(awaited).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use atelier_state::capacity::WorkerMemory;
+    use atelier_state::fleet::{Admission, Enrollment};
+    use atelier_state::limits::{ENTRY_BYTES_MAX, WORKERS_MAX};
+    use atelier_state::{LogIndex, RaiseFeatures, Reply, features};
+
+    #[test]
+    fn a_full_fleet_is_dropped_in_entries_that_fit_and_its_largest_worker_is_awaited() {
+        let mut state = State::new();
+        let level = features::WORKER_CLIENTS;
+        state.apply(LogIndex(1), &Command::RaiseFeatures(RaiseFeatures { level }));
+        for nonce in 0..WORKERS_MAX as u64 {
+            let (admission, host) = (Admission::new(None, [0; 32]), "gpu".to_owned());
+            let enroll = FleetChange::Enroll(Enrollment::new(admission, nonce, host, String::new()));
+            state.apply(LogIndex(9), &Command::ChangeFleet(enroll));
+        }
+        assert_eq!(state.nodes().count(), WORKERS_MAX);
+        let largest = WorkerMemory::new("", "", 900, 8);
+        let report = FleetChange::ReportMemory(NodeId(77), largest.clone());
+        state.apply(LogIndex(9), &Command::ChangeFleet(report));
+
+        // The survivor has the id of a worker.
+        let identity = Identity { node: NodeId(9), cluster: "test".to_owned() };
+        let (address, author) = ("http://a:1", Author::default());
+        let alone =
+            Alone { identity: &identity, address, lost: &[], state: &state, last: 9, term: 1, author };
+        let commands = alone.commands();
+        for chunk in commands.chunks(ENTRY_COMMANDS) {
+            let log_id = LogId::new(LeaderId { term: 2, node_id: 9 }, 10);
+            let payload = EntryPayload::Normal(Commands::new(chunk.to_vec()));
+            assert!(codec::encode_entry(&Entry { log_id, payload }).len() <= ENTRY_BYTES_MAX);
+        }
+        for command in &commands {
+            assert_eq!(state.apply(LogIndex(10), command), Reply::Done);
+        }
+        assert_eq!((state.nodes().count(), state.fleet().admissions.len()), (0, 0));
+        assert_eq!(state.fleet().memory, [(AWAITED_WORKER, largest)].into());
     }
 }

@@ -219,8 +219,6 @@ impl RaftNode {
             }
             return Err(ChangeMembersError::OtherAddress { node, found, asked: address });
         }
-        // Workers join in bursts, and Raft makes one change at a time.
-        let _turn = self.inner.adding.lock().await;
         // It may not run yet, so it is asked for its disk when it is promoted.
         self.change(ChangeMembers::AddNodes(BTreeMap::from([(node.0, address)]))).await
     }
@@ -342,7 +340,6 @@ impl RaftNode {
         } else if !members.learners.contains(&node) && members.is_leader {
             return Err(ChangeMembersError::UnknownNode(node));
         }
-        let _turn = self.inner.adding.lock().await;
         self.change(ChangeMembers::RemoveNodes(ids)).await
     }
 

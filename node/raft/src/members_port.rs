@@ -61,7 +61,7 @@ impl Members for RaftNode {
     }
 }
 
-/// A worker is marked in the state before it becomes a learner, so a leader never misses the mark.
+/// A worker of 0.2.0 is a learner until the leader has removed it. It was marked in the state first.
 fn check_permanent(raft: &RaftNode, node: NodeId) -> Result<(), MembersError> {
     if !raft.view().borrow().state.is_ephemeral(node) {
         return Ok(());

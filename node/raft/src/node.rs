@@ -55,8 +55,6 @@ pub(super) struct Inner {
     trusted: watch::Sender<BTreeSet<NodeId>>,
     // One at a time, so that no newcomer takes two places.
     pub(super) replacing: tokio::sync::Mutex<()>,
-    // Held while a learner is added or removed.
-    pub(super) adding: tokio::sync::Mutex<()>,
     // Ended at the end. The log's thread ends when openraft has dropped its handles.
     home: Mutex<Home>,
     log_thread: Mutex<Option<JoinHandle<()>>>,
@@ -153,7 +151,6 @@ impl RaftNode {
             marks,
             trusted,
             replacing: tokio::sync::Mutex::default(),
-            adding: tokio::sync::Mutex::default(),
             home: Mutex::new(home),
             log_thread: Mutex::new(log_thread),
         };
