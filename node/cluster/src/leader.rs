@@ -7,6 +7,7 @@
 //!   tick ───────┤   (this module) ├─ Scheduler  ─► Assign             │
 //!   what is due ┘                 ├─ Janitor    ─► Forget, ForgetKeys │
 //!                                 ├─ sweeper    ─► RemoveNode         │
+//!                                 ├─ Expiry     ─► RemoveNode         │
 //!                                 ├─ Rollouts   ─► ChangeRegistry     │
 //!                                 ├─ Failover   ─► ChangeRegions      │
 //!                                 └─ upgrader   ─► RaiseFeatures, id  ┘
@@ -18,9 +19,13 @@
 //! made stale: no job has two Assigns in flight, and slots are counted with every lease granted so
 //! far. A job that finds a free worker does not wait for a round: the log gives it away in the entry
 //! that accepts it, to one of those whom the last round trusted.
+//!
+//! A full round looks at every worker and lease. With many ephemeral workers it runs only once a
+//! tick, and the rounds between only serve the queue.
 
 mod backoff;
 mod deadlines;
+mod expiry;
 pub mod failover;
 mod node_gc;
 mod reaper;
@@ -46,6 +51,7 @@ use atelier_state::command::{Cancel, Command};
 use atelier_state::limits::{ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, RELEASE_JOBS_MAX};
 use atelier_state::reply::Reply;
 use atelier_state::{CancelCause, Job, JobId, NodeId};
+use expiry::Expiry;
 use failover::Failover;
 use node_gc::Sweeper;
 use rollout::Rollouts;
@@ -66,11 +72,21 @@ const END_BYTES: usize = 192;
 const RELEASED_BYTES: usize = 32;
 const REGISTRY_BYTES: usize = 1_280;
 const REGIONS_BYTES: usize = 512;
+/// A command that switches or removes a worker, or records that it is unresponsive.
+const WORKER_BYTES: usize = 64;
 
 const _: () = assert!(
-    ROUND_ASSIGNS_MAX + ROUND_ENDS_MAX + node_gc::ROUND_MAX + failover::CHANGES_MAX + 6
+    ROUND_ASSIGNS_MAX
+        + ROUND_ENDS_MAX
+        + node_gc::ROUND_MAX
+        + failover::CHANGES_MAX
+        + rollout::SWITCHES_MAX
+        + 5
         <= ENTRY_COMMANDS_MAX
 );
+const _: () = assert!(WORKER_BYTES * rollout::SWITCHES_MAX <= REGISTRY_BYTES);
+// Removals of workers, and changes of their health, take the place of the janitor's slice.
+const _: () = assert!(WORKER_BYTES * ENTRY_COMMANDS_MAX <= retention::SLICE_BYTES);
 const _: () = assert!(
     ASSIGN_BYTES * ROUND_ASSIGNS_MAX
         + END_BYTES * ROUND_ENDS_MAX
@@ -93,6 +109,10 @@ const DUE_PAUSE: Duration = Duration::from_millis(5);
 /// them, need not look at every entry.
 const QUIET_PAUSE: Duration = Duration::from_millis(10);
 
+/// The time between two full rounds, for each ephemeral worker, up to one tick. Their cost grows
+/// with the fleet, and so their share of the processor does not.
+const FULL_PAUSE_PER_WORKER: Duration = Duration::from_micros(250);
+
 /// When a round is decided, by both clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Moment {
@@ -113,6 +133,7 @@ pub struct Deciders {
     backoff: Backoff,
     scheduler: Scheduler,
     sweeper: Sweeper,
+    expiry: Expiry,
     janitor: Janitor,
     rollouts: Rollouts,
     failover: Failover,
@@ -127,7 +148,7 @@ impl Deciders {
         Deciders { janitor: Janitor::keeping(jobs_kept), ..Deciders::default() }
     }
 
-    /// Decides one round. No job is named by two commands that exclude one another.
+    /// Decides one full round. No job is named by two commands that exclude one another.
     pub fn decide(
         &mut self,
         at: Moment,
@@ -135,7 +156,9 @@ impl Deciders {
         liveness: &Liveness,
         members: &BTreeSet<NodeId>,
     ) -> Vec<Command> {
-        let (mut commands, ended) = self.ends(at, view, liveness);
+        let mut attempts = self.timekeeper.stop(at, view);
+        attempts.extend(self.reaper.decide(at, view, liveness));
+        let (mut commands, ended) = self.ends(at, view, attempts);
         let raise = raise(at.now, view, liveness, members);
         let identify = upgrader::identify(&view.state, raise.as_ref(), self.cluster_id);
         commands.extend(raise.into_iter().chain(identify));
@@ -143,30 +166,48 @@ impl Deciders {
         commands.extend(self.backoff.decide(at, view));
         let shunned = self.reaper.shunned(at.now, view);
         let assigns = self.scheduler.decide(at.now, view, liveness, &shunned, ROUND_ASSIGNS_MAX);
-        let is_new = |command: &Command| job_of(command).is_none_or(|job| !ended.contains(&job));
-        commands.extend(assigns.into_iter().filter(is_new));
-        let change = self.rollouts.decide(at, &view.state, liveness);
-        commands.extend(change.map(|change| Command::registry(change, at.wall_ms)));
+        commands.extend(without_jobs(assigns, &ended));
+        let changes = self.rollouts.decide(at, &view.state, liveness).into_iter();
+        commands.extend(changes.map(|change| Command::registry(change, at.wall_ms)));
         let changes = self.failover.decide(at.now, &view.state, liveness).into_iter();
         commands.extend(changes.map(|change| Command::regions(change, at.wall_ms)));
-        commands.extend(self.janitor.decide(at, view));
+        // The changes of workers come last and fill the entry, so that they delay nothing else.
+        let others = commands.len();
+        let health = self.failover.worker_changes(&view.state).take(ENTRY_COMMANDS_MAX - others);
+        commands.extend(health.map(|change| Command::regions(change, at.wall_ms)));
+        let room = ENTRY_COMMANDS_MAX - commands.len();
+        commands.extend(self.expiry.decide(at.now, &view.state, liveness, room));
+        if commands.len() == others {
+            commands.extend(self.janitor.decide(at, view));
+        }
         assert!(commands.len() <= ENTRY_COMMANDS_MAX);
         commands
     }
 
-    /// Decides which leases and jobs end, each for the first reason there is.
+    /// Decides a round between two full ones. It judges no node and no lease.
+    fn serve_queue(&mut self, at: Moment, view: &View, liveness: &Liveness) -> Vec<Command> {
+        let (mut commands, ended) = self.ends(at, view, Vec::new());
+        commands.extend(self.backoff.decide(at, view));
+        let shunned = self.reaper.shunned(at.now, view);
+        let assigns = self.scheduler.follow(at.now, view, liveness, &shunned, ROUND_ASSIGNS_MAX);
+        commands.extend(without_jobs(assigns, &ended));
+        commands.extend(self.janitor.decide(at, view));
+        commands
+    }
+
+    /// Decides which leases and jobs end, each for the first reason there is. `attempts` are the
+    /// commands that end attempts.
     fn ends(
-        &mut self,
+        &self,
         at: Moment,
         view: &View,
-        liveness: &Liveness,
+        attempts: Vec<Command>,
     ) -> (Vec<Command>, BTreeSet<JobId>) {
         let mut commands = match at.is_agreed {
             true => self.timekeeper.expire(at, view, ROUND_ENDS_MAX),
             false => Vec::new(),
         };
-        commands.extend(self.timekeeper.stop(at, view));
-        commands.extend(self.reaper.decide(at, view, liveness));
+        commands.extend(attempts);
         commands.extend(
             view.state
                 .jobs_of_retired_versions()
@@ -195,6 +236,24 @@ impl Deciders {
     }
 }
 
+fn without_jobs(mut commands: Vec<Command>, jobs: &BTreeSet<JobId>) -> Vec<Command> {
+    commands.retain(|command| job_of(command).is_none_or(|job| !jobs.contains(&job)));
+    commands
+}
+
+/// Returns the least time between a full round that has decided these commands and the next one.
+fn full_pause(commands: &[Command], workers: usize, tick: Duration) -> Duration {
+    let is_routine = |command: &Command| {
+        use Command::{Assign, Forget, ForgetKeys, Release};
+        matches!(command, Assign(_) | Release(_) | Forget(_) | ForgetKeys(_))
+    };
+    match commands.iter().all(is_routine) {
+        true => tick.min(FULL_PAUSE_PER_WORKER * u32::try_from(workers).unwrap_or(u32::MAX)),
+        // More may be due than fits into one entry.
+        false => Duration::ZERO,
+    }
+}
+
 /// The job that a command of a round is about, where it is about one.
 fn job_of(command: &Command) -> Option<JobId> {
     match command {
@@ -218,6 +277,10 @@ pub struct Leader {
     leading: Option<(u64, Deciders)>,
     led_since: Duration,
     decided_at: Duration,
+    // Rounds before this time only serve the queue.
+    full_from: Duration,
+    // When a round is due without any event.
+    tick_at: Duration,
     // A view came since that was not decided upon.
     is_behind: bool,
     // Members that were told to have fallen silent, and when they were looked at.
@@ -251,6 +314,8 @@ impl Leader {
             leading: None,
             led_since: Duration::ZERO,
             decided_at: Duration::ZERO,
+            full_from: Duration::ZERO,
+            tick_at: Duration::ZERO,
             is_behind: false,
             silent: BTreeSet::new(),
             looked_at: Duration::ZERO,
@@ -273,20 +338,19 @@ impl Leader {
 
     /// Acts until `shutdown`, or until the log is gone.
     pub async fn run(mut self, shutdown: CancellationToken) {
-        let tick = self.liveness.get().lease() / 8;
         let mut event = Event::Status;
         loop {
             let begins = self.notice_leadership();
             self.liveness.refuse(&self.status.borrow().refusing);
             if begins || self.leading.is_some() && self.is_worth_a_round(event) {
-                let round = self.round();
+                let round = self.round(begins || event == Event::Arrival);
                 tokio::select! {
                     biased;
                     () = shutdown.cancelled() => return,
                     () = round => {}
                 }
             }
-            event = self.next_event(self.pause(tick), &shutdown).await;
+            event = self.next_event(self.pause(), &shutdown).await;
             if event == Event::Shutdown {
                 return;
             }
@@ -329,11 +393,16 @@ impl Leader {
     }
 
     /// How long the loop sleeps when nothing happens.
-    fn pause(&self, tick: Duration) -> Duration {
-        let Some((_, deciders)) = &self.leading else { return tick };
-        let decided = self.clock.now().saturating_sub(self.decided_at);
-        let tick = if self.is_behind { QUIET_PAUSE.saturating_sub(decided) } else { tick };
+    fn pause(&self) -> Duration {
+        let Some((_, deciders)) = &self.leading else { return self.tick() };
+        let until = if self.is_behind { self.decided_at + QUIET_PAUSE } else { self.tick_at };
+        // A timer that ends a little early must not make the loop spin.
+        let tick = until.saturating_sub(self.clock.now()).max(Duration::from_millis(1));
         deciders.due(self.moment(), &self.view.borrow()).map_or(tick, |due| due.min(tick))
+    }
+
+    fn tick(&self) -> Duration {
+        self.liveness.lease() / 8
     }
 
     fn moment(&self) -> Moment {
@@ -388,26 +457,47 @@ impl Leader {
         }
     }
 
-    /// Decides and proposes; the log answers when the view shows the result.
-    async fn round(&mut self) {
+    /// Decides a full round if one is due, or if `must_be_full`, and else serves the queue.
+    fn decide(&mut self, must_be_full: bool) -> (Vec<Command>, Vec<(Job, Duration)>) {
+        let view = self.view.borrow_and_update().clone();
+        let has_arrivals = self.arrivals.borrow_and_update().has_changed();
+        let is_full = must_be_full || has_arrivals || self.clock.now() >= self.full_from;
+        if is_full {
+            self.liveness.drop_removed_workers(&view.state);
+        }
         let liveness = self.liveness.get();
         self.agree_on_time(&liveness);
-        let at = self.moment();
+        let (at, tick) = (self.moment(), self.tick());
         self.tell_silence(at.now, &liveness);
-        let Some((_, deciders)) = &mut self.leading else { return };
-        let view = self.view.borrow_and_update().clone();
+        let Some((_, deciders)) = &mut self.leading else { return Default::default() };
         (self.decided_at, self.is_behind) = (at.now, false);
-        self.arrivals.mark_unchanged();
-        let members = {
-            let status = self.status.borrow();
-            status.voters.union(&status.learners).copied().collect()
+        let commands = if is_full {
+            let (members, has_quorum) = {
+                let status = self.status.borrow();
+                (status.voters.union(&status.learners).copied().collect(), status.quorum_acked)
+            };
+            if !has_quorum {
+                // No node serves workers now, so their silence says nothing about them.
+                deciders.expiry = Expiry::default();
+            }
+            let commands = deciders.decide(at, &view, &liveness, &members);
+            let pause = full_pause(&commands, view.state.fleet().admissions.len(), tick);
+            (self.full_from, self.tick_at) = (at.now + pause, at.now + tick);
+            commands
+        } else {
+            self.tick_at = self.full_from;
+            deciders.serve_queue(at, &view, &liveness)
         };
-        let commands = deciders.decide(at, &view, &liveness, &members);
         self.log.trust(deciders.scheduler.trusted());
         let is_heard = self.tracer.is_heard();
-        let revoked = if is_heard { revoked(&commands, &view) } else { Vec::new() };
-        // A view is the size of a few pointers, but it keeps a whole state from being freed.
-        drop(view);
+        let revoked = if is_heard { revoked(&commands, &view, &liveness) } else { Vec::new() };
+        (commands, revoked)
+    }
+
+    /// Decides and proposes; the log answers when the view shows the result. It holds no view
+    /// meanwhile, which would keep a whole state from being freed.
+    async fn round(&mut self, must_be_full: bool) {
+        let (commands, revoked) = self.decide(must_be_full);
         if commands.is_empty() {
             return;
         }
@@ -421,10 +511,8 @@ impl Leader {
             Some(Ok(proposed)) => {
                 // The view shows the entry by now, so the loop wakes and decides upon it.
                 log_decisions(&commands, &proposed.replies);
-                for job in &revoked {
-                    let patience =
-                        job.last_node.map_or(liveness.lease(), |it| liveness.patience(it));
-                    self.tracer.lost(job, patience);
+                for (job, patience) in &revoked {
+                    self.tracer.lost(job, *patience);
                 }
             }
             Some(Err(error @ ProposeError::NotLeader { .. })) => {
@@ -488,7 +576,7 @@ fn log_decisions(commands: &[Command], replies: &[Reply]) {
                 tracing::warn!(%job, %token, error = fail.error, "ends an attempt");
             }
             Command::RemoveNode(remove) => {
-                tracing::info!(node = %remove.node, "takes a node out that is no member any more");
+                tracing::info!(node = %remove.node, "removes an expired worker or a former member");
             }
             Command::RaiseFeatures(raise) => {
                 tracing::info!(features = raise.level, "raises the feature level");
@@ -504,13 +592,18 @@ fn log_decisions(commands: &[Command], replies: &[Reply]) {
     }
 }
 
-/// The jobs whose leases are taken back, as they are before.
-fn revoked(commands: &[Command], view: &View) -> Vec<Job> {
+/// The jobs whose leases are taken back, as they are before, with the timeouts of their holders.
+fn revoked(commands: &[Command], view: &View, liveness: &Liveness) -> Vec<(Job, Duration)> {
     let job = |command: &Command| match command {
         Command::Revoke(revoke) => view.state.job(revoke.job).cloned(),
         _ => None,
     };
-    commands.iter().filter_map(job).collect()
+    let with_timeout = |job: Job| {
+        let timeout = |node| reaper::timeout(&view.state, liveness, node);
+        let timeout = job.last_node.map_or(liveness.lease(), timeout);
+        (job, timeout)
+    };
+    commands.iter().filter_map(job).map(with_timeout).collect()
 }
 
 #[cfg(test)]

@@ -171,8 +171,8 @@ impl Liveness {
         if self.refusing.contains(&node) { self.lease / 4 } else { self.lease }
     }
 
-    /// Whether this leadership has heard from no member in the region of `node`, although every live
-    /// member sends a heartbeat as soon as it learns of a new leader.
+    /// Whether this leadership has heard from no member in the region of `node`, although every
+    /// live member sends a heartbeat as soon as it learns of a new leader.
     pub(crate) fn is_region_silent(&self, state: &State, node: NodeId) -> bool {
         let region = state.region_of(node);
         region.is_some() && self.heard.keys().all(|other| state.region_of(*other) != region)

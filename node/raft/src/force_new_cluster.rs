@@ -112,7 +112,8 @@ mod tests {
         state.apply(LogIndex(1), &Command::RaiseFeatures(RaiseFeatures { level }));
         for nonce in 0..WORKERS_MAX as u64 {
             let (admission, host) = (Admission::new(None, [0; 32]), "gpu".to_owned());
-            let enroll = FleetChange::Enroll(Enrollment::new(admission, nonce, host, String::new()));
+            let enroll =
+                FleetChange::Enroll(Enrollment::new(admission, nonce, host, String::new()));
             state.apply(LogIndex(9), &Command::ChangeFleet(enroll));
         }
         assert_eq!(state.nodes().count(), WORKERS_MAX);
@@ -123,8 +124,15 @@ mod tests {
         // The survivor has the id of a worker.
         let identity = Identity { node: NodeId(9), cluster: "test".to_owned() };
         let (address, author) = ("http://a:1", Author::default());
-        let alone =
-            Alone { identity: &identity, address, lost: &[], state: &state, last: 9, term: 1, author };
+        let alone = Alone {
+            identity: &identity,
+            address,
+            lost: &[],
+            state: &state,
+            last: 9,
+            term: 1,
+            author,
+        };
         let commands = alone.commands();
         for chunk in commands.chunks(ENTRY_COMMANDS) {
             let log_id = LogId::new(LeaderId { term: 2, node_id: 9 }, 10);

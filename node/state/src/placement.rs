@@ -187,9 +187,11 @@ impl<'a> Slots<'a> {
         };
         let others = || self.nodes.iter().filter(|it| !is_canary(it));
         let is_last = job.is_some_and(|job| attempts.len() + 1 == job.submit.attempts_max as usize);
-        let needs_new = is_last && !attempts.is_empty() && others().any(|it| is_new(it) && fits(it));
+        let needs_new =
+            is_last && !attempts.is_empty() && others().any(|it| is_new(it) && fits(it));
         let needs_canary = || others().next().is_some() && others().all(avoids);
-        let admits_canary = share.is_some_and(|it| it.is_due() || (it.percent > 0 && needs_canary()));
+        let admits_canary =
+            share.is_some_and(|it| it.is_due() || (it.percent > 0 && needs_canary()));
         let before = job.and_then(|job| state.node(job.last_node?));
         let goes_on = |Candidate { node, .. }: &Candidate| {
             before.is_some_and(|it| it.class == node.class && it.model == node.model)

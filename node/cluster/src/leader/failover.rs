@@ -9,14 +9,15 @@ use atelier_state::{NodeId, State, features};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Changes of one check; the others follow at the next.
+/// Changes of members and regions in one check; the others follow at the next.
 pub(super) const CHANGES_MAX: usize = 8;
 
 /// The health checks of one leadership.
 #[derive(Debug, Default)]
 pub(super) struct Failover {
     checked_at: Option<Duration>,
-    nodes: BTreeMap<NodeId, Streak>,
+    members: BTreeMap<NodeId, Streak>,
+    workers: BTreeMap<NodeId, Streak>,
     regions: BTreeMap<String, Streak>,
 }
 
@@ -65,7 +66,7 @@ pub fn region_fault(state: &State, alive: &BTreeSet<NodeId>, region: &str) -> Op
 }
 
 impl Failover {
-    /// Runs a check if one is due, and returns the changes that follow from it.
+    /// Runs a check if one is due, and returns the changes of regions and members that follow.
     pub(super) fn decide(
         &mut self,
         now: Duration,
@@ -81,31 +82,27 @@ impl Failover {
         *checked_at = now;
         let alive = liveness.alive(now, state);
         let mut changes = Vec::from_iter(self.check_regions(now, state, &alive));
-        changes.extend(self.check_nodes(now, state, liveness));
+        self.check_nodes(now, state, liveness);
+        changes.extend(node_changes(&self.members, state));
         changes.truncate(CHANGES_MAX);
         changes
     }
 
-    fn check_nodes(
-        &mut self,
-        now: Duration,
-        state: &State,
-        liveness: &Liveness,
-    ) -> Vec<RegionsChange> {
-        let streak = |node| Streak::after(self.nodes.get(&node), liveness.is_alive(now, node), now);
-        let registered = state.nodes().filter(|(_, node)| node.is_registered());
-        self.nodes = registered.map(|(node, _)| (node, streak(node))).collect();
-        let settings = state.settings();
-        let change = |(node, streak): (&NodeId, &Streak)| {
-            let needed = match (state.regions().unresponsive.contains(node), streak.passes) {
-                (false, false) => settings.health_failed_checks(),
-                (true, true) => settings.health_breaker_successes(),
-                _ => return None,
-            };
-            (streak.checks >= needed)
-                .then_some(RegionsChange::SetUnresponsive(*node, !streak.passes))
+    /// Walks the changes of workers that follow from the last check, and that the state lacks.
+    pub(super) fn worker_changes(&self, state: &State) -> impl Iterator<Item = RegionsChange> {
+        node_changes(&self.workers, state)
+    }
+
+    fn check_nodes(&mut self, now: Duration, state: &State, liveness: &Liveness) {
+        let check = |before: &BTreeMap<NodeId, Streak>, node: NodeId| {
+            (node, Streak::after(before.get(&node), liveness.is_alive(now, node), now))
         };
-        self.nodes.iter().filter_map(change).collect()
+        let registered = state.nodes().filter(|(_, node)| node.is_registered()).map(|(id, _)| id);
+        let (workers, members): (Vec<NodeId>, Vec<NodeId>) =
+            registered.partition(|id| state.admission(*id).is_some());
+        self.members = members.into_iter().map(|id| check(&self.members, id)).collect();
+        let workers = workers.into_iter().filter(|id| !liveness.awaits_worker(now, *id));
+        self.workers = workers.map(|id| check(&self.workers, id)).collect();
     }
 
     fn check_regions(
@@ -115,7 +112,9 @@ impl Failover {
         alive: &BTreeSet<NodeId>,
     ) -> Option<RegionsChange> {
         let regions = state.regions();
-        let mut names: BTreeSet<&str> = state.nodes().filter_map(|(_, it)| it.region()).collect();
+        // A region that only workers name can never serve, and each worker may name another.
+        let members = state.nodes().filter(|(id, _)| !state.is_ephemeral(*id));
+        let mut names: BTreeSet<&str> = members.filter_map(|(_, it)| it.region()).collect();
         names.extend([regions.primary.as_str(), regions.active.as_str()]);
         let streak = |name: &str| {
             Streak::after(self.regions.get(name), region_fault(state, alive, name).is_none(), now)
@@ -136,6 +135,24 @@ impl Failover {
         (is_away && primary.passes && has_recovered)
             .then(|| RegionsChange::Switch(regions.primary.clone(), SwitchCause::Failback))
     }
+}
+
+fn node_changes(
+    streaks: &BTreeMap<NodeId, Streak>,
+    state: &State,
+) -> impl Iterator<Item = RegionsChange> {
+    let settings = state.settings();
+    let (failures, successes) =
+        (settings.health_failed_checks(), settings.health_breaker_successes());
+    streaks.iter().filter_map(move |(node, streak)| {
+        let needed = match (state.regions().unresponsive.contains(node), streak.passes) {
+            (false, false) => failures,
+            (true, true) => successes,
+            _ => return None,
+        };
+        (streak.checks >= needed && state.node(*node).is_some())
+            .then_some(RegionsChange::SetUnresponsive(*node, !streak.passes))
+    })
 }
 
 impl Streak {

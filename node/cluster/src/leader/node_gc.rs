@@ -4,6 +4,8 @@
 //! removed and has not heard of it may register once more. A node registers as a member only, so one
 //! that is registered and no member was one. What is not registered may be on its way in: it goes when nobody has come for
 //! an hour, or places of the roster would be lost to calls that were broken off.
+//!
+//! An ephemeral worker is never a member, and is left to `expiry`.
 
 use atelier_ports::view::View;
 use atelier_state::Author;
@@ -20,7 +22,7 @@ pub(super) const ROUND_MAX: usize = 4;
 /// For how long an id is held for a newcomer that is no member yet. The two are steps of one call, of seconds.
 const NEWCOMER_WAIT: Duration = Duration::from_secs(60 * 60);
 
-/// The same for an ephemeral worker, whose id nobody keeps for later.
+/// The same for an ephemeral learner of 0.2.0, which a node that is not upgraded yet may be adding.
 const EPHEMERAL_WAIT: Duration = Duration::from_secs(30);
 
 /// How long jobs wait for a worker of the size that a restore or a recovery has dropped.
@@ -47,7 +49,10 @@ impl Sweeper {
         lease: Duration,
     ) -> Vec<Command> {
         let is_stranger = |node: NodeId| {
-            !members.is_empty() && !members.contains(&node) && view.state.node(node).is_some()
+            !members.is_empty()
+                && !members.contains(&node)
+                && view.state.admission(node).is_none()
+                && view.state.node(node).is_some()
         };
         self.since.retain(|node, _| is_stranger(*node));
         for (node, _) in view.state.nodes().filter(|(node, _)| is_stranger(*node)) {

@@ -10,6 +10,9 @@
 //! When a leader is lost with its region, the election has already used up part of the lease time.
 //! So a holder gets a third of it if the new leader has heard from nobody in the holder's region.
 //!
+//! An ephemeral worker may be moving to another node, in any region. It gets three lease times, and
+//! one once its stream is known to have ended.
+//!
 //! A holder that speaks and yet does not list its lease is shunned for a while: it would be given
 //! the same job again at once, and again, for it has the most free slots of all.
 //!
@@ -24,6 +27,7 @@ use atelier_state::command::{Command, Fail, Revoke};
 use atelier_state::job::JobId;
 use atelier_state::lease::{FencingToken, RevokeReason};
 use atelier_state::roster::NodeId;
+use atelier_state::state::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -58,11 +62,8 @@ impl Reaper {
             let last = listed.map_or(before, |at| at.max(before));
             confirmed.insert(key, last);
             let leases = view.state.job(job).map_or(0, |job| job.leases);
-            let mut timeout = liveness.patience(lease.node);
-            if liveness.is_region_silent(&view.state, lease.node) {
-                timeout = timeout.min(liveness.lease() / 3);
-            }
-            let is_silent = now.saturating_sub(last) > timeout;
+            let is_silent = now.saturating_sub(last) > timeout(&view.state, liveness, lease.node)
+                || liveness.has_left(now, lease.node);
             if leases > LEASES_MAX || (is_silent && leases > LEASES_MANY) {
                 let fail = fail(job, lease.token, leases, at.wall_ms);
                 ends.push(Command::end_attempt(fail, Cause::PresumedRequest, &view.state));
@@ -87,6 +88,17 @@ impl Reaper {
             now < *until && process(*node) == Some(*incarnation)
         });
         self.shunned.keys().copied().collect()
+    }
+}
+
+/// Returns how long a node's lease may go unconfirmed.
+pub(super) fn timeout(state: &State, liveness: &Liveness, node: NodeId) -> Duration {
+    if state.admission(node).is_some() {
+        liveness.worker_patience()
+    } else if liveness.is_region_silent(state, node) {
+        liveness.patience(node).min(liveness.lease() / 3)
+    } else {
+        liveness.patience(node)
     }
 }
 

@@ -2,9 +2,13 @@
 //!
 //! All progress is in the replicated state, so a new leader continues where the last one stopped.
 //! Verdicts that need no clock, such as failed jobs and slow probes, are made by `apply`.
+//!
+//! Workers may keep coming and going. So a phase waits only for those that were there when it
+//! began, and a rollout that keeps losing its canary has a deadline of its own.
 
 use super::Moment;
 use crate::liveness::Liveness;
+use atelier_state::limits::SOAK_S_MAX;
 use atelier_state::mutants::FeatureBug;
 use atelier_state::registry::{
     RegistryChange, Rollback, RollbackCause, Rollout, RolloutPhase, RolloutStep, STRIKES_MAX,
@@ -23,18 +27,34 @@ const ALONE_MAX: Duration = Duration::from_secs(5);
 const VOTE_KEPT: Duration = Duration::from_secs(300);
 /// Canaries of one rollout. A candidate that takes its node down must not reach every node.
 const CANARIES_MAX: u32 = 3;
+/// One in so many ephemeral workers may be switching at a time.
+const SWITCHING_PARTS: usize = 10;
+/// Switches of one round, each of which copies the registry. Further ones follow in the next.
+pub(super) const SWITCHES_MAX: usize = 16;
 
 /// What one leadership remembers about models.
 #[derive(Debug, Default)]
 pub(super) struct Rollouts {
     /// When each node with an engine was last alive, or first seen by this leader.
     last_alive: BTreeMap<NodeId, Duration>,
-    /// The phase that this leader watches, and since when.
-    phase: Option<((LogIndex, u64), Duration)>,
+    /// The phase that this leader watches.
+    watched: Option<Watched>,
     /// Since when no worker but the canary has been serving.
     alone_since: Option<Duration>,
     /// Since when the rollout has been waiting for each ephemeral worker.
     awaited_since: BTreeMap<NodeId, Duration>,
+}
+
+/// A phase of a rollout, as this leader first saw it.
+#[derive(Clone, Copy, Debug)]
+struct Watched {
+    number: LogIndex,
+    /// With its start by the cluster's clock.
+    phase: (RolloutPhase, u64),
+    since: Duration,
+    rollout_since: Duration,
+    /// The last node id that had been given. A worker with a higher one is a newcomer.
+    last_id: u64,
 }
 
 /// A rollout, and the nodes that take part in it.
@@ -45,8 +65,12 @@ struct Round<'a> {
     present: BTreeSet<NodeId>,
     /// Those of them that respond now.
     alive: BTreeSet<NodeId>,
+    /// The workers that the rollout no longer waits for.
+    late: BTreeSet<NodeId>,
     /// The time since the phase began.
     elapsed: Duration,
+    /// The time since the rollout began.
+    age: Duration,
 }
 
 /// Chooses the node that tries a candidate first: the last one that is serving in the active region.
@@ -68,13 +92,13 @@ pub fn choose_canary(state: &State, alive: &BTreeSet<NodeId>) -> Option<NodeId> 
 }
 
 impl Rollouts {
-    /// Returns the next change of the registry, if one is due.
+    /// Returns the next change of the registry, if one is due, or several switches.
     pub(super) fn decide(
         &mut self,
         at: Moment,
         state: &State,
         liveness: &Liveness,
-    ) -> Option<RegistryChange> {
+    ) -> Vec<RegistryChange> {
         let registry = state.registry();
         self.last_alive.retain(|node, _| registry.nodes.contains_key(node));
         for node in registry.nodes.keys() {
@@ -83,19 +107,62 @@ impl Rollouts {
             }
         }
         if !registry.pinned {
-            return majority(state, self.seen_within(at.now, VOTE_KEPT))
-                .map(RegistryChange::Follow);
+            let majority = majority(state, self.seen_within(at.now, VOTE_KEPT));
+            return Vec::from_iter(majority.map(RegistryChange::Follow));
         }
-        let rollout = registry.rollout_in_progress()?;
-        let present = self.seen_within(at.now, ABSENCE_MAX).filter(|it| takes_part(state, *it));
-        let present = self.without_late_workers(at.now, state, rollout, present.collect());
-        let alive = &liveness.alive(at.now, state) & &present;
-        let round = Round { state, rollout, present, alive, elapsed: self.elapsed(at, rollout) };
+        let Some(rollout) = registry.rollout_in_progress() else { return Vec::new() };
+        let (round, newcomers) = self.round(at, state, rollout, liveness);
         let is_alone = rollout.canary.is_some() && round.stable_nodes().next().is_none();
         self.alone_since = is_alone.then(|| self.alone_since.unwrap_or(at.now));
         let is_stranded = self.alone_since.is_some_and(|it| at.now.saturating_sub(it) > ALONE_MAX);
-        let step = round.step(is_stranded).or_else(|| round.time_out())?;
-        Some(RegistryChange::Advance(rollout.number, step))
+        let mut steps = Vec::from_iter(round.step(is_stranded));
+        if steps.is_empty() {
+            steps = round.switches();
+        }
+        if steps.is_empty() {
+            steps.extend(round.time_out());
+        }
+        if steps.is_empty() && rollout.phase == RolloutPhase::Switching {
+            // A newcomer starts on the candidate, so the nodes that are left to switch only get
+            // fewer.
+            steps.extend(newcomers.difference(&rollout.switched).copied().map(RolloutStep::Switch));
+        }
+        let advance = |step| RegistryChange::Advance(rollout.number, step);
+        steps.into_iter().take(SWITCHES_MAX).map(advance).collect()
+    }
+
+    /// Returns who takes part, and apart from them the newcomers that the phase would have to wait
+    /// for.
+    fn round<'a>(
+        &mut self,
+        at: Moment,
+        state: &'a State,
+        rollout: &'a Rollout,
+        liveness: &Liveness,
+    ) -> (Round<'a>, BTreeSet<NodeId>) {
+        let watched = self.watch(at.now, state, rollout);
+        let is_newcomer = |node: &NodeId| {
+            let is_ready = match rollout.phase {
+                RolloutPhase::Fetching => stores(state, rollout, *node),
+                RolloutPhase::Switching => {
+                    rollout.switched.contains(node) && is_serving(state, *node)
+                }
+                _ => true,
+            };
+            !is_ready && node.0 > watched.last_id && state.admission(*node).is_some()
+        };
+        let seen = self.seen_within(at.now, ABSENCE_MAX).filter(|it| takes_part(state, *it));
+        let (newcomers, all): (BTreeSet<NodeId>, BTreeSet<NodeId>) = seen.partition(is_newcomer);
+        let present = self.without_late_workers(at.now, state, rollout, all.clone());
+        let (alive, late) = (&liveness.alive(at.now, state) & &present, &all - &present);
+        // By the cluster's clock or by this leader's own observation.
+        let age_of = |stamp_ms: u64, since: Duration| {
+            let stamped_ms = if at.is_agreed { at.wall_ms.saturating_sub(stamp_ms) } else { 0 };
+            at.now.saturating_sub(since).max(Duration::from_millis(stamped_ms))
+        };
+        let elapsed = age_of(rollout.phase_ms, watched.since);
+        let age = age_of(rollout.started_ms, watched.rollout_since);
+        (Round { state, rollout, present, alive, late, elapsed, age }, newcomers)
     }
 
     /// Leaves out the ephemeral workers that have kept the rollout waiting for `members.ephemeral_ttl_s`.
@@ -112,9 +179,7 @@ impl Rollouts {
             RolloutPhase::Switching if rollout.switched.contains(node) => {
                 !is_serving(state, **node)
             }
-            RolloutPhase::Fetching | RolloutPhase::Switching => {
-                !state.registry().nodes[node].stored.contains(&rollout.plan.to)
-            }
+            RolloutPhase::Fetching | RolloutPhase::Switching => !stores(state, rollout, **node),
             _ => false,
         };
         let since = |node: &NodeId| (*node, *self.awaited_since.get(node).unwrap_or(&now));
@@ -130,13 +195,13 @@ impl Rollouts {
         recent.map(|(node, _)| *node)
     }
 
-    /// Returns the age of the phase, by the cluster's clock or by this leader's own observation.
-    fn elapsed(&mut self, at: Moment, rollout: &Rollout) -> Duration {
-        let phase = (rollout.number, rollout.phase_ms);
-        let (_, since) = self.phase.filter(|(known, _)| *known == phase).unwrap_or((phase, at.now));
-        self.phase = Some((phase, since));
-        let stamped_ms = if at.is_agreed { at.wall_ms.saturating_sub(rollout.phase_ms) } else { 0 };
-        at.now.saturating_sub(since).max(Duration::from_millis(stamped_ms))
+    fn watch(&mut self, now: Duration, state: &State, rollout: &Rollout) -> Watched {
+        let (number, phase) = (rollout.number, (rollout.phase, rollout.phase_ms));
+        let before = self.watched.filter(|it| it.number == number);
+        let rollout_since = before.map_or(now, |it| it.rollout_since);
+        let last_id = state.fleet().last_id;
+        let new = Watched { number, phase, since: now, rollout_since, last_id };
+        *self.watched.insert(before.filter(|it| it.phase == phase).unwrap_or(new))
     }
 }
 
@@ -146,7 +211,7 @@ impl Round<'_> {
         if let Some(rollback) = self.full_disk().or_else(|| self.failing_without_comparison()) {
             return Some(RolloutStep::Abort(rollback));
         }
-        let Rollout { plan, canary, failed, .. } = self.rollout;
+        let Rollout { plan, canary, .. } = self.rollout;
         match self.rollout.phase {
             RolloutPhase::Fetching if !self.present.iter().all(|node| self.stores(*node)) => None,
             RolloutPhase::Fetching if plan.reverts => Some(RolloutStep::Promote),
@@ -166,12 +231,7 @@ impl Round<'_> {
                 Some(RolloutStep::ReleaseCanary)
             }
             RolloutPhase::Canary => self.promotion(),
-            // Jobs that failed on the candidate first get their chance on the stable version.
-            RolloutPhase::Switching
-                if failed.is_empty() || self.stable_nodes().next().is_none() =>
-            {
-                self.next_switch()
-            }
+            RolloutPhase::Switching => self.is_switched().then_some(RolloutStep::Finish),
             _ => None,
         }
     }
@@ -186,7 +246,7 @@ impl Round<'_> {
     fn time_out(&self) -> Option<RolloutStep> {
         let (_, deadline_s) = self.state.rollout_phase_limits_s()?;
         if self.elapsed < Duration::from_secs(deadline_s) {
-            return None;
+            return self.time_out_unpromoted();
         }
         let Rollout { phase, canary, plan, succeeded, .. } = self.rollout;
         let lacking = self.present.iter().copied().find(|node| !self.stores(*node));
@@ -200,6 +260,20 @@ impl Round<'_> {
         };
         let detail = format!("timed out after {deadline_s} s while waiting for {awaited}");
         Some(RolloutStep::Abort(Rollback { cause: RollbackCause::TimedOut, node, detail }))
+    }
+
+    /// Each new canary begins the phases again, and one that is released does not count as lost.
+    fn time_out_unpromoted(&self) -> Option<RolloutStep> {
+        let Rollout { phase, plan, .. } = self.rollout;
+        let timeout_s = self.state.settings().models_phase_timeout_s();
+        let soak_s = u64::from(if plan.manual { SOAK_S_MAX } else { plan.soak_s });
+        // The files, and for each canary the probes and the trial.
+        let deadline_s = timeout_s + u64::from(CANARIES_MAX) * (2 * timeout_s + soak_s);
+        (*phase != RolloutPhase::Switching && self.age.as_secs() >= deadline_s).then(|| {
+            let detail =
+                format!("timed out after {deadline_s} s while waiting for a canary that stays");
+            RolloutStep::Abort(Rollback { cause: RollbackCause::TimedOut, node: None, detail })
+        })
     }
 
     fn has_pauses(&self) -> bool {
@@ -224,24 +298,54 @@ impl Round<'_> {
         chosen.or((is_lost && self.state.has_several_workers()).then_some(RolloutStep::DropCanary))
     }
 
-    fn next_switch(&self) -> Option<RolloutStep> {
-        let switched = &self.present & &self.rollout.switched;
-        let is_back = |node: &NodeId| self.alive.contains(node) && is_serving(self.state, *node);
-        if !switched.iter().all(is_back) {
-            return None;
+    /// Whether the candidate can become active. A node that is not serving then loads it by itself,
+    /// and so do the late workers, so there must be no more of those than may switch at a time.
+    fn is_switched(&self) -> bool {
+        let late = self.late.iter().filter(|node| is_serving(self.state, **node));
+        !self.present.is_disjoint(&self.rollout.switched)
+            && self.switching().next().is_none()
+            && self.stable_nodes().next().is_none()
+            && late.count() <= self.switching_max()
+    }
+
+    /// Returns the switches that can begin now. At most one permanent node switches at a time.
+    fn switches(&self) -> Vec<RolloutStep> {
+        let Rollout { phase, switched, failed, .. } = self.rollout;
+        if *phase != RolloutPhase::Switching {
+            return Vec::new();
         }
         let is_able = |node: &NodeId| self.alive.contains(node) && self.stores(*node);
-        let next = match self.stable_nodes().next() {
-            // The standby switches last.
-            Some(_) => self
-                .stable_nodes()
-                .filter(is_able)
-                .min_by_key(|node| !self.state.is_in_active_region(*node)),
-            None if switched.is_empty() => self.present.iter().copied().find(is_able),
-            // A node that is not serving loads the active version by itself.
-            None => return Some(RolloutStep::Finish),
-        };
-        next.map(RolloutStep::Switch)
+        if self.stable_nodes().next().is_none() {
+            let first = self.present.iter().copied().find(is_able);
+            let first = first.filter(|_| self.present.is_disjoint(switched));
+            return Vec::from_iter(first.map(RolloutStep::Switch));
+        }
+        // Jobs that failed on the candidate first get their chance on the stable version.
+        let mut next =
+            Vec::from_iter(self.stable_nodes().filter(|it| failed.is_empty() && is_able(it)));
+        // The standby switches last.
+        if next.iter().any(|node| self.state.is_in_active_region(*node)) {
+            next.retain(|node| self.state.is_in_active_region(*node));
+        }
+        let is_permanent = |node: NodeId| !self.state.is_ephemeral(node);
+        let mut has_permanent = self.switching().any(is_permanent);
+        next.retain(|node| !is_permanent(*node) || !std::mem::replace(&mut has_permanent, true));
+        let room = self.switching_max().saturating_sub(self.switching().count());
+        next.into_iter().take(room).map(RolloutStep::Switch).collect()
+    }
+
+    /// Walks the nodes that were switched and do not serve yet. A worker that has served the
+    /// candidate and then vanished is not waited for: in a large fleet there is always one.
+    fn switching(&self) -> impl Iterator<Item = NodeId> {
+        self.present.intersection(&self.rollout.switched).copied().filter(move |node| {
+            let is_there = self.alive.contains(node) || self.state.is_ephemeral(*node);
+            !(is_there && is_serving(self.state, *node))
+        })
+    }
+
+    fn switching_max(&self) -> usize {
+        let workers = self.present.union(&self.late).filter(|it| self.state.is_ephemeral(**it));
+        (workers.count() / SWITCHING_PARTS).max(1)
     }
 
     fn full_disk(&self) -> Option<Rollback> {
@@ -272,7 +376,7 @@ impl Round<'_> {
     }
 
     fn stores(&self, node: NodeId) -> bool {
-        self.state.registry().nodes[&node].stored.contains(&self.rollout.plan.to)
+        stores(self.state, self.rollout, node)
     }
 }
 
@@ -294,6 +398,10 @@ fn majority(state: &State, voters: impl Iterator<Item = NodeId>) -> Option<Versi
 
 fn takes_part(state: &State, node: NodeId) -> bool {
     state.registry().nodes.contains_key(&node) && state.node(node).is_some_and(|it| it.is_open())
+}
+
+fn stores(state: &State, rollout: &Rollout, node: NodeId) -> bool {
+    state.registry().nodes[&node].stored.contains(&rollout.plan.to)
 }
 
 fn is_serving(state: &State, node: NodeId) -> bool {

@@ -6,7 +6,8 @@ use crate::liveness::Liveness;
 use atelier_ports::view::View;
 use atelier_state::command::Command;
 use atelier_state::placement::place;
-use atelier_state::roster::NodeId;
+use atelier_state::roster::{Node, NodeId};
+use atelier_state::state::State;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use std::time::Duration;
 pub struct Scheduler {
     // As of the last round.
     trusted: BTreeSet<NodeId>,
+    seen: State,
 }
 
 impl Scheduler {
@@ -28,14 +30,35 @@ impl Scheduler {
         shunned: &BTreeSet<NodeId>,
         limit: usize,
     ) -> Vec<Command> {
-        let alive = liveness.alive(now, &view.state);
-        // An attempt that is no lease any more holds its engine up to the next step; others would wait for it.
-        let held = |node: &&NodeId| {
-            let slots = view.state.node(**node).map_or(0, |node| node.slots as usize);
-            let lingering = liveness.lingering(**node, &view.state);
-            lingering > 0 && view.state.leased_count_of(**node) + lingering >= slots
-        };
-        self.trusted = alive.difference(shunned).filter(|node| !held(node)).copied().collect();
+        let trusted = view.state.nodes().filter(|(id, node)| {
+            !shunned.contains(id) && can_work(now, &view.state, liveness, *id, node)
+        });
+        self.trusted = trusted.map(|(id, _)| id).collect();
+        self.assign(view, limit)
+    }
+
+    /// As [`Scheduler::decide`], but judges again only the nodes whose leases have changed.
+    pub(super) fn follow(
+        &mut self,
+        now: Duration,
+        view: &View,
+        liveness: &Liveness,
+        shunned: &BTreeSet<NodeId>,
+        limit: usize,
+    ) -> Vec<Command> {
+        for id in view.state.changed_leaseholders(&self.seen) {
+            let node = view.state.node(id).filter(|_| !shunned.contains(&id));
+            if node.is_some_and(|node| can_work(now, &view.state, liveness, id, node)) {
+                self.trusted.insert(id);
+            } else {
+                self.trusted.remove(&id);
+            }
+        }
+        self.assign(view, limit)
+    }
+
+    fn assign(&mut self, view: &View, limit: usize) -> Vec<Command> {
+        self.seen = view.state.clone();
         if view.state.queued_count() == 0 {
             return Vec::new();
         }
@@ -46,4 +69,14 @@ impl Scheduler {
     pub fn trusted(&self) -> &BTreeSet<NodeId> {
         &self.trusted
     }
+}
+
+fn can_work(now: Duration, state: &State, liveness: &Liveness, id: NodeId, node: &Node) -> bool {
+    // An attempt that is no lease any more holds its engine up to the next step; others would wait
+    // for it.
+    let is_held = || {
+        let lingering = liveness.lingering(id, state);
+        lingering > 0 && state.leased_count_of(id) + lingering >= node.slots as usize
+    };
+    liveness.is_available(now, id, node) && !is_held()
 }

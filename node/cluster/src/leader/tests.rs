@@ -3,6 +3,7 @@
 mod retention;
 mod rollouts;
 mod timed;
+mod workers;
 
 use super::*;
 use crate::liveness::Beat;

@@ -1,7 +1,8 @@
 //! Raises the feature level once every member understands the next, and gives the cluster its id.
 //!
 //! A level is raised by the log and never lowered. A member that has not been heard of holds it
-//! back: an old process would stop at a command that it does not know.
+//! back: an old process would stop at a command that it does not know. Of the ephemeral workers,
+//! only those that are alive count.
 
 use crate::liveness::Liveness;
 use atelier_ports::view::View;
@@ -14,8 +15,8 @@ use atelier_state::{State, features};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Returns a RaiseFeatures when all members, learners too, understand a higher level than the
-/// cluster has.
+/// Returns a RaiseFeatures when all members, learners too, and all live workers understand a higher
+/// level than the cluster has.
 pub fn raise(
     now: Duration,
     view: &View,
@@ -26,15 +27,31 @@ pub fn raise(
     if present >= FEATURES || members.is_empty() {
         return None;
     }
-    let understood: Option<Vec<u32>> =
-        members.iter().map(|node| liveness.features(now, *node)).collect();
-    let understood = understood?.into_iter();
-    let level = match mutants::is(Mutant::LevelRaisedEarly) {
-        true => understood.max(),
-        false => understood.min(),
-    };
-    let level = level?.min(FEATURES);
+    let level = understood(now, &view.state, liveness, members)?.min(FEATURES);
     (level > present).then_some(Command::RaiseFeatures(RaiseFeatures { level }))
+}
+
+/// Returns the highest level that all understand; `None` while that is not known.
+pub(super) fn understood(
+    now: Duration,
+    state: &State,
+    liveness: &Liveness,
+    members: &BTreeSet<NodeId>,
+) -> Option<u32> {
+    let of_members = members.iter().map(|node| liveness.features(now, *node));
+    let mut levels: Vec<u32> = of_members.collect::<Option<_>>()?;
+    for id in state.fleet().ephemeral.keys().copied() {
+        let has_run = state.node(id).is_some_and(|node| node.is_registered());
+        // A learner of 0.2.0 is about to be removed.
+        if state.admission(id).is_none() || (has_run && liveness.awaits_worker(now, id)) {
+            return None;
+        }
+        levels.extend(liveness.features(now, id));
+    }
+    match mutants::is(Mutant::LevelRaisedEarly) {
+        true => levels.into_iter().max(),
+        false => levels.into_iter().min(),
+    }
 }
 
 /// Returns the command that sets the cluster's id. It shares an entry with the `raise` that allows

@@ -74,8 +74,8 @@ impl LivenessTable {
         }
     }
 
-    /// Takes the heartbeats that have come since the last call. With `repeats`, for a leader that has
-    /// heard none yet, it adds the earlier ones that are younger than the lease time.
+    /// Takes the heartbeats that have come since the last call. With `repeats`, for a leader that
+    /// has heard none yet, it adds the earlier ones that are younger than the lease time.
     pub(crate) fn take_relayed(&self, now: Duration, repeats: bool) -> Vec<RelayedHeartbeat> {
         let mut taken = Vec::new();
         lock(&self.relay.heartbeats).retain(|_, it| {

@@ -75,7 +75,8 @@ impl Liveness {
         detached_at.is_some_and(|at| now.saturating_sub(at) > self.lease)
     }
 
-    /// Whether this leadership has not heard a worker yet, and is too young to hold that against it.
+    /// Whether this leadership has not heard a worker yet, and is too young to hold that against
+    /// it.
     pub(crate) fn awaits_worker(&self, now: Duration, id: NodeId) -> bool {
         let is_young = |since| now.saturating_sub(since) <= self.worker_patience();
         self.led_since.is_some_and(is_young) && !self.workers.contains_key(&id)

@@ -60,7 +60,9 @@ pub(super) async fn run(
             () = end.cancelled() => return,
             outcome = beat(&parts, &settings, said, workers) => outcome,
             // The old leader may never respond, and the new one is waiting for a heartbeat.
-            Ok(_) = status.wait_for(|it| it.leader.is_some() && it.leader != leader) => Outcome::Lost,
+            Ok(_) = status.wait_for(|it| it.leader.is_some() && it.leader != leader) => {
+                Outcome::Lost
+            }
             () = parts.clock.sleep(settings.lease / 4) => Outcome::Lost,
         };
         if outcome == Outcome::Confirmed {

@@ -90,7 +90,10 @@ fn play(steps: Vec<Step>) -> State {
                 apply(&mut state, Command::regions(RegionsChange::Report(node, health), 1));
             }
             Step::Remove(node) => {
-                apply(&mut state, Command::RemoveNode(RemoveNode { node, author: Default::default() }));
+                apply(
+                    &mut state,
+                    Command::RemoveNode(RemoveNode { node, author: Default::default() }),
+                );
             }
             Step::MoveNorth(id) => {
                 if let Some(node) = state.nodes.get_mut(&id) {
@@ -105,8 +108,14 @@ fn play(steps: Vec<Step>) -> State {
                 apply(&mut state, Command::Submit(submit));
                 state.change(job, |job| {
                     let (token, error) = (FencingToken(1), String::new());
-                    job.attempts.extend(failed_on.map(|node| Attempt { token, node, error, failed_ms: 0 }));
-                    job.submit.attempts_max = if is_last { job.attempts.len() as u32 + 1 } else { 3 };
+                    job.attempts.extend(failed_on.map(|node| Attempt {
+                        token,
+                        node,
+                        error,
+                        failed_ms: 0,
+                    }));
+                    job.submit.attempts_max =
+                        if is_last { job.attempts.len() as u32 + 1 } else { 3 };
                     job.last_node = failed_on;
                 });
                 state.declined.insert(job, declined);

@@ -201,7 +201,8 @@ impl State {
             RolloutPhase::Canary => (rollout.plan.soak_s, 1),
             // Each switched node extends it, so that one stuck node does not use the others' time.
             RolloutPhase::Switching => {
-                let is_member = |id: &&NodeId| self.node(**id).is_some() && !self.is_ephemeral(**id);
+                let is_member =
+                    |id: &&NodeId| self.node(**id).is_some() && !self.is_ephemeral(**id);
                 let members = rollout.switched.iter().filter(is_member).count();
                 let workers = WORKER_TURNS_MAX.min(rollout.switched.len() - members);
                 (0, (members + workers).max(1) as u64)

@@ -1,11 +1,14 @@
-//! A rollout's pauses, deadlines and minimum of jobs.
+//! A rollout's pauses, deadlines and minimum of jobs, and its pace in a fleet.
 
+use super::workers::Fleet;
 use super::*;
 use atelier_state::registry::{
     Blob, Manifest, NodeModels, PROBE_PROMPTS, ProbeRun, RegistryChange, RollbackCause, Rollout,
     RolloutPhase, RolloutPlan, RolloutStep,
 };
-use atelier_state::{RaiseFeatures, SetSettings, SettingChange, SettingValue, features};
+use atelier_state::{
+    RaiseFeatures, RemoveNode, SetSettings, SettingChange, SettingValue, features,
+};
 
 fn manifest(version: u8) -> Manifest {
     let blob = Blob { digest: Digest([version; 32]), bytes: 1 };
@@ -122,4 +125,131 @@ fn an_automatic_promotion_waits_for_its_jobs_and_records_them() {
     world.complete(JobId(1));
     assert_eq!(world.lead_for(1, &[1, 2]).phase, RolloutPhase::Switching);
     assert!(world.state.trail().any(|record| record.act.ends_with("succeeded on it: 1)")));
+}
+
+#[test]
+fn a_rollout_whose_canary_is_released_again_and_again_times_out() {
+    let mut world = World::rolling_out();
+    world.set_number("models.phase_timeout_s", 60);
+    let mut seconds = 0;
+    while world.state.registry().rollout_in_progress().is_some() {
+        assert!(seconds < 600, "it never ends");
+        world.lead_for(5, &[1, 2]);
+        world.lead_for(25, &[2]);
+        seconds += 30;
+    }
+    let rollout = world.lead_for(0, &[]);
+    assert_eq!(rollout.rollback.as_ref().map(|it| it.cause), Some(RollbackCause::TimedOut));
+    assert_eq!((rollout.phase_ms - rollout.started_ms) / 1_000, 60 + 3 * (2 * 60 + 1));
+}
+
+impl Fleet {
+    /// Members 2 and 3 and some workers on the first version, which have fetched the second.
+    fn with_two_versions(workers: usize) -> (Fleet, Vec<NodeId>) {
+        let mut fleet = Fleet::new();
+        for version in [1, 2] {
+            let (name, activates) = (format!("v{version}"), version == 1);
+            fleet.world.change(RegistryChange::Add {
+                name,
+                manifest: manifest(version),
+                activates,
+            });
+        }
+        let workers = Vec::from_iter((0..workers).map(|_| fleet.enroll()));
+        for node in [NodeId(2), NodeId(3)].iter().chain(&workers) {
+            fleet.world.load(node.0, 1);
+            fleet.store(*node, &[1, 2]);
+        }
+        (fleet, workers)
+    }
+
+    fn store(&mut self, node: NodeId, versions: &[u8]) {
+        let stored = versions.iter().map(|version| manifest(*version).id()).collect();
+        let models = NodeModels { stored, ..NodeModels::default() };
+        self.world.change(RegistryChange::Report(node, Some(models)));
+        self.live.insert(node);
+    }
+
+    /// Starts a rollout that needs no canary.
+    fn revert(&mut self) {
+        let (to, share_percent, soak_s, request_id) = (manifest(2).id(), 0, 0, 1);
+        let plan =
+            RolloutPlan { to, share_percent, soak_s, manual: false, reverts: true, request_id };
+        self.world.change(RegistryChange::Start(plan));
+    }
+
+    fn rollout(&self) -> &Rollout {
+        self.world.state.registry().rollout.as_ref().expect("one was started")
+    }
+
+    /// Lets the leader do all that it can in one second, and returns the nodes that must load.
+    fn turn(&mut self) -> Vec<NodeId> {
+        self.round_after(1_000);
+        while !self.round_after(0).is_empty() {}
+        let switched = self.rollout().switched.iter().copied();
+        let state = &self.world.state;
+        switched
+            .filter(|id| state.node(*id).is_some() && !state.has_eligible_version(*id))
+            .collect()
+    }
+}
+
+#[test]
+fn a_tenth_of_the_workers_switch_at_a_time_and_at_most_one_member() {
+    for (workers, at_a_time, turns) in [(3, 1, 5), (200, 20, 11)] {
+        let (mut fleet, _) = Fleet::with_two_versions(workers);
+        fleet.revert();
+        for turn in 1..=turns {
+            let loading = fleet.turn();
+            assert!(loading.len() == at_a_time || turn == turns, "{loading:?}");
+            assert!(!(loading.contains(&NodeId(2)) && loading.contains(&NodeId(3))));
+            let (_, deadline_s) = fleet.world.state.rollout_phase_limits_s().expect("in progress");
+            assert!(deadline_s <= 22 * fleet.world.state.settings().models_phase_timeout_s());
+            loading.iter().for_each(|node| fleet.world.load(node.0, 2));
+        }
+        fleet.turn();
+        assert_eq!(fleet.rollout().phase, RolloutPhase::Succeeded);
+    }
+}
+
+#[test]
+fn a_rollout_ends_although_workers_come_faster_than_they_switch() {
+    let (mut fleet, mut workers) = Fleet::with_two_versions(4);
+    fleet.store(NodeId(2), &[1]);
+    fleet.revert();
+    fleet.turn();
+    fleet.store(NodeId(2), &[1, 2]);
+    for _ in 0..10 {
+        for _ in 0..2 {
+            let new = fleet.enroll();
+            fleet.world.load(new.0, 1);
+            fleet.store(new, &[1]);
+            workers.push(new);
+        }
+        let node = workers.remove(0);
+        fleet.live.remove(&node);
+        fleet.world.apply(&[Command::RemoveNode(RemoveNode { node, author: Default::default() })]);
+        // The two newest have not got the files yet.
+        workers.iter().rev().skip(2).for_each(|node| fleet.store(*node, &[1, 2]));
+        let loading = fleet.turn();
+        let stored = loading.iter().filter(|node| !workers[workers.len() - 2..].contains(node));
+        stored.for_each(|node| fleet.world.load(node.0, 2));
+    }
+    assert_eq!(fleet.rollout().phase, RolloutPhase::Succeeded);
+}
+
+#[test]
+fn a_rollout_does_not_end_by_stopping_many_workers_that_lack_the_files() {
+    let (mut fleet, workers) = Fleet::with_two_versions(3);
+    workers.iter().for_each(|node| fleet.store(*node, &[1]));
+    fleet.revert();
+    let phase_after = |fleet: &mut Fleet, turns| {
+        for _ in 0..turns {
+            fleet.turn().iter().for_each(|node| fleet.world.load(node.0, 2));
+        }
+        fleet.rollout().phase
+    };
+    assert_eq!(phase_after(&mut fleet, 200), RolloutPhase::Switching);
+    workers[1..].iter().for_each(|node| fleet.store(*node, &[1, 2]));
+    assert_eq!(phase_after(&mut fleet, 3), RolloutPhase::Succeeded, "one may be late");
 }
