@@ -2,6 +2,7 @@
 
 use crate::history::Fact;
 use crate::names::{Names, digests};
+use atelier_state::fleet::FleetChange;
 use atelier_state::{Command, FencingToken, Job, JobId, NodeId, Reply, State};
 
 /// Tells a command that was applied: itself first, then the leases that it ended without naming them, and the jobs that
@@ -29,20 +30,24 @@ pub(crate) fn facts(
     facts
 }
 
-/// Finds the leases that a job's deadline, or a node's registration or removal, ended.
+/// Finds the leases that a job's deadline, a node's registration or removal, or the revocation of a
+/// worker key ended.
 fn leases_lost(before: &State, after: &State, command: &Command) -> Vec<(JobId, FencingToken)> {
-    let node: NodeId = match command.action() {
-        Command::RegisterNode(register) => register.node,
-        Command::RemoveNode(remove) => remove.node,
-        Command::Expire(expire) => match before.job(expire.job).and_then(Job::lease) {
-            Some(lease) => lease.node,
-            None => return Vec::new(),
-        },
+    let nodes: Vec<NodeId> = match command.action() {
+        Command::RegisterNode(register) => vec![register.node],
+        Command::RemoveNode(remove) => vec![remove.node],
+        Command::Expire(expire) => {
+            Vec::from_iter(before.job(expire.job).and_then(Job::lease).map(|lease| lease.node))
+        }
+        Command::ChangeFleet(FleetChange::RevokeKey(..)) => {
+            before.fleet().ephemeral.keys().copied().collect()
+        }
         _ => return Vec::new(),
     };
     let is_lost =
         |job: JobId, token| after.job(job).and_then(Job::lease).map(|it| it.token) != token;
-    let leases = before.leases_of(node).map(|(job, lease)| (job, lease.token));
+    let leases = nodes.into_iter().flat_map(|node| before.leases_of(node));
+    let leases = leases.map(|(job, lease)| (job, lease.token));
     leases.filter(|(job, token)| is_lost(*job, Some(*token))).collect()
 }
 

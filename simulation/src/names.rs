@@ -98,8 +98,8 @@ impl Names {
             Command::SetSettings(it) => {
                 Asked::Set { changes: it.changes.iter().map(change).collect() }
             }
-            Command::ChangeFleet(FleetChange::Join { address, .. }) => {
-                Asked::Other(format!("admit an ephemeral worker at {address}"))
+            Command::ChangeFleet(FleetChange::Enroll(it)) => {
+                Asked::Other(format!("admit an ephemeral worker on {}", it.host))
             }
             Command::ChangeFleet(FleetChange::SetDefaults(label, _)) => {
                 Asked::Other(format!("record the defaults of {label}"))

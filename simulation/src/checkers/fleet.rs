@@ -5,7 +5,7 @@ use atelier_state::usage::DAY_MS;
 use atelier_state::{Command, JobId, NodeId, Phase, Reply, State, features};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Follows the joins and the results in a log.
+/// Follows the enrollments and the results in a log.
 #[derive(Debug, Default)]
 pub(crate) struct Results {
     /// Every node that has ever been an ephemeral worker.
@@ -27,7 +27,7 @@ impl Results {
         (before, after): (&State, &State),
     ) -> Result<bool, String> {
         let complete = match (command.action(), reply) {
-            (Command::ChangeFleet(FleetChange::Join { .. }), Reply::NodeAllocated { node }) => {
+            (Command::ChangeFleet(FleetChange::Enroll(_)), Reply::NodeAllocated { node }) => {
                 self.ephemeral.insert(*node);
                 return Ok(false);
             }

@@ -41,6 +41,8 @@
 //! | blobs | every needed blob is on a permanent member | I44 | `blobs` |
 //! | archived | a job that is marked as archived is in the bucket with its own images | I46 | `blobs` |
 //! | ephemeral copies | an image has holders, and all are permanent nodes | I39 | `fleet` |
+//! | revoked worker | a worker gets no id, lease or result once its key is revoked | I49 | `workers` |
+//! | foreign lease | only its holder, or the leader, ends a worker's lease | I50 | `workers` |
 //! | usage | the totals count each succeeded job and its images once | I41 | `fleet` |
 //! | retention | a greedy tenant costs the others no result, and cancelled jobs displace none | I42 | `retention` |
 //! | capacity | a job that is too large is charged to nobody, and fails only if it fits nowhere | I43 | `capacity` |
@@ -77,6 +79,7 @@ pub mod sites;
 pub(crate) mod storage;
 pub mod versions;
 pub mod watches;
+pub(crate) mod workers;
 
 use crate::history::{Fact, Record};
 use crate::operations::Operation;

@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 /// Between two tries.
 const PAUSE: Duration = Duration::from_millis(500);
 /// A site counts as reachable after this long without a fault.
-const REACHABLE_MS: u64 = 10_000;
+pub(super) const REACHABLE_MS: u64 = 10_000;
 
 pub(super) struct Context {
     pub(super) plan: Plan,
@@ -137,7 +137,7 @@ impl Context {
     /// stands for anything but the outage of one site.
     pub(super) fn impaired(&self, from_ms: u64, to_ms: u64) -> BTreeSet<Option<Site>> {
         let is_of_nodes = |kind| match kind {
-            FaultKind::Bucket { .. } | FaultKind::LostImage => false,
+            FaultKind::Bucket { .. } | FaultKind::LostImage | FaultKind::Detach { .. } => false,
             // The loss of an ephemeral worker excuses nothing.
             FaultKind::Crash { peer } | FaultKind::Stop { peer } => {
                 !self.host(peer).hardware.is_ephemeral()

@@ -10,14 +10,15 @@ use super::{decode, log};
 use crate::checkers::raft::{Change, Eye, Glance, LogId};
 use crate::differences;
 use crate::world::SimulatedDisk;
-use atelier_peer::peer::{Peer, StartError};
+use atelier_peer::peer::Peer;
 use atelier_ports::view::View;
 use atelier_ports::{Batch, Log, RaftStatus, Tree};
 use atelier_raft::INVARIANT_BROKEN;
 use atelier_raft::codec::entry_commands;
-use atelier_state::{LogIndex, State, audit};
+use atelier_state::{LogIndex, NodeId, State, audit};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// What a peer says of a value that nobody can have written so (`LoadError::Corrupt`).
@@ -88,9 +89,15 @@ impl Onlooker {
         self.condemn(&mut self.looking(), property, detail);
     }
 
+    /// Notes that a process has started.
+    pub(super) fn see_start(&self, machine: u64) {
+        self.tell(Event::Starts { machine });
+        self.looking().refusals.remove(&machine);
+    }
+
     /// Notes that a process did not start. Whatever is spoilt on purpose is put back before anybody is to start from it, so who
     /// finds an entry damaged, or an invariant broken, tells of a bug.
-    pub(crate) fn see_refusal(&self, machine: u64, error: &StartError) {
+    pub(crate) fn see_refusal(&self, machine: u64, error: &impl Display) {
         let why = error.to_string();
         self.tell(Event::DoesNotStart { machine, why: why.clone() });
         for (property, text) in [("invariant", INVARIANT_BROKEN), ("corruption", CORRUPTED)] {
@@ -139,7 +146,7 @@ impl Onlooker {
     }
 
     /// Notes which node a machine is. An id is given once, whatever became of whoever had it.
-    fn name(&self, machine: u64, id: u64) {
+    pub(super) fn name(&self, machine: u64, id: u64) {
         let looking = &mut *self.looking();
         if let Some(other) = looking.machines.insert(id, machine).filter(|it| *it != machine) {
             let detail = format!("machine {machine} is node {id}, and so was machine {other}");
@@ -276,6 +283,13 @@ impl Onlooker {
     /// The highest index that any peer knew as committed.
     pub(crate) fn committed(&self) -> u64 {
         self.looking().eye.committed()
+    }
+
+    /// Whether the newest state that any peer has had contains a node.
+    pub(super) fn has_node(&self, node: NodeId) -> bool {
+        let looking = self.looking();
+        let mut newest = looking.states.values().next_back().into_iter().flatten();
+        newest.any(|state| state.node(node).is_some())
     }
 
     /// Returns every set of voters that reached a disk, committed or not.

@@ -28,6 +28,8 @@ pub enum Feature {
     TightRetention,
     /// Every third worker has more memory than the others.
     MixedSizes,
+    /// The ephemeral workers but the first use a worker key, which the operator issues.
+    WorkerKeys,
 }
 
 /// An API key.
@@ -90,6 +92,10 @@ pub enum Task {
     StartNamesake,
     /// After the run: wipes every disk, starts an empty cluster, and then restores the lost one.
     WipeAll,
+    /// Revokes the workers' key, and issues another.
+    ReplaceWorkerKey,
+    /// Issues a key to a worker that abuses it, and revokes that after so many seconds.
+    AdmitDishonestWorker(u64),
 }
 
 /// A job with options, and what its client does with the result.
@@ -128,6 +134,7 @@ impl Task {
             Task::BackUp { .. } | Task::Rehearse | Task::StartNamesake | Task::WipeAll => {
                 Some(Feature::Bucket)
             }
+            Task::ReplaceWorkerKey => Some(Feature::WorkerKeys),
             _ => None,
         }
     }
@@ -147,6 +154,8 @@ impl Task {
             Task::Rehearse => "rehearse a restore",
             Task::StartNamesake => "start a namesake",
             Task::WipeAll => "wipe every disk",
+            Task::ReplaceWorkerKey => "replace worker key",
+            Task::AdmitDishonestWorker(_) => "admit a dishonest worker",
         }
     }
 }
@@ -169,6 +178,9 @@ impl Plan {
                 | Task::AddControlNet
                 | Task::RemoveModel(_) => (shape.versioned, "versioned"),
                 Task::SwitchRegion(_) | Task::Drill { .. } => (shape.sites.is_some(), "sites"),
+                Task::ReplaceWorkerKey | Task::AdmitDishonestWorker(_) => {
+                    (shape.fleet.is_some(), "fleet")
+                }
                 _ => (true, ""),
             };
             if !is_met {

@@ -1,28 +1,33 @@
-//! Plans with ephemeral workers, and the checks of their membership.
+//! Plans with ephemeral workers, their supervisor and their faults.
 //!
 //! The workers' machines are numbered after the spares. A supervisor restarts each one whenever no
-//! fault keeps it down, and every process has the machine's address, empty disks and a new node id.
+//! fault keeps it down, and every process has an empty model store and a new node id.
+
+pub(super) mod dishonest;
+pub(super) mod keys;
+mod monitor;
+
+pub(super) use monitor::{FleetMonitor, rests, watch_leases};
 
 use super::context::Context;
+use super::features::{Feature, Task};
 use super::hardware::address;
-use super::host::Host;
+use super::network::Cut;
 use super::plan::{Act, ActKind, Fault, FaultKind, Plan, Shape};
-use super::rest::{Broken, Machine};
 use super::sites::allows_deed;
 use crate::plan::within;
 use crate::world::{Rng, Trouble};
-use atelier_ports::Log;
+use atelier_state::NodeId;
+use atelier_state::features::WORKER_CLIENTS;
+use monitor::EXPIRY_MARGIN_MS;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// The default of `members.ephemeral_ttl_s`.
 pub(super) const TTL_DEFAULT_S: u64 = 60;
-/// The time beyond the TTL in which a leader must notice and remove a worker that has vanished.
-const EXPIRY_MARGIN_MS: u64 = 15_000;
 /// The supervisor's pause between two starts.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
@@ -30,7 +35,7 @@ const RESTART_PAUSE: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Fleet {
-    /// Their number. Only the first is configured with a model.
+    /// Their number. Only the first is configured with a model, and always has the cluster token.
     pub workers: u64,
     /// The setting `members.ephemeral_ttl_s`.
     pub ttl_s: u64,
@@ -66,11 +71,12 @@ impl Plan {
         plan.shape.fleet = Some(Fleet { workers, ttl_s, only_engines: rng.chance(40) });
         plan.deeds.retain(|deed| ttl_s == TTL_DEFAULT_S || allows_deed(deed.kind));
         let Shape { heal_ms, sites, .. } = plan.shape;
-        for _ in 0..heal_ms.div_ceil(60_000) * rng.between(1..=3) {
+        let minutes = heal_ms.div_ceil(60_000);
+        for _ in 0..minutes * rng.between(1..=4) {
             let longest_ms = *rng.pick(&[3_000, 15_000, 1_000 * ttl_s + 2 * EXPIRY_MARGIN_MS]);
             let for_ms = rng.between(100..=longest_ms.min(heal_ms / 2));
-            let at_ms = rng.below(heal_ms - for_ms);
-            for kind in worker_faults(rng, plan.shape.workers()) {
+            let at_ms = plan.busy_moment(rng).min(heal_ms - for_ms - 1);
+            for kind in worker_faults(rng, &plan.shape) {
                 let fault = Fault { at_ms, for_ms, kind };
                 if !plan.faults.iter().any(|other| other.ends_with(&fault)) {
                     plan.faults.push(fault);
@@ -81,20 +87,53 @@ impl Plan {
             let kind = ActKind::Promote { peer: plan.shape.machines() };
             plan.acts.push(Act { at_ms: rng.below(heal_ms), kind });
         }
+        plan.add_worker_keys(rng, minutes);
         plan.acts.sort_by_key(|act| act.at_ms);
         plan.faults.sort_by_key(|fault| fault.at_ms);
         plan
     }
 
+    fn add_worker_keys(&mut self, rng: &mut Rng, minutes: u64) {
+        let mut tasks = Vec::new();
+        if rng.chance(70) {
+            let kind = ActKind::Enable { feature: Feature::WorkerKeys };
+            self.acts.push(Act { at_ms: 0, kind });
+            tasks.extend((0..rng.between(0..=minutes)).map(|_| Task::ReplaceWorkerKey));
+        }
+        if rng.chance(60) {
+            tasks.push(Task::AdmitDishonestWorker(rng.between(5..=40)));
+        }
+        for task in tasks {
+            let at_ms = self.busy_moment(rng);
+            self.acts.push(Act { at_ms, kind: ActKind::Run { task } });
+        }
+    }
+
+    /// Returns a time, at which a job often runs.
+    fn busy_moment(&self, rng: &mut Rng) -> u64 {
+        let Shape { heal_ms, step_ms, .. } = self.shape;
+        match !self.wishes.is_empty() && rng.chance(50) {
+            true => heal_ms.min(rng.pick(&self.wishes).at_ms + rng.between(0..=8 * step_ms)),
+            false => rng.below(heal_ms),
+        }
+    }
+
     pub(super) fn check_fleet(&self) -> Result<(), String> {
         for fault in &self.faults {
-            if let FaultKind::Stop { peer } = fault.kind
+            if let FaultKind::Stop { peer } | FaultKind::Detach { peer, .. } = fault.kind
                 && !self.shape.workers().contains(&peer)
             {
                 return Err(format!("the fault \"{}\" needs a worker of \"fleet\"", fault.kind));
             }
         }
         let Some(Fleet { workers, ttl_s, .. }) = self.shape.fleet else { return Ok(()) };
+        let is_upgraded = |peer| self.acts.iter().any(|it| it.kind == ActKind::Upgrade { peer });
+        if (1..WORKER_CLIENTS).contains(&self.shape.level)
+            && !(1..=self.shape.peers).all(is_upgraded)
+        {
+            let why = format!("no worker is admitted below feature level {WORKER_CLIENTS}");
+            return Err(format!("\"fleet\" needs an upgrade of every peer: {why}"));
+        }
         within("workers", workers, 1, 9)?;
         within("ttl_s", ttl_s, 5, 86_400)?;
         match ttl_s == TTL_DEFAULT_S || self.deeds.iter().all(|deed| allows_deed(deed.kind)) {
@@ -110,9 +149,9 @@ pub(super) fn draw(rng: &mut Rng, plan: Plan) -> Plan {
 }
 
 /// Generates faults that begin and end together.
-fn worker_faults(rng: &mut Rng, all: RangeInclusive<u64>) -> Vec<FaultKind> {
-    let peer = rng.between(all.clone());
-    match rng.below(10) {
+fn worker_faults(rng: &mut Rng, shape: &Shape) -> Vec<FaultKind> {
+    let (all, peer) = (shape.workers(), rng.between(shape.workers()));
+    match rng.below(14) {
         0 | 1 => vec![FaultKind::Stop { peer }],
         2 => all.map(|peer| FaultKind::Stop { peer }).collect(),
         3 => vec![FaultKind::Crash { peer }],
@@ -121,13 +160,34 @@ fn worker_faults(rng: &mut Rng, all: RangeInclusive<u64>) -> Vec<FaultKind> {
         5 | 6 => all.map(|peer| FaultKind::Crash { peer }).collect(),
         7 => vec![FaultKind::Isolate { peer }],
         8 => vec![FaultKind::Pause { peer }],
+        9..=11 => vec![FaultKind::Detach { peer, refused: rng.chance(40) }],
+        // It loses some of the nodes, in one direction or in both.
+        12 => {
+            let links = (1..=shape.peers).flat_map(|node| [(peer, node), (node, peer)]);
+            links
+                .filter(|_| rng.chance(50))
+                .map(|(from, to)| FaultKind::OneWay { from, to })
+                .collect()
+        }
         _ => vec![FaultKind::Engine { peer, trouble: *rng.pick(&Trouble::ALL) }],
     }
 }
 
+/// Starts the workers' supervisors, and has the operator issue their key.
+pub(super) fn play(context: &Arc<Context>) {
+    tokio::spawn(keys::issue(context.clone()));
+    for machine in context.plan.shape.workers() {
+        tokio::spawn(supervise(context.clone(), machine));
+    }
+}
+
 /// Starts a worker, and again whenever it has ended or was not admitted.
-pub(super) async fn supervise(host: Arc<Host>) {
+async fn supervise(context: Arc<Context>, machine: u64) {
+    let host = context.host(machine);
     loop {
+        if !host.is_enabled() && host.life() > 0 {
+            context.count("an ephemeral worker exits by itself");
+        }
         host.reap();
         host.enable();
         host.start().await;
@@ -135,63 +195,30 @@ pub(super) async fn supervise(host: Arc<Host>) {
     }
 }
 
-/// Checks that no ephemeral worker votes, and that those which have vanished are removed.
-#[derive(Default)]
-pub(super) struct FleetMonitor {
-    /// Since when a leader has had a vanished worker as a member, by leader, term and worker.
-    vanished_ms: BTreeMap<(u64, u64, u64), u64>,
+/// Injects [`FaultKind::Stop`].
+pub(super) async fn stop(context: &Context, machine: u64, until: Instant) {
+    let host = context.host(machine);
+    if host.hold_stopped(until).await {
+        let node = NodeId(context.onlooker.node_of(machine));
+        if context.newest().is_some_and(|view| view.state.node(node).is_none()) {
+            context.count("an ephemeral worker leaves");
+        }
+    }
+    sleep_until(until).await;
+    host.release().await;
 }
 
-impl FleetMonitor {
-    pub(super) fn check(&mut self, context: &Context) -> Result<(), Broken> {
-        let (workers, onlooker) = (context.plan.shape.workers(), &context.onlooker);
-        if workers.is_empty() {
-            return Ok(());
-        }
-        let mut voters = onlooker.voter_sets().into_iter().flatten();
-        if let Some(node) = voters.find(|node| workers.contains(&onlooker.machine_of(*node))) {
-            return Err(("ephemeral votes", format!("ephemeral worker {node} is a voter")));
-        }
-        let (now_ms, before) = (context.now_ms(), std::mem::take(&mut self.vanished_ms));
-        for peer in context.hosts.iter().filter(|it| !it.is_paused()).filter_map(|it| it.peer()) {
-            let status = peer.raft().status().borrow().clone();
-            if !(status.is_leader && status.quorum_acked) {
-                continue;
-            }
-            let ttl_s = peer.raft().view().borrow().state.settings().members_ephemeral_ttl_s();
-            for (node, at) in &status.addresses {
-                let Some(machine) = workers.clone().find(|it| address(*it) == *at) else {
-                    continue;
-                };
-                if context.host(machine).has_process() && onlooker.node_of(machine) == node.0 {
-                    continue;
-                }
-                let key = (status.node.0, status.term, node.0);
-                let since_ms = before.get(&key).copied().unwrap_or(now_ms);
-                // The operator's shorter TTL applies only from the moment at which it commits.
-                let is_set = context.plan.shape.fleet.is_some_and(|fleet| fleet.ttl_s == ttl_s);
-                self.vanished_ms.extend(is_set.then_some((key, since_ms)));
-                if now_ms - since_ms > 1_000 * ttl_s + EXPIRY_MARGIN_MS {
-                    let detail = format!(
-                        "worker {node} has been gone since {since_ms} ms, and leader {} still has \
-                         it as a member; the TTL is {ttl_s} s",
-                        status.node
-                    );
-                    return Err(("expiry", detail));
-                }
-            }
-        }
-        Ok(())
+/// Injects [`FaultKind::Detach`].
+pub(super) async fn detach(context: &Context, machine: u64, refused: bool, until: Instant) {
+    let attachment =
+        || context.host(machine).worker().and_then(|it| Some((it.node(), it.attached_to()?)));
+    let Some((worker, node)) = attachment() else { return };
+    let (own, how) = (address(machine), if refused { Cut::Refusing } else { Cut::Silent });
+    let links = [(&own, &node), (&node, &own)];
+    links.iter().for_each(|(from, to)| context.network.cut(from, to, how));
+    sleep_until(until).await;
+    if attachment().is_some_and(|(same, other)| same == worker && other != node) {
+        context.count("a worker moves to another node");
     }
-}
-
-/// Says why the cluster's ephemeral workers are not exactly those that should run.
-pub(super) fn rests(context: &Context) -> Result<(), String> {
-    let Some(view) = context.newest() else { return Ok(()) };
-    let known: BTreeSet<u64> = view.state.fleet().ephemeral.keys().map(|node| node.0).collect();
-    let running = context.plan.shape.workers().map(|machine| context.onlooker.node_of(machine));
-    match running.collect::<BTreeSet<u64>>() {
-        running if running == known => Ok(()),
-        running => Err(format!("the ephemeral workers are {known:?}, expected {running:?}")),
-    }
+    links.iter().for_each(|(from, to)| context.network.mend(from, to, how));
 }

@@ -7,16 +7,19 @@ use super::clock::HostClock;
 use super::engine::{Device, HostEngine};
 use super::features::{Feature, Key};
 use super::files::{Files, Scratch};
+use super::fleet::keys::Keyring;
 use super::loaded::Loaded;
 use super::plan::Shape;
 use super::sites::{LEARNER, Site};
 use super::{sizes, versions};
 use crate::world::{Failure, SimulatedDisk, SimulatedEntropy};
+use atelier_engine::port::Engine;
+use atelier_fleet::client::{Credential, ModelFiles, WorkerOptions, WorkerParts};
 use atelier_peer::config::{Config, Member, RaftTimers};
 use atelier_peer::peer::{Instruments, Outside, Overrides};
 use atelier_ports::blob_store::{MemoryShelf, Shelf};
 use atelier_ports::tasks::Group;
-use atelier_ports::{Dial, Line, Tree};
+use atelier_ports::{Dial, Entropy, Line, Tree};
 use atelier_state::Digest;
 use atelier_state::limits::FEATURES;
 use futures_util::FutureExt;
@@ -26,6 +29,7 @@ use std::time::Duration;
 
 /// The cluster's name.
 const CLUSTER: &str = "simulated";
+const CLUSTER_TOKEN: &str = "a-token-of-the-simulation";
 
 /// What the machines of one cluster share besides its shape.
 #[derive(Clone, Default)]
@@ -36,6 +40,7 @@ pub(crate) struct Setup {
     pub(super) scratch: Option<Arc<Scratch>>,
     /// The cluster's number, where several use the bucket and the scratch directory.
     pub(super) cluster: u64,
+    pub(super) keyring: Arc<Keyring>,
 }
 
 impl Setup {
@@ -73,6 +78,11 @@ pub(crate) fn address(id: u64) -> String {
 /// The address of a peer's HTTP server.
 pub(super) fn http_address(id: u64) -> String {
     format!("http://peer-{id}:7860")
+}
+
+/// The host name of an ephemeral worker.
+pub(super) fn worker_host(id: u64) -> String {
+    format!("worker-{id}")
 }
 
 impl Hardware {
@@ -162,20 +172,10 @@ impl Hardware {
         self.shape.workers().contains(&self.id)
     }
 
-    /// Deletes the log, the images and the stored models.
-    pub(super) fn wipe(&self) {
-        self.disk.wipe();
-        self.files.iter().for_each(Files::wipe);
-        let images = self.shelf.list().now_or_never().and_then(Result::ok);
-        for (digest, _) in images.expect("the shelf is in memory") {
-            self.shelf.remove(digest).now_or_never();
-        }
-    }
-
     /// Whether its configuration lacks the storage, the limits and, on a spare, the region.
     pub(super) fn is_minimal(&self) -> bool {
         let joins_later = self.id > self.shape.sites.map_or(self.shape.peers, |_| LEARNER);
-        self.is_ephemeral() || joins_later && self.setup.has(Feature::MinimalSpare)
+        joins_later && self.setup.has(Feature::MinimalSpare)
     }
 
     pub(super) fn serves_http(&self) -> bool {
@@ -203,10 +203,6 @@ impl Hardware {
     pub(crate) fn config(&self, life: u64) -> Config {
         let mut config = self.basic_config(life);
         config.engine.model = self.files.as_ref().map(Files::model).unwrap_or_default();
-        if self.is_ephemeral() {
-            config.ephemeral = true;
-            config.region = self.site().map(|site| site.name().into()).unwrap_or_default();
-        }
         if self.is_minimal() {
             return config;
         }
@@ -248,7 +244,7 @@ impl Hardware {
         config.cluster = CLUSTER.to_owned();
         config.join_through = if is_spare { address(through) } else { String::new() };
         config.witness = self.site() == Some(Site::Witness);
-        config.cluster_token = "a-token-of-the-simulation".to_owned();
+        config.cluster_token = CLUSTER_TOKEN.to_owned();
         config.listen.advertise = address(self.id);
         config.peers = (1..=self.shape.peers).filter(|_| !is_spare).map(member).collect();
         // The engine comes from outside.
@@ -267,27 +263,56 @@ impl Hardware {
 
     /// Makes the world of a process.
     pub(crate) fn outside(&self, life: u64, dial: Arc<dyn Dial>) -> Outside {
-        let is_forgetful = self.plant == Some(Plant::ForgetfulEngine);
-        let step = Duration::from_millis(self.shape.step_ms);
-        let engine = HostEngine::new(step, self.device.clone(), is_forgetful);
         self.disk.lie(self.plant == Some(Plant::LyingDisks));
         if self.plant == Some(Plant::LostVotes) {
             self.disk.forget(b"hvote");
         }
         Outside {
             clock: Arc::new(self.clock.clone()),
-            entropy: Arc::new(SimulatedEntropy::new(self.shape.seed ^ (self.id << 16) ^ life)),
+            entropy: self.entropy(life),
             dial,
             tls: None,
             store: Arc::new(self.disk.open()),
             shelf: Arc::new(self.shelf.clone()),
-            engine: self.generates().then(|| Arc::new(engine) as _),
+            engine: self.engine(),
             files: self.files.as_ref().map(Files::data),
             blobs: self.bucket().map(|bucket| Arc::new(bucket) as _),
             models: None,
             features: self.level(),
             instruments: Instruments::default(),
         }
+    }
+
+    /// Makes the world and the options of an ephemeral worker's process.
+    pub(super) fn worker(&self, life: u64, dial: Arc<dyn Dial>) -> (WorkerParts, WorkerOptions) {
+        let clock = Arc::new(self.clock.clone());
+        let mut parts = WorkerParts::new(dial, clock, self.entropy(life), self.engine());
+        if let Some(files) = &self.files {
+            let (store, configured) = (files.data().join("models"), files.model());
+            parts.models = ModelFiles::Directory { store, configured };
+        }
+        let has_key =
+            self.setup.has(Feature::WorkerKeys) && self.id > *self.shape.workers().start();
+        let credential = match has_key {
+            true => Credential::Key(self.setup.keyring.secret()),
+            false => Credential::ClusterToken(CLUSTER_TOKEN.to_owned()),
+        };
+        let addresses = (1..=self.shape.endpoints()).map(address).collect();
+        let mut options = WorkerOptions::new(addresses, credential);
+        (options.host, options.slots) = (worker_host(self.id), Config::default().engine.slots);
+        options.region = self.site().map(|site| site.name().into()).unwrap_or_default();
+        (parts, options)
+    }
+
+    fn entropy(&self, life: u64) -> Arc<dyn Entropy> {
+        Arc::new(SimulatedEntropy::new(self.shape.seed ^ (self.id << 16) ^ life))
+    }
+
+    fn engine(&self) -> Option<Arc<dyn Engine>> {
+        let is_forgetful = self.plant == Some(Plant::ForgetfulEngine);
+        let step = Duration::from_millis(self.shape.step_ms);
+        let engine = HostEngine::new(step, self.device.clone(), is_forgetful);
+        self.generates().then(|| Arc::new(engine) as _)
     }
 }
 

@@ -1,10 +1,13 @@
 //! One machine and the process that runs on it.
 
+mod worker;
+
 use super::Plant;
 use super::chronicle::Event;
 use super::clock::HostClock;
 use super::diary::Serving;
 use super::eye::Onlooker;
+use super::files::Files;
 use super::hardware::{Hardware, Setup, address, http_address};
 use super::network::{Network, SimulatedDial};
 use super::plan::Shape;
@@ -12,13 +15,13 @@ use super::rest::Machine;
 use crate::operations::Server;
 use crate::world::{Failure, SimulatedDisk};
 use atelier_peer::peer::{OriginError, Peer, StartError};
+use atelier_ports::Dial;
 use atelier_ports::tasks::Group;
 use atelier_state::Digest;
 use bytes::Bytes;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 /// A machine of the cluster.
@@ -38,13 +41,12 @@ pub(crate) struct Host {
     pub(super) started: watch::Sender<Instant>,
 }
 
-/// A peer's process.
+/// The process of a peer or an ephemeral worker.
 struct Process {
     group: Group,
-    // None while it starts or stops.
+    // Both are None while it starts or stops.
     peer: Option<Arc<Peer>>,
-    /// Waits for the peer to end by itself, and holds a reference to it.
-    watcher: Option<JoinHandle<()>>,
+    worker: Option<worker::Running>,
     is_paused: bool,
 }
 
@@ -71,6 +73,10 @@ impl Machine for Host {
 
     fn generates(&self) -> bool {
         self.hardware.generates()
+    }
+
+    fn has_worker(&self) -> bool {
+        self.worker().is_some()
     }
 
     fn begun(&self) -> Vec<Bytes> {
@@ -109,30 +115,16 @@ impl Host {
 
     /// Starts a process, unless one runs or something keeps the machine down.
     pub(crate) async fn start(&self) {
-        let (starting, group, life) = {
-            let mut process = self.process();
-            let is_kept_down = self.down.load(Ordering::SeqCst) > 0 || !self.is_enabled();
-            if process.is_some() || is_kept_down {
-                return;
-            }
-            let life = 1 + self.lives.fetch_add(1, Ordering::SeqCst);
-            let group = self.hardware.group(life);
-            let starting = group.spawn(self.starting(life));
-            *process =
-                Some(Process { group: group.clone(), peer: None, watcher: None, is_paused: false });
-            (starting, group, life)
-        };
-        let Ok(started) = starting.await else { return };
-        let mut process = self.process();
-        // It may have been killed meanwhile, and another one started.
-        if self.lives.load(Ordering::SeqCst) != life {
-            return;
+        if self.hardware.is_ephemeral() {
+            return self.start_worker().await;
         }
+        let launched = self.launch(|life| self.starting(life)).await;
+        let Some((started, group, life)) = launched else { return };
+        let mut process = self.process();
         let Some(running) = process.as_mut() else { return };
         match started {
             Ok(peer) => {
-                self.network.note(&format!("{} starts", self.id));
-                self.network.tell(Event::Starts { machine: self.id });
+                self.note_start();
                 let peer = Arc::new(peer);
                 self.onlooker.watch_process((self.id, life, self.hardware.level()), &peer);
                 self.network.join(address(self.id), peer.routes(), group.clone());
@@ -142,11 +134,11 @@ impl Host {
                 self.started.send_replace(Instant::now());
                 running.peer = Some(peer.clone());
                 let (enabled, network, id) = (self.enabled.clone(), self.network.clone(), self.id);
-                running.watcher = Some(group.spawn(async move {
+                group.spawn(async move {
                     let why = peer.given_up().await;
                     network.note(&format!("{id} ends: {why}"));
                     enabled.store(false, Ordering::SeqCst);
-                }));
+                });
             }
             Err(error) => {
                 self.network.note(&format!("{} does not start: {error}", self.id));
@@ -155,11 +147,36 @@ impl Host {
                     self.enabled.store(false, Ordering::SeqCst);
                 }
                 *process = None;
-                if self.hardware.is_ephemeral() {
-                    self.hardware.wipe();
-                }
             }
         }
+    }
+
+    /// Runs the start of a new process. Returns its result, with the process's group and life.
+    async fn launch<F>(&self, starting: impl FnOnce(u64) -> F) -> Option<(F::Output, Group, u64)>
+    where
+        F: Future<Output: Send + 'static> + Send + 'static,
+    {
+        let (starting, group, life) = {
+            let mut process = self.process();
+            let is_kept_down = self.down.load(Ordering::SeqCst) > 0 || !self.is_enabled();
+            if process.is_some() || is_kept_down {
+                return None;
+            }
+            let life = 1 + self.lives.fetch_add(1, Ordering::SeqCst);
+            let group = self.hardware.group(life);
+            let starting = group.spawn(starting(life));
+            *process =
+                Some(Process { group: group.clone(), peer: None, worker: None, is_paused: false });
+            (starting, group, life)
+        };
+        let started = starting.await.ok()?;
+        // It may have been killed meanwhile, and another one started.
+        (self.life() == life).then_some((started, group, life))
+    }
+
+    fn note_start(&self) {
+        self.network.note(&format!("{} starts", self.id));
+        self.onlooker.see_start(self.id);
     }
 
     /// Tries whether a process starts from the disk as it is, while the machine is kept down, and kills it where it does. None
@@ -183,7 +200,7 @@ impl Host {
         let process = self.process().take();
         leave(&self.hardware.disk);
         if self.hardware.is_ephemeral() {
-            self.hardware.wipe();
+            self.hardware.files.iter().for_each(Files::wipe);
             self.onlooker.note_begun(self.id, self.hardware.device.take_begun());
         }
         self.network.leave(&address(self.id));
@@ -223,24 +240,6 @@ impl Host {
     pub(crate) fn hold_killed(&self) {
         self.down.fetch_add(1, Ordering::SeqCst);
         self.end(SimulatedDisk::kill);
-    }
-
-    /// As [`Host::hold`], after a graceful shutdown that may take until a deadline. Returns whether
-    /// there was one and it ended in time.
-    pub(super) async fn hold_stopped(&self, until: Instant) -> bool {
-        self.down.fetch_add(1, Ordering::SeqCst);
-        let take = |it: &mut Process| Some((it.group.clone(), it.peer.take()?, it.watcher.take()?));
-        let running = self.process().as_mut().and_then(take);
-        let stop = async {
-            let (group, peer, watcher) = running?;
-            watcher.abort();
-            let _ = watcher.await;
-            let peer = Arc::into_inner(peer).expect("nothing else keeps a peer across an await");
-            group.spawn(peer.stop()).await.ok()
-        };
-        let stopped = timeout_at(until, stop).await;
-        self.crash();
-        stopped == Ok(Some(()))
     }
 
     pub(crate) async fn release(&self) {
@@ -298,15 +297,18 @@ impl Host {
     }
 
     fn starting(&self, life: u64) -> impl Future<Output = Result<Peer, StartError>> + use<> {
-        let dial = SimulatedDial { network: self.network.clone(), from: address(self.id) };
         let (mut config, overrides) = (self.hardware.config(life), self.hardware.overrides(life));
         if let Some(member) =
             self.hardware.successors().map(address).find(|it| self.network.has(it))
         {
             config.join_through = member;
         }
-        let outside = self.hardware.outside(life, Arc::new(dial));
+        let outside = self.hardware.outside(life, self.dial());
         async move { Peer::start_with(&config, outside, None, overrides).await }
+    }
+
+    fn dial(&self) -> Arc<dyn Dial> {
+        Arc::new(SimulatedDial { network: self.network.clone(), from: address(self.id) })
     }
 
     fn process(&self) -> MutexGuard<'_, Option<Process>> {

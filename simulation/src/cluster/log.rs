@@ -12,9 +12,11 @@ use crate::checkers::Panel;
 use crate::checkers::fleet::Results;
 use crate::checkers::overtaking::awaits_another_node;
 use crate::checkers::raft::LeaderId;
+use crate::checkers::workers::Workers;
 use crate::history::{Asked, Fact, Record};
 use crate::names::Names;
-use atelier_state::{Command, JobId, LogIndex, Reply, State};
+use atelier_state::features::WORKER_CLIENTS;
+use atelier_state::{Command, JobId, LogIndex, Reply, State, audit};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -74,6 +76,7 @@ struct Replay {
     waiting: Waiting,
     served: Served,
     results: Results,
+    workers: Workers,
     jobs: BTreeMap<Bytes, JobId>,
     // How many were granted and not begun, by job and node.
     leases: BTreeMap<(JobId, u64), u64>,
@@ -95,6 +98,7 @@ impl Replay {
             waiting: Waiting::default(),
             served: Served::default(),
             results: Results::default(),
+            workers: Workers::default(),
             jobs: BTreeMap::new(),
             leases: BTreeMap::new(),
         }
@@ -114,6 +118,11 @@ impl Replay {
                     given.push(assign.job);
                 }
                 _ => {}
+            }
+            self.workers.see(command, &reply)?;
+            if command.features() >= WORKER_CLIENTS {
+                let step = audit::check_step(&before, command, &reply, &self.state);
+                step.map_err(|violation| ("audit", violation.to_string()))?;
             }
             let around = (&before, &self.state);
             let seen = self.results.see((command, &reply), around);

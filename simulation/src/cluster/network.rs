@@ -12,6 +12,7 @@ use atelier_client::{Line, LineError};
 use atelier_peer::peer::Peer;
 use atelier_ports::tasks::{self, Group};
 use atelier_ports::{Dial, DialError, Purpose};
+use atelier_state::fleet::WORKER_SCHEME;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -471,6 +472,7 @@ pub(crate) struct SimulatedDial {
 
 impl Dial for SimulatedDial {
     fn line(&self, address: &str, _purpose: Purpose) -> Result<Line, DialError> {
+        assert!(!address.starts_with(WORKER_SCHEME), "{} dials the worker {address}", self.from);
         Ok(self.network.line(&self.from, address))
     }
 }

@@ -7,6 +7,7 @@
 use super::chronicle::{Chronicle, Event};
 use super::clients::{self, Reach};
 use super::fleet::TTL_DEFAULT_S;
+use super::hardware::worker_host;
 use super::host::Host;
 use super::plan::{Act, ActKind, Plan};
 use super::rest::Machine;
@@ -14,6 +15,7 @@ use super::rollouts;
 use super::sites::{LEARNER, Sites};
 use atelier_client::{Author, SettingChange, SettingValue};
 use atelier_client::{Client, Error, Member, MemberChange, MemberUpdate, Replacement};
+use atelier_state::fleet::worker_address;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -161,8 +163,8 @@ impl<R: Reach> Tools<R> {
         let client = &self.client;
         let members = client.members().await?;
         let of = |machine: u64| {
-            let address = self.reach.address(machine);
-            members.iter().find(|member: &&Member| member.address == address)
+            let addresses = [self.reach.address(machine), worker_address(&worker_host(machine))];
+            members.iter().find(|member: &&Member| addresses.contains(&member.address))
         };
         let node = |machine: u64| of(machine).map(|member| member.node);
         // Whoever is not there yet is waited for; whoever is gone is gone.

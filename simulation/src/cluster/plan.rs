@@ -408,6 +408,14 @@ pub enum FaultKind {
         /// Whose.
         peer: u64,
     },
+    /// An ephemeral worker and the node that it is attached to at the beginning cannot reach each other.
+    Detach {
+        /// The worker.
+        peer: u64,
+        /// Whether their connections are refused; otherwise they are silent.
+        #[serde(default)]
+        refused: bool,
+    },
 }
 
 impl FaultKind {
@@ -444,6 +452,7 @@ impl FaultKind {
             Crash { .. }
             | Kill { .. }
             | Stop { .. }
+            | Detach { .. }
             | PowerCut
             | Isolate { .. }
             | Refuse { .. }
@@ -468,6 +477,7 @@ impl FaultKind {
             Crash { peer }
             | Kill { peer }
             | Stop { peer }
+            | Detach { peer, .. }
             | Pause { peer }
             | Engine { peer, .. }
             | SlowDisk { peer, .. }
@@ -499,6 +509,7 @@ impl FaultKind {
             FaultKind::Crash { .. } => "crash",
             FaultKind::Kill { .. } => "killed process",
             FaultKind::Stop { .. } => "graceful stop",
+            FaultKind::Detach { .. } => "lost attachment",
             FaultKind::PowerCut => "power cut",
             FaultKind::Pause { .. } => "pause",
             FaultKind::Isolate { .. } => "isolated peer",

@@ -48,6 +48,11 @@ pub(crate) trait Machine {
         true
     }
 
+    /// Whether an ephemeral worker runs there.
+    fn has_worker(&self) -> bool {
+        false
+    }
+
     /// The parameters of everything that its engine ever began to draw.
     fn begun(&self) -> Vec<Bytes>;
 }
@@ -113,11 +118,12 @@ impl<'a, M: Machine> Rest<'a, M> {
         self.versions_rest(&members)
     }
 
-    /// Says why the members' model versions have not converged.
+    /// Says why the members' and workers' model versions have not converged.
     fn versions_rest(&self, members: &[&Arc<M>]) -> Result<(), String> {
         let peer = members.first().and_then(|host| host.peer());
         let Some(peer) = peer.filter(|_| self.plan.shape.versioned) else { return Ok(()) };
-        let workers = members.iter().filter(|host| host.generates());
+        let ephemeral = self.machines.iter().filter(|host| host.has_worker());
+        let workers = members.iter().copied().filter(|host| host.generates()).chain(ephemeral);
         let loaded = workers.map(|host| (self.onlooker.node_of(host.id()), host.model()));
         let view = peer.raft().view().borrow().clone();
         served::check_converged(&view.state, &loaded.collect())

@@ -28,7 +28,6 @@ use crate::checkers;
 use crate::checkers::linear::{Sight, Tally};
 use crate::checkers::raft::Glance;
 use crate::world::{Failure, Rng};
-use atelier_state::NodeId;
 use atelier_state::limits::FEATURES;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -170,12 +169,10 @@ impl Rig {
             let host = host.clone();
             tokio::spawn(async move { host.start().await });
         }
-        for machine in plan.shape.workers() {
-            tokio::spawn(fleet::supervise(self.context.host(machine).clone()));
-        }
+        fleet::play(&self.context);
         clients::play(plan, caller, &self.told, &self.diary, *origin);
         let serving = |host: &Arc<Host>| (host.id, host.clone() as Arc<dyn Serving>);
-        let serving = hosts.iter().map(serving).collect();
+        let serving = hosts.iter().filter(|it| !it.hardware.is_ephemeral()).map(serving).collect();
         deeds::play(plan, caller, &serving, (&self.told, &self.diary), *origin);
         operator::play(plan, caller, hosts, (&self.desk, &self.chronicle), *origin);
         tasks::play(&self.context);
@@ -267,6 +264,7 @@ async fn befall(fault: Fault, context: Arc<Context>) {
     let until = context.origin + Duration::from_millis(fault.at_ms + fault.for_ms);
     network.note(&format!("{} begins", fault.kind.name()));
     network.tell(Event::Fault { text: fault.kind.to_string(), for_ms: fault.for_ms });
+    fleet::watch_leases(&context, &fault);
     match fault.kind {
         FaultKind::Outage { site, how } => {
             let parts = how.parts(site, context.hosts.len() as u64).into_iter();
@@ -279,22 +277,11 @@ async fn befall(fault: Fault, context: Arc<Context>) {
         }
         FaultKind::LostImage => results::lose_image(&context).await,
         FaultKind::DamagedFiles { peer } => damage_files(&context, peer),
-        FaultKind::Stop { peer } => stop_worker(&context, peer, until).await,
+        FaultKind::Stop { peer } => fleet::stop(&context, peer, until).await,
+        FaultKind::Detach { peer, refused } => fleet::detach(&context, peer, refused, until).await,
         kind => inject(kind, &context, until).await,
     }
     network.note(&format!("{} ends", fault.kind.name()));
-}
-
-async fn stop_worker(context: &Context, machine: u64, until: Instant) {
-    let host = context.host(machine);
-    if host.hold_stopped(until).await {
-        let node = NodeId(context.onlooker.node_of(machine));
-        if context.newest().is_some_and(|view| view.state.node(node).is_none()) {
-            context.count("an ephemeral worker leaves");
-        }
-    }
-    sleep_until(until).await;
-    host.release().await;
 }
 
 fn damage_files(context: &Context, machine: u64) {

@@ -5,6 +5,7 @@ use super::rest::Broken;
 use crate::checkers::versions::{InService, Share, Versions};
 use crate::names::Names;
 use atelier_state::blame::Cause;
+use atelier_state::fleet::FleetChange;
 use atelier_state::registry::{Registry, RegistryChange, RolloutPhase, RolloutStep};
 use atelier_state::{Command, JobId, NodeId, Phase, Reply, State, features};
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,13 +71,6 @@ impl Served {
                     self.count("a candidate fails a job", is_forgiven);
                 }
             }
-            (Command::RemoveNode(remove), Reply::Done) => {
-                self.count("an ephemeral worker is removed", before.is_ephemeral(remove.node));
-            }
-            (Command::Submit(submit), Reply::Submitted { .. }) if before.fleet().is_used => {
-                let is_unserved = before.ready_workers(None).next().is_none();
-                self.count("a job waits for a worker", submit.queue.is_none() && is_unserved);
-            }
             (Command::Decline(..), Reply::Done) => self.count("a worker is declined", true),
             (Command::ChangeRegistry(it), Reply::Done) => {
                 self.see_change(&it.change, before.registry());
@@ -84,6 +78,7 @@ impl Served {
             _ => {}
         }
         check_blame(command, (before, after)).map_err(|detail| ("share", detail))?;
+        self.count_fleet((command, reply), (before, after));
         self.count_rollout(before.registry(), after.registry());
         Ok(is_forgiven)
     }
@@ -116,6 +111,27 @@ impl Served {
             }
             RegistryChange::Follow(version) => {
                 self.count("the active version follows the nodes", before.active != Some(*version));
+            }
+            _ => {}
+        }
+    }
+
+    fn count_fleet(
+        &mut self,
+        (command, reply): (&Command, &Reply),
+        (before, after): (&State, &State),
+    ) {
+        match (command.action(), reply) {
+            (Command::RemoveNode(remove), Reply::Done) => {
+                self.count("an ephemeral worker is removed", before.is_ephemeral(remove.node));
+            }
+            (Command::ChangeFleet(FleetChange::RevokeKey(..)), Reply::Done) => {
+                let ends_lease = after.leases().count() < before.leases().count();
+                self.count("a revocation ends a lease", ends_lease);
+            }
+            (Command::Submit(submit), Reply::Submitted { .. }) if before.fleet().is_used => {
+                let is_unserved = before.ready_workers(None).next().is_none();
+                self.count("a job waits for a worker", submit.queue.is_none() && is_unserved);
             }
             _ => {}
         }

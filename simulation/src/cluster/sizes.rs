@@ -54,8 +54,12 @@ pub(super) fn draw(rng: &mut Rng, plan: Plan) -> Plan {
 
 impl Workers for Context {
     fn fits(&self, node: NodeId, job: &Job) -> bool {
-        let device = &self.host(self.onlooker.machine_of(node.0)).hardware.device;
-        device.spare_bytes.is_none_or(|spare| spare >= needed_bytes(&job.submit.parameters))
+        // The dishonest worker has no machine.
+        let machine = self.onlooker.machine_of(node.0);
+        let mut devices =
+            self.hosts.iter().filter(|it| it.id == machine).map(|it| &it.hardware.device);
+        let needed = needed_bytes(&job.submit.parameters);
+        devices.any(|device| device.spare_bytes.is_none_or(|spare| spare >= needed))
     }
 
     fn has_failed(&self, node: NodeId) -> bool {

@@ -5,6 +5,7 @@ use super::clients::{self, Reach};
 use super::context::{Context, persist, retry};
 use super::features::{Feature, Key, Task};
 use super::files::{CONTROLNET, controlnet, lora, lora_name};
+use super::fleet::{dishonest, keys};
 use super::rest::Machine;
 use super::sites::Site;
 use super::{intruder, rollouts};
@@ -95,6 +96,13 @@ impl Operator {
             }
             Task::SwitchRegion(for_s) => self.switch_region(for_s).await,
             Task::Drill { site, for_s } => self.drill(site, Duration::from_secs(for_s)).await,
+            Task::ReplaceWorkerKey => {
+                keys::replace(context).await;
+                Some(true)
+            }
+            Task::AdmitDishonestWorker(for_s) => {
+                dishonest::run(context, Duration::from_secs(for_s)).await.map(|()| true)
+            }
             Task::Rehearse | Task::StartNamesake | Task::WipeAll => {
                 unreachable!("{task:?} needs a cluster of its own")
             }

@@ -107,6 +107,10 @@ const FEATURE_BUGS: &[Entry] = &[
         "the mark of an archived job lands on a later job with the same id"),
     feature("released-job-deleted", FeatureBug::ReleasedJobDeleted,
         "a released job is reported as deleted while it is being archived"),
+    feature("revoked-worker-stays", FeatureBug::RevokedWorkerStays,
+        "a worker keeps its record and its leases after its key is revoked"),
+    feature("worker-ends-foreign-lease", FeatureBug::WorkerEndsForeignLease,
+        "a worker that knows a job's token ends the lease of another"),
 ];
 
 /// The bugs of the queue, the log and the client library. [`all`] also lists the others.

@@ -97,6 +97,7 @@ fn can_be(kind: &FaultKind) -> bool {
         | FaultKind::Unreadable { .. }
         | FaultKind::Outage { .. }
         | FaultKind::Stop { .. }
+        | FaultKind::Detach { .. }
         | FaultKind::Bucket { .. }
         | FaultKind::LostImage
         | FaultKind::DamagedFiles { .. }

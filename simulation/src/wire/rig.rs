@@ -305,6 +305,7 @@ impl Rig {
             | FaultKind::Damage { .. }
             | FaultKind::OldDisk { .. }
             | FaultKind::Stop { .. }
+            | FaultKind::Detach { .. }
             | FaultKind::Outage { .. } => {
                 panic!("the wire rig has no {}; the cluster rig does", fault.kind.name())
             }

@@ -28,6 +28,7 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("artifacts", "engine net ports proto state", ""),
     ("backup", "artifacts blobs engine ports proto raft state storage", "net"),
     ("cluster", "artifacts codec engine net ports proto state", ""),
+    ("fleet", "artifacts cluster codec engine net ports proto state", ""),
     ("metrics", "artifacts cluster engine net ports prompt proto state", ""),
     (
         "api",
@@ -43,8 +44,8 @@ const EDGES: &[(&str, &str, &str)] = &[
     ),
     (
         "peer",
-        "api artifacts auth backup blobs cluster engine http metrics net ports proto raft state \
-         storage upstream",
+        "api artifacts auth backup blobs cluster engine fleet http metrics net ports proto raft \
+         state storage upstream",
         "testing",
     ),
     (
@@ -58,12 +59,12 @@ const EDGES: &[(&str, &str, &str)] = &[
     // `proto`: the operator registers model versions that have no files to upload.
     (
         "simulation",
-        "backup client clock cluster engine net peer ports proto raft state storage",
+        "backup client clock cluster engine fleet net peer ports proto raft state storage",
         "testing",
     ),
     ("clock", "", ""),
     ("card", "", ""),
-    ("bench", "engine peer", "client diffusion net ports raft state storage testing"),
+    ("bench", "engine peer", "client diffusion fleet net ports proto raft state storage testing"),
     // Only with its feature `support`, which the tests of lower crates leave off.
     ("testing", "client proto", ""),
 ];

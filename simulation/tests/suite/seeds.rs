@@ -13,6 +13,8 @@
 //! | a-lora-whose-copy-failed | a bug of the product: a failed copy of a LoRA is remembered for a minute, so later jobs have it in one region although both are up |
 //! | one-copy-without-a-quorum | a bug of the product: an ephemeral worker settles for one copy while there is no quorum; its result commits after that holder has died, and the image is lost |
 //! | workers-that-come-and-go | written by hand: the only engines are on ephemeral workers, which stop and then vanish together |
+//! | a-worker-whose-node-fails | written by hand: during long jobs, a worker loses its node, and then each node fails in turn |
+//! | a-revoked-key-and-a-dishonest-worker | written by hand: the workers' key is replaced while jobs run, and a worker with its own key abuses the leases of the others |
 //! | a-greedy-tenant | written by hand: one tenant exceeds the retention limit with images, and then with cancelled jobs |
 //! | workers-of-two-sizes | written by hand: one batch fits only the large worker, and one fits none |
 //! | a-busy-cluster | written by hand: at its retention limit and with a slow bucket, a cluster without workers is moved to new machines |
